@@ -1,0 +1,1 @@
+//! Backups: their format, and the commands that write, verify and restore them.

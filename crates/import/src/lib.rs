@@ -1,0 +1,1 @@
+//! Copies streams from a running Redis into Rivermark.

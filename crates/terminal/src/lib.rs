@@ -1,0 +1,1 @@
+//! The commands that show streams and groups in a terminal.
