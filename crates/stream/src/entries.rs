@@ -1,6 +1,6 @@
 //! A stream's entries: blocks in order, each stored under the id of its first entry.
 //!
-//! Invariants: every block has a live entry; `length` counts the live entries of all blocks; each of
+//! Invariants: every block has a live entry; `length` and `bytes` are the sums over all blocks; each of
 //! `indexes` agrees with the live entries.
 
 use std::sync::Arc;
@@ -19,6 +19,7 @@ use crate::field_index::{FieldIndex, FieldIndexes};
 pub(crate) struct EntryLog {
     blocks: ChunkMap<EntryId, Arc<Block>>,
     length: u64,
+    bytes: usize,
     indexes: FieldIndexes,
 }
 
@@ -42,7 +43,9 @@ impl EntryLog {
         self.indexes.added(id, fields);
         if let Some(open) = self.blocks.last_mut() {
             if !open.is_full_for(fields, settings) {
+                let before = open.memory_bytes();
                 Arc::make_mut(open).push(id, fields);
+                self.bytes += open.memory_bytes() - before;
                 return;
             }
             // If a snapshot shares the block, sealing it would only cause a copy.
@@ -50,7 +53,7 @@ impl EntryLog {
                 open.seal();
             }
         }
-        self.blocks.insert(id, Arc::new(Block::new(id, fields)));
+        self.add_block(Block::new(id, fields));
     }
 
     /// Deletes an entry; false if there is none with this id.
@@ -60,7 +63,7 @@ impl EntryLog {
         self.indexes.removed(&entry);
         let first = *first;
         if block.live() == 1 {
-            self.blocks.remove(&first);
+            self.remove_block(first);
         } else {
             let block = self.blocks.get_mut(&first).expect("the block was just found");
             Arc::make_mut(block).delete(id);
@@ -93,6 +96,7 @@ impl EntryLog {
     /// Removes the first block and returns how many live entries it had.
     pub fn remove_first_block(&mut self) -> u32 {
         let Some((_, block)) = self.blocks.pop_first() else { return 0 };
+        self.bytes -= block.memory_bytes();
         if !self.indexes.is_empty() {
             block.iter().for_each(|entry| self.indexes.removed(&entry));
         }
@@ -116,7 +120,7 @@ impl EntryLog {
         let emptied = block.live() == 0;
         self.length = length;
         if emptied {
-            self.blocks.pop_first();
+            self.remove_first_block();
         }
         count
     }
@@ -138,7 +142,7 @@ impl EntryLog {
         let emptied = block.live() == 0;
         self.length -= u64::from(count);
         if emptied {
-            self.blocks.remove(&first);
+            self.remove_block(first);
         }
     }
 
@@ -255,7 +259,7 @@ impl EntryLog {
             return false;
         }
         self.length += u64::from(block.live());
-        self.blocks.insert(block.first(), Arc::new(block));
+        self.add_block(block);
         true
     }
 
@@ -266,7 +270,7 @@ impl EntryLog {
     /// Does not include the indexes.
     pub fn memory_bytes(&self) -> usize {
         let per_block = size_of::<(EntryId, Arc<Block>)>() + 2 * size_of::<usize>();
-        self.blocks().map(|block| block.memory_bytes() + per_block).sum()
+        self.bytes + self.blocks.len() * per_block
     }
 
     /// Whether the invariants hold.
@@ -275,7 +279,17 @@ impl EntryLog {
         let apart = self.blocks().zip(self.blocks().skip(1)).all(|(one, next)| one.last() < next.first());
         let keyed = self.blocks.iter().all(|(first, block)| *first == block.first() && block.is_sound());
         let indexed = self.indexes.are_sound(|| self.blocks().flat_map(|block| block.iter()));
-        live == self.length && apart && keyed && self.blocks.is_sound() && indexed
+        let bytes: usize = self.blocks().map(Block::memory_bytes).sum();
+        (live, bytes) == (self.length, self.bytes) && apart && keyed && self.blocks.is_sound() && indexed
+    }
+
+    fn add_block(&mut self, block: Block) {
+        self.bytes += block.memory_bytes();
+        self.blocks.insert(block.first(), Arc::new(block));
+    }
+
+    fn remove_block(&mut self, first: EntryId) {
+        self.bytes -= self.blocks.remove(&first).map_or(0, |block| block.memory_bytes());
     }
 
     fn block_of(&self, id: EntryId) -> Option<&Block> {
