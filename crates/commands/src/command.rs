@@ -12,6 +12,7 @@ mod entries;
 mod groups;
 mod idempotence;
 mod keyspace;
+mod load;
 mod reading;
 mod settings;
 mod transaction;
@@ -27,6 +28,7 @@ pub use entries::{MissingKey, NewEntryId, Trim, TrimKeep, TrimPrecision, XAdd, X
 pub use groups::{ConsumerRef, GroupRef, GroupStart, XAck, XGroupCreate, XGroupSetId};
 pub use idempotence::{IdempotentId, XCfgSet, XIdmpRecord};
 pub use keyspace::{CopyKey, Deadline, ExistingOnly, Expire, ExpireCondition, Occupied, Rename, Restore};
+pub use load::*;
 pub use reading::{Acknowledgement, FirstEntry, GroupReadFrom, ReadBudget, XReadGroup};
 pub use settings::Settings;
 pub use transaction::{Step, Transaction};
@@ -65,6 +67,8 @@ pub enum Command {
     Rename(Rename),
     Copy(CopyKey),
     Restore(Restore),
+    /// A piece of a stream from a backup.
+    Load(Load),
     /// FLUSHDB, for this shard.
     FlushDatabase(DatabaseIndex),
     /// FLUSHALL, for this shard.
@@ -99,6 +103,7 @@ wire_enum! {
         39 => Rename(arguments),
         40 => Copy(arguments),
         41 => Restore(arguments),
+        42 => Load(arguments),
         14 => XDelEx(arguments),
         15 => XAckDel(arguments),
         16 => XNack(arguments),
@@ -155,6 +160,7 @@ impl Command {
             Self::Rename(command) => Keys::Two([&command.from, &command.to].into_iter()),
             Self::Copy(command) => Keys::Two([&command.from, &command.to].into_iter()),
             Self::Restore(command) => Keys::One(Some(&command.key)),
+            Self::Load(command) => Keys::One(Some(&command.key)),
             Self::FlushDatabase(_) | Self::FlushAll | Self::Configure(_) => Keys::One(None),
             Self::Transaction(transaction) => {
                 let watched = transaction.watches.iter().map(|(key, _)| key);
@@ -189,6 +195,7 @@ impl Command {
             | Self::XIdmpRecord(_)
             | Self::Expire(_)
             | Self::Persist(_)
+            | Self::Load(_)
             | Self::Restore(_) => CommandSpread::OneKey(self),
         }
     }

@@ -2,6 +2,7 @@
 
 mod expire;
 mod keys;
+mod load;
 mod rename;
 mod transaction;
 mod xack;
@@ -68,6 +69,7 @@ pub(crate) fn apply(change: &mut Change<'_>, command: &Command) -> Outcome {
         Command::Rename(arguments) => rename::rename(change, arguments),
         Command::Copy(arguments) => rename::copy(change, arguments),
         Command::Restore(arguments) => rename::restore(change, arguments),
+        Command::Load(arguments) => load::apply(change, arguments),
         Command::Delete(keys) => keys::delete(change, keys),
         Command::Expire(arguments) => expire::expire(change, arguments),
         Command::Persist(key) => expire::persist(change, key),

@@ -7,8 +7,10 @@
 //! Start at [`machine`]. What a command, a query and their outcomes are is in the crate `rivermark_commands`; the
 //! code that applies a command is in the file of `commands/` named after it, and reads are in `queries/`.
 
+pub mod backup;
 pub mod invariants;
 pub mod machine;
+pub mod survey;
 
 mod block;
 mod chunk_map;

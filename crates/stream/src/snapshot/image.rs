@@ -17,7 +17,7 @@ use crate::stream::Stream;
 #[derive(Clone, Debug)]
 pub struct Snapshot {
     start: Start,
-    streams: ChunkMap<StreamKey, Arc<Stream>>,
+    pub(crate) streams: ChunkMap<StreamKey, Arc<Stream>>,
     sessions: Sessions,
 }
 
@@ -81,7 +81,7 @@ impl Snapshot {
     }
 }
 
-pub(super) fn stream_records<'a>(
+pub(crate) fn stream_records<'a>(
     key: &'a StreamKey,
     stream: &'a Stream,
 ) -> impl Iterator<Item = Record<'a>> + Send {

@@ -19,12 +19,12 @@ use crate::session::Session;
 use crate::stream::Stream;
 
 /// The version of the records and of their order.
-pub(super) const VERSION: u8 = 1;
+pub(crate) const VERSION: u8 = 1;
 
 /// These bytes follow the first tag, so that other files are not mistaken for snapshots.
-pub(super) const MAGIC: [u8; 4] = *b"RMSN";
+pub(crate) const MAGIC: [u8; 4] = *b"RMSN";
 
-pub(super) mod tag {
+pub(crate) mod tag {
     //! Tags are never renumbered.
     pub const START: u8 = 1;
     pub const STREAM: u8 = 2;
@@ -42,7 +42,7 @@ pub(super) mod tag {
 }
 
 /// One record, borrowed from the state that it describes.
-pub(super) enum Record<'a> {
+pub(crate) enum Record<'a> {
     Start(&'a Start),
     Settings(&'a Settings),
     Stream(&'a StreamKey, &'a Stream),
@@ -63,7 +63,7 @@ pub(super) enum Record<'a> {
 
 /// The values that a shard has only one of.
 #[derive(Clone, Debug)]
-pub(super) struct Start {
+pub(crate) struct Start {
     /// Only the settings of the first release are stored here. The others follow in a record of their own
     /// unless they all have their default values.
     pub settings: Settings,
@@ -74,13 +74,13 @@ pub(super) struct Start {
 
 /// The count and hash of all previous records, against which a restore is checked.
 #[derive(Clone, Debug)]
-pub(super) struct End {
+pub(crate) struct End {
     pub records: u64,
     pub digest: u64,
 }
 
 /// A stream without its entries and groups.
-pub(super) struct StreamHead {
+pub(crate) struct StreamHead {
     pub key: StreamKey,
     pub last_id: EntryId,
     pub first_id: EntryId,
@@ -91,7 +91,7 @@ pub(super) struct StreamHead {
 }
 
 /// A group without its consumers and pending entries.
-pub(super) struct GroupHead {
+pub(crate) struct GroupHead {
     pub name: GroupName,
     pub last_id: EntryId,
     pub entries_read: Option<u64>,
@@ -100,7 +100,7 @@ pub(super) struct GroupHead {
 }
 
 /// A consumer without its pending entries.
-pub(super) struct ConsumerHead {
+pub(crate) struct ConsumerHead {
     pub id: u64,
     pub name: ConsumerName,
     pub seen_time: UnixMillis,
@@ -108,7 +108,7 @@ pub(super) struct ConsumerHead {
 }
 
 /// An entry that a consumer has pending.
-pub(super) struct PendingItem {
+pub(crate) struct PendingItem {
     pub id: EntryId,
     pub consumer: u64,
     pub delivery_time: UnixMillis,
@@ -116,33 +116,33 @@ pub(super) struct PendingItem {
 }
 
 /// A pending entry that was given back.
-pub(super) struct UnownedItem {
+pub(crate) struct UnownedItem {
     pub id: EntryId,
     pub delivery_count: u64,
 }
 
 /// Settings that the first release did not have.
-pub(super) struct SettingsTail {
+pub(crate) struct SettingsTail {
     pub idempotent_s: u32,
     pub idempotent_pairs_max: u32,
 }
 
 /// The state of idempotent ids, without the ids themselves.
-pub(super) struct IdempotenceHead {
+pub(crate) struct IdempotenceHead {
     pub duration_s: Option<u32>,
     pub pairs_max: Option<u32>,
     pub added: u64,
     pub duplicates: u64,
 }
 
-pub(super) struct PairItem {
+pub(crate) struct PairItem {
     pub producer: Bytes,
     pub id: Bytes,
     pub entry: EntryId,
 }
 
 /// A session without its outcomes.
-pub(super) struct SessionHead {
+pub(crate) struct SessionHead {
     pub id: SessionId,
     pub next: u64,
     pub last_seen: UnixMillis,

@@ -196,7 +196,7 @@ impl SnapshotRestore {
 }
 
 /// Where the first record of `bytes` starts and ends, if it is complete.
-pub(super) fn frame(bytes: &[u8]) -> Option<(usize, usize)> {
+pub(crate) fn frame(bytes: &[u8]) -> Option<(usize, usize)> {
     let mut rest = bytes;
     let length = usize::try_from(take_varint(&mut rest)?).ok()?;
     let start = bytes.len() - rest.len();

@@ -1,0 +1,1 @@
+//! The streams of a snapshot as a backup holds them.

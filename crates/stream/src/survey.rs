@@ -1,0 +1,1 @@
+//! What the machine tells the survey about its streams and groups.
