@@ -1,6 +1,10 @@
 //! What the operating system tells about this process. Values that it does not tell are zero.
 
+mod memory;
+
 use std::time::Duration;
+
+pub use self::memory::{RealMemory, real_memory};
 
 const TICKS_PER_SECOND: u64 = 100;
 
@@ -18,9 +22,7 @@ pub fn system_bytes() -> u64 {
 
 fn bytes_of(file: &str, name: &str) -> u64 {
     let text = std::fs::read_to_string(file).unwrap_or_default();
-    let line = text.lines().find_map(|line| line.strip_prefix(name));
-    let kib = line.and_then(|line| line.trim().trim_end_matches("kB").trim().parse::<u64>().ok());
-    kib.unwrap_or(0) * 1024
+    memory::number_after(&text, name).unwrap_or(0) * 1024
 }
 
 /// The processor time in user mode and in system mode.
@@ -44,6 +46,8 @@ mod tests {
     fn the_kernel_tells_about_this_process() {
         assert!(resident_bytes() > 1024 * 1024 && peak_bytes() >= resident_bytes() / 2);
         assert!(system_bytes() > resident_bytes());
+        let real = real_memory().expect("Linux");
+        assert!((real.available_bytes..=system_bytes()).contains(&real.limit_bytes), "{real:?}");
         let spin = std::time::Instant::now();
         while spin.elapsed() < Duration::from_millis(50) {
             std::hint::spin_loop();

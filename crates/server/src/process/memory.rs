@@ -1,0 +1,172 @@
+//! How much memory this process can get before the kernel ends it: the machine and every control group above the process
+//! each set a limit.
+
+use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RealMemory {
+    pub limit_bytes: u64,
+    /// What is left beside this process and all others under the same limit. Cached files count as available, because the
+    /// kernel drops them first.
+    pub available_bytes: u64,
+}
+
+/// The names that differ between the two versions of control groups.
+struct Version {
+    file_system: &'static str,
+    /// Version 2 has one hierarchy for all controllers, and names none.
+    controller: &'static str,
+    limit_file: &'static str,
+    usage_file: &'static str,
+    cache_lines: [&'static str; 2],
+}
+
+const VERSIONS: [Version; 2] = [
+    Version {
+        file_system: "cgroup",
+        controller: "memory",
+        limit_file: "memory.limit_in_bytes",
+        usage_file: "memory.usage_in_bytes",
+        cache_lines: ["total_inactive_file", "total_active_file"],
+    },
+    Version {
+        file_system: "cgroup2",
+        controller: "",
+        limit_file: "memory.max",
+        usage_file: "memory.current",
+        cache_lines: ["inactive_file", "active_file"],
+    },
+];
+
+struct ControlGroup {
+    folder: PathBuf,
+    version: &'static Version,
+}
+
+/// Returns the text of a file, which is empty if it cannot be read.
+type Read<'a> = &'a dyn Fn(&Path) -> String;
+
+/// Reads a few small files of the kernel. `None` if they are not there.
+pub fn real_memory() -> Option<RealMemory> {
+    fn read(path: &Path) -> String {
+        std::fs::read_to_string(path).unwrap_or_default()
+    }
+    static GROUPS: LazyLock<Vec<ControlGroup>> = LazyLock::new(|| control_groups(&read));
+    measure(&GROUPS, &read)
+}
+
+fn measure(groups: &[ControlGroup], read: Read<'_>) -> Option<RealMemory> {
+    let machine = read(Path::new("/proc/meminfo"));
+    let total = number_after(&machine, "MemTotal:")? * 1024;
+    let available_bytes = number_after(&machine, "MemAvailable:")? * 1024;
+    let mut least = RealMemory { limit_bytes: total, available_bytes };
+    for ControlGroup { folder, version } in groups {
+        let number = |file| read(&folder.join(file)).trim().parse::<u64>().ok();
+        // Without a limit, version 1 shows a huge number and version 2 the word `max`.
+        let Some(limit) = number(version.limit_file).filter(|limit| *limit < total) else { continue };
+        let details = read(&folder.join("memory.stat"));
+        let cached = version.cache_lines.iter().filter_map(|name| number_after(&details, name)).sum();
+        let used = number(version.usage_file).unwrap_or(0).saturating_sub(cached);
+        least.limit_bytes = least.limit_bytes.min(limit);
+        least.available_bytes = least.available_bytes.min(limit.saturating_sub(used));
+    }
+    Some(least)
+}
+
+/// The control group of this process, and those above it as far as they are visible.
+fn control_groups(read: Read<'_>) -> Vec<ControlGroup> {
+    let memberships = read(Path::new("/proc/self/cgroup"));
+    let mounts = read(Path::new("/proc/self/mountinfo"));
+    let mut groups = Vec::new();
+    for version in &VERSIONS {
+        let Some(own) = memberships.lines().find_map(|line| version.membership(line)) else { continue };
+        for (root, mount_point) in mounts.lines().filter_map(|line| version.mount(line)) {
+            let paths = own.strip_prefix(root).into_iter().flat_map(Path::ancestors);
+            groups.extend(paths.map(|path| ControlGroup { folder: mount_point.join(path), version }));
+        }
+    }
+    groups
+}
+
+impl Version {
+    /// The path in a line such as `4:memory:/docker/1f`.
+    fn membership<'a>(&self, line: &'a str) -> Option<&'a Path> {
+        let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
+        controllers.split(',').any(|name| name == self.controller).then(|| Path::new(path))
+    }
+
+    /// Which control group a line of `mountinfo` mounts, and where.
+    fn mount<'a>(&self, line: &'a str) -> Option<(&'a Path, &'a Path)> {
+        let (place, kind) = line.split_once(" - ")?;
+        let mut words = kind.split([' ', ',']);
+        let is_ours = words.next()? == self.file_system
+            && (self.controller.is_empty() || words.any(|option| option == self.controller));
+        let mut paths = place.split(' ').skip(3).map(Path::new);
+        is_ours.then_some((paths.next()?, paths.next()?))
+    }
+}
+
+/// The number in the line whose first word is `name`.
+pub(super) fn number_after(text: &str, name: &str) -> Option<u64> {
+    text.lines().find_map(|line| {
+        let mut words = line.split_whitespace();
+        if words.next()? == name { words.next()?.parse().ok() } else { None }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MACHINE: (&str, &str) = ("/proc/meminfo", "MemTotal:   1000 kB\nMemAvailable:    500 kB\n");
+
+    fn measured(files: &[(&str, &str)]) -> Option<(u64, u64)> {
+        let read = |path: &Path| {
+            let file = files.iter().find(|(name, _)| Path::new(name) == path);
+            file.map_or("", |(_, text)| text).to_owned()
+        };
+        measure(&control_groups(&read), &read).map(|memory| (memory.limit_bytes, memory.available_bytes))
+    }
+
+    #[test]
+    fn without_control_groups_the_machine_is_the_limit() {
+        assert_eq!(measured(&[MACHINE]), Some((1_024_000, 512_000)));
+        assert_eq!(measured(&[]), None);
+    }
+
+    #[test]
+    fn a_container_of_version_1_sees_its_own_group_at_the_mount_point() {
+        let with_limit = |limit| {
+            measured(&[
+                MACHINE,
+                ("/proc/self/cgroup", "5:cpu,cpuacct:/\n4:memory:/docker/1f\n0::/\n"),
+                ("/proc/self/mountinfo", "40 36 0:36 /docker/1f /cg/memory ro - cgroup cgroup rw,memory\n"),
+                ("/cg/memory/memory.limit_in_bytes", limit),
+                ("/cg/memory/memory.usage_in_bytes", "9000\n"),
+                (
+                    "/cg/memory/memory.stat",
+                    "active_file 1\ntotal_inactive_file 2000\ntotal_active_file 500\n",
+                ),
+            ])
+        };
+        assert_eq!(with_limit("10000\n"), Some((10_000, 3_500)));
+        assert_eq!(with_limit("9223372036854771712\n"), Some((1_024_000, 512_000)));
+    }
+
+    #[test]
+    fn in_version_2_a_full_parent_leaves_less_than_the_own_limit() {
+        let files = [
+            MACHINE,
+            ("/proc/self/cgroup", "0::/pods/pod/node\n"),
+            ("/proc/self/mountinfo", "30 23 0:26 / /cg rw shared:4 - cgroup2 cgroup2 rw,nsdelegate\n"),
+            ("/cg/pods/pod/node/memory.max", "10000\n"),
+            ("/cg/pods/pod/node/memory.current", "1000\n"),
+            ("/cg/pods/pod/memory.max", "max\n"),
+            ("/cg/pods/memory.max", "50000\n"),
+            ("/cg/pods/memory.current", "49000\n"),
+            ("/cg/pods/memory.stat", "inactive_file 300\nactive_file 200\n"),
+        ];
+        assert_eq!(measured(&files), Some((10_000, 1_500)));
+    }
+}
