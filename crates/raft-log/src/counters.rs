@@ -7,6 +7,7 @@ use rivermark_types::ShardId;
 
 pub const SYNC_BUCKETS: usize = 24;
 
+/// How long it took to make something durable.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SyncTimes {
     /// `buckets[n]` counts the syncs that took at least 2^(n-1) and less than 2^n microseconds. The last one
@@ -20,7 +21,7 @@ pub struct SyncTimes {
 }
 
 impl SyncTimes {
-    pub(crate) fn record(&mut self, duration: Duration) {
+    pub fn record(&mut self, duration: Duration) {
         let us = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         let bucket = (u64::BITS - us.leading_zeros()) as usize;
         self.buckets[bucket.min(SYNC_BUCKETS - 1)] += 1;
