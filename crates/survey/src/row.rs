@@ -1,0 +1,165 @@
+//! The rows of `/v1/streams` and `/v1/groups`. A figure that is unknown is `None`, never zero.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::text::{Id, Text};
+
+/// Some of the rows that match a request.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Listing<Row> {
+    /// The time on the node that answered, for calculating ages.
+    pub now: u64,
+    /// How many rows match, including those beyond the limit.
+    pub matched: u64,
+    /// The sums over all rows that match. A list of groups leaves the sums of streams at zero, and vice versa.
+    pub totals: Totals,
+    pub gaps: Vec<Gap>,
+    pub rows: Vec<Row>,
+}
+
+/// A shard whose leader did not answer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Gap {
+    pub shard: u32,
+    /// When the replica that answered instead applied its last change. `None`: the shard's rows are missing.
+    pub as_of: Option<u64>,
+    pub reason: String,
+}
+
+/// The body of every JSON answer whose status is not 200.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Refusal {
+    pub error: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct StreamRow {
+    pub stream: Text,
+    pub db: u8,
+    pub shard: u32,
+    pub entries: u64,
+    /// Memory on each replica, including groups.
+    pub bytes: u64,
+    /// How many entries were ever added.
+    pub added: u64,
+    pub added_per_second: Option<f64>,
+    pub last_id: Id,
+    pub last_added_at: Option<u64>,
+    pub groups: u64,
+    pub worst_group: Option<WorstGroup>,
+    /// Entries added per second in each minute of the last hour, oldest first. Only busy streams have a history.
+    pub history: Vec<f64>,
+}
+
+/// The group of a stream with the most urgent state, and among those with the largest backlog.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WorstGroup {
+    pub group: Text,
+    pub state: GroupState,
+    pub backlog: u64,
+}
+
+/// Ordered by urgency, from the lowest.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum GroupState {
+    /// Entries have waited for a day, in which no consumer was seen.
+    Abandoned,
+    #[default]
+    Ok,
+    /// Consumers work, but the backlog has grown for ten minutes.
+    Behind,
+    /// Entries wait, and nobody reads, claims or acknowledges any.
+    Stopped,
+    /// Entries were recently trimmed before the group got them.
+    Losing,
+}
+
+impl GroupState {
+    pub const ALL: [Self; 5] = [Self::Losing, Self::Stopped, Self::Behind, Self::Ok, Self::Abandoned];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Abandoned => "abandoned",
+            Self::Ok => "ok",
+            Self::Behind => "behind",
+            Self::Stopped => "stopped",
+            Self::Losing => "losing",
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct GroupRow {
+    pub stream: Text,
+    pub db: u8,
+    pub shard: u32,
+    pub group: Text,
+    pub state: GroupState,
+    /// Live entries after the group's cursor.
+    pub undelivered: u64,
+    pub pending: u64,
+    /// Pending entries that were delivered five times or more, or given up.
+    pub failed: u64,
+    /// Entries that the node has seen trimmed before the group got them. More may have gone between two walks.
+    pub lost: u64,
+    pub last_lost_at: Option<u64>,
+    pub last_delivered_id: Id,
+    /// When the oldest undelivered entry was added, if its id is a time.
+    pub oldest_undelivered_at: Option<u64>,
+    /// When the pending entry that has been idle longest was last delivered.
+    pub oldest_pending_at: Option<u64>,
+    /// The longest wait of any undelivered or pending entry. If ids are no times, the wait that the node has seen.
+    pub wait_ms: Option<u64>,
+    /// Since when undelivered entries have waited without any consumer making progress.
+    pub stalled_at: Option<u64>,
+    pub consumers: u64,
+    /// Consumers that were seen in the last five minutes.
+    pub consumers_alive: u64,
+    /// When the backlog will be gone, if it goes on shrinking as it does.
+    pub done_in_ms: Option<u64>,
+    /// The backlog in each minute of the last hour, oldest first. Only groups with a backlog have a history.
+    pub history: Vec<f64>,
+    /// The consumers with the most pending entries. Empty unless the request names the stream.
+    pub consumer_rows: Vec<ConsumerRow>,
+}
+
+impl GroupRow {
+    pub fn backlog(&self) -> u64 {
+        self.undelivered + self.pending
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConsumerRow {
+    pub consumer: Text,
+    pub pending: u64,
+    /// When the consumer last asked for entries.
+    pub seen_at: u64,
+    /// When it last got some.
+    pub active_at: Option<u64>,
+}
+
+/// Sums over rows. Abandoned groups count only in `groups`, so that they do not drown the others.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Totals {
+    pub streams: u64,
+    pub entries: u64,
+    pub bytes: u64,
+    pub added_per_second: Option<f64>,
+    /// The number of groups in each state that occurs.
+    pub groups: BTreeMap<GroupState, u64>,
+    pub undelivered: u64,
+    pub pending: u64,
+    pub failed: u64,
+    pub oldest_undelivered_at: Option<u64>,
+    pub oldest_pending_at: Option<u64>,
+}
+
+impl Totals {
+    pub fn groups_in(&self, state: GroupState) -> u64 {
+        self.groups.get(&state).copied().unwrap_or(0)
+    }
+}

@@ -1,0 +1,125 @@
+//! Users' bytes and entry ids, in forms that survive JSON.
+
+use std::fmt::{self, Write};
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use rivermark_types::{EntryId, TimeId};
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+/// Ids outside the years 2001 to 2286 are counters or finer clocks of their producers.
+const TIMES: std::ops::Range<u64> = 1_000_000_000_000..10_000_000_000_000;
+
+/// A name or a value: any bytes. JSON has it as a string if it is UTF-8, and otherwise as `{"base64": "…"}`.
+///
+/// `Display` escapes invalid bytes, control characters and characters that reorder the text around them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Text(pub Bytes);
+
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
+enum Json {
+    Plain(String),
+    Encoded { base64: String },
+}
+
+impl Text {
+    pub fn of(bytes: impl AsRef<[u8]>) -> Self {
+        Self(Bytes::copy_from_slice(bytes.as_ref()))
+    }
+
+    /// The text, if people can read it as it is. It may have several lines.
+    pub fn readable(&self) -> Option<&str> {
+        let text = str::from_utf8(&self.0).ok()?;
+        text.chars().all(|c| !c.is_control() || matches!(c, '\n' | '\r' | '\t')).then_some(text)
+    }
+}
+
+impl AsRef<[u8]> for Text {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl fmt::Display for Text {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for chunk in self.0.utf8_chunks() {
+            for c in chunk.valid().chars() {
+                if c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
+                    write!(f, "{}", c.encode_utf8(&mut [0; 4]).as_bytes().escape_ascii())?;
+                } else {
+                    f.write_char(c)?;
+                }
+            }
+            write!(f, "{}", chunk.invalid().escape_ascii())?;
+        }
+        Ok(())
+    }
+}
+
+impl Serialize for Text {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match str::from_utf8(&self.0) {
+            Ok(text) => serializer.serialize_str(text),
+            Err(_) => Json::Encoded { base64: BASE64_STANDARD.encode(&self.0) }.serialize(serializer),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Text {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Ok(Self(match Json::deserialize(deserializer)? {
+            Json::Plain(text) => text.into(),
+            Json::Encoded { base64 } => BASE64_STANDARD.decode(base64).map_err(D::Error::custom)?.into(),
+        }))
+    }
+}
+
+/// An entry id. JSON has it as a string, because many parsers round large numbers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Id(pub EntryId);
+
+impl Id {
+    /// When the entry was added, if its id is a time.
+    pub fn time(self) -> Option<u64> {
+        TIMES.contains(&self.0.ms).then_some(self.0.ms)
+    }
+
+    /// The first and the last id that an argument of XRANGE stands for: an id, a time, `-` or `+`.
+    ///
+    /// # Errors
+    /// The text is none of these.
+    pub fn span(text: &str) -> Result<(Self, Self), String> {
+        let typed = text.trim().trim_end_matches(" UTC").replacen(' ', "T", 1);
+        let bytes = typed.as_bytes();
+        let span = match bytes {
+            b"-" => Some((EntryId::MIN, EntryId::MIN)),
+            b"+" => Some((EntryId::MAX, EntryId::MAX)),
+            _ => EntryId::parse(bytes, 0).ok().zip(EntryId::parse(bytes, u64::MAX).ok()),
+        };
+        let span = span.or_else(|| TimeId::parse(bytes).map(|time| (time.first(), time.last())));
+        span.map(|(first, last)| (Self(first), Self(last))).ok_or_else(|| {
+            format!("`{text}` is neither an id such as 1770631200000-0 nor a time such as 2026-02-09T10:00")
+        })
+    }
+}
+
+impl fmt::Display for Id {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl Serialize for Id {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for Id {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        EntryId::parse(String::deserialize(deserializer)?.as_bytes(), 0).map(Self).map_err(D::Error::custom)
+    }
+}
