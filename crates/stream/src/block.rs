@@ -298,18 +298,14 @@ impl ReplySize for BlockEntry<'_> {
 impl<'a> BlockEntry<'a> {
     /// The value of the first pair with this field.
     pub fn value(&self, field: &[u8]) -> Option<&'a [u8]> {
-        let Some(names) = self.names else {
-            let mut pairs = FieldsIter::new(self.body, self.pairs);
-            return pairs.find(|(name, _)| *name == field).map(|(_, value)| value);
-        };
-        let mut body = self.body;
-        for (name, _) in FieldsIter::new(names, self.pairs) {
-            let value = take_bytes(&mut body)?;
-            if name == field {
-                return Some(value);
-            }
-        }
-        None
+        self.fields().find(|(name, _)| *name == field).map(|(_, value)| value)
+    }
+
+    pub fn fields(&self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
+        let (names, mut body) = (self.names, self.body);
+        FieldsIter::new(names.unwrap_or(body), self.pairs).map_while(move |(name, own)| {
+            Some((name, if names.is_some() { take_bytes(&mut body)? } else { own }))
+        })
     }
 
     pub fn copy_to(&self, out: &mut EntriesBuilder) {
