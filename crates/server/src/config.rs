@@ -25,7 +25,7 @@ use crate::logs;
 
 pub use self::addresses::InitialNode;
 pub use self::error::ConfigError;
-pub use self::kinds::{DebugAccess, LogFormat, Role, Secret};
+pub use self::kinds::{ConsoleMode, DebugAccess, LogFormat, Role, Secret};
 pub use self::live::Live;
 pub use self::node_setting::{NodeSetting, plain};
 pub use self::settings::{Config, SETTINGS};

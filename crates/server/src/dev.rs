@@ -286,6 +286,7 @@ fn configure(
         lease_reads: arguments.lease_reads,
         shutdown_ms_max: SHUTDOWN_MS_MAX,
         io_threads: threads_a_node(arguments.nodes),
+        metrics_streams: "*".to_owned(),
         log_level: arguments.log_level.clone(),
         ..Config::default()
     };

@@ -27,7 +27,7 @@ use crate::version::VERSION;
 const GATHER_MAX: Duration = Duration::from_secs(1);
 
 /// What this node says of itself, and what it learns by asking the other nodes.
-pub struct Survey {
+pub struct Lookout {
     config: Arc<Config>,
     cluster: Arc<ClusterView>,
     clients: Arc<Clients>,
@@ -38,7 +38,9 @@ pub struct Survey {
     routers: Routers,
 }
 
-impl Survey {
+pub type Survey = Lookout;
+
+impl Lookout {
     pub fn new(
         config: Arc<Config>,
         cluster: Arc<ClusterView>,

@@ -39,8 +39,8 @@ pub async fn serve(node: Arc<Node>, listener: AnyListener) -> io::Result<()> {
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics_text))
-        .route("/v1/status", get(async |State(node): State<Arc<Node>>| Json(node.survey.gather().await)))
-        .route("/v1/node", get(async |State(node): State<Arc<Node>>| Json(node.survey.of_itself())))
+        .route("/v1/status", get(async |State(node): State<Arc<Node>>| Json(node.lookout.gather().await)))
+        .route("/v1/node", get(async |State(node): State<Arc<Node>>| Json(node.lookout.of_itself())))
         .route("/v1/doctor", get(examined))
         .with_state(node);
     axum::serve(Incoming(listener), routes).with_graceful_shutdown(stopping.cancelled_owned()).await
@@ -71,7 +71,7 @@ impl axum::serve::Listener for Incoming {
 }
 
 async fn examined(State(node): State<Arc<Node>>) -> Json<DoctorReport> {
-    Json(doctor::examine(&node.cluster, &node.survey).await)
+    Json(doctor::examine(&node.cluster, &node.lookout).await)
 }
 
 async fn readyz(State(node): State<Arc<Node>>) -> impl IntoResponse {

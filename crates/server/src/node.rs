@@ -22,7 +22,7 @@ use crate::access::Access;
 use crate::clients::Clients;
 use crate::clock::unix_time;
 use crate::config::Config;
-use crate::gather::Survey;
+use crate::gather::Lookout;
 use crate::saves::Saves;
 use crate::shards::{ShardClients, ShardHost};
 
@@ -37,7 +37,8 @@ pub struct Node {
     pub lifetime: Arc<Lifetime>,
     pub memory: Arc<MemoryLimit>,
     pub saves: Arc<Saves>,
-    pub survey: Arc<Survey>,
+    pub lookout: Arc<Lookout>,
+    pub survey: Arc<Lookout>,
 }
 
 impl Node {
@@ -51,18 +52,20 @@ impl Node {
         let cluster = Arc::new(ClusterView::new(raft, config.retry_ms_max));
         let clients: Arc<Clients> = Arc::default();
         let lifetime: Arc<Lifetime> = Arc::default();
+        let lookout = Arc::new(Lookout::new(
+            Arc::clone(&config),
+            Arc::clone(&cluster),
+            Arc::clone(&clients),
+            lifetime.started,
+        ));
         Arc::new(Self {
             shards: Arc::new(Shards::new(shard_clients, host, cluster.watch_topology())),
             access: Arc::new(Access::new(Arc::clone(&config), Arc::clone(&cluster))),
             telemetry: Arc::new(Telemetry::new(Arc::clone(&config))),
             memory: Arc::new(MemoryLimit::new(Arc::clone(&config))),
             saves: Arc::new(Saves::new(unix_time().0)),
-            survey: Arc::new(Survey::new(
-                Arc::clone(&config),
-                Arc::clone(&cluster),
-                Arc::clone(&clients),
-                lifetime.started,
-            )),
+            survey: Arc::clone(&lookout),
+            lookout,
             config,
             cluster,
             clients,

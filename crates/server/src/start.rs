@@ -83,7 +83,7 @@ pub fn start_on(
         let port = PeerPort {
             cluster: Arc::clone(&node.cluster),
             shards: Arc::clone(&node.shards),
-            survey: Arc::clone(&node.survey),
+            survey: Arc::clone(&node.lookout),
             telemetry: Arc::clone(&node.telemetry),
             certificates: certificates.clone(),
             secret,
@@ -120,7 +120,7 @@ pub fn start_on(
 
 /// Starts the loops that run until the node stops.
 fn spawn_loops(node: &Node, services: &TaskTracker) {
-    let Node { cluster, shards, access, clients, telemetry, memory, survey, lifetime, .. } = node;
+    let Node { cluster, shards, access, clients, telemetry, memory, lookout, lifetime, .. } = node;
     let stopping = &lifetime.stopping;
     services.spawn(settings::follow(Arc::clone(cluster), Arc::clone(shards), stopping.clone()));
     services.spawn(retire_connections_of_deleted_users(
@@ -135,7 +135,7 @@ fn spawn_loops(node: &Node, services: &TaskTracker) {
         memory: Arc::clone(memory),
     };
     services.spawn(sampler.run(stopping.clone()));
-    services.spawn(Arc::clone(survey).run(stopping.clone()));
+    services.spawn(Arc::clone(lookout).run(stopping.clone()));
 }
 
 /// Runs a node until a signal, SHUTDOWN or a fatal error ends it.

@@ -192,6 +192,18 @@ pub enum DebugAccess {
     Yes,
 }
 
+/// What the page on the HTTP port offers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum ConsoleMode {
+    /// Views and changes.
+    Yes,
+    /// Views only.
+    ReadOnly,
+    /// Neither the page nor the JSON routes for streams, groups and entries.
+    No,
+}
+
 macro_rules! words {
     ($($type:ty),+) => {$(
         impl Kind for $type {
@@ -215,7 +227,7 @@ macro_rules! words {
         }
     )+};
 }
-words!(AuthClients, DebugAccess, LogFormat, Role);
+words!(AuthClients, ConsoleMode, DebugAccess, LogFormat, Role);
 
 #[cfg(test)]
 mod tests {

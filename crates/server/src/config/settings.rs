@@ -22,7 +22,7 @@ use std::path::PathBuf;
 use rivermark_types::limits;
 use serde::Serialize;
 
-use super::kinds::{DebugAccess, LogFormat, Role, Secret};
+use super::kinds::{ConsoleMode, DebugAccess, LogFormat, Role, Secret};
 use super::live::Live;
 use super::node_setting::{Kind, NodeSetting, settings};
 use super::{AuthClients, InitialNode};
@@ -84,7 +84,7 @@ settings! {
     "cluster-secret-optional" cluster_secret_optional: bool = false;
     /// The address that other nodes connect to.
     "rpc-address" rpc_address: SocketAddr = SocketAddr::new(LOOPBACK, 16379), flag("IP:PORT");
-    /// The address for health checks, metrics and status.
+    /// The address for the console, health checks, metrics and status.
     "http-address" http_address: SocketAddr = SocketAddr::new(LOOPBACK, 8379), flag("IP:PORT");
 
     ["The addresses to give to others, if they differ: behind NAT, in containers, or with 0.0.0.0"]
@@ -160,6 +160,20 @@ settings! {
     "timeout" timeout: Live<u64> = Live::new(0), live_max(i32::MAX as u64);
     /// The time between TCP keepalive probes to clients, in seconds; 0: no probes.
     "tcp-keepalive" tcp_keepalive: u64 = 300;
+
+    ["The console and the metrics"]
+    /// Whether the HTTP port serves the console, a page that shows the cluster and its streams.
+    /// "read-only" refuses all changes. "no" also turns off the routes that `rivermark streams`, `groups`, `peek` and
+    /// `top` use.
+    "console" console: ConsoleMode = ConsoleMode::Yes, flag("WHETHER");
+    /// Whether other machines may use the console as the user "default" while that user needs no password.
+    /// Set it only if something else guards the HTTP port, such as a container that publishes it on loopback.
+    "console-open" console_open: bool = false, flag("BOOL");
+    /// The streams that get metrics of their own, as patterns separated by spaces; empty: none.
+    /// `/metrics` needs no login, so anybody who reaches it can read the names of these streams and their groups.
+    "metrics-streams" metrics_streams: String = String::new(), flag("PATTERNS");
+    /// The maximum number of streams and groups with metrics of their own on this node.
+    "metrics-rows-max" metrics_rows_max: usize = 2_000;
 
     ["Logs and diagnosis"]
     /// The slow log (SLOWLOG) records commands that took at least this many microseconds.
