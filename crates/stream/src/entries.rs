@@ -297,7 +297,7 @@ impl EntryLog {
     }
 
     /// Blocks that may hold ids from `start` to `end`.
-    fn blocks_of<'a>(
+    pub fn blocks_of<'a>(
         &'a self,
         start: &'a EntryId,
         end: &'a EntryId,
