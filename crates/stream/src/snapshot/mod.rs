@@ -11,15 +11,15 @@
 //!
 //! [`limits::SNAPSHOT_CHUNK_BYTES_MAX`]: rivermark_types::limits::SNAPSHOT_CHUNK_BYTES_MAX
 
-mod chunks;
+pub(crate) mod chunks;
 #[cfg(test)]
 mod damage;
 mod dump;
 mod foreign;
-mod image;
-mod record;
-mod restore;
-mod stream_restore;
+pub(crate) mod image;
+pub(crate) mod record;
+pub(crate) mod restore;
+pub(crate) mod stream_restore;
 
 pub use chunks::Chunks;
 pub(crate) use dump::{dump, undump};

@@ -21,12 +21,24 @@ const CONSUMER_NUMBERS_MAX: u64 = 1 << 48;
 
 /// The stream whose records are currently being read.
 #[derive(Debug, Default)]
-pub(super) struct StreamRestore {
+pub(crate) struct StreamRestore {
     stream: Option<(StreamKey, Stream)>,
     group: Option<(GroupName, Group)>,
 }
 
 impl StreamRestore {
+    /// Goes on with a stream that [`Self::pause`] returned. Groups come in the order of their names, so the last one is open.
+    pub fn resume(key: StreamKey, mut stream: Stream) -> Self {
+        let group = stream.groups.pop_last().map(|(name, group)| (name, Arc::unwrap_or_clone(group)));
+        Self { stream: Some((key, stream)), group }
+    }
+
+    /// Returns the stream as far as its records have come.
+    pub fn pause(mut self) -> Result<Option<(StreamKey, Stream)>, RestoreError> {
+        self.stream.iter_mut().for_each(|(_, stream)| stream.refresh_first_id());
+        self.close()
+    }
+
     /// Takes a record with this tag. The first record must be the stream's own, and the previous stream must
     /// have been closed.
     pub fn take(&mut self, kind: u8, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
