@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use rivermark_types::{NodeId, ShardId};
+use rivermark_types::{NodeId, ShardId, UnixMillis};
 
 use crate::settings::{Setting, SettingError};
 use crate::topology::{Node, NodeState};
@@ -18,6 +18,8 @@ pub enum Command {
     /// Creates the cluster. The first one wins: later ones are rejected, or change nothing if they have the
     /// cluster's id.
     Bootstrap(Bootstrap),
+    /// Like [`Command::Bootstrap`], for a cluster that has this [version](crate::Topology::version) from the start.
+    BootstrapAt { bootstrap: Bootstrap, version: u32 },
     /// Adds a new node. It holds no replicas until [`Command::SetReplicas`] assigns it some.
     AddNode(Node),
     /// Changes the addresses of a known node.
@@ -41,6 +43,14 @@ pub enum Command {
     SetUser(SetUser),
     /// Removes these users. Names of unknown users are ignored. `default` cannot be removed.
     RemoveUsers(BTreeSet<Bytes>),
+    /// Raises the cluster's [version](crate::Topology::version).
+    RaiseVersion {
+        version: u32,
+        /// The nodes that have said that they speak it. The command is rejected if the cluster has any other.
+        speakers: BTreeSet<NodeId>,
+    },
+    /// Records that a backup of the state at this time is complete. Needs version 2.
+    RecordBackup(UnixMillis),
 }
 
 impl Command {

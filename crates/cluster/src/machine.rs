@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rivermark_types::limits::{NODES_MAX, SHARD_REPLICAS_MAX, SHARDS_MAX};
-use rivermark_types::{NodeId, ShardId};
+use rivermark_types::{NodeId, ShardId, UnixMillis};
 
 use crate::address;
 use crate::assignment::{assign_replicas, assign_slots};
@@ -21,7 +21,7 @@ use crate::encoding;
 use crate::outcome::{Outcome, Rejection};
 use crate::settings::Setting;
 use crate::slots::SlotRanges;
-use crate::topology::{Node, NodeState, Shard, Topology};
+use crate::topology::{FIRST_VERSION, Node, NodeState, Shard, Topology};
 use crate::users::{DEFAULT_USER, UserRecord};
 
 const DIGEST: crc::Crc<u64> = crc::Crc::<u64>::new(&crc::CRC_64_XZ);
@@ -87,14 +87,10 @@ impl Machine {
     }
 
     fn transition(&mut self, command: &Command) -> Result<Change, Rejection> {
-        if let Command::Bootstrap(bootstrap) = command {
-            return self.bootstrap(bootstrap);
-        }
-        if self.topology.cluster_id.is_none() {
-            return Err(Rejection::NotBootstrapped);
-        }
         match command {
-            Command::Bootstrap(_) => unreachable!("handled above"),
+            Command::Bootstrap(bootstrap) => self.bootstrap(bootstrap, FIRST_VERSION),
+            Command::BootstrapAt { bootstrap, version } => self.bootstrap(bootstrap, *version),
+            _ if self.topology.cluster_id.is_none() => Err(Rejection::NotBootstrapped),
             Command::AddNode(node) => self.add_node(node),
             Command::UpdateNode(update) => self.update_node(update),
             Command::SetNodeState { node, state } => self.set_node_state(*node, *state),
@@ -104,16 +100,19 @@ impl Machine {
             Command::SetSettings(values) => self.set_settings(values),
             Command::SetUser(set) => self.set_user(set),
             Command::RemoveUsers(names) => self.remove_users(names),
+            Command::RaiseVersion { version, speakers } => self.raise_version(*version, speakers),
+            Command::RecordBackup(time) => Ok(self.record_backup(*time)),
         }
     }
 
-    fn bootstrap(&mut self, bootstrap: &Bootstrap) -> Result<Change, Rejection> {
+    fn bootstrap(&mut self, bootstrap: &Bootstrap, version: u32) -> Result<Change, Rejection> {
         match self.topology.cluster_id {
             Some(cluster_id) if cluster_id == bootstrap.cluster_id => return Ok(Change::None),
             Some(cluster_id) => return Err(Rejection::AlreadyBootstrapped { cluster_id }),
             None => {}
         }
-        self.topology = Arc::new(initial_topology(bootstrap)?);
+        self.topology =
+            Arc::new(Topology { version: version.max(FIRST_VERSION), ..initial_topology(bootstrap)? });
         Ok(Change::Made)
     }
 
@@ -258,6 +257,25 @@ impl Machine {
         users.version = self.topology.epoch + 1;
         self.change().users = Arc::new(users);
         Ok(Change::Made)
+    }
+
+    fn raise_version(&mut self, version: u32, speakers: &BTreeSet<NodeId>) -> Result<Change, Rejection> {
+        if version <= self.topology.version {
+            return Ok(Change::None);
+        }
+        if let Some(&node) = self.topology.nodes.keys().find(|node| !speakers.contains(node)) {
+            return Err(Rejection::VersionUnknown { node });
+        }
+        self.change().version = version;
+        Ok(Change::Made)
+    }
+
+    fn record_backup(&mut self, time: UnixMillis) -> Change {
+        if self.topology.last_backup >= Some(time) {
+            return Change::None;
+        }
+        self.change().last_backup = Some(time);
+        Change::Made
     }
 
     fn known_node(&self, node: NodeId) -> Result<&Node, Rejection> {

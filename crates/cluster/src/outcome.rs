@@ -82,6 +82,9 @@ pub enum Rejection {
     UsersTooLarge,
     #[error("the default user cannot be removed")]
     DefaultUserStays,
+    /// The node was added after the proposer had asked the nodes which version they speak.
+    #[error("node {node} has not said yet which release it runs: try again")]
+    VersionUnknown { node: NodeId },
 }
 
 impl Outcome {

@@ -3,11 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use rivermark_types::{NodeId, SLOT_COUNT, ShardId, Slot};
+use rivermark_types::{NodeId, SLOT_COUNT, ShardId, Slot, UnixMillis};
 
 use crate::settings::ClusterSettings;
 use crate::slots::{SlotRange, SlotRanges};
 use crate::users::Users;
+
+/// The [version](Topology::version) of a cluster that has never recorded one. Nodes of every release can be its members.
+pub const FIRST_VERSION: u32 = 1;
 
 /// A member of the cluster: one server process.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -66,6 +69,8 @@ pub struct Topology {
     /// Shared between topologies with the same users.
     pub(crate) users: Arc<Users>,
     pub(crate) owners: SlotOwners,
+    pub(crate) version: u32,
+    pub(crate) last_backup: Option<UnixMillis>,
 }
 
 impl Default for Topology {
@@ -80,6 +85,8 @@ impl Default for Topology {
             settings: ClusterSettings::default(),
             users: Arc::default(),
             owners: SlotOwners::none(),
+            version: FIRST_VERSION,
+            last_backup: None,
         }
     }
 }
@@ -93,6 +100,22 @@ impl Topology {
     /// Chosen at Bootstrap and never changed. `None` before that.
     pub fn cluster_id(&self) -> Option<u128> {
         self.cluster_id
+    }
+
+    /// The version that every node speaks, including those that are down. A command of a later version must not enter
+    /// any log. It never decreases.
+    pub fn version(&self) -> u32 {
+        self.version
+    }
+
+    /// Whether a node that speaks this version can be a member. Nodes of the first release do not say, which counts as zero.
+    pub fn admits(&self, speaks: u32) -> bool {
+        speaks.max(FIRST_VERSION) >= self.version
+    }
+
+    /// The moment that the latest complete backup shows.
+    pub fn last_backup(&self) -> Option<UnixMillis> {
+        self.last_backup
     }
 
     pub fn nodes(&self) -> &BTreeMap<NodeId, Node> {

@@ -127,6 +127,9 @@ pub enum FatalError {
     /// The data folder belongs to another cluster than the peers, or its identity cannot be written.
     #[error("{0}")]
     Identity(String),
+    /// The cluster has a version that this node does not speak.
+    #[error("{0}")]
+    Outdated(String),
     #[error("replica of shard {shard}: {source}")]
     Replica { shard: ShardId, source: ReplicaError },
 }

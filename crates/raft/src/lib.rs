@@ -12,6 +12,7 @@
 //!     ended.
 //!   * `joining.rs` takes new replicas into their shards. `scrub.rs` looks for damage, `audit.rs` compares replicas, and
 //!     `heal.rs` makes damaged ones begin anew.
+//!   * `version.rs` switches on what earlier releases do not understand.
 //! * [`replica`]: one shard on this node. Writes go through `propose.rs` and `apply.rs`, linearizable reads through `read.rs` and
 //!   `confirm.rs`. `members.rs` decides who holds the shard, `memory.rs` finds replicas whose data folder was restored from a
 //!   copy, `snapshot_keeper.rs` keeps the log short, and `network.rs` talks to the other replicas.

@@ -45,6 +45,7 @@ pub(crate) mod succession;
 #[cfg(test)]
 mod tests;
 pub(crate) mod updates;
+pub(crate) mod version;
 
 use std::any::Any;
 use std::sync::Arc;
@@ -272,6 +273,7 @@ impl RaftNode {
     fn reconciler(&self, follower: Arc<Follower>, hosting: Option<Hosting>) -> Reconciler {
         let announcer = Announcer {
             node: self.options.node_id,
+            view: Arc::clone(&self.view),
             initial: Arc::clone(&self.initial),
             clocks: Arc::clone(&self.clocks),
             hosted: Arc::clone(&self.hosted),

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail};
 use rivermark_cluster::placement::{self, Move};
 use rivermark_cluster::{Command, Node, NodeState};
 use rivermark_raft::{Dialer, Operator, TcpDialer};
@@ -75,11 +75,16 @@ impl Operation {
             bail!("{address} is a router: routers need not be added");
         }
         let (id, node) = (NodeId::new(node.id), as_member(node));
-        if let Err(reason) = self.operator.greet(&node).await {
-            bail!(
+        let speaks = self.operator.greet(&node).await.map_err(|reason| {
+            anyhow!(
                 "node {id} cannot be spoken to as a node, at {}: {reason}. It was not added: give it the `cluster-secret`, or \
                  `tls-cluster` and a certificate, that the other nodes have, and name a configuration with them by `--config`",
                 node.rpc_address
+            )
+        })?;
+        if !self.operator.topology().await?.admits(speaks) {
+            bail!(
+                "node {id} was not added: the cluster uses features of a later release. Upgrade the node first"
             );
         }
         if self.operator.propose(&Command::AddNode(node)).await? {

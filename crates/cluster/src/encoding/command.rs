@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use rivermark_types::{NodeId, ShardId};
+use rivermark_types::{NodeId, ShardId, UnixMillis};
 
 use super::topology::{
     read_node, read_setting_pair, state_number, state_of_number, write_node, write_setting,
@@ -46,6 +46,15 @@ impl Command {
             Self::MarkFounded(shards) => {
                 writer.message(11, |w| shards.iter().for_each(|shard| w.number(1, u64::from(shard.get()))));
             }
+            Self::BootstrapAt { bootstrap, version } => writer.message(12, |w| {
+                w.message(1, |w| write_bootstrap(w, bootstrap));
+                w.number(2, u64::from(*version));
+            }),
+            Self::RaiseVersion { version, speakers } => writer.message(13, |w| {
+                w.number(1, u64::from(*version));
+                speakers.iter().for_each(|node| w.number(2, node.get()));
+            }),
+            Self::RecordBackup(time) => writer.message(14, |w| w.number(1, time.get())),
         }
         writer.into_bytes()
     }
@@ -73,6 +82,9 @@ impl Command {
             9 => read_set_user(message),
             10 => read_remove_users(message),
             11 => read_mark_founded(message),
+            12 => read_bootstrap_at(message),
+            13 => read_raise_version(message),
+            14 => read_record_backup(message),
             _ => Err(DecodeError::Unknown { what: "command", number: tag }),
         }
     }
@@ -235,22 +247,63 @@ fn read_mark_founded(mut reader: Reader<'_>) -> Result<Command, DecodeError> {
     Ok(Command::MarkFounded(shards))
 }
 
+fn read_bootstrap_at(mut reader: Reader<'_>) -> Result<Command, DecodeError> {
+    let (mut bootstrap, mut version) = (None, None);
+    while let Some((tag, field)) = reader.next()? {
+        match tag {
+            1 => bootstrap = Some(read_bootstrap(field.message()?)?),
+            2 => version = Some(field.narrow()?),
+            _ => reader.unknown("bootstrap field", tag)?,
+        }
+    }
+    Ok(Command::BootstrapAt {
+        bootstrap: bootstrap.ok_or(DecodeError::Missing("bootstrap"))?,
+        version: version.ok_or(DecodeError::Missing("version"))?,
+    })
+}
+
+fn read_raise_version(mut reader: Reader<'_>) -> Result<Command, DecodeError> {
+    let (mut version, mut speakers) = (None, BTreeSet::new());
+    while let Some((tag, field)) = reader.next()? {
+        match tag {
+            1 => version = Some(field.narrow()?),
+            2 => {
+                speakers.insert(NodeId::new(field.number()?));
+            }
+            _ => reader.unknown("version field", tag)?,
+        }
+    }
+    Ok(Command::RaiseVersion { version: version.ok_or(DecodeError::Missing("version"))?, speakers })
+}
+
+fn read_record_backup(mut reader: Reader<'_>) -> Result<Command, DecodeError> {
+    let mut time = None;
+    while let Some((tag, field)) = reader.next()? {
+        match tag {
+            1 => time = Some(UnixMillis::new(field.number()?)),
+            _ => reader.unknown("backup field", tag)?,
+        }
+    }
+    time.map(Command::RecordBackup).ok_or(DecodeError::Missing("time of the backup"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     /// A replica stops at a command or setting that it does not know. So if you add one, raise `SPOKEN` in
-    /// crates/raft/src/node/node_news.rs, make the leader reject it until all nodes speak that version, and
+    /// crates/raft/src/node/node_news.rs, require that version of the cluster before proposing it, and
     /// list it here.
     #[test]
-    fn replicas_of_the_first_release_know_all_commands_and_settings() {
+    fn every_command_and_setting_belongs_to_a_version() {
         let is_known = |tag: &u64| {
             let mut writer = Writer::new();
             writer.message(*tag, |_| {});
             let unknown = DecodeError::Unknown { what: "command", number: *tag };
             Command::decode(&writer.into_bytes()) != Err(unknown)
         };
-        assert_eq!((1..100).filter(is_known).collect::<Vec<_>>(), [1, 2, 3, 4, 5, 6, 8, 9, 10, 11]);
+        let versions: [&[u64]; 2] = [&[1, 2, 3, 4, 5, 6, 8, 9, 10, 11], &[12, 13, 14]];
+        assert_eq!((1..100).filter(is_known).collect::<Vec<_>>(), versions.concat());
         assert_eq!(Setting::ALL.len(), 5);
     }
 }

@@ -73,6 +73,7 @@ fn write_rejection(writer: &mut Writer, rejection: &Rejection) {
         Rejection::UserTooLarge => kind(19),
         Rejection::UsersTooLarge => kind(20),
         Rejection::DefaultUserStays => kind(21),
+        Rejection::VersionUnknown { node } => of_node(writer, 22, *node),
     }
 }
 
@@ -123,6 +124,7 @@ fn read_rejection(mut reader: Reader<'_>) -> Result<Rejection, DecodeError> {
         19 => Rejection::UserTooLarge,
         20 => Rejection::UsersTooLarge,
         21 => Rejection::DefaultUserStays,
+        22 => Rejection::VersionUnknown { node: node()? },
         number => return Err(DecodeError::Unknown { what: "rejection", number }),
     })
 }

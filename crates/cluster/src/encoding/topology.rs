@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rivermark_types::{NodeId, ShardId};
+use rivermark_types::{NodeId, ShardId, UnixMillis};
 
 use super::user;
 use crate::codec::{DecodeError, Reader, UnknownFields, Writer};
 use crate::invariants;
 use crate::settings::Setting;
 use crate::slots::{SlotRange, SlotRanges};
-use crate::topology::{Node, NodeState, Shard, Topology};
+use crate::topology::{FIRST_VERSION, Node, NodeState, Shard, Topology};
 use crate::users::Users;
 
 impl Topology {
@@ -48,6 +48,12 @@ pub(super) fn write(writer: &mut Writer, topology: &Topology) {
         writer.number(6, node.get());
     }
     user::write_users(writer, &topology.users);
+    if topology.version != FIRST_VERSION {
+        writer.number(9, u64::from(topology.version));
+    }
+    if let Some(time) = topology.last_backup {
+        writer.number(10, time.get());
+    }
 }
 
 pub(super) fn read(mut reader: Reader<'_>) -> Result<Topology, DecodeError> {
@@ -77,6 +83,8 @@ pub(super) fn read(mut reader: Reader<'_>) -> Result<Topology, DecodeError> {
                 users.records.insert(name, Arc::new(record));
             }
             8 => users.version = field.number()?,
+            9 => topology.version = field.narrow()?,
+            10 => topology.last_backup = Some(UnixMillis::new(field.number()?)),
             _ => reader.unknown("topology field", tag)?,
         }
     }

@@ -15,6 +15,7 @@ fn rejections() -> Vec<Rejection> {
     let (node, shard) = (NodeId::new(7), ShardId::new(9));
     vec![
         Rejection::NotBootstrapped,
+        Rejection::VersionUnknown { node },
         Rejection::AlreadyBootstrapped { cluster_id: u128::MAX - 5 },
         Rejection::NodeCount,
         Rejection::ShardCount,

@@ -8,7 +8,7 @@ use rivermark_cluster::users::{
     PayloadChecks, Selector, User,
 };
 use rivermark_cluster::{Command, Machine, Node, NodeState, Setting};
-use rivermark_types::{NodeId, ShardId};
+use rivermark_types::{NodeId, ShardId, UnixMillis};
 
 pub(crate) fn node(id: u64) -> Node {
     Node {
@@ -28,6 +28,11 @@ pub(crate) fn bootstrap(nodes: u64, shards: u32, replication: u32) -> Command {
         shards,
         replication,
     })
+}
+
+/// Says that the first `nodes` nodes speak the version.
+pub(crate) fn raise_version(version: u32, nodes: u64) -> Command {
+    Command::RaiseVersion { version, speakers: (1..=nodes).map(NodeId::new).collect() }
 }
 
 /// A bootstrapped machine.
@@ -68,8 +73,12 @@ fn any_node() -> impl Strategy<Value = Node> {
 
 fn any_bootstrap() -> impl Strategy<Value = Command> {
     let fields = (0u128..3, prop::collection::vec(any_node(), 0..6), 0u32..7, 0u32..5);
-    fields.prop_map(|(cluster_id, nodes, shards, replication)| {
-        Command::Bootstrap(Bootstrap { cluster_id, nodes, shards, replication })
+    (fields, prop::option::of(0u32..4)).prop_map(|((cluster_id, nodes, shards, replication), version)| {
+        let bootstrap = Bootstrap { cluster_id, nodes, shards, replication };
+        match version {
+            Some(version) => Command::BootstrapAt { bootstrap, version },
+            None => Command::Bootstrap(bootstrap),
+        }
     })
 }
 
@@ -147,6 +156,8 @@ pub(crate) fn command() -> impl Strategy<Value = Command> {
         4 => (user_name(), 0u64..8, user())
             .prop_map(|(name, replaces, user)| Command::SetUser(SetUser { name, replaces, user })),
         1 => prop::collection::btree_set(user_name(), 0..3).prop_map(Command::RemoveUsers),
+        1 => (0u32..4, 0u64..=8).prop_map(|(version, nodes)| raise_version(version, nodes)),
+        1 => (0u64..4).prop_map(|ms| Command::RecordBackup(UnixMillis::new(ms))),
     ]
 }
 

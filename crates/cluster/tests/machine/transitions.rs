@@ -8,9 +8,9 @@ use rivermark_cluster::{
     Command, Machine, Node, NodeState, Outcome, Rejection, Setting, Topology, invariants,
 };
 use rivermark_types::limits::{NODES_MAX, SHARDS_MAX};
-use rivermark_types::{NodeId, ShardId, Slot};
+use rivermark_types::{NodeId, ShardId, Slot, UnixMillis};
 
-use crate::strategies::{bootstrap, commands, machine, node};
+use crate::strategies::{bootstrap, commands, machine, node, raise_version};
 
 fn ids(raw: &[u64]) -> Vec<NodeId> {
     raw.iter().copied().map(NodeId::new).collect()
@@ -73,6 +73,26 @@ fn bootstrap_happens_once() {
     let other =
         Command::Bootstrap(Bootstrap { cluster_id: 7, nodes: vec![node(9)], shards: 1, replication: 1 });
     check(&mut machine, &other, Err(Rejection::AlreadyBootstrapped { cluster_id: 0x5eed }));
+}
+
+#[test]
+fn the_version_rises_only_if_every_node_speaks_it_and_never_falls() {
+    let mut machine = machine(3, 1, 3);
+    assert!(machine.topology().admits(0));
+    check(&mut machine, &raise_version(2, 2), Err(Rejection::VersionUnknown { node: NodeId::new(3) }));
+    check(&mut machine, &raise_version(2, 3), Ok(Change::Made));
+    check(&mut machine, &raise_version(2, 0), Ok(Change::None));
+    check(&mut machine, &raise_version(1, 3), Ok(Change::None));
+    assert_eq!([0, 1, 2, 3].map(|speaks| machine.topology().admits(speaks)), [false, false, true, true]);
+}
+
+#[test]
+fn a_slow_backup_does_not_hide_a_later_one() {
+    let mut machine = machine(1, 1, 1);
+    assert_eq!(machine.topology().last_backup(), None);
+    check(&mut machine, &Command::RecordBackup(UnixMillis::new(9)), Ok(Change::Made));
+    check(&mut machine, &Command::RecordBackup(UnixMillis::new(8)), Ok(Change::None));
+    assert_eq!(machine.topology().last_backup(), Some(UnixMillis::new(9)));
 }
 
 #[test]

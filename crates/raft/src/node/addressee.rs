@@ -11,6 +11,7 @@ use rivermark_wire::raft as wire;
 use tonic::Status;
 
 use crate::mutants::{self, Mutant};
+use crate::node::cluster_view::ClusterView;
 use crate::node::data_folder::DataFolder;
 use crate::node::hosted::HostedReplicas;
 use crate::replica::Replica;
@@ -20,6 +21,7 @@ pub(crate) struct Addressees {
     pub(crate) node: NodeId,
     /// The low half of the cluster's id; zero until the cluster is known.
     pub(crate) cluster: Arc<AtomicU64>,
+    pub(crate) view: Arc<ClusterView>,
     pub(crate) folder: Arc<DataFolder>,
     pub(crate) hosted: Arc<HostedReplicas>,
 }
@@ -42,6 +44,7 @@ impl Addressees {
             };
             return Err(Status::failed_precondition(what));
         }
+        self.view.admit(NodeId::new(target.from_node)).map_err(Status::failed_precondition)?;
         Ok(ShardId::new(target.shard))
     }
 

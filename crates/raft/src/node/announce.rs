@@ -7,18 +7,22 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rivermark_cluster::command::{Bootstrap, UpdateNode};
+use rivermark_cluster::topology::FIRST_VERSION;
 use rivermark_cluster::{Command, Machine, Topology};
 use rivermark_types::{NodeId, ShardId, UnixMillis};
 
 use crate::clocks::Clocks;
+use crate::node::cluster_view::ClusterView;
 use crate::node::hosted::HostedReplicas;
 use crate::node::metadata::MetadataProposer;
+use crate::node::node_news::SPOKEN;
 use crate::node::options::InitialCluster;
 
 pub(crate) struct Announcer {
     pub(crate) node: NodeId,
     pub(crate) initial: Arc<InitialCluster>,
     pub(crate) clocks: Arc<Clocks>,
+    pub(crate) view: Arc<ClusterView>,
     pub(crate) hosted: Arc<HostedReplicas>,
     pub(crate) metadata: Arc<MetadataProposer>,
 }
@@ -41,7 +45,13 @@ impl Announcer {
         }
         let InitialCluster { nodes, shards, replication } = (*self.initial).clone();
         let cluster_id = new_cluster_id(self.node, &self.initial, self.clocks.now());
-        let command = Command::Bootstrap(Bootstrap { cluster_id, nodes, shards, replication });
+        // The node that decided on the founding has heard all the others, and none of them speaks less than it does.
+        let version = nodes.iter().filter_map(|node| self.view.peers.speaks(node.id)).fold(SPOKEN, u32::min);
+        let bootstrap = Bootstrap { cluster_id, nodes, shards, replication };
+        let command = match version {
+            ..=FIRST_VERSION => Command::Bootstrap(bootstrap),
+            _ => Command::BootstrapAt { bootstrap, version },
+        };
         match self.metadata.propose_here(&command).await {
             Ok(outcome) => tracing::info!(?outcome, "bootstrap"),
             Err(error) => tracing::warn!(%error, "bootstrap, trying again"),

@@ -9,6 +9,7 @@ use rivermark_types::{NodeId, ShardId};
 use tokio::sync::{SetOnce, watch};
 
 use crate::node::leaders::Leaders;
+use crate::node::node_news::too_early;
 use crate::node::peer_states::PeerStates;
 use crate::replica::convert::low_half;
 
@@ -56,6 +57,14 @@ impl ClusterView {
         self.topology.borrow().replicas(shard).to_vec()
     }
 
+    /// Checks that a peer has not said that it speaks less than the cluster requires.
+    pub(crate) fn admit(&self, peer: NodeId) -> Result<(), String> {
+        match self.peers.speaks(peer) {
+            Some(speaks) if !self.topology.borrow().admits(speaks) => Err(too_early(peer)),
+            _ => Ok(()),
+        }
+    }
+
     /// Takes over a topology if it is newer than the one known, and of the same cluster.
     pub(crate) fn publish(&self, topology: Arc<Topology>) {
         let Some(id) = topology.cluster_id() else { return };
@@ -68,7 +77,9 @@ impl ClusterView {
         }
         self.id.store(low_half(id), Ordering::Relaxed);
         self.topology.send_if_modified(|known| {
-            let is_newer = known.cluster_id().is_none() || topology.epoch() > known.epoch();
+            // A node of an earlier release passes topologies on without their version.
+            let age = |topology: &Topology| (topology.version(), topology.epoch());
+            let is_newer = known.cluster_id().is_none() || age(&topology) > age(known);
             if is_newer {
                 *known = topology;
             }

@@ -123,9 +123,17 @@ impl Follower {
         let request = wire::WatchTopologyRequest { from_node: self.node.get() };
         let mut client = RaftClient::new(channel).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
         let mut updates = client.watch_topology(request).await?.into_inner();
+        let mut is_refused = false;
         while let Some(update) = updates.message().await? {
             // The news come before the topology, because a node that hears of its cluster must not found another one.
             self.view.peers.hear_news(peer, NodeNews::from_wire(&update));
+            if let Err(reason) = self.view.admit(peer) {
+                if !std::mem::replace(&mut is_refused, true) {
+                    tracing::error!(%peer, "refused the node: {reason}");
+                }
+                self.view.peers.set_up(peer, false);
+                continue;
+            }
             let epoch = take_topology(&self.view, peer, &update.topology);
             // The epoch is recorded before the peer counts as up. Otherwise somebody could rely on what the peer knew before it
             // restarted.

@@ -14,7 +14,7 @@ use rivermark_types::{NodeId, ShardId};
 
 use crate::error::{FatalError, ReplicaError};
 use crate::node::data_folder::DataFolder;
-use crate::node::node_news::NodeNews;
+use crate::node::node_news::{NodeNews, SPOKEN, upgrade_it};
 use crate::node::options::InitialCluster;
 use crate::node::peer_states::PeerStates;
 use crate::node::starter::Starter;
@@ -40,7 +40,7 @@ fn decide(
     let folder_of = |node: &NodeId| match told.get(node) {
         _ if *node == own => Ok(folder),
         None => Err(format!("node {node} has not answered yet")),
-        Some(NodeNews { speaks: 0, .. }) => Err(format!("node {node} runs an earlier release: upgrade it")),
+        Some(NodeNews { speaks: ..SPOKEN, .. }) => Err(upgrade_it(*node)),
         Some(NodeNews { holds_nothing, .. }) => {
             holds_nothing.ok_or_else(|| format!("node {node} holds data, and its cluster has no leader yet"))
         }
@@ -145,7 +145,7 @@ mod tests {
     /// answer.
     fn decide_on(own: u64, folder: u64, told: &str) -> Decision {
         let numbers = |text: &str| text.split(',').map(|part| part.parse().expect("a folder")).collect();
-        let known = || NodeNews { speaks: 1, ..NodeNews::default() };
+        let known = || NodeNews { speaks: SPOKEN, ..NodeNews::default() };
         let news = |word: &str| match word.split_at(1) {
             ("-", _) => None,
             ("o", _) => Some(NodeNews::default()),

@@ -1,5 +1,6 @@
 //! What nodes tell each other about themselves and their data folders.
 
+use rivermark_types::NodeId;
 use rivermark_wire::raft as wire;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,9 +17,20 @@ pub(crate) struct NodeNews {
     pub(crate) yields: bool,
 }
 
-/// The version of what nodes of this release can tell each other. Version 1 added numbers of replicas. Raise it with every new
-/// message, command or setting that earlier releases do not understand, and with every change to the digests of machines.
-pub(crate) const SPOKEN: u32 = 1;
+/// The version of what nodes of this release can tell each other. Version 1 added numbers of replicas, and version 2 added
+/// backups and changes that span shards. Raise it with every new message, command or setting that earlier releases do not
+/// understand, and with every change to the digests of machines.
+pub(crate) const SPOKEN: u32 = 2;
+
+/// Tells people that a node speaks too early a version.
+pub(crate) fn upgrade_it(node: NodeId) -> String {
+    format!("node {node} runs an earlier release: upgrade it")
+}
+
+/// Tells people why a node is refused.
+pub(crate) fn too_early(node: NodeId) -> String {
+    format!("the cluster uses features of a later release, and {}", upgrade_it(node))
+}
 
 impl NodeNews {
     pub(crate) fn from_wire(update: &wire::TopologyUpdate) -> Self {

@@ -61,19 +61,27 @@ impl Operator {
         Self { dialer, peers, cluster }
     }
 
-    /// Checks that the cluster's nodes will be able to talk to a node that has not joined yet.
+    /// Checks that the cluster's nodes will be able to talk to a node that has not joined yet. Returns the version that it
+    /// speaks.
     ///
     /// # Errors
     /// Says why it does not answer, for people.
-    pub async fn greet(&self, node: &Node) -> Result<(), String> {
+    pub async fn greet(&self, node: &Node) -> Result<u32, String> {
         let cluster = Arc::new(AtomicU64::new(self.cluster));
         let newcomer = Peers::new(NodeId::default(), Arc::clone(&self.dialer), cluster);
         newcomer.update([node].into_iter());
         let channel = newcomer.control(node.id).ok_or("that is no address")?;
         let mut client = RaftClient::new(channel);
-        let answer = client.watch_topology(wire::WatchTopologyRequest { from_node: 0 });
+        let answer = async {
+            client
+                .watch_topology(wire::WatchTopologyRequest { from_node: 0 })
+                .await?
+                .get_mut()
+                .message()
+                .await
+        };
         match tokio::time::timeout(ANSWER_MAX, answer).await {
-            Ok(Ok(_)) => Ok(()),
+            Ok(Ok(update)) => update.map(|update| update.speaks).ok_or_else(|| "it is stopping".to_owned()),
             Ok(Err(status)) => Err(root_cause(&status)),
             Err(_) => Err(format!("no answer within {ANSWER_MAX:?}")),
         }

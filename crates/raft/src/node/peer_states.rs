@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use rivermark_types::NodeId;
 use tokio::sync::watch;
 
-use crate::node::node_news::{NodeNews, SPOKEN};
+use crate::node::node_news::{NodeNews, SPOKEN, upgrade_it};
 
 #[derive(Debug, Default)]
 pub(crate) struct PeerStates {
@@ -65,6 +65,11 @@ impl PeerStates {
         self.news.lock().clone()
     }
 
+    /// The version that a peer last said it speaks, whether or not it still answers.
+    pub(crate) fn speaks(&self, peer: NodeId) -> Option<u32> {
+        self.news.lock().get(&peer).map(|news| news.speaks)
+    }
+
     /// The peers that answer and do not know that replicas have numbers.
     pub(crate) fn of_first_release(&self) -> BTreeSet<NodeId> {
         let news = self.news.lock();
@@ -78,7 +83,7 @@ impl PeerStates {
     /// Names a peer that does not, for people.
     pub(crate) fn know_numbers(&self) -> Result<(), String> {
         match self.of_first_release().first() {
-            Some(node) => Err(format!("node {node} runs an earlier release: upgrade it")),
+            Some(node) => Err(upgrade_it(*node)),
             None => Ok(()),
         }
     }

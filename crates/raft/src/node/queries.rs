@@ -22,6 +22,7 @@ use crate::node::heartbeat_answers::HeartbeatAnswers;
 use crate::node::majority::why_leaderless;
 use crate::node::service::Service;
 use crate::node::session_seed::session_seed;
+use crate::node::version;
 use crate::replica::Replica;
 use crate::replica::status::ReplicaStatus;
 use crate::transport::Peers;
@@ -70,6 +71,7 @@ impl RaftNode {
         let addressees = Addressees {
             node: self.options.node_id,
             cluster: self.view.id(),
+            view: Arc::clone(&self.view),
             folder: Arc::clone(&self.folder),
             hosted: Arc::clone(&self.hosted),
         };
@@ -127,6 +129,14 @@ impl RaftNode {
         Box::pin(async move { self.metadata.propose(&command).await })
     }
 
+    /// Makes sure that the cluster has this [version](Topology::version), and that this node's topology shows it.
+    ///
+    /// # Errors
+    /// Says what stands in the way, for people.
+    pub fn require_version(&self, version: u32) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(version::require(&self.view, &self.metadata, version))
+    }
+
     pub fn scrub_counters(&self) -> Arc<ScrubCounters> {
         Arc::clone(&self.scrub_counters)
     }
@@ -164,6 +174,11 @@ impl RaftNode {
     /// Returns the longest sync of the log since the last call, or zero if there was none.
     pub fn take_longest_sync(&self) -> Duration {
         self.folder.log.as_ref().map_or(Duration::ZERO, RaftLog::take_longest_sync)
+    }
+
+    /// Returns how long the syncs of the log took. A router has no log.
+    pub fn sync_times(&self) -> Option<rivermark_raft_log::SyncTimes> {
+        self.folder.log.as_ref().map(|log| log.counters().sync_times)
     }
 
     /// Takes a snapshot of each replica of this node, including that of the metadata shard. Returns the number of replicas once

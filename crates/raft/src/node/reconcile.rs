@@ -17,6 +17,7 @@ use crate::node::follow::Followed;
 use crate::node::founding::check_cluster;
 use crate::node::hosting::Hosting;
 use crate::node::lifetime::Lifetime;
+use crate::node::node_news::{SPOKEN, too_early};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Applies while the cluster is being founded or replicas are moving, because other nodes wait for the next step then.
@@ -65,6 +66,9 @@ impl Reconciler {
     /// Brings the data folder and its replicas in line with the topology. Returns whether replicas of shards led here are on the
     /// move.
     async fn update_folder(&self, topology: &Topology) -> Result<bool, FatalError> {
+        if !topology.admits(SPOKEN) {
+            return Err(FatalError::Outdated(too_early(self.announcer.node)));
+        }
         // Founding comes first: what a node hears of it may come together with the topology.
         if let Some(hosting) = &self.hosting {
             hosting.founding.take_part(&self.view.peers).await?;

@@ -56,6 +56,17 @@ impl ClusterView {
         self.raft.statuses().iter().map(|replica| position(replica.applied)).sum()
     }
 
+    /// Makes sure that commands of this version may enter the logs. The first call switches the version on for good.
+    ///
+    /// # Errors
+    /// A sentence that names the node to upgrade or to start.
+    pub async fn require_version(&self, version: u32) -> Result<(), String> {
+        if self.topology.borrow().version() >= version {
+            return Ok(());
+        }
+        self.raft.require_version(version).await
+    }
+
     /// Changes the cluster's metadata. Returns the epoch of the change once this node knows a topology that has it.
     ///
     /// # Errors
