@@ -13,11 +13,12 @@ mod groups;
 mod idempotence;
 mod keyspace;
 mod load;
+mod outbox;
 mod reading;
 mod settings;
 mod transaction;
 
-use rivermark_types::{DatabaseIndex, StreamKey};
+use rivermark_types::{DatabaseIndex, ShardId, StreamKey};
 
 use crate::codec::wire_enum;
 use crate::request_keys::{Keys, RequestKeys};
@@ -29,6 +30,7 @@ pub use groups::{ConsumerRef, GroupRef, GroupStart, XAck, XGroupCreate, XGroupSe
 pub use idempotence::{IdempotentId, XCfgSet, XIdmpRecord};
 pub use keyspace::{CopyKey, Deadline, ExistingOnly, Expire, ExpireCondition, Occupied, Rename, Restore};
 pub use load::*;
+pub use outbox::{Carrier, Lane, Move, MoveKind, ParcelId, Transfer};
 pub use reading::{Acknowledgement, FirstEntry, GroupReadFrom, ReadBudget, XReadGroup};
 pub use settings::Settings;
 pub use transaction::{Step, Transaction};
@@ -77,6 +79,14 @@ pub enum Command {
     Configure(Settings),
     /// EXEC: applies all steps, or none if a watched key has changed.
     Transaction(Transaction),
+    /// A step in work that involves two shards.
+    Transfer(Box<Transfer>),
+}
+
+impl From<Transfer> for Command {
+    fn from(transfer: Transfer) -> Self {
+        Self::Transfer(Box::new(transfer))
+    }
 }
 
 wire_enum! {
@@ -110,6 +120,7 @@ wire_enum! {
         17 => XCfgSet(arguments),
         18 => XIdmpRecord(arguments),
         64 => Transaction(transaction),
+        65 => Transfer(transfer),
         ; formerly 37 => crate::codec::former_configure,
     }
 }
@@ -129,10 +140,12 @@ pub enum CommandSpread {
     ReadGroup(XReadGroup),
     /// Every shard.
     Everywhere(Command),
+    /// The shard that the command names.
+    Shard(ShardId, Command),
 }
 
 impl Command {
-    /// Includes watched keys.
+    /// Includes watched keys, but not those inside of parcels.
     pub fn keys(&self) -> RequestKeys<'_> {
         RequestKeys::new(match self {
             Self::XAdd(command) => Keys::One(Some(&command.key)),
@@ -162,10 +175,8 @@ impl Command {
             Self::Restore(command) => Keys::One(Some(&command.key)),
             Self::Load(command) => Keys::One(Some(&command.key)),
             Self::FlushDatabase(_) | Self::FlushAll | Self::Configure(_) => Keys::One(None),
-            Self::Transaction(transaction) => {
-                let watched = transaction.watches.iter().map(|(key, _)| key);
-                Keys::Nested(Box::new(watched.chain(transaction.steps.iter().flat_map(Step::keys))))
-            }
+            Self::Transaction(transaction) => transaction.keys(),
+            Self::Transfer(transfer) => transfer.keys(),
         })
     }
 
@@ -174,6 +185,7 @@ impl Command {
             Self::Delete(keys) => CommandSpread::Delete(keys),
             Self::XReadGroup(read) => CommandSpread::ReadGroup(read),
             Self::Transaction(transaction) => CommandSpread::Transaction(transaction),
+            Self::Transfer(ref transfer) => CommandSpread::Shard(transfer.shard(), self),
             Self::Rename(_) | Self::Copy(_) => CommandSpread::Together(self),
             Self::FlushDatabase(_) | Self::FlushAll | Self::Configure(_) => CommandSpread::Everywhere(self),
             Self::XAdd(_)

@@ -2,7 +2,7 @@
 
 use rivermark_types::{DatabaseIndex, GroupName, StreamKey};
 
-/// A change that a blocked reader may be waiting for.
+/// A change that a blocked reader or the courier may be waiting for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// The stream has entries it did not have before the batch, or the key now holds a different stream.
@@ -16,4 +16,6 @@ pub enum Effect {
     GroupMoved(StreamKey, GroupName),
     /// A database was flushed; `None` means all of them.
     Flushed(Option<DatabaseIndex>),
+    /// A stream waits in the outbox for the courier.
+    StreamPosted,
 }

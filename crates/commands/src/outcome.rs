@@ -2,7 +2,7 @@
 //! remembered for its session, and is never an error of apply.
 
 use bytes::Bytes;
-use rivermark_types::{ConsumerName, EntryId, GroupName, KeyPosition, StreamKey};
+use rivermark_types::{ConsumerName, EntryId, GroupName, KeyPosition, ShardId, StreamKey};
 
 use crate::fields::Entries;
 
@@ -45,6 +45,11 @@ pub enum Outcome {
     /// EXEC was refused because a watched key changed. The reply is the null array.
     WatchFailed,
     Rejected(Rejection),
+    /// The shard owes parcels with these numbers. `own` are the outcomes of what it did itself.
+    Posted {
+        numbers: Vec<u64>,
+        own: Vec<Outcome>,
+    },
 }
 
 /// Why a command was refused. The protocol crate has the wording.
@@ -86,6 +91,10 @@ pub enum Rejection {
     RangeTooLarge,
     IdleTimeNotTracked,
     AccessFrequencyNotTracked,
+    /// Too much waits in the outbox for this shard.
+    OutboxFull(ShardId),
+    /// RENAMENX over shards: both keys were created while the stream was on its way, so it got this key.
+    Displaced(StreamKey),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

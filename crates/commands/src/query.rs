@@ -8,9 +8,10 @@ mod inspecting;
 mod keyspace;
 mod reading;
 
-use rivermark_types::{DatabaseIndex, Slot, StreamKey};
+use rivermark_types::{DatabaseIndex, ShardId, Slot, StreamKey};
 
 use crate::codec::wire_enum;
+use crate::command::ParcelId;
 use crate::request_keys::{Keys as KeysOf, RequestKeys};
 
 pub use inspecting::{PendingRange, PendingSummary, XInfoConsumers, XInfoStreamFull};
@@ -58,6 +59,8 @@ pub enum Query {
     KeyProperty(KeyProperty),
     /// WATCH: for each key a number that changes whenever the key does; 0 while the key does not exist.
     KeyVersions(Vec<StreamKey>),
+    /// What became of a stream that this shard posted: `Nil` while it is owed, then `Done` or a rejection.
+    Receipt(ParcelId),
 }
 
 wire_enum! {
@@ -85,6 +88,7 @@ wire_enum! {
         41 => KeyVersions(keys),
         42 => Dump(key),
         43 => KeyProperty(arguments),
+        64 => Receipt(parcel),
     }
 }
 
@@ -95,6 +99,8 @@ pub enum QuerySpread {
     OneKey(Query),
     /// The shard that owns this slot.
     Slot(Slot, Query),
+    /// The shard that the query names.
+    Shard(ShardId, Query),
     /// Each shard, for the streams that it owns.
     Read(XRead),
     /// Each shard, for the streams that it owns.
@@ -140,6 +146,7 @@ impl Query {
             | Self::KeyCount(_)
             | Self::KeyspaceCounts
             | Self::CountKeysInSlot(_)
+            | Self::Receipt(_)
             | Self::KeysInSlot(_) => KeysOf::One(None),
         })
     }
@@ -166,6 +173,7 @@ impl Query {
             Self::Keys(_) => QuerySpread::Everywhere(self, Total::Keys),
             Self::KeyCount(_) => QuerySpread::Everywhere(self, Total::Sum),
             Self::KeyspaceCounts => QuerySpread::Everywhere(self, Total::Counts),
+            Self::Receipt(parcel) => QuerySpread::Shard(parcel.lane.from, self),
             Self::Scan(Scan { from, .. }) => QuerySpread::Slot(from.slot(), self),
             Self::CountKeysInSlot(slot) | Self::KeysInSlot(KeysInSlot { slot, .. }) => {
                 QuerySpread::Slot(slot, self)

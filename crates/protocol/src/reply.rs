@@ -55,7 +55,7 @@ pub fn write_outcome(outcome: &Outcome, writer: &mut ReplyWriter<'_>) {
             values.iter().for_each(|value| writer.integer(*value));
         }
         Outcome::Bytes(bytes) => writer.bulk(bytes),
-        Outcome::Transaction(outcomes) => {
+        Outcome::Transaction(outcomes) | Outcome::Posted { own: outcomes, .. } => {
             writer.array(outcomes.len());
             outcomes.iter().for_each(|outcome| write_outcome(outcome, writer));
         }

@@ -238,8 +238,10 @@ reply_errors! {
     GetKeysInvalid => "ERR Invalid arguments specified for command",
     Moved(slot, address) => "MOVED {} {}",
     CrossSlot => "CROSSSLOT Keys in request don't hash to the same slot",
-    /// The keys of a transaction, or of a command that must access all its keys at once, belong to several shards.
-    CrossShard => "CROSSSLOT Keys of this request must belong to the same shard, use a hash tag to keep them together",
+    /// Work over several shards needs commands that some node does not know.
+    CrossShardTooEarly(reason) => "CROSSSLOT Keys of this request must belong to the same shard until all nodes are upgraded: {}",
+    OutboxFull(shard) => "TRYAGAIN Too many transactions are waiting for shard {}, none of this one was applied",
+    Displaced(key) => "ERR Both keys were created while the stream was being renamed. It is kept as '{}'",
     SlotNotServed => "CLUSTERDOWN Hash slot not served",
     ClusterDown => "CLUSTERDOWN The cluster is down",
     ShardDown(shard, reason) => "CLUSTERDOWN Shard {} is down, this command was not applied: {}",
@@ -330,6 +332,8 @@ impl From<&Rejection> for ReplyError {
             Rejection::RangeTooLarge => Self::RangeTooLarge,
             Rejection::IdleTimeNotTracked => Self::IdleTimeNotTracked,
             Rejection::AccessFrequencyNotTracked => Self::AccessFrequencyNotTracked,
+            Rejection::OutboxFull(shard) => Self::OutboxFull(shard.to_string().into()),
+            Rejection::Displaced(key) => Self::Displaced(key.name().clone()),
         }
     }
 }

@@ -16,6 +16,9 @@ pub mod transport;
 
 pub use node_name::NodeName;
 pub use observation::Observation;
-pub use plan::{GroupReadSequence, Join, Plan, Unroutable, by_shard, plan_command, plan_query};
+pub use plan::{
+    GroupReadSequence, Join, Plan, TransactionPlan, Unroutable, by_shard, plan_command, plan_move,
+    plan_query, plan_transaction,
+};
 pub use redirect::Redirect;
 pub use transport::Transport;

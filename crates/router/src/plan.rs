@@ -2,19 +2,21 @@
 //!
 //! Every command and query declares how it relates to shards ([`CommandSpread`], [`QuerySpread`]); the topology says
 //! which shard owns which slot. A shard executes its part as if that were the whole request, and the plan's [`Join`]
-//! knows where each part came from. Whatever happens at one moment, such as a transaction, is never split.
+//! knows where each part came from. Transactions, and streams that move between shards, have plans of their own.
 
+mod across;
 mod join;
 mod sequence;
 mod streams;
 
 use join::Rule;
 use rivermark_cluster::Topology;
-use rivermark_commands::command::{CommandSpread, ReadBudget, Step, Transaction, XReadGroup};
+use rivermark_commands::command::{CommandSpread, ReadBudget, XReadGroup};
 use rivermark_commands::query::{GroupsExist, QuerySpread, Total, XRead};
 use rivermark_commands::{Command, Query};
 use rivermark_types::{ShardId, Slot, StreamKey};
 
+pub use across::{StepsJoin, TransactionPlan, plan_move, plan_transaction};
 pub use join::Join;
 pub use sequence::GroupReadSequence;
 
@@ -40,15 +42,20 @@ pub enum Unroutable {
 /// Plans a command.
 ///
 /// # Errors
-/// [`Unroutable::CrossShard`] if several shards own the keys of a command that needs one: a transaction, RENAME, COPY,
-/// or XREADGROUP with a budget, for which there is a [`GroupReadSequence`].
+/// [`Unroutable::CrossShard`] if several shards own the keys of a command that needs one. There is [`plan_transaction`] for
+/// a transaction, [`plan_move`] for RENAME and COPY, and [`GroupReadSequence`] for XREADGROUP with a budget.
 pub fn plan_command(command: Command, topology: &Topology) -> Result<Plan<Command>, Unroutable> {
     match command.spread() {
         CommandSpread::OneKey(command) | CommandSpread::Together(command) => {
             let shard = only_shard(command.keys().map(StreamKey::slot), topology)?;
             Ok(whole(shard, command))
         }
-        CommandSpread::Transaction(transaction) => plan_transaction(transaction, topology),
+        CommandSpread::Transaction(transaction) => {
+            let parts = plan_transaction(transaction, topology)?.parts;
+            let [(shard, only)] = parts.try_into().map_err(|_| Unroutable::CrossShard)?;
+            Ok(whole(shard, Command::Transaction(only)))
+        }
+        CommandSpread::Shard(shard, command) => Ok(whole(shard, command)),
         CommandSpread::Delete(keys) => Ok(join(by_shard(keys, topology)?, Command::Delete, |_| Rule::Sum)),
         CommandSpread::ReadGroup(read) => plan_group_read(read, topology),
         CommandSpread::Everywhere(command) => to_all(&command, topology, Rule::AllDone { keys: Vec::new() }),
@@ -78,46 +85,6 @@ fn plan_group_read(read: XReadGroup, topology: &Topology) -> Result<Plan<Command
     Ok(join(shares, part, |places| Rule::Streams { places, keys, budget }))
 }
 
-/// Each step must be a single part, all of them for the same shard. A transaction without steps or watched keys needs
-/// no shard, so any will do.
-fn plan_transaction(transaction: Transaction, topology: &Topology) -> Result<Plan<Command>, Unroutable> {
-    let mut shard = None;
-    let mut pin = |owner: ShardId| match *shard.get_or_insert(owner) == owner {
-        true => Ok(()),
-        false => Err(Unroutable::CrossShard),
-    };
-    for (key, _) in &transaction.watches {
-        pin(owner(key.slot(), topology)?)?;
-    }
-    let mut steps = Vec::with_capacity(transaction.steps.len());
-    for step in transaction.steps {
-        let (owner, step) = match step {
-            Step::Command(command) => {
-                let (owner, command) = single(plan_command(command, topology)?)?;
-                (owner, Step::Command(command))
-            }
-            Step::Query(query) => {
-                let (owner, query) = single(plan_query(query, topology)?)?;
-                (owner, Step::Query(query))
-            }
-        };
-        pin(owner)?;
-        steps.push(step);
-    }
-    let shard = shard
-        .or_else(|| topology.stream_shards().next().map(|shard| shard.id))
-        .ok_or(Unroutable::NoShards)?;
-    Ok(whole(shard, Command::Transaction(Transaction { steps, ..transaction })))
-}
-
-fn single<R>(plan: Plan<R>) -> Result<(ShardId, R), Unroutable> {
-    let mut parts = plan.parts.into_iter();
-    match (parts.next(), parts.next()) {
-        (Some(only), None) => Ok(only),
-        _ => Err(Unroutable::CrossShard),
-    }
-}
-
 /// Plans a query. A SCAN goes to the shard of the slot where it continues; the caller walks through all shards.
 ///
 /// # Errors
@@ -129,6 +96,7 @@ pub fn plan_query(query: Query, topology: &Topology) -> Result<Plan<Query>, Unro
             Ok(whole(shard, query))
         }
         QuerySpread::Slot(slot, query) => Ok(whole(owner(slot, topology)?, query)),
+        QuerySpread::Shard(shard, query) => Ok(whole(shard, query)),
         // Every shard reads as if it were alone; what is too much is cut off when the parts are joined.
         QuerySpread::Read(XRead { count, budget, streams }) => {
             let keys = streams.iter().map(|(key, _)| key.clone()).collect();

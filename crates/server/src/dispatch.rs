@@ -11,7 +11,7 @@ use rivermark_commands::{Command, Query};
 use rivermark_protocol::commands::parsed::ConnectionCommand;
 use rivermark_protocol::commands::{AclCategories, CommandFlags, CommandSpec, resolve, table};
 use rivermark_protocol::{Frame, Parsed, ReplyError, Request};
-use rivermark_router::{self as router, Transport, plan_command, plan_query};
+use rivermark_router::{self as router, Transport, plan_command, plan_move, plan_query};
 use rivermark_types::Slot;
 
 use crate::access::{Permit, UsersKnown, denied};
@@ -155,6 +155,9 @@ fn plan(
 }
 
 fn propose(command: Command, topology: &Topology) -> Result<Next, ReplyError> {
+    if let Some((lane, moved)) = plan_move(&command, topology) {
+        return Ok(Next::Alone(Task::Move(lane, moved)));
+    }
     plan_command(command, topology).map(Next::Propose).map_err(unroutable)
 }
 

@@ -74,6 +74,14 @@ pub fn reply_error(error: Unavailable) -> ReplyError {
     }
 }
 
+/// The reply to a transaction that was not applied, or may not have been.
+pub fn transaction_error(error: Unavailable) -> ReplyError {
+    match error {
+        Unavailable::CommandTooLarge => ReplyError::TransactionTooLarge,
+        error => reply_error(error),
+    }
+}
+
 /// The reply when the cluster's metadata could not be changed.
 pub fn metadata_error(error: &ProposeError) -> ReplyError {
     match error {
@@ -87,7 +95,7 @@ pub fn metadata_error(error: &ProposeError) -> ReplyError {
 /// The reply to a request for which there is no plan.
 pub fn unroutable(error: Unroutable) -> ReplyError {
     match error {
-        Unroutable::CrossShard => ReplyError::CrossShard,
+        Unroutable::CrossShard => ReplyError::CrossSlot,
         Unroutable::NoShards => ReplyError::Loading,
     }
 }

@@ -1,10 +1,11 @@
 //! A request on its way to its reply.
 
+use rivermark_commands::command::{Lane, Move};
 use rivermark_commands::{Command, Query};
 use rivermark_protocol::commands::CommandSpec;
 use rivermark_protocol::commands::parsed::{BlockingRead, BlockingReadGroup, NodeCommand, Walk};
 use rivermark_protocol::{Frame, Protocol};
-use rivermark_router::Plan;
+use rivermark_router::{Plan, TransactionPlan};
 use rivermark_types::StreamKey;
 
 use crate::access::Permit;
@@ -55,12 +56,17 @@ pub enum Task {
     Node(NodeCommand),
     Watch(Vec<StreamKey>),
     Exec(Box<Prepared>),
+    /// RENAME or COPY from one shard to another.
+    Move(Lane, Move),
 }
 
 impl Dispatched {
     /// Whether the request changes keys.
     pub fn is_write(&self) -> bool {
-        matches!(self.next, Next::Propose(_) | Next::Alone(Task::Exec(_) | Task::ReadGroup(..)))
+        matches!(
+            self.next,
+            Next::Propose(_) | Next::Alone(Task::Exec(_) | Task::ReadGroup(..) | Task::Move(..))
+        )
     }
 
     /// Whether the request is a CLIENT PAUSE, or a transaction with one. Such a pause is in force since the
@@ -83,8 +89,7 @@ impl Dispatched {
 /// A transaction that is ready to run.
 #[derive(Debug)]
 pub struct Prepared {
-    /// `None` if no command concerns a shard.
-    pub(crate) plan: Option<Plan<Command>>,
+    pub(crate) plan: TransactionPlan,
     pub(crate) replies: Vec<(&'static CommandSpec, Protocol, Shape, Source)>,
 }
 

@@ -5,6 +5,7 @@ mod keys;
 mod load;
 mod rename;
 mod transaction;
+mod transfer;
 mod xack;
 mod xadd;
 mod xautoclaim;
@@ -25,10 +26,12 @@ use rivermark_types::{StreamKey, UnixMillis};
 
 use crate::effect::Effects;
 use crate::keyspace::{Keyspace, StreamMut};
+use crate::transfers::Transfers;
 
 /// The state that a transition may change, and the current stamp.
 pub(crate) struct Change<'a> {
     pub keyspace: &'a mut Keyspace,
+    pub transfers: &'a mut Transfers,
     pub settings: &'a mut Settings,
     pub effects: &'a mut Effects,
     pub tally: &'a mut Tally,
@@ -80,6 +83,7 @@ pub(crate) fn apply(change: &mut Change<'_>, command: &Command) -> Outcome {
             Outcome::Done
         }
         Command::Transaction(transaction) => transaction::apply(change, transaction),
+        Command::Transfer(transfer) => transfer::apply(change, transfer),
     }
 }
 

@@ -30,8 +30,10 @@ mod replicated;
 mod session;
 mod snapshot;
 mod stream;
+mod transfers;
 mod trim;
 
 pub use machine::{Applied, Machine, Readiness, WaitCondition};
 pub use replicated::STREAMS;
 pub use snapshot::{Chunks, ForeignError, RestoreError, Snapshot, SnapshotRestore, restorable};
+pub use transfers::outbox::{LeavingStream, Parcel};

@@ -13,7 +13,7 @@
 //! Effects say what waiting readers may want to check with [`Machine::readiness`]; the host decides.
 
 use rivermark_commands::batch::{Batch, Part, PartOutcome};
-use rivermark_commands::command::Settings;
+use rivermark_commands::command::{ParcelId, Settings};
 use rivermark_commands::outcome::Outcome;
 use rivermark_commands::query::Query;
 use rivermark_commands::{Effect, Tally};
@@ -27,6 +27,8 @@ use crate::keyspace::Keyspace;
 use crate::queries::{self, AskedBy, View};
 use crate::session::{Admission, Sessions};
 use crate::stream::Stream;
+use crate::transfers::Transfers;
+use crate::transfers::outbox::Parcel;
 
 /// The most available entries that are counted for a blocked read. The host never tries more waiting readers
 /// than this in one round.
@@ -40,6 +42,7 @@ const CLAIMABLE_COUNTED_MAX: usize = 1024;
 pub struct Machine {
     pub(crate) keyspace: Keyspace,
     pub(crate) sessions: Sessions,
+    pub(crate) transfers: Transfers,
     pub(crate) settings: Settings,
     pub(crate) last_stamp: UnixMillis,
 }
@@ -83,6 +86,7 @@ impl Machine {
         Self {
             keyspace: Keyspace::default(),
             sessions: Sessions::default(),
+            transfers: Transfers::default(),
             settings,
             last_stamp: UnixMillis::default(),
         }
@@ -95,6 +99,7 @@ impl Machine {
     /// log's checksums keep them intact; a replica that cannot follow must stop rather than diverge.
     pub fn apply(&mut self, batch: &Batch) -> Applied {
         let stamp = batch.stamp.max(self.last_stamp);
+        self.transfers.pass_time(self.last_stamp, stamp);
         self.last_stamp = stamp;
         let (mut effects, mut tally) = (Effects::default(), Tally::default());
         while let Some(key) = self.keyspace.pop_expired(stamp) {
@@ -108,8 +113,8 @@ impl Machine {
     }
 
     fn apply_part(&mut self, part: &Part, effects: &mut Effects, tally: &mut Tally) -> PartOutcome {
-        let Self { keyspace, sessions, settings, last_stamp } = self;
-        let mut change = Change { keyspace, settings, effects, tally, stamp: *last_stamp };
+        let Self { keyspace, sessions, transfers, settings, last_stamp } = self;
+        let mut change = Change { keyspace, transfers, settings, effects, tally, stamp: *last_stamp };
         // Every command takes at least one byte, so a wrong count cannot reserve room for more outcomes than
         // the part has bytes.
         let mut outcomes = Vec::with_capacity(part.commands.len().min(part.count as usize));
@@ -203,6 +208,11 @@ impl Machine {
         self.keyspace.next_deadline()
     }
 
+    /// The oldest parcels that the shard owes, at most `count` for each receiver.
+    pub fn owed(&self, count: usize) -> Vec<(ParcelId, Parcel)> {
+        self.transfers.outbox.oldest(count).map(|(id, parcel)| (id, parcel.clone())).collect()
+    }
+
     pub fn settings(&self) -> Settings {
         self.settings
     }
@@ -221,6 +231,7 @@ impl Machine {
     fn view(&self, now: UnixMillis) -> View<'_> {
         View {
             keyspace: &self.keyspace,
+            transfers: &self.transfers,
             settings: &self.settings,
             now: now.max(self.last_stamp),
             asked_by: AskedBy::Client,

@@ -70,6 +70,12 @@ impl Stream {
         deleted
     }
 
+    /// What COPY makes of the stream: everything but its idempotent ids.
+    pub fn copied(&self) -> Self {
+        let idempotence = self.idempotence.as_ref().map(|idempotence| Arc::new(idempotence.bounds()));
+        Self { idempotence, ..self.clone() }
+    }
+
     /// Must be called after entries were removed from the front.
     pub fn refresh_first_id(&mut self) {
         self.first_id = self.entries.first().map_or(EntryId::MIN, |entry| entry.id);

@@ -123,6 +123,13 @@ pub const ACL_LOG_TEXT_BYTES_MAX: usize = KIB;
 /// EXEC, and for their encoding at EXEC, because a transaction is one command of a log entry.
 pub const TRANSACTION_BYTES_MAX: usize = COMMAND_BYTES_MAX;
 
+/// The largest part of a transaction that one shard may owe to another. It must fit into a command together with its address.
+pub const PARCEL_BYTES_MAX: usize = COMMAND_BYTES_MAX - 64;
+/// A shard that owes this many bytes of transactions to another one refuses further transactions with it.
+pub const LANE_BYTES_MAX: usize = 256 * MIB;
+/// How long a shard keeps the outcome of a parcel for a router that is late (in stamped time).
+pub const RECEIPT_MS_MAX: u64 = 10 * 60 * 1000;
+
 /// How many arguments an entry of the slow log has, as in Redis. The last one says how many more there were.
 pub const SLOW_LOG_ARGUMENTS_MAX: usize = 32;
 /// How many bytes of an argument the slow log holds, as in Redis. A note after them says how many more there

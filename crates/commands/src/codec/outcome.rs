@@ -37,6 +37,7 @@ wire_enum! {
         64 => Transaction(outcomes),
         65 => WatchFailed,
         66 => Rejected(rejection),
+        67 => Posted { numbers, own },
         ; formerly 12 => super::former::stream_info, 13 => super::former::stream_full,
     }
     Rejection {
@@ -60,6 +61,8 @@ wire_enum! {
         18 => RangeTooLarge,
         19 => IdleTimeNotTracked,
         20 => AccessFrequencyNotTracked,
+        21 => OutboxFull(shard),
+        22 => Displaced(key),
     }
     Claimed { 0 => Entries(entries), 1 => Ids(ids) }
     KeyType { 0 => None, 1 => Stream }

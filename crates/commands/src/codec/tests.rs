@@ -5,7 +5,7 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 use rivermark_types::{
-    ConsumerName, DatabaseIndex, EntryId, GroupName, KeyPosition, Score, SessionId, Slot, StreamKey,
+    ConsumerName, DatabaseIndex, EntryId, GroupName, KeyPosition, Score, SessionId, ShardId, Slot, StreamKey,
     UnixMillis,
 };
 
@@ -295,7 +295,24 @@ fn command() -> impl Strategy<Value = Command> {
     let step = prop_oneof![plain_command().prop_map(Step::Command), query().prop_map(Step::Query)];
     let transaction = (vec((key(), any::<u64>()), 0..3), vec(step, 0..4))
         .prop_map(|(watches, steps)| Command::Transaction(Transaction { watches, steps }));
-    prop_oneof![4 => plain_command(), 1 => transaction]
+    prop_oneof![4 => plain_command(), 1 => transaction, 1 => transfer().prop_map(Command::from)]
+}
+
+fn transfer() -> impl Strategy<Value = Transfer> {
+    (any::<(u32, u32, u64, u64)>(), bytes(), key(), key()).prop_flat_map(
+        |((from, to, number, index), bytes, old, new)| {
+            let lane = Lane { from: ShardId::new(from), to: ShardId::new(to) };
+            let (parcel, occupied) = (ParcelId { lane, number }, Occupied::Keep);
+            let own = Transaction { watches: Vec::new(), steps: vec![Step::Query(Query::XLen(old.clone()))] };
+            proptest::sample::select(vec![
+                Transfer::Post { from: lane.from, own, others: vec![(lane.to, bytes.clone())] },
+                Transfer::PostStream(lane, Move { from: old, to: new, kind: MoveKind::Copy, occupied }),
+                Transfer::Receive { parcel, part: bytes.clone(), carrier: Carrier::Courier },
+                Transfer::ReceivePiece { parcel, index, piece: bytes, occupied },
+                Transfer::Settle { parcel, rejection: Some(Rejection::KeyExists) },
+            ])
+        },
+    )
 }
 
 fn stream_query() -> impl Strategy<Value = Query> {
@@ -609,15 +626,18 @@ fn deep_nesting_and_false_lengths_are_refused() {
 }
 
 /// A replica stops at a command that it does not know. So if you add one, raise `SPOKEN`
-/// (crates/raft/src/node/node_news.rs), make leaders refuse the command until all nodes speak that version,
+/// (crates/raft/src/node/node_news.rs), call `ClusterView::require_version` before proposing the command,
 /// and list it here.
 #[test]
-fn replicas_of_the_first_release_know_all_commands() {
+fn every_command_belongs_to_a_version() {
     let is_known = |tag: &u8| {
         let unknown = DecodeError::UnknownTag { kind: "Command", tag: *tag };
         decode_command(&mut Reader::new(&Bytes::from(vec![*tag]))) != Err(unknown)
     };
     let known: Vec<u8> = (0..=u8::MAX).filter(is_known).collect();
-    let first_release: Vec<u8> = (1..=18).chain(32..=41).chain([64]).collect();
-    assert_eq!(known, first_release);
+    let first_release = (1..=18).chain(32..=41).chain([64]);
+    let version_2 = [42, 65];
+    let mut listed: Vec<u8> = first_release.chain(version_2).collect();
+    listed.sort_unstable();
+    assert_eq!(known, listed);
 }

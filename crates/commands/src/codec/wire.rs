@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use rivermark_types::{
-    ConsumerName, DatabaseIndex, EntryId, GroupName, KeyPosition, Score, SessionId, Slot, StreamKey,
+    ConsumerName, DatabaseIndex, EntryId, GroupName, KeyPosition, Score, SessionId, ShardId, Slot, StreamKey,
     UnixMillis,
 };
 
@@ -307,6 +307,16 @@ impl Wire for SessionId {
 
     fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         reader.varint().map(Self::new)
+    }
+}
+
+impl Wire for ShardId {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.get().encode(out);
+    }
+
+    fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        u32::decode(reader).map(Self::new)
     }
 }
 

@@ -1,10 +1,12 @@
 //! EXEC: several commands and queries that are applied at one moment.
 
+use bytes::Bytes;
 use rivermark_types::StreamKey;
 
 use super::Command;
 use crate::codec::{DecodeError, Reader, WireValue as Wire, wire_struct};
 use crate::query::Query;
+use crate::request_keys::Keys;
 
 /// Arguments of EXEC.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,10 +17,32 @@ pub struct Transaction {
     pub steps: Vec<Step>,
 }
 
+impl Transaction {
+    /// The form in which a shard holds a transaction that it owes to another.
+    pub fn pack(&self) -> Bytes {
+        let mut packed = Vec::new();
+        self.encode(&mut packed);
+        packed.into()
+    }
+
+    /// # Errors
+    /// The bytes do not come from [`Self::pack`].
+    pub fn unpack(packed: &Bytes) -> Result<Self, DecodeError> {
+        let mut reader = Reader::new(packed);
+        let transaction = Self::decode(&mut reader)?;
+        reader.finish().map(|()| transaction)
+    }
+
+    pub(super) fn keys(&self) -> Keys<'_> {
+        let watched = self.watches.iter().map(|(key, _)| key);
+        Keys::Nested(Box::new(watched.chain(self.steps.iter().flat_map(Step::keys))))
+    }
+}
+
 /// One queued command of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Changes the shard. Must not be a [`Command::Transaction`].
+    /// Changes the shard. Must not be a [`Command::Transaction`] or a [`Command::Transfer`].
     Command(Command),
     /// Sees the changes made by earlier steps.
     Query(Query),
@@ -46,7 +70,9 @@ impl Wire for Step {
     fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         match reader.byte()? {
             0 => match Command::decode(reader)? {
-                Command::Transaction(_) => Err(DecodeError::Invalid("step of a transaction")),
+                Command::Transaction(_) | Command::Transfer(_) => {
+                    Err(DecodeError::Invalid("step of a transaction"))
+                }
                 command => Ok(Self::Command(command)),
             },
             1 => Query::decode(reader).map(Self::Query),

@@ -34,6 +34,10 @@ const NOT_IN_SCRIPTS: &[&str] = &[
     "ERR value is not a valid float",
     // Elections decide whether there is a node that leads nothing.
     "ERR The specified node is not a master",
+    // A node runs an earlier release.
+    "CROSSSLOT Keys of this request must belong to the same shard until",
+    // Two other clients must be faster than a RENAMENX.
+    "ERR Both keys were created",
     // The bytes are not a request.
     "ERR Protocol error",
     // These need hundreds of megabytes or thousands of users.

@@ -1,5 +1,5 @@
 use bytes::Bytes;
-use rivermark_commands::command::{Acknowledgement, GroupReadFrom};
+use rivermark_commands::command::{Acknowledgement, GroupReadFrom, Step, Transaction};
 use rivermark_commands::fields::{Entries, EntriesBuilder};
 use rivermark_commands::outcome::{DatabaseCount, StreamEntries, StreamsRead};
 use rivermark_commands::query::ReadFrom;
@@ -141,31 +141,47 @@ fn questions_without_key_go_to_all_shards() {
 }
 
 #[test]
-fn transactions_stay_on_one_shard() {
+fn a_transaction_is_split_unless_it_watches_keys() {
     let keys = keys(&["1a", "2b", "1c"]);
-    let check = |watches: &[usize], steps: Vec<Step>, expected: Result<u32, Unroutable>| {
+    let check = |watches: &[usize], steps: Vec<Step>, expected: Result<Vec<u32>, Unroutable>| {
         let watches = watches.iter().map(|at| (keys[*at].clone(), 1)).collect();
-        let command = Command::Transaction(Transaction { watches, steps });
-        let plan = planned(command);
-        assert_eq!(plan.map(|plan| plan.parts[0].0.get()), expected);
+        let plan = plan_transaction(Transaction { watches, steps }, &topology());
+        assert_eq!(plan.map(|plan| plan.parts.iter().map(|(shard, _)| shard.get()).collect()), expected);
     };
     let length = |at: usize| Step::Query(Query::XLen(keys[at].clone()));
-    check(&[], vec![length(0), length(2)], Ok(1));
-    check(&[1], vec![length(1)], Ok(2));
+    check(&[], vec![length(0), length(2)], Ok(vec![1]));
+    check(&[1], vec![length(1)], Ok(vec![2]));
     check(&[1], vec![length(0)], Err(Unroutable::CrossShard));
-    check(&[], vec![length(0), length(1)], Err(Unroutable::CrossShard));
-    check(&[], vec![length(0), Step::Command(Command::FlushAll)], Err(Unroutable::CrossShard));
-    check(&[], vec![], Ok(1));
+    check(&[0, 1], vec![], Err(Unroutable::CrossShard));
+    check(&[], vec![length(1), length(0)], Ok(vec![2, 1]));
+    check(&[], vec![length(1), Step::Command(Command::FlushAll)], Ok(vec![2, 1, 3]));
+    check(&[], vec![], Ok(vec![]));
 }
 
 #[test]
-fn a_key_does_not_move_between_shards() {
+fn the_outcomes_of_a_split_transaction_come_in_the_order_of_its_steps() {
+    let length = |name| Step::Query(Query::XLen(key(name)));
+    let steps =
+        vec![length("2a"), Step::Command(Command::Delete(keys(&["1a", "2a"]))), length("1a"), length("2b")];
+    let plan = plan_transaction(Transaction { watches: Vec::new(), steps }, &topology()).unwrap();
+    let integers = |values: &[i64]| values.iter().copied().map(Outcome::Integer).collect::<Vec<_>>();
+    let joined: Vec<_> = plan.join.join(vec![integers(&[7, 1, 9]), integers(&[1, 8])]).collect();
+    assert_eq!(joined, integers(&[7, 2, 8, 9]));
+}
+
+#[test]
+fn a_key_moves_between_shards_by_a_plan_of_its_own() {
     use rivermark_commands::command::{CopyKey, Occupied, Rename};
     let keys = keys(&["1a", "2b", "1c"]);
     let (a, b, c) = (keys[0].clone(), keys[1].clone(), keys[2].clone());
     let rename = |to| Command::Rename(Rename { from: a.clone(), to, occupied: Occupied::Replace });
     let copy = |to| Command::Copy(CopyKey { from: a.clone(), to, occupied: Occupied::Keep });
     assert_eq!(planned(rename(b.clone())), Err(Unroutable::CrossShard));
+    let way = |command| plan_move(&command, &topology()).map(|(lane, _)| (lane.from.get(), lane.to.get()));
+    assert_eq!(
+        [way(rename(b.clone())), way(copy(b.clone())), way(copy(c.clone()))],
+        [Some((1, 2)), Some((1, 2)), None]
+    );
     assert_eq!(planned(copy(b)), Err(Unroutable::CrossShard));
     let moved = planned(rename(c.clone())).unwrap();
     assert_eq!(moved.parts, [(ShardId::new(1), rename(c))]);

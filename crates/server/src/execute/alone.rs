@@ -2,6 +2,7 @@
 //! nothing runs beside them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::BytesMut;
 use rivermark_commands::{Outcome, Query};
@@ -12,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::clients::Client;
 use crate::execute::blocking::{self, Reader};
-use crate::execute::{node_command, transaction, walk};
+use crate::execute::{across, node_command, transaction, walk};
 use crate::node::Node;
 use crate::node::shards::Shards;
 use crate::node::telemetry::Telemetry;
@@ -97,6 +98,10 @@ pub async fn perform(node: Arc<Node>, client: Arc<Client>, task: Task) -> Perfor
         Task::Node(command) => node_command::execute(&node, &client, command).await.into(),
         Task::Watch(keys) => watch(&node.shards, keys).await,
         Task::Exec(prepared) => transaction::execute(&node, &client, *prepared).await.into(),
+        Task::Move(lane, moved) => {
+            let patience = Duration::from_millis(node.config.retry_ms_max);
+            across::move_stream(&node.cluster, &node.shards, patience, lane, moved).await.into()
+        }
     }
 }
 

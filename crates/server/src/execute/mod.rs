@@ -1,12 +1,14 @@
 //! Runs the commands once they are dispatched. Each kind has a file.
 
 pub mod acl;
+pub mod across;
 pub mod alone;
 pub mod blocking;
 pub mod client;
 pub mod cluster;
 pub mod config_command;
 pub mod connection;
+pub mod courier;
 pub mod debug;
 pub mod info;
 pub mod latency_command;

@@ -1,25 +1,23 @@
 //! MULTI and EXEC.
 //!
-//! The commands that touch keys become one [`Transaction`]: one command and one log entry, which is applied as
-//! a whole, or not at all if a watched key has changed. Therefore all keys of a transaction must belong to one
-//! shard. Commands that need no shard (PING, SELECT, CLIENT …) run in order when EXEC is dispatched, and their
-//! replies take their places among the others.
+//! The commands that touch keys become one [`Transaction`]. Within one shard that is one command and one log entry, which is
+//! applied as a whole, or not at all if a watched key has changed. For several shards see [`across`]. Commands that need no
+//! shard (PING, SELECT, CLIENT …) run in order when EXEC is dispatched, and their replies take their places among the others.
 
-use rivermark_cluster::Topology;
 use rivermark_commands::command::{Step, Transaction};
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::commands::{CommandFlags, CommandSpec};
 use rivermark_protocol::{Frame, Parsed, ReplyError, Request};
-use rivermark_router::{Plan, Unroutable, plan_command};
+use rivermark_router::plan_transaction;
+use rivermark_types::ShardId;
 
 use crate::access::{Context, denied_by_exec};
 use crate::clients::Client;
 use crate::execute::restore::in_own_form;
-use crate::execute::{connection, node_command};
+use crate::execute::{across, connection, node_command};
 use crate::node::Node;
-use crate::reply::{Answer, AnsweredStep, Shape, reply_error};
+use crate::reply::{Answer, AnsweredStep, Shape, transaction_error, unroutable};
 use crate::session::Session;
-use crate::shards::Unavailable;
 use crate::task::{Next, Prepared, Source};
 
 pub fn queues(session: &Session, spec: &CommandSpec) -> bool {
@@ -71,7 +69,7 @@ pub fn refused(
 /// Ends the queueing: parses every command, runs those that need no shard, and plans the others.
 ///
 /// # Errors
-/// There was no MULTI, a command could not be queued, or the keys belong to several shards.
+/// There was no MULTI, a command could not be queued, or the transaction cannot be split among its shards.
 pub fn prepare(node: &Node, session: &mut Session, client: &Client) -> Result<Prepared, ReplyError> {
     let queue = session.transaction.take().ok_or(ReplyError::ExecWithoutMulti)?;
     let watches = std::mem::take(&mut session.watches);
@@ -95,7 +93,10 @@ pub fn prepare(node: &Node, session: &mut Session, client: &Client) -> Result<Pr
         replies.push((spec, session.protocol, shape, source));
     }
     let transaction = Transaction { watches, steps };
-    Ok(Prepared { plan: plan(transaction, &node.cluster.topology())?, replies })
+    Ok(Prepared {
+        plan: plan_transaction(transaction, &node.cluster.topology()).map_err(unroutable)?,
+        replies,
+    })
 }
 
 /// Adds the step that a shard must take for a command, if there is one, and returns where the reply will come
@@ -122,37 +123,24 @@ fn add(steps: &mut Vec<Step>, parsed: Parsed) -> Result<(Shape, Source), ReplyEr
     Ok((shape, Source::NextStep))
 }
 
-/// Returns `None` if no shard is concerned.
-fn plan(transaction: Transaction, topology: &Topology) -> Result<Option<Plan<Command>>, ReplyError> {
-    if transaction.watches.is_empty() && transaction.steps.is_empty() {
-        return Ok(None);
+/// Returns the outcomes of each part, or the reply to an EXEC that has none.
+async fn apply(node: &Node, mut parts: Vec<(ShardId, Transaction)>) -> Result<Vec<Vec<Outcome>>, Answer> {
+    if parts.len() > 1 {
+        return across::transact(&node.cluster, &node.shards, parts).await;
     }
-    let plan = plan_command(Command::Transaction(transaction), topology);
-    plan.map(Some).map_err(|error| match error {
-        Unroutable::CrossShard => ReplyError::CrossSlot,
-        Unroutable::NoShards => ReplyError::Loading,
-    })
-}
-
-/// The error for a transaction that was not applied, or may not have been.
-fn unavailable(error: Unavailable) -> ReplyError {
-    match error {
-        Unavailable::CommandTooLarge => ReplyError::TransactionTooLarge,
-        error => reply_error(error),
+    let Some((shard, only)) = parts.pop() else { return Ok(Vec::new()) };
+    match node.shards.propose_to(shard, Command::Transaction(only)).await.map_err(transaction_error)? {
+        Outcome::Transaction(outcomes) => Ok(vec![outcomes]),
+        refusal => Err(Answer::Outcome(refusal)),
     }
 }
 
 pub async fn execute(node: &Node, client: &Client, prepared: Prepared) -> Answer {
     let Prepared { plan, replies } = prepared;
-    let mut outcomes = Vec::new().into_iter();
-    if let Some(plan) = plan {
-        match node.shards.propose_planned(plan).await {
-            Ok(Outcome::Transaction(steps)) => outcomes = steps.into_iter(),
-            Ok(Outcome::WatchFailed) => return Answer::Frame(Frame::NullArray),
-            Ok(other) => return Answer::Outcome(other),
-            Err(error) => return unavailable(error).into(),
-        }
-    }
+    let mut outcomes = match apply(node, plan.parts).await {
+        Ok(parts) => plan.join.join(parts),
+        Err(answer) => return answer,
+    };
     let mut answers = Vec::with_capacity(replies.len());
     for (spec, protocol, shape, source) in replies {
         let answer = match source {

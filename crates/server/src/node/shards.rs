@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use rivermark_cluster::Topology;
+use rivermark_commands::command::Transfer;
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::ReplyError;
 use rivermark_router::{Plan, plan_command, plan_query};
@@ -67,6 +68,14 @@ impl Shards {
     pub async fn propose_to(&self, shard: ShardId, command: Command) -> Result<Outcome, Unavailable> {
         self.clients.room(shard).await;
         self.clients.submit(shard, vec![command]).await.map(first)
+    }
+
+    /// Takes a step on the way of a parcel.
+    ///
+    /// # Errors
+    /// The shard could not be reached in time.
+    pub async fn transfer(&self, transfer: Transfer) -> Result<Outcome, Unavailable> {
+        self.propose_to(transfer.shard(), transfer.into()).await
     }
 
     /// Asks the shards that a query concerns.

@@ -13,7 +13,7 @@ use rivermark_commands::{Effect, Query, Tally};
 use rivermark_raft::{EffectSink, EncodedPart, ProposeError, RaftNode, ReadError, Replica};
 use rivermark_stream::Machine;
 use rivermark_types::{NodeId, ShardId};
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 
 use super::counters::Counters;
 use super::endpoint::{
@@ -26,12 +26,19 @@ pub struct ShardHost {
     node: OnceLock<Weak<RaftNode>>,
     rooms: RwLock<BTreeMap<ShardId, Arc<WaitingRoom>>>,
     counters: Arc<Counters>,
+    /// Wakes the courier.
+    pub stream_posted: Notify,
 }
 
 impl ShardHost {
     /// The host leads nothing until [`Self::attach`].
     pub fn new(counters: Arc<Counters>) -> Arc<Self> {
-        Arc::new(Self { node: OnceLock::new(), rooms: RwLock::default(), counters })
+        Arc::new(Self {
+            node: OnceLock::new(),
+            rooms: RwLock::default(),
+            counters,
+            stream_posted: Notify::new(),
+        })
     }
 
     /// Sets the node whose replicas the host serves.
@@ -48,6 +55,14 @@ impl ShardHost {
             let (room_all, room_groups) = room.blocking_keys();
             (all + room_all, groups + room_groups)
         })
+    }
+
+    /// The replicas with which this node leads shards of streams.
+    pub fn led(&self) -> Vec<Arc<Replica>> {
+        let mut replicas =
+            self.node.get().and_then(Weak::upgrade).map(|node| node.replicas()).unwrap_or_default();
+        replicas.retain(|replica| replica.leadership().borrow().is_local_leader);
+        replicas
     }
 
     fn replica(&self, shard: ShardId) -> Result<Arc<Replica>, Refusal> {
@@ -137,6 +152,9 @@ impl LeaderEndpoint for ShardHost {
 
 impl EffectSink for ShardHost {
     fn effects(&self, shard: ShardId, effects: Vec<Effect>) {
+        if effects.contains(&Effect::StreamPosted) {
+            self.stream_posted.notify_one();
+        }
         if let Some(room) = self.rooms.read().get(&shard) {
             room.affected_by(&effects);
         }

@@ -122,6 +122,7 @@ impl Waiters {
                     self.dirty.insert(key.clone());
                 }
             }
+            Effect::StreamPosted => {}
             Effect::Flushed(database) => {
                 let flushed = |key: &&StreamKey| database.is_none_or(|database| key.database() == database);
                 self.dirty.extend(self.queues.keys().filter(flushed).cloned());

@@ -1,7 +1,5 @@
 //! RENAME, RENAMENX, COPY and RESTORE, which put a stream under a key.
 
-use std::sync::Arc;
-
 use rivermark_commands::Effect;
 use rivermark_commands::command::{CopyKey, Deadline, Occupied, Rename, Restore};
 use rivermark_commands::outcome::{Outcome, Rejection};
@@ -32,8 +30,7 @@ pub(super) fn rename(change: &mut Change<'_>, command: &Rename) -> Outcome {
     }
 }
 
-/// COPY. The outcome is 1, or 0 if there is nothing to copy or the target exists and must be kept. Idempotent
-/// ids are not copied.
+/// COPY. The outcome is 1, or 0 if there is nothing to copy or the target exists and must be kept.
 pub(super) fn copy(change: &mut Change<'_>, command: &CopyKey) -> Outcome {
     let stream = change.keyspace.get(&command.from);
     change.tally.count_lookup(stream.is_some());
@@ -41,9 +38,7 @@ pub(super) fn copy(change: &mut Change<'_>, command: &CopyKey) -> Outcome {
     if command.occupied == Occupied::Keep && change.keyspace.get(&command.to).is_some() {
         return Outcome::Integer(0);
     }
-    let mut copy = stream.clone();
-    copy.idempotence = stream.idempotence.as_ref().map(|idempotence| Arc::new(idempotence.bounds()));
-    put(change, &command.to, copy);
+    put(change, &command.to, stream.copied());
     Outcome::Integer(1)
 }
 
@@ -60,20 +55,18 @@ pub(super) fn restore(change: &mut Change<'_>, command: &Restore) -> Outcome {
         Deadline::InMs(ms) => stamp.saturating_add(ms),
         Deadline::AtUnixMs(ms) => ms,
     });
-    stream.deadline = match at.map(u64::try_from) {
-        None => None,
-        Some(Ok(at)) if at > change.stamp.get() => Some(UnixMillis::new(at)),
-        Some(_) => {
-            remove(change, &command.key);
-            return Outcome::Done;
-        }
-    };
+    stream.deadline = at.map(|at| UnixMillis::new(u64::try_from(at).unwrap_or(0)));
     put(change, &command.key, stream);
     Outcome::Done
 }
 
-/// Stores a stream under a key. The effect makes readers that wait for the key look at the new stream.
-fn put(change: &mut Change<'_>, key: &StreamKey, stream: Stream) {
+/// Stores a stream under a key. The effect makes readers that wait for the key look at the new stream. If the stream's
+/// deadline has passed, the key is missing afterwards.
+pub(super) fn put(change: &mut Change<'_>, key: &StreamKey, stream: Stream) {
+    if stream.deadline.is_some_and(|deadline| deadline <= change.stamp) {
+        remove(change, key);
+        return;
+    }
     change.keyspace.put(key, stream);
     change.effects.entry_added(key);
 }

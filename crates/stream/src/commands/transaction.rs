@@ -19,6 +19,7 @@ pub(super) fn apply(change: &mut Change<'_>, transaction: &Transaction) -> Outco
         Step::Query(query) => {
             let view = View {
                 keyspace: change.keyspace,
+                transfers: change.transfers,
                 settings: change.settings,
                 now: change.stamp,
                 asked_by: AskedBy::Transaction,

@@ -10,10 +10,12 @@ use super::{dump, keys, xinfo, xpending, xrange, xrangebyscore, xread};
 use crate::commands::integer;
 use crate::keyspace::Keyspace;
 use crate::stream::Stream;
+use crate::transfers::Transfers;
 
 /// The shard at one moment. Keys whose deadline has been reached are missing.
 pub(crate) struct View<'a> {
     pub keyspace: &'a Keyspace,
+    pub transfers: &'a Transfers,
     pub settings: &'a Settings,
     pub now: UnixMillis,
     pub asked_by: AskedBy,
@@ -68,5 +70,6 @@ pub(crate) fn answer(view: &View<'_>, query: &Query) -> Outcome {
         Query::Dump(key) => dump::answer(view, key),
         Query::KeyProperty(arguments) => keys::property(view, arguments),
         Query::KeyVersions(keys) => keys::versions(view, keys),
+        Query::Receipt(parcel) => view.transfers.outcome_of_move(*parcel),
     }
 }

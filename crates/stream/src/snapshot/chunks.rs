@@ -15,7 +15,7 @@ pub struct Chunks<'a> {
 }
 
 impl<'a> Chunks<'a> {
-    pub(super) fn new(records: impl Iterator<Item = Record<'a>> + Send + 'a) -> Self {
+    pub(crate) fn new(records: impl Iterator<Item = Record<'a>> + Send + 'a) -> Self {
         Self {
             records: Some(Box::new(records)),
             count: 0,

@@ -6,12 +6,16 @@ use rivermark_commands::command::Settings;
 use rivermark_types::{StreamKey, UnixMillis};
 
 use super::chunks::Chunks;
+pub(crate) use super::record::stream_records;
 use super::record::{Record, Start};
 use crate::chunk_map::ChunkMap;
 use crate::digest::Digest;
 use crate::machine::Machine;
 use crate::session::Sessions;
 use crate::stream::Stream;
+use crate::transfers::Transfers;
+use crate::transfers::outbox::Parcel;
+use crate::transfers::records::transfer_records;
 
 /// A machine's state at one moment.
 #[derive(Clone, Debug)]
@@ -19,6 +23,7 @@ pub struct Snapshot {
     start: Start,
     pub(crate) streams: ChunkMap<StreamKey, Arc<Stream>>,
     sessions: Sessions,
+    transfers: Transfers,
 }
 
 impl Machine {
@@ -32,6 +37,7 @@ impl Machine {
             },
             streams: self.keyspace.streams().clone(),
             sessions: self.sessions.clone(),
+            transfers: self.transfers.clone(),
         }
     }
 
@@ -65,6 +71,20 @@ impl Snapshot {
         self.start.last_stamp
     }
 
+    /// Tells whether snapshots of all shards fit together: if the XOR of their balances is zero, no stream has moved from one
+    /// shard to another between them. `None` while a stream is leaving this shard.
+    pub fn move_balance(&self) -> Option<u64> {
+        self.leaving().next().is_none().then_some(self.transfers.move_balance)
+    }
+
+    /// The streams that are on their way to other shards, with the keys that they get there.
+    pub(crate) fn leaving(&self) -> impl Iterator<Item = (&StreamKey, &Stream)> {
+        self.transfers.outbox.oldest(usize::MAX).filter_map(|(_, parcel)| match parcel {
+            Parcel::Stream(leaving) => Some((&leaving.moved.to, &leaving.stream)),
+            Parcel::Part(_) => None,
+        })
+    }
+
     fn has_later_settings(&self) -> bool {
         let Settings { block_entries_max, block_bytes_max, .. } = self.start.settings;
         self.start.settings != Settings { block_entries_max, block_bytes_max, ..Settings::default() }
@@ -77,27 +97,10 @@ impl Snapshot {
             std::iter::once(Record::Session(id, session)).chain(outcomes)
         });
         let settings = self.has_later_settings().then_some(Record::Settings(&self.start.settings));
-        std::iter::once(Record::Start(&self.start)).chain(settings).chain(streams).chain(sessions)
+        std::iter::once(Record::Start(&self.start))
+            .chain(settings)
+            .chain(streams)
+            .chain(sessions)
+            .chain(transfer_records(&self.transfers))
     }
-}
-
-pub(crate) fn stream_records<'a>(
-    key: &'a StreamKey,
-    stream: &'a Stream,
-) -> impl Iterator<Item = Record<'a>> + Send {
-    let groups = stream.groups.iter().flat_map(|(name, group)| {
-        let consumers = group.consumers.iter().map(|(id, consumer)| Record::Consumer(id, consumer));
-        let pending = group.pending.iter().filter_map(|(id, record)| {
-            record.consumer().map(|consumer| Record::Pending(*id, consumer, record))
-        });
-        let unowned = group.pending.by_turn().take_while(|(_, record)| record.consumer().is_none());
-        let unowned = unowned.map(|(id, record)| Record::Unowned(id, record));
-        std::iter::once(Record::Group(name, group)).chain(consumers).chain(pending).chain(unowned)
-    });
-    let blocks = stream.entries.blocks().map(Record::Block);
-    let idempotence = stream.idempotence.iter().flat_map(|idempotence| {
-        let pairs = idempotence.pairs().map(|(producer, id, entry)| Record::Pair(producer, id, entry));
-        std::iter::once(Record::Idempotence(idempotence)).chain(pairs)
-    });
-    std::iter::once(Record::Stream(key, stream)).chain(idempotence).chain(blocks).chain(groups)
 }

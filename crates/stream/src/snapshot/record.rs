@@ -39,6 +39,11 @@ pub(crate) mod tag {
     pub const UNOWNED: u8 = 11;
     pub const IDEMPOTENCE: u8 = 12;
     pub const PAIR: u8 = 13;
+    pub const LANES: u8 = 14;
+    pub const OWED_PART: u8 = 15;
+    pub const LEAVING: u8 = 16;
+    pub const ARRIVING: u8 = 17;
+    pub const RECEIPT: u8 = 18;
 }
 
 /// One record, borrowed from the state that it describes.
@@ -58,6 +63,8 @@ pub(crate) enum Record<'a> {
     Unowned(EntryId, &'a PendingRecord),
     Session(SessionId, &'a Session),
     Outcome(&'a Outcome),
+    /// A tag and contents that are encoded already.
+    Encoded(Vec<u8>),
     End(&'a End),
 }
 
@@ -180,6 +187,12 @@ impl WireValue for Start {
 }
 
 impl Record<'_> {
+    pub fn of(tag: u8, contents: &impl WireValue) -> Self {
+        let mut encoded = vec![tag];
+        contents.encode(&mut encoded);
+        Self::Encoded(encoded)
+    }
+
     /// Appends the tag and the contents.
     pub fn encode(&self, out: &mut Vec<u8>) {
         match self {
@@ -235,6 +248,7 @@ impl Record<'_> {
                 out.push(tag::OUTCOME);
                 outcome.encode(out);
             }
+            Self::Encoded(encoded) => out.extend_from_slice(encoded),
             Self::End(end) => {
                 out.push(tag::END);
                 end.encode(out);
@@ -289,4 +303,25 @@ fn pending_item(id: EntryId, consumer: ConsumerId, record: &PendingRecord) -> Pe
         delivery_time: record.delivery_time,
         delivery_count: record.delivery_count,
     }
+}
+
+pub(crate) fn stream_records<'a>(
+    key: &'a StreamKey,
+    stream: &'a Stream,
+) -> impl Iterator<Item = Record<'a>> + Send {
+    let groups = stream.groups.iter().flat_map(|(name, group)| {
+        let consumers = group.consumers.iter().map(|(id, consumer)| Record::Consumer(id, consumer));
+        let pending = group.pending.iter().filter_map(|(id, record)| {
+            record.consumer().map(|consumer| Record::Pending(*id, consumer, record))
+        });
+        let unowned = group.pending.by_turn().take_while(|(_, record)| record.consumer().is_none());
+        let unowned = unowned.map(|(id, record)| Record::Unowned(id, record));
+        std::iter::once(Record::Group(name, group)).chain(consumers).chain(pending).chain(unowned)
+    });
+    let blocks = stream.entries.blocks().map(Record::Block);
+    let idempotence = stream.idempotence.iter().flat_map(|idempotence| {
+        let pairs = idempotence.pairs().map(|(producer, id, entry)| Record::Pair(producer, id, entry));
+        std::iter::once(Record::Idempotence(idempotence)).chain(pairs)
+    });
+    std::iter::once(Record::Stream(key, stream)).chain(idempotence).chain(blocks).chain(groups)
 }

@@ -14,6 +14,7 @@ use crate::digest::Digest;
 use crate::keyspace::Keyspace;
 use crate::machine::Machine;
 use crate::session::{Session, Sessions};
+use crate::transfers::records::TransfersRestore;
 
 /// The bytes are not a complete, undamaged snapshot. The restore cannot continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -37,6 +38,7 @@ pub struct SnapshotRestore {
     start: Option<Start>,
     keyspace: Keyspace,
     sessions: Sessions,
+    transfers: TransfersRestore,
     stream: StreamRestore,
     session: Option<(SessionId, Session)>,
     records: u64,
@@ -73,9 +75,9 @@ impl SnapshotRestore {
     pub fn finish(self) -> Result<Machine, RestoreError> {
         match self.start {
             Some(start) if self.ended && self.waiting.is_empty() => {
-                let Self { keyspace, sessions, .. } = self;
+                let Self { keyspace, sessions, transfers, .. } = self;
                 let Start { settings, last_stamp, .. } = start;
-                Ok(Machine { keyspace, sessions, settings, last_stamp })
+                Ok(Machine { keyspace, sessions, transfers: transfers.finish()?, settings, last_stamp })
             }
             _ => Err(RestoreError::Incomplete),
         }
@@ -102,7 +104,8 @@ impl SnapshotRestore {
             tag::STREAM => {
                 self.close_stream()?;
                 self.stream.take(kind, &mut reader)?;
-                if self.stream.version().is_none_or(|version| version > self.keyspace.version()) {
+                let is_unknown = |version| version > self.keyspace.version();
+                if !self.transfers.expects_stream() && self.stream.version().is_none_or(is_unknown) {
                     return Err(RestoreError::Contradiction("a key version that was never handed out"));
                 }
             }
@@ -115,6 +118,10 @@ impl SnapshotRestore {
                 let outcome = Outcome::decode(&mut reader)?;
                 self.take_outcome(outcome)?;
                 return Ok(reader.finish()?);
+            }
+            tag::LANES..=tag::RECEIPT => {
+                self.close_stream()?;
+                return self.transfers.take(record);
             }
             tag => self.stream.take(tag, &mut reader)?,
         }
@@ -178,7 +185,9 @@ impl SnapshotRestore {
 
     fn close_stream(&mut self) -> Result<(), RestoreError> {
         let Some((key, stream)) = self.stream.close()? else { return Ok(()) };
-        if self.keyspace.restore(key, stream) {
+        if self.transfers.expects_stream() {
+            self.transfers.take_stream(key, stream)
+        } else if self.keyspace.restore(key, stream) {
             Ok(())
         } else {
             Err(RestoreError::Contradiction("the same key twice"))

@@ -10,6 +10,7 @@ mod sessions;
 mod snapshots;
 mod tally;
 mod transactions;
+mod transfers;
 mod waiting;
 
 use bytes::Bytes;

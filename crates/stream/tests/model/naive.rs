@@ -271,7 +271,11 @@ impl Naive {
                 self.keys.clear();
                 Outcome::Done
             }
-            Command::Configure(_) | Command::Transaction(_) | Command::Restore(_) => {
+            Command::Configure(_)
+            | Command::Transaction(_)
+            | Command::Restore(_)
+            | Command::Load(_)
+            | Command::Transfer(_) => {
                 unreachable!("not generated")
             }
             newer => self.newer(newer, now),

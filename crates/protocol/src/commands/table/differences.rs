@@ -46,11 +46,7 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
          The reference of Redis leaves this open.",
     ),
     // Keys, and their memory.
-    (
-        "copy",
-        "Both keys must be on one shard, else the reply is CROSSSLOT: use a hash tag. DB accepts any \
-         database.",
-    ),
+    ("copy", "Like RENAME. DB accepts any database."),
     (
         "dbsize",
         "Returns the sum over all shards. They are asked together, but do not count at the same moment.",
@@ -82,7 +78,10 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ("object|freq", "Refused: accesses to keys are not tracked."),
     ("object|idletime", "Refused: accesses to keys are not tracked."),
     ("randomkey", "Chooses from the keys of the whole cluster."),
-    ("rename", "Both keys must be on one shard, else the reply is CROSSSLOT: use a hash tag."),
+    (
+        "rename",
+        "Between two shards it takes as long as the stream needs to travel, and is refused inside a transaction.",
+    ),
     ("renamenx", "Like RENAME."),
     (
         "restore",
@@ -121,8 +120,8 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ("client|unblock", "Finds only connections of this node."),
     (
         "exec",
-        "A transaction is a single log entry, so all its keys must be on one shard, else the reply is \
-         CROSSSLOT: use a hash tag. Its commands may take 16 MiB together. Commands about connections and nodes are not part of the log entry.",
+        "Over several shards it is all or nothing, but others may see one shard's part before another's; with WATCH \
+         the reply is CROSSSLOT. Its commands may take 16 MiB together. Commands about connections and nodes are not part of the log entry.",
     ),
     ("hello", "`mode` is `cluster`, and `role` is always `master`, because any node accepts writes."),
     ("readonly", "Has no effect: any node answers for any key, and reads see every acknowledged write."),

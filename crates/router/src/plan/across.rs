@@ -1,0 +1,107 @@
+//! Plans for what must happen as a whole although it concerns several shards. They go through the outbox of the first shard.
+
+use rivermark_cluster::Topology;
+use rivermark_commands::command::{CopyKey, Lane, Move, MoveKind, Rename, Step, Transaction};
+use rivermark_commands::{Command, Outcome};
+use rivermark_types::ShardId;
+
+use super::{Join, Plan, Unroutable, owner, plan_command, plan_query};
+
+/// A transaction, split by shard.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TransactionPlan {
+    /// In the order in which the transaction first needs the shards. Empty if it needs none.
+    pub parts: Vec<(ShardId, Transaction)>,
+    pub join: StepsJoin,
+}
+
+/// Where the outcome of each step comes from.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StepsJoin(Vec<Source>);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Source {
+    /// The next outcome of this part.
+    Part(usize),
+    /// The next outcome of each of these parts, joined.
+    Parts(Box<(Vec<usize>, Join)>),
+}
+
+/// Gives each shard its steps, in their order.
+///
+/// # Errors
+/// [`Unroutable::CrossShard`] if what one shard does would depend on the state of another: the transaction watches keys and
+/// concerns several shards, or a single RENAME, COPY or XREADGROUP in it does.
+pub fn plan_transaction(
+    transaction: Transaction,
+    topology: &Topology,
+) -> Result<TransactionPlan, Unroutable> {
+    let mut plan = TransactionPlan { parts: Vec::new(), join: StepsJoin::default() };
+    let is_watching = !transaction.watches.is_empty();
+    for watch in transaction.watches {
+        let part = plan.part_of(owner(watch.0.slot(), topology)?);
+        plan.parts[part].1.watches.push(watch);
+    }
+    for step in transaction.steps {
+        match step {
+            Step::Command(command) => {
+                // It must read nothing if any of its streams lacks the group.
+                let is_group_read = matches!(command, Command::XReadGroup(_));
+                let planned = plan_command(command, topology)?;
+                if is_group_read && planned.parts.len() > 1 {
+                    return Err(Unroutable::CrossShard);
+                }
+                plan.add(planned, Step::Command);
+            }
+            Step::Query(query) => plan.add(plan_query(query, topology)?, Step::Query),
+        }
+    }
+    if is_watching && plan.parts.len() > 1 { Err(Unroutable::CrossShard) } else { Ok(plan) }
+}
+
+impl TransactionPlan {
+    fn part_of(&mut self, shard: ShardId) -> usize {
+        self.parts.iter().position(|(known, _)| *known == shard).unwrap_or_else(|| {
+            self.parts.push((shard, Transaction { watches: Vec::new(), steps: Vec::new() }));
+            self.parts.len() - 1
+        })
+    }
+
+    fn add<R>(&mut self, plan: Plan<R>, step: impl Fn(R) -> Step) {
+        let mut parts = plan.parts.into_iter().map(|(shard, request)| {
+            let part = self.part_of(shard);
+            self.parts[part].1.steps.push(step(request));
+            part
+        });
+        let source = match parts.len() {
+            1 => Source::Part(parts.next().expect("there is one")),
+            _ => Source::Parts(Box::new((parts.collect(), plan.join))),
+        };
+        self.join.0.push(source);
+    }
+}
+
+impl StepsJoin {
+    /// Takes the outcomes of each part, and returns those of the steps.
+    pub fn join(self, parts: Vec<Vec<Outcome>>) -> impl Iterator<Item = Outcome> {
+        let mut parts: Vec<_> = parts.into_iter().map(Vec::into_iter).collect();
+        self.0.into_iter().map(move |source| {
+            let mut next = |part: usize| parts[part].next().expect("a shard answers each of its steps");
+            match source {
+                Source::Part(part) => next(part),
+                Source::Parts(several) => several.1.join(several.0.into_iter().map(next).collect()),
+            }
+        })
+    }
+}
+
+/// The way of the stream, if the command is a RENAME or COPY from one shard to another.
+pub fn plan_move(command: &Command, topology: &Topology) -> Option<(Lane, Move)> {
+    let (from, to, occupied, kind) = match command {
+        Command::Rename(Rename { from, to, occupied }) => (from, to, *occupied, MoveKind::Rename),
+        Command::Copy(CopyKey { from, to, occupied }) => (from, to, *occupied, MoveKind::Copy),
+        _ => return None,
+    };
+    let lane = Lane { from: topology.shard_of(from.slot())?, to: topology.shard_of(to.slot())? };
+    (lane.from != lane.to).then(|| (lane, Move { from: from.clone(), to: to.clone(), kind, occupied }))
+}

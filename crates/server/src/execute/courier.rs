@@ -1,0 +1,134 @@
+//! Takes the parcels of the shards that this node leads to their receivers.
+//!
+//! Streams are taken at once. Parts of transactions are left to the router that posted them, unless it is late. Receivers
+//! apply each parcel once, so it does no harm if the router, or a former leader, is on its way with the same one.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use rivermark_commands::command::{Carrier, ParcelId, Transfer};
+use rivermark_commands::{Outcome, Rejection};
+use rivermark_stream::{LeavingStream, Machine, Parcel};
+use tokio::time::{MissedTickBehavior, interval};
+use tokio_util::sync::CancellationToken;
+
+use crate::node::shards::Shards;
+use crate::shards::Unavailable;
+
+/// A router is late if its parcel is in the outbox in two rounds in a row.
+const ROUND_EVERY: Duration = Duration::from_millis(500);
+/// How many parcels of a lane may be under way.
+const PARCELS_MAX: usize = 4096;
+
+/// Runs until the node stops.
+pub async fn run(shards: Arc<Shards>, stopping: CancellationToken) {
+    let mut rounds = interval(ROUND_EVERY);
+    rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let (mut schedule, mut trips) = (Schedule::default(), FuturesUnordered::new());
+    loop {
+        let due = tokio::select! {
+            _ = rounds.tick() => schedule.round(owed(&shards)),
+            () = shards.host.stream_posted.notified() => schedule.take(owed(&shards), &BTreeSet::new()),
+            Some(parcel) = trips.next() => {
+                schedule.under_way.remove(&parcel);
+                continue;
+            }
+            () = stopping.cancelled() => return,
+        };
+        trips.extend(due.into_iter().map(|(id, parcel)| trip(&shards, id, parcel)));
+    }
+}
+
+type Parcels = Vec<(ParcelId, Parcel)>;
+
+fn owed(shards: &Shards) -> Parcels {
+    let led = shards.host.led().into_iter();
+    led.flat_map(|replica| replica.with_machine(|machine: &Machine| machine.owed(PARCELS_MAX))).collect()
+}
+
+#[derive(Default)]
+struct Schedule {
+    /// What was owed in the last round.
+    seen: BTreeSet<ParcelId>,
+    under_way: BTreeSet<ParcelId>,
+}
+
+impl Schedule {
+    fn round(&mut self, owed: Parcels) -> Parcels {
+        let late = std::mem::replace(&mut self.seen, owed.iter().map(|(id, _)| *id).collect());
+        self.take(owed, &late)
+    }
+
+    fn take(&mut self, mut owed: Parcels, late: &BTreeSet<ParcelId>) -> Parcels {
+        owed.retain(|(id, parcel)| {
+            (matches!(parcel, Parcel::Stream(_)) || late.contains(id)) && self.under_way.insert(*id)
+        });
+        owed
+    }
+}
+
+async fn trip(shards: &Shards, id: ParcelId, parcel: Parcel) -> ParcelId {
+    if let Err(error) = carry(shards, id, parcel).await {
+        tracing::debug!(parcel = ?id, %error, "a parcel stays in the outbox until the next round");
+    }
+    id
+}
+
+async fn carry(shards: &Shards, parcel: ParcelId, contents: Parcel) -> Result<(), Unavailable> {
+    let rejection = match contents {
+        Parcel::Part(part) => {
+            shards.transfer(Transfer::Receive { parcel, part, carrier: Carrier::Courier }).await?;
+            None
+        }
+        Parcel::Stream(stream) => carry_stream(shards, parcel, &stream).await?,
+    };
+    shards.transfer(Transfer::Settle { parcel, rejection }).await.map(drop)
+}
+
+async fn carry_stream(
+    shards: &Shards,
+    parcel: ParcelId,
+    stream: &LeavingStream,
+) -> Result<Option<Rejection>, Unavailable> {
+    let mut arrived = 0;
+    for (index, piece) in (0..).zip(stream.pieces()) {
+        if index < arrived {
+            tokio::task::yield_now().await;
+            continue;
+        }
+        let (piece, occupied) = (piece.into(), stream.occupied());
+        match shards.transfer(Transfer::ReceivePiece { parcel, index, piece, occupied }).await? {
+            Outcome::Integer(pieces) => arrived = pieces.unsigned_abs(),
+            Outcome::Done => return Ok(None),
+            Outcome::Rejected(rejection) => return Ok(Some(rejection)),
+            _ => break,
+        }
+    }
+    Err(Unavailable::OutcomeUnknown)
+}
+
+#[cfg(test)]
+mod tests {
+    use rivermark_commands::command::Lane;
+    use rivermark_types::ShardId;
+
+    use super::*;
+
+    #[test]
+    fn a_part_is_taken_in_its_second_round_and_again_if_the_trip_failed() {
+        let id = |number| ParcelId { lane: Lane { from: ShardId::new(1), to: ShardId::new(2) }, number };
+        let round = |schedule: &mut Schedule, owed: &[u64]| -> Vec<u64> {
+            let owed = owed.iter().map(|number| (id(*number), Parcel::Part("".into()))).collect();
+            schedule.round(owed).iter().map(|(id, _)| id.number).collect()
+        };
+        let mut schedule = Schedule::default();
+        assert!(round(&mut schedule, &[0, 1]).is_empty());
+        assert_eq!(round(&mut schedule, &[1, 2]), [1]);
+        assert_eq!(round(&mut schedule, &[1, 2]), [2]);
+        schedule.under_way.remove(&id(1));
+        assert_eq!(round(&mut schedule, &[1, 2]), [1]);
+    }
+}

@@ -1,0 +1,187 @@
+//! Parcels between two shards. Both are restored from a snapshot after every step.
+
+use rivermark_commands::{Query, Rejection};
+use rivermark_stream::{Parcel, SnapshotRestore};
+use rivermark_types::ShardId;
+use rivermark_types::limits::{LANE_BYTES_MAX, RECEIPT_MS_MAX};
+
+use super::*;
+
+const LANE: Lane = Lane { from: ShardId::new(1), to: ShardId::new(2) };
+const A_YEAR_MS: u64 = 365 * 24 * 3600 * 1000;
+
+struct Shard {
+    machine: Machine,
+    stamp: u64,
+}
+
+impl Shard {
+    fn new() -> Self {
+        Self { machine: Machine::new(Settings::default()), stamp: 1 }
+    }
+
+    fn run(&mut self, command: impl Into<Command>) -> Outcome {
+        let outcome = outcomes(apply(&mut self.machine, self.stamp, &[command.into()])).remove(0);
+        let (snapshot, mut restore) = (self.machine.snapshot(), SnapshotRestore::new());
+        snapshot.chunks().for_each(|chunk| restore.push(&chunk).expect("an intact chunk"));
+        self.machine = restore.finish().expect("a whole snapshot");
+        assert_eq!(self.machine.digest(), snapshot.digest());
+        outcome
+    }
+
+    fn ask(&self, query: Query) -> Outcome {
+        self.machine.query(at(self.stamp), &query)
+    }
+
+    fn length(&self, key: StreamKey) -> i64 {
+        let Outcome::Integer(length) = self.ask(Query::XLen(key)) else { panic!("XLEN is a number") };
+        length
+    }
+
+    /// The pieces of the only stream in the outbox.
+    fn pieces(&self) -> Vec<Transfer> {
+        let [(parcel, Parcel::Stream(stream))] = &self.machine.owed(9)[..] else {
+            panic!("one stream is owed")
+        };
+        let (parcel, occupied) = (*parcel, stream.occupied());
+        let pieces = (0..).zip(stream.pieces());
+        pieces
+            .map(|(index, piece)| Transfer::ReceivePiece { parcel, index, piece: piece.into(), occupied })
+            .collect()
+    }
+}
+
+fn parcel(number: u64) -> ParcelId {
+    ParcelId { lane: LANE, number }
+}
+
+fn adding(name: &'static str) -> Transaction {
+    Transaction { watches: Vec::new(), steps: vec![Step::Command(xadd(name))] }
+}
+
+fn post(part: Bytes) -> Transfer {
+    Transfer::Post { from: LANE.from, own: adding("a"), others: vec![(LANE.to, part)] }
+}
+
+fn receive(number: u64, carrier: Carrier) -> Transfer {
+    Transfer::Receive { parcel: parcel(number), part: adding("b").pack(), carrier }
+}
+
+fn settle(rejection: Option<Rejection>) -> Transfer {
+    Transfer::Settle { parcel: parcel(0), rejection }
+}
+
+fn rename(occupied: Occupied) -> Transfer {
+    Transfer::PostStream(LANE, Move { from: key("a"), to: key("b"), kind: MoveKind::Rename, occupied })
+}
+
+#[test]
+fn a_part_is_owed_until_it_is_settled_and_its_number_is_not_used_again() {
+    let mut sender = Shard::new();
+    let posted = sender.run(post(adding("b").pack()));
+    assert_eq!(posted, Outcome::Posted { numbers: vec![0], own: vec![Outcome::EntryId(id(1))] });
+    assert!(matches!(&sender.machine.owed(9)[..], [(_, Parcel::Part(part))] if *part == adding("b").pack()));
+    sender.run(settle(None));
+    assert!(sender.machine.owed(9).is_empty());
+    assert!(matches!(sender.run(post(Bytes::new())), Outcome::Posted { numbers, .. } if numbers == [1]));
+}
+
+#[test]
+fn a_part_is_applied_once_in_any_order_and_after_any_time() {
+    let mut receiver = Shard::new();
+    for (number, length) in [(2, 1), (2, 1), (0, 2), (0, 2), (1, 3), (2, 3), (1, 3), (3, 4)] {
+        receiver.run(receive(number, Carrier::Router));
+        assert_eq!(receiver.length(key("b")), length);
+        receiver.stamp += A_YEAR_MS;
+    }
+}
+
+#[test]
+fn a_late_router_gets_the_outcome_for_a_while() {
+    let mut receiver = Shard::new();
+    for number in [0, 0, 1] {
+        receiver.run(receive(number, Carrier::Courier));
+    }
+    receiver.stamp = RECEIPT_MS_MAX;
+    assert_eq!(
+        receiver.run(receive(0, Carrier::Router)),
+        Outcome::Transaction(vec![Outcome::EntryId(id(1))])
+    );
+    receiver.stamp = 2 * RECEIPT_MS_MAX;
+    assert_eq!(receiver.run(receive(1, Carrier::Router)), Outcome::Nil);
+    assert_eq!(receiver.length(key("b")), 2);
+}
+
+#[test]
+fn a_full_outbox_refuses_the_whole_transaction() {
+    let mut sender = Shard::new();
+    let large = post(vec![0; LANE_BYTES_MAX / 32].into());
+    let mut run =
+        |transfer: &Transfer| outcomes(apply(&mut sender.machine, 1, &[transfer.clone().into()])).remove(0);
+    assert!((0..32).all(|_| matches!(run(&large), Outcome::Posted { .. })));
+    assert_eq!(run(&large), Outcome::Rejected(Rejection::OutboxFull(LANE.to)));
+    run(&settle(None));
+    assert!(matches!(run(&large), Outcome::Posted { .. }));
+    assert_eq!(sender.length(key("a")), 33);
+}
+
+#[test]
+fn a_stream_arrives_whole_and_appears_with_its_last_piece() {
+    let (mut sender, mut receiver) = (Shard::new(), Shard::new());
+    // One piece ends within the large entry, and the next one among the pending entries.
+    let Command::XAdd(small) = xadd("a") else { unreachable!() };
+    let fields = Fields::from_pairs([(&b"f"[..], &vec![7; (2 << 20) - 10_000][..])]);
+    let mut commands = vec![xadd("a"); 1000];
+    commands.extend([Command::XAdd(XAdd { fields, ..small }), xgroup_create("a", GroupStart::After(id(0)))]);
+    commands.extend([xreadgroup("a", 1000), expire_in("a", 500)]);
+    apply(&mut sender.machine, 1, &commands);
+    let dumped = sender.ask(Query::Dump(key("a")));
+    sender.run(rename(Occupied::Replace));
+    assert_eq!((sender.length(key("a")), sender.ask(Query::Receipt(parcel(0)))), (0, Outcome::Nil));
+    let (pieces, early) = (sender.pieces(), receiver.machine.snapshot().move_balance());
+    for (index, arrived) in [(0, 1), (2, 1), (0, 1), (1, 2)] {
+        assert_eq!(receiver.run(pieces[index].clone()), Outcome::Integer(arrived));
+        assert_eq!(receiver.length(key("b")), 0);
+    }
+    assert_eq!([2, 0].map(|index| receiver.run(pieces[index].clone())), [Outcome::Done, Outcome::Done]);
+    assert!(receiver.ask(Query::Dump(key("b"))) == dumped);
+    assert_eq!(receiver.machine.next_deadline(), Some(at(501)));
+    assert_eq!(sender.machine.snapshot().move_balance(), None);
+    sender.run(settle(None));
+    assert_eq!(sender.ask(Query::Receipt(parcel(0))), Outcome::Done);
+    assert_eq!(sender.machine.snapshot().move_balance(), receiver.machine.snapshot().move_balance());
+    assert_ne!(sender.machine.snapshot().move_balance(), early);
+}
+
+#[test]
+fn a_stream_may_expire_on_its_way() {
+    let (mut sender, mut receiver) = (Shard::new(), Shard::new());
+    apply(&mut sender.machine, 1, &[xadd("a"), expire_in("a", 5), rename(Occupied::Replace).into()]);
+    receiver.stamp = 6;
+    assert_eq!(receiver.run(sender.pieces().remove(0)), Outcome::Done);
+    assert_eq!(receiver.machine.key_count(), 0);
+}
+
+#[test]
+fn a_stream_whose_new_key_was_taken_meanwhile_is_not_lost() {
+    for is_old_key_taken in [false, true] {
+        let (mut sender, mut receiver) = (Shard::new(), Shard::new());
+        apply(&mut sender.machine, 1, &[xadd("a"), xadd("a"), rename(Occupied::Keep).into()]);
+        receiver.run(xadd("b"));
+        for _ in 0..2 {
+            assert_eq!(receiver.run(sender.pieces().remove(0)), Outcome::Rejected(Rejection::KeyExists));
+            receiver.run(Command::FlushAll);
+            receiver.stamp += A_YEAR_MS;
+        }
+        if is_old_key_taken {
+            sender.run(xadd("a"));
+        }
+        sender.run(settle(Some(Rejection::KeyExists)));
+        let kept = match sender.ask(Query::Receipt(parcel(0))) {
+            Outcome::Rejected(Rejection::KeyExists) if !is_old_key_taken => key("a"),
+            Outcome::Rejected(Rejection::Displaced(other)) if sender.length(key("a")) == 1 => other,
+            other => panic!("{other:?}"),
+        };
+        assert_eq!((kept.slot(), sender.length(kept)), (key("a").slot(), 2));
+    }
+}
