@@ -13,6 +13,7 @@ use rivermark_tests::{Connection, Reply as Wire};
 
 use crate::commands;
 use crate::recorder::Recorder;
+use crate::transaction::Transaction;
 
 /// How long a client waits for a reply: longer than any pause that the nemesis causes.
 pub const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -75,6 +76,22 @@ impl Client {
         self.recorder.record(self.process, EventKind::Ok { reply: reply.clone() });
         self.connection = Some(connection);
         Answer::Reply(reply)
+    }
+
+    /// Adds an entry to each stream in one transaction, and records it. Without a connection, it does nothing.
+    pub fn transact(&mut self, first: &str, streams: &[&str], payload: &str) {
+        let Some(mut connection) = self.connection.take() else { return };
+        let transaction = Transaction::new(first, streams, payload, || self.recorder.new_process());
+        for words in transaction.queued() {
+            if !matches!(connection.command(&words), Ok(Wire::Simple(_))) {
+                return;
+            }
+        }
+        let record = |process, event| self.recorder.record(process, event);
+        transaction.begin(record);
+        let reply = connection.command(&["EXEC"]);
+        transaction.end(&reply, record);
+        self.connection = reply.is_ok().then_some(connection);
     }
 
     /// Drops the connection, so that the next operation uses the home node if that is back.

@@ -14,6 +14,7 @@ mod processes;
 mod recorder;
 mod report;
 mod rig;
+mod transaction;
 mod verdict;
 mod workload;
 

@@ -22,6 +22,7 @@ use crate::cluster::{RESP_PORT, host};
 use crate::commands;
 use crate::history::Recorder;
 use crate::network::SimulatedSocket;
+use crate::transaction::Transaction;
 
 /// How long a client waits for a reply: longer than nodes retry.
 pub const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
@@ -151,6 +152,22 @@ impl Client {
             }
             sleep(RECONNECT_PAUSE).await;
         }
+    }
+
+    /// Adds an entry to each stream in one transaction, and records it. Without a connection, it does nothing.
+    pub async fn transact(&mut self, first: &str, streams: &[&str], payload: &str) {
+        let Some(mut connection) = self.connection.take() else { return };
+        let transaction = Transaction::new(first, streams, payload, || self.recorder.new_process());
+        for words in transaction.queued() {
+            if !matches!(connection.command(&words).await, Ok(Wire::Simple(_))) {
+                return;
+            }
+        }
+        let record = |process, event| self.recorder.record(process, event);
+        transaction.begin(record);
+        let reply = connection.command(&["EXEC"]).await;
+        transaction.end(&reply, record);
+        self.connection = reply.is_ok().then_some(connection);
     }
 
     /// Drops the connection, so that the next operation uses the home node if that is back.

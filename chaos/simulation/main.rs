@@ -19,6 +19,8 @@ mod network;
 mod operator;
 mod outcome;
 mod run;
+#[path = "../cluster/transaction.rs"]
+mod transaction;
 mod workload;
 
 use std::io;

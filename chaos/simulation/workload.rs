@@ -15,6 +15,7 @@ use tokio::time::sleep;
 
 use crate::client::{Answer, Client};
 use crate::history::Recorder;
+use crate::transaction::TURNS_A_TRANSACTION;
 
 /// Enough streams that several shards have some.
 pub const STREAMS: &[&str] = &["orders", "payments", "clicks"];
@@ -38,6 +39,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Clone, Copy, Debug)]
 pub enum Role {
     /// Appends entries. About half of them are idempotent, and are sent again until their outcome is known.
+    /// Some go to all streams in one transaction.
     Writer,
     /// Reads a stream in bounded pieces.
     Reader,
@@ -85,6 +87,9 @@ impl Turn {
         let payload = format!("{}-{number}", self.number);
         let producer = format!("producer-{}", self.number);
         let idempotence = self.random.random_bool(0.5).then_some(Idempotence { producer, number });
+        if self.turns.is_multiple_of(TURNS_A_TRANSACTION) {
+            return self.client.transact(&self.key, STREAMS, &payload).await;
+        }
         let sends = if idempotence.is_some() { SENDS_MAX } else { 1 };
         for _ in 0..sends {
             let add = Operation::Xadd {

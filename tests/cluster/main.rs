@@ -1,5 +1,6 @@
 //! Real three-node clusters, killed and restarted under load.
 
+mod across;
 mod blocking;
 mod decay;
 mod durability;

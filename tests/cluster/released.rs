@@ -66,13 +66,44 @@ fn what_a_released_build_stored_opens_whole() {
 }
 
 // The recorded program is for this kind of processor.
+#[cfg(target_arch = "x86_64")]
+fn unpack_program(folder: &TempDir) -> PathBuf {
+    let program = folder.path().join("rivermark");
+    run(Command::new("zstd").args(["-dq"]).arg(kept("rivermark.zst")).arg("-o").arg(&program));
+    run(Command::new("chmod").arg("+x").arg(&program));
+    program
+}
+
+#[test]
+#[cfg(target_arch = "x86_64")]
+fn a_new_command_is_refused_until_the_last_node_is_upgraded() {
+    let folder = TempDir::new().expect("a temporary folder");
+    let mut cluster = Cluster::start_build(&unpack_program(&folder), 3, 3);
+    cluster.use_build(&binary());
+    let upgrade = |cluster: &mut Cluster, node| {
+        cluster.signal(node, Signal::TERM);
+        cluster.restart(node);
+    };
+    let transact =
+        |cluster: &Cluster| crate::across::transact(&mut cluster.connect(0), 0, 0).expect("an answer");
+    upgrade(&mut cluster, 0);
+    upgrade(&mut cluster, 1);
+    cluster.wait_until("the refusal names the old node", |cluster| match transact(cluster) {
+        Reply::Error(text) => text.starts_with("CROSSSLOT") && text.contains("node 3"),
+        reply => panic!("not refused: {reply:?}"),
+    });
+    assert_eq!(cluster.connect(2).command(&["DBSIZE"]).expect("an answer"), Reply::Integer(0));
+    upgrade(&mut cluster, 2);
+    cluster.wait_until("the transaction is taken", |cluster| !transact(cluster).is_error());
+    cluster.kill(2);
+    assert!(!transact(&cluster).is_error(), "a node that is down holds nothing up");
+}
+
 #[test]
 #[cfg(target_arch = "x86_64")]
 fn nodes_are_upgraded_one_by_one_under_load_and_go_back() {
     let folder = TempDir::new().expect("a temporary folder");
-    let old = folder.path().join("rivermark");
-    run(Command::new("zstd").args(["-dq"]).arg(kept("rivermark.zst")).arg("-o").arg(&old));
-    run(Command::new("chmod").arg("+x").arg(&old));
+    let old = unpack_program(&folder);
     let mut cluster = Cluster::start_build(&old, 3, 3);
     for (build, name) in [(binary(), "upgraded"), (old, "back")] {
         cluster.use_build(&build);

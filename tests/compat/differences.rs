@@ -6,14 +6,13 @@ use rivermark_tests::Reply;
 
 /// Why these two replies may differ, or `None` if they may not.
 pub fn reason(command: &[Vec<u8>], redis: &Reply, ours: &Reply) -> Option<&'static str> {
-    if matches!(&command[0][..], b"COPY" | b"RENAME" | b"RENAMENX") && is_refused(ours) {
-        return Some("a key moves within one log entry, hence within one shard");
-    }
     if !command[0].eq_ignore_ascii_case(b"EXEC") {
         return of_one(redis, ours);
     }
     if is_refused(ours) {
-        return Some("a transaction is one log entry, hence of one shard");
+        return Some(
+            "with WATCH, or within a RENAME, COPY or XREADGROUP, a transaction needs a single shard",
+        );
     }
     let (Reply::Array(redis), Reply::Array(ours)) = (redis, ours) else { return None };
     if redis.len() != ours.len() {

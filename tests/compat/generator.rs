@@ -8,7 +8,7 @@ use rand::seq::IndexedRandom;
 pub struct Generator<'a> {
     /// The source of randomness.
     pub random: &'a mut StdRng,
-    /// Whether all keys share a slot, as transactions need.
+    /// Whether all keys share a slot, as WATCH needs.
     pub tagged: bool,
     /// The only key whose ids may come from the clock. Two streams may get equal ids within one millisecond
     /// or not, and replacing ids by their order of appearance does not hide that. The same goes for a stream
@@ -396,11 +396,11 @@ impl<'a> Generator<'a> {
             10 => vec!["PING".into(), "hello".into()],
             11 => vec!["ECHO".into(), "hello".into()],
             12 => vec!["NOSUCH".into(), key],
-            // Keys of several shards are refused.
-            13 | 14 if self.tagged => vec![self.pick(&["RENAME", "RENAMENX"]), key, self.key()],
-            15 | 16 if self.tagged => {
-                let replace = if self.chance(0.5) { "REPLACE" } else { "replace" };
-                vec!["COPY".into(), key, self.key(), replace.into()]
+            13 | 14 => vec![self.pick(&["RENAME", "RENAMENX"]), key, self.key()],
+            15 | 16 => {
+                let mut copy = vec!["COPY".into(), key, self.key(), self.pick(&["REPLACE", "replace", ""])];
+                copy.retain(|word| !word.is_empty());
+                copy
             }
             17 => vec!["OBJECT".into(), "ENCODING".into(), key],
             18 if self.chance(0.3) => vec!["FLUSHDB".into()],

@@ -83,11 +83,22 @@ fn streams(read: &[String]) -> &[String] {
     &both[..both.len() / 2]
 }
 
-fn is_of_whole_database(command: &[String]) -> bool {
-    matches!(command[0].as_str(), "KEYS" | "SCAN" | "DBSIZE" | "RANDOMKEY" | "FLUSHDB")
-}
-
 impl Composer<'_> {
+    /// Leaves out what EXEC would refuse because of shards, since that would end the comparison.
+    fn say_in_transaction(&mut self, client: usize, command: Vec<String>) {
+        let is_refused = match command[0].as_str() {
+            "SCAN" | "RANDOMKEY" => true,
+            // The client may be watching a key.
+            "KEYS" | "DBSIZE" | "FLUSHDB" => self.generator.tagged,
+            "RENAME" | "RENAMENX" | "COPY" => !self.generator.tagged,
+            "XREADGROUP" if !self.generator.tagged => command[command.len() - 3] != "STREAMS",
+            _ => false,
+        };
+        if !is_refused {
+            self.say(client, command);
+        }
+    }
+
     fn say(&mut self, client: usize, command: Vec<String>) {
         let word = |word: String| match word.strip_prefix('$') {
             Some(name) if CLIENTS.contains(&name) => Word::Variable(name.to_owned()),
@@ -118,7 +129,7 @@ impl Composer<'_> {
     fn scene(&mut self) {
         let client = self.client();
         match self.generator.random.random_range(0..100) {
-            0..8 if self.generator.tagged => self.transaction(client),
+            0..8 => self.transaction(client),
             8..22 if self.clients > 1 => self.wait(),
             22..25 if self.clients > 1 && !self.spread => self.unblock(),
             25..27 => self.deadline(client),
@@ -169,7 +180,7 @@ impl Composer<'_> {
     }
 
     fn transaction(&mut self, client: usize) {
-        let watches = self.generator.chance(0.4);
+        let watches = self.generator.tagged && self.generator.chance(0.4);
         if watches {
             let key = self.generator.key();
             self.say_text(client, &format!("WATCH {key}"));
@@ -178,9 +189,7 @@ impl Composer<'_> {
         self.say_text(client, "MULTI");
         for _ in 0..self.generator.random.random_range(1..5) {
             let command = self.generator.command();
-            if !is_of_whole_database(&command) {
-                self.say(client, command);
-            }
+            self.say_in_transaction(client, command);
             if self.clients > 1 && self.generator.chance(0.15) {
                 self.meanwhile(watches);
             }
@@ -199,8 +208,6 @@ impl Composer<'_> {
             1 => self.generator.range(),
             _ => self.generator.xadd(),
         };
-        if !is_of_whole_database(&command) {
-            self.say(client, command);
-        }
+        self.say_in_transaction(client, command);
     }
 }

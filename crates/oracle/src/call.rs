@@ -34,13 +34,15 @@ pub struct Call {
     pub invoked_ns: u64,
     /// When it was known to wait in the server.
     pub parked_ns: Option<u64>,
+    /// The number of the transaction that it is part of.
+    pub transaction: Option<u64>,
     pub operation: Operation,
     pub end: End,
 }
 
 impl Call {
     pub(crate) fn open(event: usize, process: u64, invoked_ns: u64, operation: Operation) -> Self {
-        Self { event, process, invoked_ns, parked_ns: None, operation, end: End::Open }
+        Self { event, process, invoked_ns, parked_ns: None, transaction: None, operation, end: End::Open }
     }
 
     pub fn reply(&self) -> Option<&Reply> {

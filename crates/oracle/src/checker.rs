@@ -70,6 +70,7 @@ pub const CHECKS: &[(Invariant, Check)] = &[
     (Invariant::DeliveryCounts, invariants::delivery_counts::check),
     (Invariant::ReplicasAgree, invariants::replicas_agree::check),
     (Invariant::Responsive, invariants::responsive::check),
+    (Invariant::WholeTransactions, invariants::whole_transactions::check),
 ];
 
 /// Checks every invariant.

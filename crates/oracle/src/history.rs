@@ -11,7 +11,8 @@
 //! happen. `info` stands for any other end without a reply (timeout, reset, `OutcomeUnknown`): the operation
 //! may take effect at any later time or never, so its process never acts again, and the workload goes on
 //! under a new process number. `parked` means that the process's blocking read is known to wait in the
-//! server, which listed it as blocked, so that its `$` is resolved.
+//! server, which listed it as blocked, so that its `$` is resolved. Each XADD of a transaction has a process
+//! of its own, and `joined` ties them together.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, Write};
@@ -44,6 +45,8 @@ pub enum EventKind {
     Unknown { reason: String },
     /// The process's blocking read waits in the server.
     Parked,
+    /// The process's operation is sent in one transaction with the others that have this number.
+    Joined { transaction: u64 },
 }
 
 /// A history that cannot be read, or that no set of clients can have produced.
@@ -170,6 +173,10 @@ impl Pairing {
             EventKind::Unknown { .. } => {
                 call.end = End::Unknown { noticed_ns: event.time_ns };
                 next = Standing::Retired;
+            }
+            EventKind::Joined { transaction } => {
+                call.transaction = Some(*transaction);
+                return Ok(());
             }
             EventKind::Parked => {
                 call.parked_ns = Some(event.time_ns);

@@ -25,6 +25,7 @@ pub enum Invariant {
     DeliveryCounts,
     ReplicasAgree,
     Responsive,
+    WholeTransactions,
 }
 
 /// A broken promise.

@@ -15,3 +15,4 @@ pub mod pending_exact;
 pub mod replicas_agree;
 pub mod responsive;
 pub mod tail_readers;
+pub mod whole_transactions;

@@ -41,7 +41,7 @@ pub fn reply_mut(generated: &mut Generated, event: usize) -> Option<&mut Reply> 
     let later = generated.history.events[event + 1..].iter_mut().filter(|event| event.process == process);
     later.map(|event| &mut event.kind).find_map(|kind| match kind {
         EventKind::Ok { reply } => Some(Some(reply)),
-        EventKind::Parked => None,
+        EventKind::Parked | EventKind::Joined { .. } => None,
         _ => Some(None),
     })?
 }

@@ -5,7 +5,7 @@ use rivermark_oracle::builder::{HistoryBuilder, added, entries, entry, xadd, xle
 use rivermark_oracle::observation::FinalStream;
 use rivermark_oracle::operation::{ReadFrom, Wait};
 use rivermark_oracle::{
-    History, HistoryError, Invariant, Observation, Operation, Reply, Report, Verdict, check,
+    EventKind, History, HistoryError, Invariant, Observation, Operation, Reply, Report, Verdict, check,
 };
 use rivermark_types::EntryId;
 
@@ -158,4 +158,23 @@ fn a_report_is_written_and_read_back() {
     let text = serde_json::to_string(&report).expect("plain data");
     assert_eq!(serde_json::from_str::<Report>(&text).expect("just written"), report);
     assert!(report.to_string().starts_with("Violated: 2 answered"), "{report}");
+}
+
+#[test]
+fn a_transaction_without_a_reply_adds_all_of_its_entries_or_none() {
+    let mut builder = HistoryBuilder::new();
+    for (process, key) in [(1, "s"), (2, "t")] {
+        builder.invoke(process, xadd(key, "a")).push(process, EventKind::Joined { transaction: 1 });
+    }
+    builder.unknown(1).unknown(2);
+    let broken = |in_s: &[(u64, &str)], in_t: &[(u64, &str)]| -> Vec<Invariant> {
+        let mut end = ending_with(in_s);
+        end.streams.insert("t".to_owned(), ending_with(in_t).streams["s"].clone());
+        let report = check(&builder.build(), Some(&end)).expect("a valid history");
+        report.violations.iter().map(|violation| violation.invariant).collect()
+    };
+    assert_eq!(broken(&[], &[]), []);
+    assert_eq!(broken(&[(5, "a")], &[(6, "a")]), []);
+    assert_eq!(broken(&[(5, "a")], &[]), [Invariant::WholeTransactions]);
+    assert_eq!(broken(&[], &[(6, "a")]), [Invariant::WholeTransactions]);
 }
