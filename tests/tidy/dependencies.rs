@@ -33,7 +33,7 @@ const MAP: &[(&str, &[&str])] = &[
     ("bench", &["output"]),
     ("backup", &["output", "types", "commands", "stream", "cluster"]),
     ("import", &["output", "types"]),
-    ("survey", &["types"]),
+    ("survey", &["types", "commands", "stream", "output"]),
     ("console", &["types", "survey"]),
     ("terminal", &["output", "types", "survey"]),
     ("oracle", &["types"]),
