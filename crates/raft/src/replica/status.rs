@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use rivermark_commands::StateMachine;
+use rivermark_raft_log::SyncTimes;
 use rivermark_types::{LogIndex, NodeId, ReplicaId, ShardId, Term};
 
 use crate::error::ReplicaError;
@@ -73,6 +74,11 @@ impl Replica {
     /// Returns an error if a majority of the shard's replicas is lost for good.
     pub(crate) fn loss(&self) -> Option<ReplicaError> {
         self.lost_majority.lock().clone().map(ReplicaError::MajorityLost)
+    }
+
+    /// How long the batches that this replica proposed took until they were applied.
+    pub fn commit_times(&self) -> SyncTimes {
+        *self.proposals.commit_times.lock()
     }
 
     pub fn status(&self) -> ReplicaStatus {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader};
 use parking_lot::Mutex;
 use rivermark_commands::{Answer, Part, PartOutcome};
+use rivermark_raft_log::SyncTimes;
 use rivermark_types::limits::{PROPOSE_QUEUE_BYTES_MAX, PROPOSE_QUEUE_COMMANDS_MAX};
 use rivermark_types::{NodeId, ReplicaId};
 use tokio::sync::{Notify, oneshot};
@@ -51,6 +52,7 @@ pub(crate) struct ProposeQueue {
     pub(crate) wake: Notify,
     /// See [`Self::take_longest_commit`]; in microseconds.
     longest_commit_us: AtomicU64,
+    pub(crate) commit_times: Mutex<SyncTimes>,
 }
 
 #[derive(Default)]
@@ -118,6 +120,7 @@ impl ProposeQueue {
     pub(crate) fn note_commit(&self, took: Duration) {
         let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         self.longest_commit_us.fetch_max(us, Ordering::Relaxed);
+        self.commit_times.lock().record(took);
     }
 
     /// Returns the longest time recorded since the last call, or zero if there was none.
