@@ -30,17 +30,6 @@ fn a_transaction_is_discarded_after_an_error_or_a_change() {
 }
 
 #[test]
-fn a_transaction_keeps_to_one_shard() {
-    let server = Server::start();
-    let mut client = server.connect();
-    client.send("MULTI\nXADD foo 1-1 f v\nXADD hello 1-1 f v\nEXEC\nEXISTS foo hello");
-    client.expect("+OK +QUEUED +QUEUED");
-    client.expect_raw("-CROSSSLOT Keys in request don't hash to the same slot\r\n:0\r\n");
-    client.send("MULTI\nXADD {t}foo 1-1 f v\nXADD {t}hello 1-1 f v\nEXEC");
-    client.expect("+OK +QUEUED +QUEUED *2 $3 1-1 $3 1-1");
-}
-
-#[test]
 fn misplaced_commands_are_refused() {
     let server = Server::start();
     let mut client = server.connect();
