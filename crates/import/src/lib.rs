@@ -1,1 +1,60 @@
-//! Copies streams from a running Redis into Rivermark.
+//! `rivermark import` copies streams from a running Redis into Rivermark: docs/coming-from-redis.md.
+//!
+//! The import is an ordinary client of both sides, the *source* and the *target*, and only reads the source.
+//! It works in passes. A pass compares each stream at the source with its copy at the target and writes the
+//! difference. The first copy, resuming after a break and following are therefore the same code, and nothing
+//! is stored between runs.
+
+mod arguments;
+mod check;
+mod discover;
+mod dry_run;
+mod endpoint;
+mod entries;
+mod fault;
+mod groups;
+mod job;
+mod mirror;
+mod model;
+mod plan;
+mod progress;
+mod read;
+mod report;
+mod server;
+mod switch;
+
+use std::process::ExitCode;
+
+pub use arguments::ImportArguments;
+
+use crate::job::Job;
+use crate::report::Verdict;
+
+/// Runs the command and prints its report or error. Exits with 0 if both sides are equal, 1 if they are not,
+/// and 2 if the import did not finish.
+pub fn run(arguments: &ImportArguments) -> ExitCode {
+    let verdict = perform(arguments).unwrap_or_else(|error| {
+        progress::note(&format!("rivermark: {error:#}"));
+        Verdict::Unfinished
+    });
+    ExitCode::from(verdict as u8)
+}
+
+fn perform(arguments: &ImportArguments) -> anyhow::Result<Verdict> {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        let job = Job::open(arguments).await?;
+        let work = async {
+            match arguments.check {
+                Some(depth) => switch::check_only(&job, depth).await,
+                None if arguments.dry_run => dry_run::run(&job).await,
+                None if arguments.follow => switch::follow(&job).await,
+                None => switch::copy_once(&job).await,
+            }
+        };
+        tokio::select! {
+            verdict = Box::pin(work) => verdict,
+            never = job.progress.show() => match never {},
+            Ok(()) = tokio::signal::ctrl_c() => anyhow::bail!("interrupted. {}", job::HOW_TO_RESUME),
+        }
+    })
+}

@@ -1,0 +1,177 @@
+//! The command line.
+
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use rivermark_types::glob::glob_matches;
+use rivermark_types::limits::DATABASES;
+use rivermark_types::{EntryId, TimeId};
+
+const EXAMPLES: &str = "\
+Examples:
+  rivermark import redis://old:6379 --dry-run             count, and list what would be left behind
+  rivermark import redis://old:6379 --to new:6379         copy and check; after a break, run it again
+  rivermark import rediss://reader@old:6380 --follow      keep the copy up to date until you switch over
+  rivermark import redis://old:6379 --check=full          compare every entry
+
+Passwords are read from RIVERMARK_SOURCE_PASSWORD and, for the target, RIVERMARK_PASSWORD, or asked for.
+Exit status: 0 if both sides are equal, 1 if they are not, 2 if the import did not finish.";
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct ImportArguments {
+    /// Server to read: redis://[USER@]HOST[:PORT][/DB], or rediss://… for TLS. Any node of a cluster will do
+    #[arg(value_name = "SOURCE")]
+    pub(crate) source: String,
+    /// Client port of any Rivermark node: HOST:PORT, or a URL with a user or TLS
+    #[arg(long, value_name = "TARGET", default_value = "127.0.0.1:6379")]
+    pub(crate) to: String,
+    /// Copy only streams that match a pattern such as 'orders:*'; can be repeated
+    #[arg(long = "match", value_name = "PATTERN")]
+    pub(crate) patterns: Vec<String>,
+    /// Leave out streams that match this pattern; can be repeated
+    #[arg(long, value_name = "PATTERN")]
+    exclude: Vec<String>,
+    /// Databases to copy, such as 0-3,7 [default: the one in the URL, or all]
+    #[arg(long, value_name = "NUMBERS", value_delimiter = ',', value_parser = databases)]
+    pub(crate) db: Vec<RangeInclusive<u8>>,
+    /// Leave out entries before this time (2026-01-01, 2026-01-01T10:00Z) or id
+    #[arg(long, value_name = "TIME", default_value = "0", hide_default_value = true, value_parser = first_id)]
+    pub(crate) since: EntryId,
+    /// Read at most this many bytes of entries per second, such as 50MB
+    #[arg(long, value_name = "BYTES", value_parser = rate)]
+    pub(crate) rate: Option<f64>,
+    /// Keep the copy up to date until Enter is pressed
+    #[arg(long)]
+    pub(crate) follow: bool,
+    /// Stop following once the source has not changed for this long, such as 10s
+    #[arg(long, value_name = "DURATION", requires = "follow", value_parser = duration)]
+    pub(crate) finish_when_idle: Option<Duration>,
+    /// Delete streams at the target that cannot be continued, and copy them again. Streams that are ahead of the source are kept
+    #[arg(long)]
+    pub(crate) replace: bool,
+    /// Write nothing: count the streams, and list what would be left behind
+    #[arg(long, conflicts_with_all = ["follow", "check"])]
+    pub(crate) dry_run: bool,
+    /// Write nothing: compare both sides
+    #[arg(long, value_name = "DEPTH", num_args = 0..=1, require_equals = true)]
+    #[arg(default_missing_value = "sample", conflicts_with_all = ["follow", "replace"])]
+    pub(crate) check: Option<Depth>,
+    /// How long to keep trying when a server stops answering
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = duration)]
+    pub(crate) retry_for: Duration,
+    /// Authority that signed the source's certificate [default: those of the system]
+    #[arg(long, value_name = "FILE", help_heading = "TLS")]
+    pub(crate) cacert: Option<PathBuf>,
+    /// Client certificate for the source
+    #[arg(long, value_name = "FILE", help_heading = "TLS", requires = "key")]
+    pub(crate) cert: Option<PathBuf>,
+    /// Private key of --cert
+    #[arg(long, value_name = "FILE", help_heading = "TLS", requires = "cert")]
+    pub(crate) key: Option<PathBuf>,
+    /// Authority that signed the target's certificate [default: those of the system]
+    #[arg(long, value_name = "FILE", help_heading = "TLS")]
+    pub(crate) to_cacert: Option<PathBuf>,
+    /// Client certificate for the target
+    #[arg(long, value_name = "FILE", help_heading = "TLS", requires = "to_key")]
+    pub(crate) to_cert: Option<PathBuf>,
+    /// Private key of --to-cert
+    #[arg(long, value_name = "FILE", help_heading = "TLS", requires = "to_cert")]
+    pub(crate) to_key: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Depth {
+    /// Counters, groups, pending entries, and 100 entries of each stream
+    Sample,
+    /// Every entry as well
+    Full,
+}
+
+impl ImportArguments {
+    pub(crate) fn selects(&self, name: &[u8]) -> bool {
+        let matches = |pattern: &String| glob_matches(pattern.as_bytes(), name);
+        (self.patterns.is_empty() || self.patterns.iter().any(matches)) && !self.exclude.iter().any(matches)
+    }
+}
+
+fn databases(text: &str) -> Result<RangeInclusive<u8>, String> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    match (first.trim().parse(), last.trim().parse()) {
+        (Ok(first), Ok(last)) if first <= last && last < DATABASES => Ok(first..=last),
+        _ => Err(format!("expected numbers from 0 to {}, such as 2 or 0-3,7", DATABASES - 1)),
+    }
+}
+
+fn first_id(text: &str) -> Result<EntryId, &'static str> {
+    let text = text.trim().replacen(' ', "T", 1);
+    let time = TimeId::parse(text.as_bytes()).map(TimeId::first);
+    time.or_else(|| EntryId::parse(text.as_bytes(), 0).ok())
+        .ok_or("expected a time such as 2026-01-01 or 2026-01-01T10:00Z, or the id of an entry")
+}
+
+/// Splits `1.5 GB` into the number and the unit in lower case.
+fn quantity(text: &str) -> Option<(f64, String)> {
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    Some((number.trim().parse().ok()?, unit.trim().to_lowercase()))
+}
+
+fn rate(text: &str) -> Result<f64, &'static str> {
+    const EXPECTED: &str = "expected bytes per second, at least 1kB, such as 500kB, 50MB or 1GiB";
+    let (number, unit) = quantity(text).ok_or(EXPECTED)?;
+    let bytes = match unit.trim_end_matches("/s").trim_end_matches('b') {
+        "" => 1,
+        "k" => 1000,
+        "m" => 1_000_000,
+        "g" => 1_000_000_000,
+        "ki" => 1 << 10,
+        "mi" => 1 << 20,
+        "gi" => 1 << 30,
+        _ => return Err(EXPECTED),
+    };
+    Some(number * f64::from(bytes)).filter(|rate| *rate >= 1000.0).ok_or(EXPECTED)
+}
+
+fn duration(text: &str) -> Result<Duration, &'static str> {
+    const EXPECTED: &str = "expected a duration such as 500ms, 10s, 5m or 1h";
+    let (number, unit) = quantity(text).ok_or(EXPECTED)?;
+    let seconds = match unit.as_str() {
+        "ms" => 0.001,
+        "" | "s" | "sec" => 1.0,
+        "m" | "min" => 60.0,
+        "h" => 3600.0,
+        _ => return Err(EXPECTED),
+    };
+    Duration::try_from_secs_f64(number * seconds).map_err(|_| EXPECTED)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_read_as_people_type_them() {
+        for text in ["50MB", "50 mb", "50M", "50MB/s", "0.05GB", "50000000"] {
+            assert_eq!(rate(text), Ok(5e7), "{text}");
+        }
+        assert_eq!([rate("1kB"), rate("1KiB")], [Ok(1000.0), Ok(1024.0)]);
+        for text in ["90", "90s", "1.5m", "1.5 min", "90000ms"] {
+            assert_eq!(duration(text), Ok(Duration::from_secs(90)), "{text}");
+        }
+        for text in ["1970-01-02", "1970-01-02T01:00+01:00", "1970-01-02 00:00Z", "86400000", "86400000-0"] {
+            assert_eq!(first_id(text), Ok(EntryId::new(86_400_000, 0)), "{text}");
+        }
+        assert_eq!([databases("0-15"), databases(" 7")], [Ok(0..=15), Ok(7..=7)]);
+    }
+
+    #[test]
+    fn other_values_are_refused() {
+        for text in ["", "-1", "NaN", "inf", "5 parsecs", "é", "1e400"] {
+            assert!(rate(text).is_err() && duration(text).is_err(), "{text}");
+            assert!(databases(text).is_err() && first_id(text).is_err(), "{text}");
+        }
+        assert!(rate("999").is_err() && databases("16").is_err() && databases("3-1").is_err());
+    }
+}

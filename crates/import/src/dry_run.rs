@@ -1,0 +1,80 @@
+//! `--dry-run` reads what an import would read, and writes nothing.
+
+use std::collections::BTreeMap;
+
+use rivermark_types::EntryId;
+
+use crate::entries::{Pages, total_bytes};
+use crate::fault::Result;
+use crate::job::Job;
+use crate::model::{Key, Stream};
+use crate::plan::Conflict;
+use crate::progress::{Amount, size};
+use crate::report::{Findings, Report, Verdict, print};
+use crate::{discover, mirror, read};
+
+struct Forecast {
+    found: Findings,
+    bytes: usize,
+    conflict: Option<Conflict>,
+}
+
+pub(crate) async fn run(job: &Job<'_>) -> anyhow::Result<Verdict> {
+    let inventory = discover::inventory(job).await?;
+    job.progress.begin("Reading", Amount { streams: inventory.streams.len() as u64, ..Amount::default() }, 0);
+    let mut report = Report { left_behind: inventory.left_behind(), ..Report::default() };
+    let mut bytes = 0;
+    for (key, forecast) in job.each(&inventory.streams, async |key| forecast(job, key).await).await? {
+        let Some(forecast) = forecast else { continue };
+        if let Some(conflict) = forecast.conflict {
+            if !(job.arguments.replace && conflict.is_replaceable()) {
+                report.left_alone.insert(key.clone(), conflict);
+                continue;
+            }
+            print(&format!("Would replace {key}: {conflict}."));
+        }
+        bytes += forecast.bytes;
+        report.streams.push((key.clone(), forecast.found));
+    }
+    report.print_lists();
+    if let Some(error) = &job.target_error {
+        print(&format!("The target was not examined: {error:#}."));
+    }
+    print(&format!("Would copy {} ({}). Nothing was written.", report.totals(), size(bytes as f64)));
+    Ok(if report.left_alone.is_empty() { Verdict::Equal } else { Verdict::Different })
+}
+
+async fn forecast(job: &Job<'_>, key: &Key) -> Result<Option<Forecast>> {
+    let Some(source) = read::stream(&job.source, key).await? else { return Ok(None) };
+    let (mut found, mut bytes) = (Findings::of(&source), 0);
+    let mut orphans = pending_counts(job, key, &source).await?;
+    let mut pages = Pages::new(job, key, &source, EntryId::MIN..=source.summary.last_id);
+    while let Some((mut page, _room)) = pages.read().await? {
+        found.too_large.extend(page.extract_if(.., |entry| entry.may_be_too_large()).map(|entry| entry.id));
+        found.entries += page.len() as u64;
+        bytes += total_bytes(&page);
+        for entry in page {
+            orphans.remove(&entry.id);
+        }
+    }
+    found.orphans = orphans.range(..=source.summary.last_id).map(|(_, groups)| groups).sum();
+    let mut conflict = None;
+    if job.target_error.is_none()
+        && let Some(target) = read::stream(&job.target, key).await?
+    {
+        conflict = mirror::examine(job, key, &source.summary, &target.summary).await?;
+    }
+    Ok(Some(Forecast { found, bytes, conflict }))
+}
+
+/// For each pending entry, in how many groups it is pending.
+async fn pending_counts(job: &Job<'_>, key: &Key, source: &Stream) -> Result<BTreeMap<EntryId, u64>> {
+    let mut counts = BTreeMap::new();
+    for (name, group) in source.summary.groups.iter().filter(|(_, group)| group.pending > 0) {
+        let _turn = job.group_turns.acquire().await;
+        for id in read::members(&job.source, key, name, group).await?.pending.into_keys() {
+            *counts.entry(id).or_default() += 1;
+        }
+    }
+    Ok(counts)
+}

@@ -1,0 +1,268 @@
+//! Copies and compares the entries of a stream, page by page.
+//!
+//! An entry can only be added at the end, so a gap could never be filled. Therefore each page is written in
+//! transactions, and a stream has only one of them in flight. Its last id at the target is then always the place
+//! to resume from.
+
+use std::collections::BTreeMap;
+
+use redis::Cmd;
+use rivermark_types::EntryId;
+use rivermark_types::limits::{BATCH_BYTES_TARGET, COMMAND_BYTES_MAX};
+use tokio::sync::SemaphorePermit;
+use tokio::try_join;
+
+use crate::fault::{Fault, Result};
+use crate::job::Job;
+use crate::model::{Entry, Key, Stream};
+use crate::plan::IDS_PER_COMMAND;
+use crate::read::{self, Order, Span};
+
+/// Pages start small, because the sizes of the entries are not known yet.
+const FIRST_PAGE_ENTRIES: usize = 100;
+const PAGE_ENTRIES_MAX: usize = 2000;
+
+/// Walks over a span of ids, from either end.
+pub(crate) struct Pages<'a> {
+    job: &'a Job<'a>,
+    key: &'a Key,
+    /// What has not been read yet.
+    rest: Option<Span>,
+    entry_bytes: usize,
+    count_max: usize,
+}
+
+/// How a page differs between the two sides.
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct Mismatch {
+    pub only_at_target: Vec<EntryId>,
+    pub missing: Vec<EntryId>,
+    pub too_large: Vec<EntryId>,
+    pub unequal: Vec<EntryId>,
+}
+
+impl<'a> Pages<'a> {
+    /// Entries before `--since` are skipped.
+    pub fn new(job: &'a Job<'a>, key: &'a Key, source: &Stream, span: Span) -> Self {
+        let rest = Some(job.arguments.since.max(*span.start())..=*span.end()).filter(|span| !span.is_empty());
+        Self { job, key, rest, entry_bytes: source.entry_bytes, count_max: FIRST_PAGE_ENTRIES }
+    }
+
+    pub fn starting_with(self, count_max: usize) -> Self {
+        Self { count_max, ..self }
+    }
+
+    fn count(&self) -> usize {
+        (self.job.page_bytes() / self.entry_bytes.max(1)).clamp(1, self.count_max)
+    }
+
+    async fn adapt_to(&mut self, page: &[Entry]) {
+        let bytes = total_bytes(page);
+        self.entry_bytes = bytes.checked_div(page.len()).unwrap_or(self.entry_bytes);
+        self.count_max = (self.count_max * 4).min(PAGE_ENTRIES_MAX);
+        self.job.pace(bytes).await;
+    }
+
+    /// The next entries of the source, and the room in memory that they take.
+    pub async fn read(&mut self) -> Result<Option<(Vec<Entry>, SemaphorePermit<'a>)>> {
+        let Some(span) = self.rest.take() else { return Ok(None) };
+        let count = self.count();
+        let room = self.job.room(count * self.entry_bytes).await;
+        let page = read::page(&self.job.source, self.key, &span, Order::OldestFirst, count).await?;
+        (_, self.rest) = split(&span, Order::OldestFirst, &[&page], count);
+        self.adapt_to(&page).await;
+        Ok(Some((page, room)))
+    }
+
+    /// Compares the next entries of both sides.
+    pub async fn compare(&mut self, order: Order) -> Result<Option<Mismatch>> {
+        let Some(span) = self.rest.take() else { return Ok(None) };
+        let (job, key, count) = (self.job, self.key, self.count());
+        let _room = job.room(2 * count * self.entry_bytes).await;
+        let page = |server| read::page(server, key, &span, order, count);
+        let (source, target) = try_join!(page(&job.source), page(&job.target))?;
+        let covered;
+        (covered, self.rest) = split(&span, order, &[&source, &target], count);
+        self.adapt_to(&source).await;
+        job.progress.count_entries(source.len(), total_bytes(&source));
+        Ok(Some(mismatch(&source, &target, &covered)))
+    }
+}
+
+pub(crate) fn total_bytes(entries: &[Entry]) -> usize {
+    entries.iter().map(Entry::bytes).sum()
+}
+
+/// Splits a span into the part that all pages cover, and the rest. A page of fewer than `count` entries covers it all.
+fn split(span: &Span, order: Order, pages: &[&[Entry]], count: usize) -> (Span, Option<Span>) {
+    let (start, end) = (*span.start(), *span.end());
+    let reached = pages.iter().filter_map(|page| page.get(count - 1)).map(|entry| entry.id);
+    let (covered, rest) = match order {
+        Order::OldestFirst => {
+            let reached = reached.min().unwrap_or(end);
+            (start..=reached, reached.successor().map(|next| next..=end))
+        }
+        Order::NewestFirst => {
+            let reached = reached.max().unwrap_or(start);
+            (reached..=end, reached.predecessor().map(|next| start..=next))
+        }
+    };
+    (covered, rest.filter(|rest| !rest.is_empty()))
+}
+
+fn mismatch(source: &[Entry], target: &[Entry], covered: &Span) -> Mismatch {
+    let mut found = Mismatch::default();
+    if source == target {
+        return found;
+    }
+    let is_covered = |entry: &&Entry| covered.contains(&entry.id);
+    let mut copies: BTreeMap<_, _> =
+        target.iter().filter(is_covered).map(|entry| (entry.id, entry)).collect();
+    for entry in source.iter().filter(is_covered) {
+        match copies.remove(&entry.id) {
+            Some(copy) if copy == entry => {}
+            Some(_) => found.unequal.push(entry.id),
+            None if entry.may_be_too_large() => found.too_large.push(entry.id),
+            None => found.missing.push(entry.id),
+        }
+    }
+    found.only_at_target = copies.into_keys().collect();
+    found
+}
+
+/// Adds the source's entries after `copied` to the target's stream, and calls `left_out` for those that are too large.
+pub(crate) async fn append(
+    job: &Job<'_>,
+    key: &Key,
+    source: &Stream,
+    copied: Option<EntryId>,
+    left_out: impl Fn(),
+) -> Result<()> {
+    let first = copied.unwrap_or(EntryId::MIN).successor();
+    let Some((first, newest)) = first.zip(source.summary.newest) else { return Ok(()) };
+    let mut pages = Pages::new(job, key, source, first..=newest);
+    let (mut next, mut exists) = (pages.read().await?, copied.is_some());
+    while let Some((page, room)) = next {
+        let write = async {
+            // Given back as soon as the page is written, because the next read may be waiting for it.
+            let _room = room;
+            for batch in batches(&page, key.name.0.len()) {
+                match add(job, key, batch, exists).await {
+                    Ok(()) => exists = true,
+                    Err(Fault::TooLarge) if batch.len() == 1 => left_out(),
+                    Err(fault) => return Err(fault),
+                }
+            }
+            Ok(())
+        };
+        ((), next) = try_join!(write, pages.read())?;
+    }
+    Ok(())
+}
+
+/// Splits a page into transactions. A large entry travels alone.
+fn batches(mut page: &[Entry], key_bytes: usize) -> impl Iterator<Item = &[Entry]> {
+    std::iter::from_fn(move || {
+        let mut bytes = 0;
+        let fitting = page.iter().take_while(|entry| {
+            bytes += key_bytes + entry.bytes();
+            bytes <= BATCH_BYTES_TARGET
+        });
+        page.split_off(..fitting.count().max(1))
+    })
+}
+
+async fn add(job: &Job<'_>, key: &Key, batch: &[Entry], exists: bool) -> Result<()> {
+    // A request far beyond the limit would cost the connection.
+    if batch.iter().flat_map(|entry| &entry.fields).map(Vec::len).sum::<usize>() > COMMAND_BYTES_MAX {
+        return Err(Fault::TooLarge);
+    }
+    let command = |entry: &Entry| {
+        let mut command = Cmd::with_capacity(4 + entry.fields.len(), key.name.0.len() + entry.bytes());
+        // If the copy expires halfway, the later entries must not begin a new stream.
+        command.arg("XADD").arg(&key.name.0).arg(exists.then_some("NOMKSTREAM"));
+        command.arg(entry.id.to_string()).arg(&entry.fields);
+        command
+    };
+    job.target.apply(key, batch.iter().map(command).collect()).await?;
+    job.copied.update(|copied| copied + batch.len() as u64);
+    job.progress.count_entries(batch.len(), total_bytes(batch));
+    Ok(())
+}
+
+/// Deletes the entries that were deleted at the source, and stops after `surplus` of them if that is known.
+///
+/// Redis does not say which they are. The search ends at the greatest deleted id if it can, and works from both
+/// ends, because queues delete old entries and corrections delete recent ones.
+pub(crate) async fn delete(job: &Job<'_>, key: &Key, source: &Stream, surplus: Option<u64>) -> Result<()> {
+    let likely_end = source.summary.counters.map_or(source.summary.last_id, |counters| counters.max_deleted);
+    let unlikely = surplus.map(|_| likely_end..=source.summary.last_id);
+    let mut left = surplus.unwrap_or(u64::MAX);
+    for span in [EntryId::MIN..=likely_end].into_iter().chain(unlikely) {
+        let mut pages = Pages::new(job, key, source, span);
+        for order in [Order::NewestFirst, Order::OldestFirst].into_iter().cycle() {
+            let Some(Mismatch { only_at_target, .. }) = pages.compare(order).await? else { break };
+            let command = |ids: &[EntryId]| {
+                let mut command = key.command("XDEL");
+                command.arg(ids.iter().map(EntryId::to_string).collect::<Vec<_>>());
+                command
+            };
+            job.target.apply(key, only_at_target.chunks(IDS_PER_COMMAND).map(command).collect()).await?;
+            left = left.saturating_sub(only_at_target.len() as u64);
+            if left == 0 {
+                return Ok(());
+            }
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng, SeedableRng};
+
+    use super::*;
+
+    fn entry(ms: u64, bytes: usize) -> Entry {
+        Entry { id: EntryId::new(ms, 0), fields: vec![b"f".into(), vec![0; bytes]] }
+    }
+
+    #[test]
+    fn pages_from_both_ends_find_each_difference_once() {
+        let mut random = StdRng::seed_from_u64(1);
+        for _ in 0..300 {
+            // Each side lacks an entry (0) or has one of two values.
+            let rows: Vec<[usize; 2]> =
+                (0..30).map(|_| [(); 2].map(|()| random.random_range(0..3))).collect();
+            let (mut rest, mut found) = (Some(EntryId::MIN..=EntryId::MAX), Vec::new());
+            while let Some(span) = rest {
+                let order = if random.random() { Order::OldestFirst } else { Order::NewestFirst };
+                let count = random.random_range(1..8);
+                let [source, target] = [0, 1].map(|side| {
+                    let mut page: Vec<_> = (0..).zip(&rows).map(|(ms, row)| entry(ms, row[side])).collect();
+                    page.retain(|entry| !entry.fields[1].is_empty() && span.contains(&entry.id));
+                    if order == Order::NewestFirst {
+                        page.reverse();
+                    }
+                    page.truncate(count);
+                    page
+                });
+                let covered;
+                (covered, rest) = split(&span, order, &[&source, &target], count);
+                let page = mismatch(&source, &target, &covered);
+                assert!(page.only_at_target.iter().all(|id| rows[id.ms as usize][0] == 0));
+                found.extend([page.only_at_target, page.missing, page.unequal].concat());
+            }
+            found.sort();
+            let differing = (0..).zip(&rows).filter(|(_, row)| row[0] != row[1]);
+            assert_eq!(found, differing.map(|(ms, _)| EntryId::new(ms, 0)).collect::<Vec<_>>());
+        }
+    }
+
+    #[test]
+    fn a_large_entry_travels_alone() {
+        let page = [entry(1, 9), entry(2, 9), entry(3, BATCH_BYTES_TARGET), entry(4, 9)];
+        assert_eq!(batches(&page, 1).map(<[_]>::len).collect::<Vec<_>>(), [2, 1, 1]);
+    }
+}

@@ -1,0 +1,106 @@
+//! Copies and compares the groups of a stream, with their consumers and pending entries.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use futures_util::{StreamExt, TryStreamExt, stream};
+use tokio::try_join;
+
+use crate::fault::Result;
+use crate::job::{GROUPS_AT_ONCE, Job};
+use crate::model::{Group, Key, Members, Name, Summary};
+use crate::{plan, read};
+
+const COMMANDS_PER_TRANSACTION: usize = 500;
+
+/// The groups of one stream on both sides.
+pub(crate) struct Groups<'a> {
+    pub job: &'a Job<'a>,
+    pub key: &'a Key,
+    pub source: &'a Summary,
+    pub target: &'a Summary,
+}
+
+/// The result of comparing a group.
+#[derive(Default)]
+pub(crate) struct Compared {
+    pub difference: Option<String>,
+    /// Pending entries that the target cannot have, because it does not have the entries themselves.
+    pub orphans: u64,
+}
+
+impl Groups<'_> {
+    /// Runs `work` with the members at the source and at the target, for each group of the source that is wanted.
+    async fn each<T>(
+        &self,
+        is_wanted: impl Fn(&Group, Option<&Group>) -> bool,
+        work: impl AsyncFn(&Name, Members, Members) -> Result<T>,
+    ) -> Result<Vec<T>> {
+        let Self { job, key, source, target } = self;
+        let wanted = source.groups.iter().filter(|(name, group)| is_wanted(group, target.groups.get(name)));
+        let all = stream::iter(wanted).map(async |(name, group)| {
+            let _turn = job.group_turns.acquire().await;
+            let copy = target.groups.get(name).copied().unwrap_or_default();
+            let (source, target) = try_join!(
+                read::members(&job.source, key, name, group),
+                read::members(&job.target, key, name, &copy)
+            )?;
+            work(name, source, target).await
+        });
+        all.buffered(GROUPS_AT_ONCE).try_collect().await
+    }
+
+    /// Updates the groups whose summaries differ, or `all`. Returns a fingerprint of what it read at the source.
+    pub async fn copy(&self, all: bool) -> Result<u64> {
+        let Self { job, key, .. } = self;
+        let copy = async |name: &Name, source: Members, target: Members| {
+            let (wanted, present) = (&self.source.groups[name], self.target.groups.get(name));
+            let commands =
+                plan::group(key, name, (wanted, &source), (present, &target), job.target.ahead_ms());
+            for commands in commands.chunks(COMMANDS_PER_TRANSACTION) {
+                job.target.apply(key, commands.to_vec()).await?;
+            }
+            let pending = source.pending.iter().map(|(id, pending)| (id, &pending.owner, pending.deliveries));
+            Ok(fingerprint(&(&source.consumers, pending.collect::<Vec<_>>())))
+        };
+        Ok(fingerprint(&self.each(|group, copy| all || copy != Some(group), copy).await?))
+    }
+
+    /// A group whose consumers have acknowledged entries at the target that are still pending at the source.
+    pub async fn acknowledged_at_target(&self) -> Result<Option<Name>> {
+        let find = async |name: &Name, source: Members, target: Members| {
+            let delivered = source.pending.range(..=self.target.groups[name].cursor).map(|(id, _)| *id);
+            let absent = delivered.filter(|id| !target.pending.contains_key(id)).collect();
+            let acknowledged = read::existing(&self.job.target, self.key, self.target.oldest, absent).await?;
+            Ok((!acknowledged.is_empty()).then(|| name.clone()))
+        };
+        let found = self.each(|group, copy| group.pending > 0 && copy.is_some(), find).await?;
+        Ok(found.into_iter().flatten().next())
+    }
+
+    /// Compares the members of the groups that both sides have.
+    pub async fn compare(&self) -> Result<Vec<Compared>> {
+        let compare = async |name: &Name, source: Members, target: Members| {
+            let outdated: Vec<_> = plan::outdated(&source, &target).into_iter().map(|(id, _)| id).collect();
+            let count = outdated.len();
+            let wrong = read::existing(&self.job.target, self.key, self.target.oldest, outdated).await?;
+            let surplus = target.pending.keys().find(|id| !source.pending.contains_key(id));
+            let consumer = source.consumers.symmetric_difference(&target.consumers).next();
+            let difference = match (wrong.first().or(surplus), consumer) {
+                (Some(id), _) => Some(format!("pending entry {id} of group {name} differs")),
+                (None, Some(consumer)) => {
+                    Some(format!("only one side has consumer {consumer} in group {name}"))
+                }
+                (None, None) => None,
+            };
+            Ok(Compared { difference, orphans: (count - wrong.len()) as u64 })
+        };
+        self.each(|_, copy| copy.is_some(), compare).await
+    }
+}
+
+/// Stands in for a value that is only ever compared with a later one.
+pub(crate) fn fingerprint(value: &impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}

@@ -1,0 +1,310 @@
+//! What a server says about a stream, as values, and how they are read from replies of Redis 5 and later.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use redis::Value;
+use rivermark_types::EntryId;
+use rivermark_types::limits::COMMAND_BYTES_MAX;
+
+use crate::fault::{Fault, Result};
+
+/// The name of a stream, group or consumer. It is displayed in quotes, and cannot control a terminal.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct Name(pub Vec<u8>);
+
+impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "\"{}\"", rivermark_output::printable(&self.0))
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct Key {
+    pub database: u8,
+    pub name: Name,
+}
+
+impl Key {
+    /// A command of one or two words, with this key as its first argument.
+    pub fn command(&self, words: &str) -> redis::Cmd {
+        let mut command = redis::Cmd::new();
+        for word in words.split(' ') {
+            command.arg(word);
+        }
+        command.arg(&self.name.0);
+        command
+    }
+}
+
+impl fmt::Display for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.database {
+            0 => self.name.fmt(f),
+            database => write!(f, "{} in database {database}", self.name),
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Entry {
+    pub id: EntryId,
+    /// Names and values in turn.
+    pub fields: Vec<Vec<u8>>,
+}
+
+impl Entry {
+    pub fn parse(reply: Value) -> Result<Self> {
+        let [entry_id, fields] = tuple(reply)?;
+        Ok(Self { id: id(entry_id)?, fields: list(fields)?.into_iter().map(bytes).collect::<Result<_>>()? })
+    }
+
+    /// Roughly what the entry takes on the wire.
+    pub fn bytes(&self) -> usize {
+        32 + self.fields.iter().map(|field| field.len() + 8).sum::<usize>()
+    }
+
+    /// Whether its size explains why the target lacks the entry. The exact limit depends on the whole request.
+    pub fn may_be_too_large(&self) -> bool {
+        self.bytes() + 8 * self.fields.len() + 64 * 1024 > COMMAND_BYTES_MAX
+    }
+}
+
+/// A time in milliseconds since 1970 on this machine's clock. Servers report idle times and times to live,
+/// so it is only known to within the time that the request took.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Moment {
+    pub ms: i64,
+    pub uncertainty_ms: u64,
+}
+
+impl Moment {
+    /// Allows for the clocks of a cluster's nodes, of which only one is compared with this machine's.
+    const TOLERANCE_MS: u64 = 2000;
+
+    pub fn plus(self, ms: i64) -> Self {
+        Self { ms: self.ms.saturating_add(ms), ..self }
+    }
+
+    pub fn agree(one: Option<Self>, other: Option<Self>) -> bool {
+        match (one, other) {
+            (Some(one), Some(other)) => {
+                one.ms.abs_diff(other.ms) <= Self::TOLERANCE_MS + one.uncertainty_ms + other.uncertainty_ms
+            }
+            _ => one.is_none() && other.is_none(),
+        }
+    }
+}
+
+/// The state of a stream that is cheap to ask for. Every write changes it, except claims and repeated deliveries.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Summary {
+    pub length: u64,
+    pub oldest: Option<EntryId>,
+    pub newest: Option<EntryId>,
+    pub last_id: EntryId,
+    /// Since Redis 7.
+    pub counters: Option<Counters>,
+    /// How long idempotent ids are remembered, and how many. Since Redis 8.6.
+    pub idempotence: Option<(u64, u64)>,
+    pub groups: BTreeMap<Name, Group>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Counters {
+    pub added: u64,
+    pub max_deleted: EntryId,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Group {
+    pub cursor: EntryId,
+    pub entries_read: Option<u64>,
+    pub consumers: u64,
+    pub pending: u64,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Stream {
+    pub summary: Summary,
+    pub deadline: Option<Moment>,
+    /// The size of the oldest or the newest entry, whichever is larger.
+    pub entry_bytes: usize,
+    pub idempotent_ids: u64,
+}
+
+impl Stream {
+    /// Reads the replies to XINFO STREAM and XINFO GROUPS.
+    pub fn parse(stream: Value, groups: Value, deadline: Option<Moment>) -> Result<Self> {
+        let mut info = Info::parse(stream)?;
+        let ends = [info.optional("first-entry", Entry::parse)?, info.optional("last-entry", Entry::parse)?];
+        let added = info.optional("entries-added", count)?;
+        let counters = added.zip(info.optional("max-deleted-entry-id", id)?);
+        let summary = Summary {
+            length: info.required("length", count)?,
+            oldest: ends[0].as_ref().map(|entry| entry.id),
+            newest: ends[1].as_ref().map(|entry| entry.id),
+            last_id: info.required("last-generated-id", id)?,
+            counters: counters.map(|(added, max_deleted)| Counters { added, max_deleted }),
+            idempotence: info.optional("idmp-duration", count)?.zip(info.optional("idmp-maxsize", count)?),
+            groups: list(groups)?.into_iter().map(|reply| group(reply, added)).collect::<Result<_>>()?,
+        };
+        let entry_bytes = ends.iter().flatten().map(Entry::bytes).max().unwrap_or(0);
+        let idempotent_ids = info.optional("iids-tracked", count)?.unwrap_or(0);
+        Ok(Self { summary, deadline, entry_bytes, idempotent_ids })
+    }
+}
+
+fn group(reply: Value, added: Option<u64>) -> Result<(Name, Group)> {
+    let mut info = Info::parse(reply)?;
+    let group = Group {
+        cursor: info.required("last-delivered-id", id)?,
+        // Redis 7 can count more entries as read than were added. Later versions, and Rivermark, cap the number.
+        entries_read: info.optional("entries-read", count)?.min(added),
+        consumers: info.required("consumers", count)?,
+        pending: info.required("pending", count)?,
+    };
+    Ok((Name(info.required("name", bytes)?), group))
+}
+
+/// The consumers of a group, and what they have not acknowledged.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Members {
+    pub consumers: BTreeSet<Name>,
+    pub pending: BTreeMap<EntryId, Pending>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Pending {
+    pub owner: Name,
+    /// `None` if XNACK gave the entry back.
+    pub delivered: Option<Moment>,
+    pub deliveries: u64,
+}
+
+impl Pending {
+    /// Reads a row of XPENDING that was requested at `now`.
+    pub fn parse(reply: Value, now: Moment) -> Result<(EntryId, Self)> {
+        let [entry_id, owner, idle, deliveries] = tuple(reply)?;
+        let (owner, idle) = (Name(bytes(owner)?), integer(idle)?);
+        let is_given_back = idle < 0 && owner.0.is_empty();
+        let delivered = (!is_given_back).then(|| now.plus(-idle.max(0)));
+        Ok((id(entry_id)?, Self { owner, delivered, deliveries: count(deliveries)? }))
+    }
+
+    pub fn agrees_with(&self, other: &Self) -> bool {
+        self.owner == other.owner
+            && self.deliveries == other.deliveries
+            && Moment::agree(self.delivered, other.delivered)
+    }
+}
+
+/// A reply of names and values in turn.
+pub(crate) struct Info(Vec<Value>);
+
+impl Info {
+    pub fn parse(reply: Value) -> Result<Self> {
+        list(reply).map(Self)
+    }
+
+    fn optional<T>(&mut self, name: &str, parse: fn(Value) -> Result<T>) -> Result<Option<T>> {
+        let pair = self.0.chunks_exact_mut(2).find(|pair| is_text(&pair[0], name));
+        let value = pair.map(|pair| std::mem::replace(&mut pair[1], Value::Nil));
+        value.filter(|value| *value != Value::Nil).map(parse).transpose()
+    }
+
+    pub fn required<T>(&mut self, name: &'static str, parse: fn(Value) -> Result<T>) -> Result<T> {
+        self.optional(name, parse)?.ok_or(Fault::Malformed(name))
+    }
+}
+
+pub(crate) fn is_text(reply: &Value, wanted: &str) -> bool {
+    match reply {
+        Value::BulkString(bytes) => bytes == wanted.as_bytes(),
+        Value::SimpleString(text) => text == wanted,
+        _ => false,
+    }
+}
+
+pub(crate) fn list(reply: Value) -> Result<Vec<Value>> {
+    reply.into_sequence().map_err(|_| Fault::Malformed("a list"))
+}
+
+/// The first items of a list. Later versions may add more.
+pub(crate) fn tuple<const N: usize>(reply: Value) -> Result<[Value; N]> {
+    let mut items = list(reply)?;
+    items.truncate(N);
+    items.try_into().map_err(|_| Fault::Malformed("a longer list"))
+}
+
+pub(crate) fn bytes(reply: Value) -> Result<Vec<u8>> {
+    match reply {
+        Value::BulkString(bytes) => Ok(bytes),
+        Value::SimpleString(text) => Ok(text.into_bytes()),
+        _ => Err(Fault::Malformed("a string")),
+    }
+}
+
+pub(crate) fn text(reply: Value) -> Result<String> {
+    Ok(String::from_utf8_lossy(&bytes(reply)?).into_owned())
+}
+
+pub(crate) fn integer(reply: Value) -> Result<i64> {
+    redis::from_redis_value(reply).map_err(|_| Fault::Malformed("a number"))
+}
+
+pub(crate) fn count(reply: Value) -> Result<u64> {
+    integer(reply)?.try_into().map_err(|_| Fault::Malformed("a number that is not negative"))
+}
+
+fn id(reply: Value) -> Result<EntryId> {
+    EntryId::parse(&bytes(reply)?, 0).map_err(|_| Fault::Malformed("the id of an entry"))
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng, SeedableRng};
+
+    use super::*;
+
+    const STREAM_OF_REDIS_5: &str =
+        "*8 +length :1 +last-generated-id +7-0 +first-entry *2 +5-1 *2 +f +v +last-entry *2 +5-1 *2 +f +v ";
+    const GROUPS_OF_REDIS_5: &str = "*1 *8 +name +g +consumers :2 +pending :1 +last-delivered-id +5-1 ";
+
+    fn reply(words: &str) -> Value {
+        redis::parse_redis_value(words.replace(' ', "\r\n").as_bytes()).unwrap_or(Value::Nil)
+    }
+
+    #[test]
+    fn counters_that_old_versions_lack_are_unknown() {
+        let summary =
+            Stream::parse(reply(STREAM_OF_REDIS_5), reply(GROUPS_OF_REDIS_5), None).unwrap().summary;
+        assert_eq!((summary.length, summary.last_id, summary.counters), (1, EntryId::new(7, 0), None));
+        let group = Group { cursor: EntryId::new(5, 1), entries_read: None, consumers: 2, pending: 1 };
+        assert_eq!(summary.groups, [(Name(b"g".into()), group)].into());
+    }
+
+    #[test]
+    fn replies_of_other_shapes_cause_no_panic() {
+        let mut random = StdRng::seed_from_u64(1);
+        let odd = ["*0", "*1", "*3", "$-1", "+", "-ERR", ":-9223372036854775808", ":9223372036854775807"];
+        let mut damaged = |text: &str| {
+            let mut words: Vec<&str> = text.split(' ').collect();
+            let place = random.random_range(0..words.len());
+            words[place] = odd[random.random_range(0..odd.len())];
+            reply(&words.join(" "))
+        };
+        for _ in 0..1000 {
+            let _ = Stream::parse(damaged(STREAM_OF_REDIS_5), reply(GROUPS_OF_REDIS_5), None);
+            let _ = Stream::parse(reply(STREAM_OF_REDIS_5), damaged(GROUPS_OF_REDIS_5), None);
+            let _ = Pending::parse(damaged("*4 +1-1 +alice :5 :1 "), Moment { ms: -5, uncertainty_ms: 0 });
+        }
+    }
+
+    #[test]
+    fn names_cannot_control_a_terminal() {
+        assert_eq!(Name("Bestellungen ü\x1b[2J\n".into()).to_string(), r#""Bestellungen ü\x1b[2J\n""#);
+        assert_eq!(Name(b"\xff\x1b".into()).to_string(), r#""\xff\x1b""#);
+    }
+}

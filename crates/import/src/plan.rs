@@ -1,0 +1,241 @@
+//! The decisions of the import, as functions of what both sides hold: whether a stream at the target may be
+//! changed, and which commands make it equal to the source.
+
+use redis::Cmd;
+use rivermark_types::EntryId;
+
+use crate::model::{Group, Key, Members, Moment, Name, Pending, Stream, Summary};
+
+pub(crate) const IDS_PER_COMMAND: usize = 200;
+
+/// Why a stream at the target is left alone.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Conflict {
+    #[error("the target has newer entries than the source")]
+    NewerEntries,
+    #[error("group {0} has read or acknowledged more at the target than at the source")]
+    GroupAhead(Name),
+    #[error("another client changed it at the target during the import")]
+    Changed,
+    #[error("the key holds another type at the target")]
+    OtherType,
+    #[error("group {0} exists only at the target")]
+    OwnGroup(Name),
+    #[error("its newest entry at the target is not at the source, or has been trimmed there")]
+    Unrelated,
+}
+
+impl Conflict {
+    /// Whether `--replace` applies. It does not where programs seem to have switched over already, so that a
+    /// command from the shell's history cannot undo their work.
+    pub fn is_replaceable(&self) -> bool {
+        matches!(self, Self::OwnGroup(_) | Self::Unrelated)
+    }
+}
+
+/// What the summaries alone say against taking the target's stream for an earlier copy of the source's.
+pub(crate) fn conflict(source: &Summary, target: &Summary) -> Option<Conflict> {
+    if target.last_id > source.last_id {
+        return Some(Conflict::NewerEntries);
+    }
+    let conflicts = target.groups.iter().filter_map(|(name, copy)| match source.groups.get(name) {
+        Some(group) => (copy.cursor > group.cursor).then(|| Conflict::GroupAhead(name.clone())),
+        None => Some(Conflict::OwnGroup(name.clone())),
+    });
+    conflicts.min_by_key(Conflict::is_replaceable)
+}
+
+/// Creates a stream without entries, which no single command does.
+pub(crate) fn create_empty(key: &Key) -> Vec<Cmd> {
+    let (mut create, mut destroy) = (key.command("XGROUP CREATE"), key.command("XGROUP DESTROY"));
+    create.arg("rivermark-import").arg("$").arg("MKSTREAM");
+    destroy.arg("rivermark-import");
+    vec![create, destroy]
+}
+
+/// Trims what the source has trimmed.
+pub(crate) fn trim(key: &Key, source: &Summary, target: &Summary) -> Option<Cmd> {
+    let mut command = key.command("XTRIM");
+    match (source.oldest, target.oldest?) {
+        (Some(oldest), copied) if copied >= oldest => return None,
+        (Some(oldest), _) => command.arg("MINID").arg(oldest.to_string()),
+        (None, _) => command.arg("MAXLEN").arg(0),
+    };
+    Some(command)
+}
+
+/// Whether the last id and the counters agree, as far as the source has them and XSETID can set them.
+pub(crate) fn counters_agree(source: &Summary, target: &Summary) -> bool {
+    source.last_id == target.last_id
+        && source.counters.zip(target.counters).is_none_or(|(source, target)| {
+            source.added == target.added && [EntryId::MIN, target.max_deleted].contains(&source.max_deleted)
+        })
+}
+
+/// Copies the counters, the settings and the deadline, and removes groups that the source has removed.
+/// `ahead_ms` is how far the target's clock is ahead of this machine's.
+pub(crate) fn properties(key: &Key, source: &Stream, target: &Stream, ahead_ms: i64) -> Vec<Cmd> {
+    let (wanted, present) = (&source.summary, &target.summary);
+    let mut script = Script { key, commands: Vec::new() };
+    if !counters_agree(wanted, present) {
+        let command = script.add("XSETID").arg(wanted.last_id.to_string());
+        if let Some(counters) = wanted.counters {
+            command.arg("ENTRIESADDED").arg(counters.added.max(present.length));
+            command.arg("MAXDELETEDID").arg(counters.max_deleted.to_string());
+        }
+    }
+    if let Some(((seconds, count), _)) = wanted.idempotence.zip(present.idempotence).filter(|(a, b)| a != b) {
+        script.add("XCFGSET").arg("IDMP-DURATION").arg(seconds).arg("IDMP-MAXSIZE").arg(count);
+    }
+    for name in present.groups.keys().filter(|name| !wanted.groups.contains_key(name)) {
+        script.add("XGROUP DESTROY").arg(&name.0);
+    }
+    if !Moment::agree(source.deadline, target.deadline) {
+        match source.deadline {
+            Some(deadline) => script.add("PEXPIREAT").arg(deadline.plus(ahead_ms).ms),
+            None => script.add("PERSIST"),
+        };
+    }
+    script.commands
+}
+
+/// Makes a group at the target equal to that at the source.
+///
+/// The cursor moves last. So wherever a break falls, an entry up to the target's cursor that is pending only at
+/// the source must have been acknowledged at the target.
+pub(crate) fn group(
+    key: &Key,
+    name: &Name,
+    (wanted, source): (&Group, &Members),
+    (present, target): (Option<&Group>, &Members),
+    ahead_ms: i64,
+) -> Vec<Cmd> {
+    let mut script = Script { key, commands: Vec::new() };
+    if present.is_none() {
+        script.add("XGROUP CREATE").arg(&name.0).arg(0);
+    }
+    for consumer in source.consumers.difference(&target.consumers) {
+        script.add("XGROUP CREATECONSUMER").arg(&name.0).arg(&consumer.0);
+    }
+    let acknowledged = target.pending.keys().filter(|id| !source.pending.contains_key(id));
+    for ids in acknowledged.map(EntryId::to_string).collect::<Vec<_>>().chunks(IDS_PER_COMMAND) {
+        script.add("XACK").arg(&name.0).arg(ids);
+    }
+    let outdated = outdated(source, target);
+    // Entries that one read delivered together take one command.
+    for alike in outdated.chunk_by(|a, b| a.1 == b.1).flat_map(|alike| alike.chunks(IDS_PER_COMMAND)) {
+        let ids: Vec<String> = alike.iter().map(|(id, _)| id.to_string()).collect();
+        let Pending { owner, delivered, deliveries } = alike[0].1;
+        let command = match delivered {
+            Some(delivered) => {
+                let claim = script.add("XCLAIM").arg(&name.0).arg(&owner.0).arg(0).arg(ids);
+                claim.arg("TIME").arg(delivered.plus(ahead_ms).ms.max(0)).arg("JUSTID")
+            }
+            None => script.add("XNACK").arg(&name.0).arg("FAIL").arg("IDS").arg(ids.len()).arg(ids),
+        };
+        command.arg("RETRYCOUNT").arg(deliveries).arg("FORCE");
+    }
+    for consumer in target.consumers.difference(&source.consumers) {
+        script.add("XGROUP DELCONSUMER").arg(&name.0).arg(&consumer.0);
+    }
+    let present = present.copied().unwrap_or_default();
+    if (present.cursor, present.entries_read) != (wanted.cursor, wanted.entries_read) {
+        let command = script.add("XGROUP SETID").arg(&name.0).arg(wanted.cursor.to_string());
+        command.arg(wanted.entries_read.map(|read| ("ENTRIESREAD", read)));
+    }
+    script.commands
+}
+
+/// The source's pending entries that the target lacks, or has with another owner, time or count.
+pub(crate) fn outdated<'a>(source: &'a Members, target: &Members) -> Vec<(EntryId, &'a Pending)> {
+    let all = source.pending.iter().map(|(id, pending)| (*id, pending));
+    all.filter(|(id, pending)| target.pending.get(id).is_none_or(|copy| !copy.agrees_with(pending))).collect()
+}
+
+struct Script<'a> {
+    key: &'a Key,
+    commands: Vec<Cmd>,
+}
+
+impl Script<'_> {
+    fn add(&mut self, words: &str) -> &mut Cmd {
+        self.commands.push_mut(self.key.command(words))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn name(text: &str) -> Name {
+        Name(text.into())
+    }
+
+    fn at(cursor: u64) -> Group {
+        Group { cursor: EntryId::new(cursor, 0), ..Group::default() }
+    }
+
+    /// Rows are id, owner and time of delivery.
+    fn members(rows: &[(u64, &str, Option<i64>)]) -> Members {
+        let mut members = Members::default();
+        for (id, owner, ms) in rows {
+            let delivered = ms.map(|ms| Moment { ms, uncertainty_ms: 0 });
+            members.consumers.extend(ms.map(|_| name(owner)));
+            members
+                .pending
+                .insert(EntryId::new(*id, 0), Pending { owner: name(owner), delivered, deliveries: 1 });
+        }
+        members
+    }
+
+    fn planned(source: (&Group, &Members), target: (Option<&Group>, &Members)) -> Vec<String> {
+        let line = |command: &Cmd| {
+            let packed = String::from_utf8(command.get_packed_command()).unwrap();
+            packed.lines().skip(2).step_by(2).collect::<Vec<_>>().join(" ")
+        };
+        group(&Key { database: 0, name: name("s") }, &name("g"), source, target, 30)
+            .iter()
+            .map(line)
+            .collect()
+    }
+
+    #[test]
+    fn a_group_gets_only_what_changed_on_the_clock_of_the_target_and_its_cursor_last() {
+        let source = members(&[(2, "a", Some(0)), (3, "b", Some(500)), (4, "b", Some(500)), (5, "", None)]);
+        let target = members(&[(1, "a", Some(0)), (2, "a", Some(0)), (3, "gone", Some(0))]);
+        let expected = [
+            "XGROUP CREATECONSUMER s g b",
+            "XACK s g 1-0",
+            "XCLAIM s g b 0 3-0 4-0 TIME 530 JUSTID RETRYCOUNT 1 FORCE",
+            "XNACK s g FAIL IDS 1 5-0 RETRYCOUNT 1 FORCE",
+            "XGROUP DELCONSUMER s g gone",
+            "XGROUP SETID s g 5-0",
+        ];
+        assert_eq!(planned((&at(5), &source), (Some(&at(3)), &target)), expected);
+    }
+
+    #[test]
+    fn times_of_delivery_may_differ_by_two_seconds() {
+        let delivered = |ms| members(&[(1, "a", Some(ms))]);
+        let commands = |ms| planned((&at(1), &delivered(ms)), (Some(&at(1)), &delivered(0))).len();
+        assert_eq!([2000, 2001].map(commands), [0, 1]);
+    }
+
+    #[test]
+    fn a_target_that_is_ahead_is_never_replaceable() {
+        let summary = |last, groups: &[(&str, u64)]| Summary {
+            last_id: EntryId::new(last, 0),
+            groups: groups.iter().map(|(group, cursor)| (name(group), at(*cursor))).collect(),
+            ..Summary::default()
+        };
+        for (target, expected) in [
+            (summary(4, &[]), None),
+            (summary(5, &[("g", 3)]), None),
+            (summary(6, &[("a", 0)]), Some(Conflict::NewerEntries)),
+            (summary(5, &[("a", 0)]), Some(Conflict::OwnGroup(name("a")))),
+            (summary(5, &[("a", 0), ("g", 4)]), Some(Conflict::GroupAhead(name("g")))),
+        ] {
+            assert_eq!(conflict(&summary(5, &[("g", 3)]), &target), expected);
+        }
+    }
+}

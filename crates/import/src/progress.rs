@@ -1,0 +1,149 @@
+//! Progress on standard error: a line that is redrawn on a terminal, and otherwise a new line every ten seconds.
+
+use std::cell::{Cell, RefCell};
+use std::convert::Infallible;
+use std::io::{IsTerminal, stderr};
+use std::time::{Duration, Instant};
+
+use rivermark_output::{remark, write_remark};
+
+const ERASE_LINE: &str = "\r\x1b[K";
+
+/// Prints a line that stays.
+pub(crate) fn note(line: &str) {
+    erase();
+    remark!("{line}");
+}
+
+pub(crate) fn erase() {
+    if stderr().is_terminal() {
+        write_remark(format_args!("{ERASE_LINE}"));
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Amount {
+    pub streams: u64,
+    pub entries: u64,
+    pub bytes: u64,
+}
+
+#[derive(Clone, Copy)]
+struct Task {
+    start: Instant,
+    total: Amount,
+    /// Entries that an earlier run has copied.
+    resumed: u64,
+}
+
+#[derive(Default)]
+pub(crate) struct Progress {
+    label: RefCell<String>,
+    task: Cell<Option<Task>>,
+    done: Cell<Amount>,
+}
+
+impl Progress {
+    /// Shows a sentence without figures.
+    pub fn status(&self, sentence: &str) {
+        self.label.replace(sentence.to_owned());
+        self.task.set(None);
+    }
+
+    pub fn begin(&self, label: &str, total: Amount, resumed: u64) {
+        self.status(label);
+        self.task.set(Some(Task { start: Instant::now(), total, resumed }));
+        self.done.take();
+    }
+
+    pub fn count_stream(&self) {
+        self.done.update(|done| Amount { streams: done.streams + 1, ..done });
+    }
+
+    pub fn count_entries(&self, entries: usize, bytes: usize) {
+        let (entries, bytes) = (entries as u64, bytes as u64);
+        self.done.update(|done| Amount {
+            entries: done.entries + entries,
+            bytes: done.bytes + bytes,
+            ..done
+        });
+    }
+
+    pub async fn show(&self) -> Infallible {
+        let interval = Duration::from_millis(if stderr().is_terminal() { 200 } else { 10_000 });
+        loop {
+            tokio::time::sleep(interval).await;
+            self.draw();
+        }
+    }
+
+    pub fn draw(&self) {
+        let figures = self.task.get().map(|task| figures(&task, self.done.get(), task.start.elapsed()));
+        let line = format!("{}{}", self.label.borrow(), figures.unwrap_or_default());
+        if stderr().is_terminal() {
+            // Wrapping is off meanwhile, because only one row can be erased.
+            write_remark(format_args!("{ERASE_LINE}\x1b[?7l{line}\x1b[?7h"));
+        } else {
+            note(&line);
+        }
+    }
+}
+
+fn figures(task: &Task, done: Amount, elapsed: Duration) -> String {
+    let streams = format!("{}/{}", number(done.streams), counted(task.total.streams, "stream"));
+    if task.total.entries == 0 || done.entries == 0 {
+        return format!(": {streams}");
+    }
+    let (entries, seconds) = (task.resumed + done.entries, elapsed.as_secs_f64());
+    let left = task.total.entries.saturating_sub(entries) as f64 * seconds / done.entries as f64;
+    format!(
+        " {}%: {streams}, {}, {}/s, {} left",
+        (entries * 100 / task.total.entries).min(99),
+        counted(entries, "entry"),
+        size(done.bytes as f64 / seconds),
+        time(left)
+    )
+}
+
+fn number(value: u64) -> String {
+    if value < 1000 { value.to_string() } else { format!("{},{:03}", number(value / 1000), value % 1000) }
+}
+
+pub(crate) fn counted(count: u64, noun: &str) -> String {
+    match (count, noun.strip_suffix("ry")) {
+        (1, _) => format!("1 {noun}"),
+        (_, Some(stem)) => format!("{} {stem}ries", number(count)),
+        (_, None) => format!("{} {noun}s", number(count)),
+    }
+}
+
+pub(crate) fn size(bytes: f64) -> String {
+    match bytes {
+        ..1e6 => format!("{:.1} kB", bytes / 1e3),
+        1e6..1e9 => format!("{:.1} MB", bytes / 1e6),
+        _ => format!("{:.1} GB", bytes / 1e9),
+    }
+}
+
+pub(crate) fn time(seconds: f64) -> String {
+    match seconds {
+        ..100.0 => format!("{seconds:.1} s"),
+        100.0..6000.0 => format!("{:.0} min", seconds / 60.0),
+        _ => format!("{:.1} h", seconds / 3600.0),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_earlier_run_counts_for_the_percentage_but_not_for_the_speed() {
+        let total = Amount { streams: 20, entries: 2_000_000, bytes: 0 };
+        let task = Task { start: Instant::now(), total, resumed: 1_000_000 };
+        let done = Amount { streams: 3, entries: 200_000, bytes: 30_000_000 };
+        let line = figures(&task, done, Duration::from_secs(2));
+        assert_eq!(line, " 60%: 3/20 streams, 1,200,000 entries, 15.0 MB/s, 8.0 s left");
+        assert_eq!(figures(&task, Amount::default(), Duration::ZERO), ": 0/20 streams");
+    }
+}

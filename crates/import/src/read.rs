@@ -1,0 +1,103 @@
+//! The questions that both sides are asked about a stream. None of them blocks a server for long.
+
+use futures_util::future::try_join_all;
+use rivermark_types::EntryId;
+
+use crate::fault::{Fault, Result};
+use crate::model::{
+    Entry, Group, Info, Key, Members, Name, Pending, Stream, bytes, count, integer, list, text,
+};
+use crate::server::Server;
+
+const PENDING_PER_PAGE: usize = 1000;
+const LOOKUPS_AT_ONCE: usize = 100;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Order {
+    OldestFirst,
+    NewestFirst,
+}
+
+pub(crate) type Span = std::ops::RangeInclusive<EntryId>;
+
+pub(crate) async fn kind(server: &Server, key: &Key) -> Result<String> {
+    text(server.query(key, key.command("TYPE")).await?)
+}
+
+/// 0 if the key is missing or holds another type.
+pub(crate) async fn length(server: &Server, key: &Key) -> Result<u64> {
+    match server.query(key, key.command("XLEN")).await {
+        Err(Fault::Overtaken(_)) => Ok(0),
+        other => count(other?),
+    }
+}
+
+/// `None` if the key is missing or holds another type.
+pub(crate) async fn stream(server: &Server, key: &Key) -> Result<Option<Stream>> {
+    // The groups come first, so that they have read nothing beyond the stream's last id.
+    let questions = ["XINFO GROUPS", "XINFO STREAM", "PTTL"].map(|words| key.command(words));
+    let (now, [groups, stream, time_to_live]) = match server.query_timed(key, questions).await {
+        Err(Fault::Overtaken(_)) => return Ok(None),
+        other => other?,
+    };
+    let time_to_live = integer(time_to_live)?;
+    Stream::parse(stream, groups, (time_to_live >= 0).then(|| now.plus(time_to_live))).map(Some)
+}
+
+pub(crate) async fn page(
+    server: &Server,
+    key: &Key,
+    span: &Span,
+    order: Order,
+    count: usize,
+) -> Result<Vec<Entry>> {
+    let (mut command, from, to) = match order {
+        Order::OldestFirst => (key.command("XRANGE"), span.start(), span.end()),
+        Order::NewestFirst => (key.command("XREVRANGE"), span.end(), span.start()),
+    };
+    command.arg(from.to_string()).arg(to.to_string()).arg("COUNT").arg(count);
+    list(server.query(key, command).await?)?.into_iter().map(Entry::parse).collect()
+}
+
+pub(crate) async fn entry(server: &Server, key: &Key, id: EntryId) -> Result<Option<Entry>> {
+    Ok(page(server, key, &(id..=id), Order::OldestFirst, 1).await?.pop())
+}
+
+/// Those of the ids that have an entry, in a stream whose oldest entry is `oldest`.
+pub(crate) async fn existing(
+    server: &Server,
+    key: &Key,
+    oldest: Option<EntryId>,
+    mut ids: Vec<EntryId>,
+) -> Result<Vec<EntryId>> {
+    ids.retain(|id| oldest.is_some_and(|oldest| *id >= oldest));
+    let mut found = Vec::new();
+    for ids in ids.chunks(LOOKUPS_AT_ONCE) {
+        let look_up = async |id: &EntryId| entry(server, key, *id).await.map(|entry| entry.map(|_| *id));
+        found.extend(try_join_all(ids.iter().map(look_up)).await?.into_iter().flatten());
+    }
+    Ok(found)
+}
+
+/// Asks only for what `group` says is there.
+pub(crate) async fn members(server: &Server, key: &Key, name: &Name, group: &Group) -> Result<Members> {
+    let mut members = Members::default();
+    let mut next = (group.pending > 0).then_some(EntryId::MIN);
+    while let Some(from) = next {
+        let mut command = key.command("XPENDING");
+        command.arg(&name.0).arg(from.to_string()).arg("+").arg(PENDING_PER_PAGE);
+        let (now, [rows]) = server.query_timed(key, [command]).await?;
+        let rows: Vec<_> =
+            list(rows)?.into_iter().map(|row| Pending::parse(row, now)).collect::<Result<_>>()?;
+        next = rows.get(PENDING_PER_PAGE - 1).and_then(|(id, _)| id.successor());
+        members.pending.extend(rows);
+    }
+    if group.consumers > 0 {
+        let mut command = key.command("XINFO CONSUMERS");
+        command.arg(&name.0);
+        for consumer in list(server.query(key, command).await?)? {
+            members.consumers.insert(Name(Info::parse(consumer)?.required("name", bytes)?));
+        }
+    }
+    Ok(members)
+}
