@@ -31,7 +31,7 @@ const MAP: &[(&str, &[&str])] = &[
     ("display-more", &[]),
     ("output", &[]),
     ("bench", &["output"]),
-    ("backup", &["output", "types", "commands", "stream", "cluster"]),
+    ("backup", &["output", "types", "commands", "stream", "cluster", "fs", "wire", "raft"]),
     ("import", &["output", "types"]),
     ("survey", &["types", "commands", "stream", "output"]),
     ("console", &["types", "survey"]),
