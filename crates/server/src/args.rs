@@ -48,6 +48,8 @@ pub enum Action {
         #[command(subcommand)]
         action: ClusterAction,
     },
+    /// Copy streams from a running Redis or Valkey, with their groups
+    Import(Box<rivermark_import::ImportArguments>),
     /// Generate a secret with which the nodes of a cluster authenticate to each other
     #[command(after_help = SECRET_EXAMPLES)]
     Secret {

@@ -55,6 +55,7 @@ fn perform(action: Action) -> anyhow::Result<ExitCode> {
                 _ => ExitCode::SUCCESS,
             })
         }
+        Action::Import(arguments) => Ok(rivermark_import::run(&arguments)),
         Action::Secret { file } => {
             make_secret::run(file.as_deref())?;
             Ok(ExitCode::SUCCESS)
