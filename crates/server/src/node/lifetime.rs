@@ -1,5 +1,6 @@
 //! From the start of the node to its end.
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -9,6 +10,8 @@ pub struct Lifetime {
     pub started: Instant,
     /// Tells this run of the process from others, as INFO's `run_id`.
     pub run_id: String,
+    /// Until the cluster is known: why each of the initial nodes that do not answer cannot be reached.
+    pub unreached: Mutex<Vec<String>>,
     /// SHUTDOWN, on its way to the task that stops the node.
     pub shutdown: ShutdownOrder,
     /// Cancelled when the node accepts no more connections.
@@ -23,6 +26,7 @@ impl Default for Lifetime {
         Self {
             started: Instant::now(),
             run_id: format!("{high:016x}{middle:016x}{low:08x}"),
+            unreached: Mutex::default(),
             shutdown: ShutdownOrder::default(),
             closing: CancellationToken::new(),
             stopping: CancellationToken::new(),
