@@ -1,0 +1,264 @@
+# promtool test rules deploy/prometheus/rivermark.rules.test.yml
+#
+# Each alert is silent a minute before it is due. Then it fires for the series in trouble, and not for the healthy ones
+# beside it. The series of groups move to another leader meanwhile.
+rule_files: [rivermark.rules.yml]
+evaluation_interval: 1m
+
+tests:
+  - interval: 1m
+    input_series:
+      - { series: 'up{job="rivermark", instance="a"}', values: 0x9 }
+      - { series: 'up{job="rivermark", instance="b"}', values: 1x9 }
+      - { series: 'up{job="other", instance="c"}', values: 0x9 }
+    alert_rule_test:
+      - { alertname: RivermarkNodeDown, eval_time: 0m, exp_alerts: [] }
+      - alertname: RivermarkNodeDown
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: "rivermark", instance: "a" }
+            exp_annotations:
+              summary: "Node a does not answer"
+              description: "Clients of the other nodes go on. Start the node. If its machine is lost, use `rivermark cluster replace-node`."
+
+  - interval: 1m
+    input_series:
+      - { series: 'rivermark_shard_leader_known{instance="a", shard="1"}', values: 0x9 }
+      - { series: 'rivermark_shard_leader_known{instance="a", shard="2"}', values: 0x9 }
+      - { series: 'rivermark_shard_leader_known{instance="b", shard="2"}', values: 1x9 }
+    alert_rule_test:
+      - { alertname: RivermarkShardWithoutLeader, eval_time: 0m, exp_alerts: [] }
+      - alertname: RivermarkShardWithoutLeader
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { severity: critical, shard: "1" }
+            exp_annotations:
+              summary: "Shard 1 has no leader"
+              description: "Its streams take no commands. Bring back a majority of its nodes, which `rivermark cluster status` names."
+
+  - interval: 1m
+    input_series:
+      - { series: 'rivermark_cluster_health{instance="a", health="degraded"}', values: 0 1x20 }
+      - { series: 'rivermark_cluster_health{instance="a", health="healthy"}', values: 1 0x20 }
+    alert_rule_test:
+      - { alertname: RivermarkOneFailureFromStop, eval_time: 10m, exp_alerts: [] }
+      - alertname: RivermarkOneFailureFromStop
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: "The cluster is degraded"
+              description: "The next failure may stop a shard. `rivermark doctor` says what is wrong and what helps."
+
+  - interval: 1m
+    input_series:
+      - { series: 'rivermark_replica_committed_index{instance="a", shard="1"}', values: 10001+5x9 }
+      - { series: 'rivermark_replica_committed_index{instance="a", shard="2"}', values: 10000+5x9 }
+      - { series: 'rivermark_replica_applied_index{instance="a", shard="1"}', values: 0+5x9 }
+      - { series: 'rivermark_replica_applied_index{instance="a", shard="2"}', values: 0+5x9 }
+    alert_rule_test:
+      - { alertname: RivermarkReplicaBehind, eval_time: 4m, exp_alerts: [] }
+      - alertname: RivermarkReplicaBehind
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: "a", shard: "1" }
+            exp_annotations:
+              summary: "Shard 1 on a cannot keep up"
+              description: "Look at that node's processor and disk."
+
+  - interval: 1m
+    input_series:
+      - { series: 'rivermark_backup_last_success_timestamp_seconds{instance="a"}', values: 60x2200 }
+      - { series: 'rivermark_backup_last_success_timestamp_seconds{instance="b"}', values: 1x2200 }
+      - { series: 'rivermark_backup_last_success_timestamp_seconds{cluster="never-backed-up"}', values: 0x2200 }
+    alert_rule_test:
+      - { alertname: RivermarkBackupOld, eval_time: 2161m, exp_alerts: [] }
+      - alertname: RivermarkBackupOld
+        eval_time: 2162m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: "No backup has finished for 36 hours"
+              description: "Run `rivermark backup` by hand and read its error."
+
+  - interval: 1m
+    input_series:
+      - { series: 'rivermark_groups{instance="a", shard="1", state="stopped"}', values: 0 1x2 stale }
+      - { series: 'rivermark_groups{instance="b", shard="1", state="stopped"}', values: _x4 1x90 }
+      - { series: 'rivermark_groups{instance="a", shard="2", state="stopped"}', values: 0x90 }
+      - { series: 'rivermark_groups{instance="a", shard="2", state="ok"}', values: 5x90 }
+    alert_rule_test:
+      - { alertname: RivermarkConsumersStopped, eval_time: 5m, exp_alerts: [] }
+      - alertname: RivermarkConsumersStopped
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: critical, shard: "1" }
+            exp_annotations:
+              summary: "Entries wait in shard 1, and nobody reads them"
+              description: "`rivermark groups` names the group. Restart its consumers."
+
+  - interval: 1m
+    input_series:
+      - { series: 'rivermark_groups{instance="a", shard="1", state="losing"}', values: 0 1x2 stale }
+      - { series: 'rivermark_groups{instance="b", shard="1", state="losing"}', values: _x4 1x90 }
+      - { series: 'rivermark_groups{instance="a", shard="2", state="losing"}', values: 0x90 }
+      - { series: 'rivermark_groups{instance="a", shard="2", state="ok"}', values: 5x90 }
+    alert_rule_test:
+      - { alertname: RivermarkEntriesLost, eval_time: 0m, exp_alerts: [] }
+      - alertname: RivermarkEntriesLost
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: { severity: critical, shard: "1" }
+            exp_annotations:
+              summary: "Entries in shard 1 were trimmed before a group read them"
+              description: "`rivermark groups` names the group. Raise MAXLEN, or add consumers."
+
+  - interval: 1m
+    input_series:
+      - { series: 'rivermark_groups{instance="a", shard="1", state="abandoned"}', values: 0 1x2 stale }
+      - { series: 'rivermark_groups{instance="b", shard="1", state="abandoned"}', values: _x4 1x90 }
+      - { series: 'rivermark_groups{instance="a", shard="2", state="abandoned"}', values: 0x90 }
+      - { series: 'rivermark_groups{instance="a", shard="2", state="ok"}', values: 5x90 }
+    alert_rule_test:
+      - { alertname: RivermarkGroupsAbandoned, eval_time: 60m, exp_alerts: [] }
+      - alertname: RivermarkGroupsAbandoned
+        eval_time: 61m
+        exp_alerts:
+          - exp_labels: { severity: warning, shard: "1" }
+            exp_annotations:
+              summary: "A group in shard 1 has not been read for a day"
+              description: "`rivermark groups` names the group. Restart its consumers, or remove it with XGROUP DESTROY."
+
+  - interval: 1m
+    input_series:
+      - { series: 'rivermark_oldest_undelivered_timestamp_seconds{instance="a", shard="1"}', values: 1x40 }
+      - { series: 'rivermark_oldest_undelivered_timestamp_seconds{instance="a", shard="2"}', values: 0x40 }
+      - { series: 'rivermark_oldest_undelivered_timestamp_seconds{instance="a", shard="3"}', values: 1+60x40 }
+    alert_rule_test:
+      - { alertname: RivermarkConsumersBehind, eval_time: 25m, exp_alerts: [] }
+      - alertname: RivermarkConsumersBehind
+        eval_time: 26m
+        exp_alerts:
+          - exp_labels: { severity: warning, shard: "1" }
+            exp_annotations:
+              summary: "An entry in shard 1 has waited for more than 15 minutes"
+              description: "`rivermark groups --sort wait` names the group. Add consumers."
+
+  - interval: 1m
+    input_series:
+      - { series: 'rivermark_oldest_pending_timestamp_seconds{instance="a", shard="1"}', values: 1x90 }
+      - { series: 'rivermark_oldest_pending_timestamp_seconds{instance="a", shard="2"}', values: 0x90 }
+      - { series: 'rivermark_oldest_pending_timestamp_seconds{instance="a", shard="3"}', values: 1+60x90 }
+    alert_rule_test:
+      - { alertname: RivermarkEntriesStuck, eval_time: 70m, exp_alerts: [] }
+      - alertname: RivermarkEntriesStuck
+        eval_time: 71m
+        exp_alerts:
+          - exp_labels: { severity: warning, shard: "1" }
+            exp_annotations:
+              summary: "An entry in shard 1 has been pending for more than an hour"
+              description: "It was delivered and not acked. Claim it with XAUTOCLAIM, or fix the consumer that misses the XACK."
+
+  - interval: 1m
+    input_series:
+      - { series: 'rivermark_failed_entries{instance="a", shard="1"}', values: 1x20 }
+      - { series: 'rivermark_failed_entries{instance="a", shard="2"}', values: 0x20 }
+    alert_rule_test:
+      - { alertname: RivermarkEntriesFail, eval_time: 14m, exp_alerts: [] }
+      - alertname: RivermarkEntriesFail
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: warning, shard: "1" }
+            exp_annotations:
+              summary: "Entries in shard 1 fail again and again"
+              description: "Open the view Failed of the console, or run `rivermark groups --sort failed`."
+
+  - interval: 1m
+    input_series:
+      - { series: 'rivermark_data_dir_free_bytes{instance="a"}', values: 14000000000-10000000x40 }
+      - { series: 'rivermark_data_dir_free_bytes{instance="b"}', values: 15000000000-10000000x40 }
+    alert_rule_test:
+      - { alertname: RivermarkDiskFills, eval_time: 30m, exp_alerts: [] }
+      - alertname: RivermarkDiskFills
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: "a" }
+            exp_annotations:
+              summary: "The disk of a will be full within a day"
+              description: "Trim the largest streams (`rivermark streams --sort bytes`), or enlarge the disk."
+
+  - interval: 1m
+    input_series:
+      - { series: 'rivermark_data_dir_free_bytes{instance="a"}', values: 999999999x9 }
+      - { series: 'rivermark_data_dir_free_bytes{instance="b"}', values: 1000000000x9 }
+    alert_rule_test:
+      - { alertname: RivermarkDiskFull, eval_time: 4m, exp_alerts: [] }
+      - alertname: RivermarkDiskFull
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: "a" }
+            exp_annotations:
+              summary: "The disk of a has less than 1 GB left"
+              description: "The node stops at 128 MiB. Make room, and it resumes by itself."
+
+  - interval: 1m
+    input_series:
+      - { series: 'rivermark_resident_memory_bytes{instance="a"}', values: 86x20 }
+      - { series: 'rivermark_resident_memory_bytes{instance="b"}', values: 84x20 }
+      - { series: 'rivermark_memory_limit_bytes{instance="a"}', values: 100x20 }
+      - { series: 'rivermark_memory_limit_bytes{instance="b"}', values: 100x20 }
+    alert_rule_test:
+      - { alertname: RivermarkMemoryShort, eval_time: 9m, exp_alerts: [] }
+      - alertname: RivermarkMemoryShort
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: "a" }
+            exp_annotations:
+              summary: "a uses more than 85% of its memory"
+              description: "Streams live in memory. Trim the largest (`rivermark streams --sort bytes`) before writes are refused with OOM."
+
+  - interval: 1m
+    input_series:
+      - { series: 'rivermark_log_sync_duration_seconds_bucket{instance="a", le="0.262144"}', values: 0+950x20 }
+      - { series: 'rivermark_log_sync_duration_seconds_bucket{instance="a", le="1.048576"}', values: 0+1000x20 }
+      - { series: 'rivermark_log_sync_duration_seconds_bucket{instance="a", le="+Inf"}', values: 0+1000x20 }
+      - { series: 'rivermark_log_sync_duration_seconds_bucket{instance="b", le="0.262144"}', values: 0+995x20 }
+      - { series: 'rivermark_log_sync_duration_seconds_bucket{instance="b", le="1.048576"}', values: 0+1000x20 }
+      - { series: 'rivermark_log_sync_duration_seconds_bucket{instance="b", le="+Inf"}', values: 0+1000x20 }
+    alert_rule_test:
+      - { alertname: RivermarkDiskSlow, eval_time: 10m, exp_alerts: [] }
+      - alertname: RivermarkDiskSlow
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: "a" }
+            exp_annotations:
+              summary: "Syncs on a take more than half a second"
+              description: "Writes wait for this disk. Look at `LATENCY LATEST`, and at what else uses the disk."
+
+  - interval: 1m
+    input_series:
+      - { series: 'rivermark_damage_found_total{instance="a"}', values: 0 0 1x9 }
+      - { series: 'rivermark_damage_found_total{instance="b"}', values: 3x9 }
+    alert_rule_test:
+      - { alertname: RivermarkDiskDecays, eval_time: 1m, exp_alerts: [] }
+      - alertname: RivermarkDiskDecays
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: "a" }
+            exp_annotations:
+              summary: "a found damage on its disk"
+              description: "The node repairs it from its peers. Replace the disk if it happens again."
+
+  - interval: 1m
+    input_series:
+      - { series: 'rivermark_tls_certificate_expiry_timestamp_seconds{instance="a"}', values: 1209600x90 }
+      - { series: 'rivermark_tls_certificate_expiry_timestamp_seconds{instance="b"}', values: 1296000x90 }
+    alert_rule_test:
+      - { alertname: RivermarkCertificateEnds, eval_time: 60m, exp_alerts: [] }
+      - alertname: RivermarkCertificateEnds
+        eval_time: 61m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: "a" }
+            exp_annotations:
+              summary: "The certificate of a expires within two weeks"
+              description: "Renew it. The node loads the new files by itself."
