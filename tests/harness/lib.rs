@@ -13,3 +13,12 @@ pub use cluster::{Cluster, Outsider};
 pub use compose::Compose;
 pub use redis_server::RedisServer;
 pub use resp::{Connection, Reply};
+
+/// A size or seed that the environment may set.
+///
+/// # Panics
+/// If the variable is set to something that is not a number.
+pub fn environment_number(name: &str, default: u64) -> u64 {
+    std::env::var(name)
+        .map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{name} must be a number")))
+}

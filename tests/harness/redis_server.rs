@@ -22,7 +22,8 @@ impl RedisServer {
     /// If there is no `redis-server`, or it does not answer within ten seconds.
     pub fn start(extra: &[&str]) -> Self {
         let folder = TempDir::new().expect("a temporary folder");
-        let port = free_base(&[0]);
+        // In cluster mode, Redis also listens 10,000 ports higher.
+        let port = free_base(&[0, 10_000]);
         let child = Command::new("redis-server")
             .args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", "", "--dir"])
             .arg(folder.path())

@@ -47,6 +47,9 @@ impl Fault {
             }
             _ if details.contains("invalid password") => Self::Login(text),
             _ if details.contains("too large to be stored") => Self::TooLarge,
+            _ if details.starts_with("unknown command 'XNACK'") => Self::Refused(format!(
+                "{request}: this version cannot hold entries that were given back with XNACK. Claim them first"
+            )),
             _ if RACES.iter().any(|race| details.contains(race)) => Self::Overtaken(text),
             _ => Self::Refused(text),
         }

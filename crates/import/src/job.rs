@@ -167,6 +167,11 @@ async fn open_target(target: &mut Server, source: &Server) -> anyhow::Result<()>
     ensure!(ours.get("run_id").is_none_or(|id| theirs.get("run_id") != Some(id)), SAME);
     let leaders = source.leaders().await?;
     ensure!(leaders.is_empty() || target.leaders().await.ok() != Some(leaders), SAME);
+    let major = ours.get("redis_version").and_then(|version| version.split('.').next()?.parse::<u32>().ok());
+    ensure!(
+        major.is_none_or(|major| major >= 7),
+        "the target must be Rivermark, Valkey, or Redis 7 or later"
+    );
     Ok(())
 }
 

@@ -236,7 +236,11 @@ async fn was_recreated(job: &Job<'_>, key: &Key, source: &Summary, target: &Summ
         Some(entry) if !entry.may_be_too_large() => {
             Ok(read::entry(&job.target, key, entry.id).await? != Some(entry))
         }
-        _ => Ok(false),
+        Some(_) => Ok(false),
+        // No entry in common is left, but a stream that goes on does not forget its deletions.
+        None => Ok(source.counters.zip(target.counters).is_some_and(|(source, target)| {
+            source.max_deleted == EntryId::MIN && target.max_deleted != EntryId::MIN
+        })),
     }
 }
 

@@ -56,10 +56,11 @@ struct BlackBox {
     needs_redis: bool,
 }
 
-const BLACK_BOX: [BlackBox; 5] = [
+const BLACK_BOX: &[BlackBox] = &[
     BlackBox { step: "cluster", target: "cluster", needs_redis: false },
     BlackBox { step: "scripts", target: "scripts", needs_redis: true },
     BlackBox { step: "differential", target: "compat", needs_redis: true },
+    BlackBox { step: "import", target: "import", needs_redis: true },
     BlackBox { step: "protocol", target: "protocol", needs_redis: false },
     BlackBox { step: "clients redis-rs", target: "redis-rs", needs_redis: false },
 ];
@@ -199,7 +200,7 @@ fn black_box(arguments: &TestArguments, found: &Built, plan: &Plan) -> Vec<Step>
         let Some(program) = found.test(&format!("tests {target}")) else { continue };
         let mut command = run_tests(program);
         // Each test starts a cluster of its own.
-        let at_once = if *step == "cluster" { TESTS_AT_ONCE } else { "1" };
+        let at_once = if matches!(*step, "cluster" | "import") { TESTS_AT_ONCE } else { "1" };
         command.args(["--test-threads", at_once]).env("RIVERMARK_BIN", binary());
         match *step {
             "cluster" => prepare_cluster(&mut command, plan),

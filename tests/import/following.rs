@@ -1,0 +1,146 @@
+//! `--follow` keeps up with every kind of change, until the switch.
+
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use rivermark_tests::{Cluster, RedisServer};
+
+use crate::client::{Client, both_sides, wait_until};
+use crate::link::Link;
+use crate::program::{Import, import};
+
+/// Programs at the source: a step every millisecond until they are stopped or dropped.
+pub struct Load {
+    running: Sender<()>,
+    thread: JoinHandle<Instant>,
+}
+
+impl Load {
+    pub fn start(port: u16, mut step: impl FnMut(&mut Client, u64) + Send + 'static) -> Self {
+        let (running, stopped) = channel();
+        let mut client = Client::open(port);
+        let thread = std::thread::spawn(move || {
+            for number in 1..1_000_000 {
+                step(&mut client, number);
+                if stopped.recv_timeout(Duration::from_millis(1)) != Err(RecvTimeoutError::Timeout) {
+                    break;
+                }
+            }
+            Instant::now()
+        });
+        Self { running, thread }
+    }
+
+    /// Returns the time of the last write.
+    pub fn stop(self) -> Instant {
+        drop(self.running);
+        self.thread.join().expect("the load ran without errors")
+    }
+}
+
+#[test]
+fn changes_arrive_while_following_and_claims_at_the_switch() {
+    let (mut old, mut new, _servers) = both_sides();
+    old.fill("s", 1..=600);
+    old.run("XADD again 1-0 first life; XADD lower 9-0 f v; XADD gone 1-0 f v; EXPIRE s 9999");
+    old.run("XGROUP CREATE s g 0; XGROUP CREATE s doomed 0");
+    let mut running = import(&old, &new, "--follow");
+    running.prints("behind: stop producers and consumers, then press Enter");
+    for (key, change) in [
+        ("s", "XADD s 601-0 f v; XTRIM s MAXLEN 591; XDEL s 300-0 590-0; PERSIST s"),
+        ("s", "XREADGROUP GROUP g a COUNT 5 STREAMS s >; XREADGROUP GROUP g b COUNT 5 STREAMS s >"),
+        ("s", "XREADGROUP GROUP g c COUNT 1 STREAMS s >; XACK s g 11-0; XGROUP DELCONSUMER s g b"),
+        ("s", "XGROUP SETID s g 0; XGROUP DESTROY s doomed"),
+        ("again", "MULTI; DEL again; XADD again 1-0 second life; XADD again 2-0 f v; EXEC"),
+        ("lower", "MULTI; DEL lower; XADD lower 1-0 f v; EXEC"),
+        ("renamed", "RENAME gone renamed"),
+    ] {
+        old.run(change);
+        wait_until(change, || old.difference(&mut new, key).is_none());
+    }
+    old.run("XCLAIM s g c 0 12-0");
+    running.press_enter();
+    running.ends(0, &["Equal: 4 streams", "Start producers and consumers"]);
+    old.assert_copied(&mut new, "s again lower renamed");
+    assert_eq!([new.number("EXISTS gone"), new.number("TTL s")], [0, -1]);
+}
+
+#[test]
+fn a_forgotten_producer_is_named_and_waited_for() {
+    let (mut old, mut new, _servers) = both_sides();
+    old.run("XADD calm 1-0 f v; XADD busy 1-0 f v");
+    let load = Load::start(old.port, |client, _| client.run("XADD busy * f v"));
+    // The rate makes the check last long enough for the producer to get a turn.
+    old.fill("calm", 2..=100);
+    import(&old, &new, "--rate 300kB").ends(2, &[r#"still changing ("busy")"#, "--follow"]);
+    let mut running = import(&old, &new, "--follow");
+    running.press_enter();
+    running.prints(r#"The source is still changing: "busy"."#);
+    load.stop();
+    running.press_enter();
+    running.ends(0, &["Equal"]);
+    old.assert_copied(&mut new, "calm busy");
+}
+
+/// One of the things that programs do, to one of six streams. Many of these commands fail, which is part of it.
+fn random_command(random: &mut StdRng, step: u64) -> String {
+    let (key, group, consumer) =
+        (random.random_range(0..6), random.random_range(0..2), random.random_range(0..3));
+    let ids = [(); 8].map(|()| format!("{}-0", step.saturating_sub(random.random_range(0..200)))).join(" ");
+    match random.random_range(0..200) {
+        0 => format!("DEL {key}"),
+        1 => format!("XGROUP DESTROY {key} {group}"),
+        2..4 => format!("XGROUP DELCONSUMER {key} {group} {consumer}"),
+        4..6 => format!("XGROUP SETID {key} {group} {}-0", step / 2),
+        6..10 => format!("XTRIM {key} MAXLEN {}", random.random_range(0..50)),
+        10..25 => format!("XGROUP CREATE {key} {group} 0 MKSTREAM"),
+        25..40 => format!("XDEL {key} {ids}"),
+        40..60 => format!("XACK {key} {group} {ids}"),
+        60..75 => format!("XCLAIM {key} {group} {consumer} 0 {ids} JUSTID"),
+        75..100 => format!("XREADGROUP GROUP {group} {consumer} COUNT 9 STREAMS {key} >"),
+        _ => format!("XADD {key} {step}-0 step {step}"),
+    }
+}
+
+#[test]
+fn random_changes_survive_a_broken_link_and_a_dead_node() {
+    let (server, cluster) = (RedisServer::start(&[]), Cluster::start(3, 3));
+    let (mut old, mut new) = (Client::open(server.port()), Client::open(cluster.port(0)));
+    new.run("CONFIG SET cluster-redirects yes");
+    let link = Link::to(old.port);
+    link.allow(i64::MAX);
+    let mut running =
+        Import::start(&format!("127.0.0.1:{} --to 127.0.0.1:{} --follow", link.port, new.port), &[]);
+    running.prints("press Enter");
+    let mut random = StdRng::seed_from_u64(1);
+    let load =
+        Load::start(old.port, move |client, step| drop(client.ask(&random_command(&mut random, step))));
+    for breaks in 1..=2 {
+        link.allow(40_000);
+        wait_until("a retry", || {
+            running.printed().matches("Retrying: cannot reach the source").count() >= breaks
+        });
+    }
+    cluster.kill(2);
+    link.allow(i64::MAX);
+    load.stop();
+    running.press_enter();
+    running.ends(0, &["Equal"]);
+
+    new.run("CONFIG SET cluster-redirects no");
+    wait_until("no redirects", || (0..6).all(|key| !new.ask(&format!("XLEN {key}")).is_error()));
+    for (key, group) in (0..6).flat_map(|key| [(key, 0), (key, 1)]) {
+        // Pending entries whose data is deleted need not come along.
+        for row in old.ask(&format!("XPENDING {key} {group} - + 100000")).items() {
+            let id = row.items()[0].text().expect("an id");
+            if old.ask(&format!("XRANGE {key} {id} {id}")).items().is_empty() {
+                old.run(&format!("XACK {key} {group} {id}"));
+                new.run(&format!("XACK {key} {group} {id}"));
+            }
+        }
+    }
+    assert_eq!((0..6).find_map(|key| old.difference(&mut new, &key.to_string())), None);
+}

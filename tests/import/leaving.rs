@@ -1,0 +1,78 @@
+//! A whole move away from a host that withholds CONFIG: under load, over a link that drops twice.
+//!
+//! `IMPORT_ENTRIES` (default 20,000) sets the size. There is a group for every 2,000 entries, with 100 pending
+//! entries each, and ten groups share a stream. With `--nocapture`, the test prints its figures.
+
+use std::time::Instant;
+
+use rivermark_tests::{Cluster, RedisServer, environment_number};
+
+use crate::client::Client;
+use crate::following::Load;
+use crate::link::Link;
+use crate::program::{Import, import};
+
+const ENTRIES_PER_STREAM: u64 = 20_000;
+/// What an entry takes in the reply to XRANGE.
+const ENTRY_BYTES: u64 = 136;
+
+fn fill(old: &mut Client, key: &str) {
+    old.fill(key, 1..=ENTRIES_PER_STREAM);
+    for group in 0..10 {
+        old.run(&format!("XGROUP CREATE {key} {group} 0"));
+        old.run_all(
+            (0..100).map(|read| format!("XREADGROUP GROUP {group} {} COUNT 1 STREAMS {key} >", read % 4)),
+        );
+    }
+}
+
+/// Adds an entry, delivers one and acknowledges an older one, so that the number of pending entries stays.
+fn work(client: &mut Client, step: u64, streams: u64) {
+    let (key, group, oldest) = (step % streams, step / streams % 10, step / streams / 10 + 1);
+    client.run(&format!(
+        "XADD s{key} * n {step:0100}; XREADGROUP GROUP {group} 0 COUNT 1 STREAMS s{key} >; XACK s{key} {group} {oldest}-0"
+    ));
+}
+
+#[test]
+fn the_same_line_goes_on_after_the_link_drops() {
+    let streams = environment_number("IMPORT_ENTRIES", ENTRIES_PER_STREAM).div_ceil(ENTRIES_PER_STREAM);
+    let keys: Vec<String> = (0..streams).map(|number| format!("s{number}")).collect();
+    let withheld = ["CONFIG", "PSYNC", "SYNC", "DUMP"].map(|command| ["--rename-command", command, ""]);
+    let server = RedisServer::start(withheld.as_flattened());
+    let mut old = Client::open(server.port());
+    keys.iter().for_each(|key| fill(&mut old, key));
+    let cluster = Cluster::start(3, 3);
+    let mut new = Client::open(cluster.port(0));
+    let link = Link::to(old.port);
+    let line = format!("redis://127.0.0.1:{} --to 127.0.0.1:{} --follow --retry-for 0", link.port, new.port);
+    let load = Load::start(old.port, move |client, step| work(client, step - 1, streams));
+
+    let (entries, start, mut copied) = (streams * ENTRIES_PER_STREAM, Instant::now(), 0);
+    for _ in 0..2 {
+        link.allow((entries * ENTRY_BYTES / 3) as i64);
+        Import::start(&line, &[]).ends(2, &["cannot reach the source", "Run the same command again"]);
+        let before = copied;
+        copied = keys.iter().map(|key| new.number(&format!("XLEN {key}")) as u64).sum();
+        assert!(before < copied && copied < entries, "{before}, then {copied} of {entries}");
+        println!("the link dropped at {}%", copied * 100 / entries);
+    }
+    link.allow(i64::MAX);
+    let mut running = Import::start(&line, &[]);
+    running.prints("Copied");
+    let copying = start.elapsed();
+    running.prints("press Enter");
+    let last_write = load.stop();
+    running.press_enter();
+    running.ends(0, &["Resuming", "Equal"]);
+    new.run("XADD first * f v");
+    let pause = last_write.elapsed();
+
+    import(&old, &new, "--check=full").ends(0, &["Equal"]);
+    old.assert_copied(&mut new, "s0");
+    let rate = entries as f64 / copying.as_secs_f64();
+    println!(
+        "{entries} entries and their groups in {copying:.1?}, both breaks included: {rate:.0} entries/s"
+    );
+    println!("from the last write at the source to the first at the target: {pause:.1?}");
+}

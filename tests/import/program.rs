@@ -1,0 +1,69 @@
+//! Runs `rivermark import` as a script would.
+
+use std::io::Write;
+use std::process::{Child, Command, Stdio};
+
+use rivermark_tests::cluster::binary;
+use tempfile::NamedTempFile;
+
+use crate::client::{Client, wait_until};
+
+/// A running import, killed when this value is dropped.
+pub struct Import {
+    child: Child,
+    output: NamedTempFile,
+}
+
+pub fn import(source: &Client, target: &Client, options: &str) -> Import {
+    Import::start(&format!("redis://127.0.0.1:{} --to 127.0.0.1:{} {options}", source.port, target.port), &[])
+}
+
+impl Import {
+    pub fn start(arguments: &str, variables: &[(&str, &str)]) -> Self {
+        let output = NamedTempFile::new().expect("a temporary file");
+        let writer = || output.as_file().try_clone().expect("a second handle");
+        let mut command = Command::new(binary());
+        command.arg("import").args(arguments.split_whitespace());
+        command.env_remove("RIVERMARK_PASSWORD").env_remove("RIVERMARK_SOURCE_PASSWORD");
+        command.envs(variables.iter().copied()).stdin(Stdio::piped()).stdout(writer()).stderr(writer());
+        Self { child: command.spawn().expect("the program starts"), output }
+    }
+
+    pub fn printed(&self) -> String {
+        String::from_utf8_lossy(&std::fs::read(self.output.path()).expect("the output")).into_owned()
+    }
+
+    fn has_ended(&mut self) -> bool {
+        self.child.try_wait().expect("a status").is_some()
+    }
+
+    #[track_caller]
+    pub fn prints(&mut self, text: &str) {
+        wait_until(text, || self.has_ended() || self.printed().contains(text));
+        assert!(self.printed().contains(text), "not printed: {text}");
+    }
+
+    pub fn press_enter(&mut self) {
+        self.child.stdin.as_mut().expect("a pipe").write_all(b"\n").expect("the program reads");
+    }
+
+    /// Waits for the end, and returns all that was printed.
+    #[track_caller]
+    pub fn ends(mut self, status: i32, texts: &[&str]) -> String {
+        wait_until("the end of the import", || self.has_ended());
+        assert_eq!(self.child.wait().expect("a status").code(), Some(status));
+        for text in texts {
+            self.prints(text);
+        }
+        self.printed()
+    }
+}
+
+impl Drop for Import {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+        // Shown if the test fails.
+        println!("$ rivermark import\n{}", self.printed());
+    }
+}
