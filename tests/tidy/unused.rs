@@ -17,7 +17,6 @@ const FOR_TESTS: &[&str] = &[
 
 /// Items that only tests use, with the reason. The list only shrinks.
 const EXCUSED: &[(&str, &str)] = &[
-    ("is_unrestricted", "says in one word what the tests of rules ask"),
     ("percentile_stats", "openraft calls it"),
     ("record_n", "openraft calls it"),
     ("wanted_bytes", "the decoder's memory cannot be seen from outside otherwise"),

@@ -16,5 +16,5 @@ mod permissions;
 pub mod rules;
 mod selector_rules;
 
-pub use permissions::{Denial, Permissions};
+pub use permissions::{AllowedKeys, Denial, Permissions};
 pub use rules::{RuleError, RuleFault};

@@ -45,6 +45,29 @@ enum Commands {
     These(Vec<&'static str>),
 }
 
+/// The keys on which a user may run one command, for checking many keys without a request for each.
+#[derive(Debug, Default)]
+pub struct AllowedKeys<'a> {
+    is_all: bool,
+    /// Each pattern, and the only first arguments for which it holds, if there is such a limit.
+    patterns: Vec<(&'a [u8], Option<&'a [Bytes]>)>,
+}
+
+impl AllowedKeys<'_> {
+    pub fn is_all(&self) -> bool {
+        self.is_all
+    }
+
+    pub fn contains(&self, key: &[u8]) -> bool {
+        let is_listed = |only: &[Bytes]| only.iter().any(|one| one.eq_ignore_ascii_case(key));
+        self.is_all
+            || self
+                .patterns
+                .iter()
+                .any(|(pattern, only)| only.is_none_or(is_listed) && glob_matches(pattern, key))
+    }
+}
+
 impl Permissions {
     pub fn of(user: &User) -> Self {
         let selectors: Vec<_> =
@@ -56,6 +79,25 @@ impl Permissions {
     /// Whether every command may run on every key, so that requests need not be checked.
     pub fn is_unrestricted(&self) -> bool {
         self.unrestricted
+    }
+
+    /// For a command with at most one key. A command without keys is allowed for all keys or for none.
+    pub fn keys_for(&self, spec: &CommandSpec) -> AllowedKeys<'_> {
+        let mut allowed = AllowedKeys::default();
+        let access = spec.access_of_key(0);
+        for selector in &self.selectors {
+            let only = (!selector.allows_always(spec))
+                .then(|| selector.first_arguments.get(spec.name).map_or(&[][..], Vec::as_slice));
+            match &selector.keys {
+                Patterns::Some(patterns) if !access.is_empty() => {
+                    let sufficient = patterns.iter().filter(|pattern| grants(pattern.access, access));
+                    allowed.patterns.extend(sufficient.map(|pattern| (&pattern.pattern[..], only)));
+                }
+                _ => allowed.patterns.push((b"*", only)),
+            }
+        }
+        allowed.is_all = allowed.patterns.contains(&(b"*", None));
+        allowed
     }
 
     /// Checks whether a request may run. `spec` is the command it resolved to.
@@ -109,9 +151,13 @@ impl Compiled {
         Ok(())
     }
 
-    fn allows(&self, spec: &CommandSpec, request: &Request) -> bool {
+    fn allows_always(&self, spec: &CommandSpec) -> bool {
         let Commands::These(names) = &self.commands else { return true };
-        if names.binary_search(&spec.name).is_ok() {
+        names.binary_search(&spec.name).is_ok()
+    }
+
+    fn allows(&self, spec: &CommandSpec, request: &Request) -> bool {
+        if self.allows_always(spec) {
             return true;
         }
         let given = request.get(1).unwrap_or_default();

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use rivermark_output::{remark, say};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 use tokio::process::{Child, Command};
@@ -126,15 +127,15 @@ impl Cluster {
                 bail!("node {} ended before it was ready ({status}). The end of {}:\n{tail}", node.id, node.log.display());
             }
         }
-        println!("{}", self.report().render(self.format)?);
+        say!("{}", self.report().render(self.format)?);
         while let Some((index, status)) = self.exits.next().await {
             let Running { node, pid } = &self.running[index];
-            eprintln!("node {} (pid {pid}) ended: {status}. {} left.", node.id, self.exits.len());
+            remark!("node {} (pid {pid}) ended: {status}. {} left.", node.id, self.exits.len());
             // Shows the program as it was called, because it may not be on the PATH.
             let program = std::env::args().next().unwrap_or_else(|| "rivermark".to_owned());
-            eprintln!("start it again with: {program} server --config {}", node.config.display());
+            remark!("start it again with: {program} server --config {}", node.config.display());
         }
-        eprintln!("no node is left; their logs are beside {}", self.running[0].node.log.display());
+        remark!("no node is left; their logs are beside {}", self.running[0].node.log.display());
         Ok(ExitCode::FAILURE)
     }
 
@@ -330,7 +331,7 @@ async fn all_ready(addresses: &[String]) {
         while !is_ready(address).await {
             if started.elapsed() > reported + STILL_WAITING_EVERY {
                 reported = started.elapsed();
-                eprintln!("still waiting for {address} ({} s)", reported.as_secs());
+                remark!("still waiting for {address} ({} s)", reported.as_secs());
             }
             tokio::time::sleep(READY_POLL).await;
         }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -15,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::clients::Clients;
 use crate::config::{Config, Role};
+use crate::events::Events;
 use crate::health::Health;
 use crate::health_watch::{HealthHistory, LOOKED_EVERY};
 use crate::node::cluster_view::ClusterView;
@@ -34,6 +36,7 @@ pub struct Lookout {
     started: Instant,
     /// The state of the cluster at each look.
     pub health: HealthHistory,
+    pub events: Events,
     /// The routers that ask this node.
     routers: Routers,
 }
@@ -48,7 +51,7 @@ impl Lookout {
         started: Instant,
     ) -> Self {
         let (health, routers) = (HealthHistory::default(), Routers::default());
-        Self { config, cluster, clients, started, health, routers }
+        Self { config, cluster, clients, started, health, events: Events::default(), routers }
     }
 
     /// Looks at the cluster now and then, until the node stops.
@@ -91,6 +94,7 @@ impl Lookout {
             detours: raft.detours().into_iter().map(NodeId::get).collect(),
             routers: self.routers.heard(),
             open_to_all: self.config.is_open_to_all(),
+            replicas_rebuilt: raft.scrub_counters().rebuilt.load(Relaxed),
         }
     }
 
@@ -116,6 +120,10 @@ impl Lookout {
         let mut status = assemble(&topology, &answers);
         status.routers = all_routers(router, &answers);
         self.health.judge(&mut status);
+        self.events.observe(
+            &status,
+            answers.values().flatten().map(|answer| (answer.node, answer.replicas_rebuilt)),
+        );
         status
     }
 

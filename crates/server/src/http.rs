@@ -4,35 +4,45 @@
 //! - `/readyz`: clients may be sent to this node.
 //! - `/metrics`: for Prometheus.
 //! - `/v1/status`: the whole cluster as JSON. `/v1/doctor`: what is wrong with it. `/v1/node`: this node.
+//! - Everything else belongs to the console.
+
+mod incoming;
 
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::State;
+use axum::extract::{ConnectInfo, Request, State};
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::{Json, Router};
+use rivermark_console::{Console, refuse};
 use rivermark_raft::{RaftRole, ReplicaStatus};
+use rivermark_survey::Failure;
 use rivermark_types::ShardId;
 
+use self::incoming::{Caller, Incoming};
 use crate::doctor::DoctorReport;
 use crate::health::LAG_READY_MAX;
-use crate::net::socket::{AnyListener, AnySocket};
+use crate::net::socket::AnyListener;
 use crate::node::Node;
 use crate::node::cluster_view::ClusterView;
 use crate::node::lifetime::Lifetime;
 use crate::status::position;
 use crate::{doctor, metrics, status};
 
-/// When the process has no file descriptors left, accepting again at once would only spin.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
-
 /// Serves until the node stops.
-pub async fn serve(node: Arc<Node>, listener: AnyListener) -> io::Result<()> {
+pub async fn serve(node: Arc<Node>, listener: AnyListener, console: Option<Console>) -> io::Result<()> {
+    let incoming = Incoming::new(listener, node.certificates.clone());
+    let console = console.map(Arc::new);
+    let page = move |ConnectInfo(Caller(remote)), request: Request| async move {
+        match console {
+            Some(console) => console.answer(remote, request).await,
+            None => refuse(&Failure::Forbidden("the setting `console` is \"no\" on this node".to_owned())),
+        }
+    };
     let stopping = node.lifetime.stopping.clone();
     let routes = Router::new()
         .route("/livez", get(async || "ok\n"))
@@ -42,32 +52,10 @@ pub async fn serve(node: Arc<Node>, listener: AnyListener) -> io::Result<()> {
         .route("/v1/status", get(async |State(node): State<Arc<Node>>| Json(node.lookout.gather().await)))
         .route("/v1/node", get(async |State(node): State<Arc<Node>>| Json(node.lookout.of_itself())))
         .route("/v1/doctor", get(examined))
-        .with_state(node);
-    axum::serve(Incoming(listener), routes).with_graceful_shutdown(stopping.cancelled_owned()).await
-}
-
-/// Lets axum use our listeners.
-struct Incoming(AnyListener);
-
-impl axum::serve::Listener for Incoming {
-    type Io = AnySocket;
-    type Addr = SocketAddr;
-
-    async fn accept(&mut self) -> (AnySocket, SocketAddr) {
-        loop {
-            match self.0.accept().await {
-                Ok(accepted) => return accepted,
-                Err(error) => {
-                    tracing::warn!(%error, "an HTTP connection could not be accepted");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
-                }
-            }
-        }
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.0.local_address()
-    }
+        .fallback(page)
+        .with_state(node)
+        .into_make_service_with_connect_info::<Caller>();
+    axum::serve(incoming, routes).with_graceful_shutdown(stopping.cancelled_owned()).await
 }
 
 async fn examined(State(node): State<Arc<Node>>) -> Json<DoctorReport> {
@@ -82,6 +70,7 @@ async fn readyz(State(node): State<Arc<Node>>) -> impl IntoResponse {
 }
 
 async fn metrics_text(State(node): State<Arc<Node>>) -> impl IntoResponse {
+    node.walks.refresh(Duration::ZERO).await;
     ([(CONTENT_TYPE, "text/plain; version=0.0.4")], metrics::render(&node))
 }
 

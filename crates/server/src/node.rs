@@ -25,6 +25,8 @@ use crate::config::Config;
 use crate::gather::Lookout;
 use crate::saves::Saves;
 use crate::shards::{ShardClients, ShardHost};
+use crate::survey::{Responder, Walks};
+use crate::tls::Certificates;
 
 pub struct Node {
     /// What the node was told at its start, and by CONFIG SET since.
@@ -37,6 +39,9 @@ pub struct Node {
     pub lifetime: Arc<Lifetime>,
     pub memory: Arc<MemoryLimit>,
     pub saves: Arc<Saves>,
+    pub walks: Arc<Walks>,
+    pub responder: Arc<Responder>,
+    pub certificates: Option<Arc<Certificates>>,
     pub lookout: Arc<Lookout>,
     pub survey: Arc<Lookout>,
 }
@@ -47,6 +52,7 @@ impl Node {
         raft: Arc<RaftNode>,
         host: Arc<ShardHost>,
         shard_clients: Arc<ShardClients>,
+        certificates: Option<Arc<Certificates>>,
     ) -> Arc<Self> {
         let config = Arc::new(config);
         let cluster = Arc::new(ClusterView::new(raft, config.retry_ms_max));
@@ -58,13 +64,25 @@ impl Node {
             Arc::clone(&clients),
             lifetime.started,
         ));
+        let access = Arc::new(Access::new(Arc::clone(&config), Arc::clone(&cluster)));
+        let telemetry = Arc::new(Telemetry::new(Arc::clone(&config)));
+        let walks = Arc::new(Walks::new(Arc::clone(&cluster)));
+        let responder = Arc::new(Responder {
+            cluster: Arc::clone(&cluster),
+            access: Arc::clone(&access),
+            telemetry: Arc::clone(&telemetry),
+            walks: Arc::clone(&walks),
+        });
         Arc::new(Self {
             shards: Arc::new(Shards::new(shard_clients, host, cluster.watch_topology())),
-            access: Arc::new(Access::new(Arc::clone(&config), Arc::clone(&cluster))),
-            telemetry: Arc::new(Telemetry::new(Arc::clone(&config))),
             memory: Arc::new(MemoryLimit::new(Arc::clone(&config))),
             saves: Arc::new(Saves::new(unix_time().0)),
             survey: Arc::clone(&lookout),
+            access,
+            telemetry,
+            walks,
+            responder,
+            certificates,
             lookout,
             config,
             cluster,

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt, stream};
 use rivermark_wire::peer::StatusResponse;
+use rivermark_wire::peer::survey_server::SurveyServer;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
 use tokio_rustls::server::TlsStream;
@@ -14,7 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Router;
 
-use crate::gather::Survey;
+use crate::gather::Lookout;
 use crate::net::socket::{AnyListener, AnySocket};
 use crate::node::cluster_view::ClusterView;
 use crate::node::shards::Shards;
@@ -22,6 +23,7 @@ use crate::node::telemetry::Telemetry;
 use crate::secret::{ClusterSecret, Introduced};
 use crate::shards::PeerService;
 use crate::shards::peer::PeerOptions;
+use crate::survey::Responder;
 use crate::tls::{Certificates, Handshakes, perform};
 
 /// How long a stopping node still writes answers to other nodes. Their streams stay open as long as those nodes
@@ -41,7 +43,8 @@ const CONNECTIONS_WAITING: usize = 16;
 pub struct PeerPort {
     pub cluster: Arc<ClusterView>,
     pub shards: Arc<Shards>,
-    pub survey: Arc<Survey>,
+    pub lookout: Arc<Lookout>,
+    pub responder: Arc<Responder>,
     pub telemetry: Arc<Telemetry>,
     /// With certificates for nodes, only nodes that show one of their own are heard.
     pub certificates: Option<Arc<Certificates>>,
@@ -86,7 +89,7 @@ pub async fn serve(port: PeerPort, listener: AnyListener, closing: CancellationT
 }
 
 fn router(port: &PeerPort) -> Router {
-    let (for_cluster, for_status) = (port.cluster.watch_topology(), Arc::downgrade(&port.survey));
+    let (for_cluster, for_status) = (port.cluster.watch_topology(), Arc::downgrade(&port.lookout));
     let peer = PeerService::new(
         Arc::clone(&port.shards.host) as _,
         PeerOptions {
@@ -95,7 +98,7 @@ fn router(port: &PeerPort) -> Router {
             status: Box::new(move |request| {
                 for_status
                     .upgrade()
-                    .map_or_else(StatusResponse::default, |survey: Arc<Survey>| survey.answer(request))
+                    .map_or_else(StatusResponse::default, |lookout: Arc<Lookout>| lookout.answer(request))
             }),
         },
     );
@@ -110,6 +113,7 @@ fn router(port: &PeerPort) -> Router {
         .initial_connection_window_size(Some(16 * 1024 * 1024))
         .add_routes(port.cluster.raft.grpc_routes())
         .add_service(peer)
+        .add_service(SurveyServer::from_arc(Arc::clone(&port.responder)))
 }
 
 fn incoming(listener: AnyListener) -> impl Stream<Item = io::Result<AnySocket>> {

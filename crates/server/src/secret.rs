@@ -75,6 +75,11 @@ impl ClusterSecret {
         Ok(())
     }
 
+    /// The key that signs logins to the console. It does not reveal the secret.
+    pub fn console_key(&self) -> Vec<u8> {
+        hash(&self.keys[0], b"console", &[]).as_ref().to_vec()
+    }
+
     /// Returns `None` without a secret. The text may have several secrets, separated by blanks, and each of them is valid.
     fn new(text: &str, is_optional: bool) -> Option<Arc<Self>> {
         let keys: Vec<Key> =

@@ -12,8 +12,10 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
+use rivermark_console::backend::SlowCommand;
 use rivermark_protocol::commands::CommandSpec;
 use rivermark_protocol::{Frame, Request};
+use rivermark_survey::Text;
 use rivermark_types::limits::{
     SLOW_LOG_ARGUMENT_BYTES_MAX, SLOW_LOG_ARGUMENTS_MAX, SLOW_LOG_REQUEST_BYTES_KEPT,
 };
@@ -132,6 +134,17 @@ impl SlowLog {
     pub fn latest(&self, count: usize) -> Frame {
         let state = self.state.lock();
         Frame::Array(state.entries.iter().take(count).map(Entry::frame).collect())
+    }
+
+    /// Like [`Self::latest`], for the console.
+    pub fn commands(&self, count: usize) -> Vec<SlowCommand> {
+        let command = |entry: &Entry| SlowCommand {
+            at: entry.unix_s * 1000,
+            micros: entry.micros,
+            words: entry.arguments.iter().cloned().map(Text).collect(),
+            client: format!("{} {}", entry.client.address, Text(entry.client.name.clone())),
+        };
+        self.state.lock().entries.iter().take(count).map(command).collect()
     }
 
     /// SLOWLOG LEN.

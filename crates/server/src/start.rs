@@ -14,6 +14,7 @@ use tokio_util::task::TaskTracker;
 use crate::access::retire_connections_of_deleted_users;
 use crate::config::{Config, Role};
 use crate::data_lock::DataLock;
+use crate::execute::courier;
 use crate::net::listener::{accept, accept_tls};
 use crate::node::Node;
 use crate::platform::{Listeners, Platform};
@@ -24,7 +25,7 @@ use crate::secret::ClusterSecret;
 use crate::shards::{ClientOptions, Counters, ShardClients, ShardHost};
 use crate::shutdown::{self, Ended};
 use crate::tls::Certificates;
-use crate::{http, rpc, settings};
+use crate::{console, http, rpc, settings};
 
 /// Starts a node on this machine.
 ///
@@ -75,7 +76,8 @@ pub fn start_on(
             RaftNode::start(raft_options(&config, &host, platform)).await.context("starting the replicas")?;
         host.attach(&raft);
         let clients = shard_clients(&config, &raft, &host, counters);
-        let node = Node::new(config, Arc::clone(&raft), Arc::clone(&host), clients);
+        let node = Node::new(config, Arc::clone(&raft), Arc::clone(&host), clients, certificates.clone());
+        let console = console::open(&node, secret.as_deref());
 
         let services = TaskTracker::new();
         let connections = TaskTracker::new();
@@ -83,13 +85,14 @@ pub fn start_on(
         let port = PeerPort {
             cluster: Arc::clone(&node.cluster),
             shards: Arc::clone(&node.shards),
-            survey: Arc::clone(&node.lookout),
+            lookout: Arc::clone(&node.lookout),
+            responder: Arc::clone(&node.responder),
             telemetry: Arc::clone(&node.telemetry),
             certificates: certificates.clone(),
             secret,
         };
         services.spawn(rpc::serve(port, rpc_listener, rpc_closing.clone()));
-        let serving = http::serve(Arc::clone(&node), http);
+        let serving = http::serve(Arc::clone(&node), http, console);
         services.spawn(async move {
             if let Err(error) = serving.await {
                 tracing::error!(%error, "HTTP ended");
@@ -129,12 +132,14 @@ fn spawn_loops(node: &Node, services: &TaskTracker) {
         Arc::clone(clients),
         stopping.clone(),
     ));
+    services.spawn(courier::run(Arc::clone(shards), stopping.clone()));
     let sampler = Sampler {
         cluster: Arc::clone(cluster),
         telemetry: Arc::clone(telemetry),
         memory: Arc::clone(memory),
     };
     services.spawn(sampler.run(stopping.clone()));
+    services.spawn(Arc::clone(&node.walks).run(stopping.clone()));
     services.spawn(Arc::clone(lookout).run(stopping.clone()));
 }
 

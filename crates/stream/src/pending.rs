@@ -12,6 +12,9 @@ use crate::consumer::ConsumerId;
 /// The greatest delivery count.
 pub(crate) const DELIVERY_COUNT_MAX: u64 = i64::MAX.cast_unsigned();
 
+/// A pending entry counts as failed once it has been delivered this often.
+const FAILED_DELIVERIES: u64 = 5;
+
 /// The consumer that has a pending entry, if any.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Owner {
@@ -44,6 +47,8 @@ enum Turn {
 pub(crate) struct Pending {
     by_id: ChunkMap<EntryId, PendingRecord>,
     by_turn: ChunkMap<Turn, ()>,
+    /// Derived from the records, so it is in no snapshot or digest.
+    failed: ChunkMap<EntryId, ()>,
     unowned: u64,
     next_turn: u64,
 }
@@ -64,6 +69,10 @@ impl PendingRecord {
     /// Whether the entry may be claimed with this minimum idle time. An entry that was given back always may.
     pub fn is_idle_for(&self, min_idle_ms: u64, now: UnixMillis) -> bool {
         self.consumer().is_none() || self.idle_ms(now) >= min_idle_ms
+    }
+
+    fn has_failed(&self) -> bool {
+        self.delivery_count >= FAILED_DELIVERIES
     }
 
     fn turn(&self, id: EntryId) -> Turn {
@@ -92,6 +101,18 @@ impl Pending {
         self.unowned
     }
 
+    pub fn failed(&self) -> &ChunkMap<EntryId, ()> {
+        &self.failed
+    }
+
+    /// The earliest delivery time among the records that have a consumer.
+    pub fn oldest_delivery(&self) -> Option<UnixMillis> {
+        match self.by_turn.above(&Turn::Unowned(u64::MAX, EntryId::MAX))? {
+            (Turn::Delivered(time, _), ()) => Some(*time),
+            (Turn::Unowned(..), ()) => None,
+        }
+    }
+
     pub fn get(&self, id: EntryId) -> Option<&PendingRecord> {
         self.by_id.get(&id)
     }
@@ -104,6 +125,9 @@ impl Pending {
         }
         self.unowned += u64::from(record.consumer().is_none());
         self.by_turn.insert(record.turn(id), ());
+        if record.has_failed() {
+            self.failed.insert(id, ());
+        }
         replaced
     }
 
@@ -165,7 +189,9 @@ impl Pending {
         let given_out = self
             .iter()
             .all(|(_, record)| !matches!(record.owner, Owner::Nobody { turn } if turn >= self.next_turn));
+        let failed = self.iter().filter(|(_, record)| record.has_failed()).map(|(id, _)| id);
         self.by_id.is_sound()
+            && failed.eq(self.failed.iter().map(|(id, ())| id))
             && self.by_turn.is_sound()
             && turns
             && given_out
@@ -175,6 +201,9 @@ impl Pending {
 
     fn forget_turn(&mut self, id: EntryId, record: &PendingRecord) {
         self.by_turn.remove(&record.turn(id));
+        if record.has_failed() {
+            self.failed.remove(&id);
+        }
         self.unowned -= u64::from(record.consumer().is_none());
     }
 }

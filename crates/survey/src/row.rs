@@ -162,4 +162,42 @@ impl Totals {
     pub fn groups_in(&self, state: GroupState) -> u64 {
         self.groups.get(&state).copied().unwrap_or(0)
     }
+
+    pub(crate) fn add_streams(&mut self, streams: u64, entries: u64, bytes: u64, rate: Option<f64>) {
+        self.streams += streams;
+        self.entries += entries;
+        self.bytes += bytes;
+        if let Some(rate) = rate {
+            *self.added_per_second.get_or_insert(0.0) += rate;
+        }
+    }
+
+    pub(crate) fn add_group(&mut self, row: &GroupRow) {
+        *self.groups.entry(row.state).or_default() += 1;
+        if row.state != GroupState::Abandoned {
+            let GroupRow { undelivered, pending, failed, oldest_undelivered_at, oldest_pending_at, .. } =
+                *row;
+            self.add(&Self {
+                undelivered,
+                pending,
+                failed,
+                oldest_undelivered_at,
+                oldest_pending_at,
+                ..Self::default()
+            });
+        }
+    }
+
+    pub(crate) fn add(&mut self, other: &Self) {
+        let earlier = |one: Option<u64>, other: Option<u64>| one.into_iter().chain(other).min();
+        self.add_streams(other.streams, other.entries, other.bytes, other.added_per_second);
+        for (state, count) in &other.groups {
+            *self.groups.entry(*state).or_default() += count;
+        }
+        self.undelivered += other.undelivered;
+        self.pending += other.pending;
+        self.failed += other.failed;
+        self.oldest_undelivered_at = earlier(self.oldest_undelivered_at, other.oldest_undelivered_at);
+        self.oldest_pending_at = earlier(self.oldest_pending_at, other.oldest_pending_at);
+    }
 }

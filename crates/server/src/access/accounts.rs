@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rivermark_acl::{Permissions, password};
 use rivermark_cluster::users::{DEFAULT_USER, Login, Passwords, User, UserRecord, Users};
+use rivermark_protocol::commands::table;
 
 /// A user that clients can log in as.
 #[derive(Debug)]
@@ -46,6 +47,28 @@ impl Account {
         &self.permissions
     }
 
+    /// Whether the user may run a command, named as in ACL SETUSER, on a key. Commands without keys ignore it.
+    pub fn may(&self, command: &str, key: &[u8]) -> bool {
+        table::find_full(command.as_bytes()).is_some_and(|spec| self.permissions.keys_for(spec).contains(key))
+    }
+
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// Changes with the user's definition, and with `requirepass`, which has no revision.
+    pub fn fingerprint(&self) -> Vec<u8> {
+        let mut bytes = self.revision.to_be_bytes().to_vec();
+        if let Passwords::AnyOf(hashes) = &self.passwords {
+            hashes.iter().for_each(|hash| bytes.extend(hash.0));
+        }
+        bytes
+    }
+
+    pub fn is_enabled(&self) -> bool {
+        self.login == Login::Enabled
+    }
+
     /// Whether any password is accepted (`nopass`).
     pub fn asks_no_password(&self) -> bool {
         self.passwords == Passwords::NotAsked
@@ -53,12 +76,12 @@ impl Account {
 
     /// Whether a new connection may act as this user without a login. Only asked of `default`.
     pub fn is_open(&self) -> bool {
-        self.login == Login::Enabled && self.asks_no_password()
+        self.is_enabled() && self.asks_no_password()
     }
 
     /// Whether a client may log in with this password.
     pub fn accepts(&self, given: &[u8]) -> bool {
-        self.login == Login::Enabled && password::is_accepted(&self.passwords, given)
+        self.is_enabled() && password::is_accepted(&self.passwords, given)
     }
 }
 

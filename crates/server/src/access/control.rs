@@ -1,5 +1,6 @@
 //! The cluster's users as this node knows them, and whether they may do what they ask for.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -98,6 +99,18 @@ impl Access {
     pub fn note_failed_login(&self, client: &Client, username: &Bytes, command: &Bytes, context: Context) {
         let (object, username) = (cut(command), cut(username));
         self.note(client, Attempt { reason: Reason::Auth, context, object, username });
+    }
+
+    /// Notes what the console has refused.
+    pub fn note_from_console(&self, address: SocketAddr, username: &[u8], reason: Reason, object: &[u8]) {
+        let attempt =
+            Attempt { reason, context: Context::TopLevel, object: cut(object), username: cut(username) };
+        // Client libraries expect the numbers of CLIENT LIST in this line.
+        let client = format!(
+            "id=0 addr={address} fd=-1 name=console age=0 idle=0 db=0 sub=0 psub=0 multi=-1 qbuf=0 qbuf-free=0 \
+             argv-mem=0 obl=0 oll=0 omem=0 tot-mem=0"
+        );
+        self.log.note(attempt, unix_ms(), client, self.config.acllog_max_len.get());
     }
 
     fn note(&self, client: &Client, attempt: Attempt) {

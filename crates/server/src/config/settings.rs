@@ -149,8 +149,11 @@ settings! {
     /// Each class of clients has three numbers, as in Redis: a client is disconnected at once if it exceeds the first, or if
     /// it exceeds the second for as many seconds as the third says. 0: no limit. All connections have the class "normal".
     "client-output-buffer-limit" client_output_buffer_limit: Live<OutputLimits> = Live::new(OutputLimits::default());
-    /// The memory of this process, in bytes, above which commands that need more are refused; 0: no limit.
+    /// How many bytes of streams this node may hold. Above that, commands that need more are refused; 0: no limit.
     "maxmemory" maxmemory: Live<u64> = Live::new(0), in_bytes();
+    /// How many bytes of replies all clients together may leave unread; 0: no limit.
+    /// Above that, large reads wait for their turn, and clients that have stopped reading are disconnected.
+    "maxmemory-clients" maxmemory_clients: Live<u64> = Live::new(64 << 20), in_bytes();
     /// The longest bulk string in a request, in bytes.
     "proto-max-bulk-len" proto_max_bulk_len: Live<usize> = Live::new(limits::REQUEST_BULK_BYTES_MAX), in_bytes(),
         min(1024), max(limits::REQUEST_BULK_BYTES_MAX as u64);
@@ -173,7 +176,7 @@ settings! {
     /// `/metrics` needs no login, so anybody who reaches it can read the names of these streams and their groups.
     "metrics-streams" metrics_streams: String = String::new(), flag("PATTERNS");
     /// The maximum number of streams and groups with metrics of their own on this node.
-    "metrics-rows-max" metrics_rows_max: usize = 2_000;
+    "metrics-rows-max" metrics_rows_max: usize = 2_000, min(1);
 
     ["Logs and diagnosis"]
     /// The slow log (SLOWLOG) records commands that took at least this many microseconds.

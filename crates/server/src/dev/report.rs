@@ -47,7 +47,9 @@ impl Report {
         match format {
             ReportFormat::Table => {
                 let tls = self.redis_cli().map_or_else(String::new, |line| format!("\n{line}"));
-                Ok(format!("{}{tls}\nready", self.table()))
+                let console =
+                    self.nodes.first().map(|node| format!("\nconsole: http://{}/", node.http_address));
+                Ok(format!("{}{}{tls}\nready", self.table(), console.unwrap_or_default()))
             }
             ReportFormat::Json => serde_json::to_string(self),
         }

@@ -106,7 +106,7 @@ async fn lines_of(node: &Node, section: Section) -> Lines {
         Section::CommandStats => commands::command_stats(&node.telemetry.stats),
         Section::ErrorStats => commands::error_stats(&node.telemetry.stats),
         Section::LatencyStats => commands::latency_stats(&node.telemetry.stats),
-        Section::Cluster => cluster::health(&node.survey.health),
+        Section::Cluster => cluster::health(&node.lookout.health),
         Section::Keyspace => cluster::keyspace(&node.shards).await,
         // There are no modules.
         Section::Modules => Vec::new(),

@@ -47,19 +47,20 @@ impl PeerService {
             .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
             .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX)
     }
+}
 
-    fn check(&self, hello: &wire::Hello) -> Result<(), Status> {
-        if hello.to_node != self.options.node.get() {
-            let message = format!("this is node {}, not node {}", self.options.node, hello.to_node);
-            return Err(Status::failed_precondition(message));
+/// Refuses a call that is meant for another node or another cluster.
+pub(crate) fn check_hello(hello: &wire::Hello, node: NodeId, cluster_id: Option<u128>) -> Result<(), Status> {
+    if hello.to_node != node.get() {
+        let message = format!("this is node {}, not node {}", node, hello.to_node);
+        return Err(Status::failed_precondition(message));
+    }
+    let own = cluster_id.map(u128::to_be_bytes);
+    match own {
+        Some(own) if !hello.cluster_id.is_empty() && hello.cluster_id != own[..] => {
+            Err(Status::failed_precondition("this node belongs to another cluster"))
         }
-        let own = (self.options.cluster_id)().map(u128::to_be_bytes);
-        match own {
-            Some(own) if !hello.cluster_id.is_empty() && hello.cluster_id != own[..] => {
-                Err(Status::failed_precondition("this node belongs to another cluster"))
-            }
-            _ => Ok(()),
-        }
+        _ => Ok(()),
     }
 }
 
@@ -74,7 +75,7 @@ impl Peer for PeerService {
         let mut requests = request.into_inner();
         let first = requests.message().await?.ok_or_else(|| Status::invalid_argument("no hello"))?;
         let hello = first.hello.as_ref().ok_or_else(|| Status::invalid_argument("no hello"))?;
-        self.check(hello)?;
+        check_hello(hello, self.options.node, (self.options.cluster_id)())?;
         let outbox = Arc::new(Outbox::default());
         let (events, notices) = mpsc::unbounded_channel();
         let served = Served {

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use rustls::crypto::{CryptoProvider, ring};
+use rustls::pki_types::CertificateDer;
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::version::{TLS12, TLS13};
@@ -31,6 +32,8 @@ pub struct Certificates {
     files: Files,
     auth_clients: AuthClients,
     between_nodes: bool,
+    /// Whether clients can connect without TLS, and so without a certificate.
+    has_plain_port: bool,
     current: RwLock<Current>,
     /// The latest error in the files, so that it is not logged at every check.
     complaint: Mutex<Option<String>>,
@@ -38,7 +41,10 @@ pub struct Certificates {
 
 struct Current {
     contents: Contents,
+    own: CertificateDer<'static>,
     clients: Arc<ServerConfig>,
+    /// Asks for no certificate.
+    browsers: Arc<ServerConfig>,
     nodes: Option<NodeConfigs>,
 }
 
@@ -61,12 +67,29 @@ impl Certificates {
         let contents = files.read()?;
         let current = RwLock::new(make(&files, contents, auth_clients, between_nodes)?);
         let complaint = Mutex::default();
-        Ok(Some(Arc::new(Self { files, auth_clients, between_nodes, current, complaint })))
+        Ok(Some(Arc::new(Self {
+            files,
+            auth_clients,
+            between_nodes,
+            has_plain_port: config.port != 0,
+            current,
+            complaint,
+        })))
     }
 
     /// For connections of clients.
     pub fn for_clients(&self) -> Arc<ServerConfig> {
         Arc::clone(&self.current.read().clients)
+    }
+
+    /// For the HTTP port. Where every client needs a certificate, the console must not be a way around that.
+    pub fn for_http(&self) -> Arc<ServerConfig> {
+        if self.has_plain_port { Arc::clone(&self.current.read().browsers) } else { self.for_clients() }
+    }
+
+    /// The certificate that this node presents.
+    pub fn own(&self) -> CertificateDer<'static> {
+        self.current.read().own.clone()
     }
 
     /// For connections of other nodes. `None` without `tls-cluster`.
@@ -140,7 +163,8 @@ fn make(
     let clients =
         accepting(files, &material, client_verifier(files, &material, auth_clients)?, &[&TLS13, &TLS12])?;
     let nodes = if between_nodes { Some(node_configs(files, &material)?) } else { None };
-    Ok(Current { contents, clients: Arc::new(clients), nodes })
+    let browsers = Arc::new(accepting(files, &material, None, &[&TLS13, &TLS12])?);
+    Ok(Current { contents, own: material.chain[0].clone(), browsers, clients: Arc::new(clients), nodes })
 }
 
 fn node_configs(files: &Files, material: &Material) -> Result<NodeConfigs, TlsError> {

@@ -1,0 +1,189 @@
+//! What the console needs from its node.
+//!
+//! Everything about streams goes through a [`User`], which applies that user's rights. So a view that forgets a check
+//! may show a useless button, but cannot show or change anything forbidden.
+
+use std::net::SocketAddr;
+
+use async_trait::async_trait;
+use rivermark_survey::peek::{Detail, DetailRequest};
+use rivermark_survey::{
+    Entries, EntriesRequest, Failure, GroupColumn, GroupRow, Id, ListRequest, Listing, StreamColumn,
+    StreamRow, Text,
+};
+use serde::{Deserialize, Serialize};
+
+#[async_trait]
+pub trait Backend: Send + Sync {
+    fn now(&self) -> u64;
+
+    /// Whether a node of the cluster advertises this host name.
+    fn advertises(&self, host: &str) -> bool;
+
+    /// The enabled user of this name, without any check of a password. Fails while the node does not know its users.
+    fn user(&self, name: &[u8], address: SocketAddr) -> Result<Option<Box<dyn User>>, Failure>;
+
+    /// Checks a password as AUTH does.
+    fn log_in(&self, name: &[u8], password: &[u8], address: SocketAddr) -> Result<Box<dyn User>, Failure>;
+
+    async fn cluster(&self) -> Cluster;
+}
+
+#[async_trait]
+pub trait User: Send + Sync {
+    fn name(&self) -> Text;
+
+    /// Changes whenever the user's definition does. It is secret.
+    fn fingerprint(&self) -> Vec<u8>;
+
+    fn needs_password(&self) -> bool;
+
+    fn is_unrestricted(&self) -> bool;
+
+    /// `command` is named as in ACL SETUSER. Commands without keys ignore `stream`.
+    fn may(&self, command: &str, stream: &[u8]) -> bool;
+
+    async fn streams(&self, request: ListRequest<StreamColumn>) -> Result<Listing<StreamRow>, Failure>;
+
+    async fn groups(&self, request: ListRequest<GroupColumn>) -> Result<Listing<GroupRow>, Failure>;
+
+    async fn detail(&self, request: DetailRequest) -> Result<Detail, Failure>;
+
+    async fn entries(&self, request: EntriesRequest) -> Result<Entries, Failure>;
+
+    /// The logs of each node; `None` for a node that does not answer.
+    async fn logs(&self) -> Vec<(u64, Option<NodeLogs>)>;
+
+    fn users(&self) -> Result<Vec<UserRow>, Failure>;
+
+    /// Runs a command that changes a stream.
+    async fn run(&self, db: u8, words: &[Text]) -> Result<Reply, Failure>;
+
+    /// The shards that an operation would change, each with its new nodes, the preferred leader first.
+    fn plan(&self, operation: Operation) -> Result<Vec<(u32, Vec<u64>)>, Failure>;
+
+    /// Starts an operation, which goes on in the background.
+    async fn operate(&self, operation: Operation) -> Result<(), Failure>;
+}
+
+/// The settings of the node that concern the console.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Policy {
+    pub node: u64,
+    pub is_read_only: bool,
+    /// `console-open`.
+    pub is_open: bool,
+    /// Whether clients are banned from plain text.
+    pub needs_tls: bool,
+}
+
+/// The other end of an HTTP connection.
+#[derive(Clone, Copy, Debug)]
+pub struct Remote {
+    pub address: SocketAddr,
+    pub is_tls: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reply {
+    Added(Id),
+    /// How many entries the command affected.
+    Count(u64),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Operation {
+    Lead { shard: u32, node: u64 },
+    Drain { node: u64 },
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Cluster {
+    /// `healthy`, `degraded` or `down`.
+    pub health: &'static str,
+    pub since: u64,
+    /// What is wrong, and what to do about it. Unreachable nodes and missing leaders are left to the fields below.
+    pub findings: Vec<(String, String)>,
+    pub nodes: Vec<Node>,
+    pub shards: Vec<Shard>,
+    pub events: Vec<Event>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Node {
+    pub id: u64,
+    pub is_up: bool,
+    pub is_draining: bool,
+    /// When this node last saw it answer.
+    pub seen_at: Option<u64>,
+    pub resp_address: String,
+    pub http_address: String,
+    pub version: String,
+    pub clients: u64,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Shard {
+    pub id: u32,
+    pub leader: Option<u64>,
+    pub replicas: Vec<Replica>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Replica {
+    pub node: u64,
+    /// As in `/v1/status`.
+    pub role: String,
+    /// In log entries.
+    pub lag: Option<u64>,
+    pub is_behind: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Event {
+    pub at: u64,
+    pub what: String,
+}
+
+/// What a node has recorded about commands. Parts that the user may not see are empty.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct NodeLogs {
+    pub slow: Vec<SlowCommand>,
+    pub timings: Vec<Timing>,
+    pub refusals: Vec<Refused>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SlowCommand {
+    pub at: u64,
+    pub micros: u64,
+    pub words: Vec<Text>,
+    pub client: String,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Timing {
+    pub command: String,
+    pub calls: u64,
+    pub p50_micros: u64,
+    pub p99_micros: u64,
+}
+
+/// An entry of ACL LOG.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Refused {
+    pub at: u64,
+    pub user: Text,
+    pub reason: String,
+    pub object: Text,
+    pub count: u64,
+}
+
+#[derive(Clone, Debug)]
+pub struct UserRow {
+    pub name: Text,
+    pub is_enabled: bool,
+    pub needs_password: bool,
+    /// Without the hashes of passwords.
+    pub rules: Text,
+}

@@ -1,0 +1,81 @@
+//! Finds out which user a request acts as.
+
+use axum::http::HeaderMap;
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use rivermark_survey::Failure;
+
+use crate::backend::{Backend, Policy, User};
+use crate::origin::{Origin, header};
+use crate::ticket::{Seal, Ticket};
+
+const DEFAULT_USER: &[u8] = b"default";
+
+pub struct Gate {
+    pub backend: Box<dyn Backend>,
+    pub policy: Policy,
+    pub seal: Seal,
+}
+
+pub struct Admitted {
+    pub user: Box<dyn User>,
+    /// `None` for a visitor who acts as `default` without having logged in.
+    pub ticket: Option<Ticket>,
+}
+
+impl Gate {
+    /// An empty name stands for `default`.
+    pub fn log_in(&self, origin: Origin, name: &[u8], password: &[u8]) -> Result<Box<dyn User>, Failure> {
+        origin.check_transport(self.policy)?;
+        let name = if name.is_empty() { DEFAULT_USER } else { name };
+        self.let_in(origin, self.backend.log_in(name, password, origin.remote.address)?)
+    }
+
+    /// Admits a browser by its cookie, or else as `default`.
+    pub fn admit(&self, origin: Origin, headers: &HeaderMap) -> Result<Admitted, Failure> {
+        origin.check_transport(self.policy)?;
+        let default = self.backend.user(DEFAULT_USER, origin.remote.address)?;
+        let default =
+            default.filter(|user| !user.needs_password()).map(|user| Admitted { user, ticket: None });
+        let Some(Admitted { user, ticket }) = self.by_cookie(origin, headers).or(default) else {
+            return Err(Failure::NotLoggedIn("log in with a user name and a password".to_owned()));
+        };
+        Ok(Admitted { user: self.let_in(origin, user)?, ticket })
+    }
+
+    /// Like [`Self::admit`], and also takes HTTP Basic. No answer ever asks for it, so browsers don't send it unbidden.
+    pub fn admit_program(&self, origin: Origin, headers: &HeaderMap) -> Result<Box<dyn User>, Failure> {
+        let Some(given) = header(headers, "authorization") else {
+            return Ok(self.admit(origin, headers)?.user);
+        };
+        let encoded = given.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"));
+        let decoded =
+            encoded.and_then(|(_, encoded)| BASE64_STANDARD.decode(encoded.trim()).ok()).unwrap_or_default();
+        let Some(colon) = decoded.iter().position(|byte| *byte == b':') else {
+            return Err(Failure::NotLoggedIn(
+                "`Authorization` must be HTTP Basic, as `curl -u USER` sends it".to_owned(),
+            ));
+        };
+        self.log_in(origin, &decoded[..colon], &decoded[colon + 1..])
+    }
+
+    fn by_cookie(&self, origin: Origin, headers: &HeaderMap) -> Option<Admitted> {
+        // Other programs on the same host may have set cookies that are not ASCII.
+        let cookies = String::from_utf8_lossy(headers.get("cookie")?.as_bytes());
+        let prefix = format!("{}=", self.seal.cookie_name(origin.remote.is_tls));
+        let value = cookies.split(';').find_map(|cookie| cookie.trim().strip_prefix(&prefix))?;
+        let mut user = None;
+        let ticket = self.seal.open(value, self.backend.now(), |name| {
+            user = self.backend.user(&name.0, origin.remote.address).ok()?;
+            user.as_ref().map(|user| user.fingerprint())
+        })?;
+        Some(Admitted { user: user?, ticket: Some(ticket) })
+    }
+
+    fn let_in(&self, origin: Origin, user: Box<dyn User>) -> Result<Box<dyn User>, Failure> {
+        if !user.needs_password() {
+            origin.check_without_password(self.policy)?;
+        }
+        Ok(user)
+    }
+}

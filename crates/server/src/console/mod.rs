@@ -1,0 +1,7 @@
+//! This node as the backend of the console. The page itself is in `rivermark_console`.
+
+mod backend;
+mod operations;
+mod user;
+
+pub use backend::open;

@@ -1,0 +1,64 @@
+//! Figures as people read them.
+
+use chrono::{DateTime, Timelike};
+
+/// `12,400`.
+pub fn count(number: u64) -> String {
+    if number < 1000 { number.to_string() } else { format!("{},{:03}", count(number / 1000), number % 1000) }
+}
+
+/// `1.2 MB`, in powers of 1000.
+pub fn bytes(bytes: u64) -> String {
+    let (mut size, mut unit) = (bytes as f64, "B");
+    for larger in ["kB", "MB", "GB", "TB"] {
+        if size >= 999.5 {
+            (size, unit) = (size / 1000.0, larger);
+        }
+    }
+    let decimals = usize::from(unit != "B" && size < 9.95);
+    format!("{size:.decimals$} {unit}")
+}
+
+/// `14 min`, rounded down.
+pub fn duration(ms: u64) -> String {
+    match ms / 1000 {
+        seconds @ ..120 => format!("{seconds} s"),
+        seconds @ ..7200 => format!("{} min", seconds / 60),
+        seconds @ ..172_800 => format!("{} h", seconds / 3600),
+        seconds => format!("{} d", count(seconds / 86_400)),
+    }
+}
+
+/// `0.4` or `1,200`. Only zero is shown as `0`.
+pub fn rate(per_second: f64) -> String {
+    match per_second {
+        ..=0.0 => "0".to_owned(),
+        ..0.05 => "<0.1".to_owned(),
+        ..9.95 => format!("{per_second:.1}"),
+        _ => count(per_second.round() as u64),
+    }
+}
+
+/// `2026-02-09 10:00:00`.
+pub fn utc(ms: u64) -> String {
+    let time = i64::try_from(ms).ok().and_then(DateTime::from_timestamp_millis);
+    time.and_then(|time| time.naive_utc().with_nanosecond(0))
+        .map_or_else(|| format!("{ms} ms"), |time| time.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn figures_change_their_unit_where_rounding_would() {
+        assert_eq!([0, 999, 1000, 12_000_400].map(count), ["0", "999", "1,000", "12,000,400"]);
+        assert_eq!([9, 999, 1000, 9960, 999_600].map(bytes), ["9 B", "999 B", "1.0 kB", "10 kB", "1.0 MB"]);
+        assert_eq!(
+            [119_999, 120_000, 7_200_000, 172_800_000].map(duration),
+            ["119 s", "2 min", "2 h", "2 d"]
+        );
+        assert_eq!([0.0, 0.01, 0.4, 9.96, 1200.4].map(rate), ["0", "<0.1", "0.4", "10", "1,200"]);
+        assert_eq!(utc(1_770_631_200_999), "2026-02-09 10:00:00");
+    }
+}
