@@ -328,18 +328,22 @@ async fn all_ready(addresses: &[String]) {
     let started = Instant::now();
     let mut reported = Duration::ZERO;
     for address in addresses {
-        while !is_ready(address).await {
+        while let Some(reason) = why_unready(address).await {
             if started.elapsed() > reported + STILL_WAITING_EVERY {
                 reported = started.elapsed();
-                remark!("still waiting for {address} ({} s)", reported.as_secs());
+                remark!("still waiting for {address} ({} s): {reason}", reported.as_secs());
             }
             tokio::time::sleep(READY_POLL).await;
         }
     }
 }
 
-async fn is_ready(address: &str) -> bool {
-    http_get(address, "/readyz", Duration::from_secs(1)).await.is_ok_and(|(status, _)| status.is_success())
+async fn why_unready(address: &str) -> Option<String> {
+    match http_get(address, "/readyz", Duration::from_secs(1)).await {
+        Ok((status, _)) if status.is_success() => None,
+        Ok((_, body)) => Some(String::from_utf8_lossy(&body).trim().to_owned()),
+        Err(error) => Some(format!("{error:#}")),
+    }
 }
 
 fn last_lines(path: &Path, count: usize) -> String {

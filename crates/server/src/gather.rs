@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use rivermark_cluster::{NodeState, Topology};
 use rivermark_raft::{ReplicaError, ReplicaStatus};
-use rivermark_types::{NodeId, ShardId};
+use rivermark_types::{NodeId, ShardId, UnixMillis};
 use rivermark_wire::peer::peer_client::PeerClient;
 use rivermark_wire::peer::{self as wire, Router, StatusRequest, StatusResponse};
 use tokio::time::{Instant, MissedTickBehavior, interval};
@@ -202,6 +202,7 @@ fn assemble(topology: &Topology, answers: &BTreeMap<NodeId, Option<StatusRespons
         nodes,
         shards,
         routers: Vec::new(),
+        last_backup_ms: topology.last_backup().map(UnixMillis::get),
     }
 }
 

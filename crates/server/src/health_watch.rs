@@ -139,8 +139,8 @@ mod tests {
     use rivermark_types::ShardId;
 
     use super::*;
-    use crate::http::unready_replica;
     use crate::judge::tests::status;
+    use crate::readiness::unready_replica;
 
     const MANUAL: &str = include_str!("../../../docs/watching.md");
 

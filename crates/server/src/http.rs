@@ -19,19 +19,14 @@ use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::{Json, Router};
 use rivermark_console::{Console, refuse};
-use rivermark_raft::{RaftRole, ReplicaStatus};
 use rivermark_survey::Failure;
-use rivermark_types::ShardId;
 
 use self::incoming::{Caller, Incoming};
 use crate::doctor::DoctorReport;
-use crate::health::LAG_READY_MAX;
 use crate::net::socket::AnyListener;
 use crate::node::Node;
-use crate::node::cluster_view::ClusterView;
-use crate::node::lifetime::Lifetime;
-use crate::status::position;
-use crate::{doctor, metrics, status};
+use crate::readiness::unready;
+use crate::{doctor, metrics};
 
 /// Serves until the node stops.
 pub async fn serve(node: Arc<Node>, listener: AnyListener, console: Option<Console>) -> io::Result<()> {
@@ -72,37 +67,4 @@ async fn readyz(State(node): State<Arc<Node>>) -> impl IntoResponse {
 async fn metrics_text(State(node): State<Arc<Node>>) -> impl IntoResponse {
     node.walks.refresh(Duration::ZERO).await;
     ([(CONTENT_TYPE, "text/plain; version=0.0.4")], metrics::render(&node))
-}
-
-/// Why clients should not be sent to this node yet; `None` if they may be.
-fn unready(lifetime: &Lifetime, cluster: &ClusterView) -> Option<String> {
-    if lifetime.closing.is_cancelled() {
-        return Some("shutting down".to_owned());
-    }
-    let topology = cluster.topology();
-    if topology.cluster_id().is_none() {
-        let obstacles = cluster.raft.founding_waits_for();
-        let why = if obstacles.is_empty() { String::new() } else { format!(": {}", obstacles.join("; ")) };
-        return Some(format!("the cluster is not known yet{why}"));
-    }
-    if !cluster.raft.has_caught_up() {
-        return Some("what changed in the cluster while the node was away is not known yet".to_owned());
-    }
-    let observation = cluster.observation();
-    if let Some(shard) = topology.shards().values().find(|shard| observation.leader_of(shard).is_none()) {
-        return Some(format!("shard {} has no leader: {}", shard.id, cluster.raft.why_leaderless(shard.id)));
-    }
-    let replicas = cluster.raft.statuses();
-    let hosted = |shard: ShardId| replicas.iter().find(|replica| replica.shard == shard);
-    topology.shards_on(cluster.id()).find_map(|shard| unready_replica(shard.id, hosted(shard.id)))
-}
-
-/// Why clients should not rely on this node's replica of a shard; `None` if they may.
-pub fn unready_replica(shard: ShardId, replica: Option<&ReplicaStatus>) -> Option<String> {
-    let Some(replica) = replica else { return Some(format!("the replica of shard {shard} does not run")) };
-    if !matches!(replica.role, RaftRole::Leader | RaftRole::Follower) {
-        return Some(format!("the replica of shard {shard} is a {}", status::role_name(replica.role)));
-    }
-    let behind = position(replica.committed).saturating_sub(position(replica.applied));
-    (replica.lags || behind > LAG_READY_MAX).then(|| format!("the replica of shard {shard} is catching up"))
 }

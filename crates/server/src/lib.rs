@@ -45,6 +45,7 @@ pub mod platform;
 pub mod process;
 pub mod program;
 pub mod rates;
+pub mod readiness;
 pub mod reply;
 pub mod routers;
 pub mod rpc;

@@ -18,6 +18,7 @@ use crate::execute::courier;
 use crate::net::listener::{accept, accept_tls};
 use crate::node::Node;
 use crate::platform::{Listeners, Platform};
+use crate::readiness::initial_nodes;
 use crate::rpc::PeerPort;
 use crate::running::Running;
 use crate::sampling::Sampler;
@@ -52,7 +53,9 @@ pub async fn start(config: Config) -> anyhow::Result<Running> {
         );
     }
     let platform = Platform::of_machine(&config, certificates.as_ref(), secret);
+    let dialer = Arc::clone(&platform.dialer);
     let running = start_on(platform, listeners, certificates, config).await?;
+    running.services.spawn(initial_nodes::examine(Arc::clone(&running.node), dialer));
     Ok(Running { data_lock: Some(data_lock), ..running })
 }
 

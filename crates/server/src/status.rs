@@ -33,6 +33,9 @@ pub struct ClusterStatus {
     /// The routers that were heard lately, ordered by id.
     #[serde(default)]
     pub routers: Vec<RouterStatus>,
+    /// When the latest backup finished, in Unix milliseconds.
+    #[serde(default)]
+    pub last_backup_ms: Option<u64>,
 }
 
 /// A router holds no replicas and serves clients. The cluster does not depend on it, and forgets it when it is silent.

@@ -41,7 +41,10 @@ pub async fn examine(node: Arc<Node>, dialer: Arc<dyn Dialer>) {
             let found = join_all(config.founders().into_iter().map(&examine_one)).await;
             let found: Vec<String> = found.into_iter().flatten().collect();
             let mut known = lifetime.unreached.lock();
-            found.iter().filter(|reason| !known.contains(reason)).for_each(|reason| tracing::warn!("{reason}"));
+            found
+                .iter()
+                .filter(|reason| !known.contains(reason))
+                .for_each(|reason| tracing::warn!("{reason}"));
             *known = found;
         }
     };
@@ -57,7 +60,9 @@ async fn reach(cluster: &ClusterView, dialer: &dyn Dialer, listed: &InitialNode)
     let address = &listed.rpc_address;
     let connection = in_time(dialer.connect(address.clone())).await.map_err(Fault::NoConnection)?;
     let id = NodeId::new(listed.id);
-    let Some(channel) = cluster.raft.peers().control(id).filter(|_| id != cluster.id()) else { return Ok(()) };
+    let Some(channel) = cluster.raft.peers().control(id).filter(|_| id != cluster.id()) else {
+        return Ok(());
+    };
     drop(in_time(dialer.secure(address.clone(), connection)).await.map_err(Fault::NoProof)?);
     match timeout(STEP_MAX, PeerClient::new(channel).status(StatusRequest::default())).await {
         Ok(Ok(answer)) if answer.get_ref().node == listed.id => Ok(()),
