@@ -31,7 +31,7 @@ const MAP: &[(&str, &[&str])] = &[
     ("display-more", &[]),
     ("output", &[]),
     ("bench", &["output"]),
-    ("backup", &["output", "types", "commands", "stream", "cluster", "fs", "wire", "raft"]),
+    ("backup", &["output", "types", "commands", "stream", "cluster", "fs", "wire", "raft", "survey"]),
     ("import", &["output", "types"]),
     ("survey", &["types", "commands", "stream", "output"]),
     ("console", &["types", "survey"]),
