@@ -43,6 +43,17 @@ fn is_same(reply: &Reply, expected: &Value) -> bool {
     }
 }
 
+/// A recorded reply as it reads more than a day later, when XINFO counts none of its idempotent ids.
+fn aged(recorded: &Value) -> Value {
+    let mut aged = recorded.clone();
+    for pair in aged.as_array_mut().into_iter().flat_map(|items| items.chunks_exact_mut(2)) {
+        if pair[0]["bytes"] == "pids-tracked" || pair[0]["bytes"] == "iids-tracked" {
+            pair[1] = 0.into();
+        }
+    }
+    aged
+}
+
 #[test]
 fn what_a_released_build_stored_opens_whole() {
     let folder = TempDir::new().expect("a temporary folder");
@@ -60,7 +71,12 @@ fn what_a_released_build_stored_opens_whole() {
             let words = pair[0].as_array().expect("a command").iter();
             let words: Vec<String> = words.map(|word| word.as_str().expect("a word").to_owned()).collect();
             let reply = connection.command(&words).expect("an answer");
-            assert!(is_same(&reply, &pair[1]), "node {node}: {words:?}: {reply:?} is not {}", pair[1]);
+            assert!(is_same(&reply, &aged(&pair[1])), "node {node}: {words:?}: {reply:?} is not {}", pair[1]);
+        }
+        // The released build's numbers, which replicas must agree on. They count idempotent ids however old those are.
+        for (key, bytes) in [("once", 2860), ("long", 452_479)] {
+            let usage = connection.command(&["MEMORY", "USAGE", key]).expect("an answer");
+            assert_eq!(usage, Reply::Integer(bytes), "{key}");
         }
     }
 }
