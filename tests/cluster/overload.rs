@@ -57,20 +57,51 @@ fn a_client_that_does_not_take_its_replies_is_cut_off_and_others_are_not() {
 }
 
 #[test]
-fn beyond_maxmemory_entries_are_refused_and_can_be_read_and_deleted() {
-    let cluster = Cluster::start(1, 1);
-    let mut connection = cluster.connect(0);
-    let id = expect(&mut connection, &["XADD", "s", "*", "n", "1"]).text().expect("an id");
-    expect(&mut connection, &["CONFIG", "SET", "maxmemory", "1mb"]);
+fn beyond_the_leaders_maxmemory_every_node_refuses_entries_until_some_are_deleted() {
+    let cluster = Cluster::start(3, 1);
+    cluster.wait_until_sound();
+    let leader = cluster.status(0)["shards"][1]["leader"].as_u64().expect("a leader");
+    let leader = u16::try_from(leader - 1).expect("a node");
+    let mut connection = cluster.connect((leader + 1) % 3);
+    expect(&mut cluster.connect(leader), &["CONFIG", "SET", "maxmemory", "1mb"]);
     let refused = Reply::Error("OOM command not allowed when used memory > 'maxmemory'.".to_owned());
-    cluster.wait_until("the node notices", |_| {
-        connection.command(&["XADD", "s", "*", "n", "2"]).expect("an answer") == refused
+    for _ in 0..3 {
+        add(&mut connection, "s", 9, MIB);
+        cluster.wait_until("entries are refused", |_| {
+            connection.command(&["XADD", "s", "*", "n", "2"]).expect("an answer") == refused
+        });
+        assert!(expect(&mut connection, &["XLEN", "s"]) != Reply::Integer(0));
+        expect(&mut connection, &["XTRIM", "s", "MAXLEN", "0"]);
+    }
+}
+
+#[test]
+fn large_reads_are_answered_in_order_and_only_silent_clients_pay_for_a_full_budget() {
+    let cluster = Cluster::start(3, 3);
+    let mut connection = cluster.connect(0);
+    for key in ["a", "b", "c"] {
+        (0..8).for_each(|_| add(&mut connection, key, 8, MIB));
+    }
+    expect(&mut connection, &["CONFIG", "SET", "maxmemory-clients", "4mb"]);
+    let before = resident_mib(cluster.pid(0));
+    let mut silent = [cluster.connect(0), cluster.connect(0)];
+    silent.iter_mut().for_each(|silent| silent.send(&b"XRANGE a - +\r\n".repeat(60)).expect("sent"));
+    cluster.wait_until("the silent clients have replies", |_| {
+        silent.iter().all(|silent| silent.stream().peek(&mut [0]).is_ok())
     });
-    assert!(expect(&mut connection, &["XLEN", "s"]) != Reply::Integer(0));
-    assert_eq!(expect(&mut connection, &["XDEL", "s", &id]), Reply::Integer(1));
-    expect(&mut connection, &["CONFIG", "SET", "maxmemory", "0"]);
-    cluster.wait_until("the node notices", |_| {
-        !connection.command(&["XADD", "s", "*", "n", "3"]).expect("an answer").is_error()
+    assert!(resident_mib(cluster.pid(0)) < before + 128, "more than one reply is held for each");
+    let lines = [
+        "XRANGE a - + COUNT 2",
+        "KEYS a",
+        "XREAD COUNT 2 STREAMS a b c 0 0 0",
+        "XRANGE b - + COUNT 4",
+        "KEYS [ab]",
+    ];
+    let reads = lines.map(|line| line.split(' ').map(Vec::from).collect());
+    cluster.wait_until("a silent client makes room", |_| {
+        let replies = connection.pipeline(&reads).expect("answers");
+        assert_eq!(replies.iter().map(|reply| reply.items().len()).collect::<Vec<_>>(), [2, 1, 3, 4, 2]);
+        cut_off(&mut connection) > 0
     });
 }
 

@@ -6,6 +6,7 @@
 //! A new command is a variant of [`Command`], and the compiler then asks for its tag, its keys and the shards
 //! it goes to, all in this file. Its arguments are in a file of `command/`.
 
+mod bound;
 mod claiming;
 mod deletion;
 mod entries;
@@ -23,6 +24,7 @@ use rivermark_types::{DatabaseIndex, ShardId, StreamKey};
 use crate::codec::wire_enum;
 use crate::request_keys::{Keys, RequestKeys};
 
+pub use bound::Bound;
 pub use claiming::{ClaimReply, DeliveryTime, Force, NackMode, XAutoClaim, XClaim, XNack};
 pub use deletion::{References, XAckDel, XDelEx};
 pub use entries::{MissingKey, NewEntryId, Trim, TrimKeep, TrimPrecision, XAdd, XDel, XSetId, XTrim};
@@ -77,6 +79,8 @@ pub enum Command {
     FlushAll,
     /// CONFIG SET of replicated parameters: replaces the shard's settings.
     Configure(Settings),
+    /// Changes what the shard refuses.
+    Bound(Bound),
     /// EXEC: applies all steps, or none if a watched key has changed.
     Transaction(Transaction),
     /// A step in work that involves two shards.
@@ -114,6 +118,7 @@ wire_enum! {
         40 => Copy(arguments),
         41 => Restore(arguments),
         42 => Load(arguments),
+        43 => Bound(bound),
         14 => XDelEx(arguments),
         15 => XAckDel(arguments),
         16 => XNack(arguments),
@@ -174,7 +179,7 @@ impl Command {
             Self::Copy(command) => Keys::Two([&command.from, &command.to].into_iter()),
             Self::Restore(command) => Keys::One(Some(&command.key)),
             Self::Load(command) => Keys::One(Some(&command.key)),
-            Self::FlushDatabase(_) | Self::FlushAll | Self::Configure(_) => Keys::One(None),
+            Self::FlushDatabase(_) | Self::FlushAll | Self::Configure(_) | Self::Bound(_) => Keys::One(None),
             Self::Transaction(transaction) => transaction.keys(),
             Self::Transfer(transfer) => transfer.keys(),
         })
@@ -187,7 +192,9 @@ impl Command {
             Self::Transaction(transaction) => CommandSpread::Transaction(transaction),
             Self::Transfer(ref transfer) => CommandSpread::Shard(transfer.shard(), self),
             Self::Rename(_) | Self::Copy(_) => CommandSpread::Together(self),
-            Self::FlushDatabase(_) | Self::FlushAll | Self::Configure(_) => CommandSpread::Everywhere(self),
+            Self::FlushDatabase(_) | Self::FlushAll | Self::Configure(_) | Self::Bound(_) => {
+                CommandSpread::Everywhere(self)
+            }
             Self::XAdd(_)
             | Self::XTrim(_)
             | Self::XDel(_)

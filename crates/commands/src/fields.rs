@@ -122,6 +122,11 @@ impl Entries {
     pub fn iter(&self) -> EntriesIter<'_> {
         EntriesIter { rest: &self.packed, left: self.count }
     }
+
+    /// The entries that an iterator of these has not returned yet.
+    pub fn rest(&self, iter: &EntriesIter<'_>) -> Self {
+        Self { packed: self.packed.slice_ref(iter.rest), count: iter.left }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -177,6 +182,11 @@ impl EntriesBuilder {
     #[inline]
     pub fn packed_pairs(&mut self, packed: &[u8]) {
         self.packed.extend_from_slice(packed);
+    }
+
+    pub fn append(&mut self, entries: &Entries) {
+        self.packed.extend_from_slice(&entries.packed);
+        self.count += entries.count;
     }
 
     /// Adds an entry that is deleted but still pending.

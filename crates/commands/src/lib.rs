@@ -26,5 +26,5 @@ pub use fields::{Entries, Fields};
 pub use outcome::{Outcome, Rejection};
 pub use query::Query;
 pub use request_keys::RequestKeys;
-pub use state_machine::{Answer, Applied, Image, MachineKind, Pieces, StateMachine};
+pub use state_machine::{Answer, Applied, Attempt, Discarded, Image, MachineKind, Pieces, StateMachine};
 pub use tally::Tally;

@@ -95,6 +95,9 @@ pub enum Rejection {
     OutboxFull(ShardId),
     /// RENAMENX over shards: both keys were created while the stream was on its way, so it got this key.
     Displaced(StreamKey),
+    /// The shard does not own the slot of a key.
+    ForeignSlot,
+    OutOfMemory,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -11,7 +11,7 @@ mod reading;
 use rivermark_types::{DatabaseIndex, ShardId, Slot, StreamKey};
 
 use crate::codec::wire_enum;
-use crate::command::ParcelId;
+use crate::command::{FirstEntry, ParcelId};
 use crate::request_keys::{Keys as KeysOf, RequestKeys};
 
 pub use inspecting::{PendingRange, PendingSummary, XInfoConsumers, XInfoStreamFull};
@@ -61,6 +61,9 @@ pub enum Query {
     KeyVersions(Vec<StreamKey>),
     /// What became of a stream that this shard posted: `Nil` while it is owed, then `Done` or a rejection.
     Receipt(ParcelId),
+    /// After other queries: the leader may stop answering them once the answers are large. In that case the last outcome is
+    /// the weight of the next query. The argument says whether the first query is answered whatever it weighs.
+    Portion(FirstEntry),
 }
 
 wire_enum! {
@@ -89,6 +92,7 @@ wire_enum! {
         42 => Dump(key),
         43 => KeyProperty(arguments),
         64 => Receipt(parcel),
+        65 => Portion(first),
     }
 }
 
@@ -147,6 +151,7 @@ impl Query {
             | Self::KeyspaceCounts
             | Self::CountKeysInSlot(_)
             | Self::Receipt(_)
+            | Self::Portion(_)
             | Self::KeysInSlot(_) => KeysOf::One(None),
         })
     }
@@ -171,7 +176,7 @@ impl Query {
             Self::Exists(keys) => QuerySpread::Exists(keys),
             Self::KeyVersions(keys) => QuerySpread::KeyVersions(keys),
             Self::Keys(_) => QuerySpread::Everywhere(self, Total::Keys),
-            Self::KeyCount(_) => QuerySpread::Everywhere(self, Total::Sum),
+            Self::KeyCount(_) | Self::Portion(_) => QuerySpread::Everywhere(self, Total::Sum),
             Self::KeyspaceCounts => QuerySpread::Everywhere(self, Total::Counts),
             Self::Receipt(parcel) => QuerySpread::Shard(parcel.lane.from, self),
             Self::Scan(Scan { from, .. }) => QuerySpread::Slot(from.slot(), self),

@@ -3,6 +3,7 @@
 
 use std::any::Any;
 use std::io;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use rivermark_types::UnixMillis;
@@ -21,6 +22,19 @@ pub trait StateMachine: Any + Send + Sync {
     /// differ from the others.
     fn apply_payload(&mut self, payload: &Bytes) -> Result<Applied, DecodeError>;
 
+    /// Applies a payload, unless that would hold up the thread and the machine's readers for long.
+    ///
+    /// # Errors
+    /// Those of [`Self::apply_payload`].
+    fn apply_or_fork(&mut self, payload: &Bytes) -> Result<Attempt, DecodeError> {
+        self.apply_payload(payload).map(Attempt::Applied)
+    }
+
+    /// What the last payload removed and would take long to free.
+    fn take_discarded(&mut self) -> Vec<Discarded> {
+        Vec::new()
+    }
+
     /// The present state. Later changes of the machine do not affect the image.
     fn image(&self) -> Box<dyn Image>;
 
@@ -38,6 +52,15 @@ pub trait StateMachine: Any + Send + Sync {
         0
     }
 }
+
+pub enum Attempt {
+    Applied(Applied),
+    /// Nothing was applied. The payload can be applied to this copy at leisure, which then replaces the machine.
+    Heavy(Box<dyn StateMachine>),
+}
+
+/// Something that only remains to be dropped.
+pub type Discarded = Arc<dyn Any + Send + Sync>;
 
 /// A machine's state at one moment.
 pub trait Image: Send + Sync {

@@ -9,6 +9,8 @@ pub struct Tally {
     pub misses: u64,
     /// Keys that were removed because their deadline had passed.
     pub expired: u64,
+    /// Deliveries of entries that had been delivered to the group before.
+    pub redelivered: u64,
 }
 
 impl Tally {

@@ -21,4 +21,4 @@ pub mod resp;
 
 pub use commands::{CommandSpec, Parsed};
 pub use reply_error::ReplyError;
-pub use resp::{Authentication, DecodeError, Frame, Protocol, ReplyWriter, Request, RequestDecoder};
+pub use resp::{Authentication, DecodeError, Frame, Output, Protocol, ReplyWriter, Request, RequestDecoder};

@@ -15,24 +15,24 @@ use crate::reply_error::ReplyError;
 use crate::resp::{Protocol, ReplyWriter};
 
 /// Writes an outcome as the reply to its command or query.
-pub fn write_outcome(outcome: &Outcome, writer: &mut ReplyWriter<'_>) {
+pub fn write_outcome(outcome: Outcome, writer: &mut ReplyWriter<'_>) {
     match outcome {
         Outcome::Done => writer.ok(),
-        Outcome::Integer(value) => writer.integer(*value),
+        Outcome::Integer(value) => writer.integer(value),
         Outcome::Nil => writer.null(),
         Outcome::NilArray | Outcome::WatchFailed => writer.null_array(),
-        Outcome::EntryId(id) => writer.entry_id(*id),
+        Outcome::EntryId(id) => writer.entry_id(id),
         Outcome::EntryIds(ids) => write_ids(ids, writer),
-        Outcome::Entries(entries) => write_entries(entries, writer),
-        Outcome::Streams(streams) => write_streams(streams, writer),
-        Outcome::StreamsClaimed(streams) => write_claims(streams, writer),
+        Outcome::Entries(entries) => write_entries(&entries, writer),
+        Outcome::Streams(streams) => write_streams(&streams, writer),
+        Outcome::StreamsClaimed(streams) => write_claims(&streams, writer),
         Outcome::AutoClaimed(claimed) => auto_claimed(claimed, writer),
-        Outcome::PendingSummary(summary) => pending_summary(summary, writer),
-        Outcome::PendingRange(pending) => pending_range(pending, writer),
-        Outcome::StreamInfo(stream) => info::stream(stream, writer),
-        Outcome::StreamFull(stream) => info::stream_full(stream, writer),
-        Outcome::Groups(groups) => info::groups(groups, writer),
-        Outcome::Consumers(consumers) => info::consumers(consumers, writer),
+        Outcome::PendingSummary(summary) => pending_summary(&summary, writer),
+        Outcome::PendingRange(pending) => writer.list(pending, pending_entry),
+        Outcome::StreamInfo(stream) => info::stream(&stream, writer),
+        Outcome::StreamFull(stream) => info::stream_full(*stream, writer),
+        Outcome::Groups(groups) => info::groups(&groups, writer),
+        Outcome::Consumers(consumers) => info::consumers(&consumers, writer),
         Outcome::KeyType(KeyType::None) => writer.simple("none"),
         Outcome::KeyType(KeyType::Stream) => writer.simple("stream"),
         Outcome::Keys(keys) => write_keys(keys, writer),
@@ -54,29 +54,28 @@ pub fn write_outcome(outcome: &Outcome, writer: &mut ReplyWriter<'_>) {
             writer.array(values.len());
             values.iter().for_each(|value| writer.integer(*value));
         }
-        Outcome::Bytes(bytes) => writer.bulk(bytes),
+        Outcome::Bytes(bytes) => writer.bulk(&bytes),
         Outcome::Transaction(outcomes) | Outcome::Posted { own: outcomes, .. } => {
             writer.array(outcomes.len());
-            outcomes.iter().for_each(|outcome| write_outcome(outcome, writer));
+            outcomes.into_iter().for_each(|outcome| write_outcome(outcome, writer));
         }
-        Outcome::Rejected(rejection) => writer.error(&ReplyError::from(rejection)),
+        Outcome::Rejected(rejection) => writer.error(&ReplyError::from(&rejection)),
     }
 }
 
 /// Writes one page of SCAN: the cursor, then the keys. After the last page there is no cursor, which is written as zero.
-pub fn write_scan_page(next: Option<KeyPosition>, keys: &[StreamKey], writer: &mut ReplyWriter<'_>) {
+fn scan_page(page: ScanPage, writer: &mut ReplyWriter<'_>) {
     writer.array(2);
-    writer.bulk_integer(next.map_or(0, KeyPosition::get));
-    write_keys(keys, writer);
+    writer.bulk_integer(page.next.map_or(0, KeyPosition::get));
+    write_keys(page.keys, writer);
 }
 
-pub fn write_keys(keys: &[StreamKey], writer: &mut ReplyWriter<'_>) {
-    writer.array(keys.len());
-    keys.iter().for_each(|key| writer.bulk(key.name()));
+fn write_keys(keys: Vec<StreamKey>, writer: &mut ReplyWriter<'_>) {
+    writer.list(keys, |key, writer| writer.bulk(key.name()));
 }
 
 /// Writes the entries read from several streams, or the null array if there are none.
-pub fn write_streams(read: &StreamsRead, writer: &mut ReplyWriter<'_>) {
+fn write_streams(read: &StreamsRead, writer: &mut ReplyWriter<'_>) {
     if read.streams.is_empty() {
         return writer.null_array();
     }
@@ -120,14 +119,20 @@ fn stream_head(key: &StreamKey, writer: &mut ReplyWriter<'_>) {
     writer.bulk(key.name());
 }
 
-fn scan_page(page: &ScanPage, writer: &mut ReplyWriter<'_>) {
-    write_scan_page(page.next, &page.keys, writer);
-}
-
 fn write_entries(entries: &Entries, writer: &mut ReplyWriter<'_>) {
     writer.array(entries.len());
-    for entry in entries.iter() {
+    write_each_entry(entries, writer);
+}
+
+fn write_each_entry(entries: &Entries, writer: &mut ReplyWriter<'_>) {
+    let mut iter = entries.iter();
+    while !writer.has_enough() {
+        let Some(entry) = iter.next() else { return };
         write_entry(entry.id, entry.fields, writer);
+    }
+    let rest = entries.rest(&iter);
+    if !rest.is_empty() {
+        writer.put_off(rest.packed().len(), move |writer| write_each_entry(&rest, writer));
     }
 }
 
@@ -147,19 +152,18 @@ fn write_id_and_fields(id: EntryId, fields: Option<FieldsIter<'_>>, writer: &mut
     }
 }
 
-fn write_ids(ids: &[EntryId], writer: &mut ReplyWriter<'_>) {
-    writer.array(ids.len());
-    ids.iter().for_each(|id| writer.entry_id(*id));
+fn write_ids(ids: Vec<EntryId>, writer: &mut ReplyWriter<'_>) {
+    writer.list(ids, |id, writer| writer.entry_id(id));
 }
 
-fn auto_claimed(answer: &AutoClaimed, writer: &mut ReplyWriter<'_>) {
+fn auto_claimed(answer: AutoClaimed, writer: &mut ReplyWriter<'_>) {
     writer.array(3);
     writer.entry_id(answer.cursor);
-    match &answer.claimed {
-        Claimed::Entries(entries) => write_entries(entries, writer),
+    match answer.claimed {
+        Claimed::Entries(entries) => write_entries(&entries, writer),
         Claimed::Ids(ids) => write_ids(ids, writer),
     }
-    write_ids(&answer.deleted, writer);
+    write_ids(answer.deleted, writer);
 }
 
 fn pending_summary(summary: &PendingSummary, writer: &mut ReplyWriter<'_>) {
@@ -186,16 +190,13 @@ fn pending_summary(summary: &PendingSummary, writer: &mut ReplyWriter<'_>) {
     }
 }
 
-fn pending_range(pending: &[PendingEntry], writer: &mut ReplyWriter<'_>) {
-    writer.array(pending.len());
-    for entry in pending {
-        writer.array(4);
-        writer.entry_id(entry.id);
-        writer.bulk(entry.consumer.as_bytes());
-        match entry.idle_ms {
-            Some(idle_ms) => writer.unsigned(idle_ms),
-            None => writer.integer(-1),
-        }
-        writer.unsigned(entry.delivery_count);
+fn pending_entry(entry: PendingEntry, writer: &mut ReplyWriter<'_>) {
+    writer.array(4);
+    writer.entry_id(entry.id);
+    writer.bulk(entry.consumer.as_bytes());
+    match entry.idle_ms {
+        Some(idle_ms) => writer.unsigned(idle_ms),
+        None => writer.integer(-1),
     }
+    writer.unsigned(entry.delivery_count);
 }

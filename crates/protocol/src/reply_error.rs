@@ -333,6 +333,8 @@ impl From<&Rejection> for ReplyError {
             Rejection::IdleTimeNotTracked => Self::IdleTimeNotTracked,
             Rejection::AccessFrequencyNotTracked => Self::AccessFrequencyNotTracked,
             Rejection::OutboxFull(shard) => Self::OutboxFull(shard.to_string().into()),
+            Rejection::ForeignSlot => Self::SlotNotServed,
+            Rejection::OutOfMemory => Self::OutOfMemory,
             Rejection::Displaced(key) => Self::Displaced(key.name().clone()),
         }
     }

@@ -1,4 +1,4 @@
-//! Runs work on files on threads that may block, so that tasks do not have to wait for it.
+//! Runs work on files, and other long work, on threads that may block, so that tasks do not have to wait for it.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,6 +23,13 @@ pub(crate) async fn file_work<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, JoinError> {
     if IN_TURN.load(Ordering::Relaxed) { Ok(work()) } else { spawn_blocking(work).await }
+}
+
+/// Drops something large without making the caller wait.
+pub(crate) fn free_elsewhere(large: impl Send + 'static) {
+    if !IN_TURN.load(Ordering::Relaxed) {
+        spawn_blocking(move || drop(large));
+    }
 }
 
 /// Like [`file_work`], but for long work that nobody waits for. It runs at a low priority.

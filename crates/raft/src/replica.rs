@@ -317,6 +317,7 @@ impl Replica {
 
     /// Must be called every [`crate::replica::past_ends::NOTED_EVERY`].
     pub(crate) fn note_end(&self) {
+        self.cell.checkpoints.release_unwanted();
         if self.is_leader() {
             // If it loses its leadership, it may not hear from the next leader at once.
             let committed = self.raft.metrics().borrow_watched().local_committed;

@@ -12,6 +12,7 @@ pub mod node_name;
 pub mod observation;
 pub mod plan;
 pub mod redirect;
+pub mod slices;
 pub mod transport;
 
 pub use node_name::NodeName;

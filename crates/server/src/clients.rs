@@ -5,6 +5,7 @@
 
 mod levels;
 mod line;
+pub mod reply_budget;
 
 pub use levels::{Fill, Levels};
 
@@ -24,6 +25,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use self::reply_budget::ReplyBudget;
 use crate::access::Account;
 use crate::pauses::Pauses;
 
@@ -221,6 +223,7 @@ pub struct Clients {
     connected: RwLock<BTreeMap<ConnectionId, Arc<Client>>>,
     /// CLIENT PAUSE.
     pub pauses: Pauses,
+    pub reply_budget: Arc<ReplyBudget>,
 }
 
 impl Clients {
@@ -304,6 +307,22 @@ impl Clients {
     /// The number of connections that wait for data.
     pub fn blocked(&self) -> usize {
         self.connected.read().values().filter(|client| client.is_blocked()).count()
+    }
+
+    /// Disconnects the clients whose unread replies are in the way of others. Returns how many.
+    pub fn enforce_reply_budget(&self, max: u64) -> u64 {
+        self.reply_budget.set_max(usize::try_from(max).unwrap_or(usize::MAX));
+        let cut_off = self.reply_budget.to_cut_off(|| {
+            let evictable = self.all().into_iter().filter(|client| !client.shown.lock().no_evict);
+            evictable
+                .map(|client| (Arc::clone(&client), client.levels.output().capacity, client.idle()))
+                .collect()
+        });
+        for client in &cut_off {
+            tracing::warn!(client = %client.peer, details = client.line(), "cut off: it does not take its replies, and maxmemory-clients is used up");
+            client.kill();
+        }
+        cut_off.len() as u64
     }
 
     /// CLIENT KILL with filters. Returns how many connections it ended.

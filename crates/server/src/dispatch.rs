@@ -11,6 +11,7 @@ use rivermark_commands::{Command, Query};
 use rivermark_protocol::commands::parsed::ConnectionCommand;
 use rivermark_protocol::commands::{AclCategories, CommandFlags, CommandSpec, resolve, table};
 use rivermark_protocol::{Frame, Parsed, ReplyError, Request};
+use rivermark_router::slices::needs_slices;
 use rivermark_router::{self as router, Transport, plan_command, plan_move, plan_query};
 use rivermark_types::Slot;
 
@@ -115,7 +116,7 @@ fn admit(
     }
     let allowed = node.access.authorise(client, &session.account, spec, request, session.context());
     allowed.map_err(|denial| denied(denial, &session.account, spec))?;
-    if spec.flags.contains(CommandFlags::DENYOOM) && node.memory.is_exceeded() {
+    if spec.flags.contains(CommandFlags::DENYOOM) && node.memory.is_still_exceeded(&node.cluster) {
         return Err(ReplyError::OutOfMemory);
     }
     Ok(spec)
@@ -157,6 +158,9 @@ fn plan(
 fn propose(command: Command, topology: &Topology) -> Result<Next, ReplyError> {
     if let Some((lane, moved)) = plan_move(&command, topology) {
         return Ok(Next::Alone(Task::Move(lane, moved)));
+    }
+    if needs_slices(&command) {
+        return Ok(Next::Alone(Task::Sliced(command)));
     }
     plan_command(command, topology).map(Next::Propose).map_err(unroutable)
 }

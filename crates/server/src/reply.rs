@@ -1,11 +1,11 @@
 //! Turns the errors of every layer into replies, and outcomes into bytes.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use rivermark_commands::Outcome;
 use rivermark_commands::outcome::KeyType;
 use rivermark_protocol::commands::CommandSpec;
 use rivermark_protocol::reply::write_outcome;
-use rivermark_protocol::{Frame, Protocol, ReplyError, ReplyWriter};
+use rivermark_protocol::{Frame, Output, Protocol, ReplyError, ReplyWriter};
 use rivermark_raft::ProposeError;
 use rivermark_router::redirect::Target;
 use rivermark_router::{Redirect, Unroutable};
@@ -124,14 +124,12 @@ pub fn write(
             writer.error(&error);
             return Some(error.code());
         }
+        (_, Ok(Outcome::Rejected(rejection))) => {
+            return write_frame(writer, &Frame::Error((&rejection).into()));
+        }
         (Shape::Encoding, Ok(Outcome::KeyType(KeyType::Stream))) => writer.bulk(b"stream"),
         (Shape::Encoding, Ok(_)) => writer.null(),
-        (Shape::Plain, Ok(outcome)) => {
-            write_outcome(&outcome, writer);
-            if let Outcome::Rejected(rejection) = &outcome {
-                return Some(ReplyError::from(rejection).code());
-            }
-        }
+        (Shape::Plain, Ok(outcome)) => write_outcome(outcome, writer),
     }
     None
 }
@@ -148,13 +146,13 @@ pub fn write_frame(writer: &mut ReplyWriter<'_>, frame: &Frame) -> Option<&'stat
 /// Writes an answer. Returns the code if it is an error. For every command of a transaction, `each` gets the
 /// command and its code.
 pub fn write_answer(
-    out: &mut BytesMut,
+    out: &mut Output,
     protocol: Protocol,
     shape: Shape,
     answer: Answer,
     each: &mut dyn FnMut(&'static CommandSpec, Option<&'static str>),
 ) -> Option<&'static str> {
-    let mut writer = ReplyWriter::new(out, protocol);
+    let mut writer = out.writer(protocol);
     match answer {
         Answer::Frame(frame) => write_frame(&mut writer, &frame),
         Answer::Outcome(outcome) => write(&mut writer, shape, Ok(outcome)),

@@ -35,7 +35,6 @@ impl Sampler {
     }
 
     fn sample(&self, at: Instant) {
-        self.memory.measure();
         let Self { telemetry, cluster, .. } = self;
         let raft = &cluster.raft;
         telemetry.rates.note(Totals {

@@ -1,4 +1,4 @@
-//! Brings the cluster's settings to the shards that this node leads.
+//! Brings the cluster's settings, and their slots, to the shards that this node leads.
 //!
 //! CONFIG SET changes the cluster's metadata first, and then tells every shard. If it is interrupted in
 //! between, or a shard cannot be reached, the leader of the shard finds the difference here and removes it.
@@ -6,8 +6,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rivermark_cluster::Topology;
 use rivermark_commands::Command;
+use rivermark_commands::command::Bound;
 use rivermark_stream::Machine;
+use rivermark_types::{ShardId, Slot};
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
@@ -32,14 +35,25 @@ pub async fn follow(cluster: Arc<ClusterView>, shards: Arc<Shards>, stopping: Ca
         }
         let topology = cluster.topology();
         let wanted = shard_settings(&topology);
-        for replica in cluster.raft.replicas() {
-            let leads = replica.leadership().borrow().is_local_leader;
-            if leads && replica.with_machine(|machine: &Machine| machine.settings()) != wanted {
-                tracing::info!(shard = %replica.shard(), ?wanted, "the shard gets the cluster's settings");
-                if let Err(error) = shards.propose_to(replica.shard(), Command::Configure(wanted)).await {
-                    tracing::warn!(shard = %replica.shard(), %error, "the settings did not reach the shard");
+        for replica in shards.host.led() {
+            let shard = replica.shard();
+            let slots = shards.know_bounds().then(|| slots_of(&topology, shard));
+            let missing = replica.with_machine(|machine: &Machine| {
+                let slots = slots.filter(|slots| *slots != machine.bounds().slots);
+                let settings = (machine.settings() != wanted).then_some(Command::Configure(wanted));
+                [settings, slots.map(|slots| Command::Bound(Bound::Slots(slots)))]
+            });
+            for command in missing.into_iter().flatten() {
+                tracing::info!(%shard, wanted = ?command, "the shard gets the cluster's settings");
+                if let Err(error) = shards.propose_to(shard, command).await {
+                    tracing::warn!(%shard, %error, "the settings did not reach the shard");
                 }
             }
         }
     }
+}
+
+fn slots_of(topology: &Topology, shard: ShardId) -> Vec<(Slot, Slot)> {
+    let ranges = topology.shard(shard).into_iter().flat_map(|shard| shard.slots.as_slice());
+    ranges.map(|range| (range.first(), range.last())).collect()
 }

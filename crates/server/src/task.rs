@@ -58,6 +58,8 @@ pub enum Task {
     Exec(Box<Prepared>),
     /// RENAME or COPY from one shard to another.
     Move(Lane, Move),
+    /// A command that may take several log entries.
+    Sliced(Command),
 }
 
 impl Dispatched {
@@ -65,7 +67,8 @@ impl Dispatched {
     pub fn is_write(&self) -> bool {
         matches!(
             self.next,
-            Next::Propose(_) | Next::Alone(Task::Exec(_) | Task::ReadGroup(..) | Task::Move(..))
+            Next::Propose(_)
+                | Next::Alone(Task::Exec(_) | Task::ReadGroup(..) | Task::Move(..) | Task::Sliced(_))
         )
     }
 

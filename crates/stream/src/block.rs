@@ -15,7 +15,7 @@ use rivermark_commands::fields::{EntriesBuilder, Fields, FieldsIter, take_bytes}
 use rivermark_commands::varint::{put_varint, take_varint};
 use rivermark_types::EntryId;
 
-use crate::listpack;
+use crate::{listpack, sizes};
 
 mod building;
 mod durable;
@@ -83,7 +83,7 @@ impl Block {
 
     /// Bytes in memory. Spare capacity and allocator overhead are left out, as they differ between replicas.
     pub fn memory_bytes(&self) -> usize {
-        size_of::<Self>() + self.packed.len()
+        sizes::BLOCK + self.packed.len()
     }
 
     /// Whether an entry with these fields has to start the next block. Follows `streamAppendItem` in Redis's

@@ -24,6 +24,7 @@ use rivermark_commands::command::{Command, Settings};
 use rivermark_commands::outcome::Outcome;
 use rivermark_types::{StreamKey, UnixMillis};
 
+use crate::bounds::Bounds;
 use crate::effect::Effects;
 use crate::keyspace::{Keyspace, StreamMut};
 use crate::transfers::Transfers;
@@ -32,6 +33,7 @@ use crate::transfers::Transfers;
 pub(crate) struct Change<'a> {
     pub keyspace: &'a mut Keyspace,
     pub transfers: &'a mut Transfers,
+    pub bounds: &'a mut Bounds,
     pub settings: &'a mut Settings,
     pub effects: &'a mut Effects,
     pub tally: &'a mut Tally,
@@ -46,10 +48,32 @@ impl Change<'_> {
         self.tally.count_lookup(stream.is_some());
         stream
     }
+
+    /// Removes a key if its deadline has been reached.
+    pub fn expire(&mut self, key: &StreamKey) {
+        if self
+            .keyspace
+            .get(key)
+            .and_then(|stream| stream.deadline)
+            .is_some_and(|deadline| deadline <= self.stamp)
+        {
+            keys::remove(self, key);
+            self.tally.expired += 1;
+        }
+    }
+
+    /// Whether a key is there and has not expired.
+    pub fn exists(&mut self, key: &StreamKey) -> bool {
+        self.expire(key);
+        self.keyspace.get(key).is_some()
+    }
 }
 
-/// Applies one command. Neither before nor after it does any key have a deadline at or before the stamp.
+/// Applies one command. Neither before nor after it does any of its keys have a deadline at or before the stamp.
 pub(crate) fn apply(change: &mut Change<'_>, command: &Command) -> Outcome {
+    if change.keyspace.first_expired(change.stamp).is_some() {
+        command.keys().for_each(|key| change.expire(key));
+    }
     match command {
         Command::XAdd(arguments) => xadd::apply(change, arguments),
         Command::XTrim(arguments) => xtrim::apply(change, arguments),
@@ -80,6 +104,10 @@ pub(crate) fn apply(change: &mut Change<'_>, command: &Command) -> Outcome {
         Command::FlushAll => keys::flush_all(change),
         Command::Configure(settings) => {
             *change.settings = *settings;
+            Outcome::Done
+        }
+        Command::Bound(bound) => {
+            change.bounds.set(bound, change.stamp);
             Outcome::Done
         }
         Command::Transaction(transaction) => transaction::apply(change, transaction),

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use rivermark_types::{ConsumerName, EntryId, UnixMillis};
 
 use crate::chunk_map::ChunkMap;
+use crate::sizes;
 
 /// A consumer's number within its group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,6 +32,7 @@ pub(crate) struct Consumers {
     by_name: BTreeMap<ConsumerName, ConsumerId>,
     by_id: BTreeMap<ConsumerId, Consumer>,
     next: u64,
+    bytes: usize,
 }
 
 /// Whether a consumer had to be created.
@@ -76,13 +78,17 @@ impl Consumers {
     /// Adds a consumer under a number that is not in use.
     pub fn insert(&mut self, id: ConsumerId, consumer: Consumer) {
         self.next = self.next.max(id.0.saturating_add(1));
+        self.bytes += bytes_of(&consumer.name);
         self.by_name.insert(consumer.name.clone(), id);
         self.by_id.insert(id, consumer);
     }
 
     /// Removes a consumer. The caller must remove its pending records.
     pub fn remove(&mut self, name: &ConsumerName) -> Option<Consumer> {
-        self.by_name.remove(name).and_then(|id| self.by_id.remove(&id))
+        self.by_name
+            .remove(name)
+            .and_then(|id| self.by_id.remove(&id))
+            .inspect(|_| self.bytes -= bytes_of(name))
     }
 
     /// The number for the next consumer.
@@ -103,20 +109,20 @@ impl Consumers {
         self.by_id.contains_key(&id)
     }
 
+    /// Without their pending entries.
     pub fn memory_bytes(&self) -> usize {
-        let one = |consumer: &Consumer| {
-            2 * consumer.name.as_bytes().len()
-                + size_of::<Consumer>()
-                + size_of::<(ConsumerName, ConsumerId)>()
-                + consumer.pending.len() * size_of::<EntryId>()
-        };
-        self.by_id.values().map(one).sum()
+        self.bytes
     }
 
     pub fn is_sound(&self) -> bool {
         let named = self.by_name.iter().all(|(name, id)| self.by_id.get(id).is_some_and(|c| c.name == *name));
         let numbered = self.by_id.keys().all(|id| id.0 < self.next);
         let lists = self.by_id.values().all(|consumer| consumer.pending.is_sound());
-        named && numbered && lists && self.by_name.len() == self.by_id.len()
+        let counted = self.by_name.keys().map(bytes_of).sum::<usize>() == self.bytes;
+        counted && named && numbered && lists && self.by_name.len() == self.by_id.len()
     }
+}
+
+fn bytes_of(name: &ConsumerName) -> usize {
+    sizes::CONSUMER + 2 * name.as_bytes().len()
 }

@@ -269,8 +269,7 @@ impl EntryLog {
 
     /// Does not include the indexes.
     pub fn memory_bytes(&self) -> usize {
-        let per_block = size_of::<(EntryId, Arc<Block>)>() + 2 * size_of::<usize>();
-        self.bytes + self.blocks.len() * per_block
+        self.bytes
     }
 
     /// Whether the invariants hold.

@@ -7,7 +7,7 @@ use rivermark_types::{EntryId, UnixMillis};
 
 use crate::consumer::{ConsumerId, Consumers};
 use crate::pending::{Owner, Pending, PendingRecord};
-use crate::stream::Stream;
+use crate::sizes;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Group {
@@ -22,11 +22,11 @@ pub(crate) struct Group {
 /// The values of a stream that the lag depends on, copied before the group is borrowed mutably.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Progress {
-    length: u64,
-    entries_added: u64,
-    first_id: EntryId,
-    last_id: EntryId,
-    max_deleted_id: EntryId,
+    pub length: u64,
+    pub entries_added: u64,
+    pub first_id: EntryId,
+    pub last_id: EntryId,
+    pub max_deleted_id: EntryId,
 }
 
 impl Group {
@@ -102,21 +102,11 @@ impl Group {
     }
 
     pub fn memory_bytes(&self) -> usize {
-        size_of::<Self>() + self.pending.memory_bytes() + self.consumers.memory_bytes()
+        sizes::GROUP + self.pending.memory_bytes() + self.consumers.memory_bytes()
     }
 }
 
 impl Progress {
-    pub fn of(stream: &Stream) -> Self {
-        Self {
-            length: stream.length(),
-            entries_added: stream.entries_added,
-            first_id: stream.first_id,
-            last_id: stream.last_id,
-            max_deleted_id: stream.max_deleted_id,
-        }
-    }
-
     /// How many entries were ever added up to `id`; `None` if the counters do not tell.
     pub fn distance(&self, id: EntryId) -> Option<u64> {
         if self.entries_added == 0 {

@@ -14,6 +14,8 @@ use rivermark_commands::command::{IdempotentId, Settings};
 use rivermark_commands::outcome::IdempotenceInfo;
 use rivermark_types::{EntryId, UnixMillis};
 
+use crate::sizes;
+
 /// A stream's pairs (an idempotent id and its entry), and the limits that apply to them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Idempotence {
@@ -27,6 +29,8 @@ pub(crate) struct Idempotence {
     pub duplicates: u64,
     producers: BTreeMap<Bytes, Arc<Producer>>,
     oldest: BTreeSet<(EntryId, Bytes)>,
+    /// Of all producers and their pairs.
+    bytes: usize,
 }
 
 /// The pairs of one producer, indexed both ways.
@@ -70,6 +74,8 @@ impl Idempotence {
             return false;
         }
         let oldest = pairs.ids.first().map(|(entry, _)| *entry);
+        self.bytes +=
+            sizes::IDEMPOTENT_ID + id.len() + oldest.map_or(sizes::PRODUCER + producer.len(), |_| 0);
         pairs.ids.insert((entry, id.clone()));
         pairs.entries.insert(id, entry);
         if oldest.is_none_or(|oldest| entry < oldest) {
@@ -89,6 +95,7 @@ impl Idempotence {
         if before != (self.duration_ms(settings), self.pairs_max(settings)) {
             self.producers.clear();
             self.oldest.clear();
+            self.bytes = 0;
         }
     }
 
@@ -124,10 +131,7 @@ impl Idempotence {
     }
 
     pub fn memory_bytes(&self) -> usize {
-        const PAIR_BYTES: usize = 2 * size_of::<(EntryId, Bytes)>();
-        let pairs: usize = self.pairs().map(|(_, id, _)| PAIR_BYTES + id.len()).sum();
-        let producers = self.producers.keys().map(|name| size_of::<(EntryId, Bytes, Bytes)>() + name.len());
-        size_of::<Self>() + pairs + producers.sum::<usize>()
+        sizes::IDEMPOTENCE + self.bytes
     }
 
     pub fn is_sound(&self) -> bool {
@@ -138,7 +142,10 @@ impl Idempotence {
         let told = |(name, pairs): (&Bytes, &Arc<Producer>)| {
             pairs.ids.first().is_some_and(|(entry, _)| self.oldest.contains(&(*entry, name.clone())))
         };
-        self.oldest.len() == self.producers.len()
+        let ids = self.pairs().map(|(_, id, _)| sizes::IDEMPOTENT_ID + id.len());
+        let bytes: usize = self.producers.keys().map(|name| sizes::PRODUCER + name.len()).chain(ids).sum();
+        bytes == self.bytes
+            && self.oldest.len() == self.producers.len()
             && self.producers.iter().all(told)
             && self.producers.values().all(|pairs| both_ways(pairs))
     }
@@ -148,6 +155,7 @@ impl Idempotence {
         let pairs = Arc::make_mut(producer);
         let Some((entry, id)) = pairs.ids.pop_first() else { return };
         pairs.entries.remove(&id);
+        self.bytes -= sizes::IDEMPOTENT_ID + id.len();
         self.oldest.remove(&(entry, name.clone()));
         match pairs.ids.first() {
             Some((next, _)) => {
@@ -155,6 +163,7 @@ impl Idempotence {
             }
             None => {
                 self.producers.remove(name);
+                self.bytes -= sizes::PRODUCER + name.len();
             }
         }
     }

@@ -28,10 +28,10 @@ pub fn check(machine: &Machine) -> Result<(), Violation> {
         .all(|(deadline, key)| keyspace.get(key).is_some_and(|stream| stream.deadline == Some(*deadline)));
     shard(indexed, "the deadline index holds deadlines of keys")?;
     let expiring = keyspace.iter().filter(|(_, stream)| stream.deadline.is_some()).count();
-    shard(expiring == keyspace.deadlines().len(), "the deadline index holds every deadline")?;
+    shard(expiring == keyspace.deadlines().count(), "the deadline index holds every deadline")?;
     shard(keyspace.counts_are_right(), "keys are counted right")?;
     let due = keyspace.next_deadline().is_some_and(|deadline| deadline <= machine.last_stamp);
-    shard(!due, "no key outlives its deadline")?;
+    shard(!due || machine.bounds.are_set(), "no key outlives its deadline")?;
     for (_, session) in machine.sessions.iter() {
         shard((session.outcomes.len() as u64) < session.next, "a session remembers what it applied")?;
         shard(session.last_seen <= machine.last_stamp, "no session was seen after the last stamp")?;
@@ -58,6 +58,8 @@ fn check_stream(stream: &Stream, holds: Holds<'_>) -> Result<(), Violation> {
     let top = stream.entries.blocks().last().map_or(EntryId::MIN, |block| block.last());
     let sound = stream.idempotence.as_ref().is_none_or(|idempotence| idempotence.is_sound());
     holds(sound, "idempotent ids and their entries agree")?;
+    let bytes: usize = stream.groups.values().map(|group| group.memory_bytes()).sum();
+    holds(bytes == stream.groups.memory_bytes(), "groups are counted right")?;
     holds(stream.last_id >= top, "no entry is above the last id")
 }
 

@@ -1,18 +1,22 @@
 //! All keys of the shard: their streams, deadlines, versions and counts.
 //!
-//! Invariants: `deadlines` holds exactly the keys whose stream has a deadline; `counts` agree with `streams`;
+//! Invariants: `deadlines` holds exactly the keys whose stream has a deadline; `counts` and `bytes` agree with `streams`;
 //! no stream's version is above `version`. To keep them, deadlines and counts change only in this module.
 
-use std::collections::BTreeSet;
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
+use rivermark_commands::Discarded;
 use rivermark_commands::command::MissingKey;
 use rivermark_types::limits::DATABASES;
 use rivermark_types::{DatabaseIndex, KeyPosition, StreamKey, UnixMillis};
 
 use crate::chunk_map::ChunkMap;
+use crate::sizes;
 use crate::stream::Stream;
+
+/// Anything smaller is freed at once.
+const DISCARDED_BYTES_MIN: usize = 256 * 1024;
 
 /// Key counts of one database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -24,16 +28,26 @@ pub(crate) struct Counts {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Keyspace {
     streams: ChunkMap<StreamKey, Arc<Stream>>,
-    deadlines: BTreeSet<(UnixMillis, StreamKey)>,
+    deadlines: ChunkMap<(UnixMillis, StreamKey), ()>,
     counts: [Counts; DATABASES as usize],
     /// The version handed out last.
     version: u64,
+    bytes: usize,
+    /// What the last batch removed, if it takes long to free.
+    pub discarded: Vec<Discarded>,
 }
 
-/// Mutable access to a stream of the keyspace.
+/// Mutable access to a stream of the keyspace, which is counted again when this is dropped.
 pub(crate) struct StreamMut<'a> {
     stream: &'a mut Stream,
     version: &'a mut u64,
+    bytes: &'a mut usize,
+}
+
+impl Drop for StreamMut<'_> {
+    fn drop(&mut self) {
+        *self.bytes += self.stream.memory_bytes();
+    }
 }
 
 impl StreamMut<'_> {
@@ -72,7 +86,8 @@ impl Keyspace {
         if let Some(indexes) = indexes {
             stream.entries.put_indexes(indexes);
         }
-        Some(StreamMut { stream, version: &mut self.version })
+        self.bytes -= stream.memory_bytes();
+        Some(StreamMut { stream, version: &mut self.version, bytes: &mut self.bytes })
     }
 
     /// Lets `act` change the stream of a key. Returns `None` if the key is missing and is not to be created.
@@ -109,15 +124,23 @@ impl Keyspace {
         counts.keys += 1;
         if let Some(deadline) = stream.deadline {
             counts.expiring += 1;
-            self.deadlines.insert((deadline, key.clone()));
+            self.deadlines.insert((deadline, key.clone()), ());
         }
         self.version = self.version.max(stream.version);
+        self.bytes += bytes_of(&key, &stream);
         self.streams.insert(key, Arc::new(stream));
         true
     }
 
     pub fn remove(&mut self, key: &StreamKey) -> bool {
-        self.detach(key).is_some()
+        self.detach(key).map(|stream| self.discard(stream.memory_bytes(), stream)).is_some()
+    }
+
+    /// Frees something of this size, or leaves that to the host.
+    pub fn discard(&mut self, bytes: usize, removed: Discarded) {
+        if bytes >= DISCARDED_BYTES_MIN {
+            self.discarded.push(removed);
+        }
     }
 
     pub fn take(&mut self, key: &StreamKey) -> Option<Stream> {
@@ -134,6 +157,7 @@ impl Keyspace {
 
     fn detach(&mut self, key: &StreamKey) -> Option<Arc<Stream>> {
         let stream = self.streams.remove(key)?;
+        self.bytes -= bytes_of(key, &stream);
         let counts = self.counts_mut(key);
         counts.keys -= 1;
         if let Some(deadline) = stream.deadline {
@@ -148,32 +172,35 @@ impl Keyspace {
         let Some(mut stream) = self.get_mut(key) else { return };
         let before = std::mem::replace(&mut stream.deadline, deadline);
         stream.touch();
+        drop(stream);
         if let Some(before) = before {
             self.deadlines.remove(&(before, key.clone()));
             self.counts_mut(key).expiring -= 1;
         }
         if let Some(deadline) = deadline {
-            self.deadlines.insert((deadline, key.detached()));
+            self.deadlines.insert((deadline, key.detached()), ());
             self.counts_mut(key).expiring += 1;
         }
     }
 
-    /// Removes one key whose deadline is at or before `now`.
-    pub fn pop_expired(&mut self, now: UnixMillis) -> Option<StreamKey> {
-        let (deadline, key) = self.deadlines.first()?;
-        if *deadline > now {
-            return None;
-        }
-        let key = key.clone();
-        self.remove(&key);
-        Some(key)
+    /// The key with the earliest deadline, if that is at or before `now`.
+    pub fn first_expired(&self, now: UnixMillis) -> Option<&StreamKey> {
+        self.deadlines.first().filter(|((deadline, _), ())| *deadline <= now).map(|((_, key), ())| key)
     }
 
     pub fn next_deadline(&self) -> Option<UnixMillis> {
-        self.deadlines.first().map(|(deadline, _)| *deadline)
+        self.deadlines.first().map(|((deadline, _), ())| *deadline)
+    }
+
+    /// Whether no other database has keys.
+    pub fn has_only(&self, database: DatabaseIndex) -> bool {
+        self.counts[usize::from(database.get())].keys == self.len() as u64
     }
 
     pub fn flush(&mut self, database: DatabaseIndex) {
+        if self.has_only(database) {
+            return self.flush_all();
+        }
         let of_database = |(key, _): &&(StreamKey, Arc<Stream>)| key.database() == database;
         let keys: Vec<StreamKey> =
             self.streams.iter().filter(of_database).map(|(key, _)| key.clone()).collect();
@@ -185,7 +212,10 @@ impl Keyspace {
     /// Removes all keys. Versions continue from where they were, so that WATCH notices a key that is created
     /// again.
     pub fn flush_all(&mut self) {
-        *self = Self { version: self.version, ..Self::default() };
+        let empty =
+            Self { version: self.version, discarded: std::mem::take(&mut self.discarded), ..Self::default() };
+        let flushed = std::mem::replace(self, empty);
+        self.discard(flushed.bytes, Arc::new(flushed));
     }
 
     pub fn len(&self) -> usize {
@@ -196,10 +226,10 @@ impl Keyspace {
     pub fn counts(&self, database: DatabaseIndex, now: UnixMillis) -> Counts {
         let Counts { keys, expiring } = self.counts[usize::from(database.get())];
         let expired = self
-            .deadlines
-            .iter()
+            .deadlines()
             .take_while(|(deadline, _)| *deadline <= now)
             .filter(|(_, key)| key.database() == database)
+            .take(usize::try_from(expiring).unwrap_or(usize::MAX))
             .count() as u64;
         Counts { keys: keys - expired, expiring: expiring - expired }
     }
@@ -228,8 +258,8 @@ impl Keyspace {
     }
 
     /// In deadline order.
-    pub fn deadlines(&self) -> impl ExactSizeIterator<Item = &(UnixMillis, StreamKey)> {
-        self.deadlines.iter()
+    pub fn deadlines(&self) -> impl Iterator<Item = &(UnixMillis, StreamKey)> {
+        self.deadlines.iter().map(|(deadline, ())| deadline)
     }
 
     /// A clone of this map shares all streams, which is how a snapshot takes them.
@@ -246,16 +276,18 @@ impl Keyspace {
             one.expiring += u64::from(stream.deadline.is_some());
         }
         counts == self.counts
+            && self.iter().map(|(key, stream)| bytes_of(key, stream)).sum::<usize>() == self.bytes
     }
 
     pub fn memory_bytes(&self) -> usize {
-        let stream_bytes = |stream: &Stream| stream.memory_bytes() + stream.entries.index_bytes();
-        let key_bytes = |key: &StreamKey| key.name().len() + size_of::<(StreamKey, Arc<Stream>)>();
-        let streams: usize = self.iter().map(|(key, stream)| key_bytes(key) + stream_bytes(stream)).sum();
-        streams + self.deadlines.len() * size_of::<(UnixMillis, StreamKey)>()
+        self.bytes
     }
 
     fn counts_mut(&mut self, key: &StreamKey) -> &mut Counts {
         &mut self.counts[usize::from(key.database().get())]
     }
+}
+
+fn bytes_of(key: &StreamKey, stream: &Stream) -> usize {
+    sizes::KEY + key.name().len() + stream.memory_bytes()
 }

@@ -5,9 +5,9 @@
 //! ([`Machine::digest`] compares them). It returns no errors: the outcome of a command that is refused is a
 //! [`rivermark_commands::Rejection`], replicated like any other.
 //!
-//! Time is the batch's stamp and never goes back. A key whose deadline the stamp has reached is removed
-//! before the batch's first command, so no command sees an expired key. Queries run between batches and treat
-//! such keys as missing.
+//! Time is the batch's stamp and never goes back. Keys whose deadline the stamp has reached are removed before the batch's
+//! first command. If they are many, some are left to later batches, or to the first command that names them. So no command
+//! sees an expired key. Queries run between batches and treat such keys as missing.
 //!
 //! The machine does not know which node leads, which readers are waiting or which client sent a command.
 //! Effects say what waiting readers may want to check with [`Machine::readiness`]; the host decides.
@@ -16,11 +16,13 @@ use rivermark_commands::batch::{Batch, Part, PartOutcome};
 use rivermark_commands::command::{ParcelId, Settings};
 use rivermark_commands::outcome::Outcome;
 use rivermark_commands::query::Query;
-use rivermark_commands::{Effect, Tally};
-use rivermark_types::limits::CLAIM_LOOK_MS_MIN;
+use rivermark_commands::{Command, Effect, Rejection, Tally};
+use rivermark_types::limits::{CLAIM_LOOK_MS_MIN, EXPIRED_PER_BATCH_MAX, LIGHT_STEPS_MAX};
 use rivermark_types::{EntryId, GroupName, SessionId, StreamKey, UnixMillis};
 
+use crate::bounds::Bounds;
 use crate::commands::{self, Change};
+use crate::cost;
 use crate::effect::Effects;
 use crate::group::Group;
 use crate::keyspace::Keyspace;
@@ -37,12 +39,13 @@ const AVAILABLE_COUNTED_MAX: u64 = 65_536;
 /// The most claimable entries that are counted. Each one takes a lookup in the stream.
 const CLAIMABLE_COUNTED_MAX: usize = 1024;
 
-/// The state of one shard.
-#[derive(Debug)]
+/// The state of one shard. A clone shares the streams until either side changes them.
+#[derive(Clone, Debug)]
 pub struct Machine {
     pub(crate) keyspace: Keyspace,
     pub(crate) sessions: Sessions,
     pub(crate) transfers: Transfers,
+    pub(crate) bounds: Bounds,
     pub(crate) settings: Settings,
     pub(crate) last_stamp: UnixMillis,
 }
@@ -87,6 +90,7 @@ impl Machine {
             keyspace: Keyspace::default(),
             sessions: Sessions::default(),
             transfers: Transfers::default(),
+            bounds: Bounds::default(),
             settings,
             last_stamp: UnixMillis::default(),
         }
@@ -98,55 +102,57 @@ impl Machine {
     /// If a part cannot be decoded. The leader proposes only parts that [`Part::check`] accepts, and the
     /// log's checksums keep them intact; a replica that cannot follow must stop rather than diverge.
     pub fn apply(&mut self, batch: &Batch) -> Applied {
-        let stamp = batch.stamp.max(self.last_stamp);
-        self.transfers.pass_time(self.last_stamp, stamp);
-        self.last_stamp = stamp;
+        self.apply_decoded(batch, &decode(batch))
+    }
+
+    /// Like [`Self::apply`], but does nothing if the batch would take more than [`LIGHT_STEPS_MAX`] steps.
+    pub fn apply_if_light(&mut self, batch: &Batch) -> Option<Applied> {
+        let left = LIGHT_STEPS_MAX.checked_sub(cost::of_decoding(batch))?;
+        let (commands, view) = (decode(batch), self.view(batch.stamp));
+        let expired = self.keyspace.deadlines().take_while(|(deadline, _)| *deadline <= view.now);
+        let left = expired.take(self.expired_max()).try_fold(left, |left, _| left.checked_sub(1))?;
+        commands.iter().try_fold(left, |left, command| left.checked_sub(cost::of_command(&view, command)))?;
+        Some(self.apply_decoded(batch, &commands))
+    }
+
+    /// The first release removes all expired keys at once, and replicas must agree.
+    fn expired_max(&self) -> usize {
+        if self.bounds.are_set() { EXPIRED_PER_BATCH_MAX } else { usize::MAX }
+    }
+
+    fn apply_decoded(&mut self, batch: &Batch, mut commands: &[Command]) -> Applied {
+        let (stamp, expired_max) = (batch.stamp.max(self.last_stamp), self.expired_max());
+        let Self { keyspace, sessions, transfers, bounds, settings, last_stamp } = self;
+        transfers.pass_time(std::mem::replace(last_stamp, stamp), stamp);
+        sessions.forget_idle(stamp);
+        keyspace.discarded.clear();
         let (mut effects, mut tally) = (Effects::default(), Tally::default());
-        while let Some(key) = self.keyspace.pop_expired(stamp) {
-            effects.push(Effect::KeyRemoved(key));
-            tally.expired += 1;
+        let mut change =
+            Change { keyspace, transfers, bounds, settings, effects: &mut effects, tally: &mut tally, stamp };
+        for _ in 0..expired_max {
+            let Some(key) = change.keyspace.first_expired(stamp).cloned() else { break };
+            change.expire(&key);
         }
-        self.sessions.forget_idle(stamp);
-        let parts = batch.parts.iter().map(|part| self.apply_part(part, &mut effects, &mut tally)).collect();
+        let apply = |part: &Part| {
+            let own = commands.split_off(..part.count as usize).expect("each part was decoded");
+            apply_part(&mut change, sessions, part, own)
+        };
+        let parts = batch.parts.iter().map(apply).collect();
         let effects = effects.finish(|key| self.keyspace.get(key).is_some());
         Applied { parts, effects, tally }
     }
 
-    fn apply_part(&mut self, part: &Part, effects: &mut Effects, tally: &mut Tally) -> PartOutcome {
-        let Self { keyspace, sessions, transfers, settings, last_stamp } = self;
-        let mut change = Change { keyspace, transfers, settings, effects, tally, stamp: *last_stamp };
-        // Every command takes at least one byte, so a wrong count cannot reserve room for more outcomes than
-        // the part has bytes.
-        let mut outcomes = Vec::with_capacity(part.commands.len().min(part.count as usize));
-        if part.session == SessionId::NONE {
-            for command in part.iter() {
-                let command = command.expect("the leader checked the part before proposing it");
-                outcomes.push(commands::apply(&mut change, &command));
-            }
-            return PartOutcome::Applied(outcomes);
-        }
-        match sessions.admit(part, *last_stamp) {
-            Admission::Gap { expected } => PartOutcome::Gap { expected },
-            Admission::Unknown => PartOutcome::SessionUnknown,
-            Admission::Take { remembered, session } => {
-                let repeated = remembered.len();
-                outcomes.extend(remembered);
-                if repeated < part.count as usize {
-                    for command in part.iter().skip(repeated) {
-                        let command = command.expect("the leader checked the part before proposing it");
-                        let outcome = commands::apply(&mut change, &command);
-                        session.remember(outcome.clone());
-                        outcomes.push(outcome);
-                    }
-                }
-                PartOutcome::Applied(outcomes)
-            }
-        }
+    /// About how many bytes it takes to answer a query: those of the outcome, or those that must be searched for it.
+    pub fn weigh(&self, now: UnixMillis, query: &Query) -> usize {
+        cost::of_query(&self.view(now), query)
     }
 
     /// Answers a query. Keys that have expired by `now`, or by the last stamp if that is later, count as
     /// missing.
     pub fn query(&self, now: UnixMillis, query: &Query) -> Outcome {
+        if !self.bounds.own(query.keys()) {
+            return Outcome::Rejected(Rejection::ForeignSlot);
+        }
         queries::answer(&self.view(now), query)
     }
 
@@ -222,10 +228,13 @@ impl Machine {
         self.keyspace.len()
     }
 
-    /// About how much memory the state takes. This walks all blocks, so it is for metrics, not for every
-    /// command.
+    /// What users store: keys, entries, groups, pending entries and idempotent ids. All replicas have the same number.
     pub fn memory_bytes(&self) -> usize {
-        self.keyspace.memory_bytes() + self.sessions.memory_bytes()
+        self.keyspace.memory_bytes()
+    }
+
+    pub fn bounds(&self) -> &Bounds {
+        &self.bounds
     }
 
     fn view(&self, now: UnixMillis) -> View<'_> {
@@ -235,6 +244,42 @@ impl Machine {
             settings: &self.settings,
             now: now.max(self.last_stamp),
             asked_by: AskedBy::Client,
+        }
+    }
+}
+
+/// The commands of all parts.
+fn decode(batch: &Batch) -> Vec<Command> {
+    // Every command takes at least one byte, so a wrong count cannot reserve room for more than the part has bytes.
+    let count = batch.parts.iter().map(|part| part.commands.len().min(part.count as usize)).sum();
+    let mut commands = Vec::with_capacity(count);
+    for command in batch.parts.iter().flat_map(Part::iter) {
+        commands.push(command.expect("the leader checked the part before proposing it"));
+    }
+    commands
+}
+
+fn apply_part(
+    change: &mut Change<'_>,
+    sessions: &mut Sessions,
+    part: &Part,
+    commands: &[Command],
+) -> PartOutcome {
+    let stamp = change.stamp;
+    let apply = |command| match change.bounds.refusal(command, change.keyspace.memory_bytes(), stamp) {
+        Some(rejection) => Outcome::Rejected(rejection),
+        None => commands::apply(change, command),
+    };
+    if part.session == SessionId::NONE {
+        return PartOutcome::Applied(commands.iter().map(apply).collect());
+    }
+    match sessions.admit(part, stamp) {
+        Admission::Gap { expected } => PartOutcome::Gap { expected },
+        Admission::Unknown => PartOutcome::SessionUnknown,
+        Admission::Take { remembered: mut outcomes, session } => {
+            let fresh = commands[outcomes.len()..].iter().map(apply);
+            outcomes.extend(fresh.inspect(|outcome| session.remember(outcome.clone())));
+            PartOutcome::Applied(outcomes)
         }
     }
 }

@@ -8,6 +8,7 @@ use rivermark_types::{EntryId, UnixMillis};
 
 use crate::chunk_map::ChunkMap;
 use crate::consumer::ConsumerId;
+use crate::sizes;
 
 /// The greatest delivery count.
 pub(crate) const DELIVERY_COUNT_MAX: u64 = i64::MAX.cast_unsigned();
@@ -180,7 +181,7 @@ impl Pending {
     }
 
     pub fn memory_bytes(&self) -> usize {
-        self.by_id.len() * (size_of::<(EntryId, PendingRecord)>() + size_of::<(Turn, ())>())
+        self.len() * sizes::PENDING + (self.len() - self.unowned as usize) * sizes::OWNED
     }
 
     pub fn is_sound(&self) -> bool {

@@ -4,10 +4,12 @@ use std::io;
 
 use bytes::Bytes;
 use rivermark_commands::command::Settings;
-use rivermark_commands::{Answer, Applied, Batch, DecodeError, Image, MachineKind, Pieces, StateMachine};
+use rivermark_commands::{
+    Answer, Applied, Attempt, Batch, DecodeError, Discarded, Image, MachineKind, Pieces, StateMachine,
+};
 use rivermark_types::UnixMillis;
 
-use crate::machine::Machine;
+use crate::machine::{self, Machine};
 use crate::snapshot::{Snapshot, SnapshotRestore};
 
 /// The machines of shards that hold streams.
@@ -17,13 +19,19 @@ pub const STREAMS: MachineKind =
 impl StateMachine for Machine {
     fn apply_payload(&mut self, payload: &Bytes) -> Result<Applied, DecodeError> {
         let batch = Batch::decode(payload)?;
-        let applied = self.apply(&batch);
-        Ok(Applied {
-            answer: Answer::Parts(applied.parts),
-            effects: applied.effects,
-            tally: applied.tally,
-            is_checkpoint: batch.parts.is_empty(),
+        Ok(replicated(&batch, self.apply(&batch)))
+    }
+
+    fn apply_or_fork(&mut self, payload: &Bytes) -> Result<Attempt, DecodeError> {
+        let batch = Batch::decode(payload)?;
+        Ok(match self.apply_if_light(&batch) {
+            Some(applied) => Attempt::Applied(replicated(&batch, applied)),
+            None => Attempt::Heavy(Box::new(self.clone())),
         })
+    }
+
+    fn take_discarded(&mut self) -> Vec<Discarded> {
+        std::mem::take(&mut self.keyspace.discarded)
     }
 
     fn image(&self) -> Box<dyn Image> {
@@ -51,6 +59,11 @@ impl Image for Snapshot {
     fn pieces(&self) -> Box<dyn Iterator<Item = Bytes> + '_> {
         Box::new(self.chunks().map(Bytes::from))
     }
+}
+
+fn replicated(batch: &Batch, applied: machine::Applied) -> Applied {
+    let machine::Applied { parts, effects, tally } = applied;
+    Applied { answer: Answer::Parts(parts), effects, tally, is_checkpoint: batch.parts.is_empty() }
 }
 
 fn restore(pieces: &mut Pieces<'_>) -> io::Result<Box<dyn StateMachine>> {

@@ -103,9 +103,4 @@ impl Sessions {
     pub fn restore(&mut self, id: SessionId, session: Session) -> bool {
         self.by_id.insert(id, session).is_none()
     }
-
-    pub fn memory_bytes(&self) -> usize {
-        let outcomes: usize = self.by_id.values().map(|session| session.outcomes.capacity()).sum();
-        outcomes * size_of::<Outcome>() + self.by_id.len() * size_of::<Session>()
-    }
 }

@@ -3,7 +3,6 @@
 //! Invariants: `first_id` is the first live entry's id, or 0-0 if there is none; no entry's id is above
 //! `last_id`. `entries_added` has no invariant, as XSETID can set it to anything.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rivermark_commands::command::{NewEntryId, Settings};
@@ -12,8 +11,10 @@ use rivermark_commands::outcome::{Rejection, StreamHead};
 use rivermark_types::{EntryId, GroupName, UnixMillis};
 
 use crate::entries::EntryLog;
-use crate::group::Group;
+use crate::group::{Group, Progress};
+use crate::groups::{GroupMut, Groups};
 use crate::idempotence::Idempotence;
+use crate::sizes;
 
 /// Clones share entries and groups until either side changes them.
 #[derive(Clone, Debug, Default)]
@@ -27,7 +28,7 @@ pub(crate) struct Stream {
     pub max_deleted_id: EntryId,
     /// The number of entries ever added, or the one set by XSETID.
     pub entries_added: u64,
-    pub groups: BTreeMap<GroupName, Arc<Group>>,
+    pub groups: Groups,
     /// Changes whenever the key changes; never 0.
     pub version: u64,
     pub deadline: Option<UnixMillis>,
@@ -85,8 +86,8 @@ impl Stream {
         self.groups.get(name).map(|group| &**group)
     }
 
-    pub fn group_mut(&mut self, name: &GroupName) -> Option<&mut Group> {
-        self.groups.get_mut(name).map(Arc::make_mut)
+    pub fn group_mut(&mut self, name: &GroupName) -> Option<GroupMut<'_>> {
+        self.groups.get_mut(name)
     }
 
     /// Whether any group has yet to deliver the entry or has it pending.
@@ -97,9 +98,8 @@ impl Stream {
     /// Removes the entry from the pending entries of all groups; false if no group had it.
     pub fn drop_references(&mut self, id: EntryId) -> bool {
         let mut dropped = false;
-        for group in self.groups.values_mut().filter(|group| group.pending.get(id).is_some()) {
-            dropped |= Arc::make_mut(group).acknowledge(id);
-        }
+        self.groups
+            .change_where(|group| group.pending.get(id).is_some(), |group| dropped |= group.acknowledge(id));
         dropped
     }
 
@@ -124,9 +124,8 @@ impl Stream {
     }
 
     pub fn memory_bytes(&self) -> usize {
-        let groups: usize = self.groups.values().map(|group| group.memory_bytes()).sum();
         let idempotence = self.idempotence.as_ref().map_or(0, |idempotence| idempotence.memory_bytes());
-        size_of::<Self>() + self.entries.memory_bytes() + groups + idempotence
+        sizes::STREAM + self.entries.memory_bytes() + self.groups.memory_bytes() + idempotence
     }
 
     fn next_id(&self, wanted: &NewEntryId, stamp: UnixMillis) -> Result<EntryId, Rejection> {
@@ -145,5 +144,17 @@ impl Stream {
             NewEntryId::Exact(id) => id,
         };
         if id > last { Ok(id) } else { Err(Rejection::IdTooSmall) }
+    }
+}
+
+impl Progress {
+    pub fn of(stream: &Stream) -> Self {
+        Self {
+            length: stream.length(),
+            entries_added: stream.entries_added,
+            first_id: stream.first_id,
+            last_id: stream.last_id,
+            max_deleted_id: stream.max_deleted_id,
+        }
     }
 }

@@ -1,9 +1,12 @@
 //! Trimming by MAXLEN and MINID, exactly or by whole blocks, with the same results as `streamTrim` in Redis's
 //! t_stream.c.
 
-use rivermark_commands::command::{References, Settings, Trim, TrimKeep, TrimPrecision};
-use rivermark_types::EntryId;
+use std::collections::BTreeSet;
 
+use rivermark_commands::command::{References, Settings, Trim, TrimKeep, TrimPrecision};
+use rivermark_types::{EntryId, GroupName};
+
+use crate::group::Group;
 use crate::stream::Stream;
 
 /// How many full blocks of entries `~` may remove without LIMIT.
@@ -14,11 +17,7 @@ const BUDGET_MAX: u64 = 1_000_000;
 
 /// Trims a stream from the front and returns how many entries were removed. Trimming leaves no tombstones.
 pub(crate) fn trim(stream: &mut Stream, trim: &Trim, settings: &Settings) -> u64 {
-    let budget = match trim.precision {
-        TrimPrecision::Exact | TrimPrecision::Blocks { limit: Some(0) } => u64::MAX,
-        TrimPrecision::Blocks { limit: Some(limit) } => limit,
-        TrimPrecision::Blocks { limit: None } => default_budget(settings),
-    };
+    let budget = removed_max(trim, settings);
     let removed = match trim.references {
         References::Keep => trim_blocks(stream, trim, budget),
         References::Drop | References::Acknowledged => trim_entries(stream, trim, budget),
@@ -27,6 +26,15 @@ pub(crate) fn trim(stream: &mut Stream, trim: &Trim, settings: &Settings) -> u64
         stream.refresh_first_id();
     }
     removed
+}
+
+/// How many entries a trim may remove.
+pub(crate) fn removed_max(trim: &Trim, settings: &Settings) -> u64 {
+    match trim.precision {
+        TrimPrecision::Exact | TrimPrecision::Blocks { limit: Some(0) } => u64::MAX,
+        TrimPrecision::Blocks { limit: Some(limit) } => limit,
+        TrimPrecision::Blocks { limit: None } => default_budget(settings),
+    }
 }
 
 /// Removes whole blocks, and if trimming is exact, also entries at the front of one more block.
@@ -65,6 +73,7 @@ fn trim_blocks(stream: &mut Stream, trim: &Trim, budget: u64) -> u64 {
 fn trim_entries(stream: &mut Stream, trim: &Trim, budget: u64) -> u64 {
     let mut removed = 0u64;
     let mut from = Some(EntryId::MIN);
+    let mut referrers = None;
     while let Some(block) = from.and_then(|from| stream.entries.block_from(from)) {
         let (first, last, live) = (block.first(), block.last(), u64::from(block.live()));
         let length = stream.length();
@@ -77,6 +86,8 @@ fn trim_entries(stream: &mut Stream, trim: &Trim, budget: u64) -> u64 {
             break;
         }
         let ids: Vec<EntryId> = block.iter().map(|entry| entry.id).collect();
+        let referrers = referrers.get_or_insert_with(|| Referrers::of(stream, first));
+        let pending = referrers.pending_up_to(stream, last);
         let mut going = Vec::with_capacity(ids.len());
         for id in ids {
             let enough = match trim.keep {
@@ -86,11 +97,14 @@ fn trim_entries(stream: &mut Stream, trim: &Trim, budget: u64) -> u64 {
             if enough {
                 break;
             }
-            if trim.references == References::Acknowledged && stream.is_referenced(id) {
-                continue;
+            let is_referenced =
+                || id > referrers.lowest_cursor || pending.binary_search_by_key(&id, |(id, _)| *id).is_ok();
+            if trim.references == References::Drop || !is_referenced() {
+                going.push(id);
             }
-            stream.drop_references(id);
-            going.push(id);
+        }
+        for (id, group) in pending.iter().filter(|(id, _)| going.binary_search(id).is_ok()) {
+            stream.group_mut(group).expect("a trim removes no group").acknowledge(*id);
         }
         stream.entries.delete_from_block(first, &going);
         removed += going.len() as u64;
@@ -100,6 +114,38 @@ fn trim_entries(stream: &mut Stream, trim: &Trim, budget: u64) -> u64 {
         from = last.successor();
     }
     removed
+}
+
+/// The pending entries of all groups, merged in the order of ids. Asking each group about each entry would cost their product.
+struct Referrers {
+    lowest_cursor: EntryId,
+    /// The next pending entry of each group that has one.
+    next: BTreeSet<(EntryId, GroupName)>,
+}
+
+impl Referrers {
+    fn of(stream: &Stream, from: EntryId) -> Self {
+        let next =
+            stream.groups.iter().filter_map(|(name, group)| Some((next_pending(group, from)?, name.clone())));
+        let lowest_cursor = stream.groups.values().map(|group| group.last_id).min().unwrap_or(EntryId::MAX);
+        Self { lowest_cursor, next: next.collect() }
+    }
+
+    /// Takes those up to an id off the front.
+    fn pending_up_to(&mut self, stream: &Stream, last: EntryId) -> Vec<(EntryId, GroupName)> {
+        let mut pending = Vec::new();
+        while self.next.first().is_some_and(|(id, _)| *id <= last) {
+            let (id, name) = self.next.pop_first().expect("there is a first");
+            let next = id.successor().and_then(|from| next_pending(&stream.groups[&name], from));
+            self.next.extend(next.map(|next| (next, name.clone())));
+            pending.push((id, name));
+        }
+        pending
+    }
+}
+
+fn next_pending(group: &Group, from: EntryId) -> Option<EntryId> {
+    group.pending.range(&from, &EntryId::MAX).next().map(|(id, _)| *id)
 }
 
 fn default_budget(settings: &Settings) -> u64 {

@@ -34,6 +34,16 @@ pub const BATCH_BYTES_MAX: usize = BATCH_BYTES_TARGET + COMMAND_BYTES_MAX;
 /// How many batches of a shard may be proposed and not yet applied.
 pub const BATCHES_IN_FLIGHT_MAX: usize = 8;
 
+/// A log entry that takes more steps than this is applied on a thread of its own. A step is the work for one entry or key.
+pub const LIGHT_STEPS_MAX: u64 = 16 * 1024;
+/// A command that may handle more entries than this is carried out in slices of this size, with a log entry for each.
+pub const SLICE_ENTRIES: u64 = 2048;
+/// How many expired keys a batch removes, besides those that its commands name.
+pub const EXPIRED_PER_BATCH_MAX: usize = 1024;
+/// How many bytes of answers a leader gives to a run of reads at once. A read that is heavier by itself waits for room in
+/// `maxmemory-clients`, and is answered on a thread of its own.
+pub const LIGHT_ANSWERS_BYTES_MAX: usize = MIB;
+
 /// How many bytes of encoded parts may wait for a shard's proposer. More are refused as overload.
 pub const PROPOSE_QUEUE_BYTES_MAX: usize = 64 * MIB;
 /// How many commands may wait for a shard's proposer.

@@ -63,6 +63,8 @@ wire_enum! {
         20 => AccessFrequencyNotTracked,
         21 => OutboxFull(shard),
         22 => Displaced(key),
+        23 => ForeignSlot,
+        24 => OutOfMemory,
     }
     Claimed { 0 => Entries(entries), 1 => Ids(ids) }
     KeyType { 0 => None, 1 => Stream }

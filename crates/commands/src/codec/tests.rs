@@ -286,6 +286,10 @@ fn plain_command() -> impl Strategy<Value = Command> {
         expire(),
         key().prop_map(Command::Persist),
         key().prop_map(|key| Command::FlushDatabase(key.database())),
+        (key(), any::<Option<u64>>(), any::<u64>()).prop_flat_map(|(key, max, ms)| {
+            let bounds = [Bound::Slots(vec![(key.slot(), key.slot())]), Bound::Bytes(max), Bound::HoldMs(ms)];
+            proptest::sample::select(bounds.map(Command::Bound).to_vec())
+        }),
         Just(Command::FlushAll),
         settings.prop_map(Command::Configure),
     ]
@@ -636,7 +640,7 @@ fn every_command_belongs_to_a_version() {
     };
     let known: Vec<u8> = (0..=u8::MAX).filter(is_known).collect();
     let first_release = (1..=18).chain(32..=41).chain([64]);
-    let version_2 = [42, 65];
+    let version_2 = [42, 43, 65];
     let mut listed: Vec<u8> = first_release.chain(version_2).collect();
     listed.sort_unstable();
     assert_eq!(known, listed);

@@ -18,14 +18,14 @@ pub(super) fn stream(info: &StreamInfo, writer: &mut ReplyWriter<'_>) {
     }
 }
 
-pub(super) fn stream_full(info: &StreamFull, writer: &mut ReplyWriter<'_>) {
+pub(super) fn stream_full(info: StreamFull, writer: &mut ReplyWriter<'_>) {
     writer.map(15);
     head(&info.head, writer);
     writer.bulk(b"entries");
     super::write_entries(&info.entries, writer);
     writer.bulk(b"groups");
     writer.array(info.groups.len());
-    info.groups.iter().for_each(|group| group_full(group, writer));
+    info.groups.into_iter().for_each(|group| group_full(group, writer));
 }
 
 pub(super) fn groups(groups: &[GroupInfo], writer: &mut ReplyWriter<'_>) {
@@ -77,7 +77,7 @@ fn head(head: &StreamHead, writer: &mut ReplyWriter<'_>) {
     field("iids-duplicates", duplicates, writer);
 }
 
-fn group_full(group: &GroupFull, writer: &mut ReplyWriter<'_>) {
+fn group_full(group: GroupFull, writer: &mut ReplyWriter<'_>) {
     writer.map(8);
     writer.bulk(b"name");
     writer.bulk(group.name.as_bytes());
@@ -88,19 +88,18 @@ fn group_full(group: &GroupFull, writer: &mut ReplyWriter<'_>) {
     field("pel-count", group.pending_count, writer);
     field("nacked-count", group.nacked_count, writer);
     writer.bulk(b"pending");
-    writer.array(group.pending.len());
-    for record in &group.pending {
+    writer.list(group.pending, |record, writer| {
         writer.array(4);
         writer.entry_id(record.id);
         writer.bulk(record.consumer.as_bytes());
-        delivery(record, writer);
-    }
+        delivery(&record, writer);
+    });
     writer.bulk(b"consumers");
     writer.array(group.consumers.len());
-    group.consumers.iter().for_each(|consumer| consumer_full(consumer, writer));
+    group.consumers.into_iter().for_each(|consumer| consumer_full(consumer, writer));
 }
 
-fn consumer_full(consumer: &ConsumerFull, writer: &mut ReplyWriter<'_>) {
+fn consumer_full(consumer: ConsumerFull, writer: &mut ReplyWriter<'_>) {
     writer.map(5);
     writer.bulk(b"name");
     writer.bulk(consumer.name.as_bytes());
@@ -108,12 +107,11 @@ fn consumer_full(consumer: &ConsumerFull, writer: &mut ReplyWriter<'_>) {
     field_or_never("active-time", consumer.active_time_ms, writer);
     field("pel-count", consumer.pending_count, writer);
     writer.bulk(b"pending");
-    writer.array(consumer.pending.len());
-    for record in &consumer.pending {
+    writer.list(consumer.pending, |record, writer| {
         writer.array(3);
         writer.entry_id(record.id);
-        delivery(record, writer);
-    }
+        delivery(&record, writer);
+    });
 }
 
 fn delivery(record: &PendingRecord, writer: &mut ReplyWriter<'_>) {

@@ -4,6 +4,8 @@
 //! them. Where the versions differ (null, map, set, double, boolean, verbatim, push), the caller states the
 //! type and the writer chooses the form.
 
+use std::collections::VecDeque;
+
 use bytes::{BufMut, BytesMut};
 use rivermark_types::EntryId;
 
@@ -20,16 +22,91 @@ pub enum Protocol {
     Resp3,
 }
 
+/// Once this much is encoded, the rest of a list may be put off.
+pub(super) const PIECE_BYTES: usize = 128 * 1024;
+
+/// A stretch of replies.
+pub(super) enum Segment {
+    Encoded(BytesMut),
+    PutOff { write: Box<dyn FnOnce(&mut ReplyWriter<'_>) + Send + Sync>, protocol: Protocol, bytes: usize },
+}
+
+/// What comes before a writer's buffer.
+#[derive(Default)]
+pub(super) struct Backlog {
+    pub segments: VecDeque<Segment>,
+    pub bytes: usize,
+}
+
+impl Backlog {
+    pub fn push_encoded(&mut self, encoded: BytesMut) {
+        if !encoded.is_empty() {
+            self.bytes += encoded.len();
+            self.segments.push_back(Segment::Encoded(encoded));
+        }
+    }
+}
+
 /// Appends replies to a buffer.
-#[derive(Debug)]
 pub struct ReplyWriter<'a> {
     out: &'a mut BytesMut,
     protocol: Protocol,
+    /// Without it, nothing is put off.
+    backlog: Option<&'a mut Backlog>,
 }
 
 impl<'a> ReplyWriter<'a> {
     pub fn new(out: &'a mut BytesMut, protocol: Protocol) -> Self {
-        Self { out, protocol }
+        Self { out, protocol, backlog: None }
+    }
+
+    pub(super) fn after(backlog: &'a mut Backlog, out: &'a mut BytesMut, protocol: Protocol) -> Self {
+        Self { out, protocol, backlog: Some(backlog) }
+    }
+
+    /// Whether the socket should take what there is before more items of a list are encoded.
+    #[inline]
+    pub(crate) fn has_enough(&self) -> bool {
+        self.backlog.as_ref().is_some_and(|backlog| backlog.bytes + self.out.len() >= PIECE_BYTES)
+    }
+
+    /// Lets `write` fill this place when everything before it has been sent. Until then it holds about `bytes`.
+    pub(crate) fn put_off(
+        &mut self,
+        bytes: usize,
+        write: impl FnOnce(&mut ReplyWriter<'_>) + Send + Sync + 'static,
+    ) {
+        let Some(backlog) = &mut self.backlog else { return write(self) };
+        backlog.push_encoded(self.out.split());
+        backlog.bytes += bytes;
+        backlog.segments.push_back(Segment::PutOff {
+            write: Box::new(write),
+            protocol: self.protocol,
+            bytes,
+        });
+    }
+
+    /// Writes an array that may be long.
+    pub(crate) fn list<T: Send + Sync + 'static>(
+        &mut self,
+        items: Vec<T>,
+        write: fn(T, &mut ReplyWriter<'_>),
+    ) {
+        self.array(items.len());
+        self.items(items.into_iter(), write);
+    }
+
+    fn items<T: Send + Sync + 'static>(
+        &mut self,
+        mut items: std::vec::IntoIter<T>,
+        write: fn(T, &mut ReplyWriter<'_>),
+    ) {
+        while let Some(item) = items.next() {
+            write(item, self);
+            if self.has_enough() && items.len() > 0 {
+                return self.put_off(size_of_val(items.as_slice()), move |writer| writer.items(items, write));
+            }
+        }
     }
 
     pub fn protocol(&self) -> Protocol {

@@ -5,6 +5,7 @@ mod encoder;
 mod frame;
 mod inline;
 mod number;
+mod output;
 mod request;
 
 pub use decoder::{Authentication, DecodeError, RequestDecoder};
@@ -12,4 +13,5 @@ pub use encoder::{Protocol, ReplyWriter};
 pub use frame::Frame;
 pub use inline::split_words;
 pub use number::parse_integer;
+pub use output::Output;
 pub use request::{Request, encode_request};

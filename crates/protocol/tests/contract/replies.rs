@@ -16,7 +16,7 @@ use crate::check::{consumer, group, id, key};
 
 fn written(outcome: &Outcome, protocol: Protocol) -> String {
     let mut out = BytesMut::new();
-    write_outcome(outcome, &mut ReplyWriter::new(&mut out, protocol));
+    write_outcome(outcome.clone(), &mut ReplyWriter::new(&mut out, protocol));
     String::from_utf8(out.to_vec()).expect("tests use text").replace("\r\n", " ").trim_end().to_owned()
 }
 

@@ -8,6 +8,9 @@
 //!   `leads` is set before anyone is told about the leadership. So a waiter misses nothing if it registers first, then sees that
 //!   this node leads, and only then looks at the machine.
 //!
+//! A light log entry is applied on the calling task, which is faster than waking a thread. A heavy one is applied on another
+//! thread to a copy of the machine, so nobody waits for the machine's lock meanwhile.
+//!
 //! The machine's state is not durable by itself. It is rebuilt from the latest snapshot and the log.
 
 use std::collections::BTreeSet;
@@ -20,12 +23,13 @@ use futures_util::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, alias};
 use parking_lot::RwLock;
-use rivermark_commands::{Applied, Effect, MachineKind, StateMachine, Tally};
+use rivermark_commands::{Applied, Attempt, Effect, MachineKind, StateMachine, Tally};
 use rivermark_raft_log::RaftLog;
 use rivermark_store::SnapshotStore;
 use rivermark_types::{ReplicaId, ShardId, UnixMillis};
 use tokio::sync::watch;
 
+use crate::file_work::{file_work, free_elsewhere};
 use crate::mutants::{self, Mutant};
 use crate::replica::breakages;
 use crate::replica::checkpoints::Checkpoints;
@@ -63,6 +67,11 @@ impl MachineCell {
         read(&**self.machine.read())
     }
 
+    fn replace(&self, machine: Box<dyn StateMachine>) {
+        let former = std::mem::replace(&mut *self.machine.write(), machine);
+        free_elsewhere(former);
+    }
+
     /// The greatest stamp that was applied.
     pub(crate) fn stamp(&self) -> UnixMillis {
         UnixMillis::new(self.stamp.load(Ordering::Acquire))
@@ -91,7 +100,7 @@ pub trait EffectSink: Send + Sync + 'static {
     /// Receives the effects of one batch, in order. The machine already shows them.
     fn effects(&self, shard: ShardId, effects: Vec<Effect>);
     /// Receives the tally of each log entry that this node proposed. So every entry is counted by one node.
-    fn tally(&self, tally: &Tally);
+    fn tally(&self, shard: ShardId, tally: &Tally);
     /// This node no longer leads the shard, and must send its waiters elsewhere.
     fn leadership_lost(&self, shard: ShardId);
 }
@@ -136,7 +145,11 @@ impl Applier {
         Self { shard, cell, snapshots, log, audience, last_applied, membership }
     }
 
-    fn apply_entry(&mut self, entry: Entry, responder: Option<ApplyResponder<TypeConfig>>) -> io::Result<()> {
+    async fn apply_entry(
+        &mut self,
+        entry: Entry,
+        responder: Option<ApplyResponder<TypeConfig>>,
+    ) -> io::Result<()> {
         let (answer, effects, tally) = match entry.payload {
             EntryPayload::Blank => (None, Vec::new(), Tally::default()),
             EntryPayload::Membership(membership) => {
@@ -144,7 +157,7 @@ impl Applier {
                 (None, Vec::new(), Tally::default())
             }
             EntryPayload::Normal(payload) => {
-                let applied = self.apply_payload(entry.log_id.index, payload.0)?;
+                let applied = self.apply_payload(entry.log_id.index, payload.0).await?;
                 (Some(applied.answer), applied.effects, applied.tally)
             }
         };
@@ -157,24 +170,32 @@ impl Applier {
             self.audience.effects.effects(self.shard, effects);
         }
         if let Some(responder) = responder {
-            self.audience.effects.tally(&tally);
+            self.audience.effects.tally(self.shard, &tally);
             responder.send(answer);
         }
         Ok(())
     }
 
-    fn apply_payload(&self, index: u64, mut payload: Bytes) -> io::Result<Applied> {
+    async fn apply_payload(&self, index: u64, mut payload: Bytes) -> io::Result<Applied> {
         if mutants::is_on(Mutant::DropSessions) && self.shard != ShardId::METADATA {
             payload = breakages::drop_sessions(&payload);
         }
-        let (applied, stamp) = {
-            let mut machine = self.cell.machine.write();
-            let applied = machine.apply_payload(&payload);
-            (
-                applied.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?,
-                machine.greatest_stamp(),
-            )
+        let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
+        let attempt = self.cell.machine.write().apply_or_fork(&payload).map_err(invalid)?;
+        let applied = match attempt {
+            Attempt::Applied(applied) => applied,
+            Attempt::Heavy(mut copy) => {
+                let (applied, copy) = file_work(move || (copy.apply_payload(&payload), copy)).await?;
+                applied.inspect(|_| self.cell.replace(copy)).map_err(invalid)?
+            }
         };
+        let (discarded, stamp) = {
+            let mut machine = self.cell.machine.write();
+            (machine.take_discarded(), machine.greatest_stamp())
+        };
+        if !discarded.is_empty() {
+            free_elsewhere(discarded);
+        }
         if applied.is_checkpoint {
             self.cell.checkpoints.pass(index, || self.cell.read(StateMachine::image));
         }
@@ -208,7 +229,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
         while let Some(item) = entries.next().await {
             let (entry, responder) = item?;
             let log_id = entry.log_id;
-            self.apply_entry(entry, responder).inspect_err(|error| {
+            self.apply_entry(entry, responder).await.inspect_err(|error| {
                 tracing::error!(shard = %self.shard, %log_id, %error, "a committed entry cannot be applied");
             })?;
             // This lets other tasks on the thread run while the replica has much to catch up on.
@@ -226,7 +247,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
         let machine = snapshot::install(self.cell.kind, data).await?;
         let stamp = machine.greatest_stamp();
         if !mutants::is_on(Mutant::HalfSnapshot) {
-            *self.cell.machine.write() = machine;
+            self.cell.replace(machine);
         }
         self.cell.stamp.fetch_max(stamp.get(), Ordering::AcqRel);
         self.last_applied = meta.last_log_id;

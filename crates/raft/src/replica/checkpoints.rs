@@ -1,4 +1,6 @@
 //! Images that a replica takes of its machine at checkpoints. Replicas can only be compared at the same log index.
+//!
+//! An image keeps deleted data in memory, so there are none unless a comparison is under way.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -7,53 +9,81 @@ use parking_lot::Mutex;
 use rivermark_commands::Image;
 use tokio::time::Instant;
 
+use crate::file_work::free_elsewhere;
+
 /// How long a replica watches for checkpoints after it was told to.
 const WATCH_FOR: Duration = Duration::from_secs(60);
 /// How many images are kept. More than one may be needed, because the empty batches that make keys expire are checkpoints as
 /// well, and comparisons may overlap.
-const IMAGES_MAX: usize = 4;
+const IMAGES_MAX: usize = 64;
 
 #[derive(Default)]
 pub(crate) struct Checkpoints(Mutex<Kept>);
 
 #[derive(Default)]
 struct Kept {
-    until: Option<Instant>,
+    /// When each comparison that has not taken its image is given up, the earliest first.
+    watchers: VecDeque<Instant>,
     images: VecDeque<(u64, Box<dyn Image>)>,
 }
 
 impl Checkpoints {
     pub(crate) fn watch(&self) {
-        let mut kept = self.0.lock();
-        kept.until = Some(Instant::now() + WATCH_FOR);
+        self.0.lock().watchers.push_back(Instant::now() + WATCH_FOR);
     }
 
     /// The apply loop calls this at every checkpoint.
     pub(crate) fn pass(&self, index: u64, image: impl FnOnce() -> Box<dyn Image>) {
         let mut kept = self.0.lock();
-        let Some(until) = kept.until else { return };
-        if Instant::now() >= until {
-            *kept = Kept::default();
+        if kept.watchers.is_empty() {
             return;
         }
         if kept.images.len() == IMAGES_MAX {
-            kept.images.pop_front();
+            free_elsewhere(kept.images.pop_front());
         }
         kept.images.push_back((index, image()));
     }
 
-    /// Removes and returns the image taken at an index. Also removes earlier ones, which are of no use any more.
+    /// Ends a comparison, and returns the image taken at its index.
     pub(crate) fn take(&self, index: u64) -> Option<Box<dyn Image>> {
         let mut kept = self.0.lock();
-        while let Some((found, image)) = kept.images.pop_front() {
-            if found == index {
-                return Some(image);
-            }
-            if found > index {
-                kept.images.push_front((found, image));
-                return None;
-            }
+        kept.watchers.pop_front();
+        let place = kept.images.iter().position(|(found, _)| *found == index)?;
+        kept.images.remove(place).map(|(_, image)| image)
+    }
+
+    /// Drops the images if no comparison needs them. Must be called regularly.
+    pub(crate) fn release_unwanted(&self) {
+        let mut kept = self.0.lock();
+        kept.watchers.retain(|until| Instant::now() < *until);
+        if kept.watchers.is_empty() && !kept.images.is_empty() {
+            free_elsewhere(std::mem::take(&mut kept.images));
         }
-        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn image() -> Box<dyn Image> {
+        (rivermark_stream::STREAMS.empty)().image()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn comparisons_overlap_in_any_order_and_leave_nothing_behind() {
+        let checkpoints = Checkpoints::default();
+        (0..8).for_each(|_| checkpoints.watch());
+        (0..10).for_each(|index| checkpoints.pass(index, image));
+        assert!((0..8).rev().all(|index| checkpoints.take(index).is_some()));
+        checkpoints.release_unwanted();
+        checkpoints.pass(10, image);
+        assert!(checkpoints.0.lock().images.is_empty());
+        // This comparison never comes back.
+        checkpoints.watch();
+        checkpoints.pass(11, image);
+        tokio::time::advance(WATCH_FOR).await;
+        checkpoints.release_unwanted();
+        assert!(checkpoints.0.lock().images.is_empty());
     }
 }

@@ -4,10 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::BytesMut;
 use rivermark_commands::{Outcome, Query};
-use rivermark_protocol::Frame;
 use rivermark_protocol::commands::CommandSpec;
+use rivermark_protocol::{Frame, Output};
 use rivermark_types::StreamKey;
 use tokio::time::Instant;
 
@@ -44,7 +43,7 @@ pub struct Done {
 
 impl Done {
     /// Writes the reply, and updates the session.
-    pub fn write(self, telemetry: &Telemetry, session: &mut Session, client: &Client, out: &mut BytesMut) {
+    pub fn write(self, telemetry: &Telemetry, session: &mut Session, client: &Client, out: &mut Output) {
         let answer = match self.answer {
             Performed::Answer(answer) => answer,
             Performed::Watched(watches) => {
@@ -52,7 +51,7 @@ impl Done {
                 Answer::Frame(Frame::OK)
             }
         };
-        let mut discarded = BytesMut::new();
+        let mut discarded = Output::default();
         let Asked { protocol, muted, spec, shape, told } = self.asked;
         let out = if muted { &mut discarded } else { out };
         let elapsed = self.started.elapsed().saturating_sub(client.take_waited());
@@ -98,6 +97,9 @@ pub async fn perform(node: Arc<Node>, client: Arc<Client>, task: Task) -> Perfor
         Task::Node(command) => node_command::execute(&node, &client, command).await.into(),
         Task::Watch(keys) => watch(&node.shards, keys).await,
         Task::Exec(prepared) => transaction::execute(&node, &client, *prepared).await.into(),
+        Task::Sliced(command) => {
+            node.shards.propose(command).await.map_or_else(Answer::from, Answer::Outcome).into()
+        }
         Task::Move(lane, moved) => {
             let patience = Duration::from_millis(node.config.retry_ms_max);
             across::move_stream(&node.cluster, &node.shards, patience, lane, moved).await.into()

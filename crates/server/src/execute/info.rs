@@ -95,7 +95,7 @@ async fn lines_of(node: &Node, section: Section) -> Lines {
     match section {
         Section::Server => process::server(&node.config, &node.lifetime, &node.cluster),
         Section::Clients => process::clients(&node.config, &node.clients, &node.cluster, &node.shards.host),
-        Section::Memory => process::memory(&node.config, &node.clients),
+        Section::Memory => process::memory(&node.config, &node.clients, node.memory.stored_bytes()),
         Section::Persistence => process::persistence(&node.cluster, &node.saves),
         Section::Stats => {
             let counters = node.shards.clients.counters();

@@ -26,6 +26,9 @@ pub async fn execute(node: &Node, client: &Client, command: NodeCommand) -> Answ
         NodeCommand::ConfigSet(pairs) => {
             let set = config_command::set(config, cluster, access, shards, &pairs).await;
             telemetry.shorten_slow_log();
+            if pairs.iter().any(|(name, _)| name.eq_ignore_ascii_case(b"maxmemory")) {
+                node.memory.enforce(cluster, shards).await;
+            }
             set
         }
         NodeCommand::ConfigResetStatistics => {

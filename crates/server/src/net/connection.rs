@@ -13,12 +13,14 @@ use bytes::BytesMut;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
-use rivermark_protocol::{Authentication, RequestDecoder};
+use rivermark_protocol::{Authentication, Output, RequestDecoder};
 use rivermark_types::limits::CONNECTION_OUTPUT_BYTES_MAX;
 use tokio::io::Interest;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
 use crate::clients::Registered;
+use crate::clients::reply_budget::Share;
 use crate::execute::alone::Done;
 use crate::execute::connection;
 use crate::monitors::Watching;
@@ -30,8 +32,12 @@ use crate::node::Node;
 use crate::session::Session;
 use crate::task::Dispatched;
 
+/// A connection lets others run after it has decoded this many requests, or sent this many KiB.
+const TURN: usize = 1024;
+
 enum Answered {
-    Run(Finished),
+    /// With the room that was reserved for its replies.
+    Run(Finished, Option<Share>),
     Alone(Box<Done>),
 }
 
@@ -44,7 +50,13 @@ pub struct Connection {
     is_session_new: bool,
     decoder: RequestDecoder,
     input: BytesMut,
-    output: BytesMut,
+    output: Output,
+    /// What the output takes of `maxmemory-clients`.
+    share: Option<Share>,
+    /// Dropped when the output is empty, which lets the first run ask for its next portion.
+    until_drained: Option<oneshot::Sender<()>>,
+    /// How much of its [`TURN`] the connection has used.
+    work: usize,
     pipeline: Pipeline,
     /// The requests that were collected and have not started.
     run: Run,
@@ -74,7 +86,10 @@ impl Connection {
             decoder,
             pipeline: Pipeline::new(!input.is_empty()),
             input,
-            output: BytesMut::new(),
+            output: Output::default(),
+            share: None,
+            until_drained: None,
+            work: 0,
             run: Run::default(),
             held: None,
             gate: None,
@@ -87,6 +102,10 @@ impl Connection {
     /// Serves the client until either side ends the connection.
     pub async fn serve(mut self) {
         loop {
+            if self.work >= TURN {
+                self.work = 0;
+                tokio::task::yield_now().await;
+            }
             match self.pipeline.next(self.output.len(), self.is_written()) {
                 Action::Decode => self.decode(),
                 Action::Retry => self.retry(),
@@ -142,7 +161,7 @@ impl Connection {
             }
             () = monitored(session), if takes_lines => {
                 let lines = self.session.monitor.as_ref().map(Watching::take).unwrap_or_default();
-                self.output.extend_from_slice(&lines);
+                self.output.push_encoded(&lines);
             }
             () = node.lifetime.stopping.cancelled(), if goes_on => {
                 self.pipeline.observe(Event::End(Ending::Drain));

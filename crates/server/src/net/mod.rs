@@ -4,6 +4,7 @@ pub mod connection;
 pub mod linger;
 pub mod listener;
 pub mod pipeline;
+mod portion;
 pub mod read_pace;
 pub mod run;
 pub mod socket;

@@ -46,6 +46,8 @@ pub enum Event {
     NoRoom,
     /// The shards have room again, or the pause is over.
     GateOpened,
+    /// The answers of a run are too large to come at once.
+    Postponed,
     /// A run or a task is done.
     Answered { requests: usize, bytes: usize },
     /// The socket has not taken everything that was to be written.
@@ -145,6 +147,7 @@ impl Pipeline {
             Event::NoRoom => self.gate = Gate::NoRoom,
             Event::GateOpened => self.gate = Gate::Open,
             Event::Answered { requests, bytes } => self.answer(requests, bytes),
+            Event::Postponed => self.read_pace = ReadPace::default(),
             Event::SocketFull => self.is_writable = false,
             Event::SocketWritable => self.is_writable = true,
             Event::End(ending) => self.ending = self.ending.max(ending),

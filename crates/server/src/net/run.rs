@@ -6,19 +6,22 @@
 
 use std::time::Duration;
 
-use bytes::BytesMut;
+use futures_util::FutureExt;
 use futures_util::future::join_all;
+use rivermark_commands::command::FirstEntry;
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::commands::CommandSpec;
-use rivermark_protocol::{Frame, ReplyWriter};
+use rivermark_protocol::{Frame, Output};
 use rivermark_router::{Join, Plan};
 use rivermark_types::ShardId;
 use tokio::time::Instant;
 
 use crate::clients::Client;
+use crate::net::portion::Portion;
+use crate::node::shards::Shards;
 use crate::node::telemetry::Telemetry;
 use crate::reply;
-use crate::shards::{ShardClients, Unavailable};
+use crate::shards::Unavailable;
 use crate::stats::Stats;
 use crate::task::Asked;
 
@@ -31,6 +34,16 @@ pub enum Source {
     Parts(Vec<usize>, Join),
     /// The reply has been written.
     Written,
+}
+
+impl Source {
+    fn parts(&self) -> &[usize] {
+        match self {
+            Self::Part(part) => std::slice::from_ref(part),
+            Self::Parts(parts, _) => parts,
+            Self::Frame(_) | Self::Written => &[],
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -85,7 +98,7 @@ impl Run {
     }
 
     /// Submits the work at once, and returns a future of the outcomes. The caller has made sure that the shards have room.
-    pub fn start(self, shards: &ShardClients) -> impl Future<Output = Finished> + Send + use<> {
+    pub fn start(self, shards: &Shards) -> impl Future<Output = Finished> + Send + use<> {
         let started = Instant::now();
         let slots = self.slots;
         let mut submitted = Vec::new();
@@ -93,17 +106,21 @@ impl Run {
         match self.work {
             Work::None => {}
             Work::Propose(parts) => {
-                submitted = parts.into_iter().map(|(shard, part)| shards.submit(shard, part)).collect();
+                submitted = parts
+                    .into_iter()
+                    .map(|(shard, part)| shards.clients.submit(shard, part).map(Portion::whole))
+                    .collect();
             }
             Work::Query(parts) => {
-                queried = parts.into_iter().map(|(shard, part)| shards.query(shard, part)).collect();
+                queried = parts
+                    .into_iter()
+                    .map(|(shard, part)| Portion::ask(shards, shard, part, FirstEntry::IfItFits))
+                    .collect();
             }
         }
         async move {
-            let answers =
-                if queried.is_empty() { join_all(submitted).await } else { join_all(queried).await };
-            let parts = answers.into_iter().map(|answer| answer.map(Vec::into_iter)).collect();
-            Finished { slots, parts, started }
+            let parts = if queried.is_empty() { join_all(submitted).await } else { join_all(queried).await };
+            Finished { slots, parts, started, written: 0, bytes: 0 }
         }
     }
 }
@@ -127,47 +144,58 @@ fn place<T>(parts: &mut Vec<(ShardId, Vec<T>)>, plan: Plan<T>) -> Source {
     Source::Part(put(shard, item))
 }
 
-type PartOutcomes = Result<std::vec::IntoIter<Outcome>, Unavailable>;
-
-/// A run that was answered.
+/// A run that was answered, or the first portions of it.
 pub struct Finished {
     slots: Vec<Slot>,
-    parts: Vec<PartOutcomes>,
+    parts: Vec<Portion>,
     started: Instant,
+    /// How many replies are written.
+    pub written: usize,
+    /// Their size.
+    pub bytes: usize,
 }
 
 impl Finished {
-    pub fn requests(&self) -> usize {
-        self.slots.len()
+    /// If the next reply needs outcomes that have yet to be asked for, about how many bytes they have.
+    pub fn missing_bytes(&self) -> Option<usize> {
+        let parts = self.slots.get(self.written)?.source.parts().iter();
+        parts.filter_map(|part| self.parts[*part].missing_bytes()).reduce(usize::saturating_add)
     }
 
-    /// Writes the replies in the order of the requests.
-    pub fn write(mut self, telemetry: &Telemetry, client: &Client, out: &mut BytesMut) {
-        let elapsed = self.started.elapsed();
+    /// Asks for what the next reply needs.
+    pub async fn refill(&mut self, shards: &Shards) {
+        for part in self.slots[self.written].source.parts() {
+            self.parts[*part].refill(shards).await;
+        }
+    }
+
+    /// Writes the replies in the order of the requests, as far as their outcomes are here.
+    pub fn write(&mut self, telemetry: &Telemetry, client: &Client, out: &mut Output) {
+        let (elapsed, first, before) = (self.started.elapsed(), self.written, out.len());
         let mut tally = Tally { stats: &telemetry.stats, elapsed, spec: None, calls: 0, failed: 0 };
-        let mut discarded = BytesMut::new();
-        for slot in &mut self.slots {
-            let target = if slot.asked.muted { &mut discarded } else { &mut *out };
-            let mut writer = ReplyWriter::new(target, slot.asked.protocol);
+        let mut discarded = Output::default();
+        while self.written < self.slots.len() && self.missing_bytes().is_none() {
+            let slot = &mut self.slots[self.written];
+            self.written += 1;
+            let mut writer =
+                if slot.asked.muted { &mut discarded } else { &mut *out }.writer(slot.asked.protocol);
             let source = std::mem::replace(&mut slot.source, Source::Written);
             let code = match source {
                 Source::Frame(frame) => reply::write_frame(&mut writer, &frame),
-                Source::Part(part) => {
-                    reply::write(&mut writer, slot.asked.shape, next(&mut self.parts[part]))
-                }
+                Source::Part(part) => reply::write(&mut writer, slot.asked.shape, self.parts[part].take()),
                 Source::Parts(parts, join) => {
-                    let all: Result<Vec<_>, _> =
-                        parts.iter().map(|part| next(&mut self.parts[*part])).collect();
-                    reply::write(&mut writer, slot.asked.shape, all.map(|all| join.join(all)))
+                    reply::write(&mut writer, slot.asked.shape, joined(&mut self.parts, &parts, join))
                 }
                 Source::Written => unreachable!("each slot is written once"),
             };
             tally.count(slot.asked.spec, code);
         }
         tally.flush();
-        telemetry.note_commands(elapsed, self.slots.iter().filter_map(|slot| slot.asked.spec));
+        self.bytes += out.len() - before;
+        let slots = &mut self.slots[first..self.written];
+        telemetry.note_commands(elapsed, slots.iter().filter_map(|slot| slot.asked.spec));
         if telemetry.is_slow(elapsed) {
-            let told = self.slots.into_iter().filter_map(|slot| slot.asked.told).collect();
+            let told = slots.iter_mut().filter_map(|slot| slot.asked.told.take()).collect();
             telemetry.note_slow(told, elapsed, client);
         }
     }
@@ -203,11 +231,10 @@ impl Tally<'_> {
     }
 }
 
-fn next(part: &mut PartOutcomes) -> Result<Outcome, Unavailable> {
-    match part {
-        Ok(outcomes) => Ok(outcomes.next().expect("a shard answers every command it was given")),
-        Err(error) => Err(error.clone()),
-    }
+fn joined(portions: &mut [Portion], parts: &[usize], join: Join) -> Result<Outcome, Unavailable> {
+    // Every part gives up its outcome, even after one that failed. Otherwise the next reply would get it.
+    let all: Vec<_> = parts.iter().map(|part| portions[*part].take()).collect();
+    Ok(join.join(all.into_iter().collect::<Result<_, _>>()?))
 }
 
 #[cfg(test)]
@@ -241,6 +268,17 @@ mod tests {
         let mut machine = Machine::new();
         machine.apply(&ClusterCommand::Bootstrap(bootstrap));
         Topology::clone(&machine.topology())
+    }
+
+    #[test]
+    fn a_shard_that_fails_does_not_shift_the_outcomes_of_another() {
+        let answered = Ok(vec![Outcome::Integer(1), Outcome::Integer(2)]);
+        let mut portions = [Err(Unavailable::OutcomeUnknown), answered].map(Portion::whole);
+        assert_eq!(
+            joined(&mut portions, &[0, 1], exists(&["hello", "foo"]).join),
+            Err(Unavailable::OutcomeUnknown)
+        );
+        assert_eq!(portions[1].take(), Ok(Outcome::Integer(2)));
     }
 
     #[test]

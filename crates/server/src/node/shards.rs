@@ -7,12 +7,16 @@ use rivermark_cluster::Topology;
 use rivermark_commands::command::Transfer;
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::ReplyError;
+use rivermark_router::slices::{Interrupted, in_slices};
 use rivermark_router::{Plan, plan_command, plan_query};
 use rivermark_types::ShardId;
 use tokio::sync::watch;
 
 use crate::reply::{reply_error, unroutable};
 use crate::shards::{ShardClients, ShardHost, Turns, Unavailable};
+
+/// The version from which shards know bounds, and answer reads in portions.
+const BOUNDS_VERSION: u32 = 2;
 
 pub struct Shards {
     pub clients: Arc<ShardClients>,
@@ -37,20 +41,26 @@ impl Shards {
         Arc::clone(&self.topology.borrow())
     }
 
-    /// Proposes a command to the shards that it concerns, and waits for its outcome.
+    pub fn know_bounds(&self) -> bool {
+        self.topology.borrow().version() >= BOUNDS_VERSION
+    }
+
+    /// Proposes a command to the shards that it concerns, in slices if it is large, and waits for its outcome.
     ///
     /// # Errors
     /// A shard could not be reached in time. Other shards may have applied their part.
     pub async fn propose(&self, command: Command) -> Result<Outcome, ReplyError> {
-        let plan = plan_command(command, &self.topology()).map_err(unroutable)?;
-        self.propose_planned(plan).await.map_err(reply_error)
+        let propose = |slice| async move {
+            let plan = plan_command(slice, &self.topology()).map_err(unroutable)?;
+            self.propose_planned(plan).await.map_err(reply_error)
+        };
+        in_slices(command, propose).await.map_err(|interrupted| match interrupted {
+            Interrupted::AtOnce(error) => error,
+            Interrupted::Midway => ReplyError::OutcomeUnknown,
+        })
     }
 
-    /// Like [`Self::propose`], for a command that was planned before.
-    ///
-    /// # Errors
-    /// Those of [`Self::propose`].
-    pub async fn propose_planned(&self, plan: Plan<Command>) -> Result<Outcome, Unavailable> {
+    async fn propose_planned(&self, plan: Plan<Command>) -> Result<Outcome, Unavailable> {
         let Plan { parts, join } = plan;
         for (shard, _) in &parts {
             self.clients.room(*shard).await;

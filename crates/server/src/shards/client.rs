@@ -67,11 +67,11 @@ impl ShardClients {
 
     /// Answers all queries from one linearizable state of the shard, which includes every command that was
     /// answered before the call.
-    pub fn query(
+    pub fn query<Q: Into<Arc<[Query]>>>(
         &self,
         shard: ShardId,
-        queries: Vec<Query>,
-    ) -> impl Future<Output = Result<Vec<Outcome>, Unavailable>> + Send + use<> {
+        queries: Q,
+    ) -> impl Future<Output = Result<Vec<Outcome>, Unavailable>> + Send + use<Q> {
         let client = self.client(shard);
         queries::query(Arc::clone(&client.tracker), queries.into(), self.options, Arc::clone(&self.counters))
     }

@@ -1,8 +1,11 @@
 //! Counters for the metrics. They are plain atomics, so several counters read together may be of different moments.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use parking_lot::Mutex;
 use rivermark_commands::Tally;
+use rivermark_types::ShardId;
 
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
@@ -90,6 +93,8 @@ pub struct Counters {
     pub key_misses: InfoCounter,
     /// Keys that expired at this node's leaders.
     pub expired_keys: InfoCounter,
+    /// Deliveries after an entry's first, by each shard while this node led it.
+    pub redeliveries: Mutex<BTreeMap<ShardId, u64>>,
 }
 
 impl Counters {

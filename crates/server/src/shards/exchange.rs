@@ -8,13 +8,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::Stream;
 use parking_lot::Mutex;
 use rivermark_types::limits::LINK_MESSAGE_BYTES_TARGET;
 use rivermark_types::{NodeId, ShardId};
 use rivermark_wire::peer as wire;
 use tokio::sync::{Notify, mpsc, oneshot};
+use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::endpoint::{Notice, ProposeAnswer, QueryAnswer, Refusal, WaitEvent};
@@ -50,8 +51,8 @@ struct Pending {
 
 /// Where the answer to a request goes.
 pub(super) enum Awaits {
-    Propose { reply: oneshot::Sender<ProposeAnswer>, pieces: BytesMut },
-    Query { reply: oneshot::Sender<QueryAnswer>, pieces: BytesMut, arrived: Arc<AtomicU64> },
+    Propose { reply: oneshot::Sender<ProposeAnswer>, pieces: Vec<Bytes> },
+    Query { reply: oneshot::Sender<QueryAnswer>, pieces: Vec<Bytes>, arrived: Arc<AtomicU64> },
     Wait { tag: u64, events: mpsc::UnboundedSender<Notice> },
     Leader { reply: oneshot::Sender<Option<NodeId>> },
 }
@@ -163,17 +164,18 @@ impl Exchange {
                     Awaits::Wait { .. } | Awaits::Leader { .. } => return,
                 };
                 if !piece.last {
-                    pieces.extend_from_slice(&piece.bytes);
+                    return pieces.push(piece.bytes);
+                }
+                if !pieces.is_empty() {
+                    pieces.push(piece.bytes);
+                    let (pieces, pending) = (std::mem::take(pieces), state.pending.remove(&answer.tag));
+                    // Joining and decoding a long answer here would hold up those behind it.
+                    spawn_blocking(move || {
+                        pending.map(|pending| pending.awaits.end(Ended::Payload(join(pieces))))
+                    });
                     return;
                 }
-                let whole = match pieces.is_empty() {
-                    true => piece.bytes,
-                    false => {
-                        pieces.extend_from_slice(&piece.bytes);
-                        std::mem::take(pieces).freeze()
-                    }
-                };
-                Ended::Payload(whole)
+                Ended::Payload(piece.bytes)
             }
             Some(Answer::Refusal(refusal)) => Ended::Refused(messages::refusal_from_wire(&refusal)),
             Some(Answer::Woken(_)) => {
@@ -194,6 +196,12 @@ impl Exchange {
             pending.awaits.end(ended);
         }
     }
+}
+
+fn join(pieces: Vec<Bytes>) -> Bytes {
+    let mut whole = Vec::with_capacity(pieces.iter().map(Bytes::len).sum());
+    pieces.into_iter().for_each(|piece| whole.extend_from_slice(&piece));
+    whole.into()
 }
 
 enum Ended {

@@ -11,10 +11,10 @@ use futures_util::future::BoxFuture;
 use parking_lot::RwLock;
 use rivermark_commands::{Effect, Query, Tally};
 use rivermark_raft::{EffectSink, EncodedPart, ProposeError, RaftNode, ReadError, Replica};
-use rivermark_stream::Machine;
 use rivermark_types::{NodeId, ShardId};
 use tokio::sync::{Notify, mpsc};
 
+use super::answering::answer;
 use super::counters::Counters;
 use super::endpoint::{
     LeaderEndpoint, Notice, Place, ProposeAnswer, QueryAnswer, Refusal, WaitCondition, WaitEvent,
@@ -110,17 +110,7 @@ impl LeaderEndpoint for ShardHost {
         Box::pin(async move {
             let replica = replica?;
             replica.read_barrier().await?;
-            let now = replica.now();
-            let mut outcomes = Vec::with_capacity(queries.len());
-            for query in queries.iter() {
-                // The machine is released after each query, so that writes need not wait for a series of long reads.
-                outcomes.push(replica.with_machine(|machine: &Machine| {
-                    counters.count(&machine.lookups(now, query));
-                    machine.query(now, query)
-                }));
-                tokio::task::consume_budget().await;
-            }
-            Ok(outcomes)
+            answer(&replica, &queries, &counters).await
         })
     }
 
@@ -160,7 +150,10 @@ impl EffectSink for ShardHost {
         }
     }
 
-    fn tally(&self, tally: &Tally) {
+    fn tally(&self, shard: ShardId, tally: &Tally) {
+        if tally.redelivered > 0 {
+            *self.counters.redeliveries.lock().entry(shard).or_default() += tally.redelivered;
+        }
         self.counters.count(tally);
     }
 

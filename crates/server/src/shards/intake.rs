@@ -151,7 +151,8 @@ fn encode_pieces(commands: &[Command]) -> Option<Vec<(Bytes, u32)>> {
     for command in commands {
         let start = piece.len();
         codec::encode_command(command, &mut piece);
-        if piece.len() - start > COMMAND_BYTES_MAX {
+        // A piece of a backup must hold the largest entry and more. The service that takes it in has a limit for that.
+        if piece.len() - start > COMMAND_BYTES_MAX && !matches!(command, Command::Load(_)) {
             return None;
         }
         count += 1;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::RwLock;
 use rivermark_commands::Query;
@@ -93,7 +93,7 @@ impl LeaderEndpoint for PeerLink {
     fn propose(&self, shard: ShardId, part: Bytes, count: u32) -> BoxFuture<'static, ProposeAnswer> {
         let (reply, answer) = oneshot::channel();
         let verb = wire::request::Verb::Propose(wire::Propose { part, count });
-        self.exchange.send(shard, verb, Awaits::Propose { reply, pieces: BytesMut::new() });
+        self.exchange.send(shard, verb, Awaits::Propose { reply, pieces: Vec::new() });
         Box::pin(async move { answer.await.unwrap_or(Err(Refusal::LinkBroken)) })
     }
 
@@ -107,7 +107,7 @@ impl LeaderEndpoint for PeerLink {
         let count = u32::try_from(queries.len()).unwrap_or(u32::MAX);
         let queries = messages::encode_queries(&queries);
         let verb = wire::request::Verb::Query(wire::QueryAll { queries, count });
-        self.exchange.send(shard, verb, Awaits::Query { reply, pieces: BytesMut::new(), arrived });
+        self.exchange.send(shard, verb, Awaits::Query { reply, pieces: Vec::new(), arrived });
         Box::pin(async move { answer.await.unwrap_or(Err(Refusal::LinkBroken)) })
     }
 

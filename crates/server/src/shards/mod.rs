@@ -14,6 +14,8 @@
 //!
 //! Nothing here parses RESP or finds the shard of a key. Callers bring the shard and typed commands.
 
+mod answer_queue;
+mod answering;
 pub mod client;
 pub mod counters;
 pub mod endpoint;

@@ -97,7 +97,7 @@ fn receive_piece(
     let complete = if index == arriving.pieces { arriving.push(piece) } else { Ok(None) };
     let outcome = match complete {
         Ok(None) => return integer(arriving.pieces),
-        Ok(Some((key, _))) if occupied == Occupied::Keep && change.keyspace.get(&key).is_some() => {
+        Ok(Some((key, _))) if occupied == Occupied::Keep && change.exists(&key) => {
             Outcome::Rejected(Rejection::KeyExists)
         }
         Ok(Some((key, stream))) => {
@@ -117,7 +117,7 @@ fn settle(change: &mut Change<'_>, parcel: ParcelId, rejection: Option<&Rejectio
     let mut rejection = rejection.cloned();
     if rejection.is_some() && leaving.moved.kind == MoveKind::Rename {
         let mut key = leaving.moved.from.clone();
-        while change.keyspace.get(&key).is_some() {
+        while change.exists(&key) {
             key = displaced(&key);
             rejection = Some(Rejection::Displaced(key.clone()));
         }

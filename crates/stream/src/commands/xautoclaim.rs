@@ -5,7 +5,7 @@ use rivermark_commands::outcome::{AutoClaimed, Outcome};
 use rivermark_types::EntryId;
 
 use super::Change;
-use super::xclaim::{Claim, stream_to_claim};
+use super::xclaim::{Claim, count_deliveries, stream_to_claim};
 use crate::pending::PendingRecord;
 
 /// How many pending records to look at for each entry wanted.
@@ -46,6 +46,8 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAutoClaim) -> Outcome {
     if changed {
         stream.touch();
     }
+    drop(stream);
+    count_deliveries(change, &claimed);
     Outcome::AutoClaimed(AutoClaimed { cursor: next.unwrap_or(EntryId::MIN), claimed, deleted })
 }
 

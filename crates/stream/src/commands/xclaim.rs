@@ -1,7 +1,5 @@
 //! XCLAIM, and the parts of claiming that it shares with XAUTOCLAIM.
 
-use std::sync::Arc;
-
 use rivermark_commands::Effect;
 use rivermark_commands::command::{ClaimReply, ConsumerRef, DeliveryTime, Force, XClaim};
 use rivermark_commands::fields::EntriesBuilder;
@@ -12,6 +10,7 @@ use super::Change;
 use crate::consumer::{ConsumerId, Created};
 use crate::entries::EntryLog;
 use crate::group::Group;
+use crate::groups::GroupMut;
 use crate::keyspace::StreamMut;
 use crate::pending::{DELIVERY_COUNT_MAX, PendingRecord};
 use crate::stream::Stream;
@@ -48,6 +47,8 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XClaim) -> Outcome {
     if changed {
         stream.touch();
     }
+    drop(stream);
+    count_deliveries(change, &claimed);
     // Readers that wait for entries to have been idle for long enough may now find some earlier.
     if changed && earlier {
         let ConsumerRef { key, group, .. } = command.target.clone();
@@ -56,6 +57,13 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XClaim) -> Outcome {
     match claimed {
         Claimed::Entries(entries) => Outcome::Entries(entries),
         Claimed::Ids(ids) => Outcome::EntryIds(ids),
+    }
+}
+
+/// A claim with JUSTID delivers nothing.
+pub(super) fn count_deliveries(change: &mut Change<'_>, claimed: &Claimed) {
+    if let Claimed::Entries(entries) = claimed {
+        change.tally.redelivered += entries.len() as u64;
     }
 }
 
@@ -84,7 +92,7 @@ fn delivery_time(wanted: DeliveryTime, now: UnixMillis) -> UnixMillis {
 /// A claim in progress.
 pub(super) struct Claim<'a> {
     entries: &'a EntryLog,
-    pub group: &'a mut Group,
+    pub group: GroupMut<'a>,
     consumer: ConsumerId,
     now: UnixMillis,
     pub delivery_time: UnixMillis,
@@ -101,8 +109,8 @@ impl<'a> Claim<'a> {
     /// Creates the consumer if it is new, and records that it was seen, even if it gets nothing.
     pub fn new(stream: &'a mut Stream, target: &ConsumerRef, now: UnixMillis, reply: ClaimReply) -> Self {
         let Stream { entries, groups, .. } = stream;
-        let group = Arc::make_mut(groups.get_mut(&target.group).expect("the caller found the group"));
-        let (consumer, created) = seen(group, &target.consumer, now);
+        let mut group = groups.get_mut(&target.group).expect("the caller found the group");
+        let (consumer, created) = seen(&mut group, &target.consumer, now);
         Self {
             entries,
             group,

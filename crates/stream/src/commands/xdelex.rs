@@ -43,8 +43,7 @@ pub(super) fn acknowledge(change: &mut Change<'_>, command: &XAckDel) -> Outcome
     }
     let mut touched = false;
     let mut acknowledge = |id: &EntryId| {
-        let group = stream.group_mut(&command.target.group).expect("the group was found above");
-        if !group.acknowledge(*id) {
+        if !stream.group_mut(&command.target.group).expect("the group was found above").acknowledge(*id) {
             return ABSENT;
         }
         touched = true;

@@ -41,13 +41,15 @@ pub(super) fn set_id(change: &mut Change<'_>, command: &XGroupSetId) -> Outcome 
     };
     let start = start_id(&stream, command.start);
     let entries_added = stream.entries_added;
-    let Some(group) = stream.group_mut(&command.target.group) else {
+    let Some(mut group) = stream.group_mut(&command.target.group) else {
         return Outcome::Rejected(no_group(&command.target));
     };
     let moved_back = start < group.last_id;
     group.last_id = start;
     group.entries_read = command.entries_read.map(|read| read.min(entries_added));
+    drop(group);
     stream.touch();
+    drop(stream);
     if moved_back {
         let GroupRef { key, group } = command.target.clone();
         change.effects.push(Effect::GroupMoved(key, group));
@@ -61,10 +63,10 @@ pub(super) fn destroy(change: &mut Change<'_>, target: &GroupRef) -> Outcome {
         Ok(stream) => stream,
         Err(rejection) => return Outcome::Rejected(rejection),
     };
-    if stream.groups.remove(&target.group).is_none() {
-        return Outcome::Integer(0);
-    }
+    let Some(group) = stream.groups.remove(&target.group) else { return Outcome::Integer(0) };
     stream.touch();
+    drop(stream);
+    change.keyspace.discard(group.memory_bytes(), group);
     change.effects.push(Effect::GroupRemoved(target.key.clone(), target.group.clone()));
     Outcome::Integer(1)
 }
@@ -106,10 +108,11 @@ fn with_group(
         Ok(stream) => stream,
         Err(rejection) => return Outcome::Rejected(rejection),
     };
-    let Some(group) = stream.group_mut(&target.group) else {
+    let Some(mut group) = stream.group_mut(&target.group) else {
         return Outcome::Rejected(no_group(&target));
     };
-    let (outcome, touched) = act(group);
+    let (outcome, touched) = act(&mut group);
+    drop(group);
     if matches!(touched, Touched::Yes) {
         stream.touch();
     }

@@ -10,14 +10,14 @@ use crate::pending::DELIVERY_COUNT_MAX;
 /// Takes pending entries away from their consumers, whichever those are, and returns how many there were.
 pub(super) fn apply(change: &mut Change<'_>, command: &XNack) -> Outcome {
     let target = &command.target;
-    let found = change.look_up(&target.key).filter(|stream| stream.group(&target.group).is_some());
-    let Some(mut stream) = found else {
+    let Some(mut stream) = change.look_up(&target.key).filter(|stream| stream.group(&target.group).is_some())
+    else {
         return Outcome::Rejected(Rejection::NoKeyOrGroup(target.key.detached(), target.group.detached()));
     };
     let mut handled = 0;
     for id in &command.ids {
         let exists = command.force == Force::Yes && stream.entries.contains(*id);
-        let group = stream.group_mut(&target.group).expect("the group was found above");
+        let mut group = stream.group_mut(&target.group).expect("the group was found above");
         let before = match group.pending.get(*id) {
             Some(record) => record.delivery_count,
             None if exists => 0,
@@ -28,6 +28,7 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XNack) -> Outcome {
     }
     if handled > 0 {
         stream.touch();
+        drop(stream);
         change.effects.push(Effect::GroupMoved(target.key.clone(), target.group.clone()));
     }
     integer(handled)

@@ -1,8 +1,6 @@
 //! XREADGROUP, which delivers claimable and new entries to a consumer, or returns the entries that it already
 //! has pending.
 
-use std::sync::Arc;
-
 use rivermark_commands::allowance::{
     Allowance, ReplySize, delivery_bytes, entry_reply_bytes, stream_head_bytes,
 };
@@ -41,6 +39,10 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XReadGroup) -> Outcome {
             GroupReadFrom::Pending(after) => read.show_pending(*after),
         }
         let (entries, deliveries) = read.finish();
+        change.tally.redelivered += match from {
+            GroupReadFrom::New => deliveries.iter().filter(|earlier| earlier.delivery_count > 0).count(),
+            GroupReadFrom::Pending(_) => entries.iter().filter(|entry| entry.fields.is_some()).count(),
+        } as u64;
         if created == Created::Yes || !entries.is_empty() {
             stream.touch();
         }
@@ -82,9 +84,10 @@ impl<'a> Read<'a> {
         allowance: &'a mut Allowance,
         now: UnixMillis,
     ) -> Self {
-        let group = stream.group_mut(&command.group).expect("every group was found above");
+        let mut group = stream.group_mut(&command.group).expect("every group was found above");
         let (consumer, created) = group.consumers.find_or_create(&command.consumer, now);
         group.consumers.get_mut(consumer).seen_time = now;
+        drop(group);
         let count = command.count.map_or(usize::MAX, |count| usize::try_from(count).unwrap_or(usize::MAX));
         let (entries, deliveries) = (EntriesBuilder::default(), Vec::new());
         Self { stream, command, key, allowance, consumer, created, now, count, entries, deliveries }
@@ -129,7 +132,7 @@ impl<'a> Read<'a> {
         if claimed.is_empty() {
             return;
         }
-        let group = self.stream.group_mut(&self.command.group).expect("every group was found above");
+        let mut group = self.stream.group_mut(&self.command.group).expect("every group was found above");
         for (id, delivery_count) in claimed {
             group.give(id, self.consumer, self.now, delivery_count);
         }
@@ -139,8 +142,7 @@ impl<'a> Read<'a> {
     fn deliver_new(&mut self) {
         let progress = Progress::of(self.stream);
         let Stream { entries, groups, .. } = &mut *self.stream;
-        let group = groups.get_mut(&self.command.group).expect("every group was found above");
-        let group = Arc::make_mut(group);
+        let mut group = groups.get_mut(&self.command.group).expect("every group was found above");
         let explicit = self.command.acknowledgement == Acknowledgement::Explicit;
         let claims = self.command.claim_min_idle_ms.is_some();
         let Some(start) = group.last_id.successor() else { return };
@@ -169,8 +171,8 @@ impl<'a> Read<'a> {
 
     fn show_pending(&mut self, after: EntryId) {
         let Stream { entries, groups, .. } = &mut *self.stream;
-        let group = groups.get_mut(&self.command.group).expect("every group was found above");
-        let Group { pending, consumers, .. } = Arc::make_mut(group);
+        let mut group = groups.get_mut(&self.command.group).expect("every group was found above");
+        let Group { pending, consumers, .. } = &mut *group;
         let Some(start) = after.successor() else { return };
         for (id, ()) in consumers.get(self.consumer).pending.range_from(&start).take(self.count) {
             let head = head_bytes(&self.entries, self.key);

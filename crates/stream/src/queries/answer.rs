@@ -70,6 +70,8 @@ pub(crate) fn answer(view: &View<'_>, query: &Query) -> Outcome {
         Query::Dump(key) => dump::answer(view, key),
         Query::KeyProperty(arguments) => keys::property(view, arguments),
         Query::KeyVersions(keys) => keys::versions(view, keys),
+        // Nothing is left to weigh.
+        Query::Portion(_) => integer(0),
         Query::Receipt(parcel) => view.transfers.outcome_of_move(*parcel),
     }
 }

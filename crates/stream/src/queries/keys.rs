@@ -8,6 +8,7 @@ use rivermark_types::{DatabaseIndex, KeyPosition, Slot, StreamKey};
 
 use super::{AskedBy, View};
 use crate::commands::integer;
+use crate::sizes;
 
 pub(super) fn exists(view: &View<'_>, keys: &[StreamKey]) -> Outcome {
     integer(keys.iter().filter(|key| view.get(key).is_some()).count() as u64)
@@ -111,7 +112,7 @@ pub(super) fn property(view: &View<'_>, query: &KeyProperty) -> Outcome {
         Property::IdleTime => Outcome::Rejected(Rejection::IdleTimeNotTracked),
         Property::AccessFrequency => Outcome::Rejected(Rejection::AccessFrequencyNotTracked),
         Property::MemoryBytes => {
-            let key_bytes = query.key.name().len() + size_of::<StreamKey>();
+            let key_bytes = query.key.name().len() + sizes::KEY;
             let index_bytes = match view.asked_by {
                 AskedBy::Client => stream.entries.index_bytes(),
                 AskedBy::Transaction => 0,

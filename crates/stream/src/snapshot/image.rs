@@ -7,7 +7,8 @@ use rivermark_types::{StreamKey, UnixMillis};
 
 use super::chunks::Chunks;
 pub(crate) use super::record::stream_records;
-use super::record::{Record, Start};
+use super::record::{Record, Start, tag};
+use crate::bounds::Bounds;
 use crate::chunk_map::ChunkMap;
 use crate::digest::Digest;
 use crate::machine::Machine;
@@ -24,6 +25,7 @@ pub struct Snapshot {
     pub(crate) streams: ChunkMap<StreamKey, Arc<Stream>>,
     sessions: Sessions,
     transfers: Transfers,
+    bounds: Bounds,
 }
 
 impl Machine {
@@ -38,6 +40,7 @@ impl Machine {
             streams: self.keyspace.streams().clone(),
             sessions: self.sessions.clone(),
             transfers: self.transfers.clone(),
+            bounds: self.bounds.clone(),
         }
     }
 
@@ -99,6 +102,7 @@ impl Snapshot {
         let settings = self.has_later_settings().then_some(Record::Settings(&self.start.settings));
         std::iter::once(Record::Start(&self.start))
             .chain(settings)
+            .chain(self.bounds.are_set().then(|| Record::of(tag::BOUNDS, &self.bounds)))
             .chain(streams)
             .chain(sessions)
             .chain(transfer_records(&self.transfers))

@@ -44,6 +44,7 @@ pub(crate) mod tag {
     pub const LEAVING: u8 = 16;
     pub const ARRIVING: u8 = 17;
     pub const RECEIPT: u8 = 18;
+    pub const BOUNDS: u8 = 19;
 }
 
 /// One record, borrowed from the state that it describes.

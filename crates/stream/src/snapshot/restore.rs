@@ -10,25 +10,13 @@ use rivermark_types::SessionId;
 
 use super::record::{End, MAGIC, SessionHead, SettingsTail, Start, VERSION, tag};
 use super::stream_restore::StreamRestore;
+use crate::bounds::Bounds;
 use crate::digest::Digest;
 use crate::keyspace::Keyspace;
 use crate::machine::Machine;
+pub use crate::restore_error::RestoreError;
 use crate::session::{Session, Sessions};
 use crate::transfers::records::TransfersRestore;
-
-/// The bytes are not a complete, undamaged snapshot. The restore cannot continue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum RestoreError {
-    #[error("a snapshot record is damaged: {0}")]
-    Record(#[from] DecodeError),
-    /// A record is out of place, or contradicts an earlier one.
-    #[error("the snapshot contradicts itself: {0}")]
-    Contradiction(&'static str),
-    #[error("the snapshot's hash does not match its records")]
-    DigestMismatch,
-    #[error("the snapshot ends early")]
-    Incomplete,
-}
 
 /// Builds a machine from a snapshot's chunks, in order.
 #[derive(Debug, Default)]
@@ -39,6 +27,7 @@ pub struct SnapshotRestore {
     keyspace: Keyspace,
     sessions: Sessions,
     transfers: TransfersRestore,
+    bounds: Bounds,
     stream: StreamRestore,
     session: Option<(SessionId, Session)>,
     records: u64,
@@ -75,9 +64,16 @@ impl SnapshotRestore {
     pub fn finish(self) -> Result<Machine, RestoreError> {
         match self.start {
             Some(start) if self.ended && self.waiting.is_empty() => {
-                let Self { keyspace, sessions, transfers, .. } = self;
+                let Self { keyspace, sessions, transfers, bounds, .. } = self;
                 let Start { settings, last_stamp, .. } = start;
-                Ok(Machine { keyspace, sessions, transfers: transfers.finish()?, settings, last_stamp })
+                Ok(Machine {
+                    keyspace,
+                    sessions,
+                    transfers: transfers.finish()?,
+                    bounds,
+                    settings,
+                    last_stamp,
+                })
             }
             _ => Err(RestoreError::Incomplete),
         }
@@ -101,6 +97,7 @@ impl SnapshotRestore {
         match kind {
             tag::START => self.take_start(&mut reader)?,
             tag::SETTINGS => self.take_settings(&SettingsTail::decode(&mut reader)?)?,
+            tag::BOUNDS => self.bounds = Bounds::decode(&mut reader)?,
             tag::STREAM => {
                 self.close_stream()?;
                 self.stream.take(kind, &mut reader)?;

@@ -10,8 +10,8 @@ use rivermark_commands::codec::{Reader, WireValue, wire_struct};
 use rivermark_commands::command::{Lane, Move, ParcelId};
 use rivermark_types::StreamKey;
 
+use crate::restore_error::RestoreError;
 use crate::snapshot::record::{Record, stream_records, tag};
-use crate::snapshot::restore::RestoreError;
 use crate::stream::Stream;
 use crate::transfers::inbox::ArrivingStream;
 use crate::transfers::outbox::{LeavingStream, Outbox, Parcel};

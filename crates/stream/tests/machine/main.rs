@@ -2,8 +2,10 @@
 //! scanning, snapshots.
 
 mod blocks;
+mod bounds;
 mod claiming;
 mod expiry;
+mod heavy;
 mod moving;
 mod scores;
 mod sessions;

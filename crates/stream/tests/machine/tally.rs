@@ -80,3 +80,21 @@ fn expired_keys_are_counted_when_they_go() {
     // A deadline in the past deletes the key at once.
     assert_eq!(apply(&mut machine, 13, &[xadd("s"), expire_in("s", -1)]).tally.expired, 0);
 }
+
+#[test]
+fn deliveries_after_the_first_are_counted() {
+    let mut machine = machine();
+    let Command::XReadGroup(read) = xreadgroup("s", 9) else { unreachable!() };
+    let target = ConsumerRef { key: key("s"), group: group("g"), consumer: read.consumer.clone() };
+    let claim = |reply| XAutoClaim { target: target.clone(), min_idle_ms: 0, start: id(0), count: 9, reply };
+    let history = vec![(key("s"), GroupReadFrom::Pending(id(0)))];
+    for (command, redelivered) in [
+        (xreadgroup("s", 9), 0),
+        (Command::XReadGroup(XReadGroup { streams: history, ..read.clone() }), 1),
+        (Command::XReadGroup(XReadGroup { claim_min_idle_ms: Some(0), ..read }), 1),
+        (Command::XAutoClaim(claim(ClaimReply::Entries)), 1),
+        (Command::XAutoClaim(claim(ClaimReply::Ids)), 0),
+    ] {
+        assert_eq!(apply(&mut machine, 2, &[command]).tally.redelivered, redelivered);
+    }
+}

@@ -274,6 +274,7 @@ impl Naive {
             Command::Configure(_)
             | Command::Transaction(_)
             | Command::Restore(_)
+            | Command::Bound(_)
             | Command::Load(_)
             | Command::Transfer(_) => {
                 unreachable!("not generated")

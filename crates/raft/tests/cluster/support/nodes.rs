@@ -55,7 +55,7 @@ impl EffectSink for Sink {
         self.effects.lock().extend(effects.into_iter().map(|effect| (shard, effect)));
     }
 
-    fn tally(&self, tally: &Tally) {
+    fn tally(&self, _: ShardId, tally: &Tally) {
         let mut sum = self.tally.lock();
         sum.hits += tally.hits;
         sum.misses += tally.misses;

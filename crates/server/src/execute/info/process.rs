@@ -69,7 +69,7 @@ pub(super) fn clients(config: &Config, clients: &Clients, cluster: &ClusterView,
 }
 
 /// Resident memory counts as used, because the allocator does not tell which part of it is free.
-pub(super) fn memory(config: &Config, clients: &Clients) -> Lines {
+pub(super) fn memory(config: &Config, clients: &Clients, stored: u64) -> Lines {
     let (resident, peak, system) =
         (process::resident_bytes(), process::peak_bytes(), process::system_bytes());
     let of_clients: usize = clients.all().iter().map(|client| client.memory_bytes()).sum();
@@ -82,6 +82,7 @@ pub(super) fn memory(config: &Config, clients: &Clients) -> Lines {
         ("used_memory_peak", peak.to_string()),
         ("used_memory_peak_human", human(peak)),
         ("used_memory_peak_perc", format!("{:.2}%", 100.0 * resident as f64 / peak.max(1) as f64)),
+        ("used_memory_dataset", stored.to_string()),
         ("total_system_memory", system.to_string()),
         ("total_system_memory_human", human(system)),
         ("maxmemory", max.to_string()),

@@ -4,13 +4,15 @@ use std::sync::Arc;
 
 use futures_util::{FutureExt, StreamExt};
 use rivermark_protocol::{Authentication, Frame};
+use rivermark_types::limits::LIGHT_ANSWERS_BYTES_MAX;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::{Answered, Connection};
 use crate::dispatch::dispatch;
 use crate::execute::alone::{Done, perform};
 use crate::net::pipeline::{Ending, Event, Kind};
-use crate::net::run::{Slot, Source, Work};
+use crate::net::run::{Finished, Slot, Source, Work};
 use crate::task::{Asked, Dispatched, Next, Task};
 
 impl Connection {
@@ -20,6 +22,7 @@ impl Connection {
             Ok(Some(request)) => {
                 let dispatched = dispatch(&self.node, &mut self.session, &self.client, request);
                 self.is_session_new = true;
+                self.work += 1;
                 if self.session.is_let_in() {
                     self.decoder.set_authentication(Authentication::Done);
                 }
@@ -86,9 +89,9 @@ impl Connection {
     /// Writes the replies of a run that needs no shard.
     pub(super) fn answer(&mut self) {
         self.pipeline.observe(Event::Started);
-        let run = std::mem::take(&mut self.run).start(&self.node.shards.clients);
+        let run = std::mem::take(&mut self.run).start(&self.node.shards);
         let finished = run.now_or_never().expect("a run without work for shards is answered at once");
-        self.finish(Answered::Run(finished));
+        self.finish(Answered::Run(finished, None));
     }
 
     /// Sends the run to its shards if all of them have room.
@@ -98,8 +101,8 @@ impl Connection {
             return;
         }
         self.pipeline.observe(Event::Started);
-        let finished = std::mem::take(&mut self.run).start(&self.node.shards.clients);
-        self.under_way.push_back(Box::pin(async move { Answered::Run(finished.await) }));
+        let finished = std::mem::take(&mut self.run).start(&self.node.shards);
+        self.under_way.push_back(Box::pin(async move { Answered::Run(finished.await, None) }));
         if self.under_way.len() == 1
             && let Some(Some(answered)) = self.under_way.next().now_or_never()
         {
@@ -126,19 +129,39 @@ impl Connection {
 
     pub(super) fn finish(&mut self, answered: Answered) {
         let (telemetry, before) = (&self.node.telemetry, self.output.len());
-        let requests = match answered {
-            Answered::Run(finished) => {
-                let requests = finished.requests();
-                finished.write(telemetry, &self.client, &mut self.output);
-                requests
+        match answered {
+            Answered::Run(mut run, _reserved) => {
+                run.write(telemetry, &self.client, &mut self.output);
+                self.count_output();
+                match run.missing_bytes() {
+                    Some(bytes) => self.resume_later(run, bytes),
+                    None => {
+                        self.pipeline.observe(Event::Answered { requests: run.written, bytes: run.bytes })
+                    }
+                }
             }
             Answered::Alone(done) => {
                 done.write(telemetry, &mut self.session, &self.client, &mut self.output);
+                self.count_output();
                 self.is_session_new = true;
-                1
+                self.pipeline.observe(Event::Answered { requests: 1, bytes: self.output.len() - before });
             }
-        };
-        self.pipeline.observe(Event::Answered { requests, bytes: self.output.len() - before });
+        }
+    }
+
+    /// Lets a run ask for its next portion once the client has taken the replies so far and the node has room.
+    fn resume_later(&mut self, mut run: Finished, bytes: usize) {
+        let (until_drained, drained) = oneshot::channel();
+        self.until_drained = (!self.output.is_empty()).then_some(until_drained);
+        self.pipeline.observe(Event::Postponed);
+        let (shards, budget) = (Arc::clone(&self.node.shards), Arc::clone(&self.node.clients.reply_budget));
+        self.under_way.push_front(Box::pin(async move {
+            let _ = drained.await;
+            let reserved =
+                if bytes > LIGHT_ANSWERS_BYTES_MAX { Some(budget.reserve(bytes).await) } else { None };
+            run.refill(&shards).await;
+            Answered::Run(run, reserved)
+        }));
     }
 }
 

@@ -2,13 +2,14 @@
 
 use std::io::{self, ErrorKind};
 
-use bytes::{Buf, BytesMut};
+use bytes::BytesMut;
 use rivermark_types::limits::CONNECTION_INPUT_BYTES_MAX;
 use tokio::io::{Interest, Ready};
 use tokio::time::Instant;
 
-use super::Connection;
+use super::{Connection, TURN};
 use crate::clients::Fill;
+use crate::clients::reply_budget::COUNTED_BYTES_MIN;
 use crate::net::pipeline::{Ending, Event};
 
 const READ_BYTES: usize = 16 * 1024;
@@ -75,28 +76,28 @@ impl Connection {
 
     /// Writes what the socket takes.
     pub(super) fn write(&mut self) {
-        let before = self.output.len();
         let written = self.push();
-        if self.output.len() < before {
-            self.touch();
-        }
+        self.count_output();
         self.shrink();
         match written {
             Err(_) => self.pipeline.observe(Event::End(Ending::Now)),
+            Ok(()) if self.work >= TURN => {}
             Ok(()) if !self.is_written() => self.pipeline.observe(Event::SocketFull),
             Ok(()) => {}
         }
     }
 
     fn push(&mut self) -> io::Result<()> {
-        while !self.output.is_empty() {
-            match self.stream.try_write(&self.output) {
+        while !self.output.is_empty() && self.work < TURN {
+            match self.stream.try_write(self.output.front()) {
                 Ok(written) => {
                     let stats = &self.node.telemetry.stats;
                     stats.output_bytes.add(written as u64);
                     stats.writes.increase();
                     self.client.levels.add_output(written as u64);
                     self.output.advance(written);
+                    self.work += written / 1024;
+                    self.touch();
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                 Err(error) => return Err(error),
@@ -105,12 +106,20 @@ impl Connection {
         self.stream.try_flush()
     }
 
-    /// Gives empty buffers back. Requests under way keep the parts that they need alive.
+    /// Keeps the connection's share of the budget in step with its output. A long reply is freed only when all of it is sent.
+    pub(super) fn count_output(&mut self) {
+        let bytes = self.output.len();
+        if self.output.is_empty() {
+            (self.share, self.until_drained) = (None, None);
+        } else if bytes > self.share.as_ref().map_or(COUNTED_BYTES_MIN, |share| share.bytes) {
+            self.share = Some(self.node.clients.reply_budget.hold(bytes));
+        }
+    }
+
+    /// Gives an empty input buffer back. Requests under way keep the parts that they need alive.
     pub(super) fn shrink(&mut self) {
-        for buffer in [&mut self.input, &mut self.output] {
-            if buffer.is_empty() && buffer.capacity() > 0 {
-                *buffer = BytesMut::new();
-            }
+        if self.input.is_empty() && self.input.capacity() > 0 {
+            self.input = BytesMut::new();
         }
     }
 
@@ -126,7 +135,9 @@ impl Connection {
         let waits_to = |what: fn(Interest) -> bool| interest.is_some_and(what);
         let levels = &self.client.levels;
         levels.set_interest(waits_to(Interest::is_readable), waits_to(Interest::is_writable));
-        levels.set_buffers(Fill::of(&self.input), Fill::of(&self.output));
+        let bytes = self.output.len();
+        let capacity = self.share.as_ref().map_or(bytes, |share| share.bytes);
+        levels.set_buffers(Fill::of(&self.input), Fill { bytes, capacity });
     }
 
     /// Shows in CLIENT LIST what the session is about, if that may have changed.

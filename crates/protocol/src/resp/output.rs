@@ -1,0 +1,127 @@
+//! The replies that wait for a client. Long ones are encoded piece by piece, as the socket takes them.
+
+use bytes::{Buf, BytesMut};
+
+use super::encoder::{Backlog, PIECE_BYTES, Protocol, ReplyWriter, Segment};
+
+#[derive(Default)]
+pub struct Output {
+    backlog: Backlog,
+    /// Comes after the backlog. Short replies need nothing else.
+    tail: BytesMut,
+}
+
+impl Output {
+    pub fn writer(&mut self, protocol: Protocol) -> ReplyWriter<'_> {
+        ReplyWriter::after(&mut self.backlog, &mut self.tail, protocol)
+    }
+
+    pub fn push_encoded(&mut self, bytes: &[u8]) {
+        self.tail.extend_from_slice(bytes);
+    }
+
+    /// What is not encoded yet counts with the memory that it takes.
+    pub fn len(&self) -> usize {
+        self.backlog.bytes + self.tail.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.backlog.segments.is_empty() && self.tail.is_empty()
+    }
+
+    /// The bytes to send next.
+    pub fn front(&mut self) -> &[u8] {
+        if !self.backlog.segments.is_empty() {
+            self.encode_piece();
+        }
+        match self.backlog.segments.front() {
+            Some(Segment::Encoded(encoded)) => encoded,
+            _ => &self.tail,
+        }
+    }
+
+    /// Removes bytes of [`Self::front`] that were sent. An empty output holds no memory.
+    pub fn advance(&mut self, sent: usize) {
+        match self.backlog.segments.front_mut() {
+            Some(Segment::Encoded(encoded)) => {
+                self.backlog.bytes -= sent;
+                encoded.advance(sent);
+                if encoded.is_empty() {
+                    self.backlog.segments.pop_front();
+                }
+            }
+            _ => self.tail.advance(sent),
+        }
+        if self.is_empty() {
+            *self = Self::default();
+        }
+    }
+
+    /// Joins the first segments until they are a piece. Many short ones would each cost a call to the kernel.
+    fn encode_piece(&mut self) {
+        let mut piece = Self::default();
+        while piece.len() < PIECE_BYTES {
+            match self.backlog.segments.pop_front() {
+                Some(Segment::Encoded(encoded)) => {
+                    self.backlog.bytes -= encoded.len();
+                    piece.tail.unsplit(encoded);
+                }
+                Some(Segment::PutOff { write, protocol, bytes }) => {
+                    self.backlog.bytes -= bytes;
+                    write(&mut piece.writer(protocol));
+                }
+                None => break,
+            }
+        }
+        piece.backlog.push_encoded(piece.tail);
+        self.backlog.bytes += piece.backlog.bytes;
+        piece
+            .backlog
+            .segments
+            .into_iter()
+            .rev()
+            .for_each(|segment| self.backlog.segments.push_front(segment));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rivermark_commands::Outcome;
+    use rivermark_commands::fields::EntriesBuilder;
+    use rivermark_types::EntryId;
+
+    use super::*;
+    use crate::reply::write_outcome;
+
+    #[test]
+    fn pieces_add_up_to_the_whole_however_the_socket_takes_them() {
+        let ids = |count| (0..count).map(|ms| EntryId::new(ms, 0));
+        let entries = |count| {
+            let mut entries = EntriesBuilder::default();
+            ids(count).for_each(|id| entries.deleted(id));
+            Outcome::Entries(entries.finish())
+        };
+        let nested =
+            Outcome::Transaction(vec![entries(0), Outcome::EntryIds(ids(50_000).collect()), entries(1)]);
+        let outcomes =
+            [Outcome::Done, entries(50_000), Outcome::Nil, nested, entries(3), Outcome::Integer(7)];
+        for taken_max in [997, usize::MAX] {
+            let (mut output, mut whole, mut sent) = (Output::default(), BytesMut::new(), Vec::new());
+            for (outcome, protocol) in
+                outcomes.iter().zip([Protocol::Resp2, Protocol::Resp3].into_iter().cycle())
+            {
+                write_outcome(outcome.clone(), &mut output.writer(protocol));
+                write_outcome(outcome.clone(), &mut ReplyWriter::new(&mut whole, protocol));
+            }
+            while !output.is_empty() {
+                assert!(output.len() >= 4);
+                let front = output.front();
+                assert!((1..2 * PIECE_BYTES).contains(&front.len()));
+                let taken = front.len().min(taken_max);
+                sent.extend_from_slice(&front[..taken]);
+                output.advance(taken);
+            }
+            assert!(sent == whole);
+        }
+    }
+}

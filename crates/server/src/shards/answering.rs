@@ -1,0 +1,46 @@
+//! Answers queries from a replica's machine, without holding up others: heavy ones on another thread, from a copy.
+
+use rivermark_commands::command::FirstEntry;
+use rivermark_commands::{Outcome, Query};
+use rivermark_raft::Replica;
+use rivermark_stream::Machine;
+use rivermark_types::limits::LIGHT_ANSWERS_BYTES_MAX;
+use tokio::sync::Semaphore;
+use tokio::task::{consume_budget, spawn_blocking};
+
+use super::counters::Counters;
+use super::endpoint::{QueryAnswer, Refusal};
+
+/// Heavy reads take turns, so that they leave processors to everything else.
+static HEAVY: Semaphore = Semaphore::const_new(1);
+
+pub(super) async fn answer(replica: &Replica, queries: &[Query], counters: &Counters) -> QueryAnswer {
+    let now = replica.now();
+    let (mut room, mut first) = match queries.last() {
+        Some(Query::Portion(first)) => (LIGHT_ANSWERS_BYTES_MAX, *first),
+        _ => (usize::MAX, FirstEntry::Always),
+    };
+    let mut outcomes = Vec::with_capacity(queries.len());
+    // The machine is released after each query, so that writes need not wait for a series of them.
+    for query in queries {
+        let weight = replica.with_machine(|machine: &Machine| machine.weigh(now, query));
+        if weight > room && first == FirstEntry::IfItFits {
+            outcomes.push(Outcome::Integer(i64::try_from(weight).unwrap_or(i64::MAX)));
+            break;
+        }
+        (room, first) = (room.saturating_sub(weight), FirstEntry::IfItFits);
+        let read =
+            move |machine: &Machine, query: &Query| (machine.lookups(now, query), machine.query(now, query));
+        let (lookups, outcome) = if weight <= LIGHT_ANSWERS_BYTES_MAX {
+            replica.with_machine(|machine: &Machine| read(machine, query))
+        } else {
+            let _turn = HEAVY.acquire().await;
+            let (copy, query) = (replica.with_machine(Machine::clone), query.clone());
+            spawn_blocking(move || read(&copy, &query)).await.map_err(|_| Refusal::ShuttingDown)?
+        };
+        counters.count(&lookups);
+        outcomes.push(outcome);
+        consume_budget().await;
+    }
+    Ok(outcomes)
+}

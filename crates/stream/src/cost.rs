@@ -1,0 +1,171 @@
+//! Estimates what a command or query will cost, in much less time than it takes.
+//!
+//! The estimates only decide on which thread work is done and how many reads are answered at once, never what the result is.
+//! A step is the work for one entry, pending entry, group or key: about a microsecond.
+
+use rivermark_commands::command::{
+    GroupReadFrom, References, Step, Transaction, Transfer, Trim, TrimKeep, XReadGroup,
+};
+use rivermark_commands::query::{Direction, ReadFrom, XRead};
+use rivermark_commands::{Batch, Command, Query};
+use rivermark_types::limits::{LIGHT_ANSWERS_BYTES_MAX, LIGHT_STEPS_MAX};
+use rivermark_types::{EntryId, GroupName, StreamKey};
+
+use crate::block::Block;
+use crate::queries::View;
+use crate::sizes;
+use crate::stream::Stream;
+use crate::trim::removed_max;
+
+/// How many bytes are decoded or copied in a step.
+const STEP_BYTES: usize = 256;
+/// A command whose count is not above this is taken at its word, without a look at its stream.
+const FEW: u64 = 128;
+/// What an entry takes in an answer besides its bytes in a block.
+const ENTRY_FRAME_BYTES: usize = 32;
+
+pub(crate) fn of_decoding(batch: &Batch) -> u64 {
+    (batch.parts.iter().map(|part| part.commands.len()).sum::<usize>() / STEP_BYTES) as u64
+}
+
+/// In steps.
+pub(crate) fn of_command(view: &View<'_>, command: &Command) -> u64 {
+    let pending = |key, group| pending_count(view, key, group) as u64;
+    let deleting = |key, ids: &[EntryId], references| {
+        let groups =
+            view.get(key).filter(|_| references != References::Keep).map_or(0, |stream| stream.groups.len());
+        ids.len().saturating_mul(1 + groups) as u64
+    };
+    let steps = match command {
+        Command::XAdd(add) => add.trim.as_ref().map_or(0, |trim| of_trim(view, &add.key, trim)),
+        Command::XTrim(trim) => of_trim(view, &trim.key, &trim.trim),
+        Command::XReadGroup(read) => of_group_read(view, read),
+        Command::XAutoClaim(claim) => claim.count.min(pending(&claim.target.key, &claim.target.group)),
+        Command::XGroupDelConsumer(target) => pending(&target.key, &target.group),
+        Command::XDelEx(delete) => deleting(&delete.key, &delete.ids, delete.references),
+        Command::XAckDel(delete) => deleting(&delete.target.key, &delete.ids, delete.references),
+        Command::XDel(delete) => delete.ids.len() as u64,
+        Command::XAck(ack) => ack.ids.len() as u64,
+        Command::XNack(nack) => nack.ids.len() as u64,
+        Command::XClaim(claim) => claim.ids.len() as u64,
+        Command::Delete(keys) => keys.len() as u64,
+        Command::FlushDatabase(database) if !view.keyspace.has_only(*database) => view.keyspace.len() as u64,
+        Command::Transaction(transaction) => of_transaction(view, transaction),
+        Command::Transfer(transfer) => match &**transfer {
+            Transfer::Post { own, .. } => of_transaction(view, own),
+            Transfer::Receive { part, .. } => {
+                Transaction::unpack(part).map_or(0, |part| of_transaction(view, &part))
+            }
+            _ => 0,
+        },
+        _ => 0,
+    };
+    steps.max(1)
+}
+
+fn of_transaction(view: &View<'_>, transaction: &Transaction) -> u64 {
+    let of_step = |step: &Step| match step {
+        Step::Command(command) => of_command(view, command),
+        Step::Query(query) => 1 + (of_query(view, query) / STEP_BYTES) as u64,
+    };
+    transaction.steps.iter().map(of_step).fold(0, u64::saturating_add)
+}
+
+fn of_trim(view: &View<'_>, key: &StreamKey, trim: &Trim) -> u64 {
+    let Some(stream) = view.get(key) else { return 0 };
+    let per_block = stream.length().div_ceil(stream.entries.block_count().max(1) as u64).max(1);
+    let excess = match trim.keep {
+        TrimKeep::MaxLength(max) => stream.length().saturating_sub(max),
+        TrimKeep::MinId(min) => {
+            let going = stream.entries.blocks().take_while(|block| block.last() < min);
+            going.take(LIGHT_STEPS_MAX as usize + 1).count() as u64 * per_block
+        }
+    };
+    let removed = excess.min(removed_max(trim, view.settings));
+    match trim.references {
+        References::Keep => removed / per_block,
+        References::Drop => removed + stream.groups.len() as u64,
+        // Entries that have to stay do not count towards the limit.
+        References::Acknowledged => excess + stream.groups.len() as u64,
+    }
+}
+
+fn of_group_read(view: &View<'_>, read: &XReadGroup) -> u64 {
+    let wanted = [read.count, read.budget.entries].into_iter().flatten().fold(LIGHT_STEPS_MAX + 1, u64::min);
+    if wanted <= FEW && read.streams.len() == 1 {
+        return wanted;
+    }
+    let available = |(key, from): &(StreamKey, GroupReadFrom)| {
+        let stream = view.get(key)?;
+        let group = stream.group(&read.group)?;
+        let pending = group.pending.len() as u64;
+        Some(match from {
+            GroupReadFrom::Pending(_) => pending,
+            GroupReadFrom::New => {
+                stream.entries.count_after(group.last_id, wanted)
+                    + read.claim_min_idle_ms.map_or(0, |_| pending)
+            }
+        })
+    };
+    read.streams.iter().filter_map(available).map(|available| available.min(wanted)).sum()
+}
+
+/// In bytes. XRANGEBYSCORE counts as nothing: on a copy of the machine, it would build an index that is thrown away.
+pub(crate) fn of_query(view: &View<'_>, query: &Query) -> usize {
+    let of = |key, weigh: &dyn Fn(&Stream) -> usize| view.get(key).map_or(0, weigh);
+    let at_most = |count: u64, there: usize| usize::try_from(count).unwrap_or(usize::MAX).min(there);
+    match query {
+        Query::XRange(range) => of(&range.key, &|stream| {
+            let blocks = stream.entries.blocks_of(&range.start, &range.end);
+            match range.direction {
+                Direction::Forward => of_entries(stream, blocks, range.count),
+                Direction::Backward => of_entries(stream, blocks.rev(), range.count),
+            }
+        }),
+        Query::XRead(read) => of_read(view, read),
+        Query::XInfoStreamFull(info) => of(&info.key, &|stream| {
+            let count = if info.count == 0 { u64::MAX } else { info.count };
+            let groups = count.saturating_mul((stream.groups.len() * (sizes::GROUP + sizes::PENDING)) as u64);
+            of_entries(stream, stream.entries.blocks(), Some(count))
+                + at_most(groups, stream.groups.memory_bytes())
+        }),
+        Query::XInfoGroups(key) => of(key, &|stream| stream.groups.len() * sizes::GROUP),
+        Query::Dump(key) => of(key, &Stream::memory_bytes),
+        Query::XPendingRange(range) => {
+            at_most(range.count, pending_count(view, &range.key, &range.group)) * sizes::PENDING
+        }
+        Query::Keys(_) => view.keyspace.len() * sizes::KEY,
+        Query::Scan(scan) => at_most(scan.count, view.keyspace.len()) * sizes::KEY,
+        _ => 0,
+    }
+}
+
+fn of_read(view: &View<'_>, read: &XRead) -> usize {
+    let count = [read.count, read.budget.entries].into_iter().flatten().min();
+    let of_stream = |(key, from): &(StreamKey, ReadFrom)| {
+        let ReadFrom::After(after) = from else { return None };
+        let stream = view.get(key).filter(|stream| stream.last_id > *after)?;
+        Some(of_entries(stream, stream.entries.blocks_of(after, &EntryId::MAX), count))
+    };
+    let bytes: usize = read.streams.iter().filter_map(of_stream).sum();
+    read.budget.bytes.and_then(|max| usize::try_from(max).ok()).map_or(bytes, |max| bytes.min(max))
+}
+
+/// Once it is clear that the answer is heavy, the rest is taken to be like the average of the stream.
+fn of_entries<'a>(stream: &Stream, blocks: impl Iterator<Item = &'a Block>, count: Option<u64>) -> usize {
+    let each = |bytes: usize, entries: usize| bytes / entries.max(1) + ENTRY_FRAME_BYTES;
+    let (mut bytes, mut left) = (0, count.unwrap_or(u64::MAX).min(stream.length()) as usize);
+    for block in blocks {
+        if left == 0 || bytes > LIGHT_ANSWERS_BYTES_MAX {
+            return bytes + left * each(stream.entries.memory_bytes(), stream.length() as usize);
+        }
+        let taken = left.min(block.live() as usize);
+        bytes += taken * each(block.memory_bytes(), block.live() as usize);
+        left -= taken;
+    }
+    bytes
+}
+
+fn pending_count(view: &View<'_>, key: &StreamKey, group: &GroupName) -> usize {
+    view.get(key).and_then(|stream| stream.group(group)).map_or(0, |group| group.pending.len())
+}

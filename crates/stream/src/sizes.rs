@@ -1,0 +1,16 @@
+//! How many bytes each thing counts for, besides its names and contents.
+//!
+//! They are about what it takes in memory. They must be the same on every replica, whatever its build, because they decide
+//! which commands are refused for lack of memory, and a transaction may contain MEMORY USAGE.
+
+pub const KEY: usize = 48;
+pub const STREAM: usize = 184;
+pub const BLOCK: usize = 112;
+pub const GROUP: usize = 168;
+pub const CONSUMER: usize = 128;
+pub const PENDING: usize = 80;
+/// In addition, for a pending entry that belongs to a consumer.
+pub const OWNED: usize = 16;
+pub const IDEMPOTENCE: usize = 80;
+pub const PRODUCER: usize = 80;
+pub const IDEMPOTENT_ID: usize = 96;

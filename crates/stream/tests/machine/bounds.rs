@@ -1,0 +1,55 @@
+//! What a shard refuses because of its slots and its memory.
+
+use rivermark_commands::{Query, Rejection};
+use rivermark_stream::SnapshotRestore;
+
+use super::*;
+
+const FULL: Outcome = Outcome::Rejected(Rejection::OutOfMemory);
+
+fn run(machine: &mut Machine, stamp: u64, command: Command) -> Outcome {
+    outcomes(apply(machine, stamp, &[command])).remove(0)
+}
+
+fn transaction(commands: [Command; 2]) -> Command {
+    Command::Transaction(Transaction { watches: Vec::new(), steps: commands.map(Step::Command).to_vec() })
+}
+
+#[test]
+fn keys_of_other_slots_are_refused_also_after_a_snapshot() {
+    let (mut machine, mut restore) = (Machine::new(Settings::default()), SnapshotRestore::new());
+    run(&mut machine, 1, Command::Bound(Bound::Slots(vec![(key("a").slot(), key("a").slot())])));
+    machine.snapshot().chunks().for_each(|chunk| restore.push(&chunk).unwrap());
+    let mut machine = restore.finish().unwrap();
+    let foreign = Outcome::Rejected(Rejection::ForeignSlot);
+    assert_eq!(run(&mut machine, 1, xadd("b")), foreign);
+    assert_eq!(run(&mut machine, 1, transaction([xadd("a"), xadd("b")])), foreign);
+    assert_eq!(machine.query(at(1), &Query::XLen(key("b"))), foreign);
+    assert_eq!(run(&mut machine, 1, xadd("a")), Outcome::EntryId(id(1)));
+}
+
+#[test]
+fn a_full_shard_delivers_and_deletes_and_has_room_at_once() {
+    let mut machine = Machine::new(Settings::default());
+    apply(&mut machine, 1, &[xgroup_create("a", GroupStart::Last), xadd("a")]);
+    let stored = machine.memory_bytes() as u64;
+    run(&mut machine, 1, Command::Bound(Bound::Bytes(Some(stored))));
+    assert_eq!(outcomes(apply(&mut machine, 2, &[xadd("a"), xadd("a")])), [Outcome::EntryId(id(2)), FULL]);
+    let delete = Command::Delete(vec![key("a")]);
+    assert_eq!(run(&mut machine, 2, transaction([delete.clone(), xadd("a")])), FULL);
+    assert!(matches!(run(&mut machine, 2, xreadgroup("a", 9)), Outcome::Streams(_)));
+    assert_eq!(
+        outcomes(apply(&mut machine, 3, &[delete, xadd("a")])),
+        [Outcome::Integer(1), Outcome::EntryId(id(3))]
+    );
+}
+
+#[test]
+fn a_hold_ends_by_itself() {
+    let mut machine = Machine::new(Settings::default());
+    run(&mut machine, 100, Command::Bound(Bound::HoldMs(50)));
+    assert_eq!(
+        [149, 150].map(|stamp| run(&mut machine, stamp, xadd("a"))),
+        [FULL, Outcome::EntryId(id(150))]
+    );
+}

@@ -1,0 +1,70 @@
+//! Work that would hold up a shard for long is recognised, spread over batches, or left to the host.
+
+use rivermark_commands::query::{Direction, XRange};
+use rivermark_commands::{Attempt, Query, StateMachine};
+use rivermark_types::limits::{EXPIRED_PER_BATCH_MAX, LIGHT_ANSWERS_BYTES_MAX, LIGHT_STEPS_MAX};
+
+use super::*;
+
+fn long_stream() -> Machine {
+    let mut machine = Machine::new(Settings::default());
+    apply(&mut machine, 1, &[xgroup_create("a", GroupStart::Last), xgroup_create("empty", GroupStart::Last)]);
+    apply(&mut machine, 1, &vec![xadd("a"); 3 * LIGHT_STEPS_MAX as usize]);
+    machine
+}
+
+#[test]
+fn a_heavy_batch_leaves_the_machine_alone_and_has_the_same_result_on_the_copy() {
+    let mut machine = long_stream();
+    let payload = |command| Batch { stamp: at(2), parts: vec![part(0, 0, 0, &[command])] }.encode();
+    for light in [xreadgroup("a", LIGHT_STEPS_MAX), xreadgroup("empty", u64::MAX)] {
+        assert!(matches!(machine.apply_or_fork(&payload(light)), Ok(Attempt::Applied(_))));
+    }
+    let (heavy, before) = (payload(xreadgroup("a", LIGHT_STEPS_MAX + 1)), machine.digest());
+    let Ok(Attempt::Heavy(mut copy)) = machine.apply_or_fork(&heavy) else { panic!("taken for light") };
+    let applied = copy.apply_payload(&heavy);
+    assert_eq!(machine.digest(), before);
+    assert!(machine.apply_payload(&heavy) == applied);
+    assert_eq!(machine.digest(), copy.image().digest());
+}
+
+#[test]
+fn a_read_weighs_what_it_returns_and_not_what_the_stream_holds() {
+    let machine = long_stream();
+    let is_heavy = |start, count| {
+        let range = XRange { key: key("a"), start, end: EntryId::MAX, count, direction: Direction::Forward };
+        machine.weigh(at(1), &Query::XRange(range)) > LIGHT_ANSWERS_BYTES_MAX
+    };
+    assert_eq!(
+        [is_heavy(id(0), None), is_heavy(id(0), Some(1000)), is_heavy(id(2), None)],
+        [true, false, false]
+    );
+}
+
+#[test]
+fn large_things_are_left_to_the_host_to_free() {
+    let (machine, delete) = (long_stream(), |name| Command::Delete(vec![key(name)]));
+    for (command, count) in [(delete("empty"), 0), (delete("a"), 1), (Command::FlushAll, 1)] {
+        let mut machine = machine.clone();
+        apply(&mut machine, 2, &[command]);
+        assert_eq!(machine.take_discarded().len(), count);
+    }
+}
+
+#[test]
+fn many_keys_expire_over_several_batches_and_no_command_sees_one() {
+    let mut machine = Machine::new(Settings::default());
+    let names = (0..2 * EXPIRED_PER_BATCH_MAX).map(|number| &*number.to_string().leak());
+    let commands: Vec<_> = names.flat_map(|name| [xadd(name), expire_in(name, 5)]).collect();
+    apply(&mut machine, 1, &commands);
+    apply(&mut machine, 1, &[xadd("last"), expire_in("last", 6)]);
+    let mut first_release = machine.clone();
+    apply(&mut first_release, 9, &[]);
+    assert_eq!(first_release.key_count(), 0);
+    apply(&mut machine, 1, &[Command::Bound(Bound::Bytes(Some(u64::MAX)))]);
+    assert_eq!(outcomes(apply(&mut machine, 9, &[Command::Persist(key("last"))])), [Outcome::Integer(0)]);
+    assert_eq!(machine.key_count(), EXPIRED_PER_BATCH_MAX);
+    assert_eq!(machine.query(at(9), &Query::KeyCount(None)), Outcome::Integer(0));
+    apply(&mut machine, 9, &[]);
+    assert_eq!((machine.key_count(), machine.memory_bytes()), (0, 0));
+}

@@ -1,0 +1,155 @@
+"""Measures how long others wait while one client does something heavy. Arguments choose scenes by name.
+
+The others are one client at each node. Each sends XADD and XLEN to every shard in turn, including that of the heavy client.
+"""
+
+import contextlib
+import multiprocessing
+import resource
+import sys
+import time
+from collections.abc import Iterator
+from multiprocessing.connection import Connection
+
+from local_cluster import PORTS, Client, Cluster, encode, running
+
+MILLION = 1_000_000
+VALUE = "x" * 30
+# Lets the snapshots end that filling has caused.
+SETTLE_SECONDS = 3
+
+
+def neighbour(port: int, parent: Connection) -> None:
+    client, longest = Client(port), 0.0
+    lines = [line for key in "abc" for line in (f"XADD {key} MAXLEN 10 * f v", f"XLEN {key}")]
+    parent.send("ready")
+    while not parent.poll(0.005):
+        for line in lines:
+            began = time.monotonic()
+            client.must(line)
+            longest = max(longest, time.monotonic() - began)
+    parent.send(longest)
+
+
+@contextlib.contextmanager
+def watched(cluster: Cluster, what: str) -> Iterator[None]:
+    pipes = []
+    for port in PORTS:
+        ours, theirs = multiprocessing.Pipe()
+        multiprocessing.Process(target=neighbour, args=(port, theirs), daemon=True).start()
+        theirs.close()
+        ours.recv()
+        pipes.append(ours)
+    cluster.reset_peaks()
+    terms, resident, began = cluster.terms(), cluster.resident_mib(), time.monotonic()
+    yield
+    took = time.monotonic() - began
+    time.sleep(0.5)
+    for pipe in pipes:
+        pipe.send("stop")
+    longest = max(pipe.recv() for pipe in pipes)
+    growth = max(peak - before for peak, before in zip(cluster.resident_mib("VmHWM"), resident, strict=True))
+    elections = cluster.terms() - terms
+    print(f"{what:50} {took:5.1f} s, longest wait {longest * 1000:4.0f} ms, +{growth} MiB, {elections} elections")
+
+
+def run_watched(cluster: Cluster, *lines: str) -> None:
+    time.sleep(SETTLE_SECONDS)
+    for line in lines:
+        with watched(cluster, line):
+            Client().must(line)
+
+
+def calm(cluster: Cluster) -> None:
+    with watched(cluster, "nothing"):
+        time.sleep(3)
+
+
+def commands(cluster: Cluster) -> None:
+    client = Client()
+    client.pour(encode(f"XADD big * f {VALUE}") * MILLION)
+    client.pour(f"XGROUP CREATE big g{group} 0" for group in range(10_000))
+    run_watched(cluster, "XREADGROUP GROUP g0 alice STREAMS big >")
+    assert client.must("XPENDING big g0").startswith(b"*4\r\n:1000000\r\n")
+    run_watched(
+        cluster,
+        "XREADGROUP GROUP g0 alice STREAMS big 0",
+        "XAUTOCLAIM big g0 bob 0 0 COUNT 1000000",
+        "XINFO STREAM big FULL COUNT 0",
+        "XTRIM big MAXLEN 0 DELREF",
+    )
+
+
+def removals(cluster: Cluster) -> None:
+    client = Client()
+    for _ in range(5):
+        client.pour(encode(f"XADD big * f {VALUE}") * MILLION)
+    run_watched(cluster, "DEL big")
+    client.pour(f"XADD s{key} * f v" for key in range(MILLION // 2))
+    run_watched(cluster, "FLUSHALL")
+
+
+def expiry(cluster: Cluster) -> None:
+    client, began = Client(), time.time()
+    client.pour(f"XADD s{key} * f v" for key in range(MILLION))
+    due = time.time() + 2 * (time.time() - began) + SETTLE_SECONDS
+    client.pour(f"PEXPIREAT s{key} {int(due * 1000) + key % 1000}" for key in range(MILLION))
+    time.sleep(due - time.time() - 0.5)
+    with watched(cluster, "a million keys expire in a second"):
+        time.sleep(6)
+    assert client.must("DBSIZE") == b":3\r\n"
+
+
+def memory(cluster: Cluster) -> None:
+    client, waits, resident = Client(), [], []
+    for port in PORTS:
+        Client(port).must("CONFIG SET maxmemory 100mb")
+    terms = cluster.terms()
+    entries = b"".join(encode(f"XADD s{at % 50} * f {'x' * 1000}") for at in range(1000))
+    for _ in range(20):
+        assert any(b"-OOM" in client.pour(entries) for _ in range(200))
+        resident.append(max(cluster.resident_mib()))
+        client.must("FLUSHALL")
+        began = time.monotonic()
+        assert any(b"-OOM" not in client.pour(f"XADD {key} * f v" for key in "abc") for _ in range(100_000))
+        waits.append(time.monotonic() - began)
+    print(f"maxmemory filled and flushed 20 times: writes are back within {max(waits) * 1000:.0f} ms, ", end="")
+    print(f"{cluster.terms() - terms} elections; resident MiB when full: {resident}")
+
+
+def silent(cluster: Cluster) -> None:
+    Client().pour(encode(f"XADD big * f {'x' * 1000}") * 24_000)
+    time.sleep(SETTLE_SECONDS)
+    with watched(cluster, "1,000 clients ask for 24 MB and read nothing"):
+        clients = [Client() for _ in range(1000)]
+        for client in clients:
+            client.send(encode("XRANGE big - +"))
+        time.sleep(8)
+        began = time.monotonic()
+        Client().must("XRANGE big - +")
+        print(f"a client that does read has its 24 MB after {time.monotonic() - began:.1f} s")
+
+
+def large(cluster: Cluster) -> None:
+    entries = encode(f"XADD big MAXLEN 10 * f {'x' * (1 << 20)}") * 100
+    with watched(cluster, "500 entries of 1 MiB in pipelines"):
+        for _ in range(5):
+            Client().pour(entries)
+
+
+def pipeline(cluster: Cluster) -> None:
+    entries = encode(f"XADD big MAXLEN ~ 1000 * f {VALUE}") * 10_000
+    with watched(cluster, "50 pipelines of 10,000 XADDs"):
+        for _ in range(50):
+            Client().pour(entries)
+
+
+if __name__ == "__main__":
+    files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+    scenes = {scene.__name__: scene for scene in (calm, commands, removals, expiry, memory, silent, large, pipeline)}
+    if set(sys.argv[1:]) - set(scenes):
+        sys.exit(f"The scenes are: {', '.join(scenes)}")
+    for name in sys.argv[1:] or scenes:
+        with running() as started:
+            scenes[name](started)
