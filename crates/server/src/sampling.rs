@@ -9,7 +9,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::latency::LatencyEvent;
 use crate::node::cluster_view::ClusterView;
-use crate::node::memory_limit::MemoryLimit;
 use crate::node::telemetry::Telemetry;
 use crate::rates::Totals;
 
@@ -18,7 +17,6 @@ const SAMPLED_EVERY: Duration = Duration::from_millis(100);
 pub struct Sampler {
     pub cluster: Arc<ClusterView>,
     pub telemetry: Arc<Telemetry>,
-    pub memory: Arc<MemoryLimit>,
 }
 
 impl Sampler {

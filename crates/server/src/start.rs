@@ -136,11 +136,14 @@ fn spawn_loops(node: &Node, services: &TaskTracker) {
         stopping.clone(),
     ));
     services.spawn(courier::run(Arc::clone(shards), stopping.clone()));
-    let sampler = Sampler {
-        cluster: Arc::clone(cluster),
-        telemetry: Arc::clone(telemetry),
-        memory: Arc::clone(memory),
-    };
+    let sampler = Sampler { cluster: Arc::clone(cluster), telemetry: Arc::clone(telemetry) };
+    services.spawn(Arc::clone(memory).run(
+        Arc::clone(cluster),
+        Arc::clone(shards),
+        Arc::clone(clients),
+        Arc::clone(telemetry),
+        stopping.clone(),
+    ));
     services.spawn(sampler.run(stopping.clone()));
     services.spawn(Arc::clone(&node.walks).run(stopping.clone()));
     services.spawn(Arc::clone(lookout).run(stopping.clone()));
