@@ -1,7 +1,7 @@
 # Three nodes that hold replicas, and a router that holds none. RESP on 6379, 6380, 6381 and (router) 6390.
 #
 #   cargo xtask image                                            builds the image `rivermark`
-#   docker-compose -f deploy/compose/docker-compose.yml up -d    a working cluster
+#   docker-compose -f deploy/compose/docker-compose.yml up -d    a working cluster, and its console on 8379
 #   … --profile observability up -d                              and Prometheus on 9090, Grafana on 3000
 #
 # Clients inside the network use node-1:6379, all others the published ports. See deploy/README.md.
@@ -92,7 +92,10 @@ services:
     image: prom/prometheus:v3.5.0
     profiles: [observability]
     restart: unless-stopped
-    volumes: ["./prometheus.yml:/etc/prometheus/prometheus.yml:ro", "prometheus:/prometheus"]
+    volumes:
+      - ./prometheus.yml:/etc/prometheus/prometheus.yml:ro
+      - ../prometheus/rivermark.rules.yml:/etc/prometheus/rivermark.rules.yml:ro
+      - prometheus:/prometheus
     ports: ["127.0.0.1:9090:9090"]
 
   grafana:

@@ -1,5 +1,7 @@
 //! The cluster of `deploy/compose`, as it runs for users who have nothing but a container engine.
 
+mod prometheus;
+
 use rivermark_tests::compose::SERVICES;
 use rivermark_tests::{Compose, Connection, Reply};
 

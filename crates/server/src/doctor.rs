@@ -5,7 +5,7 @@ use rivermark_raft::Comparison;
 use rivermark_types::LogIndex;
 use serde::{Deserialize, Serialize};
 
-use crate::gather::Survey;
+use crate::gather::Lookout;
 use crate::health::Finding;
 use crate::node::cluster_view::ClusterView;
 
@@ -41,11 +41,11 @@ pub struct ReplicaDigest {
     pub reason: String,
 }
 
-pub async fn examine(cluster: &ClusterView, survey: &Survey) -> DoctorReport {
+pub async fn examine(cluster: &ClusterView, lookout: &Lookout) -> DoctorReport {
     let topology = cluster.topology();
     let compared =
         join_all(topology.shards().keys().map(|shard| cluster.raft.compare_replicas(*shard))).await;
-    let status = survey.gather().await;
+    let status = lookout.gather().await;
     let open: Vec<_> = status.nodes.iter().filter(|node| node.open_to_all).map(|node| node.id).collect();
     let mut findings = status.findings;
     findings.extend(compared.iter().flat_map(of_comparison));

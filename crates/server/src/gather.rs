@@ -41,8 +41,6 @@ pub struct Lookout {
     routers: Routers,
 }
 
-pub type Survey = Lookout;
-
 impl Lookout {
     pub fn new(
         config: Arc<Config>,

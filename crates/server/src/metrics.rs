@@ -1,15 +1,20 @@
 //! The text of `/metrics`. `series` lists every series, and `exposition` writes the text.
 //!
-//! Commands never wait for this code. It reads plain atomics that are counted elsewhere.
+//! Commands never wait for this code. It reads counters and tables that are kept elsewhere.
 
+mod certificate;
 mod exposition;
 mod series;
+mod streams;
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 
-use self::exposition::Exposition;
+use rivermark_raft::RaftRole;
+use rivermark_raft_log::SyncTimes;
+use rivermark_types::{ShardId, UnixMillis};
+
+use self::exposition::{Exposition, timestamp};
 use crate::access::Reason;
 use crate::health::Health;
 use crate::health_watch::HealthHistory;
@@ -20,18 +25,34 @@ use crate::stats::Stats;
 use crate::status::{position, role_name};
 use crate::version::VERSION;
 
-const DURATION: &str = "rivermark_command_duration_seconds";
-/// The bounds of its buckets are these powers of two of a microsecond, from 128 µs to 8.4 s.
-const DURATION_EXPONENTS: Range<usize> = 7..24;
-
 pub fn render(node: &Node) -> String {
     let mut told = Exposition::default();
     process(node, &mut told);
     commands(&node.telemetry.stats, &mut told);
-    cluster(&node.cluster, &node.survey.health, &mut told);
+    cluster(&node.cluster, &node.lookout.health, &mut told);
     disk(&node.cluster, &mut told);
     path(node.shards.clients.counters(), &mut told);
+    resources(node, &mut told);
+    let led = node.cluster.raft.statuses().into_iter().filter(|replica| replica.role == RaftRole::Leader);
+    streams::add(&node.walks.tables(), &led.map(|replica| replica.shard).collect(), &node.config, &mut told);
     told.render()
+}
+
+/// What can run out.
+fn resources(node: &Node, told: &mut Exposition) {
+    let real = crate::process::real_memory().map(|memory| memory.limit_bytes);
+    if let Some(limit) =
+        real.into_iter().chain([node.config.maxmemory.get()]).filter(|limit| *limit > 0).min()
+    {
+        told.add("rivermark_memory_limit_bytes", &[], limit);
+    }
+    if let Ok(disk) = rustix::fs::statvfs(&node.config.data_dir) {
+        told.add("rivermark_data_dir_free_bytes", &[], disk.f_bavail.saturating_mul(disk.f_frsize));
+        told.add("rivermark_data_dir_size_bytes", &[], disk.f_blocks.saturating_mul(disk.f_frsize));
+    }
+    if let Some(expiry) = node.certificates.as_ref().and_then(|tls| certificate::expiry(&tls.own())) {
+        told.add("rivermark_tls_certificate_expiry_timestamp_seconds", &[], expiry);
+    }
 }
 
 fn process(node: &Node, told: &mut Exposition) {
@@ -58,15 +79,8 @@ fn commands(stats: &Stats, told: &mut Exposition) {
         told.add("rivermark_commands_total", &[command], stats.calls.get());
         told.add("rivermark_commands_failed_total", &[command], stats.failed.get());
         let Some(durations) = stats.durations() else { continue };
-        let bounds = durations.up_to_powers_of_two();
-        for (micros, calls) in &bounds[DURATION_EXPONENTS] {
-            let seconds = (*micros as f64 / 1e6).to_string();
-            told.add_part(DURATION, "_bucket", &[command, ("le", &seconds)], calls);
-        }
-        let calls = bounds.last().map_or(0, |(_, calls)| *calls);
-        told.add_part(DURATION, "_bucket", &[command, ("le", "+Inf")], calls);
-        told.add_part(DURATION, "_sum", &[command], stats.micros.load(Relaxed) as f64 / 1e6);
-        told.add_part(DURATION, "_count", &[command], calls);
+        let (within_us, sum_us) = (durations.up_to_powers_of_two(), stats.micros.load(Relaxed));
+        told.add_histogram("rivermark_command_duration_seconds", &[command], &within_us, sum_us);
     }
 }
 
@@ -75,6 +89,8 @@ fn cluster(view: &ClusterView, history: &HealthHistory, told: &mut Exposition) {
     let observation = view.observation();
     told.add("rivermark_topology_epoch", &[], topology.epoch());
     told.add("rivermark_peers_unreachable", &[], observation.unreachable.len());
+    let last_backup = timestamp(topology.last_backup().map(UnixMillis::get));
+    told.add("rivermark_backup_last_success_timestamp_seconds", &[], last_backup);
     health(history, told);
     for shard in topology.shards().values() {
         let known = observation.leader_of(shard).is_some();
@@ -136,6 +152,21 @@ fn disk(view: &ClusterView, told: &mut Exposition) {
         told.add("rivermark_damage_found_total", &[("file", what)], count.load(Relaxed));
     }
     told.add("rivermark_replicas_rebuilt_total", &[], found.rebuilt.load(Relaxed));
+    if let Some(syncs) = view.raft.sync_times() {
+        times("rivermark_log_sync_duration_seconds", &[], &syncs, told);
+    }
+    for replica in view.raft.replicas().iter().filter(|replica| replica.shard() != ShardId::METADATA) {
+        let shard = replica.shard().to_string();
+        times("rivermark_commit_duration_seconds", &[("shard", &shard)], &replica.commit_times(), told);
+    }
+}
+
+fn times(name: &str, labels: &[(&str, &str)], times: &SyncTimes, told: &mut Exposition) {
+    let within_us = times.buckets.iter().enumerate().scan(0, |seen, (exponent, count)| {
+        *seen += count;
+        Some((1 << exponent, *seen))
+    });
+    told.add_histogram(name, labels, &within_us.collect::<Vec<_>>(), times.total_us);
 }
 
 fn path(counters: &Counters, told: &mut Exposition) {
@@ -202,9 +233,31 @@ mod tests {
     }
 
     #[test]
+    fn a_sync_beyond_all_bounds_is_in_no_bounded_bucket() {
+        let (mut syncs, mut told) = (SyncTimes::default(), Exposition::default());
+        [127, 129, 60_000_000].into_iter().for_each(|us| syncs.record(Duration::from_micros(us)));
+        times("rivermark_log_sync_duration_seconds", &[], &syncs, &mut told);
+        let text = told.render().replace("rivermark_log_sync_duration_seconds_bucket", "").replace('"', "");
+        assert!(text.contains("{le=0.000128} 1\n{le=0.000256} 2\n"), "{text}");
+        assert!(text.contains("{le=4.194304} 2\n{le=+Inf} 3\n"), "{text}");
+    }
+
+    #[test]
+    fn alerts_and_the_board_use_only_series_that_exist() {
+        let rules = include_str!("../../../deploy/prometheus/rivermark.rules.yml");
+        let board = include_str!("../../../deploy/compose/grafana/dashboards/rivermark.json");
+        let words = [rules, board]
+            .into_iter()
+            .flat_map(|text| text.split(|c: char| !c.is_alphanumeric() && c != '_'));
+        for name in words.filter(|word| word.starts_with("rivermark_") || word.starts_with("redis_")) {
+            assert!(SERIES.iter().any(|series| series.name == name.trim_end_matches("_bucket")), "{name}");
+        }
+    }
+
+    #[test]
     fn every_series_is_documented_and_told() {
         let documentation = include_str!("../../../docs/metrics.md");
-        let source = include_str!("metrics.rs");
+        let source = concat!(include_str!("metrics.rs"), include_str!("metrics/streams.rs"));
         for Series { name, .. } in SERIES {
             assert!(documentation.contains(&format!("`{name}`")), "{name} is not in docs/metrics.md");
             assert!(source.contains(&format!("\"{name}\"")), "{name} is listed and never told");

@@ -43,7 +43,6 @@ pub struct Node {
     pub responder: Arc<Responder>,
     pub certificates: Option<Arc<Certificates>>,
     pub lookout: Arc<Lookout>,
-    pub survey: Arc<Lookout>,
 }
 
 impl Node {
@@ -77,7 +76,6 @@ impl Node {
             shards: Arc::new(Shards::new(shard_clients, host, cluster.watch_topology())),
             memory: Arc::new(MemoryLimit::new(Arc::clone(&config))),
             saves: Arc::new(Saves::new(unix_time().0)),
-            survey: Arc::clone(&lookout),
             access,
             telemetry,
             walks,

@@ -1,8 +1,13 @@
 //! The text format of Prometheus, which has all samples of a series together, below its kind and its meaning.
 
+use std::borrow::Cow;
 use std::fmt::{Display, Write};
+use std::ops::RangeInclusive;
 
 use super::series::SERIES;
+
+/// The bounds of all histograms are the powers of two in this range of microseconds, from 128 µs to 8.4 s.
+const BOUNDS_US: RangeInclusive<u64> = 1 << 7..=1 << 23;
 
 /// The samples of one scrape.
 pub struct Exposition {
@@ -23,11 +28,28 @@ impl Exposition {
         self.add_part(name, "", labels, value);
     }
 
-    /// Adds a sample of a histogram. `part` is `_bucket`, `_sum` or `_count`.
+    /// `within_us` says how many durations did not exceed each bound. Its last bound covers all of them.
     ///
     /// # Panics
     /// The series is not in [`SERIES`].
-    pub fn add_part(&mut self, name: &str, part: &str, labels: &[(&str, &str)], value: impl Display) {
+    pub fn add_histogram(
+        &mut self,
+        name: &str,
+        labels: &[(&str, &str)],
+        within_us: &[(u64, u64)],
+        sum_us: u64,
+    ) {
+        let Some(((_, all), bounded)) = within_us.split_last() else { return };
+        let shown = bounded.iter().filter(|(bound, _)| BOUNDS_US.contains(bound));
+        let buckets = shown.map(|(bound, count)| ((*bound as f64 / 1e6).to_string(), count));
+        for (bound, count) in buckets.chain([("+Inf".to_owned(), all)]) {
+            self.add_part(name, "_bucket", &[labels, &[("le", &bound)]].concat(), count);
+        }
+        self.add_part(name, "_sum", labels, sum_us as f64 / 1e6);
+        self.add_part(name, "_count", labels, all);
+    }
+
+    fn add_part(&mut self, name: &str, part: &str, labels: &[(&str, &str)], value: impl Display) {
         let position = SERIES.iter().position(|series| series.name == name).expect("each series is listed");
         let text = &mut self.samples[position];
         text.push_str(name);
@@ -52,8 +74,16 @@ impl Exposition {
     }
 }
 
-fn escaped(text: &str) -> String {
-    text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
+/// Prometheus has times in seconds, and zero for none.
+pub fn timestamp(unix_ms: Option<u64>) -> f64 {
+    unix_ms.unwrap_or(0) as f64 / 1000.0
+}
+
+fn escaped(text: &str) -> Cow<'_, str> {
+    if !text.contains(['\\', '"', '\n']) {
+        return text.into();
+    }
+    text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n").into()
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ const fn histogram(name: &'static str, help: &'static str) -> Series {
 }
 
 /// In the order of the text.
-pub const SERIES: [Series; 50] = [
+pub const SERIES: &[Series] = &[
     gauge("rivermark_build_info", "Always 1; the label tells the version."),
     gauge("rivermark_uptime_seconds", "Seconds since the process started."),
     gauge("rivermark_resident_memory_bytes", "Memory of the process, as the kernel counts it."),
@@ -91,4 +91,57 @@ pub const SERIES: [Series; 50] = [
         "Keys that leaders on this node looked up for reading commands, and did not find.",
     ),
     counter("rivermark_expired_keys_total", "Keys that expired at leaders on this node."),
+    gauge(
+        "rivermark_memory_limit_bytes",
+        "The least of maxmemory, the container's limit and the machine's memory.",
+    ),
+    gauge("rivermark_data_dir_free_bytes", "Free space on the file system of the data folder."),
+    gauge("rivermark_data_dir_size_bytes", "Size of the file system of the data folder."),
+    histogram("rivermark_log_sync_duration_seconds", "Time that each sync of the log took."),
+    histogram(
+        "rivermark_commit_duration_seconds",
+        "On leaders: time from the proposal of a batch until it is applied.",
+    ),
+    gauge(
+        "rivermark_backup_last_success_timestamp_seconds",
+        "When the latest backup of the cluster finished; 0 if none has.",
+    ),
+    gauge("rivermark_tls_certificate_expiry_timestamp_seconds", "When this node's certificate expires."),
+    gauge("rivermark_groups", "Consumer groups in each state."),
+    gauge("rivermark_undelivered_entries", "Entries that groups have not read yet."),
+    gauge("rivermark_pending_entries", "Entries that were delivered and not acked."),
+    gauge("rivermark_failed_entries", "Pending entries that were delivered 5 times or more, or given up."),
+    gauge(
+        "rivermark_oldest_undelivered_timestamp_seconds",
+        "When the oldest undelivered entry was added; 0 if there is none.",
+    ),
+    gauge(
+        "rivermark_oldest_pending_timestamp_seconds",
+        "When the longest idle pending entry was last delivered; 0 if there is none.",
+    ),
+    gauge("redis_stream_length", "Entries in the stream."),
+    gauge("redis_stream_groups", "Consumer groups of the stream."),
+    counter("redis_stream_entries_added_total", "Entries that were ever added to the stream."),
+    gauge("redis_stream_last_generated_id", "The milliseconds of the stream's last id."),
+    gauge("rivermark_stream_bytes", "Memory that the stream takes on each replica."),
+    gauge("redis_stream_group_lag", "Entries that the group has not read yet."),
+    gauge("redis_stream_group_messages_pending", "Entries that the group has read and not acked."),
+    gauge("redis_stream_group_consumers", "Consumers of the group."),
+    gauge("redis_stream_group_last_delivered_id", "The milliseconds of the last id that the group has read."),
+    gauge(
+        "rivermark_group_failed_entries",
+        "Pending entries of the group that were delivered 5 times or more, or given up.",
+    ),
+    gauge(
+        "rivermark_group_oldest_undelivered_timestamp_seconds",
+        "When the group's oldest undelivered entry was added; 0 if there is none.",
+    ),
+    gauge(
+        "rivermark_group_oldest_pending_timestamp_seconds",
+        "When the group's longest idle pending entry was last delivered; 0 if there is none.",
+    ),
+    gauge(
+        "rivermark_metrics_rows_left_out",
+        "Streams and groups that match metrics-streams, but exceed the limits.",
+    ),
 ];
