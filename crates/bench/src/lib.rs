@@ -4,6 +4,9 @@
 //! Measurements are interleaved (each round measures every target once) and compared as ratios of medians,
 //! because the machine's speed drifts. Nothing here asserts a time.
 
+// These macros panic at a closed pipe: use `rivermark_output`.
+#![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
+
 mod arguments;
 mod connection;
 mod group;

@@ -3,6 +3,7 @@
 use anyhow::Result;
 use comfy_table::{CellAlignment, Table};
 use hdrhistogram::Histogram;
+use rivermark_output::say;
 use serde::Serialize;
 
 use crate::arguments::{BenchArguments, Shape};
@@ -65,8 +66,8 @@ pub fn print_table(rows: &[Row], arguments: &BenchArguments) {
     for column in table.column_iter_mut().skip(2) {
         column.set_cell_alignment(CellAlignment::Right);
     }
-    println!("{table}");
-    println!(
+    say!("{table}");
+    say!(
         "{}; {} B values, {} streams, {} rounds of {} s",
         arguments.workload.meaning(),
         arguments.payload_bytes,
@@ -101,6 +102,6 @@ pub fn print_json(target: &str, shape: Shape, measurement: &Measurement) -> Resu
         p99_us: latency.value_at_quantile(0.99),
         max_us: latency.max(),
     };
-    println!("{}", serde_json::to_string(&line)?);
+    say!("{}", serde_json::to_string(&line)?);
     Ok(())
 }

@@ -1,9 +1,13 @@
 //! `rivermark cluster status`, `doctor` and `health`: ask a node over HTTP, and print the answer.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use comfy_table::{Table, presets};
+use rivermark_output::say;
+use rivermark_survey::words::{duration, utc};
+use rivermark_terminal::{Endpoint, NO_NODE, TlsFiles};
 use serde::de::DeserializeOwned;
 
 use crate::args::{HealthArguments, ReportFormat, StatusArguments};
@@ -31,8 +35,8 @@ pub async fn status(arguments: &StatusArguments) -> anyhow::Result<Health> {
         (status.health, status.findings) = judge(&status);
     }
     match arguments.format {
-        ReportFormat::Json => println!("{text}"),
-        ReportFormat::Table => println!("{}", tables(&status)),
+        ReportFormat::Json => say!("{text}"),
+        ReportFormat::Table => say!("{}", tables(&status)),
     }
     Ok(status.health)
 }
@@ -44,8 +48,8 @@ pub async fn status(arguments: &StatusArguments) -> anyhow::Result<Health> {
 pub async fn doctor(arguments: &StatusArguments) -> anyhow::Result<bool> {
     let (report, text): (DoctorReport, _) = ask(&arguments.address, "/v1/doctor", EXAMINATION_MAX).await?;
     match arguments.format {
-        ReportFormat::Json => println!("{text}"),
-        ReportFormat::Table => println!("{}", examination(&report)),
+        ReportFormat::Json => say!("{text}"),
+        ReportFormat::Table => say!("{}", examination(&report)),
     }
     Ok(report.is_sound)
 }
@@ -59,14 +63,28 @@ pub async fn ask<T: DeserializeOwned>(
     path: &str,
     deadline: Duration,
 ) -> anyhow::Result<(T, String)> {
-    let (code, body) = http_get(address, path, deadline)
-        .await
-        .context("no node answers there; --address takes a node's HTTP address, by default port 8379")?;
+    let (code, body) = http_get(address, path, deadline).await.context(NO_NODE)?;
     if !code.is_success() {
         bail!("{address} answered {code}: {}", String::from_utf8_lossy(&body));
     }
     let value = serde_json::from_slice(&body).context("reading the node's answer")?;
     Ok((value, String::from_utf8_lossy(&body).into_owned()))
+}
+
+/// Reads how to reach a node's HTTP port from its configuration.
+///
+/// # Errors
+/// The file is missing or invalid.
+pub fn endpoint(file: &Path) -> anyhow::Result<Endpoint> {
+    let config = Config::load(Some(file), &[])?;
+    if !config.uses_tls() {
+        return Ok(Endpoint { address: config.http_address.to_string(), tls: None });
+    }
+    // The certificate is made for the name that the node advertises.
+    let address = config.advertised().http_address;
+    let cacert = Some(config.tls_ca_cert_file).filter(|file| !file.as_os_str().is_empty());
+    let (cert, key) = (config.port == 0).then_some((config.tls_cert_file, config.tls_key_file)).unzip();
+    Ok(Endpoint { address, tls: Some(TlsFiles { cacert, cert, key }) })
 }
 
 fn examination(report: &DoctorReport) -> String {
@@ -105,12 +123,12 @@ pub async fn health(arguments: &HealthArguments) -> anyhow::Result<()> {
         }
         tokio::time::sleep(READY_POLL_INTERVAL).await;
     }
-    println!("ready");
+    say!("ready");
     Ok(())
 }
 
 async fn ask_whether_ready(address: &str) -> anyhow::Result<()> {
-    let (code, body) = http_get(address, "/readyz", ANSWER_MAX).await?;
+    let (code, body) = http_get(address, "/readyz", ANSWER_MAX).await.context(NO_NODE)?;
     if !code.is_success() {
         bail!("{address} is not ready: {}", String::from_utf8_lossy(&body).trim_end());
     }
@@ -133,6 +151,8 @@ fn tables(status: &ClusterStatus) -> String {
         let RouterStatus { id, version, resp_address, http_address } = router;
         format!("router {id} {version}: resp {resp_address}, http {http_address}")
     }));
+    let last_backup = status.last_backup_ms.map(|at| format!("{} UTC", utc(at)));
+    lines.push(format!("last backup: {}", last_backup.as_deref().unwrap_or("never")));
     lines.extend(status.findings.iter().map(told));
     lines.join("\n")
 }
@@ -143,12 +163,7 @@ fn told(finding: &Finding) -> String {
 
 /// Empty if the state has just begun, or was not watched.
 fn lasting(for_ms: u64) -> String {
-    match for_ms / 1000 {
-        0 => String::new(),
-        seconds @ ..120 => format!(", for {seconds} s"),
-        seconds @ ..7200 => format!(", for {} min", seconds / 60),
-        seconds => format!(", for {} h", seconds / 3600),
-    }
+    if for_ms < 1000 { String::new() } else { format!(", for {}", duration(for_ms)) }
 }
 
 fn nodes(status: &ClusterStatus) -> Table {

@@ -5,15 +5,18 @@ mod settings;
 
 use std::path::PathBuf;
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 use rivermark_bench::BenchArguments;
+use rivermark_terminal::Look;
+pub use rivermark_terminal::ReportFormat;
 
 use self::examples::{
     ADD_NODE_EXAMPLES, BENCH_EXAMPLES, COMPLETIONS_EXAMPLES, DEV_EXAMPLES, DOCTOR_EXAMPLES, EXAMPLES,
     HEALTH_EXAMPLES, MAN_PAGES_EXAMPLES, SECRET_EXAMPLES, SERVER_EXAMPLES, STATUS_EXAMPLES,
 };
 use self::settings::GivenSettings;
+use crate::logs;
 
 /// A clustered, replicated stream broker that speaks Redis Streams.
 #[derive(Debug, Parser)]
@@ -33,6 +36,9 @@ pub enum Action {
     /// Run one node
     #[command(after_help = SERVER_EXAMPLES)]
     Server(Box<ServerArguments>),
+    /// The commands that show streams and groups.
+    #[command(flatten)]
+    Look(Box<Look>),
     /// Measure XADD on one or more servers that speak RESP
     #[command(after_help = BENCH_EXAMPLES)]
     Bench(BenchArguments),
@@ -207,7 +213,7 @@ pub struct DevArguments {
     #[arg(long)]
     pub lease_reads: bool,
     /// Log level of the nodes (their logs are in DIR/node-N.log)
-    #[arg(long, default_value = "info")]
+    #[arg(long, default_value = "info", value_parser = |level: &str| logs::filter(level).map(|_| level.to_owned()))]
     pub log_level: String,
     /// What to print when all nodes are ready: a table and `ready`, or one line of JSON
     #[arg(long, value_enum, default_value = "table")]
@@ -243,15 +249,6 @@ pub struct HealthArguments {
     /// How long to wait until the node is ready
     #[arg(long, value_name = "SECONDS", default_value_t = 0)]
     pub wait_seconds: u64,
-}
-
-/// How a report is printed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum ReportFormat {
-    /// For people.
-    Table,
-    /// For programs.
-    Json,
 }
 
 /// `rivermark cluster status` and `rivermark doctor`.

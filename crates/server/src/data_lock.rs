@@ -7,7 +7,7 @@ use anyhow::{Context, bail};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
-const FILE: &str = "lock";
+pub const FILE: &str = "lock";
 
 /// Holds the folder until this is dropped. The kernel releases it when the process ends, for whatever reason.
 #[derive(Debug)]

@@ -28,7 +28,6 @@ pub mod gather;
 pub mod health;
 pub mod health_watch;
 pub mod http;
-pub mod http_get;
 pub mod judge;
 pub mod latency;
 pub mod logs;
@@ -66,3 +65,5 @@ pub mod survey;
 pub mod task;
 pub mod tls;
 pub mod version;
+
+pub use rivermark_terminal::http_get;

@@ -10,15 +10,23 @@ use crate::config::{Config, LogFormat};
 
 /// Installs the subscriber of the process. A second call changes nothing, so tests may start several nodes.
 pub fn install(config: &Config) {
-    let level = std::env::var("RUST_LOG").ok().filter(|level| !level.is_empty() && filter(level).is_ok());
-    let filter = filter(level.as_deref().unwrap_or(&config.log_level)).unwrap_or_default();
-    let layer = fmt::layer().with_writer(std::io::stderr);
+    let of_variable =
+        std::env::var("RUST_LOG").ok().filter(|level| !level.is_empty()).map(|level| filter(&level));
+    let filter = match &of_variable {
+        Some(Ok(filter)) => filter.clone(),
+        _ => filter(&config.log_level).unwrap_or_default(),
+    };
+    // The subscriber would report a closed stderr on stderr, and panic.
+    let layer = fmt::layer().with_writer(std::io::stderr).log_internal_errors(false);
     let layer = match config.log_format {
         LogFormat::Text => layer.with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr())).boxed(),
         LogFormat::Json => layer.json().flatten_event(true).boxed(),
     };
     if tracing_subscriber::registry().with(layer.with_filter(filter)).try_init().is_err() {
         tracing::debug!("a subscriber is installed already");
+    }
+    if let Some(Err(reason)) = of_variable {
+        tracing::warn!("RUST_LOG is ignored: {reason}");
     }
 }
 

@@ -6,6 +6,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use anyhow::Context;
+use rivermark_output::say;
 
 /// Prints a new secret, or writes it to a file. An existing file stays, because the nodes know its secret already.
 ///
@@ -13,15 +14,11 @@ use anyhow::Context;
 /// The file cannot be written.
 pub fn run(file: Option<&Path>) -> anyhow::Result<()> {
     let Some(path) = file else {
-        println!("{}", draw());
+        say!("{}", draw());
         return Ok(());
     };
     let is_new = make(path)?;
-    println!(
-        "{} {}",
-        path.display(),
-        if is_new { "holds a new secret" } else { "is there already, and stays" }
-    );
+    say!("{} {}", path.display(), if is_new { "holds a new secret" } else { "is there already, and stays" });
     Ok(())
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The program writes them itself, because `cargo install` installs no other files.
 
-use std::io::{self, Write};
+use std::io;
 use std::path::Path;
 
 use anyhow::Context;
@@ -13,12 +13,10 @@ use clap_mangen::roff::{Roff, roman};
 
 use crate::args::Arguments;
 
-/// # Errors
-/// The script cannot be printed.
-pub fn print_completions(shell: Shell) -> anyhow::Result<()> {
+pub fn print_completions(shell: Shell) {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Arguments::command(), "rivermark", &mut script);
-    io::stdout().write_all(&script).context("printing the completions")
+    rivermark_output::write(&script);
 }
 
 /// Writes a page for each command to a folder.

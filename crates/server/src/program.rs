@@ -3,10 +3,14 @@
 //! This is part of the library so that every future is polled here. An async function is compiled where it is
 //! polled, so a binary that polled them would compile most of this crate a second time.
 
+mod open_files;
+mod redis_folder;
+
 use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::Parser;
+use rivermark_output::remark;
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 
 use crate::args::{Action, Arguments, ClusterAction, ServerArguments};
@@ -16,10 +20,14 @@ use crate::health::Health;
 use crate::{admin, dev, logs, make_secret, manual, operate, start};
 
 pub fn run() -> ExitCode {
-    match perform(Arguments::parse().action) {
+    let performed = perform(Arguments::parse().action).and_then(|code| match rivermark_output::failure() {
+        Some(error) if code == ExitCode::SUCCESS => anyhow::bail!("the output could not be written: {error}"),
+        _ => Ok(code),
+    });
+    match performed {
         Ok(code) => code,
         Err(error) => {
-            eprintln!("rivermark: {error:#}");
+            remark!("rivermark: {error:#}");
             ExitCode::FAILURE
         }
     }
@@ -27,9 +35,13 @@ pub fn run() -> ExitCode {
 
 fn perform(action: Action) -> anyhow::Result<ExitCode> {
     match action {
-        // There is only one thread, because the kernel ties child processes to the thread that started them.
-        Action::Dev(arguments) => on_one_thread(dev::run(arguments))?,
+        Action::Dev(arguments) => {
+            redis_folder::refuse(&arguments.data_dir)?;
+            // There is only one thread, because the kernel ties child processes to the thread that started them.
+            on_one_thread(dev::run(arguments))?
+        }
         Action::Server(arguments) => serve(&arguments),
+        Action::Look(look) => Ok(rivermark_terminal::run(&look, admin::endpoint)),
         Action::Bench(arguments) => {
             // The load generator should take as little processor time as possible from the servers that it measures.
             runtime(1)?.block_on(rivermark_bench::run(&arguments))?;
@@ -61,7 +73,7 @@ fn perform(action: Action) -> anyhow::Result<ExitCode> {
             Ok(ExitCode::SUCCESS)
         }
         Action::Completions { shell } => {
-            manual::print_completions(shell)?;
+            manual::print_completions(shell);
             Ok(ExitCode::SUCCESS)
         }
         Action::ManPages { folder } => {
@@ -81,6 +93,8 @@ fn serve(arguments: &ServerArguments) -> anyhow::Result<ExitCode> {
     }
     let config = Config::load(arguments.config.as_deref(), &arguments.settings.0)?;
     logs::install(&config);
+    redis_folder::refuse(&config.data_dir)?;
+    open_files::make_room(&config)?;
     let data_dir = config.data_dir.clone();
     if arguments.await_disk_room && disk_room::is_missing(&data_dir) {
         tracing::error!(folder = %data_dir.display(), "the disk is full: the node waits for room");

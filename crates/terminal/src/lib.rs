@@ -1,1 +1,55 @@
-//! The commands that show streams and groups in a terminal.
+//! `rivermark top | streams | groups | peek`: they ask a node's JSON routes, and change nothing.
+
+// These macros panic at a closed pipe: use `rivermark_output`.
+#![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
+
+mod arguments;
+mod client;
+mod condition;
+pub mod http_get;
+mod lists;
+mod peek;
+mod repeat;
+mod table;
+mod top;
+
+use std::path::Path;
+use std::process::ExitCode;
+
+use rivermark_output::remark;
+
+pub use crate::arguments::{Look, ReportFormat, TlsFiles};
+use crate::client::{Client, Failure};
+pub use crate::client::{Endpoint, NO_NODE};
+use crate::repeat::Verdict;
+
+/// Runs a command. `configured` reads where a node listens from its configuration file.
+pub fn run(look: &Look, configured: fn(&Path) -> anyhow::Result<Endpoint>) -> ExitCode {
+    let verdict = perform(look, configured).unwrap_or_else(|error| {
+        remark!("rivermark: {error:#}");
+        if matches!(error.downcast_ref(), Some(Failure::Missing(_))) {
+            Verdict::Failed
+        } else {
+            Verdict::Unknown
+        }
+    });
+    ExitCode::from(verdict as u8)
+}
+
+fn perform(look: &Look, configured: fn(&Path) -> anyhow::Result<Endpoint>) -> anyhow::Result<Verdict> {
+    let source = look.source();
+    let endpoint = source.config.as_deref().map(configured).transpose()?;
+    let verdict = tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        let client = Client::log_in(source, endpoint).await?;
+        match look {
+            Look::Top(arguments) => top::run(&client, arguments).await,
+            Look::Streams(arguments) => lists::streams(&client, arguments).await,
+            Look::Groups(arguments) => lists::groups(&client, arguments).await,
+            Look::Peek(arguments) => peek::run(&client, arguments).await,
+        }
+    })?;
+    match rivermark_output::failure() {
+        Some(error) => anyhow::bail!("the output could not be written: {error}"),
+        None => Ok(verdict),
+    }
+}

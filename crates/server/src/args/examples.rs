@@ -5,7 +5,8 @@ Examples:
   rivermark dev                            three nodes on this machine; then: redis-cli XADD orders '*' item 1
   rivermark server                         one node alone, data in ./rivermark-data
   rivermark server --config node-1.toml    one node of a cluster
-  rivermark cluster status                 who leads, who lags";
+  rivermark cluster status                 who leads, who lags
+  rivermark top                            streams and their consumers, live";
 
 pub const DEV_EXAMPLES: &str = "\
 Examples:

@@ -3,8 +3,12 @@
 mod blocking;
 mod commands;
 mod connections;
+mod first_contact;
 mod lifecycle;
+mod metrics;
 mod process;
+mod shell;
+mod terminal;
 mod tls;
 mod tools;
 mod transactions;

@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
+use rivermark_tests::Connection;
 use rivermark_tests::ports::free_ports;
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -49,6 +50,21 @@ impl Server {
 
     pub fn connect(&self) -> Client {
         Client::new(TcpStream::connect(("127.0.0.1", self.port)).expect("the node listens"))
+    }
+
+    /// Runs inline commands, one on each line, which must all succeed.
+    pub fn perform(&self, lines: &str) {
+        let mut connection = Connection::open(self.port).expect("the node listens");
+        connection.send(format!("{}\n", lines.trim()).as_bytes()).expect("sent");
+        for line in lines.trim().lines() {
+            let reply = connection.reply().expect("an answer");
+            assert!(!reply.is_error(), "{line}: {reply:?}");
+        }
+    }
+
+    /// Points a subcommand at this node.
+    pub fn address_flag(&self) -> String {
+        format!("--address 127.0.0.1:{}", self.http)
     }
 
     /// Returns the status line and the body of an HTTP GET.

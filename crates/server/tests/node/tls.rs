@@ -17,6 +17,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 use crate::process::Server;
+use crate::shell::run;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -331,4 +332,22 @@ fn new_certificates_are_taken_up_without_a_restart() {
         assert!(began.elapsed() < PATIENCE, "the change went unnoticed");
         std::thread::sleep(Duration::from_millis(100));
     }
+}
+
+#[test]
+fn the_terminal_verifies_the_node_and_metrics_show_when_its_certificate_expires() {
+    let node = TlsServer::start(&["--port=0"]);
+    let (folder, http) = (node.folder.path().display(), node.server.http);
+    let streams = |flags: &str| run(&format!("cd {folder}; rivermark streams {flags}"));
+    let at = node.server.address_flag();
+    streams(&format!("{at} --cacert ca.crt --cert client.crt --key client.key")).printed();
+    streams(&format!("{at} --cacert ca.crt")).ends(2, "--cert");
+    streams(&format!("{at} --cacert client.crt")).ends(2, "TLS failed");
+    let files = "tls-cert-file = 'node.crt'\ntls-key-file = 'node.key'\ntls-ca-cert-file = 'ca.crt'";
+    let config = format!("port = 0\ntls-port = {}\nhttp-address = '127.0.0.1:{http}'\n{files}", node.port);
+    fs::write(node.path("node.toml"), config).expect("written");
+    streams("--config node.toml").printed();
+
+    let expiry = CertificateParams::default().not_after.unix_timestamp();
+    node.server.wait_for_metric(&format!("rivermark_tls_certificate_expiry_timestamp_seconds {expiry}"));
 }

@@ -36,7 +36,7 @@ fn info(connection: &mut redis::Connection, section: &str) -> HashMap<String, St
     fields(&get::<String>(connection, &format!("INFO {section}")), ':')
 }
 
-fn configured(lines: &str) -> (Server, tempfile::NamedTempFile) {
+pub fn configured(lines: &str) -> (Server, tempfile::NamedTempFile) {
     let file = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(file.path(), lines).expect("written");
     (Server::start_with(&[&format!("--config={}", file.path().display())]), file)

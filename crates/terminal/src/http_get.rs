@@ -1,17 +1,18 @@
-//! A single HTTP GET, for the status of nodes.
+//! A single HTTP GET to a node.
 
 use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Empty, Limited};
-use hyper::header::HOST;
+use hyper::header::{AUTHORIZATION, HOST};
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-const RESPONSE_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Enough for the longest list, and for the largest entry with every byte escaped.
+const RESPONSE_BYTES_MAX: usize = 512 * 1024 * 1024;
 
 /// `address` is `host:port`.
 ///
@@ -37,20 +38,30 @@ pub async fn get_over(
     address: &str,
     path: &str,
 ) -> anyhow::Result<(StatusCode, Bytes)> {
+    get_as(None, stream, address, path).await
+}
+
+pub(crate) async fn get_as(
+    authorization: Option<&str>,
+    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    address: &str,
+    path: &str,
+) -> anyhow::Result<(StatusCode, Bytes)> {
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let request = Request::get(path).header(HOST, address).body(Empty::<Bytes>::new())?;
+    let mut request = Request::get(path).header(HOST, address).body(Empty::<Bytes>::new())?;
+    if let Some(authorization) = authorization {
+        request.headers_mut().insert(AUTHORIZATION, authorization.parse()?);
+    }
     let exchange = async {
         let response = sender.send_request(request).await?;
         let status = response.status();
         let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
         Ok((status, body.map_err(|error| anyhow::anyhow!(error))?.to_bytes()))
     };
-    // The connection only makes progress while it is polled. The exchange ends first.
+    // The connection only makes progress while it is polled. If it ends in order, as after `Connection: close`, the
+    // answer is still to be collected.
     tokio::select! {
         answer = exchange => answer,
-        closed = connection => match closed {
-            Ok(()) => anyhow::bail!("closed before it answered"),
-            Err(error) => Err(error.into()),
-        },
+        Err(error) = connection => Err(error.into()),
     }
 }

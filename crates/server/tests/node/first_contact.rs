@@ -1,0 +1,84 @@
+//! The mistakes of a first start get a message with cause and cure.
+
+use std::path::Path;
+
+use rivermark_tests::Connection;
+use rivermark_tests::ports::free_ports;
+
+use crate::process::Server;
+use crate::shell::{Running, run};
+
+fn server_line(folder: &Path, [port, rpc, http]: [u16; 3]) -> String {
+    let folder = folder.display();
+    format!(
+        "rivermark server --data-dir {folder} --port {port} --rpc-address 127.0.0.1:{rpc} --http-address 127.0.0.1:{http}"
+    )
+}
+
+#[test]
+fn each_wrong_address_in_initial_nodes_is_explained() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let [port, rpc, http, mistyped, unused, other_port, other_rpc, other_http] = free_ports();
+    let stranger = Server::start();
+    let nodes = [mistyped, unused, stranger.port, other_rpc, other_rpc].into_iter().zip(1..).map(|(rpc, id)| {
+        format!("{{id={id},rpc-address=127.0.0.1:{rpc},resp-address=127.0.0.1:{port},http-address=127.0.0.1:{http}}}")
+    });
+    let nodes = nodes.collect::<Vec<_>>().join(",");
+    let start = |id: &str, ports| {
+        let server = server_line(&folder.path().join(id), ports);
+        Running::start(&format!("RIVERMARK_INITIAL_NODES='[{nodes}]' exec {server} --node-id {id} 2>&1"))
+    };
+    let (_other, mut node) = (start("5", [other_port, other_rpc, other_http]), start("1", [port, rpc, http]));
+    node.until(&format!("cannot reach node 4 at 127.0.0.1:{other_rpc}: node 5 answers there"));
+    let health = run(&format!("rivermark health --address 127.0.0.1:{http}"));
+    health.ends(1, &format!("That is this node, which listens on 127.0.0.1:{rpc}: correct its rpc-address"));
+    health.ends(1, &format!("node 2 at 127.0.0.1:{unused}: nothing listens there. Start that node"));
+    health.ends(
+        1,
+        &format!("node 3 at 127.0.0.1:{}: what listens there does not answer as a node", stranger.port),
+    );
+}
+
+#[test]
+fn the_folder_of_a_redis_is_left_alone_unless_a_node_already_lives_in_it() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (ports, dump) = (free_ports(), folder.path().join("dump.rdb"));
+    let server = server_line(folder.path(), ports);
+    std::fs::write(&dump, "REDIS0011").expect("written");
+    let dev = format!("rivermark dev --port {} --data-dir {}", ports[0], folder.path().display());
+    for line in [&server, &dev] {
+        run(&format!("timeout 20 {line}")).ends(1, "`rivermark import redis://");
+    }
+    assert_eq!(folder.path().read_dir().expect("readable").count(), 1);
+
+    std::fs::remove_file(&dump).expect("removed");
+    Running::start(&format!("exec {server} 2>&1")).until("listening");
+    std::fs::write(&dump, "REDIS0011").expect("written");
+    Running::start(&format!("exec {server} 2>&1")).until("listening");
+}
+
+#[test]
+fn clients_cannot_take_the_last_open_files() {
+    let (folder, ports) = (tempfile::tempdir().expect("a folder"), free_ports());
+    let server = server_line(folder.path(), ports);
+    run(&format!("ulimit -n 63; timeout 20 {server}"))
+        .ends(1, "at least 64: raise the limit with `ulimit -n 10256`");
+
+    let mut node = Running::start(&format!("ulimit -Sn 20; ulimit -Hn 64; exec {server} 2>&1"));
+    node.until("maxclients is 32 instead of 10000, because only 64 files may be open");
+    run(&format!("rivermark health --wait-seconds 60 --address 127.0.0.1:{}", ports[2])).printed();
+    let mut clients: Vec<Connection> =
+        (0..33).map(|_| Connection::open(ports[0]).expect("accepted")).collect();
+    assert!(clients[32].reply().expect("a refusal").is_error());
+    assert!(!clients[31].command(&["SAVE"]).expect("an answer").is_error());
+}
+
+#[test]
+fn an_unknown_log_level_is_answered_with_the_known_ones() {
+    let (folder, ports) = (tempfile::tempdir().expect("a folder"), free_ports());
+    let (server, levels) = (server_line(folder.path(), ports), "error, warn, info, debug or trace");
+    run(&format!("timeout 20 {server} --log-level notice")).ends(1, levels);
+    let dev = format!("rivermark dev --port {} --data-dir {}", ports[0], folder.path().display());
+    run(&format!("timeout 20 {dev} --log-level notice")).ends(2, levels);
+    Running::start(&format!("RUST_LOG=notice exec {server} 2>&1")).until(levels);
+}

@@ -1,0 +1,170 @@
+//! The conditions of `--fail-if`.
+
+use std::str::FromStr;
+use std::time::Duration;
+
+use rivermark_survey::{Column, GroupColumn, GroupRow, GroupState, ListRequest};
+
+const FORMS: &str =
+    "write a condition in quotes, such as 'wait>10m', 'backlog>1000', 'failed>0' or 'state=stopped,losing'";
+
+type Figure = fn(&GroupRow) -> Option<u64>;
+
+const FIGURES: [(GroupColumn, Figure); 5] = [
+    (GroupColumn::Wait, |row| row.wait_ms),
+    (GroupColumn::Backlog, |row| Some(row.backlog())),
+    (GroupColumn::Undelivered, |row| Some(row.undelivered)),
+    (GroupColumn::Pending, |row| Some(row.pending)),
+    (GroupColumn::Failed, |row| Some(row.failed)),
+];
+
+#[derive(Clone, Debug)]
+pub struct Condition {
+    pub(crate) typed: String,
+    test: Test,
+}
+
+#[derive(Clone, Debug)]
+enum Test {
+    AtLeast { column: GroupColumn, figure: Figure, bound: u64 },
+    InState(Vec<GroupState>),
+}
+
+impl Condition {
+    pub(crate) fn holds_for(&self, row: &GroupRow) -> bool {
+        match &self.test {
+            Test::AtLeast { figure, bound, .. } => figure(row).is_some_and(|figure| figure >= *bound),
+            Test::InState(states) => states.contains(&row.state),
+        }
+    }
+
+    /// Changes a request so that its answer begins with the groups for which the condition holds.
+    pub(crate) fn worst_first(&self, request: ListRequest<GroupColumn>) -> ListRequest<GroupColumn> {
+        match &self.test {
+            Test::AtLeast { column, .. } => ListRequest { sort: *column, reverse: false, ..request },
+            Test::InState(states) => ListRequest { states: states.clone(), ..request },
+        }
+    }
+}
+
+impl FromStr for Condition {
+    type Err = String;
+
+    fn from_str(typed: &str) -> Result<Self, String> {
+        let text = typed.split_whitespace().collect::<String>().to_lowercase();
+        let (name, rest) = split_after(&text, |c| c.is_ascii_alphabetic());
+        let (operator, value) = split_after(rest, |c| "<>=!".contains(c));
+        let test = match (FIGURES.into_iter().find(|(column, _)| column.name() == name), operator) {
+            (Some((column, figure)), ">" | ">=") => {
+                let bound = match column {
+                    GroupColumn::Wait => {
+                        u64::try_from(parse_duration(value)?.as_millis()).unwrap_or(u64::MAX)
+                    }
+                    _ => value
+                        .replace([',', '_'], "")
+                        .parse()
+                        .map_err(|_| format!("`{value}` is not a whole number"))?,
+                };
+                Test::AtLeast { column, figure, bound: bound.saturating_add(u64::from(operator == ">")) }
+            }
+            (None, "=" | "==" | "!=") if name == "state" => {
+                let named = value.split(',').map(parse_state).collect::<Result<Vec<_>, _>>()?;
+                let states =
+                    GroupState::ALL.into_iter().filter(|state| named.contains(state) != (operator == "!="));
+                Test::InState(states.collect())
+            }
+            _ => return Err(FORMS.to_owned()),
+        };
+        Ok(Self { typed: typed.to_owned(), test })
+    }
+}
+
+fn parse_state(word: &str) -> Result<GroupState, String> {
+    let state = GroupState::ALL.into_iter().find(|state| state.name() == word);
+    state.ok_or_else(|| {
+        format!("unknown state `{word}`: use {}", GroupState::ALL.map(GroupState::name).join(", "))
+    })
+}
+
+/// Reads `90`, `1.5s` or `1h30m`. A number alone stands for seconds.
+pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
+    let invalid = || format!("`{text}` is not a duration such as 30s, 10m, 1h30m or 2d");
+    let (mut rest, mut seconds) = (text, 0.0);
+    loop {
+        let (number, after) = split_after(rest, |c| c.is_ascii_digit() || c == '.');
+        let (unit, after) = split_after(after, |c| c.is_ascii_alphabetic());
+        let unit_seconds = match unit {
+            "" if number == text => 1.0,
+            "ms" => 0.001,
+            "s" | "sec" | "second" | "seconds" => 1.0,
+            "m" | "min" | "minute" | "minutes" => 60.0,
+            "h" | "hour" | "hours" => 3600.0,
+            "d" | "day" | "days" => 86_400.0,
+            _ => return Err(invalid()),
+        };
+        seconds += number.parse::<f64>().map_err(|_| invalid())? * unit_seconds;
+        if after.is_empty() {
+            return Duration::try_from_secs_f64(seconds).map_err(|_| invalid());
+        }
+        rest = after;
+    }
+}
+
+fn split_after(text: &str, belongs: impl Fn(char) -> bool) -> (&str, &str) {
+    text.split_at(text.find(|c| !belongs(c)).unwrap_or(text.len()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn conditions_hold_exactly_from_their_bound() {
+        let state = GroupState::Stopped;
+        let row = GroupRow {
+            wait_ms: Some(5_400_000),
+            undelivered: 1000,
+            pending: 1,
+            state,
+            ..GroupRow::default()
+        };
+        for (holds, does_not) in [
+            ("wait>=1h30m", "wait>1h30m"),
+            ("Wait > 89 min", "wait>1.5h"),
+            ("wait>5399", "wait>1d"),
+            ("backlog>1,000", "undelivered>1000"),
+            ("pending>0", "failed>0"),
+            ("state=losing, stopped", "state==ok"),
+            ("state!=ok", "state!=ok,stopped"),
+        ] {
+            let judge = |text: &str| text.parse::<Condition>().expect(text).holds_for(&row);
+            assert!(judge(holds) && !judge(does_not), "{holds}, {does_not}");
+        }
+    }
+
+    #[test]
+    fn damaged_conditions_do_not_panic() {
+        let valid =
+            proptest::string::bytes_regex("wait>[0-9]{1,20}(h|m|ms)|failed>=[0-9]{1,20}|state!=ok,losing");
+        rivermark_fuzz::decoder("corpus/condition", valid.unwrap(), |bytes| {
+            drop(String::from_utf8_lossy(bytes).parse::<Condition>());
+        });
+    }
+
+    #[test]
+    fn mistakes_are_refused_with_a_cure() {
+        for (text, cure) in [
+            // A shell leaves this of wait>10m without quotes.
+            ("wait", "in quotes"),
+            ("lag>5", "'backlog>1000'"),
+            ("wait>", "30s"),
+            ("wait>1h30", "1h30m"),
+            ("wait>99999999999999999999999d", "30s"),
+            ("failed>-1", "whole number"),
+            ("state=dead", "losing, stopped"),
+        ] {
+            let error = text.parse::<Condition>().expect_err(text);
+            assert!(error.contains(cure), "{text}: {error}");
+        }
+    }
+}

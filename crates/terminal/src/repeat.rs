@@ -1,0 +1,54 @@
+//! Runs a command once, or again and again for `--watch` and `--follow`.
+
+use std::time::Duration;
+
+use rivermark_output::{is_closed, remark};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+
+use crate::client::Failure;
+
+/// The exit code of a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Done = 0,
+    /// A condition of `--fail-if` holds, or there is no such stream.
+    Failed = 1,
+    Unknown = 2,
+}
+
+/// With an interval, goes on until a round fails or nobody reads the output. Once a node has answered, it may be away for
+/// any time.
+pub(crate) async fn repeat(
+    interval: Option<Duration>,
+    mut round: impl AsyncFnMut() -> anyhow::Result<Verdict>,
+) -> anyhow::Result<Verdict> {
+    let mut verdict = round().await?;
+    let Some(interval) = interval else { return Ok(verdict) };
+    let mut is_away = false;
+    while verdict != Verdict::Failed {
+        if is_closed() || tokio::time::timeout(interval, reader_gone()).await.is_ok() {
+            return Ok(Verdict::Done);
+        }
+        match round().await {
+            Ok(latest) => (verdict, is_away) = (latest, false),
+            Err(error) if matches!(error.downcast_ref(), Some(Failure::Unavailable(_))) => {
+                if !std::mem::replace(&mut is_away, true) {
+                    remark!("rivermark: {error:#}; trying again");
+                }
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(verdict)
+}
+
+/// Without this, `peek --follow | head` would last until the next entry arrives.
+#[expect(deprecated, reason = "it is unsound only for descriptors that get closed, and stdout stays open")]
+async fn reader_gone() {
+    match AsyncFd::with_interest(std::io::stdout(), Interest::ERROR) {
+        Ok(stdout) => drop(stdout.ready(Interest::ERROR).await),
+        // Files cannot be polled, and have no reader to lose.
+        Err(_) => std::future::pending().await,
+    }
+}
