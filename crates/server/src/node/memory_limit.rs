@@ -50,9 +50,14 @@ impl MemoryLimit {
         self.stored.load(Ordering::Relaxed)
     }
 
+    /// Whether the machine or container is short of memory.
+    pub fn is_short(&self) -> bool {
+        self.is_short.load(Ordering::Relaxed)
+    }
+
     /// Whether commands that need memory are refused, as of the last count.
     pub fn is_exceeded(&self) -> bool {
-        self.is_short.load(Ordering::Relaxed) || self.is_above_max(self.stored_bytes())
+        self.is_short() || self.is_above_max(self.stored_bytes())
     }
 
     /// Counts again before it says yes, so that deleting makes room at once.
