@@ -83,6 +83,9 @@ pub fn run(arguments: &TestArguments) -> Result<()> {
     if arguments.wants("python") {
         lint_python(&root, &plan);
     }
+    if arguments.wants("alerts") {
+        check_alerts(&root, &plan);
+    }
     let builds = builds(arguments, &root);
     if !builds.is_empty() {
         println!("\n=== build");
@@ -152,6 +155,20 @@ fn lint_python(root: &Path, plan: &Plan) {
             }
         }
         Err(reason) => plan.skip("python lint", reason),
+    }
+}
+
+fn check_alerts(root: &Path, plan: &Plan) {
+    // From Debian 13 on, promtool is a package of its own.
+    let promtool = ensure_debian_program("promtool", "prometheus");
+    if let Err(reason) = promtool.or_else(|_| ensure_debian_program("promtool", "promtool")) {
+        plan.skip("alerts", reason);
+        return;
+    }
+    for (action, file) in [("check", "rivermark.rules.yml"), ("test", "rivermark.rules.test.yml")] {
+        let mut command = Command::new("promtool");
+        command.args([action, "rules", file]).current_dir(root.join("deploy/prometheus"));
+        plan.run(&format!("alerts {action}"), &mut command);
     }
 }
 
@@ -307,6 +324,9 @@ fn run_packages(arguments: &TestArguments, found: &Built, plan: &Plan) {
     {
         let mut command = run_tests(program);
         command.arg("--test-threads=1").env("RIVERMARK_IMAGE", TEST_IMAGE);
+        if let Err(reason) = ensure_debian_program("prometheus", "prometheus") {
+            leave_out("prometheus::", reason, &mut command, plan);
+        }
         plan.run("compose", &mut command);
     }
 }

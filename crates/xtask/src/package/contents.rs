@@ -7,9 +7,10 @@ use std::process::Command;
 use anyhow::Result;
 
 use super::{output_of, run_tool};
+use crate::workspace::root;
 
-/// Writes the program, its manual pages and its shell completions below a prefix. Distributions differ in
-/// where zsh looks for completions.
+/// Writes the program, its manual pages, shell completions, alert rules and dashboard below a prefix.
+/// Distributions differ in where zsh looks for completions.
 pub fn lay_out(program: &Path, prefix: &Path, zsh_folder: &str) -> Result<()> {
     place(&std::fs::read(program)?, &prefix.join("bin/rivermark"), 0o755)?;
     let manual = prefix.join("share/man/man1");
@@ -22,6 +23,12 @@ pub fn lay_out(program: &Path, prefix: &Path, zsh_folder: &str) -> Result<()> {
     ] {
         let script = output_of(Command::new(program).args(["completions", shell]))?;
         place(script.as_bytes(), &prefix.join(path), 0o644)?;
+    }
+    for (source, name) in [
+        ("deploy/prometheus/rivermark.rules.yml", "rivermark.rules.yml"),
+        ("deploy/compose/grafana/dashboards/rivermark.json", "dashboard.json"),
+    ] {
+        place(&std::fs::read(root().join(source))?, &prefix.join("share/rivermark").join(name), 0o644)?;
     }
     Ok(())
 }
