@@ -25,15 +25,16 @@ pub(crate) async fn run(client: &Client, arguments: &PeekArguments) -> anyhow::R
     let next = Some(arguments.from.unwrap_or_default());
     let mut peek = Peek { client, arguments, next, now: 0, is_stale: false, follows: interval.is_some() };
     // Of pending entries, the oldest are those that need attention.
-    if arguments.from.is_none() && arguments.group.is_none() {
-        peek.print_newest().await?;
-    } else if !peek.follows {
-        peek.print_next(arguments.limit).await?;
-    }
-    if !peek.follows {
-        return Ok(Verdict::Done);
-    }
-    repeat(interval, async || peek.print_next(usize::MAX).await.map(|()| Verdict::Done)).await
+    let mut begins_at_end = arguments.from.is_none() && arguments.group.is_none();
+    repeat(interval, async || {
+        if std::mem::take(&mut begins_at_end) {
+            peek.print_newest().await?;
+        } else {
+            peek.print_next(if peek.follows { usize::MAX } else { arguments.limit }).await?;
+        }
+        Ok(Verdict::Done)
+    })
+    .await
 }
 
 struct Peek<'a> {
