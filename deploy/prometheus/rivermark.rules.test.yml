@@ -219,6 +219,22 @@ tests:
 
   - interval: 1m
     input_series:
+      - { series: 'rivermark_stored_bytes{instance="a"}', values: 86x20 }
+      - { series: 'rivermark_stored_bytes{instance="b"}', values: 86x20 }
+      - { series: 'rivermark_maxmemory_bytes{instance="a"}', values: 100x20 }
+      - { series: 'rivermark_maxmemory_bytes{instance="b"}', values: 0x20 }
+    alert_rule_test:
+      - { alertname: RivermarkMemoryShort, eval_time: 9m, exp_alerts: [] }
+      - alertname: RivermarkMemoryShort
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: "a" }
+            exp_annotations:
+              summary: "a uses more than 85% of its memory"
+              description: "Streams live in memory. Trim the largest (`rivermark streams --sort bytes`) before writes are refused with OOM."
+
+  - interval: 1m
+    input_series:
       - { series: 'rivermark_log_sync_duration_seconds_bucket{instance="a", le="0.262144"}', values: 0+950x20 }
       - { series: 'rivermark_log_sync_duration_seconds_bucket{instance="a", le="1.048576"}', values: 0+1000x20 }
       - { series: 'rivermark_log_sync_duration_seconds_bucket{instance="a", le="+Inf"}', values: 0+1000x20 }

@@ -112,7 +112,7 @@ groups:
           description: "The node stops at 128 MiB. Make room, and it resumes by itself."
 
       - alert: RivermarkMemoryShort
-        expr: rivermark_resident_memory_bytes > 0.85 * rivermark_memory_limit_bytes
+        expr: rivermark_resident_memory_bytes > 0.85 * rivermark_memory_limit_bytes or rivermark_stored_bytes > 0.85 * (rivermark_maxmemory_bytes > 0)
         for: 10m
         labels: { severity: critical }
         annotations:

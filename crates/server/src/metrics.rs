@@ -33,19 +33,28 @@ pub fn render(node: &Node) -> String {
     disk(&node.cluster, &mut told);
     path(node.shards.clients.counters(), &mut told);
     resources(node, &mut told);
+    redeliveries(node, &mut told);
     let led = node.cluster.raft.statuses().into_iter().filter(|replica| replica.role == RaftRole::Leader);
     streams::add(&node.walks.tables(), &led.map(|replica| replica.shard).collect(), &node.config, &mut told);
     told.render()
 }
 
+/// Every shard has a sample from the start, so that `increase` sees its first redelivery.
+fn redeliveries(node: &Node, told: &mut Exposition) {
+    let counts = node.shards.clients.counters().redeliveries.lock().clone();
+    for shard in node.cluster.topology().stream_shards() {
+        let count = counts.get(&shard.id).unwrap_or(&0);
+        told.add("rivermark_redeliveries_total", &[("shard", &shard.id.to_string())], count);
+    }
+}
+
 /// What can run out.
 fn resources(node: &Node, told: &mut Exposition) {
-    let real = crate::process::real_memory().map(|memory| memory.limit_bytes);
-    if let Some(limit) =
-        real.into_iter().chain([node.config.maxmemory.get()]).filter(|limit| *limit > 0).min()
-    {
-        told.add("rivermark_memory_limit_bytes", &[], limit);
+    if let Some(memory) = crate::process::real_memory() {
+        told.add("rivermark_memory_limit_bytes", &[], memory.limit_bytes);
     }
+    told.add("rivermark_stored_bytes", &[], node.memory.stored_bytes());
+    told.add("rivermark_maxmemory_bytes", &[], node.config.maxmemory.get());
     if let Ok(disk) = rustix::fs::statvfs(&node.config.data_dir) {
         told.add("rivermark_data_dir_free_bytes", &[], disk.f_bavail.saturating_mul(disk.f_frsize));
         told.add("rivermark_data_dir_size_bytes", &[], disk.f_blocks.saturating_mul(disk.f_frsize));

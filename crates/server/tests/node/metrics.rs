@@ -22,7 +22,8 @@ fn by_default_groups_are_summed_up_without_names() {
         r#"rivermark_oldest_undelivered_timestamp_seconds{shard="1"} 4000000002.5"#,
         r#"rivermark_groups{shard="1",state="ok"} 1"#,
         r#"rivermark_groups{shard="1",state="losing"} 0"#,
-        "rivermark_memory_limit_bytes 500000000",
+        r#"rivermark_redeliveries_total{shard="1"} 1"#,
+        "rivermark_maxmemory_bytes 500000000",
         "rivermark_backup_last_success_timestamp_seconds 0",
     ] {
         server.wait_for_metric(line);
@@ -33,6 +34,7 @@ fn by_default_groups_are_summed_up_without_names() {
         let line = metrics.lines().find(|line| line.starts_with(name));
         line.and_then(|line| line.rsplit(' ').next()?.parse().ok()).expect(name)
     };
+    assert!(value("rivermark_memory_limit_bytes") > value("rivermark_resident_memory_bytes"));
     assert!(value("rivermark_log_sync_duration_seconds_count") >= 1.0);
     assert!(value("rivermark_commit_duration_seconds_sum") > 0.0);
     assert!((1.0..value("rivermark_data_dir_size_bytes")).contains(&value("rivermark_data_dir_free_bytes")));
