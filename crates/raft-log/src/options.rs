@@ -50,7 +50,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             segment_bytes: 64 * MIB,
-            spare_segments_max: 32,
+            spare_segments_max: 4,
             cache_bytes: 32 * MIB,
             writer: WriterMode::Thread,
             preparation: SegmentPreparation::Background,

@@ -80,7 +80,7 @@ impl Platform {
             clock: Arc::new(SystemClock),
             dialer: dialer(certificates.filter(|_| config.tls_cluster), secret.as_ref()),
             secret,
-            log: rivermark_raft_log::Options::default(),
+            log: log_options(config),
             snapshot_log_bytes: config.snapshot_log_mib * MIB,
             scrub: Scrub {
                 bytes_per_second: config.scrub_mib_per_second.saturating_mul(MIB),
@@ -89,6 +89,15 @@ impl Platform {
             compare_every: COMPARE_EVERY,
             cache: open_cache(config),
         }
+    }
+}
+
+fn log_options(config: &Config) -> rivermark_raft_log::Options {
+    let options = rivermark_raft_log::Options::default();
+    let spares = config.log_spare_mib.saturating_mul(MIB) / options.segment_bytes;
+    rivermark_raft_log::Options {
+        spare_segments_max: usize::try_from(spares).unwrap_or(usize::MAX),
+        ..options
     }
 }
 
@@ -117,5 +126,17 @@ fn open_cache(config: &Config) -> Option<Arc<Cache>> {
             tracing::warn!(%error, "starting without the cache");
             None
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spare_log_files_stay_within_their_setting() {
+        let spares =
+            |log_spare_mib| log_options(&Config { log_spare_mib, ..Config::default() }).spare_segments_max;
+        assert_eq!([0, 63, 64, Config::default().log_spare_mib].map(spares), [0, 0, 1, 4]);
     }
 }

@@ -132,6 +132,8 @@ settings! {
     ["The disk"]
     /// A shard takes a snapshot and purges its log once the log has grown by this many MiB.
     "snapshot-log-mib" snapshot_log_mib: u64 = 64, min(1);
+    /// The most MiB of purged log files that are kept for reuse, which is faster than creating new ones.
+    "log-spare-mib" log_spare_mib: u64 = 256;
     /// How fast the log and snapshots are checked for damage, in MiB per second; 0: no checks.
     /// Damaged data is rebuilt from the other nodes. Every start checks the data as well.
     "scrub-mib-per-second" scrub_mib_per_second: u64 = 16;
