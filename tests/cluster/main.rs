@@ -15,6 +15,7 @@ mod recovery;
 mod released;
 mod secret;
 mod shutdown;
+mod slow_leader;
 mod tls;
 mod told;
 mod users;

@@ -1,7 +1,7 @@
 //! The log's counters, as plain structs; the caller turns them into metrics.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rivermark_types::ShardId;
 
@@ -44,6 +44,8 @@ pub struct Counters {
     /// Frames that hold a log entry.
     pub entries: u64,
     pub sync_times: SyncTimes,
+    /// When the group commit that is under way began.
+    pub(crate) busy_since: Option<Instant>,
     /// Entries read from memory.
     pub cache_hits: u64,
     /// Entries read from disk.

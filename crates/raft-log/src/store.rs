@@ -121,6 +121,11 @@ impl RaftLog {
         }
     }
 
+    /// How long the group commit that is under way has lasted. Unlike the times of syncs, this shows a disk that hangs.
+    pub fn busy_for(&self) -> Duration {
+        self.handle.shared.counters.lock().busy_since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
     /// The longest sync since the last call; zero if there was none.
     pub fn take_longest_sync(&self) -> Duration {
         let mut counters = self.handle.shared.counters.lock();

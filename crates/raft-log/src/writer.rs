@@ -307,6 +307,7 @@ impl Writer {
                 Piece::Shared(bytes) => IoSlice::new(bytes),
             })
             .collect();
+        self.shared.counters.lock().busy_since = Some(Instant::now());
         let written = self.active.file.write_all_vectored_at(&mut slices, self.offset);
         drop(slices);
         written.map_err(StorageError::at("write", path))?;
@@ -335,6 +336,7 @@ impl Writer {
         counters.records += self.group.records;
         counters.entries += self.group.effects.iter().filter(is_entry).count() as u64;
         counters.sync_times.record(sync_time);
+        counters.busy_since = None;
     }
 
     /// Makes the places of the group's entries readable, updates the retention, and evicts from the cache.

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use rivermark_cluster::{NodeState, Topology};
 use rivermark_raft::{ReplicaError, ReplicaStatus};
 use rivermark_types::{NodeId, ShardId, UnixMillis};
@@ -19,12 +20,14 @@ use crate::config::{Config, Role};
 use crate::events::Events;
 use crate::health::Health;
 use crate::health_watch::{HealthHistory, LOOKED_EVERY};
+use crate::judge::strain;
 use crate::node::cluster_view::ClusterView;
 use crate::routers::Routers;
 use crate::status::{
     ClusterStatus, NodeSelf, NodeStatus, ReplicaLine, RouterStatus, ShardStatus, position, role_name,
 };
 use crate::version::VERSION;
+use crate::vitals::Vitals;
 
 const GATHER_MAX: Duration = Duration::from_secs(1);
 
@@ -37,6 +40,8 @@ pub struct Lookout {
     /// The state of the cluster at each look.
     pub health: HealthHistory,
     pub events: Events,
+    /// The latest of this node.
+    pub vitals: Mutex<Vitals>,
     /// The routers that ask this node.
     routers: Routers,
 }
@@ -49,7 +54,16 @@ impl Lookout {
         started: Instant,
     ) -> Self {
         let (health, routers) = (HealthHistory::default(), Routers::default());
-        Self { config, cluster, clients, started, health, events: Events::default(), routers }
+        Self {
+            config,
+            cluster,
+            clients,
+            started,
+            health,
+            events: Events::default(),
+            vitals: Mutex::default(),
+            routers,
+        }
     }
 
     /// Looks at the cluster now and then, until the node stops.
@@ -61,7 +75,11 @@ impl Lookout {
                 _ = looks.tick() => {}
                 () = stopping.cancelled() => return,
             }
-            self.gather().await;
+            if let Some(reason) = strain(&self.gather().await, self.cluster.id().get()).first()
+                && self.cluster.raft.stand_back()
+            {
+                tracing::warn!("{}, so it leaves leading to other nodes if they can", reason.what);
+            }
         }
     }
 
@@ -80,7 +98,7 @@ impl Lookout {
     }
 
     fn local(&self) -> StatusResponse {
-        let raft = &self.cluster.raft;
+        let (raft, vitals) = (&self.cluster.raft, *self.vitals.lock());
         StatusResponse {
             node: raft.node_id().get(),
             version: VERSION.to_owned(),
@@ -91,6 +109,7 @@ impl Lookout {
             clock_ahead_ms: raft.clock_ahead_ms(),
             detours: raft.detours().into_iter().map(NodeId::get).collect(),
             routers: self.routers.heard(),
+            vitals: Some(vitals.into()),
             open_to_all: self.config.is_open_to_all(),
             replicas_rebuilt: raft.scrub_counters().rebuilt.load(Relaxed),
         }
@@ -186,6 +205,7 @@ fn assemble(topology: &Topology, answers: &BTreeMap<NodeId, Option<StatusRespons
                 is_draining: node.state == NodeState::Draining,
                 clock_ahead_ms: answer.map_or(0, |answer| answer.clock_ahead_ms),
                 detours: answer.map_or_else(Vec::new, |answer| answer.detours.clone()),
+                vitals: answer.and_then(|answer| answer.vitals).map(Vitals::from),
                 open_to_all: answer.is_some_and(|answer| answer.open_to_all),
             }
         })

@@ -9,6 +9,7 @@ use crate::status::{ClusterStatus, NodeStatus, ReplicaLine, ShardStatus};
 
 pub fn judge(status: &ClusterStatus) -> (Health, Vec<Finding>) {
     let mut findings: Vec<Finding> = status.nodes.iter().flat_map(of_node).collect();
+    findings.extend(status.nodes.iter().flat_map(|node| strain(status, node.id)));
     let versions: BTreeSet<&String> =
         status.nodes.iter().filter(|node| node.reachable).map(|node| &node.version).collect();
     if versions.len() > 1 {
@@ -23,6 +24,14 @@ pub fn judge(status: &ClusterStatus) -> (Health, Vec<Finding>) {
         () => Health::Degraded,
     };
     (health, findings)
+}
+
+/// The reasons why a node should leave leading to the others.
+pub fn strain(status: &ClusterStatus, id: u64) -> Vec<Finding> {
+    let own = status.nodes.iter().find(|node| node.id == id).and_then(|node| node.vitals);
+    let others: Vec<_> =
+        status.nodes.iter().filter(|node| node.id != id).filter_map(|node| node.vitals).collect();
+    own.map_or_else(Vec::new, |own| own.findings(id, &others))
 }
 
 fn of_node(node: &NodeStatus) -> Vec<Finding> {

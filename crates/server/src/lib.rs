@@ -65,5 +65,6 @@ pub mod survey;
 pub mod task;
 pub mod tls;
 pub mod version;
+pub mod vitals;
 
 pub use rivermark_terminal::http_get;

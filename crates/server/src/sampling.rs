@@ -1,16 +1,19 @@
-//! Measures ten times a second what would cost too much at each event: rates, memory, and the longest waits for the log and
+//! Measures ten times a second what would cost too much at each event: rates, and the longest waits for the log and
 //! for replication.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 use tokio_util::sync::CancellationToken;
 
+use crate::disk_room;
 use crate::latency::LatencyEvent;
+use crate::node::Node;
 use crate::node::cluster_view::ClusterView;
 use crate::node::telemetry::Telemetry;
 use crate::rates::Totals;
+use crate::vitals::{self, Vitals, Waits};
 
 const SAMPLED_EVERY: Duration = Duration::from_millis(100);
 
@@ -46,5 +49,20 @@ impl Sampler {
         let commits = raft.replicas().iter().map(|replica| replica.take_longest_commit()).max();
         telemetry.note_event(LatencyEvent::LogSync, raft.take_longest_sync());
         telemetry.note_event(LatencyEvent::RaftCommit, commits.unwrap_or_default());
+    }
+}
+
+/// Keeps the node's vitals up to date until it stops. They are those of the real machine, so a simulation has none.
+pub async fn sample_vitals(node: Arc<Node>) {
+    let (mut disk, mut processor) = (Waits::default(), Waits::default());
+    let mut due = Instant::now();
+    while node.lifetime.stopping.run_until_cancelled(sleep_until(due)).await.is_some() {
+        *node.lookout.vitals.lock() = Vitals {
+            processor_wait_ms: processor.note(due.elapsed()),
+            disk_wait_ms: disk.note(node.cluster.raft.log_busy_for()),
+            lacks_memory: node.memory.is_short(),
+            lacks_disk_room: disk_room::is_missing(&node.config.data_dir),
+        };
+        due = Instant::now() + vitals::SAMPLED_EVERY;
     }
 }

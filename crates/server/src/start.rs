@@ -21,7 +21,7 @@ use crate::platform::{Listeners, Platform};
 use crate::readiness::initial_nodes;
 use crate::rpc::PeerPort;
 use crate::running::Running;
-use crate::sampling::Sampler;
+use crate::sampling::{Sampler, sample_vitals};
 use crate::secret::ClusterSecret;
 use crate::shards::{ClientOptions, Counters, ShardClients, ShardHost};
 use crate::shutdown::{self, Ended};
@@ -56,6 +56,7 @@ pub async fn start(config: Config) -> anyhow::Result<Running> {
     let dialer = Arc::clone(&platform.dialer);
     let running = start_on(platform, listeners, certificates, config).await?;
     running.services.spawn(initial_nodes::examine(Arc::clone(&running.node), dialer));
+    running.services.spawn(sample_vitals(Arc::clone(&running.node)));
     Ok(Running { data_lock: Some(data_lock), ..running })
 }
 

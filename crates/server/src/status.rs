@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::{InitialNode, Role};
 use crate::health::{Finding, Health};
+use crate::vitals::Vitals;
 
 /// What `GET /v1/status` and `rivermark cluster status` show.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -91,6 +92,9 @@ pub struct NodeStatus {
     /// Whether other machines may reach the node's RPC port without proof that they belong to the cluster.
     #[serde(default)]
     pub open_to_all: bool,
+    /// Absent if the node did not answer, or runs an earlier release.
+    #[serde(default)]
+    pub vitals: Option<Vitals>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

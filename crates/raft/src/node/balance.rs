@@ -92,11 +92,11 @@ impl Balance {
         Seen { epoch: topology.epoch(), may_lead: may_lead(answering, &yielding), leaders }
     }
 
-    /// Whether messages from this node take a detour, or its clock is wrong. It could lead all the same, but other nodes would
-    /// do it better.
+    /// Whether messages from this node take a detour, its clock is wrong, or its machine falls behind. It could lead all the
+    /// same, but other nodes would do it better.
     fn should_yield(&self) -> bool {
         let clock_is_wrong = self.clocks.ahead_ms().unsigned_abs() > CLOCK_DIFFERENCE_MAX_MS;
-        clock_is_wrong || !self.peers.roads().detours().is_empty()
+        clock_is_wrong || self.lifetime.stands_back() || !self.peers.roads().detours().is_empty()
     }
 
     fn set_yields(&self, yields: bool) {

@@ -171,6 +171,16 @@ impl RaftNode {
         Arc::clone(&self.peers)
     }
 
+    /// Returns how long the log's current write has lasted, or zero if it is idle.
+    pub fn log_busy_for(&self) -> Duration {
+        self.folder.log.as_ref().map_or(Duration::ZERO, RaftLog::busy_for)
+    }
+
+    /// Leaves leading to other nodes for the next minute, if they can. Returns whether that is new.
+    pub fn stand_back(&self) -> bool {
+        self.lifetime.stand_back()
+    }
+
     /// Returns the longest sync of the log since the last call, or zero if there was none.
     pub fn take_longest_sync(&self) -> Duration {
         self.folder.log.as_ref().map_or(Duration::ZERO, RaftLog::take_longest_sync)
