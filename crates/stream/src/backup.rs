@@ -1,1 +1,11 @@
-//! The streams of a snapshot as a backup holds them.
+//! Streams as a backup holds them: an outline, and the same records as in a snapshot.
+
+mod loading;
+mod outline;
+mod reading;
+
+pub use loading::{Rehearsal, skip_records};
+pub(crate) use loading::{empty_stream, extend, record_count, split_records};
+pub use outline::Outline;
+pub(crate) use outline::counters;
+pub use reading::{StreamImage, StreamRecord, fingerprint};

@@ -9,6 +9,8 @@
 //! towards the block's size. This is visible to clients, whose test suites check it: `~` trimming removes
 //! whole blocks.
 
+use std::sync::OnceLock;
+
 use rivermark_commands::allowance::{ReplySize, entry_reply_bytes};
 use rivermark_commands::command::Settings;
 use rivermark_commands::fields::{EntriesBuilder, Fields, FieldsIter, take_bytes};
@@ -28,7 +30,7 @@ const SAME_FIELDS: u8 = 2;
 const LISTPACK_BYTES_MAX: u32 = 1 << 30;
 
 /// A run of entries, at least one of which is live. The first may be deleted.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(crate) struct Block {
     /// All other ids are stored relative to this one.
     first: EntryId,
@@ -39,6 +41,8 @@ pub(crate) struct Block {
     /// The size of the entries in Redis's encoding, without the node's two counters.
     listpack_bytes: u32,
     packed: Vec<u8>,
+    /// Kept from one backup to the next, so that unchanged blocks need not be read. Every change clears it.
+    fingerprint: OnceLock<u64>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -60,12 +64,23 @@ impl Block {
             + listpack::integer_bytes(i64::from(fields.pairs()))
             + names
             + listpack::integer_bytes(0);
-        let mut block =
-            Self { first: id, last: id, live: 0, deleted: 0, listpack_bytes: head, packed: Vec::new() };
+        let mut block = Self::empty(id, head);
         block.packed.reserve_exact(fields.packed().len() + 16);
         block.push_entry(id, fields, FieldNames::Own);
         block.listpack_bytes += entry_listpack_bytes(block.first, id, fields, FieldNames::Shared);
         block
+    }
+
+    fn empty(first: EntryId, listpack_bytes: u32) -> Self {
+        Self {
+            first,
+            last: first,
+            live: 0,
+            deleted: 0,
+            listpack_bytes,
+            packed: Vec::new(),
+            fingerprint: OnceLock::new(),
+        }
     }
 
     pub fn first(&self) -> EntryId {
@@ -144,7 +159,7 @@ impl Block {
             match walk.next() {
                 Some(entry) if entry.id < id => {}
                 Some(entry) if entry.id == id && !entry.deleted => {
-                    self.packed[at] |= DELETED;
+                    self.packed_mut()[at] |= DELETED;
                     self.live -= 1;
                     self.deleted += 1;
                     return true;
@@ -189,12 +204,17 @@ impl Block {
             }
         }
         for at in &marks {
-            self.packed[*at] |= DELETED;
+            self.packed_mut()[*at] |= DELETED;
         }
         let count = marks.len() as u32;
         self.live -= count;
         self.deleted += count;
         count
+    }
+
+    fn packed_mut(&mut self) -> &mut Vec<u8> {
+        self.fingerprint.take();
+        &mut self.packed
     }
 
     fn all(&self) -> BlockWalk<'_> {
@@ -209,13 +229,13 @@ impl Block {
     }
 
     fn push_entry(&mut self, id: EntryId, fields: &Fields, names: FieldNames) {
-        let packed = &mut self.packed;
+        let (first, packed) = (self.first, self.packed_mut());
         packed.push(match names {
             FieldNames::Shared => SAME_FIELDS,
             FieldNames::Own => 0,
         });
-        put_varint(packed, id.ms - self.first.ms);
-        put_varint(packed, if id.ms == self.first.ms { id.seq - self.first.seq } else { id.seq });
+        put_varint(packed, id.ms - first.ms);
+        put_varint(packed, if id.ms == first.ms { id.seq - first.seq } else { id.seq });
         match names {
             FieldNames::Own => {
                 put_varint(packed, u64::from(fields.pairs()));

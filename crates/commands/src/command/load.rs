@@ -1,16 +1,33 @@
 //! Loads a stream from a backup, piece by piece.
 
 use bytes::Bytes;
-use rivermark_types::StreamKey;
+use rivermark_types::{EntryId, StreamKey, UnixMillis};
 
 use crate::codec::wire_struct;
 
+/// Adds records to a stream that is being restored, unless the stream has them already. The outcome is the number of
+/// records that it then has. It never replaces anything: if the key holds something else, the rejection is `KeyExists`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Load {
     pub key: StreamKey,
-    pub piece: Bytes,
+    pub counters: StreamCounters,
+    /// How many records of the stream come before these. At zero, a missing stream is created.
+    pub position: u64,
+    /// Whole records as a snapshot has them, each with its length. The stream's own record is not among them.
+    pub records: Bytes,
+    /// Comes with the last records, so that the stream does not expire between two pieces.
+    pub deadline: Option<UnixMillis>,
+}
+
+/// What a stream remembers of entries that it may not have any more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StreamCounters {
+    pub last_id: EntryId,
+    pub max_deleted_id: EntryId,
+    pub entries_added: u64,
 }
 
 wire_struct! {
-    Load { key, piece }
+    Load { key, counters, position, records, deadline }
+    StreamCounters { last_id, max_deleted_id, entries_added }
 }

@@ -13,7 +13,7 @@ pub(crate) struct BlockBuilder(Block);
 impl BlockBuilder {
     /// A block whose first entry will have this id.
     pub fn new(first: EntryId) -> Self {
-        Self(Block { first, last: first, live: 0, deleted: 0, listpack_bytes: 0, packed: Vec::new() })
+        Self(Block::empty(first, 0))
     }
 
     /// Begins an entry, whose texts follow: so many pairs, or values alone if its fields are those of the first.

@@ -1,10 +1,13 @@
 //! The form in which snapshots store a block: its fields, then the packed bytes unchanged.
 
+use std::sync::OnceLock;
+
 use bytes::Bytes;
 use rivermark_commands::codec::{DecodeError, Reader, WireValue};
 use rivermark_types::EntryId;
 
 use super::{Block, DELETED, SAME_FIELDS};
+use crate::digest::Digest;
 
 impl Block {
     pub fn encode(&self, out: &mut Vec<u8>) {
@@ -17,6 +20,21 @@ impl Block {
         out.extend_from_slice(&self.packed);
     }
 
+    /// A hash of everything that [`Self::encode`] writes.
+    pub fn fingerprint(&self) -> u64 {
+        *self.fingerprint.get_or_init(|| {
+            let mut digest = Digest::default();
+            // The other fields follow from the packed bytes.
+            digest.update(
+                [self.first.ms, self.first.seq, self.listpack_bytes.into()]
+                    .map(u64::to_le_bytes)
+                    .as_flattened(),
+            );
+            digest.update(&self.packed);
+            digest.value()
+        })
+    }
+
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let block = Self {
             first: EntryId::decode(reader)?,
@@ -25,6 +43,7 @@ impl Block {
             deleted: u32::decode(reader)?,
             listpack_bytes: u32::decode(reader)?,
             packed: Bytes::decode(reader)?.to_vec(),
+            fingerprint: OnceLock::new(),
         };
         if block.is_sound() { Ok(block) } else { Err(DecodeError::Invalid("block")) }
     }

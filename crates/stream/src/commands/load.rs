@@ -1,10 +1,45 @@
 //! Loads a stream from a backup, piece by piece.
+//!
+//! The machine remembers nothing about a restore. The stream itself shows how far it has come.
 
 use rivermark_commands::command::Load;
 use rivermark_commands::{Outcome, Rejection};
 
-use super::Change;
+use super::keys::remove;
+use super::{Change, integer};
+use crate::backup::{counters, empty_stream, extend, record_count, split_records};
 
-pub(super) fn apply(_: &mut Change<'_>, _: &Load) -> Outcome {
-    Outcome::Rejected(Rejection::PayloadInvalid)
+pub(super) fn apply(change: &mut Change<'_>, load: &Load) -> Outcome {
+    transition(change, load).map_or_else(Outcome::Rejected, integer)
+}
+
+fn transition(change: &mut Change<'_>, load: &Load) -> Result<u64, Rejection> {
+    let records = split_records(&load.records).map_err(|_| Rejection::PayloadInvalid)?;
+    let end = load.position.saturating_add(records.len() as u64);
+    let existing = change.keyspace.get(&load.key);
+    let held = existing.map_or(0, record_count);
+    if existing.is_some_and(|stream| counters(stream) != load.counters) {
+        return Err(Rejection::KeyExists);
+    }
+    if held != load.position {
+        return if held >= end { Ok(held) } else { Err(Rejection::KeyExists) };
+    }
+    // The records go into a copy, which shares its contents, so that a bad one changes nothing.
+    let copy = match existing {
+        Some(stream) => {
+            // Indexes of fields would miss the new entries. The next read builds them again.
+            drop(stream.entries.take_indexes());
+            stream.clone()
+        }
+        None => empty_stream(load.counters),
+    };
+    let mut stream = extend(&load.key, copy, &records).map_err(|_| Rejection::PayloadInvalid)?;
+    stream.deadline = stream.deadline.or(load.deadline);
+    if stream.deadline.is_some_and(|deadline| deadline <= change.stamp) {
+        remove(change, &load.key);
+    } else {
+        change.keyspace.put(&load.key, stream);
+        change.effects.entry_added(&load.key);
+    }
+    Ok(end)
 }

@@ -1,0 +1,93 @@
+//! Builds a stream from the records of a backup, some at a time.
+
+use bytes::Bytes;
+use rivermark_commands::codec::{DecodeError, Reader};
+use rivermark_commands::command::StreamCounters;
+use rivermark_types::{KeyPosition, StreamKey};
+
+use super::outline::Outline;
+use crate::snapshot::record::tag;
+use crate::snapshot::restore::RestoreError;
+use crate::snapshot::stream_restore::StreamRestore;
+use crate::stream::Stream;
+
+/// Checks a stream's records as a shard would, without keeping its entries.
+#[derive(Debug)]
+pub struct Rehearsal {
+    expected: Outline,
+    stream: Stream,
+    dropped_entries: u64,
+}
+
+impl Rehearsal {
+    pub fn new(expected: Outline) -> Self {
+        Self { expected, stream: empty_stream(expected.counters), dropped_entries: 0 }
+    }
+
+    /// Takes the next `count` records.
+    ///
+    /// # Errors
+    /// There are more or fewer, or a shard would refuse one.
+    pub fn take(mut self, records: &Bytes, count: u32) -> Result<Self, RestoreError> {
+        let records = split_records(records)?;
+        if records.len() != count as usize {
+            return Err(RestoreError::Contradiction("the number of records"));
+        }
+        self.stream = extend(&StreamKey::lower_bound(KeyPosition::START), self.stream, &records)?;
+        // The last block stays, because the next one is checked against it.
+        while self.stream.entries.block_count() > 1 {
+            self.dropped_entries += u64::from(self.stream.entries.remove_first_block());
+        }
+        Ok(self)
+    }
+
+    /// # Errors
+    /// The records do not add up to the outline.
+    pub fn finish(self) -> Result<(), RestoreError> {
+        let entries = self.stream.length() + self.dropped_entries;
+        let found = Outline { entries, deadline: self.expected.deadline, ..Outline::of(&self.stream) };
+        if found == self.expected { Ok(()) } else { Err(RestoreError::Contradiction("a stream's totals")) }
+    }
+}
+
+/// Returns what follows the first `count` records.
+///
+/// # Errors
+/// There are fewer.
+pub fn skip_records(records: &Bytes, count: u64) -> Result<Bytes, DecodeError> {
+    let mut reader = Reader::new(records);
+    for _ in 0..count {
+        reader.bytes()?;
+    }
+    Ok(records.slice(records.len() - reader.remaining()..))
+}
+
+pub(crate) fn split_records(records: &Bytes) -> Result<Vec<Bytes>, DecodeError> {
+    let mut reader = Reader::new(records);
+    std::iter::from_fn(|| (!reader.is_empty()).then(|| reader.bytes())).collect()
+}
+
+pub(crate) fn empty_stream(counters: StreamCounters) -> Stream {
+    let StreamCounters { last_id, max_deleted_id, entries_added } = counters;
+    Stream { last_id, max_deleted_id, entries_added, ..Stream::default() }
+}
+
+/// How many records the stream was built from.
+pub(crate) fn record_count(stream: &Stream) -> u64 {
+    let Outline { groups, consumers, pending, .. } = Outline::of(stream);
+    let idempotence = stream.idempotence.as_ref().map_or(0, |idempotence| 1 + idempotence.pairs().count());
+    (idempotence + stream.entries.block_count()) as u64 + groups + consumers + pending
+}
+
+pub(crate) fn extend(key: &StreamKey, stream: Stream, records: &[Bytes]) -> Result<Stream, RestoreError> {
+    let mut restore = StreamRestore::resume(key.clone(), stream);
+    for record in records {
+        let mut reader = Reader::new(record);
+        match reader.byte()? {
+            tag::STREAM => return Err(RestoreError::Contradiction("a stream within a stream")),
+            kind => restore.take(kind, &mut reader)?,
+        }
+        reader.finish()?;
+    }
+    restore.pause()?.map(|(_, stream)| stream).ok_or(RestoreError::Incomplete)
+}
