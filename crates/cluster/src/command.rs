@@ -51,6 +51,10 @@ pub enum Command {
     },
     /// Records that a backup of the state at this time is complete. Needs version 2.
     RecordBackup(UnixMillis),
+    /// Notes that the restore with this id has found room, so that it may continue after an interruption. Needs version 2.
+    BeginRestore(u64),
+    /// Needs version 2.
+    EndRestore(u64),
 }
 
 impl Command {

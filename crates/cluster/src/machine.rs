@@ -32,6 +32,12 @@ enum Change {
     None,
 }
 
+impl Change {
+    fn made_if(has_changed: bool) -> Self {
+        if has_changed { Self::Made } else { Self::None }
+    }
+}
+
 /// The replicated machine of the metadata shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Machine {
@@ -102,6 +108,8 @@ impl Machine {
             Command::RemoveUsers(names) => self.remove_users(names),
             Command::RaiseVersion { version, speakers } => self.raise_version(*version, speakers),
             Command::RecordBackup(time) => Ok(self.record_backup(*time)),
+            Command::BeginRestore(id) => Ok(Change::made_if(self.change().restores.insert(*id))),
+            Command::EndRestore(id) => Ok(Change::made_if(self.change().restores.remove(id))),
         }
     }
 

@@ -71,6 +71,7 @@ pub struct Topology {
     pub(crate) owners: SlotOwners,
     pub(crate) version: u32,
     pub(crate) last_backup: Option<UnixMillis>,
+    pub(crate) restores: BTreeSet<u64>,
 }
 
 impl Default for Topology {
@@ -87,6 +88,7 @@ impl Default for Topology {
             owners: SlotOwners::none(),
             version: FIRST_VERSION,
             last_backup: None,
+            restores: BTreeSet::new(),
         }
     }
 }
@@ -116,6 +118,11 @@ impl Topology {
     /// The moment that the latest complete backup shows.
     pub fn last_backup(&self) -> Option<UnixMillis> {
         self.last_backup
+    }
+
+    /// Whether the restore with this id has begun and not ended.
+    pub fn is_restoring(&self, id: u64) -> bool {
+        self.restores.contains(&id)
     }
 
     pub fn nodes(&self) -> &BTreeMap<NodeId, Node> {

@@ -12,7 +12,7 @@
 //!     ended.
 //!   * `joining.rs` takes new replicas into their shards. `scrub.rs` looks for damage, `audit.rs` compares replicas, and
 //!     `heal.rs` makes damaged ones begin anew.
-//!   * `version.rs` switches on what earlier releases do not understand.
+//!   * `version.rs` switches on what earlier releases do not understand. `stopped.rs` reads the folder of a stopped node.
 //! * [`replica`]: one shard on this node. Writes go through `propose.rs` and `apply.rs`, linearizable reads through `read.rs` and
 //!   `confirm.rs`. `members.rs` decides who holds the shard, `memory.rs` finds replicas whose data folder was restored from a
 //!   copy, `snapshot_keeper.rs` keeps the log short, and `network.rs` talks to the other replicas.
@@ -43,6 +43,7 @@ pub use node::damaged::ScrubCounters;
 pub use node::operator::{Operator, OperatorError};
 pub use node::options::{InitialCluster, NodeOptions, Role, SNAPSHOT_LOG_BYTES_DEFAULT, Scrub};
 pub use node::session_seed::SESSION_SEED_FREE_BITS;
+pub use node::stopped::{Reach, StoppedFolder};
 pub use replica::Replica;
 pub use replica::apply::EffectSink;
 pub use replica::leadership::Leadership;

@@ -41,9 +41,11 @@ pub(crate) mod scrub;
 pub(crate) mod service;
 pub(crate) mod session_seed;
 pub(crate) mod starter;
+pub(crate) mod stopped;
 pub(crate) mod succession;
 #[cfg(test)]
 mod tests;
+pub(crate) mod untouched;
 pub(crate) mod updates;
 pub(crate) mod version;
 

@@ -55,6 +55,8 @@ impl Command {
                 speakers.iter().for_each(|node| w.number(2, node.get()));
             }),
             Self::RecordBackup(time) => writer.message(14, |w| w.number(1, time.get())),
+            Self::BeginRestore(id) => writer.message(15, |w| w.number(1, *id)),
+            Self::EndRestore(id) => writer.message(16, |w| w.number(1, *id)),
         }
         writer.into_bytes()
     }
@@ -84,7 +86,9 @@ impl Command {
             11 => read_mark_founded(message),
             12 => read_bootstrap_at(message),
             13 => read_raise_version(message),
-            14 => read_record_backup(message),
+            14 => read_number(message, "time of the backup").map(UnixMillis::new).map(Self::RecordBackup),
+            15 => read_number(message, "restore id").map(Self::BeginRestore),
+            16 => read_number(message, "restore id").map(Self::EndRestore),
             _ => Err(DecodeError::Unknown { what: "command", number: tag }),
         }
     }
@@ -276,15 +280,16 @@ fn read_raise_version(mut reader: Reader<'_>) -> Result<Command, DecodeError> {
     Ok(Command::RaiseVersion { version: version.ok_or(DecodeError::Missing("version"))?, speakers })
 }
 
-fn read_record_backup(mut reader: Reader<'_>) -> Result<Command, DecodeError> {
-    let mut time = None;
+/// Reads a command whose only field is a number.
+fn read_number(mut reader: Reader<'_>, what: &'static str) -> Result<u64, DecodeError> {
+    let mut number = None;
     while let Some((tag, field)) = reader.next()? {
         match tag {
-            1 => time = Some(UnixMillis::new(field.number()?)),
-            _ => reader.unknown("backup field", tag)?,
+            1 => number = Some(field.number()?),
+            _ => reader.unknown("command field", tag)?,
         }
     }
-    time.map(Command::RecordBackup).ok_or(DecodeError::Missing("time of the backup"))
+    number.ok_or(DecodeError::Missing(what))
 }
 
 #[cfg(test)]
@@ -302,7 +307,7 @@ mod tests {
             let unknown = DecodeError::Unknown { what: "command", number: *tag };
             Command::decode(&writer.into_bytes()) != Err(unknown)
         };
-        let versions: [&[u64]; 2] = [&[1, 2, 3, 4, 5, 6, 8, 9, 10, 11], &[12, 13, 14]];
+        let versions: [&[u64]; 2] = [&[1, 2, 3, 4, 5, 6, 8, 9, 10, 11], &[12, 13, 14, 15, 16]];
         assert_eq!((1..100).filter(is_known).collect::<Vec<_>>(), versions.concat());
         assert_eq!(Setting::ALL.len(), 5);
     }

@@ -54,6 +54,9 @@ pub(super) fn write(writer: &mut Writer, topology: &Topology) {
     if let Some(time) = topology.last_backup {
         writer.number(10, time.get());
     }
+    for id in &topology.restores {
+        writer.number(11, *id);
+    }
 }
 
 pub(super) fn read(mut reader: Reader<'_>) -> Result<Topology, DecodeError> {
@@ -85,6 +88,9 @@ pub(super) fn read(mut reader: Reader<'_>) -> Result<Topology, DecodeError> {
             8 => users.version = field.number()?,
             9 => topology.version = field.narrow()?,
             10 => topology.last_backup = Some(UnixMillis::new(field.number()?)),
+            11 => {
+                topology.restores.insert(field.number()?);
+            }
             _ => reader.unknown("topology field", tag)?,
         }
     }

@@ -158,6 +158,8 @@ pub(crate) fn command() -> impl Strategy<Value = Command> {
         1 => prop::collection::btree_set(user_name(), 0..3).prop_map(Command::RemoveUsers),
         1 => (0u32..4, 0u64..=8).prop_map(|(version, nodes)| raise_version(version, nodes)),
         1 => (0u64..4).prop_map(|ms| Command::RecordBackup(UnixMillis::new(ms))),
+        1 => (0u64..3).prop_map(Command::BeginRestore),
+        1 => (0u64..3).prop_map(Command::EndRestore),
     ]
 }
 

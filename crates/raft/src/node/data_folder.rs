@@ -22,7 +22,7 @@ use crate::node::options::{NodeOptions, Role};
 use crate::replica::data::remove_data;
 use crate::replica::parting;
 
-const LOG_FOLDER: &str = "log";
+pub(crate) const LOG_FOLDER: &str = "log";
 const TOPOLOGY_CACHE_KEY: &[u8] = b"topology";
 
 pub(crate) struct DataFolder {

@@ -9,9 +9,11 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use rivermark_cluster::{Command, Node, NodeState, Outcome, Rejection, Topology};
+use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
 use rivermark_types::{NodeId, ShardId};
 use rivermark_wire::raft as wire;
 use rivermark_wire::raft::raft_client::RaftClient;
+use tonic::transport::Channel;
 
 use crate::error::ProposeError;
 use crate::node::metadata::{propose_in_turn, propose_over};
@@ -93,7 +95,8 @@ impl Operator {
     /// No node returned one.
     pub async fn topology(&self) -> Result<Topology, OperatorError> {
         let told = self.peers.nodes().into_iter().map(|node| async move {
-            let mut client = RaftClient::new(self.peers.control(node)?);
+            let mut client =
+                RaftClient::new(self.peers.control(node)?).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
             let asked = async {
                 let mut updates =
                     client.watch_topology(wire::WatchTopologyRequest { from_node: 0 }).await.ok()?;
@@ -109,18 +112,38 @@ impl Operator {
         of_cluster.max_by_key(Topology::epoch).ok_or(OperatorError::NoTopology)
     }
 
+    /// Returns a topology that has every change that was acknowledged before the call.
+    ///
+    /// # Errors
+    /// The metadata has no leader, or has just lost it.
+    pub async fn current_topology(&self) -> Result<Topology, OperatorError> {
+        let epoch = self.decide(&Command::nothing()).await?.into_result()?;
+        Some(self.topology().await?)
+            .filter(|topology| topology.epoch() >= epoch)
+            .ok_or(OperatorError::NoTopology)
+    }
+
+    /// Returns a channel to a node for large messages, or `None` if the node is unknown.
+    pub fn channel(&self, node: NodeId) -> Option<Channel> {
+        self.peers.channel(node)
+    }
+
     /// Proposes a change until a leader of the metadata has decided on it. Returns whether there was anything to change.
     ///
     /// # Errors
     /// See [`OperatorError`].
     pub async fn propose(&self, command: &Command) -> Result<bool, OperatorError> {
-        let nodes = || self.peers.nodes();
-        match propose_in_turn(RETRY_MAX, || None, nodes, |node| self.propose_at(node, command)).await {
-            Ok(Outcome::Changed { .. }) => Ok(true),
-            Ok(Outcome::Unchanged { .. }) => Ok(false),
-            Ok(Outcome::Rejected(rejection)) => Err(OperatorError::Rejected(rejection)),
-            Err(error) => Err(OperatorError::Unreachable(error)),
+        match self.decide(command).await? {
+            Outcome::Changed { .. } => Ok(true),
+            Outcome::Unchanged { .. } => Ok(false),
+            Outcome::Rejected(rejection) => Err(OperatorError::Rejected(rejection)),
         }
+    }
+
+    async fn decide(&self, command: &Command) -> Result<Outcome, OperatorError> {
+        let nodes = || self.peers.nodes();
+        let outcome = propose_in_turn(RETRY_MAX, || None, nodes, |node| self.propose_at(node, command)).await;
+        outcome.map_err(OperatorError::Unreachable)
     }
 
     async fn propose_at(&self, node: NodeId, command: &Command) -> Result<Outcome, ProposeError> {
