@@ -1,1 +1,36 @@
 //! Backups: their format, and the commands that write, verify and restore them.
+//!
+//! A stream's records are stored in *spans*, and spans in compressed *pieces*. The *catalog* at the end of a file lists every
+//! stream with the places of its spans, which may be in earlier files of its *chain*. Start at `catalog.rs`.
+//!
+//! * Without sockets or files: `cutting.rs` turns streams into pieces, and `loads.rs` turns spans into commands.
+//! * The file: `frame.rs`, `writer.rs`, `reader.rs`, `chain.rs`, `destination.rs`.
+//! * On a node: `service.rs`. `remote.rs` calls it.
+//! * The commands: `backup.rs` (from `live.rs` or `folders.rs`), `verify.rs`, `restore.rs`.
+
+mod arguments;
+mod backup;
+mod catalog;
+mod chain;
+mod cutting;
+mod destination;
+mod folders;
+mod frame;
+mod live;
+mod loads;
+mod progress;
+mod reader;
+mod remote;
+mod report;
+mod restore;
+mod service;
+#[cfg(test)]
+mod tests;
+mod verify;
+mod writer;
+
+pub use arguments::{BackupArguments, ClusterArguments, RestoreArguments};
+pub use backup::backup;
+pub use remote::Connecting;
+pub use restore::restore;
+pub use service::{ShardAccess, service};

@@ -4,16 +4,19 @@
 //! The changes are proposed to the metadata shard. The leaders of the shards carry them out, even if this
 //! program no longer watches.
 
+pub mod backup;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use rivermark_cluster::placement::{self, Move};
 use rivermark_cluster::{Command, Node, NodeState};
+use rivermark_output::{remark, say};
 use rivermark_raft::{Dialer, Operator, TcpDialer};
 use rivermark_types::{NodeId, ShardId};
 use tokio::time::Instant;
@@ -43,12 +46,7 @@ struct Operation {
 impl Operation {
     /// Asks the given node about the cluster.
     async fn open(target: &OperateTarget) -> anyhow::Result<Self> {
-        let status = status(&target.address).await?;
-        let cluster_id = u128::from_str_radix(&status.cluster_id, 16)
-            .with_context(|| format!("{} has not joined a cluster", target.address))?;
-        let nodes: BTreeMap<NodeId, String> =
-            status.nodes.iter().map(|node| (NodeId::new(node.id), node.rpc_address.clone())).collect();
-        let operator = Operator::new(dialer(target).await?, cluster_id, &nodes);
+        let operator = operator(&target.address, target.config.as_deref()).await?;
         let wait_max = Duration::from_secs(target.wait_seconds);
         Ok(Self { operator, address: target.address.clone(), wait_max })
     }
@@ -88,15 +86,15 @@ impl Operation {
             );
         }
         if self.operator.propose(&Command::AddNode(node)).await? {
-            println!("node {id} is of the cluster now");
+            say!("node {id} is of the cluster now");
         } else {
-            println!("node {id} was of the cluster already");
+            say!("node {id} was of the cluster already");
         }
         self.until("the node does not answer the others", |status| {
             status.nodes.iter().any(|node| node.id == id.get() && node.reachable)
         })
         .await?;
-        println!("it holds nothing yet: `rivermark cluster rebalance` or `replace-node` gives it replicas");
+        say!("it holds nothing yet: `rivermark cluster rebalance` or `replace-node` gives it replicas");
         Ok(())
     }
 
@@ -104,7 +102,7 @@ impl Operation {
         // The plan comes first, because a node that cannot be emptied should not stop taking work.
         placement::moves_off(&self.operator.topology().await?, node)?;
         self.set_state(node, NodeState::Draining).await?;
-        println!("node {node} takes no further work");
+        say!("node {node} takes no further work");
         let plan = placement::moves_off(&self.operator.topology().await?, node);
         if plan.is_err() {
             // Other nodes were drained in the meantime.
@@ -115,20 +113,20 @@ impl Operation {
             status.nodes.iter().all(|known| known.id != node.get() || known.leads.is_empty())
         })
         .await?;
-        println!("node {node} holds nothing");
+        say!("node {node} holds nothing");
         Ok(())
     }
 
     async fn undrain(&self, node: NodeId) -> anyhow::Result<()> {
         self.set_state(node, NodeState::Active).await?;
-        println!("node {node} takes work again: `rivermark cluster rebalance` gives it replicas");
+        say!("node {node} takes work again: `rivermark cluster rebalance` gives it replicas");
         Ok(())
     }
 
     async fn remove_node(&self, node: NodeId) -> anyhow::Result<()> {
         self.drain(node).await?;
         self.operator.propose(&Command::RemoveNode(node)).await?;
-        println!("node {node} is no longer of the cluster: stop its process, never use its id again");
+        say!("node {node} is no longer of the cluster: stop its process, never use its id again");
         Ok(())
     }
 
@@ -137,14 +135,14 @@ impl Operation {
         self.set_state(old, NodeState::Draining).await?;
         self.carry_out(plan).await?;
         self.operator.propose(&Command::RemoveNode(old)).await?;
-        println!("node {new} holds what node {old} held; {old} is no longer of the cluster");
+        say!("node {new} holds what node {old} held; {old} is no longer of the cluster");
         Ok(())
     }
 
     async fn rebalance(&self) -> anyhow::Result<()> {
         let plan = placement::moves_to_balance(&self.operator.topology().await?);
         if plan.is_empty() {
-            println!("replicas are even already");
+            say!("replicas are even already");
             return Ok(());
         }
         self.carry_out(plan).await
@@ -153,14 +151,14 @@ impl Operation {
     async fn transfer_leader(&self, shard: ShardId, node: NodeId) -> anyhow::Result<()> {
         let plan = placement::moves_to_lead(&self.operator.topology().await?, shard, node)?;
         for Move { shard, replicas } in plan {
-            println!("shard {shard} prefers node {}", replicas[0]);
+            say!("shard {shard} prefers node {}", replicas[0]);
             self.operator.propose(&Command::SetReplicas { shard, replicas }).await?;
         }
         let leads = |status: &ClusterStatus| {
             status.shards.iter().any(|line| line.id == shard.get() && line.leader == Some(node.get()))
         };
         self.until("another node leads: leaders are kept even over the nodes", leads).await?;
-        println!("node {node} leads shard {shard}");
+        say!("node {node} leads shard {shard}");
         Ok(())
     }
 
@@ -175,7 +173,7 @@ impl Operation {
         for (index, Move { shard, replicas }) in plan.into_iter().enumerate() {
             let started = Instant::now();
             let names: Vec<String> = replicas.iter().map(NodeId::to_string).collect();
-            println!("{} of {count}: shard {shard} to nodes {}", index + 1, names.join(", "));
+            say!("{} of {count}: shard {shard} to nodes {}", index + 1, names.join(", "));
             let wanted: BTreeSet<u64> = replicas.iter().map(|node| node.get()).collect();
             self.operator.propose(&Command::SetReplicas { shard, replicas }).await?;
             let mut shown = String::new();
@@ -185,13 +183,13 @@ impl Operation {
                 };
                 let progress = progress(line);
                 if progress != shown {
-                    println!("  {progress}");
+                    say!("  {progress}");
                     shown = progress;
                 }
                 line.leader.is_some_and(|leader| wanted.contains(&leader)) && is_placed(line, &wanted)
             };
             self.until("replicas are still being copied", placed).await?;
-            println!("  done in {:.1} s", started.elapsed().as_secs_f64());
+            say!("  done in {:.1} s", started.elapsed().as_secs_f64());
         }
         Ok(())
     }
@@ -221,20 +219,27 @@ impl Operation {
     }
 }
 
+/// Finds the cluster of the node at an HTTP address.
+pub(crate) async fn operator(address: &str, config: Option<&Path>) -> anyhow::Result<Operator> {
+    let status = status(address).await?;
+    let cluster_id = u128::from_str_radix(&status.cluster_id, 16)
+        .with_context(|| format!("{address} has not joined a cluster"))?;
+    let nodes: BTreeMap<NodeId, String> =
+        status.nodes.iter().map(|node| (NodeId::new(node.id), node.rpc_address.clone())).collect();
+    Ok(Operator::new(dialer(address, config).await?, cluster_id, &nodes))
+}
+
 /// Connects to nodes with the secret or the certificates by which nodes recognise each other.
-async fn dialer(target: &OperateTarget) -> anyhow::Result<Arc<dyn Dialer>> {
-    let found = match &target.config {
+async fn dialer(address: &str, config: Option<&Path>) -> anyhow::Result<Arc<dyn Dialer>> {
+    let found = match config {
         Some(_) => None,
-        None => configuration_here(&target.address).await,
+        None => configuration_here(address).await,
     };
-    let Some(path) = target.config.as_ref().or(found.as_ref()) else { return Ok(Arc::new(TcpDialer)) };
+    let Some(path) = config.or(found.as_deref()) else { return Ok(Arc::new(TcpDialer)) };
     if found.is_some()
         && std::fs::File::open(path).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
     {
-        eprintln!(
-            "{} may hold what nodes prove themselves with, and this user cannot read it",
-            path.display()
-        );
+        remark!("{} may hold what nodes prove themselves with, and this user cannot read it", path.display());
         return Ok(Arc::new(TcpDialer));
     }
     let config = Config::load(Some(path), &[])?;

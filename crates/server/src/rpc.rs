@@ -113,6 +113,7 @@ fn router(port: &PeerPort) -> Router {
         .initial_connection_window_size(Some(16 * 1024 * 1024))
         .add_routes(port.cluster.raft.grpc_routes())
         .add_service(peer)
+        .add_service(rivermark_backup::service(Arc::clone(&port.cluster.raft), Arc::clone(&port.shards) as _))
         .add_service(SurveyServer::from_arc(Arc::clone(&port.responder)))
 }
 

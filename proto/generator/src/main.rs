@@ -3,8 +3,11 @@
 use std::path::Path;
 
 /// Each file, and the module made of it.
-const FILES: [(&str, &str); 2] =
-    [("raft/v1/raft.proto", "rivermark.raft.v1.rs"), ("peer/v1/peer.proto", "rivermark.peer.v1.rs")];
+const FILES: [(&str, &str); 3] = [
+    ("raft/v1/raft.proto", "rivermark.raft.v1.rs"),
+    ("peer/v1/peer.proto", "rivermark.peer.v1.rs"),
+    ("backup/v1/backup.proto", "rivermark.backup.v1.rs"),
+];
 
 fn main() -> anyhow::Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");

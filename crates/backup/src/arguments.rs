@@ -1,0 +1,75 @@
+//! The command lines of `rivermark backup` and `rivermark restore`.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use clap::Args;
+
+const BACKUP_EXAMPLES: &str = "\
+Examples:
+  rivermark backup sunday.backup
+  rivermark backup --since sunday.backup monday.backup
+  rivermark backup - | aws s3 cp - s3://backups/sunday.backup
+  rivermark backup --verify sunday.backup monday.backup
+  rivermark backup --folder /var/lib/rivermark rescued.backup";
+
+const RESTORE_EXAMPLES: &str = "\
+Examples:
+  rivermark restore sunday.backup
+  rivermark restore sunday.backup monday.backup
+  rivermark restore --match 'orders:*' --into restored: sunday.backup";
+
+#[derive(Clone, Debug, Args)]
+#[command(after_help = BACKUP_EXAMPLES)]
+pub struct BackupArguments {
+    /// The file to write, or - for standard output. With --verify, the files to read
+    #[arg(value_name = "FILE", required = true)]
+    pub(crate) files: Vec<PathBuf>,
+    /// Write only what has changed since this backup
+    #[arg(long, value_name = "FILE")]
+    pub(crate) since: Option<PathBuf>,
+    /// Replace the file if it exists, once the new backup is complete
+    #[arg(long)]
+    pub(crate) replace: bool,
+    /// Read the data folder of a stopped node instead of a running cluster. Repeat it for every folder that is left
+    #[arg(long = "folder", value_name = "DIR", conflicts_with = "since")]
+    pub(crate) folders: Vec<PathBuf>,
+    /// Leave out shards that are missing or damaged in all folders
+    #[arg(long, requires = "folders")]
+    pub(crate) partial: bool,
+    /// Check a backup or a chain of them without a cluster, and list its streams
+    #[arg(long, conflicts_with_all = ["since", "replace", "folders"])]
+    pub(crate) verify: bool,
+    #[command(flatten)]
+    pub cluster: ClusterArguments,
+}
+
+#[derive(Clone, Debug, Args)]
+#[command(after_help = RESTORE_EXAMPLES)]
+pub struct RestoreArguments {
+    /// A full backup and the incremental ones that build on it, in any order; - for standard input
+    #[arg(value_name = "FILE", required = true)]
+    pub(crate) files: Vec<PathBuf>,
+    /// Put this before the name of every stream. The cluster may then hold other streams, and keeps its users and settings
+    #[arg(long, value_name = "PREFIX")]
+    pub(crate) into: Option<OsString>,
+    /// Restore only the streams whose names match, as in KEYS, and no users or settings. May be repeated
+    #[arg(long = "match", value_name = "PATTERN")]
+    pub(crate) patterns: Vec<OsString>,
+    #[command(flatten)]
+    pub cluster: ClusterArguments,
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct ClusterArguments {
+    /// HTTP address of any node
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8379")]
+    pub address: String,
+    /// Configuration file of a node, for the secret or the certificates with which nodes authenticate. Not needed on the
+    /// machine of the node at that address
+    #[arg(long, value_name = "FILE", env = "RIVERMARK_CONFIG")]
+    pub config: Option<PathBuf>,
+    /// How long to wait for a shard that does not answer
+    #[arg(long, value_name = "SECONDS", default_value_t = 120)]
+    pub(crate) wait_seconds: u64,
+}

@@ -1,0 +1,119 @@
+//! `rivermark backup`.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Instant;
+
+use anyhow::{Context, bail, ensure};
+use futures_util::future::LocalBoxFuture;
+use parking_lot::Mutex;
+use rivermark_cluster::Command;
+use rivermark_output::{remark, say};
+use rivermark_survey::words;
+
+use crate::arguments::BackupArguments;
+use crate::destination::Destination;
+use crate::folders::Folders;
+use crate::live::read_cluster;
+use crate::reader::BackupFile;
+use crate::remote::{Connecting, Remote};
+use crate::report::{totals, users_and_settings, warn_of_missing};
+use crate::verify::verify;
+use crate::writer::{Origin, Writer};
+
+/// The most files in a chain. A restore has all of them open.
+pub(crate) const CHAIN_FILES_MAX: usize = 750;
+
+/// # Errors
+/// No backup was written, or the one to verify is not intact.
+pub fn backup<'a>(
+    arguments: &'a BackupArguments,
+    connecting: Connecting<'a>,
+) -> LocalBoxFuture<'a, anyhow::Result<()>> {
+    Box::pin(async move {
+        match &arguments.files[..] {
+            files if arguments.verify => verify(files),
+            [path] if arguments.folders.is_empty() => of_cluster(path, arguments, connecting).await,
+            [path] => of_folders(path, arguments),
+            _ => bail!("name one file to write. Only --verify takes several"),
+        }
+    })
+}
+
+async fn of_cluster(
+    path: &Path,
+    arguments: &BackupArguments,
+    connecting: Connecting<'_>,
+) -> anyhow::Result<()> {
+    let started = Instant::now();
+    let base = arguments.since.as_deref().map(|since| open_base(since, path)).transpose()?;
+    let known = base.as_ref().map(BackupFile::catalog).transpose()?.unwrap_or_default();
+    let destination = Destination::open(path, arguments.replace)?;
+    let remote = Remote::connect(connecting, &arguments.cluster).await?;
+    if let Some(base) =
+        base.as_ref().filter(|base| base.topology.cluster_id() != remote.topology.cluster_id())
+    {
+        bail!("{} is a backup of another cluster: begin with a full backup, without --since", base.name);
+    }
+    let writer = Arc::new(Mutex::new(begin(destination, base.as_ref())?));
+    let origin = read_cluster(&remote, known, &writer).await?;
+    finish(&mut writer.lock(), &origin, started)?;
+    let recorded = async {
+        remote.enable().await?;
+        remote.propose(&Command::RecordBackup(origin.moment)).await
+    };
+    if let Err(error) = recorded.await {
+        remark!("the backup is complete, but the cluster has not recorded its time: {error:#}");
+    }
+    Ok(())
+}
+
+fn of_folders(path: &Path, arguments: &BackupArguments) -> anyhow::Result<()> {
+    let started = Instant::now();
+    let destination = Destination::open(path, arguments.replace)?;
+    let folders = Folders::open(&arguments.folders, arguments.partial)?;
+    let mut writer = begin(destination, None)?;
+    let origin = folders.read(&mut writer)?;
+    finish(&mut writer, &origin, started)
+}
+
+/// Opens the backup that the one at `path` is to build on.
+pub(crate) fn open_base(since: &Path, path: &Path) -> anyhow::Result<BackupFile> {
+    let base = BackupFile::open(since)?;
+    let lineage = base.lineage();
+    ensure!(
+        lineage.len() < CHAIN_FILES_MAX,
+        "{} ends a chain of {CHAIN_FILES_MAX} backups, which is the limit: make a full backup, without --since",
+        base.name
+    );
+    if path.is_file() && BackupFile::open(path).is_ok_and(|old| lineage.starts_with(&old.lineage())) {
+        bail!("the new backup would build on {}, so it needs another name", path.display());
+    }
+    Ok(base)
+}
+
+fn begin(destination: Destination, base: Option<&BackupFile>) -> anyhow::Result<Writer<Destination>> {
+    let failed = format!("cannot write {}", destination.name);
+    Writer::new(destination, rand::random(), base.map(BackupFile::lineage).unwrap_or_default())
+        .context(failed)
+}
+
+fn finish(writer: &mut Writer<Destination>, origin: &Origin, started: Instant) -> anyhow::Result<()> {
+    let is_named = writer.out.is_named();
+    let published = writer.finish(origin).and_then(|bytes| writer.out.publish().map(|()| bytes));
+    let size = words::bytes(published.with_context(|| format!("cannot write {}", writer.out.name))?);
+    let report = format!(
+        "backed up {}; {}\nwrote {size} to {} in {:.1} s",
+        totals(writer.catalog.streams()),
+        users_and_settings(&origin.topology),
+        writer.out.name,
+        started.elapsed().as_secs_f64()
+    );
+    if is_named {
+        say!("{report}")
+    } else {
+        remark!("{report}")
+    }
+    warn_of_missing(&origin.missing_shards);
+    Ok(())
+}

@@ -1,0 +1,130 @@
+//! Where a backup goes. A file gets its name only when it is complete and durable, and only its owner can read it.
+
+use std::fs::File;
+use std::io::{self, IsTerminal, Write};
+use std::os::fd::{AsFd, AsRawFd};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+use rustix::fs::{AtFlags, CWD, linkat};
+use tempfile::{Builder, TempPath};
+
+/// A node on the same disk would otherwise wait for one long sync at the end.
+const UNSYNCED_BYTES_MAX: usize = 4 << 20;
+const OPEN_FILES: &str = "/proc/self/fd";
+
+pub(crate) struct Destination {
+    pub name: String,
+    file: File,
+    /// `None` for a pipe or a device, which cannot be synced.
+    unsynced: Option<usize>,
+    naming: Option<Naming>,
+}
+
+struct Naming {
+    path: PathBuf,
+    replace: bool,
+    /// `None` if the file has no name at all, so that a killed process leaves nothing behind.
+    temporary: Option<TempPath>,
+}
+
+impl Destination {
+    /// `-` is standard output.
+    pub fn open(path: &Path, replace: bool) -> anyhow::Result<Self> {
+        if path == Path::new("-") {
+            ensure!(
+                !io::stdout().is_terminal(),
+                "standard output is a terminal: pipe it into a program, or name a file"
+            );
+            return Self::new(
+                "standard output".to_owned(),
+                io::stdout().as_fd().try_clone_to_owned()?.into(),
+                None,
+            );
+        }
+        let name = path.display().to_string();
+        let failed = || format!("cannot write {}", path.display());
+        let existing = path.metadata().ok();
+        ensure!(!path.is_dir() && !name.ends_with('/'), "{name} is a folder: name a file in it");
+        if existing.as_ref().is_some_and(|existing| !existing.is_file()) {
+            return Self::new(name, File::options().write(true).open(path).with_context(failed)?, None);
+        }
+        ensure!(replace || existing.is_none(), "{name} exists: choose another name, or add --replace");
+        // A symbolic link stays, and the file behind it is replaced.
+        let path = path.canonicalize().or_else(|_| std::path::absolute(path)).with_context(failed)?;
+        let (file, temporary) = match nameless_file(folder_of(&path)) {
+            Ok(file) => (file, None),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(error).with_context(failed),
+            Err(_) => {
+                let (file, temporary) =
+                    hidden().tempfile_in(folder_of(&path)).with_context(failed)?.into_parts();
+                (file, Some(temporary))
+            }
+        };
+        Self::new(name, file, Some(Naming { path, replace, temporary }))
+    }
+
+    fn new(name: String, file: File, naming: Option<Naming>) -> anyhow::Result<Self> {
+        Ok(Self { name, unsynced: file.metadata()?.is_file().then_some(0), file, naming })
+    }
+
+    /// Whether the backup goes to a file of its own, and so certainly not to standard output.
+    pub fn is_named(&self) -> bool {
+        self.naming.is_some()
+    }
+
+    pub fn publish(&mut self) -> io::Result<()> {
+        self.flush()?;
+        let Some(Naming { path, replace, temporary }) = self.naming.take() else { return Ok(()) };
+        let open_file = format!("{OPEN_FILES}/{}", self.file.as_raw_fd());
+        let link = |name: &Path| Ok(linkat(CWD, &open_file, CWD, name, AtFlags::SYMLINK_FOLLOW)?);
+        match (temporary, replace) {
+            (None, false) => link(&path)?,
+            (None, true) => hidden().make_in(folder_of(&path), link)?.persist(&path)?,
+            (Some(temporary), false) => temporary.persist_noclobber(&path)?,
+            (Some(temporary), true) => temporary.persist(&path)?,
+        }
+        File::open(folder_of(&path))?.sync_all()
+    }
+}
+
+impl Write for Destination {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.unsynced >= Some(UNSYNCED_BYTES_MAX) {
+            self.flush()?;
+        }
+        let written = self.file.write(bytes)?;
+        self.unsynced = self.unsynced.map(|unsynced| unsynced + written);
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        let Some(unsynced) = &mut self.unsynced else { return Ok(()) };
+        *unsynced = 0;
+        self.file.sync_data()
+    }
+}
+
+fn folder_of(path: &Path) -> &Path {
+    path.parent().unwrap_or(path)
+}
+
+fn hidden() -> Builder<'static, 'static> {
+    let mut builder = Builder::new();
+    builder.prefix(".unfinished-");
+    builder
+}
+
+fn nameless_file(folder: &Path) -> io::Result<File> {
+    #[cfg(target_os = "linux")]
+    if Path::new(OPEN_FILES).exists() {
+        use rustix::fs::{Mode, OFlags, open};
+        return Ok(open(
+            folder,
+            OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC,
+            Mode::RUSR | Mode::WUSR,
+        )?
+        .into());
+    }
+    folder.metadata().and(Err(io::ErrorKind::Unsupported.into()))
+}

@@ -1,0 +1,178 @@
+//! Reads one file of a backup. Nothing leaves here before its checksum has been verified.
+
+use std::fs::File;
+use std::io::{self, IsTerminal, Read};
+use std::os::fd::AsFd;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use anyhow::{Context, anyhow, ensure};
+use bytes::{Buf, Bytes};
+use rivermark_cluster::Topology;
+use rivermark_types::UnixMillis;
+
+use crate::catalog::{Catalog, Summary, decode_listing, decoded};
+use crate::frame::{END_BYTES, Flaw, HEADER_BYTES, Header, Kind, PREAMBLE_BYTES, decompress, read_preamble};
+
+pub(crate) struct BackupFile {
+    pub name: String,
+    pub summary: Summary,
+    pub topology: Topology,
+    frames: Frames,
+    summary_offset: u64,
+    listings_offset: u64,
+}
+
+impl BackupFile {
+    /// Reads only the two ends of the file. `-` is standard input.
+    pub fn open(path: &Path) -> anyhow::Result<Self> {
+        let (name, file) = if path == Path::new("-") {
+            ensure!(
+                !io::stdin().is_terminal(),
+                "standard input is a terminal: pipe a backup into it, or name a file"
+            );
+            ("standard input".to_owned(), io::stdin().as_fd().try_clone_to_owned().map(File::from))
+        } else {
+            (path.display().to_string(), File::open(path))
+        };
+        let file =
+            file.map_err(Into::into).and_then(seekable).with_context(|| format!("cannot read {name}"))?;
+        Self::of(name, file)
+    }
+
+    pub fn of(name: String, file: File) -> anyhow::Result<Self> {
+        let length = file.metadata()?.len();
+        let read = || -> Result<Self, Flaw> {
+            let mut frames = Frames { file, length, id: 0 };
+            frames.id = read_preamble(&frames.bytes(0, length.min(PREAMBLE_BYTES as u64) as usize)?)?;
+            let summary_offset = frames.summary_offset().ok_or_else(|| frames.first_flaw())?;
+            let (summary, listings_offset) = frames.unpack(summary_offset, Kind::Summary)?;
+            let summary: Summary = decoded(&summary).map_err(|error| Flaw::at(summary_offset, error))?;
+            let topology =
+                Topology::decode(&summary.topology).map_err(|error| Flaw::at(summary_offset, error))?;
+            Ok(Self { name: name.clone(), summary, topology, frames, summary_offset, listings_offset })
+        };
+        read().map_err(|flaw| anyhow!("{name} {flaw}"))
+    }
+
+    pub fn id(&self) -> u64 {
+        self.frames.id
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.frames.length
+    }
+
+    /// The ids and moments of the backups that this one builds on, followed by its own.
+    pub fn lineage(&self) -> Vec<(u64, UnixMillis)> {
+        [&self.summary.earlier[..], &[(self.id(), self.summary.moment)]].concat()
+    }
+
+    pub fn catalog(&self) -> anyhow::Result<Catalog> {
+        let (mut catalog, mut offset) = (Catalog::default(), self.listings_offset);
+        while offset < self.frames.length - END_BYTES as u64 {
+            let (listing, next) =
+                self.frames.unpack(offset, Kind::Listing).map_err(|flaw| self.blame(&flaw))?;
+            let streams = decode_listing(&listing).map_err(|error| self.blame(&Flaw::at(offset, error)))?;
+            streams.into_iter().for_each(|listed| catalog.add(listed));
+            offset = next;
+        }
+        Ok(catalog)
+    }
+
+    /// Returns the decompressed piece at an offset.
+    pub fn piece(&self, offset: u64) -> anyhow::Result<Bytes> {
+        Ok(self.frames.unpack(offset, Kind::Piece).map_err(|flaw| self.blame(&flaw))?.0)
+    }
+
+    /// Verifies the checksum of every frame, including those that no stream refers to.
+    pub fn check_frames(&self, advance: impl Fn(u64)) -> anyhow::Result<()> {
+        self.frames.walk(advance).map_err(|flaw| self.blame(&flaw))
+    }
+
+    /// Reports a catalog that contradicts the pieces.
+    pub fn blame_catalog(&self, what: impl ToString) -> anyhow::Error {
+        self.blame(&Flaw::at(self.summary_offset, what))
+    }
+
+    fn blame(&self, flaw: &Flaw) -> anyhow::Error {
+        anyhow!("{} {flaw}", self.name)
+    }
+}
+
+/// Copies a pipe to a file without a name, because a backup is checked to its end before any of it is used.
+fn seekable(mut file: File) -> anyhow::Result<File> {
+    if file.metadata()?.is_file() {
+        return Ok(file);
+    }
+    let mut preamble = Vec::new();
+    (&mut file).take(PREAMBLE_BYTES as u64).read_to_end(&mut preamble)?;
+    // The beginning of anything else is enough for the error.
+    let rest = file.take(if read_preamble(&preamble).is_ok() { u64::MAX } else { 0 });
+    let copied = tempfile::tempfile()
+        .and_then(|mut copy| io::copy(&mut Read::chain(&preamble[..], rest), &mut copy).map(|_| copy));
+    copied.with_context(|| {
+        format!("cannot keep a copy in {} (TMPDIR names another folder)", std::env::temp_dir().display())
+    })
+}
+
+struct Frames {
+    file: File,
+    length: u64,
+    id: u64,
+}
+
+impl Frames {
+    fn bytes(&self, offset: u64, count: usize) -> Result<Vec<u8>, Flaw> {
+        if offset.saturating_add(count as u64) > self.length {
+            return Err(Flaw::CutOff(self.length));
+        }
+        let mut bytes = vec![0; count];
+        self.file.read_exact_at(&mut bytes, offset).map_err(|error| Flaw::Unreadable { offset, error })?;
+        Ok(bytes)
+    }
+
+    /// Returns the kind and the contents of a frame, and the offset of the next one.
+    fn frame(&self, offset: u64) -> Result<(Kind, Vec<u8>, u64), Flaw> {
+        let header = Header::decode(self.id, offset, &self.bytes(offset, HEADER_BYTES)?)?;
+        let contents = self.bytes(offset + HEADER_BYTES as u64, header.length)?;
+        if crc32c::crc32c(&contents) != header.checksum {
+            return Err(Flaw::at(
+                offset,
+                format!("a frame of {} bytes does not match its checksum", header.length),
+            ));
+        }
+        Ok((header.kind, contents, offset + (HEADER_BYTES + header.length) as u64))
+    }
+
+    fn unpack(&self, offset: u64, expected: Kind) -> Result<(Bytes, u64), Flaw> {
+        let (kind, contents, next) = self.frame(offset)?;
+        if kind != expected {
+            return Err(Flaw::at(offset, "a frame is out of place"));
+        }
+        Ok((decompress(&contents).map_err(|error| Flaw::at(offset, error))?, next))
+    }
+
+    fn summary_offset(&self) -> Option<u64> {
+        let (kind, contents, _) = self.frame(self.length.checked_sub(END_BYTES as u64)?).ok()?;
+        (&contents[..]).try_get_u64_le().ok().filter(|_| kind == Kind::End)
+    }
+
+    /// Explains why the file does not end as it should.
+    fn first_flaw(&self) -> Flaw {
+        self.walk(|_| {}).err().unwrap_or_else(|| Flaw::at(self.length, "the last frame has the wrong size"))
+    }
+
+    fn walk(&self, advance: impl Fn(u64)) -> Result<(), Flaw> {
+        let mut offset = PREAMBLE_BYTES as u64;
+        loop {
+            let (kind, _, next) = self.frame(offset)?;
+            advance(next - offset);
+            match kind {
+                Kind::End if next == self.length => return Ok(()),
+                Kind::End => return Err(Flaw::at(next, "other bytes follow the end of the backup")),
+                _ => offset = next,
+            }
+        }
+    }
+}

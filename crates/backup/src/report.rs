@@ -1,0 +1,58 @@
+//! Says what a backup holds.
+
+use rivermark_cluster::{ClusterSettings, Setting, Topology};
+use rivermark_output::{printable, remark};
+use rivermark_stream::backup::Outline;
+use rivermark_survey::words;
+use rivermark_types::StreamKey;
+
+use crate::catalog::Listed;
+
+pub(crate) fn counted(count: u64, one: &str, many: &str) -> String {
+    format!("{} {}", words::count(count), if count == 1 { one } else { many })
+}
+
+/// `2 streams with 1,200 entries, 1 group, 3 consumers and 40 pending entries`.
+pub(crate) fn totals<'a>(streams: impl Iterator<Item = &'a Listed> + Clone) -> String {
+    let sum = |part: fn(&Outline) -> u64| {
+        streams.clone().map(|listed| part(&listed.outline)).fold(0, u64::saturating_add)
+    };
+    format!(
+        "{} with {}, {}, {} and {}",
+        counted(sum(|_| 1), "stream", "streams"),
+        counted(sum(|stream| stream.entries), "entry", "entries"),
+        counted(sum(|stream| stream.groups), "group", "groups"),
+        counted(sum(|stream| stream.consumers), "consumer", "consumers"),
+        counted(sum(|stream| stream.pending), "pending entry", "pending entries"),
+    )
+}
+
+/// `2 users and 1 changed setting`.
+pub(crate) fn users_and_settings(topology: &Topology) -> String {
+    let is_changed =
+        |setting: &Setting| topology.settings().get(*setting) != ClusterSettings::default().get(*setting);
+    let settings = counted(
+        Setting::ALL.into_iter().filter(is_changed).count() as u64,
+        "changed setting",
+        "changed settings",
+    );
+    format!("{} and {settings}", counted(topology.users().iter().count() as u64, "user", "users"))
+}
+
+pub(crate) fn stream_name(key: &StreamKey) -> String {
+    match key.database().get() {
+        0 => printable(key.name()),
+        database => format!("{} (database {database})", printable(key.name())),
+    }
+}
+
+pub(crate) fn warn_of_missing(shards: &[u32]) {
+    for shard in shards {
+        match shard {
+            0 => remark!(
+                "the backup is partial: it lacks users and settings, and any shard that none of its folders had"
+            ),
+            _ => remark!("the backup is partial: it lacks the streams of shard {shard}"),
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! A node's side of backups and restores. It is served on the port for nodes, whose listener has authenticated the caller.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::{BoxFuture, try_join_all};
+use rivermark_commands::command::Load;
+use rivermark_commands::{Command, Outcome, Query, Rejection};
+use rivermark_raft::RaftNode;
+use rivermark_stream::{Machine, Snapshot};
+use rivermark_types::ShardId;
+use rivermark_types::limits::{BATCH_BYTES_TARGET, COMMAND_BYTES_MAX, PEER_MESSAGE_BYTES_MAX};
+use rivermark_wire::backup as wire;
+use rivermark_wire::backup::backup_server::{Backup, BackupServer};
+use rivermark_wire::backup::export_response::{End, Part};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::catalog::{decode_listing, decoded};
+use crate::cutting::cut;
+
+/// The version of the cluster that has the commands of this crate.
+pub(crate) const VERSION_NEEDED: u32 = 2;
+/// An entry of the greatest size, with room for what a load says about its stream.
+const LOAD_BYTES_MAX: usize = COMMAND_BYTES_MAX + BATCH_BYTES_TARGET / 2;
+const PIECES_AHEAD: usize = 2;
+
+type Reply<T> = Result<Response<T>, Status>;
+type Exported = Result<wire::ExportResponse, Status>;
+
+/// The node's way to the leaders of shards. Errors are for people, and the call is worth repeating.
+pub trait ShardAccess: Send + Sync + 'static {
+    /// Queues a command behind those of earlier calls. The future only awaits its outcome.
+    fn submit(&self, shard: ShardId, command: Command) -> BoxFuture<'static, Result<Outcome, String>>;
+    fn query(&self, query: Query) -> BoxFuture<'_, Result<Outcome, String>>;
+}
+
+pub struct Service {
+    raft: Arc<RaftNode>,
+    shards: Arc<dyn ShardAccess>,
+}
+
+pub fn service(raft: Arc<RaftNode>, shards: Arc<dyn ShardAccess>) -> BackupServer<Service> {
+    BackupServer::new(Service { raft, shards }).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
+}
+
+impl Service {
+    fn check_cluster(&self, cluster: &[u8]) -> Result<(), Status> {
+        match self.raft.topology().borrow().cluster_id() {
+            Some(own) if own.to_be_bytes() == cluster => Ok(()),
+            _ => Err(Status::unavailable("the node does not belong to this cluster")),
+        }
+    }
+
+    async fn require_version(&self) -> Result<(), Status> {
+        self.raft.require_version(VERSION_NEEDED).await.map_err(Status::failed_precondition)
+    }
+}
+
+#[tonic::async_trait]
+impl Backup for Service {
+    type ExportStream = ReceiverStream<Exported>;
+
+    async fn export(&self, request: Request<Streaming<wire::ExportRequest>>) -> Reply<Self::ExportStream> {
+        let mut requests = request.into_inner();
+        let first =
+            requests.message().await?.ok_or_else(|| Status::invalid_argument("the shard is missing"))?;
+        self.check_cluster(&first.cluster)?;
+        let shard = ShardId::new(first.shard);
+        let leaderless = || Status::unavailable(self.raft.why_leaderless(shard));
+        let replica = self.raft.replica(shard).ok_or_else(leaderless)?;
+        let moment_ms = replica.now().get();
+        replica.read_barrier().await.map_err(|_| leaderless())?;
+        let (snapshot, bytes) =
+            replica.with_machine(|machine: &Machine| (machine.snapshot(), machine.memory_bytes() as u64));
+        let image = wire::Image { moment_ms, move_balance: snapshot.move_balance(), bytes };
+        let (out, responses) = mpsc::channel(PIECES_AHEAD);
+        tokio::spawn(async move {
+            if let Err(status) = serve_image(image, snapshot, requests, out.clone()).await {
+                // If this fails too, the caller is gone.
+                drop(out.send(Err(status)).await);
+            }
+        });
+        Ok(Response::new(ReceiverStream::new(responses)))
+    }
+
+    async fn enable(&self, request: Request<wire::EnableRequest>) -> Reply<wire::EnableResponse> {
+        self.check_cluster(&request.get_ref().cluster)?;
+        self.require_version().await?;
+        Ok(Response::new(wire::EnableResponse {}))
+    }
+
+    async fn count(&self, request: Request<wire::CountRequest>) -> Reply<wire::CountResponse> {
+        let wire::CountRequest { cluster, keys } = request.into_inner();
+        self.check_cluster(&cluster)?;
+        let keys: Vec<_> = keys.iter().map(decoded).collect::<Result<_, _>>().map_err(invalid)?;
+        let query = if keys.is_empty() { Query::KeyCount(None) } else { Query::Exists(keys) };
+        match self.shards.query(query).await.map_err(Status::unavailable)? {
+            Outcome::Integer(count) => Ok(Response::new(wire::CountResponse { count: count.unsigned_abs() })),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    async fn load(&self, request: Request<wire::LoadRequest>) -> Reply<wire::LoadResponse> {
+        let wire::LoadRequest { cluster, loads } = request.into_inner();
+        self.check_cluster(&cluster)?;
+        self.require_version().await.map_err(|status| Status::unavailable(status.message()))?;
+        if loads.iter().any(|load| load.len() > LOAD_BYTES_MAX) {
+            return Err(invalid(format!(
+                "an entry and the name of its stream take more than {LOAD_BYTES_MAX} bytes"
+            )));
+        }
+        let loads: Vec<Load> = loads.iter().map(decoded).collect::<Result<_, _>>().map_err(invalid)?;
+        let topology = Arc::clone(&self.raft.topology().borrow());
+        let submit = |load: Load| {
+            let shard = topology.shard_of(load.key.slot()).expect("every slot of a cluster has an owner");
+            self.shards.submit(shard, Command::Load(load))
+        };
+        let submitted: Vec<_> = loads.into_iter().map(submit).collect();
+        let outcomes = try_join_all(submitted).await.map_err(Status::unavailable)?;
+        Ok(Response::new(wire::LoadResponse { held: outcomes.iter().map(held).collect::<Result<_, _>>()? }))
+    }
+}
+
+fn held(outcome: &Outcome) -> Result<i64, Status> {
+    match outcome {
+        Outcome::Integer(held) => Ok(*held),
+        // The caller has checked the records, so they can only be at odds with what a client did to the stream.
+        Outcome::Rejected(Rejection::KeyExists | Rejection::PayloadInvalid) => Ok(-1),
+        Outcome::Rejected(Rejection::OutOfMemory) => {
+            Err(Status::resource_exhausted("a node has reached `maxmemory`: raise it"))
+        }
+        other => Err(unexpected(other)),
+    }
+}
+
+async fn serve_image(
+    image: wire::Image,
+    snapshot: Snapshot,
+    mut requests: Streaming<wire::ExportRequest>,
+    out: mpsc::Sender<Exported>,
+) -> Result<(), Status> {
+    out.send(Ok(wire::ExportResponse { part: Some(Part::Image(image)) })).await.map_err(io::Error::other)?;
+    let Some(go) = requests.message().await? else { return Ok(()) };
+    let runtime = Handle::current();
+    rivermark_fs::spawn_in_background("backup", move || {
+        let more = std::iter::from_fn(|| runtime.block_on(requests.message()).ok().flatten());
+        let known = std::iter::once(go).chain(more).map(|request| request.known);
+        if let Err(error) = send_pieces(&snapshot, known, &out) {
+            drop(out.blocking_send(Err(Status::unavailable(error.to_string()))));
+        }
+    })?;
+    Ok(())
+}
+
+fn send_pieces(
+    snapshot: &Snapshot,
+    known: impl Iterator<Item = Bytes>,
+    out: &mpsc::Sender<Exported>,
+) -> io::Result<()> {
+    let send =
+        |part| out.blocking_send(Ok(wire::ExportResponse { part: Some(part) })).map_err(io::Error::other);
+    // A listing that does not arrive only makes the backup larger.
+    let known = known.map_while(|listing| decode_listing(&listing).ok()).flatten();
+    cut(snapshot.stream_images(), known, &mut |piece| {
+        send(Part::Piece(wire::Piece {
+            checksum: piece.checksum(),
+            data: piece.data,
+            listing: piece.listing,
+        }))
+    })?;
+    send(Part::End(End {}))
+}
+
+fn invalid(reason: impl ToString) -> Status {
+    Status::invalid_argument(reason.to_string())
+}
+
+fn unexpected(outcome: &Outcome) -> Status {
+    Status::failed_precondition(format!("a shard answered {outcome:?}"))
+}

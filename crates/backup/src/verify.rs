@@ -1,0 +1,48 @@
+//! `rivermark backup --verify`.
+
+use std::path::PathBuf;
+
+use rivermark_output::{printable, say};
+use rivermark_survey::words;
+
+use crate::catalog::Listed;
+use crate::chain::Chain;
+use crate::report::{stream_name, totals, users_and_settings, warn_of_missing};
+
+pub(crate) fn verify(paths: &[PathBuf]) -> anyhow::Result<()> {
+    let chain = Chain::open(paths)?;
+    let (latest, missing) = (chain.latest(), chain.missing());
+    let catalog = latest.catalog()?;
+    chain.check(catalog.streams().filter(|_| missing.is_none()))?;
+    list(catalog.streams().collect());
+    for (name, _) in latest.topology.users().iter() {
+        say!("user {}", printable(name));
+    }
+    for file in chain.files() {
+        let kind = if file.summary.earlier.is_empty() { "full" } else { "incremental" };
+        let (moment, size) = (words::utc(file.summary.moment.get()), words::bytes(file.bytes()));
+        say!("{}: {kind} backup {:016x} of {moment} UTC, {size}", file.name, file.id());
+    }
+    warn_of_missing(&latest.summary.missing_shards);
+    match missing {
+        None => say!("OK: {}; {}", totals(catalog.streams()), users_and_settings(&latest.topology)),
+        Some(missing) => say!("all checksums match. A restore also needs {missing}, which was not checked"),
+    }
+    Ok(())
+}
+
+fn list(mut streams: Vec<&Listed>) {
+    streams.sort_by_key(|listed| (listed.key.database(), listed.key.name()));
+    say!("{:>13} {:>7} {:>9} {:>9}  {:19}  stream", "entries", "groups", "pending", "size", "expires (UTC)");
+    for listed in streams {
+        let outline = listed.outline;
+        let [entries, groups, pending] = [outline.entries, outline.groups, outline.pending].map(words::count);
+        let expires =
+            outline.deadline.map_or_else(|| "never".to_owned(), |deadline| words::utc(deadline.get()));
+        say!(
+            "{entries:>13} {groups:>7} {pending:>9} {:>9}  {expires:19}  {}",
+            words::bytes(listed.bytes()),
+            stream_name(&listed.key)
+        );
+    }
+}

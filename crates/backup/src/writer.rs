@@ -1,0 +1,79 @@
+//! Writes a backup from front to back, so that it can go into a pipe.
+
+use std::io::{self, Write};
+
+use rivermark_cluster::Topology;
+use rivermark_types::UnixMillis;
+
+use crate::catalog::{Catalog, PiecePlace, Summary, decode_listing, encoded, listings};
+use crate::cutting::Piece;
+use crate::frame::{Compressor, Header, Kind, PREAMBLE_BYTES, preamble};
+
+pub(crate) struct Writer<W> {
+    pub out: W,
+    /// The streams of the pieces so far.
+    pub catalog: Catalog,
+    id: u64,
+    earlier: Vec<(u64, UnixMillis)>,
+    offset: u64,
+}
+
+/// Where the streams of a backup came from.
+pub(crate) struct Origin {
+    pub moment: UnixMillis,
+    pub topology: Topology,
+    pub missing_shards: Vec<u32>,
+}
+
+impl<W: Write> Writer<W> {
+    /// For `earlier`, see [`Summary::earlier`].
+    pub fn new(mut out: W, id: u64, earlier: Vec<(u64, UnixMillis)>) -> io::Result<Self> {
+        out.write_all(&preamble(id))?;
+        Ok(Self { out, catalog: Catalog::default(), id, earlier, offset: PREAMBLE_BYTES as u64 })
+    }
+
+    /// Returns how many bytes of records the piece lists.
+    pub fn add(&mut self, piece: &Piece) -> io::Result<u64> {
+        let place = PiecePlace { file: self.earlier.len() as u32, offset: self.offset };
+        if !piece.data.is_empty() {
+            self.write(Kind::Piece, &piece.data)?;
+        }
+        let mut bytes = 0;
+        // The keys in the catalog would otherwise keep the whole message in memory.
+        for mut listed in decode_listing(&piece.listing.to_vec().into()).map_err(io::Error::other)? {
+            listed
+                .spans
+                .iter_mut()
+                .filter(|span| span.piece == PiecePlace::ENCLOSED)
+                .for_each(|span| span.piece = place);
+            bytes += listed.bytes();
+            self.catalog.add(listed);
+        }
+        Ok(bytes)
+    }
+
+    /// Returns the size of the file.
+    pub fn finish(&mut self, origin: &Origin) -> io::Result<u64> {
+        let summary = Summary {
+            earlier: self.earlier.clone(),
+            moment: origin.moment,
+            topology: origin.topology.encode(),
+            missing_shards: origin.missing_shards.clone(),
+        };
+        let (summary_offset, mut compressor) = (self.offset, Compressor::new()?);
+        self.write(Kind::Summary, &compressor.compress(&encoded(&summary))?)?;
+        for listing in listings(self.catalog.streams()) {
+            self.write(Kind::Listing, &compressor.compress(&listing)?)?;
+        }
+        self.write(Kind::End, &summary_offset.to_le_bytes())?;
+        Ok(self.offset)
+    }
+
+    fn write(&mut self, kind: Kind, contents: &[u8]) -> io::Result<()> {
+        for bytes in [&Header::encode(self.id, self.offset, kind, contents), contents] {
+            self.out.write_all(bytes)?;
+            self.offset += bytes.len() as u64;
+        }
+        Ok(())
+    }
+}
