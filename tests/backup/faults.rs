@@ -1,0 +1,171 @@
+//! Nodes, disks and the commands themselves die.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::process::Child;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::SystemTime;
+
+use rivermark_tests::{Cluster, Reply};
+
+use crate::contents::{EVERYTHING, add_noise};
+use crate::operator::{Operator, assert_equal, send};
+
+/// More mebibytes than fit into the buffers between a node and the file.
+const ENTRIES: usize = 28;
+
+fn with_large_stream(nodes: u16) -> Cluster {
+    let cluster = Cluster::start(nodes, 1);
+    add_noise(&cluster, "large", ENTRIES, 1 << 20);
+    cluster
+}
+
+fn kill(mut child: Child) {
+    child.kill().and_then(|()| child.wait()).expect("it ends");
+}
+
+/// Starts a restore, and returns when the cluster has a part of the stream.
+fn begin_restore(operator: &Operator, cluster: &Cluster, line: &str, key: &str) -> Child {
+    let mut restore = operator.command(cluster, line).spawn().expect("the binary runs");
+    if send(cluster, &format!("XREAD COUNT 1 BLOCK 60000 STREAMS {key} 0")).items().is_empty() {
+        panic!("nothing arrived: {:?}", restore.kill().and_then(|()| restore.wait_with_output()));
+    }
+    restore
+}
+
+#[test]
+fn a_node_that_dies_costs_a_backup_and_a_restore_a_pause() -> anyhow::Result<()> {
+    let (mut cluster, operator) = (with_large_stream(3), Operator::new());
+    // The backup stands still as long as nobody reads the pipe.
+    let mut backup = operator.command(&cluster, "backup -").spawn()?;
+    let (mut pipe, mut file) = (backup.stdout.take().expect("piped"), File::create(operator.path("file"))?);
+    io::copy(&mut (&mut pipe).take(2 << 20), &mut file)?;
+    // Whichever node leads, it dies.
+    (0..3).for_each(|node| cluster.kill(node));
+    (0..3).for_each(|node| cluster.start_again(node));
+    io::copy(&mut pipe, &mut file)?;
+    let output = backup.wait_with_output()?;
+    assert!(
+        output.status.success() && String::from_utf8_lossy(&output.stderr).contains("the backup continues"),
+        "{output:?}"
+    );
+    assert_eq!(file.metadata()?.len() >> 20, ENTRIES as u64, "nothing is written twice");
+
+    (0..3).for_each(|node| cluster.wait_for_service(node));
+    let restore = begin_restore(&operator, &cluster, "restore file --into copy:", "copy:large");
+    cluster.kill(0);
+    let output = restore.wait_with_output()?;
+    assert!(output.status.success(), "{output:?}");
+    let [original, copy] = ["large", "copy:large"]
+        .map(|key| cluster.connect(1).command(&["XRANGE", key, "-", "+"]).expect("an answer"));
+    assert!(copy.items().len() == ENTRIES && copy == original);
+    Ok(())
+}
+
+#[test]
+fn a_killed_backup_leaves_nothing_and_an_interrupted_restore_continues() -> anyhow::Result<()> {
+    let (source, operator) = (with_large_stream(1), Operator::new());
+    // The backup opens its file first, and then waits for the node.
+    source.signal(0, rustix::process::Signal::STOP);
+    let backup = operator.command(&source, "backup file").spawn()?;
+    source.wait_until("the backup has a file open", |_| {
+        let open = fs::read_dir(format!("/proc/{}/fd", backup.id())).expect("it runs").flatten();
+        open.filter_map(|file| file.path().read_link().ok()).any(|file| file.starts_with(operator.path("")))
+    });
+    kill(backup);
+    source.signal(0, rustix::process::Signal::CONT);
+    assert!(files(&operator.path("")).keys().all(|file| file.to_string_lossy().contains("/.unfinished-")));
+    operator.fails(&source, "backup /dev/full", "cannot write /dev/full");
+    assert!(source.status(0)["last_backup_ms"].is_null());
+
+    operator.succeeds(&source, "backup file", "");
+    let target = Cluster::start(1, 2);
+    send(&target, "CONFIG SET maxmemory 10mb");
+    operator.fails(&target, "restore file", "maxmemory");
+    assert!(matches!(send(&target, "XLEN large"), Reply::Integer(1..28)));
+    send(&target, "CONFIG SET maxmemory 1gb");
+    target.wait_until("there is room", |target| {
+        target.connect(0).command(&["XADD", "large", "*", "f", "v"]).is_ok_and(|reply| !reply.is_error())
+    });
+    operator.fails(&target, "restore file", "changed by a client during the restore: large");
+    send(&target, "DEL large");
+    kill(begin_restore(&operator, &target, "restore file", "large"));
+    operator.succeeds(&target, "restore file", "continuing an interrupted restore");
+    assert_equal(&source, &target, 1);
+    operator.fails(&target, "restore file", "the cluster holds 1 stream");
+    Ok(())
+}
+
+#[test]
+fn a_stream_that_moves_between_shards_is_in_every_backup_once() {
+    let (cluster, operator, is_done) = (Cluster::start(1, 3), Operator::new(), AtomicBool::new(false));
+    send(&cluster, "XADD a * f v");
+    let printed: Vec<_> = std::thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_done.load(Ordering::Relaxed) {
+                send(&cluster, "RENAME a b \n RENAME b c \n RENAME c a");
+                std::thread::sleep(std::time::Duration::from_millis(20));
+            }
+        });
+        let printed = (0..8).map(|_| operator.command(&cluster, "backup --replace file").output()).collect();
+        is_done.store(true, Ordering::Relaxed);
+        printed
+    });
+    for output in printed {
+        assert!(
+            output.as_ref().is_ok_and(|output| output.stdout.starts_with(b"backed up 1 stream with 1 entry")),
+            "{output:?}"
+        );
+    }
+}
+
+#[test]
+fn folders_of_stopped_nodes_give_what_the_furthest_intact_replica_has() -> anyhow::Result<()> {
+    let (mut source, operator) = (Cluster::start(3, 1), Operator::new());
+    std::os::unix::fs::symlink(source.data(), operator.path("data"))?;
+    send(&source, EVERYTHING);
+    operator.fails(&source, "backup --folder data/node-1 file", "its node is running");
+    operator.fails(&source, "backup --folder data file", "not the data folder of a node");
+    source.assert_replicas_agree();
+    source.kill(2);
+    let expected = send(&source, "SAVE \n XADD orders * item last \n DUMP orders");
+    source.kill_all();
+    let before = files(&source.data());
+    operator.succeeds(
+        &source,
+        "backup --folder data/node-3 --folder data/node-1 file",
+        "shard 1: read from data/node-1",
+    );
+    assert_eq!(files(&source.data()), before);
+    let target = Cluster::start(1, 2);
+    operator.succeeds(&target, "restore file", "5 streams with 9 entries");
+    assert_eq!(send(&target, "AUTH billing secret \n DUMP orders"), expected);
+
+    files(&operator.path("data/node-1/snapshots/1"))
+        .keys()
+        .try_for_each(|snapshot| fs::write(snapshot, "damaged"))?;
+    operator.fails(
+        &source,
+        "backup --folder data/node-1 second",
+        "no folder has an intact replica of shard 1",
+    );
+    operator.succeeds(
+        &source,
+        "backup --folder data/node-1 --folder data/node-3 second",
+        "5 streams with 8 entries",
+    );
+    operator.succeeds(&source, "backup --folder data/node-1 --partial third", "0 streams");
+    operator.succeeds(&source, "backup --verify third", "it lacks the streams of shard 1");
+    Ok(())
+}
+
+/// The files below a folder, and when each was last changed.
+fn files(folder: &Path) -> BTreeMap<PathBuf, SystemTime> {
+    let below = |path: PathBuf| match path.metadata().expect("readable") {
+        found if found.is_dir() => files(&path),
+        found => BTreeMap::from([(path, found.modified().expect("a time"))]),
+    };
+    folder.read_dir().expect("a folder").flatten().map(|entry| entry.path()).flat_map(below).collect()
+}

@@ -1,0 +1,9 @@
+//! `rivermark backup` and `rivermark restore` with real clusters.
+
+mod compare;
+mod contents;
+mod faults;
+mod figures;
+mod moving;
+mod operator;
+mod refusals;
