@@ -14,7 +14,7 @@ use crate::arguments::{GroupsArguments, ReportFormat, Selection, StreamsArgument
 use crate::client::Client;
 use crate::condition::Condition;
 use crate::repeat::{Verdict, repeat};
-use crate::table::{self, NAME_CHARS_MAX};
+use crate::table;
 
 const ROWS_CHECKED_AT_ONCE: usize = 100;
 
@@ -24,8 +24,7 @@ pub(crate) async fn streams(client: &Client, arguments: &StreamsArguments) -> an
         Check { groups: selection.request(GroupColumn::default()), streams: selection.pattern.clone() };
     repeat(selection.watch, async || {
         let listing = client.ask(&selection.request(*sort).path()).await?;
-        let printed =
-            print(&listing, selection, "streams", |listing| table::streams(listing, NAME_CHARS_MAX))?;
+        let printed = print(&listing, selection, "streams", |listing| table::streams(listing).to_string())?;
         if fail_if.is_empty() { Ok(printed) } else { check.judge(client, fail_if).await }
     })
     .await
@@ -38,7 +37,7 @@ pub(crate) async fn groups(client: &Client, arguments: &GroupsArguments) -> anyh
     repeat(selection.watch, async || {
         let printed = print(&client.ask(&request.path()).await?, selection, "groups", |listing| {
             let consumers = table::consumers(listing).map(|table| format!("\n\n{table}"));
-            table::groups(listing, NAME_CHARS_MAX) + &consumers.unwrap_or_default()
+            table::groups(listing).to_string() + &consumers.unwrap_or_default()
         })?;
         if fail_if.is_empty() { Ok(printed) } else { check.judge(client, fail_if).await }
     })

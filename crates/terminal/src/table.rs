@@ -1,20 +1,74 @@
 //! Turns rows into text. Each row is one line without borders, so that `head` and `grep` work.
 
-use comfy_table::{CellAlignment, Table, presets};
+use std::fmt;
+
+use comfy_table::{CellAlignment, presets};
 use rivermark_output::printable;
 use rivermark_survey::words::{bytes, count, duration, rate, utc};
-use rivermark_survey::{Gap, GroupRow, Listing, StreamRow, Text};
+use rivermark_survey::{Gap, GroupRow, Listing, StreamRow};
 use serde::Serialize;
 
 /// One longer name would widen every row. JSON has all names whole.
-pub(crate) const NAME_CHARS_MAX: usize = 200;
+const NAME_CHARS_MAX: usize = 200;
+/// On a narrow screen, columns go before names get shorter than this.
+const NAME_CHARS_MIN: usize = 15;
 
-pub(crate) fn streams(listing: &Listing<StreamRow>, name_chars: usize) -> String {
+pub(crate) struct Table {
+    header: Vec<&'static str>,
+    /// These first columns are aligned to the left, and the figures after them to the right.
+    text_columns: usize,
+    rows: Vec<Vec<String>>,
+}
+
+impl Table {
+    pub(crate) fn new<const N: usize>(
+        header: [&'static str; N],
+        text_columns: usize,
+        rows: impl Iterator<Item = [String; N]>,
+    ) -> Self {
+        Self { header: header.into(), text_columns, rows: rows.map(Vec::from).collect() }
+    }
+
+    /// Shortens names and drops whole columns to fit a screen, because a figure that is cut off reads as a smaller one.
+    pub(crate) fn within(mut self, width: usize, height: usize) -> String {
+        self.rows.truncate(height);
+        let fits = |columns, name_chars| {
+            self.render(columns, name_chars).lines().take(1).all(|header| header.len() <= width)
+        };
+        let columns = (1..=self.header.len()).rfind(|columns| fits(*columns, NAME_CHARS_MIN)).unwrap_or(1);
+        let longer: Vec<usize> = (NAME_CHARS_MIN + 1..width).collect();
+        self.render(columns, NAME_CHARS_MIN + longer.partition_point(|name_chars| fits(columns, *name_chars)))
+    }
+
+    fn render(&self, columns: usize, name_chars: usize) -> String {
+        let mut table = comfy_table::Table::new();
+        table.load_preset(presets::NOTHING).set_header(&self.header[..columns]);
+        for row in &self.rows {
+            let (names, figures) = row.split_at(self.text_columns);
+            let names = names.iter().map(|name| shortened(name, name_chars));
+            table.add_row(names.chain(figures.iter().cloned()).take(columns));
+        }
+        for (index, column) in table.column_iter_mut().enumerate() {
+            let is_text = index < self.text_columns;
+            column.set_padding((0, 2));
+            column.set_cell_alignment(if is_text { CellAlignment::Left } else { CellAlignment::Right });
+        }
+        table.trim_fmt()
+    }
+}
+
+impl fmt::Display for Table {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.render(self.header.len(), NAME_CHARS_MAX))
+    }
+}
+
+pub(crate) fn streams(listing: &Listing<StreamRow>) -> Table {
     let header =
         ["STREAM", "DB", "SHARD", "ENTRIES", "BYTES", "ADDED/S", "LAST ADDED", "GROUPS", "WORST BACKLOG"];
     let cells = |row: &StreamRow| {
         [
-            name(&row.stream, name_chars),
+            row.stream.to_string(),
             row.db.to_string(),
             row.shard.to_string(),
             count(row.entries),
@@ -25,17 +79,17 @@ pub(crate) fn streams(listing: &Listing<StreamRow>, name_chars: usize) -> String
             or_unknown(row.worst_group.as_ref().map(|worst| count(worst.backlog))),
         ]
     };
-    table(header, 1, listing.rows.iter().map(cells))
+    Table::new(header, 1, listing.rows.iter().map(cells))
 }
 
-pub(crate) fn groups(listing: &Listing<GroupRow>, name_chars: usize) -> String {
+pub(crate) fn groups(listing: &Listing<GroupRow>) -> Table {
     let header =
         ["STREAM", "GROUP", "STATE", "UNDELIVERED", "PENDING", "FAILED", "WAIT", "CONSUMERS", "DONE IN"];
     let cells = |row: &GroupRow| {
         let db = if row.db == 0 { String::new() } else { format!(" (db {})", row.db) };
         [
-            name(&row.stream, name_chars) + &db,
-            name(&row.group, name_chars),
+            row.stream.to_string() + &db,
+            row.group.to_string(),
             row.state.name().to_owned(),
             count(row.undelivered),
             count(row.pending),
@@ -45,16 +99,16 @@ pub(crate) fn groups(listing: &Listing<GroupRow>, name_chars: usize) -> String {
             or_unknown(row.done_in_ms.map(duration)),
         ]
     };
-    table(header, 3, listing.rows.iter().map(cells))
+    Table::new(header, 3, listing.rows.iter().map(cells))
 }
 
 /// `None` if the answer lists no consumers.
-pub(crate) fn consumers(listing: &Listing<GroupRow>) -> Option<String> {
+pub(crate) fn consumers(listing: &Listing<GroupRow>) -> Option<Table> {
     let rows = listing.rows.iter().flat_map(|group| {
         group.consumer_rows.iter().map(|row| {
             [
-                name(&group.group, NAME_CHARS_MAX),
-                name(&row.consumer, NAME_CHARS_MAX),
+                group.group.to_string(),
+                row.consumer.to_string(),
                 count(row.pending),
                 ago(listing.now, Some(row.seen_at)),
                 ago(listing.now, row.active_at),
@@ -62,26 +116,7 @@ pub(crate) fn consumers(listing: &Listing<GroupRow>) -> Option<String> {
         })
     });
     rows.clone().next()?;
-    Some(table(["GROUP", "CONSUMER", "PENDING", "LAST SEEN", "LAST DELIVERY"], 2, rows))
-}
-
-/// The first `text_columns` are aligned to the left, and the figures after them to the right.
-pub(crate) fn table<const N: usize>(
-    header: [&str; N],
-    text_columns: usize,
-    rows: impl Iterator<Item = [String; N]>,
-) -> String {
-    let mut table = Table::new();
-    table.load_preset(presets::NOTHING).set_header(header).add_rows(rows);
-    for (index, column) in table.column_iter_mut().enumerate() {
-        column.set_padding((0, 2));
-        column.set_cell_alignment(if index < text_columns {
-            CellAlignment::Left
-        } else {
-            CellAlignment::Right
-        });
-    }
-    table.trim_fmt()
+    Some(Table::new(["GROUP", "CONSUMER", "PENDING", "LAST SEEN", "LAST DELIVERY"], 2, rows))
 }
 
 pub(crate) fn gap(gap: &Gap) -> String {
@@ -101,8 +136,8 @@ pub(crate) fn ago(now: u64, time: Option<u64>) -> String {
 }
 
 /// Cuts the middle out of a long name, because names often differ only at their ends.
-fn name(text: &Text, chars_max: usize) -> String {
-    let mut chars: Vec<char> = text.to_string().chars().collect();
+fn shortened(name: &str, chars_max: usize) -> String {
+    let mut chars: Vec<char> = name.chars().collect();
     if chars.len() > chars_max {
         chars.splice((chars_max - 1) / 2..chars.len() - chars_max / 2, ['…']);
     }
@@ -124,10 +159,12 @@ pub(crate) fn json(value: &impl Serialize) -> anyhow::Result<String> {
 
 #[cfg(test)]
 mod tests {
+    use rivermark_survey::Text;
+
     use super::*;
 
     #[test]
-    fn each_row_is_one_aligned_line_whatever_its_name() {
+    fn each_row_is_one_aligned_line_of_whole_figures_whatever_its_name() {
         let row = |stream: &str, db, undelivered| GroupRow {
             stream: Text::of(stream),
             group: Text::of("g"),
@@ -135,13 +172,13 @@ mod tests {
             undelivered,
             ..GroupRow::default()
         };
-        let rows = vec![row("a\n\x1b[2J", 0, 12_400), row("注文", 3, 0), row("orders:eu:17", 0, 0)];
-        let text = groups(&Listing { rows, ..Listing::default() }, 10);
+        let rows = vec![row("a\n\x1b[2J", 0, 12_400), row("注文", 3, 0), row("orders:europe:west:17", 0, 0)];
+        let text = groups(&Listing { rows, ..Listing::default() }).within(53, 24);
         let expected = [
-            r"STREAM       GROUP  STATE  UNDELIVERED  PENDING  FAILED  WAIT  CONSUMERS  DONE IN",
-            r"a\n\x1b[2J   g      ok          12,400        0       0     –        0/0        –",
-            r"注文 (db 3)  g      ok               0        0       0     –        0/0        –",
-            r"orde…eu:17   g      ok               0        0       0     –        0/0        –",
+            r"STREAM             GROUP  STATE  UNDELIVERED  PENDING",
+            r"a\n\x1b[2J         g      ok          12,400        0",
+            r"注文 (db 3)        g      ok               0        0",
+            r"orders:e…:west:17  g      ok               0        0",
         ];
         assert_eq!(text, expected.join("\n"));
     }

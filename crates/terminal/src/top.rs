@@ -23,7 +23,7 @@ use self::screen::{Screen, Screens};
 use crate::arguments::{ReportFormat, TopArguments};
 use crate::client::Client;
 use crate::repeat::{Verdict, repeat};
-use crate::table::{self, NAME_CHARS_MAX};
+use crate::table;
 
 const REFRESHED_EVERY: Duration = Duration::from_secs(2);
 /// For terminals that do not know their size.
@@ -41,7 +41,7 @@ pub(crate) async fn run(client: &Client, arguments: &TopArguments) -> anyhow::Re
         match selection.format {
             ReportFormat::Json => say!("{}", table::json(&screen)?),
             ReportFormat::Table => {
-                say!("{}\n\n{}", screen.summary().join("\n"), screen.table(NAME_CHARS_MAX))
+                say!("{}\n\n{}", screen.summary().join("\n"), screen.table())
             }
         }
         Ok(if screen.lacks_rows() { Verdict::Unknown } else { Verdict::Done })
@@ -104,7 +104,7 @@ fn frame(
     lines.truncate(usize::from(height / 3).max(1));
     lines.push(String::new());
     let header = lines.len();
-    lines.extend(screen.table_within(width).lines().map(str::to_owned));
+    lines.extend(screen.table().within(width, height.into()).lines().map(str::to_owned));
     lines.resize(usize::from(height - 1), String::new());
     lines.push(choice.help());
     let placed = (0..height).zip(lines).map(|(row, line)| {

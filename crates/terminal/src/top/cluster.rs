@@ -3,7 +3,7 @@
 use rivermark_survey::words::{count, duration};
 use serde::{Deserialize, Serialize};
 
-use crate::table::{or_unknown, table};
+use crate::table::{Table, or_unknown};
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Cluster {
@@ -62,7 +62,7 @@ impl Cluster {
     }
 }
 
-pub(super) fn node_table(nodes: &[NodeRow]) -> String {
+pub(super) fn node_table(nodes: &[NodeRow]) -> Table {
     let cells = |node: &NodeRow| {
         let state = match (node.reachable, node.is_draining) {
             (false, _) => "unreachable",
@@ -80,5 +80,9 @@ pub(super) fn node_table(nodes: &[NodeRow]) -> String {
             if_known(node.leads.len().to_string()),
         ]
     };
-    table(["NODE", "STATE", "ADDRESS", "VERSION", "UPTIME", "CLIENTS", "LEADS"], 4, nodes.iter().map(cells))
+    Table::new(
+        ["NODE", "STATE", "ADDRESS", "VERSION", "UPTIME", "CLIENTS", "LEADS"],
+        4,
+        nodes.iter().map(cells),
+    )
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use rivermark_survey::words::{count, rate};
 use serde::Serialize;
 
-use crate::table::{or_unknown, table};
+use crate::table::{Table, or_unknown};
 
 /// For each node that answered, the counts of each command.
 pub(super) type Reading = BTreeMap<u64, BTreeMap<String, Counts>>;
@@ -95,7 +95,7 @@ impl Counts {
     }
 }
 
-pub(super) fn command_table(rows: &[CommandRow]) -> String {
+pub(super) fn command_table(rows: &[CommandRow]) -> Table {
     let at_most =
         |us| if us == u64::MAX { "> 8 s".to_owned() } else { format!("≤ {:.1} ms", us as f64 / 1000.0) };
     let cells = |row: &CommandRow| {
@@ -108,7 +108,7 @@ pub(super) fn command_table(rows: &[CommandRow]) -> String {
             or_unknown(row.p99_us.map(at_most)),
         ]
     };
-    table(["COMMAND", "CALLS/S", "CALLS", "FAILED", "P50", "P99"], 1, rows.iter().map(cells))
+    Table::new(["COMMAND", "CALLS/S", "CALLS", "FAILED", "P50", "P99"], 1, rows.iter().map(cells))
 }
 
 #[cfg(test)]

@@ -15,12 +15,11 @@ use super::commands::{self, CommandRow, Reading, command_table};
 use crate::arguments::{Selection, View};
 use crate::client::Client;
 use crate::http_get::http_get;
-use crate::table::{self, or_unknown};
+use crate::table::{self, Table, or_unknown};
 
 /// Rates over a shorter time would jump.
 const READINGS_APART_MIN: Duration = Duration::from_millis(500);
 const READING_MAX: Duration = Duration::from_secs(2);
-const NAME_CHARS_MIN: usize = 12;
 
 /// Only the chosen view has rows. Streams and groups always have their totals.
 #[derive(Serialize)]
@@ -143,21 +142,12 @@ impl Screen {
         lines
     }
 
-    pub(super) fn table(&self, name_chars: usize) -> String {
+    pub(super) fn table(&self) -> Table {
         match self.view {
-            View::Groups => table::groups(&self.groups, name_chars),
-            View::Streams => table::streams(&self.streams, name_chars),
+            View::Groups => table::groups(&self.groups),
+            View::Streams => table::streams(&self.streams),
             View::Commands => command_table(&self.commands),
             View::Nodes => node_table(&self.nodes),
         }
-    }
-
-    /// Shortens names until the figures fit beside them.
-    pub(super) fn table_within(&self, width: usize) -> String {
-        let fits = |name_chars: &usize| {
-            self.table(*name_chars).lines().next().is_none_or(|header| header.len() <= width)
-        };
-        let longer: Vec<usize> = (NAME_CHARS_MIN + 1..width).collect();
-        self.table(NAME_CHARS_MIN + longer.partition_point(fits))
     }
 }
