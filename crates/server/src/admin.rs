@@ -130,7 +130,8 @@ pub async fn health(arguments: &HealthArguments) -> anyhow::Result<()> {
 async fn ask_whether_ready(address: &str) -> anyhow::Result<()> {
     let (code, body) = http_get(address, "/readyz", ANSWER_MAX).await.context(NO_NODE)?;
     if !code.is_success() {
-        bail!("{address} is not ready: {}", String::from_utf8_lossy(&body).trim_end());
+        let reason = String::from_utf8_lossy(&body);
+        bail!("{address} is not ready: {}", reason.trim_start_matches("not ready: ").trim_end());
     }
     Ok(())
 }
