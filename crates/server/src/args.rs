@@ -54,6 +54,10 @@ pub enum Action {
         #[command(subcommand)]
         action: ClusterAction,
     },
+    /// Write a backup of a cluster or of a stopped node's folder, or verify one
+    Backup(rivermark_backup::BackupArguments),
+    /// Fill a cluster from a backup
+    Restore(rivermark_backup::RestoreArguments),
     /// Copy streams from a running Redis or Valkey, with their groups
     Import(Box<rivermark_import::ImportArguments>),
     /// Generate a secret with which the nodes of a cluster authenticate to each other

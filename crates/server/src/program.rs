@@ -67,6 +67,12 @@ fn perform(action: Action) -> anyhow::Result<ExitCode> {
                 _ => ExitCode::SUCCESS,
             })
         }
+        Action::Backup(arguments) => {
+            on_one_thread(operate::backup::backup(&arguments))?.map(|()| ExitCode::SUCCESS)
+        }
+        Action::Restore(arguments) => {
+            on_one_thread(operate::backup::restore(&arguments))?.map(|()| ExitCode::SUCCESS)
+        }
         Action::Import(arguments) => Ok(rivermark_import::run(&arguments)),
         Action::Secret { file } => {
             make_secret::run(file.as_deref())?;

@@ -34,7 +34,7 @@ pub struct ClusterStatus {
     /// The routers that were heard lately, ordered by id.
     #[serde(default)]
     pub routers: Vec<RouterStatus>,
-    /// When the latest backup finished, in Unix milliseconds.
+    /// When the latest complete backup began, in Unix milliseconds.
     #[serde(default)]
     pub last_backup_ms: Option<u64>,
 }

@@ -103,7 +103,7 @@ pub const SERIES: &[Series] = &[
     ),
     gauge(
         "rivermark_backup_last_success_timestamp_seconds",
-        "When the latest backup of the cluster finished; 0 if none has.",
+        "When the latest complete backup began; 0 if there is none.",
     ),
     gauge("rivermark_tls_certificate_expiry_timestamp_seconds", "When this node's certificate expires."),
     gauge("rivermark_groups", "Consumer groups in each state."),
