@@ -20,6 +20,12 @@ pub trait Backend: Send + Sync {
     /// Whether a node of the cluster advertises this host name.
     fn advertises(&self, host: &str) -> bool;
 
+    /// The other nodes, as far as this one knows without asking them.
+    fn peers(&self) -> Vec<Peer>;
+
+    /// How a terminal reaches this node, such as `redis-cli -h 10.0.0.1 -p 6379`.
+    fn redis_cli(&self) -> String;
+
     /// The enabled user of this name, without any check of a password. Fails while the node does not know its users.
     fn user(&self, name: &[u8], address: SocketAddr) -> Result<Option<Box<dyn User>>, Failure>;
 
@@ -77,6 +83,13 @@ pub struct Policy {
     pub needs_tls: bool,
 }
 
+#[derive(Clone, Debug)]
+pub struct Peer {
+    pub id: u64,
+    pub is_up: bool,
+    pub http_address: String,
+}
+
 /// The other end of an HTTP connection.
 #[derive(Clone, Copy, Debug)]
 pub struct Remote {
@@ -117,7 +130,6 @@ pub struct Node {
     /// When this node last saw it answer.
     pub seen_at: Option<u64>,
     pub resp_address: String,
-    pub http_address: String,
     pub version: String,
     pub clients: u64,
 }

@@ -1,12 +1,20 @@
 //! The page that every node serves, and the JSON routes with the same figures.
+//!
+//! `routes` lets the `gate` find the user, and calls one of the `views` or `changes`. These describe a page with the
+//! parts in `html`, whose templates escape all text. The node is behind the traits of [`backend`].
 
 pub mod backend;
-pub mod gate;
-pub mod origin;
-pub mod ticket;
 
+mod changes;
+mod gate;
+mod html;
 mod json;
+mod login;
+mod origin;
 mod routes;
+mod ticket;
+mod views;
+mod visit;
 
 pub use json::refuse;
 pub use routes::Console;

@@ -14,7 +14,7 @@ const UNLOCKED_MS: u64 = 15 * 60_000;
 pub struct Ticket {
     pub user: Text,
     issued_at: u64,
-    pub used_at: u64,
+    used_at: u64,
     /// Changes are allowed before this time.
     pub locks_at: u64,
 }
@@ -22,6 +22,10 @@ pub struct Ticket {
 impl Ticket {
     pub fn new(user: Text, now: u64) -> Self {
         Self { user, issued_at: now, used_at: now, locks_at: 0 }
+    }
+
+    pub fn used(self, now: u64) -> Self {
+        Self { used_at: now, ..self }
     }
 
     pub fn unlocked(self, now: u64) -> Self {

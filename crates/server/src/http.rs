@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{ConnectInfo, Request, State};
-use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
+use axum::http::{Method, StatusCode};
 use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::{Json, Router};
@@ -34,6 +34,11 @@ pub async fn serve(node: Arc<Node>, listener: AnyListener, console: Option<Conso
     let console = console.map(Arc::new);
     let page = move |ConnectInfo(Caller(remote)), request: Request| async move {
         match console {
+            // A change runs to its end even if the browser leaves.
+            Some(console) if request.method() == Method::POST => {
+                let answered = tokio::spawn(async move { console.answer(remote, request).await }).await;
+                answered.unwrap_or_else(|_| StatusCode::SERVICE_UNAVAILABLE.into_response())
+            }
             Some(console) => console.answer(remote, request).await,
             None => refuse(&Failure::Forbidden("the setting `console` is \"no\" on this node".to_owned())),
         }

@@ -44,6 +44,15 @@ impl Parameters {
         values.into_iter().fold(self, |all, value| all.with(name, value))
     }
 
+    pub fn and(mut self, more: Self) -> Self {
+        self.0.extend(more.0);
+        self
+    }
+
+    pub fn without(&self, names: &[&str]) -> Self {
+        Self(self.0.iter().filter(|(name, _)| !names.contains(&name.as_str())).cloned().collect())
+    }
+
     pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Text> {
         self.0.iter().filter(move |(given, _)| given == name).map(|(_, value)| value)
     }

@@ -34,6 +34,8 @@ pub struct Detail {
     pub first_id: Option<Id>,
     pub expires_at: Option<u64>,
     pub entries_above_cut: Option<u64>,
+    /// How many groups have pending entries that are not above the cut.
+    pub groups_pending_below_cut: u64,
     /// The most urgent first. Empty if the user may not see groups.
     pub groups: Vec<GroupRow>,
     pub gaps: Vec<Gap>,
@@ -103,11 +105,18 @@ impl Peek<'_> {
             let sees_groups = (self.may)(Sight::Groups, &request.stream.0);
             let mut groups: Vec<GroupRow> = stream.groups().filter(|_| sees_groups).cloned().collect();
             groups.sort_by_key(|row| Reverse(row.state));
+            let holds_below_cut = |group: &GroupView<'_>| {
+                sees_groups
+                    && request
+                        .cut
+                        .is_some_and(|cut| group.pending_between(&view.first_id, &cut.0).next().is_some())
+            };
             Ok(Detail {
                 row: select::visible_row(stream, self.may),
                 first_id: (view.length > 0).then_some(Id(view.first_id)),
                 expires_at: view.deadline.map(UnixMillis::get),
                 entries_above_cut: request.cut.map(|cut| view.count_after(cut.0)),
+                groups_pending_below_cut: view.groups().filter(holds_below_cut).count() as u64,
                 groups,
                 ..Detail::default()
             })

@@ -53,7 +53,6 @@ impl NodeBackend {
             } else {
                 node.resp_address
             },
-            http_address: node.http_address,
             version: node.version,
             clients: node.clients,
         }
@@ -71,6 +70,28 @@ impl Backend for NodeBackend {
         let addresses = topology.nodes().values().flat_map(|node| [&node.http_address, &node.resp_address]);
         let mut names = addresses.chain([&own.http_address]).filter_map(|address| address.rsplit_once(':'));
         names.any(|(name, _)| name.eq_ignore_ascii_case(host))
+    }
+
+    fn peers(&self) -> Vec<page::Peer> {
+        let (topology, seen) = (self.0.cluster.topology(), self.0.cluster.observation());
+        let others = topology.nodes().values().filter(|node| node.id != seen.local);
+        let peers = others.map(|node| page::Peer {
+            id: node.id.get(),
+            is_up: !seen.unreachable.contains(&node.id),
+            http_address: node.http_address.clone(),
+        });
+        peers.collect()
+    }
+
+    fn redis_cli(&self) -> String {
+        let own = self.0.config.advertised();
+        let (address, tls) = if own.resp_address.is_empty() {
+            (own.resp_tls_address, " --tls")
+        } else {
+            (own.resp_address, "")
+        };
+        let (host, port) = address.rsplit_once(':').unwrap_or_default();
+        format!("redis-cli -h {} -p {port}{tls}", host.trim_matches(['[', ']']))
     }
 
     fn user(&self, name: &[u8], address: SocketAddr) -> Result<Option<Box<dyn User>>, Failure> {

@@ -1,0 +1,65 @@
+//! Changing a shard's leader, and draining a node.
+
+use rivermark_survey::Failure;
+
+use super::plan::{Confirmation, Offer, Plan, Work};
+use crate::backend::Operation;
+use crate::html::{Block, Grid, Heading, Row, counted, listed, sentence, spans};
+use crate::visit::{Action, Visit};
+
+pub async fn plan(action: Action, visit: &Visit<'_>) -> Result<Plan, Failure> {
+    let number = |name| {
+        visit.query.number(name, 0..=u32::MAX as usize)?.ok_or_else(|| format!("the link lacks `{name}`"))
+    };
+    let (node, cluster) = (number("node")? as u64, visit.backend.cluster().await);
+    let replicas =
+        |id: u32| cluster.shards.iter().filter(move |shard| shard.id == id).flat_map(|shard| &shard.replicas);
+    let (operation, meaning, confirmation, button) = if action == Action::Lead {
+        let shard = number("shard")? as u32;
+        let meaning =
+            match replicas(shard).find(|replica| replica.node == node).and_then(|replica| replica.lag) {
+                Some(lag) => {
+                    format!("node {node} is {} behind the leader", counted(lag, "log entry", "log entries"))
+                }
+                None => format!("it is unknown how far behind node {node} is"),
+            };
+        let meaning = format!(
+            "{meaning}. It takes over once it has caught up. Leaders stay evenly spread over the nodes"
+        );
+        (
+            Operation::Lead { shard, node },
+            meaning,
+            Confirmation::Button,
+            format!("Let node {node} lead shard {shard}"),
+        )
+    } else {
+        let meaning =
+            format!("node {node} takes no further work, and its replicas move to other nodes one at a time");
+        (
+            Operation::Drain { node },
+            meaning,
+            Confirmation::Typing("the number of the node", node.to_string()),
+            format!("Drain node {node}"),
+        )
+    };
+    let rows = visit.user.plan(operation)?.into_iter().map(|(shard, nodes)| {
+        let before: Vec<u64> = replicas(shard).map(|replica| replica.node).collect();
+        let leader = nodes.first().map(|node| format!("node {node}"));
+        Row::new(
+            shard,
+            [
+                spans![format!("Shard {shard}")],
+                spans![listed("node", &before)],
+                spans![listed("node", &nodes)],
+                spans![leader],
+            ],
+        )
+    });
+    let moves = Grid::new(["Shard", "Now on", "Then on", "Then led by"].map(Heading::text), rows);
+    let (parameters, work) = (visit.query.without(&["do"]), Ok(Work::Operation(operation)));
+    Ok(Plan {
+        target: None,
+        preview: vec![Block::Text(sentence(&meaning)), Block::grid_or(moves, "Nothing has to move.")],
+        offer: Some(Offer { parameters, inputs: Vec::new(), confirmation, button, work }),
+    })
+}

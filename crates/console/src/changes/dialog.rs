@@ -1,0 +1,175 @@
+//! Shows a plan, checks its confirmation, and carries it out.
+
+use rivermark_survey::{Failure, Id, Parameters, Text};
+
+use super::plan::{Confirmation, Offer, Plan, Work, words};
+use super::{add, cluster, cut, pending, shell};
+use crate::backend::{Operation, Reply};
+use crate::html::{Banner, Block, Form, Input, Line, Page, Section, Span, Tone, counted, spans};
+use crate::visit::{Action, Target, Visit};
+
+pub struct Dialog<'a> {
+    action: Action,
+    plan: Plan,
+    form: &'a Parameters,
+}
+
+impl<'a> Dialog<'a> {
+    /// Changes nothing. `form` is empty until the user has submitted it.
+    pub async fn prepare(visit: &Visit<'_>, form: &'a Parameters) -> Result<Self, Failure> {
+        let word = visit.query.word("do").unwrap_or_default();
+        let action = Action::find(&word).ok_or_else(|| format!("the console has no action `{word}`"))?;
+        let plan = match action {
+            Action::Add => add::plan(visit, form).await,
+            Action::Move | Action::Trim => cut::plan(action, visit).await,
+            Action::Lead | Action::Drain => cluster::plan(action, visit).await,
+            Action::SendAgain | Action::GiveBack | Action::Hand | Action::Acknowledge => {
+                pending::plan(action, visit, form).await
+            }
+        }?;
+        Ok(Self { action, plan, form })
+    }
+
+    pub fn page(self, token: &str) -> Page {
+        let mut page = self.empty_page("Cancel");
+        let form = self.plan.offer.map(|offer| Block::Form(form(self.action, offer, token)));
+        page.sections.push(Section::new("", self.plan.preview.into_iter().chain(form)));
+        page
+    }
+
+    /// Returns the page with the result, or `None` if the user is not done with the form yet.
+    pub async fn submit(&self, visit: &Visit<'_>) -> Result<Option<Page>, Failure> {
+        let Some(offer) = self.plan.offer.as_ref().filter(|_| !add::wants_more_fields(self.form)) else {
+            return Ok(None);
+        };
+        let typed = self.form.word("confirm").unwrap_or_default();
+        match &offer.confirmation {
+            Confirmation::Tick(_) if typed.is_empty() => {
+                Err("nothing was changed: tick the box to confirm".to_owned())
+            }
+            Confirmation::Typing(what, value) if typed != value.trim() => {
+                Err(format!("nothing was changed: type {what} to confirm"))
+            }
+            _ => Ok(()),
+        }?;
+        let mut run = Run { visit, lines: Vec::new() };
+        let result = match offer.work.as_ref().map_err(String::clone)? {
+            Work::Command(target, command) => {
+                Banner::new(Tone::Good, self.result(target, run.command(target, command).await?))
+            }
+            Work::SendAgain(target, ids) => run.send_again(target, ids).await?,
+            Work::Operation(operation) => run.operation(*operation).await?,
+        };
+        let mut page = Page { banners: vec![result], ..self.empty_page("Back") };
+        if !run.lines.is_empty() {
+            page.sections.push(Section::new("The same in a terminal", [Block::Code(run.lines.join("\n"))]));
+        }
+        Ok(Some(page))
+    }
+
+    fn empty_page(&self, way_out: &str) -> Page {
+        let (subtitle, back) = match &self.plan.target {
+            Some(target) if target.group.is_some() => {
+                (spans!["Group ", target.link(), " of ", target.stream_label()], target.href())
+            }
+            Some(target) => (spans!["Stream ", target.link()], target.href()),
+            None => (spans![], "./".to_owned()),
+        };
+        Page { subtitle, actions: spans![Span::link(way_out, back)], ..Page::dialog(self.action.label()) }
+    }
+
+    fn result(&self, target: &Target, reply: Reply) -> Line {
+        let entries = match reply {
+            Reply::Added(id) => {
+                return spans!["Added the entry ", Span::Link(id.to_string(), target.entry_href(id)), "."];
+            }
+            Reply::Count(count) => counted(count, "entry", "entries"),
+        };
+        spans![match self.action {
+            Action::GiveBack => format!("Gave {entries} back."),
+            Action::Hand => format!("Handed {entries} over."),
+            Action::Acknowledge => format!("Acknowledged {entries}."),
+            Action::Trim => format!("Trimmed {entries}."),
+            _ => "Moved the group.".to_owned(),
+        }]
+    }
+}
+
+fn form(action: Action, offer: Offer, token: &str) -> Form {
+    let confirmation = match offer.confirmation {
+        Confirmation::Button => None,
+        Confirmation::Tick(label) => Some(Input::new("checkbox", "confirm", label)),
+        Confirmation::Typing(what, value) => {
+            Some(Input::new("text", "confirm", &format!("To confirm, type {what}: {value}")))
+        }
+    };
+    let mut form = Form::post(&action.href(offer.parameters), token).button(&offer.button);
+    form.is_dangerous = confirmation.is_some();
+    let form = offer.inputs.into_iter().chain(confirmation).fold(form, Form::input);
+    if action == Action::Add { form.choice("More fields", "more") } else { form }
+}
+
+/// Runs commands, and keeps a line for the terminal of each.
+struct Run<'a> {
+    visit: &'a Visit<'a>,
+    lines: Vec<String>,
+}
+
+impl Run<'_> {
+    async fn command(&mut self, target: &Target, command: &[Text]) -> Result<Reply, Failure> {
+        self.lines.push(shell::line(&self.visit.backend.redis_cli(), target.db, command));
+        self.visit.user.run(target.db, command).await
+    }
+
+    /// Adds before it acknowledges, so that an interruption loses nothing. Repeating it continues where it stopped.
+    async fn send_again(&mut self, target: &Target, ids: &[Id]) -> Result<Banner, Failure> {
+        let (mut sent, mut handled, mut deleted) = (0, 0, 0);
+        for id in ids {
+            let found = self.visit.user.entries(target.whole_entry(*id)).await?;
+            if !found.gaps.is_empty() {
+                let message = format!(
+                    "the shard has no leader. {sent} of {} were sent; try again to send the rest",
+                    ids.len()
+                );
+                return Err(Failure::Unavailable(message));
+            }
+            match found.entries.first() {
+                None => handled += 1,
+                Some(entry) if entry.fields.is_empty() => deleted += 1,
+                Some(entry) => {
+                    self.command(
+                        target,
+                        &add::xadd(target, &format!("{} {id}", target.href()), &entry.fields),
+                    )
+                    .await?;
+                    self.command(target, &words("XACK", target, [id.to_string()])).await?;
+                    sent += 1;
+                }
+            }
+        }
+        let mut lines = [
+            (sent, "sent again."),
+            (handled, "already sent again or acknowledged."),
+            (deleted, "deleted from the stream, which leaves nothing to send."),
+        ]
+        .into_iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, what)| spans![counted(count, "entry was ", "entries were "), what]);
+        let banner =
+            Banner::new(if deleted > 0 { Tone::Warn } else { Tone::Good }, lines.next().unwrap_or_default());
+        Ok(lines.fold(banner, Banner::line))
+    }
+
+    async fn operation(&mut self, operation: Operation) -> Result<Banner, Failure> {
+        self.visit.user.operate(operation).await?;
+        let (headline, arguments) = match operation {
+            Operation::Lead { shard, node } => (
+                format!("Node {node} is taking over shard {shard}."),
+                format!("transfer-leader {shard} {node}"),
+            ),
+            Operation::Drain { node } => (format!("Node {node} is being drained."), format!("drain {node}")),
+        };
+        self.lines.push(format!("rivermark cluster {arguments}"));
+        Ok(Banner::new(Tone::Good, spans![headline]).line(spans![Span::link("Watch the progress", "./")]))
+    }
+}

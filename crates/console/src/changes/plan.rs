@@ -1,0 +1,50 @@
+//! A change that has not happened yet.
+
+use rivermark_survey::{Id, Parameters, Text};
+
+use crate::backend::Operation;
+use crate::html::{Block, Input};
+use crate::visit::Target;
+
+pub struct Plan {
+    /// `None` for a change of the cluster, and while no stream is named.
+    pub target: Option<Target>,
+    pub preview: Vec<Block>,
+    /// `None` while something is still to be chosen.
+    pub offer: Option<Offer>,
+}
+
+pub struct Offer {
+    /// Fixes what the preview was about.
+    pub parameters: Parameters,
+    pub inputs: Vec<Input>,
+    pub confirmation: Confirmation,
+    pub button: String,
+    /// The error says what the form still lacks.
+    pub work: Result<Work, String>,
+}
+
+pub enum Confirmation {
+    Button,
+    Tick(&'static str),
+    /// What to type, and its value.
+    Typing(&'static str, String),
+}
+
+pub enum Work {
+    Command(Target, Vec<Text>),
+    SendAgain(Target, Vec<Id>),
+    Operation(Operation),
+}
+
+impl Work {
+    /// A command that takes the stream, the group if there is one, and then `rest`.
+    pub fn command(name: &str, target: &Target, rest: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
+        Self::Command(target.clone(), words(name, target, rest))
+    }
+}
+
+pub fn words(name: &str, target: &Target, rest: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Vec<Text> {
+    let head = name.split(' ').map(Text::of).chain([target.stream.clone()]).chain(target.group.clone());
+    head.chain(rest.into_iter().map(Text::of)).collect()
+}

@@ -1,0 +1,175 @@
+//! The first page: whether all is well. Its part about nodes needs no login, like `/v1/status`.
+
+use std::cmp::Reverse;
+
+use futures_util::join;
+use rivermark_survey::{Failure, GroupColumn, GroupState, ListRequest, Parameters, Totals, words};
+
+use super::{lists, tables, verdict};
+use crate::backend::{Backend, Cluster, Node, Shard};
+use crate::html::{
+    Banner, Block, Grid, Heading, Line, Page, Row, Section, Span, Tile, Tone, counted, sentence, spans,
+};
+use crate::visit::{Action, Target, Visit};
+
+const ROWS: usize = 5;
+/// With more nodes, a column for each would not fit.
+const NODE_COLUMNS_MAX: usize = 6;
+
+pub async fn page(backend: &dyn Backend, visit: Result<Visit<'_>, Failure>) -> Page {
+    let may_operate = visit.as_ref().is_ok_and(|visit| !visit.is_read_only && visit.user.is_unrestricted());
+    let mut page = Page { refresh_ms: Some(1000), ..Page::live("Cluster", "./") };
+    let (cluster, losses) = join!(backend.cluster(), async { add_streams(&mut page, &visit?).await });
+    let (now, may_operate) = (backend.now(), may_operate && cluster.health != "down");
+    page.banners.insert(0, verdict::of_cluster(&cluster, now));
+    match &losses {
+        Ok(_) => {}
+        Err(Failure::NotLoggedIn(_)) => {
+            page.banners.push(Banner::new(
+                Tone::Plain,
+                spans![Span::link("Log in", "login"), " to see streams and groups."],
+            ));
+        }
+        Err(other) => page
+            .banners
+            .push(Banner::new(Tone::Plain, spans!["Streams are hidden."]).line(sentence(other.message()))),
+    }
+    let events = cluster.events.iter().map(|event| (event.at, sentence(&event.what)));
+    page.sections.extend([
+        nodes(&cluster, may_operate),
+        shards(&cluster, may_operate),
+        lately(events.chain(losses.unwrap_or_default()).collect(), now),
+    ]);
+    page
+}
+
+/// Returns the latest losses of entries, as events.
+async fn add_streams(page: &mut Page, visit: &Visit<'_>) -> Result<Vec<(u64, Line)>, Failure> {
+    let top_groups = |sort| visit.user.groups(ListRequest { sort, limit: ROWS, ..ListRequest::default() });
+    let top_streams = visit.user.streams(ListRequest { limit: ROWS, ..ListRequest::default() });
+    let (streams, groups, losers) =
+        join!(top_streams, top_groups(GroupColumn::State), top_groups(GroupColumn::LastLost));
+    let (streams, mut groups) = (streams?, groups?);
+    page.banners
+        .extend(verdict::of_gaps(&streams.gaps, visit.now).or_else(|| verdict::of_groups(&groups.totals)));
+    if streams.matched == 0 && groups.matched == 0 {
+        page.sections.extend(streams.gaps.is_empty().then(|| lists::first_steps(visit)));
+        return Ok(Vec::new());
+    }
+    page.tiles = tiles(&streams.totals, &groups.totals);
+    groups.rows.retain(|row| row.state > GroupState::Ok);
+    if !groups.rows.is_empty() {
+        let section =
+            Section::new("Groups that need attention", [Block::Grid(tables::groups(visit, &groups.rows))]);
+        page.sections.push(section.aside(spans![Span::link("All groups", "groups")]));
+    }
+    let busiest = Section::new("Busiest streams", [Block::Grid(tables::streams(&streams.rows, visit.now))]);
+    page.sections.push(busiest.aside(spans![Span::link("All streams", "streams")]));
+    let losses = losers?.rows.into_iter().filter_map(|row| {
+        let (target, lost) = (Target::of(&row), counted(row.lost, "entry", "entries"));
+        Some((
+            row.last_lost_at?,
+            spans![
+                format!("Trimming took {lost} of {} that were unread by ", target.stream_label()),
+                target.link()
+            ],
+        ))
+    });
+    Ok(losses.collect())
+}
+
+fn tiles(streams: &Totals, groups: &Totals) -> Vec<Tile> {
+    let all_groups = counted(groups.groups.values().sum(), "group", "groups");
+    vec![
+        Tile::new(
+            "Entries per second",
+            streams.added_per_second.map(words::rate),
+            spans!["added to all streams"],
+        ),
+        Tile::new("Backlog", groups.undelivered + groups.pending, spans![groups.pending, " of them pending"]),
+        Tile::new("Streams", streams.streams, spans!["with ", all_groups]),
+        Tile::new(
+            "Stored",
+            words::bytes(streams.bytes),
+            spans!["in ", counted(streams.entries, "entry", "entries")],
+        ),
+    ]
+}
+
+fn nodes(cluster: &Cluster, may_operate: bool) -> Section {
+    let row =
+        |node: &Node| {
+            let (state, tone) = match (node.is_up, node.is_draining) {
+                (false, _) => ("no answer", Tone::Bad),
+                (true, true) => ("draining", Tone::Warn),
+                (true, false) => ("up", Tone::Good),
+            };
+            let mut cells = vec![
+                spans![format!("Node {}", node.id)],
+                spans![Span::Badge(state.to_owned(), tone)],
+                spans![node.is_up.then_some(node.clients)],
+                spans![node.is_up.then_some(&*node.version)],
+                spans![Span::Code(node.resp_address.clone())],
+            ];
+            cells.extend(may_operate.then(|| {
+                spans![Action::Drain.button(Parameters::default().with("node", node.id.to_string()))]
+            }));
+            Row::new(node.id, cells)
+        };
+    let headings = ["Node", "State", "Clients", "Version", "Address"].map(Heading::text);
+    let headings = headings.into_iter().chain(may_operate.then(|| Heading::figure("Action")));
+    Section::new(
+        "Nodes",
+        [Block::grid_or(Grid::new(headings, cluster.nodes.iter().map(row)), "No node is known yet.")],
+    )
+}
+
+fn shards(cluster: &Cluster, may_operate: bool) -> Section {
+    let grid = |nodes: &[Node]| {
+        let row = |shard: &Shard| {
+            let purpose = Span::Muted(if shard.id == 0 { " metadata" } else { "" }.to_owned());
+            let mut cells = vec![spans![format!("Shard {}", shard.id), purpose]];
+            cells.extend(nodes.iter().map(|node| replica(shard, node.id, may_operate)));
+            Row::new(shard.id, cells)
+        };
+        let headings = nodes.iter().map(|node| Heading::text(&format!("Node {}", node.id)));
+        Block::Grid(Grid::new(
+            [Heading::text("Shard")].into_iter().chain(headings),
+            cluster.shards.iter().map(row),
+        ))
+    };
+    Section::new("Shards", cluster.nodes.chunks(NODE_COLUMNS_MAX).map(grid))
+}
+
+fn replica(shard: &Shard, node: u64, may_operate: bool) -> Line {
+    let Some(replica) = shard.replicas.iter().find(|replica| replica.node == node) else { return spans![] };
+    let (role, tone) = match (&*replica.role, replica.lag) {
+        ("leader", _) => ("leads".to_owned(), Tone::Good),
+        ("follower", Some(lag)) if replica.is_behind => {
+            (format!("lags by {}", words::count(lag)), Tone::Warn)
+        }
+        ("follower" | "candidate", _) if shard.leader.is_none() => ("no leader".to_owned(), Tone::Warn),
+        ("follower", _) => ("follows".to_owned(), Tone::Plain),
+        ("learner", _) => ("catching up".to_owned(), Tone::Warn),
+        ("unreachable", _) => ("no answer".to_owned(), Tone::Bad),
+        (other, _) => (other.to_owned(), Tone::Bad),
+    };
+    let mut line = spans![Span::Badge(role, tone), " "];
+    let place = Parameters::default().with("shard", shard.id.to_string()).with("node", node.to_string());
+    line.0.extend((may_operate && replica.role == "follower").then(|| Action::Lead.button(place)));
+    line
+}
+
+fn lately(mut events: Vec<(u64, Line)>, now: u64) -> Section {
+    events.sort_by_key(|(at, _)| Reverse(*at));
+    let grid = |events: &[(u64, Line)]| {
+        let rows = events.iter().map(|(at, what)| Row::new(at, [spans![Span::time(*at, now)], what.clone()]));
+        Grid::new([Heading::text("Time"), Heading::wide("Event")], rows)
+    };
+    let (latest, earlier) = events.split_at(events.len().min(ROWS));
+    let mut blocks = vec![Block::grid_or(grid(latest), "Nothing has happened since this node started.")];
+    blocks.extend(
+        (!earlier.is_empty()).then(|| Block::Folded(format!("{} earlier", earlier.len()), grid(earlier))),
+    );
+    Section::new("Lately", blocks)
+}

@@ -1,0 +1,89 @@
+//! One entry with its neighbours, and its values as downloads.
+
+use futures_util::try_join;
+use rivermark_survey::{EntriesRequest, Entry, Failure, Id, Text, link, words};
+
+use super::{tables, value, verdict};
+use crate::html::{Banner, Block, Page, Section, Span, Tone, counted, name, spans};
+use crate::visit::{Target, Visit};
+
+const SHOWN_BYTES_MAX: usize = 64 * 1024;
+const SHOWN_FIELDS_MAX: usize = 200;
+const NEIGHBOURS: usize = 4;
+
+fn id(visit: &Visit<'_>) -> Result<Id, Failure> {
+    Ok(visit.query.span("at")?.ok_or_else(|| "the link lacks `at`, the id of the entry".to_owned())?.0)
+}
+
+pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
+    let (target, id) = (visit.stream()?, id(visit)?);
+    let around =
+        |from, to| visit.user.entries(EntriesRequest { from, to, limit: NEIGHBOURS, ..target.entries() });
+    let opened = EntriesRequest {
+        bytes_max: Some(SHOWN_BYTES_MAX),
+        fields_max: Some(SHOWN_FIELDS_MAX),
+        ..target.whole_entry(id)
+    };
+    let (found, newer, older) =
+        try_join!(visit.user.entries(opened), around(Some(id), None), around(None, Some(id)))?;
+    let mut page = Page { tab: "streams", ..Page::dialog(&format!("Entry {id}")) };
+    page.subtitle = spans!["In ", visit.stream_link(&target)];
+    page.banners.extend(verdict::of_gaps(&found.gaps, visit.now));
+    if let Some(entry) = found.entries.first() {
+        page.subtitle
+            .0
+            .extend(id.time().iter().flat_map(|at| [", added at ".into(), Span::time(*at, visit.now)]));
+        page.sections = fields(&target, entry, visit.query.number("switch", 0..=SHOWN_FIELDS_MAX)?);
+    } else {
+        let gone = Banner::new(Tone::Warn, spans!["This entry is not in the stream."]);
+        page.banners.push(gone.line(spans!["It was trimmed or deleted, or it never existed."]));
+    }
+    let mut neighbours: Vec<Entry> = newer.entries.into_iter().rev().chain(older.entries).collect();
+    neighbours.retain(|entry| entry.id != id);
+    let neighbours =
+        Block::grid_or(tables::entries(&target, &neighbours, visit.now), "The stream has no other entries.");
+    page.sections.push(Section::new("Neighbours", [neighbours]));
+    Ok(page)
+}
+
+/// `switched` is the field that is shown as hex although it is text, or the reverse.
+fn fields(target: &Target, entry: &Entry, switched: Option<usize>) -> Vec<Section> {
+    let (here, mut sections) = (target.parameters().with("at", entry.id.to_string()), Vec::new());
+    for (place, ((field, value), bytes)) in entry.fields.iter().zip(&entry.value_bytes).enumerate() {
+        let is_switched = switched == Some(place);
+        let is_text = value.readable().is_some() != is_switched;
+        let (shown, other) =
+            if is_text { (value::text(value), "Hex") } else { (value::hex(&value.0), "Text") };
+        let mut blocks = vec![Block::Code(shown)];
+        if *bytes > value.0.len() as u64 {
+            blocks.push(Block::Text(spans!["This is only the beginning. The download has the whole value."]));
+        }
+        sections.push(Section::new(&name(field), blocks).aside(spans![
+            Span::Muted(words::bytes(*bytes)),
+            Span::link(
+                other,
+                link("stream", &here.clone().with_all("switch", (!is_switched).then(|| place.to_string())))
+            ),
+            Span::link("Download", link("value", &here.clone().with("field", place.to_string()))),
+        ]));
+    }
+    if entry.fields_left_out > 0 {
+        let whole =
+            Span::link("The whole entry as JSON", format!(".{}", target.whole_entry(entry.id).path()));
+        sections.push(
+            Section::new(&counted(entry.fields_left_out, "more field", "more fields"), [])
+                .aside(spans![whole]),
+        );
+    }
+    sections
+}
+
+/// The name of the file and its content. No user's text is part of the name, so no spreadsheet claims the file.
+pub async fn download(visit: &Visit<'_>) -> Result<(String, Text), Failure> {
+    let (id, place) = (id(visit)?, visit.query.number("field", 0..=u32::MAX as usize)?.unwrap_or(0));
+    let found = visit.user.entries(visit.stream()?.whole_entry(id)).await?;
+    let field = found.entries.first().and_then(|entry| entry.fields.get(place));
+    let (_, value) =
+        field.ok_or_else(|| Failure::Missing(format!("there is no entry {id} with that field")))?;
+    Ok((format!("{id}-field-{place}.bin"), value.clone()))
+}

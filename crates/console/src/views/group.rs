@@ -1,0 +1,154 @@
+//! One group with its consumers and pending entries, and the failed entries of all groups.
+
+use futures_util::future::join_all;
+use rivermark_survey::{
+    ConsumerRow, Entries, EntriesRequest, Failure, GroupColumn, GroupRow, ListRequest, link, words,
+};
+
+use super::{tables, verdict};
+use crate::html::{
+    Banner, Block, Chart, Form, Grid, Heading, Page, Row, Section, Span, Tile, Tone, counted, name, sentence,
+    spans,
+};
+use crate::visit::{Action, Target, Visit};
+
+const CONSUMERS_SHOWN: usize = 50;
+/// The view of failed entries shows this many groups, and as many entries of each.
+const FAILED_SHOWN: usize = 10;
+
+pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
+    let (target, group) = visit.group()?;
+    let listing = visit.user.groups(target.groups()).await?;
+    let row = listing.rows.first().ok_or_else(|| Failure::no_group(&target.stream, &group))?;
+    let mut page = Page::live(&name(&group), "groups");
+    page.subtitle = spans![
+        "Group of ",
+        visit.stream_link(&target),
+        format!(" · delivered up to {}", row.last_delivered_id)
+    ];
+    page.actions.0.extend(
+        visit
+            .offered(&[Action::Move], &target, &listing.gaps)
+            .iter()
+            .map(|action| action.button(target.parameters())),
+    );
+    page.banners.extend(verdict::of_gaps(&listing.gaps, visit.now));
+    page.banners.push(verdict::of_group(row, visit.now));
+    page.tiles = vec![
+        Tile::new("Undelivered", row.undelivered, spans!["not read yet"]),
+        Tile::new("Pending", row.pending, spans!["read, not acknowledged"]),
+        Tile::new("Failed", row.failed, spans!["delivered 5 times or more"]),
+        Tile::new("Longest wait", row.wait_ms.map(words::duration), spans!["of any of these"]),
+    ];
+    if let Some(chart) = Chart::of(&row.history, row.backlog() as f64) {
+        let caption = format!(
+            "The backlog peaked at {}, and is {} now.",
+            words::count(chart.peak as u64),
+            words::count(row.backlog())
+        );
+        page.sections.push(Section::new("", [Block::Chart(chart, caption)]));
+    }
+    if visit.may("xinfo|consumers", &target) {
+        page.sections.push(consumers(row, visit.now));
+    }
+    if visit.may("xpending", &target) {
+        page.sections.push(pending(visit, &target).await?);
+    }
+    Ok(page)
+}
+
+fn consumers(group: &GroupRow, now: u64) -> Section {
+    let row = |row: &ConsumerRow| {
+        let active = row.active_at.map(|at| Span::ago(at, now));
+        Row::new(
+            &row.consumer,
+            [
+                spans![name(&row.consumer)],
+                spans![row.pending],
+                spans![Span::ago(row.seen_at, now)],
+                spans![active],
+            ],
+        )
+    };
+    let headings = [Heading::wide("Consumer")]
+        .into_iter()
+        .chain(["Pending", "Last seen", "Last got entries"].map(Heading::figure));
+    let grid = Grid::new(headings, group.consumer_rows.iter().take(CONSUMERS_SHOWN).map(row));
+    let mut section = Section::new("Consumers", [Block::grid_or(grid, "The group has no consumers.")]);
+    if group.consumers > CONSUMERS_SHOWN as u64 {
+        section.aside = spans![format!("The {CONSUMERS_SHOWN} with the most pending entries")];
+    }
+    section
+}
+
+async fn pending(visit: &Visit<'_>, target: &Target) -> Result<Section, Failure> {
+    let (failed, from) = (visit.query.flag("failed")?, visit.query.span("from")?.map(|(first, _)| first));
+    let found = visit.user.entries(EntriesRequest { failed, from, ..target.entries() }).await?;
+    let is_by_id = failed || from.is_some();
+    let mut blocks = vec![selectable(visit, target, &found)];
+    if let Some(next) = found.entries.last().and_then(|entry| entry.id.0.successor()).filter(|_| found.more) {
+        let (label, from) =
+            if is_by_id { ("Next", next.to_string()) } else { ("Page through all by id", "0".to_owned()) };
+        blocks.push(Block::Footer(spans![Span::link(
+            label,
+            link("group", &visit.query.without(&["from"]).with("from", from))
+        )]));
+    }
+    let order = Span::Muted(if is_by_id { "Oldest first" } else { "Longest idle first" }.to_owned());
+    let (title, other) = if failed {
+        ("Failed entries", Span::link("All pending", target.href()))
+    } else {
+        ("Pending entries", Span::link("Only failed", failed_href(target)))
+    };
+    Ok(Section::new(title, blocks).aside(spans![order, other]))
+}
+
+fn failed_href(target: &Target) -> String {
+    format!("{}&failed=true", target.href())
+}
+
+/// Pending entries, with checkboxes if the user can do anything with them.
+fn selectable(visit: &Visit<'_>, target: &Target, found: &Entries) -> Block {
+    let mut grid = tables::pending(visit, target, &found.entries);
+    let actions = visit.offered(&Action::ON_PENDING, target, &found.gaps);
+    if actions.is_empty() || grid.rows.is_empty() {
+        return Block::grid_or(grid, "There are none.");
+    }
+    grid.rows.iter_mut().for_each(|row| row.cells[0].0.insert(0, Span::Checkbox(row.key.clone())));
+    let mut form = Form::get(&link("change", &target.parameters()));
+    form.grid = Some(grid);
+    Block::Form(actions.iter().fold(form, |form, action| form.choice(action.label(), action.word())))
+}
+
+pub async fn failed(visit: &Visit<'_>) -> Result<Page, Failure> {
+    let request =
+        ListRequest { sort: GroupColumn::Failed, limit: FAILED_SHOWN + 1, ..ListRequest::default() };
+    let mut listing = visit.user.groups(request).await?;
+    listing.rows.retain(|row| row.failed > 0);
+    let mut page = Page::live("Failed entries", "failed");
+    page.subtitle =
+        spans!["Pending entries that were delivered 5 times or more, or that a consumer has given up on."];
+    page.banners.extend(verdict::of_gaps(&listing.gaps, visit.now));
+    if listing.rows.is_empty() && listing.gaps.is_empty() {
+        page.banners.push(Banner::new(Tone::Good, spans!["No entry keeps failing."]));
+    }
+    page.sections = join_all(listing.rows.iter().take(FAILED_SHOWN).map(|row| failed_in(visit, row))).await;
+    if listing.rows.len() > FAILED_SHOWN {
+        page.actions = spans![Span::link("More groups have failed entries", "groups?sort=failed")];
+    }
+    Ok(page)
+}
+
+async fn failed_in(visit: &Visit<'_>, row: &GroupRow) -> Section {
+    let target = Target::of(row);
+    let block = match visit
+        .user
+        .entries(EntriesRequest { failed: true, limit: FAILED_SHOWN, ..target.entries() })
+        .await
+    {
+        Ok(found) => selectable(visit, &target, &found),
+        Err(failure) => Block::Empty(sentence(failure.message())),
+    };
+    let all = Span::Link(counted(row.failed, "failed entry", "failed entries"), failed_href(&target));
+    Section::new(&format!("{} of {}", name(&row.group), target.stream_label()), [block]).aside(spans![all])
+}

@@ -1,0 +1,146 @@
+//! All streams and all groups, filtered, sorted and paged by the server.
+
+use rivermark_survey::{Column, Failure, GroupState, ListRequest, Listing, Parameters, Text, link, words};
+
+use super::{tables, verdict};
+use crate::html::{Block, Form, Grid, Heading, Input, Page, Section, Span, counted, sentence, spans};
+use crate::visit::{Action, Visit};
+
+pub async fn streams(visit: &Visit<'_>) -> Result<Page, Failure> {
+    let request = request(visit.query)?;
+    let listing = visit.user.streams(request.clone()).await?;
+    let mut page = Page::live("Streams", "streams");
+    page.banners.extend(verdict::of_gaps(&listing.gaps, visit.now));
+    if listing.matched == 0 && listing.gaps.is_empty() && request == ListRequest::default() {
+        page.sections.push(first_steps(visit));
+        return Ok(page);
+    }
+    let (entries, bytes) =
+        (counted(listing.totals.entries, "entry", "entries"), words::bytes(listing.totals.bytes));
+    page.subtitle =
+        spans![counted(listing.matched, "stream", "streams"), format!(" with {entries} in {bytes}")];
+    page.actions.0.extend(add_anywhere(visit).filter(|_| listing.gaps.is_empty()));
+    let list = List { path: "streams", query: visit.query, request: &request };
+    let grid = Grid {
+        headings: list.sortable(tables::stream_columns()),
+        ..tables::streams(&listing.rows, visit.now)
+    };
+    page.sections.push(list.section(Block::grid_or(grid, "No stream matches."), &listing));
+    Ok(page)
+}
+
+pub async fn groups(visit: &Visit<'_>) -> Result<Page, Failure> {
+    let mut request = request(visit.query)?;
+    let mut abandoned = 0;
+    if request.states.is_empty() {
+        let count =
+            ListRequest { states: vec![GroupState::Abandoned], offset: 0, limit: 0, ..request.clone() };
+        abandoned = visit.user.groups(count).await?.matched;
+        request.states =
+            GroupState::ALL.into_iter().filter(|state| *state != GroupState::Abandoned).collect();
+    }
+    let listing = visit.user.groups(request.clone()).await?;
+    let mut page = Page::live("Groups", "groups");
+    page.banners.extend(verdict::of_gaps(&listing.gaps, visit.now));
+    let states = listing
+        .totals
+        .groups
+        .iter()
+        .rev()
+        .map(|(state, count)| format!("{} {}", words::count(*count), state.name()));
+    page.subtitle = spans![states.collect::<Vec<_>>().join(" · ")];
+    let list = List { path: "groups", query: visit.query, request: &request };
+    let grid =
+        Grid { headings: list.sortable(tables::group_columns()), ..tables::groups(visit, &listing.rows) };
+    let is_filtered = *visit.query != Parameters::default();
+    let if_empty =
+        if is_filtered { "No group matches." } else { "No group is in use. XGROUP CREATE makes one." };
+    let mut section = list.section(Block::grid_or(grid, if_empty), &listing);
+    if abandoned > 0 {
+        let label = format!("Show {}", counted(abandoned, "abandoned group", "abandoned groups"));
+        let href = link("groups", &visit.query.without(&["offset"]).with("state", "abandoned"));
+        section.blocks.push(Block::Footer(spans![Span::Link(label, href)]));
+    }
+    page.sections.push(section);
+    Ok(page)
+}
+
+pub fn first_steps(visit: &Visit<'_>) -> Section {
+    if !visit.user.is_unrestricted() {
+        return Section::new("No streams", [Block::Empty(spans!["There are no streams that you may see."])]);
+    }
+    let mut blocks = vec![
+        Block::Text(sentence(
+            "a stream begins with its first entry. Add one with any Redis client, and it appears here",
+        )),
+        Block::Code(format!("{} XADD orders '*' item book quantity 2", visit.backend.redis_cli())),
+        Block::Text(sentence(
+            "to bring your streams over from Redis, run `rivermark import redis://HOST:6379`",
+        )),
+    ];
+    blocks.extend(add_anywhere(visit).map(|button| Block::Text(spans![button])));
+    Section::new("No streams yet", blocks)
+}
+
+fn add_anywhere(visit: &Visit<'_>) -> Option<Span> {
+    (!visit.is_read_only && visit.user.is_unrestricted()).then(|| Action::Add.button(Parameters::default()))
+}
+
+/// A filter without `*` or `?` finds the names that contain it.
+fn request<C: Column>(query: &Parameters) -> Result<ListRequest<C>, Failure> {
+    let request = ListRequest::parse(query)?;
+    let pattern = request.pattern.map(|typed| {
+        let typed = typed.0.trim_ascii();
+        if typed.contains(&b'*') || typed.contains(&b'?') {
+            return Text::of(typed);
+        }
+        let literal: Vec<u8> = typed.iter().flat_map(|byte| [b'\\', *byte]).collect();
+        Text::of([b"*", &literal[..], b"*"].concat())
+    });
+    Ok(ListRequest { pattern, ..request })
+}
+
+struct List<'a, C> {
+    path: &'static str,
+    query: &'a Parameters,
+    request: &'a ListRequest<C>,
+}
+
+impl<C: Column> List<'_, C> {
+    fn sortable(&self, columns: impl IntoIterator<Item = (C, Heading)>) -> Vec<Heading> {
+        let sortable = |(column, mut heading): (C, Heading)| {
+            let (is_sorted, reverse) = (column == self.request.sort, self.request.reverse);
+            let query = self.query.without(&["sort", "reverse", "offset"]).with("sort", column.name());
+            heading.href =
+                Some(link(self.path, &query.with_all("reverse", (is_sorted && !reverse).then_some("true"))));
+            let ascends = matches!(column.name(), "stream" | "group") != reverse;
+            heading.order = is_sorted.then_some(if ascends { "ascending" } else { "descending" });
+            heading
+        };
+        columns.into_iter().map(sortable).collect()
+    }
+
+    fn section<Row>(&self, rows: Block, listing: &Listing<Row>) -> Section {
+        let input = Input::new("search", "match", "Name contains, or matches")
+            .hint("orders:*")
+            .value(self.query.text("match"));
+        let filter = Form::get(&link(self.path, &self.query.without(&["match", "offset"])))
+            .input(input)
+            .button("Filter");
+        let (offset, limit) = (self.request.offset, self.request.limit);
+        let at = |offset: usize| {
+            link(self.path, &self.query.without(&["offset"]).with("offset", offset.to_string()))
+        };
+        let end = (offset + listing.rows.len()) as u64;
+        let [first, last, all] = [offset as u64 + 1, end, listing.matched].map(words::count);
+        let mut pager = spans![Span::Muted(if listing.rows.is_empty() {
+            String::new()
+        } else {
+            format!("{first}–{last} of {all}")
+        })];
+        pager.0.extend((offset > 0).then(|| Span::link("Previous", at(offset.saturating_sub(limit)))));
+        pager.0.extend((end < listing.matched).then(|| Span::link("Next", at(offset + limit))));
+        let pager = (pager.0.len() > 1).then_some(Block::Footer(pager));
+        Section::new("", [Block::Form(filter), rows].into_iter().chain(pager))
+    }
+}

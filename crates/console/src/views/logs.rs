@@ -1,0 +1,142 @@
+//! Slow commands, and users with their latest refusals.
+
+use std::cmp::Reverse;
+
+use rivermark_survey::Failure;
+
+use crate::backend::{NodeLogs, Refused, SlowCommand, Timing, UserRow};
+use crate::html::{Block, Grid, Heading, Page, Row, Section, Span, Tone, listed, name, sentence, spans};
+use crate::visit::Visit;
+
+const ROWS: usize = 50;
+
+type Logs = [(u64, Option<NodeLogs>)];
+
+/// The greatest items of all nodes, each with its node.
+fn greatest<T>(logs: &Logs, items: fn(&NodeLogs) -> &Vec<T>, size: fn(&T) -> u64) -> Vec<(u64, &T)> {
+    let all = logs.iter().flat_map(|(node, logs)| logs.iter().flat_map(items).map(|item| (*node, item)));
+    let mut all: Vec<(u64, &T)> = all.collect();
+    all.sort_by_key(|(_, item)| Reverse(size(item)));
+    all.truncate(ROWS);
+    all
+}
+
+fn section(title: &str, logs: &Logs, block: Block) -> Section {
+    let silent: Vec<u64> = logs.iter().filter(|(_, logs)| logs.is_none()).map(|(node, _)| *node).collect();
+    let aside = (!silent.is_empty()).then(|| spans!["No figures from ", listed("node", &silent)]);
+    Section::new(title, [block]).aside(aside.unwrap_or_default())
+}
+
+fn millis(micros: u64) -> String {
+    let decimals = if micros < 10_000 { 2 } else { 0 };
+    format!("{:.decimals$} ms", micros as f64 / 1000.0)
+}
+
+pub async fn slow(visit: &Visit<'_>) -> Result<Page, Failure> {
+    let (logs, mut page) = (visit.user.logs().await, Page::live("Slow commands", "slow"));
+    page.subtitle =
+        sentence("commands that took longer than `slowlog-log-slower-than`, including disk and quorum");
+    if visit.user.may("slowlog|get", b"") {
+        let grid = slowest(&greatest(&logs, |logs| &logs.slow, |command| command.micros), visit.now);
+        page.sections.push(section(
+            "Slowest on all nodes",
+            &logs,
+            Block::grid_or(grid, "No command was slow."),
+        ));
+    }
+    if visit.user.may("info", b"") {
+        let grid = timings(&greatest(&logs, |logs| &logs.timings, |timing| timing.p99_micros));
+        page.sections.push(section(
+            "Durations of all calls",
+            &logs,
+            Block::grid_or(grid, "No command has run yet."),
+        ));
+    }
+    if page.sections.is_empty() { Err(Failure::may_not_run("slowlog|get")) } else { Ok(page) }
+}
+
+fn slowest(commands: &[(u64, &SlowCommand)], now: u64) -> Grid {
+    let rows = commands.iter().map(|(node, command)| {
+        let cells = [
+            spans![millis(command.micros), Span::Bar(command.micros * 100 / commands[0].1.micros.max(1))],
+            spans![Span::time(command.at, now)],
+            spans![node.to_string()],
+            spans![&*command.client],
+            spans![Span::Code(command.words.iter().map(name).collect::<Vec<_>>().join(" "))],
+        ];
+        Row::new(command.micros, cells)
+    });
+    let [time, node, client] = ["Time", "Node", "Client"].map(Heading::text);
+    Grid::new([Heading::figure("Took"), time, node, client, Heading::wide("Command")], rows)
+}
+
+fn timings(timings: &[(u64, &Timing)]) -> Grid {
+    let rows = timings.iter().map(|(node, timing)| {
+        let cells = [
+            spans![timing.command.replace('|', " ").to_uppercase()],
+            spans![node.to_string()],
+            spans![timing.calls],
+            spans![millis(timing.p50_micros)],
+            spans![
+                millis(timing.p99_micros),
+                Span::Bar(timing.p99_micros * 100 / timings[0].1.p99_micros.max(1))
+            ],
+        ];
+        Row::new(format!("{node} {}", timing.command), cells)
+    });
+    Grid::new(
+        [Heading::text("Command")].into_iter().chain(["Node", "Calls", "p50", "p99"].map(Heading::figure)),
+        rows,
+    )
+}
+
+pub async fn users(visit: &Visit<'_>) -> Result<Page, Failure> {
+    let mut page = Page::live("Users", "users");
+    page.subtitle = sentence("users are the same on all nodes. Change them with `ACL SETUSER`");
+    let headings =
+        ["User", "State", "Password"].map(Heading::text).into_iter().chain([Heading::wide("Rules")]);
+    page.sections.push(Section::new(
+        "Rights",
+        [Block::Grid(Grid::new(headings, visit.user.users()?.iter().map(user)))],
+    ));
+    if visit.user.may("acl|log", b"") {
+        let logs = visit.user.logs().await;
+        let refusals = greatest(&logs, |logs| &logs.refusals, |refused| refused.at);
+        let headings = ["Time", "Node", "User", "Count"]
+            .map(Heading::text)
+            .into_iter()
+            .chain([Heading::wide("Refused")]);
+        let grid =
+            Grid::new(headings, refusals.iter().map(|(node, refused)| refusal(*node, refused, visit.now)));
+        page.sections.push(section("Latest refusals", &logs, Block::grid_or(grid, "Nothing was refused.")));
+    }
+    Ok(page)
+}
+
+fn user(user: &UserRow) -> Row {
+    let (state, tone) = if user.is_enabled { ("on", Tone::Good) } else { ("off", Tone::Plain) };
+    let password =
+        if user.needs_password { "required".into() } else { Span::Badge("none".to_owned(), Tone::Warn) };
+    let rules = Span::Code(user.rules.to_string());
+    Row::new(
+        &user.name,
+        [
+            spans![name(&user.name)],
+            spans![Span::Badge(state.to_owned(), tone)],
+            spans![password],
+            spans![rules],
+        ],
+    )
+}
+
+fn refusal(node: u64, refused: &Refused, now: u64) -> Row {
+    let what = match &*refused.reason {
+        "auth" => spans!["login"],
+        reason => spans![reason, " ", Span::Code(name(&refused.object))],
+    };
+    let time = Span::time(refused.at, now);
+    Row::new(
+        refused.at,
+        [spans![time], spans![node.to_string()], spans![name(&refused.user)], spans![refused.count], what],
+    )
+}

@@ -1,0 +1,108 @@
+//! One stream: its figures, its groups, and its entries as they arrive.
+
+use rivermark_survey::peek::Detail;
+use rivermark_survey::{EntriesRequest, Failure, Id, Parameters, link, words};
+
+use super::{tables, verdict};
+use crate::html::{Block, Chart, Feed, Form, Input, Page, Row, Section, Span, Tile, counted, spans};
+use crate::visit::{Action, Target, Visit};
+
+const GROUPS_SHOWN: usize = 10;
+/// A refresh draws this many new entries, and counts the others.
+const DRAWN_MAX: usize = 20;
+
+pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
+    let (target, after) = (visit.stream()?, visit.query.span("after")?.map(|(id, _)| id));
+    let mut page = Page { refresh_ms: Some(1000), ..Page::live(&target.stream_label(), "streams") };
+    let detail = visit.user.detail(target.detail(after)).await?;
+    let row = &detail.row;
+    let leader = detail.leader.map(|node| format!(", led by node {node}")).unwrap_or_default();
+    page.subtitle = spans![format!("Stream in shard {}{leader}", row.shard)];
+    page.subtitle.0.extend(
+        detail.expires_at.iter().flat_map(|at| [" · expires at ".into(), Span::time(*at, visit.now)]),
+    );
+    let actions = visit.offered(&[Action::Add, Action::Trim], &target, &detail.gaps);
+    page.actions.0.extend(actions.iter().map(|action| action.button(target.parameters())));
+    page.banners.extend(verdict::of_gaps(&detail.gaps, visit.now));
+    page.tiles = tiles(&detail, visit.now);
+    if let Some(chart) = Chart::of(&row.history, row.added_per_second.unwrap_or(0.0)) {
+        let caption = format!("Entries added per second peaked at {}.", words::rate(chart.peak));
+        page.sections.push(Section::new("", [Block::Chart(chart, caption)]));
+    }
+    if !detail.groups.is_empty() {
+        let shown = &detail.groups[..detail.groups.len().min(GROUPS_SHOWN)];
+        let mut section = Section::new("Groups", [Block::Grid(tables::groups(visit, shown))]);
+        let all =
+            link("groups", &Parameters::default().with("stream", &row.stream).with("db", row.db.to_string()));
+        section.aside.0.extend(
+            (detail.groups.len() > GROUPS_SHOWN)
+                .then(|| Span::Link(format!("All {}", words::count(row.groups)), all)),
+        );
+        page.sections.push(section);
+    }
+    if visit.may("xrange", &target) {
+        page.sections.push(entries(visit, &target, &detail, after).await?);
+    }
+    Ok(page)
+}
+
+fn tiles(detail: &Detail, now: u64) -> Vec<Tile> {
+    let edge = |label, id: Option<Id>| match id.and_then(Id::time) {
+        Some(at) => Tile::new(label, Span::ago(at, now), spans![Span::time(at, now)]),
+        None => Tile::new(label, None::<Span>, spans![id.map(|id| format!("id {id}")).unwrap_or_default()]),
+    };
+    let row = &detail.row;
+    vec![
+        Tile::new("Entries", row.entries, spans![words::bytes(row.bytes)]),
+        Tile::new("Added per second", row.added_per_second.map(words::rate), spans![row.added, " in all"]),
+        edge("Oldest entry", detail.first_id),
+        edge("Last added", (row.added > 0).then_some(row.last_id)),
+    ]
+}
+
+/// With `after`, the browser has the entries up to that id and gets only the newer ones.
+async fn entries(
+    visit: &Visit<'_>,
+    target: &Target,
+    detail: &Detail,
+    after: Option<Id>,
+) -> Result<Section, Failure> {
+    let (to, newest) = (visit.query.span("to")?.map(|(_, last)| last), detail.row.last_id);
+    // A leader that is behind the browser has a new stream of the same name.
+    let after = after.filter(|after| detail.row.entries > 0 && (*after <= newest || detail.leader.is_none()));
+    // Entries that arrive after `detail` was read are left to the next refresh, so that its count stays exact.
+    let request = EntriesRequest { to: to.or(Some(newest)), ..target.entries() };
+    let page_size = request.limit;
+    let mut found = visit
+        .user
+        .entries(EntriesRequest { limit: after.map_or(page_size, |_| DRAWN_MAX), ..request })
+        .await?;
+    let oldest = found.entries.last().map(|entry| entry.id);
+    let from_here = |id: Id| format!("{}&to={id}", target.href());
+    found.entries.retain(|entry| Some(entry.id) > after);
+    let mut grid = tables::entries(target, &found.entries, visit.now);
+    let added = after.and(detail.entries_above_cut);
+    let skipped = added.unwrap_or(0).saturating_sub(DRAWN_MAX as u64);
+    if let Some(next) = oldest.and_then(|id| id.0.predecessor()).filter(|_| skipped > 0) {
+        let link = Span::Link(counted(skipped, "more entry", "more entries"), from_here(Id(next)));
+        grid.rows.push(Row::new(
+            next,
+            [spans![link], spans![], spans![Span::Muted("arrived too fast to show".to_owned())]],
+        ));
+    }
+    let drawn = found.entries.first().map(|entry| entry.id).or(after).filter(|_| to.is_none());
+    grid.feed = drawn.map(|newest| Feed { newest: newest.to_string(), added });
+    let input = Input::new("text", "to", "Go back to an id or a time (UTC)")
+        .hint("2026-02-09T10:00")
+        .value(visit.query.text("to"));
+    let if_empty = if to.is_some() { "No entry is that old." } else { "The stream is empty." };
+    let mut blocks = vec![
+        Block::Form(Form::get(&target.href()).input(input).button("Go")),
+        if after.is_some() { Block::Grid(grid) } else { Block::grid_or(grid, if_empty) },
+    ];
+    let older = oldest.filter(|_| found.more && detail.row.entries > page_size as u64);
+    blocks.extend(older.map(|id| Block::Footer(spans![Span::link("Older entries", from_here(id))])));
+    let aside =
+        if to.is_some() { Span::link("Back to the newest", target.href()) } else { "Newest first".into() };
+    Ok(Section::new("Entries", blocks).aside(spans![aside]))
+}

@@ -1,0 +1,135 @@
+//! Streams, groups and entries as tables.
+
+use rivermark_survey::{Entry, GroupColumn, GroupRow, StreamColumn, StreamRow, words};
+
+use super::value;
+use crate::html::{Chart, Grid, Heading, Line, Row, Span, Tone, counted, name, spans};
+use crate::visit::{Target, Visit};
+
+/// A small chart has room for every third minute.
+const SPARKLINE_POINTS_MAX: usize = 20;
+
+pub fn stream_columns() -> [(StreamColumn, Heading); 7] {
+    [
+        (StreamColumn::Stream, Heading::wide("Stream")),
+        (StreamColumn::Entries, Heading::figure("Entries")),
+        (StreamColumn::Bytes, Heading::figure("Size")),
+        (StreamColumn::Rate, Heading::figure("Added/s")),
+        (StreamColumn::LastAdded, Heading::figure("Last added")),
+        (StreamColumn::Backlog, Heading::figure("Backlog")),
+        (StreamColumn::State, Heading::wide("Worst group")),
+    ]
+}
+
+pub fn streams(rows: &[StreamRow], now: u64) -> Grid {
+    let row = |row: &StreamRow| {
+        let (target, worst) =
+            (Target { stream: row.stream.clone(), db: row.db, group: None }, row.worst_group.as_ref());
+        let group = worst.map(|worst| {
+            spans![worst.state, " ", Target { group: Some(worst.group.clone()), ..target.clone() }.link()]
+        });
+        let cells = [
+            spans![target.link()],
+            spans![row.entries],
+            spans![words::bytes(row.bytes)],
+            spans![
+                sparkline(&row.history, row.added_per_second.unwrap_or(0.0)),
+                row.added_per_second.map(words::rate)
+            ],
+            spans![row.last_added_at.map(|at| Span::ago(at, now))],
+            spans![worst.map(|worst| worst.backlog)],
+            group.unwrap_or_default(),
+        ];
+        Row::new(target.stream_label(), cells)
+    };
+    Grid::new(stream_columns().map(|(_, heading)| heading), rows.iter().map(row))
+}
+
+pub fn group_columns() -> [(GroupColumn, Heading); 8] {
+    [
+        (GroupColumn::Group, Heading::wide("Group")),
+        (GroupColumn::Stream, Heading::wide("Stream")),
+        (GroupColumn::State, Heading::text("State")),
+        (GroupColumn::Undelivered, Heading::figure("Undelivered")),
+        (GroupColumn::Pending, Heading::figure("Pending")),
+        (GroupColumn::Failed, Heading::figure("Failed")),
+        (GroupColumn::Wait, Heading::figure("Longest wait")),
+        (GroupColumn::Consumers, Heading::figure("Consumers alive")),
+    ]
+}
+
+pub fn groups(visit: &Visit<'_>, rows: &[GroupRow]) -> Grid {
+    let row = |row: &GroupRow| {
+        let target = Target::of(row);
+        let cells = [
+            spans![target.link()],
+            spans![visit.stream_link(&target)],
+            spans![row.state, " ", sparkline(&row.history, row.backlog() as f64)],
+            spans![row.undelivered],
+            spans![row.pending],
+            spans![if row.failed > 0 { Span::Badge(words::count(row.failed), Tone::Warn) } else { 0.into() }],
+            spans![row.wait_ms.filter(|_| row.backlog() > 0).map(words::duration)],
+            spans![format!("{} of {}", words::count(row.consumers_alive), words::count(row.consumers))],
+        ];
+        Row::new(format!("{} {}", target.stream_label(), row.group), cells)
+    };
+    Grid::new(group_columns().map(|(_, heading)| heading), rows.iter().map(row))
+}
+
+fn sparkline(history: &[f64], now: f64) -> Span {
+    let spans = history.chunks(history.len().div_ceil(SPARKLINE_POINTS_MAX).max(1));
+    let peaks: Vec<f64> = spans.map(|span| span.iter().copied().fold(0.0, f64::max)).collect();
+    Chart::of(&peaks, now).map_or_else(|| "".into(), Span::Sparkline)
+}
+
+pub fn entries(target: &Target, entries: &[Entry], now: u64) -> Grid {
+    let row = |entry: &Entry| {
+        let id = Span::Link(entry.id.to_string(), target.entry_href(entry.id));
+        Row::new(entry.id, [spans![id], spans![entry.added_at.map(|at| Span::time(at, now))], fields(entry)])
+    };
+    Grid::new([Heading::text("Id"), Heading::text("Added"), Heading::wide("Fields")], entries.iter().map(row))
+}
+
+pub fn pending(visit: &Visit<'_>, target: &Target, entries: &[Entry]) -> Grid {
+    let row = |entry: &Entry| {
+        let (id, delivery) = (entry.id.to_string(), entry.delivery.clone().unwrap_or_default());
+        let (id, content) = if entry.fields.is_empty() {
+            let why = if visit.may("xrange", target) { "deleted or trimmed" } else { "hidden" };
+            (id.into(), spans![Span::Muted(why.to_owned())])
+        } else {
+            (Span::Link(id, target.entry_href(entry.id)), fields(entry))
+        };
+        let cells = [
+            spans![id],
+            spans![
+                delivery
+                    .consumer
+                    .map_or_else(|| Span::Muted("given back".to_owned()), |consumer| name(&consumer).into())
+            ],
+            spans![delivery.delivered_at.map(|at| words::duration(visit.now.saturating_sub(at)))],
+            spans![
+                delivery.deliveries.map_or_else(|| Span::Badge("given up".to_owned(), Tone::Bad), Span::from)
+            ],
+            content,
+        ];
+        Row::new(entry.id, cells)
+    };
+    let headings = [
+        Heading::text("Id"),
+        Heading::text("Consumer"),
+        Heading::figure("Idle"),
+        Heading::figure("Deliveries"),
+        Heading::wide("Fields"),
+    ];
+    Grid::new(headings, entries.iter().map(row))
+}
+
+fn fields(entry: &Entry) -> Line {
+    let fields = entry.fields.iter().zip(&entry.value_bytes);
+    let mut spans: Vec<Span> =
+        fields.map(|((field, value), bytes)| Span::Field(name(field), value::brief(value, *bytes))).collect();
+    if entry.fields_left_out > 0 {
+        spans.push(Span::Muted(counted(entry.fields_left_out, "more field", "more fields")));
+    }
+    Line(spans)
+}

@@ -1,0 +1,206 @@
+//! Says in a few sentences whether all is well, and what to do if it is not.
+
+use std::cmp::Reverse;
+
+use rivermark_survey::{Gap, GroupRow, GroupState, Totals, words};
+
+use crate::backend::{Cluster, Shard};
+use crate::html::{Banner, Span, Tone, counted, listed, sentence, spans};
+
+pub fn silent(nodes: &[u64]) -> String {
+    format!("{} {} not answer", listed("node", nodes), if nodes.len() == 1 { "does" } else { "do" })
+}
+
+fn shards(ids: &[u32], one: &str, many: &str) -> String {
+    format!("{} {}", listed("shard", ids), if ids.len() == 1 { one } else { many })
+}
+
+/// How many more of its nodes a shard can lose; negative if it has lost its majority.
+fn spare(shard: &Shard) -> i64 {
+    let voters =
+        shard.replicas.iter().filter(|replica| matches!(&*replica.role, "leader" | "follower" | "candidate"));
+    voters.count() as i64 - (shard.replicas.len() as i64 / 2 + 1)
+}
+
+pub fn of_cluster(cluster: &Cluster, now: u64) -> Banner {
+    let ids = |is: fn(&Shard) -> bool| -> Vec<u32> {
+        cluster.shards.iter().filter(|shard| is(shard)).map(|shard| shard.id).collect()
+    };
+    let (stopped, at_risk) = (ids(|shard| spare(shard) < 0), ids(|shard| spare(shard) == 0));
+    let electing = ids(|shard| spare(shard) >= 0 && shard.leader.is_none());
+    let lost: Vec<u64> = cluster.nodes.iter().filter(|node| !node.is_up).map(|node| node.id).collect();
+    let (tone, health, meaning) = match cluster.health {
+        _ if cluster.shards.is_empty() => {
+            (Tone::Warn, "starting", "This node has been waiting for the others since ")
+        }
+        "healthy" => (Tone::Good, "healthy", "All nodes have been in order since "),
+        "degraded" if stopped.is_empty() => {
+            (Tone::Warn, "degraded", "It still serves all streams. The trouble began at ")
+        }
+        _ => (Tone::Bad, "down", "The outage began at "),
+    };
+    let cause = if lost.is_empty() { String::new() } else { format!(": {}", silent(&lost)) };
+    let mut banner = Banner::new(tone, spans![format!("The cluster is {health}{cause}.")]);
+    banner.lines.push(spans![meaning, Span::time(cluster.since, now), "."]);
+    let mut say = |text: String| banner.lines.push(sentence(&text));
+    if !stopped.is_empty() {
+        say(format!("{} no commands without a majority of nodes", shards(&stopped, "takes", "take")));
+    }
+    if !electing.is_empty() {
+        say(format!("{} a leader", shards(&electing, "is electing", "are electing")));
+    }
+    match cluster.shards.iter().map(spare).min() {
+        _ if cluster.nodes.len() == 1 => say("with a single node, any failure stops it".to_owned()),
+        _ if !at_risk.is_empty() => say(format!("{} at the next failure", shards(&at_risk, "stops", "stop"))),
+        Some(spare @ 1..) => {
+            say(format!("it can lose any {} and carry on", counted(spare.unsigned_abs(), "node", "nodes")))
+        }
+        _ => {}
+    }
+    cluster.findings.iter().for_each(|(what, advice)| say(format!("{what}: {advice}")));
+    if let Some(node) = most_needed(cluster) {
+        say(format!("bring back node {node} first: no other node brings more shards closer to a majority"));
+    } else if let Some(node) = lost.first() {
+        say(format!(
+            "start node {node} again. If its machine is gone, start a new node and replace node {node} with it"
+        ));
+        banner.commands = vec![
+            "rivermark cluster add-node NEW-HOST:8379".to_owned(),
+            format!("rivermark cluster replace-node {node} NEW-ID"),
+        ];
+    }
+    banner
+}
+
+/// The lost node that the most stopped shards need. Among equals, the one seen last has the least to catch up on.
+fn most_needed(cluster: &Cluster) -> Option<u64> {
+    let needs = |node: u64| {
+        let stopped = cluster.shards.iter().filter(|shard| spare(shard) < 0);
+        stopped.filter(|shard| shard.replicas.iter().any(|replica| replica.node == node)).count()
+    };
+    let lost = cluster.nodes.iter().filter(|node| !node.is_up && needs(node.id) > 0);
+    lost.max_by_key(|node| (needs(node.id), node.seen_at, Reverse(node.id))).map(|node| node.id)
+}
+
+/// `None` without any groups in use.
+pub fn of_groups(totals: &Totals) -> Option<Banner> {
+    let mut banner = Banner::new(Tone::Warn, spans!["Consumers need attention."]);
+    for (state, one, many) in [
+        (GroupState::Losing, "group is losing entries to trimming", "groups are losing entries to trimming"),
+        (GroupState::Stopped, "group has stopped reading", "groups have stopped reading"),
+        (GroupState::Behind, "group is falling behind", "groups are falling behind"),
+    ] {
+        if let count @ 1.. = totals.groups_in(state) {
+            banner.tone = if banner.lines.is_empty() { Tone::of(state) } else { banner.tone };
+            banner.lines.push(spans![
+                Span::Link(counted(count, one, many), format!("groups?state={}", state.name())),
+                "."
+            ]);
+        }
+    }
+    if totals.failed > 0 {
+        banner.lines.push(spans![
+            Span::link(&counted(totals.failed, "entry keeps failing", "entries keep failing"), "failed"),
+            "."
+        ]);
+    }
+    if !banner.lines.is_empty() {
+        return Some(banner);
+    }
+    let fine = Banner::new(Tone::Good, spans!["Consumers are keeping up."]);
+    (totals.groups_in(GroupState::Ok) > 0)
+        .then(|| fine.line(spans!["No group in use has stopped, falls behind or loses entries."]))
+}
+
+pub fn of_group(row: &GroupRow, now: u64) -> Banner {
+    let since = Span::from(row.stalled_at.map(|at| Span::time(at, now)));
+    let (headline, advice) = match row.state {
+        GroupState::Stopped => {
+            (spans!["Stopped since ", since, "."], "Nobody reads or acknowledges. Restart the consumers.")
+        }
+        GroupState::Losing => (
+            spans!["Entries are trimmed before this group gets them."],
+            "Keep more entries, or add consumers.",
+        ),
+        GroupState::Behind => {
+            (spans!["Falling behind."], "The backlog has grown for ten minutes. Add consumers.")
+        }
+        GroupState::Abandoned => (
+            spans!["Abandoned."],
+            "No consumer was seen for a day. Start one, or remove the group with XGROUP DESTROY.",
+        ),
+        GroupState::Ok if row.failed > 0 => (spans!["Some entries keep failing."], ""),
+        GroupState::Ok if row.backlog() == 0 => (spans!["Up to date."], ""),
+        GroupState::Ok if row.consumers == 0 => (spans!["Waiting for its first consumer."], ""),
+        GroupState::Ok => (spans!["Working."], ""),
+    };
+    let lost = if row.lost == 0 {
+        "none lost".to_owned()
+    } else {
+        format!("at least {} lost", words::count(row.lost))
+    };
+    let done = row.done_in_ms.map(|ms| format!(", done in {}", words::duration(ms))).unwrap_or_default();
+    let (consumers, waiting) = (
+        counted(row.consumers, "consumer", "consumers"),
+        counted(row.backlog(), "entry waits", "entries wait"),
+    );
+    let tone = if row.state == GroupState::Ok && row.failed > 0 { Tone::Warn } else { Tone::of(row.state) };
+    Banner::new(tone, headline)
+        .line(spans![format!("{consumers}, {waiting}, {lost}{done}.")])
+        .line(spans![advice])
+}
+
+pub fn of_gaps(gaps: &[Gap], now: u64) -> Option<Banner> {
+    let line = |Gap { shard, as_of, reason }: &Gap| match as_of {
+        Some(0) => spans![format!("Shard {shard} is shown from a replica without any data.")],
+        Some(at) => {
+            spans![format!("Shard {shard} is shown as of "), Span::time(*at, now), format!(": {reason}.")]
+        }
+        None => spans![format!("Shard {shard} has no figures: {reason}.")],
+    };
+    let is_missing = gaps.iter().any(|gap| gap.as_of.is_none());
+    let headline =
+        if is_missing { "Some streams are missing here." } else { "These figures may be out of date." };
+    (!gaps.is_empty()).then(|| Banner {
+        lines: gaps.iter().map(line).collect(),
+        ..Banner::new(Tone::Warn, spans![headline])
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backend::{Node, Replica};
+
+    fn said(health: &'static str, lost: &[u64]) -> String {
+        let replica = |node: u64| {
+            let role = if lost.contains(&node) { "unreachable" } else { "follower" };
+            Replica { node, role: role.to_owned(), ..Replica::default() }
+        };
+        let shard =
+            |(id, nodes): (u32, [u64; 3])| Shard { id, leader: Some(1), replicas: nodes.map(replica).into() };
+        let cluster = Cluster {
+            health,
+            nodes: (1..=5).map(|id| Node { id, is_up: !lost.contains(&id), ..Node::default() }).collect(),
+            shards: [(1, [1, 2, 3]), (2, [3, 4, 5]), (3, [5, 1, 2])].map(shard).into(),
+            ..Cluster::default()
+        };
+        let Banner { headline, lines, commands, .. } = of_cluster(&cluster, 0);
+        [headline].iter().chain(&lines).map(ToString::to_string).chain(commands).collect()
+    }
+
+    #[test]
+    fn the_verdict_names_the_cost_of_the_next_failure_and_the_cure() {
+        for (health, lost, expected) in [
+            ("healthy", &[][..], "It can lose any 1 node"),
+            ("degraded", &[2], "Shards 1 and 3 stop at the next failure."),
+            ("degraded", &[2], "replace-node 2"),
+            ("degraded", &[4], "Shard 2 stops at"),
+            ("down", &[2, 3, 4], "Bring back node 3 first"),
+            // A leader takes a moment to notice that it has lost its majority.
+            ("degraded", &[3, 4], "is down: nodes 3 and 4 do not answer"),
+        ] {
+            assert!(said(health, lost).contains(expected), "{}", said(health, lost));
+        }
+    }
+}
