@@ -18,7 +18,7 @@ const NODE_COLUMNS_MAX: usize = 6;
 
 pub async fn page(backend: &dyn Backend, visit: Result<Visit<'_>, Failure>) -> Page {
     let may_operate = visit.as_ref().is_ok_and(|visit| !visit.is_read_only && visit.user.is_unrestricted());
-    let mut page = Page { refresh_ms: Some(1000), ..Page::live("Cluster", "./") };
+    let mut page = Page::live("Cluster", "./");
     let (cluster, losses) = join!(backend.cluster(), async { add_streams(&mut page, &visit?).await });
     let (now, may_operate) = (backend.now(), may_operate && cluster.health != "down");
     page.banners.insert(0, verdict::of_cluster(&cluster, now));
