@@ -5,6 +5,8 @@
 //! difference. The first copy, resuming after a break and following are therefore the same code, and nothing
 //! is stored between runs.
 
+#![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
+
 mod arguments;
 mod check;
 mod discover;

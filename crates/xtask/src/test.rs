@@ -61,6 +61,7 @@ const BLACK_BOX: &[BlackBox] = &[
     BlackBox { step: "scripts", target: "scripts", needs_redis: true },
     BlackBox { step: "differential", target: "compat", needs_redis: true },
     BlackBox { step: "import", target: "import", needs_redis: true },
+    BlackBox { step: "backup", target: "backup", needs_redis: false },
     BlackBox { step: "protocol", target: "protocol", needs_redis: false },
     BlackBox { step: "clients redis-rs", target: "redis-rs", needs_redis: false },
 ];
@@ -117,7 +118,7 @@ fn builds(arguments: &TestArguments, root: &Path) -> Vec<(PathBuf, Vec<&'static 
     for (_, target) in black_box.chain([("compose", "compose")]).filter(|(step, _)| arguments.wants(step)) {
         targets.extend(["--bin", "rivermark", "--test", target]);
     }
-    if ["clients python", "clients redis-py", "clients ioredis", "packages"]
+    if ["clients python", "clients redis-py", "clients ioredis", "browser", "packages"]
         .iter()
         .any(|step| arguments.wants(step))
     {
@@ -183,6 +184,9 @@ fn run_programs(arguments: &TestArguments, root: &Path, found: &Built, plan: &Pl
     }
     // The longest steps come first.
     let mut steps = clients(arguments, root, plan);
+    if arguments.wants("browser") {
+        steps.extend(browser(root).map_err(|reason| plan.skip("browser", reason)));
+    }
     steps.extend(black_box(arguments, found, plan));
     steps.extend(found.tests.iter().filter_map(|program| unit(arguments, program)));
     let mut searches = if arguments.wants("simulation") { simulate::steps() } else { Vec::new() };
@@ -217,7 +221,7 @@ fn black_box(arguments: &TestArguments, found: &Built, plan: &Plan) -> Vec<Step>
         let Some(program) = found.test(&format!("tests {target}")) else { continue };
         let mut command = run_tests(program);
         // Each test starts a cluster of its own.
-        let at_once = if matches!(*step, "cluster" | "import") { TESTS_AT_ONCE } else { "1" };
+        let at_once = if matches!(*step, "cluster" | "import" | "backup") { TESTS_AT_ONCE } else { "1" };
         command.args(["--test-threads", at_once]).env("RIVERMARK_BIN", binary());
         match *step {
             "cluster" => prepare_cluster(&mut command, plan),
@@ -242,6 +246,7 @@ fn prepare_cluster(command: &mut Command, plan: &Plan) {
         may_trace.then_some(()).ok_or_else(|| "strace may not trace here".to_owned())
     });
     if let Err(reason) = strace {
+        leave_out("slow_leader::a_slow_disk", reason.clone(), command, plan);
         leave_out("durability::a_quorum_syncs_before_the_reply", reason, command, plan);
     }
     if let Err(reason) = ensure_debian_program("zstd", "zstd") {
@@ -265,6 +270,9 @@ fn clients(arguments: &TestArguments, root: &Path, plan: &Plan) -> Vec<Step> {
         // Tests that run Debian's redis-cli, redis-benchmark or node-redis skip themselves if it is missing.
         if let Err(reason) = ensure_debian_program("redis-benchmark", "redis-tools") {
             plan.skip("clients redis-tools", reason);
+        }
+        if let Err(reason) = ensure_debian_program("redis-server", "redis-server") {
+            plan.skip("clients with dumps of Redis", reason);
         }
         // Debian's Node modules find each other only through this path.
         let node_redis =
@@ -304,6 +312,19 @@ fn clients(arguments: &TestArguments, root: &Path, plan: &Plan) -> Vec<Step> {
         }
     }
     steps
+}
+
+/// Tests the console in headless Chromium.
+fn browser(root: &Path) -> Result<Step, String> {
+    ensure_debian_program("chromium", "chromium")?;
+    ensure_debian_program("chromedriver", "chromium-driver")?;
+    ensure_debian_program("redis-cli", "redis-tools")?;
+    let folder = root.join("tests/console");
+    let python = ensure_python(&target_directory().join("python-console"), &folder.join("requirements.txt"))?;
+    let mut command = Command::new(python);
+    command.args(["-m", "pytest", "-q", "-p", "no:cacheprovider"]).arg(folder);
+    command.env("RIVERMARK_BIN", binary()).env("PYTHONDONTWRITEBYTECODE", "1");
+    Ok(Step { name: "browser".to_owned(), command })
 }
 
 /// Tests the packages and the Compose file with the debug binary.
