@@ -7,6 +7,9 @@
 //!
 //! [`start`] puts a node together, [`shutdown`] stops it, and [`dev`] runs a whole cluster on one machine.
 
+// These macros panic at a closed pipe: use `rivermark_output`.
+#![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
+
 pub mod access;
 pub mod admin;
 pub mod anew;
