@@ -20,5 +20,5 @@ fn messages_are_generated_from_the_files_that_describe_them() {
         assert!(checksum.starts_with(&format!("{now:08x}")), "{source} has changed: run `cargo xtask proto`");
         checked += 1;
     }
-    assert_eq!(checked, 2, "a module for each .proto file");
+    assert_eq!(checked, 3, "a module for each .proto file");
 }

@@ -8,6 +8,8 @@
 //! * On a node: `service.rs`. `remote.rs` calls it.
 //! * The commands: `backup.rs` (from `live.rs` or `folders.rs`), `verify.rs`, `restore.rs`.
 
+#![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
+
 mod arguments;
 mod backup;
 mod catalog;

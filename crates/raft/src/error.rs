@@ -109,7 +109,8 @@ impl ReplicaError {
             Self::Corrupt(_) => "its peers fill it again by themselves; examine that node's disk",
             Self::Contradicts(_) => "keep the data folders of all its nodes, and report this as a defect",
             Self::MajorityLost(_) => {
-                "put the old data folder of one of them back, if there is one; nothing is deleted meanwhile"
+                "put the old data folder of one of them back, if there is one; nothing is deleted meanwhile. Otherwise \
+                 save the remaining folders with `rivermark backup --folder`, and restore into a new cluster"
             }
             Self::Changing(_) => "start the nodes that are away",
             Self::Outside(_) => "it joins by itself once its shard has a leader",
