@@ -305,3 +305,25 @@ impl EntryLog {
         self.blocks.range(from, end).map(|(_, block)| &**block)
     }
 }
+
+/// Looks up entries whose ids are close to each other. A block can only be read from its beginning, so the last one is kept
+/// unpacked.
+pub(crate) struct Finder<'a> {
+    log: &'a EntryLog,
+    unpacked: Vec<BlockEntry<'a>>,
+}
+
+impl<'a> Finder<'a> {
+    pub fn new(log: &'a EntryLog) -> Self {
+        Self { log, unpacked: Vec::new() }
+    }
+
+    pub fn get(&mut self, id: EntryId) -> Option<BlockEntry<'a>> {
+        let edges = self.unpacked.first().zip(self.unpacked.last());
+        if !edges.is_some_and(|(first, last)| (first.id..=last.id).contains(&id)) {
+            self.unpacked.clear();
+            self.unpacked.extend(self.log.block_of(id).filter(|block| id <= block.last())?.iter());
+        }
+        self.unpacked.binary_search_by_key(&id, |entry| entry.id).ok().map(|at| self.unpacked[at])
+    }
+}

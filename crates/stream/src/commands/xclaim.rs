@@ -8,7 +8,7 @@ use rivermark_types::{ConsumerName, EntryId, UnixMillis};
 
 use super::Change;
 use crate::consumer::{ConsumerId, Created};
-use crate::entries::EntryLog;
+use crate::entries::Finder;
 use crate::group::Group;
 use crate::groups::GroupMut;
 use crate::keyspace::StreamMut;
@@ -91,7 +91,7 @@ fn delivery_time(wanted: DeliveryTime, now: UnixMillis) -> UnixMillis {
 
 /// A claim in progress.
 pub(super) struct Claim<'a> {
-    entries: &'a EntryLog,
+    entries: Finder<'a>,
     pub group: GroupMut<'a>,
     consumer: ConsumerId,
     now: UnixMillis,
@@ -112,7 +112,7 @@ impl<'a> Claim<'a> {
         let mut group = groups.get_mut(&target.group).expect("the caller found the group");
         let (consumer, created) = seen(&mut group, &target.consumer, now);
         Self {
-            entries,
+            entries: Finder::new(entries),
             group,
             consumer,
             now,
@@ -127,7 +127,7 @@ impl<'a> Claim<'a> {
 
     /// Whether the entry no longer exists. If so, it is also removed from the pending entries.
     pub fn drop_if_deleted(&mut self, id: EntryId) -> bool {
-        if self.entries.contains(id) {
+        if self.entries.get(id).is_some() {
             return false;
         }
         self.changed |= self.group.acknowledge(id);
@@ -148,7 +148,7 @@ impl<'a> Claim<'a> {
         match self.reply {
             ClaimReply::Ids => self.claimed_ids.push(id),
             ClaimReply::Entries => {
-                self.entries.copy(id, &mut self.claimed_entries);
+                self.entries.get(id).expect("the caller found the entry").copy_to(&mut self.claimed_entries);
             }
         }
     }

@@ -11,6 +11,7 @@ use rivermark_types::{EntryId, StreamKey, UnixMillis};
 
 use super::Change;
 use crate::consumer::{ConsumerId, Created};
+use crate::entries::Finder;
 use crate::group::{Group, Progress};
 use crate::pending::DELIVERY_COUNT_MAX;
 use crate::stream::Stream;
@@ -109,7 +110,7 @@ impl<'a> Read<'a> {
     /// skipped and stay pending.
     fn claim(&mut self, min_idle_ms: u64) {
         let group = &self.stream.groups[&self.command.group];
-        let mut claimed = Vec::new();
+        let (mut claimed, mut finder) = (Vec::new(), Finder::new(&self.stream.entries));
         let idle_enough = |(_, record): &(EntryId, &crate::pending::PendingRecord)| {
             record.is_idle_for(min_idle_ms, self.now)
         };
@@ -117,7 +118,7 @@ impl<'a> Read<'a> {
             if self.count == 0 {
                 break;
             }
-            let Some(entry) = self.stream.entries.get(id) else { continue };
+            let Some(entry) = finder.get(id) else { continue };
             let delivery =
                 Delivery { idle_ms: record.idle_ms(self.now), delivery_count: record.delivery_count };
             let head = head_bytes(&self.entries, self.key) + delivery_size(&delivery);
@@ -174,6 +175,7 @@ impl<'a> Read<'a> {
         let mut group = groups.get_mut(&self.command.group).expect("every group was found above");
         let Group { pending, consumers, .. } = &mut *group;
         let Some(start) = after.successor() else { return };
+        let mut entries = Finder::new(entries);
         for (id, ()) in consumers.get(self.consumer).pending.range_from(&start).take(self.count) {
             let head = head_bytes(&self.entries, self.key);
             match entries.get(*id) {
