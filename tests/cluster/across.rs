@@ -5,7 +5,7 @@ use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use rivermark_tests::{Cluster, Connection, Reply};
+use rivermark_tests::{Cluster, Connection, Reply, environment_number};
 
 const STREAMS: usize = 100;
 const CLIENTS: u16 = 16;
@@ -89,7 +89,7 @@ fn count_tokens(connection: &mut Connection) -> BTreeMap<u64, usize> {
 
 #[test]
 fn transactions_are_all_or_nothing_whichever_leader_dies() {
-    let kills: usize = std::env::var("ACROSS_KILLS").map_or(3, |kills| kills.parse().expect("a number"));
+    let kills = environment_number("ACROSS_KILLS", 3) as usize;
     let (mut cluster, clients) = (Cluster::start(3, 3), &Clients::default());
     let acknowledged: Vec<u64> = std::thread::scope(|scope| {
         let stop = StopOnDrop(&clients.is_over);

@@ -14,6 +14,4 @@ mod sequence;
 mod shrink;
 mod users;
 
-fn environment_number(name: &str, default: u64) -> u64 {
-    std::env::var(name).ok().map_or(default, |text| text.parse().expect("a number"))
-}
+use rivermark_tests::environment_number;

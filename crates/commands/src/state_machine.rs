@@ -48,6 +48,11 @@ pub trait StateMachine: Any + Send + Sync {
         None
     }
 
+    /// Rises whenever a key is changed or removed. Only differences mean something.
+    fn changes(&self) -> u64 {
+        0
+    }
+
     fn key_count(&self) -> usize {
         0
     }

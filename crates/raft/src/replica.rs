@@ -287,6 +287,11 @@ impl Replica {
         self.proposals.take_longest_commit()
     }
 
+    /// How often keys were changed or removed since the last snapshot was begun.
+    pub fn changes_since_snapshot(&self) -> u64 {
+        self.cell.changes_since_snapshot()
+    }
+
     /// Whether a majority has answered this leader recently.
     pub(crate) fn hears_majority(&self) -> bool {
         let metrics = self.raft.metrics();

@@ -11,7 +11,7 @@ use rivermark_commands::Command;
 use rivermark_commands::command::Bound;
 use rivermark_stream::Machine;
 use rivermark_types::{ShardId, Slot};
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::execute::config_command::shard_settings;
@@ -19,16 +19,12 @@ use crate::node::cluster_view::ClusterView;
 use crate::node::shards::Shards;
 
 const COMPARED_EVERY: Duration = Duration::from_secs(1);
+/// While a shard has yet to learn its slots, as in a new cluster.
+const COMPARED_AT_FIRST_EVERY: Duration = Duration::from_millis(20);
 
 /// Compares the settings until the node stops.
 pub async fn follow(cluster: Arc<ClusterView>, shards: Arc<Shards>, stopping: CancellationToken) {
-    let mut ticks = interval(COMPARED_EVERY);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        tokio::select! {
-            _ = ticks.tick() => {}
-            () = stopping.cancelled() => return,
-        }
+    while stopping.run_until_cancelled(sleep(pause(&cluster, &shards))).await.is_some() {
         // The topology may be outdated until then, and old settings must not come back.
         if !cluster.raft.has_caught_up() {
             continue;
@@ -51,6 +47,15 @@ pub async fn follow(cluster: Arc<ClusterView>, shards: Arc<Shards>, stopping: Ca
             }
         }
     }
+}
+
+fn pause(cluster: &ClusterView, shards: &Shards) -> Duration {
+    let lacks_slots = |machine: &Machine| machine.bounds().slots.is_empty();
+    let is_new = !cluster.raft.has_caught_up()
+        || cluster.topology().stream_shards().any(|shard| !shard.is_founded)
+        || (shards.know_bounds()
+            && cluster.raft.replicas().iter().any(|replica| replica.with_machine(lacks_slots)));
+    if is_new { COMPARED_AT_FIRST_EVERY } else { COMPARED_EVERY }
 }
 
 fn slots_of(topology: &Topology, shard: ShardId) -> Vec<(Slot, Slot)> {

@@ -33,6 +33,8 @@ pub(crate) struct Keyspace {
     /// The version handed out last.
     version: u64,
     bytes: usize,
+    /// How many keys this replica has removed. Not part of the replicated state.
+    removed: u64,
     /// What the last batch removed, if it takes long to free.
     pub discarded: Vec<Discarded>,
 }
@@ -158,6 +160,7 @@ impl Keyspace {
     fn detach(&mut self, key: &StreamKey) -> Option<Arc<Stream>> {
         let stream = self.streams.remove(key)?;
         self.bytes -= bytes_of(key, &stream);
+        self.removed += 1;
         let counts = self.counts_mut(key);
         counts.keys -= 1;
         if let Some(deadline) = stream.deadline {
@@ -212,8 +215,12 @@ impl Keyspace {
     /// Removes all keys. Versions continue from where they were, so that WATCH notices a key that is created
     /// again.
     pub fn flush_all(&mut self) {
-        let empty =
-            Self { version: self.version, discarded: std::mem::take(&mut self.discarded), ..Self::default() };
+        let empty = Self {
+            version: self.version,
+            removed: self.removed + self.len() as u64,
+            discarded: std::mem::take(&mut self.discarded),
+            ..Self::default()
+        };
         let flushed = std::mem::replace(self, empty);
         self.discard(flushed.bytes, Arc::new(flushed));
     }
@@ -251,6 +258,10 @@ impl Keyspace {
 
     pub fn version(&self) -> u64 {
         self.version
+    }
+
+    pub fn changes(&self) -> u64 {
+        self.version.wrapping_add(self.removed)
     }
 
     pub fn restore_version(&mut self, version: u64) {

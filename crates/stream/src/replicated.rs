@@ -46,6 +46,10 @@ impl StateMachine for Machine {
         self.next_deadline()
     }
 
+    fn changes(&self) -> u64 {
+        self.keyspace.changes()
+    }
+
     fn key_count(&self) -> usize {
         Self::key_count(self)
     }

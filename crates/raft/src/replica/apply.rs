@@ -45,6 +45,8 @@ pub(crate) struct MachineCell {
     applied_next: watch::Sender<u64>,
     /// The greatest stamp that was applied.
     stamp: AtomicU64,
+    /// The machine's count of changes at its last snapshot.
+    changes_saved: AtomicU64,
     /// Whether this node leads the shard.
     leads: AtomicBool,
     /// Images taken at checkpoints while replicas are being compared.
@@ -58,6 +60,7 @@ impl MachineCell {
             machine: RwLock::new((kind.empty)()),
             applied_next: watch::Sender::new(0),
             stamp: AtomicU64::new(0),
+            changes_saved: AtomicU64::new(0),
             leads: AtomicBool::new(false),
             checkpoints: Checkpoints::default(),
         }
@@ -65,6 +68,14 @@ impl MachineCell {
 
     pub(crate) fn read<T>(&self, read: impl FnOnce(&dyn StateMachine) -> T) -> T {
         read(&**self.machine.read())
+    }
+
+    pub(crate) fn changes_since_snapshot(&self) -> u64 {
+        self.read(StateMachine::changes).saturating_sub(self.changes_saved.load(Ordering::Relaxed))
+    }
+
+    fn note_snapshot(&self) {
+        self.changes_saved.store(self.read(StateMachine::changes), Ordering::Relaxed);
     }
 
     fn replace(&self, machine: Box<dyn StateMachine>) {
@@ -240,6 +251,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         let image = self.cell.read(StateMachine::image);
+        self.cell.note_snapshot();
         SnapshotBuilder::new(self.shard, self.snapshots.clone(), self.log.clone(), image, self.meta())
     }
 
@@ -250,6 +262,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
             self.cell.replace(machine);
         }
         self.cell.stamp.fetch_max(stamp.get(), Ordering::AcqRel);
+        self.cell.note_snapshot();
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.cell.applied_next.send_replace(meta.last_log_id.map_or(0, |id| id.index + 1));

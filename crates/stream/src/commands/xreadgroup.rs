@@ -44,7 +44,9 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XReadGroup) -> Outcome {
             GroupReadFrom::New => deliveries.iter().filter(|earlier| earlier.delivery_count > 0).count(),
             GroupReadFrom::Pending(_) => entries.iter().filter(|entry| entry.fields.is_some()).count(),
         } as u64;
-        if created == Created::Yes || !entries.is_empty() {
+        // Reading pending entries again is no change. It is one in the first release, and replicas must agree.
+        let is_change = *from == GroupReadFrom::New || !change.bounds.are_set();
+        if created == Created::Yes || (is_change && !entries.is_empty()) {
             stream.touch();
         }
         // A read of the consumer's pending entries always returns the stream, even without entries.

@@ -1,7 +1,7 @@
 //! What is counted for INFO.
 
 use rivermark_commands::query::{GroupsExist, KeyProperty, Property};
-use rivermark_commands::{Query, Tally};
+use rivermark_commands::{Query, StateMachine, Tally};
 
 use super::*;
 
@@ -96,5 +96,20 @@ fn deliveries_after_the_first_are_counted() {
         (Command::XAutoClaim(claim(ClaimReply::Ids)), 0),
     ] {
         assert_eq!(apply(&mut machine, 2, &[command]).tally.redelivered, redelivered);
+    }
+}
+
+#[test]
+fn reading_pending_entries_again_is_no_change() {
+    let mut machine = machine();
+    apply(&mut machine, 2, &[Command::Bound(Bound::Slots(vec![(key("s").slot(), key("s").slot())]))]);
+    let Command::XReadGroup(read) = xreadgroup("s", 9) else { unreachable!() };
+    let again = XReadGroup { streams: vec![(key("s"), GroupReadFrom::Pending(id(0)))], ..read };
+    for (command, changes) in
+        [(xreadgroup("s", 9), 1), (Command::XReadGroup(again), 0), (Command::FlushAll, 1)]
+    {
+        let before = machine.changes();
+        apply(&mut machine, 2, &[command]);
+        assert_eq!(machine.changes() - before, changes);
     }
 }

@@ -97,13 +97,7 @@ pub(super) fn memory(config: &Config, clients: &Clients, stored: u64) -> Lines {
 pub(super) fn persistence(cluster: &ClusterView, saves: &Saves) -> Lines {
     let saves = saves.told();
     let statuses = cluster.raft.statuses();
-    let uncovered: u64 = statuses
-        .iter()
-        .map(|replica| {
-            let position = crate::status::position;
-            position(replica.applied).saturating_sub(position(replica.snapshot))
-        })
-        .sum();
+    let uncovered: u64 = cluster.raft.replicas().iter().map(|replica| replica.changes_since_snapshot()).sum();
     let log_bytes: u64 = statuses.iter().map(|replica| replica.log_bytes).sum();
     let seconds = |time: Option<Duration>| time.map_or(-1, |time| time.as_secs().cast_signed()).to_string();
     let loading = !cluster.raft.has_caught_up();
