@@ -116,7 +116,8 @@ impl Tracked {
             self.row.consumers += 1;
             self.row.consumers_alive += u64::from(now.saturating_sub(consumer.seen.get()) < ALIVE_FOR_MS);
             self.seen_at = self.seen_at.max(consumer.seen.get());
-            self.progress_at = self.progress_at.max(consumer.active.map_or(0, UnixMillis::get));
+            // A consumer that reads with NOACK is never active.
+            self.progress_at = self.progress_at.max(consumer.active.unwrap_or(consumer.seen).get());
         }
     }
 

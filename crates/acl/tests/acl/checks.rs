@@ -150,3 +150,34 @@ fn every_command_can_be_named() {
         user(&format!("+{name} -{}", name.to_ascii_uppercase()));
     }
 }
+
+#[test]
+fn the_keys_for_a_command_are_those_with_which_it_may_run() {
+    for rules in [
+        "",
+        "+@all",
+        "+@all ~*",
+        "+@all %R~a*",
+        "+@all %W~*",
+        "+xrange|A ~*",
+        "+xadd ~a (+@read ~b)",
+        "+xinfo|groups ~b",
+    ] {
+        let permissions = Permissions::of(&user(format!("on {rules}").trim()));
+        for line in
+            ["XRANGE K - +", "XADD K * f v", "XINFO GROUPS K", "XGROUP SETID K g 0", "XACK K g 1", "ACL LIST"]
+        {
+            for key in ["a", "ab", "b"] {
+                let request =
+                    Request::from_arguments(line.split(' ').map(|word| if word == "K" { key } else { word }));
+                let spec = resolve(&request).expect(line);
+                let is_allowed = permissions.check(spec, &request).is_ok();
+                assert_eq!(
+                    permissions.keys_for(spec).contains(key.as_bytes()),
+                    is_allowed,
+                    "[{rules}] {line} {key}"
+                );
+            }
+        }
+    }
+}
