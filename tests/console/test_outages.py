@@ -44,7 +44,7 @@ def test_one_node_dies_and_then_another(page: Browser, start: Callable[..., Node
     for link, expected in [("Cluster", "Bring back"), ("orders", ids[2]), ("billing", ids[2])]:
         page.click(link)
         page.sees(expected, "is shown as of")
-        assert page.texts(".button, [name=do]") == []
+        assert page.texts(".button, [name=do], [href^=unlock]") == []
 
 
 def test_no_entry_is_missing_or_shown_twice_when_the_leader_dies(page: Browser, start: Callable[..., Nodes]) -> None:
@@ -71,8 +71,9 @@ def test_a_leader_moves_and_a_node_is_drained(page: Browser, start: Callable[...
 
     follower = shards()[1]["replicas"][1]["node"]
     page.open(nodes.url())
-    page.leave_by(page.find(f"[href*='shard=1&node={follower}']").click)
+    page.click("Move leaders")
     page.click("Allow changes")
+    page.leave_by(page.find(f"[href*='shard=1&node={follower}']").click)
     page.sees("behind the leader")
     page.click(f"Let node {follower} lead shard 1")
     page.sees(f"rivermark cluster transfer-leader 1 {follower}")

@@ -142,6 +142,12 @@ main.onclick = ({ target }) => {
   for (const box of boxes) box.checked = wanted;
 };
 
+// A confirmation belongs to the id that was previewed, not to one that was typed since.
+main.oninput = ({ target }) => {
+  const confirmation = target.name === "from" && main.querySelector("form.dangerous");
+  if (confirmation) confirmation.hidden = target.value !== target.defaultValue;
+};
+
 addLocalTimes(document);
 if (main.dataset.refresh) {
   byId("pause").hidden = false;

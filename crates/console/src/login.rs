@@ -35,6 +35,7 @@ pub fn login_page(origin: Origin, next: &str, typed_name: Option<Text>) -> Page 
 pub fn unlock_page(origin: Origin, next: &str, user: &dyn User, token: &str) -> Page {
     let mut form = Form::post(&by_way_of("unlock", next), token);
     if user.needs_password() {
+        form = form.input(Input::new("username", "user", "").value(Some(user.name())));
         form = form.input(Input::new("password", "password", &format!("Password of {}", name(&user.name()))));
     }
     let subtitle = spans![

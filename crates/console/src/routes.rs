@@ -223,6 +223,7 @@ impl Exchange<'_> {
             query: &self.query,
             now: self.now,
             is_read_only: self.gate.policy.is_read_only,
+            is_unlocked: self.is_unlocked(),
         })
     }
 

@@ -20,6 +20,7 @@ pub struct Visit<'a> {
     pub query: &'a Parameters,
     pub now: u64,
     pub is_read_only: bool,
+    pub is_unlocked: bool,
 }
 
 /// A stream, or one of its groups.

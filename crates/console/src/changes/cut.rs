@@ -78,11 +78,9 @@ fn moving(row: &GroupRow, above: u64) -> Block {
 }
 
 fn trimming(detail: &Detail, kept: u64) -> Vec<Block> {
-    let gone = counted(detail.row.entries - kept, "entry is", "entries are");
-    let mut blocks = vec![Block::Text(spans![format!(
-        "{gone} deleted for good, and {}.",
-        counted(kept, "stays", "stay")
-    )])];
+    let gone = counted(detail.row.entries - kept, "entry", "entries");
+    let mut blocks =
+        vec![Block::Text(spans![format!("This deletes {gone} for good, and keeps {}.", words::count(kept))])];
     let mut losers: Vec<&GroupRow> = detail.groups.iter().filter(|row| row.undelivered > kept).collect();
     losers.sort_by_key(|row| Reverse(row.undelivered));
     if let Some(worst) = losers.first() {

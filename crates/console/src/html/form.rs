@@ -22,7 +22,7 @@ impl HtmlSafe for Form {}
 
 #[derive(Default)]
 pub struct Input {
-    /// A type of HTML's `input`, or `textarea`.
+    /// A type of HTML's `input`, `textarea`, or `username`, which only password managers see.
     kind: &'static str,
     name: &'static str,
     label: String,

@@ -119,3 +119,28 @@ impl Block {
         if grid.rows.is_empty() { Self::Empty(Line(vec![if_empty.into()])) } else { Self::Grid(grid) }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_template_turns_escaping_off() {
+        for file in
+            std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/templates")).expect("the templates")
+        {
+            let path = file.expect("readable").path();
+            let text = std::fs::read_to_string(&path).expect("readable");
+            let filter = text
+                .split(|c: char| !c.is_alphanumeric())
+                .find(|word| matches!(*word, "safe" | "escape" | "e"));
+            assert_eq!((filter, path.extension()), (None, Some("html".as_ref())), "{}", path.display());
+        }
+    }
+
+    #[test]
+    fn a_chart_runs_from_the_first_minute_to_now() {
+        assert!(Chart::of(&[], 5.0).is_none() && Chart::of(&[0.0], 0.0).is_none());
+        assert!(Chart::of(&[0.0, 8.0], 2.0).expect("a chart").to_string().contains(" 0,100 50,0 100,75 "));
+    }
+}

@@ -18,6 +18,7 @@ const NODE_COLUMNS_MAX: usize = 6;
 
 pub async fn page(backend: &dyn Backend, visit: Result<Visit<'_>, Failure>) -> Page {
     let may_operate = visit.as_ref().is_ok_and(|visit| !visit.is_read_only && visit.user.is_unrestricted());
+    let is_unlocked = visit.as_ref().is_ok_and(|visit| visit.is_unlocked);
     let mut page = Page::live("Cluster", "./");
     let (cluster, losses) = join!(backend.cluster(), async { add_streams(&mut page, &visit?).await });
     let (now, may_operate) = (backend.now(), may_operate && cluster.health != "down");
@@ -35,9 +36,12 @@ pub async fn page(backend: &dyn Backend, visit: Result<Visit<'_>, Failure>) -> P
             .push(Banner::new(Tone::Plain, spans!["Streams are hidden."]).line(sentence(other.message()))),
     }
     let events = cluster.events.iter().map(|event| (event.at, sentence(&event.what)));
+    // A button in every cell would distract from the states, so they appear only on request.
+    let unlock =
+        (may_operate && !is_unlocked).then(|| spans![Span::link("Move leaders or drain a node", "unlock")]);
     page.sections.extend([
-        nodes(&cluster, may_operate),
-        shards(&cluster, may_operate),
+        nodes(&cluster, may_operate && is_unlocked).aside(unlock.unwrap_or_default()),
+        shards(&cluster, may_operate && is_unlocked),
         lately(events.chain(losses.unwrap_or_default()).collect(), now),
     ]);
     page
@@ -50,8 +54,9 @@ async fn add_streams(page: &mut Page, visit: &Visit<'_>) -> Result<Vec<(u64, Lin
     let (streams, groups, losers) =
         join!(top_streams, top_groups(GroupColumn::State), top_groups(GroupColumn::LastLost));
     let (streams, mut groups) = (streams?, groups?);
-    page.banners
-        .extend(verdict::of_gaps(&streams.gaps, visit.now).or_else(|| verdict::of_groups(&groups.totals)));
+    page.banners.extend(
+        verdict::of_gaps(&streams.gaps, visit.now).or_else(|| verdict::of_groups(&groups.totals, visit.now)),
+    );
     if streams.matched == 0 && groups.matched == 0 {
         page.sections.extend(streams.gaps.is_empty().then(|| lists::first_steps(visit)));
         return Ok(Vec::new());

@@ -5,7 +5,16 @@ use std::cmp::Reverse;
 use rivermark_survey::{Gap, GroupRow, GroupState, Totals, words};
 
 use crate::backend::{Cluster, Shard};
-use crate::html::{Banner, Span, Tone, counted, listed, sentence, spans};
+use crate::html::{Banner, Line, Span, Tone, counted, listed, sentence, spans};
+
+/// The page warns of a long wait when the alert rules do, even if the group works.
+const UNDELIVERED_MS_MAX: u64 = 15 * 60_000;
+const PENDING_MS_MAX: u64 = 60 * 60_000;
+
+fn waits_long(undelivered_at: Option<u64>, pending_at: Option<u64>, now: u64) -> bool {
+    let exceeds = |at: Option<u64>, max| at.is_some_and(|at| now.saturating_sub(at) > max);
+    exceeds(undelivered_at, UNDELIVERED_MS_MAX) || exceeds(pending_at, PENDING_MS_MAX)
+}
 
 pub fn silent(nodes: &[u64]) -> String {
     format!("{} {} not answer", listed("node", nodes), if nodes.len() == 1 { "does" } else { "do" })
@@ -33,7 +42,7 @@ pub fn of_cluster(cluster: &Cluster, now: u64) -> Banner {
         _ if cluster.shards.is_empty() => {
             (Tone::Warn, "starting", "This node has been waiting for the others since ")
         }
-        "healthy" => (Tone::Good, "healthy", "All nodes have been in order since "),
+        "healthy" => (Tone::Good, "healthy", "Nothing has been wrong since "),
         "degraded" if stopped.is_empty() => {
             (Tone::Warn, "degraded", "It still serves all streams. The trouble began at ")
         }
@@ -53,13 +62,13 @@ pub fn of_cluster(cluster: &Cluster, now: u64) -> Banner {
         _ if cluster.nodes.len() == 1 => say("with a single node, any failure stops it".to_owned()),
         _ if !at_risk.is_empty() => say(format!("{} at the next failure", shards(&at_risk, "stops", "stop"))),
         Some(spare @ 1..) => {
-            say(format!("it can lose any {} and carry on", counted(spare.unsigned_abs(), "node", "nodes")))
+            say(format!("it would survive the loss of {}", counted(spare.unsigned_abs(), "node", "nodes")))
         }
         _ => {}
     }
     cluster.findings.iter().for_each(|(what, advice)| say(format!("{what}: {advice}")));
     if let Some(node) = most_needed(cluster) {
-        say(format!("bring back node {node} first: no other node brings more shards closer to a majority"));
+        say(format!("bring back node {node} first, then the others"));
     } else if let Some(node) = lost.first() {
         say(format!(
             "start node {node} again. If its machine is gone, start a new node and replace node {node} with it"
@@ -83,7 +92,7 @@ fn most_needed(cluster: &Cluster) -> Option<u64> {
 }
 
 /// `None` without any groups in use.
-pub fn of_groups(totals: &Totals) -> Option<Banner> {
+pub fn of_groups(totals: &Totals, now: u64) -> Option<Banner> {
     let mut banner = Banner::new(Tone::Warn, spans!["Consumers need attention."]);
     for (state, one, many) in [
         (GroupState::Losing, "group is losing entries to trimming", "groups are losing entries to trimming"),
@@ -97,6 +106,11 @@ pub fn of_groups(totals: &Totals) -> Option<Banner> {
                 "."
             ]);
         }
+    }
+    if banner.lines.is_empty() && waits_long(totals.oldest_undelivered_at, totals.oldest_pending_at, now) {
+        banner
+            .lines
+            .push(spans![Span::link("Some entries have waited for a long time", "groups?sort=wait"), "."]);
     }
     if totals.failed > 0 {
         banner.lines.push(spans![
@@ -114,6 +128,7 @@ pub fn of_groups(totals: &Totals) -> Option<Banner> {
 
 pub fn of_group(row: &GroupRow, now: u64) -> Banner {
     let since = Span::from(row.stalled_at.map(|at| Span::time(at, now)));
+    let is_late = waits_long(row.oldest_undelivered_at, row.oldest_pending_at, now);
     let (headline, advice) = match row.state {
         GroupState::Stopped => {
             (spans!["Stopped since ", since, "."], "Nobody reads or acknowledges. Restart the consumers.")
@@ -130,6 +145,8 @@ pub fn of_group(row: &GroupRow, now: u64) -> Banner {
             "No consumer was seen for a day. Start one, or remove the group with XGROUP DESTROY.",
         ),
         GroupState::Ok if row.failed > 0 => (spans!["Some entries keep failing."], ""),
+        GroupState::Ok if is_late && row.done_in_ms.is_some() => (spans!["Catching up."], ""),
+        GroupState::Ok if is_late => (spans!["Some entries have waited for a long time."], ""),
         GroupState::Ok if row.backlog() == 0 => (spans!["Up to date."], ""),
         GroupState::Ok if row.consumers == 0 => (spans!["Waiting for its first consumer."], ""),
         GroupState::Ok => (spans!["Working."], ""),
@@ -144,27 +161,32 @@ pub fn of_group(row: &GroupRow, now: u64) -> Banner {
         counted(row.consumers, "consumer", "consumers"),
         counted(row.backlog(), "entry waits", "entries wait"),
     );
-    let tone = if row.state == GroupState::Ok && row.failed > 0 { Tone::Warn } else { Tone::of(row.state) };
+    let tone = if row.state == GroupState::Ok && (row.failed > 0 || is_late) {
+        Tone::Warn
+    } else {
+        Tone::of(row.state)
+    };
     Banner::new(tone, headline)
         .line(spans![format!("{consumers}, {waiting}, {lost}{done}.")])
         .line(spans![advice])
 }
 
 pub fn of_gaps(gaps: &[Gap], now: u64) -> Option<Banner> {
-    let line = |Gap { shard, as_of, reason }: &Gap| match as_of {
-        Some(0) => spans![format!("Shard {shard} is shown from a replica without any data.")],
-        Some(at) => {
-            spans![format!("Shard {shard} is shown as of "), Span::time(*at, now), format!(": {reason}.")]
-        }
-        None => spans![format!("Shard {shard} has no figures: {reason}.")],
-    };
-    let is_missing = gaps.iter().any(|gap| gap.as_of.is_none());
+    let missing = gaps.iter().filter(|gap| gap.as_of.is_none());
+    let mut lines: Vec<Line> =
+        missing.map(|gap| spans![format!("Shard {} has no figures: {}.", gap.shard, gap.reason)]).collect();
     let headline =
-        if is_missing { "Some streams are missing here." } else { "These figures may be out of date." };
-    (!gaps.is_empty()).then(|| Banner {
-        lines: gaps.iter().map(line).collect(),
-        ..Banner::new(Tone::Warn, spans![headline])
-    })
+        if lines.is_empty() { "These figures may be out of date." } else { "Some streams are missing here." };
+    let stale: Vec<u32> = gaps.iter().filter(|gap| gap.as_of.is_some()).map(|gap| gap.shard).collect();
+    if !stale.is_empty() {
+        let mut line = spans![format!("No leader answers for {}.", listed("shard", &stale))];
+        // A replica that has never applied a change has no time.
+        if let Some(at) = gaps.iter().filter_map(|gap| gap.as_of).filter(|at| *at > 0).min() {
+            line.0.extend([" The data is shown as of ".into(), Span::time(at, now), ".".into()]);
+        }
+        lines.push(line);
+    }
+    (!gaps.is_empty()).then(|| Banner { lines, ..Banner::new(Tone::Warn, spans![headline]) })
 }
 
 #[cfg(test)]
@@ -190,9 +212,20 @@ mod tests {
     }
 
     #[test]
+    fn an_entry_that_is_never_acknowledged_is_not_shown_as_fine() {
+        let row = GroupRow { pending: 1, consumers: 1, oldest_pending_at: Some(0), ..GroupRow::default() };
+        let totals =
+            Totals { groups: [(GroupState::Ok, 1)].into(), oldest_pending_at: Some(0), ..Totals::default() };
+        for (now, tone) in [(PENDING_MS_MAX, Tone::Good), (PENDING_MS_MAX + 1, Tone::Warn)] {
+            assert_eq!(of_group(&row, now).tone, tone);
+            assert_eq!(of_groups(&totals, now).map(|banner| banner.tone), Some(tone));
+        }
+    }
+
+    #[test]
     fn the_verdict_names_the_cost_of_the_next_failure_and_the_cure() {
         for (health, lost, expected) in [
-            ("healthy", &[][..], "It can lose any 1 node"),
+            ("healthy", &[][..], "survive the loss of 1 node"),
             ("degraded", &[2], "Shards 1 and 3 stop at the next failure."),
             ("degraded", &[2], "replace-node 2"),
             ("degraded", &[4], "Shard 2 stops at"),

@@ -69,7 +69,10 @@ impl Responder {
         let replica = self.cluster.raft.replica(shard).filter(|_| shard != ShardId::METADATA);
         let replica = replica.ok_or_else(|| Status::failed_precondition("has no replica of it"))?;
         let standing = self.standing(&replica).await?;
-        self.walks.refresh(LONG_WALK_PATIENCE).await;
+        // Entries come from the machine alone, so following a stream causes no walks.
+        if !matches!(**topic, Topic::Entries(_)) || !self.walks.tables().contains_key(&shard) {
+            self.walks.refresh(LONG_WALK_PATIENCE).await;
+        }
         let tables = self.walks.tables();
         let table =
             tables.get(&shard).ok_or_else(|| Status::failed_precondition("is still counting its streams"))?;
