@@ -81,18 +81,25 @@ fn a_killed_backup_leaves_nothing_and_an_interrupted_restore_continues() -> anyh
     assert!(source.status(0)["last_backup_ms"].is_null());
 
     operator.succeeds(&source, "backup file", "");
-    let target = Cluster::start(1, 2);
-    send(&target, "CONFIG SET maxmemory 10mb");
-    operator.fails(&target, "restore file", "maxmemory");
-    assert!(matches!(send(&target, "XLEN large"), Reply::Integer(1..28)));
-    send(&target, "CONFIG SET maxmemory 1gb");
-    target.wait_until("there is room", |target| {
-        target.connect(0).command(&["XADD", "large", "*", "f", "v"]).is_ok_and(|reply| !reply.is_error())
+    let target = Cluster::start(1, 1);
+    // With too little memory, a restore cannot finish before the test has interfered.
+    send(&target, "CONFIG SET maxmemory 6mb");
+    let restore =
+        |target: &Cluster| operator.command(target, "restore file").output().expect("the binary runs");
+    target.wait_until("the shard knows the limit", |target| {
+        send(target, "FLUSHALL");
+        !restore(target).status.success()
     });
+    send(&target, "XTRIM large MAXLEN 1");
     operator.fails(&target, "restore file", "changed by a client during the restore: large");
     send(&target, "DEL large");
     kill(begin_restore(&operator, &target, "restore file", "large"));
-    operator.succeeds(&target, "restore file", "continuing an interrupted restore");
+    assert!(matches!(send(&target, "XLEN large"), Reply::Integer(1..=7)));
+    operator.fails(&target, "restore file", "maxmemory");
+    send(&target, "CONFIG SET maxmemory 1gb");
+    target.wait_until("the restore has room to finish", |target| {
+        restore(target).stdout.starts_with(b"continuing an interrupted restore\nrestored 1 stream")
+    });
     assert_equal(&source, &target, 1);
     operator.fails(&target, "restore file", "the cluster holds 1 stream");
     Ok(())
@@ -128,7 +135,10 @@ fn folders_of_stopped_nodes_give_what_the_furthest_intact_replica_has() -> anyho
     send(&source, EVERYTHING);
     operator.fails(&source, "backup --folder data/node-1 file", "its node is running");
     operator.fails(&source, "backup --folder data file", "not the data folder of a node");
-    source.assert_replicas_agree();
+    source.wait_until("the third node has everything so far", |source| {
+        let status = source.status(0);
+        (0..3).all(|replica| status["shards"][1]["replicas"][replica]["lag"] == 0)
+    });
     source.kill(2);
     let expected = send(&source, "SAVE \n XADD orders * item last \n DUMP orders");
     source.kill_all();

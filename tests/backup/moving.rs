@@ -9,6 +9,9 @@ use crate::compare::compare;
 use crate::contents::{EVERYTHING, add_noise};
 use crate::operator::{Operator, assert_equal, ends, send};
 
+/// The largest value that XADD takes with the key and the field that are used here.
+const VALUE_BYTES_MAX: usize = (16 << 20) - 1065;
+
 #[test]
 fn a_chain_moves_everything_to_more_nodes_and_shards() {
     let (source, operator) = (Cluster::start(1, 3), Operator::new());
@@ -41,7 +44,7 @@ fn a_chain_moves_everything_to_more_nodes_and_shards() {
 #[test]
 fn a_pipe_carries_a_stream_with_an_entry_of_the_greatest_size() {
     let (source, target, operator) = (Cluster::start(1, 1), Cluster::start(1, 2), Operator::new());
-    add_noise(&source, "large", 1, (16 << 20) - 32);
+    add_noise(&source, "large", 1, VALUE_BYTES_MAX);
     add_noise(&source, "large", 3, 300_000);
     let mut backup = operator.command(&source, "backup -").spawn().expect("the binary runs");
     ends(

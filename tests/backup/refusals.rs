@@ -23,7 +23,7 @@ fn a_cluster_with_data_takes_only_streams_that_it_does_not_have() {
     assert_eq!(send(&cluster, "DBSIZE"), Reply::Integer(3));
     operator.succeeds(&cluster, "restore file --into= --match once", "restored 1 stream with 2 entries");
     operator.succeeds(&cluster, "restore file --into old: --match ord*", "restored 2 streams");
-    operator.fails(&cluster, "restore file --into old: --match ord*", "the stream old:orders exists");
+    operator.fails(&cluster, "restore file --into old: --match ord*", "the stream old:orders");
     assert_eq!(send(&cluster, "DUMP old:orders"), send(&cluster, "DUMP orders"));
     assert_eq!((send(&cluster, "DBSIZE"), send(&cluster, "ACL USERS").items().len()), (Reply::Integer(5), 1));
 }

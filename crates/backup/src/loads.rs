@@ -41,12 +41,8 @@ impl<'a> Target<'a> {
             position: 0,
             records: Bytes::new(),
             deadline: None,
+            totals: None,
         }
-    }
-
-    /// Whether the cluster's stream has more records than the backup's.
-    pub fn has_surplus(&self) -> bool {
-        self.held > self.listed.spans.iter().map(|span| u64::from(span.records)).sum()
     }
 
     pub fn missing_bytes(&self) -> u64 {
@@ -62,7 +58,7 @@ impl<'a> Target<'a> {
         (spans, passed)
     }
 
-    /// The loads for the records that the cluster lacks. There is at least one, and the last one has the deadline.
+    /// The loads for the records that the cluster lacks. There is at least one, and the last one has the deadline and the totals.
     pub fn loads(
         &self,
         bytes_target: usize,
@@ -83,7 +79,8 @@ impl<'a> Target<'a> {
             }
             is_done = spans.peek().is_none();
             let deadline = self.listed.outline.deadline.filter(|_| is_done);
-            Ok(Some(Load { position, records: records.into(), deadline, ..self.probe() }))
+            let totals = is_done.then_some(self.listed.outline.totals);
+            Ok(Some(Load { position, records: records.into(), deadline, totals, ..self.probe() }))
         };
         std::iter::from_fn(move || next().transpose())
     }

@@ -1,8 +1,8 @@
 //! Says what a backup holds.
 
 use rivermark_cluster::{ClusterSettings, Setting, Topology};
+use rivermark_commands::command::StreamTotals;
 use rivermark_output::{printable, remark};
-use rivermark_stream::backup::Outline;
 use rivermark_survey::words;
 use rivermark_types::StreamKey;
 
@@ -14,8 +14,8 @@ pub(crate) fn counted(count: u64, one: &str, many: &str) -> String {
 
 /// `2 streams with 1,200 entries, 1 group, 3 consumers and 40 pending entries`.
 pub(crate) fn totals<'a>(streams: impl Iterator<Item = &'a Listed> + Clone) -> String {
-    let sum = |part: fn(&Outline) -> u64| {
-        streams.clone().map(|listed| part(&listed.outline)).fold(0, u64::saturating_add)
+    let sum = |part: fn(&StreamTotals) -> u64| {
+        streams.clone().map(|listed| part(&listed.outline.totals)).fold(0, u64::saturating_add)
     };
     format!(
         "{} with {}, {}, {} and {}",

@@ -181,8 +181,7 @@ async fn find_progress(remote: &Remote, targets: &mut [Target<'_>]) -> anyhow::R
 async fn load(remote: &Remote, chain: &Chain, targets: &[Target<'_>]) -> anyhow::Result<()> {
     let progress = Progress::new("restoring", targets.iter().map(Target::missing_bytes).sum());
     let loads = targets.iter().flat_map(|target| target.loads(LOAD_BYTES_TARGET, |span| chain.records(span)));
-    let mut disturbed: BTreeSet<StreamKey> =
-        targets.iter().filter(|target| target.has_surplus()).map(|target| target.key.clone()).collect();
+    let mut disturbed: BTreeSet<StreamKey> = BTreeSet::new();
     for loads in
         in_calls(loads, |load| load.as_ref().map_or(0, |load| load.key.name().len() + load.records.len()))
     {
@@ -199,7 +198,7 @@ async fn load(remote: &Remote, chain: &Chain, targets: &[Target<'_>]) -> anyhow:
     }
     ensure!(
         disturbed.is_empty(),
-        "the streams named above differ from the backup. Stop their clients, and rename or delete them first"
+        "all streams are complete but those named above. Stop their clients, and rename or delete them first"
     );
     Ok(())
 }

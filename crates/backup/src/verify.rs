@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use rivermark_output::{printable, say};
+use rivermark_stream::backup::Outline;
 use rivermark_survey::words;
 
 use crate::catalog::Listed;
@@ -35,10 +36,9 @@ fn list(mut streams: Vec<&Listed>) {
     streams.sort_by_key(|listed| (listed.key.database(), listed.key.name()));
     say!("{:>13} {:>7} {:>9} {:>9}  {:19}  stream", "entries", "groups", "pending", "size", "expires (UTC)");
     for listed in streams {
-        let outline = listed.outline;
-        let [entries, groups, pending] = [outline.entries, outline.groups, outline.pending].map(words::count);
-        let expires =
-            outline.deadline.map_or_else(|| "never".to_owned(), |deadline| words::utc(deadline.get()));
+        let Outline { totals, deadline, .. } = listed.outline;
+        let [entries, groups, pending] = [totals.entries, totals.groups, totals.pending].map(words::count);
+        let expires = deadline.map_or_else(|| "never".to_owned(), |deadline| words::utc(deadline.get()));
         say!(
             "{entries:>13} {groups:>7} {pending:>9} {:>9}  {expires:19}  {}",
             words::bytes(listed.bytes()),

@@ -1,8 +1,9 @@
 //! What a shard does with loads that meet something unexpected.
 
 use rivermark_commands::Rejection;
+use rivermark_commands::command::{GroupRef, GroupStart, XGroupCreate};
 use rivermark_commands::query::XRangeByScore;
-use rivermark_types::Score;
+use rivermark_types::{GroupName, Score};
 
 use super::*;
 
@@ -26,6 +27,19 @@ fn a_load_neither_replaces_a_stream_nor_leaves_a_gap() {
             (load(&mut machine, next), machine.digest()),
             (Outcome::Rejected(Rejection::KeyExists), digest)
         );
+    }
+}
+
+#[test]
+fn a_group_that_a_client_has_created_does_not_pass_for_a_missing_block() {
+    let [first, second] = two_loads();
+    let target = GroupRef { key: key_of(0), group: GroupName::new("early".into()) };
+    let create =
+        XGroupCreate { target, start: GroupStart::Last, missing_key: MissingKey::Create, entries_read: None };
+    let mut machine = machine_after([Command::Load(first), Command::XGroupCreate(create)]);
+    let resumed = Load { position: second.position + 1, records: Bytes::new(), ..second.clone() };
+    for last in [second, resumed] {
+        assert_eq!(load(&mut machine, &last), Outcome::Rejected(Rejection::KeyExists));
     }
 }
 

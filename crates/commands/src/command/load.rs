@@ -17,6 +17,8 @@ pub struct Load {
     pub records: Bytes,
     /// Comes with the last records, so that the stream does not expire between two pieces.
     pub deadline: Option<UnixMillis>,
+    /// Comes with the last records. A stream that does not end up with these has been changed by a client.
+    pub totals: Option<StreamTotals>,
 }
 
 /// What a stream remembers of entries that it may not have any more.
@@ -27,7 +29,16 @@ pub struct StreamCounters {
     pub entries_added: u64,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StreamTotals {
+    pub entries: u64,
+    pub groups: u64,
+    pub consumers: u64,
+    pub pending: u64,
+}
+
 wire_struct! {
-    Load { key, counters, position, records, deadline }
+    Load { key, counters, position, records, deadline, totals }
+    StreamTotals { entries, groups, consumers, pending }
     StreamCounters { last_id, max_deleted_id, entries_added }
 }

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use rivermark_commands::codec::{DecodeError, Reader};
-use rivermark_commands::command::StreamCounters;
+use rivermark_commands::command::{StreamCounters, StreamTotals};
 use rivermark_types::{KeyPosition, StreamKey};
 
-use super::outline::Outline;
+use super::outline::{Outline, totals};
 use crate::snapshot::record::tag;
 use crate::snapshot::restore::RestoreError;
 use crate::snapshot::stream_restore::StreamRestore;
@@ -45,8 +45,12 @@ impl Rehearsal {
     /// The records do not add up to the outline.
     pub fn finish(self) -> Result<(), RestoreError> {
         let entries = self.stream.length() + self.dropped_entries;
-        let found = Outline { entries, deadline: self.expected.deadline, ..Outline::of(&self.stream) };
-        if found == self.expected { Ok(()) } else { Err(RestoreError::Contradiction("a stream's totals")) }
+        let found = StreamTotals { entries, ..totals(&self.stream) };
+        if found == self.expected.totals {
+            Ok(())
+        } else {
+            Err(RestoreError::Contradiction("a stream's totals"))
+        }
     }
 }
 
@@ -74,7 +78,7 @@ pub(crate) fn empty_stream(counters: StreamCounters) -> Stream {
 
 /// How many records the stream was built from.
 pub(crate) fn record_count(stream: &Stream) -> u64 {
-    let Outline { groups, consumers, pending, .. } = Outline::of(stream);
+    let StreamTotals { groups, consumers, pending, .. } = totals(stream);
     let idempotence = stream.idempotence.as_ref().map_or(0, |idempotence| 1 + idempotence.pairs().count());
     (idempotence + stream.entries.block_count()) as u64 + groups + consumers + pending
 }

@@ -1,7 +1,7 @@
 //! What a backup says about a stream apart from its records.
 
 use rivermark_commands::codec::wire_struct;
-use rivermark_commands::command::StreamCounters;
+use rivermark_commands::command::{StreamCounters, StreamTotals};
 use rivermark_types::UnixMillis;
 
 use crate::stream::Stream;
@@ -10,26 +10,25 @@ use crate::stream::Stream;
 pub struct Outline {
     pub counters: StreamCounters,
     pub deadline: Option<UnixMillis>,
-    pub entries: u64,
-    pub groups: u64,
-    pub consumers: u64,
-    pub pending: u64,
+    pub totals: StreamTotals,
 }
 
 wire_struct! {
-    Outline { counters, deadline, entries, groups, consumers, pending }
+    Outline { counters, deadline, totals }
 }
 
 impl Outline {
     pub(super) fn of(stream: &Stream) -> Self {
-        Self {
-            counters: counters(stream),
-            deadline: stream.deadline,
-            entries: stream.length(),
-            groups: stream.groups.len() as u64,
-            consumers: stream.groups.values().map(|group| group.consumers.len() as u64).sum(),
-            pending: stream.groups.values().map(|group| group.pending.len() as u64).sum(),
-        }
+        Self { counters: counters(stream), deadline: stream.deadline, totals: totals(stream) }
+    }
+}
+
+pub(crate) fn totals(stream: &Stream) -> StreamTotals {
+    StreamTotals {
+        entries: stream.length(),
+        groups: stream.groups.len() as u64,
+        consumers: stream.groups.values().map(|group| group.consumers.len() as u64).sum(),
+        pending: stream.groups.values().map(|group| group.pending.len() as u64).sum(),
     }
 }
 

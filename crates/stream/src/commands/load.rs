@@ -7,7 +7,8 @@ use rivermark_commands::{Outcome, Rejection};
 
 use super::keys::remove;
 use super::{Change, integer};
-use crate::backup::{counters, empty_stream, extend, record_count, split_records};
+use crate::backup::{counters, empty_stream, extend, record_count, split_records, totals};
+use crate::stream::Stream;
 
 pub(super) fn apply(change: &mut Change<'_>, load: &Load) -> Outcome {
     transition(change, load).map_or_else(Outcome::Rejected, integer)
@@ -21,8 +22,13 @@ fn transition(change: &mut Change<'_>, load: &Load) -> Result<u64, Rejection> {
     if existing.is_some_and(|stream| counters(stream) != load.counters) {
         return Err(Rejection::KeyExists);
     }
+    let adds_up = |stream: &Stream| load.totals.is_none_or(|expected| totals(stream) == expected);
     if held != load.position {
-        return if held >= end { Ok(held) } else { Err(Rejection::KeyExists) };
+        return if held >= end && existing.is_some_and(adds_up) {
+            Ok(held)
+        } else {
+            Err(Rejection::KeyExists)
+        };
     }
     // The records go into a copy, which shares its contents, so that a bad one changes nothing.
     let copy = match existing {
@@ -34,6 +40,9 @@ fn transition(change: &mut Change<'_>, load: &Load) -> Result<u64, Rejection> {
         None => empty_stream(load.counters),
     };
     let mut stream = extend(&load.key, copy, &records).map_err(|_| Rejection::PayloadInvalid)?;
+    if !adds_up(&stream) {
+        return Err(Rejection::KeyExists);
+    }
     stream.deadline = stream.deadline.or(load.deadline);
     if stream.deadline.is_some_and(|deadline| deadline <= change.stamp) {
         remove(change, &load.key);
