@@ -38,6 +38,9 @@ fn place_services(tree: &Path) -> Result<()> {
     let unit = source("systemd/rivermark.service")?;
     let units = tree.join("usr/lib/systemd/system");
     place(unit.as_bytes(), &units.join("rivermark.service"), 0o644)?;
+    for name in ["rivermark-backup.service", "rivermark-backup.timer"] {
+        place(source(&format!("systemd/{name}"))?.as_bytes(), &units.join(name), 0o644)?;
+    }
     place(unit_of_several(&unit)?.as_bytes(), &units.join("rivermark@.service"), 0o644)?;
     let configuration = tree.join("etc/rivermark");
     let sample = configuration_of_service(&source("rivermark.toml")?)?;

@@ -17,7 +17,13 @@ pub fn name() -> String {
 pub fn build(shipment: &Shipment) -> Result<PathBuf> {
     let tree = shipment.staging.join(name());
     lay_out(&shipment.program, &tree, "share/zsh/site-functions")?;
-    for file in ["LICENSE", "deploy/rivermark.toml", "deploy/systemd/rivermark.service"] {
+    for file in [
+        "LICENSE",
+        "deploy/rivermark.toml",
+        "deploy/systemd/rivermark.service",
+        "deploy/systemd/rivermark-backup.service",
+        "deploy/systemd/rivermark-backup.timer",
+    ] {
         let source = root().join(file);
         let name = source.file_name().unwrap_or_default();
         place(&std::fs::read(&source)?, &tree.join("share/doc/rivermark").join(name), 0o644)?;
