@@ -16,14 +16,20 @@ const ENTRIES_PER_STREAM: u64 = 20_000;
 /// What an entry takes in the reply to XRANGE.
 const ENTRY_BYTES: u64 = 136;
 
+/// The server does this itself, which is many times quicker than sending the commands.
 fn fill(old: &mut Client, key: &str) {
-    old.fill(key, 1..=ENTRIES_PER_STREAM);
-    for group in 0..10 {
-        old.run(&format!("XGROUP CREATE {key} {group} 0"));
-        old.run_all(
-            (0..100).map(|read| format!("XREADGROUP GROUP {group} {} COUNT 1 STREAMS {key} >", read % 4)),
-        );
-    }
+    let script = "
+        for id = 1, ARGV[1] do
+            redis.call('XADD', KEYS[1], id .. '-0', 'n', string.format('n%099d', id))
+        end
+        for group = 0, 9 do
+            redis.call('XGROUP', 'CREATE', KEYS[1], group, 0)
+            for read = 1, 100 do
+                redis.call('XREADGROUP', 'GROUP', group, read % 4, 'COUNT', 1, 'STREAMS', KEYS[1], '>')
+            end
+        end";
+    let reply = old.connection.command(&["EVAL", script, "1", key, &ENTRIES_PER_STREAM.to_string()]);
+    assert!(reply.as_ref().is_ok_and(|reply| !reply.is_error()), "{reply:?}");
 }
 
 /// Adds an entry, delivers one and acknowledges an older one, so that the number of pending entries stays.
