@@ -56,15 +56,15 @@ def wait_until(condition):
 class Cluster:
     """`rivermark dev` and its nodes. Node numbers run from 0, like the ports."""
 
-    def __init__(self, data_dir, flags=()):
+    def __init__(self, data_dir, flags=(), base=None, nodes=NODES):
         self.data_dir = pathlib.Path(data_dir)
-        self.base = free_base_port()
-        self.ports = [self.base + node for node in range(NODES)]
+        self.base = base or free_base_port()
+        self.ports = [self.base + node for node in range(nodes)]
         self.restarted = []
         self.log = open(self.data_dir / "dev.log", "w+")
         self.dev = subprocess.Popen(
             [BINARY, "dev", "--format", "json", "--port", str(self.base), "--data-dir",
-             str(self.data_dir / "data"), *flags],
+             str(self.data_dir / "data"), "--nodes", str(nodes), *flags],
             stdout=subprocess.PIPE, stderr=self.log, text=True,
         )
         # The line is printed once every node is ready, and never if `dev` ends before that.

@@ -5,6 +5,8 @@ import collections
 
 import coredis
 import coredis.exceptions
+import pytest
+from conftest import Cluster
 from coredis.patterns.streams import Consumer, GroupConsumer
 from coredis.retry import ConstantRetryPolicy
 
@@ -109,3 +111,16 @@ def test_its_cluster_client_follows_a_failover(cut_off, redirects, key):
         numbers = [int(entry.field_values["n"]) for entry in read[stream]]
         assert sorted(set(numbers)) == list(range(rounds))
         assert len(numbers) <= rounds + 1, "one entry at most was under way when its node died"
+
+
+@pytest.mark.parametrize("transaction", [False, True], ids=["pipeline", "transaction"])
+def test_a_batch_adds_to_streams_of_all_shards(shared_cluster: Cluster, key: str, transaction: bool) -> None:
+    async def program() -> None:
+        async with client_of(shared_cluster, 0) as client:
+            async with client.pipeline(transaction=transaction) as batch:
+                added = [batch.xadd(f"{key}:{number}", {"n": number}) for number in range(12)]
+            for number, entry_id in enumerate(added):
+                [entry] = await client.xrange(f"{key}:{number}")
+                assert (entry.identifier, entry.field_values) == (await entry_id, {"n": str(number)})
+
+    asyncio.run(asyncio.wait_for(program(), 90))
