@@ -18,6 +18,9 @@ pub struct ClientsArguments {
     /// Run only the tests that are part of `cargo xtask test`.
     #[arg(long)]
     quick: bool,
+    /// Run only the suites of these libraries: redis-py, coredis, redis-rs, fred.
+    #[arg(value_name = "LIBRARY", conflicts_with = "quick")]
+    libraries: Vec<String>,
 }
 
 /// Runs the suites and prints for each library how many tests passed, failed, and were left out.
@@ -32,12 +35,23 @@ pub fn run(arguments: &ClientsArguments) -> Result<()> {
     let mut command = prepare(&binary).map_err(|reason| anyhow!(reason))?;
     if arguments.quick {
         command.arg("--quick");
+    } else {
+        let (list, folder) =
+            (root().join("tests/clients/suites/more-sources.txt"), downloads().join("more-sources"));
+        let fetch = ["download", "--no-deps", "--no-binary", "coredis", "--dest"];
+        download(Path::new(command.get_program()), &list, &folder, |pip| pip.args(fetch).arg(&folder))
+            .map_err(|reason| anyhow!(reason))?;
+        command.args(arguments.libraries.iter().map(|library| format!("--library={library}")));
     }
     ensure!(command.status()?.success(), "tests of client libraries did not end as expected");
     Ok(())
 }
 
-/// Downloads what the suites need, and returns the command that runs them all.
+fn downloads() -> PathBuf {
+    target_directory().join("suites")
+}
+
+/// Downloads what the quick part needs, and returns the command that runs suites.
 ///
 /// # Errors
 /// Why they cannot run, as a sentence for the report.
@@ -45,7 +59,7 @@ pub fn prepare(binary: &Path) -> Result<Command, String> {
     let clients = root().join("tests/clients");
     let suites = clients.join("suites");
     let python = ensure_python(&target_directory().join("python"), &clients.join("requirements.txt"))?;
-    let downloads = target_directory().join("suites");
+    let downloads = downloads();
     let (packages, sources) = (downloads.join("packages"), downloads.join("sources"));
     // A folder of their own keeps plugins of pytest away from our own tests.
     let install = ["install", "--no-deps", "--target"];
@@ -55,7 +69,7 @@ pub fn prepare(binary: &Path) -> Result<Command, String> {
         pip.env("PYTHONPATH", &packages).args(fetch).arg(&sources)
     })?;
     let mut command = Command::new(python);
-    command.arg(suites.join("run.py")).arg(&sources);
+    command.arg(suites.join("run.py")).arg(&downloads);
     command.env("RIVERMARK_BIN", binary).env("PYTHONPATH", &packages).env("PYTHONDONTWRITEBYTECODE", "1");
     Ok(command)
 }

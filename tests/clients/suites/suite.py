@@ -1,7 +1,7 @@
 """How a library's file says which of its tests run, and which of them cannot pass here.
 
 A pattern matches the file, class and name of a test below the library's folder `tests`, as a shell matches file names.
-The parameters of a test are no part of its name.
+The parameters of a test are no part of its name. In Rust, the name of the test program takes the place of the file.
 """
 
 from dataclasses import dataclass
@@ -24,9 +24,11 @@ class Run:
     as_cluster: bool
     """Whether the tests use the library's client for clusters, and nodes redirect it."""
     patterns: tuple[str, ...]
+    port: int | None = None
+    """The port of the first node, for tests that run in a network of their own. By default, a free one."""
 
     def files(self) -> list[str]:
-        return sorted({"tests/" + pattern.split("::")[0] for pattern in self.patterns})
+        return sorted({pattern.split("::")[0] for pattern in self.patterns})
 
 
 def matches(test: str, patterns: tuple[str, ...]) -> bool:

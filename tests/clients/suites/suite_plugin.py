@@ -20,7 +20,8 @@ own_servers.allow_only({int(port) for port in os.environ["SUITE_PORTS"].split(",
 
 @pytest.hookimpl(trylast=True)
 def pytest_sessionstart(session: pytest.Session) -> None:
-    LIBRARY.prepare(session, RUN.as_cluster)
+    if hasattr(LIBRARY, "prepare"):
+        LIBRARY.prepare(session, RUN.as_cluster)
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
