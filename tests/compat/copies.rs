@@ -1,7 +1,7 @@
 //! Streams copied out of a real redis-server, as tools do: by DUMP and RESTORE, or by MIGRATE. What both tell of them must be
 //! equal, and so must where nodes end that are filled afterwards.
 //!
-//! `COMPAT_COPIES` (default 200) and `COMPAT_SEED` choose the streams.
+//! `COMPAT_COPIES` (how many, default 200) and `COMPAT_SEED` choose the streams.
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -46,8 +46,8 @@ fn value(random: &mut StdRng) -> Vec<u8> {
 }
 
 /// Entries whose nodes have so many at most, some deleted; the ids of those added.
-fn entries(random: &mut StdRng, key: &str) -> (Vec<Words>, Vec<String>) {
-    let count = *[0, 1, 5, 50, 300, 3000].choose(random).expect("there are some");
+fn entries(random: &mut StdRng, key: &str, lengths: &[usize]) -> (Vec<Words>, Vec<String>) {
+    let count = *lengths.choose(random).expect("there are some");
     let node = [1, 2, 10, 100, 1000].choose(random).expect("there are some");
     let mut commands = vec![words(&format!("CONFIG SET stream-node-max-entries {node}"))];
     let (mut ms, mut ids) = (random.random_range(1..1u64 << 41), Vec::new());
@@ -72,9 +72,9 @@ fn entries(random: &mut StdRng, key: &str) -> (Vec<Words>, Vec<String>) {
 }
 
 /// Groups whose consumers read, acknowledge and claim, or are only there.
-fn groups(random: &mut StdRng, key: &str, ids: &[String]) -> Vec<Words> {
+fn groups(random: &mut StdRng, key: &str, ids: &[String], at_least: u32) -> Vec<Words> {
     let mut commands = Vec::new();
-    for group in 0..random.random_range(0..4) {
+    for group in 0..random.random_range(at_least..4) {
         let start = ids.choose(random).filter(|_| random.random()).map_or("0", String::as_str);
         commands.push(words(&format!("XGROUP CREATE {key} {group} {start} MKSTREAM")));
         for consumer in 0..random.random_range(0..4) {
@@ -139,9 +139,10 @@ fn check(key: &str, theirs: &[Reply], ours: &[Reply]) {
     }
 }
 
-fn dump(redis: &mut Connection, key: &str) -> Vec<u8> {
+/// The RESTORE command for what Redis dumps.
+fn restore(redis: &mut Connection, key: &str) -> Words {
     match run(redis, &[words(&format!("DUMP {key}"))]).remove(0) {
-        Reply::Bulk(payload) => payload,
+        Reply::Bulk(payload) => [words(&format!("RESTORE {key} 0")), vec![payload]].concat(),
         other => panic!("DUMP {key}: {other:?}"),
     }
 }
@@ -154,15 +155,13 @@ fn streams_are_copied_out_of_redis() {
     let mut random = StdRng::seed_from_u64(environment_number("COMPAT_SEED", 1));
     for number in 0..environment_number("COMPAT_COPIES", 200) {
         let key = format!("s{number}");
-        let (commands, ids) = entries(&mut random, &key);
+        let (commands, ids) = entries(&mut random, &key, &[0, 1, 5, 50, 300, 3000]);
         run(&mut redis, &commands);
-        run(&mut redis, &groups(&mut random, &key, &ids));
+        run(&mut redis, &groups(&mut random, &key, &ids, 0));
         if random.random() {
             run(&mut redis, &[words(&format!("MIGRATE 127.0.0.1 {} {key} 0 5000 COPY", cluster.port(0)))]);
         } else {
-            let mut restore = words(&format!("RESTORE {key} 0"));
-            restore.push(dump(&mut redis, &key));
-            run(&mut rivermark, &[restore]);
+            run(&mut rivermark, &[restore(&mut redis, &key)]);
         }
         check(&key, &told(&mut redis, &key), &told(&mut rivermark, &key));
         run(&mut redis, &[words("CONFIG SET stream-node-max-entries 100")]);
@@ -171,4 +170,27 @@ fn streams_are_copied_out_of_redis() {
         more.push(words(&format!("XINFO STREAM {key}")));
         check(&key, &run(&mut redis, &more), &run(&mut rivermark, &more));
     }
+}
+
+/// Everything is copied first, in pipelines, and then compared through another node.
+#[test]
+fn a_whole_server_is_restored_on_three_nodes() {
+    let server = RedisServer::start(&[]);
+    let mut redis = open(server.port());
+    let mut random = StdRng::seed_from_u64(environment_number("COMPAT_SEED", 1));
+    let keys: Vec<String> = (0..environment_number("COMPAT_COPIES", 200)).map(|n| format!("s{n}")).collect();
+    for key in &keys {
+        let (commands, ids) = entries(&mut random, key, &[0, 1, 5, 10, 20, 120]);
+        run(&mut redis, &[commands, groups(&mut random, key, &ids, 1)].concat());
+    }
+    let cluster = Cluster::start(3, 3);
+    let (mut writer, mut reader) = (open(cluster.port(0)), open(cluster.port(1)));
+    for keys in keys.chunks(100) {
+        run(&mut writer, &keys.iter().map(|key| restore(&mut redis, key)).collect::<Vec<_>>());
+    }
+    assert_eq!(run(&mut reader, &[words("DBSIZE")]), [Reply::Integer(keys.len() as i64)]);
+    for key in &keys {
+        check(key, &told(&mut redis, key), &told(&mut reader, key));
+    }
+    cluster.assert_replicas_agree();
 }
