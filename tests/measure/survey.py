@@ -28,7 +28,7 @@ def load(streams: int) -> None:
     client.pour(f"XADD orders:{number} * item book" for number in range(streams))
     for line in ["XGROUP CREATE {} billing 0", "XREADGROUP GROUP billing ann STREAMS {} >", "XADD {} * item pen"]:
         client.pour(line.format(f"orders:{number}") for number in range(0, streams, 10))
-    for _ in range(60):
+    for _ in range(120):
         listing = json.loads(get("v1/groups")[1])
         if listing["totals"]["undelivered"] == len(range(0, streams, 10)):
             print(f"{json.loads(get('v1/streams')[1])['matched']} streams, {listing['matched']} groups")
@@ -51,10 +51,10 @@ def share_of_core(cluster: Cluster, seconds: int, path: str) -> float:
     return (used() - before) / (time.monotonic() - began) * 100
 
 
-def main(streams: int = 100_000, seconds: int = 30) -> None:
+def main(streams: int = 100_000, seconds: int = 40) -> None:
     with running() as cluster:
         load(streams)
-        time.sleep(seconds / 3)
+        time.sleep(seconds / 8)
         idle = share_of_core(cluster, seconds, "livez")
         print(f"first page after {seconds} s without a visitor: {get('')[0]:.0f} ms (target: 200)")
         for path in PAGES:

@@ -75,7 +75,7 @@ impl<'a> StreamView<'a> {
     }
 
     /// In the order of names.
-    pub fn groups(self) -> impl Iterator<Item = GroupView<'a>> {
+    pub fn groups(self) -> impl ExactSizeIterator<Item = GroupView<'a>> {
         self.stream.groups.iter().map(move |(name, group)| GroupView::of(self.stream, name, group))
     }
 

@@ -22,5 +22,5 @@ pub use parameters::{Parameters, link};
 pub use request::{Column, EntriesRequest, GroupColumn, ListRequest, StreamColumn};
 pub use rights::{Failure, Rights, Sight};
 pub use row::{ConsumerRow, Gap, GroupRow, GroupState, Listing, Refusal, StreamRow, Totals, WorstGroup};
-pub use table::{Surveyed, Table, Walk};
+pub use table::{Key, Surveyed, Table, Walk};
 pub use text::{Id, Text};

@@ -41,18 +41,51 @@ impl<C> ListRequest<C> {
                 .as_ref()
                 .is_none_or(|pattern| names.iter().any(|name| glob_matches(&pattern.0, name)))
     }
+}
 
-    fn top<T, Row>(
-        &self,
-        mut found: Vec<(Place<&[u8]>, T)>,
-        totals: Totals,
-        row: impl Fn(T) -> Row,
-    ) -> Selection<Row> {
-        let (matched, wanted) = (found.len() as u64, self.offset.saturating_add(self.limit));
-        if found.len() > wanted {
-            found.select_nth_unstable_by(wanted, |one, other| one.0.compare(&other.0, self.reverse));
-            found.truncate(wanted);
+/// Keeps the first rows of an order. Most rows cost one comparison and no memory.
+struct Top<'a, T> {
+    wanted: usize,
+    reverse: bool,
+    matched: u64,
+    found: Vec<(Place<&'a [u8]>, T)>,
+    /// Enough rows come before this place.
+    bound: Option<Place<&'a [u8]>>,
+}
+
+impl<'a, T> Top<'a, T> {
+    fn of<C>(request: &ListRequest<C>) -> Self {
+        Self {
+            wanted: request.offset.saturating_add(request.limit),
+            reverse: request.reverse,
+            matched: 0,
+            found: Vec::new(),
+            bound: None,
         }
+    }
+
+    fn offer(&mut self, place: Place<&'a [u8]>, item: T) {
+        self.matched += 1;
+        if self.bound.as_ref().is_none_or(|bound| place.compare(bound, self.reverse).is_lt()) {
+            self.found.push((place, item));
+            if self.found.len() / 2 > self.wanted {
+                self.cut();
+            }
+        }
+    }
+
+    fn cut(&mut self) {
+        if self.found.len() > self.wanted {
+            self.found
+                .select_nth_unstable_by(self.wanted, |one, other| one.0.compare(&other.0, self.reverse));
+            self.bound = Some(self.found[self.wanted].0);
+            self.found.truncate(self.wanted);
+        }
+    }
+
+    fn finish<Row>(mut self, totals: Totals, row: impl Fn(T) -> Row) -> Selection<Row> {
+        self.cut();
+        let Self { found, matched, .. } = self;
         let rows = found.into_iter().map(|(Place(figures, first, second, db), item)| {
             (Place(figures, Text::of(first), Text::of(second), db), row(item))
         });
@@ -61,9 +94,9 @@ impl<C> ListRequest<C> {
 }
 
 pub fn streams(table: &Table, request: &ListRequest<StreamColumn>, may: Rights<'_>) -> Selection<StreamRow> {
-    let (mut found, mut totals) = (Vec::new(), Totals::default());
+    let (mut top, mut totals) = (Top::of(request), Totals::default());
     for stream in table.streams().filter(|stream| may(Sight::Stream, stream.key().name())) {
-        let (name, db) = (&stream.key().name()[..], stream.key().database().get());
+        let (name, db) = (stream.key().name(), stream.key().db);
         let worst = stream.worst_group().filter(|_| may(Sight::Groups, name));
         if !request.matches(db, &[name], worst.map(|group| group.state)) {
             continue;
@@ -82,9 +115,9 @@ pub fn streams(table: &Table, request: &ListRequest<StreamColumn>, may: Rights<'
             StreamColumn::Backlog => worst.map_or((0, 0), |group| (group.backlog(), 1)),
         };
         stream.add_to(&mut totals);
-        found.push((Place(figures, name, &[][..], db), stream));
+        top.offer(Place(figures, name, &[][..], db), stream);
     }
-    request.top(found, totals, |stream| visible_row(stream, may))
+    top.finish(totals, |stream| visible_row(stream, may))
 }
 
 pub(crate) fn visible_row(stream: Surveyed<'_>, may: Rights<'_>) -> StreamRow {
@@ -93,7 +126,7 @@ pub(crate) fn visible_row(stream: Surveyed<'_>, may: Rights<'_>) -> StreamRow {
 }
 
 pub fn groups(table: &Table, request: &ListRequest<GroupColumn>, may: Rights<'_>) -> Selection<GroupRow> {
-    let (mut found, mut totals) = (Vec::new(), Totals::default());
+    let (mut top, mut totals) = (Top::of(request), Totals::default());
     for row in table.groups().filter(|row| may(Sight::Groups, &row.stream.0)) {
         let (stream, group) = (row.stream.as_ref(), row.group.as_ref());
         let is_named = request.group.as_ref().is_none_or(|wanted| *wanted == row.group);
@@ -116,9 +149,9 @@ pub fn groups(table: &Table, request: &ListRequest<GroupColumn>, may: Rights<'_>
         let (first, second) =
             if request.sort == GroupColumn::Group { (group, stream) } else { (stream, group) };
         totals.add_group(row);
-        found.push((Place(figures, first, second, row.db), row));
+        top.offer(Place(figures, first, second, row.db), row);
     }
-    request.top(found, totals, GroupRow::clone)
+    top.finish(totals, GroupRow::clone)
 }
 
 pub fn merge<C, Row>(

@@ -28,6 +28,9 @@ pub struct Table {
     moment: Moment,
     minute_began_at: u64,
     streams: Vec<Figures>,
+    /// The names of the streams, one after the other. Those in the machine lie all over memory, and fetching them would
+    /// take most of the time of a list.
+    names: Vec<u8>,
     groups: Vec<Tracked>,
     totals: Totals,
 }
@@ -35,7 +38,9 @@ pub struct Table {
 /// What is kept of a stream. It is half the size of a [`StreamRow`].
 #[derive(Debug)]
 pub(crate) struct Figures {
-    key: StreamKey,
+    position: KeyPosition,
+    db: u8,
+    name: Range<usize>,
     pub entries: u64,
     pub bytes: u64,
     pub last_id: EntryId,
@@ -46,6 +51,24 @@ pub(crate) struct Figures {
     history: Option<Arc<Vec<f64>>>,
 }
 
+/// A borrowed [`StreamKey`], with the same order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Key<'a> {
+    position: KeyPosition,
+    pub(crate) db: u8,
+    name: &'a [u8],
+}
+
+impl<'a> Key<'a> {
+    fn of(key: &'a StreamKey) -> Self {
+        Self { position: key.position(), db: key.database().get(), name: key.name() }
+    }
+
+    pub fn name(self) -> &'a [u8] {
+        self.name
+    }
+}
+
 /// A stream of a table.
 #[derive(Clone, Copy)]
 pub struct Surveyed<'a> {
@@ -54,8 +77,8 @@ pub struct Surveyed<'a> {
 }
 
 impl<'a> Surveyed<'a> {
-    pub fn key(self) -> &'a StreamKey {
-        &self.figures.key
+    pub fn key(self) -> Key<'a> {
+        self.table.key(self.figures)
     }
 
     pub fn groups(self) -> impl ExactSizeIterator<Item = &'a GroupRow> {
@@ -70,8 +93,8 @@ impl<'a> Surveyed<'a> {
             backlog: row.backlog(),
         };
         StreamRow {
-            stream: Text(figures.key.name().clone()),
-            db: figures.key.database().get(),
+            stream: Text::of(self.key().name),
+            db: figures.db,
             shard: self.table.shard.get(),
             entries: figures.entries,
             bytes: figures.bytes,
@@ -109,6 +132,7 @@ impl Table {
             moment: Moment::after(before.map(|before| before.moment), now.get()),
             minute_began_at: before.map_or(now.get(), |before| before.minute_began_at),
             streams: Vec::new(),
+            names: Vec::new(),
             groups: Vec::new(),
             totals: Totals::default(),
         }
@@ -117,8 +141,8 @@ impl Table {
     /// A table of one stream as it is now, with the trends of the last walk.
     pub(crate) fn of_one(before: &Self, view: StreamView<'_>, now: UnixMillis) -> Self {
         let mut table = Self::after(Some(before), before.shard, now);
-        let place = before.streams.partition_point(|figures| figures.key < *view.key);
-        table.push(view, Some(before), place);
+        let place = before.streams.partition_point(|figures| before.key(figures) < Key::of(view.key));
+        table.extend(&[view], Some(before), place);
         table
     }
 
@@ -144,11 +168,32 @@ impl Table {
         self.streams.len() + GROUP_WEIGHT * self.groups.len()
     }
 
+    fn key(&self, figures: &Figures) -> Key<'_> {
+        Key { position: figures.position, db: figures.db, name: &self.names[figures.name.clone()] }
+    }
+
+    /// Looks for the streams in the table before from `place` on, and returns how far it got there.
+    fn extend(&mut self, views: &[StreamView<'_>], before: Option<&Self>, mut place: usize) -> usize {
+        // In a loop that does nothing else, the processor waits for several names at once.
+        views.iter().for_each(|view| self.names.extend_from_slice(view.key.name()));
+        for view in views {
+            if let Some(before) = before {
+                place += before.streams[place..]
+                    .iter()
+                    .take_while(|known| before.key(known) < Key::of(view.key))
+                    .count();
+            }
+            self.push(*view, before, place);
+        }
+        place
+    }
+
     /// `place` is where the table before has the stream, if it has it at all.
     fn push(&mut self, view: StreamView<'_>, before: Option<&Self>, place: usize) {
         let known = before.and_then(|table| Some(Surveyed { figures: table.streams.get(place)?, table }));
         // Fewer entries ever added mean that the stream was deleted and made again.
-        let known = known.filter(|known| known.key() == view.key && known.figures.added <= view.added);
+        let known =
+            known.filter(|known| known.key() == Key::of(view.key) && known.figures.added <= view.added);
         let known_groups = known.map_or(&[][..], Surveyed::tracked);
         let first_group = self.groups.len() as u32;
         for group in view.groups() {
@@ -160,8 +205,11 @@ impl Table {
         let is_young = before.is_some_and(|before| view.first_id.ms >= before.moment.now);
         let start = if is_young { 0 } else { view.added };
         let known = known.map(|known| known.figures);
+        let name_start = self.streams.last().map_or(0, |last| last.name.end);
         self.streams.push(Figures {
-            key: view.key.clone(),
+            position: view.key.position(),
+            db: view.key.database().get(),
+            name: name_start..name_start + view.key.name().len(),
             entries: view.length,
             bytes: view.bytes(),
             last_id: view.last_id,
@@ -231,26 +279,27 @@ impl<'a> Walk<'a> {
     pub fn begin(shard: ShardId, before: Option<&'a Table>, now: UnixMillis) -> Self {
         let mut table = Table::after(before, shard, now);
         table.streams.reserve(before.map_or(0, |before| before.streams.len()));
+        table.names.reserve(before.map_or(0, |before| before.names.len()));
         table.groups.reserve(before.map_or(0, |before| before.groups.len()));
         Self { before, place_before: 0, next: StreamKey::lower_bound(KeyPosition::START), table }
     }
 
     /// Reads the next streams, and returns whether any are left.
     pub fn step(&mut self, machine: &Machine) -> bool {
-        let (from, groups) = (self.next.clone(), self.table.groups.len());
-        let known = self.before.map_or(&[][..], |before| &before.streams);
-        for (streams, view) in machine.views_from(&from).enumerate() {
-            if streams + self.table.groups.len() - groups >= ROWS_PER_STEP {
-                self.next = view.key.clone();
-                return true;
-            }
-            self.place_before +=
-                known[self.place_before..].iter().take_while(|known| known.key < *view.key).count();
-            if view.exists_at(UnixMillis::new(self.table.moment.now)) {
-                self.table.push(view, self.before, self.place_before);
-            }
+        let (from, now) = (self.next.clone(), UnixMillis::new(self.table.moment.now));
+        let (mut rest, mut views, mut rows) =
+            (machine.views_from(&from), Vec::with_capacity(ROWS_PER_STEP), 0);
+        while rows < ROWS_PER_STEP
+            && let Some(view) = rest.next()
+        {
+            rows += 1 + view.groups().len();
+            views.push(view);
         }
-        false
+        views.retain(|view| view.exists_at(now));
+        self.place_before = self.table.extend(&views, self.before, self.place_before);
+        let Some(next) = rest.next() else { return false };
+        self.next = next.key.clone();
+        true
     }
 
     pub fn finish(mut self) -> Table {

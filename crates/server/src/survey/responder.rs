@@ -28,7 +28,7 @@ use crate::status::position;
 
 /// A leader that cannot confirm in this time that it leads answers like any other replica.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(1);
-const LONG_WALK_PATIENCE: Duration = Duration::from_millis(100);
+const LONG_WALK_PATIENCE: Duration = Duration::from_millis(80);
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) enum Question {

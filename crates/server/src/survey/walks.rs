@@ -16,8 +16,8 @@ use tokio_util::sync::CancellationToken;
 use crate::node::cluster_view::ClusterView;
 
 const MINUTE: Duration = Duration::from_secs(60);
-/// More than a hundred times as long as reading a stream takes.
-const REST_PER_STREAM: Duration = Duration::from_micros(70);
+/// About 200 times as long as reading a stream takes, which is mostly waiting for memory.
+const REST_PER_STREAM: Duration = Duration::from_micros(140);
 /// A walk with a shorter rest than this is over in a few milliseconds, so every request waits for it.
 const SHORT_REST: Duration = Duration::from_secs(1);
 const SHORT_WALK_PATIENCE: Duration = Duration::from_secs(1);
