@@ -115,6 +115,12 @@ class Cluster:
         options.setdefault("socket_timeout", 30)
         return redis.Redis(host="127.0.0.1", port=self.ports[node], **options)
 
+    def wait_until_all_lead(self) -> None:
+        """Waits until every node leads a shard, and all of them know it."""
+        for node in range(len(self.ports)):
+            client = self.client(node, protocol=2)
+            wait_until(lambda: {row[2][1] for row in client.execute_command("CLUSTER", "SLOTS")} == set(self.ports))
+
     def check_replicas(self):
         """Checks that all replicas of a shard hold the same state, whatever programs did."""
         for port in self.ports:

@@ -30,8 +30,7 @@ def way(request: pytest.FixtureRequest) -> str:
 @pytest.fixture
 def cluster(request: pytest.FixtureRequest, way: str) -> Cluster:
     found = request.getfixturevalue("single_node" if way == "one-node" else "shared_cluster")
-    # Each node leads a shard: otherwise nothing could be counted twice.
-    wait_until(lambda: {row[2][1] for row in raw(found, "CLUSTER", "SLOTS")} == set(found.ports))
+    found.wait_until_all_lead()  # Otherwise nothing could be counted twice.
     found.client().flushall()
     return found
 

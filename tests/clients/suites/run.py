@@ -58,6 +58,8 @@ def run_tests(library: ModuleType, run: Run, downloads: pathlib.Path) -> Counter
     with tempfile.TemporaryDirectory(prefix="rivermark-suites-") as folder:
         cluster = Cluster(folder, base=run.port)
         try:
+            if run.as_cluster:
+                cluster.wait_until_all_lead()
             set_redirects(cluster, "yes" if run.as_cluster else "no")
             if library.SOURCE:
                 found = run_pytest(library, run, downloads, cluster)
