@@ -59,6 +59,11 @@ fn figures() {
             alone.growth_mib
         );
     }
+    let unlimited = timed(&source, "backup --mib-per-second 0 unlimited");
+    println!(
+        "* without load and without a limit: {unlimited:.2} s, {:.0} MB/s of values",
+        megabytes / unlimited
+    );
     let full = timed(&source, "backup full");
     fill(&source, entries..entries + entries / 100, streams);
     let later = timed(&source, "backup --since full later");

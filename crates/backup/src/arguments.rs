@@ -31,6 +31,9 @@ pub struct BackupArguments {
     /// Replace the file if it exists, once the new backup is complete
     #[arg(long)]
     pub(crate) replace: bool,
+    /// How fast the nodes are read, before compression, so that their clients hardly notice; 0: as fast as they can
+    #[arg(long, value_name = "MIB", default_value_t = 110)]
+    pub(crate) mib_per_second: u32,
     /// Read the data folder of a stopped node instead of a running cluster. Repeat it for every folder that is left
     #[arg(long = "folder", value_name = "DIR", conflicts_with = "since")]
     pub(crate) folders: Vec<PathBuf>,

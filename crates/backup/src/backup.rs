@@ -56,7 +56,7 @@ async fn of_cluster(
         bail!("{} is a backup of another cluster: begin with a full backup, without --since", base.name);
     }
     let writer = Arc::new(Mutex::new(begin(destination, base.as_ref())?));
-    let origin = read_cluster(&remote, known, &writer).await?;
+    let origin = read_cluster(&remote, known, &writer, arguments.mib_per_second).await?;
     finish(&mut writer.lock(), &origin, started)?;
     let recorded = async {
         remote.enable().await?;

@@ -23,6 +23,10 @@ pub(crate) struct Piece {
 }
 
 impl Piece {
+    pub fn uncompressed_bytes(&self) -> u64 {
+        zstd::zstd_safe::get_frame_content_size(&self.data).ok().flatten().unwrap_or(0)
+    }
+
     pub fn checksum(&self) -> u32 {
         crc32c::crc32c_append(crc32c::crc32c(&self.data), &self.listing)
     }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -44,13 +45,14 @@ pub(crate) async fn read_cluster(
     remote: &Remote,
     mut known: Catalog,
     writer: &Arc<Mutex<Writer<Destination>>>,
+    mib_per_second: u32,
 ) -> anyhow::Result<Origin> {
     let mut interruptions = 0;
     loop {
         let images = take_images(remote).await?;
         let moment =
             UnixMillis::new(images.iter().map(|image| image.facts.moment_ms).min().unwrap_or_default());
-        match read_images(remote, images, &known, writer).await? {
+        match read_images(remote, images, &known, writer, mib_per_second).await? {
             Ok(()) => {
                 return Ok(Origin { moment, topology: remote.topology.clone(), missing_shards: Vec::new() });
             }
@@ -122,6 +124,7 @@ async fn read_images(
     images: Vec<Image>,
     known: &Catalog,
     writer: &Arc<Mutex<Writer<Destination>>>,
+    mib_per_second: u32,
 ) -> anyhow::Result<Result<(), Status>> {
     let mut by_shard: BTreeMap<_, Vec<&Listed>> = BTreeMap::new();
     for listed in known.streams() {
@@ -133,8 +136,12 @@ async fn read_images(
     // A slow pipe must not keep this thread from answering the nodes' pings.
     let writing = tokio::task::spawn_blocking(move || {
         let mut writer = writer.lock();
-        let written = std::iter::from_fn(|| arriving.blocking_recv())
-            .try_for_each(|piece| writer.add(&piece).map(|bytes| progress.advance(bytes)));
+        let (started, mut read) = (Instant::now(), 0);
+        let written = std::iter::from_fn(|| arriving.blocking_recv()).try_for_each(|piece: Piece| {
+            std::thread::sleep(time_to_read(read, mib_per_second).saturating_sub(started.elapsed()));
+            read += piece.uncompressed_bytes();
+            writer.add(&piece).map(|bytes| progress.advance(bytes))
+        });
         written.map_err(|error| anyhow::anyhow!("cannot write {}: {error}", writer.out.name))
     });
     let read = |image: Image| {
@@ -145,6 +152,10 @@ async fn read_images(
     drop(pieces);
     writing.await??;
     Ok(outcome)
+}
+
+fn time_to_read(bytes: u64, mib_per_second: u32) -> Duration {
+    Duration::from_secs(bytes).checked_div(mib_per_second).unwrap_or_default() / (1 << 20)
 }
 
 async fn read_image(image: Image, known: Vec<&Listed>, pieces: &mpsc::Sender<Piece>) -> Result<(), Status> {
@@ -181,6 +192,14 @@ fn garbled(node: NodeId) -> Status {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_rate_of_zero_is_no_limit() {
+        assert_eq!(
+            [100, 0].map(|rate| time_to_read(50 << 20, rate)),
+            [Duration::from_millis(500), Duration::ZERO]
+        );
+    }
 
     #[test]
     fn images_fit_if_every_move_is_seen_at_both_ends_or_at_neither() {
