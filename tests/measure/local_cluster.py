@@ -8,6 +8,7 @@ import socket
 import subprocess
 import tempfile
 import threading
+import time
 import urllib.request
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
@@ -75,10 +76,21 @@ class Cluster:
         for pid in self.pids:
             Path(f"/proc/{pid}/clear_refs").write_text("5")
 
+    def shards(self) -> list[dict]:
+        with urllib.request.urlopen(f"http://127.0.0.1:{PORT + 2000}/v1/status", timeout=30) as response:
+            return json.load(response)["shards"]
+
     def terms(self) -> int:
         """Rises with every election."""
-        with urllib.request.urlopen(f"http://127.0.0.1:{PORT + 2000}/v1/status", timeout=30) as response:
-            return sum(shard["term"] for shard in json.load(response)["shards"])
+        return sum(shard["term"] for shard in self.shards())
+
+    def settled(self) -> "Cluster":
+        """Waits until the leaders of a new cluster have moved to the nodes that they prefer."""
+        for _ in range(300):
+            if all(shard["leader"] == shard["replicas"][0]["node"] for shard in self.shards()):
+                break
+            time.sleep(0.1)
+        return self
 
 
 @contextlib.contextmanager
@@ -90,6 +102,6 @@ def running() -> Iterator[Cluster]:
                 assert dev.stdout is not None
                 assert dev.stdout.readline(), "the cluster did not start"
                 infos = [Client(port).must("INFO server") for port in PORTS]
-                yield Cluster([int(re.findall(rb"process_id:(\d+)", info)[0]) for info in infos])
+                yield Cluster([int(re.findall(rb"process_id:(\d+)", info)[0]) for info in infos]).settled()
             finally:
                 dev.terminate()

@@ -12,8 +12,11 @@
 //! - The requests under way, the replies that the client has not taken, and the input that waits behind them are bounded.
 //!   Beyond the bounds the socket is not read, and TCP holds the client back.
 
+use std::collections::VecDeque;
+
 use rivermark_types::limits::{
-    CONNECTION_INPUT_BYTES_MAX, CONNECTION_OUTPUT_BYTES_MAX, CONNECTION_REQUESTS_IN_FLIGHT_MAX,
+    CONNECTION_BYTES_IN_FLIGHT_MAX, CONNECTION_INPUT_BYTES_MAX, CONNECTION_OUTPUT_BYTES_MAX,
+    CONNECTION_REQUESTS_IN_FLIGHT_MAX,
 };
 
 use super::read_pace::ReadPace;
@@ -36,6 +39,8 @@ pub enum Kind {
 pub enum Event {
     /// Bytes arrived from the client.
     Input,
+    /// So many bytes of the input became requests.
+    Decoded(usize),
     /// The input holds no whole request any more.
     Starved,
     /// The client will send nothing more.
@@ -107,6 +112,10 @@ pub struct Pipeline {
     under_way: usize,
     requests_under_way: usize,
     running: Kind,
+    /// How many bytes were decoded: in all, up to the end of each run under way, and up to the last answered request.
+    decoded: u64,
+    run_ends: VecDeque<u64>,
+    answered: u64,
     /// A request that was dispatched and must wait.
     held: Option<Kind>,
     gate: Gate,
@@ -126,6 +135,9 @@ impl Pipeline {
             under_way: 0,
             requests_under_way: 0,
             running: Kind::Known,
+            decoded: 0,
+            run_ends: VecDeque::new(),
+            answered: 0,
             held: None,
             gate: Gate::Open,
             read_pace: ReadPace::default(),
@@ -140,6 +152,7 @@ impl Pipeline {
     pub fn observe(&mut self, event: Event) {
         match event {
             Event::Input => self.is_starved = false,
+            Event::Decoded(bytes) => self.decoded += bytes as u64,
             Event::Starved => self.is_starved = true,
             // Its last requests may have arrived together with the end.
             Event::Left => (self.has_left, self.is_starved) = (true, false),
@@ -216,6 +229,7 @@ impl Pipeline {
 
     fn takes_requests(&self, unsent: usize) -> bool {
         let is_full = self.requests_under_way + self.collected >= self.requests_at_once()
+            || (self.decoded - self.answered >= CONNECTION_BYTES_IN_FLIGHT_MAX as u64 && !self.is_idle())
             || unsent >= CONNECTION_OUTPUT_BYTES_MAX;
         !self.is_starved && !is_full && self.running != Kind::Alone && self.ending == Ending::No
     }
@@ -241,6 +255,7 @@ impl Pipeline {
 
     fn start(&mut self) {
         self.under_way += 1;
+        self.run_ends.push_back(self.decoded);
         self.requests_under_way += std::mem::take(&mut self.collected);
         if self.collecting != Kind::Known {
             self.running = std::mem::replace(&mut self.collecting, Kind::Known);
@@ -249,6 +264,7 @@ impl Pipeline {
 
     fn answer(&mut self, requests: usize, bytes: usize) {
         self.under_way -= 1;
+        self.answered = self.run_ends.pop_front().unwrap_or(self.decoded);
         self.requests_under_way -= requests;
         if self.running == Kind::Query {
             self.read_pace.learn(requests, bytes);
@@ -405,6 +421,19 @@ mod tests {
             self.unsent += bytes;
             self.pipeline.observe(Event::Answered { requests, bytes });
         }
+    }
+
+    #[test]
+    fn large_requests_are_under_way_a_few_at_a_time() {
+        let mut pipeline = Pipeline::new(true);
+        for (bytes, next) in [(CONNECTION_BYTES_IN_FLIGHT_MAX - 1, Action::Decode), (1, Action::Wait)] {
+            pipeline.observe(Event::Decoded(bytes));
+            assert!(pipeline.admit(Kind::Propose, false));
+            pipeline.observe(Event::Started);
+            assert_eq!(pipeline.next(0, true), next);
+        }
+        pipeline.observe(Event::Answered { requests: 1, bytes: 5 });
+        assert_eq!(pipeline.next(0, true), Action::Decode);
     }
 
     #[test]

@@ -18,7 +18,10 @@ use crate::task::{Asked, Dispatched, Next, Task};
 impl Connection {
     /// Decodes and dispatches the next request.
     pub(super) fn decode(&mut self) {
-        match self.decoder.decode(&mut self.input) {
+        let before = self.input.len();
+        let decoded = self.decoder.decode(&mut self.input);
+        self.pipeline.observe(Event::Decoded(before - self.input.len()));
+        match decoded {
             Ok(Some(request)) => {
                 let dispatched = dispatch(&self.node, &mut self.session, &self.client, request);
                 self.is_session_new = true;
