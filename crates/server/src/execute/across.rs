@@ -61,8 +61,7 @@ pub async fn transact(
 
 async fn carry(shards: &Shards, parcel: ParcelId, part: Bytes) -> Option<Vec<Outcome>> {
     let outcome = shards.transfer(Transfer::Receive { parcel, part, carrier: Carrier::Router }).await.ok()?;
-    // The client need not wait for this.
-    drop(shards.clients.submit(parcel.lane.from, vec![Transfer::Settle { parcel, rejection: None }.into()]));
+    shards.settle_soon(parcel);
     match outcome {
         Outcome::Transaction(outcomes) => Some(outcomes),
         _ => None,

@@ -1,10 +1,12 @@
 //! The way to the shards: which of them a request concerns, and one answer made of theirs.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use rivermark_cluster::Topology;
-use rivermark_commands::command::Transfer;
+use rivermark_commands::command::{ParcelId, Transfer};
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::ReplyError;
 use rivermark_router::slices::{Interrupted, in_slices};
@@ -18,12 +20,17 @@ use crate::shards::{ShardClients, ShardHost, Turns, Unavailable};
 /// The version from which shards know bounds, and answer reads in portions.
 const BOUNDS_VERSION: u32 = 2;
 
+/// Well before the courier would take a parcel for late.
+const SETTLED_AFTER: Duration = Duration::from_millis(50);
+
 pub struct Shards {
     pub clients: Arc<ShardClients>,
     /// The shards that this node leads.
     pub host: Arc<ShardHost>,
     /// The blocked readers of groups among this node's clients.
     pub turns: Turns,
+    /// Parcels that this node has carried and not settled yet.
+    arrived: Arc<Mutex<Vec<ParcelId>>>,
     topology: watch::Receiver<Arc<Topology>>,
 }
 
@@ -33,7 +40,7 @@ impl Shards {
         host: Arc<ShardHost>,
         topology: watch::Receiver<Arc<Topology>>,
     ) -> Self {
-        Self { clients, host, turns: Turns::default(), topology }
+        Self { clients, host, turns: Turns::default(), arrived: Arc::default(), topology }
     }
 
     /// The latest topology that this node knows.
@@ -86,6 +93,25 @@ impl Shards {
     /// The shard could not be reached in time.
     pub async fn transfer(&self, transfer: Transfer) -> Result<Outcome, Unavailable> {
         self.propose_to(transfer.shard(), transfer.into()).await
+    }
+
+    /// Settles a part of a transaction. Nobody waits for that, so many share a log entry.
+    pub fn settle_soon(&self, parcel: ParcelId) {
+        let mut waiting = self.arrived.lock();
+        waiting.push(parcel);
+        if waiting.len() > 1 {
+            return;
+        }
+        let (arrived, clients) = (Arc::clone(&self.arrived), Arc::clone(&self.clients));
+        tokio::spawn(async move {
+            tokio::time::sleep(SETTLED_AFTER).await;
+            for parcel in arrived.lock().drain(..) {
+                drop(
+                    clients
+                        .submit(parcel.lane.from, vec![Transfer::Settle { parcel, rejection: None }.into()]),
+                );
+            }
+        });
     }
 
     /// Asks the shards that a query concerns.
