@@ -13,7 +13,6 @@ const CIRCLES: &[(&str, &[usize])] = &[
     ("router", &[2]),
     ("server", &[2]),
     ("store", &[4, 2]),
-    ("stream", &[2]),
     ("types", &[2]),
     ("xtask", &[2]),
 ];

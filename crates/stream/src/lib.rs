@@ -30,7 +30,6 @@ mod listpack;
 mod pending;
 mod queries;
 mod replicated;
-mod restore_error;
 mod session;
 mod sizes;
 mod snapshot;

@@ -6,8 +6,8 @@ use rivermark_commands::command::{StreamCounters, StreamTotals};
 use rivermark_types::{KeyPosition, StreamKey};
 
 use super::outline::{Outline, totals};
+use crate::snapshot::RestoreError;
 use crate::snapshot::record::tag;
-use crate::snapshot::restore::RestoreError;
 use crate::snapshot::stream_restore::StreamRestore;
 use crate::stream::Stream;
 

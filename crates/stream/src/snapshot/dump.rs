@@ -8,8 +8,9 @@ use rivermark_commands::codec::{DecodeError, Reader};
 use rivermark_commands::varint::put_varint;
 use rivermark_types::{DatabaseIndex, StreamKey};
 
-use super::image::stream_records;
-use super::restore::{RestoreError, frame};
+use super::error::RestoreError;
+use super::record::stream_records;
+use super::restore::frame;
 use super::stream_restore::StreamRestore;
 use crate::digest::Digest;
 use crate::stream::Stream;

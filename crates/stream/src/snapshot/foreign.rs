@@ -9,10 +9,10 @@ use rivermark_types::limits::{IDEMPOTENT_PAIRS_MAX, IDEMPOTENT_S_MAX, RESTORE_PA
 use rivermark_types::{ConsumerName, DatabaseIndex, GroupName, StreamKey};
 
 use super::dump::{HEAD, dump};
+use super::error::RestoreError;
 use super::record::{
     ConsumerHead, GroupHead, IdempotenceHead, PairItem, PendingItem, StreamHead, UnownedItem,
 };
-use super::restore::RestoreError;
 use super::stream_restore::StreamRestore;
 use crate::block::{Block, BlockBuilder};
 use crate::pending::DELIVERY_COUNT_MAX;

@@ -6,8 +6,7 @@ use rivermark_commands::command::Settings;
 use rivermark_types::{StreamKey, UnixMillis};
 
 use super::chunks::Chunks;
-pub(crate) use super::record::stream_records;
-use super::record::{Record, Start, tag};
+use super::record::{Record, Start, stream_records, tag};
 use crate::bounds::Bounds;
 use crate::chunk_map::ChunkMap;
 use crate::digest::Digest;

@@ -15,6 +15,7 @@ pub(crate) mod chunks;
 #[cfg(test)]
 mod damage;
 mod dump;
+mod error;
 mod foreign;
 pub(crate) mod image;
 pub(crate) mod record;
@@ -23,6 +24,7 @@ pub(crate) mod stream_restore;
 
 pub use chunks::Chunks;
 pub(crate) use dump::{dump, undump};
+pub use error::RestoreError;
 pub use foreign::{ForeignError, restorable};
 pub use image::Snapshot;
-pub use restore::{RestoreError, SnapshotRestore};
+pub use restore::SnapshotRestore;

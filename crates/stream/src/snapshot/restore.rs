@@ -8,13 +8,13 @@ use rivermark_commands::outcome::Outcome;
 use rivermark_commands::varint::take_varint;
 use rivermark_types::SessionId;
 
+use super::error::RestoreError;
 use super::record::{End, MAGIC, SessionHead, SettingsTail, Start, VERSION, tag};
 use super::stream_restore::StreamRestore;
 use crate::bounds::Bounds;
 use crate::digest::Digest;
 use crate::keyspace::Keyspace;
 use crate::machine::Machine;
-pub use crate::restore_error::RestoreError;
 use crate::session::{Session, Sessions};
 use crate::transfers::records::TransfersRestore;
 

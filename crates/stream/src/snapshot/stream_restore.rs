@@ -6,10 +6,10 @@ use bytes::Bytes;
 use rivermark_commands::codec::{DecodeError, Reader, WireValue};
 use rivermark_types::{EntryId, GroupName, StreamKey};
 
+use super::error::RestoreError;
 use super::record::{
     ConsumerHead, GroupHead, IdempotenceHead, PairItem, PendingItem, StreamHead, UnownedItem, tag,
 };
-use super::restore::RestoreError;
 use crate::block::Block;
 use crate::chunk_map::ChunkMap;
 use crate::consumer::{Consumer, ConsumerId};

@@ -7,9 +7,10 @@ use rivermark_types::StreamKey;
 
 use super::inbox::ArrivingStream;
 use super::outbox::LeavingStream;
+use crate::snapshot::RestoreError;
 use crate::snapshot::chunks::Chunks;
 use crate::snapshot::record::{stream_records, tag};
-use crate::snapshot::restore::{RestoreError, frame};
+use crate::snapshot::restore::frame;
 use crate::snapshot::stream_restore::StreamRestore;
 use crate::stream::Stream;
 

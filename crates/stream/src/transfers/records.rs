@@ -10,7 +10,7 @@ use rivermark_commands::codec::{Reader, WireValue, wire_struct};
 use rivermark_commands::command::{Lane, Move, ParcelId};
 use rivermark_types::StreamKey;
 
-use crate::restore_error::RestoreError;
+use crate::snapshot::RestoreError;
 use crate::snapshot::record::{Record, stream_records, tag};
 use crate::stream::Stream;
 use crate::transfers::inbox::ArrivingStream;
