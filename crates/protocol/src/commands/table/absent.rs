@@ -109,7 +109,7 @@ pub(super) const ABSENT: &[(&[&str], &str)] = &[
             "backup", "backup|abort", "backup|cleanup", "backup|help", "backup|list", "backup|seal", "backup|start",
             "backup|status",
         ],
-        "There are no backups of a whole node. DUMP copies streams, one at a time.",
+        "`rivermark backup` saves the whole cluster.",
     ),
     (
         &[
