@@ -133,6 +133,9 @@ fn held(outcome: &Outcome) -> Result<i64, Status> {
         Outcome::Rejected(Rejection::OutOfMemory) => {
             Err(Status::resource_exhausted("a node has reached `maxmemory`: raise it"))
         }
+        Outcome::Rejected(Rejection::MemoryShort) => {
+            Err(Status::resource_exhausted("a node's machine or container is short of memory: give it more"))
+        }
         other => Err(unexpected(other)),
     }
 }

@@ -97,7 +97,10 @@ pub enum Rejection {
     Displaced(StreamKey),
     /// The shard does not own the slot of a key.
     ForeignSlot,
+    /// The shard stores more than `maxmemory` allows.
     OutOfMemory,
+    /// The machine of a replica is short of memory.
+    MemoryShort,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

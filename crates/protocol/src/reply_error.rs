@@ -175,6 +175,7 @@ reply_errors! {
     /// Returned if EXEC itself is not allowed.
     ExecForbidden(reason) => "EXECABORT Transaction discarded because of: {}",
     ProtectedMode => "DENIED Rivermark is running in protected mode because no password is set for the default user. In this mode connections are only accepted from the loopback interface. Set a password, or set protected-mode to no, to accept others.",
+    MemoryShort => "OOM A node's machine or container is short of memory: trim or delete streams, or give it more. 'rivermark cluster status' names the node",
     OutOfMemory => "OOM command not allowed when used memory > 'maxmemory'.",
     TooManyClients => "ERR max number of clients reached",
     ProtocolVersionNotAnInteger => "ERR Protocol version is not an integer or out of range",
@@ -334,6 +335,7 @@ impl From<&Rejection> for ReplyError {
             Rejection::AccessFrequencyNotTracked => Self::AccessFrequencyNotTracked,
             Rejection::OutboxFull(shard) => Self::OutboxFull(shard.to_string().into()),
             Rejection::ForeignSlot => Self::SlotNotServed,
+            Rejection::MemoryShort => Self::MemoryShort,
             Rejection::OutOfMemory => Self::OutOfMemory,
             Rejection::Displaced(key) => Self::Displaced(key.name().clone()),
         }

@@ -116,8 +116,8 @@ fn admit(
     }
     let allowed = node.access.authorise(client, &session.account, spec, request, session.context());
     allowed.map_err(|denial| denied(denial, &session.account, spec))?;
-    if spec.flags.contains(CommandFlags::DENYOOM) && node.memory.is_still_exceeded(&node.cluster) {
-        return Err(ReplyError::OutOfMemory);
+    if spec.flags.contains(CommandFlags::DENYOOM) {
+        node.memory.check(&node.cluster)?;
     }
     Ok(spec)
 }

@@ -42,8 +42,8 @@ impl Bounds {
         if !self.own(command.keys()) {
             return Some(Rejection::ForeignSlot);
         }
-        let is_full = self.bytes_max.is_some_and(|max| bytes as u64 > max) || stamp < self.held_until;
-        (is_full && needs_memory(command)).then_some(Rejection::OutOfMemory)
+        let full = self.bytes_max.filter(|max| bytes as u64 > *max).map(|_| Rejection::OutOfMemory);
+        full.or((stamp < self.held_until).then_some(Rejection::MemoryShort)).filter(|_| needs_memory(command))
     }
 }
 

@@ -65,6 +65,7 @@ wire_enum! {
         22 => Displaced(key),
         23 => ForeignSlot,
         24 => OutOfMemory,
+        25 => MemoryShort,
     }
     Claimed { 0 => Entries(entries), 1 => Ids(ids) }
     KeyType { 0 => None, 1 => Stream }

@@ -43,8 +43,11 @@ impl ConsoleUser {
             self.node.access.note_from_console(self.address, &self.name().0, reason, object);
             return Err(Failure::may_not_run(spec.name));
         }
-        if spec.flags.contains(CommandFlags::DENYOOM) && self.node.memory.is_exceeded() {
-            return Err(Failure::Unavailable(ReplyError::OutOfMemory.to_string()));
+        if spec.flags.contains(CommandFlags::DENYOOM) {
+            self.node
+                .memory
+                .check(&self.node.cluster)
+                .map_err(|error| Failure::Unavailable(error.to_string()))?;
         }
         if self.node.clients.pauses.holds(true).is_some() {
             return Err(Failure::Unavailable(

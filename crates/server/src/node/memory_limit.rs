@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use rivermark_commands::Command;
 use rivermark_commands::command::Bound;
+use rivermark_protocol::ReplyError;
 use rivermark_raft::Replica;
 use rivermark_stream::Machine;
 use tokio::sync::Mutex;
@@ -55,17 +56,13 @@ impl MemoryLimit {
         self.is_short.load(Ordering::Relaxed)
     }
 
-    /// Whether commands that need memory are refused, as of the last count.
-    pub fn is_exceeded(&self) -> bool {
-        self.is_short() || self.is_above_max(self.stored_bytes())
-    }
-
-    /// Counts again before it says yes, so that deleting makes room at once.
-    pub fn is_still_exceeded(&self, cluster: &ClusterView) -> bool {
-        if self.is_exceeded() {
-            self.count(cluster);
+    /// # Errors
+    /// Commands that need memory are refused. Before saying so it counts again, so that deleting makes room at once.
+    pub fn check(&self, cluster: &ClusterView) -> Result<(), ReplyError> {
+        if self.is_above_max(self.stored_bytes()) && self.is_above_max(self.count(cluster)) {
+            return Err(ReplyError::OutOfMemory);
         }
-        self.is_exceeded()
+        if self.is_short() { Err(ReplyError::MemoryShort) } else { Ok(()) }
     }
 
     fn is_above_max(&self, stored: u64) -> bool {

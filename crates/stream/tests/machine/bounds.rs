@@ -50,6 +50,6 @@ fn a_hold_ends_by_itself() {
     run(&mut machine, 100, Command::Bound(Bound::HoldMs(50)));
     assert_eq!(
         [149, 150].map(|stamp| run(&mut machine, stamp, xadd("a"))),
-        [FULL, Outcome::EntryId(id(150))]
+        [Outcome::Rejected(Rejection::MemoryShort), Outcome::EntryId(id(150))]
     );
 }
