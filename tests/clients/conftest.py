@@ -25,7 +25,7 @@ HELD = []
 """Sockets at 127.0.0.2, where no node listens. They keep other tests from the same ports (tests/harness/ports.rs)."""
 
 
-def free_base_port():
+def free_base_port(nodes=NODES):
     """A base port for which the RESP, HTTP and RPC ports of all nodes are free."""
     for _ in range(200):
         # Even the RPC ports are below the range from which the kernel takes ports for outgoing connections.
@@ -33,7 +33,7 @@ def free_base_port():
         base = random.randint(17000, 22000)
         held = []
         try:
-            for port in (base + node + offset for node in range(NODES) for offset in (0, 1000, 2000, 10000)):
+            for port in (base + node + offset for node in range(nodes) for offset in (0, 1000, 2000, 10000)):
                 held.append(socket.create_server(("127.0.0.2", port)))
                 with socket.socket() as probe:
                     probe.bind(("127.0.0.1", port))
@@ -58,7 +58,7 @@ class Cluster:
 
     def __init__(self, data_dir, flags=(), base=None, nodes=NODES):
         self.data_dir = pathlib.Path(data_dir)
-        self.base = base or free_base_port()
+        self.base = base or free_base_port(nodes)
         self.ports = [self.base + node for node in range(nodes)]
         self.restarted = []
         self.log = open(self.data_dir / "dev.log", "w+")

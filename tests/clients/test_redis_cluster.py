@@ -61,6 +61,8 @@ def check_entries(read, keys):
 
 
 def test_discovery(shared_cluster, redirects, protocol):
+    # The map leaves out followers that a node has not heard from, as in the first moments of a cluster.
+    wait_until(lambda: all(node["connected"] for node in shared_cluster.client(1).cluster("NODES").values()))
     client = RedisCluster(host="127.0.0.1", port=shared_cluster.ports[1], protocol=protocol)
     assert {node.port for node in client.get_nodes()} == set(shared_cluster.ports)
     assert len(client.nodes_manager.slots_cache) == 16384

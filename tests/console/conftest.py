@@ -40,12 +40,11 @@ def db(nodes: Nodes) -> Iterator[redis.Redis]:
 
 
 @pytest.fixture
-def start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., Nodes]]:
+def start(tmp_path: Path) -> Iterator[Callable[..., Nodes]]:
     """Starts a cluster that the test may damage."""
 
     def start(count: int, *flags: str) -> Nodes:
-        monkeypatch.setattr("clients.conftest.NODES", count)
-        cluster = Nodes(tmp_path, ["--nodes", str(count), *flags])
+        cluster = Nodes(tmp_path, flags, nodes=count)
         stack.callback(cluster.stop)
         return cluster
 

@@ -16,11 +16,11 @@ const SEEDS: &str = "16";
 const MUTANT_SEEDS: &str = "1000";
 /// Each mutant with the seed at which its search begins, which is known to find it.
 const MUTANTS: [(&str, &str); 6] = [
-    ("skip-fsync", "4"),
-    ("answer-before-commit", "2"),
+    ("skip-fsync", "5"),
+    ("answer-before-commit", "3"),
     ("forget-vote", "19"),
-    ("drop-sessions", "3"),
-    ("half-snapshot", "2"),
+    ("drop-sessions", "7"),
+    ("half-snapshot", "3"),
     ("keep-silent", "177"),
 ];
 
