@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 BINARY = os.environ.get("RIVERMARK_BIN", str(Path(__file__).parents[2] / "target/release/rivermark"))
-PORT = int(os.environ.get("RIVERMARK_PORT", "7611"))
+PORT = int(os.environ.get("MEASURE_PORT", "7611"))
 PORTS = [PORT, PORT + 1, PORT + 2]
 END = b"$7\r\nthe-end\r\n"
 

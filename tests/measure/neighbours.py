@@ -1,6 +1,6 @@
 """Measures how long others wait while one client does something heavy. Arguments choose scenes by name.
 
-The others are one client at each node. Each sends XADD and XLEN to every shard in turn, including that of the heavy client.
+The others are one client at each node. Each sends XADD and XLEN to every shard in turn, also to the busy one.
 """
 
 import contextlib
