@@ -1,7 +1,7 @@
 //! What successive walks show that a single one cannot: rates, progress, losses, and from these a group's state.
 
 use rivermark_stream::survey::{GroupView, StreamView};
-use rivermark_types::UnixMillis;
+use rivermark_types::{EntryId, UnixMillis};
 
 use crate::row::{GroupRow, GroupState};
 use crate::text::{Id, Text};
@@ -105,6 +105,9 @@ impl Tracked {
         tracked.count_consumers(group, moment.now);
         if let Some(before) = before {
             tracked.continue_from(before, moment);
+        } else if tracked.progress_at == 0 && group.cursor != EntryId::MIN {
+            // A consumer that reads with NOACK is never active. Later walks see the cursor move.
+            tracked.progress_at = tracked.seen_at;
         }
         tracked.count_losses(group, before, moment.now);
         tracked.judge(moment);
@@ -116,8 +119,7 @@ impl Tracked {
             self.row.consumers += 1;
             self.row.consumers_alive += u64::from(now.saturating_sub(consumer.seen.get()) < ALIVE_FOR_MS);
             self.seen_at = self.seen_at.max(consumer.seen.get());
-            // A consumer that reads with NOACK is never active.
-            self.progress_at = self.progress_at.max(consumer.active.unwrap_or(consumer.seen).get());
+            self.progress_at = self.progress_at.max(consumer.active.map_or(0, UnixMillis::get));
         }
     }
 

@@ -40,6 +40,15 @@ fn a_reader_without_acknowledgements_is_not_stopped_at_first_sight() {
 }
 
 #[test]
+fn consumers_that_only_appear_do_not_hide_that_a_group_has_stopped() {
+    let mut replica = waiting(5);
+    for name in ["ann", "bob"] {
+        let appeared = replica.after(5 * MINUTE).run(&format!("XGROUP CREATECONSUMER s g {name}"));
+        assert_eq!(appeared.group().state, Stopped);
+    }
+}
+
+#[test]
 fn ids_that_are_no_times_wait_from_when_they_are_first_seen() {
     for id in ["7", "1770000000000000"] {
         let mut replica = waiting(0);
