@@ -37,7 +37,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         .doc(
             "6.2.0",
             "O(N) for N groups and blocks of entries",
-            "Copies a stream and its groups to another key of the same shard.",
+            "Copies a stream and its groups to another key.",
         ),
     row("del", -2, WRITE, keys::delete).keys(1, -1, &["RM", "delete"]).tips(SUM_OF_SHARDS).doc(
         "1.0.0",
