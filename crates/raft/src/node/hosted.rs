@@ -113,7 +113,7 @@ impl HostedReplicas {
     /// own log or from the shard's leader, because a follower that was removed is not sent the log entry that says so.
     pub(crate) fn is_dismissed(&self, shard: ShardId, replica: ReplicaId) -> bool {
         let running = self.get(shard);
-        let term = running.as_ref().map_or(Term::default(), |replica| replica.leadership().borrow().term);
+        let term = running.as_ref().map_or(Term::default(), |replica| replica.followed_term());
         running.is_some_and(|replica| replica.is_dismissed())
             || self.leaders.is_dismissed(shard, term, replica)
     }

@@ -181,4 +181,18 @@ mod tests {
         leaders.heard([(shard, KnownLeader { members, ..known(4, 1) })].into_iter());
         assert!(!dismissed(4));
     }
+
+    #[test]
+    fn a_replica_that_campaigned_in_vain_is_dismissed_too() {
+        let (leaders, shard) = (Leaders::new(NodeId::new(3)), ShardId::new(1));
+        let members = [1.into(), 2.into()].into();
+        leaders.heard([(shard, KnownLeader { members, ..known(3, 1) })].into_iter());
+        let dismissed = |leader, of_last_log_entry| {
+            let own = Leadership { term: Term::new(4), leader, is_local_leader: false };
+            leaders.is_dismissed(shard, own.followed_term(Term::new(of_last_log_entry)), ReplicaId::from(3))
+        };
+        assert!(dismissed(None, 3));
+        assert!(!dismissed(None, 4), "a later leader has sent it entries");
+        assert!(!dismissed(Some(NodeId::new(2)), 3), "a later leader is filling it");
+    }
 }

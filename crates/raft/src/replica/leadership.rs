@@ -12,3 +12,11 @@ pub struct Leadership {
     /// find out.
     pub is_local_leader: bool,
 }
+
+impl Leadership {
+    /// The term of the latest leader that can have counted on this replica. A campaign does not raise it: a replica that was
+    /// removed and has not heard so may campaign in a term that no leader ever reaches.
+    pub(crate) fn followed_term(&self, of_last_log_entry: Term) -> Term {
+        if self.leader.is_some() { self.term } else { of_last_log_entry }
+    }
+}

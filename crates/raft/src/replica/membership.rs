@@ -8,7 +8,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::impls::EmptyNode;
 use openraft::raft::Precondition;
-use rivermark_types::{NodeId, ReplicaId};
+use rivermark_types::{NodeId, ReplicaId, Term};
 use tokio::time::Instant;
 
 use crate::error::{MembershipError, ReadError, ReplicaError};
@@ -205,6 +205,12 @@ impl Replica {
         committed.log_id().is_some()
             && committed.membership().get_node(&self.id).is_none()
             && metrics.membership_config.membership().get_node(&self.id).is_none()
+    }
+
+    /// See [`crate::Leadership::followed_term`].
+    pub(crate) fn followed_term(&self) -> Term {
+        let last = self.raft.data_metrics().borrow_watched().last_log;
+        self.leadership().borrow().followed_term(Term::new(last.map_or(0, |id| id.leader_id.term)))
     }
 
     pub(crate) fn is_leader(&self) -> bool {
