@@ -203,6 +203,8 @@ impl Machine {
         let reason = match self.start().await {
             Ok(running) => {
                 let raft = &running.node.cluster.raft;
+                // Simulated nodes do not measure that, and both ways of batching must be tested.
+                raft.set_lacks_processor(self.id.is_multiple_of(2));
                 let error = loop {
                     match timeout(LOOK, raft.fatal()).await {
                         Ok(error) => break error,

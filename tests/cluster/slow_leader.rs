@@ -1,6 +1,6 @@
 //! A node whose machine falls behind hands its shards over, and says why.
 
-use std::process::Command;
+use std::process::{Child, Command};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
@@ -51,15 +51,53 @@ fn a_throttled_processor() {
     });
 }
 
+/// Delays each sync of a node until the tracer is stopped. If the test fails, it ends with the node.
+fn delay_syncs(pid: u32, delay: Duration) -> Child {
+    Command::new("strace")
+        .args(["-fq", "-o", "/dev/null", "-e", "trace=fdatasync", "-p", &pid.to_string(), "-e"])
+        .arg(format!("inject=fdatasync:delay_enter={}ms", delay.as_millis()))
+        .spawn()
+        .expect("strace is installed")
+}
+
+fn stop(mut strace: Child) {
+    kill_process(Pid::from_child(&strace), Signal::TERM).expect("strace runs");
+    strace.wait().expect("it was a child");
+}
+
+fn is_traced(pid: u32) -> bool {
+    let mut threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("the node runs").flatten();
+    threads.all(|thread| {
+        std::fs::read_to_string(thread.path().join("status"))
+            .is_ok_and(|status| !status.contains("TracerPid:\t0"))
+    })
+}
+
+#[test]
+fn two_followers_are_a_quorum_without_the_leaders_disk() {
+    let cluster = Cluster::start(3, 1);
+    let shard = |cluster: &Cluster| cluster.status(0)["shards"][1].take();
+    cluster
+        .wait_until("the preferred node leads", |it| shard(it)["leader"] == shard(it)["replicas"][0]["node"]);
+    let before = shard(&cluster);
+    let leader = u16::try_from(before["leader"].as_u64().expect("a leader") - 1).expect("a node");
+    let strace = delay_syncs(cluster.pid(leader), 2 * PATIENCE);
+    cluster.wait_until("its disk hangs", |cluster| is_traced(cluster.pid(leader)));
+    let (mut client, began) = (cluster.connect(leader), Instant::now());
+    for _ in 0..5 {
+        let reply = client.command(&["XADD", "s", "*", "n", "1"]).expect("an answer");
+        assert!(!reply.is_error(), "{reply:?}");
+    }
+    println!("5 writes in {:.1?}, and no sync of the leader has returned", began.elapsed());
+    assert!(began.elapsed() < PATIENCE);
+    assert_eq!(shard(&cluster)["term"], before["term"], "the same leader has answered");
+    stop(strace);
+}
+
 #[test]
 fn a_slow_disk() {
     let cluster = cluster();
-    // If the test fails, strace ends with the node.
-    let mut strace = Command::new("strace")
-        .args(["-fq", "-o", "/dev/null", "-e", "trace=fdatasync", "-e", "inject=fdatasync:delay_enter=500ms"])
-        .args(["-p", &cluster.pid(1).to_string()])
-        .spawn()
-        .expect("strace is installed");
+    let strace = delay_syncs(cluster.pid(1), Duration::from_millis(500));
     let mut client = cluster.connect(0);
     hands_over(&cluster, "disk", || {
         for stream in ["a", "b", "c"] {
@@ -68,6 +106,5 @@ fn a_slow_disk() {
             sleep(Duration::from_millis(30));
         }
     });
-    kill_process(Pid::from_child(&strace), Signal::TERM).expect("strace runs");
-    strace.wait().expect("it was a child");
+    stop(strace);
 }

@@ -51,6 +51,7 @@ pub(crate) mod version;
 
 use std::any::Any;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -101,6 +102,7 @@ pub struct RaftNode {
     options: NodeOptions,
     initial: Arc<InitialCluster>,
     beat: Beat,
+    lacks_processor: Arc<AtomicBool>,
     clocks: Arc<Clocks>,
     peers: Arc<Peers>,
     /// What this node remembers about the replicas of its shards.
@@ -166,6 +168,7 @@ impl RaftNode {
             lifetime,
             metadata: Arc::new(metadata),
             comparer: Arc::new(comparer),
+            lacks_processor: Arc::default(),
             scrub_counters: Arc::default(),
             founding_waits_for: Arc::default(),
             tasks: Mutex::default(),
@@ -220,6 +223,7 @@ impl RaftNode {
             clocks: Arc::clone(&self.clocks),
             timing: options.timing,
             beat: self.beat,
+            lacks_processor: Arc::clone(&self.lacks_processor),
             log: log.clone(),
             snapshots: snapshots.clone(),
             snapshot_log_bytes: options.snapshot_log_bytes,

@@ -35,7 +35,7 @@ mod tests;
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use openraft::Instant as _;
@@ -87,6 +87,7 @@ pub(crate) struct ReplicaContext {
     pub(crate) clocks: Arc<Clocks>,
     pub(crate) timing: Timing,
     pub(crate) beat: Beat,
+    pub(crate) lacks_processor: Arc<AtomicBool>,
     pub(crate) log: RaftLog,
     pub(crate) snapshots: SnapshotStore,
     pub(crate) snapshot_log_bytes: u64,
@@ -215,6 +216,7 @@ impl Replica {
             leadership: self.leadership.clone(),
             beat: context.beat,
             plan: Plan::new(context.timing.election_max() * 2),
+            lacks_processor: context.lacks_processor,
             is_ticking: Arc::default(),
             stopping: stopping(),
         };

@@ -38,6 +38,13 @@ pub fn processor_time() -> (Duration, Duration) {
     (ticks(11), ticks(12))
 }
 
+/// How long the present threads have waited for a processor while they could have run.
+pub fn processor_wait() -> Duration {
+    let threads = std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
+    let stats = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("schedstat")).ok());
+    Duration::from_nanos(stats.filter_map(|stat| stat.split(' ').nth(1)?.parse::<u64>().ok()).sum())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use crate::disk_room;
@@ -12,10 +12,14 @@ use crate::latency::LatencyEvent;
 use crate::node::Node;
 use crate::node::cluster_view::ClusterView;
 use crate::node::telemetry::Telemetry;
+use crate::process;
 use crate::rates::Totals;
 use crate::vitals::{self, Vitals, Waits};
 
 const SAMPLED_EVERY: Duration = Duration::from_millis(100);
+const PROCESSOR_JUDGED_EVERY: Duration = Duration::from_millis(500);
+/// A node whose threads wait this long for a processor in that time is short of it. With cores of its own, they hardly wait.
+const PROCESSOR_WAIT_MAX: Duration = Duration::from_millis(50);
 
 pub struct Sampler {
     pub cluster: Arc<ClusterView>,
@@ -25,11 +29,10 @@ pub struct Sampler {
 impl Sampler {
     /// Samples until the node stops.
     pub async fn run(self, stopping: CancellationToken) {
-        let mut ticks = interval(SAMPLED_EVERY);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = self.cluster.raft.ticks(SAMPLED_EVERY);
         loop {
             tokio::select! {
-                now = ticks.tick() => self.sample(now),
+                _ = ticks.tick() => self.sample(Instant::now()),
                 () = stopping.cancelled() => return,
             }
         }
@@ -64,5 +67,19 @@ pub async fn sample_vitals(node: Arc<Node>) {
             lacks_disk_room: disk_room::is_missing(&node.config.data_dir),
         };
         due = Instant::now() + vitals::SAMPLED_EVERY;
+    }
+}
+
+/// Tells replication whether the node is short of processor time, until the node stops.
+pub async fn sample_processor(cluster: Arc<ClusterView>, stopping: CancellationToken) {
+    let mut ticks = cluster.raft.ticks(PROCESSOR_JUDGED_EVERY);
+    let (mut waited, mut syncs) = (process::processor_wait(), 0);
+    while stopping.run_until_cancelled(ticks.tick()).await.is_some() {
+        // Asking the kernel would be a good part of what an idle node does.
+        let synced = cluster.raft.log_syncs();
+        if std::mem::replace(&mut syncs, synced) != synced {
+            let before = std::mem::replace(&mut waited, process::processor_wait());
+            cluster.raft.set_lacks_processor(waited.saturating_sub(before) > PROCESSOR_WAIT_MAX);
+        }
     }
 }

@@ -21,7 +21,7 @@ use crate::platform::{Listeners, Platform};
 use crate::readiness::initial_nodes;
 use crate::rpc::PeerPort;
 use crate::running::Running;
-use crate::sampling::{Sampler, sample_vitals};
+use crate::sampling::{Sampler, sample_processor, sample_vitals};
 use crate::secret::ClusterSecret;
 use crate::shards::{ClientOptions, Counters, ShardClients, ShardHost};
 use crate::shutdown::{self, Ended};
@@ -57,6 +57,9 @@ pub async fn start(config: Config) -> anyhow::Result<Running> {
     let running = start_on(platform, listeners, certificates, config).await?;
     running.services.spawn(initial_nodes::examine(Arc::clone(&running.node), dialer));
     running.services.spawn(sample_vitals(Arc::clone(&running.node)));
+    running
+        .services
+        .spawn(sample_processor(Arc::clone(&running.node.cluster), running.node.lifetime.stopping.clone()));
     Ok(Running { data_lock: Some(data_lock), ..running })
 }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -11,6 +12,7 @@ use rivermark_raft_log::RaftLog;
 use rivermark_types::{NodeId, ShardId};
 use tokio::sync::watch;
 use tokio::time::Instant;
+use tokio::time::Interval;
 
 use crate::error::{FatalError, ProposeError, ReplicaError};
 use crate::node::RaftNode;
@@ -26,6 +28,7 @@ use crate::node::version;
 use crate::replica::Replica;
 use crate::replica::status::ReplicaStatus;
 use crate::transport::Peers;
+use crate::transport::heartbeats::Beat;
 
 impl RaftNode {
     pub fn node_id(&self) -> NodeId {
@@ -174,6 +177,21 @@ impl RaftNode {
     /// Returns how long the log's current write has lasted, or zero if it is idle.
     pub fn log_busy_for(&self) -> Duration {
         self.folder.log.as_ref().map_or(Duration::ZERO, RaftLog::busy_for)
+    }
+
+    /// Returns how often the log has been synced.
+    pub fn log_syncs(&self) -> u64 {
+        self.folder.log.as_ref().map_or(0, |log| log.counters().syncs)
+    }
+
+    /// While this is set, the leaders on this node wait a moment for fuller batches.
+    pub fn set_lacks_processor(&self, lacks_processor: bool) {
+        self.lacks_processor.store(lacks_processor, Ordering::Relaxed);
+    }
+
+    /// Ticks in step with the heartbeats, so that an idle node wakes once for both.
+    pub fn ticks(&self, every: Duration) -> Interval {
+        Beat { every, ..self.beat }.interval()
     }
 
     /// Leaves leading to other nodes for the next minute, if they can. Returns whether that is new.

@@ -6,8 +6,8 @@
 //!   the engine may refuse a batch and accept a later one that was already in flight. The refused batch is then given back
 //!   as certainly not applied, because proposing it again would move it behind the later one.
 //! * A batch carries the leader's stamp, which is never below a stamp that the leader or the machine has seen.
-//! * There is no timer to fill batches. Before a batch is closed, all tasks that are ready run once: on an idle machine that
-//!   takes no time, on a busy one it makes batches grow. While batches are in flight, the next one fills by itself.
+//! * Before a batch is closed, all tasks that are ready run once: on an idle machine that takes no time, on a busy one it makes
+//!   batches grow. Only a node that is short of processor time waits for more ([`gather`]).
 //! * Everyone who submitted a part is answered exactly once: with an outcome, with a refusal that guarantees that the part
 //!   was not applied, or with `OutcomeUnknown`. When leadership is lost, batches in flight are answered `OutcomeUnknown` at
 //!   once, so that routers turn to the new leader without waiting for this node to learn the fate of its log entries.
@@ -15,6 +15,7 @@
 //! * A new leader may not propose until a quorum has answered it; until then the engine refuses with "lease expired". The
 //!   proposer then tries again for a limited time, with one batch in flight until the first one succeeds.
 
+pub(crate) mod gather;
 pub(crate) mod plan;
 pub(crate) mod queue;
 pub(crate) mod run;

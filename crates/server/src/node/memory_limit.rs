@@ -15,7 +15,7 @@ use rivermark_protocol::ReplyError;
 use rivermark_raft::Replica;
 use rivermark_stream::Machine;
 use tokio::sync::Mutex;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::clients::Clients;
@@ -87,7 +87,8 @@ impl MemoryLimit {
         telemetry: Arc<Telemetry>,
         stopping: CancellationToken,
     ) {
-        while stopping.run_until_cancelled(sleep(ENFORCED_EVERY)).await.is_some() {
+        let mut rounds = cluster.raft.ticks(ENFORCED_EVERY);
+        while stopping.run_until_cancelled(rounds.tick()).await.is_some() {
             telemetry
                 .stats
                 .slow_readers_cut_off

@@ -13,12 +13,14 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 pub(crate) struct Situation {
     pub(crate) now: Instant,
     pub(crate) leads: bool,
-    /// Whether a deadline of the machine has passed. Only looked up at a beat.
+    /// Whether a deadline of the machine has passed. Only looked up at a beat, and soon after a tick.
     pub(crate) deadline_passed: bool,
     /// Whether an empty batch that makes deadlines take effect is in flight.
     pub(crate) is_ticking: bool,
     /// Whether parts wait to be proposed.
     pub(crate) has_waiting: bool,
+    /// Set if they should wait for more, until this time at most.
+    pub(crate) gathers_until: Option<Instant>,
     /// How many batches were proposed and are not decided yet.
     pub(crate) in_flight: usize,
     pub(crate) refusals: Option<Refusals>,
@@ -99,6 +101,9 @@ impl Plan {
         if !at.has_waiting || at.in_flight >= in_flight_max {
             return Step::Wait(None);
         }
+        if at.gathers_until.is_some() {
+            return Step::Wait(at.gathers_until);
+        }
         self.next_number += 1;
         Step::Propose(self.next_number - 1)
     }
@@ -157,7 +162,7 @@ mod tests {
     }
 
     /// `waiting`, `2 in flight`, `3 accepted` (the greatest such number), `4 refused` (for the lease), `4 rejected` (for
-    /// another reason), `deadline`, `ticking`, `follower`.
+    /// another reason), `deadline`, `ticking`, `follower`, `gathering`.
     fn situation(now: Instant, words: &str) -> Situation {
         let has = |word: &str| words.split(", ").any(|given| given == word);
         let number =
@@ -169,6 +174,7 @@ mod tests {
             deadline_passed: has("deadline"),
             is_ticking: has("ticking"),
             has_waiting: has("waiting"),
+            gathers_until: has("gathering").then(|| now + Duration::from_millis(2)),
             in_flight: number(" in flight").unwrap_or_default() as usize,
             refusals: refusals(" refused", true).or_else(|| refusals(" rejected", false)),
             accepted_up_to: number(" accepted"),
@@ -328,5 +334,15 @@ mod tests {
             let found = parts.iter().take_while(|(bytes, commands)| size.add(*bytes, *commands)).count();
             assert_eq!(found, taken, "{case}");
         }
+    }
+
+    #[test]
+    fn gathering_holds_back_nothing_but_the_next_batch() {
+        check(&[
+            (0, "waiting, gathering", "wait until 2"),
+            (0, "waiting, gathering, deadline", "tick"),
+            (0, "waiting, gathering, follower", "abandon"),
+            (2, "waiting", "propose 0"),
+        ]);
     }
 }

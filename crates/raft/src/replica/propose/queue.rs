@@ -18,6 +18,7 @@ use tokio::time::Instant;
 
 use crate::error::ProposeError;
 use crate::replica::leadership::Leadership;
+use crate::replica::propose::gather::{Expected, Gathered};
 use crate::replica::propose::plan::{BatchSize, Refusals, Situation};
 use crate::type_config::ClientWriteResult;
 
@@ -43,6 +44,7 @@ type Reply = oneshot::Sender<Result<PartOutcome, ProposeError>>;
 struct Waiting {
     part: EncodedPart,
     reply: Reply,
+    since: Instant,
 }
 
 #[derive(Default)]
@@ -62,6 +64,7 @@ pub(crate) struct QueueState {
     bytes: usize,
     /// Number of commands in all waiting parts.
     commands: usize,
+    expected: Expected,
     stopped: bool,
     /// By the batch's number.
     in_flight: BTreeMap<u64, Vec<Waiting>>,
@@ -98,7 +101,7 @@ impl ProposeQueue {
             } else if full && !state.waiting.is_empty() {
                 Some(ProposeError::Overloaded)
             } else {
-                state.push_back(Waiting { part, reply });
+                state.push_back(Waiting { part, reply, since: Instant::now() });
                 self.wake.notify_one();
                 return receiver;
             }
@@ -116,8 +119,9 @@ impl ProposeQueue {
         (state.bytes, state.in_flight.len())
     }
 
-    /// Records how long a batch took from its proposal to its outcome.
+    /// Records how long a batch took from its proposal to its outcome. It must still be in flight.
     pub(crate) fn note_commit(&self, took: Duration) {
+        self.state.lock().expect_again(took);
         let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         self.longest_commit_us.fetch_max(us, Ordering::Relaxed);
         self.commit_times.lock().record(took);
@@ -136,8 +140,12 @@ impl ProposeQueue {
         match result {
             Ok(response) => {
                 state.accepted_up_to = state.accepted_up_to.max(Some(number));
+                let is_idle = state.waiting.is_empty() && state.refused.is_empty();
                 drop(state);
                 answer(batch, response.data);
+                if is_idle {
+                    return;
+                }
             }
             Err(ClientWriteError::ForwardToLeader(forward)) => {
                 let ForwardToLeader { leader_id, reason, .. } = forward;
@@ -189,6 +197,7 @@ impl QueueState {
             deadline_passed,
             is_ticking,
             has_waiting: !self.waiting.is_empty(),
+            gathers_until: None,
             in_flight: self.in_flight.len(),
             refusals: last_refused.map(|(last, _)| Refusals {
                 last: *last,
@@ -199,6 +208,24 @@ impl QueueState {
             }),
             accepted_up_to: self.accepted_up_to,
         }
+    }
+
+    /// Until when the waiting parts would wait for more on a node that is short of processor time.
+    pub(crate) fn gathers_until(&self, now: Instant) -> Option<Instant> {
+        let gathered =
+            Gathered { commands: self.commands, bytes: self.bytes, since: self.waiting.front()?.since };
+        self.expected.awaited_until(gathered, now)
+    }
+
+    /// Whether the last command came alone and was answered alone, so that none is likely to join the next.
+    pub(crate) fn serves_one_client(&self) -> bool {
+        self.expected.commands == 1 && self.in_flight.is_empty()
+    }
+
+    fn expect_again(&mut self, commit_time: Duration) {
+        let in_flight: usize =
+            self.in_flight.values().flatten().map(|waiting| waiting.part.count as usize).sum();
+        self.expected = Expected { commands: self.commands + in_flight, commit_time };
     }
 
     /// Moves what waits into one batch, as far as it fits, and returns the parts of that batch.

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use rivermark_commands::BatchBuilder;
 use rivermark_types::ShardId;
@@ -17,6 +18,9 @@ use crate::replica::stamps::Stamps;
 use crate::transport::heartbeats::Beat;
 use crate::type_config::{ClientWriteResult, Completion, Payload};
 
+/// A batch removes only so many expired keys, and the rest should not wait for a beat each.
+const TICK_AGAIN_AFTER: Duration = Duration::from_millis(10);
+
 /// Turns what waits into log entries while this node leads.
 pub(crate) struct Proposer {
     pub(crate) shard: ShardId,
@@ -27,6 +31,7 @@ pub(crate) struct Proposer {
     /// When a leader sends heartbeats and looks at the machine's deadlines.
     pub(crate) beat: Beat,
     pub(crate) plan: Plan,
+    pub(crate) lacks_processor: Arc<AtomicBool>,
     /// Set while the batch that makes deadlines take effect is in flight.
     pub(crate) is_ticking: Arc<AtomicBool>,
     pub(crate) stopping: watch::Receiver<bool>,
@@ -35,6 +40,7 @@ pub(crate) struct Proposer {
 enum Wake {
     Work,
     Beat,
+    Deadlines,
     Leadership,
 }
 
@@ -50,7 +56,7 @@ impl Proposer {
     pub(crate) async fn run(mut self) {
         let queue = Arc::clone(&self.queue);
         let mut beats = self.beat.interval();
-        let mut look_again_at = None;
+        let (mut look_again_at, mut tick_again_at) = (None, None);
         loop {
             let leads = self.leadership.borrow().is_local_leader;
             let wake = tokio::select! {
@@ -58,17 +64,21 @@ impl Proposer {
                 _ = beats.tick(), if leads => Wake::Beat,
                 changed = self.leadership.changed() => if changed.is_ok() { Wake::Leadership } else { break },
                 _ = sleep_until(look_again_at) => Wake::Work,
+                _ = sleep_until(tick_again_at) => Wake::Deadlines,
                 _ = self.stopping.wait_for(|stopping| *stopping) => break,
             };
-            let mut deadline_passed = false;
             match wake {
+                Wake::Work if queue.state.lock().serves_one_client() => {}
                 // Tasks that are ready run first, so that what they submit joins the batch.
                 Wake::Work => tokio::task::yield_now().await,
-                Wake::Beat => {
-                    self.send_heartbeats().await;
-                    deadline_passed = self.stamps.deadline_passed();
-                }
+                Wake::Beat => self.send_heartbeats().await,
+                Wake::Deadlines => tick_again_at = None,
                 Wake::Leadership => self.plan.leadership_changed(),
+            }
+            let deadline_passed =
+                leads && matches!(wake, Wake::Beat | Wake::Deadlines) && self.stamps.deadline_passed();
+            if deadline_passed {
+                tick_again_at = Some(Instant::now() + TICK_AGAIN_AFTER);
             }
             match self.advance(deadline_passed).await {
                 Ok(until) => look_again_at = until,
@@ -97,11 +107,14 @@ impl Proposer {
         loop {
             let leadership = *self.leadership.borrow();
             let mut state = self.queue.state.lock();
-            let situation = state.situation(
+            let mut situation = state.situation(
                 leadership.is_local_leader,
                 deadline_passed,
                 self.is_ticking.load(Ordering::Acquire),
             );
+            if self.lacks_processor.load(Ordering::Relaxed) {
+                situation.gathers_until = state.gathers_until(situation.now);
+            }
             match self.plan.next(&situation) {
                 Step::Tick => return Work::Tick,
                 Step::Propose(number) => return Work::Propose(number, state.take_batch(number)),

@@ -1,0 +1,68 @@
+//! Decides whether a batch waits for more commands, on a node that is short of processor time.
+//!
+//! Clients that wait for each reply come back one after the other, and left alone they spread over several small batches. Each
+//! batch costs all replicas a wake-up, a sync and messages. So the next batch waits until it has as many commands as were with the
+//! leader when the last one was answered. That trades waiting for processor time, which only pays where that is what is missing.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// Fewer commands than this are together by chance, and nobody waits for that to happen again.
+const EXPECTED_MIN: usize = 8;
+/// From this size on, a batch costs little besides its commands.
+const ENOUGH_BYTES: usize = 128 * 1024;
+/// Time for the batch in flight to be answered, and for its clients to come back.
+const COMMITS_AWAITED: u32 = 2;
+const PATIENCE_MAX: Duration = Duration::from_millis(10);
+
+/// The parts that wait to be proposed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Gathered {
+    pub(crate) commands: usize,
+    pub(crate) bytes: usize,
+    /// When the first of them came.
+    pub(crate) since: Instant,
+}
+
+/// What the last answer says about the next batch.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Expected {
+    /// The commands that were answered, in flight or waiting at that moment.
+    pub(crate) commands: usize,
+    /// How long the answered batch took.
+    pub(crate) commit_time: Duration,
+}
+
+impl Expected {
+    /// Until when at most the parts wait for more. `None` if they should be proposed.
+    pub(crate) fn awaited_until(&self, gathered: Gathered, now: Instant) -> Option<Instant> {
+        let until = gathered.since + (self.commit_time * COMMITS_AWAITED).min(PATIENCE_MAX);
+        let is_enough = gathered.commands >= self.commands || gathered.bytes >= ENOUGH_BYTES;
+        (self.commands >= EXPECTED_MIN && !is_enough && now < until).then_some(until)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_waits_for_the_expected_commands_but_not_for_long() {
+        let (since, ms) = (Instant::now(), Duration::from_millis);
+        for (case, expected, commit_ms, commands, bytes, waited_ms, until_ms) in [
+            ("some are missing", 16, 1, 5, 100, 0, Some(2)),
+            ("all are back", 16, 1, 16, 100, 0, None),
+            ("they do not come", 16, 1, 5, 100, 2, None),
+            ("the followers are far away", 16, 300, 5, 100, 0, Some(10)),
+            ("a few met by chance", EXPECTED_MIN - 1, 1, 1, 100, 0, None),
+            ("more than a few", EXPECTED_MIN, 1, 1, 100, 0, Some(2)),
+            ("nearly large enough", 16, 1, 5, ENOUGH_BYTES - 1, 0, Some(2)),
+            ("large enough", 16, 1, 5, ENOUGH_BYTES, 0, None),
+        ] {
+            let expected = Expected { commands: expected, commit_time: ms(commit_ms) };
+            let until = expected.awaited_until(Gathered { commands, bytes, since }, since + ms(waited_ms));
+            assert_eq!(until, until_ms.map(|until| since + ms(until)), "{case}");
+        }
+    }
+}
