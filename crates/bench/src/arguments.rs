@@ -121,6 +121,8 @@ pub enum Protocol {
     Resp,
     /// NATS with JetStream.
     JetStream,
+    /// AMQP 0-9-1 with quorum queues.
+    RabbitMq,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -158,9 +160,10 @@ impl FromStr for Target {
         let (name, place) =
             text.split_once('=').context("a target is name=host:port[,host:port][?wait=REPLICAS]")?;
         let (place, option) = place.split_once('?').unwrap_or((place, ""));
-        let (protocol, addresses) = match place.strip_prefix("nats://") {
-            Some(addresses) => (Protocol::JetStream, addresses),
-            None => (Protocol::Resp, place),
+        let (protocol, addresses) = match place.split_once("://") {
+            Some(("nats", addresses)) => (Protocol::JetStream, addresses),
+            Some(("amqp", addresses)) => (Protocol::RabbitMq, addresses),
+            _ => (Protocol::Resp, place),
         };
         let addresses: Vec<String> = addresses.split(',').map(str::to_owned).collect();
         if addresses.iter().any(|address| !address.contains(':')) {
@@ -225,6 +228,7 @@ mod tests {
         assert_eq!((target.addresses, target.wait_replicas), (vec!["h:1".to_owned()], 2));
         let target: Target = "a=nats://h:1?replicas=3".parse().expect("a target");
         assert_eq!((target.protocol, target.replicas, target.address(7)), (Protocol::JetStream, 3, "h:1"));
+        assert_eq!("a=amqp://h:1".parse::<Target>().expect("a target").protocol, Protocol::RabbitMq);
         for bad in ["h:1", "a=h", "a=h:1?wait=", "a=h:1?wait=x", "a=h:1?replicas=3", "a=nats://h:1?wait=1"] {
             assert!(bad.parse::<Target>().is_err(), "{bad}");
         }

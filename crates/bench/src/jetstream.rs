@@ -1,4 +1,4 @@
-//! Publishes to NATS JetStream, the peer that does not speak RESP. Each stream has one subject.
+//! Publishes to NATS JetStream. Each stream has one subject.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! One load generator for Rivermark and its peers: servers that speak RESP and, if built with its feature,
-//! NATS JetStream.
+//! One load generator for Rivermark and its peers: servers that speak RESP and, if built with their features,
+//! NATS JetStream and RabbitMQ.
 //!
 //! Measurements are interleaved (each round measures every target once) and compared as ratios of medians,
 //! because the machine's speed drifts. Nothing here asserts a time.
@@ -15,6 +15,8 @@ mod jetstream;
 mod measurement;
 mod placement;
 mod prepare;
+#[cfg(feature = "rabbitmq")]
+mod rabbitmq;
 mod range;
 mod reply;
 mod report;

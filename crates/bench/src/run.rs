@@ -40,5 +40,10 @@ async fn measure(target: &Target, shape: Shape, arguments: &BenchArguments) -> R
         (Protocol::JetStream, _) => anyhow::bail!(
             "JetStream can be measured with writes only, and only if this program was built with the feature `jetstream`"
         ),
+        #[cfg(feature = "rabbitmq")]
+        (Protocol::RabbitMq, Workload::Write) => crate::rabbitmq::measure(target, shape, arguments).await,
+        (Protocol::RabbitMq, _) => anyhow::bail!(
+            "RabbitMQ can be measured with writes only, and only by `cargo xtask bench --against rabbitmq`"
+        ),
     }
 }

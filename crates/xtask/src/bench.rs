@@ -2,10 +2,13 @@
 //!
 //! The Redis peers are a server that syncs every write (`redis-1-disk`), and one with two replicas that do so
 //! too, where each pipeline ends with WAIT 1 (`redis-2-disks`). The NATS peers are JetStream on one node that
-//! syncs every write, and on three nodes that sync either lazily or on every write.
+//! syncs every write, and on three nodes that sync either lazily or on every write. RabbitMQ has quorum queues on
+//! three nodes.
+
+mod chart;
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
@@ -13,7 +16,7 @@ use clap::{Args, ValueEnum};
 use crate::prerequisites::{ensure_debian_program, ensure_python};
 use crate::servers::{
     NATS_PORT, NatsSync, REDIS_PORT, REPLICATED_REDIS_PORT, Server, rivermark_target, start_cluster,
-    start_nats, start_redis, start_replicated_redis,
+    start_nats, start_rabbitmq, start_redis, start_replicated_redis,
 };
 use crate::workspace::{Profile, build, built, cargo, remove_folder, root, target_directory};
 
@@ -34,6 +37,9 @@ pub struct BenchArguments {
     /// Measure this binary instead of building one.
     #[arg(long)]
     binary: Option<PathBuf>,
+    /// Also draw the table into this SVG file.
+    #[arg(long)]
+    chart: Option<PathBuf>,
     /// Passed on to `rivermark bench`.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     rest: Vec<String>,
@@ -45,6 +51,8 @@ enum Peer {
     Redis,
     /// nats-server with JetStream.
     Nats,
+    /// RabbitMQ 4, from the PATH.
+    Rabbitmq,
 }
 
 /// The peers that run, and a `--target` argument of `rivermark bench` for each server under test.
@@ -56,12 +64,13 @@ struct Peers {
 
 /// Builds Rivermark, starts all servers, measures them and stops them.
 pub fn run(arguments: &BenchArguments) -> Result<()> {
-    let with_nats = arguments.against.contains(&Peer::Nats);
     // Builds differ in speed by up to a third, so a figure is worth little unless its build is known.
     let (binary, which) = match &arguments.binary {
         Some(binary) => (binary.clone(), "as given"),
-        None => (build_binary(with_nats)?, "a release build; shipped builds are faster"),
+        None => (build(Profile::Release, "rivermark")?, "a release build; shipped builds are faster"),
     };
+    let speak_resp = arguments.against.iter().all(|peer| *peer == Peer::Redis);
+    let generator = if speak_resp { binary.clone() } else { build_generator()? };
     println!("measuring {}, {which}", binary.display());
     let data = target_directory().join("bench-data");
     remove_folder(&data)?;
@@ -69,31 +78,39 @@ pub fn run(arguments: &BenchArguments) -> Result<()> {
     if arguments.against.contains(&Peer::Redis) {
         peers.start_redis(&data)?;
     }
-    if with_nats {
+    if arguments.against.contains(&Peer::Nats) {
         peers.start_nats(&data)?;
+    }
+    if arguments.against.contains(&Peer::Rabbitmq) {
+        let (servers, addresses) = start_rabbitmq(&data.join("rabbitmq"))?;
+        peers.servers.extend(servers);
+        peers.targets.push(format!("rabbitmq-2-disks=amqp://{addresses}"));
     }
     let mut dev = Command::new(&binary);
     dev.arg("dev").args(arguments.lease_reads.then_some("--lease-reads"));
     let _rivermark = start_cluster(dev, &data.join("rivermark"), arguments.nodes, arguments.shards)?;
     peers.targets.push(rivermark_target(arguments.nodes));
     let targets = peers.targets.iter().flat_map(|target| ["--target", target]);
-    let status = Command::new(&binary).arg("bench").args(targets).args(&arguments.rest).status()?;
-    if !status.success() {
+    let mut load = Command::new(generator);
+    load.arg("bench").args(targets).args(&arguments.rest).stderr(Stdio::inherit());
+    let output =
+        load.stdout(if arguments.chart.is_some() { Stdio::piped() } else { Stdio::inherit() }).output()?;
+    if !output.status.success() {
         bail!("the measurement failed");
     }
-    Ok(())
+    let table = String::from_utf8(output.stdout)?;
+    print!("{table}");
+    arguments.chart.as_ref().map_or(Ok(()), |file| chart::draw(file, &table))
 }
 
-fn build_binary(with_nats: bool) -> Result<PathBuf> {
-    if !with_nats {
-        return build(Profile::Release, "rivermark");
-    }
+/// Builds a load generator that speaks the protocols of all peers.
+fn build_generator() -> Result<PathBuf> {
     let mut command = cargo(&root());
-    command.args(["build", "--release", "--bin", "rivermark", "--features", "jetstream-bench"]);
+    command.args(["build", "--release", "-p", "rivermark-bench", "--example", "peers", "--all-features"]);
     if !command.status()?.success() {
-        bail!("rivermark cannot be built");
+        bail!("the load generator cannot be built");
     }
-    Ok(built(Profile::Release, "rivermark"))
+    Ok(built(Profile::Release, "examples/peers"))
 }
 
 impl Peers {

@@ -69,13 +69,21 @@ fn serve_loads(program: &Path, data: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The compiler's own llvm-profdata, since profiles of another version of LLVM cannot be read.
+/// The compiler's own llvm-profdata, since profiles of another version of LLVM cannot be read. Where rustup cannot
+/// fetch it, `LLVM_PROFDATA` names one of the same version.
 fn profile_merger() -> Result<PathBuf> {
+    if let Some(merger) = std::env::var_os("LLVM_PROFDATA") {
+        return Ok(merger.into());
+    }
     let libraries = Command::new("rustc").args(["--print", "target-libdir"]).current_dir(root()).output()?;
     let libraries = PathBuf::from(String::from_utf8(libraries.stdout)?.trim());
     let merger = libraries.with_file_name("bin").join("llvm-profdata");
     if !merger.exists() && !succeeds("rustup", &["component", "add", "llvm-tools"]) {
-        bail!("{} is missing, and `rustup component add llvm-tools` did not work", merger.display());
+        bail!(
+            "{} is missing, and `rustup component add llvm-tools` did not work: set LLVM_PROFDATA to an llvm-profdata of \
+             the LLVM version that `rustc -vV` names",
+            merger.display()
+        );
     }
     merger.exists().then_some(merger).context("rustup's llvm-tools have no llvm-profdata")
 }

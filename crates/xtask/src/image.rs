@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
 
-use crate::guided::build_shipped;
+use crate::guided::{self, build_shipped};
 use crate::prerequisites::{has_program, succeeds};
 use crate::workspace::{Profile, build, remove_folder, root, static_target, target_directory};
 
@@ -26,6 +26,8 @@ pub struct ImageArguments {
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum ImageProfile {
+    /// The fastest, as in the image of `cargo xtask package`: compiled twice.
+    Guided,
     /// For production.
     #[value(alias = "release")]
     Shipped,
@@ -42,6 +44,7 @@ pub fn run(arguments: &ImageArguments) -> Result<()> {
     }
     let binary = match (&arguments.binary, arguments.profile) {
         (Some(binary), _) => binary.clone(),
+        (None, ImageProfile::Guided) => guided::build()?,
         (None, ImageProfile::Shipped) => build_shipped(&target_directory(), &[])?,
         (None, ImageProfile::Dev) => build(Profile::Dev, "rivermark")?,
     };

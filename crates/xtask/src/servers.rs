@@ -17,6 +17,8 @@ pub const RIVERMARK_PORT: u16 = 27_479;
 /// The port of the first NATS server. Each server takes two ports: one for clients, then one for the
 /// cluster's routes.
 pub const NATS_PORT: u16 = 27_579;
+/// The port at which RabbitMQ's nodes find each other. Each takes two of the ports after it.
+const RABBITMQ_PORT: u16 = 27_679;
 
 /// A running server, stopped when this value is dropped.
 pub struct Server {
@@ -118,6 +120,40 @@ pub fn start_nats(
     Ok((servers, addresses.join(",")))
 }
 
+/// Starts three RabbitMQ nodes from the `PATH`. Returns them and the host:port of each, separated by commas.
+pub fn start_rabbitmq(folder: &Path) -> Result<(Vec<Server>, String)> {
+    let spawn = |command: &mut Command| {
+        command.env("ERL_EPMD_ADDRESS", "127.0.0.1").env("ERL_EPMD_PORT", RABBITMQ_PORT.to_string());
+        let child = command.env("HOME", folder).stdin(Stdio::null()).stdout(Stdio::null()).spawn();
+        let child = child.context("RabbitMQ 4 is missing: put `rabbitmq-server` and `epmd` on the PATH")?;
+        anyhow::Ok(Server { child, node_pids: Vec::new() })
+    };
+    std::fs::create_dir_all(folder)?;
+    // Left to the nodes, it would become a daemon and outlive them.
+    let (mut servers, mut addresses) = (vec![spawn(&mut Command::new("epmd"))?], Vec::new());
+    for node in 1..=3 {
+        let (port, file) = (RABBITMQ_PORT + 2 * node, folder.join(format!("{node}.conf")));
+        let mut configuration =
+            format!("listeners.tcp.1 = 127.0.0.1:{port}\ndistribution.listener.interface = 127.0.0.1\n");
+        for known in 1..=node {
+            configuration +=
+                &format!("cluster_formation.classic_config.nodes.{known} = n{known}@localhost\n");
+        }
+        std::fs::write(&file, configuration)?;
+        let mut command = Command::new("rabbitmq-server");
+        command
+            .env("RABBITMQ_NODENAME", format!("n{node}@localhost"))
+            .env("RABBITMQ_DIST_PORT", (port + 1).to_string())
+            .env("RABBITMQ_CONFIG_FILE", file)
+            .env("RABBITMQ_ENABLED_PLUGINS_FILE", folder.join("plugins"))
+            .envs([("RABBITMQ_MNESIA_BASE", folder), ("RABBITMQ_LOG_BASE", folder)]);
+        servers.insert(0, spawn(&mut command)?);
+        await_true("rabbitmq-server does not answer", || TcpStream::connect(("127.0.0.1", port)).is_ok())?;
+        addresses.push(format!("127.0.0.1:{port}"));
+    }
+    Ok((servers, addresses.join(",")))
+}
+
 /// When NATS syncs writes to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NatsSync {
@@ -144,7 +180,7 @@ pub fn xadds(port: u16) -> Result<u64> {
 }
 
 fn await_true(otherwise: &'static str, mut is_so: impl FnMut() -> bool) -> Result<()> {
-    let deadline = Instant::now() + Duration::from_secs(20);
+    let deadline = Instant::now() + Duration::from_secs(60);
     while !is_so() {
         if Instant::now() > deadline {
             bail!(otherwise);
