@@ -10,6 +10,8 @@ use rustix::process::Signal;
 use crate::failover::caught_up;
 
 const MIB: usize = 1024 * 1024;
+/// A connection that queues more is served by another thread.
+const LIGHT_TRANSACTION_COMMANDS_MAX: usize = 4096;
 
 fn expect(connection: &mut Connection, words: &[&str]) -> Reply {
     let reply = connection.command(words).expect("an answer");
@@ -156,4 +158,28 @@ fn a_client_that_writes_what_no_quorum_takes_is_held_back() {
     cluster.wait_until("the shard serves again", |_| {
         !connection.command(&["XADD", "held", "*", "n", "1"]).expect("an answer").is_error()
     });
+}
+
+#[test]
+fn a_connection_goes_on_in_order_after_transactions_that_are_served_aside() {
+    let cluster = Cluster::start(3, 1);
+    let add = encode(&["XADD", "s", "*", "f", &"x".repeat(600)]);
+    let mut length = 0;
+    // One of the nodes leads, and the others forward. With these values, the parts are heavy for the leader too.
+    for (node, more, end) in
+        [(0, 0, "EXEC"), (0, 1, "EXEC"), (1, 1, "EXEC"), (2, 1, "EXEC"), (2, 1, "DISCARD")]
+    {
+        let (mut connection, count) = (cluster.connect(node), LIGHT_TRANSACTION_COMMANDS_MAX + more);
+        expect(&mut connection, &["MULTI"]);
+        connection
+            .send(&[&add.repeat(count)[..], &encode(&[end]), &encode(&["XLEN", "s"])].concat())
+            .expect("sent");
+        let mut replies = std::iter::repeat_with(|| connection.reply().expect("an answer")).skip(count);
+        let ended = replies.next().expect("endless");
+        if end == "EXEC" {
+            assert_eq!(ended.items().len(), count);
+            length += count as i64;
+        }
+        assert_eq!(replies.next(), Some(Reply::Integer(length)));
+    }
 }

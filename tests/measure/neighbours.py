@@ -6,12 +6,13 @@ The others are one client at each node. Each sends XADD and XLEN to every shard 
 import contextlib
 import multiprocessing
 import resource
+import subprocess
 import sys
 import time
 from collections.abc import Iterator
 from multiprocessing.connection import Connection
 
-from local_cluster import PORTS, Client, Cluster, encode, running
+from local_cluster import BINARY, PORTS, Client, Cluster, encode, running
 
 MILLION = 1_000_000
 VALUE = "x" * 30
@@ -80,6 +81,31 @@ def commands(cluster: Cluster) -> None:
     )
 
 
+def janitor(cluster: Cluster) -> None:
+    client = Client()
+    client.pour(f"XADD big * run_at {at}" for at in range(MILLION))
+    client.must("XGROUP CREATE big g 0")
+    client.must("XREADGROUP GROUP g alice STREAMS big >")
+    run_watched(cluster, "XRANGEBYSCORE big 0 10", "XGROUP DELCONSUMER big g alice", "XTRIM big MAXLEN 0 ACKED")
+    assert client.must("XLEN big") == b":0\r\n"
+
+
+def transaction(cluster: Cluster) -> None:
+    requests = b"MULTI\r\n" + b"XADD x * f v\r\nXADD z * f v\r\n" * (MILLION // 2) + b"EXEC\r\n"
+    with watched(cluster, "a transaction of a million XADDs"):
+        Client().pour(requests)
+    assert Client().must("XLEN z") == b":500000\r\n"
+
+
+def doctors(cluster: Cluster) -> None:
+    Client().pour(encode(f"XADD big * f {VALUE}") * MILLION)
+    time.sleep(SETTLE_SECONDS)
+    command = [BINARY, "doctor", "--address", f"127.0.0.1:{PORTS[0] + 2000}"]
+    with watched(cluster, "five doctors at once"):
+        examining = [subprocess.Popen(command, stdout=subprocess.DEVNULL) for _ in range(5)]
+        assert [doctor.wait(60) for doctor in examining] == [0] * 5, "a false alarm"
+
+
 def removals(cluster: Cluster) -> None:
     client = Client()
     for _ in range(5):
@@ -144,10 +170,12 @@ def pipeline(cluster: Cluster) -> None:
             Client().pour(entries)
 
 
+SCENES = (calm, commands, janitor, transaction, doctors, removals, expiry, memory, silent, large, pipeline)
+
 if __name__ == "__main__":
     files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
-    scenes = {scene.__name__: scene for scene in (calm, commands, removals, expiry, memory, silent, large, pipeline)}
+    scenes = {scene.__name__: scene for scene in SCENES}
     if set(sys.argv[1:]) - set(scenes):
         sys.exit(f"The scenes are: {', '.join(scenes)}")
     for name in sys.argv[1:] or scenes:

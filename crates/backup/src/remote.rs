@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow, bail};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
-use rivermark_cluster::{Command, Topology};
+use rivermark_cluster::{Command, Topology, versions};
 use rivermark_commands::command::Load;
 use rivermark_raft::Operator;
 use rivermark_types::NodeId;
@@ -18,7 +18,6 @@ use tonic::{Code, Response, Status};
 
 use crate::arguments::ClusterArguments;
 use crate::catalog::encoded;
-use crate::service::VERSION_NEEDED;
 
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -99,7 +98,7 @@ impl Remote {
 
     /// Makes sure that all nodes know the commands of backups and restores.
     pub async fn enable(&self) -> anyhow::Result<()> {
-        if self.topology.version() < VERSION_NEEDED {
+        if self.topology.version() < versions::BACKUPS {
             self.call_any(async |mut node| {
                 node.enable(wire::EnableRequest { cluster: self.cluster() }).await
             })

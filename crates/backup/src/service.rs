@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, try_join_all};
+use rivermark_cluster::versions;
 use rivermark_commands::command::Load;
 use rivermark_commands::{Command, Outcome, Query, Rejection};
 use rivermark_raft::RaftNode;
@@ -22,8 +23,6 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::catalog::{decode_listing, decoded};
 use crate::cutting::cut;
 
-/// The version of the cluster that has the commands of this crate.
-pub(crate) const VERSION_NEEDED: u32 = 2;
 /// An entry of the greatest size, with room for what a load says about its stream.
 const LOAD_BYTES_MAX: usize = COMMAND_BYTES_MAX + BATCH_BYTES_TARGET / 2;
 const PIECES_AHEAD: usize = 2;
@@ -56,7 +55,7 @@ impl Service {
     }
 
     async fn require_version(&self) -> Result<(), Status> {
-        self.raft.require_version(VERSION_NEEDED).await.map_err(Status::failed_precondition)
+        self.raft.require_version(versions::BACKUPS).await.map_err(Status::failed_precondition)
     }
 }
 

@@ -21,6 +21,7 @@ pub mod settings;
 pub mod slots;
 pub mod topology;
 pub mod users;
+pub mod versions;
 
 mod encoding;
 mod replicated;

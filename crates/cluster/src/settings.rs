@@ -206,10 +206,16 @@ fn parse_truth(text: &str) -> Option<u64> {
     }
 }
 
+/// A size beyond 64 bits counts as the greatest, so that the error is about the setting's bounds.
 fn parse_bytes(text: &str) -> Option<u64> {
-    let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
-    let (number, suffix) = text.split_at(digits);
-    let unit = match suffix.to_ascii_lowercase().as_str() {
+    let (number, unit) = split_size(text)?;
+    parse_digits(number).map(|number| number.saturating_mul(unit))
+}
+
+/// Splits a size as Redis writes it into its number and the bytes of its unit: `100`, `1k` (1000), `1kb` (1024), `5mb`, `1gb`.
+pub fn split_size(text: &str) -> Option<(&str, u64)> {
+    let number = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
+    let unit = match text[number.len()..].to_ascii_lowercase().as_str() {
         "" | "b" => 1,
         "k" => 1000,
         "kb" => 1 << 10,
@@ -219,7 +225,7 @@ fn parse_bytes(text: &str) -> Option<u64> {
         "gb" => 1 << 30,
         _ => return None,
     };
-    parse_digits(number).map(|number| number.saturating_mul(unit))
+    Some((number, unit))
 }
 
 /// The current values of all settings.

@@ -16,6 +16,7 @@ mod keyspace;
 mod load;
 mod outbox;
 mod reading;
+mod removal;
 mod settings;
 mod transaction;
 
@@ -31,9 +32,10 @@ pub use entries::{MissingKey, NewEntryId, Trim, TrimKeep, TrimPrecision, XAdd, X
 pub use groups::{ConsumerRef, GroupRef, GroupStart, XAck, XGroupCreate, XGroupSetId};
 pub use idempotence::{IdempotentId, XCfgSet, XIdmpRecord};
 pub use keyspace::{CopyKey, Deadline, ExistingOnly, Expire, ExpireCondition, Occupied, Rename, Restore};
-pub use load::*;
+pub use load::{Load, StreamCounters, StreamTotals};
 pub use outbox::{Carrier, Lane, Move, MoveKind, ParcelId, Transfer};
 pub use reading::{Acknowledgement, FirstEntry, GroupReadFrom, ReadBudget, XReadGroup};
+pub use removal::Removal;
 pub use settings::Settings;
 pub use transaction::{Step, Transaction};
 
@@ -81,6 +83,8 @@ pub enum Command {
     Configure(Settings),
     /// Changes what the shard refuses.
     Bound(Bound),
+    /// A slice of a command that removes much.
+    Removal(Removal),
     /// EXEC: applies all steps, or none if a watched key has changed.
     Transaction(Transaction),
     /// A step in work that involves two shards.
@@ -119,6 +123,7 @@ wire_enum! {
         41 => Restore(arguments),
         42 => Load(arguments),
         43 => Bound(bound),
+        44 => Removal(removal),
         14 => XDelEx(arguments),
         15 => XAckDel(arguments),
         16 => XNack(arguments),
@@ -178,6 +183,7 @@ impl Command {
             Self::Rename(command) => Keys::Two([&command.from, &command.to].into_iter()),
             Self::Copy(command) => Keys::Two([&command.from, &command.to].into_iter()),
             Self::Restore(command) => Keys::One(Some(&command.key)),
+            Self::Removal(removal) => Keys::One(Some(removal.key())),
             Self::Load(command) => Keys::One(Some(&command.key)),
             Self::FlushDatabase(_) | Self::FlushAll | Self::Configure(_) | Self::Bound(_) => Keys::One(None),
             Self::Transaction(transaction) => transaction.keys(),
@@ -215,6 +221,7 @@ impl Command {
             | Self::Expire(_)
             | Self::Persist(_)
             | Self::Load(_)
+            | Self::Removal(_)
             | Self::Restore(_) => CommandSpread::OneKey(self),
         }
     }

@@ -6,6 +6,7 @@
 
 use bytes::Bytes;
 use rivermark_types::EntryId;
+use rivermark_types::limits::{LIGHT_ANSWERS_BYTES_MAX, READ_BYTES_MAX};
 
 use crate::allowance::{ReplySize, entry_reply_bytes};
 use crate::varint::{put_varint, take_varint, varint_len};
@@ -185,6 +186,10 @@ impl EntriesBuilder {
     }
 
     pub fn append(&mut self, entries: &Entries) {
+        // Growing copies everything in one go, while others wait. Room that stays untouched takes no memory.
+        if self.packed.len() > LIGHT_ANSWERS_BYTES_MAX {
+            self.packed.reserve_exact(READ_BYTES_MAX.saturating_sub(self.packed.len()));
+        }
         self.packed.extend_from_slice(&entries.packed);
         self.count += entries.count;
     }

@@ -45,6 +45,11 @@ pub enum Outcome {
     /// EXEC was refused because a watched key changed. The reply is the null array.
     WatchFailed,
     Rejected(Rejection),
+    /// A slice has removed this many, and the next one begins at `next`.
+    Unfinished {
+        removed: i64,
+        next: EntryId,
+    },
     /// The shard owes parcels with these numbers. `own` are the outcomes of what it did itself.
     Posted {
         numbers: Vec<u64>,

@@ -18,7 +18,7 @@ use crate::resp::{Protocol, ReplyWriter};
 pub fn write_outcome(outcome: Outcome, writer: &mut ReplyWriter<'_>) {
     match outcome {
         Outcome::Done => writer.ok(),
-        Outcome::Integer(value) => writer.integer(value),
+        Outcome::Integer(value) | Outcome::Unfinished { removed: value, .. } => writer.integer(value),
         Outcome::Nil => writer.null(),
         Outcome::NilArray | Outcome::WatchFailed => writer.null_array(),
         Outcome::EntryId(id) => writer.entry_id(id),

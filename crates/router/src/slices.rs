@@ -1,12 +1,14 @@
 //! Carries out a command that may handle very many entries as a series of small ones, so that others run in between.
 //!
-//! Each slice is an ordinary command that goes on where the one before it stopped, and their outcomes are joined to that of the
+//! Each slice is a command that goes on where the one before it stopped, and their outcomes are joined to that of the
 //! whole. So shards keep nothing about unfinished work, and nothing is left to clean up if the client or its node dies.
 
 use std::collections::BTreeSet;
 
+use rivermark_cluster::versions;
 use rivermark_commands::command::{
-    FirstEntry, GroupReadFrom, ReadBudget, References, Trim, TrimPrecision, XAutoClaim, XReadGroup, XTrim,
+    FirstEntry, GroupReadFrom, ReadBudget, References, Removal, Trim, TrimPrecision, XAutoClaim, XReadGroup,
+    XTrim,
 };
 use rivermark_commands::fields::EntriesBuilder;
 use rivermark_commands::outcome::{AutoClaimed, Claimed};
@@ -14,7 +16,8 @@ use rivermark_commands::{Command, Entries, Outcome};
 use rivermark_types::EntryId;
 use rivermark_types::limits::{READ_BYTES_MAX, SLICE_ENTRIES};
 
-const TRIM_SLICES_MAX: u32 = 16 * 1024;
+/// What is being removed may grow as fast as slices remove it. After so many, the command itself does the rest.
+const REMOVAL_SLICES_MAX: u32 = 16 * 1024;
 
 /// Whether a command is carried out by [`in_slices`].
 pub fn needs_slices(command: &Command) -> bool {
@@ -24,9 +27,9 @@ pub fn needs_slices(command: &Command) -> bool {
         Command::XTrim(XTrim { trim, .. }) => {
             let is_unlimited =
                 matches!(trim.precision, TrimPrecision::Exact | TrimPrecision::Blocks { limit: Some(0) });
-            // With ACKED, each slice would pass all entries again that had to stay.
-            is_unlimited && trim.references == References::Drop
+            is_unlimited && trim.references != References::Keep
         }
+        Command::XGroupDelConsumer(_) => true,
         _ => false,
     }
 }
@@ -56,15 +59,27 @@ pub enum Interrupted<E> {
 /// [`Interrupted`].
 pub async fn in_slices<E, F>(
     command: Command,
+    cluster_version: u32,
     propose: impl Fn(Command) -> F,
 ) -> Result<Outcome, Interrupted<E>>
 where
     F: Future<Output = Result<Outcome, E>>,
 {
+    let has_removals = cluster_version >= versions::REMOVALS;
     match (needs_slices(&command), command) {
         (true, Command::XAutoClaim(whole)) => claim(whole, propose).await.map_err(Interrupted::AtOnce),
         (true, Command::XReadGroup(whole)) => read(whole, propose).await.map_err(Interrupted::AtOnce),
-        (true, Command::XTrim(whole)) => trim(whole, propose).await,
+        (true, Command::XTrim(whole)) if whole.trim.references == References::Drop => {
+            trim(whole, propose).await
+        }
+        (true, Command::XTrim(whole)) if has_removals => {
+            let slice = |from| Removal::Acknowledged { trim: whole.clone(), from };
+            remove(Command::XTrim(whole.clone()), slice, propose).await
+        }
+        (true, Command::XGroupDelConsumer(target)) if has_removals => {
+            remove(Command::XGroupDelConsumer(target.clone()), |_| Removal::Consumer(target.clone()), propose)
+                .await
+        }
         (_, command) => propose(command).await.map_err(Interrupted::AtOnce),
     }
 }
@@ -152,8 +167,7 @@ where
 {
     let precision = TrimPrecision::Blocks { limit: Some(SLICE_ENTRIES) };
     let slice = XTrim { key: whole.key.clone(), trim: Trim { precision, ..whole.trim } };
-    // A stream may grow as fast as slices trim it.
-    let (mut removed, mut slices_left) = (0, TRIM_SLICES_MAX);
+    let (mut removed, mut slices_left) = (0, REMOVAL_SLICES_MAX);
     loop {
         match propose(Command::XTrim(if slices_left == 0 { &whole } else { &slice }.clone())).await {
             Ok(Outcome::Integer(count)) if slices_left == 0 => return Ok(Outcome::Integer(removed + count)),
@@ -163,6 +177,29 @@ where
             }
             ended if removed == 0 => return ended.map_err(Interrupted::AtOnce),
             _ => return Err(Interrupted::Midway),
+        }
+    }
+}
+
+/// `slice` makes the slice that begins at an id.
+async fn remove<E, F>(
+    whole: Command,
+    slice: impl Fn(EntryId) -> Removal,
+    propose: impl Fn(Command) -> F,
+) -> Result<Outcome, Interrupted<E>>
+where
+    F: Future<Output = Result<Outcome, E>>,
+{
+    let (mut total, mut from, mut slices) = (0, EntryId::MIN, 0);
+    loop {
+        slices += 1;
+        let command = if slices > REMOVAL_SLICES_MAX { whole.clone() } else { Command::Removal(slice(from)) };
+        match propose(command).await {
+            Ok(Outcome::Unfinished { removed, next }) => (total, from) = (total + removed, next),
+            Ok(Outcome::Integer(removed)) => return Ok(Outcome::Integer(total + removed)),
+            Err(_) if total > 0 => return Err(Interrupted::Midway),
+            // A refusal midway means that the group is gone, and with it all that was removed.
+            ended => return ended.map_err(Interrupted::AtOnce),
         }
     }
 }

@@ -98,17 +98,7 @@ impl fmt::Display for OutputLimits {
 
 /// Parses a size as Redis writes it: `100`, `1k` (1000), `1kb` (1024), `5mb`, `1gb`.
 pub fn parse_bytes(text: &str) -> Option<u64> {
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let unit: u64 = match text[digits.len()..].to_ascii_lowercase().as_str() {
-        "" | "b" => 1,
-        "k" => 1000,
-        "kb" => 1 << 10,
-        "m" => 1_000_000,
-        "mb" => 1 << 20,
-        "g" => 1_000_000_000,
-        "gb" => 1 << 30,
-        _ => return None,
-    };
+    let (digits, unit) = rivermark_cluster::settings::split_size(text)?;
     digits.parse::<u64>().ok()?.checked_mul(unit)
 }
 

@@ -20,7 +20,7 @@ mod xsetid;
 mod xtrim;
 
 use rivermark_commands::Tally;
-use rivermark_commands::command::{Command, Settings};
+use rivermark_commands::command::{Command, Removal, Settings};
 use rivermark_commands::outcome::Outcome;
 use rivermark_types::{StreamKey, UnixMillis};
 
@@ -97,6 +97,8 @@ pub(crate) fn apply(change: &mut Change<'_>, command: &Command) -> Outcome {
         Command::Copy(arguments) => rename::copy(change, arguments),
         Command::Restore(arguments) => rename::restore(change, arguments),
         Command::Load(arguments) => load::apply(change, arguments),
+        Command::Removal(Removal::Consumer(target)) => xgroup::delete_consumer_slice(change, target),
+        Command::Removal(Removal::Acknowledged { trim, from }) => xtrim::apply_slice(change, trim, *from),
         Command::Delete(keys) => keys::delete(change, keys),
         Command::Expire(arguments) => expire::expire(change, arguments),
         Command::Persist(key) => expire::persist(change, key),

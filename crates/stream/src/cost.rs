@@ -6,9 +6,9 @@
 use rivermark_commands::command::{
     GroupReadFrom, References, Step, Transaction, Transfer, Trim, TrimKeep, XReadGroup,
 };
-use rivermark_commands::query::{Direction, ReadFrom, XRead};
+use rivermark_commands::query::{Direction, ReadFrom, XRangeByScore, XRead};
 use rivermark_commands::{Batch, Command, Query};
-use rivermark_types::limits::{LIGHT_ANSWERS_BYTES_MAX, LIGHT_STEPS_MAX};
+use rivermark_types::limits::{LIGHT_ANSWERS_BYTES_MAX, LIGHT_STEPS_MAX, SLICE_ENTRIES};
 use rivermark_types::{EntryId, GroupName, StreamKey};
 
 use crate::block::Block;
@@ -42,6 +42,7 @@ pub(crate) fn of_command(view: &View<'_>, command: &Command) -> u64 {
         Command::XReadGroup(read) => of_group_read(view, read),
         Command::XAutoClaim(claim) => claim.count.min(pending(&claim.target.key, &claim.target.group)),
         Command::XGroupDelConsumer(target) => pending(&target.key, &target.group),
+        Command::Removal(_) => SLICE_ENTRIES,
         Command::XDelEx(delete) => deleting(&delete.key, &delete.ids, delete.references),
         Command::XAckDel(delete) => deleting(&delete.target.key, &delete.ids, delete.references),
         Command::XDel(delete) => delete.ids.len() as u64,
@@ -110,7 +111,7 @@ fn of_group_read(view: &View<'_>, read: &XReadGroup) -> u64 {
     read.streams.iter().filter_map(available).map(|available| available.min(wanted)).sum()
 }
 
-/// In bytes. XRANGEBYSCORE counts as nothing: on a copy of the machine, it would build an index that is thrown away.
+/// In bytes.
 pub(crate) fn of_query(view: &View<'_>, query: &Query) -> usize {
     let of = |key, weigh: &dyn Fn(&Stream) -> usize| view.get(key).map_or(0, weigh);
     let at_most = |count: u64, there: usize| usize::try_from(count).unwrap_or(usize::MAX).min(there);
@@ -122,6 +123,7 @@ pub(crate) fn of_query(view: &View<'_>, query: &Query) -> usize {
                 Direction::Backward => of_entries(stream, blocks.rev(), range.count),
             }
         }),
+        Query::XRangeByScore(range) => of(&range.key, &|stream| of_scores(stream, range)),
         Query::XRead(read) => of_read(view, read),
         Query::XInfoStreamFull(info) => of(&info.key, &|stream| {
             let count = if info.count == 0 { u64::MAX } else { info.count };
@@ -138,6 +140,18 @@ pub(crate) fn of_query(view: &View<'_>, query: &Query) -> usize {
         Query::Scan(scan) => at_most(scan.count, view.keyspace.len()) * sizes::KEY,
         _ => 0,
     }
+}
+
+/// The first read walks over the whole stream to build an index.
+fn of_scores(stream: &Stream, range: &XRangeByScore) -> usize {
+    let weigh = |count| of_entries(stream, stream.entries.blocks(), count);
+    let Some(index) = stream.entries.index(&range.field) else { return weigh(None) };
+    let (mut found, enough) = (0, range.count.unwrap_or(u64::MAX).min(LIGHT_STEPS_MAX));
+    index.visit(range.start, range.end, |_| {
+        found += 1;
+        found < enough
+    });
+    weigh(if found < enough { Some(found) } else { range.count })
 }
 
 fn of_read(view: &View<'_>, read: &XRead) -> usize {

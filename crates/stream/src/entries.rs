@@ -227,6 +227,32 @@ impl EntryLog {
         (out.bytes() <= bytes_max).then(|| out.finish())
     }
 
+    /// The index of a field, if a read has built it.
+    pub fn index(&self, field: &[u8]) -> Option<Arc<FieldIndex>> {
+        self.indexes.find(field)
+    }
+
+    /// Takes over an index that was built on an earlier copy. That costs as much as the blocks that have changed since, and is
+    /// left undone if they are most of the stream.
+    pub fn adopt_index(&self, copy: &Self, field: &[u8]) {
+        let (None, Some(index)) = (self.index(field), copy.index(field)) else { return };
+        let (old, new) = (copy.blocks_not_in(self), self.blocks_not_in(copy));
+        if old.len() + new.len() <= self.block_count() / 2 {
+            self.indexes.get(field, || index.with_blocks_replaced(field, &old, &new));
+        }
+    }
+
+    /// A shared block is copied before it is changed, so the same address means the same entries.
+    fn blocks_not_in(&self, other: &Self) -> Vec<&Block> {
+        let is_shared =
+            |first, block| other.blocks.get(first).is_some_and(|theirs| Arc::ptr_eq(block, theirs));
+        self.blocks
+            .iter()
+            .filter(|(first, block)| !is_shared(first, block))
+            .map(|(_, block)| &**block)
+            .collect()
+    }
+
     /// Takes the indexes out. The next read would build them again.
     pub fn take_indexes(&self) -> FieldIndexes {
         self.indexes.take()

@@ -21,7 +21,7 @@ use rivermark_commands::fields::Fields;
 use rivermark_types::limits::{FIELD_INDEX_UNREAD_CHANGES_MIN, FIELD_INDEXES_MAX};
 use rivermark_types::{EntryId, Score};
 
-use crate::block::BlockEntry;
+use crate::block::{Block, BlockEntry};
 use crate::chunk_map::ChunkMap;
 
 /// Live entries ordered by score, then id. Clones share their content until either side changes it.
@@ -46,14 +46,23 @@ struct Kept {
 impl FieldIndex {
     /// Builds the index of a field.
     pub fn of<'a>(entries: impl Iterator<Item = BlockEntry<'a>>, field: &[u8]) -> Self {
-        let mut places: Vec<(Score, EntryId)> = entries
-            .filter_map(|entry| entry.value(field).and_then(Score::parse).map(|score| (score, entry.id)))
-            .collect();
+        let mut places: Vec<(Score, EntryId)> = entries.filter_map(|entry| place(&entry, field)).collect();
         places.sort_unstable();
         let mut index = Self::default();
         for place in places {
             index.places.insert(place, ());
         }
+        index
+    }
+
+    /// The index once some blocks have been replaced by others.
+    pub fn with_blocks_replaced(&self, field: &[u8], old: &[&Block], new: &[&Block]) -> Self {
+        let places = |blocks: &[&Block]| -> Vec<_> {
+            blocks.iter().flat_map(|block| block.iter()).filter_map(|entry| place(&entry, field)).collect()
+        };
+        let mut index = self.clone();
+        places(old).into_iter().for_each(|(score, id)| index.remove(score, id));
+        places(new).into_iter().for_each(|(score, id)| index.add(score, id));
         index
     }
 
@@ -82,22 +91,30 @@ impl FieldIndex {
     }
 }
 
+fn place(entry: &BlockEntry<'_>, field: &[u8]) -> Option<(Score, EntryId)> {
+    entry.value(field).and_then(Score::parse).map(|score| (score, entry.id))
+}
+
 impl FieldIndexes {
     /// The index of a field. If there is none yet, `make` builds it.
     pub fn get(&self, field: &[u8], make: impl FnOnce() -> FieldIndex) -> Arc<FieldIndex> {
+        // Not under the lock, which a change of the stream needs while a copy is being read.
+        let index = self.find(field).unwrap_or_else(|| Arc::new(make()));
         let mut kept = self.lock();
-        let one = match kept.iter().position(|one| one.field == field) {
-            Some(at) => kept.remove(at),
-            None => {
-                let surplus = (kept.len() + 1).saturating_sub(FIELD_INDEXES_MAX);
-                kept.drain(..surplus);
-                // The name is copied, because a slice would keep a whole network buffer in memory.
-                Kept { field: Bytes::copy_from_slice(field), index: Arc::new(make()), changes_unread: 0 }
-            }
-        };
-        let index = Arc::clone(&one.index);
-        kept.push(Kept { changes_unread: 0, ..one });
+        kept.retain(|one| one.field != field);
+        let surplus = (kept.len() + 1).saturating_sub(FIELD_INDEXES_MAX);
+        kept.drain(..surplus);
+        // The name is copied, because a slice would keep a whole network buffer in memory.
+        kept.push(Kept {
+            field: Bytes::copy_from_slice(field),
+            index: Arc::clone(&index),
+            changes_unread: 0,
+        });
         index
+    }
+
+    pub fn find(&self, field: &[u8]) -> Option<Arc<FieldIndex>> {
+        self.lock().iter().find(|one| one.field == field).map(|one| Arc::clone(&one.index))
     }
 
     /// Must be called for every entry that is added.

@@ -156,6 +156,15 @@ impl Machine {
         queries::answer(&self.view(now), query)
     }
 
+    /// Keeps the index that an earlier clone has built to answer a query, so that the next such query is light.
+    pub fn adopt_index(&self, clone: &Self, query: &Query) {
+        if let Query::XRangeByScore(range) = query
+            && let Some((own, theirs)) = self.keyspace.get(&range.key).zip(clone.keyspace.get(&range.key))
+        {
+            own.entries.adopt_index(&theirs.entries, &range.field);
+        }
+    }
+
     /// Counts the keys that a query reads. The numbers are right for the state that answered the query.
     pub fn lookups(&self, now: UnixMillis, query: &Query) -> Tally {
         let mut tally = Tally::default();

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use rivermark_commands::command::{References, Settings, Trim, TrimKeep, TrimPrecision};
+use rivermark_types::limits::SLICE_ENTRIES;
 use rivermark_types::{EntryId, GroupName};
 
 use crate::group::Group;
@@ -20,12 +21,23 @@ pub(crate) fn trim(stream: &mut Stream, trim: &Trim, settings: &Settings) -> u64
     let budget = removed_max(trim, settings);
     let removed = match trim.references {
         References::Keep => trim_blocks(stream, trim, budget),
-        References::Drop | References::Acknowledged => trim_entries(stream, trim, budget),
+        References::Drop | References::Acknowledged => {
+            trim_entries(stream, trim, budget, EntryId::MIN, u64::MAX).0
+        }
     };
     if removed > 0 {
         stream.refresh_first_id();
     }
     removed
+}
+
+/// Looks at about [`SLICE_ENTRIES`] entries from an id on. Returns how many were removed, and where to go on if there is more.
+pub(crate) fn trim_slice(stream: &mut Stream, trim: &Trim, from: EntryId) -> (u64, Option<EntryId>) {
+    let (removed, next) = trim_entries(stream, trim, u64::MAX, from, SLICE_ENTRIES);
+    if removed > 0 {
+        stream.refresh_first_id();
+    }
+    (removed, next)
 }
 
 /// How many entries a trim may remove.
@@ -70,9 +82,17 @@ fn trim_blocks(stream: &mut Stream, trim: &Trim, budget: u64) -> u64 {
 /// Goes block by block but decides for each entry, since groups may refer to it: either they lose their
 /// references, or the entry has to stay and is skipped. The first block that would not be removed whole is
 /// the last one looked at, even if skipped entries leave the stream longer than wanted.
-fn trim_entries(stream: &mut Stream, trim: &Trim, budget: u64) -> u64 {
-    let mut removed = 0u64;
-    let mut from = Some(EntryId::MIN);
+///
+/// Also returns where to go on, if it stops because it has looked at `seen_max` entries.
+fn trim_entries(
+    stream: &mut Stream,
+    trim: &Trim,
+    budget: u64,
+    from: EntryId,
+    seen_max: u64,
+) -> (u64, Option<EntryId>) {
+    let (mut removed, mut seen) = (0u64, 0);
+    let mut from = Some(from);
     let mut referrers = None;
     while let Some(block) = from.and_then(|from| stream.entries.block_from(from)) {
         let (first, last, live) = (block.first(), block.last(), u64::from(block.live()));
@@ -85,8 +105,16 @@ fn trim_entries(stream: &mut Stream, trim: &Trim, budget: u64) -> u64 {
         if removed + live > budget || (!goes_whole && trim.precision != TrimPrecision::Exact) {
             break;
         }
+        if seen >= seen_max {
+            return (removed, Some(first));
+        }
+        seen += live;
         let ids: Vec<EntryId> = block.iter().map(|entry| entry.id).collect();
         let referrers = referrers.get_or_insert_with(|| Referrers::of(stream, first));
+        // Everything from here on has yet to be delivered.
+        if trim.references == References::Acknowledged && first > referrers.lowest_cursor {
+            break;
+        }
         let pending = referrers.pending_up_to(stream, last);
         let mut going = Vec::with_capacity(ids.len());
         for id in ids {
@@ -113,7 +141,7 @@ fn trim_entries(stream: &mut Stream, trim: &Trim, budget: u64) -> u64 {
         }
         from = last.successor();
     }
-    removed
+    (removed, None)
 }
 
 /// The pending entries of all groups, merged in the order of ids. Asking each group about each entry would cost their product.

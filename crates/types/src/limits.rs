@@ -37,9 +37,11 @@ pub const BATCHES_IN_FLIGHT_MAX: usize = 8;
 /// A log entry that takes more steps than this is applied on a thread of its own. A step is the work for one entry or key.
 pub const LIGHT_STEPS_MAX: u64 = 16 * 1024;
 /// A command that may handle more entries than this is carried out in slices of this size, with a log entry for each.
-pub const SLICE_ENTRIES: u64 = 2048;
+pub const SLICE_ENTRIES: u64 = 1024;
+/// A connection that has queued more commands than this is served by another thread until its transaction is over.
+pub const LIGHT_TRANSACTION_COMMANDS_MAX: usize = 4096;
 /// How many expired keys a batch removes, besides those that its commands name.
-pub const EXPIRED_PER_BATCH_MAX: usize = 1024;
+pub const EXPIRED_PER_BATCH_MAX: usize = 256;
 /// How many bytes of answers a leader gives to a run of reads at once. A read that is heavier by itself waits for room in
 /// `maxmemory-clients`, and is answered on a thread of its own.
 pub const LIGHT_ANSWERS_BYTES_MAX: usize = MIB;

@@ -640,7 +640,7 @@ fn every_command_belongs_to_a_version() {
     };
     let known: Vec<u8> = (0..=u8::MAX).filter(is_known).collect();
     let first_release = (1..=18).chain(32..=41).chain([64]);
-    let version_2 = [42, 43, 65];
+    let version_2 = [42, 43, 44, 65];
     let mut listed: Vec<u8> = first_release.chain(version_2).collect();
     listed.sort_unstable();
     assert_eq!(known, listed);

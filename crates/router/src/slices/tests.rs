@@ -34,12 +34,12 @@ fn apply(machine: &mut Machine, command: &Command) -> Outcome {
     }
 }
 
-/// `s` has 5,000 pending entries, two of them deleted, and 4,096 new ones. `t` has one entry.
+/// `s` has 2,500 delivered entries, of which two are deleted and three acknowledged, and 2,048 new ones. `t` has one entry.
 fn machine() -> Machine {
     let mut machine = Machine::new(Settings::default());
     let add = parse("XADD s * f v");
-    (0..9096).for_each(|_| drop(apply(&mut machine, &add)));
-    let lines = "XADD t * f v;XGROUP CREATE s g 0;XGROUP CREATE t g 0;XREADGROUP GROUP g a COUNT 5000 STREAMS s >;XDEL s 100-2047 100-3000";
+    (0..4548).for_each(|_| drop(apply(&mut machine, &add)));
+    let lines = "XADD t * f v;XGROUP CREATE s g 0;XGROUP CREATE t g 0;XREADGROUP GROUP g a COUNT 2500 STREAMS s >;XDEL s 100-1023 100-1500;XACK s g 100-0 100-1250 100-2499";
     lines.split(';').for_each(|line| drop(apply(&mut machine, &parse(line))));
     machine
 }
@@ -51,25 +51,31 @@ fn sliced(machine: &mut Machine, command: Command, served: u32) -> (Result<Outco
         slices.set(slices.get() + 1);
         ready((slices.get() <= served).then(|| apply(&mut machine.borrow_mut(), &slice)).ok_or(()))
     };
-    (in_slices(command, propose).now_or_never().unwrap(), slices.get())
+    (in_slices(command, versions::REMOVALS, propose).now_or_never().unwrap(), slices.get())
 }
 
 #[test]
 fn slices_have_the_outcome_and_the_effect_of_the_whole() {
     let start = machine();
     for (line, slices) in [
-        ("XAUTOCLAIM s g b 0 0 COUNT 2048", 1),
-        ("XAUTOCLAIM s g b 0 0 COUNT 2049", 2),
+        ("XAUTOCLAIM s g b 0 0 COUNT 1024", 1),
+        ("XAUTOCLAIM s g b 0 0 COUNT 1025", 2),
         ("XAUTOCLAIM s g b 0 0 COUNT 1000000 JUSTID", 3),
         ("XAUTOCLAIM s g b 50 0 COUNT 1000000", 1),
         ("XAUTOCLAIM s none b 0 0 COUNT 1000000", 1),
         ("XREADGROUP GROUP g a STREAMS t s > 0", 3),
         ("XREADGROUP GROUP g a STREAMS s t > >", 3),
-        ("XREADGROUP GROUP g a COUNT 3000 NOACK STREAMS s >", 2),
+        ("XREADGROUP GROUP g a COUNT 1500 NOACK STREAMS s >", 2),
         ("XREADGROUP GROUP g a STREAMS s s > >", 1),
         ("XREADGROUP GROUP g b CLAIM 0 STREAMS s >", 1),
-        ("XTRIM s MAXLEN 4550 DELREF", 4),
-        ("XTRIM s MINID ~ 100-4150 LIMIT 0 DELREF", 4),
+        ("XTRIM s MAXLEN 2275 DELREF", 4),
+        ("XTRIM s MINID ~ 100-2075 LIMIT 0 DELREF", 4),
+        ("XTRIM s MAXLEN 0 ACKED", 3),
+        ("XTRIM s MINID 100-1275 ACKED", 2),
+        ("XTRIM s MAXLEN ~ 0 ACKED", 1),
+        ("XGROUP DELCONSUMER s g a", 3),
+        ("XGROUP DELCONSUMER s g nobody", 1),
+        ("XGROUP DELCONSUMER s none a", 1),
     ] {
         let (mut whole, mut pieces, command) = (start.clone(), start.clone(), parse(line));
         let (outcome, count) = sliced(&mut pieces, command.clone(), u32::MAX);
@@ -87,8 +93,19 @@ fn a_failure_after_the_first_slice_never_says_that_nothing_was_done() {
     let run = |line, served| sliced(&mut start.clone(), parse(line), served).0;
     assert_eq!(run("XTRIM s MAXLEN 0 DELREF", 0), Err(Interrupted::AtOnce(())));
     assert_eq!(run("XTRIM s MAXLEN 0 DELREF", 1), Err(Interrupted::Midway));
-    assert!(run("XAUTOCLAIM s g b 0 0 COUNT 9999", 1) == run("XAUTOCLAIM s g b 0 0 COUNT 2048", 1));
+    assert_eq!(run("XGROUP DELCONSUMER s g a", 0), Err(Interrupted::AtOnce(())));
+    assert_eq!(run("XGROUP DELCONSUMER s g a", 1), Err(Interrupted::Midway));
+    assert!(run("XAUTOCLAIM s g b 0 0 COUNT 9999", 1) == run("XAUTOCLAIM s g b 0 0 COUNT 1024", 1));
     assert!(
-        run("XREADGROUP GROUP g a STREAMS s >", 1) == run("XREADGROUP GROUP g a COUNT 2048 STREAMS s >", 1)
+        run("XREADGROUP GROUP g a STREAMS s >", 1) == run("XREADGROUP GROUP g a COUNT 1024 STREAMS s >", 1)
     );
+}
+
+#[test]
+fn a_cluster_with_earlier_releases_gets_the_command_itself() {
+    for command in ["XGROUP DELCONSUMER s g a", "XTRIM s MAXLEN 0 ACKED"].map(parse) {
+        let refuse = |proposed| ready(Err(proposed));
+        let ended = in_slices(command.clone(), versions::REMOVALS - 1, refuse).now_or_never();
+        assert_eq!(ended, Some(Err(Interrupted::AtOnce(command))));
+    }
 }

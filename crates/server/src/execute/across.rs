@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use rivermark_cluster::versions;
 use rivermark_commands::command::{Carrier, Lane, Move, MoveKind, Occupied, ParcelId, Transaction, Transfer};
 use rivermark_commands::{Outcome, Query, Rejection};
 use rivermark_protocol::ReplyError;
@@ -18,15 +19,13 @@ use crate::node::cluster_view::ClusterView;
 use crate::node::shards::Shards;
 use crate::reply::{Answer, transaction_error};
 
-/// The version from which nodes know the outbox.
-const OUTBOX_VERSION: u32 = 2;
 /// A client waits for a stream that moves at least this fast.
 const MOVED_BYTES_PER_MS_MIN: u64 = 1000;
 const ASK_AGAIN_MAX: Duration = Duration::from_millis(50);
 
 async fn require_outbox(cluster: &ClusterView) -> Result<(), ReplyError> {
     cluster
-        .require_version(OUTBOX_VERSION)
+        .require_version(versions::OUTBOX)
         .await
         .map_err(|reason| ReplyError::CrossShardTooEarly(reason.into()))
 }

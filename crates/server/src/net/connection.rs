@@ -6,6 +6,7 @@
 mod requests;
 mod transfer;
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
 use rivermark_protocol::{Authentication, Output, RequestDecoder};
-use rivermark_types::limits::CONNECTION_OUTPUT_BYTES_MAX;
+use rivermark_types::limits::{CONNECTION_OUTPUT_BYTES_MAX, LIGHT_TRANSACTION_COMMANDS_MAX};
 use tokio::io::Interest;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
@@ -24,6 +25,7 @@ use crate::clients::reply_budget::Share;
 use crate::execute::alone::Done;
 use crate::execute::connection;
 use crate::monitors::Watching;
+use crate::net::aside::aside;
 use crate::net::linger::linger;
 use crate::net::pipeline::{Action, Ending, Event, Pipeline};
 use crate::net::run::{Finished, Run};
@@ -101,7 +103,34 @@ impl Connection {
 
     /// Serves the client until either side ends the connection.
     pub async fn serve(mut self) {
-        loop {
+        while self.serve_until(Self::has_long_transaction).await.is_continue() {
+            let transaction = Box::pin(async move {
+                let is_over = |it: &Self| !it.has_long_transaction() && !it.pipeline.has_task();
+                (self.serve_until(is_over).await, self)
+            });
+            let Some((flow, connection)) = aside(transaction).await else { return };
+            self = connection;
+            if flow.is_break() {
+                break;
+            }
+        }
+        let socket = self.stream.finish();
+        if self.pipeline.ending() == Ending::Linger {
+            linger(socket).await;
+        }
+    }
+
+    /// EXEC parses, plans and encodes all commands in one go, and later writes all replies.
+    fn has_long_transaction(&self) -> bool {
+        self.session
+            .transaction
+            .as_ref()
+            .is_some_and(|queue| queue.commands.len() > LIGHT_TRANSACTION_COMMANDS_MAX)
+    }
+
+    /// Breaks if the connection ends first.
+    async fn serve_until(&mut self, is_reached: fn(&Self) -> bool) -> ControlFlow<()> {
+        while !is_reached(self) {
             if self.work >= TURN {
                 self.work = 0;
                 tokio::task::yield_now().await;
@@ -120,17 +149,14 @@ impl Connection {
                     self.publish_session();
                     self.publish_levels();
                     if self.is_too_slow() {
-                        break;
+                        return ControlFlow::Break(());
                     }
                     self.wait().await;
                 }
-                Action::Close => break,
+                Action::Close => return ControlFlow::Break(()),
             }
         }
-        let socket = self.stream.finish();
-        if self.pipeline.ending() == Ending::Linger {
-            linger(socket).await;
-        }
+        ControlFlow::Continue(())
     }
 
     /// Waits until something happens, and tells the pipeline.
@@ -166,7 +192,7 @@ impl Connection {
             () = node.lifetime.stopping.cancelled(), if goes_on => {
                 self.pipeline.observe(Event::End(Ending::Drain));
             }
-            () = sleep_until(patient_until.unwrap_or_else(Instant::now)), if patient_until.is_some() => {
+            () = async { sleep_until(patient_until.unwrap_or_else(Instant::now)).await }, if patient_until.is_some() => {
                 if self.idle_deadline().is_some_and(|deadline| Instant::now() >= deadline) {
                     self.pipeline.observe(Event::End(Ending::Now));
                 }

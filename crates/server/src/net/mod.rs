@@ -1,5 +1,6 @@
 //! The connections of clients.
 
+mod aside;
 pub mod connection;
 pub mod linger;
 pub mod listener;

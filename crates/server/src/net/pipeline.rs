@@ -214,6 +214,11 @@ impl Pipeline {
         self.under_way == 0 && self.collected == 0 && self.held.is_none()
     }
 
+    /// Whether a task runs, or waits for its turn.
+    pub fn has_task(&self) -> bool {
+        self.running == Kind::Alone || self.held == Some(Kind::Alone)
+    }
+
     pub fn ending(&self) -> Ending {
         self.ending
     }

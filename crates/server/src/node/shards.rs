@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use rivermark_cluster::Topology;
+use rivermark_cluster::{Topology, versions};
 use rivermark_commands::command::{ParcelId, Transfer};
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::ReplyError;
@@ -16,9 +16,6 @@ use tokio::sync::watch;
 
 use crate::reply::{reply_error, unroutable};
 use crate::shards::{ShardClients, ShardHost, Turns, Unavailable};
-
-/// The version from which shards know bounds, and answer reads in portions.
-const BOUNDS_VERSION: u32 = 2;
 
 /// Well before the courier would take a parcel for late.
 const SETTLED_AFTER: Duration = Duration::from_millis(50);
@@ -49,7 +46,7 @@ impl Shards {
     }
 
     pub fn know_bounds(&self) -> bool {
-        self.topology.borrow().version() >= BOUNDS_VERSION
+        self.topology.borrow().version() >= versions::BOUNDS
     }
 
     /// Proposes a command to the shards that it concerns, in slices if it is large, and waits for its outcome.
@@ -61,10 +58,12 @@ impl Shards {
             let plan = plan_command(slice, &self.topology()).map_err(unroutable)?;
             self.propose_planned(plan).await.map_err(reply_error)
         };
-        in_slices(command, propose).await.map_err(|interrupted| match interrupted {
-            Interrupted::AtOnce(error) => error,
-            Interrupted::Midway => ReplyError::OutcomeUnknown,
-        })
+        in_slices(command, self.topology().version(), propose).await.map_err(
+            |interrupted| match interrupted {
+                Interrupted::AtOnce(error) => error,
+                Interrupted::Midway => ReplyError::OutcomeUnknown,
+            },
+        )
     }
 
     async fn propose_planned(&self, plan: Plan<Command>) -> Result<Outcome, Unavailable> {

@@ -35,8 +35,13 @@ pub(super) async fn answer(replica: &Replica, queries: &[Query], counters: &Coun
             replica.with_machine(|machine: &Machine| read(machine, query))
         } else {
             let _turn = HEAVY.acquire().await;
-            let (copy, query) = (replica.with_machine(Machine::clone), query.clone());
-            spawn_blocking(move || read(&copy, &query)).await.map_err(|_| Refusal::ShuttingDown)?
+            let (copy, asked) = (replica.with_machine(Machine::clone), query.clone());
+            let reading = spawn_blocking(move || (read(&copy, &asked), copy));
+            let (answered, copy) = reading.await.map_err(|_| Refusal::ShuttingDown)?;
+            replica.with_machine(|machine: &Machine| machine.adopt_index(&copy, query));
+            // It may be all that is left of large streams.
+            spawn_blocking(move || drop(copy));
+            answered
         };
         counters.count(&lookups);
         outcomes.push(outcome);

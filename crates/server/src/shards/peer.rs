@@ -9,11 +9,12 @@ use std::sync::Arc;
 
 use rivermark_commands::batch::Part;
 use rivermark_commands::codec::Reader;
-use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
+use rivermark_types::limits::{BATCH_BYTES_TARGET, PEER_MESSAGE_BYTES_MAX};
 use rivermark_types::{NodeId, ShardId};
 use rivermark_wire::peer as wire;
 use rivermark_wire::peer::peer_server::{Peer, PeerServer};
 use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::answer_queue::{AnswerQueue, Answers};
@@ -106,11 +107,11 @@ impl Served {
         mut requests: Streaming<wire::LinkRequest>,
         mut notices: mpsc::UnboundedReceiver<Notice>,
     ) {
-        first.requests.into_iter().for_each(|request| self.take(request));
+        self.take_all(first).await;
         loop {
             tokio::select! {
                 message = requests.message() => match message {
-                    Ok(Some(message)) => message.requests.into_iter().for_each(|request| self.take(request)),
+                    Ok(Some(message)) => self.take_all(message).await,
                     Ok(None) | Err(_) => break,
                 },
                 Some((tag, event)) = notices.recv() => self.notice(tag, event),
@@ -120,12 +121,18 @@ impl Served {
         self.queue.close();
     }
 
-    fn take(&mut self, request: wire::Request) {
+    async fn take_all(&mut self, message: wire::LinkRequest) {
+        for request in message.requests {
+            self.take(request).await;
+        }
+    }
+
+    async fn take(&mut self, request: wire::Request) {
         use wire::request::Verb;
         let tag = request.tag;
         let shard = ShardId::new(request.shard);
         match request.verb {
-            Some(Verb::Propose(propose)) => self.propose(tag, shard, propose),
+            Some(Verb::Propose(propose)) => self.propose(tag, shard, propose).await,
             Some(Verb::Query(query)) => self.query(tag, shard, &query),
             Some(Verb::Wait(wait)) => match messages::condition_from_wire(wait) {
                 Ok(condition) => {
@@ -153,19 +160,22 @@ impl Served {
     }
 
     /// The proposer gets the part within this call, which keeps the order of the requests.
-    fn propose(&self, tag: u64, shard: ShardId, propose: wire::Propose) {
-        // The machine relies on parts that can be decoded.
-        let mut reader = Reader::new(&propose.part);
-        let part = Part::decode(&mut reader);
-        let is_sound = part.is_ok_and(|part| part.count == propose.count && part.check().is_ok());
-        if !is_sound || reader.finish().is_err() {
+    async fn propose(&self, tag: u64, shard: ShardId, propose: wire::Propose) {
+        // Only a single command, such as a long transaction, makes a part this large.
+        let is_heavy = propose.part.len() > 2 * BATCH_BYTES_TARGET;
+        let Some(propose) = perform(is_heavy, move || Some(propose).filter(is_sound)).await else {
             return self.queue.refuse(tag, Refusal::Malformed);
-        }
+        };
         let answer = self.host.propose(shard, propose.part, propose.count);
         let queue = Arc::clone(&self.queue);
         tokio::spawn(async move {
             match answer.await {
-                Ok(outcome) => queue.push_payload(tag, messages::encode_part_outcome(&outcome)),
+                Ok(outcome) => {
+                    queue.push_payload(
+                        tag,
+                        perform(is_heavy, move || messages::encode_part_outcome(&outcome)).await,
+                    );
+                }
                 Err(refusal) => queue.refuse(tag, refusal),
             }
         });
@@ -204,5 +214,24 @@ impl Served {
             }
         };
         self.queue.push(tag, answer);
+    }
+}
+
+/// The machine relies on parts that can be decoded.
+fn is_sound(propose: &wire::Propose) -> bool {
+    let mut reader = Reader::new(&propose.part);
+    Part::decode(&mut reader).is_ok_and(|part| part.count == propose.count && part.check().is_ok())
+        && reader.finish().is_ok()
+}
+
+/// Heavy work is done on another thread.
+async fn perform<T: Send + 'static>(is_heavy: bool, work: impl FnOnce() -> T + Send + 'static) -> T {
+    if !is_heavy {
+        return work();
+    }
+    match spawn_blocking(work).await {
+        Ok(done) => done,
+        // The runtime is going down, and takes this task with it.
+        Err(_) => std::future::pending().await,
     }
 }

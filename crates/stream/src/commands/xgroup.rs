@@ -6,6 +6,7 @@ use rivermark_commands::Effect;
 use rivermark_commands::command::{ConsumerRef, GroupRef, GroupStart, MissingKey, XGroupCreate, XGroupSetId};
 use rivermark_commands::outcome::{Outcome, Rejection};
 use rivermark_types::EntryId;
+use rivermark_types::limits::SLICE_ENTRIES;
 
 use super::{Change, integer};
 use crate::consumer::Created;
@@ -82,15 +83,32 @@ pub(super) fn create_consumer(change: &mut Change<'_>, target: &ConsumerRef) -> 
 
 /// XGROUP DELCONSUMER. The outcome is how many pending entries were removed with the consumer.
 pub(super) fn delete_consumer(change: &mut Change<'_>, target: &ConsumerRef) -> Outcome {
+    with_group(change, target, |group| remove_consumer(group, target))
+}
+
+/// A consumer with more pending entries than a slice holds loses the oldest of them, and stays.
+pub(super) fn delete_consumer_slice(change: &mut Change<'_>, target: &ConsumerRef) -> Outcome {
     with_group(change, target, |group| {
-        let Some(consumer) = group.consumers.remove(&target.consumer) else {
-            return (Outcome::Integer(0), Touched::No);
+        let pending = group.consumers.find(&target.consumer).into_iter().flat_map(|it| it.pending.iter());
+        let ids: Vec<EntryId> = pending.map(|(id, ())| *id).take(SLICE_ENTRIES as usize + 1).collect();
+        let Some((slice, &[next])) = ids.split_at_checked(SLICE_ENTRIES as usize) else {
+            return remove_consumer(group, target);
         };
-        for (id, ()) in consumer.pending.iter() {
-            group.pending.remove(*id);
+        for id in slice {
+            group.acknowledge(*id);
         }
-        (integer(consumer.pending.len() as u64), Touched::Yes)
+        (Outcome::Unfinished { removed: SLICE_ENTRIES.cast_signed(), next }, Touched::Yes)
     })
+}
+
+fn remove_consumer(group: &mut Group, target: &ConsumerRef) -> (Outcome, Touched) {
+    let Some(consumer) = group.consumers.remove(&target.consumer) else {
+        return (Outcome::Integer(0), Touched::No);
+    };
+    for (id, ()) in consumer.pending.iter() {
+        group.pending.remove(*id);
+    }
+    (integer(consumer.pending.len() as u64), Touched::Yes)
 }
 
 enum Touched {

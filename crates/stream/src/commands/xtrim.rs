@@ -2,9 +2,10 @@
 
 use rivermark_commands::command::XTrim;
 use rivermark_commands::outcome::Outcome;
+use rivermark_types::EntryId;
 
 use super::{Change, integer};
-use crate::trim::trim;
+use crate::trim::{trim, trim_slice};
 
 /// Trims a stream and returns how many entries were removed.
 pub(super) fn apply(change: &mut Change<'_>, command: &XTrim) -> Outcome {
@@ -14,4 +15,13 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XTrim) -> Outcome {
         stream.touch();
     }
     integer(removed)
+}
+
+pub(super) fn apply_slice(change: &mut Change<'_>, command: &XTrim, from: EntryId) -> Outcome {
+    let Some(mut stream) = change.keyspace.get_mut(&command.key) else { return Outcome::Integer(0) };
+    let (removed, next) = trim_slice(&mut stream, &command.trim, from);
+    if removed > 0 {
+        stream.touch();
+    }
+    next.map_or(integer(removed), |next| Outcome::Unfinished { removed: removed.cast_signed(), next })
 }

@@ -4,6 +4,7 @@ use rivermark_commands::Query;
 use rivermark_commands::query::{KeyProperty, Property, XRangeByScore};
 use rivermark_stream::{Snapshot, SnapshotRestore};
 use rivermark_types::Score;
+use rivermark_types::limits::LIGHT_ANSWERS_BYTES_MAX;
 
 use super::*;
 
@@ -117,4 +118,19 @@ fn an_index_goes_where_its_stream_goes() {
     assert_eq!(found(&machine.query(at(61), &due(40))), [2, 0]);
     apply(&mut machine, 62, &[Command::Delete(vec![key("s")])]);
     assert_eq!(found(&machine.query(at(62), &due(40))), [0; 0]);
+}
+
+#[test]
+fn an_index_that_was_built_on_a_copy_catches_up_with_the_stream() {
+    let mut machine = Machine::new(Settings::default());
+    apply(&mut machine, 10, &(0..50_000).map(job).collect::<Vec<_>>());
+    let is_heavy = |machine: &Machine, until| machine.weigh(at(50), &due(until)) > LIGHT_ANSWERS_BYTES_MAX;
+    let copy = machine.clone();
+    let delete = Command::XDel(XDel { key: key("s"), ids: vec![EntryId::new(10, 1)] });
+    apply(&mut machine, 10, &[delete, job(2)]);
+    assert_eq!(found(&copy.query(at(50), &due(3))), [0, 1, 2, 3]);
+    assert!(is_heavy(&machine, 3));
+    machine.adopt_index(&copy, &due(3));
+    assert!(!is_heavy(&machine, 3) && is_heavy(&machine, 50_000));
+    assert_eq!(found(&machine.query(at(50), &due(3))), [0, 2, 50_000, 3]);
 }

@@ -1,0 +1,56 @@
+//! Runs a future that computes for long between its waits, without holding up the threads that serve everybody.
+
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker};
+
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use tokio::sync::Notify;
+use tokio::task::spawn_blocking;
+
+#[derive(Default)]
+struct Woken(Notify);
+
+impl Wake for Woken {
+    fn wake(self: Arc<Self>) {
+        self.0.notify_one();
+    }
+}
+
+/// Polls the future on threads that may block. Unlike `block_on`, it takes no thread while the future waits, which a client
+/// could make it do for ever. `None` if the runtime is going down.
+pub async fn aside<T: Send + 'static>(mut future: BoxFuture<'static, T>) -> Option<T> {
+    let woken = Arc::new(Woken::default());
+    loop {
+        let waker = Waker::from(Arc::clone(&woken));
+        let poll = move || (future.poll_unpin(&mut Context::from_waker(&waker)), future);
+        match spawn_blocking(poll).await.ok()? {
+            (Poll::Ready(output), _) => return Some(output),
+            (Poll::Pending, rest) => future = rest,
+        }
+        woken.0.notified().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_runtime_goes_on_while_the_future_keeps_its_thread() {
+        let ((began, has_begun), (release, released)) = (oneshot::channel(), std::sync::mpsc::channel());
+        let work = tokio::spawn(aside(Box::pin(async move {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            tokio::task::yield_now().await;
+            began.send(()).unwrap();
+            released.recv_timeout(Duration::from_secs(10))
+        })));
+        has_begun.await.unwrap();
+        release.send(7).unwrap();
+        assert_eq!(work.await.unwrap(), Some(Ok(7)));
+    }
+}
