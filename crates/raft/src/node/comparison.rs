@@ -17,6 +17,7 @@ use rivermark_wire::raft as wire;
 use rivermark_wire::raft::checkpoint_request::{Propose, Read, Step, Stop, Watch};
 use rivermark_wire::raft::checkpoint_response::{Result as Answer, Watching};
 use rivermark_wire::raft::raft_client::RaftClient;
+use tokio::time::{Instant, sleep};
 
 use crate::file_work::file_work;
 use crate::node::caller::Caller;
@@ -27,6 +28,8 @@ use crate::type_config::Payload;
 
 /// How long a follower may take to reach the checkpoint.
 const APPLY_WITHIN: Duration = Duration::from_secs(10);
+const LEADER_WITHIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a node may take for one step. A digest reads the whole machine.
 const STEP_WITHIN: Duration = Duration::from_secs(60);
 
@@ -109,8 +112,19 @@ impl Comparer {
         Comparison { shard, index: Ok(LogIndex::new(proposed)), digests }
     }
 
-    /// Has the leader propose a checkpoint. Asks the leader known here first, and then the other nodes until one accepts.
+    /// Has the leader propose a checkpoint. During a handover nobody leads for a moment, which is no finding.
     async fn propose_checkpoint(&self, shard: ShardId, nodes: &[NodeId]) -> Result<u64, String> {
+        let deadline = Instant::now() + LEADER_WITHIN;
+        loop {
+            match self.ask_for_checkpoint(shard, nodes).await {
+                Err(_) if Instant::now() < deadline => sleep(RETRY_INTERVAL).await,
+                answer => return answer,
+            }
+        }
+    }
+
+    /// Asks the leader known here first, and then the other nodes until one accepts.
+    async fn ask_for_checkpoint(&self, shard: ShardId, nodes: &[NodeId]) -> Result<u64, String> {
         let known = self.view.leaders.leader_of(shard);
         let others = nodes.iter().copied().filter(|node| Some(*node) != known);
         let mut refusals = Vec::new();
