@@ -24,7 +24,13 @@ const COMPARED_AT_FIRST_EVERY: Duration = Duration::from_millis(20);
 
 /// Compares the settings until the node stops.
 pub async fn follow(cluster: Arc<ClusterView>, shards: Arc<Shards>, stopping: CancellationToken) {
-    while stopping.run_until_cancelled(sleep(pause(&cluster, &shards))).await.is_some() {
+    // A proposal that is under way when the replicas stop would wait for a leader, and the node with it.
+    stopping.run_until_cancelled(keep_comparing(&cluster, &shards)).await;
+}
+
+async fn keep_comparing(cluster: &ClusterView, shards: &Shards) {
+    loop {
+        sleep(pause(cluster, shards)).await;
         // The topology may be outdated until then, and old settings must not come back.
         if !cluster.raft.has_caught_up() {
             continue;
