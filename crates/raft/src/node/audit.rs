@@ -10,11 +10,11 @@ use std::time::Duration;
 use rivermark_types::NodeId;
 use rivermark_wire::raft::checkpoint_request::{Step, Stop};
 use tokio::sync::watch;
-use tokio::time::Instant;
 
 use crate::node::comparison::{Comparer, Comparison};
 
-/// How long to rest after a round of comparisons, in multiples of its duration. Digests read whole machines.
+/// How long to rest after a round of comparisons, in multiples of the time that its digests took here. They read whole
+/// machines. Waiting for other nodes does not count, or one that hangs would suspend comparisons for hours.
 const REST: u32 = 99;
 
 /// Returns the replicas that must stop, given how many there should be: those that differ from a majority, or all of them if
@@ -39,14 +39,15 @@ pub(crate) async fn run(comparer: Arc<Comparer>, every: Duration, mut stopping: 
             _ = stopping.wait_for(|stopping| *stopping) => return,
             _ = tokio::time::sleep(rest) => {}
         }
-        let started = Instant::now();
+        let mut worked = Duration::ZERO;
         for replica in comparer.hosted.all() {
             // Another release may compute the digest of the same state differently.
             if replica.is_leader() && comparer.view.peers.speak_alike() {
                 stop_wrong(&comparer, comparer.compare(replica.shard()).await).await;
+                worked += replica.cell.checkpoints.last_digest_took();
             }
         }
-        rest = every.max(started.elapsed() * REST);
+        rest = every.max(worked * REST);
     }
 }
 

@@ -19,7 +19,6 @@ use rivermark_wire::raft::checkpoint_response::{Result as Answer, Watching};
 use rivermark_wire::raft::raft_client::RaftClient;
 use tokio::time::{Instant, sleep};
 
-use crate::file_work::file_work;
 use crate::node::caller::Caller;
 use crate::node::cluster_view::ClusterView;
 use crate::node::hosted::HostedReplicas;
@@ -74,9 +73,7 @@ impl Replica {
         if !tokio::time::timeout(APPLY_WITHIN, applied).await.unwrap_or(false) {
             return Err(format!("it has not applied log entry {index} in {} s", APPLY_WITHIN.as_secs()));
         }
-        let image = self.cell.checkpoints.take(index).ok_or("it came past the checkpoint by a snapshot")?;
-        let digest = file_work(move || image.digest()).await;
-        digest.map_err(|error| error.to_string())
+        self.cell.checkpoints.digest(index).await
     }
 }
 

@@ -258,7 +258,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> io::Result<()> {
         let machine = snapshot::install(self.cell.kind, data).await?;
         let stamp = machine.greatest_stamp();
-        if !mutants::is_on(Mutant::HalfSnapshot) {
+        if !mutants::is_on(Mutant::HalfSnapshot) || self.shard == ShardId::METADATA {
             self.cell.replace(machine);
         }
         self.cell.stamp.fetch_max(stamp.get(), Ordering::AcqRel);

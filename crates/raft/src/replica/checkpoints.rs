@@ -3,19 +3,26 @@
 //! An image keeps deleted data in memory, so there are none unless a comparison is under way.
 
 use std::collections::VecDeque;
+use std::sync::LazyLock;
+use std::thread::available_parallelism;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use rivermark_commands::Image;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use crate::file_work::free_elsewhere;
+use crate::file_work::{file_work, free_elsewhere};
 
 /// How long a replica watches for checkpoints after it was told to.
 const WATCH_FOR: Duration = Duration::from_secs(60);
 /// How many images are kept. More than one may be needed, because the empty batches that make keys expire are checkpoints as
 /// well, and comparisons may overlap.
 const IMAGES_MAX: usize = 64;
+
+/// Digests leave half of the processors to clients, however many comparisons overlap.
+static DIGESTING: LazyLock<Semaphore> =
+    LazyLock::new(|| Semaphore::new(available_parallelism().map_or(1, |cores| cores.get().div_ceil(2))));
 
 #[derive(Default)]
 pub(crate) struct Checkpoints(Mutex<Kept>);
@@ -25,6 +32,7 @@ struct Kept {
     /// When each comparison that has not taken its image is given up, the earliest first.
     watchers: VecDeque<Instant>,
     images: VecDeque<(u64, Box<dyn Image>)>,
+    last_digest_took: Duration,
 }
 
 impl Checkpoints {
@@ -44,8 +52,24 @@ impl Checkpoints {
         kept.images.push_back((index, image()));
     }
 
-    /// Ends a comparison, and returns the image taken at its index.
-    pub(crate) fn take(&self, index: u64) -> Option<Box<dyn Image>> {
+    /// Ends a comparison, and returns the digest of the image taken at its index. The error is for people.
+    pub(crate) async fn digest(&self, index: u64) -> Result<u64, String> {
+        let image = self.take(index).ok_or("it came past the checkpoint by a snapshot")?;
+        let turn = DIGESTING.acquire().await;
+        let digesting = file_work(move || {
+            let (_turn, began) = (turn, Instant::now());
+            (image.digest(), began.elapsed())
+        });
+        let (digest, took) = digesting.await.map_err(|error| error.to_string())?;
+        self.0.lock().last_digest_took = took;
+        Ok(digest)
+    }
+
+    pub(crate) fn last_digest_took(&self) -> Duration {
+        self.0.lock().last_digest_took
+    }
+
+    fn take(&self, index: u64) -> Option<Box<dyn Image>> {
         let mut kept = self.0.lock();
         kept.watchers.pop_front();
         let place = kept.images.iter().position(|(found, _)| *found == index)?;
