@@ -18,8 +18,8 @@ use crate::vitals::{self, Vitals, Waits};
 
 const SAMPLED_EVERY: Duration = Duration::from_millis(100);
 const PROCESSOR_JUDGED_EVERY: Duration = Duration::from_millis(500);
-/// A node whose threads wait this long for a processor in that time is short of it. With cores of its own, they hardly wait.
-const PROCESSOR_WAIT_MAX: Duration = Duration::from_millis(50);
+/// A node whose threads wait for a processor for this share of the time is short of it. With cores of its own, they hardly wait.
+const PROCESSOR_WAIT_MAX: f64 = 0.1;
 
 pub struct Sampler {
     pub cluster: Arc<ClusterView>,
@@ -73,13 +73,14 @@ pub async fn sample_vitals(node: Arc<Node>) {
 /// Tells replication whether the node is short of processor time, until the node stops.
 pub async fn sample_processor(cluster: Arc<ClusterView>, stopping: CancellationToken) {
     let mut ticks = cluster.raft.ticks(PROCESSOR_JUDGED_EVERY);
-    let (mut waited, mut syncs) = (process::processor_wait(), 0);
+    let (mut waited, mut since, mut syncs) = (process::processor_wait(), Instant::now(), 0);
     while stopping.run_until_cancelled(ticks.tick()).await.is_some() {
         // Asking the kernel would be a good part of what an idle node does.
         let synced = cluster.raft.log_syncs();
         if std::mem::replace(&mut syncs, synced) != synced {
             let before = std::mem::replace(&mut waited, process::processor_wait());
-            cluster.raft.set_lacks_processor(waited.saturating_sub(before) > PROCESSOR_WAIT_MAX);
+            let allowed = std::mem::replace(&mut since, Instant::now()).elapsed().mul_f64(PROCESSOR_WAIT_MAX);
+            cluster.raft.set_lacks_processor(waited.saturating_sub(before) > allowed);
         }
     }
 }
