@@ -14,9 +14,9 @@ use rivermark_types::{ReplicaId, ShardId};
 use crate::cluster::Machine;
 
 /// The time from a copy to its return.
-const KEPT_FOR: Duration = Duration::from_secs(4);
-/// After this time, all nodes know how far each of them had got.
-const HEARD_AFTER: Duration = Duration::from_millis(2_500);
+const KEPT_FOR: Duration = Duration::from_secs(5);
+/// After this time, all nodes know how far each of them had got, and have saved that.
+const HEARD_AFTER: Duration = Duration::from_millis(3_500);
 /// One of the other nodes may be cut off for this long before the return.
 const BEHIND_FOR: Duration = Duration::from_millis(400);
 

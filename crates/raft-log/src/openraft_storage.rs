@@ -221,7 +221,7 @@ where
             .collect();
         let on_durable =
             OnDurable::call(move |result| callback.io_completed(result.map_err(io::Error::from)));
-        Ok(self.log.append(entries, on_durable)?)
+        Ok(self.log.append_from_leader(entries, on_durable)?)
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogIdOf<C>>) -> Result<(), io::Error> {

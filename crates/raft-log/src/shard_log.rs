@@ -175,12 +175,30 @@ impl ShardLog {
     /// If one of the entries is committed, nothing is dropped, and [`Self::contradicted`] returns it from
     /// then on. Also fails if the log has failed or the shard is corrupt.
     pub(crate) fn follow_leader(&self, last_kept: Option<LogIndex>) -> Result<(), LogError> {
-        let committed = self.committed()?.filter(|committed| last_kept < Some(committed.index));
-        if let Some(committed) = committed {
-            self.cell.lock().contradicted = Some(committed);
-            return Err(LogError::Contradicted(committed));
-        }
+        self.keep_committed(|committed| last_kept < Some(committed))?;
         self.truncate_after(last_kept, OnDurable::ignore())
+    }
+
+    /// Like [`Self::append`], and fails like [`Self::follow_leader`] if the entries would replace committed ones. The engine does
+    /// not truncate first if those are purged already.
+    pub(crate) fn append_from_leader(
+        &self,
+        entries: Vec<LogEntry>,
+        on_durable: OnDurable,
+    ) -> Result<(), LogError> {
+        let first = entries.first().map(|entry| entry.id.index);
+        self.append(entries, on_durable).or_else(|error| {
+            self.keep_committed(|committed| first.is_some_and(|first| first <= committed))?;
+            Err(error)
+        })
+    }
+
+    fn keep_committed(&self, is_replaced: impl Fn(LogIndex) -> bool) -> Result<(), LogError> {
+        let Some(committed) = self.committed()?.filter(|committed| is_replaced(committed.index)) else {
+            return Ok(());
+        };
+        self.cell.lock().contradicted = Some(committed);
+        Err(LogError::Contradicted(committed))
     }
 
     /// The vote last saved.

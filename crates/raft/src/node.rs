@@ -88,7 +88,6 @@ use crate::node::starter::Starter;
 use crate::node::succession::Succession;
 use crate::replica::ReplicaContext;
 use crate::replica::apply::Audience;
-use crate::replica::memory::{self, Memory};
 use crate::replica::speaker::Speaker;
 use crate::runtime::spawn;
 use crate::transport::Peers;
@@ -105,8 +104,6 @@ pub struct RaftNode {
     lacks_processor: Arc<AtomicBool>,
     clocks: Arc<Clocks>,
     peers: Arc<Peers>,
-    /// What this node remembers about the replicas of its shards.
-    memory: Arc<Memory>,
     view: Arc<ClusterView>,
     folder: Arc<DataFolder>,
     hosted: Arc<HostedReplicas>,
@@ -161,7 +158,6 @@ impl RaftNode {
             beat: Beat { first: Instant::now(), every: Duration::from_millis(timing.heartbeat_ms) },
             clocks: Arc::new(Clocks::new(Arc::clone(&options.clock))),
             peers,
-            memory: Arc::new(memory::load(folder.cache.as_deref())),
             view,
             folder: Arc::new(folder),
             hosted,
@@ -248,7 +244,7 @@ impl RaftNode {
                 peers: Arc::clone(&self.peers),
                 heartbeats: Arc::new(Heartbeats::new(Arc::clone(&self.peers), Arc::clone(&self.clocks))),
                 cluster: self.view.id(),
-                memory: Arc::clone(&self.memory),
+                memory: Arc::clone(&self.folder.memory),
                 passages: Arc::default(),
                 has_forgotten: Arc::default(),
                 on_forgotten: failures::on_forgotten(&self.hosted),
@@ -259,14 +255,12 @@ impl RaftNode {
 
     fn start_loops(&self, follower: Arc<Follower>, hosting: Option<Hosting>) -> Vec<JoinHandle<()>> {
         let stopping = || self.lifetime.stopping();
-        let (hosted, memory, cache) =
-            (Arc::clone(&self.hosted), Arc::clone(&self.memory), self.folder.cache.clone());
         let mut loops = vec![
             spawn(self.reconciler(follower, hosting).run()),
             spawn(self.balance().run()),
             spawn(catch_up::run(Arc::clone(&self.view), Arc::clone(&self.metadata), stopping())),
             spawn(Arc::new(self.healer()).run(stopping())),
-            spawn(remember::run(hosted, memory, cache, stopping())),
+            spawn(remember::run(Arc::clone(&self.hosted), Arc::clone(&self.folder), stopping())),
             spawn(Arc::new(self.scrubber()).run()),
             spawn(audit::run(Arc::clone(&self.comparer), self.options.compare_every, stopping())),
         ];

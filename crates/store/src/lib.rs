@@ -7,6 +7,7 @@
 //!
 //! This crate knows nothing of Raft or streams: a snapshot's meta and chunks are opaque bytes.
 
+mod acknowledged;
 mod cache;
 mod error;
 mod identity;
@@ -14,6 +15,7 @@ mod replace;
 mod replicas;
 mod snapshot;
 
+pub use acknowledged::{load_acknowledged, save_acknowledged};
 pub use cache::{Cache, CacheError, CacheOrigin, CacheScan, Change};
 pub use error::{Corruption, StorageError, StoreError};
 pub use identity::{ClusterId, IdentityError, NodeIdentity};

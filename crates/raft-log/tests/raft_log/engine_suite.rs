@@ -190,6 +190,17 @@ async fn no_leader_has_a_committed_entry_replaced() {
 }
 
 #[tokio::test]
+async fn entries_in_the_place_of_purged_ones_are_another_history() {
+    let (_, mut storage, _) = Builder(Disk::Simulated).build().await.unwrap();
+    let log = storage.log().clone();
+    log.purge(id(1, 5), OnDurable::ignore()).unwrap();
+    log.save_committed(Some(id(1, 5))).unwrap();
+    let other = openraft::testing::blank_ent::<Types>(2, 2, 3);
+    storage.append([other], openraft::storage::IOFlushed::noop()).await.unwrap_err();
+    assert_eq!(log.contradicted(), Some(id(1, 5)));
+}
+
+#[tokio::test]
 async fn conforms_on_a_real_disk_with_its_own_thread() {
     Suite::test_all(Builder(Disk::Real)).await.unwrap();
 }

@@ -5,12 +5,14 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use parking_lot::Mutex;
 use rivermark_cluster::Topology;
 use rivermark_fs::SharedFileSystem;
 use rivermark_raft_log::{LogFailed, RaftLog};
 use rivermark_store::{
     Cache, ClusterId, IdentityError, NodeIdentity, ReplicaNumbers, SnapshotStore, StoreError,
+    load_acknowledged, save_acknowledged,
 };
 use rivermark_types::{NodeId, ReplicaId, ShardId};
 use tokio::sync::watch;
@@ -20,6 +22,7 @@ use crate::file_work::file_work;
 use crate::node::node_news::{NodeNews, SPOKEN};
 use crate::node::options::{NodeOptions, Role};
 use crate::replica::data::remove_data;
+use crate::replica::memory::Memory;
 use crate::replica::parting;
 
 pub(crate) const LOG_FOLDER: &str = "log";
@@ -34,6 +37,7 @@ pub(crate) struct DataFolder {
     /// `None` on a router.
     pub(crate) log: Option<RaftLog>,
     pub(crate) snapshots: SnapshotStore,
+    pub(crate) memory: Arc<Memory>,
     pub(crate) cache: Option<Arc<Cache>>,
     /// What this node tells its peers about itself. Everything but `yields` follows from the folder, and is updated here.
     pub(crate) news: watch::Sender<NodeNews>,
@@ -55,9 +59,12 @@ impl DataFolder {
                 log = Some(opened);
             }
             let topology = cache.as_deref().and_then(cached_topology);
+            let remembered = load_acknowledged(&*fs, &path)
+                .inspect_err(|error| tracing::warn!(%error, "how far other replicas were is lost"));
+            let memory = Arc::new(Memory::decode(remembered.unwrap_or_default()));
             let news = watch::Sender::new(news(&identity, &numbers, log.as_ref()));
             let (identity, numbers) = (Mutex::new(identity), Mutex::new(numbers));
-            Ok((Self { node, fs, path, identity, numbers, log, snapshots, cache, news }, topology))
+            Ok((Self { node, fs, path, identity, numbers, log, snapshots, memory, cache, news }, topology))
         };
         file_work(open).await.map_err(|error| StartError::Options(error.to_string()))?
     }
@@ -150,6 +157,16 @@ impl DataFolder {
         let (numbers, identity) = (self.numbers.lock(), self.identity.lock());
         let numbers_mended = numbers.mend(&*self.fs, &self.path)?;
         Ok(identity.mend(&*self.fs, &self.path)? | numbers_mended)
+    }
+
+    /// Stores an encoded [`Memory`] durably. Returns whether that worked.
+    pub(crate) async fn save_memory(self: &Arc<Self>, encoded: Bytes) -> bool {
+        let folder = Arc::clone(self);
+        let saving = file_work(move || {
+            save_acknowledged(&*folder.fs, &folder.path, &encoded)
+                .inspect_err(|error| tracing::warn!(%error, "how far replicas are was not saved"))
+        });
+        matches!(saving.await, Ok(Ok(())))
     }
 
     /// Caches a topology for a start at which no peer answers.

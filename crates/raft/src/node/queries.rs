@@ -80,14 +80,14 @@ impl RaftNode {
         };
         let heartbeats = HeartbeatAnswers {
             addressees: addressees.clone(),
-            memory: Arc::clone(&self.memory),
+            memory: Arc::clone(&self.folder.memory),
             clocks: Arc::clone(&self.clocks),
             patience: self.options.timing.election_max(),
         };
         let service = Service {
             addressees,
             heartbeats,
-            memory: Arc::clone(&self.memory),
+            memory: Arc::clone(&self.folder.memory),
             snapshots: self.folder.snapshots.clone(),
             metadata: Arc::clone(&self.metadata),
             view: Arc::clone(&self.view),

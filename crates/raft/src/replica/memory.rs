@@ -15,9 +15,6 @@ use parking_lot::Mutex;
 use rivermark_raft_log::{LeaderId, ShardLog, Vote};
 use rivermark_types::{LogIndex, ReplicaId, ShardId, Term};
 
-/// The key under which the cache has the memory. If it is lost, evidence is lost, but no data.
-pub(crate) const CACHE_KEY: &[u8] = b"acknowledged";
-
 /// How much of a leader's log a replica has acknowledged. A later leader's log is always greater, however short it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Promise {
@@ -109,12 +106,6 @@ impl Memory {
         while take().is_ok() {}
         memory
     }
-}
-
-/// Restores the memory from the cache.
-pub(crate) fn load(cache: Option<&rivermark_store::Cache>) -> Memory {
-    let kept = cache.and_then(|cache| cache.get(CACHE_KEY).ok().flatten());
-    kept.map_or_else(Memory::default, Memory::decode)
 }
 
 #[cfg(test)]

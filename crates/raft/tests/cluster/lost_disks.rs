@@ -161,8 +161,8 @@ fn a_folder_put_back_from_a_copy_does_not_vote_away_what_was_acknowledged_since(
     cluster.start_node(copied);
     session.write(&cluster, SHARD, b"on all");
     cluster.wait_until_equal(SHARD);
-    // The node that will be away must first learn how much of the log the others have.
-    std::thread::sleep(Duration::from_secs(3));
+    // The node that will be away must first learn how much of the log the others have, and save that.
+    std::thread::sleep(Duration::from_secs(5));
     wait(
         "the preferred node leads again, should an election have come between",
         Duration::from_secs(30),
@@ -174,8 +174,11 @@ fn a_folder_put_back_from_a_copy_does_not_vote_away_what_was_acknowledged_since(
     lose_disk(&mut cluster, copied);
     copy(&kept, &cluster.data_dir(copied));
     cluster.kill(leader);
-    cluster.start_node(copied);
+    // The only witness must remember through a crash of its own.
+    cluster.kill(away);
     all_ways(away).into_iter().for_each(|way| links.let_go(way));
+    cluster.start_node(away);
+    cluster.start_node(copied);
     std::thread::sleep(LONG_ENOUGH);
     assert_eq!(cluster.leader(SHARD), None, "nobody who answers has the last write");
     cluster.start_node(leader);

@@ -1,0 +1,66 @@
+//! The file in which a node keeps how much other replicas have acknowledged.
+//!
+//! It is the only evidence against a folder that was put back from a copy, so it must outlast a power cut at any moment. The
+//! cache does not: it is wiped if one interrupts a write.
+
+use std::path::Path;
+
+use bytes::Bytes;
+use rivermark_fs::FileSystem;
+
+use crate::error::{Corruption, StorageError, StoreError};
+use crate::replace::{read_file, replace_file};
+
+const FILE_NAME: &str = "acknowledged";
+/// Magic and version.
+const HEAD: &[u8] = b"RVMKACKD\x01\0\0\0";
+const CHECKSUM_BYTES: usize = 4;
+/// Far above what the greatest number of shards needs.
+const LENGTH_MAX: usize = 16 << 20;
+
+/// Replaces the file's content durably.
+///
+/// # Errors
+/// The file cannot be written. It then has the old content or the new one.
+pub fn save_acknowledged(fs: &dyn FileSystem, directory: &Path, content: &[u8]) -> Result<(), StorageError> {
+    let mut bytes = [HEAD, content].concat();
+    bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
+    replace_file(fs, &directory.join(FILE_NAME), &bytes)
+}
+
+/// Returns what was saved last, or nothing if there is no file.
+///
+/// # Errors
+/// The file is damaged or cannot be read.
+pub fn load_acknowledged(fs: &dyn FileSystem, directory: &Path) -> Result<Bytes, StoreError> {
+    let path = directory.join(FILE_NAME);
+    let Some(bytes) = read_file(fs, &path, CHECKSUM_BYTES..=LENGTH_MAX)? else { return Ok(Bytes::new()) };
+    let (checked, checksum) = bytes.split_at(bytes.len() - CHECKSUM_BYTES);
+    if crc32c::crc32c(checked).to_le_bytes() != checksum {
+        return Err(Corruption::new(&path, 0, "checksum mismatch").into());
+    }
+    let content = checked.strip_prefix(HEAD).ok_or_else(|| StorageError::unknown_version(&path))?;
+    Ok(Bytes::copy_from_slice(content))
+}
+
+#[cfg(test)]
+mod tests {
+    use rivermark_fs::{CrashOptions, SimulatedFileSystem, Unsynced};
+
+    use super::*;
+    use crate::replace::create_directory;
+
+    #[test]
+    fn it_outlasts_an_interrupted_write_and_damage_is_noticed() {
+        let (fs, directory) = (SimulatedFileSystem::new(), Path::new("/data"));
+        create_directory(&fs, directory).unwrap();
+        assert_eq!(load_acknowledged(&fs, directory).unwrap(), "");
+        save_acknowledged(&fs, directory, b"old").unwrap();
+        fs.fail_next_syncs(1);
+        save_acknowledged(&fs, directory, b"new").unwrap_err();
+        let fs = fs.crash(CrashOptions { seed: 1, unsynced: Unsynced::Random });
+        assert_eq!(load_acknowledged(&fs, directory).unwrap(), "old");
+        fs.open(&directory.join(FILE_NAME)).unwrap().write_all_at(b"x", HEAD.len() as u64).unwrap();
+        assert!(matches!(load_acknowledged(&fs, directory), Err(StoreError::Corruption(_))));
+    }
+}
