@@ -3,7 +3,7 @@
 //! A cluster runs under callgrind while clients write. Unlike times, the number of instructions is much the
 //! same on every machine and in every run. Those of the kernel are not counted.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use clap::Args;
 
 use crate::prerequisites::ensure_debian_program;
 use crate::servers::{RIVERMARK_PORT, start_cluster, xadds};
-use crate::workspace::{Profile, build, remove_folder, target_directory};
+use crate::workspace::{Profile, build, remove_folder, root, target_directory};
 
 /// Time for leadership to settle.
 const SETTLING: Duration = Duration::from_secs(10);
@@ -29,6 +29,9 @@ pub struct InstructionsArguments {
     /// Measure this binary instead of building one.
     #[arg(long)]
     binary: Option<PathBuf>,
+    /// List the files that each XADD passes on the leader instead. This uses the build for tests, and the shape 1x1.
+    #[arg(long, conflicts_with = "shape")]
+    files: bool,
 }
 
 /// Builds the server, counts instructions, and prints a table by library.
@@ -37,7 +40,9 @@ pub struct InstructionsArguments {
 /// If valgrind is missing and cannot be installed, or something cannot be built or started.
 pub fn run(arguments: &InstructionsArguments) -> Result<()> {
     ensure_debian_program("valgrind", "valgrind").map_err(anyhow::Error::msg)?;
-    let binary = arguments.binary.clone().map_or_else(|| build(Profile::Release, "rivermark"), Ok)?;
+    let (profile, shape) =
+        if arguments.files { (Profile::Dev, "1x1") } else { (Profile::Release, &*arguments.shape) };
+    let binary = arguments.binary.clone().map_or_else(|| build(profile, "rivermark"), Ok)?;
     let folder = target_directory().join("instructions");
     remove_folder(&folder)?;
     std::fs::create_dir_all(&folder)?;
@@ -58,7 +63,7 @@ pub fn run(arguments: &InstructionsArguments) -> Result<()> {
     control("--instr=on")?;
     let before = xadds(port)?;
     let load = Command::new(&binary)
-        .args(["bench", "--json", "--rounds", "1", "--warm-up-seconds", "0", "--shape", &arguments.shape])
+        .args(["bench", "--json", "--rounds", "1", "--warm-up-seconds", "0", "--shape", shape])
         .args([
             "--seconds",
             &arguments.seconds.to_string(),
@@ -69,13 +74,45 @@ pub fn run(arguments: &InstructionsArguments) -> Result<()> {
     ensure!(load.status.success(), "{}", String::from_utf8_lossy(&load.stderr));
     let commands = xadds(port)? - before;
     control("--dump=load")?;
-    let costs: Vec<Costs> = cluster
-        .node_pids
-        .iter()
-        .map(|pid| Ok(costs_by_library(&std::fs::read_to_string(folder.join(format!("{pid}.1")))?)))
-        .collect::<Result<_>>()
-        .context("reading what callgrind counted")?;
-    print(&costs, leader, commands);
+    let counted =
+        cluster.node_pids.iter().map(|pid| std::fs::read_to_string(folder.join(format!("{pid}.1"))));
+    let counted: Vec<String> = counted.collect::<Result<_, _>>().context("reading what callgrind counted")?;
+    if arguments.files {
+        return print_files(&files_called(&counted[leader], commands));
+    }
+    print(&counted.iter().map(|profile| costs_by_library(profile)).collect::<Vec<_>>(), leader, commands);
+    Ok(())
+}
+
+/// The files with a function that one place calls at least so often. Functions that were inlined are not seen. A call names its
+/// file only if that differs from the caller's.
+fn files_called(profile: &str, calls_min: u64) -> BTreeSet<&str> {
+    let (mut names, mut files) = (BTreeMap::new(), BTreeSet::new());
+    let (mut caller, mut callee) = ("", None);
+    for (kind, value) in profile.lines().filter_map(|line| line.split_once('=')) {
+        match kind {
+            "fl" | "fi" | "fe" => caller = resolve(&mut names, value),
+            "cfl" | "cfi" => callee = Some(resolve(&mut names, value)),
+            "calls" => {
+                let calls = value.split(' ').next().and_then(|calls| calls.parse::<u64>().ok());
+                let file = callee.take().unwrap_or(caller);
+                files.extend((calls >= Some(calls_min)).then_some(file));
+            }
+            _ => {}
+        }
+    }
+    files
+}
+
+fn print_files(files: &BTreeSet<&str>) -> Result<()> {
+    let (root, mut count, mut total) = (root(), 0, 0);
+    for path in files.iter().map(|file| root.join(file)) {
+        let Ok(name) = path.strip_prefix(root.join("crates")) else { continue };
+        let lines = std::fs::read_to_string(&path)?.lines().take_while(|line| *line != "mod tests {").count();
+        println!("{lines:4} {}", name.display());
+        (count, total) = (count + 1, total + lines);
+    }
+    println!("each XADD passes {count} files, which have {total} lines without their tests");
     Ok(())
 }
 
@@ -180,6 +217,13 @@ mod tests {
                        calls=3 0\n16 900\n+1 5\nfn=(2)\n7 300\n* 4\nfn=(1)\n-2 1\n";
         let expected = [("mimalloc".to_owned(), 304), ("rivermark_stream".to_owned(), 26)];
         assert_eq!(costs_by_library(profile), expected.into());
+    }
+
+    #[test]
+    fn a_file_is_passed_if_it_is_called_for_each_command() {
+        let profile =
+            "fl=(1) a.rs\ncfi=(2) b.rs\ncalls=10 0\ncfi=(3) c.rs\ncalls=9 0\nfi=(4) d.rs\ncalls=11 0\n";
+        assert_eq!(files_called(profile, 10), ["b.rs", "d.rs"].into());
     }
 
     #[test]
