@@ -18,6 +18,8 @@ use crate::outcome::Kind;
 
 /// This many failures are printed in full; the rest are only named.
 const TOLD_MAX: usize = 5;
+/// A long campaign says how far it is after every so many seeds.
+const PROGRESS_EVERY: usize = 500;
 
 #[derive(clap::Args)]
 pub struct CampaignArguments {
@@ -68,6 +70,10 @@ pub fn run(arguments: &CampaignArguments) -> Result<ExitCode> {
             let Some(seed) = seeds.get(index) else { return Ok(()) };
             let found = simulate(arguments, *seed)?;
             failed.lock().extend(found);
+            if index > 0 && index.is_multiple_of(PROGRESS_EVERY) {
+                let failed: Vec<u64> = failed.lock().iter().map(|failed| failed.seed).collect();
+                eprintln!("{index} seeds after {} s, failed: {failed:?}", started.elapsed().as_secs());
+            }
         }
     };
     let jobs = thread::available_parallelism().map_or(1, usize::from);

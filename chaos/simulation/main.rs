@@ -41,6 +41,9 @@ use crate::campaign::CampaignArguments;
 use crate::mutant::Mutant;
 use crate::outcome::{Failure, Kind};
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Processor time after which a simulation counts as hung. Simulations take seconds, however busy the machine
 /// is.
 const PROCESSOR_S_MAX: u64 = 30;

@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::io::{self, IoSlice};
+use std::mem::MaybeUninit;
 use std::net::SocketAddr;
 use std::os::fd::RawFd;
 use std::pin::{Pin, pin};
@@ -42,8 +43,8 @@ impl SimulatedSocket {
         if !self.arrived.is_empty() || self.ended.is_some() {
             return Poll::Ready(());
         }
-        let mut bytes = vec![0; READ_BYTES];
-        let mut buffer = ReadBuf::new(&mut bytes);
+        let mut bytes = [MaybeUninit::uninit(); READ_BYTES];
+        let mut buffer = ReadBuf::uninit(&mut bytes);
         match Pin::new(&mut self.stream).poll_read(context, &mut buffer) {
             Poll::Pending => return Poll::Pending,
             Poll::Ready(Ok(())) if buffer.filled().is_empty() => self.ended = Some(Ok(())),
@@ -119,7 +120,8 @@ impl AsyncRead for SimulatedSocket {
         if self.poll_readable(context).is_pending() {
             return Poll::Pending;
         }
-        let count = self.try_read(buffer.initialize_unfilled())?;
+        let room = buffer.remaining().min(self.arrived.len());
+        let count = self.try_read(buffer.initialize_unfilled_to(room))?;
         buffer.advance(count);
         Poll::Ready(Ok(()))
     }

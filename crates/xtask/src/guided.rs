@@ -29,29 +29,46 @@ pub fn run() -> Result<()> {
 /// # Errors
 /// If a build or the load fails, or the tools that merge profiles are missing and cannot be installed.
 pub fn build() -> Result<PathBuf> {
-    let merger = profile_merger()?;
     let folder = target_directory().join("guided");
+    guide(
+        &folder,
+        |flag| build_shipped(&folder, &[flag]),
+        |counting| serve_loads(counting, &folder.join("data")),
+    )
+}
+
+/// Has `compile` build a program that counts, `train` run it, and `compile` build it again with the counts.
+pub fn guide(
+    folder: &Path,
+    compile: impl Fn(&str) -> Result<PathBuf>,
+    train: impl Fn(&Path) -> Result<()>,
+) -> Result<PathBuf> {
+    let merger = profile_merger()?;
     let (counts, profile) = (folder.join("counts"), folder.join("profile"));
     remove_folder(&counts)?;
-    let counting = build_shipped(&folder, &[&format!("-Cprofile-generate={}", counts.display())])?;
-    serve_loads(&counting, &folder.join("data"))?;
+    train(&compile(&format!("-Cprofile-generate={}", counts.display()))?)?;
     if !Command::new(merger).arg("merge").arg("-o").arg(&profile).arg(&counts).status()?.success() {
         bail!("the counts cannot be merged");
     }
-    build_shipped(&folder, &[&format!("-Cprofile-use={}", profile.display())])
+    compile(&format!("-Cprofile-use={}", profile.display()))
 }
 
 /// Builds the program with the profile of everything that is shipped, and with more flags for the compiler.
 /// Returns its path.
 pub fn build_shipped(folder: &Path, flags: &[&str]) -> Result<PathBuf> {
+    build_as_shipped("rivermark", "rivermark", folder, flags)
+}
+
+/// Like [`build_shipped`], for any program of the workspace.
+pub fn build_as_shipped(package: &str, program: &str, folder: &Path, flags: &[&str]) -> Result<PathBuf> {
     let mut command = cargo_with_flags(&root(), flags);
-    command.args(["build", "--profile", "shipped", "--bin", "rivermark", "--target-dir"]).arg(folder);
-    if !command.status()?.success() {
-        bail!("rivermark cannot be built with {flags:?}");
+    command.args(["build", "--profile", "shipped", "--package", package, "--bin", program]);
+    if !command.arg("--target-dir").arg(folder).status()?.success() {
+        bail!("{program} cannot be built with {flags:?}");
     }
-    let mut program = folder.to_owned();
-    program.extend(static_target());
-    Ok(program.join("shipped/rivermark"))
+    let mut path = folder.to_owned();
+    path.extend(static_target());
+    Ok(path.join("shipped").join(program))
 }
 
 /// Runs the loads on a cluster. Its nodes write their counts as they exit.

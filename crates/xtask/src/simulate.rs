@@ -6,6 +6,7 @@ use std::process::Command;
 use anyhow::Result;
 use clap::Args;
 
+use crate::guided::{build_as_shipped, guide};
 use crate::plan::Step;
 use crate::workspace::{Profile, build, built, root, target_directory};
 
@@ -45,12 +46,16 @@ pub struct SimulateArguments {
     /// forget-vote, drop-sessions, half-snapshot or keep-silent.
     #[arg(long)]
     mutant: Option<String>,
+    /// Optimise the simulation like the program in the packages. That takes long, and pays from a thousand seeds on.
+    #[arg(long, conflicts_with = "mutant")]
+    guided: bool,
 }
 
 /// Builds the simulation and runs it. The exit code says how a seed failed: 11 if a node's code panicked, 12
 /// if something was late or never done, 13 if a promise to clients was broken.
 pub fn run(arguments: &SimulateArguments) -> Result<()> {
-    let mut command = Command::new(build(Profile::Dev, PROGRAM)?);
+    let program = if arguments.guided { build_guided()? } else { build(Profile::Dev, PROGRAM)? };
+    let mut command = Command::new(program);
     match arguments.seed {
         Some(seed) => {
             command.args(["one", "--seed", &seed.to_string()]);
@@ -67,6 +72,23 @@ pub fn run(arguments: &SimulateArguments) -> Result<()> {
     }
     command.args(arguments.mutant.iter().flat_map(|mutant| ["--mutant", mutant]));
     std::process::exit(command.status()?.code().unwrap_or(1))
+}
+
+/// The counts of an earlier build are used again: they only fit worse where the code has changed.
+fn build_guided() -> Result<PathBuf> {
+    let folder = target_directory().join("guided-simulation");
+    let compile = |flag: &str| {
+        build_as_shipped("rivermark-chaos", PROGRAM, &folder, &[flag, "-Ctarget-cpu=native", "-Cdebuginfo=0"])
+    };
+    let profile = folder.join("profile");
+    if profile.exists() {
+        return compile(&format!("-Cprofile-use={}", profile.display()));
+    }
+    guide(&folder, compile, |counting| {
+        // A seed that fails counts as well as any other.
+        Command::new(counting).args(["many", "--seeds", SEEDS, "--out"]).arg(kept()).status()?;
+        Ok(())
+    })
 }
 
 /// The simulation's steps in `cargo xtask test`. The first checks that a seed sends the same bytes every
