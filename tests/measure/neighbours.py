@@ -90,6 +90,27 @@ def janitor(cluster: Cluster) -> None:
     assert client.must("XLEN big") == b":0\r\n"
 
 
+def options(cluster: Cluster) -> None:
+    client = Client()
+    client.pour(encode(f"XADD big * f {VALUE}") * MILLION)
+    client.must("XGROUP CREATE big g 0")
+    run_watched(
+        cluster,
+        "XREADGROUP GROUP g alice MAXCOUNT 1000000 STREAMS big >",
+        "XREADGROUP GROUP g bob CLAIM 0 STREAMS big >",
+        "XADD big DELREF MAXLEN 1 * f v",
+    )
+    assert client.must("XLEN big") == b":1\r\n"
+    client.pour(encode(f"XADD big * f {VALUE}") * MILLION)
+    run_watched(cluster, "XADD big MAXLEN 1 * f v")
+    client.must("SELECT 1")
+    client.pour(f"XADD s{key} * f v" for key in range(MILLION // 2))
+    time.sleep(SETTLE_SECONDS)
+    with watched(cluster, "FLUSHDB beside another database"):
+        client.must("FLUSHDB")
+    assert client.must("DBSIZE") == b":0\r\n"
+
+
 def transaction(cluster: Cluster) -> None:
     requests = b"MULTI\r\n" + b"XADD x * f v\r\nXADD z * f v\r\n" * (MILLION // 2) + b"EXEC\r\n"
     with watched(cluster, "a transaction of a million XADDs"):
@@ -170,7 +191,7 @@ def pipeline(cluster: Cluster) -> None:
             Client().pour(entries)
 
 
-SCENES = (calm, commands, janitor, transaction, doctors, removals, expiry, memory, silent, large, pipeline)
+SCENES = (calm, commands, janitor, options, transaction, doctors, removals, expiry, memory, silent, large, pipeline)
 
 if __name__ == "__main__":
     files_max = resource.getrlimit(resource.RLIMIT_NOFILE)[1]

@@ -6,5 +6,5 @@ pub const BACKUPS: u32 = 2;
 pub const BOUNDS: u32 = 2;
 /// Transactions, RENAME and COPY over several shards.
 pub const OUTBOX: u32 = 2;
-/// XGROUP DELCONSUMER and XTRIM with ACKED in slices.
-pub const REMOVALS: u32 = 2;
+/// Slices that name the next one.
+pub const SLICES: u32 = 2;

@@ -35,10 +35,15 @@ pub trait ReplySize {
 
 impl Allowance {
     pub fn new(budget: &ReadBudget) -> Self {
+        Self::resume(budget, READ_BYTES_MAX as u64)
+    }
+
+    /// Goes on from an earlier one's [`Self::budget`] and [`Self::kept_bytes`].
+    pub fn resume(budget: &ReadBudget, kept_bytes: u64) -> Self {
         Self {
             entries: budget.entries.unwrap_or(u64::MAX),
             reply_bytes: budget.bytes.map(|bytes| bytes.saturating_sub(REPLY_HEAD_BYTES)),
-            kept_bytes: READ_BYTES_MAX as u64,
+            kept_bytes,
             always: budget.first == FirstEntry::Always,
             over: budget.entries == Some(0),
         }
@@ -70,7 +75,11 @@ impl Allowance {
         true
     }
 
-    /// What remains for the streams of another shard.
+    pub fn kept_bytes(&self) -> u64 {
+        self.kept_bytes
+    }
+
+    /// What remains for the streams of another shard, or for another slice.
     pub fn budget(&self) -> ReadBudget {
         ReadBudget {
             entries: (self.entries < u64::MAX / 2).then_some(self.entries),

@@ -16,8 +16,8 @@ mod keyspace;
 mod load;
 mod outbox;
 mod reading;
-mod removal;
 mod settings;
+mod slice;
 mod transaction;
 
 use rivermark_types::{DatabaseIndex, ShardId, StreamKey};
@@ -35,8 +35,8 @@ pub use keyspace::{CopyKey, Deadline, ExistingOnly, Expire, ExpireCondition, Occ
 pub use load::{Load, StreamCounters, StreamTotals};
 pub use outbox::{Carrier, Lane, Move, MoveKind, ParcelId, Transfer};
 pub use reading::{Acknowledgement, FirstEntry, GroupReadFrom, ReadBudget, XReadGroup};
-pub use removal::Removal;
 pub use settings::Settings;
+pub use slice::{ReadProgress, Slice};
 pub use transaction::{Step, Transaction};
 
 /// One replicated change. Each variant is one Redis command or subcommand, unless its comment says otherwise.
@@ -84,7 +84,7 @@ pub enum Command {
     /// Changes what the shard refuses.
     Bound(Bound),
     /// A slice of a command that removes much.
-    Removal(Removal),
+    Slice(Box<Slice>),
     /// EXEC: applies all steps, or none if a watched key has changed.
     Transaction(Transaction),
     /// A step in work that involves two shards.
@@ -123,7 +123,7 @@ wire_enum! {
         41 => Restore(arguments),
         42 => Load(arguments),
         43 => Bound(bound),
-        44 => Removal(removal),
+        44 => Slice(slice),
         14 => XDelEx(arguments),
         15 => XAckDel(arguments),
         16 => XNack(arguments),
@@ -183,7 +183,12 @@ impl Command {
             Self::Rename(command) => Keys::Two([&command.from, &command.to].into_iter()),
             Self::Copy(command) => Keys::Two([&command.from, &command.to].into_iter()),
             Self::Restore(command) => Keys::One(Some(&command.key)),
-            Self::Removal(removal) => Keys::One(Some(removal.key())),
+            Self::Slice(slice) => match &**slice {
+                Slice::DeleteConsumer(target) => Keys::One(Some(&target.key)),
+                Slice::Trim { trim, .. } => Keys::One(Some(&trim.key)),
+                Slice::Flush { .. } => Keys::One(None),
+                Slice::Read { read, .. } => Keys::ReadGroup(read.streams.iter()),
+            },
             Self::Load(command) => Keys::One(Some(&command.key)),
             Self::FlushDatabase(_) | Self::FlushAll | Self::Configure(_) | Self::Bound(_) => Keys::One(None),
             Self::Transaction(transaction) => transaction.keys(),
@@ -197,7 +202,10 @@ impl Command {
             Self::XReadGroup(read) => CommandSpread::ReadGroup(read),
             Self::Transaction(transaction) => CommandSpread::Transaction(transaction),
             Self::Transfer(ref transfer) => CommandSpread::Shard(transfer.shard(), self),
-            Self::Rename(_) | Self::Copy(_) => CommandSpread::Together(self),
+            Self::Slice(ref slice) if matches!(**slice, Slice::Flush { .. }) => {
+                CommandSpread::Everywhere(self)
+            }
+            Self::Rename(_) | Self::Copy(_) | Self::Slice(_) => CommandSpread::Together(self),
             Self::FlushDatabase(_) | Self::FlushAll | Self::Configure(_) | Self::Bound(_) => {
                 CommandSpread::Everywhere(self)
             }
@@ -221,7 +229,6 @@ impl Command {
             | Self::Expire(_)
             | Self::Persist(_)
             | Self::Load(_)
-            | Self::Removal(_)
             | Self::Restore(_) => CommandSpread::OneKey(self),
         }
     }

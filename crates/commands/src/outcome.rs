@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use rivermark_types::{ConsumerName, EntryId, GroupName, KeyPosition, ShardId, StreamKey};
 
+use crate::command::Slice;
 use crate::fields::Entries;
 
 /// The result of one command or query.
@@ -45,10 +46,11 @@ pub enum Outcome {
     /// EXEC was refused because a watched key changed. The reply is the null array.
     WatchFailed,
     Rejected(Rejection),
-    /// A slice has removed this many, and the next one begins at `next`.
+    /// What a slice has removed or read, and the slice that must follow it.
     Unfinished {
         removed: i64,
-        next: EntryId,
+        read: Vec<StreamClaims>,
+        next: Box<Slice>,
     },
     /// The shard owes parcels with these numbers. `own` are the outcomes of what it did itself.
     Posted {

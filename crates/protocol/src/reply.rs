@@ -4,9 +4,12 @@
 
 mod info;
 
+use std::vec::IntoIter;
+
 use rivermark_commands::fields::FieldsIter;
 use rivermark_commands::outcome::{
-    AutoClaimed, Claimed, KeyType, PendingEntry, PendingSummary, ScanPage, StreamClaims, StreamsRead,
+    AutoClaimed, Claimed, Delivery, KeyType, PendingEntry, PendingSummary, ScanPage, StreamClaims,
+    StreamsRead,
 };
 use rivermark_commands::{Entries, Outcome};
 use rivermark_types::{EntryId, KeyPosition, StreamKey};
@@ -25,7 +28,7 @@ pub fn write_outcome(outcome: Outcome, writer: &mut ReplyWriter<'_>) {
         Outcome::EntryIds(ids) => write_ids(ids, writer),
         Outcome::Entries(entries) => write_entries(&entries, writer),
         Outcome::Streams(streams) => write_streams(&streams, writer),
-        Outcome::StreamsClaimed(streams) => write_claims(&streams, writer),
+        Outcome::StreamsClaimed(streams) => write_claims(streams, writer),
         Outcome::AutoClaimed(claimed) => auto_claimed(claimed, writer),
         Outcome::PendingSummary(summary) => pending_summary(&summary, writer),
         Outcome::PendingRange(pending) => writer.list(pending, pending_entry),
@@ -87,7 +90,7 @@ fn write_streams(read: &StreamsRead, writer: &mut ReplyWriter<'_>) {
 }
 
 /// Writes the entries that XREADGROUP read with CLAIM. Each one includes its idle time and delivery count from before.
-fn write_claims(streams: &[StreamClaims], writer: &mut ReplyWriter<'_>) {
+fn write_claims(streams: Vec<StreamClaims>, writer: &mut ReplyWriter<'_>) {
     streams_head(streams.len(), writer);
     for StreamClaims { read, deliveries } in streams {
         stream_head(&read.key, writer);
@@ -96,12 +99,23 @@ fn write_claims(streams: &[StreamClaims], writer: &mut ReplyWriter<'_>) {
             continue;
         }
         writer.array(read.entries.len());
-        for (entry, delivery) in read.entries.iter().zip(deliveries) {
-            writer.array(4);
-            write_id_and_fields(entry.id, entry.fields, writer);
-            writer.unsigned(delivery.idle_ms);
-            writer.unsigned(delivery.delivery_count);
-        }
+        write_each_claim(&read.entries, deliveries.into_iter(), writer);
+    }
+}
+
+fn write_each_claim(entries: &Entries, mut deliveries: IntoIter<Delivery>, writer: &mut ReplyWriter<'_>) {
+    let mut iter = entries.iter();
+    while !writer.has_enough() {
+        let Some((entry, delivery)) = iter.next().zip(deliveries.next()) else { return };
+        writer.array(4);
+        write_id_and_fields(entry.id, entry.fields, writer);
+        writer.unsigned(delivery.idle_ms);
+        writer.unsigned(delivery.delivery_count);
+    }
+    let rest = entries.rest(&iter);
+    if !rest.is_empty() {
+        let bytes = rest.packed().len() + size_of_val(deliveries.as_slice());
+        writer.put_off(bytes, move |writer| write_each_claim(&rest, deliveries, writer));
     }
 }
 

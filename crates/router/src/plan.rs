@@ -7,7 +7,7 @@
 mod across;
 mod join;
 mod sequence;
-mod streams;
+pub(crate) mod streams;
 
 use join::Rule;
 use rivermark_cluster::Topology;

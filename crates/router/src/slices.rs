@@ -3,18 +3,21 @@
 //! Each slice is a command that goes on where the one before it stopped, and their outcomes are joined to that of the
 //! whole. So shards keep nothing about unfinished work, and nothing is left to clean up if the client or its node dies.
 
+mod ordinary;
+
 use std::collections::BTreeSet;
 
 use rivermark_cluster::versions;
 use rivermark_commands::command::{
-    FirstEntry, GroupReadFrom, ReadBudget, References, Removal, Trim, TrimPrecision, XAutoClaim, XReadGroup,
-    XTrim,
+    NewEntryId, ReadBudget, ReadProgress, References, Slice, Trim, TrimPrecision, XAdd, XReadGroup, XTrim,
 };
 use rivermark_commands::fields::EntriesBuilder;
-use rivermark_commands::outcome::{AutoClaimed, Claimed};
-use rivermark_commands::{Command, Entries, Outcome};
-use rivermark_types::EntryId;
-use rivermark_types::limits::{READ_BYTES_MAX, SLICE_ENTRIES};
+use rivermark_commands::outcome::{StreamClaims, StreamEntries};
+use rivermark_commands::{Command, Outcome};
+use rivermark_types::limits::SLICE_ENTRIES;
+use rivermark_types::{EntryId, KeyPosition};
+
+use crate::plan::streams::{joined, unclaimed};
 
 /// What is being removed may grow as fast as slices remove it. After so many, the command itself does the rest.
 const REMOVAL_SLICES_MAX: u32 = 16 * 1024;
@@ -24,22 +27,20 @@ pub fn needs_slices(command: &Command) -> bool {
     match command {
         Command::XAutoClaim(claim) => claim.count > SLICE_ENTRIES,
         Command::XReadGroup(read) => read_needs_slices(read),
-        Command::XTrim(XTrim { trim, .. }) => {
-            let is_unlimited =
-                matches!(trim.precision, TrimPrecision::Exact | TrimPrecision::Blocks { limit: Some(0) });
-            is_unlimited && trim.references != References::Keep
+        // A repeated entry does not trim, and its outcome does not tell that it was one.
+        Command::XAdd(XAdd { id: NewEntryId::Idempotent(_), .. }) => false,
+        Command::XAdd(XAdd { trim: Some(trim), .. }) | Command::XTrim(XTrim { trim, .. }) => {
+            trim.references != References::Keep
         }
-        Command::XGroupDelConsumer(_) => true,
+        Command::XGroupDelConsumer(_) | Command::FlushDatabase(_) => true,
         _ => false,
     }
 }
 
-/// With CLAIM, a slice might claim what the one before it delivered. A budget, or a stream that is named twice, makes the
-/// streams depend on each other.
+/// A stream that is named twice makes the reads depend on each other.
 fn read_needs_slices(read: &XReadGroup) -> bool {
     let keys = || read.streams.iter().map(|(key, _)| key).collect::<BTreeSet<_>>();
-    read.count.is_none_or(|count| count > SLICE_ENTRIES)
-        && (read.budget, read.claim_min_idle_ms) == (ReadBudget::UNLIMITED, None)
+    [read.count, read.budget.entries].into_iter().flatten().all(|count| count > SLICE_ENTRIES)
         && keys().len() == read.streams.len()
 }
 
@@ -52,7 +53,7 @@ pub enum Interrupted<E> {
     Midway,
 }
 
-/// Lets `propose` carry out a command, slice by slice if it needs that. If a later slice of a read or a claim fails, the outcome
+/// Lets `propose` carry out a command at one shard, slice by slice if it needs that. If a later slice of a read or a claim fails, the outcome
 /// is that of the earlier ones: their entries belong to the consumer, and it can ask for more.
 ///
 /// # Errors
@@ -65,142 +66,128 @@ pub async fn in_slices<E, F>(
 where
     F: Future<Output = Result<Outcome, E>>,
 {
-    let has_removals = cluster_version >= versions::REMOVALS;
-    match (needs_slices(&command), command) {
-        (true, Command::XAutoClaim(whole)) => claim(whole, propose).await.map_err(Interrupted::AtOnce),
-        (true, Command::XReadGroup(whole)) => read(whole, propose).await.map_err(Interrupted::AtOnce),
-        (true, Command::XTrim(whole)) if whole.trim.references == References::Drop => {
-            trim(whole, propose).await
-        }
-        (true, Command::XTrim(whole)) if has_removals => {
-            let slice = |from| Removal::Acknowledged { trim: whole.clone(), from };
-            remove(Command::XTrim(whole.clone()), slice, propose).await
-        }
-        (true, Command::XGroupDelConsumer(target)) if has_removals => {
-            remove(Command::XGroupDelConsumer(target.clone()), |_| Removal::Consumer(target.clone()), propose)
-                .await
-        }
-        (_, command) => propose(command).await.map_err(Interrupted::AtOnce),
+    if !needs_slices(&command) {
+        return propose(command).await.map_err(Interrupted::AtOnce);
     }
+    let knows_slices = cluster_version >= versions::SLICES;
+    let ended = match command {
+        Command::XAutoClaim(whole) => ordinary::claim(whole, propose).await,
+        Command::XReadGroup(whole) if knows_slices => read(whole, propose).await,
+        Command::XReadGroup(
+            whole @ XReadGroup { budget: ReadBudget::UNLIMITED, claim_min_idle_ms: None, .. },
+        ) => ordinary::read(whole, propose).await,
+        Command::XAdd(whole) if knows_slices => add(whole, propose).await,
+        whole if knows_slices => return remove(whole, propose).await,
+        Command::XTrim(whole) if drops_without_limit(&whole.trim) => {
+            return ordinary::trim(whole, propose).await;
+        }
+        whole => propose(whole).await,
+    };
+    ended.map_err(Interrupted::AtOnce)
 }
 
-async fn claim<E, F>(whole: XAutoClaim, propose: impl Fn(Command) -> F) -> Result<Outcome, E>
+fn drops_without_limit(trim: &Trim) -> bool {
+    trim.references == References::Drop
+        && matches!(trim.precision, TrimPrecision::Exact | TrimPrecision::Blocks { limit: Some(0) })
+}
+
+async fn add<E, F>(mut whole: XAdd, propose: impl Fn(Command) -> F) -> Result<Outcome, E>
 where
     F: Future<Output = Result<Outcome, E>>,
 {
-    let slice = |start, count| propose(Command::XAutoClaim(XAutoClaim { start, count, ..whole.clone() }));
-    let mut last = match slice(whole.start, SLICE_ENTRIES).await? {
-        Outcome::AutoClaimed(first) => first,
-        refusal => return Ok(refusal),
-    };
-    let (mut entries, mut ids, mut deleted) = (EntriesBuilder::default(), Vec::new(), Vec::new());
-    // XAUTOCLAIM looks at a fixed multiple of its count at most. A slice that finds less than its count has used its share of that.
-    let (mut asked, mut left, mut may_search) = (SLICE_ENTRIES, whole.count, whole.count);
-    loop {
-        match &last.claimed {
-            Claimed::Entries(claimed) => entries.append(claimed),
-            Claimed::Ids(claimed) => ids.extend_from_slice(claimed),
-        }
-        deleted.append(&mut last.deleted);
-        let before =
-            std::mem::replace(&mut left, whole.count - (entries.len() + ids.len() + deleted.len()) as u64);
-        if before - left < asked {
-            may_search -= asked;
-        }
-        asked = SLICE_ENTRIES.min(left).min(may_search);
-        if asked == 0 || last.cursor == EntryId::MIN {
-            break;
-        }
-        let Ok(Outcome::AutoClaimed(next)) = slice(last.cursor, asked).await else { break };
-        last = next;
+    let trim = whole.trim.take().map(|trim| XTrim { key: whole.key.clone(), trim });
+    let added = propose(Command::XAdd(whole)).await?;
+    if let (Outcome::EntryId(_), Some(trim)) = (&added, trim) {
+        // The entry is stored, and an error would make the client add it again. The next trim removes what this one leaves.
+        let _ = remove(Command::XTrim(trim), propose).await;
     }
-    let claimed = match last.claimed {
-        Claimed::Entries(_) => Claimed::Entries(entries.finish()),
-        Claimed::Ids(_) => Claimed::Ids(ids),
-    };
-    Ok(Outcome::AutoClaimed(AutoClaimed { cursor: last.cursor, claimed, deleted }))
+    Ok(added)
 }
 
-/// The first slice reads all streams. Then each stream that filled it is read on by itself.
 async fn read<E, F>(whole: XReadGroup, propose: impl Fn(Command) -> F) -> Result<Outcome, E>
 where
     F: Future<Output = Result<Outcome, E>>,
 {
-    let mut outcome =
-        propose(Command::XReadGroup(XReadGroup { count: Some(SLICE_ENTRIES), ..whole.clone() })).await?;
-    let Outcome::Streams(read) = &mut outcome else { return Ok(outcome) };
-    let is_full = |slice: &Entries| slice.len() as u64 == SLICE_ENTRIES;
-    let mut room =
-        READ_BYTES_MAX.saturating_sub(read.streams.iter().map(|stream| stream.entries.packed().len()).sum());
-    for stream in read.streams.iter_mut().filter(|stream| is_full(&stream.entries)) {
-        let (mut all, mut last) = (EntriesBuilder::default(), stream.entries.clone());
-        loop {
-            all.append(&last);
-            let count = SLICE_ENTRIES.min(whole.count.unwrap_or(u64::MAX) - all.len() as u64);
-            if !is_full(&last) || count == 0 || room == 0 {
-                break;
-            }
-            let from = match (whole.streams[stream.index as usize].1, last.iter().last()) {
-                (GroupReadFrom::Pending(_), Some(entry)) => GroupReadFrom::Pending(entry.id),
-                (from, _) => from,
-            };
-            let budget = ReadBudget { entries: None, bytes: Some(room as u64), first: FirstEntry::IfItFits };
-            let slice = XReadGroup {
-                count: Some(count),
-                budget,
-                streams: vec![(stream.key.clone(), from)],
-                ..whole.clone()
-            };
-            let Ok(Outcome::Streams(mut next)) = propose(Command::XReadGroup(slice)).await else { break };
-            last = next.streams.pop().map(|next| next.entries).unwrap_or_default();
-            room = room.saturating_sub(last.packed().len());
-        }
-        stream.entries = all.finish();
+    let first = Slice::Read { read: whole, progress: ReadProgress::START };
+    let mut outcome = propose(Command::Slice(Box::new(first))).await;
+    if !matches!(outcome, Ok(Outcome::Unfinished { .. })) {
+        return outcome;
     }
-    Ok(outcome)
+    let mut all = ReadSoFar::default();
+    while let Ok(Outcome::Unfinished { read, next, .. }) = outcome {
+        all.extend(read);
+        outcome = propose(Command::Slice(next)).await;
+    }
+    match outcome {
+        Ok(Outcome::Streams(last)) => all.extend(unclaimed(last.streams)),
+        Ok(Outcome::StreamsClaimed(last)) => all.extend(last),
+        _ => {}
+    }
+    Ok(all.finish())
 }
 
-/// Removes whole blocks while there are many. The command itself then does the rest.
-async fn trim<E, F>(whole: XTrim, propose: impl Fn(Command) -> F) -> Result<Outcome, Interrupted<E>>
-where
-    F: Future<Output = Result<Outcome, E>>,
-{
-    let precision = TrimPrecision::Blocks { limit: Some(SLICE_ENTRIES) };
-    let slice = XTrim { key: whole.key.clone(), trim: Trim { precision, ..whole.trim } };
-    let (mut removed, mut slices_left) = (0, REMOVAL_SLICES_MAX);
-    loop {
-        match propose(Command::XTrim(if slices_left == 0 { &whole } else { &slice }.clone())).await {
-            Ok(Outcome::Integer(count)) if slices_left == 0 => return Ok(Outcome::Integer(removed + count)),
-            Ok(Outcome::Integer(count)) => {
-                removed += count;
-                slices_left = if count.unsigned_abs() > SLICE_ENTRIES / 2 { slices_left - 1 } else { 0 };
-            }
-            ended if removed == 0 => return ended.map_err(Interrupted::AtOnce),
-            _ => return Err(Interrupted::Midway),
+/// Each stream with its entries. They are copied as they arrive, since all at once would hold up the node.
+#[derive(Default)]
+struct ReadSoFar(Vec<(StreamClaims, EntriesBuilder)>);
+
+impl ReadSoFar {
+    fn extend(&mut self, slice: Vec<StreamClaims>) {
+        for StreamClaims { mut read, deliveries } in slice {
+            let entries = std::mem::take(&mut read.entries);
+            let begun = self.0.pop_if(|(last, _)| last.read.index == read.index);
+            let (mut stream, mut all) = begun.unwrap_or_else(|| {
+                (StreamClaims { read, deliveries: Vec::new() }, EntriesBuilder::default())
+            });
+            stream.deliveries.extend(deliveries);
+            all.append(&entries);
+            self.0.push((stream, all));
         }
+    }
+
+    fn finish(self) -> Outcome {
+        let streams = self.0.into_iter().map(|(stream, all)| StreamClaims {
+            read: StreamEntries { entries: all.finish(), ..stream.read },
+            deliveries: stream.deliveries,
+        });
+        joined(streams.collect(), Vec::new())
     }
 }
 
-/// `slice` makes the slice that begins at an id.
-async fn remove<E, F>(
-    whole: Command,
-    slice: impl Fn(EntryId) -> Removal,
-    propose: impl Fn(Command) -> F,
-) -> Result<Outcome, Interrupted<E>>
+async fn remove<E, F>(whole: Command, propose: impl Fn(Command) -> F) -> Result<Outcome, Interrupted<E>>
 where
     F: Future<Output = Result<Outcome, E>>,
 {
-    let (mut total, mut from, mut slices) = (0, EntryId::MIN, 0);
+    let (mut command, mut total, mut slices) = (first_removal(whole), 0, 0);
     loop {
-        slices += 1;
-        let command = if slices > REMOVAL_SLICES_MAX { whole.clone() } else { Command::Removal(slice(from)) };
         match propose(command).await {
-            Ok(Outcome::Unfinished { removed, next }) => (total, from) = (total + removed, next),
+            Ok(Outcome::Unfinished { removed, next, .. }) => {
+                (total, slices) = (total + removed, slices + 1);
+                command =
+                    if slices < REMOVAL_SLICES_MAX { Command::Slice(next) } else { last_removal(*next) };
+            }
             Ok(Outcome::Integer(removed)) => return Ok(Outcome::Integer(total + removed)),
-            Err(_) if total > 0 => return Err(Interrupted::Midway),
+            Err(_) if slices > 0 => return Err(Interrupted::Midway),
             // A refusal midway means that the group is gone, and with it all that was removed.
             ended => return ended.map_err(Interrupted::AtOnce),
         }
+    }
+}
+
+fn first_removal(whole: Command) -> Command {
+    Command::Slice(Box::new(match whole {
+        Command::XGroupDelConsumer(target) => Slice::DeleteConsumer(target),
+        Command::XTrim(trim) => Slice::Trim { trim, from: EntryId::MIN },
+        Command::FlushDatabase(database) => Slice::Flush { database, from: KeyPosition::START },
+        other => return other,
+    }))
+}
+
+/// The command that does all that remains, if slices might never end.
+fn last_removal(next: Slice) -> Command {
+    match next {
+        Slice::DeleteConsumer(target) => Command::XGroupDelConsumer(target),
+        Slice::Trim { trim, .. } => Command::XTrim(trim),
+        other => Command::Slice(Box::new(other)),
     }
 }
 

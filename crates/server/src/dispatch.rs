@@ -13,6 +13,7 @@ use rivermark_protocol::commands::{AclCategories, CommandFlags, CommandSpec, res
 use rivermark_protocol::{Frame, Parsed, ReplyError, Request};
 use rivermark_router::slices::needs_slices;
 use rivermark_router::{self as router, Transport, plan_command, plan_move, plan_query};
+use rivermark_stream::Machine;
 use rivermark_types::Slot;
 
 use crate::access::{Permit, UsersKnown, denied};
@@ -135,7 +136,7 @@ fn plan(
     let permit = || Permit::new(&session.account, spec, request);
     let next = match parsed {
         Parsed::Reply(frame) => Next::Reply(frame),
-        Parsed::Command(command) => propose(in_own_form(command)?, topology)?,
+        Parsed::Command(command) => propose(&node.cluster, in_own_form(command)?, topology)?,
         Parsed::Query(query) => ask(query, topology)?,
         Parsed::Read(read) if read.block.is_none() => ask(Query::XRead(read.read), topology)?,
         Parsed::Read(read) => Next::Alone(Task::Read(read, permit())),
@@ -144,7 +145,7 @@ fn plan(
                 && read.read.streams.len() == 1
                 && !node.shards.turns.is_awaited(&read.read) =>
         {
-            propose(Command::XReadGroup(read.read), topology)?
+            propose(&node.cluster, Command::XReadGroup(read.read), topology)?
         }
         Parsed::ReadGroup(read) => Next::Alone(Task::ReadGroup(read, permit())),
         Parsed::Encoding(key) => return Ok((Shape::Encoding, ask(Query::KeyType(key), topology)?)),
@@ -155,14 +156,22 @@ fn plan(
     Ok((Shape::Plain, next))
 }
 
-fn propose(command: Command, topology: &Topology) -> Result<Next, ReplyError> {
+fn propose(cluster: &ClusterView, command: Command, topology: &Topology) -> Result<Next, ReplyError> {
     if let Some((lane, moved)) = plan_move(&command, topology) {
         return Ok(Next::Alone(Task::Move(lane, moved)));
     }
-    if needs_slices(&command) {
+    if needs_slices(&command) && !is_light_add(cluster, &command, topology) {
         return Ok(Next::Alone(Task::Sliced(command)));
     }
     plan_command(command, topology).map(Next::Propose).map_err(unroutable)
+}
+
+/// A pipeline waits for each command in slices, which producers cannot afford. So an XADD takes that way only if this node's
+/// replica shows that it has much to trim.
+fn is_light_add(cluster: &ClusterView, command: &Command, topology: &Topology) -> bool {
+    let Command::XAdd(add) = command else { return false };
+    let replica = topology.shard_of(add.key.slot()).and_then(|shard| cluster.raft.replica(shard));
+    !replica.is_some_and(|replica| replica.with_machine(|machine: &Machine| machine.is_heavy(command)))
 }
 
 fn ask(query: Query, topology: &Topology) -> Result<Next, ReplyError> {

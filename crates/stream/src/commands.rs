@@ -20,7 +20,7 @@ mod xsetid;
 mod xtrim;
 
 use rivermark_commands::Tally;
-use rivermark_commands::command::{Command, Removal, Settings};
+use rivermark_commands::command::{Command, Settings, Slice};
 use rivermark_commands::outcome::Outcome;
 use rivermark_types::{StreamKey, UnixMillis};
 
@@ -97,8 +97,12 @@ pub(crate) fn apply(change: &mut Change<'_>, command: &Command) -> Outcome {
         Command::Copy(arguments) => rename::copy(change, arguments),
         Command::Restore(arguments) => rename::restore(change, arguments),
         Command::Load(arguments) => load::apply(change, arguments),
-        Command::Removal(Removal::Consumer(target)) => xgroup::delete_consumer_slice(change, target),
-        Command::Removal(Removal::Acknowledged { trim, from }) => xtrim::apply_slice(change, trim, *from),
+        Command::Slice(slice) => match &**slice {
+            Slice::DeleteConsumer(target) => xgroup::delete_consumer_slice(change, target),
+            Slice::Trim { trim, from } => xtrim::apply_slice(change, trim, *from),
+            Slice::Flush { database, from } => keys::flush_slice(change, *database, *from),
+            Slice::Read { read, progress } => xreadgroup::apply_slice(change, read, *progress),
+        },
         Command::Delete(keys) => keys::delete(change, keys),
         Command::Expire(arguments) => expire::expire(change, arguments),
         Command::Persist(key) => expire::persist(change, key),
@@ -120,4 +124,9 @@ pub(crate) fn apply(change: &mut Change<'_>, command: &Command) -> Outcome {
 /// An integer outcome, capped at the greatest one there is.
 pub(crate) fn integer(count: u64) -> Outcome {
     Outcome::Integer(i64::try_from(count).unwrap_or(i64::MAX))
+}
+
+/// The outcome of a slice that removes, unless it is the last one.
+fn unfinished(removed: u64, next: Slice) -> Outcome {
+    Outcome::Unfinished { removed: removed.cast_signed(), read: Vec::new(), next: Box::new(next) }
 }

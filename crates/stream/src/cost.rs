@@ -4,7 +4,7 @@
 //! A step is the work for one entry, pending entry, group or key: about a microsecond.
 
 use rivermark_commands::command::{
-    GroupReadFrom, References, Step, Transaction, Transfer, Trim, TrimKeep, XReadGroup,
+    GroupReadFrom, References, Slice, Step, Transaction, Transfer, Trim, TrimKeep, XReadGroup,
 };
 use rivermark_commands::query::{Direction, ReadFrom, XRangeByScore, XRead};
 use rivermark_commands::{Batch, Command, Query};
@@ -15,7 +15,7 @@ use crate::block::Block;
 use crate::queries::View;
 use crate::sizes;
 use crate::stream::Stream;
-use crate::trim::removed_max;
+use crate::trim::{lowest_cursor, removed_max};
 
 /// How many bytes are decoded or copied in a step.
 const STEP_BYTES: usize = 256;
@@ -42,7 +42,10 @@ pub(crate) fn of_command(view: &View<'_>, command: &Command) -> u64 {
         Command::XReadGroup(read) => of_group_read(view, read),
         Command::XAutoClaim(claim) => claim.count.min(pending(&claim.target.key, &claim.target.group)),
         Command::XGroupDelConsumer(target) => pending(&target.key, &target.group),
-        Command::Removal(_) => SLICE_ENTRIES,
+        Command::Slice(slice) => match &**slice {
+            Slice::Read { read, .. } => of_group_read(view, read).min(SLICE_ENTRIES),
+            _ => SLICE_ENTRIES,
+        },
         Command::XDelEx(delete) => deleting(&delete.key, &delete.ids, delete.references),
         Command::XAckDel(delete) => deleting(&delete.target.key, &delete.ids, delete.references),
         Command::XDel(delete) => delete.ids.len() as u64,
@@ -75,19 +78,24 @@ fn of_transaction(view: &View<'_>, transaction: &Transaction) -> u64 {
 fn of_trim(view: &View<'_>, key: &StreamKey, trim: &Trim) -> u64 {
     let Some(stream) = view.get(key) else { return 0 };
     let per_block = stream.length().div_ceil(stream.entries.block_count().max(1) as u64).max(1);
+    let below = |id| {
+        let blocks = stream.entries.blocks().take_while(|block| block.last() < id);
+        blocks.take(LIGHT_STEPS_MAX as usize + 1).count() as u64 * per_block
+    };
     let excess = match trim.keep {
         TrimKeep::MaxLength(max) => stream.length().saturating_sub(max),
-        TrimKeep::MinId(min) => {
-            let going = stream.entries.blocks().take_while(|block| block.last() < min);
-            going.take(LIGHT_STEPS_MAX as usize + 1).count() as u64 * per_block
-        }
+        TrimKeep::MinId(min) => below(min),
     };
     let removed = excess.min(removed_max(trim, view.settings));
     match trim.references {
         References::Keep => removed / per_block,
         References::Drop => removed + stream.groups.len() as u64,
-        // Entries that have to stay do not count towards the limit.
-        References::Acknowledged => excess + stream.groups.len() as u64,
+        // Entries that have to stay do not count towards the limit. Those that are not delivered yet are not looked at.
+        References::Acknowledged => {
+            let seen =
+                if excess <= SLICE_ENTRIES { excess } else { excess.min(below(lowest_cursor(stream))) };
+            seen + stream.groups.len() as u64
+        }
     }
 }
 

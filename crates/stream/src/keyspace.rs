@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use rivermark_commands::Discarded;
 use rivermark_commands::command::MissingKey;
-use rivermark_types::limits::DATABASES;
+use rivermark_types::limits::{DATABASES, SLICE_ENTRIES};
 use rivermark_types::{DatabaseIndex, KeyPosition, StreamKey, UnixMillis};
 
 use crate::chunk_map::ChunkMap;
@@ -17,6 +17,8 @@ use crate::stream::Stream;
 
 /// Anything smaller is freed at once.
 const DISCARDED_BYTES_MIN: usize = 256 * 1024;
+/// How many keys a slice of FLUSHDB looks at. Passing a key costs much less than removing it.
+const FLUSH_SEEN_MAX: u64 = 16 * SLICE_ENTRIES;
 
 /// Key counts of one database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -210,6 +212,30 @@ impl Keyspace {
         for key in keys {
             self.remove(&key);
         }
+    }
+
+    /// Removes about [`SLICE_ENTRIES`] keys of a database from a position on. Returns where to go on if there may be more.
+    pub fn flush_slice(&mut self, database: DatabaseIndex, from: KeyPosition) -> Option<KeyPosition> {
+        if self.has_only(database) {
+            self.flush_all();
+            return None;
+        }
+        let there = self.counts[usize::from(database.get())].keys;
+        let (mut going, mut seen, mut next) = (Vec::new(), 0, None);
+        self.visit_from(from, |key, _| {
+            let is_full = going.len() as u64 >= SLICE_ENTRIES || seen >= FLUSH_SEEN_MAX;
+            // Keys may share a position, and the next slice must begin at a later one.
+            next = Some(key.position()).filter(|position| is_full && *position != from);
+            seen += 1;
+            if next.is_none() && key.database() == database {
+                going.push(key.clone());
+            }
+            next.is_none() && (going.len() as u64) < there
+        });
+        for key in going {
+            self.remove(&key);
+        }
+        next
     }
 
     /// Removes all keys. Versions continue from where they were, so that WATCH notices a key that is created

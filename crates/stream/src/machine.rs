@@ -115,6 +115,11 @@ impl Machine {
         Some(self.apply_decoded(batch, &commands))
     }
 
+    /// Whether a command by itself would take more than [`LIGHT_STEPS_MAX`] steps.
+    pub fn is_heavy(&self, command: &Command) -> bool {
+        cost::of_command(&self.view(self.last_stamp), command) > LIGHT_STEPS_MAX
+    }
+
     /// The first release removes all expired keys at once, and replicas must agree.
     fn expired_max(&self) -> usize {
         if self.bounds.are_set() { EXPIRED_PER_BATCH_MAX } else { usize::MAX }

@@ -31,13 +31,30 @@ pub(crate) fn trim(stream: &mut Stream, trim: &Trim, settings: &Settings) -> u64
     removed
 }
 
-/// Looks at about [`SLICE_ENTRIES`] entries from an id on. Returns how many were removed, and where to go on if there is more.
-pub(crate) fn trim_slice(stream: &mut Stream, trim: &Trim, from: EntryId) -> (u64, Option<EntryId>) {
-    let (removed, next) = trim_entries(stream, trim, u64::MAX, from, SLICE_ENTRIES);
+/// Looks at about [`SLICE_ENTRIES`] entries from an id on. Returns how many were removed and, if there is more, how and where
+/// to go on.
+pub(crate) fn trim_slice(
+    stream: &mut Stream,
+    trim: &Trim,
+    settings: &Settings,
+    from: EntryId,
+) -> (u64, Option<(Trim, EntryId)>) {
+    let budget = removed_max(trim, settings);
+    let (removed, next) = trim_entries(stream, trim, budget, from, SLICE_ENTRIES);
     if removed > 0 {
         stream.refresh_first_id();
     }
-    (removed, next)
+    let precision = match trim.precision {
+        TrimPrecision::Exact => TrimPrecision::Exact,
+        TrimPrecision::Blocks { .. } => TrimPrecision::Blocks { limit: Some(budget - removed) },
+    };
+    // A limit of zero would mean none.
+    (removed, next.filter(|_| removed < budget).map(|next| (Trim { precision, ..*trim }, next)))
+}
+
+/// No entry above this id has been delivered to all groups.
+pub(crate) fn lowest_cursor(stream: &Stream) -> EntryId {
+    stream.groups.values().map(|group| group.last_id).min().unwrap_or(EntryId::MAX)
 }
 
 /// How many entries a trim may remove.
@@ -155,8 +172,7 @@ impl Referrers {
     fn of(stream: &Stream, from: EntryId) -> Self {
         let next =
             stream.groups.iter().filter_map(|(name, group)| Some((next_pending(group, from)?, name.clone())));
-        let lowest_cursor = stream.groups.values().map(|group| group.last_id).min().unwrap_or(EntryId::MAX);
-        Self { lowest_cursor, next: next.collect() }
+        Self { lowest_cursor: lowest_cursor(stream), next: next.collect() }
     }
 
     /// Takes those up to an id off the front.

@@ -117,7 +117,7 @@ pub const TLS_HANDSHAKE_MS_MAX: u64 = 5_000;
 /// How many requests of a connection may be in progress. No more are decoded until some finish.
 pub const CONNECTION_REQUESTS_IN_FLIGHT_MAX: usize = 16 * 1024;
 /// The same for their bytes. The commands of other clients queue up behind them.
-pub const CONNECTION_BYTES_IN_FLIGHT_MAX: usize = 2 * MIB;
+pub const CONNECTION_BYTES_IN_FLIGHT_MAX: usize = MIB;
 /// How much input of a connection is read ahead of decoding, unless a single request needs more.
 pub const CONNECTION_INPUT_BYTES_MAX: usize = MIB;
 /// How many bytes of replies a client may leave unread before no more of its requests are decoded.

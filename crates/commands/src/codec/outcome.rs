@@ -38,7 +38,7 @@ wire_enum! {
         65 => WatchFailed,
         66 => Rejected(rejection),
         67 => Posted { numbers, own },
-        68 => Unfinished { removed, next },
+        68 => Unfinished { removed, read, next },
         ; formerly 12 => super::former::stream_info, 13 => super::former::stream_full,
     }
     Rejection {

@@ -130,23 +130,33 @@ fn xadd() -> impl Strategy<Value = Command> {
     )
 }
 
-fn xreadgroup() -> impl Strategy<Value = Command> {
+fn xreadgroup() -> impl Strategy<Value = XReadGroup> {
     let from = prop_oneof![Just(GroupReadFrom::New), id().prop_map(GroupReadFrom::Pending)];
     let acknowledgement = prop_oneof![Just(Acknowledgement::Explicit), Just(Acknowledgement::Implicit)];
     let bounds = (option::of(any::<u64>()), budget(), option::of(any::<u64>()));
     (group(), consumer(), bounds, acknowledgement, vec((key(), from), 0..3)).prop_map(
-        |(group, consumer, (count, budget, claim_min_idle_ms), acknowledgement, streams)| {
-            Command::XReadGroup(XReadGroup {
-                group,
-                consumer,
-                count,
-                budget,
-                claim_min_idle_ms,
-                acknowledgement,
-                streams,
-            })
+        |(group, consumer, (count, budget, claim_min_idle_ms), acknowledgement, streams)| XReadGroup {
+            group,
+            consumer,
+            count,
+            budget,
+            claim_min_idle_ms,
+            acknowledgement,
+            streams,
         },
     )
+}
+
+fn slice() -> impl Strategy<Value = Slice> {
+    let progress = any::<(u32, u64, u64, Option<u64>)>().prop_map(|(stream, taken, kept_bytes, began)| {
+        ReadProgress { stream, taken, kept_bytes, began: began.map(UnixMillis::new) }
+    });
+    prop_oneof![
+        consumer_ref().prop_map(Slice::DeleteConsumer),
+        (key(), trim(), id()).prop_map(|(key, trim, from)| Slice::Trim { trim: XTrim { key, trim }, from }),
+        key().prop_map(|key| Slice::Flush { database: key.database(), from: key.position() }),
+        (xreadgroup(), progress).prop_map(|(read, progress)| Slice::Read { read, progress }),
+    ]
 }
 
 fn xclaim() -> impl Strategy<Value = Command> {
@@ -193,6 +203,7 @@ fn newer_command() -> impl Strategy<Value = Command> {
         (group_ref(), references(), vec(id(), 0..3))
             .prop_map(|(target, references, ids)| Command::XAckDel(XAckDel { target, references, ids })),
         xnack,
+        slice().prop_map(|slice| Command::Slice(Box::new(slice))),
         (key(), option::of(any::<u32>()), option::of(any::<u32>())).prop_map(
             |(key, duration_s, pairs_max)| Command::XCfgSet(XCfgSet { key, duration_s, pairs_max })
         ),
@@ -254,7 +265,7 @@ fn group_command() -> impl Strategy<Value = Command> {
         group_ref().prop_map(Command::XGroupDestroy),
         consumer_ref().prop_map(Command::XGroupCreateConsumer),
         consumer_ref().prop_map(Command::XGroupDelConsumer),
-        xreadgroup(),
+        xreadgroup().prop_map(Command::XReadGroup),
         (group_ref(), vec(id(), 0..3)).prop_map(|(target, ids)| Command::XAck(XAck { target, ids })),
         xclaim(),
         autoclaim,

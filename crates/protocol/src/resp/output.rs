@@ -88,7 +88,8 @@ impl Output {
 mod tests {
     use rivermark_commands::Outcome;
     use rivermark_commands::fields::EntriesBuilder;
-    use rivermark_types::EntryId;
+    use rivermark_commands::outcome::{Delivery, StreamClaims, StreamEntries};
+    use rivermark_types::{DatabaseIndex, EntryId, StreamKey};
 
     use super::*;
     use crate::reply::write_outcome;
@@ -96,15 +97,21 @@ mod tests {
     #[test]
     fn pieces_add_up_to_the_whole_however_the_socket_takes_them() {
         let ids = |count| (0..count).map(|ms| EntryId::new(ms, 0));
-        let entries = |count| {
+        let packed = |count| {
             let mut entries = EntriesBuilder::default();
             ids(count).for_each(|id| entries.deleted(id));
-            Outcome::Entries(entries.finish())
+            entries.finish()
         };
+        let entries = |count| Outcome::Entries(packed(count));
+        let key = StreamKey::new(DatabaseIndex::default(), "s".into());
+        let claims = Outcome::StreamsClaimed(vec![StreamClaims {
+            read: StreamEntries { index: 0, key, entries: packed(50_000) },
+            deliveries: (0..50_000).map(|idle_ms| Delivery { idle_ms, delivery_count: 1 }).collect(),
+        }]);
         let nested =
             Outcome::Transaction(vec![entries(0), Outcome::EntryIds(ids(50_000).collect()), entries(1)]);
         let outcomes =
-            [Outcome::Done, entries(50_000), Outcome::Nil, nested, entries(3), Outcome::Integer(7)];
+            [Outcome::Done, entries(50_000), Outcome::Nil, nested, entries(3), claims, Outcome::Integer(7)];
         for taken_max in [997, usize::MAX] {
             let (mut output, mut whole, mut sent) = (Output::default(), BytesMut::new(), Vec::new());
             for (outcome, protocol) in

@@ -43,7 +43,7 @@ pub(super) fn join_streams(
 }
 
 /// Builds the outcome that a single machine would give.
-pub(super) fn joined(claims: Vec<StreamClaims>, resolved: Vec<rivermark_types::EntryId>) -> Outcome {
+pub(crate) fn joined(claims: Vec<StreamClaims>, resolved: Vec<rivermark_types::EntryId>) -> Outcome {
     if claims.iter().any(|claims| !claims.deliveries.is_empty()) {
         return Outcome::StreamsClaimed(claims);
     }
@@ -54,7 +54,7 @@ pub(super) fn joined(claims: Vec<StreamClaims>, resolved: Vec<rivermark_types::E
 }
 
 /// Converts streams read without CLAIM to the form used with CLAIM.
-pub(super) fn unclaimed(streams: Vec<StreamEntries>) -> Vec<StreamClaims> {
+pub(crate) fn unclaimed(streams: Vec<StreamEntries>) -> Vec<StreamClaims> {
     streams.into_iter().map(|read| StreamClaims { read, deliveries: Vec::new() }).collect()
 }
 

@@ -16,9 +16,13 @@ use super::*;
 const NOW: UnixMillis = UnixMillis::new(100);
 
 fn parse(line: &str) -> Command {
+    parse_in(0, line)
+}
+
+fn parse_in(database: u8, line: &str) -> Command {
     let mut input = format!("{line}\r\n").as_str().into();
     let request = RequestDecoder::new(Authentication::Done).decode(&mut input).unwrap().unwrap();
-    match resolve(&request).unwrap().parse(&request, DatabaseIndex::default()).unwrap() {
+    match resolve(&request).unwrap().parse(&request, DatabaseIndex::new(database).unwrap()).unwrap() {
         Parsed::Command(command) => command,
         Parsed::ReadGroup(read) => Command::XReadGroup(read.read),
         other => panic!("{other:?}"),
@@ -34,67 +38,129 @@ fn apply(machine: &mut Machine, command: &Command) -> Outcome {
     }
 }
 
-/// `s` has 2,500 delivered entries, of which two are deleted and three acknowledged, and 2,048 new ones. `t` has one entry.
+/// `s` has 2,500 entries delivered 10 ms ago, of which two are deleted and three acknowledged, and 2,048 new ones. `t` has one entry.
 fn machine() -> Machine {
     let mut machine = Machine::new(Settings::default());
     let add = parse("XADD s * f v");
     (0..4548).for_each(|_| drop(apply(&mut machine, &add)));
     let lines = "XADD t * f v;XGROUP CREATE s g 0;XGROUP CREATE t g 0;XREADGROUP GROUP g a COUNT 2500 STREAMS s >;XDEL s 100-1023 100-1500;XACK s g 100-0 100-1250 100-2499";
     lines.split(';').for_each(|line| drop(apply(&mut machine, &parse(line))));
+    machine.apply(&Batch { stamp: UnixMillis::new(NOW.get() + 10), parts: Vec::new() });
     machine
 }
 
 /// The shard fails after `served` slices. Also returns how many were proposed.
-fn sliced(machine: &mut Machine, command: Command, served: u32) -> (Result<Outcome, Interrupted<()>>, u32) {
+fn sliced(
+    machine: &mut Machine,
+    command: Command,
+    version: u32,
+    served: u32,
+) -> (Result<Outcome, Interrupted<()>>, u32) {
     let (machine, slices) = (RefCell::new(machine), Cell::new(0));
     let propose = |slice| {
         slices.set(slices.get() + 1);
         ready((slices.get() <= served).then(|| apply(&mut machine.borrow_mut(), &slice)).ok_or(()))
     };
-    (in_slices(command, versions::REMOVALS, propose).now_or_never().unwrap(), slices.get())
+    (in_slices(command, version, propose).now_or_never().unwrap(), slices.get())
+}
+
+/// Compares the outcome and the effect of slices with those of the whole command, and returns how many there were.
+fn compare(start: &Machine, line: &str, version: u32) -> u32 {
+    let (mut whole, mut pieces, command) = (start.clone(), start.clone(), parse(line));
+    let (outcome, count) = sliced(&mut pieces, command.clone(), version, u32::MAX);
+    assert!(outcome == Ok(apply(&mut whole, &command)), "{line}");
+    for dump in command.keys().cloned().map(Query::Dump) {
+        assert!(whole.query(NOW, &dump) == pieces.query(NOW, &dump), "{line}");
+    }
+    assert_eq!(whole.memory_bytes(), pieces.memory_bytes(), "{line}");
+    count
 }
 
 #[test]
 fn slices_have_the_outcome_and_the_effect_of_the_whole() {
     let start = machine();
+    // The numbers of slices with nodes of the first release, and without them.
     for (line, slices) in [
-        ("XAUTOCLAIM s g b 0 0 COUNT 1024", 1),
-        ("XAUTOCLAIM s g b 0 0 COUNT 1025", 2),
-        ("XAUTOCLAIM s g b 0 0 COUNT 1000000 JUSTID", 3),
-        ("XAUTOCLAIM s g b 50 0 COUNT 1000000", 1),
-        ("XAUTOCLAIM s none b 0 0 COUNT 1000000", 1),
-        ("XREADGROUP GROUP g a STREAMS t s > 0", 3),
-        ("XREADGROUP GROUP g a STREAMS s t > >", 3),
-        ("XREADGROUP GROUP g a COUNT 1500 NOACK STREAMS s >", 2),
-        ("XREADGROUP GROUP g a STREAMS s s > >", 1),
-        ("XREADGROUP GROUP g b CLAIM 0 STREAMS s >", 1),
-        ("XTRIM s MAXLEN 2275 DELREF", 4),
-        ("XTRIM s MINID ~ 100-2075 LIMIT 0 DELREF", 4),
-        ("XTRIM s MAXLEN 0 ACKED", 3),
-        ("XTRIM s MINID 100-1275 ACKED", 2),
-        ("XTRIM s MAXLEN ~ 0 ACKED", 1),
-        ("XGROUP DELCONSUMER s g a", 3),
-        ("XGROUP DELCONSUMER s g nobody", 1),
-        ("XGROUP DELCONSUMER s none a", 1),
+        ("XAUTOCLAIM s g b 0 0 COUNT 1024", [1, 1]),
+        ("XAUTOCLAIM s g b 0 0 COUNT 1025", [2, 2]),
+        ("XAUTOCLAIM s g b 0 0 COUNT 1000000 JUSTID", [3, 3]),
+        ("XAUTOCLAIM s g b 50 0 COUNT 1000000", [1, 1]),
+        ("XAUTOCLAIM s none b 0 0 COUNT 1000000", [1, 1]),
+        ("XREADGROUP GROUP g a STREAMS t s > 0", [3, 3]),
+        ("XREADGROUP GROUP g a STREAMS s t > >", [3, 3]),
+        ("XREADGROUP GROUP g a STREAMS s none > >", [1, 1]),
+        ("XREADGROUP GROUP g a COUNT 1500 NOACK STREAMS s t > >", [2, 2]),
+        ("XREADGROUP GROUP g a STREAMS s s > >", [1, 1]),
+        ("XREADGROUP GROUP g b CLAIM 0 STREAMS s t > 0", [1, 5]),
+        ("XREADGROUP GROUP g a COUNT 3000 CLAIM 10 STREAMS t s > >", [1, 3]),
+        ("XREADGROUP GROUP g b CLAIM 11 STREAMS s >", [1, 3]),
+        ("XREADGROUP GROUP g a MAXCOUNT 1024 STREAMS s t > >", [1, 1]),
+        ("XREADGROUP GROUP g a MAXCOUNT 2048 STREAMS s t > >", [1, 2]),
+        ("XREADGROUP GROUP g a MAXCOUNT 2049 STREAMS s t > >", [1, 3]),
+        ("XTRIM s MAXLEN 2275 DELREF", [4, 3]),
+        ("XTRIM s MINID ~ 100-2075 LIMIT 0 DELREF", [4, 2]),
+        ("XTRIM s MAXLEN ~ 0 LIMIT 1099 DELREF", [1, 1]),
+        ("XTRIM s MAXLEN ~ 0 LIMIT 2500 DELREF", [1, 3]),
+        ("XTRIM s MAXLEN 0 ACKED", [1, 3]),
+        ("XTRIM s MINID 100-1275 ACKED", [1, 2]),
+        ("XTRIM s MAXLEN ~ 0 ACKED", [1, 3]),
+        ("XADD s DELREF MAXLEN 0 * f v", [1, 6]),
+        ("XADD s ACKED MAXLEN 0 * f v", [1, 4]),
+        ("XADD s DELREF MAXLEN 0 1-1 f v", [1, 1]),
+        ("XGROUP DELCONSUMER s g a", [1, 3]),
+        ("XGROUP DELCONSUMER s g nobody", [1, 1]),
+        ("XGROUP DELCONSUMER s none a", [1, 1]),
+        ("FLUSHDB", [1, 1]),
     ] {
-        let (mut whole, mut pieces, command) = (start.clone(), start.clone(), parse(line));
-        let (outcome, count) = sliced(&mut pieces, command.clone(), u32::MAX);
-        assert!(outcome == Ok(apply(&mut whole, &command)), "{line}");
-        assert_eq!(count, slices, "{line}");
-        for dump in command.keys().cloned().map(Query::Dump) {
-            assert!(whole.query(NOW, &dump) == pieces.query(NOW, &dump), "{line}");
+        let counted = [versions::SLICES - 1, versions::SLICES].map(|version| compare(&start, line, version));
+        assert_eq!(counted, slices, "{line}");
+    }
+}
+
+#[test]
+fn maxsize_is_counted_to_the_byte() {
+    let start = machine();
+    for size in 50_000..50_040 {
+        let line = format!("XREADGROUP GROUP g a MAXSIZE {size} STREAMS t s > 0");
+        assert_eq!(compare(&start, &line, versions::SLICES), 2);
+    }
+}
+
+#[test]
+fn a_read_claims_nothing_from_itself_however_long_it_takes() {
+    let machine = RefCell::new(machine());
+    let propose = |slice| {
+        let mut machine = machine.borrow_mut();
+        let stamp = UnixMillis::new(machine.last_stamp().get() + 100);
+        machine.apply(&Batch { stamp, parts: Vec::new() });
+        ready(Ok::<_, ()>(apply(&mut machine, &slice)))
+    };
+    let read = parse("XREADGROUP GROUP g b COUNT 9999 CLAIM 5 STREAMS s >");
+    let ended = in_slices(read, versions::SLICES, propose).now_or_never();
+    let Some(Ok(Outcome::StreamsClaimed(streams))) = ended else { panic!("{ended:?}") };
+    assert_eq!(streams[0].read.entries.len(), 4548 - 5);
+}
+
+#[test]
+fn a_database_is_flushed_beside_another() {
+    for (own, others, slices) in [(0, 10, 1), (1024, 10, 1), (1025, 10, 2), (100, 20_000, 2)] {
+        let mut start = Machine::new(Settings::default());
+        for (database, key) in (0..own).map(|key| (0, key)).chain((0..others).map(|key| (1, key))) {
+            apply(&mut start, &parse_in(database, &format!("XADD {key} * f v")));
         }
+        assert_eq!(compare(&start, "FLUSHDB", versions::SLICES), slices, "{own} beside {others}");
     }
 }
 
 #[test]
 fn a_failure_after_the_first_slice_never_says_that_nothing_was_done() {
     let start = machine();
-    let run = |line, served| sliced(&mut start.clone(), parse(line), served).0;
+    let run = |line, served| sliced(&mut start.clone(), parse(line), versions::SLICES, served).0;
     assert_eq!(run("XTRIM s MAXLEN 0 DELREF", 0), Err(Interrupted::AtOnce(())));
     assert_eq!(run("XTRIM s MAXLEN 0 DELREF", 1), Err(Interrupted::Midway));
     assert_eq!(run("XGROUP DELCONSUMER s g a", 0), Err(Interrupted::AtOnce(())));
     assert_eq!(run("XGROUP DELCONSUMER s g a", 1), Err(Interrupted::Midway));
+    assert_eq!(run("XADD s DELREF MAXLEN 0 200-1 f v", 2), Ok(Outcome::EntryId(EntryId::new(200, 1))));
     assert!(run("XAUTOCLAIM s g b 0 0 COUNT 9999", 1) == run("XAUTOCLAIM s g b 0 0 COUNT 1024", 1));
     assert!(
         run("XREADGROUP GROUP g a STREAMS s >", 1) == run("XREADGROUP GROUP g a COUNT 1024 STREAMS s >", 1)
@@ -103,9 +169,9 @@ fn a_failure_after_the_first_slice_never_says_that_nothing_was_done() {
 
 #[test]
 fn a_cluster_with_earlier_releases_gets_the_command_itself() {
-    for command in ["XGROUP DELCONSUMER s g a", "XTRIM s MAXLEN 0 ACKED"].map(parse) {
+    for command in ["XGROUP DELCONSUMER s g a", "XTRIM s MAXLEN 0 ACKED", "FLUSHDB"].map(parse) {
         let refuse = |proposed| ready(Err(proposed));
-        let ended = in_slices(command.clone(), versions::REMOVALS - 1, refuse).now_or_never();
+        let ended = in_slices(command.clone(), versions::SLICES - 1, refuse).now_or_never();
         assert_eq!(ended, Some(Err(Interrupted::AtOnce(command))));
     }
 }

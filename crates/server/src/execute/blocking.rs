@@ -135,7 +135,7 @@ async fn attempt_read_group(shards: &Shards, read: XReadGroup) -> Result<Outcome
 /// always be shorter.
 async fn read_in_sequence(shards: &Shards, mut sequence: GroupReadSequence) -> Result<Outcome, ReplyError> {
     while let Some((shard, step)) = sequence.next_step() {
-        match shards.propose_to(shard, step).await {
+        match shards.propose_in_slices(shard, step).await {
             Ok(outcome) => sequence.answered(outcome),
             Err(error) => {
                 let delivered = sequence.finish();

@@ -54,27 +54,23 @@ impl Shards {
     /// # Errors
     /// A shard could not be reached in time. Other shards may have applied their part.
     pub async fn propose(&self, command: Command) -> Result<Outcome, ReplyError> {
-        let propose = |slice| async move {
-            let plan = plan_command(slice, &self.topology()).map_err(unroutable)?;
-            self.propose_planned(plan).await.map_err(reply_error)
-        };
-        in_slices(command, self.topology().version(), propose).await.map_err(
-            |interrupted| match interrupted {
-                Interrupted::AtOnce(error) => error,
-                Interrupted::Midway => ReplyError::OutcomeUnknown,
-            },
-        )
+        let Plan { parts, join } = plan_command(command, &self.topology()).map_err(unroutable)?;
+        let outcomes =
+            join_all(parts.into_iter().map(|(shard, part)| self.propose_in_slices(shard, part))).await;
+        Ok(join.join(outcomes.into_iter().collect::<Result<_, _>>().map_err(reply_error)?))
     }
 
-    async fn propose_planned(&self, plan: Plan<Command>) -> Result<Outcome, Unavailable> {
-        let Plan { parts, join } = plan;
-        for (shard, _) in &parts {
-            self.clients.room(*shard).await;
-        }
-        let submitted = parts.into_iter().map(|(shard, command)| self.clients.submit(shard, vec![command]));
-        let outcomes = join_all(submitted).await;
-        let outcomes = outcomes.into_iter().map(|outcomes| outcomes.map(first)).collect::<Result<_, _>>()?;
-        Ok(join.join(outcomes))
+    /// Like [`Self::propose_to`], in slices if the command is large.
+    ///
+    /// # Errors
+    /// The shard could not be reached in time.
+    pub async fn propose_in_slices(&self, shard: ShardId, command: Command) -> Result<Outcome, Unavailable> {
+        let ended =
+            in_slices(command, self.topology().version(), |slice| self.propose_to(shard, slice)).await;
+        ended.map_err(|interrupted| match interrupted {
+            Interrupted::AtOnce(error) => error,
+            Interrupted::Midway => Unavailable::OutcomeUnknown,
+        })
     }
 
     /// Proposes a command to one shard, and waits for its outcome.

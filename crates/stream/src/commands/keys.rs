@@ -1,10 +1,11 @@
 //! DEL, FLUSHDB and FLUSHALL, which remove keys.
 
 use rivermark_commands::Effect;
+use rivermark_commands::command::Slice;
 use rivermark_commands::outcome::Outcome;
-use rivermark_types::{DatabaseIndex, StreamKey};
+use rivermark_types::{DatabaseIndex, KeyPosition, StreamKey};
 
-use super::{Change, integer};
+use super::{Change, integer, unfinished};
 
 /// DEL and UNLINK. The outcome is how many of the keys existed.
 pub(super) fn delete(change: &mut Change<'_>, keys: &[StreamKey]) -> Outcome {
@@ -15,6 +16,12 @@ pub(super) fn flush_database(change: &mut Change<'_>, database: DatabaseIndex) -
     change.keyspace.flush(database);
     change.effects.push(Effect::Flushed(Some(database)));
     Outcome::Done
+}
+
+pub(super) fn flush_slice(change: &mut Change<'_>, database: DatabaseIndex, from: KeyPosition) -> Outcome {
+    let next = change.keyspace.flush_slice(database, from);
+    change.effects.push(Effect::Flushed(Some(database)));
+    next.map_or(Outcome::Done, |from| unfinished(0, Slice::Flush { database, from }))
 }
 
 pub(super) fn flush_all(change: &mut Change<'_>) -> Outcome {

@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use rivermark_commands::Effect;
-use rivermark_commands::command::{ConsumerRef, GroupRef, GroupStart, MissingKey, XGroupCreate, XGroupSetId};
+use rivermark_commands::command::{
+    ConsumerRef, GroupRef, GroupStart, MissingKey, Slice, XGroupCreate, XGroupSetId,
+};
 use rivermark_commands::outcome::{Outcome, Rejection};
 use rivermark_types::EntryId;
 use rivermark_types::limits::SLICE_ENTRIES;
 
-use super::{Change, integer};
+use super::{Change, integer, unfinished};
 use crate::consumer::Created;
 use crate::group::Group;
 use crate::keyspace::StreamMut;
@@ -91,13 +93,13 @@ pub(super) fn delete_consumer_slice(change: &mut Change<'_>, target: &ConsumerRe
     with_group(change, target, |group| {
         let pending = group.consumers.find(&target.consumer).into_iter().flat_map(|it| it.pending.iter());
         let ids: Vec<EntryId> = pending.map(|(id, ())| *id).take(SLICE_ENTRIES as usize + 1).collect();
-        let Some((slice, &[next])) = ids.split_at_checked(SLICE_ENTRIES as usize) else {
+        let Some((slice, [_])) = ids.split_at_checked(SLICE_ENTRIES as usize) else {
             return remove_consumer(group, target);
         };
         for id in slice {
             group.acknowledge(*id);
         }
-        (Outcome::Unfinished { removed: SLICE_ENTRIES.cast_signed(), next }, Touched::Yes)
+        (unfinished(SLICE_ENTRIES, Slice::DeleteConsumer(target.clone())), Touched::Yes)
     })
 }
 

@@ -4,10 +4,11 @@
 use rivermark_commands::allowance::{
     Allowance, ReplySize, delivery_bytes, entry_reply_bytes, stream_head_bytes,
 };
-use rivermark_commands::command::{Acknowledgement, GroupReadFrom, XReadGroup};
+use rivermark_commands::command::{Acknowledgement, GroupReadFrom, ReadProgress, Slice, XReadGroup};
 use rivermark_commands::fields::{Entries, EntriesBuilder};
 use rivermark_commands::outcome::{Delivery, Outcome, Rejection, StreamClaims, StreamEntries, StreamsRead};
-use rivermark_types::{EntryId, StreamKey, UnixMillis};
+use rivermark_types::limits::SLICE_ENTRIES;
+use rivermark_types::{EntryId, UnixMillis};
 
 use super::Change;
 use crate::consumer::{ConsumerId, Created};
@@ -16,44 +17,48 @@ use crate::group::{Group, Progress};
 use crate::pending::DELIVERY_COUNT_MAX;
 use crate::stream::Stream;
 
-/// Reads every stream of the command, or none if any of them lacks the group.
 pub(super) fn apply(change: &mut Change<'_>, command: &XReadGroup) -> Outcome {
+    read_streams(change, command, ReadProgress::START, u64::MAX)
+}
+
+pub(super) fn apply_slice(change: &mut Change<'_>, command: &XReadGroup, progress: ReadProgress) -> Outcome {
+    read_streams(change, command, progress, SLICE_ENTRIES)
+}
+
+/// Reads every stream of the command, or none if any of them lacks the group. After `room` entries, the rest is left to a slice.
+fn read_streams(
+    change: &mut Change<'_>,
+    command: &XReadGroup,
+    mut progress: ReadProgress,
+    mut room: u64,
+) -> Outcome {
     for (key, _) in &command.streams {
         let stream = change.keyspace.get(key);
-        change.tally.count_lookup(stream.is_some());
+        if progress.began.is_none() {
+            change.tally.count_lookup(stream.is_some());
+        }
         if stream.and_then(|stream| stream.group(&command.group)).is_none() {
             let rejection = Rejection::NoKeyOrGroupToRead(key.detached(), command.group.detached());
             return Outcome::Rejected(rejection);
         }
     }
-    let mut allowance = Allowance::new(&command.budget);
+    let mut allowance = Allowance::resume(&command.budget, progress.kept_bytes);
     let mut claims = Vec::new();
-    for (index, (key, from)) in (0u32..).zip(&command.streams) {
-        if allowance.is_over() {
-            break;
-        }
-        let mut stream = change.keyspace.get_mut(key).expect("every key was found above");
-        let mut read = Read::new(&mut stream, command, key, &mut allowance, change.stamp);
-        let created = read.created;
-        match from {
-            GroupReadFrom::New => read.deliver(),
-            GroupReadFrom::Pending(after) => read.show_pending(*after),
-        }
-        let (entries, deliveries) = read.finish();
-        change.tally.redelivered += match from {
-            GroupReadFrom::New => deliveries.iter().filter(|earlier| earlier.delivery_count > 0).count(),
-            GroupReadFrom::Pending(_) => entries.iter().filter(|entry| entry.fields.is_some()).count(),
-        } as u64;
-        // Reading pending entries again is no change. It is one in the first release, and replicas must agree.
-        let is_change = *from == GroupReadFrom::New || !change.bounds.are_set();
-        if created == Created::Yes || (is_change && !entries.is_empty()) {
-            stream.touch();
-        }
+    while let Some((_, from)) = command.streams.get(progress.stream as usize)
+        && !allowance.is_over()
+    {
+        let one = read_stream(change, command, progress, room, &mut allowance);
+        room -= one.read.entries.len() as u64;
+        let next = (room == 0 && !allowance.is_over())
+            .then(|| next_slice(command, progress, &one.read.entries, &allowance, change.stamp));
         // A read of the consumer's pending entries always returns the stream, even without entries.
-        if !entries.is_empty() || matches!(from, GroupReadFrom::Pending(_)) {
-            let read = StreamEntries { index, key: key.detached(), entries };
-            claims.push(StreamClaims { read, deliveries });
+        if !one.read.entries.is_empty() || matches!(from, GroupReadFrom::Pending(_)) {
+            claims.push(one);
         }
+        if let Some(next) = next {
+            return Outcome::Unfinished { removed: 0, read: claims, next: Box::new(next) };
+        }
+        progress = ReadProgress { stream: progress.stream + 1, taken: 0, ..progress };
     }
     if claims.iter().any(|claims| !claims.deliveries.is_empty()) {
         return Outcome::StreamsClaimed(claims);
@@ -62,11 +67,61 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XReadGroup) -> Outcome {
     Outcome::Streams(StreamsRead { streams, resolved: Vec::new() })
 }
 
+fn read_stream(
+    change: &mut Change<'_>,
+    command: &XReadGroup,
+    progress: ReadProgress,
+    room: u64,
+    allowance: &mut Allowance,
+) -> StreamClaims {
+    let (key, from) = &command.streams[progress.stream as usize];
+    let mut stream = change.keyspace.get_mut(key).expect("every key was found above");
+    let mut read = Read::new(&mut stream, command, progress, room, allowance, change.stamp);
+    let created = read.created;
+    match from {
+        GroupReadFrom::New => read.deliver(progress.began),
+        GroupReadFrom::Pending(after) => read.show_pending(*after),
+    }
+    let (entries, deliveries) = read.finish();
+    change.tally.redelivered += match from {
+        GroupReadFrom::New => deliveries.iter().filter(|earlier| earlier.delivery_count > 0).count(),
+        GroupReadFrom::Pending(_) => entries.iter().filter(|entry| entry.fields.is_some()).count(),
+    } as u64;
+    // Reading pending entries again is no change. It is one in the first release, and replicas must agree.
+    let is_change = *from == GroupReadFrom::New || !change.bounds.are_set();
+    if created == Created::Yes || (is_change && !entries.is_empty()) {
+        stream.touch();
+    }
+    StreamClaims { read: StreamEntries { index: progress.stream, key: key.detached(), entries }, deliveries }
+}
+
+/// The slice that goes on after `entries`, which were read from the stream that `progress` names.
+fn next_slice(
+    command: &XReadGroup,
+    progress: ReadProgress,
+    entries: &Entries,
+    allowance: &Allowance,
+    now: UnixMillis,
+) -> Slice {
+    let mut read = XReadGroup { budget: allowance.budget(), ..command.clone() };
+    if let (_, GroupReadFrom::Pending(after)) = &mut read.streams[progress.stream as usize] {
+        *after = entries.iter().last().map_or(*after, |entry| entry.id);
+    }
+    let progress = ReadProgress {
+        taken: progress.taken.saturating_add(entries.len() as u64),
+        kept_bytes: allowance.kept_bytes(),
+        began: progress.began.or(Some(now)),
+        ..progress
+    };
+    Slice::Read { read, progress }
+}
+
 /// The read of one stream.
 struct Read<'a> {
     stream: &'a mut Stream,
     command: &'a XReadGroup,
-    key: &'a StreamKey,
+    /// What the stream's name adds to the reply, unless an earlier slice has counted that.
+    head: u64,
     allowance: &'a mut Allowance,
     consumer: ConsumerId,
     created: Created,
@@ -83,7 +138,8 @@ impl<'a> Read<'a> {
     fn new(
         stream: &'a mut Stream,
         command: &'a XReadGroup,
-        key: &'a StreamKey,
+        progress: ReadProgress,
+        room: u64,
         allowance: &'a mut Allowance,
         now: UnixMillis,
     ) -> Self {
@@ -91,9 +147,12 @@ impl<'a> Read<'a> {
         let (consumer, created) = group.consumers.find_or_create(&command.consumer, now);
         group.consumers.get_mut(consumer).seen_time = now;
         drop(group);
-        let count = command.count.map_or(usize::MAX, |count| usize::try_from(count).unwrap_or(usize::MAX));
+        let count = command.count.map_or(room, |count| room.min(count.saturating_sub(progress.taken)));
+        let count = usize::try_from(count).unwrap_or(usize::MAX);
+        let (key, _) = &command.streams[progress.stream as usize];
+        let head = if progress.taken == 0 { stream_head_bytes(key) } else { 0 };
         let (entries, deliveries) = (EntriesBuilder::default(), Vec::new());
-        Self { stream, command, key, allowance, consumer, created, now, count, entries, deliveries }
+        Self { stream, command, head, allowance, consumer, created, now, count, entries, deliveries }
     }
 
     fn finish(self) -> (Entries, Vec<Delivery>) {
@@ -101,9 +160,11 @@ impl<'a> Read<'a> {
     }
 
     /// Delivers entries that may be claimed, then new ones.
-    fn deliver(&mut self) {
+    fn deliver(&mut self, began: Option<UnixMillis>) {
         if let Some(min_idle_ms) = self.command.claim_min_idle_ms {
-            self.claim(min_idle_ms);
+            // Later slices claim only what the first one could have, and nothing that it has delivered.
+            let since = |began| min_idle_ms.max(1).saturating_add(self.now.since_ms(began));
+            self.claim(began.map_or(min_idle_ms, since));
         }
         self.deliver_new();
     }
@@ -123,7 +184,7 @@ impl<'a> Read<'a> {
             let Some(entry) = finder.get(id) else { continue };
             let delivery =
                 Delivery { idle_ms: record.idle_ms(self.now), delivery_count: record.delivery_count };
-            let head = head_bytes(&self.entries, self.key) + delivery_size(&delivery);
+            let head = head_bytes(&self.entries, self.head) + delivery_size(&delivery);
             if !self.allowance.take(&entry, head) {
                 break;
             }
@@ -152,7 +213,7 @@ impl<'a> Read<'a> {
         let mut delivered = false;
         for entry in entries.range(&start, &EntryId::MAX).take(self.count) {
             let delivery = if claims { delivery_size(&Delivery::default()) } else { 0 };
-            if !self.allowance.take(&entry, head_bytes(&self.entries, self.key) + delivery) {
+            if !self.allowance.take(&entry, head_bytes(&self.entries, self.head) + delivery) {
                 break;
             }
             entry.copy_to(&mut self.entries);
@@ -179,7 +240,7 @@ impl<'a> Read<'a> {
         let Some(start) = after.successor() else { return };
         let mut entries = Finder::new(entries);
         for (id, ()) in consumers.get(self.consumer).pending.range_from(&start).take(self.count) {
-            let head = head_bytes(&self.entries, self.key);
+            let head = head_bytes(&self.entries, self.head);
             match entries.get(*id) {
                 Some(entry) if self.allowance.take(&entry, head) => {
                     entry.copy_to(&mut self.entries);
@@ -209,8 +270,8 @@ impl ReplySize for Deleted {
     }
 }
 
-fn head_bytes(entries: &EntriesBuilder, key: &StreamKey) -> u64 {
-    if entries.is_empty() { stream_head_bytes(key) } else { 0 }
+fn head_bytes(entries: &EntriesBuilder, head: u64) -> u64 {
+    if entries.is_empty() { head } else { 0 }
 }
 
 fn delivery_size(delivery: &Delivery) -> u64 {

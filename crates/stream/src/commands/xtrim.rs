@@ -1,10 +1,10 @@
 //! XTRIM.
 
-use rivermark_commands::command::XTrim;
+use rivermark_commands::command::{Slice, XTrim};
 use rivermark_commands::outcome::Outcome;
 use rivermark_types::EntryId;
 
-use super::{Change, integer};
+use super::{Change, integer, unfinished};
 use crate::trim::{trim, trim_slice};
 
 /// Trims a stream and returns how many entries were removed.
@@ -19,9 +19,10 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XTrim) -> Outcome {
 
 pub(super) fn apply_slice(change: &mut Change<'_>, command: &XTrim, from: EntryId) -> Outcome {
     let Some(mut stream) = change.keyspace.get_mut(&command.key) else { return Outcome::Integer(0) };
-    let (removed, next) = trim_slice(&mut stream, &command.trim, from);
+    let (removed, next) = trim_slice(&mut stream, &command.trim, change.settings, from);
     if removed > 0 {
         stream.touch();
     }
-    next.map_or(integer(removed), |next| Outcome::Unfinished { removed: removed.cast_signed(), next })
+    let Some((trim, from)) = next else { return integer(removed) };
+    unfinished(removed, Slice::Trim { trim: XTrim { key: command.key.detached(), trim }, from })
 }

@@ -275,7 +275,7 @@ impl Naive {
             | Command::Transaction(_)
             | Command::Restore(_)
             | Command::Bound(_)
-            | Command::Removal(_)
+            | Command::Slice(_)
             | Command::Load(_)
             | Command::Transfer(_) => {
                 unreachable!("not generated")

@@ -1,0 +1,52 @@
+//! Slices: what remains of a long command, of which a shard does a bounded part at a time.
+
+use rivermark_types::limits::READ_BYTES_MAX;
+use rivermark_types::{DatabaseIndex, EntryId, KeyPosition, UnixMillis};
+
+use super::entries::XTrim;
+use super::groups::ConsumerRef;
+use super::reading::XReadGroup;
+use crate::codec::{wire_enum, wire_struct};
+
+/// The last slice has an outcome like that of the command. Every other one has [`crate::Outcome::Unfinished`], which names the next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Slice {
+    /// XGROUP DELCONSUMER.
+    DeleteConsumer(ConsumerRef),
+    /// XTRIM with DELREF or ACKED, which has passed the entries below `from`.
+    Trim { trim: XTrim, from: EntryId },
+    /// FLUSHDB, which has passed the keys before `from`.
+    Flush { database: DatabaseIndex, from: KeyPosition },
+    /// XREADGROUP, with what remains of its budget.
+    Read { read: XReadGroup, progress: ReadProgress },
+}
+
+/// How far an XREADGROUP has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReadProgress {
+    /// The place of the first stream that is not done.
+    pub stream: u32,
+    /// How many entries were read from that stream.
+    pub taken: u64,
+    /// What remains of the limit on every read.
+    pub kept_bytes: u64,
+    /// The stamp of the first slice. What was delivered from then on is not claimed, or the read would claim from itself.
+    pub began: Option<UnixMillis>,
+}
+
+impl ReadProgress {
+    pub const START: Self = Self { stream: 0, taken: 0, kept_bytes: READ_BYTES_MAX as u64, began: None };
+}
+
+wire_enum! {
+    Slice {
+        1 => DeleteConsumer(target),
+        2 => Trim { trim, from },
+        3 => Flush { database, from },
+        4 => Read { read, progress },
+    }
+}
+
+wire_struct! {
+    ReadProgress { stream, taken, kept_bytes, began }
+}
