@@ -15,6 +15,8 @@ use tokio::time::Instant;
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long another node's clock counts after that node last sent its time. The monotonic clock is accurate enough for that long.
 const COUNTS_FOR: Duration = Duration::from_secs(600);
+/// After this time, the clock of a reading may have been set since. A follower only hears its leaders, so it may never learn that.
+const RECENT_FOR: Duration = Duration::from_secs(5);
 
 /// By how much clocks may seem to differ before one of them counts as wrong. Messages take time, so small differences mean
 /// nothing.
@@ -50,8 +52,21 @@ pub(crate) struct Clocks {
 struct Known {
     told: BTreeMap<NodeId, Reading>,
     agreed: Option<Reading>,
-    /// How far this machine's clock is ahead of `agreed`.
+    /// How far this machine's clock is ahead of `agreed`; zero without a recent reading, since nobody can tell then.
     ahead_ms: i64,
+}
+
+impl Known {
+    /// Forgets readings that are too old, and earlier ones that this machine's clock and all recent ones contradict. Returns
+    /// whether any is recent.
+    fn forget_outdated(&mut self, own: u64, now: Instant) -> bool {
+        let agrees = |told: &Reading| told.by(now.max(told.at)).abs_diff(own) <= CLOCK_DIFFERENCE_MAX_MS;
+        let mut recent = self.told.values().filter(|told| now < told.at + RECENT_FOR).peekable();
+        let has_recent = recent.peek().is_some();
+        let is_confirmed = has_recent && recent.all(agrees);
+        self.told.retain(|_, told| now < told.at + COUNTS_FOR && (!is_confirmed || agrees(told)));
+        has_recent
+    }
 }
 
 impl Clocks {
@@ -82,12 +97,12 @@ impl Clocks {
             return UnixMillis::new(agreed.by(now.max(agreed.at)));
         }
         let own = self.own_ms();
-        known.told.retain(|_, told| now < told.at + COUNTS_FOR);
+        let has_recent = known.forget_outdated(own, now);
         let mut times: Vec<u64> = known.told.values().map(|told| told.by(now.max(told.at))).collect();
         times.push(own);
         let ms = middle(times, known.agreed.map_or(own, |agreed| agreed.by(now)));
         known.agreed = Some(Reading { at: now, ms });
-        let ahead_ms = own.cast_signed().saturating_sub(ms.cast_signed());
+        let ahead_ms = if has_recent { own.cast_signed().saturating_sub(ms.cast_signed()) } else { 0 };
         let is_wrong = |ahead_ms: i64| ahead_ms.unsigned_abs() > CLOCK_DIFFERENCE_MAX_MS;
         if is_wrong(ahead_ms) != is_wrong(known.ahead_ms) {
             tracing::warn!(ahead_ms, "how far this machine's clock is ahead of those of most nodes");
@@ -150,6 +165,20 @@ mod tests {
         }
         own.store(20_000, Ordering::Relaxed);
         assert_eq!(after(COUNTS_FOR.as_secs() + 1), 200);
+    }
+
+    #[test]
+    fn clocks_that_may_have_been_set_since_accuse_nobody() {
+        let (own, clocks, start) = wound();
+        let after = |seconds| {
+            own.store(50_000 + seconds * 1000, Ordering::Relaxed);
+            let now = clocks.at(start + Duration::from_secs(seconds)).get() / 1000;
+            (now, clocks.known.lock().ahead_ms > 0)
+        };
+        assert_eq!([after(0), after(10)], [(10, true), (20, false)]);
+        let leaders = Reading { at: start + Duration::from_secs(11), ms: 61_000 };
+        clocks.known.lock().told.insert(NodeId::new(4), leaders);
+        assert_eq!(after(11), (61, false));
     }
 
     #[test]
