@@ -1,21 +1,24 @@
-//! Looks at each replica at every beat: its election clock may have to run, or a majority may not answer it.
+//! Looks at each replica at every beat: its election clock may have to run, a majority may not answer it, or its handover may
+//! have failed.
 
 use std::sync::Arc;
 
 use tokio::sync::watch;
 
 use crate::clocks::Clocks;
+use crate::node::handover;
 use crate::node::hosted::HostedReplicas;
 use crate::node::leaders::Leaders;
 use crate::node::majority;
 use crate::node::succession;
 use crate::replica::Replica;
+use crate::replica::leadership::Leadership;
 use crate::runtime::spawn;
 use crate::timing::Timing;
 use crate::transport::heartbeats::Beat;
 
 /// How many elections a replica waits for before it asks whether one can succeed.
-const ELECTIONS_AWAITED: u64 = 3;
+const ELECTIONS_AWAITED: u32 = 3;
 
 pub(crate) struct Beats {
     pub(crate) beat: Beat,
@@ -30,7 +33,7 @@ impl Beats {
     /// Runs until the node stops.
     pub(crate) async fn run(mut self) {
         let mut beats = self.beat.interval();
-        let patience = self.timing.election_max_ms * ELECTIONS_AWAITED / self.timing.heartbeat_ms;
+        let patience = self.timing.election_max_ms * u64::from(ELECTIONS_AWAITED) / self.timing.heartbeat_ms;
         let patience = u32::try_from(patience).unwrap_or(u32::MAX).max(1);
         loop {
             tokio::select! {
@@ -47,7 +50,10 @@ impl Beats {
 
 /// `patience` is how many beats a replica may be without a leader before somebody looks into it.
 fn look_at(leaders: &Leaders, replica: Arc<Replica>, patience: u32) {
-    let leads = replica.is_leader();
+    let Leadership { term, is_local_leader: leads, .. } = *replica.leadership().borrow();
+    if leads && replica.election_clock.has_handover_failed(term, patience.div_ceil(ELECTIONS_AWAITED)) {
+        spawn(handover::resign(Arc::clone(&replica), term));
+    }
     replica.election_clock.note_majority(leads && !replica.hears_majority());
     leaders.set_cut_off(replica.shard(), replica.election_clock.is_cut_off());
     let is_needed = replica.election_clock.is_needed(leads);

@@ -1,13 +1,18 @@
 //! Gives leadership to followers that have caught up, before this node or one of its replicas goes away.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::raft::VoteRequest;
+use rivermark_types::{ReplicaId, Term};
 use tokio::time::Instant;
 
 use crate::node::hosted::HostedReplicas;
 use crate::node::peer_states::PeerStates;
+use crate::node::succession::position;
 use crate::replica::Replica;
+use crate::type_config::Vote;
 
 /// How long to wait before trying again once every follower has been tried.
 const RETRY_INTERVAL: Duration = Duration::from_millis(5);
@@ -51,5 +56,20 @@ pub(crate) async fn hand_over(replica: &Replica, peers: &PeerStates, deadline: I
         if tokio::time::timeout_at(attempt_ends, lost).await.is_ok() {
             return true;
         }
+    }
+}
+
+/// Ends the term of a leader whose successor has not taken over, so that an ordinary election follows.
+///
+/// The engine cannot call a handover off, and takes no writes once one has begun. Followers do not campaign either, as long as
+/// a damaged replica makes this node ask which of them answer. So the leader votes for a replica that does not exist. That has the
+/// lowest id, and the vote gives way to any candidate of the same term.
+pub(crate) async fn resign(replica: Arc<Replica>, term: Term) {
+    tracing::warn!(shard = %replica.shard(), %term, "nobody has taken over: resigning");
+    let Some(own) = position(&replica).await else { return };
+    let vote = Vote::new(term.get() + 1, ReplicaId::default());
+    let request = VoteRequest { vote, last_log_id: own.last_log_id, leadership_transfer: true };
+    if let Err(error) = replica.raft.vote(request).await {
+        tracing::debug!(shard = %replica.shard(), %error, "the engine is gone");
     }
 }

@@ -142,7 +142,7 @@ fn question(replica: &Replica) -> VoteRequest<TypeConfig> {
 }
 
 /// This node's own answer to the question; `None` if the engine has ended.
-async fn position(replica: &Replica) -> Option<VoteResponse<TypeConfig>> {
+pub(crate) async fn position(replica: &Replica) -> Option<VoteResponse<TypeConfig>> {
     replica.raft.pre_vote(question(replica)).await.ok()
 }
 

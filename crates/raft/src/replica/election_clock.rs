@@ -7,6 +7,9 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
+use parking_lot::Mutex;
+use rivermark_types::Term;
+
 /// After this many beats without a majority, a leader counts as cut off.
 const ALONE_BEATS_MAX: u32 = 5;
 
@@ -18,6 +21,8 @@ pub(crate) struct ElectionClock {
     silent_beats: AtomicU32,
     /// The number of beats since this leader last heard from a majority.
     alone_beats: AtomicU32,
+    /// The last term in which this replica began to hand over, and the number of beats since.
+    handover: Mutex<Option<(Term, u32)>>,
 }
 
 impl ElectionClock {
@@ -46,6 +51,22 @@ impl ElectionClock {
         self.alone_beats.store(beats, Ordering::Relaxed);
     }
 
+    /// A further attempt in the same term does not extend the time.
+    pub(crate) fn note_handover(&self, term: Term) {
+        let mut handover = self.handover.lock();
+        *handover = handover.filter(|(began_in, _)| *began_in == term).or(Some((term, 0)));
+    }
+
+    /// A leader must call this once at each beat. Returns whether it began to hand over more than `beats_max` beats ago.
+    pub(crate) fn has_handover_failed(&self, term: Term, beats_max: u32) -> bool {
+        let mut handover = self.handover.lock();
+        let Some((_, beats)) = handover.as_mut().filter(|(began_in, _)| *began_in == term) else {
+            return false;
+        };
+        *beats = beats.saturating_add(1);
+        *beats > beats_max
+    }
+
     /// Whether the number of beats without a leader is now a multiple of `beats`.
     pub(crate) fn has_been_silent_for(&self, beats: u32) -> bool {
         let silent = self.silent_beats.load(Ordering::Relaxed);
@@ -66,6 +87,17 @@ mod tests {
         assert!(clock.is_cut_off());
         clock.note_majority(false);
         assert!(!clock.is_cut_off());
+    }
+
+    #[test]
+    fn a_handover_has_one_deadline_for_its_term() {
+        let (clock, term) = (ElectionClock::default(), Term::new(4));
+        let attempts = [(); 3].map(|()| {
+            clock.note_handover(term);
+            clock.has_handover_failed(term, 2)
+        });
+        assert_eq!(attempts, [false, false, true]);
+        assert!(!clock.has_handover_failed(Term::new(5), 2));
     }
 
     #[test]

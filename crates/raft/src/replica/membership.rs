@@ -193,6 +193,7 @@ impl Replica {
     }
 
     async fn hand_over_to(&self, voter: ReplicaId) -> Result<(), MembershipError> {
+        self.election_clock.note_handover(self.leadership().borrow().term);
         let asked = self.raft.trigger().transfer_leader(voter).await;
         asked.map_err(|error| MembershipError::OutcomeUnknown(error.to_string()))
     }
