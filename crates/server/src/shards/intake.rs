@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -13,6 +14,9 @@ use tokio::time::Instant;
 use super::counters::Counters;
 use super::submitted::{ClientOptions, Replied, Reply, Submitted, Unavailable};
 use super::window::{Caller, Submission};
+
+/// A part is given up when its oldest caller has waited too long, so callers that came much later must not share it.
+const PART_SPAN_MAX: Duration = Duration::from_millis(250);
 
 /// Callers fill it, and the session's task empties it.
 pub(super) struct Intake {
@@ -105,7 +109,8 @@ impl Intake {
         for submission in &queue.submissions {
             bytes += submission.commands.len();
             commands += submission.count as usize;
-            if taken > 0 && (bytes > BATCH_BYTES_TARGET || commands > BATCH_COMMANDS_MAX) {
+            let is_late = submission.since > queue.submissions[0].since + PART_SPAN_MAX;
+            if taken > 0 && (is_late || bytes > BATCH_BYTES_TARGET || commands > BATCH_COMMANDS_MAX) {
                 break;
             }
             taken += 1;
@@ -170,4 +175,19 @@ fn encode_pieces(commands: &[Command]) -> Option<Vec<(Bytes, u32)>> {
         pieces.push((Bytes::from(piece), count));
     }
     Some(pieces)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_late_caller_does_not_share_the_deadline_of_early_ones() {
+        let intake = Intake::new(ClientOptions::new(15_000), Arc::default());
+        for _ in 0..3 {
+            drop(intake.submit(&[Command::FlushAll]));
+            tokio::time::advance(PART_SPAN_MAX).await;
+        }
+        assert_eq!([intake.take_part().len(), intake.take_part().len()], [2, 1]);
+    }
 }
