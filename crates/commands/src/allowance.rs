@@ -38,7 +38,7 @@ impl Allowance {
         Self::resume(budget, READ_BYTES_MAX as u64)
     }
 
-    /// Goes on from an earlier one's [`Self::budget`] and [`Self::kept_bytes`].
+    /// Goes on from an earlier one's [`Self::budget`], with what remains of the limit on every read.
     pub fn resume(budget: &ReadBudget, kept_bytes: u64) -> Self {
         Self {
             entries: budget.entries.unwrap_or(u64::MAX),
@@ -73,10 +73,6 @@ impl Allowance {
         self.entries -= 1;
         self.over = self.entries == 0;
         true
-    }
-
-    pub fn kept_bytes(&self) -> u64 {
-        self.kept_bytes
     }
 
     /// What remains for the streams of another shard, or for another slice.

@@ -9,6 +9,7 @@ use rivermark_commands::{Batch, PartBuilder, PartOutcome, Query};
 use rivermark_protocol::commands::resolve;
 use rivermark_protocol::{Authentication, Parsed, RequestDecoder};
 use rivermark_stream::Machine;
+use rivermark_types::limits::READ_BYTES_MAX;
 use rivermark_types::{DatabaseIndex, SessionId, UnixMillis};
 
 use super::*;
@@ -124,6 +125,20 @@ fn maxsize_is_counted_to_the_byte() {
         let line = format!("XREADGROUP GROUP g a MAXSIZE {size} STREAMS t s > 0");
         assert_eq!(compare(&start, &line, versions::SLICES), 2);
     }
+}
+
+#[test]
+fn a_long_read_ends_near_the_limit_on_every_read() {
+    let mut machine = Machine::new(Settings::default());
+    let add = parse(&format!("XADD s * f {}", "v".repeat(1000)));
+    (0..READ_BYTES_MAX / 1000).for_each(|_| drop(apply(&mut machine, &add)));
+    apply(&mut machine, &parse("XGROUP CREATE s g 0"));
+    let read = parse("XREADGROUP GROUP g a NOACK STREAMS s >");
+    let (Ok(Outcome::Streams(read)), _) = sliced(&mut machine, read, versions::SLICES, u32::MAX) else {
+        panic!()
+    };
+    let bytes = read.streams[0].entries.packed().len();
+    assert!((READ_BYTES_MAX * 9 / 10..=READ_BYTES_MAX).contains(&bytes), "{bytes}");
 }
 
 #[test]

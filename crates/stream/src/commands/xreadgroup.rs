@@ -49,6 +49,8 @@ fn read_streams(
     {
         let one = read_stream(change, command, progress, room, &mut allowance);
         room -= one.read.entries.len() as u64;
+        // The allowance only has an estimate of this, which is up to twice as much.
+        progress.kept_bytes = progress.kept_bytes.saturating_sub(one.read.entries.packed().len() as u64);
         let next = (room == 0 && !allowance.is_over())
             .then(|| next_slice(command, progress, &one.read.entries, &allowance, change.stamp));
         // A read of the consumer's pending entries always returns the stream, even without entries.
@@ -109,7 +111,6 @@ fn next_slice(
     }
     let progress = ReadProgress {
         taken: progress.taken.saturating_add(entries.len() as u64),
-        kept_bytes: allowance.kept_bytes(),
         began: progress.began.or(Some(now)),
         ..progress
     };
