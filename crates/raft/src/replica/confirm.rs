@@ -21,25 +21,30 @@ use crate::replica::apply::Raft;
 use crate::replica::convert;
 use crate::replica::members::is_majority;
 use crate::replica::speaker::Speaker;
-use crate::type_config::{Membership, StoredMembership, Vote};
+use crate::type_config::{StoredMembership, Vote};
 
 /// How long to wait for answers. Followers may be far away, and broken connections are noticed earlier.
 const ANSWER_WAIT_MAX: Duration = Duration::from_millis(1500);
 /// How long followers have to show that they can answer now.
-const ROLL_CALL: Duration = Duration::from_millis(300);
+pub(crate) const ROLL_CALL: Duration = Duration::from_millis(300);
 /// The pause before a follower that could not be asked is asked again.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// Returns once a majority has accepted a heartbeat from this leader that was sent after the call.
+/// Returns once a majority of each set has accepted a heartbeat from this leader that was sent after the call.
 ///
 /// # Errors
 /// A follower knows a later leader, or no majority answered in time.
-pub(crate) async fn confirm(speaker: &Speaker, vote: Vote, membership: &Membership) -> Result<(), ReadError> {
+pub(crate) async fn confirm(
+    speaker: &Speaker,
+    vote: Vote,
+    voters: &[BTreeSet<ReplicaId>],
+) -> Result<(), ReadError> {
     let mut followed_by = BTreeSet::from([speaker.replica]);
-    let others = membership.voter_ids().filter(|id| *id != speaker.replica);
-    let mut answers: FuturesUnordered<_> = others.map(|peer| is_followed_by(speaker, vote, peer)).collect();
+    let others: BTreeSet<_> = voters.iter().flatten().copied().filter(|id| *id != speaker.replica).collect();
+    let mut answers: FuturesUnordered<_> =
+        others.into_iter().map(|peer| is_followed_by(speaker, vote, peer)).collect();
     let majority = async {
-        while !is_majority(membership.get_joint_config(), &followed_by) {
+        while !is_majority(voters, &followed_by) {
             let follower = answers.next().await.ok_or(ReadError::Timeout)??;
             followed_by.insert(follower);
         }

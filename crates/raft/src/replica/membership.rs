@@ -3,18 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::impls::EmptyNode;
 use openraft::raft::Precondition;
+use openraft::{ChangeMembers, Instant as _};
 use rivermark_types::{NodeId, ReplicaId, Term};
 use tokio::time::Instant;
 
 use crate::error::{MembershipError, ReadError, ReplicaError};
 use crate::mutants::{self, Mutant};
 use crate::replica::Replica;
-use crate::replica::confirm::followers;
+use crate::replica::confirm::{ROLL_CALL, confirm, followers, leadership};
 use crate::replica::members::{Members, Step, may_leave, next_step};
 use crate::type_config::{LogId, TypeConfig};
 
@@ -119,7 +119,7 @@ impl Replica {
             Some(Step::Replace(wanted)) if !wanted.contains(&self.id) => {
                 self.leave_to(wanted, &members, at).await
             }
-            Some(Step::Replace(wanted)) => self.change(ChangeMembers::ReplaceAllVoters(wanted), at).await,
+            Some(Step::Replace(wanted)) => self.replace_voters(wanted, at).await,
             Some(Step::Remove(spare)) => self.change(ChangeMembers::RemoveNodes(spare), at).await,
             None => {
                 let unasked = placed.intersection(unasked).map(|node| ReplicaId::new(*node, 0));
@@ -159,10 +159,34 @@ impl Replica {
             }
             None => {
                 let own = std::iter::once(self.id);
-                self.change(ChangeMembers::ReplaceAllVoters(wanted.into_iter().chain(own).collect()), at)
-                    .await
+                self.replace_voters(wanted.into_iter().chain(own).collect(), at).await
             }
         }
+    }
+
+    /// Once this change has begun, the shard needs a majority of the new voters for everything, even to undo it. A replica that
+    /// has caught up may have lost its disk since. So if any of them has fallen silent, a majority must answer first.
+    async fn replace_voters(
+        &self,
+        wanted: BTreeSet<ReplicaId>,
+        at: Option<LogId>,
+    ) -> Result<(), MembershipError> {
+        if let Some(silent) = wanted.iter().find(|replica| self.is_silent(**replica)) {
+            let refused = |_| MembershipError::NotReady { node: silent.node(), reason: "it does not answer" };
+            let (vote, _) = leadership(&self.raft).await.map_err(refused)?;
+            if !vote.committed || vote.leader_id.node_id != self.id {
+                return Err(MembershipError::NotLeader { leader: None });
+            }
+            confirm(&self.speaker, vote, std::slice::from_ref(&wanted)).await.map_err(refused)?;
+        }
+        self.change(ChangeMembers::ReplaceAllVoters(wanted), at).await
+    }
+
+    fn is_silent(&self, replica: ReplicaId) -> bool {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let heard = metrics.heartbeat.as_ref().and_then(|all| all.get(&replica)?.as_ref());
+        replica != self.id && heard.is_none_or(|at| at.into_inner().elapsed() > ROLL_CALL)
     }
 
     /// Changes the members unless they have changed since the log entry `at`.

@@ -154,7 +154,7 @@ impl Round {
             return Err(ReadError::NotLeader { leader: None });
         }
         let asked = Instant::now();
-        confirm(&self.speaker, vote, membership.membership()).await?;
+        confirm(&self.speaker, vote, membership.membership().get_joint_config()).await?;
         if let Some(lease) = self.timing.read_lease() {
             *self.lease.lock() = Some((leader, asked + lease));
         }
