@@ -29,7 +29,7 @@ use crate::replica::Replica;
 use crate::replica::convert;
 use crate::replica::memory::Memory;
 use crate::replica::snapshot::SnapshotData;
-use crate::replica::snapshot_receiving::{next_part, receive};
+use crate::replica::snapshot_receiving::{contradiction, next_part, receive};
 use crate::runtime::spawn;
 use crate::transport::dialer::Dialer;
 use crate::transport::roads::pump;
@@ -123,6 +123,10 @@ impl RaftCalls for Service {
         let meta = meta.map_err(|error| Status::invalid_argument(error.to_string()))?;
         tracing::info!(shard = %replica.shard(), last = ?meta.last_log_id, "receiving snapshot");
         let writer = receive(self.snapshots.clone(), &replica, &meta, header.meta, parts).await?;
+        if let Some(what) = contradiction(&replica, &meta) {
+            self.addressees.hosted.keep_out(replica.shard(), what.clone()).await;
+            return Err(Status::failed_precondition(what));
+        }
         let snapshot = EngineSnapshot { meta, snapshot: SnapshotData::Received(Box::new(writer)) };
         let response = replica.raft.install_full_snapshot(vote, snapshot).await.map_err(engine_gone)?;
         Ok(Response::new(wire::SnapshotResponse { vote: Some(convert::vote_to_wire(&response.vote)) }))

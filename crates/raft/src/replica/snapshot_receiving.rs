@@ -1,5 +1,6 @@
 //! Receives snapshots that a leader sends.
 
+use openraft::async_runtime::watch::WatchReceiver;
 use rivermark_store::{SnapshotStore, SnapshotWriter, StoreError};
 use rivermark_types::LogIndex;
 use rivermark_wire::raft as wire;
@@ -8,7 +9,7 @@ use tonic::{Status, Streaming};
 use crate::file_work::file_work;
 use crate::replica::Replica;
 use crate::replica::snapshot::make_room;
-use crate::type_config::SnapshotMeta;
+use crate::type_config::{LogId, SnapshotMeta};
 
 /// Returns the next part, or `None` if the stream has ended or the part is empty.
 pub(crate) async fn next_part(
@@ -58,4 +59,34 @@ pub(crate) async fn receive(
         return Err(Status::data_loss("chunks of a snapshot are missing"));
     }
     Ok(writer)
+}
+
+/// Says how a snapshot contradicts what a replica has committed, if it does. The engine would end the whole node for that.
+pub(crate) fn contradiction(replica: &Replica, meta: &SnapshotMeta) -> Option<String> {
+    let committed = replica.raft.metrics().borrow_watched().local_committed?;
+    is_other_history(meta.last_log_id?, committed).then(|| {
+        format!(
+            "log entry {} is committed here, but the leader's snapshot has another history",
+            committed.index
+        )
+    })
+}
+
+/// The entries of a later leader come after everything that was committed before it.
+fn is_other_history(snapshot_end: LogId, committed: LogId) -> bool {
+    snapshot_end > committed && snapshot_end.index <= committed.index
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::type_config::LeaderId;
+
+    #[test]
+    fn a_later_leader_has_no_entry_below_what_is_committed() {
+        let at = |(term, index)| LogId { leader_id: LeaderId { term, node_id: 1.into() }, index };
+        let judged =
+            [(1, 5), (2, 9), (3, 10), (3, 9), (3, 5)].map(|end| is_other_history(at(end), at((2, 9))));
+        assert_eq!(judged, [false, false, false, true, true]);
+    }
 }
