@@ -148,20 +148,24 @@ def expiry(cluster: Cluster) -> None:
 
 
 def memory(cluster: Cluster) -> None:
-    client, waits, resident = Client(), [], []
+    client, waits, resident, emptied = Client(), [], [], []
     for port in PORTS:
         Client(port).must("CONFIG SET maxmemory 100mb")
     terms = cluster.terms()
     entries = b"".join(encode(f"XADD s{at % 50} * f {'x' * 1000}") for at in range(1000))
-    for _ in range(20):
+    for turn in range(1, 21):
         assert any(b"-OOM" in client.pour(entries) for _ in range(200))
         resident.append(max(cluster.resident_mib()))
         client.must("FLUSHALL")
         began = time.monotonic()
         assert any(b"-OOM" not in client.pour(f"XADD {key} * f v" for key in "abc") for _ in range(100_000))
         waits.append(time.monotonic() - began)
+        if turn in (1, 10, 20):
+            time.sleep(SETTLE_SECONDS)
+            emptied.append(max(cluster.resident_mib()))
     print(f"maxmemory filled and flushed 20 times: writes are back within {max(waits) * 1000:.0f} ms, ", end="")
     print(f"{cluster.terms() - terms} elections; resident MiB when full: {resident}")
+    print(f"resident MiB after the 1st, 10th and 20th flush: {emptied}")
 
 
 def silent(cluster: Cluster) -> None:
