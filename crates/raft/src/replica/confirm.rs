@@ -26,7 +26,7 @@ use crate::type_config::{StoredMembership, Vote};
 /// How long to wait for answers. Followers may be far away, and broken connections are noticed earlier.
 const ANSWER_WAIT_MAX: Duration = Duration::from_millis(1500);
 /// How long followers have to show that they can answer now.
-pub(crate) const ROLL_CALL: Duration = Duration::from_millis(300);
+const ROLL_CALL: Duration = Duration::from_millis(300);
 /// The pause before a follower that could not be asked is asked again.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
@@ -58,10 +58,7 @@ pub(crate) async fn confirm(
 /// # Errors
 /// A follower knows a later leader, or this node does not lead.
 pub(crate) async fn followers(raft: &Raft, speaker: &Speaker) -> Result<BTreeSet<ReplicaId>, ReadError> {
-    let (vote, membership) = leadership(raft).await?;
-    if !vote.committed || vote.leader_id.node_id != speaker.replica {
-        return Err(ReadError::NotLeader { leader: None });
-    }
+    let (vote, membership) = own_leadership(raft, speaker).await?;
     let others = membership.membership().voter_ids().filter(|id| *id != speaker.replica);
     let mut answers: FuturesUnordered<_> = others.map(|peer| is_followed_by(speaker, vote, peer)).collect();
     let mut followers = BTreeSet::from([speaker.replica]);
@@ -77,6 +74,18 @@ pub(crate) async fn leadership(raft: &Raft) -> Result<(Vote, Arc<StoredMembershi
     let state =
         raft.with_raft_state(|state| (*state.vote_ref(), Arc::clone(state.membership_state.effective())));
     state.await.map_err(|_| ReadError::ShuttingDown)
+}
+
+/// Like [`leadership`], but fails unless this replica leads.
+pub(crate) async fn own_leadership(
+    raft: &Raft,
+    speaker: &Speaker,
+) -> Result<(Vote, Arc<StoredMembership>), ReadError> {
+    let (vote, membership) = leadership(raft).await?;
+    if !vote.committed || vote.leader_id.node_id != speaker.replica {
+        return Err(ReadError::NotLeader { leader: None });
+    }
+    Ok((vote, membership))
 }
 
 /// Asks a follower until it answers. Returns the follower if it accepts this leader.

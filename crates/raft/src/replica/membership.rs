@@ -3,18 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::impls::EmptyNode;
 use openraft::raft::Precondition;
-use openraft::{ChangeMembers, Instant as _};
 use rivermark_types::{NodeId, ReplicaId, Term};
 use tokio::time::Instant;
 
 use crate::error::{MembershipError, ReadError, ReplicaError};
 use crate::mutants::{self, Mutant};
 use crate::replica::Replica;
-use crate::replica::confirm::{ROLL_CALL, confirm, followers, leadership};
+use crate::replica::confirm::{confirm, followers, own_leadership};
 use crate::replica::members::{Members, Step, may_leave, next_step};
 use crate::type_config::{LogId, TypeConfig};
 
@@ -65,10 +65,7 @@ impl Replica {
 
     /// Checks that enough other voters answer now, so that a node may give up its replica.
     async fn check_leave(&self, asker: NodeId) -> Result<(), MembershipError> {
-        let answering = followers(&self.raft, &self.speaker).await.map_err(|error| match error {
-            ReadError::NotLeader { leader } => MembershipError::NotLeader { leader },
-            error => MembershipError::OutcomeUnknown(error.to_string()),
-        })?;
+        let answering = followers(&self.raft, &self.speaker).await.map_err(roll_call_error)?;
         let (members, _) = self.members();
         let refused =
             MembershipError::NotReady { node: asker, reason: "too few other replicas can vote now" };
@@ -165,28 +162,15 @@ impl Replica {
     }
 
     /// Once this change has begun, the shard needs a majority of the new voters for everything, even to undo it. A replica that
-    /// has caught up may have lost its disk since. So if any of them has fallen silent, a majority must answer first.
+    /// has caught up may have lost its disk since. So a majority of them must answer first.
     async fn replace_voters(
         &self,
         wanted: BTreeSet<ReplicaId>,
         at: Option<LogId>,
     ) -> Result<(), MembershipError> {
-        if let Some(silent) = wanted.iter().find(|replica| self.is_silent(**replica)) {
-            let refused = |_| MembershipError::NotReady { node: silent.node(), reason: "it does not answer" };
-            let (vote, _) = leadership(&self.raft).await.map_err(refused)?;
-            if !vote.committed || vote.leader_id.node_id != self.id {
-                return Err(MembershipError::NotLeader { leader: None });
-            }
-            confirm(&self.speaker, vote, std::slice::from_ref(&wanted)).await.map_err(refused)?;
-        }
+        let (vote, _) = own_leadership(&self.raft, &self.speaker).await.map_err(roll_call_error)?;
+        confirm(&self.speaker, vote, std::slice::from_ref(&wanted)).await.map_err(roll_call_error)?;
         self.change(ChangeMembers::ReplaceAllVoters(wanted), at).await
-    }
-
-    fn is_silent(&self, replica: ReplicaId) -> bool {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let heard = metrics.heartbeat.as_ref().and_then(|all| all.get(&replica)?.as_ref());
-        replica != self.id && heard.is_none_or(|at| at.into_inner().elapsed() > ROLL_CALL)
     }
 
     /// Changes the members unless they have changed since the log entry `at`.
@@ -267,6 +251,13 @@ impl Replica {
         let matched = metrics.replication.as_ref().and_then(|all| all.get(&replica).copied().flatten());
         let end = metrics.last_log_index.unwrap_or_default();
         matched.is_some_and(|matched| self.past_ends.lock().is_followed(matched.index, end))
+    }
+}
+
+fn roll_call_error(error: ReadError) -> MembershipError {
+    match error {
+        ReadError::NotLeader { leader } => MembershipError::NotLeader { leader },
+        error => MembershipError::OutcomeUnknown(error.to_string()),
     }
 }
 
