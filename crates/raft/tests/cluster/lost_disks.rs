@@ -295,3 +295,28 @@ fn a_node_that_a_shard_has_left_does_not_vote_for_one_that_missed_it() {
     cluster.wait_until_equal(SHARD);
     assert_eq!(length(&cluster, SHARD), 2);
 }
+
+/// Otherwise a replica that waits to be rebuilt would keep the shard without writes.
+#[test]
+fn a_leader_whose_handover_failed_resigns() {
+    let links = Links::new();
+    let cluster = Cluster::start_linked(&links);
+    let leader = led_at_home(&cluster);
+    let running = cluster.node(leader);
+    let replica = running.node.replica(SHARD).unwrap();
+    let ways = all_ways(leader);
+    let mut session = Session::new(7);
+    wait("a handover begins that nobody hears of", Duration::from_secs(60), || {
+        ways.iter().for_each(|way| links.let_go(*way));
+        session.write(&cluster, SHARD, b"before");
+        cluster.wait_until_equal(SHARD);
+        links.hold(ways.clone());
+        running.block_on(replica.transfer_leadership(NodeId::new(leader % 3 + 1))).ok()
+    });
+    wait("it resigns", Duration::from_secs(20), || {
+        (!replica.leadership().borrow().is_local_leader).then_some(())
+    });
+    ways.into_iter().for_each(|way| links.let_go(way));
+    session.write(&cluster, SHARD, b"after");
+    cluster.wait_until_equal(SHARD);
+}

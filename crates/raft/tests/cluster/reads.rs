@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rivermark_raft::{Replica, Timing};
 use rivermark_stream::Machine;
-use rivermark_types::{NodeId, ShardId};
+use rivermark_types::ShardId;
 
 use crate::support::{Cluster, Links, Session, Way, add, wait};
 
@@ -80,30 +80,4 @@ fn a_lease_serves_reads_until_it_ends() {
     assert_eq!(read(), Ok(()), "the others have promised to elect nobody");
     std::thread::sleep(Duration::from_millis(2_100));
     assert!(read().is_err(), "they may have elected another by now");
-}
-
-#[test]
-fn a_leader_whose_handover_failed_resigns() {
-    let links = Links::new();
-    let (cluster, leader) = led_cluster(&links, Timing::default());
-    let running = cluster.node(leader);
-    let replica = running.node.replica(SHARD).unwrap();
-    let others = (1..=3).filter(|other| *other != leader);
-    let pairs = others.flat_map(|other| [(leader, other), (other, leader)]);
-    let ways: Vec<_> =
-        pairs.flat_map(|(by, to)| [Way::Requests { by, to }, Way::Answers { by, to }]).collect();
-    let mut session = Session::new(7);
-    wait("a handover begins that nobody hears of", Duration::from_secs(60), || {
-        ways.iter().for_each(|way| links.let_go(*way));
-        session.write(&cluster, SHARD, b"before");
-        cluster.wait_until_equal(SHARD);
-        links.hold(ways.clone());
-        running.block_on(replica.transfer_leadership(NodeId::new(leader % 3 + 1))).ok()
-    });
-    wait("it resigns", Duration::from_secs(20), || {
-        (!replica.leadership().borrow().is_local_leader).then_some(())
-    });
-    ways.into_iter().for_each(|way| links.let_go(way));
-    session.write(&cluster, SHARD, b"after");
-    cluster.wait_until_equal(SHARD);
 }

@@ -183,6 +183,17 @@ fn a_failure_after_the_first_slice_never_says_that_nothing_was_done() {
 }
 
 #[test]
+fn ordinary_slices_report_a_failure_in_the_same_way() {
+    let start = machine();
+    let run = |line, served| sliced(&mut start.clone(), parse(line), versions::SLICES - 1, served).0;
+    assert_eq!(run("XTRIM s MAXLEN 0 DELREF", 0), Err(Interrupted::AtOnce(())));
+    assert_eq!(run("XTRIM s MAXLEN 0 DELREF", 1), Err(Interrupted::Midway));
+    assert!(
+        run("XREADGROUP GROUP g a STREAMS s >", 1) == run("XREADGROUP GROUP g a COUNT 1024 STREAMS s >", 1)
+    );
+}
+
+#[test]
 fn a_cluster_with_earlier_releases_gets_the_command_itself() {
     for command in ["XGROUP DELCONSUMER s g a", "XTRIM s MAXLEN 0 ACKED", "FLUSHDB"].map(parse) {
         let refuse = |proposed| ready(Err(proposed));
