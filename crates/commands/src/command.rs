@@ -83,7 +83,7 @@ pub enum Command {
     Configure(Settings),
     /// Changes what the shard refuses.
     Bound(Bound),
-    /// A slice of a command that removes much.
+    /// A slice of a command that reads or removes many entries or keys.
     Slice(Box<Slice>),
     /// EXEC: applies all steps, or none if a watched key has changed.
     Transaction(Transaction),

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long another node's clock counts after that node last sent its time. The monotonic clock is accurate enough for that long.
 const COUNTS_FOR: Duration = Duration::from_secs(600);
-/// After this time, the clock of a reading may have been set since. A follower only hears its leaders, so it may never learn that.
+/// An older reading may be of a clock that has been corrected since. A follower only hears its leaders, so it may never find out.
 const RECENT_FOR: Duration = Duration::from_secs(5);
 
 /// By how much clocks may seem to differ before one of them counts as wrong. Messages take time, so small differences mean

@@ -14,7 +14,7 @@ pub enum Mutant {
     ForgetVote,
     /// Repeated commands are not recognised, and take effect again.
     DropSessions,
-    /// A replica takes over the position of an installed snapshot, but not its state.
+    /// A replica of streams takes over the position of an installed snapshot, but not its state.
     HalfSnapshot,
     /// A replica that begins with an empty log has the same id as the one before it.
     ReuseReplicaIds,

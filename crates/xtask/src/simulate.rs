@@ -46,7 +46,7 @@ pub struct SimulateArguments {
     /// forget-vote, drop-sessions, half-snapshot or keep-silent.
     #[arg(long)]
     mutant: Option<String>,
-    /// Optimise the simulation like the program in the packages. That takes long, and pays from a thousand seeds on.
+    /// Optimise the simulation like the program in the packages. The build is slow, but pays off for thousands of seeds.
     #[arg(long, conflicts_with = "mutant")]
     guided: bool,
 }

@@ -59,8 +59,9 @@ impl DataFolder {
                 log = Some(opened);
             }
             let topology = cache.as_deref().and_then(cached_topology);
-            let remembered = load_acknowledged(&*fs, &path)
-                .inspect_err(|error| tracing::warn!(%error, "how far other replicas were is lost"));
+            let remembered = load_acknowledged(&*fs, &path).inspect_err(
+                |error| tracing::warn!(%error, "cannot read the saved progress of other replicas"),
+            );
             let memory = Arc::new(Memory::decode(remembered.unwrap_or_default()));
             let news = watch::Sender::new(news(&identity, &numbers, log.as_ref()));
             let (identity, numbers) = (Mutex::new(identity), Mutex::new(numbers));
@@ -164,7 +165,7 @@ impl DataFolder {
         let folder = Arc::clone(self);
         let saving = file_work(move || {
             save_acknowledged(&*folder.fs, &folder.path, &encoded)
-                .inspect_err(|error| tracing::warn!(%error, "how far replicas are was not saved"))
+                .inspect_err(|error| tracing::warn!(%error, "cannot save the progress of other replicas"))
         });
         matches!(saving.await, Ok(Ok(())))
     }
