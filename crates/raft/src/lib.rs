@@ -22,6 +22,7 @@
 //! The consensus engine's types stay in this crate (`type_config.rs`). The state machines do not know about replication, and
 //! sockets, sessions and waiters belong to the server.
 
+mod beat;
 mod clocks;
 mod codec;
 mod error;

@@ -52,7 +52,6 @@ pub(crate) mod version;
 use std::any::Any;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -62,6 +61,7 @@ use rivermark_types::{ReplicaId, ShardId};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use crate::beat::Beat;
 use crate::clocks::Clocks;
 use crate::error::StartError;
 use crate::file_work::file_work;
@@ -91,7 +91,7 @@ use crate::replica::apply::Audience;
 use crate::replica::speaker::Speaker;
 use crate::runtime::spawn;
 use crate::transport::Peers;
-use crate::transport::heartbeats::{Beat, Heartbeats};
+use crate::transport::heartbeats::Heartbeats;
 
 /// A node's share of the cluster's replication.
 ///
@@ -155,7 +155,7 @@ impl RaftNode {
         let comparer = Comparer { caller, view: Arc::clone(&view), hosted: Arc::clone(&hosted) };
         Self {
             initial: Arc::new(options.initial.clone()),
-            beat: Beat { first: Instant::now(), every: Duration::from_millis(timing.heartbeat_ms) },
+            beat: Beat::new(timing.heartbeat_ms, Instant::now(), options.clock.now()),
             clocks: Arc::new(Clocks::new(Arc::clone(&options.clock))),
             peers,
             view,
@@ -256,11 +256,11 @@ impl RaftNode {
     fn start_loops(&self, follower: Arc<Follower>, hosting: Option<Hosting>) -> Vec<JoinHandle<()>> {
         let stopping = || self.lifetime.stopping();
         let mut loops = vec![
-            spawn(self.reconciler(follower, hosting).run()),
-            spawn(self.balance().run()),
+            spawn(self.reconciler(follower, hosting).run(self.beat)),
+            spawn(self.balance().run(self.beat)),
             spawn(catch_up::run(Arc::clone(&self.view), Arc::clone(&self.metadata), stopping())),
-            spawn(Arc::new(self.healer()).run(stopping())),
-            spawn(remember::run(Arc::clone(&self.hosted), Arc::clone(&self.folder), stopping())),
+            spawn(Arc::new(self.healer()).run(self.beat, stopping())),
+            spawn(remember::run(Arc::clone(&self.hosted), Arc::clone(&self.folder), self.beat, stopping())),
             spawn(Arc::new(self.scrubber()).run()),
             spawn(audit::run(Arc::clone(&self.comparer), self.options.compare_every, stopping())),
         ];

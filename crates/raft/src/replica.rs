@@ -51,6 +51,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use crate::beat::Beat;
 use crate::clocks::Clocks;
 use crate::codec::Codec;
 use crate::error::{FatalError, ProposeError, ReadError, ReplicaError};
@@ -74,7 +75,6 @@ use crate::replica::speaker::Speaker;
 use crate::replica::stamps::Stamps;
 use crate::runtime::spawn;
 use crate::timing::Timing;
-use crate::transport::heartbeats::Beat;
 use crate::type_config::{LogId, TypeConfig};
 
 /// If a leader has not heard from a majority for longer than this, another leader may have been elected.
@@ -245,7 +245,7 @@ impl Replica {
             spawn(leadership.run()),
             spawn(proposer.run()),
             spawn(reader.run()),
-            spawn(keeper.run()),
+            spawn(keeper.run(context.beat)),
         ]);
     }
 

@@ -29,8 +29,13 @@ pub async fn follow(cluster: Arc<ClusterView>, shards: Arc<Shards>, stopping: Ca
 }
 
 async fn keep_comparing(cluster: &ClusterView, shards: &Shards) {
+    let mut rounds = cluster.raft.ticks(COMPARED_EVERY);
     loop {
-        sleep(pause(cluster, shards)).await;
+        if is_new(cluster, shards) {
+            sleep(COMPARED_AT_FIRST_EVERY).await;
+        } else {
+            rounds.tick().await;
+        }
         // The topology may be outdated until then, and old settings must not come back.
         if !cluster.raft.has_caught_up() {
             continue;
@@ -55,13 +60,12 @@ async fn keep_comparing(cluster: &ClusterView, shards: &Shards) {
     }
 }
 
-fn pause(cluster: &ClusterView, shards: &Shards) -> Duration {
+fn is_new(cluster: &ClusterView, shards: &Shards) -> bool {
     let lacks_slots = |machine: &Machine| machine.bounds().slots.is_empty();
-    let is_new = !cluster.raft.has_caught_up()
+    !cluster.raft.has_caught_up()
         || cluster.topology().stream_shards().any(|shard| !shard.is_founded)
         || (shards.know_bounds()
-            && cluster.raft.replicas().iter().any(|replica| replica.with_machine(lacks_slots)));
-    if is_new { COMPARED_AT_FIRST_EVERY } else { COMPARED_EVERY }
+            && cluster.raft.replicas().iter().any(|replica| replica.with_machine(lacks_slots)))
 }
 
 fn slots_of(topology: &Topology, shard: ShardId) -> Vec<(Slot, Slot)> {

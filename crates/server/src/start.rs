@@ -139,7 +139,7 @@ fn spawn_loops(node: &Node, services: &TaskTracker) {
         Arc::clone(clients),
         stopping.clone(),
     ));
-    services.spawn(courier::run(Arc::clone(shards), stopping.clone()));
+    services.spawn(courier::run(Arc::clone(cluster), Arc::clone(shards), stopping.clone()));
     let sampler = Sampler { cluster: Arc::clone(cluster), telemetry: Arc::clone(telemetry) };
     services.spawn(Arc::clone(memory).run(
         Arc::clone(cluster),

@@ -12,6 +12,7 @@ use rivermark_types::{NodeId, ShardId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::beat::Beat;
 use crate::clocks::{CLOCK_DIFFERENCE_MAX_MS, Clocks};
 use crate::node::cluster_view::ClusterView;
 use crate::node::hosted::HostedReplicas;
@@ -54,15 +55,16 @@ fn may_lead(answering: BTreeSet<NodeId>, yielding: &BTreeSet<NodeId>) -> BTreeSe
 
 impl Balance {
     /// Runs until the node stops.
-    pub(crate) async fn run(self) {
+    pub(crate) async fn run(self, beat: Beat) {
         let mut stopping = self.lifetime.stopping();
         let mut seen = self.look();
         let mut since = Instant::now();
         let mut last_reason: Option<Instant> = None;
+        let mut rounds = beat.ticks(NOTED_EVERY);
         loop {
             tokio::select! {
                 _ = stopping.wait_for(|stopping| *stopping) => return,
-                _ = tokio::time::sleep(NOTED_EVERY) => {}
+                _ = rounds.tick() => {}
             }
             // These notes tell who has caught up, and so who may lead or vote.
             self.hosted.all().iter().for_each(|replica| replica.note_end());

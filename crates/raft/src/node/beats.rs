@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
+use crate::beat::Beat;
 use crate::clocks::Clocks;
 use crate::node::handover;
 use crate::node::hosted::HostedReplicas;
@@ -15,7 +16,6 @@ use crate::replica::Replica;
 use crate::replica::leadership::Leadership;
 use crate::runtime::spawn;
 use crate::timing::Timing;
-use crate::transport::heartbeats::Beat;
 
 /// How many elections a replica waits for before it asks whether one can succeed.
 const ELECTIONS_AWAITED: u32 = 3;
@@ -32,7 +32,7 @@ pub(crate) struct Beats {
 impl Beats {
     /// Runs until the node stops.
     pub(crate) async fn run(mut self) {
-        let mut beats = self.beat.interval();
+        let mut beats = self.beat.heartbeats();
         let patience = self.timing.election_max_ms * u64::from(ELECTIONS_AWAITED) / self.timing.heartbeat_ms;
         let patience = u32::try_from(patience).unwrap_or(u32::MAX).max(1);
         loop {

@@ -31,6 +31,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
+use crate::beat::Beat;
 use crate::error::ReplicaError;
 use crate::node::cluster_view::ClusterView;
 use crate::node::damaged::ScrubCounters;
@@ -60,8 +61,9 @@ pub(crate) struct Healer {
 
 impl Healer {
     /// Replaces damaged replicas and takes others into their shards, each in its own task, until the node stops.
-    pub(crate) async fn run(self: Arc<Self>, mut stopping: watch::Receiver<bool>) {
+    pub(crate) async fn run(self: Arc<Self>, beat: Beat, mut stopping: watch::Receiver<bool>) {
         let mut healing: BTreeMap<ShardId, JoinHandle<()>> = BTreeMap::new();
+        let mut rounds = beat.ticks(INTERVAL);
         loop {
             healing.retain(|_, task| !task.is_finished());
             let damaged = self.hosted.damaged();
@@ -74,7 +76,7 @@ impl Healer {
             }
             tokio::select! {
                 _ = stopping.wait_for(|stopping| *stopping) => break,
-                _ = tokio::time::sleep(INTERVAL) => {}
+                _ = rounds.tick() => {}
             }
         }
         healing.into_values().for_each(|task| task.abort());

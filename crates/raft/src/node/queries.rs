@@ -28,7 +28,6 @@ use crate::node::version;
 use crate::replica::Replica;
 use crate::replica::status::ReplicaStatus;
 use crate::transport::Peers;
-use crate::transport::heartbeats::Beat;
 
 impl RaftNode {
     pub fn node_id(&self) -> NodeId {
@@ -191,7 +190,7 @@ impl RaftNode {
 
     /// Ticks in step with the heartbeats, so that an idle node wakes once for both.
     pub fn ticks(&self, every: Duration) -> Interval {
-        Beat { every, ..self.beat }.interval()
+        self.beat.ticks(every)
     }
 
     /// Leaves leading to other nodes for the next minute, if they can. Returns whether that is new.

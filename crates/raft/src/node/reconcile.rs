@@ -9,6 +9,7 @@ use std::time::Duration;
 use rivermark_cluster::Topology;
 use rivermark_store::ClusterId;
 
+use crate::beat::Beat;
 use crate::error::FatalError;
 use crate::node::announce::Announcer;
 use crate::node::cluster_view::ClusterView;
@@ -35,10 +36,11 @@ pub(crate) struct Reconciler {
 
 impl Reconciler {
     /// Runs until the node stops.
-    pub(crate) async fn run(mut self) {
+    pub(crate) async fn run(mut self, beat: Beat) {
         let mut topology = self.view.follow_topology();
         let mut stopping = self.lifetime.stopping();
         let mut cached_epoch = 0;
+        let mut rounds = beat.ticks(INTERVAL);
         loop {
             let current = Arc::clone(&topology.borrow_and_update());
             self.followed.update();
@@ -53,12 +55,13 @@ impl Reconciler {
             }
             let is_founded =
                 current.cluster_id().is_some() && current.shards().values().all(|shard| shard.is_founded);
-            let interval = if is_founded && !is_moving { INTERVAL } else { STEP_INTERVAL };
+            let is_at_rest = is_founded && !is_moving;
             tokio::select! {
                 _ = stopping.wait_for(|stopping| *stopping) => return,
                 // This cannot fail, because `view` holds the sender.
                 _ = topology.changed() => {}
-                _ = tokio::time::sleep(interval) => {}
+                _ = rounds.tick(), if is_at_rest => {}
+                _ = tokio::time::sleep(STEP_INTERVAL), if !is_at_rest => {}
             }
         }
     }

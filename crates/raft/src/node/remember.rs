@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::MissedTickBehavior;
 
+use crate::beat::Beat;
 use crate::node::data_folder::DataFolder;
 use crate::node::hosted::HostedReplicas;
 
@@ -15,10 +15,10 @@ const INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) async fn run(
     hosted: Arc<HostedReplicas>,
     folder: Arc<DataFolder>,
+    beat: Beat,
     mut stopping: watch::Receiver<bool>,
 ) {
-    let mut interval = tokio::time::interval(INTERVAL);
-    interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut interval = beat.ticks(INTERVAL);
     let memory = &folder.memory;
     let mut saved = memory.encode();
     loop {

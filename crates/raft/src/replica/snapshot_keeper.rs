@@ -10,6 +10,7 @@ use rivermark_types::{NodeId, ShardId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::beat::Beat;
 use crate::replica::apply::Raft;
 
 /// How often a shard's log is measured.
@@ -32,9 +33,8 @@ pub(crate) struct SnapshotKeeper {
 
 impl SnapshotKeeper {
     /// Runs until the replica stops.
-    pub(crate) async fn run(mut self) {
-        let mut interval = tokio::time::interval(CHECK_INTERVAL);
-        interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    pub(crate) async fn run(mut self, beat: Beat) {
+        let mut interval = beat.ticks(CHECK_INTERVAL);
         // This is the index that the last requested snapshot covers. A snapshot is not requested twice unless it does not come,
         // for example because the disk was full.
         let mut asked_at = None;

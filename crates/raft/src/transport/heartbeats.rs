@@ -1,6 +1,6 @@
 //! Sends the heartbeats of all shards that this node leads over one stream to each peer.
 //!
-//! All leaders on a node send their heartbeats at the same time ([`Beat`]), and reads of several shards often need one together.
+//! All leaders on a node send their heartbeats at the same time ([`crate::beat`]), and reads of several shards often need one together.
 //! Before a message is sent, all tasks that are ready run once, and their heartbeats join it. The peer answers for each shard as
 //! soon as it can, so a shard that is held up there does not hold up the others.
 
@@ -15,31 +15,12 @@ use rivermark_wire::raft as wire;
 use rivermark_wire::raft::heartbeat_answer::Result as Told;
 use rivermark_wire::raft::raft_client::RaftClient;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, Interval, MissedTickBehavior};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Status, Streaming};
 
 use crate::clocks::Clocks;
 use crate::runtime::spawn;
 use crate::transport::Peers;
-
-/// The times at which a node's leaders send heartbeats. They are the same for all leaders, so that one wake-up is enough for all
-/// shards and their messages travel together.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Beat {
-    /// The first beat of the node, not of a shard.
-    pub(crate) first: Instant,
-    pub(crate) every: Duration,
-}
-
-impl Beat {
-    pub(crate) fn interval(&self) -> Interval {
-        let mut interval = tokio::time::interval_at(self.first, self.every);
-        // After a delay, the next beat is at a common time again.
-        interval.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        interval
-    }
-}
 
 struct Waiting {
     request: wire::AppendRequest,

@@ -12,9 +12,9 @@ use futures_util::stream::FuturesUnordered;
 use rivermark_commands::command::{Carrier, ParcelId, Transfer};
 use rivermark_commands::{Outcome, Rejection};
 use rivermark_stream::{LeavingStream, Machine, Parcel};
-use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
+use crate::node::cluster_view::ClusterView;
 use crate::node::shards::Shards;
 use crate::shards::Unavailable;
 
@@ -24,9 +24,8 @@ const ROUND_EVERY: Duration = Duration::from_millis(500);
 const PARCELS_MAX: usize = 4096;
 
 /// Runs until the node stops.
-pub async fn run(shards: Arc<Shards>, stopping: CancellationToken) {
-    let mut rounds = interval(ROUND_EVERY);
-    rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+pub async fn run(cluster: Arc<ClusterView>, shards: Arc<Shards>, stopping: CancellationToken) {
+    let mut rounds = cluster.raft.ticks(ROUND_EVERY);
     let (mut schedule, mut trips) = (Schedule::default(), FuturesUnordered::new());
     loop {
         let due = tokio::select! {

@@ -9,13 +9,13 @@ use rivermark_types::ShardId;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::beat::Beat;
 use crate::error::ProposeError;
 use crate::replica::apply::Raft;
 use crate::replica::leadership::Leadership;
 use crate::replica::propose::plan::{Plan, Step};
 use crate::replica::propose::queue::{EncodedPart, ProposeQueue};
 use crate::replica::stamps::Stamps;
-use crate::transport::heartbeats::Beat;
 use crate::type_config::{ClientWriteResult, Completion, Payload};
 
 /// A batch removes only so many expired keys, and the rest should not wait for a beat each.
@@ -55,7 +55,7 @@ impl Proposer {
     /// Runs until the replica stops.
     pub(crate) async fn run(mut self) {
         let queue = Arc::clone(&self.queue);
-        let mut beats = self.beat.interval();
+        let mut beats = self.beat.heartbeats();
         let (mut look_again_at, mut tick_again_at) = (None, None);
         loop {
             let leads = self.leadership.borrow().is_local_leader;
