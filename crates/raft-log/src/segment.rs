@@ -18,7 +18,8 @@ use crate::record::{self, FRAME_BYTES, Frame, Record, SEGMENT_HEADER_BYTES, Segm
 
 const SUFFIX: &str = "log";
 const SPARE_SUFFIX: &str = "spare";
-const ZERO_CHUNK_BYTES: usize = 1024 * 1024;
+/// Linux may cache a file in pieces as large as the writes that made it, and walks a whole piece for each later write and sync.
+const ZERO_CHUNK_BYTES: usize = 64 * 1024;
 
 #[derive(Debug)]
 pub(crate) struct Segment {
