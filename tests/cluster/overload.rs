@@ -1,7 +1,7 @@
 //! More load than a cluster can take: clients wait, are refused or are cut off, and memory stays bounded.
 
 use std::io::{ErrorKind, Read};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rivermark_tests::resp::encode;
 use rivermark_tests::{Cluster, Connection, Reply};
@@ -75,6 +75,22 @@ fn beyond_the_leaders_maxmemory_every_node_refuses_entries_until_some_are_delete
         assert!(expect(&mut connection, &["XLEN", "s"]) != Reply::Integer(0));
         expect(&mut connection, &["XTRIM", "s", "MAXLEN", "0"]);
     }
+}
+
+#[test]
+fn a_node_that_goes_quiet_gives_back_the_memory_of_what_was_deleted() {
+    let cluster = Cluster::start(1, 1);
+    let mut connection = cluster.connect(0);
+    // This is too little for a snapshot, whose thread would give memory back as it ends.
+    (0..48).for_each(|_| add(&mut connection, "big", 48, MIB));
+    let full = resident_mib(cluster.pid(0));
+    expect(&mut connection, &["DEL", "big"]);
+    let deleted = Instant::now();
+    cluster.wait_until("the memory is back", |_| resident_mib(cluster.pid(0)) + 32 < full);
+    assert!(
+        deleted.elapsed() < Duration::from_secs(9),
+        "it came back only when the thread that freed it ended"
+    );
 }
 
 #[test]

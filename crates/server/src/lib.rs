@@ -40,6 +40,7 @@ pub mod metrics;
 pub mod monitors;
 pub mod net;
 pub mod node;
+mod open_files;
 pub mod operate;
 pub mod output_limits;
 pub mod pauses;

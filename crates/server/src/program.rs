@@ -3,7 +3,7 @@
 //! This is part of the library so that every future is polled here. An async function is compiled where it is
 //! polled, so a binary that polled them would compile most of this crate a second time.
 
-mod open_files;
+mod freed_memory;
 mod redis_folder;
 
 use std::process::ExitCode;
@@ -17,7 +17,7 @@ use crate::args::{Action, Arguments, ClusterAction, ServerArguments};
 use crate::config::Config;
 use crate::disk_room::{self, Waited};
 use crate::health::Health;
-use crate::{admin, dev, logs, make_secret, manual, operate, start};
+use crate::{admin, dev, logs, make_secret, manual, open_files, operate, start};
 
 pub fn run() -> ExitCode {
     let performed = perform(Arguments::parse().action).and_then(|code| match rivermark_output::failure() {
@@ -108,6 +108,7 @@ fn serve(arguments: &ServerArguments) -> anyhow::Result<ExitCode> {
             return Ok(ExitCode::SUCCESS);
         }
     }
+    freed_memory::keep_returning().context("starting a thread")?;
     let runtime = runtime(config.io_threads)?;
     let ended = runtime.block_on(start::run(config));
     // Tasks of connections that were cut off must not keep the process alive.

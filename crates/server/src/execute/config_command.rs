@@ -19,6 +19,7 @@ use crate::execute::acl;
 use crate::execute::info::PERCENTILES;
 use crate::node::cluster_view::ClusterView;
 use crate::node::shards::Shards;
+use crate::open_files;
 use crate::output_limits::parse_bytes;
 use crate::reply::internal;
 
@@ -135,10 +136,15 @@ pub async fn set(
     pairs: &[(Bytes, Bytes)],
 ) -> Result<Frame, ReplyError> {
     let changes = plan(config, pairs)?;
+    let is_set = |name| changes.of_node.iter().any(|setting| setting.name == name);
+    if is_set("maxclients") {
+        open_files::check(changes.config.maxclients.get() as u64)
+            .map_err(|error| ReplyError::ConfigRefused("maxclients".into(), error.to_string().into()))?;
+    }
     if !changes.of_cluster.is_empty() {
         replicate(cluster, shards, changes.of_cluster).await?;
     }
-    if changes.of_node.iter().any(|setting| setting.name == "requirepass") {
+    if is_set("requirepass") {
         let password = changes.config.requirepass.get();
         let change = default_password(password.reveal().unwrap_or_default());
         acl::change_user(access, cluster, &change).await?;

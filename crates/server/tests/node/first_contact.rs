@@ -71,6 +71,10 @@ fn clients_cannot_take_the_last_open_files() {
         (0..33).map(|_| Connection::open(ports[0]).expect("accepted")).collect();
     assert!(clients[32].reply().expect("a refusal").is_error());
     assert!(!clients[31].command(&["SAVE"]).expect("an answer").is_error());
+    for (wanted, is_refused) in [("32", false), ("33", true)] {
+        let reply = clients[0].command(&["CONFIG", "SET", "maxclients", wanted]).expect("an answer");
+        assert_eq!(reply.is_error(), is_refused, "{wanted}: {reply:?}");
+    }
 }
 
 #[test]

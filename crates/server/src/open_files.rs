@@ -29,6 +29,19 @@ pub fn make_room(config: &Config) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// # Errors
+/// The present limit does not allow this many clients.
+pub fn check(wanted: u64) -> anyhow::Result<()> {
+    let Some(limit) = getrlimit(Resource::Nofile).current else { return Ok(()) };
+    let clients = clients_within(limit, wanted)?;
+    ensure!(
+        clients == wanted,
+        "only {limit} files may be open, which allows {clients} clients: {}",
+        cure(wanted)
+    );
+    Ok(())
+}
+
 fn clients_within(limit: u64, wanted: u64) -> anyhow::Result<u64> {
     ensure!(
         limit >= OPEN_FILES_MIN,
