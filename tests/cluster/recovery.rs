@@ -13,7 +13,7 @@ const PIPELINE: u64 = 500;
 const VALUE_BYTES: usize = 100;
 
 /// `RIVERMARK_ENTRIES=10000000 RIVERMARK_BIN=… cargo test --release --workspace --test cluster recovery -- --ignored --nocapture`
-/// is what docs/performance.md quotes.
+/// is what docs/growth/README.md quotes.
 #[test]
 #[ignore = "writes gigabytes: run by hand, with a release build"]
 fn a_large_replica_returns_soon_and_is_copied_fast() {

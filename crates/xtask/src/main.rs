@@ -40,14 +40,14 @@ enum Command {
     Clients(suites::ClientsArguments),
     /// Measure Rivermark beside redis-server or NATS, in one run: docs/performance.md.
     Bench(bench::BenchArguments),
-    /// Measure the Raft log beside raft-engine: docs/performance.md.
+    /// Measure the Raft log beside raft-engine.
     LogBench(log_bench::LogBenchArguments),
-    /// Measure throughput as shards, streams, connections and so on grow: docs/performance.md.
+    /// Measure throughput as shards, streams, connections and so on grow: docs/growth.
     Growth(growth::GrowthArguments),
     /// Measure an idle cluster's processor time, and the memory and disk writes that entries take:
-    /// docs/performance.md.
+    /// docs/growth.
     Footprint(footprint::FootprintArguments),
-    /// Count the instructions that a command takes: docs/performance.md.
+    /// Count the instructions that a command takes, or the files that it passes.
     Instructions(instructions::InstructionsArguments),
     /// Build the program optimised for a recorded load: the fastest build, and the slowest to make.
     BuildGuided,
