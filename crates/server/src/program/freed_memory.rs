@@ -5,7 +5,11 @@
 
 use std::time::Duration;
 
-const RETURNED_EVERY: Duration = Duration::from_secs(1);
+use crate::process::processor_time;
+
+const LOOKED_EVERY: Duration = Duration::from_secs(1);
+/// A node that works longer between two looks is left to the allocator: it would soon ask for the same memory again.
+const QUIET_WORK_MAX: Duration = Duration::from_millis(100);
 
 /// Starts a thread for it, because returning gigabytes would hold up clients.
 ///
@@ -15,9 +19,14 @@ pub fn keep_returning() -> std::io::Result<()> {
     let thread = std::thread::Builder::new().name("freed-memory".to_owned()).spawn(|| {
         // The allocator ignores a thread that has never allocated anything.
         drop(std::hint::black_box(Box::new(0_u8)));
+        let mut worked = Duration::ZERO;
         loop {
-            std::thread::sleep(RETURNED_EVERY);
-            return_now();
+            std::thread::sleep(LOOKED_EVERY);
+            let (user, system) = processor_time();
+            if user + system <= worked + QUIET_WORK_MAX {
+                return_now();
+            }
+            worked = user + system;
         }
     });
     thread.map(drop)
