@@ -10,13 +10,13 @@ pub(crate) mod addressee;
 pub(crate) mod announce;
 pub(crate) mod audit;
 pub(crate) mod balance;
-pub(crate) mod beats;
 pub(crate) mod caller;
 pub(crate) mod catch_up;
 pub(crate) mod cluster_view;
 pub(crate) mod comparison;
 pub(crate) mod damaged;
 pub(crate) mod data_folder;
+pub(crate) mod election_watch;
 pub(crate) mod failures;
 pub(crate) mod follow;
 pub(crate) mod founding;
@@ -67,12 +67,12 @@ use crate::error::StartError;
 use crate::file_work::file_work;
 use crate::node::announce::Announcer;
 use crate::node::balance::Balance;
-use crate::node::beats::Beats;
 use crate::node::caller::Caller;
 use crate::node::cluster_view::ClusterView;
 use crate::node::comparison::Comparer;
 use crate::node::damaged::ScrubCounters;
 use crate::node::data_folder::DataFolder;
+use crate::node::election_watch::ElectionWatch;
 use crate::node::follow::{Followed, Follower};
 use crate::node::founding::Founding;
 use crate::node::heal::Healer;
@@ -265,7 +265,7 @@ impl RaftNode {
             spawn(audit::run(Arc::clone(&self.comparer), self.options.compare_every, stopping())),
         ];
         if self.options.role == Role::Replica {
-            loops.push(spawn(self.beats().run()));
+            loops.push(spawn(self.election_watch().run()));
         }
         loops
     }
@@ -301,8 +301,8 @@ impl RaftNode {
         }
     }
 
-    fn beats(&self) -> Beats {
-        Beats {
+    fn election_watch(&self) -> ElectionWatch {
+        ElectionWatch {
             beat: self.beat,
             timing: self.options.timing,
             clocks: Arc::clone(&self.clocks),

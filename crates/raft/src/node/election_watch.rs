@@ -20,7 +20,7 @@ use crate::timing::Timing;
 /// How many elections a replica waits for before it asks whether one can succeed.
 const ELECTIONS_AWAITED: u32 = 3;
 
-pub(crate) struct Beats {
+pub(crate) struct ElectionWatch {
     pub(crate) beat: Beat,
     pub(crate) timing: Timing,
     pub(crate) clocks: Arc<Clocks>,
@@ -29,7 +29,7 @@ pub(crate) struct Beats {
     pub(crate) stopping: watch::Receiver<bool>,
 }
 
-impl Beats {
+impl ElectionWatch {
     /// Runs until the node stops.
     pub(crate) async fn run(mut self) {
         let mut beats = self.beat.heartbeats();
