@@ -12,7 +12,7 @@ use rivermark_raft::{ReplicaError, ReplicaStatus};
 use rivermark_types::{NodeId, ShardId, UnixMillis};
 use rivermark_wire::peer::peer_client::PeerClient;
 use rivermark_wire::peer::{self as wire, Router, StatusRequest, StatusResponse};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::clients::Clients;
@@ -68,8 +68,7 @@ impl Lookout {
 
     /// Looks at the cluster now and then, until the node stops.
     pub async fn run(self: Arc<Self>, stopping: CancellationToken) {
-        let mut looks = interval(LOOKED_EVERY);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut looks = self.cluster.raft.ticks(LOOKED_EVERY);
         loop {
             tokio::select! {
                 _ = looks.tick() => {}
