@@ -44,13 +44,19 @@ impl<K: Ord + Clone, V: Clone> ChunkMap<K, V> {
     }
 
     pub fn get(&self, key: &K) -> Option<&V> {
-        let (_, run) = self.runs.range(..=key).next_back()?;
+        // Most maps have one run, and most keys are recent. The last run is found much faster than a range.
+        let last = self.runs.last_key_value().filter(|(outer, _)| *outer <= key);
+        let (_, run) = last.or_else(|| self.runs.range(..=key).next_back())?;
         let at = find(run, key).ok()?;
         Some(&run[at].1)
     }
 
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
-        let (_, run) = self.runs.range_mut(..=key).next_back()?;
+        let run = if self.runs.last_key_value()?.0 <= key {
+            self.runs.last_entry()?.into_mut()
+        } else {
+            self.runs.range_mut(..=key).next_back()?.1
+        };
         let at = find(run, key).ok()?;
         Some(&mut Arc::make_mut(run)[at].1)
     }
