@@ -27,7 +27,7 @@ pub trait StateMachine: Any + Send + Sync {
     /// # Errors
     /// Those of [`Self::apply_payload`].
     fn apply_or_fork(&mut self, payload: &Bytes) -> Result<Attempt, DecodeError> {
-        self.apply_payload(payload).map(Attempt::Applied)
+        self.apply_payload(payload).map(|applied| Attempt::Applied { applied, steps: 1 })
     }
 
     /// What the last payload removed and would take long to free.
@@ -59,7 +59,8 @@ pub trait StateMachine: Any + Send + Sync {
 }
 
 pub enum Attempt {
-    Applied(Applied),
+    /// It took about this many steps.
+    Applied { applied: Applied, steps: u64 },
     /// Nothing was applied. The payload can be applied to this copy at leisure, which then replaces the machine.
     Heavy(Box<dyn StateMachine>),
 }

@@ -44,6 +44,9 @@ pub(crate) fn of_command(view: &View<'_>, command: &Command) -> u64 {
         Command::XGroupDelConsumer(target) => pending(&target.key, &target.group),
         Command::Slice(slice) => match &**slice {
             Slice::Read { read, .. } => of_group_read(view, read).min(SLICE_ENTRIES),
+            Slice::Trim { trim, .. } => {
+                SLICE_ENTRIES + view.get(&trim.key).map_or(0, |stream| stream.groups.len() as u64)
+            }
             _ => SLICE_ENTRIES,
         },
         Command::XDelEx(delete) => deleting(&delete.key, &delete.ids, delete.references),

@@ -105,14 +105,17 @@ impl Machine {
         self.apply_decoded(batch, &decode(batch))
     }
 
-    /// Like [`Self::apply`], but does nothing if the batch would take more than [`LIGHT_STEPS_MAX`] steps.
-    pub fn apply_if_light(&mut self, batch: &Batch) -> Option<Applied> {
+    /// Like [`Self::apply`], but does nothing if the batch would take more than [`LIGHT_STEPS_MAX`] steps. Also returns
+    /// how many it took.
+    pub(crate) fn apply_if_light(&mut self, batch: &Batch) -> Option<(Applied, u64)> {
         let left = LIGHT_STEPS_MAX.checked_sub(cost::of_decoding(batch))?;
         let (commands, view) = (decode(batch), self.view(batch.stamp));
         let expired = self.keyspace.deadlines().take_while(|(deadline, _)| *deadline <= view.now);
         let left = expired.take(self.expired_max()).try_fold(left, |left, _| left.checked_sub(1))?;
-        commands.iter().try_fold(left, |left, command| left.checked_sub(cost::of_command(&view, command)))?;
-        Some(self.apply_decoded(batch, &commands))
+        let left = commands
+            .iter()
+            .try_fold(left, |left, command| left.checked_sub(cost::of_command(&view, command)))?;
+        Some((self.apply_decoded(batch, &commands), LIGHT_STEPS_MAX - left))
     }
 
     /// Whether a command by itself would take more than [`LIGHT_STEPS_MAX`] steps.

@@ -25,7 +25,7 @@ impl StateMachine for Machine {
     fn apply_or_fork(&mut self, payload: &Bytes) -> Result<Attempt, DecodeError> {
         let batch = Batch::decode(payload)?;
         Ok(match self.apply_if_light(&batch) {
-            Some(applied) => Attempt::Applied(replicated(&batch, applied)),
+            Some((applied, steps)) => Attempt::Applied { applied: replicated(&batch, applied), steps },
             None => Attempt::Heavy(Box::new(self.clone())),
         })
     }

@@ -170,8 +170,8 @@ struct Referrers {
 
 impl Referrers {
     fn of(stream: &Stream, from: EntryId) -> Self {
-        let next =
-            stream.groups.iter().filter_map(|(name, group)| Some((next_pending(group, from)?, name.clone())));
+        let owing = stream.groups.iter().filter(|(_, group)| group.pending.len() > 0);
+        let next = owing.filter_map(|(name, group)| Some((next_pending(group, from)?, name.clone())));
         Self { lowest_cursor: lowest_cursor(stream), next: next.collect() }
     }
 

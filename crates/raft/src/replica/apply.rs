@@ -13,6 +13,9 @@
 //!
 //! The machine's state is not durable by itself. It is rebuilt from the latest snapshot and the log.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
@@ -36,6 +39,10 @@ use crate::replica::checkpoints::Checkpoints;
 use crate::replica::leadership::Leadership;
 use crate::replica::snapshot::{self, SnapshotBuilder, SnapshotData};
 use crate::type_config::{Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig};
+
+/// After this many steps, other tasks get their turn. A follower that the quorum has left behind may have hundreds of log entries
+/// to apply, and its node has clients and leads other shards.
+const TURN_STEPS: u64 = 4096;
 
 /// A shard's machine, shared between apply and readers.
 pub(crate) struct MachineCell {
@@ -142,6 +149,8 @@ pub(crate) struct Applier {
     audience: Audience,
     last_applied: Option<LogId>,
     membership: StoredMembership,
+    /// How many of its [`TURN_STEPS`] it has used.
+    steps: u64,
 }
 
 impl Applier {
@@ -153,7 +162,7 @@ impl Applier {
         audience: Audience,
     ) -> Self {
         let (last_applied, membership) = (None, StoredMembership::default());
-        Self { shard, cell, snapshots, log, audience, last_applied, membership }
+        Self { shard, cell, snapshots, log, audience, last_applied, membership, steps: 0 }
     }
 
     async fn apply_entry(
@@ -187,14 +196,17 @@ impl Applier {
         Ok(())
     }
 
-    async fn apply_payload(&self, index: u64, mut payload: Bytes) -> io::Result<Applied> {
+    async fn apply_payload(&mut self, index: u64, mut payload: Bytes) -> io::Result<Applied> {
         if mutants::is_on(Mutant::DropSessions) && self.shard != ShardId::METADATA {
             payload = breakages::drop_sessions(&payload);
         }
         let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
         let attempt = self.cell.machine.write().apply_or_fork(&payload).map_err(invalid)?;
         let applied = match attempt {
-            Attempt::Applied(applied) => applied,
+            Attempt::Applied { applied, steps } => {
+                self.steps += steps;
+                applied
+            }
             Attempt::Heavy(mut copy) => {
                 let (applied, copy) = file_work(move || (copy.apply_payload(&payload), copy)).await?;
                 applied.inspect(|_| self.cell.replace(copy)).map_err(invalid)?
@@ -243,7 +255,11 @@ impl RaftStateMachine<TypeConfig> for Applier {
             self.apply_entry(entry, responder).await.inspect_err(|error| {
                 tracing::error!(shard = %self.shard, %log_id, %error, "a committed entry cannot be applied");
             })?;
-            // This lets other tasks on the thread run while the replica has much to catch up on.
+            if self.steps >= TURN_STEPS {
+                self.steps = 0;
+                tokio::task::yield_now().await;
+            }
+            // Many small log entries cost more than their steps.
             tokio::task::consume_budget().await;
         }
         Ok(())

@@ -1,8 +1,11 @@
 //! Work that would hold up a shard for long is recognised, spread over batches, or left to the host.
 
+use rivermark_commands::command::{References, Slice, Trim, TrimKeep, TrimPrecision, XTrim};
 use rivermark_commands::query::{Direction, XRange};
 use rivermark_commands::{Attempt, Query, StateMachine};
-use rivermark_types::limits::{EXPIRED_PER_BATCH_MAX, LIGHT_ANSWERS_BYTES_MAX, LIGHT_STEPS_MAX};
+use rivermark_types::limits::{
+    EXPIRED_PER_BATCH_MAX, LIGHT_ANSWERS_BYTES_MAX, LIGHT_STEPS_MAX, SLICE_ENTRIES,
+};
 
 use super::*;
 
@@ -18,7 +21,7 @@ fn a_heavy_batch_leaves_the_machine_alone_and_has_the_same_result_on_the_copy() 
     let mut machine = long_stream();
     let payload = |command| Batch { stamp: at(2), parts: vec![part(0, 0, 0, &[command])] }.encode();
     for light in [xreadgroup("a", LIGHT_STEPS_MAX), xreadgroup("empty", u64::MAX)] {
-        assert!(matches!(machine.apply_or_fork(&payload(light)), Ok(Attempt::Applied(_))));
+        assert!(matches!(machine.apply_or_fork(&payload(light)), Ok(Attempt::Applied { .. })));
     }
     let (heavy, before) = (payload(xreadgroup("a", LIGHT_STEPS_MAX + 1)), machine.digest());
     let Ok(Attempt::Heavy(mut copy)) = machine.apply_or_fork(&heavy) else { panic!("taken for light") };
@@ -26,6 +29,18 @@ fn a_heavy_batch_leaves_the_machine_alone_and_has_the_same_result_on_the_copy() 
     assert_eq!(machine.digest(), before);
     assert!(machine.apply_payload(&heavy) == applied);
     assert_eq!(machine.digest(), copy.image().digest());
+}
+
+#[test]
+fn a_slice_of_a_trim_counts_the_groups_that_it_looks_at() {
+    let trim =
+        Trim { keep: TrimKeep::MaxLength(0), precision: TrimPrecision::Exact, references: References::Drop };
+    let slice = Slice::Trim { trim: XTrim { key: key("a"), trim }, from: EntryId::MIN };
+    let batch = Batch { stamp: at(2), parts: vec![part(0, 0, 0, &[Command::Slice(slice.into())])] };
+    let Ok(Attempt::Applied { steps, .. }) = long_stream().apply_or_fork(&batch.encode()) else {
+        panic!("taken for heavy")
+    };
+    assert_eq!(steps, SLICE_ENTRIES + 1);
 }
 
 #[test]
