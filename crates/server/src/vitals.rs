@@ -11,10 +11,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::health::Finding;
 
-/// Out of step with the 100 ms in which containers get their share of the processor, so that throttling shows.
-pub const SAMPLED_EVERY: Duration = Duration::from_millis(130);
+/// Out of step with the 100 ms in which containers get their share of the processor, so that throttling shows. Each sample
+/// therefore wakes an idle node.
+pub const SAMPLED_EVERY: Duration = Duration::from_millis(330);
 /// Four seconds.
-const SAMPLES: usize = 31;
+const SAMPLES: usize = 13;
 const SLOW_WAIT_MS: u64 = 50;
 /// How many times longer than on the other nodes a wait must be.
 const SLOW_FACTOR: u64 = 5;
@@ -128,6 +129,6 @@ mod tests {
     fn a_wait_counts_while_most_samples_show_it() {
         let mut waits = Waits::default();
         let mut samples_until = |ms| (1..100).find(|_| waits.note(Duration::from_millis(ms)) == ms);
-        assert_eq!((samples_until(10_000), samples_until(0)), (Some(16), Some(16)));
+        assert_eq!((samples_until(10_000), samples_until(0)), (Some(7), Some(7)));
     }
 }
