@@ -18,6 +18,8 @@ MILLION = 1_000_000
 VALUE = "x" * 30
 # Lets the snapshots end that filling has caused.
 SETTLE_SECONDS = 3
+# Also lets the log empty its cache, and the threads end that have freed the streams.
+MEMORY_SETTLE_SECONDS = 12
 
 
 def neighbour(port: int, parent: Connection) -> None:
@@ -161,7 +163,7 @@ def memory(cluster: Cluster) -> None:
         assert any(b"-OOM" not in client.pour(f"XADD {key} * f v" for key in "abc") for _ in range(100_000))
         waits.append(time.monotonic() - began)
         if turn in (1, 10, 20):
-            time.sleep(SETTLE_SECONDS)
+            time.sleep(MEMORY_SETTLE_SECONDS)
             emptied.append(max(cluster.resident_mib()))
     print(f"maxmemory filled and flushed 20 times: writes are back within {max(waits) * 1000:.0f} ms, ", end="")
     print(f"{cluster.terms() - terms} elections; resident MiB when full: {resident}")

@@ -14,16 +14,15 @@ struct Item {
     bytes: u64,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct CacheLedger {
     items: VecDeque<Item>,
     bytes: u64,
-    bytes_max: u64,
 }
 
 impl CacheLedger {
-    pub(crate) fn new(bytes_max: u64) -> Self {
-        Self { items: VecDeque::new(), bytes: 0, bytes_max }
+    pub(crate) fn is_empty(&self) -> bool {
+        self.items.is_empty()
     }
 
     pub(crate) fn add(&mut self, shard: ShardId, ticket: u64, bytes: u64) {
@@ -32,8 +31,8 @@ impl CacheLedger {
     }
 
     /// Passes the oldest entries to `evict` until the rest fits.
-    pub(crate) fn shrink(&mut self, mut evict: impl FnMut(ShardId, u64)) {
-        while self.bytes > self.bytes_max {
+    pub(crate) fn shrink(&mut self, bytes_max: u64, mut evict: impl FnMut(ShardId, u64)) {
+        while self.bytes > bytes_max {
             let Some(item) = self.items.pop_front() else { return };
             self.bytes -= item.bytes;
             evict(item.shard, item.ticket);

@@ -31,6 +31,8 @@ use crate::shared::Shared;
 
 /// Payload parts up to this size are copied next to their headers, which is cheaper than another slice.
 const COPIED_PART_BYTES_MAX: usize = 2048;
+/// A log that has been quiet for this long empties its cache. Followers that keep up have read it by then.
+const CACHE_KEPT_FOR: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 enum Piece {
@@ -102,7 +104,7 @@ impl Writer {
         next_sequence: u64,
         shards: BTreeMap<ShardId, Written>,
     ) -> Self {
-        let ledger = CacheLedger::new(shared.options.cache_bytes);
+        let ledger = CacheLedger::default();
         let group = Group::default();
         shared.pool.request(active.id + 1);
         let (marked, has_inherited) = (false, true);
@@ -123,9 +125,11 @@ impl Writer {
     /// The writer thread's loop: commits until the log closes or fails.
     pub(crate) fn run(mut self) {
         loop {
-            let quiet = if self.marked { None } else { self.shared.options.quiet_mark };
+            let cache_kept_for = (!self.ledger.is_empty()).then_some(CACHE_KEPT_FOR);
+            let quiet = if self.marked { cache_kept_for } else { self.shared.options.quiet_mark };
             match self.shared.queue.wait(quiet) {
                 Wake::Work => self.commit(),
+                Wake::Quiet if self.marked => self.shrink_cache(0),
                 Wake::Quiet => self.mark(),
                 Wake::Close => return self.close(),
             }
@@ -358,8 +362,12 @@ impl Writer {
                 self.ledger.add(shard, ticket, bytes);
             }
         }
+        self.shrink_cache(self.shared.options.cache_bytes);
+    }
+
+    fn shrink_cache(&mut self, bytes_max: u64) {
         let shared = &self.shared;
-        self.ledger.shrink(|shard, ticket| shared.cell(shard).lock().evict(ticket));
+        self.ledger.shrink(bytes_max, |shard, ticket| shared.cell(shard).lock().evict(ticket));
     }
 
     fn fire(&mut self) {

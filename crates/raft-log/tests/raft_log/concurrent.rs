@@ -162,3 +162,16 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_quiet_log_empties_its_cache_and_reads_the_same_from_disk() {
+    let (log, _) = open(&SimulatedFileSystem::new(), options());
+    let mut tracked = Tracked::new(log.shard(shard(1)));
+    tracked.perform(&Step::Append { term: 1, count: 2, length: 200 }).unwrap();
+    let is_read_from_disk = |_| {
+        std::thread::sleep(Duration::from_millis(50));
+        assert_eq!(Image::of(&tracked.log).unwrap(), *tracked.image());
+        log.counters().cache_misses > 0
+    };
+    assert!((0..200).any(is_read_from_disk));
+}
