@@ -34,7 +34,7 @@ use crate::node::Node;
 use crate::session::Session;
 use crate::task::Dispatched;
 
-/// A connection lets others run after it has decoded this many requests, or sent this many KiB.
+/// A connection lets others run after it has decoded this many requests, or done as much work for replies.
 const TURN: usize = 1024;
 
 enum Answered {

@@ -13,6 +13,8 @@ use crate::clients::reply_budget::COUNTED_BYTES_MIN;
 use crate::net::pipeline::{Ending, Event};
 
 const READ_BYTES: usize = 16 * 1024;
+/// Encoding and sending this many bytes takes about as long as decoding a request.
+const BYTES_LIKE_A_REQUEST: usize = 256;
 
 impl Connection {
     /// Whether every reply has reached the socket.
@@ -96,7 +98,7 @@ impl Connection {
                     stats.writes.increase();
                     self.client.levels.add_output(written as u64);
                     self.output.advance(written);
-                    self.work += written / 1024;
+                    self.work += written / BYTES_LIKE_A_REQUEST;
                     self.touch();
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
