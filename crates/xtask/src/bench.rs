@@ -3,7 +3,7 @@
 //! The Redis peers are a server that syncs every write (`redis-1-disk`), and one with two replicas that do so
 //! too, where each pipeline ends with WAIT 1 (`redis-2-disks`). The NATS peers are JetStream on one node that
 //! syncs every write, and on three nodes that sync either lazily or on every write. RabbitMQ has quorum queues on
-//! three nodes.
+//! three nodes. The skeletons do nothing but the system calls of the write path.
 
 mod chart;
 
@@ -15,8 +15,8 @@ use clap::{Args, ValueEnum};
 
 use crate::prerequisites::{ensure_debian_program, ensure_python};
 use crate::servers::{
-    NATS_PORT, NatsSync, REDIS_PORT, REPLICATED_REDIS_PORT, Server, rivermark_target, start_cluster,
-    start_nats, start_rabbitmq, start_redis, start_replicated_redis,
+    NATS_PORT, NatsSync, REDIS_PORT, REPLICATED_REDIS_PORT, SKELETON_PORT, Server, rivermark_target,
+    start_cluster, start_nats, start_rabbitmq, start_redis, start_replicated_redis, start_skeleton,
 };
 use crate::workspace::{Profile, build, built, cargo, remove_folder, root, target_directory};
 
@@ -53,6 +53,8 @@ enum Peer {
     Nats,
     /// RabbitMQ 4, from the PATH.
     Rabbitmq,
+    /// Only the sockets, writes and syncs of three nodes. For writes of the default size.
+    Skeleton,
 }
 
 /// The peers that run, and a `--target` argument of `rivermark bench` for each server under test.
@@ -69,8 +71,8 @@ pub fn run(arguments: &BenchArguments) -> Result<()> {
         Some(binary) => (binary.clone(), "as given"),
         None => (build(Profile::Release, "rivermark")?, "a release build; shipped builds are faster"),
     };
-    let speak_resp = arguments.against.iter().all(|peer| *peer == Peer::Redis);
-    let generator = if speak_resp { binary.clone() } else { build_generator()? };
+    let speak_resp = arguments.against.iter().all(|peer| matches!(peer, Peer::Redis | Peer::Skeleton));
+    let generator = if speak_resp { binary.clone() } else { build_example("peers", &["--all-features"])? };
     println!("measuring {}, {which}", binary.display());
     let data = target_directory().join("bench-data");
     remove_folder(&data)?;
@@ -85,6 +87,9 @@ pub fn run(arguments: &BenchArguments) -> Result<()> {
         let (servers, addresses) = start_rabbitmq(&data.join("rabbitmq"))?;
         peers.servers.extend(servers);
         peers.targets.push(format!("rabbitmq-2-disks=amqp://{addresses}"));
+    }
+    if arguments.against.contains(&Peer::Skeleton) {
+        peers.start_skeletons(&data)?;
     }
     let mut dev = Command::new(&binary);
     dev.arg("dev").args(arguments.lease_reads.then_some("--lease-reads"));
@@ -103,14 +108,13 @@ pub fn run(arguments: &BenchArguments) -> Result<()> {
     arguments.chart.as_ref().map_or(Ok(()), |file| chart::draw(file, &table))
 }
 
-/// Builds a load generator that speaks the protocols of all peers.
-fn build_generator() -> Result<PathBuf> {
+fn build_example(name: &str, flags: &[&str]) -> Result<PathBuf> {
     let mut command = cargo(&root());
-    command.args(["build", "--release", "-p", "rivermark-bench", "--example", "peers", "--all-features"]);
+    command.args(["build", "--release", "-p", "rivermark-bench", "--example", name]).args(flags);
     if !command.status()?.success() {
-        bail!("the load generator cannot be built");
+        bail!("the example {name} cannot be built");
     }
-    Ok(built(Profile::Release, "examples/peers"))
+    Ok(built(Profile::Release, &format!("examples/{name}")))
 }
 
 impl Peers {
@@ -120,6 +124,21 @@ impl Peers {
         self.servers.extend(start_replicated_redis(&data.join("replicated-redis"), REPLICATED_REDIS_PORT)?);
         self.targets.push(format!("redis-1-disk=127.0.0.1:{REDIS_PORT}"));
         self.targets.push(format!("redis-2-disks=127.0.0.1:{REPLICATED_REDIS_PORT}?wait=1"));
+        Ok(())
+    }
+
+    fn start_skeletons(&mut self, data: &Path) -> Result<()> {
+        let program = build_example("skeleton", &[])?;
+        let kinds = [
+            ("skeleton", "--shards 3"),
+            ("skeleton-inline", "--shards 3 --inline"),
+            ("skeleton-1-shard", "--shards 1"),
+        ];
+        for (port, (name, flags)) in (SKELETON_PORT..).step_by(10).zip(kinds) {
+            let (server, addresses) = start_skeleton(&program, &data.join(name), port, flags)?;
+            self.servers.push(server);
+            self.targets.push(format!("{name}={addresses}"));
+        }
         Ok(())
     }
 

@@ -19,6 +19,8 @@ pub const RIVERMARK_PORT: u16 = 27_479;
 pub const NATS_PORT: u16 = 27_579;
 /// The port at which RabbitMQ's nodes find each other. Each takes two of the ports after it.
 const RABBITMQ_PORT: u16 = 27_679;
+/// The port of the first skeleton. Each takes three.
+pub const SKELETON_PORT: u16 = 27_779;
 
 /// A running server, stopped when this value is dropped.
 pub struct Server {
@@ -79,6 +81,18 @@ fn start_redis_with(folder: &Path, port: u16, more: &[&str]) -> Result<Server> {
     let server = Server { child, node_pids: Vec::new() };
     await_true("redis-server does not answer", || TcpStream::connect(("127.0.0.1", port)).is_ok())?;
     Ok(server)
+}
+
+/// Starts a skeleton of the write path. Returns it and the host:port of each node, separated by commas.
+pub fn start_skeleton(program: &Path, folder: &Path, port: u16, flags: &str) -> Result<(Server, String)> {
+    let mut command = Command::new(program);
+    command.args(["--port", &port.to_string(), "--data-dir"]).arg(folder).args(flags.split(' '));
+    let server = Server { child: command.spawn().context("starting a skeleton")?, node_pids: Vec::new() };
+    let addresses = [0, 1, 2].map(|node| format!("127.0.0.1:{}", port + node));
+    await_true("a skeleton does not answer", || {
+        addresses.iter().all(|address| TcpStream::connect(address).is_ok())
+    })?;
+    Ok((server, addresses.join(",")))
 }
 
 /// Starts a cluster of NATS servers with JetStream, or a single one. Returns them and the host:port of each,
