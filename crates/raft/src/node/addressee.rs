@@ -65,7 +65,9 @@ impl Addressees {
 
     fn not_hosted(&self, shard: ShardId) -> Status {
         let what = format!("node {} does not host shard {shard}", self.node);
-        // Others must learn whether a replica that was here will never come back.
-        if self.folder.has_lost(shard) { Status::data_loss(what) } else { Status::not_found(what) }
+        // Others must learn whether a replica that was here will never come back. One that is damaged, or has forgotten
+        // something, still has its data while it waits for a successor.
+        let is_gone = self.folder.has_lost(shard) || self.hosted.successor(shard).is_some();
+        if is_gone { Status::data_loss(what) } else { Status::not_found(what) }
     }
 }

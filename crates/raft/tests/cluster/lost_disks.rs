@@ -191,6 +191,36 @@ fn a_folder_put_back_from_a_copy_does_not_vote_away_what_was_acknowledged_since(
 }
 
 #[test]
+fn folders_copied_at_different_moments_begin_no_second_history() {
+    let mut cluster = Cluster::start(3, 1, 3);
+    let mut session = Session::new(1);
+    let copies = cluster.directory.path().join("copies");
+    for id in 1..=3 {
+        session.write(&cluster, SHARD, b"before a copy");
+        cluster.wait_until_equal(SHARD);
+        // The node must first learn how much of the log the others have, and save that.
+        std::thread::sleep(Duration::from_secs(5));
+        cluster.stop(id);
+        copy(&cluster.data_dir(id), &copies.join(id.to_string()));
+        cluster.start_node(id);
+    }
+    for id in 1..=3 {
+        lose_disk(&mut cluster, id);
+        copy(&copies.join(id.to_string()), &cluster.data_dir(id));
+    }
+    [1, 2].into_iter().for_each(|id| cluster.start_node(id));
+    std::thread::sleep(LONG_ENOUGH);
+    assert_eq!(cluster.leader(SHARD), None, "the two older copies lack the last write");
+    cluster.start_node(3);
+    let newest = wait("the replica starts", Duration::from_secs(10), || cluster.node(3).node.replica(SHARD));
+    wait_or_show("it says what is lost", Duration::from_secs(20), || {
+        assert_eq!(cluster.leader(SHARD), None);
+        let told = newest.status().failure.map(|failure| failure.to_string()).unwrap_or_default();
+        if told.contains("lost for good, those on nodes 1, 2") { Ok(()) } else { Err(told) }
+    });
+}
+
+#[test]
 fn a_folder_of_another_cluster_takes_part_in_nothing() {
     // Shard 1 is placed on nodes 2, 3 and 4. Node 4 holds no metadata, so when it starts, only its folder says which cluster it
     // belongs to.
