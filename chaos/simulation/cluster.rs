@@ -89,6 +89,8 @@ pub fn can_spare(machines: &[Arc<Machine>], index: usize) -> bool {
 #[derive(Default)]
 struct Terms {
     seen: BTreeMap<(ShardId, ReplicaId), Term>,
+    /// The replicas whose disks are lost.
+    lost: BTreeSet<(ShardId, ReplicaId)>,
     forgotten: Option<String>,
 }
 
@@ -96,6 +98,12 @@ impl Terms {
     /// A replica's term must never go back, whatever happened to its node. Otherwise the replica could vote
     /// twice in one term (Raft thesis, section 3.4). A replica that begins anew has another id.
     fn see(&mut self, replicas: &[ReplicaStatus]) {
+        // Its peers nearly always stop such a replica before it votes, so the clients' history would not show it.
+        let is_back = |of: &&ReplicaStatus| of.failure.is_none() && self.lost.contains(&(of.shard, of.id));
+        if let Some(ReplicaStatus { id, shard, .. }) = replicas.iter().find(is_back) {
+            self.forgotten
+                .get_or_insert(format!("replica {id} of shard {shard} runs again without its disk"));
+        }
         for replica in replicas.iter().filter(|replica| replica.term != Term::default()) {
             let last = self.seen.insert((replica.shard, replica.id), replica.term);
             if let Some(last) = last.filter(|last| *last > replica.term) {
@@ -189,6 +197,8 @@ impl Machine {
     pub fn lose_disk(&self) {
         *self.disk.lock() = SimulatedFileSystem::new();
         self.replicas.lock().clear();
+        let mut terms = self.terms.lock();
+        terms.lost = terms.seen.keys().copied().collect();
     }
 
     /// Replaces the disk with an earlier copy, on which these replicas have forgotten something.
