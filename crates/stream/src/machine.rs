@@ -17,7 +17,7 @@ use rivermark_commands::command::{ParcelId, Settings};
 use rivermark_commands::outcome::Outcome;
 use rivermark_commands::query::Query;
 use rivermark_commands::{Command, Effect, Rejection, Tally};
-use rivermark_types::limits::{CLAIM_LOOK_MS_MIN, EXPIRED_PER_BATCH_MAX, LIGHT_STEPS_MAX};
+use rivermark_types::limits::{CLAIM_LOOK_MS_MIN, EXPIRED_PER_BATCH, LIGHT_STEPS_MAX};
 use rivermark_types::{EntryId, GroupName, SessionId, StreamKey, UnixMillis};
 
 use crate::bounds::Bounds;
@@ -111,7 +111,7 @@ impl Machine {
         let left = LIGHT_STEPS_MAX.checked_sub(cost::of_decoding(batch))?;
         let (commands, view) = (decode(batch), self.view(batch.stamp));
         let expired = self.keyspace.deadlines().take_while(|(deadline, _)| *deadline <= view.now);
-        let left = expired.take(self.expired_max()).try_fold(left, |left, _| left.checked_sub(1))?;
+        let left = expired.take(self.expired_max(&commands)).try_fold(left, |left, _| left.checked_sub(1))?;
         let left = commands
             .iter()
             .try_fold(left, |left, command| left.checked_sub(cost::of_command(&view, command)))?;
@@ -124,12 +124,12 @@ impl Machine {
     }
 
     /// The first release removes all expired keys at once, and replicas must agree.
-    fn expired_max(&self) -> usize {
-        if self.bounds.are_set() { EXPIRED_PER_BATCH_MAX } else { usize::MAX }
+    fn expired_max(&self, commands: &[Command]) -> usize {
+        if self.bounds.are_set() { EXPIRED_PER_BATCH + commands.len() } else { usize::MAX }
     }
 
     fn apply_decoded(&mut self, batch: &Batch, mut commands: &[Command]) -> Applied {
-        let (stamp, expired_max) = (batch.stamp.max(self.last_stamp), self.expired_max());
+        let (stamp, expired_max) = (batch.stamp.max(self.last_stamp), self.expired_max(commands));
         let Self { keyspace, sessions, transfers, bounds, settings, last_stamp } = self;
         transfers.pass_time(std::mem::replace(last_stamp, stamp), stamp);
         sessions.forget_idle(stamp);

@@ -40,8 +40,9 @@ pub const LIGHT_STEPS_MAX: u64 = 16 * 1024;
 pub const SLICE_ENTRIES: u64 = 1024;
 /// A connection that has queued more commands than this is served by another thread until its transaction is over.
 pub const LIGHT_TRANSACTION_COMMANDS_MAX: usize = 4096;
-/// How many expired keys a batch removes, besides those that its commands name.
-pub const EXPIRED_PER_BATCH_MAX: usize = 256;
+/// How many expired keys a batch removes, besides those that its commands name. Each command adds one, so that removing
+/// keeps up with clients that create such keys.
+pub const EXPIRED_PER_BATCH: usize = 96;
 /// How many bytes of answers a leader gives to a run of reads at once. A read that is heavier by itself waits for room in
 /// `maxmemory-clients`, and is answered on a thread of its own.
 pub const LIGHT_ANSWERS_BYTES_MAX: usize = MIB;

@@ -3,9 +3,7 @@
 use rivermark_commands::command::{References, Slice, Trim, TrimKeep, TrimPrecision, XTrim};
 use rivermark_commands::query::{Direction, XRange};
 use rivermark_commands::{Attempt, Query, StateMachine};
-use rivermark_types::limits::{
-    EXPIRED_PER_BATCH_MAX, LIGHT_ANSWERS_BYTES_MAX, LIGHT_STEPS_MAX, SLICE_ENTRIES,
-};
+use rivermark_types::limits::{EXPIRED_PER_BATCH, LIGHT_ANSWERS_BYTES_MAX, LIGHT_STEPS_MAX, SLICE_ENTRIES};
 
 use super::*;
 
@@ -69,7 +67,7 @@ fn large_things_are_left_to_the_host_to_free() {
 #[test]
 fn many_keys_expire_over_several_batches_and_no_command_sees_one() {
     let mut machine = Machine::new(Settings::default());
-    let names = (0..2 * EXPIRED_PER_BATCH_MAX).map(|number| &*number.to_string().leak());
+    let names = (0..2 * EXPIRED_PER_BATCH).map(|number| &*number.to_string().leak());
     let commands: Vec<_> = names.flat_map(|name| [xadd(name), expire_in(name, 5)]).collect();
     apply(&mut machine, 1, &commands);
     apply(&mut machine, 1, &[xadd("last"), expire_in("last", 6)]);
@@ -78,7 +76,7 @@ fn many_keys_expire_over_several_batches_and_no_command_sees_one() {
     assert_eq!(first_release.key_count(), 0);
     apply(&mut machine, 1, &[Command::Bound(Bound::Bytes(Some(u64::MAX)))]);
     assert_eq!(outcomes(apply(&mut machine, 9, &[Command::Persist(key("last"))])), [Outcome::Integer(0)]);
-    assert_eq!(machine.key_count(), EXPIRED_PER_BATCH_MAX);
+    assert_eq!(machine.key_count(), EXPIRED_PER_BATCH - 1, "one more went for the command");
     assert_eq!(machine.query(at(9), &Query::KeyCount(None)), Outcome::Integer(0));
     apply(&mut machine, 9, &[]);
     assert_eq!((machine.key_count(), machine.memory_bytes()), (0, 0));
