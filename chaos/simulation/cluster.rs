@@ -98,7 +98,8 @@ impl Terms {
     /// A replica's term must never go back, whatever happened to its node. Otherwise the replica could vote
     /// twice in one term (Raft thesis, section 3.4). A replica that begins anew has another id.
     fn see(&mut self, replicas: &[ReplicaStatus]) {
-        // Its peers nearly always stop such a replica before it votes, so the clients' history would not show it.
+        // A replica that runs again after its disk was lost is nearly always stopped by its peers before it votes, so the
+        // clients' history would not show it.
         let is_back = |of: &&ReplicaStatus| of.failure.is_none() && self.lost.contains(&(of.shard, of.id));
         if let Some(ReplicaStatus { id, shard, .. }) = replicas.iter().find(is_back) {
             self.forgotten

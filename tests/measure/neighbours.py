@@ -18,7 +18,7 @@ MILLION = 1_000_000
 VALUE = "x" * 30
 # Lets the snapshots end that filling has caused.
 SETTLE_SECONDS = 3
-# Also lets the log empty its cache, and the threads end that have freed the streams.
+# Long enough for the log to empty its cache, and for the threads that freed the streams to exit.
 MEMORY_SETTLE_SECONDS = 12
 
 
