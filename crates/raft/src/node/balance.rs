@@ -112,7 +112,9 @@ impl Balance {
         if self.lifetime.is_handing_over() {
             return false;
         }
-        for (shard, target) in leader_targets(&self.view.topology(), &seen.leaders, &seen.may_lead) {
+        let targets = leader_targets(&self.view.topology(), &seen.leaders, &seen.may_lead);
+        // A leader that is cut off does not count as one, and so may be its own target.
+        for (shard, target) in targets.into_iter().filter(|(_, target)| *target != self.node) {
             let Some(replica) = self.hosted.get(shard).filter(|replica| replica.is_leader()) else {
                 continue;
             };

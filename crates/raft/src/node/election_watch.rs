@@ -58,8 +58,11 @@ fn look_at(leaders: &Leaders, replica: Arc<Replica>, patience: u32) {
     leaders.set_cut_off(replica.shard(), replica.election_clock.is_cut_off());
     let is_needed = replica.election_clock.is_needed(leads);
     replica.raft.runtime_config().tick(is_needed);
-    if !is_needed {
+    if !is_needed && !replica.election_clock.is_cut_off() {
         *replica.lost_majority.lock() = None;
+    }
+    if replica.election_clock.has_been_cut_off_for(patience) {
+        spawn(majority::examine(Arc::clone(&replica)));
     }
     if replica.election_clock.has_been_silent_for(patience) {
         spawn(majority::examine(Arc::clone(&replica)));

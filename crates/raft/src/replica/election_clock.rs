@@ -45,6 +45,12 @@ impl ElectionClock {
         self.alone_beats.load(Ordering::Relaxed) >= ALONE_BEATS_MAX
     }
 
+    /// Whether this leader has just been cut off, or has been for a multiple of `beats`.
+    pub(crate) fn has_been_cut_off_for(&self, beats: u32) -> bool {
+        let since = self.alone_beats.load(Ordering::Relaxed).checked_sub(ALONE_BEATS_MAX);
+        since.is_some_and(|since| since.is_multiple_of(beats))
+    }
+
     /// Must be called once at each beat. `is_alone` says whether this is a leader that has not heard from a majority lately.
     pub(crate) fn note_majority(&self, is_alone: bool) {
         let beats = if is_alone { self.alone_beats.load(Ordering::Relaxed).saturating_add(1) } else { 0 };
@@ -84,7 +90,9 @@ mod tests {
         (1..ALONE_BEATS_MAX).for_each(|_| clock.note_majority(true));
         assert!(!clock.is_cut_off());
         clock.note_majority(true);
-        assert!(clock.is_cut_off());
+        assert!(clock.is_cut_off() && clock.has_been_cut_off_for(2));
+        clock.note_majority(true);
+        assert!(clock.is_cut_off() && !clock.has_been_cut_off_for(2));
         clock.note_majority(false);
         assert!(!clock.is_cut_off());
     }
