@@ -275,7 +275,7 @@ impl RaftNode {
             node: self.options.node_id,
             view: Arc::clone(&self.view),
             initial: Arc::clone(&self.initial),
-            clocks: Arc::clone(&self.clocks),
+            folder: Arc::clone(&self.folder),
             hosted: Arc::clone(&self.hosted),
             metadata: Arc::clone(&self.metadata),
         };

@@ -17,7 +17,7 @@ use rivermark_fs::FileSystem;
 use rivermark_types::{ReplicaId, ShardId};
 
 use crate::error::{Corruption, StorageError, StoreError};
-use crate::identity::{IdentityError, NodeIdentity};
+use crate::identity::{ClusterId, IdentityError, NodeIdentity};
 use crate::replace::{mend_copies, read_file};
 
 const FILE_NAMES: [&str; 2] = ["replicas", "replicas-copy"];
@@ -73,6 +73,18 @@ impl ReplicaNumbers {
     /// Whether the cluster was founded with this folder.
     pub fn is_founder(&self) -> bool {
         self.founders.contains(&self.folder)
+    }
+
+    /// The id of the cluster that was founded with this folder. It follows from the founders, so that the folder knows its
+    /// cluster before it promises anything, and is not taken for a founder of another one if the founding never ends.
+    pub fn founded_cluster(&self) -> Option<ClusterId> {
+        // This is FNV-1a, which will never change.
+        let bytes = self.founders.iter().flat_map(|folder| folder.to_le_bytes());
+        let hash = bytes.fold(0x6c62_272e_07bb_0142_62b8_2175_6295_c58d_u128, |hash, byte| {
+            (hash ^ u128::from(byte)).wrapping_mul(0x0100_0000_0000_0000_0000_013b)
+        });
+        // Messages carry the low half, in which zero stands for an unknown id.
+        self.is_founder().then_some(ClusterId::new(hash | 1))
     }
 
     /// The number of the folder's replica of a shard; `None` if it has yet to be drawn.
@@ -184,7 +196,6 @@ mod tests {
     use rivermark_types::{NodeId, UnixMillis};
 
     use super::*;
-    use crate::ClusterId;
 
     const FOLDER: &str = "/node";
     const SHARD: ShardId = ShardId::new(3);
@@ -224,6 +235,18 @@ mod tests {
         assert_eq!(founder.of(SHARD, false), Some(0));
         let begun = ReplicaNumbers { numbers: [(SHARD, 17)].into(), ..founder };
         assert_eq!((begun.of(SHARD, false), begun.of(SHARD, true)), (Some(17), Some(17)));
+    }
+
+    #[test]
+    fn founders_and_no_other_folders_know_the_id_of_their_cluster() {
+        let cluster = |folder, founders: &[u64]| {
+            ReplicaNumbers { folder, founders: founders.to_vec(), ..ReplicaNumbers::default() }
+                .founded_cluster()
+        };
+        assert!(cluster(5, &[5, 7]).is_some());
+        assert_eq!(cluster(5, &[5, 7]), cluster(7, &[5, 7]));
+        assert_ne!(cluster(5, &[5, 7]), cluster(5, &[5, 8]));
+        assert_eq!((cluster(9, &[5, 7]), cluster(0, &[])), (None, None));
     }
 
     #[test]

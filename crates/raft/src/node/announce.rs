@@ -9,10 +9,11 @@ use std::sync::Arc;
 use rivermark_cluster::command::{Bootstrap, UpdateNode};
 use rivermark_cluster::topology::FIRST_VERSION;
 use rivermark_cluster::{Command, Machine, Topology};
-use rivermark_types::{NodeId, ShardId, UnixMillis};
+use rivermark_store::{ClusterId, ReplicaNumbers};
+use rivermark_types::{NodeId, ShardId};
 
-use crate::clocks::Clocks;
 use crate::node::cluster_view::ClusterView;
+use crate::node::data_folder::DataFolder;
 use crate::node::hosted::HostedReplicas;
 use crate::node::metadata::MetadataProposer;
 use crate::node::node_news::SPOKEN;
@@ -21,7 +22,7 @@ use crate::node::options::InitialCluster;
 pub(crate) struct Announcer {
     pub(crate) node: NodeId,
     pub(crate) initial: Arc<InitialCluster>,
-    pub(crate) clocks: Arc<Clocks>,
+    pub(crate) folder: Arc<DataFolder>,
     pub(crate) view: Arc<ClusterView>,
     pub(crate) hosted: Arc<HostedReplicas>,
     pub(crate) metadata: Arc<MetadataProposer>,
@@ -44,7 +45,8 @@ impl Announcer {
             return;
         }
         let InitialCluster { nodes, shards, replication } = (*self.initial).clone();
-        let cluster_id = new_cluster_id(self.node, &self.initial, self.clocks.now());
+        // A founding that the first release began has no list of founders, from which the id would follow.
+        let cluster_id = self.folder.cluster().map_or_else(|| ReplicaNumbers::draw().into(), ClusterId::get);
         // The node that decided on the founding has heard all the others, and none of them speaks less than it does.
         let version = nodes.iter().filter_map(|node| self.view.peers.speaks(node.id)).fold(SPOKEN, u32::min);
         let bootstrap = Bootstrap { cluster_id, nodes, shards, replication };
@@ -93,22 +95,6 @@ impl Announcer {
             tracing::warn!(%error, "founded shards are not known as such yet, trying again");
         }
     }
-}
-
-/// Returns an id that differs between clusters founded by different nodes, at different times, or with different addresses.
-fn new_cluster_id(node: NodeId, initial: &InitialCluster, now: UnixMillis) -> u128 {
-    let mut seed = node.get().to_le_bytes().to_vec();
-    for node in &initial.nodes {
-        seed.extend_from_slice(node.rpc_address.as_bytes());
-        seed.push(0);
-    }
-    // This is FNV-1a.
-    let hash = seed.iter().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-        (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
-    });
-    let founded_at = now.get();
-    // Zero would stand for an unknown id.
-    (u128::from(founded_at) << 64) | u128::from((hash ^ founded_at.rotate_left(32)).max(1))
 }
 
 fn is_founded(machine: &Machine) -> bool {

@@ -16,8 +16,6 @@ use crate::replica::convert::low_half;
 pub(crate) struct ClusterView {
     /// The low half of the cluster's id, which every message between nodes carries; zero until the cluster is known.
     id: Arc<AtomicU64>,
-    /// The cluster that the data folder belonged to when the node started.
-    home: Option<ClusterId>,
     topology: watch::Sender<Arc<Topology>>,
     /// Set once `topology` is at least as new as the cluster's was when this node started.
     caught_up: SetOnce<()>,
@@ -26,11 +24,10 @@ pub(crate) struct ClusterView {
 }
 
 impl ClusterView {
-    /// `topology` is the one that the node knew before it was last stopped.
+    /// `home` is the cluster of the data folder. `topology` is the one that the node knew before it was last stopped.
     pub(crate) fn new(own: NodeId, home: Option<ClusterId>, topology: Option<Topology>) -> Self {
         Self {
             id: Arc::new(AtomicU64::new(home.map_or(0, |home| low_half(home.get())))),
-            home,
             topology: watch::Sender::new(Arc::new(topology.unwrap_or_default())),
             caught_up: SetOnce::new(),
             leaders: Arc::new(Leaders::new(own)),
@@ -41,6 +38,11 @@ impl ClusterView {
     /// See the field. It is shared with everything that sends messages.
     pub(crate) fn id(&self) -> Arc<AtomicU64> {
         Arc::clone(&self.id)
+    }
+
+    /// Must be called when this node takes part in founding a cluster, before any replica starts.
+    pub(crate) fn found(&self, cluster: ClusterId) {
+        self.id.store(low_half(cluster.get()), Ordering::Relaxed);
     }
 
     /// The latest topology; empty, at epoch zero, until one is known.
@@ -70,8 +72,8 @@ impl ClusterView {
         let Some(id) = topology.cluster_id() else { return };
         let known = self.topology.borrow().cluster_id();
         // A node that has just started may hear of another cluster before its own. It must not vote there.
-        let known = known.or_else(|| self.home.map(ClusterId::get));
-        if known.is_some_and(|known| known != id) {
+        let own = self.id.load(Ordering::Relaxed);
+        if known.is_some_and(|known| known != id) || (own != 0 && own != low_half(id)) {
             tracing::error!("refused the topology of another cluster: {id:032x}");
             return;
         }

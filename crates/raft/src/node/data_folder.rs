@@ -75,14 +75,19 @@ impl DataFolder {
         self.identity.lock().incarnation
     }
 
-    /// The cluster that the folder belongs to.
+    /// The cluster that the folder belongs to, even if that is still being founded.
     pub(crate) fn cluster(&self) -> Option<ClusterId> {
+        self.joined().or_else(|| self.numbers.lock().founded_cluster())
+    }
+
+    /// The folder's cluster, once it is known to exist.
+    pub(crate) fn joined(&self) -> Option<ClusterId> {
         self.identity.lock().cluster
     }
 
     /// Stores durably which cluster the folder belongs to.
     pub(crate) async fn join(self: &Arc<Self>, cluster: ClusterId) -> Result<(), FatalError> {
-        if self.cluster() == Some(cluster) {
+        if self.joined() == Some(cluster) {
             return Ok(());
         }
         self.change(move |folder| folder.identity.lock().join(&*folder.fs, &folder.path, cluster)).await

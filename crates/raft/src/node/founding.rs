@@ -112,6 +112,7 @@ impl Founding {
             Decision::Found(founders) => {
                 tracing::info!("the cluster is founded: no founding node holds anything");
                 self.folder.set_founders(founders).await?;
+                self.starter.view.found(self.folder.cluster().expect("a founder knows its cluster"));
                 let founded = self.found_metadata().await;
                 founded.map_err(|source| FatalError::Replica { shard: ShardId::METADATA, source })
             }

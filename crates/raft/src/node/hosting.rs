@@ -35,7 +35,7 @@ impl Hosting {
             self.founding.starter.start(shard).await.map_err(failed(shard))?;
         }
         let is_under_way = self.folder.news.borrow().holds_nothing.is_none();
-        if is_under_way && self.folder.cluster().is_none() {
+        if is_under_way && self.folder.joined().is_none() {
             self.founding.found_metadata().await.map_err(failed(ShardId::METADATA))?;
         }
         Ok(())
