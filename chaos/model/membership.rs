@@ -38,6 +38,13 @@ impl Protocol {
                 let learners = (members.learners - Replicas::on(node)) | offered.into();
                 change(Step::AddLearner { leader, node }, Members { learners, ..members });
             }
+            // The request may arrive late, so it does not matter what has become of the node since.
+            let abandoned =
+                (members.learners & Replicas::on(node)) - offered.into() - state.replica(node).into();
+            if !abandoned.is_empty() {
+                let learners = members.learners - abandoned;
+                change(Step::RemoveLearner { leader, node }, Members { learners, ..members });
+            }
         }
         let next = self.wanted_voters(state, leader, members);
         if next != members.voters && next.contains(state.replica(leader)) {

@@ -16,6 +16,7 @@ pub enum Step {
     Append { leader: usize, follower: usize },
     Write { leader: usize },
     AddLearner { leader: usize, node: usize },
+    RemoveLearner { leader: usize, node: usize },
     ChangeVoters { leader: usize },
     FinishChange { leader: usize },
     Release { leader: usize, node: usize },

@@ -339,6 +339,9 @@ pub struct JoinRequest {
     /// Whether the sender still has a replica that knows what it promised, and is to give it up for this one.
     #[prost(bool, tag = "3")]
     pub gives_up: bool,
+    /// The number of a learner on the sender's node that it will never run, and that is to be removed.
+    #[prost(uint64, optional, tag = "4")]
+    pub abandoned: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct JoinResponse {

@@ -74,6 +74,12 @@ impl Healer {
                 let shard = replica.shard();
                 healing.entry(shard).or_insert_with(|| spawn(Arc::clone(&self.joiner).enter(replica)));
             }
+            for (replica, learner) in self.joiner.abandoned() {
+                let shard = replica.shard();
+                healing
+                    .entry(shard)
+                    .or_insert_with(|| spawn(Arc::clone(&self.joiner).withdraw(replica, learner)));
+            }
             tokio::select! {
                 _ = stopping.wait_for(|stopping| *stopping) => break,
                 _ = rounds.tick() => {}
@@ -115,7 +121,7 @@ impl Healer {
             hand_over(replica, &self.view.peers, Instant::now() + HAND_OVER_MAX).await;
         }
         let asked = Instant::now();
-        let mut leave = self.joiner.join(shard, Joining { successor, gives_up: true }).await;
+        let mut leave = self.joiner.join(shard, Joining { successor, gives_up: true, abandoned: None }).await;
         if leave.is_ok() && asked.elapsed() > LEAVE_MAX {
             leave = Err("the answer came too late".to_owned());
         }

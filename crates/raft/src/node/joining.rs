@@ -2,6 +2,9 @@
 //!
 //! A replica that begins after its shard was founded is in no membership. Its node asks the shard's leader to take it in. The
 //! leader fills it, and gives it the vote of the replica that the node had before ([`crate::replica::membership`]).
+//!
+//! A node may also end up without a learner that it has asked for, if it gets its former disk back. Only the node knows that,
+//! because to a leader such a learner looks like a successor that is about to begin. So the node has it removed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,6 +33,9 @@ pub(crate) struct Joining {
     pub(crate) successor: u64,
     /// Whether the node has another replica, which knows what it has promised, and will remove it.
     pub(crate) gives_up: bool,
+    /// The number of a learner on the node that it will never run. It is named, so that a request which arrives late cannot
+    /// remove a later successor.
+    pub(crate) abandoned: Option<u64>,
 }
 
 /// Has this node's replicas taken into their shards.
@@ -70,13 +76,37 @@ impl Joiner {
     /// more than once.
     pub(crate) async fn enter(self: Arc<Self>, replica: Arc<Replica>) {
         let (shard, successor) = (replica.shard(), replica.id.number());
-        let joined = self.join(shard, Joining { successor, gives_up: false }).await;
+        let joined = self.join(shard, Joining { successor, gives_up: false, abandoned: None }).await;
         // An earlier request may have succeeded before this one was refused.
         if let Err(reason) = joined
             && self.is_outside(&replica)
             && self.hosted.note_outside(shard, &reason)
         {
             tracing::info!(%shard, reason, "the replica waits to be taken into its shard");
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+
+    /// The sound replicas that have a learner beside them on this node, each with that learner.
+    pub(crate) fn abandoned(&self) -> Vec<(Arc<Replica>, ReplicaId)> {
+        let sound = self.hosted.all().into_iter().filter(|replica| !self.hosted.is_damaged(replica.shard()));
+        sound
+            .filter_map(|replica| replica.members().0.learner_beside(replica.id).map(|id| (replica, id)))
+            .collect()
+    }
+
+    /// Has an abandoned learner removed. While it is a member, this node cannot be handed the shard's leadership, and does not
+    /// count when a damaged replica of another node asks for leave.
+    pub(crate) async fn withdraw(self: Arc<Self>, replica: Arc<Replica>, learner: ReplicaId) {
+        let shard = replica.shard();
+        let withdrawn = if replica.is_leader() {
+            replica.remove_learner(learner).await.map_err(|error| error.to_string())
+        } else {
+            let (successor, abandoned) = (replica.id.number(), Some(learner.number()));
+            self.join(shard, Joining { successor, gives_up: false, abandoned }).await
+        };
+        if let Err(reason) = withdrawn {
+            tracing::debug!(%shard, %learner, reason, "the abandoned learner stays for now");
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
@@ -105,8 +135,8 @@ impl Joiner {
 
 async fn ask(caller: &Caller, shard: ShardId, node: NodeId, joining: Joining) -> Result<(), String> {
     let (channel, target) = caller.reach(shard, node).ok_or("its address is not known")?;
-    let Joining { successor, gives_up } = joining;
-    let request = wire::JoinRequest { target: Some(target), successor, gives_up };
+    let Joining { successor, gives_up, abandoned } = joining;
+    let request = wire::JoinRequest { target: Some(target), successor, gives_up, abandoned };
     let mut client = RaftClient::new(channel);
     let call = tokio::time::timeout(ANSWER_MAX, client.join(request)).await;
     let response = call.map_err(|_| "it did not answer in time".to_owned())?;
@@ -121,7 +151,7 @@ async fn ask(caller: &Caller, shard: ShardId, node: NodeId, joining: Joining) ->
     }
 }
 
-/// Takes in a replica of another node that has asked for it. `placed` are the nodes that the shard belongs on.
+/// Does what another node has asked of a shard's leader. `placed` are the nodes that the shard belongs on.
 ///
 /// # Errors
 /// Says why not, for people.
@@ -142,6 +172,9 @@ pub(crate) async fn take_in(
     }
     if let Some(loss) = replica.loss() {
         return Err(loss.to_string());
+    }
+    if let Some(number) = joining.abandoned {
+        return replica.remove_learner(ReplicaId::new(node, number)).await.map_err(|error| error.to_string());
     }
     let successor = ReplicaId::new(node, joining.successor);
     replica.admit(successor, joining.gives_up).await.map_err(|error| error.to_string())

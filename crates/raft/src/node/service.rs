@@ -174,11 +174,12 @@ impl RaftCalls for Service {
 
     async fn join(&self, request: Request<wire::JoinRequest>) -> Reply<wire::JoinResponse> {
         use wire::join_response::{Joined, Result as R};
-        let wire::JoinRequest { target, successor, gives_up } = request.into_inner();
+        let wire::JoinRequest { target, successor, gives_up, abandoned } = request.into_inner();
         let from = NodeId::new(target.as_ref().map_or(0, |target| target.from_node));
         let shard = self.addressees.shard(target)?;
         let (hosted, placed) = (&self.addressees.hosted, self.view.placement(shard));
-        let result = match take_in(hosted, shard, &placed, from, Joining { successor, gives_up }).await {
+        let joining = Joining { successor, gives_up, abandoned };
+        let result = match take_in(hosted, shard, &placed, from, joining).await {
             Ok(()) => R::Joined(Joined {}),
             Err(reason) => R::Refused(reason),
         };

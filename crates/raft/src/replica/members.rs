@@ -45,6 +45,12 @@ impl Members {
     pub(crate) fn has_successor_on(&self, node: NodeId) -> bool {
         self.learners.iter().any(|learner| learner.node() == node)
     }
+
+    /// The learner on a voter's node, if there is one.
+    pub(crate) fn learner_beside(&self, voter: ReplicaId) -> Option<ReplicaId> {
+        let learner = self.learners.iter().copied().find(|learner| learner.node() == voter.node());
+        learner.filter(|_| self.voters.iter().any(|voters| voters.contains(&voter)))
+    }
 }
 
 /// Whether these replicas are a majority of each set of voters (Raft thesis, section 4.3).
@@ -136,6 +142,15 @@ mod tests {
         ] {
             assert_eq!(next_step(&members(now), &nodes(placed), &ids(filled)), step, "{case}: {now}");
         }
+    }
+
+    #[test]
+    fn only_a_voter_has_a_learner_beside_it() {
+        let beside = |now, replica| members(now).learner_beside(ids(replica).pop_first().expect("one"));
+        assert_eq!(beside("1 2 3 | 2' 4", "2"), ids("2'").pop_first());
+        assert_eq!(beside("1 2 3 | 2' 4", "3"), None);
+        assert_eq!(beside("1 2 3 | 2'", "2'"), None);
+        assert_eq!(beside("1 2 3 | 2'", "2''"), None, "it takes that learner's place when it joins");
     }
 
     #[test]

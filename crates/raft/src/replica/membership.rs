@@ -63,6 +63,23 @@ impl Replica {
         if gives_up { self.check_leave(successor.node()).await } else { Ok(()) }
     }
 
+    /// Removes a learner, unless it has gone or got a vote meanwhile.
+    pub(crate) async fn remove_learner(&self, learner: ReplicaId) -> Result<(), MembershipError> {
+        let _turn = self.changing.lock().await;
+        let (members, at) = self.members();
+        if !self.is_leader() {
+            return Err(MembershipError::NotLeader { leader: self.leadership().borrow().leader });
+        }
+        if members.voters.len() != 1 {
+            return Err(MembershipError::InProgress);
+        }
+        if members.learners.contains(&learner) {
+            self.change(ChangeMembers::RemoveNodes(BTreeSet::from([learner])), at).await?;
+            tracing::info!(shard = %self.shard, %learner, "a learner that its node has abandoned is removed");
+        }
+        Ok(())
+    }
+
     /// Checks that enough other voters answer now, so that a node may give up its replica.
     async fn check_leave(&self, asker: NodeId) -> Result<(), MembershipError> {
         let answering = followers(&self.raft, &self.speaker).await.map_err(roll_call_error)?;

@@ -11,18 +11,18 @@ use rivermark_types::{NodeId, ShardId};
 
 use crate::support::{Cluster, Links, Session, Way, length, wait, wait_or_show};
 
-const SHARD: ShardId = ShardId::new(1);
+pub const SHARD: ShardId = ShardId::new(1);
 /// Enough time for several elections.
 const LONG_ENOUGH: Duration = Duration::from_millis(2500);
 
 /// Kills a node and removes its folder.
-fn lose_disk(cluster: &mut Cluster, node: u64) {
+pub fn lose_disk(cluster: &mut Cluster, node: u64) {
     cluster.kill(node);
     std::fs::remove_dir_all(cluster.data_dir(node)).unwrap();
 }
 
 /// Waits until every node has a replica that votes, and no former replicas are left.
-fn wait_until_whole(cluster: &Cluster) {
+pub fn wait_until_whole(cluster: &Cluster) {
     wait_or_show("every node votes", Duration::from_secs(30), || {
         let shards = [ShardId::METADATA, SHARD];
         let statuses: Vec<_> = cluster.running().flat_map(|running| running.node.statuses()).collect();
@@ -117,7 +117,7 @@ fn nodes_that_lost_their_disks_found_no_cluster_while_one_is_away() {
 }
 
 /// Waits until the preferred node leads. Otherwise leadership could move there during the test.
-fn led_at_home(cluster: &Cluster) -> u64 {
+pub fn led_at_home(cluster: &Cluster) -> u64 {
     wait("the preferred node leads", Duration::from_secs(30), || {
         let preferred = cluster.node(1).node.topology().borrow().replicas(SHARD).first()?.get();
         (cluster.leader(SHARD) == Some(preferred)).then_some(preferred)

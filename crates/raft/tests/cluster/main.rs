@@ -8,3 +8,4 @@ mod nodes;
 mod reads;
 mod snapshots;
 mod support;
+mod wrong_disks;

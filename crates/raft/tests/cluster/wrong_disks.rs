@@ -1,0 +1,70 @@
+//! Nodes that start with the wrong disk, or with none, while their own still exists.
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+
+use std::time::Duration;
+
+use rivermark_fs::OsFileSystem;
+use rivermark_store::{NodeIdentity, ReplicaNumbers};
+use rivermark_types::{NodeId, UnixMillis};
+
+use crate::lost_disks::{SHARD, led_at_home, lose_disk, wait_until_whole};
+use crate::support::{Cluster, Links, Session, Way, length, wait};
+
+#[test]
+fn a_node_that_gets_its_disk_back_leaves_no_learner_behind() {
+    let links = Links::new();
+    let mut cluster = Cluster::start_linked(&links);
+    let leader = led_at_home(&cluster);
+    Session::new(1).write(&cluster, SHARD, b"first");
+    cluster.wait_until_equal(SHARD);
+    let node = leader % 3 + 1;
+    let unmounted = cluster.directory.path().join("unmounted");
+    cluster.stop(node);
+    std::fs::rename(cluster.data_dir(node), &unmounted).unwrap();
+    // The empty folder is taken in, but not filled.
+    let ways = [leader, node % 3 + 1].map(|by| Way::Requests { by, to: node });
+    links.hold(ways);
+    cluster.start_node(node);
+    wait("it is a learner", Duration::from_secs(20), || {
+        cluster.leader_replica(SHARD)?.learners().contains(&NodeId::new(node)).then_some(())
+    });
+
+    lose_disk(&mut cluster, node);
+    std::fs::rename(&unmounted, cluster.data_dir(node)).unwrap();
+    ways.into_iter().for_each(|way| links.let_go(way));
+    cluster.start_node(node);
+    wait_until_whole(&cluster);
+}
+
+#[test]
+fn a_leader_whose_followers_have_no_disks_says_what_is_lost() {
+    let mut cluster = Cluster::start(3, 1, 3);
+    let leader = led_at_home(&cluster);
+    Session::new(1).write(&cluster, SHARD, b"first");
+    let followers = [leader % 3 + 1, (leader + 1) % 3 + 1];
+    followers.into_iter().for_each(|node| lose_disk(&mut cluster, node));
+    followers.into_iter().for_each(|node| cluster.start_node(node));
+    let replica = cluster.node(leader).node.replica(SHARD).unwrap();
+    wait("it says what is lost", Duration::from_secs(20), || {
+        replica.status().failure?.to_string().contains("lost for good").then_some(())
+    });
+}
+
+/// Such a folder counts as a founder, and may hold votes, but its identity names no cluster.
+#[test]
+fn a_folder_from_an_unfinished_founding_takes_part_in_no_other_cluster() {
+    let mut cluster = Cluster::start(3, 1, 3);
+    Session::new(1).write(&cluster, SHARD, b"first");
+    lose_disk(&mut cluster, 2);
+    let folder = cluster.data_dir(2);
+    let mut identity =
+        NodeIdentity::open(&OsFileSystem, &folder, NodeId::new(2), UnixMillis::new(0)).unwrap();
+    let numbers = ReplicaNumbers { folder: 7, founders: vec![5, 7, 9], ..ReplicaNumbers::default() };
+    numbers.save(&OsFileSystem, &folder, &mut identity).unwrap();
+    cluster.start_node(2);
+    let fatal = cluster.node(2).node.fatal();
+    let fatal =
+        cluster.node(2).block_on(async { tokio::time::timeout(Duration::from_secs(10), fatal).await });
+    assert!(fatal.unwrap().to_string().contains("move it away and start the node again"));
+    assert_eq!(length(&cluster, SHARD), 1);
+}
