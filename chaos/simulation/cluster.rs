@@ -1,6 +1,6 @@
 //! Simulated nodes. Each is a whole node of the product, with its own disk and clock.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -8,16 +8,17 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rivermark_fs::{CrashOptions, SimulatedFileSystem};
-use rivermark_raft::{RaftRole, ReplicaStatus};
+use rivermark_raft::{RaftRole, ReplicaStatus, Scrub};
 use rivermark_raft_log::{Options, SegmentPreparation, WriterMode};
 use rivermark_server::clock::unix_ms;
 use rivermark_server::config::{Config, InitialNode, Live};
 use rivermark_server::platform::{Listeners, Platform};
 use rivermark_server::running::Running;
 use rivermark_server::start::start_on;
-use rivermark_types::{Clock, ReplicaId, ShardId, Term, UnixMillis};
+use rivermark_types::{Clock, UnixMillis};
 use tokio::time::timeout;
 
+use crate::disk::Disk;
 use crate::network::{SimulatedDialer, listen};
 
 /// The port for clients.
@@ -26,11 +27,14 @@ pub const RESP_PORT: u16 = 6379;
 pub const RPC_PORT: u16 = 16379;
 /// The port for operators' tools.
 pub const HTTP_PORT: u16 = 8379;
+pub const DATA_FOLDER: &str = "/data";
 const KIB: u64 = 1024;
 /// The interval between two comparisons of a shard's replicas.
 const COMPARE_EVERY: Duration = Duration::from_secs(2);
 /// The interval between two looks at a node's replicas.
-const LOOK: Duration = Duration::from_millis(20);
+pub const LOOK: Duration = Duration::from_millis(20);
+/// Simulated time stands still during a search for damage, so its rate must not be limited.
+const SCRUB: Scrub = Scrub { bytes_per_second: u64::MAX, interval: Duration::from_millis(500) };
 
 #[derive(Clone, Copy, Debug)]
 pub struct Layout {
@@ -42,6 +46,15 @@ pub struct Layout {
     pub replication: u32,
     /// Whether leaders serve reads under a lease.
     pub lease_reads: bool,
+    /// Whether nodes search their disks for damage while they run.
+    pub scrubs: bool,
+}
+
+impl Layout {
+    /// How many replicas a shard can do without.
+    pub fn minority(self) -> usize {
+        (self.replication as usize - 1) / 2
+    }
 }
 
 /// The name of a node in the simulated network.
@@ -57,18 +70,14 @@ pub fn host(node: u64, port: u16) -> String {
 /// The parts of a node that outlive its process.
 pub struct Machine {
     pub id: u64,
-    replication: u32,
+    layout: Layout,
     config: Config,
-    disk: Mutex<SimulatedFileSystem>,
+    pub disk: Mutex<Disk>,
     skew_ms: Arc<AtomicI64>,
     /// Why the process ended itself, if it did.
     ended: Mutex<Option<String>>,
-    /// The terms that its replicas have been in, and whether one ever went back.
-    terms: Mutex<Terms>,
-    /// Its replicas as last seen, on its present disk.
-    replicas: Mutex<Vec<ReplicaStatus>>,
-    /// Those replicas that have forgotten what they promised.
-    forgetful: Mutex<BTreeSet<(ShardId, ReplicaId)>>,
+    /// What one of its replicas has forgotten, although none may.
+    forgotten: Mutex<Option<String>>,
 }
 
 /// Whether every shard could do without the disk of one more machine, because only a minority of its voters
@@ -76,45 +85,15 @@ pub struct Machine {
 pub fn can_spare(machines: &[Arc<Machine>], index: usize) -> bool {
     let seen: Vec<_> = machines.iter().map(|machine| machine.replicas()).collect();
     let mut there: BTreeSet<_> = seen.iter().flatten().map(|replica| (replica.shard, replica.id)).collect();
-    machines.iter().for_each(|machine| there.retain(|replica| !machine.forgetful.lock().contains(replica)));
+    for machine in machines {
+        there.retain(|replica| !machine.disk.lock().forgetful.contains(replica));
+    }
     seen[index].iter().for_each(|replica| {
         there.remove(&(replica.shard, replica.id));
     });
     let lost =
         |of: &ReplicaStatus| of.voters.iter().filter(|voter| !there.contains(&(of.shard, **voter))).count();
-    let minority = (machines[index].replication as usize - 1) / 2;
-    seen.iter().flatten().all(|of| lost(of) <= minority)
-}
-
-#[derive(Default)]
-struct Terms {
-    seen: BTreeMap<(ShardId, ReplicaId), Term>,
-    /// The replicas whose disks are lost.
-    lost: BTreeSet<(ShardId, ReplicaId)>,
-    forgotten: Option<String>,
-}
-
-impl Terms {
-    /// A replica's term must never go back, whatever happened to its node. Otherwise the replica could vote
-    /// twice in one term (Raft thesis, section 3.4). A replica that begins anew has another id.
-    fn see(&mut self, replicas: &[ReplicaStatus]) {
-        // A replica that runs again after its disk was lost is nearly always stopped by its peers before it votes, so the
-        // clients' history would not show it.
-        let is_back = |of: &&ReplicaStatus| of.failure.is_none() && self.lost.contains(&(of.shard, of.id));
-        if let Some(ReplicaStatus { id, shard, .. }) = replicas.iter().find(is_back) {
-            self.forgotten
-                .get_or_insert(format!("replica {id} of shard {shard} runs again without its disk"));
-        }
-        for replica in replicas.iter().filter(|replica| replica.term != Term::default()) {
-            let last = self.seen.insert((replica.shard, replica.id), replica.term);
-            if let Some(last) = last.filter(|last| *last > replica.term) {
-                let (id, shard, now) = (replica.id, replica.shard, replica.term);
-                let forgotten =
-                    format!("replica {id} has been in term {last} of shard {shard} and is in {now}");
-                self.forgotten.get_or_insert(forgotten);
-            }
-        }
-    }
+    seen.iter().flatten().all(|of| lost(of) <= machines[index].layout.minority())
 }
 
 impl Machine {
@@ -130,7 +109,7 @@ impl Machine {
         });
         let config = Config {
             node_id: id,
-            data_dir: "/data".into(),
+            data_dir: DATA_FOLDER.into(),
             bind: unspecified,
             port: RESP_PORT,
             rpc_address: SocketAddr::new(unspecified, RPC_PORT),
@@ -144,20 +123,17 @@ impl Machine {
             retry_ms_max: 4_000,
             ..Config::default()
         };
-        let (disk, skew_ms, ended, terms, replicas, forgetful) = Default::default();
-        let replication = layout.replication;
-        Arc::new(Self { id, replication, config, disk, skew_ms, ended, terms, replicas, forgetful })
+        let (disk, skew_ms, ended, forgotten) = Default::default();
+        Arc::new(Self { id, layout, config, disk, skew_ms, ended, forgotten })
     }
 
-    pub fn disk(&self) -> SimulatedFileSystem {
-        self.disk.lock().clone()
+    pub fn files(&self) -> SimulatedFileSystem {
+        self.disk.lock().files.clone()
     }
 
-    /// Ends everything that the process could still do to the disk, and leaves the disk as the next start
-    /// will find it.
+    /// Must be called when the process ends.
     pub fn cut_off(&self, unsynced: CrashOptions) {
-        let mut disk = self.disk.lock();
-        *disk = disk.crash(unsynced);
+        self.disk.lock().cut_off(unsynced);
         self.ended.lock().take();
     }
 
@@ -173,40 +149,26 @@ impl Machine {
 
     /// What this node has forgotten, although no node may.
     pub fn forgotten(&self) -> Option<String> {
-        self.terms.lock().forgotten.clone()
+        self.forgotten.lock().clone()
     }
 
     /// Its replicas as last seen.
     pub fn replicas(&self) -> Vec<ReplicaStatus> {
-        self.replicas.lock().clone()
+        self.disk.lock().replicas.clone()
     }
 
     fn see(&self, replicas: Vec<ReplicaStatus>) {
-        self.terms.lock().see(&replicas);
-        *self.replicas.lock() = replicas;
+        if let Some(forgotten) = self.disk.lock().see(replicas) {
+            self.forgotten.lock().get_or_insert(forgotten);
+        }
     }
 
     /// Whether it leads a shard whose members are changing.
     pub fn leads_a_change(&self) -> bool {
-        let replicas = self.replicas.lock();
-        let is_changing =
-            |of: &ReplicaStatus| !of.learners.is_empty() || of.voters.len() > self.replication as usize;
-        replicas.iter().any(|replica| replica.role == RaftRole::Leader && is_changing(replica))
-    }
-
-    /// Replaces the disk of a process that has ended with an empty one.
-    pub fn lose_disk(&self) {
-        *self.disk.lock() = SimulatedFileSystem::new();
-        self.replicas.lock().clear();
-        let mut terms = self.terms.lock();
-        terms.lost = terms.seen.keys().copied().collect();
-    }
-
-    /// Replaces the disk with an earlier copy, on which these replicas have forgotten something.
-    pub fn put_back(&self, disk: SimulatedFileSystem, forgetful: BTreeSet<(ShardId, ReplicaId)>) {
-        *self.disk.lock() = disk;
-        self.terms.lock().seen.retain(|replica, _| !forgetful.contains(replica));
-        self.forgetful.lock().extend(forgetful);
+        let is_changing = |of: &ReplicaStatus| {
+            !of.learners.is_empty() || of.voters.len() > self.layout.replication as usize
+        };
+        self.replicas().iter().any(|replica| replica.role == RaftRole::Leader && is_changing(replica))
     }
 
     /// Runs the process from its start.
@@ -248,13 +210,13 @@ impl Machine {
             quiet_mark: None,
         };
         let platform = Platform {
-            fs: Arc::new(self.disk()),
+            fs: Arc::new(self.files()),
             clock: Arc::new(SkewedClock(Arc::clone(&self.skew_ms))),
             dialer: Arc::new(SimulatedDialer),
             secret: None,
             log,
             snapshot_log_bytes: 2 * KIB,
-            scrub: rivermark_raft::Scrub::OFF,
+            scrub: if self.layout.scrubs { SCRUB } else { Scrub::OFF },
             compare_every: COMPARE_EVERY,
             cache: None,
         };

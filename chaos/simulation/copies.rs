@@ -37,7 +37,7 @@ pub struct Copy {
 impl Copy {
     /// Copies the disk of a running machine.
     pub fn make(index: usize, machine: &Machine, now: Duration) -> Self {
-        let (disk, held) = (machine.disk().copy(), machine.replicas());
+        let (disk, held) = (machine.files().copy(), machine.replicas());
         Self { machine: index, made: now, disk, behind: None, heard: held.clone(), held }
     }
 

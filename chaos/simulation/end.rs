@@ -46,7 +46,7 @@ pub async fn observe(nodes: u64) -> Result<(Observation, Vec<String>)> {
 /// The sets of nodes that a healed cluster has to do without: each node by itself or, with five replicas,
 /// with the next one.
 pub fn minorities(layout: &Layout) -> Vec<BTreeSet<u64>> {
-    let minority = u64::from(layout.replication - 1) / 2;
+    let minority = layout.minority() as u64;
     (0..layout.nodes)
         .map(|first| (first..first + minority).map(|node| node % layout.nodes + 1).collect())
         .collect()

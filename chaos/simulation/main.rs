@@ -1,7 +1,7 @@
 //! Simulation: whole nodes and their clients run in one thread, on simulated time, network and disks. A seed
 //! decides the faults and everything else, and the oracle judges the result.
 //!
-//! `cargo xtask simulate` runs many seeds; docs/consistency.md says what it covers.
+//! `cargo xtask simulate` runs many seeds; docs/simulation.md says what it covers.
 
 mod campaign;
 mod client;
@@ -10,6 +10,7 @@ mod cluster;
 mod commands;
 mod copies;
 mod determinism;
+mod disk;
 mod end;
 mod fingerprint;
 mod history;
@@ -19,9 +20,11 @@ mod network;
 mod operator;
 mod outcome;
 mod run;
+mod scene;
 #[path = "../cluster/transaction.rs"]
 mod transaction;
 mod workload;
+mod world;
 
 use std::io;
 use std::panic;

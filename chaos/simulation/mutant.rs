@@ -26,6 +26,16 @@ pub enum Mutant {
     KeepSilent,
     /// A learner never leads, even if it holds data that no other replica has.
     KeepLearnersOut,
+    /// A replica's log is removed before the number of its successor is stored.
+    RemoveLogFirst,
+    /// A damaged replica removes its data without asking its leader.
+    SkipLeave,
+    /// Nodes take part in any cluster, whichever their folder belongs to.
+    IgnoreCluster,
+    /// A majority of empty folders founds a cluster.
+    FoundByMajority,
+    /// A node that lost its disk counts its starts from one again.
+    CountStartsFromOne,
 }
 
 impl Mutant {
@@ -42,13 +52,18 @@ impl Mutant {
             Self::LeaveChangesHalfDone => mutants::switch_on(RaftMutant::LeaveChangesHalfDone),
             Self::KeepSilent => mutants::switch_on(RaftMutant::KeepSilent),
             Self::KeepLearnersOut => mutants::switch_on(RaftMutant::KeepLearnersOut),
+            Self::RemoveLogFirst => mutants::switch_on(RaftMutant::RemoveLogFirst),
+            Self::SkipLeave => mutants::switch_on(RaftMutant::SkipLeave),
+            Self::IgnoreCluster => mutants::switch_on(RaftMutant::IgnoreCluster),
+            Self::FoundByMajority => mutants::switch_on(RaftMutant::FoundByMajority),
+            Self::CountStartsFromOne => mutants::switch_on(RaftMutant::CountStartsFromOne),
         }
     }
 
     /// Breaks one node's machine.
     pub fn prepare(self, machine: &Machine) {
         if self == Self::SkipFsync {
-            machine.disk().ignore_syncs();
+            machine.files().ignore_syncs();
         }
     }
 }

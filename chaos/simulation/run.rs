@@ -1,7 +1,7 @@
 //! One simulation, from its seed to its verdict.
 //!
 //! All nodes and all clients run in this thread, on simulated time. First the cluster is founded, then faults
-//! are injected while clients work. After that everything is repaired, clients go on for a while, and the
+//! are injected while clients work: those of a scene, if the seed has one, and random ones. After that everything is repaired, clients go on for a while, and the
 //! state at the end is read.
 
 use std::cell::{Cell, RefCell};
@@ -15,15 +15,17 @@ use rand::{Rng, SeedableRng};
 use rivermark_oracle::observation::Healed;
 use rivermark_oracle::{History, Observation, Verdict, check};
 use tokio::task::JoinSet;
-use turmoil::{Builder, Sim};
+use turmoil::Builder;
 
 use crate::client::{Client, REPLY_TIMEOUT};
 use crate::cluster::{Layout, Machine, name};
 use crate::history::Recorder;
-use crate::nemesis::{CLIENTS, Nemesis};
+use crate::nemesis::Nemesis;
 use crate::operator::Mover;
 use crate::outcome::{Failure, Kind, Outcome};
+use crate::scene::Scene;
 use crate::workload::{self, STREAMS, Turn};
+use crate::world::{CLIENTS, World};
 use crate::{determinism, end, fingerprint};
 
 /// The precision of the network, and of the clocks of all programs.
@@ -47,6 +49,7 @@ const ENDED_WITHIN: Duration = Duration::from_secs(120);
 struct Plan {
     seed: u64,
     layout: Layout,
+    scene: Option<Scene>,
     /// The greatest latency between any two programs, unless a fault changes it.
     latency_max: Duration,
     /// How long faults are injected.
@@ -63,8 +66,10 @@ impl Plan {
         let has_five = random.random_bool(0.2);
         let replication = if has_five { 5 } else { 3 };
         nodes = nodes.max(replication.into());
-        let layout = Layout { nodes, shards, replication, lease_reads };
-        Self { seed, layout, latency_max, faults_for }
+        let layout = Layout { nodes, shards, replication, lease_reads, scrubs: false };
+        let scene = Scene::of(seed);
+        let layout = scene.map_or(layout, |scene| scene.fit(layout));
+        Self { seed, layout, scene, latency_max, faults_for }
     }
 }
 
@@ -72,6 +77,7 @@ impl Plan {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Founding,
+    Scene(Scene),
     Faults,
     Calm,
     Ending,
@@ -118,18 +124,18 @@ pub fn simulate(seed: u64, prepare: impl Fn(&Machine)) -> Outcome {
         let machine = Arc::clone(machine);
         sim.host(name(machine.id), move || Arc::clone(&machine).run());
     }
-    sim.client(CLIENTS, clients(Rc::clone(&shared)));
-    let mut nemesis = Nemesis::new(seed, machines.clone(), plan.latency_max);
-    let stuck = drive(&mut sim, &shared, &mut nemesis).err();
-    let simulated = sim.elapsed();
+    let mut world = World::new(sim, seed, machines, plan.latency_max);
+    world.sim.client(CLIENTS, clients(Rc::clone(&shared), Rc::clone(&world.visit)));
+    let stuck = drive(&mut world, &shared).err();
     let history = shared.recorder.borrow().as_ref().map(|recorder| recorder.take()).unwrap_or_default();
     let observation = shared.observation.take();
     for text in
-        nemesis.told().iter().chain(&history.events.iter().map(|e| format!("{e:?}")).collect::<Vec<_>>())
+        world.told().iter().chain(&history.events.iter().map(|e| format!("{e:?}")).collect::<Vec<_>>())
     {
         fingerprint::note(text.as_bytes());
     }
-    let failure = machines
+    let failure = world
+        .machines
         .iter()
         .find_map(|machine| machine.forgotten())
         .map(|what| Failure { kind: Kind::Safety, what })
@@ -138,8 +144,8 @@ pub fn simulate(seed: u64, prepare: impl Fn(&Machine)) -> Outcome {
     Outcome {
         seed,
         layout: plan.layout,
-        simulated,
-        faults: nemesis.told().to_vec(),
+        simulated: world.now(),
+        faults: world.told().to_vec(),
         history,
         observation,
         failure,
@@ -148,55 +154,60 @@ pub fn simulate(seed: u64, prepare: impl Fn(&Machine)) -> Outcome {
 }
 
 /// Steps the simulation until the clients are done.
-fn drive(sim: &mut Sim<'_>, shared: &Shared, nemesis: &mut Nemesis) -> Result<(), String> {
+fn drive(world: &mut World, shared: &Shared) -> Result<(), String> {
+    let mut nemesis = Nemesis::default();
     let mut since = Duration::ZERO;
     loop {
-        determinism::set_elapsed(sim.elapsed());
         let before = shared.stage.get();
-        if sim.step().map_err(|error| error.to_string())? {
+        if world.step()? {
             return Ok(());
         }
         if shared.stage.get() != before {
-            since = sim.elapsed();
+            since = world.now();
         }
-        let lasted = sim.elapsed() - since;
-        nemesis.tend(sim);
+        let lasted = world.now() - since;
+        world.tend();
         match shared.stage.get() {
             Stage::Founding if lasted > FOUNDED_WITHIN => {
                 return Err("the cluster was not founded".to_owned());
             }
             Stage::Founding => {}
-            Stage::Faults if lasted < shared.plan.faults_for => nemesis.harm(sim),
+            Stage::Scene(scene) => {
+                scene.play(world, shared.plan.layout)?;
+                shared.stage.set(Stage::Faults);
+                since = world.now();
+            }
+            Stage::Faults if lasted < shared.plan.faults_for => nemesis.harm(world),
             Stage::Faults => {
-                nemesis.heal(sim);
+                world.heal();
                 let recorder = shared.recorder.borrow();
-                let noticed = sim.elapsed() + NOTICED;
+                let noticed = world.now() + NOTICED;
                 shared.healed_ns.set(recorder.as_ref().map_or(0, |recorder| recorder.at_ns(noticed)));
                 shared.stage.set(Stage::Calm);
-                since = sim.elapsed();
+                since = world.now();
             }
             Stage::Calm if lasted < CALM => {}
             Stage::Calm => {
                 shared.stage.set(Stage::Ending);
-                since = sim.elapsed();
+                since = world.now();
             }
             Stage::Ending if lasted > ENDED_WITHIN => {
                 return Err("clients could not finish after all was repaired".to_owned());
             }
-            Stage::Ending => nemesis.hold_down(sim, &shared.down.borrow()),
+            Stage::Ending => world.hold_down(&shared.down.borrow()),
         }
     }
 }
 
 /// The program in which all clients run.
-async fn clients(shared: Rc<Shared>) -> turmoil::Result {
+async fn clients(shared: Rc<Shared>, visit: Rc<Cell<Option<usize>>>) -> turmoil::Result {
     let recorder = Rc::new(Recorder::new());
     shared.recorder.replace(Some(Rc::clone(&recorder)));
     let nodes = shared.plan.layout.nodes;
     let mut operator = Client::new(Rc::clone(&recorder), nodes, 0);
     workload::prepare(&mut operator).await?;
     let mut mover = Mover::new(nodes, shared.plan.seed).await?;
-    shared.stage.set(Stage::Faults);
+    shared.stage.set(shared.plan.scene.map_or(Stage::Faults, Stage::Scene));
     let mut turns = JoinSet::new();
     for (number, (key, role)) in (0..).zip(workload::clients()) {
         let mut turn = Turn::new(Rc::clone(&recorder), nodes, number, key, shared.plan.seed);
@@ -207,10 +218,15 @@ async fn clients(shared: Rc<Shared>) -> turmoil::Result {
             }
         });
     }
+    turns.spawn_local(visitors(Rc::clone(&shared), Rc::clone(&recorder), visit));
     let moving = Rc::clone(&shared);
     turns.spawn_local(async move {
-        while moving.stage.get() == Stage::Faults {
-            mover.take_turn().await;
+        loop {
+            match moving.stage.get() {
+                Stage::Scene(scene) if !scene.has_moves() => tokio::time::sleep(SETTLE).await,
+                Stage::Scene(_) | Stage::Faults => mover.take_turn().await,
+                _ => break,
+            }
         }
     });
     while let Some(ended) = turns.join_next().await {
@@ -237,6 +253,19 @@ async fn clients(shared: Rc<Shared>) -> turmoil::Result {
     observation.healed = Some(Healed { at_ns: shared.healed_ns.get(), budget_ns });
     shared.observation.replace(Some(observation));
     Ok(())
+}
+
+/// Makes the single writes that a scene asks for, see [`World::visit`].
+async fn visitors(shared: Rc<Shared>, recorder: Rc<Recorder>, visit: Rc<Cell<Option<usize>>>) {
+    let mut number = 0;
+    while matches!(shared.stage.get(), Stage::Scene(_)) {
+        if let Some(index) = visit.get() {
+            number += 1;
+            workload::visit(Rc::clone(&recorder), shared.plan.layout.nodes, index as u64, number).await;
+            visit.set(None);
+        }
+        tokio::time::sleep(TICK).await;
+    }
 }
 
 fn judge(history: &History, observation: Option<&Observation>, findings: &[String]) -> Result<(), Failure> {

@@ -177,6 +177,14 @@ pub async fn prepare(client: &mut Client) -> Result<()> {
     Ok(())
 }
 
+/// Writes a single entry through a node, as a new client. `number` makes the entry unique.
+pub async fn visit(recorder: Rc<Recorder>, nodes: u64, home: u64, number: u64) {
+    let (key, payload) = (STREAMS[0].to_owned(), format!("visitor-{number}"));
+    Client::new(recorder, nodes, home)
+        .call(Operation::Xadd { key, payload, idempotence: None, max_len: None })
+        .await;
+}
+
 /// Takes and acks new entries of a stream's group until there are none left.
 pub async fn drain(client: &mut Client, key: &str) -> Result<()> {
     let mut failures = 0;

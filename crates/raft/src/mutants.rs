@@ -26,6 +26,16 @@ pub enum Mutant {
     KeepSilent,
     /// Learners never campaign.
     KeepLearnersOut,
+    /// A replica's log is removed before the number of its successor is stored.
+    RemoveLogFirst,
+    /// A damaged replica removes its data without its leader's permission.
+    SkipLeave,
+    /// A node neither refuses messages of another cluster, nor stops if its folder belongs to one.
+    IgnoreCluster,
+    /// Nodes that have not answered are not waited for when a cluster is founded, if they are a minority.
+    FoundByMajority,
+    /// The number of a start does not follow the clock, so an empty folder counts from one again.
+    CountStartsFromOne,
 }
 
 static ON: AtomicU8 = AtomicU8::new(0);

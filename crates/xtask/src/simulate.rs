@@ -11,12 +11,12 @@ use crate::plan::Step;
 use crate::workspace::{Profile, build, built, root, target_directory};
 
 const PROGRAM: &str = "rivermark-simulation";
-/// How many seeds a change must pass.
-const SEEDS: &str = "16";
+/// How many seeds a change must pass: enough for every scene.
+const SEEDS: &str = "31";
 /// Each mutant must be found within this many seeds. The search ends at the first seed that finds it.
 const MUTANT_SEEDS: &str = "1000";
 /// Each mutant with the seed at which its search begins, which is known to find it.
-const MUTANTS: [(&str, &str); 7] = [
+const MUTANTS: [(&str, &str); 15] = [
     ("skip-fsync", "8"),
     ("answer-before-commit", "3"),
     ("forget-vote", "19"),
@@ -24,6 +24,14 @@ const MUTANTS: [(&str, &str); 7] = [
     ("half-snapshot", "3"),
     ("keep-silent", "177"),
     ("reuse-replica-ids", "2"),
+    ("answer-for-others", "6"),
+    ("remove-log-first", "676"),
+    ("skip-leave", "51"),
+    ("leave-changes-half-done", "36"),
+    ("keep-learners-out", "6"),
+    ("ignore-cluster", "61"),
+    ("found-by-majority", "91"),
+    ("count-starts-from-one", "66"),
 ];
 
 #[derive(Args)]
@@ -43,8 +51,7 @@ pub struct SimulateArguments {
     /// With --seed: what the nodes log, as a tracing filter.
     #[arg(long, requires = "seed")]
     log: Option<String>,
-    /// Break the product on purpose, and search until a seed finds it: skip-fsync, answer-before-commit,
-    /// forget-vote, drop-sessions, half-snapshot or keep-silent.
+    /// Break the product on purpose, and search until a seed finds it. docs/simulation.md has the names.
     #[arg(long)]
     mutant: Option<String>,
     /// Optimise the simulation like the program in the packages. The build is slow, but pays off for thousands of seeds.

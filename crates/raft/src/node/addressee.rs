@@ -36,7 +36,7 @@ impl Addressees {
             return Err(Status::failed_precondition(what));
         }
         let own = self.cluster.load(Ordering::Relaxed);
-        if own != 0 && target.cluster != own {
+        if own != 0 && target.cluster != own && !mutants::is_on(Mutant::IgnoreCluster) {
             let what = if target.cluster == 0 {
                 "the sender knows no cluster yet"
             } else {

@@ -14,11 +14,12 @@ use rivermark_store::{
     Cache, ClusterId, IdentityError, NodeIdentity, ReplicaNumbers, SnapshotStore, StoreError,
     load_acknowledged, save_acknowledged,
 };
-use rivermark_types::{NodeId, ReplicaId, ShardId};
+use rivermark_types::{NodeId, ReplicaId, ShardId, UnixMillis};
 use tokio::sync::watch;
 
 use crate::error::{FatalError, ReplicaError, StartError};
 use crate::file_work::file_work;
+use crate::mutants::{self, Mutant};
 use crate::node::node_news::{NodeNews, SPOKEN};
 use crate::node::options::{NodeOptions, Role};
 use crate::replica::data::remove_data;
@@ -47,7 +48,9 @@ impl DataFolder {
     /// Opens the folder. Also returns the latest topology in the cache, if there is one.
     pub(crate) async fn open(options: &NodeOptions) -> Result<(Self, Option<Topology>), StartError> {
         let (fs, path, cache) = (Arc::clone(&options.fs), options.data_dir.clone(), options.cache.clone());
-        let (node, now) = (options.node_id, options.clock.now());
+        let node = options.node_id;
+        let now =
+            if mutants::is_on(Mutant::CountStartsFromOne) { UnixMillis::new(0) } else { options.clock.now() };
         let log_options = (options.role == Role::Replica).then(|| options.log.clone());
         let open = move || {
             let mut identity = NodeIdentity::open(&*fs, &path, node, now)?;

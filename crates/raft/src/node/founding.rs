@@ -13,6 +13,7 @@ use rivermark_cluster::assign_replicas;
 use rivermark_types::{NodeId, ShardId};
 
 use crate::error::{FatalError, ReplicaError};
+use crate::mutants::{self, Mutant};
 use crate::node::data_folder::DataFolder;
 use crate::node::node_news::{NodeNews, SPOKEN, upgrade_it};
 use crate::node::options::InitialCluster;
@@ -69,7 +70,9 @@ pub(crate) fn check_cluster(
     initial: &InitialCluster,
     peers: &PeerStates,
 ) -> Result<(), FatalError> {
-    let Some(own) = folder.cluster() else { return Ok(()) };
+    let Some(own) = folder.cluster().filter(|_| !mutants::is_on(Mutant::IgnoreCluster)) else {
+        return Ok(());
+    };
     let other = other_cluster(own.get(), initial.nodes.len(), &peers.news());
     other.map_or(Ok(()), |other| {
         let folder = folder.path().display();
@@ -102,13 +105,17 @@ impl Founding {
 
     /// Takes part in founding the cluster if that has been decided. Until then, records what stands in the way.
     pub(crate) async fn take_part(&self, peers: &PeerStates) -> Result<(), FatalError> {
-        let initial = self.initial_nodes();
+        let mut initial = self.initial_nodes();
         let folder = self.folder.news.borrow().holds_nothing.filter(|_| initial.contains(&self.node));
         let Some(folder) = folder else {
             self.waits_for.lock().clear();
             return Ok(());
         };
-        match decide(self.node, folder, &initial, &peers.news()) {
+        let told = peers.news();
+        if mutants::is_on(Mutant::FoundByMajority) && told.len() >= initial.len() / 2 {
+            initial.retain(|node| *node == self.node || told.contains_key(node));
+        }
+        match decide(self.node, folder, &initial, &told) {
             Decision::Found(founders) => {
                 tracing::info!("the cluster is founded: no founding node holds anything");
                 self.folder.set_founders(founders).await?;

@@ -33,6 +33,7 @@ use tokio::time::Instant;
 
 use crate::beat::Beat;
 use crate::error::ReplicaError;
+use crate::mutants::{self, Mutant};
 use crate::node::cluster_view::ClusterView;
 use crate::node::damaged::ScrubCounters;
 use crate::node::data_folder::DataFolder;
@@ -107,7 +108,8 @@ impl Healer {
     async fn replace(&self, shard: ShardId, successor: u64) -> Result<(), String> {
         self.view.peers.know_numbers()?;
         let is_placed_here = self.view.placement(shard).contains(&self.node);
-        if is_placed_here || !self.hosted.is_dismissed(shard, self.folder.replica_id(shard)) {
+        let may_count = is_placed_here || !self.hosted.is_dismissed(shard, self.folder.replica_id(shard));
+        if may_count && !mutants::is_on(Mutant::SkipLeave) {
             self.get_leave(shard, successor).await?;
         }
         begin_anew(&self.hosted, &self.folder, shard, successor).await.map_err(|error| error.to_string())
@@ -141,6 +143,9 @@ pub(crate) async fn begin_anew(
     successor: u64,
 ) -> Result<(), ReplicaError> {
     hosted.stop(shard).await;
+    if mutants::is_on(Mutant::RemoveLogFirst) {
+        folder.remove_replica(shard).await?;
+    }
     folder.set_replica_number(shard, successor).await?;
     folder.remove_replica(shard).await
 }

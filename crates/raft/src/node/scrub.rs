@@ -17,6 +17,7 @@ use rivermark_store::{SnapshotStore, StoreError};
 use rivermark_types::ShardId;
 use tokio::sync::watch;
 
+use crate::file_work::file_work;
 use crate::node::damaged::ScrubCounters;
 use crate::node::data_folder::DataFolder;
 use crate::node::hosted::HostedReplicas;
@@ -82,7 +83,7 @@ impl Scrubber {
                 _ = tokio::time::sleep(self.settings.interval) => {}
             }
             let reading = Arc::clone(&self);
-            let Ok(damaged) = tokio::task::spawn_blocking(move || reading.pass()).await else { return };
+            let Ok(damaged) = file_work(move || reading.pass()).await else { return };
             futures_util::future::join_all(damaged.into_iter().map(|damaged| self.renew(damaged))).await;
         }
     }
