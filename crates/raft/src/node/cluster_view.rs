@@ -67,13 +67,25 @@ impl ClusterView {
         }
     }
 
+    /// Checks that a peer has not said that it belongs to another cluster. Its terms and leaders would mean nothing here.
+    pub(crate) fn check_cluster_of_peer(&self, told: Option<u128>) -> Result<(), String> {
+        match told.filter(|told| self.is_foreign(*told)) {
+            Some(other) => Err(format!("its folder belongs to another cluster, {other:032x}")),
+            None => Ok(()),
+        }
+    }
+
+    fn is_foreign(&self, cluster: u128) -> bool {
+        let own = self.id.load(Ordering::Relaxed);
+        own != 0 && own != low_half(cluster)
+    }
+
     /// Takes over a topology if it is newer than the one known, and of the same cluster.
     pub(crate) fn publish(&self, topology: Arc<Topology>) {
         let Some(id) = topology.cluster_id() else { return };
         let known = self.topology.borrow().cluster_id();
         // A node that has just started may hear of another cluster before its own. It must not vote there.
-        let own = self.id.load(Ordering::Relaxed);
-        if known.is_some_and(|known| known != id) || (own != 0 && own != low_half(id)) {
+        if known.is_some_and(|known| known != id) || self.is_foreign(id) {
             tracing::error!("refused the topology of another cluster: {id:032x}");
             return;
         }
@@ -124,6 +136,15 @@ mod tests {
         assert_eq!(epoch_after(topology(8, 2)), epochs[1], "another cluster");
         assert_eq!(epoch_after(topology(7, 2)), epochs[2]);
         assert_eq!(view.id().load(Ordering::Relaxed), 7);
+    }
+
+    #[test]
+    fn only_peers_that_name_another_cluster_are_refused() {
+        let view = ClusterView::new(NodeId::new(1), None, None);
+        assert!(view.check_cluster_of_peer(Some(8)).is_ok(), "it knows no cluster yet");
+        view.found(ClusterId::new(7));
+        let accepted = [Some(7), None, Some(8)].map(|told| view.check_cluster_of_peer(told).is_ok());
+        assert_eq!(accepted, [true, true, false]);
     }
 
     #[test]

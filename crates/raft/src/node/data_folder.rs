@@ -271,7 +271,7 @@ fn news(identity: &NodeIdentity, numbers: &ReplicaNumbers, log: Option<&RaftLog>
     let holds_data = log.is_none_or(|log| log.shards().into_iter().any(|shard| holds_data(log, shard)));
     let holds_nothing = identity.cluster.is_none() && numbers.folder != 0 && numbers.founders.is_empty();
     NodeNews {
-        cluster: identity.cluster.map(ClusterId::get),
+        cluster: identity.cluster.or(numbers.founded_cluster()).map(ClusterId::get),
         holds_nothing: (holds_nothing && !holds_data).then_some(numbers.folder),
         founders: if numbers.is_founder() { numbers.founders.clone() } else { Vec::new() },
         speaks: SPOKEN,

@@ -126,8 +126,10 @@ impl Follower {
         let mut is_refused = false;
         while let Some(update) = updates.message().await? {
             // The news come before the topology, because a node that hears of its cluster must not found another one.
-            self.view.peers.hear_news(peer, NodeNews::from_wire(&update));
-            if let Err(reason) = self.view.admit(peer) {
+            let news = NodeNews::from_wire(&update);
+            let belongs = self.view.check_cluster_of_peer(news.cluster);
+            self.view.peers.hear_news(peer, news);
+            if let Err(reason) = belongs.and_then(|()| self.view.admit(peer)) {
                 if !std::mem::replace(&mut is_refused, true) {
                     tracing::error!(%peer, "refused the node: {reason}");
                 }
