@@ -191,6 +191,7 @@ impl RaftNode {
         let (node, log) = (self.options.node_id, self.folder.log.as_ref()?);
         let starter = Starter {
             context: self.replica_context(log),
+            initial: Arc::clone(&self.initial),
             view: Arc::clone(&self.view),
             folder: Arc::clone(&self.folder),
             hosted: Arc::clone(&self.hosted),

@@ -87,9 +87,12 @@ impl ReplicaNumbers {
         self.is_founder().then_some(ClusterId::new(hash | 1))
     }
 
-    /// The number of the folder's replica of a shard; `None` if it has yet to be drawn.
-    pub fn of(&self, shard: ShardId, holds_data: bool) -> Option<u64> {
-        self.numbers.get(&shard).copied().or((holds_data || self.is_founder()).then_some(0))
+    /// The number of the folder's replica of a shard; `None` if it has yet to be drawn. `began_here` tells whether the shard
+    /// was on this node when the cluster was founded. One that moves here later needs a number even in a founder's folder,
+    /// because a copy of the folder would not know that its replica has existed.
+    pub fn of(&self, shard: ShardId, holds_data: bool, began_here: bool) -> Option<u64> {
+        let is_first = holds_data || (began_here && self.is_founder());
+        self.numbers.get(&shard).copied().or(is_first.then_some(0))
     }
 
     /// Sets the number of the folder's next replica of a shard.
@@ -230,11 +233,12 @@ mod tests {
     fn only_founders_and_replicas_with_data_do_without_a_number() {
         let fs = SimulatedFileSystem::new();
         let (_, empty) = start(&fs, true);
-        assert_eq!((empty.of(SHARD, false), empty.of(SHARD, true)), (None, Some(0)));
+        assert_eq!((empty.of(SHARD, false, true), empty.of(SHARD, true, false)), (None, Some(0)));
         let founder = found(&fs);
-        assert_eq!(founder.of(SHARD, false), Some(0));
+        assert_eq!(founder.of(SHARD, false, true), Some(0));
+        assert_eq!(founder.of(SHARD, false, false), None, "the shard has moved here");
         let begun = ReplicaNumbers { numbers: [(SHARD, 17)].into(), ..founder };
-        assert_eq!((begun.of(SHARD, false), begun.of(SHARD, true)), (Some(17), Some(17)));
+        assert_eq!((begun.of(SHARD, false, true), begun.of(SHARD, true, false)), (Some(17), Some(17)));
     }
 
     #[test]
@@ -255,7 +259,7 @@ mod tests {
         let founder = found(&fs);
         assert_eq!(start(&fs, false).1, founder);
         let (_, numbers) = start(&fs, true);
-        assert_eq!(numbers.of(SHARD, false), None);
+        assert_eq!(numbers.of(SHARD, false, true), None);
     }
 
     #[test]

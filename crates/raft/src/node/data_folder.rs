@@ -110,15 +110,14 @@ impl DataFolder {
         self.change_numbers(move |numbers| numbers.founders = founders).await
     }
 
-    /// The number of the folder's replica of a shard; `None` if it has yet to be drawn. `holds_data` tells whether that
-    /// replica may have promised anything.
-    pub(crate) fn replica_number(&self, shard: ShardId, holds_data: bool) -> Option<u64> {
-        self.numbers.lock().of(shard, holds_data)
+    /// See [`ReplicaNumbers::of`]. `holds_data` tells whether the replica may have promised anything.
+    pub(crate) fn replica_number(&self, shard: ShardId, holds_data: bool, began_here: bool) -> Option<u64> {
+        self.numbers.lock().of(shard, holds_data, began_here)
     }
 
     /// The folder's latest replica of a shard.
     pub(crate) fn replica_id(&self, shard: ShardId) -> ReplicaId {
-        ReplicaId::new(self.node, self.replica_number(shard, true).unwrap_or_default())
+        ReplicaId::new(self.node, self.replica_number(shard, true, true).unwrap_or_default())
     }
 
     /// Stores durably which number the folder's next replica of a shard has.

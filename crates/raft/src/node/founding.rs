@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rivermark_cluster::assign_replicas;
 use rivermark_types::{NodeId, ShardId};
 
 use crate::error::{FatalError, ReplicaError};
@@ -95,17 +94,13 @@ pub(crate) struct Founding {
 impl Founding {
     /// Returns the nodes that found a shard, if this node is one of them.
     pub(crate) fn members(&self, shard: ShardId) -> Option<Vec<NodeId>> {
-        let members = assign_replicas(&self.initial_nodes(), shard, self.initial.replication as usize);
+        let members = self.initial.founders_of(shard);
         members.contains(&self.node).then_some(members)
-    }
-
-    fn initial_nodes(&self) -> BTreeSet<NodeId> {
-        self.initial.nodes.iter().map(|node| node.id).collect()
     }
 
     /// Takes part in founding the cluster if that has been decided. Until then, records what stands in the way.
     pub(crate) async fn take_part(&self, peers: &PeerStates) -> Result<(), FatalError> {
-        let mut initial = self.initial_nodes();
+        let mut initial = self.initial.node_ids();
         let folder = self.folder.news.borrow().holds_nothing.filter(|_| initial.contains(&self.node));
         let Some(folder) = folder else {
             self.waits_for.lock().clear();

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rivermark_cluster::Node;
+use rivermark_cluster::{Node, assign_replicas};
 use rivermark_commands::MachineKind;
 use rivermark_fs::SharedFileSystem;
 use rivermark_store::Cache;
-use rivermark_types::{Clock, NodeId};
+use rivermark_types::{Clock, NodeId, ShardId};
 
 use crate::error::StartError;
 use crate::node::session_seed::NODE_ID_MAX;
@@ -53,7 +53,7 @@ impl NodeOptions {
         let refuse = |what: &str| Err(StartError::Options(what.to_owned()));
         let InitialCluster { nodes, shards, replication } = &self.initial;
         let Timing { heartbeat_ms, election_min_ms, election_max_ms, .. } = self.timing;
-        let ids: BTreeSet<NodeId> = nodes.iter().map(|node| node.id).collect();
+        let ids = self.initial.node_ids();
         if !(1..=NODE_ID_MAX).contains(&self.node_id.get()) {
             return refuse("node ids run from 1 to 1048575");
         }
@@ -104,4 +104,15 @@ pub struct InitialCluster {
     pub shards: u32,
     /// The number of replicas of each shard, including the metadata shard.
     pub replication: u32,
+}
+
+impl InitialCluster {
+    pub(crate) fn node_ids(&self) -> BTreeSet<NodeId> {
+        self.nodes.iter().map(|node| node.id).collect()
+    }
+
+    /// The nodes on which a shard begins.
+    pub(crate) fn founders_of(&self, shard: ShardId) -> Vec<NodeId> {
+        assign_replicas(&self.node_ids(), shard, self.replication as usize)
+    }
 }

@@ -10,10 +10,12 @@ use crate::mutants::{self, Mutant};
 use crate::node::cluster_view::ClusterView;
 use crate::node::data_folder::DataFolder;
 use crate::node::hosted::HostedReplicas;
+use crate::node::options::InitialCluster;
 use crate::replica::{Replica, ReplicaContext};
 
 pub(crate) struct Starter {
     pub(crate) context: ReplicaContext,
+    pub(crate) initial: Arc<InitialCluster>,
     pub(crate) view: Arc<ClusterView>,
     pub(crate) folder: Arc<DataFolder>,
     pub(crate) hosted: Arc<HostedReplicas>,
@@ -47,7 +49,8 @@ impl Starter {
     /// a new one. Returns `None` if it must wait, because a peer of the first release would not know what that means.
     async fn number_of(&self, shard: ShardId) -> Result<Option<u64>, ReplicaError> {
         let holds_data = self.folder.holds_data(shard) || mutants::is_on(Mutant::ReuseReplicaIds);
-        if let Some(known) = self.folder.replica_number(shard, holds_data) {
+        let began_here = self.initial.founders_of(shard).contains(&self.context.node);
+        if let Some(known) = self.folder.replica_number(shard, holds_data, began_here) {
             return Ok(Some(known));
         }
         if let Err(reason) = self.view.peers.know_numbers() {
