@@ -312,6 +312,8 @@ fn a_node_that_a_shard_has_left_does_not_vote_for_one_that_missed_it() {
         cluster.node(left).node.replica(SHARD).is_none().then_some(())
     });
     session.write(&cluster, SHARD, b"without both");
+    let moved = cluster.node(free).node.replica(SHARD).unwrap().status().id;
+    assert_ne!(moved.number(), 0, "a copy of the folder from before the move would use this id again");
 
     // As far as the node that was away knows, it and the node that the shard has left are two of three voters.
     [leader, free].into_iter().for_each(|id| cluster.kill(id));

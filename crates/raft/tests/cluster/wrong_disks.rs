@@ -10,6 +10,9 @@ use rivermark_types::{NodeId, UnixMillis};
 use crate::lost_disks::{SHARD, led_at_home, lose_disk, wait_until_whole};
 use crate::support::{Cluster, Links, Session, Way, length, wait};
 
+/// Nodes try to follow a peer again at least once a second.
+const FOLLOWED_WITHIN: Duration = Duration::from_secs(2);
+
 #[test]
 fn a_node_that_gets_its_disk_back_leaves_no_learner_behind() {
     let links = Links::new();
@@ -67,4 +70,7 @@ fn a_folder_from_an_unfinished_founding_takes_part_in_no_other_cluster() {
         cluster.node(2).block_on(async { tokio::time::timeout(Duration::from_secs(10), fatal).await });
     assert!(fatal.unwrap().to_string().contains("move it away and start the node again"));
     assert_eq!(length(&cluster, SHARD), 1);
+    // Node 2 still answers, but nothing that it says about leaders may count.
+    std::thread::sleep(FOLLOWED_WITHIN);
+    assert!(!cluster.node(1).node.peers_up().borrow().contains(&NodeId::new(2)));
 }
