@@ -60,6 +60,11 @@ pub trait File: Debug + Send + Sync + 'static {
     fn length(&self) -> io::Result<u64>;
     /// Truncates the file, or extends it with zeros.
     fn set_length(&self, length: u64) -> io::Result<()>;
+    /// Extends the file with zeros, and sets room aside for them without writing them. Fails with `Unsupported` where the file
+    /// system cannot do that.
+    fn reserve(&self, _length: u64) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// Makes all written bytes durable (fdatasync).
     fn sync_data(&self) -> io::Result<()>;
     /// Makes the next reads come from the disk rather than from the page cache, as far as the bytes are

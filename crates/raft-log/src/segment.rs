@@ -99,11 +99,23 @@ pub(crate) fn spare_path(directory: &Path, number: u64) -> PathBuf {
 }
 
 /// Creates a file and actually writes zeros to it, so that later syncs don't have to commit file metadata.
-pub(crate) fn create_zeroed(fs: &SharedFileSystem, path: &Path, length: u64) -> Result<(), StorageError> {
+///
+/// Once the file `is_awaited`, the rest of it is only reserved. Syncs of that part are slower, but until the file is ready, no
+/// shard of the node can write at all.
+pub(crate) fn create_zeroed(
+    fs: &SharedFileSystem,
+    path: &Path,
+    length: u64,
+    is_awaited: impl Fn() -> bool,
+) -> Result<(), StorageError> {
     let file = fs.create(path).map_err(StorageError::at("create", path))?;
     let zeros = vec![0; ZERO_CHUNK_BYTES.min(length as usize)];
     let (mut offset, mut steady) = (0, SteadySync::default());
     while offset < length {
+        // If that fails, writing the zeros either works or tells why not.
+        if is_awaited() && file.reserve(length).is_ok() {
+            break;
+        }
         let chunk = zeros.len().min((length - offset) as usize);
         file.write_all_at(&zeros[..chunk], offset).map_err(StorageError::at("write zeros to", path))?;
         steady.wrote(&*file, chunk as u64).map_err(StorageError::at("sync", path))?;

@@ -24,6 +24,8 @@ struct State {
     wanted: Option<u64>,
     /// The background thread is preparing a segment.
     preparing: bool,
+    /// The writer has filled the active segment, and waits for the next.
+    is_awaited: bool,
     retiring: VecDeque<PathBuf>,
     retired: u64,
     failures: u64,
@@ -106,6 +108,15 @@ impl SegmentPool {
         self.prepare(id)
     }
 
+    /// Like [`Self::take`], for a writer that has entries waiting. If it is faster than the background thread, the segment is not
+    /// written out to its end.
+    pub(crate) fn take_at_once(&self, id: u64) -> Result<Segment, StorageError> {
+        self.state.lock().is_awaited = self.preparation == SegmentPreparation::Background;
+        let taken = self.take(id);
+        self.state.lock().is_awaited = false;
+        taken
+    }
+
     fn prepare(&self, id: u64) -> Result<Segment, StorageError> {
         let (spare, number) = {
             let mut state = self.state.lock();
@@ -117,7 +128,8 @@ impl SegmentPool {
             Some(path) => path,
             None => {
                 let path = segment::spare_path(&self.directory, number);
-                if let Err(error) = segment::create_zeroed(&self.fs, &path, self.segment_bytes) {
+                let is_awaited = || self.state.lock().is_awaited;
+                if let Err(error) = segment::create_zeroed(&self.fs, &path, self.segment_bytes, is_awaited) {
                     // Free the space used so far if the disk is full. If this fails, the next start removes the file.
                     let _ = self.fs.remove(&path);
                     return Err(error);
@@ -240,5 +252,46 @@ impl SegmentPool {
     pub(crate) fn counters(&self) -> PoolCounters {
         let state = self.state.lock();
         PoolCounters { spares: state.spares.len() as u64, retired: state.retired, failures: state.failures }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt;
+
+    use rivermark_fs::{FileSystem, OsFileSystem, SimulatedFileSystem};
+
+    use super::*;
+    use crate::Options;
+
+    const SEGMENT_BYTES: u64 = 4 << 20;
+
+    fn pool(fs: SharedFileSystem, directory: PathBuf) -> SegmentPool {
+        fs.create_directory(&directory).unwrap();
+        SegmentPool::new(fs, directory, &Options { segment_bytes: SEGMENT_BYTES, ..Options::default() })
+    }
+
+    #[test]
+    fn only_a_segment_that_the_writer_waits_for_is_not_written_out() {
+        let fs = SimulatedFileSystem::new();
+        let pool = pool(Arc::new(fs.clone()), "/log".into());
+        let operations = |take: &dyn Fn() -> Result<Segment, StorageError>| {
+            let before = fs.operations();
+            assert_eq!(take().unwrap().capacity, SEGMENT_BYTES);
+            fs.operations() - before
+        };
+        assert!(operations(&|| pool.take_at_once(1)) < 10);
+        assert!(operations(&|| pool.take(2)) > 64);
+
+        fs.set_capacity_bytes(Some(fs.used_bytes() + SEGMENT_BYTES / 2));
+        assert!(pool.take_at_once(3).is_err(), "nothing may be accepted that has no room");
+        assert_eq!(fs.list("/log".as_ref()).unwrap().len(), 2);
+    }
+
+    #[test]
+    fn such_a_segment_has_its_room_on_a_real_disk() {
+        let folder = tempfile::tempdir().unwrap();
+        let segment = pool(Arc::new(OsFileSystem), folder.path().to_owned()).take_at_once(1).unwrap();
+        assert!(std::fs::metadata(&segment.path).unwrap().blocks() * 512 >= SEGMENT_BYTES);
     }
 }

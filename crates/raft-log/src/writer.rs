@@ -279,7 +279,7 @@ impl Writer {
         if std::mem::take(&mut self.has_inherited) {
             self.active.file.sync_data().map_err(StorageError::at("sync", &self.active.path))?;
         }
-        let next = Arc::new(self.shared.pool.take(self.active.id + 1)?);
+        let next = Arc::new(self.shared.pool.take_at_once(self.active.id + 1)?);
         self.shared.segments.write().insert(next.id, Arc::clone(&next));
         self.shared.pool.request(next.id + 1);
         self.active = next;

@@ -42,6 +42,10 @@ impl File for SimulatedFile {
         self.disk.lock().set_length(self.inode, length)
     }
 
+    fn reserve(&self, length: u64) -> io::Result<()> {
+        self.set_length(length.max(self.length()?))
+    }
+
     fn sync_data(&self) -> io::Result<()> {
         self.disk.lock().sync(self.inode)
     }
