@@ -38,7 +38,7 @@ impl Protocol {
                 let learners = (members.learners - Replicas::on(node)) | offered.into();
                 change(Step::AddLearner { leader, node }, Members { learners, ..members });
             }
-            // The request may arrive late, so it does not matter what has become of the node since.
+            // A node has a learner removed that it neither runs nor offers.
             let abandoned =
                 (members.learners & Replicas::on(node)) - offered.into() - state.replica(node).into();
             if !abandoned.is_empty() {
