@@ -109,12 +109,7 @@ impl Teller<'_> {
                 format!("{} adds a learner on node {}: {}", replica(leader), node(on), members(leader))
             }
             Step::RemoveLearner { leader, node: on } => {
-                format!(
-                    "{} removes the learner that node {} has abandoned: {}",
-                    replica(leader),
-                    node(on),
-                    members(leader)
-                )
+                format!("{} removes the learner on node {}: {}", replica(leader), node(on), members(leader))
             }
             Step::ChangeVoters { leader } => {
                 format!("{} begins to change the voters: {}", replica(leader), members(leader))
