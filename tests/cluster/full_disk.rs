@@ -8,7 +8,8 @@ use std::process::Command;
 use rivermark_tests::{Cluster, Connection, Reply};
 use rustix::process::Signal;
 
-const DISK_MIB: u64 = 512;
+/// Enough for the log and its spare files, and for the room without which `doctor` warns.
+const DISK_MIB: u64 = 1024;
 const PADDING_BYTES: usize = 1 << 20;
 /// More than the log files that a node keeps for reuse can hold.
 const WRITES_MAX: u64 = 600;

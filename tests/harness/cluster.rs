@@ -330,11 +330,16 @@ impl Cluster {
     /// # Panics
     /// If that takes longer than half a minute.
     pub fn wait_until_sound(&self) {
-        self.wait_until("the cluster is sound", |cluster| {
-            (0..cluster.nodes)
-                .find_map(|node| cluster.doctor(node))
-                .is_some_and(|report| report["is_sound"] == true)
+        let mut report = None;
+        let is_sound = self.comes_true(|cluster| {
+            report = (0..cluster.nodes).find_map(|node| cluster.doctor(node));
+            report.as_ref().is_some_and(|report| report["is_sound"] == true)
         });
+        assert!(
+            is_sound,
+            "the cluster is not sound: {:?}",
+            report.map(|report| report["findings"].to_string())
+        );
     }
 
     /// Waits for a condition for at most 30 seconds.
