@@ -1,8 +1,8 @@
 //! One simulation, from its seed to its verdict.
 //!
 //! All nodes and all clients run in this thread, on simulated time. First the cluster is founded, then faults
-//! are injected while clients work: those of a scene, if the seed has one, and random ones. After that everything is repaired, clients go on for a while, and the
-//! state at the end is read.
+//! are injected while clients work: those of a scene, if the seed has one, and random ones. After that
+//! everything is repaired, clients go on for a while, and the state at the end is read.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;

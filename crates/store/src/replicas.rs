@@ -78,7 +78,7 @@ impl ReplicaNumbers {
     /// The id of the cluster that was founded with this folder. It follows from the founders, so that the folder knows its
     /// cluster before it promises anything, and is not taken for a founder of another one if the founding never ends.
     pub fn founded_cluster(&self) -> Option<ClusterId> {
-        // This is FNV-1a, which will never change.
+        // This is FNV-1a. The standard hasher may differ between builds.
         let bytes = self.founders.iter().flat_map(|folder| folder.to_le_bytes());
         let hash = bytes.fold(0x6c62_272e_07bb_0142_62b8_2175_6295_c58d_u128, |hash, byte| {
             (hash ^ u128::from(byte)).wrapping_mul(0x0100_0000_0000_0000_0000_013b)

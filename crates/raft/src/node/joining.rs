@@ -3,7 +3,7 @@
 //! A replica that begins after its shard was founded is in no membership. Its node asks the shard's leader to take it in. The
 //! leader fills it, and gives it the vote of the replica that the node had before ([`crate::replica::membership`]).
 //!
-//! A node may also end up without a learner that it has asked for, if it gets its former disk back. Only the node knows that,
+//! A node that gets its former disk back will never run the learner that its empty folder asked for. Only the node knows that,
 //! because to a leader such a learner looks like a successor that is about to begin. So the node has it removed.
 
 use std::sync::Arc;
