@@ -29,6 +29,9 @@ const SAME_FIELDS: u8 = 2;
 /// The largest node Redis allows, which applies if `stream-node-max-bytes` is 0 or greater than this.
 const LISTPACK_BYTES_MAX: u32 = 1 << 30;
 
+/// The most room that a block begins with. Redis gives this much to every node.
+const RESERVED_BYTES_MAX: usize = 4096;
+
 /// A run of entries, at least one of which is live. The first may be deleted.
 #[derive(Clone, Debug)]
 pub(crate) struct Block {
@@ -57,7 +60,8 @@ pub(crate) struct BlockEntry<'a> {
 }
 
 impl Block {
-    pub fn new(id: EntryId, fields: &Fields) -> Self {
+    /// `expected_bytes` is how large the block will probably get.
+    pub fn new(id: EntryId, fields: &Fields, expected_bytes: usize) -> Self {
         let names = fields.iter().map(|(name, _)| listpack::string_bytes(name)).sum::<u32>();
         // Apart from its counters, a node starts with the number of fields, their names and an end mark.
         let head = listpack::EMPTY_BYTES
@@ -65,7 +69,7 @@ impl Block {
             + names
             + listpack::integer_bytes(0);
         let mut block = Self::empty(id, head);
-        block.packed.reserve_exact(fields.packed().len() + 16);
+        block.packed.reserve_exact(expected_bytes.max(fields.packed().len() + 16));
         block.push_entry(id, fields, FieldNames::Own);
         block.listpack_bytes += entry_listpack_bytes(block.first, id, fields, FieldNames::Shared);
         block
@@ -101,6 +105,11 @@ impl Block {
         sizes::BLOCK + self.packed.len()
     }
 
+    /// The room that the block after this full one begins with, so that it need not be moved as it grows.
+    pub fn next_bytes(&self) -> usize {
+        (self.packed.len() + self.packed.len() / 32).min(RESERVED_BYTES_MAX)
+    }
+
     /// Whether an entry with these fields has to start the next block. Follows `streamAppendItem` in Redis's
     /// t_stream.c.
     pub fn is_full_for(&self, fields: &Fields, settings: &Settings) -> bool {
@@ -114,8 +123,10 @@ impl Block {
         };
         let counters =
             listpack::integer_bytes(i64::from(self.live)) + listpack::integer_bytes(i64::from(self.deleted));
-        let added: usize = fields.iter().map(|(name, value)| name.len() + value.len()).sum();
-        self.listpack_bytes.saturating_add(counters) as usize + added >= bytes_max as usize
+        let room = bytes_max.saturating_sub(self.listpack_bytes.saturating_add(counters)) as usize;
+        // The packed fields are longer than their texts, and their length is known without a walk.
+        fields.packed().len() >= room
+            && fields.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() >= room
     }
 
     /// Appends an entry. `id` must be greater than the last.
@@ -222,10 +233,11 @@ impl Block {
     }
 
     fn has_names_of(&self, fields: &Fields) -> bool {
-        let first = self.all().next().expect("a block has entries");
-        let mut own = FieldsIter::new(first.body, first.pairs);
-        first.pairs == fields.pairs()
-            && fields.iter().all(|(name, _)| own.next().is_some_and(|(own, _)| own == name))
+        // The first entry has its own names. They follow its header, its id and the number of its pairs.
+        let mut first = &self.packed[1..];
+        let [_, _, pairs] = std::array::from_fn(|_| take_varint(&mut first));
+        pairs == Some(u64::from(fields.pairs()))
+            && fields.iter().zip(FieldsIter::new(first, fields.pairs())).all(|(new, own)| new.0 == own.0)
     }
 
     fn push_entry(&mut self, id: EntryId, fields: &Fields, names: FieldNames) {

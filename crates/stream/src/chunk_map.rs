@@ -128,11 +128,16 @@ impl<K: Ord + Clone, V: Clone> ChunkMap<K, V> {
     }
 
     pub fn remove(&mut self, key: &K) -> Option<V> {
+        // Entries are mostly acknowledged in the order of their delivery.
+        if self.first()?.0 == *key {
+            return self.pop_first().map(|(_, value)| value);
+        }
         let (outer, run) = self.runs.range_mut(..=key).next_back()?;
         let at = find(run, key).ok()?;
         let (_, value) = Arc::make_mut(run).remove(at);
         self.len -= 1;
-        if run.len() < RUN_SHORT {
+        // Once is enough: a neighbour that becomes short later looks for itself.
+        if run.len() == RUN_SHORT - 1 || run.is_empty() {
             let outer = outer.clone();
             self.tidy(&outer);
         }
@@ -325,17 +330,19 @@ mod tests {
     }
 
     #[test]
-    fn appended_runs_are_full_and_random_removal_does_not_leave_crumbs() {
-        let mut map = ChunkMap::default();
-        for key in 0..6400u32 {
-            map.insert(key, ());
+    fn appended_runs_are_full_and_removal_in_any_order_does_not_leave_crumbs() {
+        for stride in [1, 6399, 2477] {
+            let mut map = ChunkMap::default();
+            for key in 0..6400u32 {
+                map.insert(key, ());
+            }
+            assert_eq!(map.runs.len(), 100);
+            for key in (0..6400).map(|step| step * stride % 6400).filter(|key| key % 16 != 0) {
+                map.remove(&key);
+            }
+            assert!(map.is_sound());
+            assert!(map.runs.len() <= 40, "{} runs for 400 items", map.runs.len());
         }
-        assert_eq!(map.runs.len(), 100);
-        for key in (0..6400).filter(|key| key % 16 != 0) {
-            map.remove(&key);
-        }
-        assert!(map.is_sound());
-        assert!(map.runs.len() <= 40, "{} runs for 400 items", map.runs.len());
     }
 
     thread_local! {

@@ -4,7 +4,7 @@
 //! A step is the work for one entry, pending entry, group or key: about a microsecond.
 
 use rivermark_commands::command::{
-    GroupReadFrom, References, Slice, Step, Transaction, Transfer, Trim, TrimKeep, XReadGroup,
+    GroupReadFrom, References, Slice, Step, Transaction, Transfer, Trim, TrimKeep, XAdd, XReadGroup,
 };
 use rivermark_commands::query::{Direction, ReadFrom, XRangeByScore, XRead};
 use rivermark_commands::{Batch, Command, Query};
@@ -23,9 +23,28 @@ const STEP_BYTES: usize = 256;
 const FEW: u64 = 128;
 /// What an entry takes in an answer besides its bytes in a block.
 const ENTRY_FRAME_BYTES: usize = 32;
+/// About as many streams as a batch usually adds to.
+const TRIMS_REMEMBERED: usize = 32;
 
 pub(crate) fn of_decoding(batch: &Batch) -> u64 {
     (batch.parts.iter().map(|part| part.commands.len()).sum::<usize>() / STEP_BYTES) as u64
+}
+
+/// [`of_command`] for each command of a batch. Producers repeat a trim with every XADD, so its cost is remembered.
+pub(crate) fn of_each(view: &View<'_>, commands: &[Command]) -> impl Iterator<Item = u64> {
+    let mut known: [Option<(&XAdd, u64)>; TRIMS_REMEMBERED] = [None; TRIMS_REMEMBERED];
+    commands.iter().map(move |command| {
+        let Command::XAdd(add @ XAdd { trim: Some(_), .. }) = command else {
+            return of_command(view, command);
+        };
+        let position = add.key.position();
+        match &mut known[position.get() as usize % TRIMS_REMEMBERED] {
+            Some((earlier, steps)) if earlier.key.position() == position && earlier.trim == add.trim => {
+                *steps
+            }
+            place => place.insert((add, of_command(view, command))).1,
+        }
+    })
 }
 
 /// In steps.

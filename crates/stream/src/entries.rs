@@ -41,6 +41,7 @@ impl EntryLog {
     pub fn append(&mut self, id: EntryId, fields: &Fields, settings: &Settings) {
         self.length += 1;
         self.indexes.added(id, fields);
+        let mut expected_bytes = 0;
         if let Some(open) = self.blocks.last_mut() {
             if !open.is_full_for(fields, settings) {
                 let before = open.memory_bytes();
@@ -48,12 +49,13 @@ impl EntryLog {
                 self.bytes += open.memory_bytes() - before;
                 return;
             }
+            expected_bytes = open.next_bytes();
             // If a snapshot shares the block, sealing it would only cause a copy.
             if let Some(open) = Arc::get_mut(open) {
                 open.seal();
             }
         }
-        self.add_block(Block::new(id, fields));
+        self.add_block(Block::new(id, fields, expected_bytes));
     }
 
     /// Deletes an entry; false if there is none with this id.

@@ -112,9 +112,7 @@ impl Machine {
         let (commands, view) = (decode(batch), self.view(batch.stamp));
         let expired = self.keyspace.deadlines().take_while(|(deadline, _)| *deadline <= view.now);
         let left = expired.take(self.expired_max(&commands)).try_fold(left, |left, _| left.checked_sub(1))?;
-        let left = commands
-            .iter()
-            .try_fold(left, |left, command| left.checked_sub(cost::of_command(&view, command)))?;
+        let left = cost::of_each(&view, &commands).try_fold(left, u64::checked_sub)?;
         Some((self.apply_decoded(batch, &commands), LIGHT_STEPS_MAX - left))
     }
 
@@ -295,6 +293,7 @@ fn apply_part(
         Admission::Unknown => PartOutcome::SessionUnknown,
         Admission::Take { remembered: mut outcomes, session } => {
             let fresh = commands[outcomes.len()..].iter().map(apply);
+            outcomes.reserve_exact(fresh.len());
             outcomes.extend(fresh.inspect(|outcome| session.remember(outcome.clone())));
             PartOutcome::Applied(outcomes)
         }

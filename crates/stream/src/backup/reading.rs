@@ -111,7 +111,7 @@ fn split(block: &Block) -> impl Iterator<Item = StreamRecord<'_>> {
         .peekable();
     std::iter::from_fn(move || {
         let (id, fields) = entries.next()?;
-        let mut part = Block::new(id, &fields);
+        let mut part = Block::new(id, &fields, 0);
         while let Some((id, fields)) =
             entries.next_if(|(_, fields)| part.memory_bytes() + fields.packed().len() <= BLOCK_BYTES_MAX)
         {

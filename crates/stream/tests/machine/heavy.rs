@@ -42,6 +42,25 @@ fn a_slice_of_a_trim_counts_the_groups_that_it_looks_at() {
 }
 
 #[test]
+fn each_xadd_of_a_batch_counts_its_own_trim_of_its_own_stream() {
+    let trimming = |name, max| {
+        let Command::XAdd(mut add) = xadd(name) else { unreachable!() };
+        let keep = TrimKeep::MaxLength(max);
+        add.trim = Some(Trim { keep, precision: TrimPrecision::Exact, references: References::Drop });
+        Command::XAdd(add)
+    };
+    let is_heavy = |commands: &[Command]| {
+        let batch = Batch { stamp: at(2), parts: vec![part(0, 0, 0, commands)] };
+        matches!(long_stream().apply_or_fork(&batch.encode()), Ok(Attempt::Heavy(_)))
+    };
+    let others = (0..200).map(|number| trimming(&*number.to_string().leak(), 0));
+    let light: Vec<_> = others.chain([trimming("a", u64::MAX), trimming("a", u64::MAX)]).collect();
+    assert!(!is_heavy(&light));
+    assert!(is_heavy(&[&light[..], &[trimming("a", 0)]].concat()), "after another trim of the stream");
+    assert!(is_heavy(&[&light[..200], &[trimming("a", 0)]].concat()), "after the same trim of other streams");
+}
+
+#[test]
 fn a_read_weighs_what_it_returns_and_not_what_the_stream_holds() {
     let machine = long_stream();
     let is_heavy = |start, count| {
