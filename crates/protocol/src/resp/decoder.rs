@@ -216,11 +216,16 @@ impl RequestDecoder {
 
     /// Reads `$<length>`.
     fn bulk_header(&mut self, buffer: &BytesMut) -> Result<Option<usize>, DecodeError> {
-        let Some(line) = self.line(buffer, DecodeError::BulkLengthTooLong)? else { return Ok(None) };
-        if line.first() != Some(&b'$') {
-            return Err(DecodeError::ExpectedBulk(line.first().copied().unwrap_or(b'\r')));
-        }
-        let length = parse_integer(&line[1..]).and_then(|length| usize::try_from(length).ok());
+        let length = if let Some((length, header_bytes)) = short_bulk_header(&buffer[self.parsed..]) {
+            self.parsed += header_bytes;
+            Some(length)
+        } else {
+            let Some(line) = self.line(buffer, DecodeError::BulkLengthTooLong)? else { return Ok(None) };
+            if line.first() != Some(&b'$') {
+                return Err(DecodeError::ExpectedBulk(line.first().copied().unwrap_or(b'\r')));
+            }
+            parse_integer(&line[1..]).and_then(|length| usize::try_from(length).ok())
+        };
         let length = length.filter(|length| *length <= self.bulk_bytes_max);
         let length = length.ok_or(DecodeError::InvalidBulkLength)?;
         if self.authentication == Authentication::Required && length > UNAUTHENTICATED_BULK_BYTES_MAX {
@@ -285,6 +290,21 @@ impl RequestDecoder {
         let request = Request::from_spans(words.into(), spans);
         guard_cross_protocol(&request)?;
         Ok(Inline::Request(request))
+    }
+}
+
+/// Reads the header of an argument of 1 to 999 bytes, as nearly all are, without searching for its end. Returns the length of
+/// the argument and that of the header.
+#[inline]
+fn short_bulk_header(input: &[u8]) -> Option<(usize, usize)> {
+    let value = |digit: u8| usize::from(digit - b'0');
+    match *input {
+        [b'$', a @ b'1'..=b'9', b'\r', _, ..] => Some((value(a), 4)),
+        [b'$', a @ b'1'..=b'9', b @ b'0'..=b'9', b'\r', _, ..] => Some((10 * value(a) + value(b), 5)),
+        [b'$', a @ b'1'..=b'9', b @ b'0'..=b'9', c @ b'0'..=b'9', b'\r', _, ..] => {
+            Some((100 * value(a) + 10 * value(b) + value(c), 6))
+        }
+        _ => None,
     }
 }
 

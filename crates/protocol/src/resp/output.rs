@@ -4,6 +4,9 @@ use bytes::{Buf, BytesMut};
 
 use super::encoder::{Backlog, PIECE_BYTES, Protocol, ReplyWriter, Segment};
 
+/// Room for a few short replies. A buffer that began empty would grow four times for the id of an entry.
+const FIRST_BYTES: usize = 256;
+
 #[derive(Default)]
 pub struct Output {
     backlog: Backlog,
@@ -13,6 +16,9 @@ pub struct Output {
 
 impl Output {
     pub fn writer(&mut self, protocol: Protocol) -> ReplyWriter<'_> {
+        if self.tail.capacity() == 0 {
+            self.tail = BytesMut::with_capacity(FIRST_BYTES);
+        }
         ReplyWriter::after(&mut self.backlog, &mut self.tail, protocol)
     }
 

@@ -51,6 +51,11 @@ impl Request {
         Self { frame: frame.into(), spans }
     }
 
+    /// The request in memory of its own, so that keeping it does not keep the network buffer.
+    pub fn detached(self) -> Self {
+        Self { frame: Bytes::copy_from_slice(&self.frame), spans: self.spans }
+    }
+
     /// Number of arguments, including the command's name.
     #[expect(clippy::len_without_is_empty, reason = "a request is never empty")]
     pub fn len(&self) -> usize {

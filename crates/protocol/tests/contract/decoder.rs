@@ -51,6 +51,20 @@ fn framings() {
 }
 
 #[test]
+fn lengths_of_any_number_of_digits_mean_the_same_whole_and_byte_by_byte() {
+    for length in 0..1200 {
+        let (argument, mut input) = (vec![b'x'; length], BytesMut::new());
+        encode_request(&mut input, &[&argument]);
+        assert_eq!(decode(&input), (vec![vec![argument]], None));
+        assert_eq!(decode_pieces(input.chunks(1)), decode(&input));
+    }
+    for length in ["01", "00", "012", "1x", "12x", "-1", ""] {
+        let input = format!("*1\r\n${length}\r\n{:20}", "");
+        assert_eq!(decode(input.as_bytes()).1, Some(DecodeError::InvalidBulkLength), "{length}");
+    }
+}
+
+#[test]
 fn protocol_errors() {
     let check = |input: &[u8], reply: &str| {
         let (_, error) = decode(input);
