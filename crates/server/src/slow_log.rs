@@ -5,12 +5,13 @@
 //! request is kept until the request is answered. It is bounded, because a large request is clipped before it
 //! runs.
 
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use parking_lot::Mutex;
 use rivermark_console::backend::SlowCommand;
 use rivermark_protocol::commands::CommandSpec;
@@ -29,49 +30,48 @@ pub enum Told {
     /// The request itself, which is clipped only if it turns out to be slow.
     Request(&'static CommandSpec, Request),
     /// The arguments of a large request, clipped.
-    Clipped(Vec<Bytes>),
+    Clipped(Request),
 }
 
 impl Told {
     pub fn keep(spec: &'static CommandSpec, request: Request) -> Self {
         if request.bytes_held() > SLOW_LOG_REQUEST_BYTES_KEPT {
-            Self::Clipped(clipped(spec, &request))
+            Self::Clipped(clipped(spec, request))
         } else {
             Self::Request(spec, request)
         }
     }
 
-    fn into_arguments(self) -> Vec<Bytes> {
+    fn into_arguments(self) -> Request {
         match self {
-            Self::Request(spec, request) => clipped(spec, &request),
+            Self::Request(spec, request) => clipped(spec, request),
             Self::Clipped(arguments) => arguments,
         }
     }
 }
 
-/// The arguments as the slow log shows them. Words replace secrets, long arguments, and the end of long lists.
-fn clipped(spec: &CommandSpec, request: &Request) -> Vec<Bytes> {
-    let shown =
-        if request.len() > SLOW_LOG_ARGUMENTS_MAX { SLOW_LOG_ARGUMENTS_MAX - 1 } else { request.len() };
-    let mut arguments = Vec::with_capacity(shown + 1);
-    // The arguments share one allocation, because every command of a busy node may be slow.
-    let mut text = BytesMut::with_capacity(request.bytes_held().min(SLOW_LOG_REQUEST_BYTES_KEPT));
-    for (index, argument) in request.iter().take(shown).enumerate() {
-        if spec.is_secret(request, index) {
-            arguments.push(Bytes::from_static(b"(redacted)"));
-            continue;
-        }
-        let left = argument.len().saturating_sub(SLOW_LOG_ARGUMENT_BYTES_MAX);
-        text.extend_from_slice(&argument[..argument.len() - left]);
-        if left > 0 {
-            text.extend_from_slice(format!("... ({left} more bytes)").as_bytes());
-        }
-        arguments.push(text.split().freeze());
+/// The request as the slow log shows it. Words replace secrets, long arguments, and the end of long lists.
+fn clipped(spec: &CommandSpec, request: Request) -> Request {
+    let is_shown_whole = |(index, argument): (usize, &[u8])| {
+        argument.len() <= SLOW_LOG_ARGUMENT_BYTES_MAX && !spec.is_secret(&request, index)
+    };
+    let is_long = request.len() > SLOW_LOG_ARGUMENTS_MAX;
+    // Every command of a busy node may be slow, so the usual one costs a single copy.
+    if !is_long && request.iter().enumerate().all(is_shown_whole) {
+        return request.detached();
     }
-    if shown < request.len() {
-        arguments.push(Bytes::from(format!("... ({} more arguments)", request.len() - shown)));
-    }
-    arguments
+    let shown = if is_long { SLOW_LOG_ARGUMENTS_MAX - 1 } else { request.len() };
+    let arguments = request.iter().take(shown).enumerate().map(|(index, argument)| {
+        match argument.split_at_checked(SLOW_LOG_ARGUMENT_BYTES_MAX) {
+            _ if spec.is_secret(&request, index) => Cow::Borrowed(&b"(redacted)"[..]),
+            None | Some((_, [])) => Cow::Borrowed(argument),
+            Some((kept, left)) => {
+                [kept, format!("... ({} more bytes)", left.len()).as_bytes()].concat().into()
+            }
+        }
+    });
+    let more = is_long.then(|| format!("... ({} more arguments)", request.len() - shown));
+    Request::from_arguments(arguments.chain(more.map(|more| more.into_bytes().into())))
 }
 
 #[derive(Debug)]
@@ -79,7 +79,7 @@ struct Entry {
     id: u64,
     unix_s: u64,
     micros: u64,
-    arguments: Vec<Bytes>,
+    arguments: Request,
     client: Arc<Sender>,
 }
 
@@ -141,7 +141,7 @@ impl SlowLog {
         let command = |entry: &Entry| SlowCommand {
             at: entry.unix_s * 1000,
             micros: entry.micros,
-            words: entry.arguments.iter().cloned().map(Text).collect(),
+            words: entry.words().map(Text).collect(),
             client: format!("{} {}", entry.client.address, Text(entry.client.name.clone())),
         };
         self.state.lock().entries.iter().take(count).map(command).collect()
@@ -164,12 +164,16 @@ impl SlowLog {
 }
 
 impl Entry {
+    fn words(&self) -> impl Iterator<Item = Bytes> {
+        (0..).map_while(|index| self.arguments.bytes(index))
+    }
+
     fn frame(&self) -> Frame {
         Frame::Array(vec![
             Frame::Integer(self.id.cast_signed()),
             Frame::Integer(self.unix_s.cast_signed()),
             Frame::Integer(self.micros.cast_signed()),
-            Frame::Array(self.arguments.iter().cloned().map(Frame::Bulk).collect()),
+            Frame::Array(self.words().map(Frame::Bulk).collect()),
             Frame::text(self.client.address.to_string()),
             Frame::Bulk(self.client.name.clone()),
         ])
@@ -185,8 +189,7 @@ mod tests {
         let request = Request::from_arguments(words);
         let name = words[0].to_lowercase();
         let spec = table::find_full(name.as_bytes()).expect("a command");
-        let texts = clipped(spec, &request).into_iter();
-        texts.map(|text| String::from_utf8_lossy(&text).into_owned()).collect()
+        clipped(spec, request).iter().map(|text| String::from_utf8_lossy(text).into_owned()).collect()
     }
 
     #[test]
