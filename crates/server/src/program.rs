@@ -3,6 +3,7 @@
 //! This is part of the library so that every future is polled here. An async function is compiled where it is
 //! polled, so a binary that polled them would compile most of this crate a second time.
 
+mod allocator;
 mod freed_memory;
 mod redis_folder;
 
@@ -18,6 +19,8 @@ use crate::config::Config;
 use crate::disk_room::{self, Waited};
 use crate::health::Health;
 use crate::{admin, dev, logs, make_secret, manual, open_files, operate, start};
+
+pub use allocator::Allocator;
 
 pub fn run() -> ExitCode {
     let performed = perform(Arguments::parse().action).and_then(|code| match rivermark_output::failure() {
