@@ -135,9 +135,9 @@ impl Client {
         self.killed.cancelled().await;
     }
 
-    /// Whether the connection may answer the requests under way before it ends.
-    pub fn is_retired(&self) -> bool {
-        self.retired.load(Ordering::Acquire)
+    /// Whether the connection must end without answering the requests under way.
+    pub fn is_killed(&self) -> bool {
+        self.killed.is_cancelled() && !self.retired.load(Ordering::Acquire)
     }
 
     pub fn account(&self) -> Arc<Account> {

@@ -1,8 +1,9 @@
 //! A client's connection: it carries out what its [`Pipeline`] decides.
 //!
-//! `requests` takes requests from the input to the shards and back, `transfer` moves bytes between buffers and socket. An
-//! idle connection holds no buffer.
+//! `requests` takes requests from the input to the shards and back, `transfer` moves bytes between buffers and socket, and
+//! `orders` tells when others want the connection to end. An idle connection holds no buffer.
 
+mod orders;
 mod requests;
 mod transfer;
 
@@ -20,6 +21,7 @@ use tokio::io::Interest;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
+use self::orders::Orders;
 use crate::clients::Registered;
 use crate::clients::reply_budget::Share;
 use crate::execute::alone::Done;
@@ -46,12 +48,15 @@ enum Answered {
 pub struct Connection {
     node: Arc<Node>,
     client: Registered,
+    orders: Orders,
     stream: ClientStream,
     session: Session,
     /// Whether the session may have changed since CLIENT LIST was last told about it.
     is_session_new: bool,
     decoder: RequestDecoder,
     input: BytesMut,
+    /// How much the last read brought.
+    last_read_bytes: usize,
     output: Output,
     /// What the output takes of `maxmemory-clients`.
     share: Option<Share>,
@@ -80,6 +85,7 @@ impl Connection {
         let mut decoder = RequestDecoder::new(needed);
         decoder.set_bulk_bytes_max(node.config.proto_max_bulk_len.get());
         Self {
+            orders: Orders::new(&client, &node.lifetime.stopping),
             node,
             client,
             stream,
@@ -88,6 +94,7 @@ impl Connection {
             decoder,
             pipeline: Pipeline::new(!input.is_empty()),
             input,
+            last_read_bytes: 0,
             output: Output::default(),
             share: None,
             until_drained: None,
@@ -164,14 +171,11 @@ impl Connection {
         let wanted = self.interest();
         let patient_until = self.idle_deadline().into_iter().chain(self.slow_deadline()).min();
         let takes_lines = self.takes_monitor_lines();
-        let goes_on = self.pipeline.ending() == Ending::No;
-        let Self { stream, under_way, gate, client, node, session, .. } = self;
+        let ending = self.pipeline.ending();
+        let Self { stream, under_way, gate, client, orders, session, .. } = self;
         tokio::select! {
             biased;
-            () = client.killed(), if goes_on || !client.is_retired() => {
-                let ending = if client.is_retired() { Ending::Drain } else { Ending::Now };
-                self.pipeline.observe(Event::End(ending));
-            }
+            order = orders.next(client, ending) => self.pipeline.observe(Event::End(order)),
             Some(answered) = under_way.next() => {
                 self.finish(answered);
                 while let Some(Some(answered)) = self.under_way.next().now_or_never() {
@@ -188,9 +192,6 @@ impl Connection {
             () = monitored(session), if takes_lines => {
                 let lines = self.session.monitor.as_ref().map(Watching::take).unwrap_or_default();
                 self.output.push_encoded(&lines);
-            }
-            () = node.lifetime.stopping.cancelled(), if goes_on => {
-                self.pipeline.observe(Event::End(Ending::Drain));
             }
             () = async { sleep_until(patient_until.unwrap_or_else(Instant::now)).await }, if patient_until.is_some() => {
                 if self.idle_deadline().is_some_and(|deadline| Instant::now() >= deadline) {
@@ -222,6 +223,10 @@ impl Connection {
 
     /// Whether the client takes its replies too slowly for `client-output-buffer-limit`.
     fn is_too_slow(&mut self) -> bool {
+        if self.output.is_empty() {
+            self.above_soft_since = None;
+            return false;
+        }
         let (limit, waiting) =
             (self.node.config.client_output_buffer_limit.get().normal(), self.output.len() as u64);
         self.above_soft_since =

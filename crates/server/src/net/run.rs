@@ -6,7 +6,6 @@
 
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use futures_util::future::join_all;
 use rivermark_commands::command::FirstEntry;
 use rivermark_commands::{Command, Outcome, Query};
@@ -21,7 +20,7 @@ use crate::net::portion::Portion;
 use crate::node::shards::Shards;
 use crate::node::telemetry::Telemetry;
 use crate::reply;
-use crate::shards::Unavailable;
+use crate::shards::{EncodedCommands, Unavailable};
 use crate::stats::Stats;
 use crate::task::Asked;
 
@@ -57,7 +56,7 @@ pub struct Slot {
 pub enum Work {
     /// Every reply is known.
     None,
-    Propose(Vec<(ShardId, Vec<Command>)>),
+    Propose(Vec<(ShardId, EncodedCommands)>),
     Query(Vec<(ShardId, Vec<Query>)>),
 }
 
@@ -85,7 +84,7 @@ impl Run {
             self.work = Work::Propose(Vec::new());
         }
         let Work::Propose(parts) = &mut self.work else { unreachable!("a run is of one kind") };
-        place(parts, plan)
+        place(parts, plan, |part, command| part.push(&command))
     }
 
     /// Adds a read. The run must have no commands.
@@ -94,7 +93,7 @@ impl Run {
             self.work = Work::Query(Vec::new());
         }
         let Work::Query(parts) = &mut self.work else { unreachable!("a run is of one kind") };
-        place(parts, plan)
+        place(parts, plan, Vec::push)
     }
 
     /// Submits the work at once, and returns a future of the outcomes. The caller has made sure that the shards have room.
@@ -106,10 +105,8 @@ impl Run {
         match self.work {
             Work::None => {}
             Work::Propose(parts) => {
-                submitted = parts
-                    .into_iter()
-                    .map(|(shard, part)| shards.clients.submit(shard, part).map(Portion::whole))
-                    .collect();
+                submitted =
+                    parts.into_iter().map(|(shard, part)| shards.clients.submit(shard, part)).collect();
             }
             Work::Query(parts) => {
                 queried = parts
@@ -119,22 +116,29 @@ impl Run {
             }
         }
         async move {
-            let parts = if queried.is_empty() { join_all(submitted).await } else { join_all(queried).await };
+            // Reads go on only while they are polled. Writes are under way already, and can be awaited one after the other.
+            let mut parts = if queried.is_empty() {
+                Vec::with_capacity(submitted.len())
+            } else {
+                join_all(queried).await
+            };
+            for outcomes in submitted {
+                parts.push(Portion::whole(outcomes.await));
+            }
             Finished { slots, parts, started, written: 0, bytes: 0 }
         }
     }
 }
 
-fn place<T>(parts: &mut Vec<(ShardId, Vec<T>)>, plan: Plan<T>) -> Source {
-    let mut put = |shard, item| match parts.iter_mut().position(|(known, _)| *known == shard) {
-        Some(index) => {
-            parts[index].1.push(item);
-            index
-        }
-        None => {
-            parts.push((shard, vec![item]));
+/// Adds each item of a plan to the part for its shard.
+fn place<P: Default, T>(parts: &mut Vec<(ShardId, P)>, plan: Plan<T>, add: impl Fn(&mut P, T)) -> Source {
+    let mut put = |shard, item| {
+        let index = parts.iter().position(|(known, _)| *known == shard).unwrap_or_else(|| {
+            parts.push((shard, P::default()));
             parts.len() - 1
-        }
+        });
+        add(&mut parts[index].1, item);
+        index
     };
     let Plan { parts: items, join } = plan;
     if items.len() > 1 {

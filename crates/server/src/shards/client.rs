@@ -5,11 +5,12 @@ use std::future::Future;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
-use rivermark_commands::{Command, Outcome, Query};
+use rivermark_commands::{Outcome, Query};
 use rivermark_types::ShardId;
 use tokio::time::Instant;
 
 use super::counters::Counters;
+use super::encoded::EncodedCommands;
 use super::endpoint::WaitCondition;
 use super::leader::{Directory, LeaderTracker};
 use super::queries;
@@ -54,15 +55,20 @@ impl ShardClients {
     /// Waits until the shard's queue has room, which it normally has. Callers await this before each
     /// [`Self::submit`]. Each caller may exceed the bounds by one submission.
     pub async fn room(&self, shard: ShardId) {
-        self.client(shard).session.room().await;
+        self.client(shard).session.intake.room().await;
+    }
+
+    /// Whether [`Self::room`] would return at once.
+    pub fn has_room(&self, shard: ShardId) -> bool {
+        self.client(shard).session.intake.has_room()
     }
 
     /// Submits commands to a shard. Each is applied exactly once, in this order, and after everything that was
     /// submitted to the shard before. The call itself queues the commands. The future only awaits their
     /// outcomes, one for each command, and dropping it does not take the commands back. The commands are not
     /// atomic: others may be applied between them.
-    pub fn submit(&self, shard: ShardId, commands: Vec<Command>) -> Submitted {
-        self.client(shard).session.submit(&commands)
+    pub fn submit(&self, shard: ShardId, commands: impl Into<EncodedCommands>) -> Submitted {
+        self.client(shard).session.intake.submit(commands.into())
     }
 
     /// Answers all queries from one linearizable state of the shard, which includes every command that was

@@ -4,15 +4,14 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use parking_lot::Mutex;
-use rivermark_commands::{Command, codec};
-use rivermark_types::limits::{BATCH_BYTES_TARGET, BATCH_COMMANDS_MAX, COMMAND_BYTES_MAX};
+use rivermark_types::limits::{BATCH_BYTES_TARGET, BATCH_COMMANDS_MAX};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use super::counters::Counters;
-use super::submitted::{ClientOptions, Replied, Reply, Submitted, Unavailable};
+use super::encoded::{EncodedCommands, Piece};
+use super::submitted::{ClientOptions, Reply, Submitted};
 use super::window::{Caller, Submission};
 
 /// A part is given up when its oldest caller has waited too long, so callers that came much later must not share it.
@@ -57,35 +56,34 @@ impl Intake {
         }
     }
 
-    fn has_room(&self) -> bool {
+    pub(super) fn has_room(&self) -> bool {
         let queue = self.queue.lock();
         queue.bytes < self.options.queue_bytes_max && queue.commands < self.options.queue_commands_max
     }
 
-    pub(super) fn submit(&self, commands: &[Command]) -> Submitted {
-        self.counters.commands.add(commands.len() as u64);
-        let Some(pieces) = encode_pieces(commands) else {
-            return Submitted::failed(Unavailable::CommandTooLarge);
+    /// Queues commands. The session keeps the order of the calls.
+    pub(super) fn submit(&self, commands: EncodedCommands) -> Submitted {
+        let pieces = match commands.into_pieces() {
+            Ok(pieces) => pieces,
+            Err(error) => return Submitted::failed(error),
         };
         let since = Instant::now();
-        let mut replies: Vec<Replied> = Vec::with_capacity(pieces.len());
         let mut queue = self.queue.lock();
-        for (commands, count) in pieces {
+        let mut replies = pieces.map(|Piece { bytes: commands, count }| {
             let (caller, replied) = oneshot::channel();
-            replies.push(replied);
+            self.counters.commands.add(u64::from(count));
             self.counters.queued_commands.add(u64::from(count));
             self.counters.queued_bytes.add(commands.len() as u64);
             queue.commands += u64::from(count);
             queue.bytes += commands.len() as u64;
             queue.submissions.push_back(Submission { commands, count, caller, since });
-        }
+            replied
+        });
+        let Some(first) = replies.next() else { return Submitted::done() };
+        let submitted = Submitted::queued(first, replies.collect());
         drop(queue);
         self.filled.notify_one();
-        let mut replies = replies.into_iter();
-        match replies.next() {
-            Some(first) => Submitted::queued(first, replies.collect()),
-            None => Submitted::done(),
-        }
+        submitted
     }
 
     /// Returns after one or more submissions, and after [`Self::close`].
@@ -149,43 +147,17 @@ impl From<Submission<Reply>> for Caller<Reply> {
     }
 }
 
-/// Encodes commands into pieces that fit into a part each. Returns `None` if a command is too large for any part.
-fn encode_pieces(commands: &[Command]) -> Option<Vec<(Bytes, u32)>> {
-    let mut pieces = Vec::with_capacity(1);
-    let (mut piece, mut count) = (Vec::new(), 0u32);
-    for command in commands {
-        let start = piece.len();
-        codec::encode_command(command, &mut piece);
-        // A piece of a backup must hold the largest entry and more. The service that takes it in has a limit for that.
-        if piece.len() - start > COMMAND_BYTES_MAX && !matches!(command, Command::Load(_)) {
-            return None;
-        }
-        count += 1;
-        if count > 1 && piece.len() > BATCH_BYTES_TARGET {
-            let last = piece.split_off(start);
-            pieces.push((Bytes::from(piece), count - 1));
-            (piece, count) = (last, 1);
-        }
-        if count as usize == BATCH_COMMANDS_MAX {
-            pieces.push((Bytes::from(std::mem::take(&mut piece)), count));
-            count = 0;
-        }
-    }
-    if count > 0 {
-        pieces.push((Bytes::from(piece), count));
-    }
-    Some(pieces)
-}
-
 #[cfg(test)]
 mod tests {
+    use rivermark_commands::Command;
+
     use super::*;
 
     #[tokio::test(start_paused = true)]
     async fn a_late_caller_does_not_share_the_deadline_of_early_ones() {
         let intake = Intake::new(ClientOptions::new(15_000), Arc::default());
         for _ in 0..3 {
-            drop(intake.submit(&[Command::FlushAll]));
+            drop(intake.submit(vec![Command::FlushAll].into()));
             tokio::time::advance(PART_SPAN_MAX).await;
         }
         assert_eq!([intake.take_part().len(), intake.take_part().len()], [2, 1]);

@@ -18,6 +18,7 @@ mod answer_queue;
 mod answering;
 pub mod client;
 pub mod counters;
+mod encoded;
 pub mod endpoint;
 mod exchange;
 mod group_queue;
@@ -41,6 +42,7 @@ mod wiring;
 
 pub use client::ShardClients;
 pub use counters::Counters;
+pub use encoded::EncodedCommands;
 pub use endpoint::{GroupWait, LeaderEndpoint, WaitCondition};
 pub use host::ShardHost;
 pub use leader::Directory;

@@ -12,7 +12,7 @@ use futures_util::FutureExt;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, FuturesUnordered};
-use rivermark_commands::{Command, Outcome};
+use rivermark_commands::Outcome;
 use rivermark_types::NodeId;
 use rivermark_types::limits::{BATCHES_IN_FLIGHT_MAX, SESSION_REFRESH_MS};
 use tokio::sync::watch;
@@ -23,7 +23,7 @@ use super::endpoint::{ProposeAnswer, Refusal};
 use super::intake::Intake;
 use super::leader::{LeaderTracker, Seeker};
 use super::session_ids::SessionIds;
-use super::submitted::{ClientOptions, Reply, Submitted, Unavailable};
+use super::submitted::{ClientOptions, Reply, Unavailable};
 use super::window::{Attempt, Caller, Step, Window};
 
 /// If a leader has not answered for this long, the other replicas are asked about it.
@@ -33,7 +33,7 @@ const REFRESH: Duration = Duration::from_millis(SESSION_REFRESH_MS);
 
 /// The callers' side of the session of a shard. Dropping it ends the session's task.
 pub(super) struct Session {
-    intake: Arc<Intake>,
+    pub(super) intake: Arc<Intake>,
 }
 
 impl Session {
@@ -47,16 +47,6 @@ impl Session {
         let task = Task::new(tracker, ids, Arc::clone(&intake), options.patience(), counters);
         tokio::spawn(task.run());
         Self { intake }
-    }
-
-    /// Returns when the queue is below its bounds.
-    pub(super) async fn room(&self) {
-        self.intake.room().await;
-    }
-
-    /// Queues commands. The session keeps the order of the calls.
-    pub(super) fn submit(&self, commands: &[Command]) -> Submitted {
-        self.intake.submit(commands)
     }
 }
 

@@ -13,7 +13,7 @@
 
 use std::collections::VecDeque;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use rivermark_commands::Outcome;
 use rivermark_commands::batch::{Part, PartOutcome};
 use rivermark_types::SessionId;
@@ -29,7 +29,7 @@ pub(super) struct Attempt(u64);
 /// Commands that were submitted together, and are answered together.
 #[derive(Debug)]
 pub(super) struct Submission<R> {
-    pub(super) commands: Bytes,
+    pub(super) commands: Vec<u8>,
     pub(super) count: u32,
     pub(super) caller: R,
     pub(super) since: Instant,
@@ -112,25 +112,22 @@ impl<R> Window<R> {
     pub(super) fn push(&mut self, submissions: Vec<Submission<R>>, now: Instant) {
         let since = submissions.first().map_or(now, |first| first.since);
         let count = submissions.iter().map(|submission| submission.count).sum();
-        let commands = match submissions.as_slice() {
-            [only] => only.commands.clone(),
-            several => {
-                let bytes = several.iter().map(|submission| submission.commands.len()).sum();
-                let mut joined = BytesMut::with_capacity(bytes);
-                several.iter().for_each(|submission| joined.extend_from_slice(&submission.commands));
-                joined.freeze()
+        let bytes: usize = submissions.iter().map(|submission| submission.commands.len()).sum();
+        let (mut commands, mut callers) = (Vec::new(), Vec::with_capacity(submissions.len()));
+        for Submission { commands: own, count, caller, .. } in submissions {
+            callers.push(Caller { count, bytes: own.len() as u64, reply: caller });
+            if own.len() == bytes {
+                commands = own;
+            } else {
+                commands.reserve_exact(bytes - commands.len());
+                commands.extend_from_slice(&own);
             }
-        };
-        let callers = submissions.into_iter().map(|submission| Caller {
-            count: submission.count,
-            bytes: submission.commands.len() as u64,
-            reply: submission.caller,
-        });
+        }
         self.parts.push_back(Pending {
             first_sequence: self.next_sequence,
             count,
-            commands,
-            callers: callers.collect(),
+            commands: commands.into(),
+            callers,
             since,
             attempt: None,
             in_doubt: false,

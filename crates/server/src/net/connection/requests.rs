@@ -104,11 +104,11 @@ impl Connection {
             return;
         }
         self.pipeline.observe(Event::Started);
+        // A leader under a lease answers reads at once.
+        let may_be_answered = self.under_way.is_empty() && matches!(self.run.work, Work::Query(_));
         let finished = std::mem::take(&mut self.run).start(&self.node.shards);
         self.under_way.push_back(Box::pin(async move { Answered::Run(finished.await, None) }));
-        if self.under_way.len() == 1
-            && let Some(Some(answered)) = self.under_way.next().now_or_never()
-        {
+        if may_be_answered && let Some(Some(answered)) = self.under_way.next().now_or_never() {
             self.finish(answered);
         }
     }
@@ -117,7 +117,7 @@ impl Connection {
     fn waits_for_room(&mut self) -> bool {
         let Work::Propose(parts) = &self.run.work else { return false };
         let clients = &self.node.shards.clients;
-        if parts.iter().all(|(shard, _)| clients.room(*shard).now_or_never().is_some()) {
+        if parts.iter().all(|(shard, _)| clients.has_room(*shard)) {
             return false;
         }
         let shards: Vec<_> = parts.iter().map(|(shard, _)| *shard).collect();

@@ -12,7 +12,9 @@ use crate::clients::Fill;
 use crate::clients::reply_budget::COUNTED_BYTES_MIN;
 use crate::net::pipeline::{Ending, Event};
 
-const READ_BYTES: usize = 16 * 1024;
+/// A read has room for twice the last one, within these bounds, because a request keeps its whole buffer until it is answered.
+const READ_BYTES_MIN: usize = 512;
+const READ_BYTES_MAX: usize = 16 * 1024;
 /// Encoding and sending this many bytes takes about as long as decoding a request.
 const BYTES_LIKE_A_REQUEST: usize = 256;
 
@@ -47,8 +49,9 @@ impl Connection {
 
     /// Reads what the socket has.
     fn read(&mut self) -> io::Result<Event> {
+        let mut wanted = (2 * self.last_read_bytes).clamp(READ_BYTES_MIN, READ_BYTES_MAX);
         loop {
-            self.input.reserve(READ_BYTES);
+            self.input.reserve(wanted);
             let room = self.input.capacity() - self.input.len();
             match self.stream.try_read_buf(&mut self.input) {
                 Ok(0) => return Ok(self.client_left()),
@@ -57,6 +60,7 @@ impl Connection {
                     stats.input_bytes.add(read as u64);
                     stats.reads.increase();
                     self.client.levels.add_input(read as u64);
+                    (self.last_read_bytes, wanted) = (read, READ_BYTES_MAX);
                     // If there is more after all, the socket is still readable.
                     if read < room || self.input.len() >= CONNECTION_INPUT_BYTES_MAX {
                         break;

@@ -62,7 +62,7 @@ proptest! {
             for (commands, pause_ms) in bursts {
                 let commands = next..next + commands;
                 next = commands.end;
-                answers.push((commands.clone(), clients.submit(SHARD, commands.map(add).collect())));
+                answers.push((commands.clone(), clients.submit(SHARD, commands.map(add).collect::<Vec<_>>())));
                 sleep(Duration::from_millis(pause_ms)).await;
             }
             let mut last_id = None;
@@ -99,7 +99,7 @@ proptest! {
                 cluster.set_leader((leader > 0).then_some(u64::from(leader)));
                 let commands = next..next + commands;
                 next = commands.end;
-                answers.push((commands.clone(), clients.submit(SHARD, commands.map(add).collect())));
+                answers.push((commands.clone(), clients.submit(SHARD, commands.map(add).collect::<Vec<_>>())));
                 sleep(Duration::from_millis(pause_ms)).await;
             }
             let mut surely = Vec::new();
@@ -279,7 +279,8 @@ fn large_submissions_are_split_and_larger_commands_refused() {
     run(async {
         let cluster = Cluster::new([]);
         let clients = clients(&cluster, true);
-        let outcomes = clients.submit(SHARD, (0..10_000).map(add).collect()).await.expect("applied");
+        let outcomes =
+            clients.submit(SHARD, (0..10_000).map(add).collect::<Vec<_>>()).await.expect("applied");
         assert_eq!(outcomes.len(), 10_000);
         assert_eq!(cluster.values(), (0..10_000).collect::<Vec<_>>());
         assert!(clients.counters().proposals.get() >= 3);

@@ -1,0 +1,107 @@
+//! Commands for one shard, encoded as they are collected.
+
+use rivermark_commands::{Command, codec};
+use rivermark_types::limits::{BATCH_BYTES_TARGET, BATCH_COMMANDS_MAX, COMMAND_BYTES_MAX};
+
+use super::submitted::Unavailable;
+
+/// Room for a few ordinary commands.
+const FIRST_BYTES: usize = 512;
+
+/// Encoded commands that fit into one part.
+#[derive(Debug, Default)]
+pub(super) struct Piece {
+    pub(super) bytes: Vec<u8>,
+    pub(super) count: u32,
+}
+
+#[derive(Debug, Default)]
+pub struct EncodedCommands {
+    full: Vec<Piece>,
+    open: Piece,
+    has_too_large: bool,
+}
+
+impl EncodedCommands {
+    pub fn push(&mut self, command: &Command) {
+        if self.open.count as usize == BATCH_COMMANDS_MAX {
+            self.full.push(std::mem::take(&mut self.open));
+        }
+        let Piece { bytes, count } = &mut self.open;
+        let start = bytes.len();
+        if start == 0 {
+            bytes.reserve(FIRST_BYTES);
+        }
+        codec::encode_command(command, bytes);
+        // A piece of a backup must hold the largest entry and more. The service that takes it in has a limit for that.
+        self.has_too_large |= bytes.len() - start > COMMAND_BYTES_MAX && !matches!(command, Command::Load(_));
+        if *count > 0 && bytes.len() > BATCH_BYTES_TARGET {
+            let next = Piece { bytes: bytes.split_off(start), count: 0 };
+            self.full.push(std::mem::replace(&mut self.open, next));
+        }
+        self.open.count += 1;
+    }
+
+    /// # Errors
+    /// One of the commands is too large for any part.
+    pub(super) fn into_pieces(self) -> Result<impl Iterator<Item = Piece>, Unavailable> {
+        if self.has_too_large {
+            return Err(Unavailable::CommandTooLarge);
+        }
+        Ok(self.full.into_iter().chain(Some(self.open).filter(|open| open.count > 0)))
+    }
+}
+
+impl From<Vec<Command>> for EncodedCommands {
+    fn from(commands: Vec<Command>) -> Self {
+        let mut encoded = Self::default();
+        commands.iter().for_each(|command| encoded.push(command));
+        encoded
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rivermark_commands::codec::Reader;
+    use rivermark_types::{DatabaseIndex, StreamKey};
+
+    use super::*;
+
+    /// A command that takes this many bytes, of which there are at least 20,000.
+    fn of_bytes(bytes: usize) -> Command {
+        let with_name =
+            |bytes| Command::Persist(StreamKey::new(DatabaseIndex::default(), vec![b'k'; bytes].into()));
+        let taken = |command: Command| EncodedCommands::from(vec![command]).open.bytes.len();
+        (bytes - 8..bytes).map(with_name).find(|command| taken(command.clone()) == bytes).expect("one fits")
+    }
+
+    /// How many commands each piece has.
+    fn counts(commands: Vec<Command>) -> Result<Vec<usize>, Unavailable> {
+        let (mut expected, mut counts) = (commands.clone().into_iter(), Vec::new());
+        for Piece { bytes, count } in EncodedCommands::from(commands).into_pieces()? {
+            let bytes = bytes.into();
+            let mut reader = Reader::new(&bytes);
+            assert!((0..count).all(|_| codec::decode_command(&mut reader).ok() == expected.next()));
+            assert!(reader.is_empty());
+            counts.push(count as usize);
+        }
+        Ok(counts)
+    }
+
+    #[test]
+    fn pieces_end_where_a_part_is_full() {
+        let (half, small) = (of_bytes(BATCH_BYTES_TARGET / 2), Command::FlushAll);
+        assert_eq!(counts(Vec::new()), Ok(Vec::new()));
+        assert_eq!(counts(vec![small.clone(); BATCH_COMMANDS_MAX]), Ok(vec![BATCH_COMMANDS_MAX]));
+        assert_eq!(counts(vec![small.clone(); BATCH_COMMANDS_MAX + 1]), Ok(vec![BATCH_COMMANDS_MAX, 1]));
+        assert_eq!(counts(vec![half.clone(), half.clone()]), Ok(vec![2]));
+        assert_eq!(counts(vec![half.clone(), half, small.clone(), small.clone()]), Ok(vec![2, 2]));
+        assert_eq!(counts(vec![small.clone(), of_bytes(COMMAND_BYTES_MAX), small]), Ok(vec![1, 1, 1]));
+    }
+
+    #[test]
+    fn a_command_that_is_too_large_takes_the_others_with_it() {
+        let commands = vec![Command::FlushAll, of_bytes(COMMAND_BYTES_MAX + 1), Command::FlushAll];
+        assert_eq!(counts(commands), Err(Unavailable::CommandTooLarge));
+    }
+}
