@@ -35,6 +35,8 @@ use crate::transport::severable::severable;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The bulk channel is silent while the cluster is idle, so each of its pings wakes two nodes.
+const BULK_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Applies to the bulk channel, where a ping may wait behind seconds of data.
 const BULK_KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 const STREAM_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
@@ -139,9 +141,12 @@ impl Peers {
             async move { roads.reach_straight(at).await.map(TokioIo::new) }
         }));
         self.roads.know(node, straight);
-        let notices_silence = self.roads.dialer().notices_silence();
-        let patience = if notices_silence { BULK_KEEPALIVE_TIMEOUT } else { KEEPALIVE_TIMEOUT };
-        let patient = endpoint.clone().keep_alive_timeout(patience);
+        let mut patient = endpoint.clone();
+        if self.roads.dialer().sends_pings() && self.roads.dialer().notices_silence() {
+            patient = patient
+                .http2_keep_alive_interval(BULK_KEEPALIVE_INTERVAL)
+                .keep_alive_timeout(BULK_KEEPALIVE_TIMEOUT);
+        }
         Some(Link {
             address: address.to_owned(),
             bulk: by_any_way(&patient, Some(&ends)),

@@ -59,6 +59,7 @@ impl Balance {
         let mut stopping = self.lifetime.stopping();
         let mut seen = self.look();
         let mut since = Instant::now();
+        let mut targets = None;
         let mut last_reason: Option<Instant> = None;
         let mut rounds = beat.ticks(NOTED_EVERY);
         loop {
@@ -74,10 +75,14 @@ impl Balance {
             self.set_yields(last_reason.is_some_and(|at| at.elapsed() < YIELDS_FOR));
             let now = self.look();
             if now != seen {
-                seen = now;
-                since = Instant::now();
-            } else if since.elapsed() >= STABLE_FOR && self.move_one(&seen).await {
-                since = Instant::now();
+                (seen, since, targets) = (now, Instant::now(), None);
+            } else if since.elapsed() >= STABLE_FOR {
+                let targets = targets.get_or_insert_with(|| {
+                    leader_targets(&self.view.topology(), &seen.leaders, &seen.may_lead)
+                });
+                if self.move_one(targets).await {
+                    since = Instant::now();
+                }
             }
         }
     }
@@ -108,13 +113,12 @@ impl Balance {
     }
 
     /// Moves the first shard that is led here and should be led elsewhere. Returns whether there was one.
-    async fn move_one(&self, seen: &Seen) -> bool {
+    async fn move_one(&self, targets: &[(ShardId, NodeId)]) -> bool {
         if self.lifetime.is_handing_over() {
             return false;
         }
-        let targets = leader_targets(&self.view.topology(), &seen.leaders, &seen.may_lead);
         // A leader that is cut off does not count as one, and so may be its own target.
-        for (shard, target) in targets.into_iter().filter(|(_, target)| *target != self.node) {
+        for &(shard, target) in targets.iter().filter(|(_, target)| *target != self.node) {
             let Some(replica) = self.hosted.get(shard).filter(|replica| replica.is_leader()) else {
                 continue;
             };
