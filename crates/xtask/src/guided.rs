@@ -18,6 +18,14 @@ const LOADS: [&str; 3] = [
     "--workload range --shape 16x4 --seconds 2",
 ];
 
+/// Moves the blocks that never ran out of their functions, so that the rest takes fewer pages. By default LLVM would also move
+/// those that ran seldom, which are all that an idle node runs.
+const SPLIT_FUNCTIONS: &[&str] = if cfg!(target_arch = "x86_64") {
+    &["-Cllvm-args=-enable-split-machine-functions", "-Cllvm-args=-mfs-psi-cutoff=0"]
+} else {
+    &[]
+};
+
 /// Makes the guided build and prints the program's path.
 pub fn run() -> Result<()> {
     println!("{}", build()?.display());
@@ -32,7 +40,7 @@ pub fn build() -> Result<PathBuf> {
     let folder = target_directory().join("guided");
     guide(
         &folder,
-        |flag| build_shipped(&folder, &[flag]),
+        |flag| build_shipped(&folder, &[&[flag], SPLIT_FUNCTIONS].concat()),
         |counting| serve_loads(counting, &folder.join("data")),
     )
 }
