@@ -18,8 +18,8 @@ const LOADS: [&str; 3] = [
     "--workload range --shape 16x4 --seconds 2",
 ];
 
-/// Moves the blocks that never ran out of their functions, so that the rest takes fewer pages. By default LLVM would also move
-/// those that ran seldom, which are all that an idle node runs.
+/// Sets aside the code that the load never reached, so that the rest takes fewer pages. By default LLVM would also set aside code
+/// that seldom ran, and that is what an idle node runs.
 const SPLIT_FUNCTIONS: &[&str] = if cfg!(target_arch = "x86_64") {
     &["-Cllvm-args=-enable-split-machine-functions", "-Cllvm-args=-mfs-psi-cutoff=0"]
 } else {

@@ -1,6 +1,6 @@
 //! The program's allocator: mimalloc, asked for an alignment only where a block would not have it anyway.
 //!
-//! The `mimalloc` crate always asks, which takes three times the instructions of a plain allocation.
+//! The `mimalloc` crate always asks, which makes an allocation take about 63 instructions instead of 39.
 
 #![expect(unsafe_code, reason = "an allocator is an unsafe trait")]
 

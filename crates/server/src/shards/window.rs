@@ -116,6 +116,7 @@ impl<R> Window<R> {
         let (mut commands, mut callers) = (Vec::new(), Vec::with_capacity(submissions.len()));
         for Submission { commands: own, count, caller, .. } in submissions {
             callers.push(Caller { count, bytes: own.len() as u64, reply: caller });
+            // The bytes of an only submission need no copy.
             if own.len() == bytes {
                 commands = own;
             } else {
