@@ -21,7 +21,6 @@ pub mod settings;
 pub mod slots;
 pub mod topology;
 pub mod users;
-pub mod versions;
 
 mod encoding;
 mod replicated;
@@ -33,6 +32,7 @@ pub use leaders::leader_targets;
 pub use machine::Machine;
 pub use outcome::{Outcome, Rejection};
 pub use replicated::METADATA;
+pub use rivermark_types::versions;
 pub use settings::{ClusterSettings, Setting, SettingError};
 pub use slots::{SlotRange, SlotRanges};
 pub use topology::{Node, NodeState, Shard, Topology};

@@ -10,6 +10,9 @@ use rivermark_types::limits::{
     BLOCK_BYTES_DEFAULT, BLOCK_ENTRIES_DEFAULT, IDEMPOTENT_PAIRS_DEFAULT, IDEMPOTENT_PAIRS_MAX,
     IDEMPOTENT_S_DEFAULT, IDEMPOTENT_S_MAX,
 };
+use rivermark_types::versions;
+
+const ORDERS: [&str; 2] = ["default", "strict"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Setting {
@@ -23,6 +26,8 @@ pub enum Setting {
     StreamIdmpDuration,
     /// `stream-idmp-maxsize`.
     StreamIdmpMaxsize,
+    /// `pipeline-order`.
+    PipelineOrder,
 }
 
 /// The unit of a setting, which also determines how its value is written.
@@ -36,6 +41,8 @@ pub enum Unit {
     Seconds,
     /// `no` (0) or `yes` (1).
     YesNo,
+    /// `default` (0) or `strict` (1).
+    DefaultOrStrict,
 }
 
 /// The description of a setting.
@@ -71,17 +78,19 @@ fn not_a_value(setting: Setting) -> &'static str {
         Unit::Entries | Unit::Seconds => "argument couldn't be parsed into an integer",
         Unit::Bytes => "argument must be a memory value",
         Unit::YesNo => "argument must be 'yes' or 'no'",
+        Unit::DefaultOrStrict => "argument(s) must be one of the following: default, strict",
     }
 }
 
 impl Setting {
     /// Every setting, ordered by number.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::StreamNodeMaxEntries,
         Self::StreamNodeMaxBytes,
         Self::ClusterRedirects,
         Self::StreamIdmpDuration,
         Self::StreamIdmpMaxsize,
+        Self::PipelineOrder,
     ];
 
     /// The number that identifies the setting in encodings.
@@ -92,6 +101,15 @@ impl Setting {
             Self::ClusterRedirects => 3,
             Self::StreamIdmpDuration => 4,
             Self::StreamIdmpMaxsize => 5,
+            Self::PipelineOrder => 6,
+        }
+    }
+
+    /// The version that the cluster must have before the setting is changed.
+    pub const fn version(self) -> u32 {
+        match self {
+            Self::PipelineOrder => versions::PIPELINE_ORDER,
+            _ => versions::FIRST,
         }
     }
 
@@ -154,6 +172,14 @@ impl Setting {
                 max: IDEMPOTENT_PAIRS_MAX as u64,
                 summary: "Idempotent ids a stream remembers per producer, unless XCFGSET overrides it.",
             },
+            Self::PipelineOrder => SettingSpec {
+                name: "pipeline-order",
+                unit: Unit::DefaultOrStrict,
+                default: 0,
+                min: 0,
+                max: 1,
+                summary: "With `strict`, a connection's commands for different shards never overlap, not even XADDs.",
+            },
         }
     }
 
@@ -166,6 +192,9 @@ impl Setting {
             Unit::Entries | Unit::Seconds => parse_digits(text),
             Unit::Bytes => parse_bytes(text),
             Unit::YesNo => parse_truth(text),
+            Unit::DefaultOrStrict => {
+                (0..).zip(ORDERS).find(|(_, name)| name.eq_ignore_ascii_case(text)).map(|(value, _)| value)
+            }
         };
         let value = parsed.ok_or(SettingError::NotAValue(self))?;
         self.check(value).map(|()| value)
@@ -185,6 +214,7 @@ impl Setting {
         match self.spec().unit {
             Unit::Entries | Unit::Seconds | Unit::Bytes => value.to_string(),
             Unit::YesNo => if value == 0 { "no" } else { "yes" }.to_owned(),
+            Unit::DefaultOrStrict => ORDERS[usize::from(value != 0)].to_owned(),
         }
     }
 }
@@ -271,6 +301,10 @@ impl ClusterSettings {
         if self.get(Setting::ClusterRedirects) == 0 { Redirects::Forward } else { Redirects::Redirect }
     }
 
+    pub fn pipeline_order(&self) -> PipelineOrder {
+        if self.get(Setting::PipelineOrder) == 0 { PipelineOrder::Default } else { PipelineOrder::Strict }
+    }
+
     fn get_u32(&self, setting: Setting) -> u32 {
         u32::try_from(self.get(setting)).expect("the bounds of these settings are within those of u32")
     }
@@ -289,6 +323,15 @@ impl ClusterSettings {
             self.changed.insert(setting, value);
         }
     }
+}
+
+/// Which commands of a connection may be in flight at different shards together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum PipelineOrder {
+    /// XADDs with each other, XACKs with each other, and reads with each other.
+    Default,
+    /// None.
+    Strict,
 }
 
 /// What a node does with a request for a shard it does not lead.

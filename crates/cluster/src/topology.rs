@@ -10,7 +10,7 @@ use crate::slots::{SlotRange, SlotRanges};
 use crate::users::Users;
 
 /// The [version](Topology::version) of a cluster that has never recorded one. Nodes of every release can be its members.
-pub const FIRST_VERSION: u32 = 1;
+pub const FIRST_VERSION: u32 = rivermark_types::versions::FIRST;
 
 /// A member of the cluster: one server process.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

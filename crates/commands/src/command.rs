@@ -14,6 +14,7 @@ mod groups;
 mod idempotence;
 mod keyspace;
 mod load;
+mod moves;
 mod outbox;
 mod reading;
 mod settings;
@@ -33,7 +34,8 @@ pub use groups::{ConsumerRef, GroupRef, GroupStart, XAck, XGroupCreate, XGroupSe
 pub use idempotence::{IdempotentId, XCfgSet, XIdmpRecord};
 pub use keyspace::{CopyKey, Deadline, ExistingOnly, Expire, ExpireCondition, Occupied, Rename, Restore};
 pub use load::{Load, StreamCounters, StreamTotals};
-pub use outbox::{Carrier, Lane, Move, MoveKind, ParcelId, Transfer};
+pub use moves::{MemoryCheck, Move, MoveKind, MoveTarget, MoveWatermarks, Reservation, Scope};
+pub use outbox::{Carrier, Lane, Message, ParcelId, Transfer};
 pub use reading::{Acknowledgement, FirstEntry, GroupReadFrom, ReadBudget, XReadGroup};
 pub use settings::Settings;
 pub use slice::{ReadProgress, Slice};
@@ -83,6 +85,8 @@ pub enum Command {
     Configure(Settings),
     /// Changes what the shard refuses.
     Bound(Bound),
+    /// Tells the shard the version of the cluster, which never goes down.
+    Version(u32),
     /// A slice of a command that reads or removes many entries or keys.
     Slice(Box<Slice>),
     /// EXEC: applies all steps, or none if a watched key has changed.
@@ -124,6 +128,7 @@ wire_enum! {
         42 => Load(arguments),
         43 => Bound(bound),
         44 => Slice(slice),
+        45 => Version(version),
         14 => XDelEx(arguments),
         15 => XAckDel(arguments),
         16 => XNack(arguments),
@@ -190,10 +195,39 @@ impl Command {
                 Slice::Read { read, .. } => Keys::ReadGroup(read.streams.iter()),
             },
             Self::Load(command) => Keys::One(Some(&command.key)),
-            Self::FlushDatabase(_) | Self::FlushAll | Self::Configure(_) | Self::Bound(_) => Keys::One(None),
+            Self::FlushDatabase(_)
+            | Self::FlushAll
+            | Self::Configure(_)
+            | Self::Bound(_)
+            | Self::Version(_) => Keys::One(None),
             Self::Transaction(transaction) => transaction.keys(),
             Self::Transfer(transfer) => transfer.keys(),
         })
+    }
+
+    /// The commands that Redis flags as `denyoom`. A parcel that has been posted is never refused, because its sender has decided.
+    pub fn needs_memory(&self) -> bool {
+        match self {
+            Self::XAdd(_)
+            | Self::XSetId(_)
+            | Self::XGroupCreate(_)
+            | Self::XGroupCreateConsumer(_)
+            | Self::Copy(_)
+            | Self::Restore(_)
+            | Self::Load(_) => true,
+            Self::Transaction(transaction) => transaction.needs_memory(),
+            Self::Transfer(transfer) => match &**transfer {
+                Transfer::Post { own, others, .. } => {
+                    let mut others = others.iter().flat_map(|(_, part)| Transaction::unpack(part));
+                    own.needs_memory() || others.any(|part| part.needs_memory())
+                }
+                Transfer::PostStream(_, moved) | Transfer::BeginMove { moved, .. } => {
+                    moved.kind == MoveKind::Copy
+                }
+                _ => false,
+            },
+            _ => false,
+        }
     }
 
     pub fn spread(self) -> CommandSpread {
@@ -206,9 +240,11 @@ impl Command {
                 CommandSpread::Everywhere(self)
             }
             Self::Rename(_) | Self::Copy(_) | Self::Slice(_) => CommandSpread::Together(self),
-            Self::FlushDatabase(_) | Self::FlushAll | Self::Configure(_) | Self::Bound(_) => {
-                CommandSpread::Everywhere(self)
-            }
+            Self::FlushDatabase(_)
+            | Self::FlushAll
+            | Self::Configure(_)
+            | Self::Bound(_)
+            | Self::Version(_) => CommandSpread::Everywhere(self),
             Self::XAdd(_)
             | Self::XTrim(_)
             | Self::XDel(_)

@@ -16,6 +16,8 @@ pub enum Effect {
     GroupMoved(StreamKey, GroupName),
     /// A database was flushed; `None` means all of them.
     Flushed(Option<DatabaseIndex>),
-    /// A stream waits in the outbox for the courier.
+    /// A move waits in the outbox for the courier.
     StreamPosted,
+    /// A receiver waits for a part of a transaction whose router may have died.
+    PartsOverdue,
 }

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use rivermark_types::{ConsumerName, EntryId, GroupName, KeyPosition, ShardId, StreamKey};
 
-use crate::command::Slice;
+use crate::command::{MoveWatermarks, ParcelId, Slice};
 use crate::fields::Entries;
 
 /// The result of one command or query.
@@ -57,6 +57,18 @@ pub enum Outcome {
         numbers: Vec<u64>,
         own: Vec<Outcome>,
     },
+    /// There is no outcome yet. The number changes while a stream that is waited for makes progress.
+    Waiting {
+        progress: u64,
+    },
+    MoveWatermarks(Vec<MoveWatermarks>),
+}
+
+impl Outcome {
+    /// Whether the command was not applied because it has to wait for a move, or for a command before it.
+    pub fn is_deferred(&self) -> bool {
+        matches!(self, Self::Rejected(Rejection::Reserved(_) | Rejection::Skipped))
+    }
 }
 
 /// Why a command was refused. The protocol crate has the wording.
@@ -108,6 +120,12 @@ pub enum Rejection {
     OutOfMemory,
     /// The machine of a replica is short of memory.
     MemoryShort,
+    /// This move has reserved a key that the request concerns. The router tries again when the stream has arrived.
+    Reserved(ParcelId),
+    /// The command would have overtaken an earlier one that has not been applied.
+    Skipped,
+    /// A move has met another move or a lease, and was cancelled. Its router begins again.
+    MoveContended,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -11,7 +11,7 @@ mod reading;
 use rivermark_types::{DatabaseIndex, ShardId, Slot, StreamKey};
 
 use crate::codec::wire_enum;
-use crate::command::{FirstEntry, ParcelId};
+use crate::command::{FirstEntry, MemoryCheck, ParcelId};
 use crate::request_keys::{Keys as KeysOf, RequestKeys};
 
 pub use inspecting::{PendingRange, PendingSummary, XInfoConsumers, XInfoStreamFull};
@@ -64,6 +64,16 @@ pub enum Query {
     /// After other queries: the leader may stop answering them once the answers are large. In that case the last outcome is
     /// the weight of the next query. The argument says whether the first query is answered whatever it weighs.
     Portion(FirstEntry),
+    /// Whether the shard would take a command for these keys now: `Done`, or the rejection.
+    Admission {
+        shard: ShardId,
+        keys: Vec<StreamKey>,
+        memory: MemoryCheck,
+    },
+    /// For the receiver of a move: `Waiting` while it has a reservation, and `Done` after that.
+    Reservation(ParcelId),
+    /// After all other queries: how far the shard had come with its moves while it answered them.
+    MoveWatermarks,
 }
 
 wire_enum! {
@@ -93,6 +103,9 @@ wire_enum! {
         43 => KeyProperty(arguments),
         64 => Receipt(parcel),
         65 => Portion(first),
+        66 => Admission { shard, keys, memory },
+        67 => Reservation(parcel),
+        68 => MoveWatermarks,
     }
 }
 
@@ -143,7 +156,9 @@ impl Query {
             Self::XInfoStreamFull(query) => KeysOf::One(Some(&query.key)),
             Self::XInfoConsumers(query) => KeysOf::One(Some(&query.key)),
             Self::GroupsExist(query) => KeysOf::List(query.keys.iter()),
-            Self::Exists(keys) | Self::KeyVersions(keys) => KeysOf::List(keys.iter()),
+            Self::Exists(keys) | Self::KeyVersions(keys) | Self::Admission { keys, .. } => {
+                KeysOf::List(keys.iter())
+            }
             Self::TimeToLive(query) => KeysOf::One(Some(&query.key)),
             Self::Keys(_)
             | Self::Scan(_)
@@ -152,6 +167,8 @@ impl Query {
             | Self::CountKeysInSlot(_)
             | Self::Receipt(_)
             | Self::Portion(_)
+            | Self::Reservation(_)
+            | Self::MoveWatermarks
             | Self::KeysInSlot(_) => KeysOf::One(None),
         })
     }
@@ -162,6 +179,7 @@ impl Query {
         match self {
             Self::GroupsExist(_)
             | Self::KeyVersions(_)
+            | Self::Admission { .. }
             | Self::KeyProperty(KeyProperty { property: Property::MemoryBytes, .. }) => {
                 RequestKeys::new(KeysOf::One(None))
             }
@@ -176,9 +194,13 @@ impl Query {
             Self::Exists(keys) => QuerySpread::Exists(keys),
             Self::KeyVersions(keys) => QuerySpread::KeyVersions(keys),
             Self::Keys(_) => QuerySpread::Everywhere(self, Total::Keys),
-            Self::KeyCount(_) | Self::Portion(_) => QuerySpread::Everywhere(self, Total::Sum),
+            Self::KeyCount(_) | Self::Portion(_) | Self::MoveWatermarks => {
+                QuerySpread::Everywhere(self, Total::Sum)
+            }
             Self::KeyspaceCounts => QuerySpread::Everywhere(self, Total::Counts),
             Self::Receipt(parcel) => QuerySpread::Shard(parcel.lane.from, self),
+            Self::Reservation(parcel) => QuerySpread::Shard(parcel.lane.to, self),
+            Self::Admission { shard, .. } => QuerySpread::Shard(shard, self),
             Self::Scan(Scan { from, .. }) => QuerySpread::Slot(from.slot(), self),
             Self::CountKeysInSlot(slot) | Self::KeysInSlot(KeysInSlot { slot, .. }) => {
                 QuerySpread::Slot(slot, self)

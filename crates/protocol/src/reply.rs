@@ -62,6 +62,7 @@ pub fn write_outcome(outcome: Outcome, writer: &mut ReplyWriter<'_>) {
             writer.array(outcomes.len());
             outcomes.into_iter().for_each(|outcome| write_outcome(outcome, writer));
         }
+        Outcome::Waiting { .. } | Outcome::MoveWatermarks(_) => writer.error(&ReplyError::OutcomeUnknown),
         Outcome::Rejected(rejection) => writer.error(&ReplyError::from(&rejection)),
     }
 }

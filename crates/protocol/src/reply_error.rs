@@ -243,6 +243,9 @@ reply_errors! {
     CrossShardTooEarly(reason) => "CROSSSLOT Keys of this request must belong to the same shard until all nodes are upgraded: {}",
     OutboxFull(shard) => "TRYAGAIN Too many transactions are waiting for shard {}, none of this one was applied",
     Displaced(key) => "ERR Both keys were created while the stream was being renamed. It is kept as '{}'",
+    KeyReserved(shard) => "TRYAGAIN A stream that RENAME or COPY is moving from shard {} has not arrived in time, this command was not applied",
+    MoveContended => "TRYAGAIN RENAME or COPY could not reserve its keys in time, this command was not applied",
+    Skipped => "TRYAGAIN An earlier write of this pipeline failed, this command was not applied",
     SlotNotServed => "CLUSTERDOWN Hash slot not served",
     ClusterDown => "CLUSTERDOWN The cluster is down",
     ShardDown(shard, reason) => "CLUSTERDOWN Shard {} is down, this command was not applied: {}",
@@ -253,6 +256,8 @@ reply_errors! {
     ShuttingDown => "CLUSTERDOWN The node is shutting down, none of this command was applied",
     /// Proposed but not confirmed in time, so it may or may not have been applied.
     OutcomeUnknown => "TIMEOUT The command was not confirmed in time, it may or may not be applied",
+    /// The same for a command over several shards, with what is known of each.
+    PartlyApplied(shards) => "TIMEOUT The command was not confirmed in time, it may or may not be applied: {}",
     /// A bug or a damaged disk. The details are in the log.
     Internal(what) => "ERR internal error: {}",
 }
@@ -337,6 +342,9 @@ impl From<&Rejection> for ReplyError {
             Rejection::ForeignSlot => Self::SlotNotServed,
             Rejection::MemoryShort => Self::MemoryShort,
             Rejection::OutOfMemory => Self::OutOfMemory,
+            Rejection::Reserved(parcel) => Self::KeyReserved(parcel.lane.from.to_string().into()),
+            Rejection::Skipped => Self::Skipped,
+            Rejection::MoveContended => Self::MoveContended,
             Rejection::Displaced(key) => Self::Displaced(key.name().clone()),
         }
     }

@@ -18,8 +18,8 @@ pub mod transport;
 pub use node_name::NodeName;
 pub use observation::Observation;
 pub use plan::{
-    GroupReadSequence, Join, Plan, TransactionPlan, Unroutable, by_shard, plan_command, plan_move,
-    plan_query, plan_transaction,
+    GroupReadSequence, Incomplete, Join, PartEnd, Plan, Reached, TransactionPlan, Unroutable, by_shard,
+    plan_command, plan_move, plan_query, plan_transaction,
 };
 pub use redirect::Redirect;
 pub use transport::Transport;

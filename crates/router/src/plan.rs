@@ -8,6 +8,7 @@ mod across;
 mod join;
 mod sequence;
 pub(crate) mod streams;
+mod writes;
 
 use join::Rule;
 use rivermark_cluster::Topology;
@@ -19,6 +20,7 @@ use rivermark_types::{ShardId, Slot, StreamKey};
 pub use across::{StepsJoin, TransactionPlan, plan_move, plan_transaction};
 pub use join::Join;
 pub use sequence::GroupReadSequence;
+pub use writes::{Incomplete, PartEnd, Reached};
 
 /// A request, split by shard.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -166,6 +166,7 @@ where
                     if slices < REMOVAL_SLICES_MAX { Command::Slice(next) } else { last_removal(*next) };
             }
             Ok(Outcome::Integer(removed)) => return Ok(Outcome::Integer(total + removed)),
+            Ok(outcome) if slices > 0 && outcome.is_deferred() => return Err(Interrupted::Midway),
             Err(_) if slices > 0 => return Err(Interrupted::Midway),
             // A refusal midway means that the group is gone, and with it all that was removed.
             ended => return ended.map_err(Interrupted::AtOnce),

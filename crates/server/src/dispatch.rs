@@ -12,9 +12,9 @@ use rivermark_protocol::commands::parsed::ConnectionCommand;
 use rivermark_protocol::commands::{AclCategories, CommandFlags, CommandSpec, resolve, table};
 use rivermark_protocol::{Frame, Parsed, ReplyError, Request};
 use rivermark_router::slices::needs_slices;
-use rivermark_router::{self as router, Transport, plan_command, plan_move, plan_query};
+use rivermark_router::{self as router, Transport, plan_move, plan_query};
 use rivermark_stream::Machine;
-use rivermark_types::Slot;
+use rivermark_types::{Slot, StreamKey};
 
 use crate::access::{Permit, UsersKnown, denied};
 use crate::clients::Client;
@@ -60,7 +60,8 @@ pub fn dispatch(node: &Node, session: &mut Session, client: &Arc<Client>, reques
     let spec = asked.as_ref().map(|(spec, _)| *spec);
     let told = asked.filter(|_| node.telemetry.logs_slow_commands());
     let told = told.map(|(spec, request)| Told::keep(spec, request));
-    Dispatched { asked: Asked { protocol: session.protocol, muted, spec, shape, told }, next }
+    let order = topology.settings().pipeline_order();
+    Dispatched { asked: Asked { protocol: session.protocol, muted, spec, shape, told }, next, order }
 }
 
 /// Counts a request that may neither run nor be queued.
@@ -136,7 +137,7 @@ fn plan(
     let permit = || Permit::new(&session.account, spec, request);
     let next = match parsed {
         Parsed::Reply(frame) => Next::Reply(frame),
-        Parsed::Command(command) => propose(&node.cluster, in_own_form(command)?, topology)?,
+        Parsed::Command(command) => propose(&node.cluster, in_own_form(command)?, topology),
         Parsed::Query(query) => ask(query, topology)?,
         Parsed::Read(read) if read.block.is_none() => ask(Query::XRead(read.read), topology)?,
         Parsed::Read(read) => Next::Alone(Task::Read(read, permit())),
@@ -145,7 +146,7 @@ fn plan(
                 && read.read.streams.len() == 1
                 && !node.shards.turns.is_awaited(&read.read) =>
         {
-            propose(&node.cluster, Command::XReadGroup(read.read), topology)?
+            propose(&node.cluster, Command::XReadGroup(read.read), topology)
         }
         Parsed::ReadGroup(read) => Next::Alone(Task::ReadGroup(read, permit())),
         Parsed::Encoding(key) => return Ok((Shape::Encoding, ask(Query::KeyType(key), topology)?)),
@@ -156,14 +157,22 @@ fn plan(
     Ok((Shape::Plain, next))
 }
 
-fn propose(cluster: &ClusterView, command: Command, topology: &Topology) -> Result<Next, ReplyError> {
+fn propose(cluster: &ClusterView, command: Command, topology: &Topology) -> Next {
     if let Some((lane, moved)) = plan_move(&command, topology) {
-        return Ok(Next::Alone(Task::Move(lane, moved)));
+        return Next::Alone(Task::Move(lane, moved));
     }
     if needs_slices(&command) && !is_light_add(cluster, &command, topology) {
-        return Ok(Next::Alone(Task::Sliced(command)));
+        return Next::Alone(Task::Write(command));
     }
-    plan_command(command, topology).map(Next::Propose).map_err(unroutable)
+    let owner = |key: &StreamKey| topology.shard_of(key.slot());
+    let only_shard = {
+        let mut keys = command.keys();
+        keys.next().and_then(owner).filter(|first| keys.all(|key| owner(key) == Some(*first)))
+    };
+    match only_shard {
+        Some(shard) => Next::Propose(shard, command),
+        None => Next::Alone(Task::Write(command)),
+    }
 }
 
 /// A pipeline waits for each command in slices, which producers cannot afford. So an XADD takes that way only if this node's

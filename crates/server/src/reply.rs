@@ -8,7 +8,7 @@ use rivermark_protocol::reply::write_outcome;
 use rivermark_protocol::{Frame, Output, Protocol, ReplyError, ReplyWriter};
 use rivermark_raft::ProposeError;
 use rivermark_router::redirect::Target;
-use rivermark_router::{Redirect, Unroutable};
+use rivermark_router::{Reached, Redirect, Unroutable};
 
 use crate::shards::Unavailable;
 
@@ -36,6 +36,18 @@ pub struct AnsweredStep {
     pub protocol: Protocol,
     pub shape: Shape,
     pub answer: Answer,
+}
+
+impl Answer {
+    /// Whether the request failed for a reason that a single Redis does not have.
+    pub fn is_unavailable(&self) -> bool {
+        let code = match self {
+            Self::Frame(Frame::Error(error)) => error.code(),
+            Self::Outcome(Outcome::Rejected(rejection)) => ReplyError::from(rejection).code(),
+            _ => return false,
+        };
+        matches!(code, "CLUSTERDOWN" | "TIMEOUT" | "TRYAGAIN")
+    }
 }
 
 impl From<Frame> for Answer {
@@ -72,6 +84,11 @@ pub fn reply_error(error: Unavailable) -> ReplyError {
         Unavailable::NotUnderstood(_) => internal(error),
         Unavailable::CommandTooLarge => ReplyError::CommandTooLarge,
     }
+}
+
+/// The reply to a command that may have been applied by some of its shards.
+pub fn partly_applied(reached: &Reached) -> ReplyError {
+    ReplyError::PartlyApplied(reached.to_string().into())
 }
 
 /// The reply to a transaction that was not applied, or may not have been.

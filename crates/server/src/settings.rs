@@ -1,4 +1,4 @@
-//! Brings the cluster's settings, and their slots, to the shards that this node leads.
+//! Brings the cluster's settings and version, and their slots, to the shards that this node leads.
 //!
 //! CONFIG SET changes the cluster's metadata first, and then tells every shard. If it is interrupted in
 //! between, or a shard cannot be reached, the leader of the shard finds the difference here and removes it.
@@ -10,7 +10,7 @@ use rivermark_cluster::Topology;
 use rivermark_commands::Command;
 use rivermark_commands::command::Bound;
 use rivermark_stream::Machine;
-use rivermark_types::{ShardId, Slot};
+use rivermark_types::{ShardId, Slot, versions};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -44,15 +44,21 @@ async fn keep_comparing(cluster: &ClusterView, shards: &Shards) {
         let wanted = shard_settings(&topology);
         for replica in shards.host.led() {
             let shard = replica.shard();
-            let slots = shards.know_bounds().then(|| slots_of(&topology, shard));
+            let version = topology.version();
+            let slots = (version >= versions::BOUNDS).then(|| slots_of(&topology, shard));
             let missing = replica.with_machine(|machine: &Machine| {
                 let slots = slots.filter(|slots| *slots != machine.bounds().slots);
                 let settings = (machine.settings() != wanted).then_some(Command::Configure(wanted));
-                [settings, slots.map(|slots| Command::Bound(Bound::Slots(slots)))]
+                let is_behind = version >= versions::MACHINE_VERSION && machine.version() < version;
+                [
+                    is_behind.then_some(Command::Version(version)),
+                    settings,
+                    slots.map(|slots| Command::Bound(Bound::Slots(slots))),
+                ]
             });
             for command in missing.into_iter().flatten() {
                 tracing::info!(%shard, wanted = ?command, "the shard gets the cluster's settings");
-                if let Err(error) = shards.propose_to(shard, command).await {
+                if let Err(error) = shards.clients.propose(shard, command).await {
                     tracing::warn!(%shard, %error, "the settings did not reach the shard");
                 }
             }
@@ -64,7 +70,7 @@ fn is_new(cluster: &ClusterView, shards: &Shards) -> bool {
     let lacks_slots = |machine: &Machine| machine.bounds().slots.is_empty();
     !cluster.raft.has_caught_up()
         || cluster.topology().stream_shards().any(|shard| !shard.is_founded)
-        || (shards.know_bounds()
+        || (shards.version() >= versions::BOUNDS
             && cluster.raft.replicas().iter().any(|replica| replica.with_machine(lacks_slots)))
 }
 

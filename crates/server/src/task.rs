@@ -1,12 +1,13 @@
 //! A request on its way to its reply.
 
+use rivermark_cluster::settings::PipelineOrder;
 use rivermark_commands::command::{Lane, Move};
 use rivermark_commands::{Command, Query};
 use rivermark_protocol::commands::CommandSpec;
 use rivermark_protocol::commands::parsed::{BlockingRead, BlockingReadGroup, NodeCommand, Walk};
 use rivermark_protocol::{Frame, Protocol};
 use rivermark_router::{Plan, TransactionPlan};
-use rivermark_types::StreamKey;
+use rivermark_types::{ShardId, StreamKey};
 
 use crate::access::Permit;
 use crate::reply::Shape;
@@ -30,6 +31,8 @@ pub struct Asked {
 pub struct Dispatched {
     pub asked: Asked,
     pub next: Next,
+    /// As it was set when the request arrived.
+    pub order: PipelineOrder,
 }
 
 #[derive(Debug)]
@@ -37,7 +40,7 @@ pub enum Next {
     /// Write this reply.
     Reply(Frame),
     /// Propose this. Other proposals may be under way together with it.
-    Propose(Plan<Command>),
+    Propose(ShardId, Command),
     /// Ask this. Other queries may be under way together with it.
     Query(Plan<Query>),
     /// Run this when all requests before it are answered, and nothing else beside it.
@@ -58,8 +61,8 @@ pub enum Task {
     Exec(Box<Prepared>),
     /// RENAME or COPY from one shard to another.
     Move(Lane, Move),
-    /// A command that may take several log entries.
-    Sliced(Command),
+    /// A command that may take several log entries, at one shard or at several.
+    Write(Command),
 }
 
 impl Dispatched {
@@ -67,8 +70,8 @@ impl Dispatched {
     pub fn is_write(&self) -> bool {
         matches!(
             self.next,
-            Next::Propose(_)
-                | Next::Alone(Task::Exec(_) | Task::ReadGroup(..) | Task::Move(..) | Task::Sliced(_))
+            Next::Propose(..)
+                | Next::Alone(Task::Exec(_) | Task::ReadGroup(..) | Task::Move(..) | Task::Write(_))
         )
     }
 
@@ -85,7 +88,7 @@ impl Dispatched {
     /// A request whose reply is known.
     pub fn frame(protocol: Protocol, frame: Frame) -> Self {
         let asked = Asked { protocol, muted: false, spec: None, shape: Shape::Plain, told: None };
-        Self { asked, next: Next::Reply(frame) }
+        Self { asked, next: Next::Reply(frame), order: PipelineOrder::Default }
     }
 }
 

@@ -21,19 +21,21 @@ mod xtrim;
 
 use rivermark_commands::Tally;
 use rivermark_commands::command::{Command, Settings, Slice};
-use rivermark_commands::outcome::Outcome;
-use rivermark_types::{StreamKey, UnixMillis};
+use rivermark_commands::outcome::{Outcome, Rejection};
+use rivermark_types::{StreamKey, UnixMillis, versions};
 
 use crate::bounds::Bounds;
 use crate::effect::Effects;
-use crate::keyspace::{Keyspace, StreamMut};
+use crate::keyspace::{Keyspace, StreamMut, Watchers};
 use crate::transfers::Transfers;
+use crate::version::Version;
 
 /// The state that a transition may change, and the current stamp.
 pub(crate) struct Change<'a> {
     pub keyspace: &'a mut Keyspace,
     pub transfers: &'a mut Transfers,
     pub bounds: &'a mut Bounds,
+    pub version: &'a mut Version,
     pub settings: &'a mut Settings,
     pub effects: &'a mut Effects,
     pub tally: &'a mut Tally,
@@ -41,6 +43,36 @@ pub(crate) struct Change<'a> {
 }
 
 impl Change<'_> {
+    pub fn version(&self) -> u32 {
+        self.version.get(self.bounds)
+    }
+
+    /// Whether WATCH notices a change that leaves the entries and the deadline as they are.
+    pub fn metadata_watchers(&self) -> Watchers {
+        if self.version.0 >= versions::WATCH_IGNORES_METADATA { Watchers::Ignore } else { Watchers::Notify }
+    }
+
+    /// What counts against the shard's bound.
+    pub fn memory_bytes(&self) -> usize {
+        let in_transit =
+            if self.version.0 >= versions::ORDERED_OUTBOX { self.transfers.memory_bytes() } else { 0 };
+        self.keyspace.memory_bytes().saturating_add(in_transit)
+    }
+
+    /// Why the shard does not apply a command now, whatever its streams hold. A transaction is judged as a whole.
+    pub fn refusal(&self, command: &Command) -> Option<Rejection> {
+        if !self.bounds.own(command.keys()) {
+            return Some(Rejection::ForeignSlot);
+        }
+        if self.bounds.limit_memory(self.stamp)
+            && let Some(shortage) = self.bounds.shortage(self.memory_bytes() as u64, self.stamp)
+            && command.needs_memory()
+        {
+            return Some(shortage);
+        }
+        self.transfers.reservations.blocking_command(command).map(Rejection::Reserved)
+    }
+
     /// The stream of a key that counts as a hit or a miss. As in Redis, commands about pending entries count their key,
     /// and others that write do not.
     pub fn look_up(&mut self, key: &StreamKey) -> Option<StreamMut<'_>> {
@@ -114,6 +146,10 @@ pub(crate) fn apply(change: &mut Change<'_>, command: &Command) -> Outcome {
         }
         Command::Bound(bound) => {
             change.bounds.set(bound, change.stamp);
+            Outcome::Done
+        }
+        Command::Version(version) => {
+            change.version.raise(*version);
             Outcome::Done
         }
         Command::Transaction(transaction) => transaction::apply(change, transaction),

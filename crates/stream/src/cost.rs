@@ -3,8 +3,9 @@
 //! The estimates only decide on which thread work is done and how many reads are answered at once, never what the result is.
 //! A step is the work for one entry, pending entry, group or key: about a microsecond.
 
+use bytes::Bytes;
 use rivermark_commands::command::{
-    GroupReadFrom, References, Slice, Step, Transaction, Transfer, Trim, TrimKeep, XAdd, XReadGroup,
+    GroupReadFrom, Message, References, Slice, Step, Transaction, Transfer, Trim, TrimKeep, XAdd, XReadGroup,
 };
 use rivermark_commands::query::{Direction, ReadFrom, XRangeByScore, XRead};
 use rivermark_commands::{Batch, Command, Query};
@@ -25,6 +26,8 @@ const FEW: u64 = 128;
 const ENTRY_FRAME_BYTES: usize = 32;
 /// About as many streams as a batch usually adds to.
 const TRIMS_REMEMBERED: usize = 32;
+const QUEUED_EXAMINED_MAX: usize = 4;
+const QUEUED_BYTES_EXAMINED_MAX: usize = 64 * 1024;
 
 pub(crate) fn of_decoding(batch: &Batch) -> u64 {
     (batch.parts.iter().map(|part| part.commands.len()).sum::<usize>() / STEP_BYTES) as u64
@@ -79,14 +82,30 @@ pub(crate) fn of_command(view: &View<'_>, command: &Command) -> u64 {
         Command::Transaction(transaction) => of_transaction(view, transaction),
         Command::Transfer(transfer) => match &**transfer {
             Transfer::Post { own, .. } => of_transaction(view, own),
-            Transfer::Receive { part, .. } => {
-                Transaction::unpack(part).map_or(0, |part| of_transaction(view, &part))
+            Transfer::Receive { part, .. } | Transfer::Deliver { message: Message::Part(part), .. } => {
+                of_part(view, part).saturating_add(of_queued(view))
             }
+            Transfer::Deliver { .. } | Transfer::ReceivePiece { .. } => of_queued(view),
             _ => 0,
         },
         _ => 0,
     };
     steps.max(1)
+}
+
+fn of_part(view: &View<'_>, part: &Bytes) -> u64 {
+    Transaction::unpack(part).map_or(0, |part| of_transaction(view, &part))
+}
+
+/// Whatever arrives may let the inbox apply all that it has queued. Queues are short, or else their size must do as a guess.
+fn of_queued(view: &View<'_>) -> u64 {
+    let inbox = &view.transfers.inbox;
+    let of_message = |(_, message): (_, &Message)| match message {
+        Message::Part(part) if inbox.queued_bytes() <= QUEUED_BYTES_EXAMINED_MAX => of_part(view, part),
+        _ => 0,
+    };
+    let examined = inbox.queued().take(QUEUED_EXAMINED_MAX).map(of_message);
+    examined.fold((inbox.queued_bytes() / STEP_BYTES) as u64, u64::saturating_add)
 }
 
 fn of_transaction(view: &View<'_>, transaction: &Transaction) -> u64 {

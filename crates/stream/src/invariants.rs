@@ -1,6 +1,6 @@
 //! What must hold for a machine between batches. All kinds of tests check it, and apply relies on it.
 
-use rivermark_types::{EntryId, StreamKey};
+use rivermark_types::{EntryId, StreamKey, versions};
 
 use crate::group::Group;
 use crate::machine::Machine;
@@ -31,7 +31,7 @@ pub fn check(machine: &Machine) -> Result<(), Violation> {
     shard(expiring == keyspace.deadlines().count(), "the deadline index holds every deadline")?;
     shard(keyspace.counts_are_right(), "keys are counted right")?;
     let due = keyspace.next_deadline().is_some_and(|deadline| deadline <= machine.last_stamp);
-    shard(!due || machine.bounds.are_set(), "no key outlives its deadline")?;
+    shard(!due || machine.version() >= versions::BOUNDS, "no key outlives its deadline")?;
     for (_, session) in machine.sessions.iter() {
         shard((session.outcomes.len() as u64) < session.next, "a session remembers what it applied")?;
         shard(session.last_seen <= machine.last_stamp, "no session was seen after the last stamp")?;

@@ -41,6 +41,13 @@ pub(crate) struct Keyspace {
     pub discarded: Vec<Discarded>,
 }
 
+/// Whether a change aborts the transactions that watch its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Watchers {
+    Notify,
+    Ignore,
+}
+
 /// Mutable access to a stream of the keyspace, which is counted again when this is dropped.
 pub(crate) struct StreamMut<'a> {
     stream: &'a mut Stream,
@@ -57,8 +64,14 @@ impl Drop for StreamMut<'_> {
 impl StreamMut<'_> {
     /// Gives the key a new version, so that WATCH notices the change.
     pub fn touch(&mut self) {
+        self.count_change(Watchers::Notify);
+    }
+
+    pub fn count_change(&mut self, watchers: Watchers) {
         *self.version += 1;
-        self.stream.version = *self.version;
+        if watchers == Watchers::Notify {
+            self.stream.version = *self.version;
+        }
     }
 }
 

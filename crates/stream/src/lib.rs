@@ -36,9 +36,10 @@ mod snapshot;
 mod stream;
 mod transfers;
 mod trim;
+mod version;
 
 pub use bounds::Bounds;
 pub use machine::{Applied, Machine, Readiness, WaitCondition};
 pub use replicated::STREAMS;
 pub use snapshot::{Chunks, ForeignError, RestoreError, Snapshot, SnapshotRestore, restorable};
-pub use transfers::outbox::{LeavingStream, Parcel};
+pub use transfers::outbox::{LeavingStream, Parcel, PendingMove};

@@ -13,12 +13,12 @@
 //! Effects say what waiting readers may want to check with [`Machine::readiness`]; the host decides.
 
 use rivermark_commands::batch::{Batch, Part, PartOutcome};
-use rivermark_commands::command::{ParcelId, Settings};
+use rivermark_commands::command::{MemoryCheck, MoveWatermarks, ParcelId, Settings};
 use rivermark_commands::outcome::Outcome;
 use rivermark_commands::query::Query;
 use rivermark_commands::{Command, Effect, Rejection, Tally};
 use rivermark_types::limits::{CLAIM_LOOK_MS_MIN, EXPIRED_PER_BATCH, LIGHT_STEPS_MAX};
-use rivermark_types::{EntryId, GroupName, SessionId, StreamKey, UnixMillis};
+use rivermark_types::{EntryId, GroupName, SessionId, StreamKey, UnixMillis, versions};
 
 use crate::bounds::Bounds;
 use crate::commands::{self, Change};
@@ -31,6 +31,7 @@ use crate::session::{Admission, Sessions};
 use crate::stream::Stream;
 use crate::transfers::Transfers;
 use crate::transfers::outbox::Parcel;
+use crate::version::Version;
 
 /// The most available entries that are counted for a blocked read. The host never tries more waiting readers
 /// than this in one round.
@@ -46,6 +47,7 @@ pub struct Machine {
     pub(crate) sessions: Sessions,
     pub(crate) transfers: Transfers,
     pub(crate) bounds: Bounds,
+    pub(crate) version: Version,
     pub(crate) settings: Settings,
     pub(crate) last_stamp: UnixMillis,
 }
@@ -91,6 +93,7 @@ impl Machine {
             sessions: Sessions::default(),
             transfers: Transfers::default(),
             bounds: Bounds::default(),
+            version: Version::default(),
             settings,
             last_stamp: UnixMillis::default(),
         }
@@ -123,18 +126,26 @@ impl Machine {
 
     /// The first release removes all expired keys at once, and replicas must agree.
     fn expired_max(&self, commands: &[Command]) -> usize {
-        if self.bounds.are_set() { EXPIRED_PER_BATCH + commands.len() } else { usize::MAX }
+        if self.version() >= versions::BOUNDS { EXPIRED_PER_BATCH + commands.len() } else { usize::MAX }
     }
 
     fn apply_decoded(&mut self, batch: &Batch, mut commands: &[Command]) -> Applied {
         let (stamp, expired_max) = (batch.stamp.max(self.last_stamp), self.expired_max(commands));
-        let Self { keyspace, sessions, transfers, bounds, settings, last_stamp } = self;
+        let Self { keyspace, sessions, transfers, bounds, version, settings, last_stamp } = self;
         transfers.pass_time(std::mem::replace(last_stamp, stamp), stamp);
         sessions.forget_idle(stamp);
         keyspace.discarded.clear();
         let (mut effects, mut tally) = (Effects::default(), Tally::default());
-        let mut change =
-            Change { keyspace, transfers, bounds, settings, effects: &mut effects, tally: &mut tally, stamp };
+        let mut change = Change {
+            keyspace,
+            transfers,
+            bounds,
+            version,
+            settings,
+            effects: &mut effects,
+            tally: &mut tally,
+            stamp,
+        };
         for _ in 0..expired_max {
             let Some(key) = change.keyspace.first_expired(stamp).cloned() else { break };
             change.expire(&key);
@@ -159,7 +170,15 @@ impl Machine {
         if !self.bounds.own(query.keys()) {
             return Outcome::Rejected(Rejection::ForeignSlot);
         }
-        queries::answer(&self.view(now), query)
+        if let Query::Admission { memory: MemoryCheck::Enforce, .. } = query
+            && let Some(shortage) = self.bounds.shortage(self.memory_bytes() as u64, now.max(self.last_stamp))
+        {
+            return Outcome::Rejected(shortage);
+        }
+        match self.transfers.reservations.blocking_query(query) {
+            Some(parcel) => Outcome::Rejected(Rejection::Reserved(parcel)),
+            None => queries::answer(&self.view(now), query),
+        }
     }
 
     /// Keeps the index that an earlier clone has built to answer a query, so that the next such query is light.
@@ -234,6 +253,20 @@ impl Machine {
         self.transfers.outbox.oldest(count).map(|(id, parcel)| (id, parcel.clone())).collect()
     }
 
+    /// A parcel that the shard owes, as it is now.
+    pub fn parcel(&self, id: ParcelId) -> Option<Parcel> {
+        self.transfers.outbox.get(id).cloned()
+    }
+
+    pub fn move_watermarks(&self) -> Vec<MoveWatermarks> {
+        self.transfers.watermarks()
+    }
+
+    /// The version of the cluster, as far as the shard's log has told it.
+    pub fn version(&self) -> u32 {
+        self.version.get(&self.bounds)
+    }
+
     pub fn settings(&self) -> Settings {
         self.settings
     }
@@ -243,9 +276,10 @@ impl Machine {
         self.keyspace.len()
     }
 
-    /// What users store: keys, entries, groups, pending entries and idempotent ids. All replicas have the same number.
+    /// What users store: keys, entries, groups, pending entries and idempotent ids, and what is in transit between
+    /// shards. All replicas have the same number.
     pub fn memory_bytes(&self) -> usize {
-        self.keyspace.memory_bytes()
+        self.keyspace.memory_bytes().saturating_add(self.transfers.memory_bytes())
     }
 
     pub fn bounds(&self) -> &Bounds {
@@ -281,7 +315,7 @@ fn apply_part(
     commands: &[Command],
 ) -> PartOutcome {
     let stamp = change.stamp;
-    let apply = |command| match change.bounds.refusal(command, change.keyspace.memory_bytes(), stamp) {
+    let mut apply = |command| match change.refusal(command) {
         Some(rejection) => Outcome::Rejected(rejection),
         None => commands::apply(change, command),
     };
@@ -292,9 +326,16 @@ fn apply_part(
         Admission::Gap { expected } => PartOutcome::Gap { expected },
         Admission::Unknown => PartOutcome::SessionUnknown,
         Admission::Take { remembered: mut outcomes, session } => {
-            let fresh = commands[outcomes.len()..].iter().map(apply);
+            let fresh = &commands[outcomes.len()..];
             outcomes.reserve_exact(fresh.len());
-            outcomes.extend(fresh.inspect(|outcome| session.remember(outcome.clone())));
+            let mut is_suspended = session.is_suspended();
+            for command in fresh {
+                let outcome =
+                    if is_suspended { Outcome::Rejected(Rejection::Skipped) } else { apply(command) };
+                is_suspended = outcome.is_deferred();
+                session.remember(outcome.clone());
+                outcomes.push(outcome);
+            }
             PartOutcome::Applied(outcomes)
         }
     }

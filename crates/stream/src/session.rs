@@ -4,6 +4,10 @@
 //! acknowledges it. Repeated commands are answered from memory; commands that arrive too early are sent back
 //! ([`Admission::Gap`]). A session that sends nothing for [`SESSION_IDLE_MS_MAX`] of stamped time is
 //! forgotten. Its router then gets [`Admission::Unknown`] and must not blindly retry.
+//!
+//! A command for a reserved key is refused, and its router sends it again later. Commands that were sent behind it must not
+//! overtake it, and only the router knows which of them belong to the same client. So the refusal suspends the session: all
+//! later commands are skipped, until the router has acknowledged every outcome.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -52,6 +56,10 @@ impl Session {
 
     fn forget_below(&mut self, sequence: u64) {
         while self.first_remembered() < sequence && self.outcomes.pop_front().is_some() {}
+    }
+
+    pub fn is_suspended(&self) -> bool {
+        self.outcomes.back().is_some_and(Outcome::is_deferred)
     }
 
     /// Records the outcome of command `next`.

@@ -14,3 +14,5 @@ pub const OWNED: usize = 16;
 pub const IDEMPOTENCE: usize = 80;
 pub const PRODUCER: usize = 80;
 pub const IDEMPOTENT_ID: usize = 96;
+/// A message in an outbox or an inbox, without its contents.
+pub const OUTBOX_MESSAGE: usize = 96;

@@ -29,7 +29,7 @@ pub(crate) struct Stream {
     /// The number of entries ever added, or the one set by XSETID.
     pub entries_added: u64,
     pub groups: Groups,
-    /// Changes whenever the key changes; never 0.
+    /// Changes with everything that WATCH notices; never 0.
     pub version: u64,
     pub deadline: Option<UnixMillis>,
     /// Present only if idempotent ids have ever been used or configured for the stream.

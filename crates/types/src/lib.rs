@@ -15,6 +15,7 @@ mod score;
 mod slot;
 mod time;
 mod time_id;
+pub mod versions;
 
 pub use entry_id::{EntryId, ParseEntryIdError};
 pub use ids::{ConnectionId, LogIndex, NodeId, SessionId, ShardId, Term};

@@ -144,6 +144,8 @@ pub const PARCEL_BYTES_MAX: usize = COMMAND_BYTES_MAX - 64;
 pub const LANE_BYTES_MAX: usize = 256 * MIB;
 /// How long a shard keeps the outcome of a parcel for a router that is late (in stamped time).
 pub const RECEIPT_MS_MAX: u64 = 10 * 60 * 1000;
+/// How long a deletion or a read over several shards keeps RENAME and COPY away from its keys (in stamped time).
+pub const MOVE_LEASE_MS: u64 = 3_000;
 
 /// How many arguments an entry of the slow log has, as in Redis. The last one says how many more there were.
 pub const SLOW_LOG_ARGUMENTS_MAX: usize = 32;

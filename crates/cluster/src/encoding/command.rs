@@ -309,6 +309,6 @@ mod tests {
         };
         let versions: [&[u64]; 2] = [&[1, 2, 3, 4, 5, 6, 8, 9, 10, 11], &[12, 13, 14, 15, 16]];
         assert_eq!((1..100).filter(is_known).collect::<Vec<_>>(), versions.concat());
-        assert_eq!(Setting::ALL.len(), 5);
+        assert_eq!(Setting::ALL.map(Setting::version), [1, 1, 1, 1, 1, 3]);
     }
 }

@@ -39,6 +39,8 @@ wire_enum! {
         66 => Rejected(rejection),
         67 => Posted { numbers, own },
         68 => Unfinished { removed, read, next },
+        69 => Waiting { progress },
+        70 => MoveWatermarks(lanes),
         ; formerly 12 => super::former::stream_info, 13 => super::former::stream_full,
     }
     Rejection {
@@ -67,6 +69,9 @@ wire_enum! {
         23 => ForeignSlot,
         24 => OutOfMemory,
         25 => MemoryShort,
+        26 => Reserved(parcel),
+        27 => Skipped,
+        28 => MoveContended,
     }
     Claimed { 0 => Entries(entries), 1 => Ids(ids) }
     KeyType { 0 => None, 1 => Stream }

@@ -319,7 +319,19 @@ fn transfer() -> impl Strategy<Value = Transfer> {
             let lane = Lane { from: ShardId::new(from), to: ShardId::new(to) };
             let (parcel, occupied) = (ParcelId { lane, number }, Occupied::Keep);
             let own = Transaction { watches: Vec::new(), steps: vec![Step::Query(Query::XLen(old.clone()))] };
+            let (shard, memory, carrier) = (lane.from, MemoryCheck::Enforce, Carrier::Router);
+            let moved = Move { from: old.clone(), to: new.clone(), kind: MoveKind::Rename, occupied };
+            let reserve = Message::Reserve(Reservation { key: new.clone(), bytes: index, memory });
             proptest::sample::select(vec![
+                Transfer::BeginMove { lane, moved, memory },
+                Transfer::Deliver { parcel, message: reserve, carrier },
+                Transfer::Deliver { parcel, message: Message::Part(bytes.clone()), carrier },
+                Transfer::Deliver { parcel, message: Message::Cancel, carrier },
+                Transfer::Decide { parcel, target: MoveTarget::Refused(Rejection::Reserved(parcel)) },
+                Transfer::Collect { shard, parcel },
+                Transfer::Expedite(lane),
+                Transfer::Lease { shard, id: index, scope: Scope::Keys(vec![new.clone()]) },
+                Transfer::Release { shard, id: index },
                 Transfer::Post { from: lane.from, own, others: vec![(lane.to, bytes.clone())] },
                 Transfer::PostStream(lane, Move { from: old, to: new, kind: MoveKind::Copy, occupied }),
                 Transfer::Receive { parcel, part: bytes.clone(), carrier: Carrier::Courier },
@@ -652,7 +664,8 @@ fn every_command_belongs_to_a_version() {
     let known: Vec<u8> = (0..=u8::MAX).filter(is_known).collect();
     let first_release = (1..=18).chain(32..=41).chain([64]);
     let version_2 = [42, 43, 44, 65];
-    let mut listed: Vec<u8> = first_release.chain(version_2).collect();
+    let version_3 = [45];
+    let mut listed: Vec<u8> = first_release.chain(version_2).chain(version_3).collect();
     listed.sort_unstable();
     assert_eq!(known, listed);
 }

@@ -33,6 +33,10 @@ impl Transaction {
         reader.finish().map(|()| transaction)
     }
 
+    pub fn needs_memory(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step, Step::Command(command) if command.needs_memory()))
+    }
+
     pub(super) fn keys(&self) -> Keys<'_> {
         let watched = self.watches.iter().map(|(key, _)| key);
         Keys::Nested(Box::new(watched.chain(self.steps.iter().flat_map(Step::keys))))

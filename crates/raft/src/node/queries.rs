@@ -139,6 +139,11 @@ impl RaftNode {
         Box::pin(version::require(&self.view, &self.metadata, version))
     }
 
+    /// Whether all nodes answer and support this version, so that [`Self::require_version`] would not have to wait.
+    pub fn all_support(&self, version: u32) -> bool {
+        version::check_nodes(&self.view, self.metadata.caller.node, version).is_ok()
+    }
+
     pub fn scrub_counters(&self) -> Arc<ScrubCounters> {
         Arc::clone(&self.scrub_counters)
     }

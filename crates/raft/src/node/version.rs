@@ -34,12 +34,7 @@ pub(crate) async fn require(
         _ = topology.wait_for(|topology| topology.version() >= version) => return Ok(()),
         _ = timeout(NOTICE_MAX, up.wait_for(all_answer)) => {}
     }
-    let speakers: BTreeSet<NodeId> = view.topology().nodes().keys().copied().collect();
-    // What a node said before it stopped does not count: it may be on its way back to the earlier release.
-    let speaks = |node| {
-        if node == own { Some(SPOKEN) } else { view.peers.speaks(node).filter(|_| view.peers.is_up(node)) }
-    };
-    check(&speakers, speaks, version)?;
+    let speakers = check_nodes(view, own, version)?;
     let outcome = metadata.propose(&Command::RaiseVersion { version, speakers }).await;
     let outcome =
         outcome.map_err(|error| format!("the upgrade of the cluster could not be recorded: {error}"))?;
@@ -49,6 +44,16 @@ pub(crate) async fn require(
         Ok(Ok(_)) => Ok(()),
         _ => Err(format!("node {own} has not heard of the upgrade of the cluster yet: try again")),
     }
+}
+
+/// Returns the nodes if all of them support the version.
+pub(crate) fn check_nodes(view: &ClusterView, own: NodeId, version: u32) -> Result<BTreeSet<NodeId>, String> {
+    let speakers: BTreeSet<NodeId> = view.topology().nodes().keys().copied().collect();
+    // What a node said before it stopped does not count: it may be on its way back to the earlier release.
+    let speaks = |node| {
+        if node == own { Some(SPOKEN) } else { view.peers.speaks(node).filter(|_| view.peers.is_up(node)) }
+    };
+    check(&speakers, speaks, version).map(|()| speakers)
 }
 
 fn check(

@@ -18,7 +18,7 @@ use super::{Unroutable, owner};
 /// [`Self::answered`] until there is no next step, then call [`Self::finish`].
 ///
 /// The caller must first ask all shards with [`GroupsExist`] whether the group is missing anywhere. A step
-/// that is rejected ends the sequence with its rejection, even if earlier steps delivered entries.
+/// that is rejected ends the sequence: with its rejection, unless earlier steps have delivered entries.
 ///
 /// [`GroupsExist`]: rivermark_commands::query::GroupsExist
 #[derive(Debug)]
@@ -86,6 +86,6 @@ impl GroupReadSequence {
 
     /// The outcome of the whole XREADGROUP.
     pub fn finish(self) -> Outcome {
-        self.stray.unwrap_or_else(|| joined(self.claims, Vec::new()))
+        self.stray.filter(|_| self.claims.is_empty()).unwrap_or_else(|| joined(self.claims, Vec::new()))
     }
 }

@@ -1,33 +1,48 @@
-//! Transactions, RENAME and COPY over several shards.
+//! Transactions over several shards.
 //!
 //! Each is decided by one log entry of its first shard, which from then on owes the rest. So nothing here is needed for the
 //! work to be completed: if this node dies, the [courier](crate::execute::courier) does it.
 
-use std::time::Duration;
-
 use bytes::Bytes;
-use futures_util::future::join_all;
-use rivermark_cluster::versions;
-use rivermark_commands::command::{Carrier, Lane, Move, MoveKind, Occupied, ParcelId, Transaction, Transfer};
-use rivermark_commands::{Outcome, Query, Rejection};
+use futures_util::future::{join_all, try_join_all};
+use rivermark_commands::command::{Carrier, Lane, MemoryCheck, ParcelId, Step, Transaction, Transfer};
+use rivermark_commands::{Outcome, Query};
 use rivermark_protocol::ReplyError;
+use rivermark_router::Reached;
 use rivermark_types::limits::PARCEL_BYTES_MAX;
-use rivermark_types::{ShardId, StreamKey};
-use tokio::time::{Instant, sleep};
+use rivermark_types::{ShardId, StreamKey, versions};
 
+use crate::execute::courier::OVERDUE_AFTER;
 use crate::node::cluster_view::ClusterView;
 use crate::node::shards::Shards;
-use crate::reply::{Answer, transaction_error};
+use crate::reply::{Answer, partly_applied, transaction_error};
+use crate::shards::poll;
 
-/// A client waits for a stream that moves at least this fast.
-const MOVED_BYTES_PER_MS_MIN: u64 = 1000;
-const ASK_AGAIN_MAX: Duration = Duration::from_millis(50);
+/// Returns whether the outbox keeps order, which it does once the upgrade of the cluster is complete.
+///
+/// # Errors
+/// A node does not know the outbox at all.
+pub async fn require_outbox(cluster: &ClusterView) -> Result<bool, ReplyError> {
+    let required = cluster.require_version(versions::OUTBOX).await;
+    required.map_err(|reason| ReplyError::CrossShardTooEarly(reason.into()))?;
+    Ok(cluster.try_version(versions::ORDERED_OUTBOX).await)
+}
 
-async fn require_outbox(cluster: &ClusterView) -> Result<(), ReplyError> {
-    cluster
-        .require_version(versions::OUTBOX)
-        .await
-        .map_err(|reason| ReplyError::CrossShardTooEarly(reason.into()))
+/// A receiver cannot refuse what its sender has decided, so it is asked first. This also waits for its reserved keys, which
+/// would hold up every later transaction of the lane.
+///
+/// # Errors
+/// The reply if the shard is down or would refuse.
+pub async fn admit(
+    shards: &Shards,
+    shard: ShardId,
+    keys: Vec<StreamKey>,
+    memory: MemoryCheck,
+) -> Result<(), Answer> {
+    match shards.ask_one(shard, Query::Admission { shard, keys, memory }).await? {
+        Outcome::Done => Ok(()),
+        refusal => Err(Answer::Outcome(refusal)),
+    }
 }
 
 /// Applies the parts of a transaction, and returns the outcomes of each.
@@ -39,91 +54,56 @@ pub async fn transact(
     shards: &Shards,
     mut parts: Vec<(ShardId, Transaction)>,
 ) -> Result<Vec<Vec<Outcome>>, Answer> {
-    require_outbox(cluster).await?;
+    let is_ordered = require_outbox(cluster).await?;
     let (from, own) = parts.remove(0);
-    let others: Vec<_> = parts.into_iter().map(|(to, part)| (to, part.pack())).collect();
+    let others: Vec<_> = parts.iter().map(|(to, part)| (*to, part.pack())).collect();
     if others.iter().any(|(_, part)| part.len() > PARCEL_BYTES_MAX) {
         return Err(ReplyError::TransactionTooLarge.into());
+    }
+    if is_ordered {
+        try_join_all(parts.into_iter().map(|(to, part)| admit_part(shards, to, part))).await?;
     }
     let post = Transfer::Post { from, own, others: others.clone() };
     let (numbers, own) = match shards.transfer(post).await.map_err(transaction_error)? {
         Outcome::Posted { numbers, own } => (numbers, own),
         refusal => return Err(Answer::Outcome(refusal)),
     };
-    let parcels = others.into_iter().zip(numbers);
-    let carried =
-        parcels.map(|((to, part), number)| carry(shards, ParcelId { lane: Lane { from, to }, number }, part));
+    let parcels = others.iter().zip(numbers).map(|((to, part), number)| {
+        carry(shards, ParcelId { lane: Lane { from, to: *to }, number }, part.clone())
+    });
+    let carried = join_all(parcels).await;
     // The transaction is decided, so no error may say that it was not applied.
-    let outcomes: Option<_> = [Some(own)].into_iter().chain(join_all(carried).await).collect();
-    outcomes.ok_or_else(|| ReplyError::OutcomeUnknown.into())
+    let mut reached = Reached { applied: vec![from], ..Reached::default() };
+    for ((to, _), outcomes) in others.iter().zip(&carried) {
+        if outcomes.is_some() { &mut reached.applied } else { &mut reached.unknown }.push(*to);
+    }
+    let outcomes: Option<_> = [Some(own)].into_iter().chain(carried).collect();
+    outcomes.ok_or_else(|| partly_applied(&reached).into())
+}
+
+async fn admit_part(shards: &Shards, shard: ShardId, part: Transaction) -> Result<(), Answer> {
+    let mut keys: Vec<_> = part.steps.iter().flat_map(Step::keys).cloned().collect();
+    keys.sort_unstable();
+    keys.dedup();
+    admit(shards, shard, keys, if part.needs_memory() { MemoryCheck::Enforce } else { MemoryCheck::Skip })
+        .await
 }
 
 async fn carry(shards: &Shards, parcel: ParcelId, part: Bytes) -> Option<Vec<Outcome>> {
-    let outcome = shards.transfer(Transfer::Receive { parcel, part, carrier: Carrier::Router }).await.ok()?;
+    let mut outcome = shards.deliver_part(parcel, part, Carrier::Router).await.ok()?;
     shards.settle_soon(parcel);
+    if let Outcome::Waiting { .. } = outcome {
+        let mut is_expedited = false;
+        let collect = |waited| {
+            if waited >= OVERDUE_AFTER && !std::mem::replace(&mut is_expedited, true) {
+                drop(shards.clients.submit(parcel.lane.from, vec![Transfer::Expedite(parcel.lane).into()]));
+            }
+            shards.transfer(Transfer::Collect { shard: parcel.lane.to, parcel })
+        };
+        outcome = poll(shards.clients.timeout(), collect).await.ok()?;
+    }
     match outcome {
         Outcome::Transaction(outcomes) => Some(outcomes),
         _ => None,
-    }
-}
-
-/// RENAME, RENAMENX and COPY. `patience` is how long a shard may be without a leader.
-pub async fn move_stream(
-    cluster: &ClusterView,
-    shards: &Shards,
-    patience: Duration,
-    lane: Lane,
-    moved: Move,
-) -> Answer {
-    let (kind, occupied) = (moved.kind, moved.occupied);
-    match post_and_wait(cluster, shards, patience, lane, moved).await {
-        Ok(outcome) => Answer::Outcome(reply_to_move(kind, occupied, outcome)),
-        Err(answer) => answer,
-    }
-}
-
-async fn post_and_wait(
-    cluster: &ClusterView,
-    shards: &Shards,
-    patience: Duration,
-    lane: Lane,
-    moved: Move,
-) -> Result<Outcome, Answer> {
-    require_outbox(cluster).await?;
-    // The receiver is asked in any case, so that no stream sets out for a shard that is down.
-    if exists(shards, &moved.to).await? && moved.occupied == Occupied::Keep {
-        let has_source = exists(shards, &moved.from).await?;
-        return Ok(Outcome::Rejected(if has_source { Rejection::KeyExists } else { Rejection::NoSuchKey }));
-    }
-    let posted = shards.transfer(Transfer::PostStream(lane, moved)).await?;
-    let Outcome::Posted { numbers, own } = &posted else { return Ok(posted) };
-    let (&[number], &[Outcome::Integer(bytes)]) = (&numbers[..], &own[..]) else {
-        return Err(ReplyError::OutcomeUnknown.into());
-    };
-    let patience = patience + Duration::from_millis(bytes.unsigned_abs() / MOVED_BYTES_PER_MS_MIN);
-    let began = Instant::now();
-    while began.elapsed() < patience {
-        sleep((began.elapsed() / 4).clamp(Duration::from_millis(1), ASK_AGAIN_MAX)).await;
-        match shards.ask(Query::Receipt(ParcelId { lane, number })).await {
-            Ok(Outcome::Nil) => {}
-            Ok(outcome) => return Ok(outcome),
-            Err(_) => break,
-        }
-    }
-    Err(ReplyError::OutcomeUnknown.into())
-}
-
-async fn exists(shards: &Shards, key: &StreamKey) -> Result<bool, ReplyError> {
-    // Unlike EXISTS, this counts no hit or miss.
-    Ok(shards.ask(Query::KeyVersions(vec![key.clone()])).await? != Outcome::KeyVersions(vec![0]))
-}
-
-fn reply_to_move(kind: MoveKind, occupied: Occupied, outcome: Outcome) -> Outcome {
-    match (kind, outcome) {
-        (MoveKind::Rename, Outcome::Done) if occupied == Occupied::Replace => Outcome::Done,
-        (_, Outcome::Done) => Outcome::Integer(1),
-        (_, Outcome::Rejected(Rejection::KeyExists))
-        | (MoveKind::Copy, Outcome::Rejected(Rejection::NoSuchKey)) => Outcome::Integer(0),
-        (_, other) => other,
     }
 }

@@ -2,19 +2,18 @@
 //! nothing runs beside them.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use rivermark_commands::{Outcome, Query};
 use rivermark_protocol::commands::CommandSpec;
 use rivermark_protocol::{Frame, Output};
-use rivermark_types::StreamKey;
+use rivermark_router::by_shard;
+use rivermark_types::{StreamKey, versions};
 use tokio::time::Instant;
 
 use crate::clients::Client;
 use crate::execute::blocking::{self, Reader};
-use crate::execute::{across, node_command, transaction, walk};
+use crate::execute::{moves, node_command, transaction, walk};
 use crate::node::Node;
-use crate::node::shards::Shards;
 use crate::node::telemetry::Telemetry;
 use crate::reply::{self, Answer};
 use crate::session::Session;
@@ -95,19 +94,22 @@ pub async fn perform(node: Arc<Node>, client: Arc<Client>, task: Task) -> Perfor
         }
         Task::Walk(walk) => walk::execute(&node.shards, walk).await.into(),
         Task::Node(command) => node_command::execute(&node, &client, command).await.into(),
-        Task::Watch(keys) => watch(&node.shards, keys).await,
+        Task::Watch(keys) => watch(&node, keys).await,
         Task::Exec(prepared) => transaction::execute(&node, &client, *prepared).await.into(),
-        Task::Sliced(command) => {
+        Task::Write(command) => {
             node.shards.propose(command).await.map_or_else(Answer::from, Answer::Outcome).into()
         }
-        Task::Move(lane, moved) => {
-            let patience = Duration::from_millis(node.config.retry_ms_max);
-            across::move_stream(&node.cluster, &node.shards, patience, lane, moved).await.into()
-        }
+        Task::Move(lane, moved) => moves::execute(&node.cluster, &node.shards, lane, moved).await.into(),
     }
 }
 
-async fn watch(shards: &Shards, keys: Vec<StreamKey>) -> Performed {
+async fn watch(node: &Node, keys: Vec<StreamKey>) -> Performed {
+    let shards = &node.shards;
+    if node.cluster.try_version(versions::WATCH_IGNORES_METADATA).await {
+        for share in by_shard(keys.iter().cloned(), &shards.topology()).into_iter().flatten() {
+            shards.announce_version(share.shard).await;
+        }
+    }
     match shards.ask(Query::KeyVersions(keys.clone())).await {
         Ok(Outcome::KeyVersions(versions)) => Performed::Watched(keys.into_iter().zip(versions).collect()),
         Ok(other) => Performed::Answer(Answer::Outcome(other)),

@@ -21,7 +21,7 @@ use rivermark_commands::query::{GroupsExist, ReadFrom, XRead};
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::ReplyError;
 use rivermark_protocol::commands::parsed::{Block, BlockingRead, BlockingReadGroup, UnblockReason};
-use rivermark_router::{GroupReadSequence, by_shard};
+use rivermark_router::{GroupReadSequence, Reached, by_shard};
 use rivermark_types::{EntryId, ShardId, StreamKey};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -29,7 +29,8 @@ use tokio_util::sync::CancellationToken;
 use crate::access::{Access, Permit};
 use crate::clients::Client;
 use crate::node::shards::Shards;
-use crate::reply::{Answer, reply_error, unroutable};
+use crate::node::shards::writes::propose_in_slices;
+use crate::reply::{Answer, partly_applied, reply_error, unroutable};
 use crate::shards::{GroupWait, Turn, Unavailable, Wait, WaitCondition, Wake};
 
 /// The client that reads, and what may end its wait besides data and the deadline.
@@ -130,18 +131,27 @@ async fn attempt_read_group(shards: &Shards, read: XReadGroup) -> Result<Outcome
     shards.propose(Command::XReadGroup(read)).await
 }
 
-/// Asks one shard after the other, each with what is left of the budget. If a shard cannot be reached, the
-/// reply has what the shards before it delivered. Those entries belong to the consumer already, and a reply may
-/// always be shorter.
+/// Asks one shard after the other, each with what is left of the budget. If a shard is down, the reply has what the shards
+/// before it delivered. Those entries belong to the consumer already, and a reply may always be shorter.
 async fn read_in_sequence(shards: &Shards, mut sequence: GroupReadSequence) -> Result<Outcome, ReplyError> {
+    let mut reached = Reached::default();
     while let Some((shard, step)) = sequence.next_step() {
-        match shards.propose_in_slices(shard, step).await {
-            Ok(outcome) => sequence.answered(outcome),
-            Err(error) => {
-                let delivered = sequence.finish();
-                return if is_empty(&delivered) { Err(reply_error(error)) } else { Ok(delivered) };
+        let error = match propose_in_slices(&shards.clients, shards.version(), shard, step).await {
+            Ok(outcome) => {
+                reached.applied.extend((!reached.applied.contains(&shard)).then_some(shard));
+                sequence.answered(outcome);
+                continue;
             }
+            Err(error) => error,
+        };
+        let delivered = sequence.finish();
+        match error {
+            _ if reached.applied.is_empty() => return Err(reply_error(error)),
+            Unavailable::OutcomeUnknown => reached.unknown.push(shard),
+            _ if is_empty(&delivered) => reached.not_applied.push(shard),
+            _ => return Ok(delivered),
         }
+        return Err(partly_applied(&reached));
     }
     Ok(sequence.finish())
 }

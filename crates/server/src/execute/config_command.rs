@@ -9,8 +9,10 @@ use rivermark_commands::Command;
 use rivermark_commands::command::Settings;
 use rivermark_protocol::commands::parsed::UserChange;
 use rivermark_protocol::{Frame, ReplyError};
+use rivermark_router::Reached;
 use rivermark_types::glob::glob_matches;
 use rivermark_types::limits::{DATABASES, REQUEST_BYTES_MAX};
+use rivermark_types::{ShardId, versions};
 
 use crate::access::Access;
 use crate::config::{Config, NodeSetting, plain};
@@ -21,7 +23,7 @@ use crate::node::cluster_view::ClusterView;
 use crate::node::shards::Shards;
 use crate::open_files;
 use crate::output_limits::parse_bytes;
-use crate::reply::internal;
+use crate::reply::{internal, partly_applied};
 
 pub fn get(config: &Config, topology: &Topology, patterns: &[Bytes]) -> Frame {
     let lower: Vec<Vec<u8>> = patterns.iter().map(|pattern| pattern.to_ascii_lowercase()).collect();
@@ -141,13 +143,15 @@ pub async fn set(
         open_files::check(changes.config.maxclients.get() as u64)
             .map_err(|error| ReplyError::ConfigRefused("maxclients".into(), error.to_string().into()))?;
     }
-    if !changes.of_cluster.is_empty() {
+    let is_replicated = !changes.of_cluster.is_empty();
+    if is_replicated {
         replicate(cluster, shards, changes.of_cluster).await?;
     }
     if is_set("requirepass") {
         let password = changes.config.requirepass.get();
         let change = default_password(password.reveal().unwrap_or_default());
-        acl::change_user(access, cluster, &change).await?;
+        let changed = acl::change_user(access, cluster, &change).await;
+        changed.map_err(|error| if is_replicated { after_a_change(error) } else { error })?;
     }
     for setting in changes.of_node {
         setting.adopt(config, &changes.config);
@@ -169,9 +173,27 @@ async fn replicate(
     shards: &Shards,
     settings: BTreeMap<Setting, u64>,
 ) -> Result<(), ReplyError> {
+    for setting in settings.keys().filter(|setting| setting.version() > versions::FIRST) {
+        let refused = |reason: String| ReplyError::ConfigRefused(setting.spec().name.into(), reason.into());
+        cluster.require_version(setting.version()).await.map_err(refused)?;
+    }
+    let concerns_shards = settings.keys().any(|setting| *setting != Setting::PipelineOrder);
     cluster.change(ClusterCommand::SetSettings(settings)).await?.map_err(internal)?;
-    shards.propose(Command::Configure(shard_settings(&cluster.topology()))).await?;
+    if concerns_shards {
+        shards
+            .propose(Command::Configure(shard_settings(&cluster.topology())))
+            .await
+            .map_err(after_a_change)?;
+    }
     Ok(())
+}
+
+/// The cluster's settings have been changed, so an error must not say that nothing was applied.
+fn after_a_change(error: ReplyError) -> ReplyError {
+    match error {
+        ReplyError::PartlyApplied(_) => error,
+        _ => partly_applied(&Reached { applied: vec![ShardId::METADATA], ..Reached::default() }),
+    }
 }
 
 /// CONFIG REWRITE: writes the present live settings of this node to the file with which it was started. The

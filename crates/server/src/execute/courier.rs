@@ -1,6 +1,6 @@
 //! Takes the parcels of the shards that this node leads to their receivers.
 //!
-//! Streams are taken at once. Parts of transactions are left to the router that posted them, unless it is late. Receivers
+//! Moves are taken at once. Parts of transactions are left to the router that posted them, unless it is late. Receivers
 //! apply each parcel once, so it does no harm if the router, or a former leader, is on its way with the same one.
 
 use std::collections::BTreeSet;
@@ -9,17 +9,20 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use rivermark_commands::command::{Carrier, ParcelId, Transfer};
+use rivermark_commands::command::{Carrier, Message, MoveTarget, ParcelId, Transfer};
 use rivermark_commands::{Outcome, Rejection};
 use rivermark_stream::{LeavingStream, Machine, Parcel};
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::node::cluster_view::ClusterView;
 use crate::node::shards::Shards;
-use crate::shards::Unavailable;
+use crate::shards::{Unavailable, pause_after};
 
 /// A router is late if its parcel is in the outbox in two rounds in a row.
 const ROUND_EVERY: Duration = Duration::from_millis(500);
+/// If a message is queued at its receiver for this long, the router of an earlier one has probably died.
+pub const OVERDUE_AFTER: Duration = Duration::from_millis(50);
 /// How many parcels of a lane may be under way.
 const PARCELS_MAX: usize = 4096;
 
@@ -30,7 +33,8 @@ pub async fn run(cluster: Arc<ClusterView>, shards: Arc<Shards>, stopping: Cance
     loop {
         let due = tokio::select! {
             _ = rounds.tick() => schedule.round(owed(&shards)),
-            () = shards.host.stream_posted.notified() => schedule.take(owed(&shards), &BTreeSet::new()),
+            () = shards.host.stream_posted.notified() => schedule.take(owed(&shards), |_| false),
+            () = shards.host.parts_overdue.notified() => schedule.take(owed(&shards), |_| true),
             Some(parcel) = trips.next() => {
                 schedule.under_way.remove(&parcel);
                 continue;
@@ -58,12 +62,12 @@ struct Schedule {
 impl Schedule {
     fn round(&mut self, owed: Parcels) -> Parcels {
         let late = std::mem::replace(&mut self.seen, owed.iter().map(|(id, _)| *id).collect());
-        self.take(owed, &late)
+        self.take(owed, |id| late.contains(id))
     }
 
-    fn take(&mut self, mut owed: Parcels, late: &BTreeSet<ParcelId>) -> Parcels {
+    fn take(&mut self, mut owed: Parcels, is_late: impl Fn(&ParcelId) -> bool) -> Parcels {
         owed.retain(|(id, parcel)| {
-            (matches!(parcel, Parcel::Stream(_)) || late.contains(id)) && self.under_way.insert(*id)
+            (!matches!(parcel, Parcel::Part(_)) || is_late(id)) && self.under_way.insert(*id)
         });
         owed
     }
@@ -76,15 +80,46 @@ async fn trip(shards: &Shards, id: ParcelId, parcel: Parcel) -> ParcelId {
     id
 }
 
-async fn carry(shards: &Shards, parcel: ParcelId, contents: Parcel) -> Result<(), Unavailable> {
-    let rejection = match contents {
-        Parcel::Part(part) => {
-            shards.transfer(Transfer::Receive { parcel, part, carrier: Carrier::Courier }).await?;
-            None
+async fn carry(shards: &Shards, parcel: ParcelId, mut contents: Parcel) -> Result<(), Unavailable> {
+    let deliver = |message| shards.transfer(Transfer::Deliver { parcel, message, carrier: Carrier::Courier });
+    let began = Instant::now();
+    let rejection = loop {
+        match contents {
+            Parcel::Part(part) => {
+                break shards.deliver_part(parcel, part, Carrier::Courier).await.map(|_| None)?;
+            }
+            Parcel::Cancel => break deliver(Message::Cancel).await.map(|_| None)?,
+            Parcel::Stream(stream) => break carry_stream(shards, parcel, &stream).await?,
+            Parcel::Move(pending) => {
+                match target_of(deliver(Message::Reserve(pending.reservation.clone())).await?) {
+                    Some(target) => drop(shards.transfer(Transfer::Decide { parcel, target }).await?),
+                    None => {
+                        if began.elapsed() >= OVERDUE_AFTER {
+                            shards.host.parts_overdue.notify_one();
+                        }
+                        sleep(pause_after(began.elapsed())).await;
+                    }
+                }
+            }
         }
-        Parcel::Stream(stream) => carry_stream(shards, parcel, &stream).await?,
+        // The router may have cancelled the move, and only the log knows which decision came first.
+        let sender = shards.host.led().into_iter().find(|replica| replica.shard() == parcel.lane.from);
+        match sender.and_then(|replica| replica.with_machine(|machine: &Machine| machine.parcel(parcel))) {
+            Some(now) => contents = now,
+            None => return Ok(()),
+        }
     };
     shards.transfer(Transfer::Settle { parcel, rejection }).await.map(drop)
+}
+
+/// `None` while the reservation is queued.
+fn target_of(outcome: Outcome) -> Option<MoveTarget> {
+    match outcome {
+        Outcome::Integer(0) => Some(MoveTarget::Missing),
+        Outcome::Integer(_) => Some(MoveTarget::Exists),
+        Outcome::Rejected(rejection) => Some(MoveTarget::Refused(rejection)),
+        _ => None,
+    }
 }
 
 async fn carry_stream(

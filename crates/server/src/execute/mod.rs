@@ -13,6 +13,7 @@ pub mod debug;
 pub mod info;
 pub mod latency_command;
 pub mod memory;
+pub mod moves;
 pub mod node_command;
 pub mod restore;
 pub mod save;

@@ -129,7 +129,7 @@ async fn apply(node: &Node, mut parts: Vec<(ShardId, Transaction)>) -> Result<Ve
         return across::transact(&node.cluster, &node.shards, parts).await;
     }
     let Some((shard, only)) = parts.pop() else { return Ok(Vec::new()) };
-    match node.shards.propose_to(shard, Command::Transaction(only)).await.map_err(transaction_error)? {
+    match node.shards.clients.propose(shard, Command::Transaction(only)).await.map_err(transaction_error)? {
         Outcome::Transaction(outcomes) => Ok(vec![outcomes]),
         refusal => Err(Answer::Outcome(refusal)),
     }

@@ -43,8 +43,9 @@ async fn scan(shards: &Shards, request: ScanRequest) -> Result<Answer, Unavailab
             return Ok(scan_page(None, keys));
         };
         let (shard, query) = part;
-        let Outcome::ScanPage(page) = shards.ask_one(shard, query).await? else {
-            return Ok(scan_page(None, keys));
+        let page = match shards.ask_one(shard, query).await? {
+            Outcome::ScanPage(page) => page,
+            refusal => return Ok(Answer::Outcome(refusal)),
         };
         // A shard may own several ranges of slots. Its keys beyond this range come when the cursor reaches theirs.
         let inside = |position: KeyPosition| shard_end.is_none_or(|end| position < end);
@@ -94,7 +95,10 @@ async fn random(shards: &Shards, database: DatabaseIndex) -> Result<Answer, Unav
             };
             let Some((part, end)) = scan_part(&shards.topology(), &request, position) else { break };
             let (shard, query) = part;
-            let Outcome::ScanPage(page) = shards.ask_one(shard, query).await? else { break };
+            let page = match shards.ask_one(shard, query).await? {
+                Outcome::ScanPage(page) => page,
+                refusal => return Ok(Answer::Outcome(refusal)),
+            };
             if let Some(key) = page.keys.first() {
                 return Ok(Frame::Bulk(Bytes::clone(key.name())).into());
             }

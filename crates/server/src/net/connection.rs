@@ -34,6 +34,7 @@ use crate::net::run::{Finished, Run};
 use crate::net::stream::ClientStream;
 use crate::node::Node;
 use crate::session::Session;
+use crate::shards::Origin;
 use crate::task::Dispatched;
 
 /// A connection lets others run after it has decoded this many requests, or done as much work for replies.
@@ -67,6 +68,8 @@ pub struct Connection {
     pipeline: Pipeline,
     /// The requests that were collected and have not started.
     run: Run,
+    /// Of the writes since the last one that failed.
+    origin: Origin,
     /// The request that was dispatched and must wait.
     held: Option<Dispatched>,
     /// Resolves when the shards have room, or when a CLIENT PAUSE ends.
@@ -100,6 +103,7 @@ impl Connection {
             until_drained: None,
             work: 0,
             run: Run::default(),
+            origin: Origin::default(),
             held: None,
             gate: None,
             under_way: FuturesOrdered::new(),

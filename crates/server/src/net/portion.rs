@@ -7,65 +7,68 @@ use std::sync::Arc;
 
 use rivermark_commands::command::FirstEntry;
 use rivermark_commands::{Outcome, Query};
-use rivermark_types::ShardId;
+use rivermark_types::{ShardId, versions};
 
 use crate::node::shards::Shards;
+use crate::node::shards::reads::{Answers, Reads};
 use crate::shards::Unavailable;
 
 pub struct Portion {
     outcomes: Result<std::vec::IntoIter<Outcome>, Unavailable>,
-    rest: Option<Rest>,
+    asked: Option<Asked>,
 }
 
-/// The reads that were not answered.
-struct Rest {
+/// The reads of a portion.
+struct Asked {
     shard: ShardId,
-    queries: Vec<Query>,
-    /// Of the first one.
+    queries: Arc<[Query]>,
+    /// How many of the queries are the client's, and how many of those were answered.
+    count: usize,
+    answered: usize,
+    /// Of the first one that was not answered.
     weight: usize,
 }
 
 impl Portion {
-    pub fn whole(outcomes: Result<Vec<Outcome>, Unavailable>) -> Self {
-        Self { outcomes: outcomes.map(Vec::into_iter), rest: None }
+    pub fn whole(outcomes: Answers) -> Self {
+        Self { outcomes: outcomes.map(Vec::into_iter), asked: None }
     }
 
-    pub fn ask(
-        shards: &Shards,
-        shard: ShardId,
-        mut queries: Vec<Query>,
-        first: FirstEntry,
-    ) -> impl Future<Output = Self> + use<> {
-        let count = queries.len();
-        queries.extend(shards.know_bounds().then_some(Query::Portion(first)));
-        let queries: Arc<[Query]> = queries.into();
-        let answer = shards.clients.query(shard, Arc::clone(&queries));
-        async move {
-            let (mut answer, mut rest) = (answer.await, None);
-            if let Ok(outcomes) = &mut answer
-                && outcomes.len() < queries.len()
-                && let Some(Outcome::Integer(weight)) = outcomes.pop()
-            {
-                let queries = queries[outcomes.len()..count].to_vec();
-                rest = Some(Rest { shard, queries, weight: usize::try_from(weight).unwrap_or(0) });
-            }
-            Self { rest, ..Self::whole(answer) }
+    /// Returns a portion for each part.
+    pub async fn ask(shards: &Shards, mut parts: Vec<(ShardId, Vec<Query>)>, first: FirstEntry) -> Vec<Self> {
+        let version = shards.version();
+        let counts: Vec<_> = parts.iter().map(|(_, queries)| queries.len()).collect();
+        for (_, queries) in &mut parts {
+            queries.extend((version >= versions::BOUNDS).then_some(Query::Portion(first)));
         }
+        let reads = Reads::new(parts, version);
+        let answers = reads.ask(&shards.clients).await;
+        let portion = |(((shard, queries), count), mut answer): ((_, usize), Answers)| {
+            let mut asked = Asked { shard, queries, count, answered: count, weight: 0 };
+            if let Ok(outcomes) = &mut answer {
+                if version >= versions::BOUNDS
+                    && let Some(Outcome::Integer(weight)) = outcomes.pop()
+                {
+                    asked.weight = usize::try_from(weight).unwrap_or(0);
+                }
+                outcomes.truncate(count);
+                asked.answered = outcomes.len();
+            }
+            Self { asked: Some(asked), ..Self::whole(answer) }
+        };
+        reads.parts.into_iter().zip(counts).zip(answers).map(portion).collect()
     }
 
     /// If the next outcome has yet to be asked for, about how many bytes it has.
     pub fn missing_bytes(&self) -> Option<usize> {
-        let rest = self.rest.as_ref()?;
-        self.outcomes.as_ref().is_ok_and(|outcomes| outcomes.len() == 0).then_some(rest.weight)
+        let asked = self.asked.as_ref().filter(|asked| asked.answered < asked.count)?;
+        self.outcomes.as_ref().is_ok_and(|outcomes| outcomes.len() == 0).then_some(asked.weight)
     }
 
-    /// Asks for the next portion if this one is used up.
-    pub async fn refill(&mut self, shards: &Shards) {
-        if self.missing_bytes().is_some()
-            && let Some(rest) = self.rest.take()
-        {
-            *self = Self::ask(shards, rest.shard, rest.queries, FirstEntry::Always).await;
-        }
+    /// The reads whose outcomes have not been taken, unless the shard has failed.
+    pub fn remaining(&self) -> Option<(ShardId, Vec<Query>)> {
+        let (asked, outcomes) = (self.asked.as_ref()?, self.outcomes.as_ref().ok()?);
+        Some((asked.shard, asked.queries[asked.answered - outcomes.len()..asked.count].to_vec()))
     }
 
     /// # Errors

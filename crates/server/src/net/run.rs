@@ -4,9 +4,10 @@
 //! slots. So the n-th outcome of a part belongs to the n-th slot that names the part, and replies leave in the
 //! order of the requests, in whatever order the shards answer.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::FutureExt;
 use rivermark_commands::command::FirstEntry;
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::commands::CommandSpec;
@@ -16,11 +17,13 @@ use rivermark_types::ShardId;
 use tokio::time::Instant;
 
 use crate::clients::Client;
+use crate::net::order::Footprint;
 use crate::net::portion::Portion;
+use crate::net::writes::Writes;
 use crate::node::shards::Shards;
 use crate::node::telemetry::Telemetry;
 use crate::reply;
-use crate::shards::{EncodedCommands, Unavailable};
+use crate::shards::{Origin, Unavailable};
 use crate::stats::Stats;
 use crate::task::Asked;
 
@@ -56,7 +59,7 @@ pub struct Slot {
 pub enum Work {
     /// Every reply is known.
     None,
-    Propose(Vec<(ShardId, EncodedCommands)>),
+    Propose(Writes),
     Query(Vec<(ShardId, Vec<Query>)>),
 }
 
@@ -79,12 +82,19 @@ impl Run {
     }
 
     /// Adds a write. The run must have no queries.
-    pub fn propose(&mut self, plan: Plan<Command>) -> Source {
+    pub fn propose(
+        &mut self,
+        origin: &Origin,
+        shard: ShardId,
+        command: &Command,
+        footprint: Footprint,
+    ) -> Source {
         if matches!(self.work, Work::None) {
-            self.work = Work::Propose(Vec::new());
+            self.work = Work::Propose(Writes::new(origin.clone(), footprint));
         }
-        let Work::Propose(parts) = &mut self.work else { unreachable!("a run is of one kind") };
-        place(parts, plan, |part, command| part.push(&command))
+        let Work::Propose(writes) = &mut self.work else { unreachable!("a run is of one kind") };
+        let too_large = |error| Source::Frame(Frame::Error(reply::reply_error(error)));
+        writes.push(shard, command, footprint).map_or_else(too_large, Source::Part)
     }
 
     /// Adds a read. The run must have no commands.
@@ -93,59 +103,44 @@ impl Run {
             self.work = Work::Query(Vec::new());
         }
         let Work::Query(parts) = &mut self.work else { unreachable!("a run is of one kind") };
-        place(parts, plan, Vec::push)
+        let mut put = |(shard, query)| {
+            let index = parts.iter().position(|(known, _)| *known == shard).unwrap_or_else(|| {
+                parts.push((shard, Vec::new()));
+                parts.len() - 1
+            });
+            parts[index].1.push(query);
+            index
+        };
+        let Plan { parts: mut items, join } = plan;
+        if items.len() > 1 {
+            return Source::Parts(items.into_iter().map(put).collect(), join);
+        }
+        Source::Part(put(items.pop().expect("a request has at least one part")))
     }
 
-    /// Submits the work at once, and returns a future of the outcomes. The caller has made sure that the shards have room.
-    pub fn start(self, shards: &Shards) -> impl Future<Output = Finished> + Send + use<> {
-        let started = Instant::now();
-        let slots = self.slots;
-        let mut submitted = Vec::new();
-        let mut queried = Vec::new();
+    /// Submits the writes at once, and returns a future of the outcomes. The caller has made sure that the shards have room.
+    pub fn start(self, shards: &Arc<Shards>) -> impl Future<Output = Finished> + Send + use<> {
+        let (started, slots) = (Instant::now(), self.slots);
+        let (mut writing, mut reading) = (None, None);
         match self.work {
             Work::None => {}
-            Work::Propose(parts) => {
-                submitted =
-                    parts.into_iter().map(|(shard, part)| shards.clients.submit(shard, part)).collect();
-            }
+            Work::Propose(writes) => writing = Some(writes.start(&shards.clients)),
             Work::Query(parts) => {
-                queried = parts
-                    .into_iter()
-                    .map(|(shard, part)| Portion::ask(shards, shard, part, FirstEntry::IfItFits))
-                    .collect();
+                let shards = Arc::clone(shards);
+                // Boxed, because it would make the future of every write large.
+                reading =
+                    Some(async move { Portion::ask(&shards, parts, FirstEntry::IfItFits).await }.boxed());
             }
         }
         async move {
-            // Reads go on only while they are polled. Writes are under way already, and can be awaited one after the other.
-            let mut parts = if queried.is_empty() {
-                Vec::with_capacity(submitted.len())
-            } else {
-                join_all(queried).await
+            let parts = match (writing, reading) {
+                (Some(writing), _) => writing.await,
+                (_, Some(reading)) => reading.await,
+                _ => Vec::new(),
             };
-            for outcomes in submitted {
-                parts.push(Portion::whole(outcomes.await));
-            }
             Finished { slots, parts, started, written: 0, bytes: 0 }
         }
     }
-}
-
-/// Adds each item of a plan to the part for its shard.
-fn place<P: Default, T>(parts: &mut Vec<(ShardId, P)>, plan: Plan<T>, add: impl Fn(&mut P, T)) -> Source {
-    let mut put = |shard, item| {
-        let index = parts.iter().position(|(known, _)| *known == shard).unwrap_or_else(|| {
-            parts.push((shard, P::default()));
-            parts.len() - 1
-        });
-        add(&mut parts[index].1, item);
-        index
-    };
-    let Plan { parts: items, join } = plan;
-    if items.len() > 1 {
-        return Source::Parts(items.into_iter().map(|(shard, item)| put(shard, item)).collect(), join);
-    }
-    let (shard, item) = items.into_iter().next().expect("a request has at least one part");
-    Source::Part(put(shard, item))
 }
 
 /// A run that was answered, or the first portions of it.
@@ -166,10 +161,13 @@ impl Finished {
         parts.filter_map(|part| self.parts[*part].missing_bytes()).reduce(usize::saturating_add)
     }
 
-    /// Asks for what the next reply needs.
+    /// Asks for what the next reply needs. All its shards are asked again, so that their answers fit together.
     pub async fn refill(&mut self, shards: &Shards) {
-        for part in self.slots[self.written].source.parts() {
-            self.parts[*part].refill(shards).await;
+        let parts = self.slots[self.written].source.parts().iter();
+        let (parts, asked): (Vec<_>, _) =
+            parts.filter_map(|part| Some((*part, self.parts[*part].remaining()?))).unzip();
+        for (part, portion) in parts.into_iter().zip(Portion::ask(shards, asked, FirstEntry::Always).await) {
+            self.parts[part] = portion;
         }
     }
 

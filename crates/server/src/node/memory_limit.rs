@@ -14,6 +14,7 @@ use rivermark_commands::command::Bound;
 use rivermark_protocol::ReplyError;
 use rivermark_raft::Replica;
 use rivermark_stream::Machine;
+use rivermark_types::versions;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -107,7 +108,7 @@ impl MemoryLimit {
             let what = if is_short { "is short of memory: writes are refused" } else { "has memory again" };
             tracing::warn!(stored, ?real, "the machine or container {what}");
         }
-        if !shards.know_bounds() {
+        if shards.version() < versions::BOUNDS {
             return;
         }
         let mut bounds = Vec::new();

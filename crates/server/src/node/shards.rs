@@ -1,19 +1,24 @@
 //! The way to the shards: which of them a request concerns, and one answer made of theirs.
 
+mod leases;
+pub mod reads;
+pub mod writes;
+
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use bytes::Bytes;
 use parking_lot::Mutex;
 use rivermark_cluster::{Topology, versions};
-use rivermark_commands::command::{ParcelId, Transfer};
+use rivermark_commands::command::{Carrier, Message, ParcelId, Transfer};
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::ReplyError;
-use rivermark_router::slices::{Interrupted, in_slices};
 use rivermark_router::{Plan, plan_command, plan_query};
 use rivermark_types::ShardId;
 use tokio::sync::watch;
 
+use self::reads::Reads;
 use crate::reply::{reply_error, unroutable};
 use crate::shards::{ShardClients, ShardHost, Turns, Unavailable};
 
@@ -28,6 +33,8 @@ pub struct Shards {
     pub turns: Turns,
     /// Parcels that this node has carried and not settled yet.
     arrived: Arc<Mutex<Vec<ParcelId>>>,
+    /// The versions that shards are known to have.
+    announced: Mutex<BTreeSet<(ShardId, u32)>>,
     topology: watch::Receiver<Arc<Topology>>,
 }
 
@@ -37,7 +44,14 @@ impl Shards {
         host: Arc<ShardHost>,
         topology: watch::Receiver<Arc<Topology>>,
     ) -> Self {
-        Self { clients, host, turns: Turns::default(), arrived: Arc::default(), topology }
+        Self {
+            clients,
+            host,
+            turns: Turns::default(),
+            arrived: Arc::default(),
+            announced: Mutex::default(),
+            topology,
+        }
     }
 
     /// The latest topology that this node knows.
@@ -45,41 +59,29 @@ impl Shards {
         Arc::clone(&self.topology.borrow())
     }
 
-    pub fn know_bounds(&self) -> bool {
-        self.topology.borrow().version() >= versions::BOUNDS
+    /// The version of the cluster, as far as this node knows.
+    pub fn version(&self) -> u32 {
+        self.topology.borrow().version()
+    }
+
+    /// Makes sure that a shard's machine knows the version that this node knows. Its leader would tell it a moment later.
+    pub async fn announce_version(&self, shard: ShardId) {
+        let version = self.version();
+        if version >= versions::MACHINE_VERSION
+            && !self.announced.lock().contains(&(shard, version))
+            && self.clients.propose(shard, Command::Version(version)).await == Ok(Outcome::Done)
+        {
+            self.announced.lock().insert((shard, version));
+        }
     }
 
     /// Proposes a command to the shards that it concerns, in slices if it is large, and waits for its outcome.
     ///
     /// # Errors
-    /// A shard could not be reached in time. Other shards may have applied their part.
+    /// A shard could not be reached in time.
     pub async fn propose(&self, command: Command) -> Result<Outcome, ReplyError> {
-        let Plan { parts, join } = plan_command(command, &self.topology()).map_err(unroutable)?;
-        let outcomes =
-            join_all(parts.into_iter().map(|(shard, part)| self.propose_in_slices(shard, part))).await;
-        Ok(join.join(outcomes.into_iter().collect::<Result<_, _>>().map_err(reply_error)?))
-    }
-
-    /// Like [`Self::propose_to`], in slices if the command is large.
-    ///
-    /// # Errors
-    /// The shard could not be reached in time.
-    pub async fn propose_in_slices(&self, shard: ShardId, command: Command) -> Result<Outcome, Unavailable> {
-        let ended =
-            in_slices(command, self.topology().version(), |slice| self.propose_to(shard, slice)).await;
-        ended.map_err(|interrupted| match interrupted {
-            Interrupted::AtOnce(error) => error,
-            Interrupted::Midway => Unavailable::OutcomeUnknown,
-        })
-    }
-
-    /// Proposes a command to one shard, and waits for its outcome.
-    ///
-    /// # Errors
-    /// The shard could not be reached in time.
-    pub async fn propose_to(&self, shard: ShardId, command: Command) -> Result<Outcome, Unavailable> {
-        self.clients.room(shard).await;
-        self.clients.submit(shard, vec![command]).await.map(first)
+        let plan = plan_command(command, &self.topology()).map_err(unroutable)?;
+        writes::propose(&self.clients, self.version(), plan).await
     }
 
     /// Takes a step on the way of a parcel.
@@ -87,7 +89,25 @@ impl Shards {
     /// # Errors
     /// The shard could not be reached in time.
     pub async fn transfer(&self, transfer: Transfer) -> Result<Outcome, Unavailable> {
-        self.propose_to(transfer.shard(), transfer.into()).await
+        self.clients.propose(transfer.shard(), transfer.into()).await
+    }
+
+    /// Brings a part of a transaction to its receiver.
+    ///
+    /// # Errors
+    /// The shard could not be reached in time.
+    pub async fn deliver_part(
+        &self,
+        parcel: ParcelId,
+        part: Bytes,
+        carrier: Carrier,
+    ) -> Result<Outcome, Unavailable> {
+        self.transfer(if self.version() >= versions::ORDERED_OUTBOX {
+            Transfer::Deliver { parcel, message: Message::Part(part), carrier }
+        } else {
+            Transfer::Receive { parcel, part, carrier }
+        })
+        .await
     }
 
     /// Settles a part of a transaction. Nobody waits for that, so many share a log entry.
@@ -115,9 +135,10 @@ impl Shards {
     /// A shard could not be reached in time.
     pub async fn ask(&self, query: Query) -> Result<Outcome, ReplyError> {
         let Plan { parts, join } = plan_query(query, &self.topology()).map_err(unroutable)?;
-        let asked = parts.into_iter().map(|(shard, query)| self.ask_one(shard, query));
-        let outcomes = join_all(asked).await.into_iter().collect::<Result<_, _>>().map_err(reply_error)?;
-        Ok(join.join(outcomes))
+        let parts = parts.into_iter().map(|(shard, query)| (shard, vec![query])).collect();
+        let answers = Reads::new(parts, self.version()).ask(&self.clients).await;
+        let outcomes = answers.into_iter().map(|answers| answers.map(first)).collect::<Result<_, _>>();
+        Ok(join.join(outcomes.map_err(reply_error)?))
     }
 
     /// Asks one shard.
@@ -125,7 +146,7 @@ impl Shards {
     /// # Errors
     /// The shard could not be reached in time.
     pub async fn ask_one(&self, shard: ShardId, query: Query) -> Result<Outcome, Unavailable> {
-        self.clients.query(shard, vec![query]).await.map(first)
+        Reads::new(vec![(shard, vec![query])], self.version()).ask(&self.clients).await.remove(0).map(first)
     }
 }
 

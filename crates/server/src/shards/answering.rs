@@ -1,6 +1,6 @@
 //! Answers queries from a replica's machine, without holding up others: heavy ones on another thread, from a copy.
 
-use rivermark_commands::command::FirstEntry;
+use rivermark_commands::command::{FirstEntry, MoveWatermarks};
 use rivermark_commands::{Outcome, Query};
 use rivermark_raft::Replica;
 use rivermark_stream::Machine;
@@ -15,6 +15,17 @@ use super::endpoint::{QueryAnswer, Refusal};
 static HEAVY: Semaphore = Semaphore::const_new(1);
 
 pub(super) async fn answer(replica: &Replica, queries: &[Query], counters: &Counters) -> QueryAnswer {
+    let Some((Query::MoveWatermarks, queries)) = queries.split_last() else {
+        return answer_each(replica, queries, counters).await;
+    };
+    let before = replica.with_machine(Machine::move_watermarks);
+    let mut outcomes = answer_each(replica, queries, counters).await?;
+    let after = replica.with_machine(Machine::move_watermarks);
+    outcomes.push(Outcome::MoveWatermarks(MoveWatermarks::between(&before, after)));
+    Ok(outcomes)
+}
+
+async fn answer_each(replica: &Replica, queries: &[Query], counters: &Counters) -> QueryAnswer {
     let now = replica.now();
     let (mut room, mut first) = match queries.last() {
         Some(Query::Portion(first)) => (LIGHT_ANSWERS_BYTES_MAX, *first),

@@ -3,9 +3,11 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::RwLock;
-use rivermark_commands::{Outcome, Query};
+use rivermark_commands::command::ParcelId;
+use rivermark_commands::{Command, Outcome, Query};
 use rivermark_types::ShardId;
 use tokio::time::Instant;
 
@@ -13,6 +15,7 @@ use super::counters::Counters;
 use super::encoded::EncodedCommands;
 use super::endpoint::WaitCondition;
 use super::leader::{Directory, LeaderTracker};
+use super::origin::Origin;
 use super::queries;
 use super::session::Session;
 use super::session_ids::SessionIds;
@@ -64,11 +67,40 @@ impl ShardClients {
     }
 
     /// Submits commands to a shard. Each is applied exactly once, in this order, and after everything that was
-    /// submitted to the shard before. The call itself queues the commands. The future only awaits their
+    /// submitted to the shard before, except what waits for a reserved key. The call itself queues the commands. The future only awaits their
     /// outcomes, one for each command, and dropping it does not take the commands back. The commands are not
     /// atomic: others may be applied between them.
     pub fn submit(&self, shard: ShardId, commands: impl Into<EncodedCommands>) -> Submitted {
-        self.client(shard).session.intake.submit(commands.into())
+        self.submit_from(&Origin::default(), shard, commands.into())
+    }
+
+    /// Like [`Self::submit`], and the commands never overtake earlier ones of the same origin.
+    pub fn submit_from(&self, origin: &Origin, shard: ShardId, commands: EncodedCommands) -> Submitted {
+        self.client(shard).session.intake.submit(origin, commands)
+    }
+
+    /// Submits one command when there is room, and waits for its outcome.
+    ///
+    /// # Errors
+    /// The shard could not be reached in time.
+    pub async fn propose(&self, shard: ShardId, command: Command) -> Result<Outcome, Unavailable> {
+        self.room(shard).await;
+        Ok(self
+            .submit(shard, vec![command])
+            .await?
+            .pop()
+            .expect("a shard answers every command it was given"))
+    }
+
+    /// Waits until a move has no reservation any more. False if the move makes no progress.
+    pub async fn reservation_ends(&self, parcel: ParcelId) -> bool {
+        let tracker = Arc::clone(&self.client(parcel.lane.to).tracker);
+        queries::reservation_ends(tracker, parcel, self.options, Arc::clone(&self.counters)).await
+    }
+
+    /// How long a request may wait without progress.
+    pub fn timeout(&self) -> Duration {
+        self.options.patience()
     }
 
     /// Answers all queries from one linearizable state of the shard, which includes every command that was

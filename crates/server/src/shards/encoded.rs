@@ -23,7 +23,9 @@ pub struct EncodedCommands {
 }
 
 impl EncodedCommands {
-    pub fn push(&mut self, command: &Command) {
+    /// # Errors
+    /// The command is too large for any part, and is left out.
+    pub fn try_push(&mut self, command: &Command) -> Result<(), Unavailable> {
         if self.open.count as usize == BATCH_COMMANDS_MAX {
             self.full.push(std::mem::take(&mut self.open));
         }
@@ -34,12 +36,17 @@ impl EncodedCommands {
         }
         codec::encode_command(command, bytes);
         // A piece of a backup must hold the largest entry and more. The service that takes it in has a limit for that.
-        self.has_too_large |= bytes.len() - start > COMMAND_BYTES_MAX && !matches!(command, Command::Load(_));
+        if bytes.len() - start > COMMAND_BYTES_MAX && !matches!(command, Command::Load(_)) {
+            bytes.truncate(start);
+            bytes.shrink_to_fit();
+            return Err(Unavailable::CommandTooLarge);
+        }
         if *count > 0 && bytes.len() > BATCH_BYTES_TARGET {
             let next = Piece { bytes: bytes.split_off(start), count: 0 };
             self.full.push(std::mem::replace(&mut self.open, next));
         }
         self.open.count += 1;
+        Ok(())
     }
 
     /// # Errors
@@ -55,7 +62,7 @@ impl EncodedCommands {
 impl From<Vec<Command>> for EncodedCommands {
     fn from(commands: Vec<Command>) -> Self {
         let mut encoded = Self::default();
-        commands.iter().for_each(|command| encoded.push(command));
+        encoded.has_too_large = commands.iter().any(|command| encoded.try_push(command).is_err());
         encoded
     }
 }

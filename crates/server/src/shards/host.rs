@@ -28,6 +28,8 @@ pub struct ShardHost {
     counters: Arc<Counters>,
     /// Wakes the courier.
     pub stream_posted: Notify,
+    /// Tells the courier not to wait for routers.
+    pub parts_overdue: Notify,
 }
 
 impl ShardHost {
@@ -38,6 +40,7 @@ impl ShardHost {
             rooms: RwLock::default(),
             counters,
             stream_posted: Notify::new(),
+            parts_overdue: Notify::new(),
         })
     }
 
@@ -142,8 +145,12 @@ impl LeaderEndpoint for ShardHost {
 
 impl EffectSink for ShardHost {
     fn effects(&self, shard: ShardId, effects: Vec<Effect>) {
-        if effects.contains(&Effect::StreamPosted) {
-            self.stream_posted.notify_one();
+        for effect in &effects {
+            match effect {
+                Effect::StreamPosted => self.stream_posted.notify_one(),
+                Effect::PartsOverdue => self.parts_overdue.notify_one(),
+                _ => {}
+            }
         }
         if let Some(room) = self.rooms.read().get(&shard) {
             room.affected_by(&effects);

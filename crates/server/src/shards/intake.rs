@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rivermark_types::limits::{BATCH_BYTES_TARGET, BATCH_COMMANDS_MAX};
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::counters::Counters;
 use super::encoded::{EncodedCommands, Piece};
+use super::origin::Origin;
 use super::submitted::{ClientOptions, Reply, Submitted};
 use super::window::{Caller, Submission};
 
@@ -62,7 +63,7 @@ impl Intake {
     }
 
     /// Queues commands. The session keeps the order of the calls.
-    pub(super) fn submit(&self, commands: EncodedCommands) -> Submitted {
+    pub(super) fn submit(&self, origin: &Origin, commands: EncodedCommands) -> Submitted {
         let pieces = match commands.into_pieces() {
             Ok(pieces) => pieces,
             Err(error) => return Submitted::failed(error),
@@ -70,7 +71,7 @@ impl Intake {
         let since = Instant::now();
         let mut queue = self.queue.lock();
         let mut replies = pieces.map(|Piece { bytes: commands, count }| {
-            let (caller, replied) = oneshot::channel();
+            let (caller, replied) = Reply::new(origin);
             self.counters.commands.add(u64::from(count));
             self.counters.queued_commands.add(u64::from(count));
             self.counters.queued_bytes.add(commands.len() as u64);
@@ -127,10 +128,26 @@ impl Intake {
         self.queue.lock().submissions.drain(..).map(Caller::from).collect()
     }
 
-    /// Makes room, because these callers are answered now.
-    pub(super) fn settle(&self, callers: &[Caller<Reply>]) {
-        let commands = callers.iter().map(|caller| u64::from(caller.count)).sum::<u64>();
-        let bytes = callers.iter().map(|caller| caller.bytes).sum::<u64>();
+    /// Counts submissions again that were settled without an answer.
+    pub(super) fn count(&self, submissions: &[Submission<Reply>]) {
+        let (commands, bytes) = total(submissions.iter().map(Submission::size));
+        self.counters.queued_commands.add(commands);
+        self.counters.queued_bytes.add(bytes);
+        let mut queue = self.queue.lock();
+        queue.commands += commands;
+        queue.bytes += bytes;
+    }
+
+    /// Puts settled submissions in front of the others.
+    pub(super) fn put_back(&self, submissions: Vec<Submission<Reply>>) {
+        self.count(&submissions);
+        let mut queue = self.queue.lock();
+        submissions.into_iter().rev().for_each(|submission| queue.submissions.push_front(submission));
+    }
+
+    /// Makes room, because submissions of these sizes are answered or put aside now.
+    pub(super) fn settle(&self, sizes: impl Iterator<Item = (u32, u64)>) {
+        let (commands, bytes) = total(sizes);
         self.counters.queued_commands.subtract(commands);
         self.counters.queued_bytes.subtract(bytes);
         let mut queue = self.queue.lock();
@@ -139,6 +156,10 @@ impl Intake {
         drop(queue);
         self.drained.notify_waiters();
     }
+}
+
+fn total(sizes: impl Iterator<Item = (u32, u64)>) -> (u64, u64) {
+    sizes.fold((0, 0), |all, (commands, bytes)| (all.0 + u64::from(commands), all.1 + bytes))
 }
 
 impl From<Submission<Reply>> for Caller<Reply> {
@@ -157,7 +178,7 @@ mod tests {
     async fn a_late_caller_does_not_share_the_deadline_of_early_ones() {
         let intake = Intake::new(ClientOptions::new(15_000), Arc::default());
         for _ in 0..3 {
-            drop(intake.submit(vec![Command::FlushAll].into()));
+            drop(intake.submit(&Origin::default(), vec![Command::FlushAll].into()));
             tokio::time::advance(PART_SPAN_MAX).await;
         }
         assert_eq!([intake.take_part().len(), intake.take_part().len()], [2, 1]);

@@ -17,6 +17,8 @@ use super::counters::Counters;
 use super::endpoint::LeaderEndpoint;
 use super::submitted::Unavailable;
 
+/// If a leader has not answered for this long, the other replicas are asked about it.
+pub(super) const SILENCE_SUSPECT: Duration = Duration::from_millis(500);
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
 

@@ -16,6 +16,7 @@
 
 mod answer_queue;
 mod answering;
+mod backlog;
 pub mod client;
 pub mod counters;
 mod encoded;
@@ -27,7 +28,9 @@ mod intake;
 pub mod leader;
 pub mod link;
 mod messages;
+mod origin;
 pub mod peer;
+mod polling;
 mod queries;
 mod session;
 mod session_ids;
@@ -47,7 +50,9 @@ pub use endpoint::{GroupWait, LeaderEndpoint, WaitCondition};
 pub use host::ShardHost;
 pub use leader::Directory;
 pub use link::{Links, PeerLink};
+pub use origin::Origin;
 pub use peer::PeerService;
+pub use polling::{pause_after, poll};
 pub use submitted::{ClientOptions, Submitted, Unavailable};
 pub use turns::{Turn, Turns};
 pub use waits::{Wait, Wake};

@@ -4,14 +4,15 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use rivermark_commands::command::ParcelId;
 use rivermark_commands::{Outcome, Query};
 use rivermark_types::NodeId;
 use tokio::time::{sleep, timeout};
 
 use super::counters::Counters;
 use super::endpoint::Refusal;
-use super::leader::{LeaderTracker, Seeker};
-use super::session::SILENCE_SUSPECT;
+use super::leader::{LeaderTracker, SILENCE_SUSPECT, Seeker};
+use super::polling::poll;
 use super::submitted::{ClientOptions, Unavailable};
 
 /// Asks until a leader answers. A query changes nothing, so every failure may be retried.
@@ -33,6 +34,21 @@ pub(super) async fn query(
             Err(_) => return Err(tracker.unavailable()),
         }
     }
+}
+
+/// Waits until a move has no reservation at the tracker's shard any more. False if the move makes no progress.
+pub(super) async fn reservation_ends(
+    tracker: Arc<LeaderTracker>,
+    parcel: ParcelId,
+    options: ClientOptions,
+    counters: Arc<Counters>,
+) -> bool {
+    let ask = |_| {
+        let asked =
+            query(Arc::clone(&tracker), [Query::Reservation(parcel)].into(), options, Arc::clone(&counters));
+        async { Ok(asked.await?.pop().unwrap_or(Outcome::Nil)) }
+    };
+    poll(options.patience(), ask).await == Ok(Outcome::Done)
 }
 
 async fn ask(

@@ -12,22 +12,20 @@ use futures_util::FutureExt;
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, FuturesUnordered};
-use rivermark_commands::Outcome;
 use rivermark_types::NodeId;
 use rivermark_types::limits::{BATCHES_IN_FLIGHT_MAX, SESSION_REFRESH_MS};
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep};
 
+use super::backlog::Backlog;
 use super::counters::Counters;
 use super::endpoint::{ProposeAnswer, Refusal};
 use super::intake::Intake;
-use super::leader::{LeaderTracker, Seeker};
+use super::leader::{LeaderTracker, SILENCE_SUSPECT, Seeker};
+use super::queries::reservation_ends;
 use super::session_ids::SessionIds;
 use super::submitted::{ClientOptions, Reply, Unavailable};
-use super::window::{Attempt, Caller, Step, Window};
-
-/// If a leader has not answered for this long, the other replicas are asked about it.
-pub(super) const SILENCE_SUSPECT: Duration = Duration::from_millis(500);
+use super::window::{Attempt, Step, Window};
 
 const REFRESH: Duration = Duration::from_millis(SESSION_REFRESH_MS);
 
@@ -44,7 +42,7 @@ impl Session {
         counters: Arc<Counters>,
     ) -> Self {
         let intake = Arc::new(Intake::new(options, Arc::clone(&counters)));
-        let task = Task::new(tracker, ids, Arc::clone(&intake), options.patience(), counters);
+        let task = Task::new(tracker, ids, Arc::clone(&intake), options, counters);
         tokio::spawn(task.run());
         Self { intake }
     }
@@ -76,6 +74,7 @@ struct Task {
     patience: Duration,
     counters: Arc<Counters>,
     window: Window<Reply>,
+    backlog: Backlog,
     seeker: Seeker,
     pace: Pace,
     under_way: FuturesUnordered<Answered>,
@@ -107,12 +106,16 @@ impl Task {
         tracker: Arc<LeaderTracker>,
         mut ids: SessionIds,
         intake: Arc<Intake>,
-        patience: Duration,
+        options: ClientOptions,
         counters: Arc<Counters>,
     ) -> Self {
         counters.sessions.increase();
-        let now = Instant::now();
+        let (now, to_ask) = (Instant::now(), (Arc::clone(&tracker), Arc::clone(&counters)));
+        let watch = move |parcel| {
+            reservation_ends(Arc::clone(&to_ask.0), parcel, options, Arc::clone(&to_ask.1)).boxed()
+        };
         Self {
+            backlog: Backlog::new(Arc::clone(&intake), Box::new(watch)),
             window: Window::new(ids.next()),
             seeker: Seeker::new(&tracker),
             pace: Pace::Streaming,
@@ -126,7 +129,7 @@ impl Task {
             tracker,
             ids,
             intake,
-            patience,
+            patience: options.patience(),
             counters,
         }
     }
@@ -164,6 +167,7 @@ impl Task {
         tokio::select! {
             Some((attempt, answer)) = self.under_way.next() => Happened::Answer(attempt, answer),
             () = self.intake.filled() => Happened::Filled,
+            Some(()) = self.backlog.unpark(), if self.backlog.has_parked() => Happened::Filled,
             leader = next_of(&mut self.local_leaders) => Happened::LocalLeader(leader),
             Ok(()) = self.believed.changed() => Happened::Believed,
             () = done(&mut self.inquiry) => Happened::Inquired,
@@ -173,6 +177,9 @@ impl Task {
 
     /// Sends as much as the pace allows. Parts that must be sent again come before new submissions.
     fn send(&mut self) {
+        if self.window.resume() {
+            self.backlog.resume(Vec::new());
+        }
         let outstanding_max = match self.pace {
             Pace::Streaming => BATCHES_IN_FLIGHT_MAX,
             Pace::Probing => 1,
@@ -185,9 +192,11 @@ impl Task {
         loop {
             if let Some((attempt, part, again)) = self.window.send_next(outstanding_max) {
                 self.send_part(attempt, &part, again);
-            } else if self.window.outstanding() < outstanding_max && self.window.len() < BATCHES_IN_FLIGHT_MAX
+            } else if self.window.outstanding() < outstanding_max
+                && self.window.len() < BATCHES_IN_FLIGHT_MAX
+                && !self.window.is_suspended()
             {
-                let submissions = self.intake.take_part();
+                let submissions = self.backlog.take_part();
                 if submissions.is_empty() {
                     return;
                 }
@@ -218,18 +227,21 @@ impl Task {
         match self.window.answered(attempt, answer) {
             Step::Ignore => {}
             Step::Deliver(callers, outcomes) => {
-                self.pace = Pace::Streaming;
-                self.active = Instant::now();
-                self.seeker.succeeded(&self.tracker);
+                self.leader_answered();
                 self.window.release(&outcomes, self.active);
-                self.deliver(callers, outcomes);
+                self.backlog.deliver(callers, outcomes);
+            }
+            Step::Deferred(sequence, submissions, outcomes) => {
+                self.leader_answered();
+                self.backlog.take_back(sequence, submissions, outcomes);
             }
             // The answer came from the machine, so the target leads.
             Step::Resend => self.pace = Pace::Probing,
             Step::Renew => {
                 self.counters.sessions.increase();
                 let unknown = self.window.renew(self.ids.next());
-                self.fail(unknown, Unavailable::OutcomeUnknown);
+                self.backlog.fail(unknown, &Unavailable::OutcomeUnknown);
+                self.backlog.resume(self.window.withdraw());
                 self.under_way.clear();
                 self.pace = Pace::Probing;
             }
@@ -252,6 +264,12 @@ impl Task {
                 self.pace = pause.map_or(Pace::Probing, |pause| Pace::Pausing(Instant::now() + pause));
             }
         }
+    }
+
+    fn leader_answered(&mut self) {
+        self.pace = Pace::Streaming;
+        self.active = Instant::now();
+        self.seeker.succeeded(&self.tracker);
     }
 
     /// The leader would refuse the part again and again, and nothing after the part can be applied without it.
@@ -328,45 +346,29 @@ impl Task {
         }
         self.end_parts(limit, self.tracker.unavailable());
         let queued = self.intake.take_expired(limit);
-        self.fail(queued, self.tracker.unavailable());
+        self.backlog.fail(queued, &self.tracker.unavailable());
     }
 
     /// Answers the callers that have waited since `limit` or longer. Those whose commands were certainly not
     /// applied get `error`.
     fn end_parts(&mut self, limit: Instant, error: Unavailable) {
-        let (ids, window) = (&mut self.ids, &mut self.window);
-        let (not_applied, unknown) = window.expire(limit, || ids.next());
-        self.fail(not_applied, error);
-        self.fail(unknown, Unavailable::OutcomeUnknown);
+        let session = self.window.session();
+        let (not_applied, unknown) = self.window.expire(limit, || self.ids.next());
+        self.backlog.fail(not_applied, &error);
+        self.backlog.fail(unknown, &Unavailable::OutcomeUnknown);
+        // Nothing in a new session may overtake what has failed or was deferred in the old one.
+        if self.window.session() != session {
+            self.backlog.resume(self.window.withdraw());
+        }
     }
 
     fn close(&mut self) {
         let (not_applied, unknown) = self.window.close();
-        self.fail(not_applied, self.tracker.unavailable());
-        self.fail(unknown, Unavailable::OutcomeUnknown);
+        self.backlog.fail(not_applied, &self.tracker.unavailable());
+        self.backlog.fail(unknown, &Unavailable::OutcomeUnknown);
         let queued = self.intake.take_all();
-        self.fail(queued, self.tracker.unavailable());
-    }
-
-    fn deliver(&mut self, callers: Vec<Caller<Reply>>, mut outcomes: Vec<Outcome>) {
-        self.intake.settle(&callers);
-        let mut callers = callers.into_iter();
-        let last = callers.next_back();
-        let mut rest = outcomes.drain(..);
-        for caller in callers {
-            let own = rest.by_ref().take(caller.count as usize).collect();
-            let _ = caller.reply.send(Ok(own));
-        }
-        if let Some(caller) = last {
-            let _ = caller.reply.send(Ok(rest.collect()));
-        }
-    }
-
-    fn fail(&mut self, callers: Vec<Caller<Reply>>, error: Unavailable) {
-        self.intake.settle(&callers);
-        for caller in callers {
-            let _ = caller.reply.send(Err(error.clone()));
-        }
+        self.backlog.fail(queued, &self.tracker.unavailable());
+        self.backlog.close(&self.tracker.unavailable());
     }
 }
 

@@ -4,9 +4,11 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use rivermark_commands::Outcome;
+use rivermark_commands::{Outcome, Rejection};
 use rivermark_types::ShardId;
 use tokio::sync::oneshot;
+
+use super::origin::Origin;
 
 /// Why a command or query was not served in time.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -27,6 +29,18 @@ pub enum Unavailable {
     /// The command is larger than `COMMAND_BYTES_MAX`. Not applied.
     #[error("the command is larger than the greatest size of a log entry")]
     CommandTooLarge,
+}
+
+impl Unavailable {
+    /// The error for a request that has failed in a preparatory step, whose outcome does not matter.
+    pub fn before_any_change(self, shard: ShardId) -> Self {
+        match self {
+            Self::OutcomeUnknown => {
+                Self::NoLeader { shard, reason: "its leader did not respond in time".to_owned() }
+            }
+            certain => certain,
+        }
+    }
 }
 
 /// How long the router half waits, and how much it holds.
@@ -51,15 +65,57 @@ impl ClientOptions {
 }
 
 /// A future of the outcomes of submitted commands.
+#[derive(Debug)]
 #[must_use = "without it the outcomes are lost"]
 pub struct Submitted {
     state: Pieces,
     outcomes: Vec<Outcome>,
 }
 
-pub(super) type Reply = oneshot::Sender<Result<Vec<Outcome>, Unavailable>>;
+/// The way back to the caller of a submission.
+#[derive(Debug)]
+pub(super) struct Reply {
+    sender: oneshot::Sender<Result<Vec<Outcome>, Unavailable>>,
+    pub(super) origin: Origin,
+    /// The outcomes of the first commands, if the shard has deferred the others.
+    pub(super) applied: Vec<Outcome>,
+}
+
+impl Reply {
+    pub(super) fn new(origin: &Origin) -> (Self, Replied) {
+        let (sender, replied) = oneshot::channel();
+        (Self { sender, origin: origin.clone(), applied: Vec::new() }, replied)
+    }
+
+    pub(super) fn succeed(mut self, mut outcomes: Vec<Outcome>) {
+        if !self.applied.is_empty() {
+            self.applied.append(&mut outcomes);
+            outcomes = self.applied;
+        }
+        let _ = self.sender.send(Ok(outcomes));
+    }
+
+    /// Gives up on the `count` commands that remain. An error stands for all commands, so after some were applied it must not
+    /// deny that.
+    pub(super) fn fail(self, count: u32, error: Unavailable) {
+        if error != Unavailable::OutcomeUnknown && !self.applied.is_empty() {
+            return self.refuse(count, Rejection::Skipped);
+        }
+        self.origin.fail();
+        let _ = self.sender.send(Err(error));
+    }
+
+    /// Refuses the first of the `count` commands that remain, and skips the others.
+    pub(super) fn refuse(self, count: u32, rejection: Rejection) {
+        self.origin.fail();
+        let rejections = std::iter::once(rejection).chain(std::iter::repeat(Rejection::Skipped));
+        self.succeed(rejections.take(count as usize).map(Outcome::Rejected).collect());
+    }
+}
+
 pub(super) type Replied = oneshot::Receiver<Result<Vec<Outcome>, Unavailable>>;
 
+#[derive(Debug)]
 enum Pieces {
     /// In the order of submission. `first` is awaited.
     Queued {
@@ -97,7 +153,12 @@ impl Future for Submitted {
             };
             // If the client ended without an answer, it may have sent the command.
             let answer = ready!(Pin::new(&mut *first).poll(context));
-            let outcomes = answer.unwrap_or(Err(Unavailable::OutcomeUnknown))?;
+            let outcomes = match answer {
+                Ok(Ok(outcomes)) => outcomes,
+                Ok(Err(error)) if this.outcomes.is_empty() => return Poll::Ready(Err(error)),
+                // The error would stand for the earlier pieces too, which were applied.
+                _ => return Poll::Ready(Err(Unavailable::OutcomeUnknown)),
+            };
             if this.outcomes.is_empty() {
                 this.outcomes = outcomes;
             } else {

@@ -122,7 +122,7 @@ impl Waiters {
                     self.dirty.insert(key.clone());
                 }
             }
-            Effect::StreamPosted => {}
+            Effect::StreamPosted | Effect::PartsOverdue => {}
             Effect::Flushed(database) => {
                 let flushed = |key: &&StreamKey| database.is_none_or(|database| key.database() == database);
                 self.dirty.extend(self.queues.keys().filter(flushed).cloned());

@@ -10,6 +10,7 @@
 //!   session. The machine may still meet the old copy, and applies only the first one that it sees.
 //! - Numbers are only reassigned in a new session, and only to commands of which no copy can be applied.
 //! - `acknowledged_below` never passes a part whose callers wait.
+//! - Nor does it pass a deferred command before all parts are answered. Until then the shard skips them, so none overtakes it.
 
 use std::collections::VecDeque;
 
@@ -35,12 +36,25 @@ pub(super) struct Submission<R> {
     pub(super) since: Instant,
 }
 
+impl<R> Submission<R> {
+    /// In commands and in bytes.
+    pub(super) fn size(&self) -> (u32, u64) {
+        (self.count, self.commands.len() as u64)
+    }
+}
+
 /// A caller, and how many outcomes it must get.
 #[derive(Debug)]
 pub(super) struct Caller<R> {
     pub(super) count: u32,
     pub(super) bytes: u64,
     pub(super) reply: R,
+}
+
+impl<R> Caller<R> {
+    pub(super) fn size(&self) -> (u32, u64) {
+        (self.count, self.bytes)
+    }
 }
 
 #[derive(Debug)]
@@ -64,6 +78,8 @@ pub(super) enum Step<R> {
     /// Nothing, because the attempt was abandoned before.
     Ignore,
     Deliver(Vec<Caller<R>>, Vec<Outcome>),
+    /// The shard has deferred the last commands of the part that begins at this number, and has suspended the session.
+    Deferred(u64, Vec<Submission<R>>, Vec<Outcome>),
     /// Send again when a node is found that takes the part.
     Retry(Refusal),
     /// The leader missed parts. Send again to the same node.
@@ -78,11 +94,13 @@ pub(super) struct Window<R> {
     next_sequence: u64,
     parts: VecDeque<Pending<R>>,
     next_attempt: u64,
+    /// While the session is suspended, the number of a part with a deferred command.
+    suspended_at: Option<u64>,
 }
 
 impl<R> Window<R> {
     pub(super) fn new(session: SessionId) -> Self {
-        Self { session, next_sequence: 1, parts: VecDeque::new(), next_attempt: 1 }
+        Self { session, next_sequence: 1, parts: VecDeque::new(), next_attempt: 1, suspended_at: None }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -96,6 +114,26 @@ impl<R> Window<R> {
     /// Whether the machine may know a part of the session.
     pub(super) fn is_begun(&self) -> bool {
         self.next_sequence > 1
+    }
+
+    pub(super) fn session(&self) -> SessionId {
+        self.session
+    }
+
+    /// A suspended session takes no submissions.
+    pub(super) fn is_suspended(&self) -> bool {
+        self.suspended_at.is_some()
+    }
+
+    /// Ends a suspension if all parts are answered, and returns whether it did.
+    pub(super) fn resume(&mut self) -> bool {
+        self.parts.is_empty() && self.suspended_at.take().is_some()
+    }
+
+    /// Takes all parts out of a session that has just begun.
+    pub(super) fn withdraw(&mut self) -> Vec<Submission<R>> {
+        self.next_sequence = 1;
+        self.parts.drain(..).flat_map(Pending::into_submissions).collect()
     }
 
     /// The number of parts under way.
@@ -152,6 +190,8 @@ impl<R> Window<R> {
             return None;
         }
         let acknowledged_below = self.parts.front().map_or(self.next_sequence, |part| part.first_sequence);
+        let acknowledged_below =
+            self.suspended_at.map_or(acknowledged_below, |at| at.min(acknowledged_below));
         let part = self.parts.iter_mut().find(|part| part.attempt.is_none())?;
         let attempt = Attempt(self.next_attempt);
         self.next_attempt += 1;
@@ -175,7 +215,12 @@ impl<R> Window<R> {
         match answer {
             Ok(PartOutcome::Applied(outcomes)) if outcomes.len() == self.parts[at].count as usize => {
                 let part = self.parts.remove(at).expect("position found it");
-                Step::Deliver(part.callers, outcomes)
+                if !outcomes.last().is_some_and(Outcome::is_deferred) {
+                    return Step::Deliver(part.callers, outcomes);
+                }
+                let first = part.first_sequence;
+                self.suspended_at = Some(self.suspended_at.map_or(first, |at| at.min(first)));
+                Step::Deferred(first, part.into_submissions().collect(), outcomes)
             }
             // No machine answers like this. The part was applied, and sending it again is safe.
             Ok(PartOutcome::Applied(_)) => {
@@ -276,6 +321,7 @@ impl<R> Window<R> {
     fn renumber(&mut self, session: SessionId) {
         self.session = session;
         self.next_sequence = 1;
+        self.suspended_at = None;
         for part in &mut self.parts {
             part.first_sequence = self.next_sequence;
             part.attempt = None;
@@ -285,6 +331,14 @@ impl<R> Window<R> {
 }
 
 impl<R> Pending<R> {
+    fn into_submissions(self) -> impl Iterator<Item = Submission<R>> {
+        let Self { mut commands, callers, since, .. } = self;
+        callers.into_iter().map(move |Caller { count, bytes, reply }| {
+            let own = commands.split_to(usize::try_from(bytes).expect("they are in memory"));
+            Submission { commands: own.to_vec(), count, caller: reply, since }
+        })
+    }
+
     fn may_be_applied(&self) -> bool {
         self.in_doubt || self.attempt.is_some()
     }

@@ -1,136 +1,52 @@
-//! The steps of a parcel: posted by one shard, received by another, and settled by the first.
+//! The steps of work over several shards: posted by one shard, received by another, and settled by the first.
 
-use std::sync::Arc;
+mod receiver;
+mod sender;
 
-use bytes::Bytes;
-use rivermark_commands::command::{Carrier, Lane, Move, MoveKind, Occupied, ParcelId, Transaction, Transfer};
+use rivermark_commands::command::{ParcelId, Transfer};
 use rivermark_commands::{Effect, Outcome, Rejection};
-use rivermark_types::limits::RECEIPT_MS_MAX;
-use rivermark_types::{ShardId, Slot, StreamKey, UnixMillis};
 
-use super::rename::put;
-use super::{Change, integer, transaction};
-use crate::stream::Stream;
-use crate::transfers::Receipt;
-use crate::transfers::outbox::{LeavingStream, Parcel};
+use super::Change;
+use crate::transfers::outbox::Parcel;
 
 pub(super) fn apply(change: &mut Change<'_>, transfer: &Transfer) -> Outcome {
     match transfer {
-        Transfer::Post { from, own, others } => post(change, *from, own, others),
-        Transfer::PostStream(lane, moved) => post_stream(change, *lane, moved),
-        Transfer::Receive { parcel, part, carrier } => receive(change, *parcel, part, *carrier),
+        Transfer::Post { from, own, others } => sender::post(change, *from, own, others),
+        Transfer::BeginMove { lane, moved, memory } => sender::begin_move(change, *lane, moved, *memory),
+        Transfer::PostStream(lane, moved) => sender::post_stream(change, *lane, moved),
+        Transfer::Decide { parcel, target } => sender::decide(change, *parcel, target),
+        Transfer::Settle { parcel, rejection } => sender::settle(change, *parcel, rejection.as_ref()),
+        Transfer::Deliver { parcel, message, carrier } => {
+            receiver::deliver(change, *parcel, message, *carrier)
+        }
+        Transfer::Receive { parcel, part, carrier } => receiver::receive(change, *parcel, part, *carrier),
         Transfer::ReceivePiece { parcel, index, piece, occupied } => {
-            receive_piece(change, *parcel, *index, piece, *occupied)
+            receiver::receive_piece(change, *parcel, *index, piece, *occupied)
         }
-        Transfer::Settle { parcel, rejection } => settle(change, *parcel, rejection.as_ref()),
-    }
-}
-
-fn post(change: &mut Change<'_>, from: ShardId, own: &Transaction, others: &[(ShardId, Bytes)]) -> Outcome {
-    if let Some((to, _)) =
-        others.iter().find(|(to, _)| change.transfers.outbox.is_full(Lane { from, to: *to }))
-    {
-        return Outcome::Rejected(Rejection::OutboxFull(*to));
-    }
-    let own = match transaction::apply(change, own) {
-        Outcome::Transaction(outcomes) => outcomes,
-        refusal => return refusal,
-    };
-    // Copied, because a part that has to wait would keep the whole log entry in memory.
-    let owe = |(to, part): &(ShardId, Bytes)| {
-        change.transfers.outbox.post(Lane { from, to: *to }, Parcel::Part(Bytes::copy_from_slice(part)))
-    };
-    Outcome::Posted { numbers: others.iter().map(owe).collect(), own }
-}
-
-fn receive(change: &mut Change<'_>, parcel: ParcelId, part: &Bytes, carrier: Carrier) -> Outcome {
-    if change.transfers.inbox.has(parcel) {
-        let kept = (carrier == Carrier::Router).then(|| change.transfers.receipts.remove(&parcel)).flatten();
-        return kept.map_or(Outcome::Nil, |receipt| receipt.outcome);
-    }
-    change.transfers.inbox.add(parcel);
-    let outcome = match Transaction::unpack(part) {
-        Ok(part) => transaction::apply(change, &part),
-        Err(_) => Outcome::Rejected(Rejection::PayloadInvalid),
-    };
-    if carrier == Carrier::Router {
-        return outcome;
-    }
-    let until = Some(UnixMillis::new(change.stamp.get().saturating_add(RECEIPT_MS_MAX)));
-    change.transfers.receipts.insert(parcel, Receipt { outcome, until });
-    Outcome::Nil
-}
-
-/// A renamed stream loses its key at once. If it kept it until it has arrived, what is added meanwhile would be lost.
-fn post_stream(change: &mut Change<'_>, lane: Lane, moved: &Move) -> Outcome {
-    let stream = match moved.kind {
-        MoveKind::Rename => {
-            let taken = change.keyspace.take(&moved.from);
-            taken.inspect(|_| change.effects.push(Effect::KeyRemoved(moved.from.clone())))
-        }
-        MoveKind::Copy => {
-            let found = change.keyspace.get(&moved.from);
-            change.tally.count_lookup(found.is_some());
-            found.map(Stream::copied)
-        }
-    };
-    let Some(stream) = stream else { return Outcome::Rejected(Rejection::NoSuchKey) };
-    let own = vec![integer(stream.memory_bytes() as u64)];
-    let moved = Move { from: moved.from.detached(), to: moved.to.detached(), ..*moved };
-    let number =
-        change.transfers.outbox.post(lane, Parcel::Stream(Arc::new(LeavingStream { moved, stream })));
-    change.effects.push(Effect::StreamPosted);
-    Outcome::Posted { numbers: vec![number], own }
-}
-
-fn receive_piece(
-    change: &mut Change<'_>,
-    parcel: ParcelId,
-    index: u64,
-    piece: &[u8],
-    occupied: Occupied,
-) -> Outcome {
-    if change.transfers.inbox.has(parcel) {
-        return change.transfers.outcome_of_move(parcel);
-    }
-    let arriving = change.transfers.inbox.arriving.entry(parcel).or_default();
-    let complete = if index == arriving.pieces { arriving.push(piece) } else { Ok(None) };
-    let outcome = match complete {
-        Ok(None) => return integer(arriving.pieces),
-        Ok(Some((key, _))) if occupied == Occupied::Keep && change.exists(&key) => {
-            Outcome::Rejected(Rejection::KeyExists)
-        }
-        Ok(Some((key, stream))) => {
-            put(change, &key, stream);
+        Transfer::Collect { parcel, .. } => collect(change, *parcel),
+        Transfer::Expedite(_) => {
+            change.effects.push(Effect::PartsOverdue);
             Outcome::Done
         }
-        Err(_) => Outcome::Rejected(Rejection::PayloadInvalid),
-    };
-    change.transfers.inbox.arriving.remove(&parcel);
-    change.transfers.inbox.add(parcel);
-    change.transfers.end_move(parcel, outcome.clone());
-    outcome
-}
-
-fn settle(change: &mut Change<'_>, parcel: ParcelId, rejection: Option<&Rejection>) -> Outcome {
-    let Some(Parcel::Stream(leaving)) = change.transfers.outbox.remove(parcel) else { return Outcome::Done };
-    let mut rejection = rejection.cloned();
-    if rejection.is_some() && leaving.moved.kind == MoveKind::Rename {
-        let mut key = leaving.moved.from.clone();
-        while change.exists(&key) {
-            key = displaced(&key);
-            rejection = Some(Rejection::Displaced(key.clone()));
+        Transfer::Lease { id, scope, .. } => {
+            change.transfers.leases.grant(*id, scope, change.stamp);
+            let reserved = change.transfers.reservations.in_scope(scope);
+            reserved.map_or(Outcome::Done, |parcel| Outcome::Rejected(Rejection::Reserved(parcel)))
         }
-        put(change, &key, leaving.stream.clone());
+        Transfer::Release { id, .. } if change.transfers.leases.release(*id) => Outcome::Done,
+        Transfer::Release { .. } => Outcome::Nil,
     }
-    change.transfers.end_move(parcel, rejection.map_or(Outcome::Done, Outcome::Rejected));
-    Outcome::Done
 }
 
-/// Another key of the same slot.
-fn displaced(key: &StreamKey) -> StreamKey {
-    let mut tags = (0u32..).map(|number| format!("{{{number}}}"));
-    let tag =
-        tags.find(|tag| Slot::of(tag.as_bytes()) == key.slot()).expect("some number hashes to each slot");
-    StreamKey::new(key.database(), [tag.as_bytes(), b"displaced:", key.name()].concat().into())
+fn collect(change: &mut Change<'_>, parcel: ParcelId) -> Outcome {
+    let transfers = &mut *change.transfers;
+    if transfers.inbox.is_queued(parcel) {
+        // Any stream may be the one that the head of the queue waits for.
+        let pieces = transfers.inbox.arriving.values().map(|arriving| arriving.pieces);
+        return Outcome::Waiting { progress: pieces.max().unwrap_or(0) };
+    }
+    match transfers.outbox.get(parcel) {
+        Some(Parcel::Move(_) | Parcel::Stream(_)) => Outcome::Waiting { progress: 0 },
+        _ => transfers.receipts.remove(&parcel).map_or(Outcome::Nil, |receipt| receipt.outcome),
+    }
 }

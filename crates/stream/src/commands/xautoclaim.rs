@@ -13,6 +13,7 @@ const SCANNED_PER_COUNT: u64 = 10;
 
 /// Walks the group's pending entries from an id on, and claims those that have been idle for long enough.
 pub(super) fn apply(change: &mut Change<'_>, command: &XAutoClaim) -> Outcome {
+    let watchers = change.metadata_watchers();
     let now = change.stamp;
     let mut stream = match stream_to_claim(change, &command.target) {
         Ok(stream) => stream,
@@ -44,7 +45,7 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAutoClaim) -> Outcome {
     let changed = claim.changed;
     let claimed = claim.finish();
     if changed {
-        stream.touch();
+        stream.count_change(watchers);
     }
     drop(stream);
     count_deliveries(change, &claimed);

@@ -7,16 +7,18 @@ use super::Change;
 
 /// XCFGSET: sets a stream's limits. If a limit changes, the stream forgets all idempotent ids.
 pub(super) fn configure(change: &mut Change<'_>, command: &XCfgSet) -> Outcome {
+    let watchers = change.metadata_watchers();
     let Some(mut stream) = change.keyspace.get_mut(&command.key) else {
         return Outcome::Rejected(Rejection::NoSuchKey);
     };
     stream.idempotence_mut().configure(command.duration_s, command.pairs_max, change.settings);
-    stream.touch();
+    stream.count_change(watchers);
     Outcome::Done
 }
 
 /// XIDMPRECORD: makes an idempotent id stand for an existing entry.
 pub(super) fn record(change: &mut Change<'_>, command: &XIdmpRecord) -> Outcome {
+    let watchers = change.metadata_watchers();
     let Some(mut stream) = change.keyspace.get_mut(&command.key) else {
         return Outcome::Rejected(Rejection::NoSuchKey);
     };
@@ -30,7 +32,7 @@ pub(super) fn record(change: &mut Change<'_>, command: &XIdmpRecord) -> Outcome 
         Some(_) => Outcome::Rejected(Rejection::IdempotentIdTaken),
         None => {
             idempotence.insert(&command.pair, command.entry, change.settings);
-            stream.touch();
+            stream.count_change(watchers);
             Outcome::Done
         }
     }

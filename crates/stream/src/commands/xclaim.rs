@@ -17,6 +17,7 @@ use crate::stream::Stream;
 
 /// Assigns pending entries to the claiming consumer.
 pub(super) fn apply(change: &mut Change<'_>, command: &XClaim) -> Outcome {
+    let watchers = change.metadata_watchers();
     let now = change.stamp;
     let mut stream = match stream_to_claim(change, &command.target) {
         Ok(stream) => stream,
@@ -45,7 +46,7 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XClaim) -> Outcome {
     let (changed, earlier) = (claim.changed, claim.delivery_time < now);
     let claimed = claim.finish();
     if changed {
-        stream.touch();
+        stream.count_change(watchers);
     }
     drop(stream);
     count_deliveries(change, &claimed);

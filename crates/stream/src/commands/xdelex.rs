@@ -5,7 +5,7 @@ use rivermark_commands::outcome::Outcome;
 use rivermark_types::EntryId;
 
 use super::Change;
-use crate::keyspace::StreamMut;
+use crate::keyspace::{StreamMut, Watchers};
 
 /// There is no such entry, or it is not pending.
 const ABSENT: i64 = -1;
@@ -15,10 +15,11 @@ const REFERENCED: i64 = 2;
 
 /// XDELEX. The outcome has one result per entry.
 pub(super) fn delete(change: &mut Change<'_>, command: &XDelEx) -> Outcome {
+    let watchers = change.metadata_watchers();
     let Some(mut stream) = change.keyspace.get_mut(&command.key) else {
         return Outcome::Integers(vec![ABSENT; command.ids.len()]);
     };
-    let mut touched = false;
+    let (mut touched, length) = (false, stream.length());
     let mut delete = |id: &EntryId| {
         if command.references == References::Acknowledged && stream.is_referenced(*id) {
             return REFERENCED;
@@ -29,19 +30,20 @@ pub(super) fn delete(change: &mut Change<'_>, command: &XDelEx) -> Outcome {
         if deleted { DELETED } else { ABSENT }
     };
     let outcomes = command.ids.iter().map(&mut delete).collect();
-    touch_if(touched, stream);
+    count_change(stream, length, touched, watchers);
     Outcome::Integers(outcomes)
 }
 
 /// XACKDEL. The outcome has one result per entry. An entry that was pending but no longer existed counts as
 /// deleted.
 pub(super) fn acknowledge(change: &mut Change<'_>, command: &XAckDel) -> Outcome {
+    let watchers = change.metadata_watchers();
     let absent = || Outcome::Integers(vec![ABSENT; command.ids.len()]);
     let Some(mut stream) = change.look_up(&command.target.key) else { return absent() };
     if stream.group(&command.target.group).is_none() {
         return absent();
     }
-    let mut touched = false;
+    let (mut touched, length) = (false, stream.length());
     let mut acknowledge = |id: &EntryId| {
         if !stream.group_mut(&command.target.group).expect("the group was found above").acknowledge(*id) {
             return ABSENT;
@@ -58,12 +60,14 @@ pub(super) fn acknowledge(change: &mut Change<'_>, command: &XAckDel) -> Outcome
         DELETED
     };
     let outcomes = command.ids.iter().map(&mut acknowledge).collect();
-    touch_if(touched, stream);
+    count_change(stream, length, touched, watchers);
     Outcome::Integers(outcomes)
 }
 
-fn touch_if(touched: bool, mut stream: StreamMut<'_>) {
-    if touched {
+fn count_change(mut stream: StreamMut<'_>, length_before: u64, touched: bool, metadata_watchers: Watchers) {
+    if stream.length() < length_before {
         stream.touch();
+    } else if touched {
+        stream.count_change(metadata_watchers);
     }
 }

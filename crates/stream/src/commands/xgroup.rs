@@ -17,6 +17,7 @@ use crate::keyspace::StreamMut;
 use crate::stream::Stream;
 
 pub(super) fn create(change: &mut Change<'_>, command: &XGroupCreate) -> Outcome {
+    let watchers = change.metadata_watchers();
     let GroupRef { key, group } = &command.target;
     let mut stream = match command.missing_key {
         MissingKey::Create => change.keyspace.get_or_create(key),
@@ -33,11 +34,12 @@ pub(super) fn create(change: &mut Change<'_>, command: &XGroupCreate) -> Outcome
         command.entries_read.map(|read| read.min(stream.entries_added)),
     );
     stream.groups.insert(group.detached(), Arc::new(new));
-    stream.touch();
+    stream.count_change(watchers);
     Outcome::Done
 }
 
 pub(super) fn set_id(change: &mut Change<'_>, command: &XGroupSetId) -> Outcome {
+    let watchers = change.metadata_watchers();
     let mut stream = match stream_of(change, &command.target) {
         Ok(stream) => stream,
         Err(rejection) => return Outcome::Rejected(rejection),
@@ -51,7 +53,7 @@ pub(super) fn set_id(change: &mut Change<'_>, command: &XGroupSetId) -> Outcome 
     group.last_id = start;
     group.entries_read = command.entries_read.map(|read| read.min(entries_added));
     drop(group);
-    stream.touch();
+    stream.count_change(watchers);
     drop(stream);
     if moved_back {
         let GroupRef { key, group } = command.target.clone();
@@ -62,12 +64,13 @@ pub(super) fn set_id(change: &mut Change<'_>, command: &XGroupSetId) -> Outcome 
 
 /// XGROUP DESTROY. The outcome is 1, or 0 if there is no such group.
 pub(super) fn destroy(change: &mut Change<'_>, target: &GroupRef) -> Outcome {
+    let watchers = change.metadata_watchers();
     let mut stream = match stream_of(change, target) {
         Ok(stream) => stream,
         Err(rejection) => return Outcome::Rejected(rejection),
     };
     let Some(group) = stream.groups.remove(&target.group) else { return Outcome::Integer(0) };
-    stream.touch();
+    stream.count_change(watchers);
     drop(stream);
     change.keyspace.discard(group.memory_bytes(), group);
     change.effects.push(Effect::GroupRemoved(target.key.clone(), target.group.clone()));
@@ -123,6 +126,7 @@ fn with_group(
     target: &ConsumerRef,
     act: impl FnOnce(&mut Group) -> (Outcome, Touched),
 ) -> Outcome {
+    let watchers = change.metadata_watchers();
     let target = GroupRef { key: target.key.clone(), group: target.group.clone() };
     let mut stream = match stream_of(change, &target) {
         Ok(stream) => stream,
@@ -134,7 +138,7 @@ fn with_group(
     let (outcome, touched) = act(&mut group);
     drop(group);
     if matches!(touched, Touched::Yes) {
-        stream.touch();
+        stream.count_change(watchers);
     }
     outcome
 }

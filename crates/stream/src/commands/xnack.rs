@@ -9,6 +9,7 @@ use crate::pending::DELIVERY_COUNT_MAX;
 
 /// Takes pending entries away from their consumers, whichever those are, and returns how many there were.
 pub(super) fn apply(change: &mut Change<'_>, command: &XNack) -> Outcome {
+    let watchers = change.metadata_watchers();
     let target = &command.target;
     let Some(mut stream) = change.look_up(&target.key).filter(|stream| stream.group(&target.group).is_some())
     else {
@@ -27,7 +28,7 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XNack) -> Outcome {
         handled += 1;
     }
     if handled > 0 {
-        stream.touch();
+        stream.count_change(watchers);
         drop(stream);
         change.effects.push(Effect::GroupMoved(target.key.clone(), target.group.clone()));
     }

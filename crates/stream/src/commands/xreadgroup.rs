@@ -8,7 +8,7 @@ use rivermark_commands::command::{Acknowledgement, GroupReadFrom, ReadProgress, 
 use rivermark_commands::fields::{Entries, EntriesBuilder};
 use rivermark_commands::outcome::{Delivery, Outcome, Rejection, StreamClaims, StreamEntries, StreamsRead};
 use rivermark_types::limits::SLICE_ENTRIES;
-use rivermark_types::{EntryId, UnixMillis};
+use rivermark_types::{EntryId, UnixMillis, versions};
 
 use super::Change;
 use crate::consumer::{ConsumerId, Created};
@@ -76,6 +76,7 @@ fn read_stream(
     room: u64,
     allowance: &mut Allowance,
 ) -> StreamClaims {
+    let (watchers, version) = (change.metadata_watchers(), change.version());
     let (key, from) = &command.streams[progress.stream as usize];
     let mut stream = change.keyspace.get_mut(key).expect("every key was found above");
     let mut read = Read::new(&mut stream, command, progress, room, allowance, change.stamp);
@@ -90,9 +91,9 @@ fn read_stream(
         GroupReadFrom::Pending(_) => entries.iter().filter(|entry| entry.fields.is_some()).count(),
     } as u64;
     // Reading pending entries again is no change. It is one in the first release, and replicas must agree.
-    let is_change = *from == GroupReadFrom::New || !change.bounds.are_set();
+    let is_change = *from == GroupReadFrom::New || version < versions::BOUNDS;
     if created == Created::Yes || (is_change && !entries.is_empty()) {
-        stream.touch();
+        stream.count_change(watchers);
     }
     StreamClaims { read: StreamEntries { index: progress.stream, key: key.detached(), entries }, deliveries }
 }

@@ -9,6 +9,7 @@ use crate::stream::Stream;
 
 /// Sets a stream's last id, and its counters if given.
 pub(super) fn apply(change: &mut Change<'_>, command: &XSetId) -> Outcome {
+    let watchers = change.metadata_watchers();
     let Some(mut stream) = change.keyspace.get_mut(&command.key) else {
         return Outcome::Rejected(Rejection::NoSuchKey);
     };
@@ -20,7 +21,7 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XSetId) -> Outcome {
     stream.last_id = command.last_id;
     stream.entries_added = command.entries_added.unwrap_or(stream.entries_added);
     stream.max_deleted_id = max_deleted_id.unwrap_or(stream.max_deleted_id);
-    stream.touch();
+    stream.count_change(watchers);
     Outcome::Done
 }
 

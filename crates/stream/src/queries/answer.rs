@@ -72,6 +72,13 @@ pub(crate) fn answer(view: &View<'_>, query: &Query) -> Outcome {
         Query::KeyVersions(keys) => keys::versions(view, keys),
         // Nothing is left to weigh.
         Query::Portion(_) => integer(0),
+        // The machine has found nothing to refuse.
+        Query::Admission { .. } => Outcome::Done,
+        Query::Reservation(parcel) => match view.transfers.reservations.key_of(*parcel) {
+            Some(_) => view.transfers.waiting_for(*parcel),
+            None => Outcome::Done,
+        },
+        Query::MoveWatermarks => Outcome::MoveWatermarks(view.transfers.watermarks()),
         Query::Receipt(parcel) => view.transfers.outcome_of_move(*parcel),
     }
 }

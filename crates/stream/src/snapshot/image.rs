@@ -16,6 +16,7 @@ use crate::stream::Stream;
 use crate::transfers::Transfers;
 use crate::transfers::outbox::Parcel;
 use crate::transfers::records::transfer_records;
+use crate::version::Version;
 
 /// A machine's state at one moment.
 #[derive(Clone, Debug)]
@@ -25,6 +26,7 @@ pub struct Snapshot {
     sessions: Sessions,
     transfers: Transfers,
     bounds: Bounds,
+    version: Version,
 }
 
 impl Machine {
@@ -40,6 +42,7 @@ impl Machine {
             sessions: self.sessions.clone(),
             transfers: self.transfers.clone(),
             bounds: self.bounds.clone(),
+            version: self.version,
         }
     }
 
@@ -83,7 +86,7 @@ impl Snapshot {
     pub(crate) fn leaving(&self) -> impl Iterator<Item = (&StreamKey, &Stream)> {
         self.transfers.outbox.oldest(usize::MAX).filter_map(|(_, parcel)| match parcel {
             Parcel::Stream(leaving) => Some((&leaving.moved.to, &leaving.stream)),
-            Parcel::Part(_) => None,
+            _ => None,
         })
     }
 
@@ -102,6 +105,10 @@ impl Snapshot {
         std::iter::once(Record::Start(&self.start))
             .chain(settings)
             .chain(self.bounds.are_set().then(|| Record::of(tag::BOUNDS, &self.bounds)))
+            .chain(
+                (self.version != Version::default())
+                    .then(|| Record::of(tag::CLUSTER_VERSION, &self.version.0)),
+            )
             .chain(streams)
             .chain(sessions)
             .chain(transfer_records(&self.transfers))

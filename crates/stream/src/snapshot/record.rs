@@ -45,6 +45,13 @@ pub(crate) mod tag {
     pub const ARRIVING: u8 = 17;
     pub const RECEIPT: u8 = 18;
     pub const BOUNDS: u8 = 19;
+    pub const CLUSTER_VERSION: u8 = 20;
+    pub const PENDING_MOVE: u8 = 21;
+    pub const OWED_CANCEL: u8 = 22;
+    pub const QUEUED: u8 = 23;
+    pub const RESERVATION: u8 = 24;
+    pub const LEASE: u8 = 25;
+    pub const WATERMARKS: u8 = 26;
 }
 
 /// One record, borrowed from the state that it describes.

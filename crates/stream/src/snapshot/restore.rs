@@ -17,6 +17,7 @@ use crate::keyspace::Keyspace;
 use crate::machine::Machine;
 use crate::session::{Session, Sessions};
 use crate::transfers::records::TransfersRestore;
+use crate::version::Version;
 
 /// Builds a machine from a snapshot's chunks, in order.
 #[derive(Debug, Default)]
@@ -28,6 +29,7 @@ pub struct SnapshotRestore {
     sessions: Sessions,
     transfers: TransfersRestore,
     bounds: Bounds,
+    version: Version,
     stream: StreamRestore,
     session: Option<(SessionId, Session)>,
     records: u64,
@@ -64,13 +66,14 @@ impl SnapshotRestore {
     pub fn finish(self) -> Result<Machine, RestoreError> {
         match self.start {
             Some(start) if self.ended && self.waiting.is_empty() => {
-                let Self { keyspace, sessions, transfers, bounds, .. } = self;
+                let Self { keyspace, sessions, transfers, bounds, version, .. } = self;
                 let Start { settings, last_stamp, .. } = start;
                 Ok(Machine {
                     keyspace,
                     sessions,
                     transfers: transfers.finish()?,
                     bounds,
+                    version,
                     settings,
                     last_stamp,
                 })
@@ -98,6 +101,7 @@ impl SnapshotRestore {
             tag::START => self.take_start(&mut reader)?,
             tag::SETTINGS => self.take_settings(&SettingsTail::decode(&mut reader)?)?,
             tag::BOUNDS => self.bounds = Bounds::decode(&mut reader)?,
+            tag::CLUSTER_VERSION => self.version = Version(u32::decode(&mut reader)?),
             tag::STREAM => {
                 self.close_stream()?;
                 self.stream.take(kind, &mut reader)?;
@@ -116,7 +120,7 @@ impl SnapshotRestore {
                 self.take_outcome(outcome)?;
                 return Ok(reader.finish()?);
             }
-            tag::LANES..=tag::RECEIPT => {
+            tag::LANES..=tag::RECEIPT | tag::PENDING_MOVE..=tag::WATERMARKS => {
                 self.close_stream()?;
                 return self.transfers.take(record);
             }

@@ -1,12 +1,13 @@
 //! The parcels that a shard owes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rivermark_commands::command::{Lane, Move, Occupied, ParcelId};
+use rivermark_commands::command::{Lane, Move, MoveKind, Occupied, ParcelId, Reservation};
 use rivermark_types::limits::LANE_BYTES_MAX;
 
+use crate::sizes;
 use crate::stream::Stream;
 
 /// Cheap to clone.
@@ -14,7 +15,16 @@ use crate::stream::Stream;
 pub enum Parcel {
     /// A part of a transaction, packed.
     Part(Bytes),
+    /// A move that is not decided. It becomes one of the next two.
+    Move(Arc<PendingMove>),
     Stream(Arc<LeavingStream>),
+    Cancel,
+}
+
+#[derive(Clone, Debug)]
+pub struct PendingMove {
+    pub(crate) moved: Move,
+    pub reservation: Reservation,
 }
 
 /// A stream on its way to another shard.
@@ -32,24 +42,35 @@ impl LeavingStream {
 }
 
 impl Parcel {
-    /// A stream takes no more memory in the outbox than it did before, so it does not count.
-    fn counted_bytes(&self) -> usize {
-        match self {
-            Self::Part(part) => part.len(),
-            Self::Stream(_) => 0,
-        }
+    /// What counts against [`LANE_BYTES_MAX`].
+    fn part_bytes(&self) -> usize {
+        if let Self::Part(part) = self { part.len() } else { 0 }
+    }
+
+    /// A copy shares its memory with the original.
+    fn memory_bytes(&self) -> usize {
+        sizes::OUTBOX_MESSAGE
+            + match self {
+                Self::Stream(leaving) if leaving.moved.kind == MoveKind::Rename => {
+                    leaving.stream.memory_bytes()
+                }
+                other => other.part_bytes(),
+            }
     }
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Outbox {
     lanes: BTreeMap<Lane, Owed>,
+    memory_bytes: usize,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Owed {
     next: u64,
     parcels: BTreeMap<u64, Parcel>,
+    /// The numbers of the moves that are not decided.
+    undecided: BTreeSet<u64>,
     bytes: usize,
 }
 
@@ -57,7 +78,7 @@ impl Outbox {
     /// An empty outbox that goes on with these numbers.
     pub fn continuing(next: Vec<ParcelId>) -> Self {
         let lane = |next: ParcelId| (next.lane, Owed { next: next.number, ..Owed::default() });
-        Self { lanes: next.into_iter().map(lane).collect() }
+        Self { lanes: next.into_iter().map(lane).collect(), memory_bytes: 0 }
     }
 
     /// The id that the next parcel of each lane gets.
@@ -83,17 +104,31 @@ impl Outbox {
         let Some(owed) = self.lanes.get_mut(&id.lane).filter(|owed| id.number < owed.next) else {
             return false;
         };
-        owed.bytes += parcel.counted_bytes();
+        owed.bytes += parcel.part_bytes();
+        owed.undecided.extend(matches!(parcel, Parcel::Move(_)).then_some(id.number));
+        self.memory_bytes += parcel.memory_bytes();
         owed.parcels.insert(id.number, parcel).is_none()
     }
 
-    pub fn owes(&self, id: ParcelId) -> bool {
-        self.lanes.get(&id.lane).is_some_and(|owed| owed.parcels.contains_key(&id.number))
+    pub fn get(&self, id: ParcelId) -> Option<&Parcel> {
+        self.lanes.get(&id.lane)?.parcels.get(&id.number)
     }
 
     pub fn remove(&mut self, id: ParcelId) -> Option<Parcel> {
         let owed = self.lanes.get_mut(&id.lane)?;
-        owed.parcels.remove(&id.number).inspect(|parcel| owed.bytes -= parcel.counted_bytes())
+        let parcel = owed.parcels.remove(&id.number)?;
+        owed.bytes -= parcel.part_bytes();
+        owed.undecided.remove(&id.number);
+        self.memory_bytes -= parcel.memory_bytes();
+        Some(parcel)
+    }
+
+    pub fn first_undecided(&self, lane: Lane) -> Option<u64> {
+        self.lanes.get(&lane)?.undecided.first().copied()
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.memory_bytes
     }
 
     /// The oldest parcels of each lane, at most `count` of each.

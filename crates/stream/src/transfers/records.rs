@@ -7,14 +7,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rivermark_commands::codec::{Reader, WireValue, wire_struct};
-use rivermark_commands::command::{Lane, Move, ParcelId};
-use rivermark_types::StreamKey;
+use rivermark_commands::command::{Lane, Message, Move, ParcelId, Scope};
+use rivermark_types::{StreamKey, UnixMillis};
 
 use crate::snapshot::RestoreError;
 use crate::snapshot::record::{Record, stream_records, tag};
 use crate::stream::Stream;
 use crate::transfers::inbox::ArrivingStream;
-use crate::transfers::outbox::{LeavingStream, Outbox, Parcel};
+use crate::transfers::leases::Lease;
+use crate::transfers::outbox::{LeavingStream, Outbox, Parcel, PendingMove};
 use crate::transfers::{Receipt, Transfers};
 
 #[derive(Default, PartialEq)]
@@ -31,14 +32,22 @@ struct ArrivingHead {
     waiting: Bytes,
 }
 
+#[derive(Default, PartialEq)]
+struct Watermarks {
+    moved_below: Vec<(Lane, u64)>,
+    reserved_below: Vec<(Lane, u64)>,
+}
+
 wire_struct! {
+    Watermarks { moved_below, reserved_below }
+    PendingMove { moved, reservation }
     Lanes { next, marks, ahead, move_balance }
     ArrivingHead { parcel, pieces, waiting }
     Receipt { outcome, until }
 }
 
 pub(crate) fn transfer_records(transfers: &Transfers) -> impl Iterator<Item = Record<'_>> + Send {
-    let Transfers { outbox, inbox, receipts, move_balance } = transfers;
+    let Transfers { outbox, inbox, receipts, move_balance, .. } = transfers;
     let lanes = Lanes {
         next: outbox.next_ids(),
         marks: inbox.marks.clone().into_iter().collect(),
@@ -49,6 +58,10 @@ pub(crate) fn transfer_records(transfers: &Transfers) -> impl Iterator<Item = Re
     let owed = outbox.oldest(usize::MAX).flat_map(|(id, parcel)| {
         let (head, stream) = match parcel {
             Parcel::Part(part) => (Record::of(tag::OWED_PART, &(id, part.clone())), None),
+            Parcel::Move(pending) => {
+                (Record::of(tag::PENDING_MOVE, &(id, PendingMove::clone(pending))), None)
+            }
+            Parcel::Cancel => (Record::of(tag::OWED_CANCEL, &id), None),
             Parcel::Stream(leaving) => (
                 Record::of(tag::LEAVING, &(id, leaving.moved.clone())),
                 Some(stream_records(&leaving.moved.to, &leaving.stream)),
@@ -62,7 +75,24 @@ pub(crate) fn transfer_records(transfers: &Transfers) -> impl Iterator<Item = Re
         once(Record::of(tag::ARRIVING, &head)).chain(stream)
     });
     let receipts = receipts.iter().map(|(id, receipt)| Record::of(tag::RECEIPT, &(*id, receipt.clone())));
-    lanes.into_iter().chain(owed).chain(arriving).chain(receipts)
+    lanes.into_iter().chain(owed).chain(arriving).chain(receipts).chain(ordering_records(transfers))
+}
+
+/// The records that version 2 does not know.
+fn ordering_records(transfers: &Transfers) -> impl Iterator<Item = Record<'_>> + Send {
+    let Transfers { inbox, reservations, leases, moved_below, .. } = transfers;
+    let watermarks = Watermarks {
+        moved_below: moved_below.clone().into_iter().collect(),
+        reserved_below: reservations.reserved_below.clone().into_iter().collect(),
+    };
+    let watermarks = (watermarks != Watermarks::default()).then(|| Record::of(tag::WATERMARKS, &watermarks));
+    let queued = inbox.queued().map(|(id, message)| Record::of(tag::QUEUED, &(id, message.clone())));
+    let reserved = reservations.iter().map(|(id, key)| Record::of(tag::RESERVATION, &(id, key.clone())));
+    let leases = leases
+        .0
+        .iter()
+        .map(|(id, lease)| Record::of(tag::LEASE, &(*id, (lease.since, Scope::clone(&lease.scope)))));
+    watermarks.into_iter().chain(queued).chain(reserved).chain(leases)
 }
 
 #[derive(Debug, Default)]
@@ -107,12 +137,43 @@ impl TransfersRestore {
                 self.transfers.inbox.arriving.insert(parcel, arriving);
                 self.expected = Some(Expected::Arriving(parcel));
             }
-            _ => {
+            tag::RECEIPT => {
                 let (id, receipt) = WireValue::decode(&mut reader)?;
                 self.transfers.receipts.insert(id, receipt);
             }
+            kind => self.take_ordering(kind, &mut reader)?,
         }
         Ok(reader.finish()?)
+    }
+
+    fn take_ordering(&mut self, kind: u8, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
+        match kind {
+            tag::PENDING_MOVE => {
+                let (id, pending) = WireValue::decode(reader)?;
+                self.owe(id, Parcel::Move(Arc::new(pending)))?;
+            }
+            tag::OWED_CANCEL => self.owe(ParcelId::decode(reader)?, Parcel::Cancel)?,
+            tag::QUEUED => {
+                let (id, message): (_, Message) = WireValue::decode(reader)?;
+                self.transfers.inbox.enqueue(id, &message);
+            }
+            tag::RESERVATION => {
+                let (id, (key, bytes)): (_, (StreamKey, _)) = WireValue::decode(reader)?;
+                if !self.transfers.reservations.insert(id, &key, bytes) {
+                    return Err(RestoreError::Contradiction("the same reservation twice"));
+                }
+            }
+            tag::LEASE => {
+                let (id, (since, scope)): (_, (UnixMillis, Scope)) = WireValue::decode(reader)?;
+                self.transfers.leases.0.insert(id, Lease { scope: Arc::new(scope), since });
+            }
+            _ => {
+                let Watermarks { moved_below, reserved_below } = Watermarks::decode(reader)?;
+                self.transfers.moved_below = moved_below.into_iter().collect();
+                self.transfers.reservations.reserved_below = reserved_below.into_iter().collect();
+            }
+        }
+        Ok(())
     }
 
     pub fn expects_stream(&self) -> bool {

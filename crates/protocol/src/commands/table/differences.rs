@@ -127,7 +127,7 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ("readonly", "Has no effect: any node answers for any key, and reads see every acknowledged write."),
     ("readwrite", "Like READONLY."),
     ("select", "Is allowed in a cluster, because the number of the database is part of a key's identity."),
-    ("watch", "Notices every change of a stream, including those by XGROUP, XSETID and claims."),
+    ("watch", "Does not notice a missing key that is created and removed again before EXEC."),
     // Users.
     (
         "acl|deluser",

@@ -3,16 +3,18 @@
 use std::sync::Arc;
 
 use futures_util::{FutureExt, StreamExt};
-use rivermark_protocol::{Authentication, Frame};
+use rivermark_protocol::{Authentication, Frame, ReplyError};
 use rivermark_types::limits::LIGHT_ANSWERS_BYTES_MAX;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::{Answered, Connection};
 use crate::dispatch::dispatch;
-use crate::execute::alone::{Done, perform};
+use crate::execute::alone::{Done, Performed, perform};
+use crate::net::order::Footprint;
 use crate::net::pipeline::{Ending, Event, Kind};
 use crate::net::run::{Finished, Slot, Source, Work};
+use crate::shards::Origin;
 use crate::task::{Asked, Dispatched, Next, Task};
 
 impl Connection {
@@ -52,27 +54,33 @@ impl Connection {
     }
 
     /// Puts a request into the run, begins it if it is a task, or holds it back.
-    fn place(&mut self, dispatched: Dispatched) {
-        let pause = self.node.clients.pauses.holds(dispatched.is_write());
+    fn place(&mut self, mut dispatched: Dispatched) {
+        let is_write = dispatched.is_write();
+        if is_write && (self.origin.has_failed() || self.pipeline.is_behind_failure()) {
+            dispatched.next = Next::Reply(Frame::Error(ReplyError::Skipped));
+        }
+        let pause = self.node.clients.pauses.holds(is_write);
         // The client that asks for a pause must learn at once that it has begun.
         let pause = pause.filter(|_| !dispatched.begins_pause());
-        if !self.pipeline.admit(kind(&dispatched.next), pause.is_some()) {
+        let kind = kind(&dispatched);
+        if !self.pipeline.admit(kind, pause.is_some()) {
             self.gate = pause;
             self.held = Some(dispatched);
             return;
         }
-        let Dispatched { asked, next } = dispatched;
+        let Dispatched { asked, next, .. } = dispatched;
         match next {
             Next::Reply(frame) => self.run.slots.push(Slot { asked, source: Source::Frame(frame) }),
-            Next::Propose(plan) => {
-                let source = self.run.propose(plan);
+            Next::Propose(shard, command) => {
+                let Kind::Propose(footprint) = kind else { unreachable!("it is a write") };
+                let source = self.run.propose(&self.origin, shard, &command, footprint);
                 self.run.slots.push(Slot { asked, source });
             }
             Next::Query(plan) => {
                 let source = self.run.query(plan);
                 self.run.slots.push(Slot { asked, source });
             }
-            Next::Alone(task) => self.begin(asked, task),
+            Next::Alone(task) => self.begin(asked, task, is_write),
         }
         if self.session.quit {
             self.pipeline.observe(Event::End(Ending::Drain));
@@ -80,11 +88,16 @@ impl Connection {
     }
 
     /// Begins a task that has the connection to itself.
-    fn begin(&mut self, asked: Asked, task: Task) {
+    fn begin(&mut self, asked: Asked, task: Task, is_write: bool) {
         let performed = perform(Arc::clone(&self.node), Arc::clone(&self.client), task);
-        let started = Instant::now();
+        let (started, origin) = (Instant::now(), is_write.then(|| self.origin.clone()));
         self.under_way.push_back(Box::pin(async move {
             let answer = performed.await;
+            if let (Some(origin), Performed::Answer(answer)) = (origin, &answer)
+                && answer.is_unavailable()
+            {
+                origin.fail();
+            }
             Answered::Alone(Box::new(Done { asked, started, answer }))
         }));
     }
@@ -115,12 +128,12 @@ impl Connection {
 
     /// Closes the gate if a shard of the run has no room. It opens when all of them have.
     fn waits_for_room(&mut self) -> bool {
-        let Work::Propose(parts) = &self.run.work else { return false };
+        let Work::Propose(writes) = &self.run.work else { return false };
         let clients = &self.node.shards.clients;
-        if parts.iter().all(|(shard, _)| clients.has_room(*shard)) {
+        if writes.shards().all(|shard| clients.has_room(shard)) {
             return false;
         }
-        let shards: Vec<_> = parts.iter().map(|(shard, _)| *shard).collect();
+        let shards: Vec<_> = writes.shards().collect();
         let clients = Arc::clone(clients);
         self.gate = Some(Box::pin(async move {
             for shard in shards {
@@ -150,6 +163,12 @@ impl Connection {
                 self.pipeline.observe(Event::Answered { requests: 1, bytes: self.output.len() - before });
             }
         }
+        if self.origin.has_failed() {
+            self.pipeline.observe(Event::WriteFailed { unread: self.input.len() });
+            if !self.pipeline.has_writes() {
+                self.origin = Origin::default();
+            }
+        }
     }
 
     /// Lets a run ask for its next portion once the client has taken the replies so far and the node has room.
@@ -168,11 +187,15 @@ impl Connection {
     }
 }
 
-fn kind(next: &Next) -> Kind {
-    match next {
+fn kind(dispatched: &Dispatched) -> Kind {
+    match &dispatched.next {
         Next::Reply(_) => Kind::Known,
-        Next::Propose(_) => Kind::Propose,
-        Next::Query(_) => Kind::Query,
+        Next::Propose(shard, command) => {
+            Kind::Propose(Footprint::of_write(*shard, command, dispatched.order))
+        }
+        Next::Query(plan) => {
+            Kind::Query(Footprint::of_read(plan.parts.iter().map(|(shard, _)| *shard), dispatched.order))
+        }
         Next::Alone(_) => Kind::Alone,
     }
 }

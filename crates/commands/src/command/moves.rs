@@ -1,0 +1,113 @@
+//! RENAME, RENAMENX and COPY to a key of another shard.
+//!
+//! A move first reserves its target key. The sender then decides it in one log entry, in which it takes the stream or cancels.
+//! That entry is the moment of the move for every observer, because whatever concerns a reserved key waits for the stream.
+
+use rivermark_types::{DatabaseIndex, ShardId, StreamKey};
+
+use super::{Lane, Occupied};
+use crate::codec::{wire_enum, wire_struct};
+use crate::outcome::Rejection;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Move {
+    pub from: StreamKey,
+    pub to: StreamKey,
+    pub kind: MoveKind,
+    pub occupied: Occupied,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MoveKind {
+    Rename,
+    Copy,
+}
+
+/// Whether a shard that is out of memory refuses a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MemoryCheck {
+    Skip,
+    Enforce,
+}
+
+/// What a move asks of its receiver before the stream is taken.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reservation {
+    pub key: StreamKey,
+    /// The size of the stream when the move began.
+    pub bytes: u64,
+    pub memory: MemoryCheck,
+}
+
+/// The receiver's response to a [`Reservation`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MoveTarget {
+    Missing,
+    Exists,
+    Refused(Rejection),
+}
+
+/// The keys that a lease protects from moves.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Scope {
+    Keys(Vec<StreamKey>),
+    Database(DatabaseIndex),
+    All,
+}
+
+impl Scope {
+    pub fn contains(&self, key: &StreamKey) -> bool {
+        match self {
+            Self::Keys(keys) => keys.contains(key),
+            Self::Database(database) => key.database() == *database,
+            Self::All => true,
+        }
+    }
+}
+
+/// How far one end of a lane had come with its moves while it answered some queries. Both numbers are exclusive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MoveWatermarks {
+    pub lane: Lane,
+    /// The other end may show the moves below this number: the sender has decided them, or the receiver has seen their
+    /// reservations.
+    pub low: u64,
+    /// This end may show the moves below this number: the sender has taken their streams, or the receiver has stored them.
+    pub high: u64,
+}
+
+impl MoveWatermarks {
+    /// The watermarks for queries that were answered between two readings.
+    pub fn between(before: &[Self], mut after: Vec<Self>) -> Vec<Self> {
+        after.iter_mut().for_each(|marks| marks.low = low_of(before, marks.lane));
+        after
+    }
+
+    /// Whether the answers of these shards show each move between them on both sides or on neither.
+    pub fn are_consistent(shards: &[(ShardId, Vec<Self>)]) -> bool {
+        shards.iter().all(|(shard, own)| {
+            own.iter().all(|marks| {
+                let peer = if marks.lane.from == *shard { marks.lane.to } else { marks.lane.from };
+                let theirs = shards.iter().find(|(other, _)| *other == peer);
+                theirs.is_none_or(|(_, theirs)| marks.high <= low_of(theirs, marks.lane))
+            })
+        })
+    }
+}
+
+fn low_of(all: &[MoveWatermarks], lane: Lane) -> u64 {
+    all.iter().find(|marks| marks.lane == lane).map_or(0, |marks| marks.low)
+}
+
+wire_struct! {
+    Move { from, to, kind, occupied }
+    Reservation { key, bytes, memory }
+    MoveWatermarks { lane, low, high }
+}
+
+wire_enum! {
+    MoveKind { 0 => Rename, 1 => Copy }
+    MemoryCheck { 0 => Skip, 1 => Enforce }
+    MoveTarget { 0 => Missing, 1 => Exists, 2 => Refused(rejection) }
+    Scope { 0 => Keys(keys), 1 => Database(database), 2 => All }
+}

@@ -1,0 +1,70 @@
+//! Which requests of a connection may be in flight together without changing their order in a way that the client minds.
+//!
+//! A shard keeps the order of a connection's writes, but shards know nothing of each other. So requests for different shards
+//! overlap only if all are XADDs, all are XACKs or all are reads. In a run of XADDs and XACKs, the XACKs are held back until the
+//! XADDs are applied: a late XACK costs at most a redelivery, and an early one can lose a job. With `pipeline-order strict`,
+//! requests for different shards never overlap.
+
+use rivermark_cluster::settings::PipelineOrder;
+use rivermark_commands::Command;
+use rivermark_commands::command::References;
+use rivermark_types::ShardId;
+
+/// What some requests do, and where.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Footprint {
+    pub class: Class,
+    /// `None` if there are several.
+    shard: Option<ShardId>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Class {
+    Adds,
+    Acks,
+    AddsAndAcks,
+    Reads,
+    /// At least one request overlaps with nothing on another shard.
+    Ordered,
+}
+
+impl Footprint {
+    pub fn of_write(shard: ShardId, command: &Command, order: PipelineOrder) -> Self {
+        let class = match command {
+            _ if order == PipelineOrder::Strict => Class::Ordered,
+            // What a trim with ACKED or DELREF does depends on the XACKs before it.
+            Command::XAdd(add)
+                if add.trim.as_ref().is_none_or(|trim| trim.references == References::Keep) =>
+            {
+                Class::Adds
+            }
+            Command::XAck(_) => Class::Acks,
+            _ => Class::Ordered,
+        };
+        Self { class, shard: Some(shard) }
+    }
+
+    pub fn of_read(mut shards: impl Iterator<Item = ShardId>, order: PipelineOrder) -> Self {
+        let shard = shards.next().filter(|_| shards.next().is_none());
+        Self { class: if order == PipelineOrder::Strict { Class::Ordered } else { Class::Reads }, shard }
+    }
+
+    pub fn and(self, other: Self) -> Self {
+        let class = match (self.class, other.class) {
+            (one, other) if one == other => one,
+            (Class::Ordered | Class::Reads, _) | (_, Class::Ordered | Class::Reads) => Class::Ordered,
+            _ => Class::AddsAndAcks,
+        };
+        Self { class, shard: self.shard.filter(|_| self.shard == other.shard) }
+    }
+
+    /// Whether these requests can form a run, which holds its XACKs back.
+    pub fn fits_one_run(self) -> bool {
+        self.shard.is_some() || self.class != Class::Ordered
+    }
+
+    /// Whether these requests can be submitted without waiting for each other.
+    pub fn may_overlap(self) -> bool {
+        self.shard.is_some() || !matches!(self.class, Class::Ordered | Class::AddsAndAcks)
+    }
+}

@@ -1,0 +1,289 @@
+use std::collections::VecDeque;
+
+use rivermark_cluster::settings::PipelineOrder;
+use rivermark_protocol::commands::resolve;
+use rivermark_protocol::{Parsed, Request};
+use rivermark_types::{DatabaseIndex, ShardId};
+
+use super::*;
+
+/// Plays a connection from a script, and logs what the pipeline makes it do.
+///
+/// In scripts and logs, requests are letters: `k` has a known reply, `w` is XADD, `t` XADD with ACKED, `c` XACK, `d` DEL, `r`
+/// reads, and `a` is a task that runs alone. Capitals go to another shard.
+struct Played {
+    pipeline: Pipeline,
+    input: VecDeque<char>,
+    run: String,
+    held: Option<char>,
+    under_way: VecDeque<String>,
+    unsent: usize,
+    reply_bytes: usize,
+    /// The requests that a pause holds back.
+    paused: &'static str,
+    order: PipelineOrder,
+    has_room: bool,
+    takes_replies: bool,
+    log: Vec<String>,
+}
+
+fn kind(request: char, order: PipelineOrder) -> Kind {
+    let shard = ShardId::new(if request.is_uppercase() { 2 } else { 1 });
+    let write = |line: &str| {
+        let request = Request::from_arguments(line.split(' ').map(str::as_bytes));
+        let parsed = resolve(&request).and_then(|spec| spec.parse(&request, DatabaseIndex::default()));
+        let Ok(Parsed::Command(command)) = parsed else { panic!("no command: {line}") };
+        Kind::Propose(Footprint::of_write(shard, &command, order))
+    };
+    match request.to_ascii_lowercase() {
+        'k' => Kind::Known,
+        'w' => write("XADD s * f v"),
+        'c' => write("XACK s g 1"),
+        't' => write("XADD s ACKED MAXLEN 1 * f v"),
+        'd' => write("DEL s"),
+        'r' => Kind::Query(Footprint::of_read([shard].into_iter(), order)),
+        'a' => Kind::Alone,
+        _ => panic!("no request: {request}"),
+    }
+}
+
+/// The log of a script whose every request is answered with so many bytes: `ww?` when two writes go to the shards, `a!` when
+/// a task begins, `kk` when known replies are ready, `>2` when two replies are written, and `close`.
+fn play(script: &str, reply_bytes: usize) -> String {
+    let mut played = Played {
+        pipeline: Pipeline::new(false),
+        input: VecDeque::new(),
+        run: String::new(),
+        held: None,
+        under_way: VecDeque::new(),
+        unsent: 0,
+        reply_bytes,
+        paused: "",
+        order: PipelineOrder::Default,
+        has_room: true,
+        takes_replies: true,
+        log: Vec::new(),
+    };
+    for word in script.split_whitespace() {
+        played.happen(word);
+        if !played.go_on() {
+            break;
+        }
+    }
+    played.log.join(" ")
+}
+
+impl Played {
+    fn happen(&mut self, word: &str) {
+        let event = match word {
+            "answered" => {
+                let run = self.under_way.pop_front().expect("something is under way");
+                return self.answer(&run);
+            }
+            "strict" => return self.order = PipelineOrder::Strict,
+            "pause" => return self.paused = "kwra",
+            "pause-writes" => return self.paused = "w",
+            "no-room" => return self.has_room = false,
+            "takes-nothing" => return self.takes_replies = false,
+            "unpause" => Event::GateOpened,
+            "room" => Event::GateOpened,
+            "takes-replies" => Event::SocketWritable,
+            "left" => Event::Left,
+            "stop" => Event::End(Ending::Drain),
+            "malformed" => Event::End(Ending::Linger),
+            "kill" => Event::End(Ending::Now),
+            requests => {
+                self.input.extend(requests.chars());
+                Event::Input
+            }
+        };
+        match word {
+            "unpause" => self.paused = "",
+            "room" => self.has_room = true,
+            "takes-replies" => self.takes_replies = true,
+            _ => {}
+        }
+        self.pipeline.observe(event);
+    }
+
+    /// Carries out what the pipeline decides until it waits. False if the connection is closed.
+    fn go_on(&mut self) -> bool {
+        loop {
+            match self.pipeline.next(self.unsent, self.unsent == 0) {
+                Action::Decode => match self.input.pop_front() {
+                    Some(request) => self.place(request),
+                    None => self.pipeline.observe(Event::Starved),
+                },
+                Action::Retry => {
+                    let held = self.held.take().expect("a request is held back");
+                    self.place(held);
+                }
+                Action::Answer => {
+                    self.pipeline.observe(Event::Started);
+                    let run = std::mem::take(&mut self.run);
+                    self.answer(&run);
+                    self.log.push(run);
+                }
+                Action::Start if !self.has_room => self.pipeline.observe(Event::NoRoom),
+                Action::Start => {
+                    self.pipeline.observe(Event::Started);
+                    self.log.push(format!("{}?", self.run));
+                    self.under_way.push_back(std::mem::take(&mut self.run));
+                }
+                Action::Write if !self.takes_replies => self.pipeline.observe(Event::SocketFull),
+                Action::Write => {
+                    self.log.push(format!(">{}", self.unsent / self.reply_bytes));
+                    self.unsent = 0;
+                }
+                Action::Wait => return true,
+                Action::Close => {
+                    self.log.push("close".to_owned());
+                    return false;
+                }
+            }
+        }
+    }
+
+    fn place(&mut self, request: char) {
+        let is_paused = self.paused.contains(request);
+        match (self.pipeline.admit(kind(request, self.order), is_paused), request) {
+            (false, _) => self.held = Some(request),
+            (true, 'a') => {
+                self.log.push("a!".to_owned());
+                self.under_way.push_back("a".to_owned());
+            }
+            (true, _) => self.run.push(request),
+        }
+    }
+
+    fn answer(&mut self, run: &str) {
+        let (requests, bytes) = (run.len(), run.len() * self.reply_bytes);
+        self.unsent += bytes;
+        self.pipeline.observe(Event::Answered { requests, bytes });
+    }
+}
+
+#[test]
+fn large_requests_are_under_way_a_few_at_a_time() {
+    let mut pipeline = Pipeline::new(true);
+    for (bytes, next) in [(CONNECTION_BYTES_IN_FLIGHT_MAX - 1, Action::Decode), (1, Action::Wait)] {
+        pipeline.observe(Event::Decoded(bytes));
+        assert!(pipeline.admit(kind('w', PipelineOrder::Default), false));
+        pipeline.observe(Event::Started);
+        assert_eq!(pipeline.next(0, true), next);
+    }
+    pipeline.observe(Event::Answered { requests: 1, bytes: 5 });
+    assert_eq!(pipeline.next(0, true), Action::Decode);
+}
+
+#[test]
+fn every_decision_keeps_the_order_of_the_requests() {
+    for (script, expected) in [
+        ("kk", "kk >2"),
+        // Writes overtake nothing, and neither do reads.
+        ("ww w answered answered", "ww? w? >2 >1"),
+        ("wwr answered answered", "ww? r? >2 >1"),
+        ("rrw r answered answered answered", "rr? w? >2 r? >1 >1"),
+        // A reply that is known waits for those before it.
+        ("w k answered answered", "w? k? >1 >1"),
+        // A task runs alone.
+        ("wa w answered answered answered", "w? a! >1 w? >1 >1"),
+        ("a kw answered answered", "a! kw? >1 >2"),
+        // CLIENT PAUSE holds back what follows, but not what came before.
+        ("pause kk unpause", "kk >2"),
+        ("w pause kk answered unpause", "w? >1 kk >2"),
+        ("pause-writes rwr answered unpause answered answered", "r? >1 w? r? >1 >1"),
+        ("no-room ww r room answered answered", "ww? r? >2 >1"),
+    ] {
+        assert_eq!(play(script, 1), expected, "{script}");
+    }
+}
+
+#[test]
+fn a_connection_ends_when_its_client_has_the_last_reply() {
+    for (script, expected) in [
+        ("left", "close"),
+        ("w left answered", "w? >1 close"),
+        ("stop", "close"),
+        ("wr stop answered answered", "w? r? >1 >1 close"),
+        ("ww stop k answered", "ww? >2 close"),
+        ("a stop answered", "a! >1 close"),
+        ("w malformed answered", "w? >1 close"),
+        ("takes-nothing k stop takes-replies", "k >1 close"),
+        // A client that is killed gets nothing more.
+        ("ww kill answered", "ww? close"),
+        ("takes-nothing k kill", "k close"),
+    ] {
+        assert_eq!(play(script, 1), expected, "{script}");
+    }
+}
+
+#[test]
+fn a_client_that_leaves_replies_untaken_is_not_served_further() {
+    let script = "takes-nothing k k takes-replies";
+    assert_eq!(play(script, 1), "k k >2");
+    assert_eq!(play(script, CONNECTION_OUTPUT_BYTES_MAX), "k >1 k >1");
+}
+
+#[test]
+fn a_client_that_wants_no_replies_is_served_without_writing() {
+    assert_eq!(play("kw r answered answered left", 0), "kw? r? close");
+}
+
+#[test]
+fn large_answers_are_asked_for_one_by_one() {
+    let reads = "r".repeat(18);
+    let log = play(&format!("{reads} answered answered answered"), CONNECTION_OUTPUT_BYTES_MAX);
+    assert_eq!(log, format!("{}? >16 r? >1 r? >1", "r".repeat(16)));
+}
+
+#[test]
+fn the_socket_is_read_while_there_is_use_for_its_bytes() {
+    let mut pipeline = Pipeline::new(false);
+    assert!(pipeline.wants_input(0, 0) && pipeline.wants_input(CONNECTION_INPUT_BYTES_MAX, 0));
+    assert!(!pipeline.wants_input(CONNECTION_INPUT_BYTES_MAX, CONNECTION_OUTPUT_BYTES_MAX));
+    pipeline.observe(Event::Input);
+    assert!(pipeline.wants_input(0, 0) && !pipeline.wants_input(CONNECTION_INPUT_BYTES_MAX, 0));
+    pipeline.observe(Event::End(Ending::Drain));
+    assert!(!pipeline.wants_input(0, 0));
+}
+
+#[test]
+fn requests_for_different_shards_overlap_only_if_their_order_does_not_matter() {
+    for (script, expected) in [
+        ("wW W", "wW? W?"),
+        ("cC c", "cC? c?"),
+        ("rR r answered", "rR? r? >2"),
+        // One shard keeps the order by itself.
+        ("wcd dw", "wcd? dw?"),
+        // A run holds its XACKs back, so it takes any number of pairs. The next one collects meanwhile.
+        ("wCwCWc wC wC answered", "wCwCWc? wCwC? >6"),
+        ("w C answered", "w? C? >1"),
+        ("C w answered", "C? w? >1"),
+        ("wD answered", "w? D? >1"),
+        ("dW answered", "d? W? >1"),
+        ("wW d answered", "wW? d? >2"),
+        ("Ct answered", "C? t? >1"),
+        ("strict wwW answered", "ww? W? >2"),
+        ("strict wc w cC answered answered answered", "wc? w? c? >2 >1 C? >1"),
+        ("strict rrR answered", "rr? R? >2"),
+    ] {
+        assert_eq!(play(script, 1), expected, "{script}");
+    }
+}
+
+#[test]
+fn a_failure_concerns_the_requests_that_were_received_before_it() {
+    let mut pipeline = Pipeline::new(true);
+    pipeline.observe(Event::Decoded(10));
+    pipeline.observe(Event::WriteFailed { unread: 15 });
+    // The second request had begun to arrive, and the third had not.
+    for is_behind in [true, true, false] {
+        pipeline.observe(Event::Decoded(10));
+        assert_eq!((pipeline.is_behind_failure(), pipeline.ending()), (is_behind, Ending::No));
+    }
+    pipeline.observe(Event::WriteFailed { unread: CONNECTION_INPUT_BYTES_MAX - 1 });
+    assert_eq!(pipeline.ending(), Ending::No);
+    pipeline.observe(Event::WriteFailed { unread: CONNECTION_INPUT_BYTES_MAX });
+    assert_eq!(pipeline.ending(), Ending::Linger);
+}

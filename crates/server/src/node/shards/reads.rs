@@ -1,0 +1,98 @@
+//! Asks shards so that RENAME and COPY look like a single step.
+//!
+//! A query for a reserved key is asked again when the stream has arrived. Shards answer at different moments, so they also say
+//! how far their moves had come, and all are asked again if one may show a move that another does not.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use rivermark_commands::command::{MoveWatermarks, Scope};
+use rivermark_commands::{Outcome, Query, Rejection};
+use rivermark_types::{ShardId, versions};
+
+use super::leases::{LeaseError, MoveLease};
+use crate::shards::{ShardClients, Unavailable};
+
+/// After so many attempts that moves have spoiled, the reads take a lease.
+const ATTEMPTS_WITHOUT_LEASE: u32 = 3;
+
+/// The outcomes of one shard's queries.
+pub type Answers = Result<Vec<Outcome>, Unavailable>;
+
+/// Queries for some shards.
+pub struct Reads {
+    pub parts: Vec<(ShardId, Arc<[Query]>)>,
+    /// Whether each part ends with [`Query::MoveWatermarks`].
+    has_watermarks: bool,
+}
+
+impl Reads {
+    pub fn new(parts: Vec<(ShardId, Vec<Query>)>, cluster_version: u32) -> Self {
+        let has_watermarks = parts.len() > 1 && cluster_version >= versions::ORDERED_OUTBOX;
+        let finish = |(shard, mut queries): (ShardId, Vec<Query>)| {
+            queries.extend(has_watermarks.then_some(Query::MoveWatermarks));
+            (shard, queries.into())
+        };
+        Self { parts: parts.into_iter().map(finish).collect(), has_watermarks }
+    }
+
+    /// Returns the answers of each part. If a stream does not arrive in time, the rejection stays among them.
+    pub async fn ask(&self, clients: &ShardClients) -> Vec<Answers> {
+        for _ in 0..ATTEMPTS_WITHOUT_LEASE {
+            let (answers, is_consistent) = self.attempt(clients).await;
+            if answers.iter().any(Result::is_err) {
+                return answers;
+            }
+            let reserved = answers.iter().flatten().flatten().find_map(|outcome| match outcome {
+                Outcome::Rejected(Rejection::Reserved(parcel)) => Some(*parcel),
+                _ => None,
+            });
+            match reserved {
+                None if is_consistent => return answers,
+                Some(parcel) if !clients.reservation_ends(parcel).await => return answers,
+                _ => {}
+            }
+        }
+        Box::pin(self.ask_under_lease(clients)).await
+    }
+
+    async fn ask_under_lease(&self, clients: &ShardClients) -> Vec<Answers> {
+        let scopes: Vec<_> = self.parts.iter().map(|(shard, queries)| (*shard, scope_of(queries))).collect();
+        match MoveLease::acquire(clients, &scopes).await {
+            Ok(lease) => {
+                let (answers, _) = self.attempt(clients).await;
+                lease.release_later(clients);
+                answers
+            }
+            Err(LeaseError::Refused(refusal)) => {
+                self.parts.iter().map(|(_, queries)| Ok(vec![refusal.clone(); queries.len()])).collect()
+            }
+            Err(LeaseError::Unavailable(shard, error)) => {
+                vec![Err(error.before_any_change(shard)); self.parts.len()]
+            }
+        }
+    }
+
+    async fn attempt(&self, clients: &ShardClients) -> (Vec<Answers>, bool) {
+        let asked = self.parts.iter().map(|(shard, queries)| clients.query(*shard, Arc::clone(queries)));
+        let mut answers = join_all(asked).await;
+        if !self.has_watermarks {
+            return (answers, true);
+        }
+        let take =
+            |((shard, _), answers): (&(ShardId, _), &mut Answers)| match answers.as_mut().ok()?.pop()? {
+                Outcome::MoveWatermarks(lanes) => Some((*shard, lanes)),
+                _ => None,
+            };
+        let watermarks: Vec<_> = self.parts.iter().zip(&mut answers).filter_map(take).collect();
+        (answers, MoveWatermarks::are_consistent(&watermarks))
+    }
+}
+
+fn scope_of(queries: &[Query]) -> Scope {
+    let is_marker = |query: &Query| matches!(query, Query::Portion(_) | Query::MoveWatermarks);
+    if queries.iter().any(|query| !is_marker(query) && query.keys().next().is_none()) {
+        return Scope::All;
+    }
+    Scope::Keys(queries.iter().flat_map(Query::keys).cloned().collect())
+}

@@ -1,0 +1,189 @@
+//! Answers the callers of a session, and keeps the submissions that its shard has deferred.
+//!
+//! A shard refuses a command for a reserved key, and skips the rest of the session until the router has acknowledged that. So
+//! the session drains, and everything that was deferred returns here. Submissions of other origins go back to the front of the
+//! intake. Those of the command's origin are parked until the stream has arrived, together with all that follow them.
+//!
+//! Invariant: the submissions of an origin enter the window in their order.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use rivermark_commands::codec::{Reader, decode_command};
+use rivermark_commands::command::ParcelId;
+use rivermark_commands::{Outcome, Rejection};
+use tokio::time::Instant;
+
+use super::intake::Intake;
+use super::submitted::{Reply, Unavailable};
+use super::window::{Caller, Submission};
+
+/// Resolves when a move has no reservation any more, or with false if it makes no progress.
+pub(super) type WatchReservation = Box<dyn Fn(ParcelId) -> BoxFuture<'static, bool> + Send>;
+
+pub(super) struct Backlog {
+    intake: Arc<Intake>,
+    /// What has returned while the session drains, by sequence number, with the move that it waits for.
+    returned: BTreeMap<u64, (Submission<Reply>, Option<ParcelId>)>,
+    /// For each origin that waits, the move and at least one submission. They take no room in the intake, or they could
+    /// crowd out other keys; each connection has a bound of its own.
+    parked: Vec<(ParcelId, Vec<Submission<Reply>>)>,
+    watch: WatchReservation,
+    watches: FuturesUnordered<BoxFuture<'static, (ParcelId, bool)>>,
+}
+
+impl Backlog {
+    pub(super) fn new(intake: Arc<Intake>, watch: WatchReservation) -> Self {
+        Self {
+            intake,
+            returned: BTreeMap::new(),
+            parked: Vec::new(),
+            watch,
+            watches: FuturesUnordered::new(),
+        }
+    }
+
+    /// The submissions for the next part; empty if there are none.
+    pub(super) fn take_part(&mut self) -> Vec<Submission<Reply>> {
+        loop {
+            let taken = self.intake.take_part();
+            if self.parked.is_empty() && !taken.iter().any(|one| one.caller.origin.has_failed()) {
+                return taken;
+            }
+            if taken.is_empty() {
+                return taken;
+            }
+            self.intake.settle(taken.iter().map(Submission::size));
+            let free: Vec<_> = taken.into_iter().filter_map(|one| self.sift(one, None)).collect();
+            if !free.is_empty() {
+                self.intake.count(&free);
+                return free;
+            }
+        }
+    }
+
+    pub(super) fn deliver(&self, callers: Vec<Caller<Reply>>, mut outcomes: Vec<Outcome>) {
+        self.intake.settle(callers.iter().map(Caller::size));
+        let mut callers = callers.into_iter();
+        let last = callers.next_back();
+        let mut rest = outcomes.drain(..);
+        for caller in callers {
+            caller.reply.succeed(rest.by_ref().take(caller.count as usize).collect());
+        }
+        if let Some(caller) = last {
+            caller.reply.succeed(rest.collect());
+        }
+    }
+
+    pub(super) fn fail(&self, callers: Vec<Caller<Reply>>, error: &Unavailable) {
+        self.intake.settle(callers.iter().map(Caller::size));
+        for caller in callers {
+            caller.reply.fail(caller.count, error.clone());
+        }
+    }
+
+    /// Takes the submissions of a part that begins at `sequence`. Those without a deferred outcome are answered.
+    pub(super) fn take_back(
+        &mut self,
+        mut sequence: u64,
+        submissions: Vec<Submission<Reply>>,
+        outcomes: Vec<Outcome>,
+    ) {
+        self.intake.settle(submissions.iter().map(Submission::size));
+        let mut outcomes = outcomes.into_iter();
+        for mut submission in submissions {
+            let mut own: Vec<_> = outcomes.by_ref().take(submission.count as usize).collect();
+            sequence += u64::from(submission.count);
+            let Some(applied) = own.iter().position(Outcome::is_deferred) else {
+                submission.caller.succeed(own);
+                continue;
+            };
+            let blocker = match own[applied] {
+                Outcome::Rejected(Rejection::Reserved(parcel)) => Some(parcel),
+                _ => None,
+            };
+            own.truncate(applied);
+            submission.caller.applied.append(&mut own);
+            drop_commands(&mut submission, applied);
+            self.returned.insert(sequence, (submission, blocker));
+        }
+    }
+
+    /// Goes on after the session has drained or ended. `withdrawn` was in its window behind what has returned.
+    pub(super) fn resume(&mut self, withdrawn: Vec<Submission<Reply>>) {
+        self.intake.settle(withdrawn.iter().map(Submission::size));
+        let returned = std::mem::take(&mut self.returned).into_values();
+        let all = returned.chain(withdrawn.into_iter().map(|submission| (submission, None)));
+        let free = all.filter_map(|(submission, blocker)| self.sift(submission, blocker)).collect();
+        self.intake.put_back(free);
+    }
+
+    /// Skips or parks a submission. Returns it if it may be sent.
+    fn sift(
+        &mut self,
+        submission: Submission<Reply>,
+        blocker: Option<ParcelId>,
+    ) -> Option<Submission<Reply>> {
+        let origin = &submission.caller.origin;
+        if origin.has_failed() {
+            submission.caller.refuse(submission.count, Rejection::Skipped);
+        } else if let Some((_, parked)) =
+            self.parked.iter_mut().find(|(_, of)| of[0].caller.origin == *origin)
+        {
+            parked.push(submission);
+        } else if let Some(parcel) = blocker {
+            if self.parked.iter().all(|(watched, _)| *watched != parcel) {
+                let ended = (self.watch)(parcel);
+                self.watches.push(Box::pin(async move { (parcel, ended.await) }));
+            }
+            self.parked.push((parcel, vec![submission]));
+        } else {
+            return Some(submission);
+        }
+        None
+    }
+
+    pub(super) fn has_parked(&self) -> bool {
+        !self.parked.is_empty()
+    }
+
+    /// Resolves when parked submissions have gone back to the intake, or were refused.
+    pub(super) async fn unpark(&mut self) -> Option<()> {
+        let (parcel, has_ended) = self.watches.next().await?;
+        let mut woken: Vec<_> =
+            self.parked.extract_if(.., |(watched, _)| *watched == parcel).flat_map(|(_, of)| of).collect();
+        if has_ended {
+            // The time for finding a leader begins again.
+            woken.iter_mut().for_each(|submission| submission.since = Instant::now());
+            self.intake.put_back(woken);
+        } else {
+            woken.into_iter().for_each(|one| one.caller.refuse(one.count, Rejection::Reserved(parcel)));
+        }
+        Some(())
+    }
+
+    /// Refuses all that is kept here.
+    pub(super) fn close(&mut self, error: &Unavailable) {
+        let returned = std::mem::take(&mut self.returned).into_values().map(|(submission, _)| submission);
+        for submission in returned.chain(self.parked.drain(..).flat_map(|(_, of)| of)) {
+            submission.caller.fail(submission.count, error.clone());
+        }
+    }
+}
+
+fn drop_commands(submission: &mut Submission<Reply>, count: usize) {
+    if count == 0 {
+        return;
+    }
+    let commands = Bytes::from(std::mem::take(&mut submission.commands));
+    let mut reader = Reader::new(&commands);
+    for _ in 0..count {
+        decode_command(&mut reader).expect("the shard has decoded these commands");
+        submission.count -= 1;
+    }
+    submission.commands = commands[commands.len() - reader.remaining()..].to_vec();
+}

@@ -1,0 +1,53 @@
+//! Leases that keep moves away from the keys of a request over several shards.
+//!
+//! The shards of such a request do their parts at different moments. A stream that moved in between would escape a deletion,
+//! or be counted twice. A lease runs out because its holder may die, but it ends only when a move needs one of its keys. So
+//! a holder that finds it at the end knows that no move has passed, however long the request took.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use rivermark_commands::command::Scope;
+use rivermark_types::limits::{MOVE_LEASE_MS, RECEIPT_MS_MAX};
+use rivermark_types::{StreamKey, UnixMillis};
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Leases(pub BTreeMap<u64, Lease>);
+
+#[derive(Clone, Debug)]
+pub(crate) struct Lease {
+    pub scope: Arc<Scope>,
+    pub since: UnixMillis,
+}
+
+impl Leases {
+    /// Grants or renews a lease.
+    pub fn grant(&mut self, id: u64, scope: &Scope, now: UnixMillis) {
+        let scope = match scope {
+            Scope::Keys(keys) => Scope::Keys(keys.iter().map(StreamKey::detached).collect()),
+            other => other.clone(),
+        };
+        self.0.insert(id, Lease { scope: Arc::new(scope), since: now });
+    }
+
+    /// False if the lease had ended.
+    pub fn release(&mut self, id: u64) -> bool {
+        self.0.remove(&id).is_some()
+    }
+
+    /// Whether a move may use a key. If so, the expired leases on that key end.
+    pub fn let_move(&mut self, key: &StreamKey, now: UnixMillis) -> bool {
+        let is_protected = self
+            .0
+            .values()
+            .any(|lease| now.since_ms(lease.since) < MOVE_LEASE_MS && lease.scope.contains(key));
+        if !is_protected {
+            self.0.retain(|_, lease| !lease.scope.contains(key));
+        }
+        !is_protected
+    }
+
+    pub fn forget_abandoned(&mut self, now: UnixMillis) {
+        self.0.retain(|_, lease| now.since_ms(lease.since) < RECEIPT_MS_MAX);
+    }
+}

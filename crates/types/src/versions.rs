@@ -1,0 +1,23 @@
+//! The version of the cluster from which on all nodes understand a feature.
+//!
+//! The metadata records the version, and the leader of each shard then copies it to the shard's log. Routers go by the
+//! metadata. Machines go by their log, so that all replicas change their behaviour at the same entry.
+
+/// The first release.
+pub const FIRST: u32 = 1;
+/// Backups, and the commands that restore them.
+pub const BACKUPS: u32 = 2;
+/// The bounds of shards, and reads that are answered in portions.
+pub const BOUNDS: u32 = 2;
+/// Transactions, RENAME and COPY over several shards.
+pub const OUTBOX: u32 = 2;
+/// Slices that name the next one.
+pub const SLICES: u32 = 2;
+/// Machines are told the version.
+pub const MACHINE_VERSION: u32 = 3;
+/// Outbox messages are applied in order and count as memory, and a move reserves its target key.
+pub const ORDERED_OUTBOX: u32 = 3;
+/// WATCH ignores changes to groups and to a stream's metadata, as in Redis.
+pub const WATCH_IGNORES_METADATA: u32 = 3;
+/// The setting `pipeline-order`.
+pub const PIPELINE_ORDER: u32 = 3;
