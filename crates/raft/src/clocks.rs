@@ -3,6 +3,10 @@
 //! A leader's stamps decide when keys expire and when a consumer counts as idle, but a single machine's clock may jump, stand
 //! still or run too fast. So nodes send each other their time with heartbeats and use the median. Between two readings, time
 //! passes as on the machine's monotonic clock, which nobody sets.
+//!
+//! The median is always a little late, because readings are rounded down and arrive after a network delay. So it only checks
+//! the machine's own clock, and replaces it when the two disagree. Otherwise a client that shares the leader's clock would get
+//! ids from before it sent the command, and see keys after their deadline.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,6 +25,14 @@ const RECENT_FOR: Duration = Duration::from_secs(5);
 /// By how much clocks may seem to differ before one of them counts as wrong. Messages take time, so small differences mean
 /// nothing.
 pub const CLOCK_DIFFERENCE_MAX_MS: u64 = 1_000;
+
+/// How far the machine's own clock may be from the median and still be used. It exceeds the usual delay of a heartbeat, and
+/// bounds the error that one bad clock can cause.
+const OWN_CLOCK_TOLERANCE_MS: u64 = 250;
+
+fn own_unless_wrong(own: u64, median: u64) -> UnixMillis {
+    UnixMillis::new(if own.abs_diff(median) <= OWN_CLOCK_TOLERANCE_MS { own } else { median })
+}
 
 /// Returns the median of these times. If there are two in the middle, it returns the one nearer to the expected time.
 fn middle(mut times: Vec<u64>, expected: u64) -> u64 {
@@ -93,10 +105,10 @@ impl Clocks {
 
     fn at(&self, now: Instant) -> UnixMillis {
         let mut known = self.known.lock();
-        if let Some(agreed) = known.agreed.filter(|agreed| now < agreed.at + LOOK_INTERVAL) {
-            return UnixMillis::new(agreed.by(now.max(agreed.at)));
-        }
         let own = self.own_ms();
+        if let Some(agreed) = known.agreed.filter(|agreed| now < agreed.at + LOOK_INTERVAL) {
+            return own_unless_wrong(own, agreed.by(now.max(agreed.at)));
+        }
         let has_recent = known.forget_outdated(own, now);
         let mut times: Vec<u64> = known.told.values().map(|told| told.by(now.max(told.at))).collect();
         times.push(own);
@@ -104,11 +116,15 @@ impl Clocks {
         known.agreed = Some(Reading { at: now, ms });
         let ahead_ms = if has_recent { own.cast_signed().saturating_sub(ms.cast_signed()) } else { 0 };
         let is_wrong = |ahead_ms: i64| ahead_ms.unsigned_abs() > CLOCK_DIFFERENCE_MAX_MS;
-        if is_wrong(ahead_ms) != is_wrong(known.ahead_ms) {
-            tracing::warn!(ahead_ms, "how far this machine's clock is ahead of those of most nodes");
+        match (is_wrong(known.ahead_ms), is_wrong(ahead_ms)) {
+            (false, true) => {
+                tracing::warn!(ahead_ms, "clock skew detected: sync this machine's clock with NTP");
+            }
+            (true, false) => tracing::info!(ahead_ms, "clock skew resolved"),
+            _ => {}
         }
         known.ahead_ms = ahead_ms;
-        UnixMillis::new(ms)
+        own_unless_wrong(own, ms)
     }
 
     /// Returns how far this machine's clock is ahead of the median.
@@ -179,6 +195,25 @@ mod tests {
         let leaders = Reading { at: start + Duration::from_secs(11), ms: 61_000 };
         clocks.known.lock().told.insert(NodeId::new(4), leaders);
         assert_eq!(after(11), (61, false));
+    }
+
+    #[test]
+    fn the_own_clock_is_used_exactly_while_it_is_near_the_median() {
+        for (case, elapsed_us, own_ms, expected) in [
+            ("a millisecond has begun since the last reading", 600, 10_001, 10_001),
+            ("the heartbeats were 30 ms late", 200_000, 10_230, 10_230),
+            ("ahead by the tolerance", 200_000, 10_450, 10_450),
+            ("further ahead", 200_000, 10_451, 10_200),
+            ("behind by the tolerance", 200_000, 9_950, 9_950),
+            ("further behind", 200_000, 9_949, 10_200),
+            ("a jump between two readings", 50_000, 700_000, 10_050),
+        ] {
+            let (own, clocks, start) = wound();
+            clocks.known.lock().told.values_mut().for_each(|reading| reading.at = start);
+            assert_eq!(clocks.at(start).get(), 10_000);
+            own.store(own_ms, Ordering::Relaxed);
+            assert_eq!(clocks.at(start + Duration::from_micros(elapsed_us)).get(), expected, "{case}");
+        }
     }
 
     #[test]
