@@ -8,7 +8,7 @@
 //! cargo is made to call this program in place of the compiler.
 
 use std::ffi::OsString;
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Read};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -56,12 +56,15 @@ pub struct Built {
     pub tests: Vec<TestProgram>,
     /// Of the compiler and of its lints.
     pub warnings: usize,
+    /// The warnings and errors, as the compiler printed them.
+    pub diagnostics: String,
 }
 
 impl Built {
     pub fn extend(&mut self, other: Self) {
         self.tests.extend(other.tests);
         self.warnings += other.warnings;
+        self.diagnostics += &other.diagnostics;
     }
 
     pub fn test(&self, name: &str) -> Option<&TestProgram> {
@@ -72,7 +75,9 @@ impl Built {
     fn take(&mut self, message: &Value) -> Option<String> {
         if message["reason"] == "compiler-message" {
             self.warnings += usize::from(message["message"]["level"] == "warning");
-            return message["message"]["rendered"].as_str().map(str::to_owned);
+            let text = message["message"]["rendered"].as_str()?;
+            self.diagnostics += text;
+            return Some(text.to_owned());
         }
         let executable = message["executable"].as_str()?;
         if message["profile"]["test"] == true {
@@ -92,7 +97,7 @@ impl Built {
 /// such as `--workspace --test tidy`.
 ///
 /// # Errors
-/// If something does not compile.
+/// If something does not compile. The error has the messages of the compiler and of cargo.
 pub fn build_and_lint(folder: &Path, targets: &[&str]) -> Result<Built> {
     let mut command = cargo(folder);
     command.args(["build", "--message-format", "json-diagnostic-rendered-ansi"]).args(targets);
@@ -102,7 +107,10 @@ pub fn build_and_lint(folder: &Path, targets: &[&str]) -> Result<Built> {
         // CI never builds on top of this.
         command.env("CARGO_INCREMENTAL", "0");
     }
-    let mut child = command.stdout(Stdio::piped()).spawn().context("starting cargo")?;
+    let mut child =
+        command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().context("starting cargo")?;
+    let stderr = child.stderr.take().expect("stderr is piped");
+    let cargo_errors = std::thread::spawn(|| echo_and_keep_errors(stderr));
     let mut built = Built::default();
     for line in BufReader::new(child.stdout.take().expect("stdout is piped")).lines() {
         let message: Value = serde_json::from_str(&line?).context("reading cargo's messages")?;
@@ -110,11 +118,23 @@ pub fn build_and_lint(folder: &Path, targets: &[&str]) -> Result<Built> {
             eprint!("{text}");
         }
     }
+    let cargo_errors = cargo_errors.join().unwrap_or_default();
     if !child.wait()?.success() {
-        bail!("the workspace does not compile");
+        bail!("{}{cargo_errors}the workspace does not compile", built.diagnostics);
     }
     built.tests.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(built)
+}
+
+/// Prints cargo's own output as it arrives, and returns it from the first error on. A broken manifest or build script is
+/// reported only there.
+fn echo_and_keep_errors(stderr: impl Read) -> String {
+    let lines = BufReader::new(stderr).split(b'\n').map_while(Result::ok);
+    lines
+        .map(|line| format!("{}\n", String::from_utf8_lossy(&line)))
+        .inspect(|line| eprint!("{line}"))
+        .skip_while(|line| !line.contains("error:") && !line.contains("error\x1b"))
+        .collect()
 }
 
 /// The command that runs a test program as cargo would.
@@ -150,6 +170,13 @@ mod tests {
     }
 
     #[test]
+    fn errors_of_cargo_are_kept_without_its_progress() {
+        let error = "error: failed to run custom build command\n\nCaused by:\n  no linker\n";
+        let stderr = format!("   Compiling thiserror v2.0.0\n{error}");
+        assert_eq!(echo_and_keep_errors(stderr.as_bytes()), error);
+    }
+
+    #[test]
     fn programs_of_tests_and_warnings_are_found_among_messages() {
         let artifact = |package: &str, kind: &str, target: &str, is_test: bool| {
             json!({
@@ -171,7 +198,7 @@ mod tests {
         let warning =
             json!({ "reason": "compiler-message", "message": { "level": "warning", "rendered": "unused" } });
         assert_eq!(built.take(&warning).as_deref(), Some("unused"));
-        assert_eq!(built.warnings, 1);
+        assert_eq!((built.warnings, built.diagnostics.as_str()), (1, "unused"));
         let names: Vec<&str> = built.tests.iter().map(|test| test.name.as_str()).collect();
         assert_eq!(names, ["stream", "stream model"]);
         assert_eq!(built.test("stream model").expect("found").executable, Path::new("/t/model"));

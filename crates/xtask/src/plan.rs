@@ -1,9 +1,10 @@
-//! The steps of a run and their results. The report at the end names each step with its time.
+//! The steps of a run and their results. The report at the end names each step with its time, and a failed run then repeats
+//! the output of the failed steps, which would otherwise be thousands of lines up.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -11,9 +12,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 
+/// How much of a failed step's output is repeated. Test runners print their failures last.
+const REPEATED_LINES_MAX: usize = 300;
+
 enum Verdict {
     Passed,
-    Failed,
+    /// With the step's output.
+    Failed(String),
     Skipped(String),
 }
 
@@ -41,7 +46,7 @@ impl From<Duration> for Cost {
 /// The steps of a run so far. Several threads may add to them.
 pub struct Plan {
     results: Mutex<Vec<(String, Verdict, Cost)>>,
-    /// The folder for the output of steps that run at the same time.
+    /// The directory for the output of commands.
     logs: PathBuf,
 }
 
@@ -53,8 +58,9 @@ impl Plan {
     /// Runs a command as a step and returns whether it passed. Later steps run even if it fails.
     pub fn run(&self, name: &str, command: &mut Command) -> bool {
         println!("\n=== {name}");
-        let (passed, cost) = measure(command);
-        self.note(name, passed, cost);
+        let (passed, cost, output) = run_quietly(command, &self.log_of(name));
+        print!("{output}");
+        self.note(name, passed, cost, output);
         passed
     }
 
@@ -63,10 +69,9 @@ impl Plan {
         println!("\n=== {name}");
         let start = Instant::now();
         let done = work();
-        if let Err(error) = &done {
-            println!("{error:#}");
-        }
-        self.note(name, done.is_ok(), start.elapsed());
+        let output = done.as_ref().err().map(|error| format!("{error:#}\n")).unwrap_or_default();
+        print!("{output}");
+        self.note(name, done.is_ok(), start.elapsed(), output);
         done.is_ok()
     }
 
@@ -77,13 +82,11 @@ impl Plan {
             loop {
                 let next = waiting.lock().expect("no lane panics").pop_front();
                 let Some(Step { name, mut command }) = next else { return };
-                let log = self.logs.join(name.replace([' ', '/'], "-"));
-                let (passed, cost, mut printed) = run_quietly(&mut command, &log);
+                let (passed, cost, output) = run_quietly(&mut command, &self.log_of(&name));
                 // In one write, since other lanes print too.
-                let heading = format!("\n=== {name}, {:.0} s\n", cost.took.as_secs_f64());
-                printed.splice(..0, heading.into_bytes());
-                let _ = std::io::stdout().write_all(&printed);
-                self.note(&name, passed, cost);
+                let section = format!("\n=== {name}, {:.0} s\n{output}", cost.took.as_secs_f64());
+                let _ = std::io::stdout().write_all(section.as_bytes());
+                self.note(&name, passed, cost, output);
             }
         };
         std::thread::scope(|scope| {
@@ -93,9 +96,13 @@ impl Plan {
         });
     }
 
-    /// Records the result of a step that was run elsewhere.
-    pub fn note(&self, name: &str, passed: bool, cost: impl Into<Cost>) {
-        let verdict = if passed { Verdict::Passed } else { Verdict::Failed };
+    fn log_of(&self, name: &str) -> PathBuf {
+        self.logs.join(name.replace([' ', '/'], "-"))
+    }
+
+    /// Records the result of a step that was run elsewhere, and has printed `output`.
+    pub fn note(&self, name: &str, passed: bool, cost: impl Into<Cost>, output: String) {
+        let verdict = if passed { Verdict::Passed } else { Verdict::Failed(output) };
         self.add(name, verdict, cost.into());
     }
 
@@ -110,21 +117,22 @@ impl Plan {
         self.results.lock().expect("no lane panics").push((name.to_owned(), verdict, cost));
     }
 
-    /// Prints the report.
+    /// Writes the report, and after it the output of the steps that failed.
     ///
     /// # Errors
-    /// If a step failed.
-    pub fn finish(self) -> Result<()> {
-        println!("\n=== report: seconds elapsed, and seconds of processor time");
-        let (mut passed, mut failed, mut skipped) = (0, 0, 0);
-        for (name, verdict, cost) in &self.results.into_inner().expect("no lane panics") {
+    /// If a step failed. The error ends with the command that `repeat` returns for the names of those steps.
+    pub fn finish(self, out: &mut impl Write, repeat: impl FnOnce(&[&str]) -> String) -> Result<()> {
+        writeln!(out, "\n=== report: seconds elapsed, and seconds of processor time")?;
+        let results = self.results.into_inner().expect("no lane panics");
+        let (mut passed, mut failed, mut skipped) = (0, Vec::new(), 0);
+        for (name, verdict, cost) in &results {
             let word = match verdict {
                 Verdict::Passed => {
                     passed += 1;
                     "passed".to_owned()
                 }
-                Verdict::Failed => {
-                    failed += 1;
+                Verdict::Failed(output) => {
+                    failed.push((name.as_str(), output));
                     "FAILED".to_owned()
                 }
                 Verdict::Skipped(reason) => {
@@ -133,30 +141,36 @@ impl Plan {
                 }
             };
             let busy = cost.busy.map(|busy| format!("{:.1}", busy.as_secs_f64())).unwrap_or_default();
-            println!("{:>7.1} {busy:>7}  {name}: {word}", cost.took.as_secs_f64());
+            writeln!(out, "{:>7.1} {busy:>7}  {name}: {word}", cost.took.as_secs_f64())?;
         }
-        println!("{passed} passed, {failed} failed, {skipped} skipped");
-        if failed > 0 {
-            bail!("{failed} step(s) failed");
+        writeln!(out, "{passed} passed, {} failed, {skipped} skipped", failed.len())?;
+        for (name, output) in &failed {
+            write_failure(out, name, output)?;
+        }
+        if !failed.is_empty() {
+            let names: Vec<&str> = failed.iter().map(|(name, _)| *name).collect();
+            bail!("{} step(s) failed. To repeat them, run:\n    {}", names.len(), repeat(&names));
         }
         Ok(())
     }
 }
 
-/// Runs a command and returns whether it passed and what it cost.
-fn measure(command: &mut Command) -> (bool, Cost) {
-    let start = Instant::now();
-    match command.spawn() {
-        Ok(mut child) => {
-            let busy = processor_time(&child);
-            let passed = child.wait().is_ok_and(|status| status.success());
-            (passed, Cost { took: start.elapsed(), busy })
-        }
-        Err(error) => {
-            println!("cannot start {:?}: {error}", command.get_program());
-            (false, Cost::default())
-        }
+fn write_failure(out: &mut impl Write, name: &str, output: &str) -> std::io::Result<()> {
+    writeln!(out, "\n=== FAILED: {name}")?;
+    let omitted = output.lines().count().saturating_sub(REPEATED_LINES_MAX);
+    if omitted > 0 {
+        writeln!(out, "({omitted} earlier lines are above, under \"=== {name}\")")?;
     }
+    output.lines().skip(omitted).try_for_each(|line| writeln!(out, "{line}"))
+}
+
+/// Runs a command and returns whether it passed and what it cost.
+fn measure(command: &mut Command) -> std::io::Result<(bool, Cost)> {
+    let start = Instant::now();
+    let mut child = command.spawn()?;
+    let busy = processor_time(&child);
+    let passed = child.wait().is_ok_and(|status| status.success());
+    Ok((passed, Cost { took: start.elapsed(), busy }))
 }
 
 /// Waits until a process has ended, and returns the processor time used by it and by the children it waited
@@ -171,17 +185,23 @@ fn processor_time(child: &Child) -> Option<Duration> {
 }
 
 /// Runs a command with its output going to a file, and returns the output too.
-fn run_quietly(command: &mut Command, log: &PathBuf) -> (bool, Cost, Vec<u8>) {
+fn run_quietly(command: &mut Command, log: &Path) -> (bool, Cost, String) {
     let open = || {
         fs::create_dir_all(log.parent()?).ok()?;
         let file = File::create(log).ok()?;
         Some((file.try_clone().ok()?, file))
     };
     let Some((out, errors)) = open() else {
-        return (false, Cost::default(), format!("{} cannot be written\n", log.display()).into_bytes());
+        return (false, Cost::default(), format!("{} cannot be written\n", log.display()));
     };
-    let (passed, cost) = measure(command.stdout(out).stderr(errors));
-    (passed, cost, fs::read(log).unwrap_or_default())
+    match measure(command.stdout(out).stderr(errors)) {
+        Ok((passed, cost)) => {
+            (passed, cost, String::from_utf8_lossy(&fs::read(log).unwrap_or_default()).into_owned())
+        }
+        Err(error) => {
+            (false, Cost::default(), format!("cannot start {:?}: {error}\n", command.get_program()))
+        }
+    }
 }
 
 #[cfg(test)]
@@ -207,7 +227,39 @@ mod tests {
         found.sort_unstable();
         assert_eq!(found, [("one", false), ("three", true), ("two", true)].map(|(n, p)| (n.to_owned(), p)));
         assert_eq!(fs::read(logs.join("two")).expect("kept"), b"hello\n");
-        assert!(plan.finish().is_err());
+        assert!(plan.finish(&mut Vec::new(), |_| String::new()).is_err());
+        fs::remove_dir_all(logs).expect("removed");
+    }
+
+    #[test]
+    fn a_failed_run_ends_with_the_failed_output_and_the_command_that_repeats_it() {
+        let logs = std::env::temp_dir().join(format!("rivermark-plan-failed-{}", std::process::id()));
+        let plan = Plan::new(logs.clone());
+        let misformatted = shell("format", "echo misplaced brace >&2; exit 1");
+        plan.run_beside(1, vec![shell("fine", "echo all is well"), misformatted]);
+        plan.run("absent", &mut Command::new("/no/such/program"));
+        plan.note("clippy", false, Duration::ZERO, "warning: unused\n".to_owned());
+        plan.perform("packages", || bail!("no tarball"));
+        plan.run("long", &mut shell("long", "seq 302; exit 1").command);
+        let mut report = Vec::new();
+        let error =
+            plan.finish(&mut report, |steps| format!("again {}", steps.join(" "))).expect_err("failed");
+        assert_eq!(
+            error.to_string(),
+            "5 step(s) failed. To repeat them, run:\n    again format absent clippy packages long"
+        );
+        let report = String::from_utf8(report).expect("text");
+        let (_, ending) = report.split_once("1 passed, 5 failed, 0 skipped\n").expect("the totals");
+        for expected in [
+            "=== FAILED: format\nmisplaced brace\n",
+            "=== FAILED: absent\ncannot start \"/no/such/program\"",
+            "=== FAILED: clippy\nwarning: unused\n",
+            "=== FAILED: packages\nno tarball\n",
+            "=== FAILED: long\n(2 earlier lines are above, under \"=== long\")\n3\n",
+        ] {
+            assert!(ending.contains(expected), "{expected} is not in {ending}");
+        }
+        assert!(ending.ends_with("\n302\n") && !ending.contains("all is well"), "{ending}");
         fs::remove_dir_all(logs).expect("removed");
     }
 }

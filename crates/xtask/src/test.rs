@@ -46,6 +46,34 @@ impl TestArguments {
         };
         self.only.is_empty() || self.only.iter().any(is_named)
     }
+
+    /// The shell command that runs these steps again.
+    fn command_to_repeat(&self, steps: &[&str]) -> String {
+        let mut words = vec!["cargo xtask test".to_owned()];
+        for word in steps.iter().flat_map(|step| self.words_for(step)) {
+            let word = if word.contains(' ') { format!("'{word}'") } else { word };
+            if !words.contains(&word) {
+                words.push(word);
+            }
+        }
+        words.join(" ")
+    }
+
+    /// The arguments that select a step. Some steps are selected only as a group, by the beginning of their names.
+    fn words_for(&self, step: &str) -> Vec<String> {
+        let word = match step.split(' ').collect::<Vec<_>>()[..] {
+            ["build"] if !self.only.is_empty() => return self.only.clone(),
+            // It builds everything and runs nothing.
+            ["build"] => "clippy".to_owned(),
+            ["python", ..] => "python lint".to_owned(),
+            // The harness is not in `crates`, so only a build of everything has its tests.
+            ["unit", "tests"] => "unit".to_owned(),
+            [kind @ ("unit" | "clients"), name, ..] => format!("{kind} {name}"),
+            [group, ..] => group.to_owned(),
+            [] => return Vec::new(),
+        };
+        vec![word]
+    }
 }
 
 /// Tests that start clusters of real processes.
@@ -81,7 +109,7 @@ pub fn run(arguments: &TestArguments) -> Result<()> {
     if arguments.wants("format") {
         plan.run("format", cargo(&root).args(["fmt", "--all", "--check"]));
     }
-    if arguments.wants("python") {
+    if arguments.wants("python lint") {
         lint_python(&root, &plan);
     }
     if arguments.wants("alerts") {
@@ -95,15 +123,15 @@ pub fn run(arguments: &TestArguments) -> Result<()> {
             all.extend(build_and_lint(folder, targets)?);
             anyhow::Ok(all)
         });
-        plan.note("build", found.is_ok(), start.elapsed());
-        match found {
-            Ok(found) => run_programs(arguments, &root, &found, &plan),
-            Err(error) => println!("{error:#}"),
+        let errors = found.as_ref().err().map(|error| format!("{error:#}")).unwrap_or_default();
+        plan.note("build", found.is_ok(), start.elapsed(), errors);
+        if let Ok(found) = found {
+            run_programs(arguments, &root, &found, &plan);
         }
     } else if arguments.wants("model") {
         plan.run_beside(1, vec![model::step()]);
     }
-    plan.finish()
+    plan.finish(&mut std::io::stdout(), |failed| arguments.command_to_repeat(failed))
 }
 
 /// The builds that the wanted steps need, each as a folder and arguments of cargo: everything at once, or no
@@ -180,7 +208,7 @@ fn python(root: &Path) -> Result<PathBuf, String> {
 fn run_programs(arguments: &TestArguments, root: &Path, found: &Built, plan: &Plan) {
     if arguments.wants("clippy") {
         println!("\n=== clippy: {} warnings", found.warnings);
-        plan.note("clippy", found.warnings == 0, Duration::ZERO);
+        plan.note("clippy", found.warnings == 0, Duration::ZERO, found.diagnostics.clone());
     }
     // The longest steps come first.
     let mut steps = clients(arguments, root, plan);
@@ -366,5 +394,19 @@ mod tests {
         let wanted = ["unit raft", "unit raft cluster", "unit raft-log", "clients python", "tidy"]
             .map(|step| arguments.wants(step));
         assert_eq!(wanted, [true, true, false, true, false]);
+    }
+
+    #[test]
+    fn the_command_to_repeat_selects_the_failed_steps() {
+        for (only, failed, expected) in [
+            (&[][..], &["scripts", "clients redis-py"][..], "scripts 'clients redis-py'"),
+            (&[], &["unit raft", "unit raft cluster", "unit raft-log"], "'unit raft' 'unit raft-log'"),
+            (&[], &["python format", "alerts test", "simulation repeats"], "'python lint' alerts simulation"),
+            (&[], &["format", "build"], "format clippy"),
+            (&["backup", "unit fs"], &["build"], "backup 'unit fs'"),
+        ] {
+            let arguments = TestArguments { only: only.iter().map(ToString::to_string).collect() };
+            assert_eq!(arguments.command_to_repeat(failed), format!("cargo xtask test {expected}"));
+        }
     }
 }
