@@ -52,6 +52,20 @@ tests:
 
   - interval: 1m
     input_series:
+      - { series: 'rivermark_cluster_findings{instance="a", kind="writes-refused"}', values: _ _ _ 1x5 }
+      - { series: 'rivermark_cluster_findings{instance="a", kind="drained"}', values: 1x8 }
+    alert_rule_test:
+      - { alertname: RivermarkWritesRefused, eval_time: 3m, exp_alerts: [] }
+      - alertname: RivermarkWritesRefused
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: { severity: critical }
+            exp_annotations:
+              summary: "Writes are refused with OOM"
+              description: "Trim streams, or add memory. `rivermark cluster status` names the nodes, the shards and the limit."
+
+  - interval: 1m
+    input_series:
       - { series: 'rivermark_replica_committed_index{instance="a", shard="1"}', values: 10001+5x9 }
       - { series: 'rivermark_replica_committed_index{instance="a", shard="2"}', values: 10000+5x9 }
       - { series: 'rivermark_replica_applied_index{instance="a", shard="1"}', values: 0+5x9 }

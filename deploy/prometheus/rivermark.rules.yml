@@ -29,6 +29,14 @@ groups:
           summary: "The cluster is degraded"
           description: "The next failure may stop a shard. `rivermark doctor` says what is wrong and what helps."
 
+      - alert: RivermarkWritesRefused
+        expr: max by (cluster) (rivermark_cluster_findings{kind="writes-refused"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Writes are refused with OOM"
+          description: "Trim streams, or add memory. `rivermark cluster status` names the nodes, the shards and the limit."
+
       - alert: RivermarkReplicaBehind
         expr: rivermark_replica_committed_index - rivermark_replica_applied_index > 10000
         for: 5m

@@ -72,3 +72,27 @@ fn operators_are_told_of_clocks_and_nodes_that_are_away() {
         fs::read_to_string(&log).expect("a log").contains("over: node 2 does not answer")
     });
 }
+
+#[test]
+fn a_node_beyond_its_maxmemory_is_reported_with_the_shards_that_refuse_writes() {
+    let cluster = Cluster::start(3, 1);
+    cluster.wait_until_sound();
+    let send = |node: u16, command: &[&str]| cluster.connect(node).command(command).expect("an answer");
+    assert!(!send(0, &["XADD", "s", "*", "f", &"x".repeat(100_000)]).is_error());
+    for node in 0..3 {
+        assert!(!send(node, &["CONFIG", "SET", "maxmemory", "50kb"]).is_error());
+    }
+    wait_until_told(&cluster, 0, "degraded", "has reached maxmemory, so shard 1 refuses writes");
+    wait_until_told(
+        &cluster,
+        0,
+        "degraded",
+        "has reached maxmemory, so it refuses the writes of its clients",
+    );
+    assert_eq!(cluster.doctor(1).expect("a report")["is_sound"], false);
+    assert_eq!(readiness(&cluster, 0), "ready\n");
+
+    assert_eq!(send(0, &["DEL", "s"]), Reply::Integer(1));
+    cluster.wait_until_sound();
+    assert!(!send(0, &["XADD", "s", "*", "f", "v"]).is_error());
+}

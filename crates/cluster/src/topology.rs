@@ -125,6 +125,11 @@ impl Topology {
         self.restores.contains(&id)
     }
 
+    /// The ids of the restores that have begun and not ended, whether they are running or were interrupted.
+    pub fn unfinished_restores(&self) -> &BTreeSet<u64> {
+        &self.restores
+    }
+
     pub fn nodes(&self) -> &BTreeMap<NodeId, Node> {
         &self.nodes
     }

@@ -8,7 +8,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rivermark_cluster::{NodeState, Topology};
-use rivermark_raft::{ReplicaError, ReplicaStatus};
+use rivermark_raft::{Replica, ReplicaError, ReplicaStatus};
+use rivermark_stream::Machine;
 use rivermark_types::{NodeId, ShardId, UnixMillis};
 use rivermark_wire::peer::peer_client::PeerClient;
 use rivermark_wire::peer::{self as wire, Router, StatusRequest, StatusResponse};
@@ -98,12 +99,17 @@ impl Lookout {
 
     fn local(&self) -> StatusResponse {
         let (raft, vitals) = (&self.cluster.raft, *self.vitals.lock());
+        let stored = |replica: &Arc<Replica>| replica.with_machine(Machine::memory_bytes) as u64;
+        let stored: u64 = raft.replicas().iter().map(stored).sum();
+        let to_wire = |status: &ReplicaStatus| {
+            replica_to_wire(status, raft.replica(status.shard).map(|replica| replica.with_machine(is_full)))
+        };
         StatusResponse {
             node: raft.node_id().get(),
             version: VERSION.to_owned(),
             uptime_ms: u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX),
             topology_epoch: self.cluster.topology().epoch(),
-            replicas: raft.statuses().iter().map(replica_to_wire).collect(),
+            replicas: raft.statuses().iter().map(to_wire).collect(),
             clients: self.clients.count() as u64,
             clock_ahead_ms: raft.clock_ahead_ms(),
             detours: raft.detours().into_iter().map(NodeId::get).collect(),
@@ -111,6 +117,7 @@ impl Lookout {
             vitals: Some(vitals.into()),
             open_to_all: self.config.is_open_to_all(),
             replicas_rebuilt: raft.scrub_counters().rebuilt.load(Relaxed),
+            exceeds_maxmemory: (1..stored).contains(&self.config.maxmemory.get()),
         }
     }
 
@@ -155,7 +162,12 @@ impl Lookout {
     }
 }
 
-fn replica_to_wire(status: &ReplicaStatus) -> wire::ReplicaStatus {
+/// The limit is replicated, so followers know this too, even if the leader runs a release that does not report it.
+fn is_full(machine: &Machine) -> bool {
+    machine.bounds().bytes_max.is_some_and(|max| machine.memory_bytes() as u64 > max)
+}
+
+fn replica_to_wire(status: &ReplicaStatus, is_full: Option<bool>) -> wire::ReplicaStatus {
     wire::ReplicaStatus {
         shard: status.shard.get(),
         role: role_name(status.role).to_owned(),
@@ -178,6 +190,7 @@ fn replica_to_wire(status: &ReplicaStatus) -> wire::ReplicaStatus {
         failure: status.failure.as_ref().map(ToString::to_string).unwrap_or_default(),
         advice: status.failure.as_ref().map(ReplicaError::advice).unwrap_or_default().to_owned(),
         lags: status.lags,
+        is_full,
     }
 }
 
@@ -206,6 +219,7 @@ fn assemble(topology: &Topology, answers: &BTreeMap<NodeId, Option<StatusRespons
                 detours: answer.map_or_else(Vec::new, |answer| answer.detours.clone()),
                 vitals: answer.and_then(|answer| answer.vitals).map(Vitals::from),
                 open_to_all: answer.is_some_and(|answer| answer.open_to_all),
+                exceeds_maxmemory: answer.is_some_and(|answer| answer.exceeds_maxmemory),
             }
         })
         .collect();
@@ -220,6 +234,7 @@ fn assemble(topology: &Topology, answers: &BTreeMap<NodeId, Option<StatusRespons
         shards,
         routers: Vec::new(),
         last_backup_ms: topology.last_backup().map(UnixMillis::get),
+        has_unfinished_restore: !topology.unfinished_restores().is_empty(),
     }
 }
 
@@ -263,12 +278,14 @@ fn shard_status(
             advice: found.map(|replica| replica.advice.clone()).unwrap_or_default(),
         }
     };
+    let reporting = replicas.iter().filter_map(replica_on).filter(|replica| replica.is_full.is_some());
     ShardStatus {
         id: id.get(),
         slots: topology.shard(id).map(|shard| shard.slots.to_string()).unwrap_or_default(),
         leader: led.map(|(node, _)| node.get()),
         term: led.map_or(0, |(_, replica)| replica.term),
         replicas: replicas.iter().map(line).collect(),
+        is_full: reporting.max_by_key(|replica| replica.applied).is_some_and(wire::ReplicaStatus::is_full),
     }
 }
 

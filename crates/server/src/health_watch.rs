@@ -149,7 +149,7 @@ mod tests {
 
     /// The rows of the manual's table of faults whose `/readyz` is said by the node's own replica, or is not touched. The other
     /// two are in tests/cluster/told.rs: a majority that is away, and a node that does not answer for any reason.
-    const FAULTS: [(&str, Fault); 7] = [
+    const FAULTS: [(&str, Fault); 9] = [
         ("a node is away", |cluster, _| cluster.nodes[1].reachable = false),
         ("a disk was lost, a folder put back, a replica damaged", |cluster, replica| {
             cluster.shards[0].replicas[1].role = "learner".to_owned();
@@ -162,6 +162,8 @@ mod tests {
         ("a clock is wrong", |cluster, _| cluster.nodes[1].clock_ahead_ms = 600_000),
         ("two nodes do not reach each other", |cluster, _| cluster.nodes[0].detours = vec![2]),
         ("a node was drained", |cluster, _| cluster.nodes[1].is_draining = true),
+        ("a shard refuses writes", |cluster, _| cluster.shards[0].is_full = true),
+        ("a restore is running or was interrupted", |cluster, _| cluster.has_unfinished_restore = true),
         ("replicas contradict each other", |cluster, replica| {
             cluster.shards[0].replicas[1].failure = "stopped, with its data kept".to_owned();
             replica.role = RaftRole::Stopped;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use rivermark_raft::CLOCK_DIFFERENCE_MAX_MS;
+use rivermark_types::ShardId;
 
 use crate::health::{Finding, Health, LAG_READY_MAX};
 use crate::status::{ClusterStatus, NodeStatus, ReplicaLine, ShardStatus};
@@ -10,6 +11,8 @@ use crate::status::{ClusterStatus, NodeStatus, ReplicaLine, ShardStatus};
 pub fn judge(status: &ClusterStatus) -> (Health, Vec<Finding>) {
     let mut findings: Vec<Finding> = status.nodes.iter().flat_map(of_node).collect();
     findings.extend(status.nodes.iter().flat_map(|node| strain(status, node.id)));
+    findings.extend(status.has_unfinished_restore.then(unfinished_restore));
+    findings.extend(status.nodes.iter().filter_map(|node| refused_writes(node, &status.shards)));
     let versions: BTreeSet<&String> =
         status.nodes.iter().filter(|node| node.reachable).map(|node| &node.version).collect();
     if versions.len() > 1 {
@@ -32,6 +35,42 @@ pub fn strain(status: &ClusterStatus, id: u64) -> Vec<Finding> {
     let others: Vec<_> =
         status.nodes.iter().filter(|node| node.id != id).filter_map(|node| node.vitals).collect();
     own.map_or_else(Vec::new, |own| own.findings(id, &others))
+}
+
+fn unfinished_restore() -> Finding {
+    let what = "a restore is unfinished, so streams may be missing or incomplete";
+    let advice = "if `rivermark restore` is no longer running, run the same command again to continue it, or give it up \
+                  with `rivermark restore --abandon`";
+    Finding::new("restore-unfinished", what, advice)
+}
+
+/// The writes that are refused because of this node's memory. A shortage of real memory comes first, because raising
+/// `maxmemory` would make it worse.
+fn refused_writes(node: &NodeStatus, shards: &[ShardStatus]) -> Option<Finding> {
+    let id = node.id;
+    let is_short = node.vitals.is_some_and(|vitals| vitals.lacks_memory);
+    let refuses = |shard: &&ShardStatus| {
+        if is_short {
+            shard.id != ShardId::METADATA.get() && shard.replicas.iter().any(|replica| replica.node == id)
+        } else {
+            shard.is_full && shard.leader == Some(id)
+        }
+    };
+    let refusing: Vec<String> = shards.iter().filter(refuses).map(|shard| shard.id.to_string()).collect();
+    let effect = match &refusing[..] {
+        [] if is_short || node.exceeds_maxmemory => "it refuses the writes of its clients".to_owned(),
+        [] => return None,
+        [shard] => format!("shard {shard} refuses writes"),
+        shards => format!("shards {} refuse writes", shards.join(", ")),
+    };
+    let (cause, cure) = if is_short {
+        ("is short of memory", "give its machine or container more memory")
+    } else {
+        ("has reached maxmemory", "raise `maxmemory` on every node")
+    };
+    let advice =
+        format!("trim or delete streams (`rivermark streams --sort bytes` lists the largest), or {cure}");
+    Some(Finding::new("writes-refused", format!("node {id} {cause}, so {effect}"), advice).on(id))
 }
 
 fn of_node(node: &NodeStatus) -> Vec<Finding> {
@@ -120,6 +159,7 @@ fn megabytes(bytes: u64) -> String {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
+    use crate::vitals::Vitals;
 
     /// A cluster of three nodes that is well.
     pub(crate) fn status() -> ClusterStatus {
@@ -146,9 +186,42 @@ pub(crate) mod tests {
     type Spoil = fn(&mut ClusterStatus);
 
     #[test]
+    fn refused_writes_are_reported_on_the_node_that_causes_them() {
+        let cases: [(&[&str], Spoil); 6] = [
+            (&[], |_| {}),
+            // As with a leader of an earlier release, which reports nothing itself.
+            (&["node 1 has reached maxmemory, so shard 2 refuses writes"], |status| {
+                status.shards[2].is_full = true
+            }),
+            (&["node 1 has reached maxmemory, so shards 1, 2 refuse writes"], |status| {
+                status.nodes[0].exceeds_maxmemory = true;
+                status.shards[1..].iter_mut().for_each(|shard| shard.is_full = true);
+            }),
+            (&["node 2 has reached maxmemory, so it refuses the writes of its clients"], |status| {
+                status.nodes[1].exceeds_maxmemory = true;
+            }),
+            (&["node 3 is short of memory, so shards 1, 2 refuse writes"], |status| {
+                status.nodes[2].exceeds_maxmemory = true;
+                status.nodes[2].vitals = Some(Vitals { lacks_memory: true, ..Vitals::default() });
+            }),
+            (&["node 3 is short of memory, so shard 2 refuses writes"], |status| {
+                status.shards[1].replicas.pop();
+                status.nodes[2].vitals = Some(Vitals { lacks_memory: true, ..Vitals::default() });
+            }),
+        ];
+        for (expected, spoil) in cases {
+            let mut status = status();
+            status.shards = (0..3).map(|id| ShardStatus { id, ..status.shards[0].clone() }).collect();
+            spoil(&mut status);
+            let findings = judge(&status).1.into_iter().filter(|finding| finding.kind == "writes-refused");
+            assert_eq!(findings.map(|finding| finding.what).collect::<Vec<_>>(), expected);
+        }
+    }
+
+    #[test]
     fn a_cluster_is_called_healthy_only_if_nothing_is_wrong() {
         assert_eq!(judge(&status()), (Health::Healthy, Vec::new()));
-        let cases: [(&str, Health, Spoil); 11] = [
+        let cases: [(&str, Health, Spoil); 12] = [
             ("node 2 does not answer", Health::Degraded, |status| status.nodes[1].reachable = false),
             ("nodes run {\"1\", \"2\"}", Health::Degraded, |status| status.nodes[1].version = "2".to_owned()),
             ("node 3 takes no further work", Health::Degraded, |status| status.nodes[2].is_draining = true),
@@ -186,6 +259,7 @@ pub(crate) mod tests {
             ("shard 1 on node 2: corrupt", Health::Degraded, |status| {
                 status.shards[0].replicas[1].failure = "corrupt".to_owned();
             }),
+            ("a restore is unfinished", Health::Degraded, |status| status.has_unfinished_restore = true),
             ("shard 1 has no leader", Health::Down, |status| status.shards[0].leader = None),
         ];
         for (what, health, spoil) in cases {

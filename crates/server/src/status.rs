@@ -37,6 +37,9 @@ pub struct ClusterStatus {
     /// When the latest complete backup began, in Unix milliseconds.
     #[serde(default)]
     pub last_backup_ms: Option<u64>,
+    /// Whether a restore is running or was interrupted.
+    #[serde(default)]
+    pub has_unfinished_restore: bool,
 }
 
 /// A router holds no replicas and serves clients. The cluster does not depend on it, and forgets it when it is silent.
@@ -95,6 +98,9 @@ pub struct NodeStatus {
     /// Absent if the node did not answer, or runs an earlier release.
     #[serde(default)]
     pub vitals: Option<Vitals>,
+    /// Whether the node stores more than its `maxmemory`. Earlier releases do not report it.
+    #[serde(default)]
+    pub exceeds_maxmemory: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,6 +114,9 @@ pub struct ShardStatus {
     pub term: u64,
     /// The preferred leader comes first.
     pub replicas: Vec<ReplicaLine>,
+    /// Whether the shard refuses writes because of its leader's `maxmemory`.
+    #[serde(default)]
+    pub is_full: bool,
 }
 
 /// One replica. The numbers are absent if its node did not answer.

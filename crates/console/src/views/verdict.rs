@@ -44,7 +44,7 @@ pub fn of_cluster(cluster: &Cluster, now: u64) -> Banner {
         }
         "healthy" => (Tone::Good, "healthy", "Nothing has been wrong since "),
         "degraded" if stopped.is_empty() => {
-            (Tone::Warn, "degraded", "It still serves all streams. The trouble began at ")
+            (Tone::Warn, "degraded", "All streams are still reachable. The trouble began at ")
         }
         _ => (Tone::Bad, "down", "The outage began at "),
     };
