@@ -2,8 +2,10 @@
 
 mod compare;
 mod contents;
+mod existing;
 mod faults;
 mod figures;
 mod moving;
 mod operator;
 mod refusals;
+mod unfinished;

@@ -67,6 +67,17 @@ pub fn send(cluster: &Cluster, lines: &str) -> Reply {
     reply
 }
 
+/// Sets the limit of a cluster of one node. CONFIG SET returns once the shards know it.
+pub fn set_maxmemory(cluster: &Cluster, limit: &str) {
+    send(cluster, &format!("CONFIG SET maxmemory {limit}"));
+}
+
+pub fn finding_kinds(cluster: &Cluster) -> Vec<String> {
+    let status = cluster.status(0);
+    let findings = status["findings"].as_array().expect("a list");
+    findings.iter().map(|finding| finding["kind"].as_str().expect("a name").to_owned()).collect()
+}
+
 /// Waits, because settings reach the shards a moment after the metadata.
 #[track_caller]
 pub fn assert_equal(first: &Cluster, second: &Cluster, streams: usize) {

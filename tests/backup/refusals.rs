@@ -14,7 +14,6 @@ fn a_cluster_with_data_takes_only_streams_that_it_does_not_have() {
     operator.succeeds(&cluster, "backup file", "");
     send(&cluster, "ACL DELUSER billing \n DEL once");
     operator.fails(&cluster, "restore file", "the cluster holds 4 streams");
-    operator.fails(&cluster, "restore file --into= --match once --match empty", "the stream empty exists");
     operator.fails(
         &cluster,
         "restore file --into old: --match nothing*",
@@ -22,8 +21,10 @@ fn a_cluster_with_data_takes_only_streams_that_it_does_not_have() {
     );
     assert_eq!(send(&cluster, "DBSIZE"), Reply::Integer(3));
     operator.succeeds(&cluster, "restore file --into= --match once", "restored 1 stream with 2 entries");
+    operator.fails(&cluster, "restore file --into= --match once --match empty", "already exists: empty");
     operator.succeeds(&cluster, "restore file --into old: --match ord*", "restored 2 streams");
-    operator.fails(&cluster, "restore file --into old: --match ord*", "the stream old:orders");
+    operator.fails(&cluster, "restore file --into old:", "the stream old:orders");
+    operator.fails(&cluster, "restore file --into old:", "--skip-existing");
     assert_eq!(send(&cluster, "DUMP old:orders"), send(&cluster, "DUMP orders"));
     assert_eq!((send(&cluster, "DBSIZE"), send(&cluster, "ACL USERS").items().len()), (Reply::Integer(5), 1));
 }

@@ -17,7 +17,8 @@ const RESTORE_EXAMPLES: &str = "\
 Examples:
   rivermark restore sunday.backup
   rivermark restore sunday.backup monday.backup
-  rivermark restore --match 'orders:*' --into restored: sunday.backup";
+  rivermark restore --match 'orders:*' --into restored: sunday.backup
+  rivermark restore --skip-existing sunday.backup";
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = BACKUP_EXAMPLES)]
@@ -51,7 +52,7 @@ pub struct BackupArguments {
 #[command(after_help = RESTORE_EXAMPLES)]
 pub struct RestoreArguments {
     /// A full backup and the incremental ones that build on it, in any order; - for standard input
-    #[arg(value_name = "FILE", required = true)]
+    #[arg(value_name = "FILE", required_unless_present = "abandon")]
     pub(crate) files: Vec<PathBuf>,
     /// Put this before the name of every stream. The cluster may then hold other streams, and keeps its users and settings
     #[arg(long, value_name = "PREFIX")]
@@ -59,6 +60,12 @@ pub struct RestoreArguments {
     /// Restore only the streams whose names match, as in KEYS, and no users or settings. May be repeated
     #[arg(long = "match", value_name = "PATTERN")]
     pub(crate) patterns: Vec<OsString>,
+    /// Restore only the streams that the cluster does not have, and no users or settings. Streams that exist stay unchanged
+    #[arg(long)]
+    pub(crate) skip_existing: bool,
+    /// Give up all unfinished restores, so that the cluster stops reporting them. Their streams stay, even incomplete ones
+    #[arg(long, conflicts_with_all = ["files", "into", "patterns", "skip_existing"])]
+    pub(crate) abandon: bool,
     #[command(flatten)]
     pub cluster: ClusterArguments,
 }

@@ -17,7 +17,7 @@ use crate::folders::Folders;
 use crate::live::read_cluster;
 use crate::reader::BackupFile;
 use crate::remote::{Connecting, Remote};
-use crate::report::{totals, users_and_settings, warn_of_missing};
+use crate::report::{totals, users_and_settings, warn_of_missing, warn_of_unfinished_restore};
 use crate::verify::verify;
 use crate::writer::{Origin, Writer};
 
@@ -56,8 +56,22 @@ async fn of_cluster(
         bail!("{} is a backup of another cluster: begin with a full backup, without --since", base.name);
     }
     let writer = Arc::new(Mutex::new(begin(destination, base.as_ref())?));
-    let origin = read_cluster(&remote, known, &writer, arguments.mib_per_second).await?;
+    let mut origin = read_cluster(&remote, known, &writer, arguments.mib_per_second).await?;
+    // The shards were read later than the topology, so a restore may have begun in between.
+    if let Ok(latest) = remote.operator.topology().await
+        && latest.epoch() > origin.topology.epoch()
+        && !latest.unfinished_restores().is_empty()
+    {
+        origin.topology = latest;
+    }
     finish(&mut writer.lock(), &origin, started)?;
+    if !origin.topology.unfinished_restores().is_empty() {
+        remark!(
+            "it does not count as the cluster's last backup. Finish the restore, or give it up with `rivermark restore \
+             --abandon`, and back up again"
+        );
+        return Ok(());
+    }
     let recorded = async {
         remote.enable().await?;
         remote.propose(&Command::RecordBackup(origin.moment)).await
@@ -115,5 +129,6 @@ fn finish(writer: &mut Writer<Destination>, origin: &Origin, started: Instant) -
         remark!("{report}")
     }
     warn_of_missing(&origin.missing_shards);
+    warn_of_unfinished_restore(&origin.topology);
     Ok(())
 }

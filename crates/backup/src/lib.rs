@@ -6,7 +6,7 @@
 //! * Without sockets or files: `cutting.rs` turns streams into pieces, and `loads.rs` turns spans into commands.
 //! * The file: `frame.rs`, `writer.rs`, `reader.rs`, `chain.rs`, `destination.rs`.
 //! * On a node: `service.rs`. `remote.rs` calls it.
-//! * The commands: `backup.rs` (from `live.rs` or `folders.rs`), `verify.rs`, `restore.rs`.
+//! * The commands: `backup.rs` (from `live.rs` or `folders.rs`), `verify.rs`, `restore.rs` (with `existing.rs` and `loader.rs`).
 
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
@@ -16,9 +16,11 @@ mod catalog;
 mod chain;
 mod cutting;
 mod destination;
+mod existing;
 mod folders;
 mod frame;
 mod live;
+mod loader;
 mod loads;
 mod progress;
 mod reader;

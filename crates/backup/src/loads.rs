@@ -33,7 +33,7 @@ impl<'a> Target<'a> {
         }
     }
 
-    /// A load without records. Its outcome tells how many the cluster has.
+    /// A load without records. Its outcome tells how many the cluster has. It creates the stream if that is missing.
     pub fn probe(&self) -> Load {
         Load {
             key: self.key.clone(),

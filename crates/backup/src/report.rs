@@ -56,3 +56,12 @@ pub(crate) fn warn_of_missing(shards: &[u32]) {
         }
     }
 }
+
+/// `topology` is the one that the backup has saved.
+pub(crate) fn warn_of_unfinished_restore(topology: &Topology) {
+    if !topology.unfinished_restores().is_empty() {
+        remark!(
+            "the backup is partial: a restore into its cluster was unfinished, so streams may be missing or incomplete"
+        );
+    }
+}

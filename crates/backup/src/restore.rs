@@ -1,7 +1,7 @@
 //! `rivermark restore`.
 //!
-//! The files are checked before the cluster is touched. The cluster notes which restore is under way, and each stream shows how
-//! far it has come, so the same command continues from any machine.
+//! The files are checked before the cluster is touched. The cluster notes which restores are unfinished, and each stream shows how
+//! far it has come, so the same command continues from any machine. `existing.rs` decides about streams that are already there.
 
 use std::collections::BTreeSet;
 use std::os::unix::ffi::OsStrExt;
@@ -12,8 +12,7 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use rivermark_cluster::command::SetUser;
 use rivermark_cluster::{Command, Setting, Topology};
-use rivermark_commands::command::Load;
-use rivermark_output::{remark, say};
+use rivermark_output::say;
 use rivermark_survey::words;
 use rivermark_types::StreamKey;
 use rivermark_types::glob::glob_matches;
@@ -21,20 +20,29 @@ use rivermark_types::glob::glob_matches;
 use crate::arguments::RestoreArguments;
 use crate::catalog::{Catalog, Listed, encoded};
 use crate::chain::Chain;
-use crate::loads::{LOAD_BYTES_TARGET, Target, in_calls};
-use crate::progress::Progress;
+use crate::existing::{Mode, first_existing};
+use crate::loader::{Loader, find_progress};
+use crate::loads::Target;
 use crate::remote::{Connecting, Remote};
-use crate::report::{counted, stream_name, totals, users_and_settings, warn_of_missing};
+use crate::report::{
+    counted, stream_name, totals, users_and_settings, warn_of_missing, warn_of_unfinished_restore,
+};
 
 const UNFINISHED: &str = "the restore is unfinished, and the same command continues it";
+/// How many of the skipped streams are named.
+const SKIPPED_NAMES_MAX: usize = 20;
 
 /// # Errors
-/// A file is not intact, the cluster holds data in the way, or the restore broke off.
+/// A file is not intact, the cluster holds data in the way, the restore broke off, or it skipped streams without `--skip-existing`.
 pub fn restore<'a>(
     arguments: &'a RestoreArguments,
     connecting: Connecting<'a>,
 ) -> LocalBoxFuture<'a, anyhow::Result<()>> {
-    Box::pin(run(arguments, connecting))
+    if arguments.abandon {
+        Box::pin(abandon(arguments, connecting))
+    } else {
+        Box::pin(run(arguments, connecting))
+    }
 }
 
 async fn run(arguments: &RestoreArguments, connecting: Connecting<'_>) -> anyhow::Result<()> {
@@ -48,33 +56,63 @@ async fn run(arguments: &RestoreArguments, connecting: Connecting<'_>) -> anyhow
     let mut targets = choice.targets(&catalog)?;
     chain.check(targets.iter().map(|target| target.listed))?;
     let remote = Remote::connect(connecting, &arguments.cluster).await?;
-    let restore = choice.restore_id(latest.id());
-    if remote.topology.is_restoring(restore) {
-        say!("continuing an interrupted restore");
-        find_progress(&remote, &mut targets).await.context(UNFINISHED)?;
-    } else {
-        check_room(&remote, &choice, &targets).await?;
-        remote.enable().await?;
-        // Users come first, so that the streams are never open to more people than they were.
-        if choice.is_everything() {
-            restore_metadata(&remote, &latest.topology).await?;
+    let choice_id = choice.id(latest.id());
+    let is_unfinished = |mode: &Mode| remote.topology.is_restoring(mode.restore_id(choice_id));
+    let interrupted = [Mode::Exclusive, Mode::SkipExisting].into_iter().find(is_unfinished);
+    let mode = match interrupted {
+        Some(mode) => {
+            say!("continuing an interrupted restore");
+            mode
         }
-        remote.propose(&Command::BeginRestore(restore)).await?;
+        None => begin(&remote, &choice, &chain, &targets).await?,
+    };
+    let mut loader = Loader::new(&remote, &chain, mode);
+    match mode {
+        Mode::SkipExisting => loader.skip_existing(&mut targets).await.context(UNFINISHED)?,
+        Mode::Exclusive if interrupted.is_some() => {
+            find_progress(&remote, targets.iter_mut()).await.context(UNFINISHED)?;
+        }
+        Mode::Exclusive => {}
     }
-    load(&remote, &chain, &targets).await.context(UNFINISHED)?;
-    remote.propose(&Command::EndRestore(restore)).await.context(UNFINISHED)?;
-    let metadata = if choice.is_everything() {
+    loader.load(&targets).await.context(UNFINISHED)?;
+    remote.propose(&Command::EndRestore(mode.restore_id(choice_id))).await.context(UNFINISHED)?;
+    let metadata = if choice.includes_metadata(mode) {
         users_and_settings(&latest.topology)
     } else {
         "no users or settings".to_owned()
     };
+    targets.retain(|target| !loader.skipped.contains(&target.key));
     report(&targets, &metadata);
+    report_skipped(&loader.skipped, interrupted.is_some());
     say!(
         "the data is as of {} UTC; the restore took {:.1} s",
         words::utc(latest.summary.moment.get()),
         started.elapsed().as_secs_f64()
     );
     warn_of_missing(&latest.summary.missing_shards);
+    warn_of_unfinished_restore(&latest.topology);
+    ensure!(
+        choice.skip_existing || loader.skipped.is_empty(),
+        "only the missing streams were restored, because the others exist and may differ from the backup. Add \
+         --skip-existing if that is intended; otherwise delete or rename them, and run the command again"
+    );
+    Ok(())
+}
+
+async fn abandon(arguments: &RestoreArguments, connecting: Connecting<'_>) -> anyhow::Result<()> {
+    let remote = Remote::connect(connecting, &arguments.cluster).await?;
+    let unfinished = remote.topology.unfinished_restores();
+    for id in unfinished {
+        remote.propose(&Command::EndRestore(*id)).await?;
+    }
+    if unfinished.is_empty() {
+        say!("no restore is unfinished");
+    } else {
+        say!(
+            "abandoned all unfinished restores. Their streams remain and may be incomplete: compare them with `rivermark \
+             backup --verify FILE`, and delete those that you do not want"
+        );
+    }
     Ok(())
 }
 
@@ -82,6 +120,7 @@ async fn run(arguments: &RestoreArguments, connecting: Connecting<'_>) -> anyhow
 struct Choice {
     prefix: Option<Bytes>,
     patterns: Vec<Bytes>,
+    skip_existing: bool,
 }
 
 impl Choice {
@@ -89,15 +128,15 @@ impl Choice {
         let bytes = |text: &std::ffi::OsString| Bytes::copy_from_slice(text.as_bytes());
         let mut patterns: Vec<Bytes> = arguments.patterns.iter().map(bytes).collect();
         patterns.sort();
-        Self { prefix: arguments.into.as_ref().map(bytes), patterns }
+        Self { prefix: arguments.into.as_ref().map(bytes), patterns, skip_existing: arguments.skip_existing }
     }
 
-    fn is_everything(&self) -> bool {
-        self.prefix.is_none() && self.patterns.is_empty()
+    fn includes_metadata(&self, mode: Mode) -> bool {
+        mode == Mode::Exclusive && self.prefix.is_none() && self.patterns.is_empty()
     }
 
     /// The same whenever this choice is made from this backup.
-    fn restore_id(&self, backup: u64) -> u64 {
+    fn id(&self, backup: u64) -> u64 {
         backup
             ^ u64::from(crc32c::crc32c_append(
                 crc32c::crc32c(&encoded(&self.prefix)),
@@ -123,32 +162,48 @@ impl Choice {
     }
 }
 
-async fn check_room(remote: &Remote, choice: &Choice, targets: &[Target<'_>]) -> anyhow::Result<()> {
+/// Records a new restore in the cluster, unless existing streams are a reason to refuse it.
+async fn begin(
+    remote: &Remote,
+    choice: &Choice,
+    chain: &Chain,
+    targets: &[Target<'_>],
+) -> anyhow::Result<Mode> {
+    let conflict = if choice.skip_existing { None } else { find_conflict(remote, choice, targets).await? };
+    let mode = Mode::choose(choice.skip_existing, choice.prefix.as_deref(), conflict.is_some())
+        .with_context(|| conflict.unwrap_or_default())?;
+    remote.enable().await?;
+    // Users come first, so that the streams are never open to more people than they were.
+    if choice.includes_metadata(mode) {
+        restore_metadata(remote, &chain.latest().topology).await?;
+    }
+    remote.propose(&Command::BeginRestore(mode.restore_id(choice.id(chain.latest().id())))).await?;
+    Ok(mode)
+}
+
+/// Returns the message of a refusal, if the cluster has streams that are in the way.
+async fn find_conflict(
+    remote: &Remote,
+    choice: &Choice,
+    targets: &[Target<'_>],
+) -> anyhow::Result<Option<String>> {
     if choice.prefix.is_none() {
         let count = remote.count(Vec::new()).await?;
-        ensure!(
-            count == 0,
-            "the cluster holds {}, so nothing was restored. Use a fresh cluster, or add --into PREFIX to restore beside its \
-             data (--into '' keeps the names)",
-            counted(count, "stream", "streams")
-        );
-        return Ok(());
+        return Ok((count > 0).then(|| {
+            format!(
+                "the cluster holds {}, so nothing was restored. Use a fresh cluster, add --skip-existing to restore only \
+                 the missing streams, or add --into PREFIX to restore under other names",
+                counted(count, "stream", "streams")
+            )
+        }));
     }
-    let any_exists = async |keys: &[&StreamKey]| {
-        remote.count(keys.iter().copied().map(encoded).collect()).await.map(|count| count > 0)
-    };
-    for keys in in_calls(targets.iter().map(|target| &target.key), |key| key.name().len()) {
-        if any_exists(&keys).await? {
-            for key in keys {
-                ensure!(
-                    !any_exists(&[key]).await?,
-                    "the stream {} exists, so nothing was restored. Choose another prefix, or delete the stream",
-                    stream_name(key)
-                );
-            }
-        }
-    }
-    Ok(())
+    Ok(first_existing(remote, targets).await?.map(|key| {
+        format!(
+            "the stream {} exists, so nothing was restored. Choose another prefix, delete the stream, or add \
+             --skip-existing to restore only the missing streams",
+            stream_name(key)
+        )
+    }))
 }
 
 async fn restore_metadata(remote: &Remote, saved: &Topology) -> anyhow::Result<()> {
@@ -167,40 +222,19 @@ async fn restore_metadata(remote: &Remote, saved: &Topology) -> anyhow::Result<(
     Ok(())
 }
 
-async fn find_progress(remote: &Remote, targets: &mut [Target<'_>]) -> anyhow::Result<()> {
-    for targets in in_calls(targets.iter_mut(), |target| target.key.name().len()) {
-        let probes: Vec<Load> = targets.iter().map(|target| target.probe()).collect();
-        for (target, held) in targets.into_iter().zip(remote.load(&probes).await?) {
-            // If something else is in the way, the loads find that out again and report it.
-            target.held = held.unwrap_or(0);
-        }
+fn report_skipped(skipped: &BTreeSet<StreamKey>, was_interrupted: bool) {
+    if skipped.is_empty() {
+        return;
     }
-    Ok(())
-}
-
-async fn load(remote: &Remote, chain: &Chain, targets: &[Target<'_>]) -> anyhow::Result<()> {
-    let progress = Progress::new("restoring", targets.iter().map(Target::missing_bytes).sum());
-    let loads = targets.iter().flat_map(|target| target.loads(LOAD_BYTES_TARGET, |span| chain.records(span)));
-    let mut disturbed: BTreeSet<StreamKey> = BTreeSet::new();
-    for loads in
-        in_calls(loads, |load| load.as_ref().map_or(0, |load| load.key.name().len() + load.records.len()))
-    {
-        let mut loads: Vec<Load> = loads.into_iter().collect::<Result<_, _>>()?;
-        progress.advance(loads.iter().map(|load| load.records.len() as u64).sum());
-        loads.retain(|load| !disturbed.contains(&load.key));
-        let held = remote.load(&loads).await?;
-        disturbed
-            .extend(loads.into_iter().zip(held).filter(|(_, held)| held.is_none()).map(|(load, _)| load.key));
+    let note =
+        if was_interrupted { ", including any that the interrupted restore had completed" } else { "" };
+    say!("skipped {}{note}", counted(skipped.len() as u64, "stream that exists", "streams that exist"));
+    for key in skipped.iter().take(SKIPPED_NAMES_MAX) {
+        say!("  already exists: {}", stream_name(key));
     }
-    drop(progress);
-    for key in &disturbed {
-        remark!("changed by a client during the restore: {}", stream_name(key));
+    if skipped.len() > SKIPPED_NAMES_MAX {
+        say!("  and {} more", words::count((skipped.len() - SKIPPED_NAMES_MAX) as u64));
     }
-    ensure!(
-        disturbed.is_empty(),
-        "all streams are complete but those named above. Stop their clients, and rename or delete them first"
-    );
-    Ok(())
 }
 
 fn report(targets: &[Target<'_>], metadata: &str) {

@@ -8,7 +8,7 @@ use rivermark_survey::words;
 
 use crate::catalog::Listed;
 use crate::chain::Chain;
-use crate::report::{stream_name, totals, users_and_settings, warn_of_missing};
+use crate::report::{stream_name, totals, users_and_settings, warn_of_missing, warn_of_unfinished_restore};
 
 pub(crate) fn verify(paths: &[PathBuf]) -> anyhow::Result<()> {
     let chain = Chain::open(paths)?;
@@ -25,6 +25,7 @@ pub(crate) fn verify(paths: &[PathBuf]) -> anyhow::Result<()> {
         say!("{}: {kind} backup {:016x} of {moment} UTC, {size}", file.name, file.id());
     }
     warn_of_missing(&latest.summary.missing_shards);
+    warn_of_unfinished_restore(&latest.topology);
     match missing {
         None => say!("OK: {}; {}", totals(catalog.streams()), users_and_settings(&latest.topology)),
         Some(missing) => say!("all checksums match. A restore also needs {missing}, which was not checked"),
