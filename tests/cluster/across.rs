@@ -7,12 +7,10 @@ use std::time::Duration;
 
 use rivermark_tests::{Cluster, Connection, Reply, environment_number};
 
+use crate::keys::words;
+
 const STREAMS: usize = 100;
 const CLIENTS: u16 = 16;
-
-fn words(line: &str) -> Vec<Vec<u8>> {
-    line.split(' ').map(Vec::from).collect()
-}
 
 /// Adds the token to every stream, beginning with `first`. Returns the reply to EXEC.
 pub fn transact(connection: &mut Connection, first: usize, token: u64) -> io::Result<Reply> {
@@ -22,7 +20,7 @@ pub fn transact(connection: &mut Connection, first: usize, token: u64) -> io::Re
 }
 
 /// Ends the clients, also if the test panics.
-struct StopOnDrop<'a>(&'a AtomicBool);
+pub struct StopOnDrop<'a>(pub &'a AtomicBool);
 
 impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {

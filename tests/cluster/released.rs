@@ -3,13 +3,16 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rivermark_tests::cluster::binary;
-use rivermark_tests::{Cluster, Reply};
+use rivermark_tests::{Cluster, Connection, Reply};
 use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::across::StopOnDrop;
+use crate::keys::{self, exec, is_error};
 use crate::load::{Load, verify};
 
 /// Data in the first format version, which every later build must be able to read.
@@ -84,8 +87,19 @@ fn what_a_released_build_stored_opens_whole() {
 // The recorded program is for this kind of processor.
 #[cfg(target_arch = "x86_64")]
 fn unpack_program(folder: &TempDir) -> PathBuf {
+    unpack(&kept("rivermark.zst"), folder)
+}
+
+/// The release of version 2, from the directory that `RIVERMARK_RELEASES` names.
+fn unpack_second_release(folder: &TempDir) -> PathBuf {
+    let releases =
+        std::env::var_os("RIVERMARK_RELEASES").expect("see docs/testing.md for RIVERMARK_RELEASES");
+    unpack(&Path::new(&releases).join("2ae99c2/rivermark.zst"), folder)
+}
+
+fn unpack(packed: &Path, folder: &TempDir) -> PathBuf {
     let program = folder.path().join("rivermark");
-    run(Command::new("zstd").args(["-dq"]).arg(kept("rivermark.zst")).arg("-o").arg(&program));
+    run(Command::new("zstd").args(["-dq"]).arg(packed).arg("-o").arg(&program));
     run(Command::new("chmod").arg("+x").arg(&program));
     program
 }
@@ -111,6 +125,7 @@ fn a_new_command_is_refused_until_the_last_node_is_upgraded() {
     assert_eq!(cluster.connect(2).command(&["DBSIZE"]).expect("an answer"), Reply::Integer(0));
     upgrade(&mut cluster, 2);
     cluster.wait_until("the transaction is taken", |cluster| !transact(cluster).is_error());
+    crate::moves::assert_commands_wait_for_a_stream(&cluster);
     cluster.kill(2);
     assert!(!transact(&cluster).is_error(), "a node that is down holds nothing up");
 }
@@ -138,4 +153,89 @@ fn nodes_are_upgraded_one_by_one_under_load_and_go_back() {
             connection.command(&["FLUSHALL"]).expect("an answer");
         }
     }
+}
+
+/// Sends transactions over shards and renames a stream back and forth, until it is told to stop. Returns how many rounds it made.
+fn work_across_shards(port: u16, is_over: &AtomicBool) -> i64 {
+    let mut connection = Connection::open(port).expect("the node listens");
+    let mut rounds = 0;
+    while !is_over.load(Ordering::Relaxed) {
+        let reply = exec(&mut connection, &["XADD {a}t * n 1".to_owned(), "XADD {b}t * n 1".to_owned()]);
+        assert_eq!(reply.items().len(), 2, "{reply:?}");
+        for line in
+            ["RENAME {a}m {b}m", "XREADGROUP GROUP g c STREAMS {b}m 0", "RENAME {b}m {a}m", "DEL {a}x {b}x"]
+        {
+            let reply = keys::run(&mut connection, line);
+            assert!(!reply.is_error(), "{line}: {reply:?}");
+        }
+        rounds += 1;
+    }
+    rounds
+}
+
+#[test]
+fn second_release_is_upgraded_under_work_across_shards_and_its_router_serves_on() {
+    let folder = TempDir::new().expect("a temporary folder");
+    let old = unpack_second_release(&folder);
+    let mut cluster = Cluster::start_build(&old, 3, 3);
+    let router = cluster.start_router();
+    cluster.wait_until("the router is known", |cluster| {
+        (0..3).all(|node| cluster.status(node)["routers"][0].is_object())
+    });
+    keys::run(&mut cluster.connect(0), "XGROUP CREATE {a}m g 0 MKSTREAM");
+    let mut rounds = 0;
+    // While the old router is there, the upgrade is not completed, so a node can go back.
+    for (node, build) in [(0, binary()), (1, binary()), (2, binary()), (0, old), (0, binary())] {
+        cluster.use_build(&build);
+        let (is_over, port) = (&AtomicBool::new(false), cluster.port((node + 2) % 3));
+        rounds += std::thread::scope(|scope| {
+            let stop = StopOnDrop(is_over);
+            let worker = scope.spawn(move || work_across_shards(port, is_over));
+            let load = Load::start(2, &[router]);
+            load.go_on(ENTRIES);
+            cluster.signal(node, Signal::TERM);
+            cluster.restart(node);
+            load.go_on(10 * ENTRIES);
+            for (key, written) in load.finish() {
+                assert_eq!(written.errors, Vec::<String>::new(), "node {node}: {key}");
+                verify(&mut cluster.connect(node), &key, &written);
+                keys::run(&mut cluster.connect(node), &format!("DEL {key}"));
+            }
+            drop(stop);
+            worker.join().expect("no panic")
+        });
+    }
+    cluster.wait_until_sound();
+    for key in ["{a}t", "{b}t"] {
+        assert_eq!(keys::run(&mut cluster.connect(0), &format!("XLEN {key}")), Reply::Integer(rounds));
+    }
+}
+
+#[test]
+fn second_release_gets_the_new_promises_with_its_last_node() {
+    let folder = TempDir::new().expect("a temporary folder");
+    let mut cluster = Cluster::start_build(&unpack_second_release(&folder), 3, 3);
+    keys::run(&mut cluster.connect(0), "XGROUP CREATE {a}m g 0 MKSTREAM");
+    cluster.use_build(&binary());
+    for node in 0..2 {
+        cluster.signal(node, Signal::TERM);
+        cluster.restart(node);
+    }
+    let refusal = keys::run(&mut cluster.connect(0), "CONFIG SET pipeline-order strict");
+    assert!(is_error(&refusal, "ERR") && format!("{refusal:?}").contains("node 3"), "{refusal:?}");
+    let (is_over, port) = (&AtomicBool::new(false), cluster.port(0));
+    std::thread::scope(|scope| {
+        let _stop = StopOnDrop(is_over);
+        scope.spawn(move || work_across_shards(port, is_over));
+        cluster.signal(2, Signal::TERM);
+        cluster.restart(2);
+        cluster.wait_until("WATCH ignores groups", |cluster| {
+            let mut producer = cluster.connect(1);
+            keys::run(&mut producer, "XGROUP CREATE watched g 0 MKSTREAM");
+            keys::run(&mut producer, "WATCH watched");
+            keys::run(&mut producer, "XGROUP DESTROY watched g");
+            exec(&mut producer, &["XLEN watched".to_owned()]) != Reply::NilArray
+        });
+    });
+    crate::moves::assert_commands_wait_for_a_stream(&cluster);
 }

@@ -257,6 +257,16 @@ impl<'a> Generator<'a> {
         command
     }
 
+    /// Changes a group, and no entry.
+    pub fn group_change(&mut self) -> Vec<String> {
+        match self.random.random_range(0..4) {
+            0 => self.xreadgroup(),
+            1 => self.xack(),
+            2 => self.xclaim(),
+            _ => self.xgroup(),
+        }
+    }
+
     fn xgroup(&mut self) -> Vec<String> {
         let (key, group) = (self.key(), self.group());
         let start = if self.chance(0.3) { "$".to_owned() } else { self.pick(&["0", "0", "1", "3-1"]) };

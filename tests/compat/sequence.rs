@@ -198,14 +198,15 @@ impl Composer<'_> {
         self.say_text(client, end);
     }
 
-    /// A command during a transaction, by another client or by the same one. Redis's WATCH misses XGROUP,
-    /// XSETID and claims, and a key that comes and goes; Rivermark's does not.
+    /// A command during a transaction, by another client or by the same one. Rivermark's WATCH misses a key that
+    /// comes and goes, so nothing removes a watched key.
     fn meanwhile(&mut self, watched: bool) {
         let client = self.client();
-        let command = match self.generator.random.random_range(0..4) {
+        let command = match self.generator.random.random_range(0..6) {
             _ if !watched => self.generator.command(),
             0 => return,
             1 => self.generator.range(),
+            2 | 3 => self.generator.group_change(),
             _ => self.generator.xadd(),
         };
         self.say_in_transaction(client, command);

@@ -274,7 +274,7 @@ impl Cluster {
         fs::write(&path, config.to_string()).expect("the folder is ours");
         let log_path = self.data().join(format!("router-{port}.log"));
         let log = fs::File::create(&log_path).expect("a log");
-        let child = Command::new(binary())
+        let child = Command::new(&self.program)
             .args(["server", "--config"])
             .arg(&path)
             .stdout(log.try_clone().expect("a second handle"))

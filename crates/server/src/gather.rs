@@ -44,7 +44,7 @@ pub struct Lookout {
     /// The latest of this node.
     pub vitals: Mutex<Vitals>,
     /// The routers that ask this node.
-    routers: Routers,
+    pub routers: Routers,
 }
 
 impl Lookout {
@@ -124,9 +124,21 @@ impl Lookout {
     /// Asks every node for its status, and judges the cluster by the answers. A node that does not answer in time is shown
     /// as unreachable.
     pub async fn gather(&self) -> ClusterStatus {
-        let router = (self.config.role == Role::Router).then(|| self.as_router());
-        let topology = self.cluster.topology();
-        let peers = self.cluster.raft.peers();
+        let (topology, answers) = (self.cluster.topology(), self.ask_all().await);
+        let mut status = assemble(&topology, &answers);
+        status.routers = all_routers(self.as_router(), &answers);
+        self.health.judge(&mut status);
+        self.events.observe(
+            &status,
+            answers.values().flatten().map(|answer| (answer.node, answer.replicas_rebuilt)),
+        );
+        status
+    }
+
+    /// The status of each node; `None` if it does not answer in time.
+    pub async fn ask_all(&self) -> BTreeMap<NodeId, Option<StatusResponse>> {
+        let (router, topology, peers) =
+            (self.as_router(), self.cluster.topology(), self.cluster.raft.peers());
         let asked = topology.nodes().keys().map(|id| {
             let channel = peers.control(*id);
             let request = StatusRequest { router: router.clone() };
@@ -139,26 +151,19 @@ impl Lookout {
                 (*id, answer.map(tonic::Response::into_inner))
             }
         });
-        let answers: BTreeMap<NodeId, Option<StatusResponse>> = join_all(asked).await.into_iter().collect();
-        let mut status = assemble(&topology, &answers);
-        status.routers = all_routers(router, &answers);
-        self.health.judge(&mut status);
-        self.events.observe(
-            &status,
-            answers.values().flatten().map(|answer| (answer.node, answer.replicas_rebuilt)),
-        );
-        status
+        join_all(asked).await.into_iter().collect()
     }
 
-    /// This node, as routers introduce themselves to others.
-    fn as_router(&self) -> Router {
-        let addresses = self.config.advertised();
-        Router {
+    /// How this node introduces itself to others, if it is a router.
+    fn as_router(&self) -> Option<Router> {
+        let addresses = (self.config.role == Role::Router).then(|| self.config.advertised())?;
+        Some(Router {
             node: self.cluster.id().get(),
             version: VERSION.to_owned(),
             resp_address: addresses.resp_address,
             http_address: addresses.http_address,
-        }
+            speaks: rivermark_raft::SPOKEN,
+        })
     }
 }
 

@@ -68,6 +68,7 @@ pub mod status;
 pub mod survey;
 pub mod task;
 pub mod tls;
+pub mod upgrade;
 pub mod version;
 pub mod vitals;
 

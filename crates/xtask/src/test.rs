@@ -280,6 +280,9 @@ fn prepare_cluster(command: &mut Command, plan: &Plan) {
     if let Err(reason) = ensure_debian_program("zstd", "zstd") {
         leave_out("released::", reason, command, plan);
     }
+    if std::env::var_os("RIVERMARK_RELEASES").is_none() {
+        leave_out("released::second_release", "RIVERMARK_RELEASES is not set".to_owned(), command, plan);
+    }
     if let Err(reason) = ensure_debian_program("redis-cli", "redis-tools") {
         leave_out("tls::", reason, command, plan);
     }

@@ -267,3 +267,60 @@ fn a_bounded_group_read_asks_one_shard_after_the_other() {
     assert_eq!(refused.next_step(), None);
     assert_eq!(refused.finish(), Outcome::Rejected(Rejection::NoSuchKey));
 }
+
+/// The reply to a command for shards 1 and 2 whose parts have ended like this.
+fn after(command: &Command, ends: [PartEnd<&'static str>; 2]) -> Result<Outcome, String> {
+    let plan = planned(command.clone()).unwrap();
+    let parts = plan.parts.iter().map(|(shard, _)| *shard).zip(ends).collect();
+    plan.join.join_writes(parts).map_err(|incomplete| match incomplete {
+        Incomplete::NotApplied(error) => error.to_owned(),
+        Incomplete::Partial(reached) => reached.to_string(),
+    })
+}
+
+#[test]
+fn a_refusal_is_passed_on_only_if_no_shard_has_changed_anything() {
+    let delete = Command::Delete(keys(&["1a", "2a"]));
+    let (one, down) = (|| PartEnd::Outcome(Outcome::Integer(1)), || PartEnd::NotApplied("down"));
+    let skipped = || Outcome::Rejected(Rejection::Skipped);
+    for (ends, expected) in [
+        ([one(), one()], Ok(Outcome::Integer(2))),
+        ([down(), down()], Err("down")),
+        ([PartEnd::Outcome(skipped()), PartEnd::Outcome(skipped())], Ok(skipped())),
+        ([one(), down()], Err("applied on shard 1; not applied on shard 2")),
+        ([PartEnd::Outcome(skipped()), one()], Err("applied on shard 2; not applied on shard 1")),
+        ([down(), PartEnd::Unknown], Err("unknown on shard 2; not applied on shard 1")),
+        ([PartEnd::Unknown, PartEnd::Unknown], Err("unknown on shards 1, 2")),
+    ] {
+        assert_eq!(after(&delete, ends), expected.map_err(str::to_owned));
+    }
+}
+
+#[test]
+fn entries_that_one_shard_has_delivered_are_returned_although_another_refuses() {
+    let (group, streams) = (GroupName::new("g".into()), keys(&["1a", "2a"]));
+    let read = Command::XReadGroup(XReadGroup {
+        group: group.clone(),
+        consumer: ConsumerName::new("c".into()),
+        count: None,
+        budget: ReadBudget::UNLIMITED,
+        claim_min_idle_ms: None,
+        acknowledgement: Acknowledgement::Explicit,
+        streams: streams.iter().map(|key| (key.clone(), GroupReadFrom::New)).collect(),
+    });
+    let of = |streams| Outcome::Streams(StreamsRead { streams, resolved: Vec::new() });
+    let (some, none) = (of(vec![share(0, &streams[0], 1)]), of(Vec::new()));
+    let no_group = Outcome::Rejected(Rejection::NoKeyOrGroupToRead(streams[1].clone(), group));
+    for (first, second, expected) in [
+        (&some, PartEnd::NotApplied("down"), Ok(&some)),
+        (&some, PartEnd::Outcome(no_group.clone()), Ok(&some)),
+        (&none, PartEnd::Outcome(no_group.clone()), Ok(&no_group)),
+        (&none, PartEnd::NotApplied("down"), Err("applied on shard 1; not applied on shard 2")),
+        (&some, PartEnd::Unknown, Err("applied on shard 1; unknown on shard 2")),
+    ] {
+        assert_eq!(
+            after(&read, [PartEnd::Outcome(first.clone()), second]),
+            expected.cloned().map_err(str::to_owned)
+        );
+    }
+}

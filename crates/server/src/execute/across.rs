@@ -13,19 +13,20 @@ use rivermark_types::limits::PARCEL_BYTES_MAX;
 use rivermark_types::{ShardId, StreamKey, versions};
 
 use crate::execute::courier::OVERDUE_AFTER;
-use crate::node::cluster_view::ClusterView;
+use crate::node::Node;
 use crate::node::shards::Shards;
 use crate::reply::{Answer, partly_applied, transaction_error};
 use crate::shards::poll;
+use crate::upgrade::try_version;
 
 /// Returns whether the outbox keeps order, which it does once the upgrade of the cluster is complete.
 ///
 /// # Errors
 /// A node does not know the outbox at all.
-pub async fn require_outbox(cluster: &ClusterView) -> Result<bool, ReplyError> {
-    let required = cluster.require_version(versions::OUTBOX).await;
+pub async fn require_outbox(node: &Node) -> Result<bool, ReplyError> {
+    let required = node.cluster.require_version(versions::OUTBOX).await;
     required.map_err(|reason| ReplyError::CrossShardTooEarly(reason.into()))?;
-    Ok(cluster.try_version(versions::ORDERED_OUTBOX).await)
+    Ok(try_version(&node.cluster, &node.lookout, versions::ORDERED_OUTBOX).await)
 }
 
 /// A receiver cannot refuse what its sender has decided, so it is asked first. This also waits for its reserved keys, which
@@ -50,11 +51,10 @@ pub async fn admit(
 /// # Errors
 /// The reply if the transaction was refused, or if the outcome of a part is not known.
 pub async fn transact(
-    cluster: &ClusterView,
-    shards: &Shards,
+    node: &Node,
     mut parts: Vec<(ShardId, Transaction)>,
 ) -> Result<Vec<Vec<Outcome>>, Answer> {
-    let is_ordered = require_outbox(cluster).await?;
+    let (shards, is_ordered) = (&node.shards, require_outbox(node).await?);
     let (from, own) = parts.remove(0);
     let others: Vec<_> = parts.iter().map(|(to, part)| (*to, part.pack())).collect();
     if others.iter().any(|(_, part)| part.len() > PARCEL_BYTES_MAX) {

@@ -18,6 +18,7 @@ use crate::node::telemetry::Telemetry;
 use crate::reply::{self, Answer};
 use crate::session::Session;
 use crate::task::{Asked, Task};
+use crate::upgrade::try_version;
 
 #[derive(Debug)]
 pub enum Performed {
@@ -99,13 +100,13 @@ pub async fn perform(node: Arc<Node>, client: Arc<Client>, task: Task) -> Perfor
         Task::Write(command) => {
             node.shards.propose(command).await.map_or_else(Answer::from, Answer::Outcome).into()
         }
-        Task::Move(lane, moved) => moves::execute(&node.cluster, &node.shards, lane, moved).await.into(),
+        Task::Move(lane, moved) => moves::execute(&node, lane, moved).await.into(),
     }
 }
 
 async fn watch(node: &Node, keys: Vec<StreamKey>) -> Performed {
     let shards = &node.shards;
-    if node.cluster.try_version(versions::WATCH_IGNORES_METADATA).await {
+    if try_version(&node.cluster, &node.lookout, versions::WATCH_IGNORES_METADATA).await {
         for share in by_shard(keys.iter().cloned(), &shards.topology()).into_iter().flatten() {
             shards.announce_version(share.shard).await;
         }

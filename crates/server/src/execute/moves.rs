@@ -17,7 +17,7 @@ use rivermark_types::StreamKey;
 use tokio::time::{Instant, sleep};
 
 use crate::execute::across::{admit, require_outbox};
-use crate::node::cluster_view::ClusterView;
+use crate::node::Node;
 use crate::node::shards::Shards;
 use crate::reply::{Answer, partly_applied};
 use crate::shards::{pause_after, poll};
@@ -25,8 +25,9 @@ use crate::shards::{pause_after, poll};
 /// Without a reservation, a client waits for a stream that moves at least this fast.
 const MOVED_BYTES_PER_MS_MIN: u64 = 1000;
 
-pub async fn execute(cluster: &ClusterView, shards: &Shards, lane: Lane, moved: Move) -> Answer {
-    let ended = match require_outbox(cluster).await {
+pub async fn execute(node: &Node, lane: Lane, moved: Move) -> Answer {
+    let shards = &node.shards;
+    let ended = match require_outbox(node).await {
         Ok(true) => move_with_reservation(shards, lane, &moved).await,
         Ok(false) => move_without_reservation(shards, lane, &moved).await,
         Err(error) => Err(error.into()),

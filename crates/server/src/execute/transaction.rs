@@ -126,7 +126,7 @@ fn add(steps: &mut Vec<Step>, parsed: Parsed) -> Result<(Shape, Source), ReplyEr
 /// Returns the outcomes of each part, or the reply to an EXEC that has none.
 async fn apply(node: &Node, mut parts: Vec<(ShardId, Transaction)>) -> Result<Vec<Vec<Outcome>>, Answer> {
     if parts.len() > 1 {
-        return across::transact(&node.cluster, &node.shards, parts).await;
+        return across::transact(node, parts).await;
     }
     let Some((shard, only)) = parts.pop() else { return Ok(Vec::new()) };
     match node.shards.clients.propose(shard, Command::Transaction(only)).await.map_err(transaction_error)? {

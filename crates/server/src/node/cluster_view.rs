@@ -67,13 +67,6 @@ impl ClusterView {
         self.raft.require_version(version).await
     }
 
-    /// Like [`Self::require_version`], for a request that earlier versions can serve too, only not as well. It does not wait
-    /// for a node that is down. Returns whether the cluster has the version.
-    pub async fn try_version(&self, version: u32) -> bool {
-        let has_it = self.topology.borrow().version() >= version;
-        has_it || (self.raft.all_support(version) && self.raft.require_version(version).await.is_ok())
-    }
-
     /// Changes the cluster's metadata. Returns the epoch of the change once this node knows a topology that has it.
     ///
     /// # Errors

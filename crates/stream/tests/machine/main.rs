@@ -7,6 +7,7 @@ mod claiming;
 mod expiry;
 mod heavy;
 mod moving;
+mod outbox;
 mod scores;
 mod sessions;
 mod snapshots;

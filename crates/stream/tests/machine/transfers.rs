@@ -1,4 +1,4 @@
-//! Parcels between two shards. Both are restored from a snapshot after every step.
+//! Parcels between two shards, as version 2 sends them. Both are restored from a snapshot after every step.
 
 use rivermark_commands::{Query, Rejection};
 use rivermark_stream::{Parcel, SnapshotRestore};
@@ -7,20 +7,20 @@ use rivermark_types::limits::{LANE_BYTES_MAX, RECEIPT_MS_MAX};
 
 use super::*;
 
-const LANE: Lane = Lane { from: ShardId::new(1), to: ShardId::new(2) };
+pub const LANE: Lane = Lane { from: ShardId::new(1), to: ShardId::new(2) };
 const A_YEAR_MS: u64 = 365 * 24 * 3600 * 1000;
 
-struct Shard {
-    machine: Machine,
-    stamp: u64,
+pub struct Shard {
+    pub machine: Machine,
+    pub stamp: u64,
 }
 
 impl Shard {
-    fn new() -> Self {
+    pub fn new() -> Self {
         Self { machine: Machine::new(Settings::default()), stamp: 1 }
     }
 
-    fn run(&mut self, command: impl Into<Command>) -> Outcome {
+    pub fn run(&mut self, command: impl Into<Command>) -> Outcome {
         let outcome = outcomes(apply(&mut self.machine, self.stamp, &[command.into()])).remove(0);
         let (snapshot, mut restore) = (self.machine.snapshot(), SnapshotRestore::new());
         snapshot.chunks().for_each(|chunk| restore.push(&chunk).expect("an intact chunk"));
@@ -29,17 +29,17 @@ impl Shard {
         outcome
     }
 
-    fn ask(&self, query: Query) -> Outcome {
+    pub fn ask(&self, query: Query) -> Outcome {
         self.machine.query(at(self.stamp), &query)
     }
 
-    fn length(&self, key: StreamKey) -> i64 {
+    pub fn length(&self, key: StreamKey) -> i64 {
         let Outcome::Integer(length) = self.ask(Query::XLen(key)) else { panic!("XLEN is a number") };
         length
     }
 
     /// The pieces of the only stream in the outbox.
-    fn pieces(&self) -> Vec<Transfer> {
+    pub fn pieces(&self) -> Vec<Transfer> {
         let [(parcel, Parcel::Stream(stream))] = &self.machine.owed(9)[..] else {
             panic!("one stream is owed")
         };
@@ -51,15 +51,15 @@ impl Shard {
     }
 }
 
-fn parcel(number: u64) -> ParcelId {
+pub fn parcel(number: u64) -> ParcelId {
     ParcelId { lane: LANE, number }
 }
 
-fn adding(name: &'static str) -> Transaction {
+pub fn adding(name: &'static str) -> Transaction {
     Transaction { watches: Vec::new(), steps: vec![Step::Command(xadd(name))] }
 }
 
-fn post(part: Bytes) -> Transfer {
+pub fn post(part: Bytes) -> Transfer {
     Transfer::Post { from: LANE.from, own: adding("a"), others: vec![(LANE.to, part)] }
 }
 
@@ -67,7 +67,7 @@ fn receive(number: u64, carrier: Carrier) -> Transfer {
     Transfer::Receive { parcel: parcel(number), part: adding("b").pack(), carrier }
 }
 
-fn settle(rejection: Option<Rejection>) -> Transfer {
+pub fn settle(rejection: Option<Rejection>) -> Transfer {
     Transfer::Settle { parcel: parcel(0), rejection }
 }
 

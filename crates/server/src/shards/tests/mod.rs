@@ -7,5 +7,6 @@ mod damage;
 mod leaders;
 mod link;
 mod readers;
+mod reserved;
 mod session;
 mod waiters;

@@ -13,14 +13,14 @@ use crate::shards::endpoint::WaitCondition;
 use crate::shards::waits::Wake;
 use crate::shards::{ClientOptions, ShardClients, Unavailable};
 
-const SHARD: ShardId = ShardId::new(1);
+pub(super) const SHARD: ShardId = ShardId::new(1);
 
-fn clients(cluster: &Arc<Cluster>, has_replica: bool) -> Arc<ShardClients> {
+pub(super) fn clients(cluster: &Arc<Cluster>, has_replica: bool) -> Arc<ShardClients> {
     ShardClients::new(cluster.directory(has_replica), 1 << 20, ClientOptions::new(15_000), Arc::default())
 }
 
 /// Runs with paused time, so that sleeps end at once when nothing else can happen.
-fn run(test: impl Future<Output = ()>) {
+pub(super) fn run(test: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
@@ -29,7 +29,7 @@ fn run(test: impl Future<Output = ()>) {
     runtime.block_on(test);
 }
 
-fn turns() -> impl Strategy<Value = Vec<(Turn, u8)>> {
+pub(super) fn turns() -> impl Strategy<Value = Vec<(Turn, u8)>> {
     let turn = prop_oneof![
         6 => Just(Turn::Apply),
         1 => Just(Turn::RefuseNameless),

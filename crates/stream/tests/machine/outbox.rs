@@ -1,0 +1,269 @@
+//! The outbox from version 3 on: order, reservations, leases and memory. Shards are restored from a snapshot after every step.
+
+use rivermark_commands::query::Keys;
+use rivermark_commands::{Query, Rejection};
+use rivermark_stream::Parcel;
+use rivermark_types::limits::MOVE_LEASE_MS;
+use rivermark_types::versions;
+
+use super::transfers::{LANE, Shard, adding, parcel, post, settle};
+use super::*;
+
+const WAITING: Outcome = Outcome::Waiting { progress: 0 };
+const CONTENDED: Outcome = Outcome::Rejected(Rejection::MoveContended);
+
+fn shard() -> Shard {
+    let mut shard = Shard::new();
+    shard.run(Command::Version(versions::ORDERED_OUTBOX));
+    shard
+}
+
+fn deliver(number: u64, message: Message) -> Transfer {
+    Transfer::Deliver { parcel: parcel(number), message, carrier: Carrier::Router }
+}
+
+fn part_adding(name: &'static str) -> Message {
+    Message::Part(adding(name).pack())
+}
+
+fn reserve(name: &'static str, bytes: u64) -> Message {
+    Message::Reserve(Reservation { key: key(name), bytes, memory: MemoryCheck::Enforce })
+}
+
+fn begin(occupied: Occupied) -> Transfer {
+    let moved = Move { from: key("a"), to: key("b"), kind: MoveKind::Rename, occupied };
+    Transfer::BeginMove { lane: LANE, moved, memory: MemoryCheck::Skip }
+}
+
+fn decide(number: u64, target: MoveTarget) -> Transfer {
+    Transfer::Decide { parcel: parcel(number), target }
+}
+
+fn collect(number: u64) -> Transfer {
+    Transfer::Collect { shard: LANE.to, parcel: parcel(number) }
+}
+
+fn lease(scope: Scope) -> Transfer {
+    Transfer::Lease { shard: LANE.from, id: 7, scope }
+}
+
+fn reserved(number: u64) -> Outcome {
+    Outcome::Rejected(Rejection::Reserved(parcel(number)))
+}
+
+fn added(sequence: u64) -> Outcome {
+    Outcome::Transaction(vec![Outcome::EntryId(EntryId::new(1, sequence))])
+}
+
+#[test]
+fn parts_are_applied_in_the_order_of_their_numbers() {
+    let mut receiver = shard();
+    for number in [2, 1, 2] {
+        assert_eq!(receiver.run(deliver(number, part_adding("b"))), WAITING);
+    }
+    assert_eq!((receiver.run(collect(1)), receiver.length(key("b"))), (WAITING, 0));
+    assert_eq!(receiver.run(deliver(0, part_adding("b"))), added(0));
+    assert_eq!([2, 1, 1].map(|number| receiver.run(collect(number))), [added(2), added(1), Outcome::Nil]);
+    assert_eq!((receiver.run(deliver(1, part_adding("b"))), receiver.length(key("b"))), (Outcome::Nil, 3));
+}
+
+#[test]
+fn a_part_from_a_router_of_version_2_fills_its_place_in_the_order() {
+    let mut receiver = shard();
+    receiver.run(deliver(1, part_adding("b")));
+    receiver.run(Transfer::Receive { parcel: parcel(0), part: adding("b").pack(), carrier: Carrier::Router });
+    assert_eq!(receiver.run(collect(1)), added(1));
+}
+
+#[test]
+fn whatever_concerns_the_new_key_waits_for_the_stream() {
+    let (mut sender, mut receiver) = (shard(), shard());
+    sender.run(xadd("a"));
+    sender.run(begin(Occupied::Replace));
+    assert_eq!(receiver.run(deliver(0, reserve("b", 1))), Outcome::Integer(0));
+    // The source serves until the decision.
+    sender.run(xadd("a"));
+    assert_eq!((sender.run(decide(0, MoveTarget::Missing)), sender.length(key("a"))), (Outcome::Done, 0));
+    let database = key("b").database();
+    let watching = Transaction { watches: vec![(key("b"), 0)], steps: Vec::new() };
+    for command in [
+        xadd("b"),
+        Command::Delete(vec![key("c"), key("b")]),
+        Command::FlushAll,
+        Command::FlushDatabase(database),
+        Command::Transaction(adding("b")),
+        Command::Transaction(watching),
+        lease(Scope::All).into(),
+    ] {
+        assert_eq!(receiver.run(command.clone()), reserved(0), "{command:?}");
+    }
+    let keys = |pattern: &'static str| Query::Keys(Keys { database, pattern: pattern.into() });
+    for query in [Query::XLen(key("b")), Query::KeyCount(Some(database)), keys("b*")] {
+        assert_eq!(receiver.ask(query.clone()), reserved(0), "{query:?}");
+    }
+    assert_eq!(receiver.ask(keys("c*")), Outcome::Keys(Vec::new()));
+    assert_eq!(
+        receiver.run(Command::FlushDatabase(DatabaseIndex::new(1).expect("it exists"))),
+        Outcome::Done
+    );
+    assert_eq!(receiver.run(deliver(1, part_adding("c"))), added(0));
+    assert_eq!(receiver.run(deliver(2, part_adding("b"))), WAITING);
+    assert_eq!(receiver.ask(Query::Reservation(parcel(0))), WAITING);
+    assert_eq!(receiver.run(sender.pieces().remove(0)), Outcome::Done);
+    assert_eq!(
+        (receiver.run(collect(2)), receiver.ask(Query::Reservation(parcel(0)))),
+        (added(2), Outcome::Done)
+    );
+    assert_eq!(sender.run(collect(0)), WAITING);
+    sender.run(settle(None));
+    assert_eq!(sender.run(collect(0)), Outcome::Done);
+    assert_eq!(sender.machine.snapshot().move_balance(), receiver.machine.snapshot().move_balance());
+}
+
+#[test]
+fn only_the_first_decision_counts() {
+    let refused = || MoveTarget::Refused(Rejection::MoveContended);
+    for (first, second, outcome, left) in [
+        (MoveTarget::Missing, refused(), Outcome::Done, 0),
+        (refused(), MoveTarget::Missing, CONTENDED, 1),
+        (MoveTarget::Exists, MoveTarget::Missing, Outcome::Rejected(Rejection::KeyExists), 1),
+    ] {
+        let mut sender = shard();
+        apply(&mut sender.machine, 1, &[xadd("a"), begin(Occupied::Keep).into()]);
+        assert_eq!([first, second].map(|target| sender.run(decide(0, target))), [outcome.clone(), outcome]);
+        assert_eq!(sender.length(key("a")), left);
+        assert_eq!(matches!(sender.machine.parcel(parcel(0)), Some(Parcel::Cancel)), left == 1);
+    }
+}
+
+#[test]
+fn a_move_is_cancelled_if_its_source_is_gone_or_reserved() {
+    let opposite = ParcelId { lane: Lane { from: LANE.to, to: LANE.from }, number: 0 };
+    let reservation =
+        Transfer::Deliver { parcel: opposite, message: reserve("a", 1), carrier: Carrier::Courier };
+    for (meanwhile, outcome) in
+        [(Command::FlushAll, Outcome::Rejected(Rejection::NoSuchKey)), (reservation.into(), CONTENDED)]
+    {
+        let mut sender = shard();
+        apply(&mut sender.machine, 1, &[xadd("a"), begin(Occupied::Replace).into(), meanwhile]);
+        assert_eq!(sender.run(decide(0, MoveTarget::Missing)), outcome);
+    }
+}
+
+#[test]
+fn a_cancellation_frees_the_key_whenever_it_arrives() {
+    let steps = [deliver(0, part_adding("c")), deliver(1, reserve("b", 1)), deliver(1, Message::Cancel)];
+    for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
+        let mut receiver = shard();
+        receiver.run(deliver(2, part_adding("b")));
+        order.iter().for_each(|step| drop(receiver.run(steps[*step].clone())));
+        assert_eq!(receiver.length(key("b")), 1, "{order:?}");
+        assert_eq!(receiver.run(deliver(3, reserve("b", 1))), Outcome::Integer(1));
+        assert_eq!(receiver.run(deliver(4, reserve("b", 1))), CONTENDED);
+    }
+}
+
+#[test]
+fn a_lease_keeps_moves_away_and_tells_its_holder_if_it_did_not() {
+    let release = Transfer::Release { shard: LANE.from, id: 7 };
+    for (waited_ms, is_held) in [(MOVE_LEASE_MS - 1, true), (MOVE_LEASE_MS, false)] {
+        let mut shard = shard();
+        apply(&mut shard.machine, 1, &[xadd("a"), begin(Occupied::Replace).into()]);
+        assert_eq!(shard.run(lease(Scope::Keys(vec![key("a"), key("c")]))), Outcome::Done);
+        assert_eq!(
+            (shard.run(begin(Occupied::Replace)), shard.run(deliver(0, reserve("c", 1)))),
+            (CONTENDED, CONTENDED)
+        );
+        assert_eq!(shard.run(deliver(1, reserve("d", 1))), Outcome::Integer(0));
+        shard.stamp += waited_ms;
+        assert_eq!(shard.run(decide(0, MoveTarget::Missing)) == CONTENDED, is_held);
+        shard.stamp += MOVE_LEASE_MS;
+        assert_eq!(shard.run(release.clone()) == Outcome::Done, is_held);
+    }
+}
+
+#[test]
+fn watermarks_tell_which_states_of_two_shards_fit_together() {
+    let (mut sender, mut receiver) = (shard(), shard());
+    apply(&mut sender.machine, 1, &[xadd("a"), begin(Occupied::Replace).into()]);
+    let (has_source, lacks_target) = (sender.machine.move_watermarks(), receiver.machine.move_watermarks());
+    receiver.run(deliver(0, reserve("b", 1)));
+    sender.run(decide(0, MoveTarget::Missing));
+    let (lacks_source, is_reserved) = (sender.machine.move_watermarks(), receiver.machine.move_watermarks());
+    receiver.run(sender.pieces().remove(0));
+    let has_target = receiver.machine.move_watermarks();
+    let changing = MoveWatermarks::between(&has_source, lacks_source.clone());
+    for (from, to, fits) in [
+        (&has_source, &lacks_target, true),
+        (&has_source, &is_reserved, true),
+        (&lacks_source, &is_reserved, true),
+        (&lacks_source, &has_target, true),
+        (&has_source, &has_target, false),
+        (&lacks_source, &lacks_target, false),
+        (&changing, &has_target, false),
+        (&changing, &lacks_target, false),
+    ] {
+        let shards = [(LANE.from, from.clone()), (LANE.to, to.clone())];
+        assert_eq!(MoveWatermarks::are_consistent(&shards), fits, "{shards:?}");
+    }
+}
+
+#[test]
+fn what_is_in_transit_counts_against_the_limit() {
+    let full = Outcome::Rejected(Rejection::OutOfMemory);
+    let large = || Bytes::from(vec![0; 10_000]);
+    for fill in [post(large()), deliver(1, Message::Part(large()))] {
+        let mut shard = shard();
+        shard.run(Command::Bound(Bound::Bytes(Some(10_000))));
+        let admission = |memory| Query::Admission { shard: LANE.to, keys: vec![key("a")], memory };
+        assert_eq!(shard.ask(admission(MemoryCheck::Enforce)), Outcome::Done);
+        shard.run(fill);
+        assert_eq!(shard.run(xadd("a")), full);
+        assert_eq!(
+            [MemoryCheck::Enforce, MemoryCheck::Skip].map(|it| shard.ask(admission(it))),
+            [full.clone(), Outcome::Done]
+        );
+    }
+    let mut receiver = shard();
+    receiver.run(Command::Bound(Bound::Bytes(Some(10_000))));
+    for (number, name, bytes, fits) in
+        [(0, "a", 10_001, false), (1, "a", 6_000, true), (2, "b", 4_001, false), (3, "b", 4_000, true)]
+    {
+        assert_eq!(receiver.run(deliver(number, reserve(name, bytes))) != full, fits, "{number}");
+    }
+}
+
+#[test]
+fn replicas_of_version_2_do_not_count_the_outbox() {
+    let mut sender = Shard::new();
+    sender.run(Command::Bound(Bound::Bytes(Some(10_000))));
+    sender.run(post(vec![0; 10_000].into()));
+    assert_eq!(
+        (sender.machine.version(), sender.run(xadd("c"))),
+        (versions::BOUNDS, Outcome::EntryId(id(1)))
+    );
+}
+
+#[test]
+fn a_session_is_suspended_until_its_refusal_is_acknowledged() {
+    let mut receiver = shard();
+    receiver.run(deliver(0, reserve("b", 1)));
+    let mut run = |session, first, acknowledged, commands: &[Command]| {
+        outcomes(apply_parts(&mut receiver.machine, 1, vec![part(session, first, acknowledged, commands)]))
+    };
+    let (skipped, entry) = (Outcome::Rejected(Rejection::Skipped), |n| Outcome::EntryId(EntryId::new(1, n)));
+    assert_eq!(run(1, 1, 1, &[xadd("c"), xadd("b"), xadd("c")]), [entry(0), reserved(0), skipped.clone()]);
+    assert_eq!(run(1, 4, 3, &[xadd("c")]), [skipped]);
+    assert_eq!(run(2, 1, 1, &[xadd("c")]), [entry(1)]);
+    assert_eq!(run(1, 5, 5, &[xadd("c")]), [entry(2)]);
+}
+
+#[test]
+fn watch_ignores_a_group_only_once_the_machine_knows_the_version() {
+    for (mut shard, is_noticed) in [(Shard::new(), true), (shard(), false)] {
+        apply(&mut shard.machine, 1, &[xadd("a"), xgroup_create("a", GroupStart::After(id(0)))]);
+        let watched = shard.ask(Query::KeyVersions(vec![key("a")]));
+        shard.run(xreadgroup("a", 1));
+        assert_eq!(shard.ask(Query::KeyVersions(vec![key("a")])) != watched, is_noticed);
+    }
+}
