@@ -101,7 +101,7 @@ async fn propose_to(
 
 /// Proposes to one node after the other until a leader of the metadata has decided, for `retry_max` at most. Begins with the
 /// node that is said to lead, and then asks all others in turn, again and again. Ends early if `propose_at` says that this node
-/// is shutting down.
+/// is shutting down. Once a node may have taken the command, the error says so, whatever the later ones answered.
 pub(crate) async fn propose_in_turn<F>(
     retry_max: Duration,
     hint: impl Fn() -> Option<NodeId>,
@@ -116,13 +116,16 @@ where
     let mut told = None;
     // The nodes that could not help in this round.
     let mut asked = BTreeSet::new();
+    let mut doubt = None;
     loop {
         let likely = told.take().or_else(&hint).filter(|node| !asked.contains(node));
         let error = match likely.or_else(|| anyone_but(&asked)) {
             Some(node) => match propose_at(node).await {
                 Ok(outcome) => return Ok(outcome),
-                Err(ProposeError::ShuttingDown) => return Err(ProposeError::ShuttingDown),
+                Err(ProposeError::ShuttingDown) => return Err(doubt.unwrap_or(ProposeError::ShuttingDown)),
                 Err(error) => {
+                    doubt = doubt
+                        .or((error == ProposeError::OutcomeUnknown).then_some(ProposeError::OutcomeUnknown));
                     asked.insert(node);
                     error
                 }
@@ -136,7 +139,7 @@ where
             continue;
         }
         if Instant::now() >= deadline {
-            return Err(error);
+            return Err(doubt.unwrap_or(error));
         }
         if anyone_but(&asked).is_none() {
             asked.clear();
@@ -168,5 +171,25 @@ pub(crate) async fn propose_over(
         }
         Some(R::Overloaded(_)) => Err(ProposeError::Overloaded),
         Some(R::OutcomeUnknown(_)) | None => Err(ProposeError::OutcomeUnknown),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_later_refusal_does_not_hide_an_attempt_of_unknown_outcome() {
+        let not_leader = ProposeError::NotLeader { leader: None };
+        for first in [not_leader.clone(), ProposeError::OutcomeUnknown] {
+            let next = Cell::new(first.clone());
+            let propose_at = |_| std::future::ready(Err(next.replace(not_leader.clone())));
+            assert_eq!(
+                propose_in_turn(RETRY_MAX, || None, || vec![NodeId::new(1)], propose_at).await,
+                Err(first)
+            );
+        }
     }
 }

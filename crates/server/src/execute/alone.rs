@@ -106,7 +106,10 @@ pub async fn perform(node: Arc<Node>, client: Arc<Client>, task: Task) -> Perfor
 
 async fn watch(node: &Node, keys: Vec<StreamKey>) -> Performed {
     let shards = &node.shards;
-    if try_version(&node.cluster, &node.lookout, versions::WATCH_IGNORES_METADATA).await {
+    // Routers of the first release do not say what they support, and WATCH must not be what stops them.
+    if shards.version() > versions::FIRST
+        && try_version(&node.cluster, &node.lookout, versions::WATCH_IGNORES_METADATA).await
+    {
         for share in by_shard(keys.iter().cloned(), &shards.topology()).into_iter().flatten() {
             shards.announce_version(share.shard).await;
         }
