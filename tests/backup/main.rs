@@ -1,6 +1,7 @@
 //! `rivermark backup` and `rivermark restore` with real clusters.
 
 mod compare;
+mod consistency;
 mod contents;
 mod existing;
 mod faults;

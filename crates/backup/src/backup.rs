@@ -55,8 +55,9 @@ async fn of_cluster(
     {
         bail!("{} is a backup of another cluster: begin with a full backup, without --since", base.name);
     }
+    let name = destination.name.clone();
     let writer = Arc::new(Mutex::new(begin(destination, base.as_ref())?));
-    let mut origin = read_cluster(&remote, known, &writer, arguments.mib_per_second).await?;
+    let mut origin = read_cluster(&remote, known, &writer, &name, arguments.mib_per_second).await?;
     // The shards were read later than the topology, so a restore may have begun in between.
     if let Ok(latest) = remote.operator.topology().await
         && latest.epoch() > origin.topology.epoch()

@@ -1,18 +1,23 @@
 //! Reads the shards in the data folders of stopped nodes. Each comes from the intact replica that reaches furthest.
+//!
+//! Only one shard is in memory at a time, so its log is replayed more than once: first to learn what it has sent and received,
+//! again if it has settled messages that a receiver lacks, and finally to save it with the messages of the others.
 
 use std::any::Any;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, TryLockError};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
 use rivermark_cluster::{METADATA, Topology};
-use rivermark_commands::MachineKind;
+use rivermark_commands::command::Lane;
+use rivermark_commands::{Batch, MachineKind, StateMachine};
 use rivermark_output::{printable, remark};
 use rivermark_raft::StoppedFolder;
-use rivermark_stream::backup::StreamImage;
-use rivermark_stream::{Machine, STREAMS};
+use rivermark_stream::backup::{Ledger, Pruned, Pruner, StreamImage};
+use rivermark_stream::{LeavingStream, Machine, Parcel, STREAMS};
 use rivermark_types::{ShardId, StreamKey, UnixMillis};
 
 use crate::cutting::cut;
@@ -22,7 +27,7 @@ use crate::writer::{Origin, Writer};
 
 /// The file that a running node keeps locked.
 const LOCK_FILE: &str = "lock";
-/// Follows the name of a stream that was moving between shards, if another stream has that name.
+/// Follows the name of a stream that was moving between shards, if another stream has that name and no reservation.
 const MOVING_SUFFIX: &[u8] = b".moving";
 
 struct Folder {
@@ -36,6 +41,8 @@ pub(crate) struct Folders {
     folders: Vec<Folder>,
     may_be_partial: bool,
     missing_shards: Vec<u32>,
+    /// The index of the folder from which each shard is read.
+    sources: BTreeMap<ShardId, usize>,
 }
 
 impl Folders {
@@ -47,7 +54,7 @@ impl Folders {
         {
             bail!("{} and {} belong to different clusters", folders[0].name, other.name);
         }
-        Ok(Self { folders, may_be_partial, missing_shards: Vec::new() })
+        Ok(Self { folders, may_be_partial, missing_shards: Vec::new(), sources: BTreeMap::new() })
     }
 
     /// Adds all streams to `writer`. The moment is that of the latest change in any shard.
@@ -58,28 +65,58 @@ impl Folders {
             self.folders.iter().flat_map(|folder| folder.data.shards()).collect();
         shards.extend(topology.shards().keys());
         shards.remove(&ShardId::METADATA);
-        let (mut moment, mut senders) = (UnixMillis::default(), Vec::new());
-        for shard in shards {
+        let (mut moment, mut ledger, mut present) = (UnixMillis::default(), Ledger::default(), Vec::new());
+        for &shard in &shards {
             let Some(machine) = self.machine::<Machine>(shard, STREAMS)? else { continue };
-            let snapshot = machine.snapshot();
-            moment = moment.max(snapshot.last_stamp());
-            add(writer, snapshot.stream_images(), machine.memory_bytes() as u64)?;
-            if snapshot.leaving_images().next().is_some() {
-                senders.push(snapshot);
-            }
+            moment = moment.max(machine.last_stamp());
+            ledger.add(shard, &machine);
+            present.push(shard);
         }
-        for mut stream in senders.iter().flat_map(|snapshot| snapshot.leaving_images()) {
-            while writer.catalog.contains(&stream.key) {
-                stream.key =
-                    StreamKey::new(stream.key.database(), [stream.key.name(), MOVING_SUFFIX].concat().into());
-            }
-            remark!(
-                "a stream that RENAME or COPY was moving between shards is kept as {}",
-                printable(stream.key.name())
-            );
-            add(writer, std::iter::once(stream), 0)?;
+        for sender in ledger.lanes_with_gaps().iter().map(|lane| lane.from).collect::<BTreeSet<_>>() {
+            self.replay_again(sender, |machine, batch| {
+                ledger.recover(machine, batch);
+                machine.apply(batch);
+            })?;
         }
+        let (mut torn, mut displaced) = (ledger.lanes_with_gaps(), Vec::new());
+        for shard in present {
+            let mut pruner = Pruner::new(&ledger, shard);
+            let machine = self.replay_again(shard, |machine, batch| pruner.apply(machine, batch))?;
+            let Pruned { machine, removed, kept } = pruner.finish(machine);
+            for Lane { from, to } in removed {
+                remark!(
+                    "shard {to}: left out the transactions and moves that the replica of shard {from} lacks"
+                );
+            }
+            torn.extend(kept);
+            let bytes = machine.memory_bytes() as u64;
+            let completed = machine.complete(moment, ledger.incoming(shard));
+            add(writer, completed.snapshot.stream_images(), bytes)?;
+            displaced.extend(completed.displaced);
+        }
+        let to_missing = self.missing_shards.iter().flat_map(|shard| ledger.incoming(ShardId::new(*shard)));
+        displaced.extend(to_missing.filter_map(|(_, message)| match message {
+            Parcel::Stream(stream) => Some(stream),
+            _ => None,
+        }));
+        add_displaced(writer, &displaced)?;
+        warn_of_torn(&torn, "their replicas stopped too far apart. Add a more recent folder if there is one");
+        warn_of_torn(&ledger.lanes_of_missing_shards(), "one of them is missing");
         Ok(Origin { moment, topology, missing_shards: self.missing_shards })
+    }
+
+    fn replay_again(
+        &self,
+        shard: ShardId,
+        mut apply: impl FnMut(&mut Machine, &Batch),
+    ) -> anyhow::Result<Machine> {
+        let folder = &self.folders[self.sources[&shard]];
+        let replayed = folder.data.replay(shard, STREAMS, &mut |machine, payload| {
+            let machine: &mut dyn Any = machine;
+            apply(machine.downcast_mut().expect("the kind makes this machine"), &Batch::decode(payload)?);
+            Ok(())
+        });
+        Ok(*downcast(replayed.with_context(|| format!("cannot read shard {shard} in {}", folder.name))?))
     }
 
     /// Returns `None` if the shard is left out.
@@ -89,15 +126,22 @@ impl Folders {
         };
         let reach =
             |folder: &Folder| folder.data.reach(shard).inspect_err(|error| pass_over(folder, error)).ok()?;
-        let mut replicas: Vec<_> =
-            self.folders.iter().filter_map(|folder| Some((reach(folder)?, folder))).collect();
-        replicas.sort_by_key(|(reach, _)| std::cmp::Reverse(*reach));
-        for (reach, folder) in replicas {
-            match folder.data.replay(shard, kind) {
+        let mut replicas: Vec<_> = self
+            .folders
+            .iter()
+            .enumerate()
+            .filter_map(|(index, folder)| Some((reach(folder)?, index, folder)))
+            .collect();
+        replicas.sort_by_key(|(reach, ..)| std::cmp::Reverse(*reach));
+        for (reach, index, folder) in replicas {
+            match folder
+                .data
+                .replay(shard, kind, &mut |machine, payload| machine.apply_payload(payload).map(drop))
+            {
                 Ok(machine) => {
                     remark!("shard {shard}: read from {} up to log entry {}", folder.name, reach.index());
-                    let machine: Box<dyn Any> = machine;
-                    return Ok(Some(machine.downcast().expect("the kind makes this machine")));
+                    self.sources.insert(shard, index);
+                    return Ok(Some(downcast(machine)));
                 }
                 Err(error) => pass_over(folder, &error),
             }
@@ -127,6 +171,37 @@ impl Folder {
         }
         Ok(Self { name: path.display().to_string(), data: StoppedFolder::open(path)?, _lock: lock })
     }
+}
+
+fn downcast<M: Any>(machine: Box<dyn StateMachine>) -> Box<M> {
+    let machine: Box<dyn Any> = machine;
+    machine.downcast().expect("the kind makes this machine")
+}
+
+fn warn_of_torn(lanes: &BTreeSet<Lane>, reason: &str) {
+    let pairs: BTreeSet<_> =
+        lanes.iter().map(|lane| (lane.from.min(lane.to), lane.from.max(lane.to))).collect();
+    for (first, second) in pairs {
+        remark!(
+            "the backup may hold only part of a transaction or a move between shards {first} and {second}, because {reason}"
+        );
+    }
+}
+
+/// Must come last, because a changed name may belong to any shard.
+fn add_displaced(writer: &mut Writer<Destination>, streams: &[Arc<LeavingStream>]) -> anyhow::Result<()> {
+    for mut stream in streams.iter().map(|stream| stream.image()) {
+        while writer.catalog.contains(&stream.key) {
+            stream.key =
+                StreamKey::new(stream.key.database(), [stream.key.name(), MOVING_SUFFIX].concat().into());
+        }
+        remark!(
+            "a stream that RENAME or COPY was moving between shards is kept as {}",
+            printable(stream.key.name())
+        );
+        add(writer, std::iter::once(stream), 0)?;
+    }
+    Ok(())
 }
 
 fn add<'a>(

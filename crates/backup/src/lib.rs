@@ -5,18 +5,21 @@
 //!
 //! * Without sockets or files: `cutting.rs` turns streams into pieces, and `loads.rs` turns spans into commands.
 //! * The file: `frame.rs`, `writer.rs`, `reader.rs`, `chain.rs`, `destination.rs`.
-//! * On a node: `service.rs`. `remote.rs` calls it.
+//! * On a node: `service.rs` and `export.rs`. `remote.rs` and `capture.rs` call them.
 //! * The commands: `backup.rs` (from `live.rs` or `folders.rs`), `verify.rs`, `restore.rs` (with `existing.rs` and `loader.rs`).
 
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
+mod access;
 mod arguments;
 mod backup;
+mod capture;
 mod catalog;
 mod chain;
 mod cutting;
 mod destination;
 mod existing;
+mod export;
 mod folders;
 mod frame;
 mod live;
@@ -33,8 +36,9 @@ mod tests;
 mod verify;
 mod writer;
 
+pub use access::ShardAccess;
 pub use arguments::{BackupArguments, ClusterArguments, RestoreArguments};
 pub use backup::backup;
 pub use remote::Connecting;
 pub use restore::restore;
-pub use service::{ShardAccess, service};
+pub use service::service;

@@ -1,41 +1,29 @@
 //! A node's side of backups and restores. It is served on the port for nodes, whose listener has authenticated the caller.
 
-use std::io;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use futures_util::future::{BoxFuture, try_join_all};
+use futures_util::future::try_join_all;
 use rivermark_cluster::versions;
 use rivermark_commands::command::Load;
 use rivermark_commands::{Command, Outcome, Query, Rejection};
 use rivermark_raft::RaftNode;
-use rivermark_stream::{Machine, Snapshot};
 use rivermark_types::ShardId;
 use rivermark_types::limits::{BATCH_BYTES_TARGET, COMMAND_BYTES_MAX, PEER_MESSAGE_BYTES_MAX};
 use rivermark_wire::backup as wire;
 use rivermark_wire::backup::backup_server::{Backup, BackupServer};
-use rivermark_wire::backup::export_response::{End, Part};
-use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::catalog::{decode_listing, decoded};
-use crate::cutting::cut;
+use crate::access::ShardAccess;
+use crate::catalog::decoded;
+use crate::export::{Export, Exported};
 
 /// An entry of the greatest size, with room for what a load says about its stream.
 const LOAD_BYTES_MAX: usize = COMMAND_BYTES_MAX + BATCH_BYTES_TARGET / 2;
 const PIECES_AHEAD: usize = 2;
 
 type Reply<T> = Result<Response<T>, Status>;
-type Exported = Result<wire::ExportResponse, Status>;
-
-/// The node's way to the leaders of shards. Errors are for people, and the call is worth repeating.
-pub trait ShardAccess: Send + Sync + 'static {
-    /// Queues a command behind those of earlier calls. The future only awaits its outcome.
-    fn submit(&self, shard: ShardId, command: Command) -> BoxFuture<'static, Result<Outcome, String>>;
-    fn query(&self, query: Query) -> BoxFuture<'_, Result<Outcome, String>>;
-}
 
 pub struct Service {
     raft: Arc<RaftNode>,
@@ -71,14 +59,19 @@ impl Backup for Service {
         let shard = ShardId::new(first.shard);
         let leaderless = || Status::unavailable(self.raft.why_leaderless(shard));
         let replica = self.raft.replica(shard).ok_or_else(leaderless)?;
-        let moment_ms = replica.now().get();
+        let began = replica.now();
         replica.read_barrier().await.map_err(|_| leaderless())?;
-        let (snapshot, bytes) =
-            replica.with_machine(|machine: &Machine| (machine.snapshot(), machine.memory_bytes() as u64));
-        let image = wire::Image { moment_ms, move_balance: snapshot.move_balance(), bytes };
         let (out, responses) = mpsc::channel(PIECES_AHEAD);
+        let (raft, shards) = (Arc::clone(&self.raft), Arc::clone(&self.shards));
+        let export = Export { raft, shards, replica, requests, out: out.clone() };
         tokio::spawn(async move {
-            if let Err(status) = serve_image(image, snapshot, requests, out.clone()).await {
+            let served = tokio::select! {
+                biased;
+                served = export.run(first.step(), began) => served,
+                // The lease and the pause end at once.
+                () = out.closed() => Ok(()),
+            };
+            if let Err(status) = served {
                 // If this fails too, the caller is gone.
                 drop(out.send(Err(status)).await);
             }
@@ -137,44 +130,6 @@ fn held(outcome: &Outcome) -> Result<i64, Status> {
         }
         other => Err(unexpected(other)),
     }
-}
-
-async fn serve_image(
-    image: wire::Image,
-    snapshot: Snapshot,
-    mut requests: Streaming<wire::ExportRequest>,
-    out: mpsc::Sender<Exported>,
-) -> Result<(), Status> {
-    out.send(Ok(wire::ExportResponse { part: Some(Part::Image(image)) })).await.map_err(io::Error::other)?;
-    let Some(go) = requests.message().await? else { return Ok(()) };
-    let runtime = Handle::current();
-    rivermark_fs::spawn_in_background("backup", move || {
-        let more = std::iter::from_fn(|| runtime.block_on(requests.message()).ok().flatten());
-        let known = std::iter::once(go).chain(more).map(|request| request.known);
-        if let Err(error) = send_pieces(&snapshot, known, &out) {
-            drop(out.blocking_send(Err(Status::unavailable(error.to_string()))));
-        }
-    })?;
-    Ok(())
-}
-
-fn send_pieces(
-    snapshot: &Snapshot,
-    known: impl Iterator<Item = Bytes>,
-    out: &mpsc::Sender<Exported>,
-) -> io::Result<()> {
-    let send =
-        |part| out.blocking_send(Ok(wire::ExportResponse { part: Some(part) })).map_err(io::Error::other);
-    // A listing that does not arrive only makes the backup larger.
-    let known = known.map_while(|listing| decode_listing(&listing).ok()).flatten();
-    cut(snapshot.stream_images(), known, &mut |piece| {
-        send(Part::Piece(wire::Piece {
-            checksum: piece.checksum(),
-            data: piece.data,
-            listing: piece.listing,
-        }))
-    })?;
-    send(Part::End(End {}))
 }
 
 fn invalid(reason: impl ToString) -> Status {

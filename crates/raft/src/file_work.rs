@@ -15,13 +15,16 @@ pub fn do_file_work_in_turn() {
     IN_TURN.store(true, Ordering::Relaxed);
 }
 
+/// See [`do_file_work_in_turn`].
+pub fn is_file_work_in_turn() -> bool {
+    IN_TURN.load(Ordering::Relaxed)
+}
+
 /// Runs work that may block.
 ///
 /// # Errors
 /// The work panicked, or the runtime is going down.
-pub(crate) async fn file_work<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, JoinError> {
+pub async fn file_work<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
     if IN_TURN.load(Ordering::Relaxed) { Ok(work()) } else { spawn_blocking(work).await }
 }
 

@@ -36,6 +36,8 @@ pub enum Mutant {
     FoundByMajority,
     /// The number of a start does not follow the clock, so an empty folder counts from one again.
     CountStartsFromOne,
+    /// A backup leaves out the parts of transactions that are still in an outbox.
+    SkipCompletion,
 }
 
 static ON: AtomicU8 = AtomicU8::new(0);
@@ -45,6 +47,6 @@ pub fn switch_on(mutant: Mutant) {
     ON.store(mutant as u8, Ordering::Relaxed);
 }
 
-pub(crate) fn is_on(mutant: Mutant) -> bool {
+pub fn is_on(mutant: Mutant) -> bool {
     cfg!(debug_assertions) && ON.load(Ordering::Relaxed) == mutant as u8
 }

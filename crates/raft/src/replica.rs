@@ -217,7 +217,6 @@ impl Replica {
             beat: context.beat,
             plan: Plan::new(context.timing.election_max() * 2),
             lacks_processor: context.lacks_processor,
-            is_ticking: Arc::default(),
             stopping: stopping(),
         };
         let reader = Reader {

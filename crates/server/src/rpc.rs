@@ -20,6 +20,7 @@ use crate::net::socket::{AnyListener, AnySocket};
 use crate::node::cluster_view::ClusterView;
 use crate::node::shards::Shards;
 use crate::node::telemetry::Telemetry;
+use crate::operate::backup::NodeAccess;
 use crate::secret::{ClusterSecret, Introduced};
 use crate::shards::PeerService;
 use crate::shards::peer::PeerOptions;
@@ -102,6 +103,11 @@ fn router(port: &PeerPort) -> Router {
             }),
         },
     );
+    let access = NodeAccess {
+        cluster: Arc::clone(&port.cluster),
+        lookout: Arc::clone(&port.lookout),
+        shards: Arc::clone(&port.shards),
+    };
     tonic::transport::Server::builder()
         .http2_keepalive_interval(Some(Duration::from_secs(1)))
         .http2_keepalive_timeout(Some(Duration::from_secs(2)))
@@ -113,7 +119,7 @@ fn router(port: &PeerPort) -> Router {
         .initial_connection_window_size(Some(16 * 1024 * 1024))
         .add_routes(port.cluster.raft.grpc_routes())
         .add_service(peer)
-        .add_service(rivermark_backup::service(Arc::clone(&port.cluster.raft), Arc::clone(&port.shards) as _))
+        .add_service(rivermark_backup::service(Arc::clone(&port.cluster.raft), Arc::new(access)))
         .add_service(SurveyServer::from_arc(Arc::clone(&port.responder)))
 }
 

@@ -3,7 +3,7 @@
 mod expire;
 mod keys;
 mod load;
-mod rename;
+pub(crate) mod rename;
 mod transaction;
 mod transfer;
 mod xack;

@@ -34,7 +34,7 @@ pub(crate) struct Transfers {
     pub receipts: BTreeMap<ParcelId, Receipt>,
     /// For each lane, the number after the last move whose stream this shard has taken or stored.
     pub moved_below: BTreeMap<Lane, u64>,
-    /// See [`crate::Snapshot::move_balance`].
+    /// See [`crate::Machine::move_balance`].
     pub move_balance: u64,
 }
 

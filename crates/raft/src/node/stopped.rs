@@ -4,7 +4,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use rivermark_commands::{MachineKind, StateMachine};
+use bytes::Bytes;
+use rivermark_commands::{DecodeError, MachineKind, StateMachine};
 use rivermark_fs::SharedFileSystem;
 use rivermark_raft_log::{EntryCodec, Options, RaftLog, SegmentPreparation, WriterMode};
 use rivermark_store::{NodeIdentity, SnapshotStore};
@@ -18,6 +19,9 @@ use crate::replica::convert::log_id_from_log;
 use crate::replica::data::check_history;
 use crate::replica::parting;
 use crate::type_config::LogId;
+
+/// Applies the payload of a log entry to a machine.
+pub type ApplyPayload<'a> = dyn FnMut(&mut dyn StateMachine, &Bytes) -> Result<(), DecodeError> + 'a;
 
 pub struct StoppedFolder {
     cluster: u128,
@@ -91,7 +95,12 @@ impl StoppedFolder {
     ///
     /// # Errors
     /// The replica is damaged.
-    pub fn replay(&self, shard: ShardId, kind: MachineKind) -> io::Result<Box<dyn StateMachine>> {
+    pub fn replay(
+        &self,
+        shard: ShardId,
+        kind: MachineKind,
+        apply: &mut ApplyPayload<'_>,
+    ) -> io::Result<Box<dyn StateMachine>> {
         let log = self.log.shard(shard);
         check_history(&log, &self.snapshots).map_err(io::Error::other)?;
         let (mut machine, mut next) = match self.snapshots.latest(shard)? {
@@ -114,7 +123,7 @@ impl StoppedFolder {
                 if let openraft::EntryPayload::Normal(payload) =
                     Codec::decode(log_id_from_log(stored.id), stored.payload)?.payload
                 {
-                    machine.apply_payload(&payload.0).map_err(io::Error::other)?;
+                    apply(&mut *machine, &payload.0).map_err(io::Error::other)?;
                 }
             }
         }

@@ -16,6 +16,7 @@
 //!   proposer then tries again for a limited time, with one batch in flight until the first one succeeds.
 
 pub(crate) mod gather;
+pub(crate) mod pause;
 pub(crate) mod plan;
 pub(crate) mod queue;
 pub(crate) mod run;

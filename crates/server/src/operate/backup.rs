@@ -1,12 +1,17 @@
 //! Connects the crate `backup` to this program: its commands to a cluster, and its service to a node's shards.
 
+use std::sync::Arc;
+
 use futures_util::future::BoxFuture;
 use rivermark_backup::{BackupArguments, ClusterArguments, Connecting, RestoreArguments, ShardAccess};
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_types::ShardId;
 
+use crate::gather::Lookout;
+use crate::node::cluster_view::ClusterView;
 use crate::node::shards::Shards;
 use crate::operate::operator;
+use crate::upgrade::try_version;
 
 /// # Errors
 /// No backup was written, or the one to verify is not intact.
@@ -24,13 +29,24 @@ fn connecting(cluster: &ClusterArguments) -> Connecting<'_> {
     Box::pin(operator(&cluster.address, cluster.config.as_deref()))
 }
 
-impl ShardAccess for Shards {
+/// What the backup service needs of a node.
+pub struct NodeAccess {
+    pub cluster: Arc<ClusterView>,
+    pub lookout: Arc<Lookout>,
+    pub shards: Arc<Shards>,
+}
+
+impl ShardAccess for NodeAccess {
     fn submit(&self, shard: ShardId, command: Command) -> BoxFuture<'static, Result<Outcome, String>> {
-        let submitted = self.clients.submit(shard, vec![command]);
+        let submitted = self.shards.clients.submit(shard, vec![command]);
         Box::pin(async { Ok(submitted.await.map_err(|error| error.to_string())?.remove(0)) })
     }
 
     fn query(&self, query: Query) -> BoxFuture<'_, Result<Outcome, String>> {
-        Box::pin(async { self.ask(query).await.map_err(|_| "a shard has no leader".to_owned()) })
+        Box::pin(async { self.shards.ask(query).await.map_err(|_| "a shard has no leader".to_owned()) })
+    }
+
+    fn try_version(&self, version: u32) -> BoxFuture<'_, bool> {
+        Box::pin(try_version(&self.cluster, &self.lookout, version))
     }
 }

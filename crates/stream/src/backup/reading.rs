@@ -11,6 +11,7 @@ use crate::digest::Digest;
 use crate::snapshot::image::Snapshot;
 use crate::snapshot::record::{Record, stream_records};
 use crate::stream::Stream;
+use crate::transfers::outbox::LeavingStream;
 
 /// A record must fit into a command, and `stream-node-max-bytes` allows blocks that do not. Larger ones than this are split.
 const BLOCK_BYTES_MAX: usize = BATCH_BYTES_TARGET;
@@ -37,10 +38,12 @@ impl Snapshot {
     pub fn stream_images(&self) -> impl Iterator<Item = StreamImage<'_>> {
         self.streams.iter().map(|(key, stream)| StreamImage { key: key.clone(), stream })
     }
+}
 
-    /// The streams that are on their way to other shards, under the keys that they get there.
-    pub fn leaving_images(&self) -> impl Iterator<Item = StreamImage<'_>> {
-        self.leaving().map(|(key, stream)| StreamImage { key: key.clone(), stream })
+impl LeavingStream {
+    /// The stream under the key that it gets at its receiver.
+    pub fn image(&self) -> StreamImage<'_> {
+        StreamImage { key: self.moved.to.clone(), stream: &self.stream }
     }
 }
 

@@ -62,7 +62,7 @@ pub(super) fn restore(change: &mut Change<'_>, command: &Restore) -> Outcome {
 
 /// Stores a stream under a key. The effect makes readers that wait for the key look at the new stream. If the stream's
 /// deadline has passed, the key is missing afterwards.
-pub(super) fn put(change: &mut Change<'_>, key: &StreamKey, stream: Stream) {
+pub(crate) fn put(change: &mut Change<'_>, key: &StreamKey, stream: Stream) {
     if stream.deadline.is_some_and(|deadline| deadline <= change.stamp) {
         remove(change, key);
         return;

@@ -14,7 +14,6 @@ use crate::machine::Machine;
 use crate::session::Sessions;
 use crate::stream::Stream;
 use crate::transfers::Transfers;
-use crate::transfers::outbox::Parcel;
 use crate::transfers::records::transfer_records;
 use crate::version::Version;
 
@@ -74,20 +73,6 @@ impl Snapshot {
     /// The greatest stamp applied before the snapshot.
     pub fn last_stamp(&self) -> UnixMillis {
         self.start.last_stamp
-    }
-
-    /// Tells whether snapshots of all shards fit together: if the XOR of their balances is zero, no stream has moved from one
-    /// shard to another between them. `None` while a stream is leaving this shard.
-    pub fn move_balance(&self) -> Option<u64> {
-        self.leaving().next().is_none().then_some(self.transfers.move_balance)
-    }
-
-    /// The streams that are on their way to other shards, with the keys that they get there.
-    pub(crate) fn leaving(&self) -> impl Iterator<Item = (&StreamKey, &Stream)> {
-        self.transfers.outbox.oldest(usize::MAX).filter_map(|(_, parcel)| match parcel {
-            Parcel::Stream(leaving) => Some((&leaving.moved.to, &leaving.stream)),
-            _ => None,
-        })
     }
 
     fn has_later_settings(&self) -> bool {

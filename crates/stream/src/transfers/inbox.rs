@@ -67,6 +67,10 @@ impl Inbox {
         self.queued.contains_key(&parcel)
     }
 
+    pub fn get_queued(&self, parcel: ParcelId) -> Option<&Message> {
+        self.queued.get(&parcel)
+    }
+
     pub fn queued(&self) -> impl Iterator<Item = (ParcelId, &Message)> {
         self.queued.iter().map(|(parcel, message)| (*parcel, message))
     }

@@ -86,6 +86,10 @@ impl Outbox {
         self.lanes.iter().map(|(lane, owed)| ParcelId { lane: *lane, number: owed.next }).collect()
     }
 
+    pub fn next_number(&self, lane: Lane) -> u64 {
+        self.lanes.get(&lane).map_or(0, |owed| owed.next)
+    }
+
     pub fn is_full(&self, lane: Lane) -> bool {
         self.lanes.get(&lane).is_some_and(|owed| owed.bytes >= LANE_BYTES_MAX)
     }

@@ -1,6 +1,7 @@
 //! Rules of the machine that concern more than one command: sessions, transactions, expiry, waiting,
 //! scanning, snapshots.
 
+mod backups;
 mod blocks;
 mod bounds;
 mod claiming;

@@ -138,7 +138,7 @@ fn a_stream_arrives_whole_and_appears_with_its_last_piece() {
     let dumped = sender.ask(Query::Dump(key("a")));
     sender.run(rename(Occupied::Replace));
     assert_eq!((sender.length(key("a")), sender.ask(Query::Receipt(parcel(0)))), (0, Outcome::Nil));
-    let (pieces, early) = (sender.pieces(), receiver.machine.snapshot().move_balance());
+    let (pieces, early) = (sender.pieces(), receiver.machine.move_balance());
     for (index, arrived) in [(0, 1), (2, 1), (0, 1), (1, 2)] {
         assert_eq!(receiver.run(pieces[index].clone()), Outcome::Integer(arrived));
         assert_eq!(receiver.length(key("b")), 0);
@@ -146,11 +146,11 @@ fn a_stream_arrives_whole_and_appears_with_its_last_piece() {
     assert_eq!([2, 0].map(|index| receiver.run(pieces[index].clone())), [Outcome::Done, Outcome::Done]);
     assert!(receiver.ask(Query::Dump(key("b"))) == dumped);
     assert_eq!(receiver.machine.next_deadline(), Some(at(501)));
-    assert_eq!(sender.machine.snapshot().move_balance(), None);
+    assert_eq!(sender.machine.move_balance(), None);
     sender.run(settle(None));
     assert_eq!(sender.ask(Query::Receipt(parcel(0))), Outcome::Done);
-    assert_eq!(sender.machine.snapshot().move_balance(), receiver.machine.snapshot().move_balance());
-    assert_ne!(sender.machine.snapshot().move_balance(), early);
+    assert_eq!(sender.machine.move_balance(), receiver.machine.move_balance());
+    assert_ne!(sender.machine.move_balance(), early);
 }
 
 #[test]

@@ -4,7 +4,8 @@
 //! refuses it, or when leadership is lost, whichever comes first.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader};
@@ -55,6 +56,8 @@ pub(crate) struct ProposeQueue {
     /// See [`Self::take_longest_commit`]; in microseconds.
     longest_commit_us: AtomicU64,
     pub(crate) commit_times: Mutex<SyncTimes>,
+    /// Set while the batch that makes deadlines take effect is in flight.
+    pub(crate) is_ticking: Arc<AtomicBool>,
 }
 
 #[derive(Default)]
@@ -66,6 +69,8 @@ pub(crate) struct QueueState {
     commands: usize,
     expected: Expected,
     stopped: bool,
+    /// The deadline of each [`super::pause::WritePause`].
+    pub(super) pauses: Vec<Instant>,
     /// By the batch's number.
     in_flight: BTreeMap<u64, Vec<Waiting>>,
     /// By the batch's number. They stay here until all batches in flight are decided.

@@ -32,8 +32,6 @@ pub(crate) struct Proposer {
     pub(crate) beat: Beat,
     pub(crate) plan: Plan,
     pub(crate) lacks_processor: Arc<AtomicBool>,
-    /// Set while the batch that makes deadlines take effect is in flight.
-    pub(crate) is_ticking: Arc<AtomicBool>,
     pub(crate) stopping: watch::Receiver<bool>,
 }
 
@@ -110,8 +108,14 @@ impl Proposer {
             let mut situation = state.situation(
                 leadership.is_local_leader,
                 deadline_passed,
-                self.is_ticking.load(Ordering::Acquire),
+                self.queue.is_ticking.load(Ordering::Acquire),
             );
+            if let Some(&until) = state.pauses.iter().max()
+                && situation.leads
+                && situation.now < until
+            {
+                return Work::Wait(Some(until));
+            }
             if self.lacks_processor.load(Ordering::Relaxed) {
                 situation.gathers_until = state.gathers_until(situation.now);
             }
@@ -158,8 +162,8 @@ impl Proposer {
     }
 
     async fn propose_tick(&self) {
-        self.is_ticking.store(true, Ordering::Release);
-        let flag = ClearOnDrop(Arc::clone(&self.is_ticking));
+        self.queue.is_ticking.store(true, Ordering::Release);
+        let flag = ClearOnDrop(Arc::clone(&self.queue.is_ticking));
         let completion = Completion::new(move |_| drop(flag));
         let batch = BatchBuilder::new(self.stamps.next()).finish();
         if self.raft.write(Payload(batch)).responder(completion).await.is_err() {

@@ -1,0 +1,225 @@
+//! The leader's side of reading one shard. `backup.proto` lists the steps, and `capture.rs` is the caller's side.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rivermark_cluster::versions;
+use rivermark_commands::Outcome;
+use rivermark_commands::command::{Lane, ParcelId, Scope, Transfer};
+use rivermark_raft::mutants::{self, Mutant};
+use rivermark_raft::{RaftNode, Replica, is_file_work_in_turn};
+use rivermark_stream::{Machine, Parcel};
+use rivermark_types::limits::MOVE_LEASE_MS;
+use rivermark_types::{ShardId, UnixMillis};
+use rivermark_wire::backup::export_response::{Confirmed, End, Outbox, Part, Prepared};
+use rivermark_wire::backup::{self as wire, Step};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
+use tonic::{Status, Streaming};
+
+use crate::access::ShardAccess;
+use crate::catalog::decode_listing;
+use crate::cutting::cut;
+use crate::loads::in_calls;
+
+/// The longest that one attempt holds up a write, even if the caller stops or dies.
+pub(crate) const WRITE_PAUSE_MAX: Duration = Duration::from_millis(500);
+/// Leaves the other shards' leases time for the remaining steps.
+const MOVES_TIMEOUT: Duration = Duration::from_millis(MOVE_LEASE_MS * 2 / 3);
+const MOVES_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+pub(crate) type Exported = Result<wire::ExportResponse, Status>;
+
+pub(crate) struct Export {
+    pub raft: Arc<RaftNode>,
+    pub shards: Arc<dyn ShardAccess>,
+    pub replica: Arc<Replica>,
+    pub requests: Streaming<wire::ExportRequest>,
+    pub out: mpsc::Sender<Exported>,
+}
+
+/// A copy of the machine, and when it was made.
+struct Image {
+    machine: Machine,
+    moment: UnixMillis,
+}
+
+/// Keeps moves away from a shard until it is dropped, or runs out.
+struct MoveLease {
+    shards: Arc<dyn ShardAccess>,
+    shard: ShardId,
+    id: u64,
+}
+
+impl Drop for MoveLease {
+    fn drop(&mut self) {
+        drop(self.shards.submit(self.shard, Transfer::Release { shard: self.shard, id: self.id }.into()));
+    }
+}
+
+impl Export {
+    /// Serves the call after its first request. The replica has passed a read barrier since `began`.
+    pub async fn run(mut self, first: Step, began: UnixMillis) -> Result<(), Status> {
+        let image = match first {
+            Step::Prepare => self.capture().await?,
+            _ => self.send_image(began).await?,
+        };
+        let mut incoming = BTreeMap::new();
+        let known = loop {
+            let Some(request) = self.requests.message().await? else { return Ok(()) };
+            if request.parts.is_empty() {
+                break request.known;
+            }
+            incoming.extend(request.parts.into_iter().map(from_wire));
+        };
+        if mutants::is_on(Mutant::SkipCompletion) {
+            incoming.clear();
+        }
+        if is_file_work_in_turn() {
+            return self.send_in_turn(image, incoming, known).await;
+        }
+        let (runtime, Self { mut requests, out, .. }) = (Handle::current(), self);
+        rivermark_fs::spawn_in_background("backup", move || {
+            let more = std::iter::from_fn(|| runtime.block_on(requests.message()).ok().flatten());
+            let known = std::iter::once(known).chain(more.map(|request| request.known));
+            let mut send = |part| out.blocking_send(Ok(response(part))).map_err(io::Error::other);
+            if let Err(error) = send_pieces(image, incoming, known, &mut send) {
+                drop(out.blocking_send(Err(Status::unavailable(error.to_string()))));
+            }
+        })?;
+        Ok(())
+    }
+
+    async fn capture(&mut self) -> Result<Image, Status> {
+        let (replica, shard) = (Arc::clone(&self.replica), self.replica.shard());
+        let lease = stop_moves(&self.shards, &replica).await?;
+        self.send(Part::Prepared(Prepared {})).await?;
+        self.expect(Step::Capture).await?;
+        let moment = replica.now();
+        let (pause, applied) = replica.pause_writes(WRITE_PAUSE_MAX).await.map_err(|_| self.leaderless())?;
+        let image = self.send_image(moment).await?;
+        self.expect(Step::Confirm).await?;
+        let is_unchanged = replica.is_unchanged_since(applied).await.map_err(|_| self.leaderless())?;
+        drop((pause, lease));
+        if !is_unchanged {
+            return Err(Status::unavailable(format!(
+                "shard {shard} changed before all shards were captured, which may take {} ms: run the backup closer to the \
+                 nodes, or at a time with less load",
+                WRITE_PAUSE_MAX.as_millis()
+            )));
+        }
+        let parts = image.machine.owed(usize::MAX).into_iter().filter_map(to_wire);
+        let chunks: Vec<_> = in_calls(parts, |part| part.packed.len()).collect();
+        for parts in chunks {
+            self.send(Part::Outbox(Outbox { parts })).await?;
+        }
+        self.send(Part::Confirmed(Confirmed {})).await?;
+        Ok(image)
+    }
+
+    async fn send_image(&mut self, moment: UnixMillis) -> Result<Image, Status> {
+        let machine = self.replica.with_machine(Machine::clone);
+        let (move_balance, bytes) = (machine.move_balance(), machine.memory_bytes() as u64);
+        self.send(Part::Image(wire::Image { moment_ms: moment.get(), move_balance, bytes })).await?;
+        Ok(Image { machine, moment })
+    }
+
+    /// A simulation has no threads, so all pieces are made before the first is sent.
+    async fn send_in_turn(
+        mut self,
+        image: Image,
+        incoming: BTreeMap<ParcelId, Parcel>,
+        first_known: Bytes,
+    ) -> Result<(), Status> {
+        let (mut known, mut parts) = (vec![first_known], Vec::new());
+        while let Some(request) = self.requests.message().await? {
+            known.push(request.known);
+        }
+        send_pieces(image, incoming, known.into_iter(), &mut |part| {
+            parts.push(part);
+            Ok(())
+        })?;
+        for part in parts {
+            self.send(part).await?;
+        }
+        Ok(())
+    }
+
+    async fn send(&mut self, part: Part) -> Result<(), Status> {
+        self.out.send(Ok(response(part))).await.map_err(|_| Status::cancelled("the caller has left"))
+    }
+
+    async fn expect(&mut self, step: Step) -> Result<(), Status> {
+        match self.requests.message().await? {
+            Some(request) if request.step() == step => Ok(()),
+            Some(_) => Err(Status::invalid_argument(format!("the next step of an export is {step:?}"))),
+            None => Err(Status::cancelled("the caller has left")),
+        }
+    }
+
+    fn leaderless(&self) -> Status {
+        Status::unavailable(self.raft.why_leaderless(self.replica.shard()))
+    }
+}
+
+/// Returns once no stream is moving from or to the shard. Version 2 has no leases, so there the caller must wait for a gap
+/// between moves.
+async fn stop_moves(shards: &Arc<dyn ShardAccess>, replica: &Replica) -> Result<Option<MoveLease>, Status> {
+    if !shards.try_version(versions::ORDERED_OUTBOX).await {
+        return Ok(None);
+    }
+    let (shard, id) = (replica.shard(), rand::random());
+    let lease = MoveLease { shards: Arc::clone(shards), shard, id };
+    let drained = async {
+        while shards.submit(shard, Transfer::Lease { shard, id, scope: Scope::All }.into()).await?
+            != Outcome::Done
+        {
+            sleep(MOVES_POLL_INTERVAL).await;
+        }
+        while replica.with_machine(Machine::move_balance).is_none() {
+            sleep(MOVES_POLL_INTERVAL).await;
+        }
+        Ok::<(), String>(())
+    };
+    let moving = |_| Status::unavailable("RENAME or COPY is still moving a stream from or to it");
+    timeout(MOVES_TIMEOUT, drained).await.map_err(moving)?.map_err(Status::unavailable)?;
+    Ok(Some(lease))
+}
+
+fn send_pieces(
+    image: Image,
+    incoming: BTreeMap<ParcelId, Parcel>,
+    known: impl Iterator<Item = Bytes>,
+    send: &mut dyn FnMut(Part) -> io::Result<()>,
+) -> io::Result<()> {
+    let snapshot = image.machine.complete(image.moment, incoming).snapshot;
+    // A listing that does not arrive only makes the backup larger.
+    let known = known.map_while(|listing| decode_listing(&listing).ok()).flatten();
+    cut(snapshot.stream_images(), known, &mut |piece| {
+        send(Part::Piece(wire::Piece {
+            checksum: piece.checksum(),
+            data: piece.data,
+            listing: piece.listing,
+        }))
+    })?;
+    send(Part::End(End {}))
+}
+
+fn response(part: Part) -> wire::ExportResponse {
+    wire::ExportResponse { part: Some(part) }
+}
+
+fn to_wire((id, message): (ParcelId, Parcel)) -> Option<wire::TransactionPart> {
+    let Parcel::Part(packed) = message else { return None };
+    let ParcelId { lane, number } = id;
+    Some(wire::TransactionPart { from_shard: lane.from.get(), to_shard: lane.to.get(), number, packed })
+}
+
+fn from_wire(part: wire::TransactionPart) -> (ParcelId, Parcel) {
+    let lane = Lane { from: ShardId::new(part.from_shard), to: ShardId::new(part.to_shard) };
+    (ParcelId { lane, number: part.number }, Parcel::Part(part.packed))
+}

@@ -1,0 +1,213 @@
+//! What a backup makes of transactions and moves that are in transit.
+
+use std::collections::BTreeSet;
+
+use rivermark_stream::Parcel;
+use rivermark_stream::backup::{Completed, Ledger, Pruned, Pruner};
+use rivermark_types::ShardId;
+
+use super::*;
+
+const LANE: Lane = Lane { from: ShardId::new(1), to: ShardId::new(2) };
+
+/// A machine with its log. All batches have the same stamp, so ids depend on the entries before them.
+#[derive(Clone)]
+struct Shard {
+    machine: Machine,
+    log: Vec<Batch>,
+}
+
+impl Shard {
+    fn new() -> Self {
+        Self { machine: Machine::new(Settings::default()), log: Vec::new() }
+    }
+
+    fn run(&mut self, command: impl Into<Command>) -> Outcome {
+        let batch = Batch { stamp: at(10), parts: vec![part(0, 0, 0, &[command.into()])] };
+        let applied = self.machine.apply(&batch);
+        self.log.push(batch);
+        outcomes(applied).remove(0)
+    }
+
+    /// Adds an entry to `own`, and posts `other`.
+    fn post(&mut self, other: Command) {
+        let others = vec![(LANE.to, transaction(other).pack())];
+        self.run(Transfer::Post { from: LANE.from, own: transaction(xadd("own")), others });
+    }
+
+    fn begin_rename(&mut self) {
+        let moved =
+            Move { from: key("old"), to: key("new"), kind: MoveKind::Rename, occupied: Occupied::Replace };
+        self.run(xadd("old"));
+        self.run(Transfer::BeginMove { lane: LANE, moved, memory: MemoryCheck::Skip });
+    }
+
+    fn decide(&mut self, number: u64) {
+        self.run(Transfer::Decide { parcel: parcel(number), target: MoveTarget::Missing });
+    }
+
+    fn settle(&mut self, number: u64) {
+        self.run(Transfer::Settle { parcel: parcel(number), rejection: None });
+    }
+
+    fn receive(&mut self, sender: &Self, number: u64) {
+        let (parcel, carrier) = (parcel(number), Carrier::Router);
+        let message = match sender.machine.parcel(parcel).expect("it is in the outbox") {
+            Parcel::Part(part) => Message::Part(part),
+            Parcel::Move(pending) => Message::Reserve(pending.reservation.clone()),
+            Parcel::Cancel => Message::Cancel,
+            Parcel::Stream(stream) => {
+                for (index, piece) in (0..).zip(stream.pieces()) {
+                    let (piece, occupied) = (piece.into(), stream.occupied());
+                    self.run(Transfer::ReceivePiece { parcel, index, piece, occupied });
+                }
+                return;
+            }
+        };
+        self.run(Transfer::Deliver { parcel, message, carrier });
+    }
+
+    /// Replays the log from an entry on, as if the earlier ones were in a snapshot.
+    fn pruned(&self, ledger: &Ledger, snapshot_entries: usize) -> Pruned {
+        let (mut machine, mut pruner) = (Self::new().machine, Pruner::new(ledger, LANE.to));
+        self.log[..snapshot_entries].iter().for_each(|batch| drop(machine.apply(batch)));
+        self.log[snapshot_entries..].iter().for_each(|batch| pruner.apply(&mut machine, batch));
+        pruner.finish(machine)
+    }
+}
+
+fn parcel(number: u64) -> ParcelId {
+    ParcelId { lane: LANE, number }
+}
+
+fn transaction(command: Command) -> Transaction {
+    Transaction { watches: Vec::new(), steps: vec![Step::Command(command)] }
+}
+
+fn xadd_at(name: &'static str, ms: u64) -> Command {
+    let Command::XAdd(add) = xadd(name) else { unreachable!("xadd makes one") };
+    Command::XAdd(XAdd { id: NewEntryId::Exact(id(ms)), ..add })
+}
+
+fn ledger(sender: &Shard, receiver: &Shard) -> Ledger {
+    let mut ledger = Ledger::default();
+    ledger.add(LANE.from, &sender.machine);
+    ledger.add(LANE.to, &receiver.machine);
+    ledger
+}
+
+fn complete(machine: &Machine, ledger: &Ledger) -> Completed {
+    machine.clone().complete(at(10), ledger.incoming(LANE.to))
+}
+
+/// Each stream with its length.
+fn lengths(completed: &Completed) -> String {
+    let streams = completed.snapshot.stream_images().map(|stream| {
+        format!("{} {}", String::from_utf8_lossy(stream.key.name()), stream.outline().totals.entries)
+    });
+    streams.collect::<BTreeSet<_>>().into_iter().collect::<Vec<_>>().join(", ")
+}
+
+#[test]
+fn applied_queued_and_unsent_parts_count_once_and_in_order() {
+    let (mut sender, mut receiver) = (Shard::new(), Shard::new());
+    sender.post(xadd("s"));
+    (21..24).for_each(|ms| sender.post(xadd_at("s", ms)));
+    receiver.receive(&sender, 0);
+    receiver.receive(&sender, 2);
+    sender.settle(2);
+    let ledger = ledger(&sender, &receiver);
+    assert_eq!(lengths(&complete(&receiver.machine, &ledger)), "s 4");
+    assert!(ledger.lanes_with_gaps().is_empty());
+}
+
+#[test]
+fn a_reserved_key_gets_its_stream_only_if_the_move_is_decided() {
+    let (mut sender, mut receiver) = (Shard::new(), Shard::new());
+    (0..5).for_each(|_| drop(receiver.run(xadd("new"))));
+    sender.begin_rename();
+    sender.post(xadd("new"));
+    (0..2).for_each(|number| receiver.receive(&sender, number));
+    assert_eq!(lengths(&complete(&receiver.machine, &ledger(&sender, &receiver))), "new 6");
+    sender.decide(0);
+    let completed = complete(&receiver.machine, &ledger(&sender, &receiver));
+    assert_eq!((lengths(&completed).as_str(), completed.displaced.len()), ("new 2", 0));
+}
+
+#[test]
+fn a_stream_never_replaces_a_key_that_is_not_reserved() {
+    let (mut sender, mut receiver) = (Shard::new(), Shard::new());
+    sender.begin_rename();
+    sender.decide(0);
+    assert_eq!(lengths(&complete(&receiver.machine, &ledger(&sender, &receiver))), "new 1");
+    (0..5).for_each(|_| drop(receiver.run(xadd("new"))));
+    let completed = complete(&receiver.machine, &ledger(&sender, &receiver));
+    assert_eq!((lengths(&completed).as_str(), completed.displaced.len()), ("new 5", 1));
+}
+
+#[test]
+fn settled_messages_are_recovered_from_the_senders_log() {
+    let (mut sender, stale) = (Shard::new(), Shard::new());
+    sender.post(xadd("s"));
+    sender.begin_rename();
+    sender.decide(1);
+    (0..2).for_each(|number| sender.settle(number));
+    let mut ledger = ledger(&sender, &stale);
+    assert_eq!(ledger.lanes_with_gaps(), BTreeSet::from([LANE]));
+    let mut machine = Shard::new().machine;
+    for batch in &sender.log {
+        ledger.recover(&machine, batch);
+        machine.apply(batch);
+    }
+    assert!(ledger.lanes_with_gaps().is_empty());
+    assert_eq!(lengths(&complete(&stale.machine, &ledger)), "new 1, s 1");
+}
+
+#[test]
+fn orphans_are_left_out_and_later_writes_keep_their_outcomes() {
+    let (mut sender, mut receiver) = (Shard::new(), Shard::new());
+    sender.begin_rename();
+    let stale = sender.clone();
+    receiver.receive(&sender, 0);
+    sender.decide(0);
+    sender.post(xadd("s"));
+    (0..2).for_each(|number| receiver.receive(&sender, number));
+    let Outcome::KeyVersions(versions) =
+        receiver.machine.query(at(10), &rivermark_commands::Query::KeyVersions(vec![key("s")]))
+    else {
+        panic!("no versions")
+    };
+    let watches = vec![(key("s"), versions[0])];
+    receiver.run(Command::Transaction(Transaction { watches, ..transaction(xadd("s")) }));
+    let ledger = ledger(&stale, &receiver);
+    let Pruned { mut machine, removed, kept } = receiver.pruned(&ledger, 1);
+    assert_eq!((removed, kept), (BTreeSet::from([LANE]), BTreeSet::new()));
+    assert_eq!(lengths(&complete(&machine, &ledger)), "s 1");
+    let delete = Command::XDel(XDel { key: key("s"), ids: vec![EntryId::new(10, 1)] });
+    assert_eq!(outcomes(apply(&mut machine, 10, &[delete])), [Outcome::Integer(1)], "the id is the same");
+    for snapshot_entries in [2, receiver.log.len()] {
+        assert_eq!(receiver.pruned(&ledger, snapshot_entries).kept, BTreeSet::from([LANE]));
+    }
+}
+
+#[test]
+fn orphans_stay_if_a_later_write_needs_them() {
+    let (stale, mut sender, mut receiver) = (Shard::new(), Shard::new(), Shard::new());
+    sender.post(xgroup_create("s", GroupStart::After(EntryId::MIN)));
+    receiver.receive(&sender, 0);
+    receiver.run(xadd("s"));
+    receiver.run(xreadgroup("s", 1));
+    let Pruned { machine, removed, kept } = receiver.pruned(&ledger(&stale, &receiver), 0);
+    assert_eq!((removed, kept), (BTreeSet::new(), BTreeSet::from([LANE])));
+    assert_eq!(machine.digest(), receiver.machine.digest());
+}
+
+#[test]
+fn a_missing_shard_affects_only_the_lanes_that_were_used() {
+    let (mut sender, mut ledger) = (Shard::new(), Ledger::default());
+    ledger.add(LANE.from, &sender.machine);
+    assert!(ledger.lanes_of_missing_shards().is_empty());
+    sender.post(xadd("s"));
+    ledger.add(LANE.from, &sender.machine);
+    assert_eq!(ledger.lanes_of_missing_shards(), BTreeSet::from([LANE]));
+}

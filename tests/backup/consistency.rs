@@ -1,0 +1,176 @@
+//! A backup is a state that the cluster could have had. The keys `a`, `b` and `c` are in different shards.
+
+use std::fs;
+use std::io;
+use std::path::Path;
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::scope;
+use std::time::{Duration, Instant};
+
+use rivermark_tests::{Cluster, Connection, Reply};
+
+use crate::operator::{Operator, send};
+
+const JOBS: i64 = 20_000;
+const TRANSACTION: &str = "MULTI \n XADD b * f v \n XADD a * f v \n EXEC";
+
+/// Stops the clients even if the test panics.
+struct StopOnDrop<'a>(&'a AtomicBool);
+
+impl Drop for StopOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Sends commands, one on each line, without waiting in between.
+fn pipeline(connection: &mut Connection, lines: &str) -> io::Result<Vec<Reply>> {
+    let words = |line: &str| line.split_whitespace().map(|word| word.as_bytes().to_vec()).collect();
+    connection.pipeline(&lines.lines().map(words).collect::<Vec<_>>())
+}
+
+fn integer(cluster: &Cluster, line: &str) -> i64 {
+    let reply = send(cluster, line);
+    match reply.items().first().unwrap_or(&reply) {
+        Reply::Integer(number) => *number,
+        other => panic!("{line}: {other:?}"),
+    }
+}
+
+/// Restores a file under its own name as a prefix, and returns the lengths of `a` and `b`.
+fn restore(operator: &Operator, target: &Cluster, file: &str) -> [i64; 2] {
+    operator.succeeds(target, &format!("restore {file} --into {file}:"), "restored");
+    ["a", "b"].map(|key| integer(target, &format!("XLEN {file}:{key}")))
+}
+
+fn add_pending_jobs(cluster: &Cluster, key: &str) {
+    for first in (1..=JOBS).step_by(1000) {
+        let adds: String = (first..first + 1000).map(|job| format!("XADD {key} {job} f v\n")).collect();
+        pipeline(&mut cluster.connect(0), &adds).expect("replies");
+    }
+    send(cluster, &format!("XGROUP CREATE {key} g 0 \n XREADGROUP GROUP g c STREAMS {key} >"));
+}
+
+#[test]
+fn live_backups_under_load_have_whole_transactions_and_moves_and_keep_order() {
+    let (cluster, operator, is_done) = (Cluster::start(3, 16), Operator::new(), AtomicBool::new(false));
+    let workers = [("{a}results", "{b}jobs"), ("{b}results", "{a}jobs")];
+    workers.iter().for_each(|(_, jobs)| add_pending_jobs(&cluster, jobs));
+    (0..3).for_each(|ring| drop(send(&cluster, &format!("XADD {{a}}ring{ring} * f v"))));
+    send(&cluster, TRANSACTION);
+    // Returns the longest wait for a reply.
+    let repeat = |node, lines: &dyn Fn(i64) -> Vec<String>| {
+        let (mut connection, mut longest) = (cluster.connect(node), Duration::ZERO);
+        for lines in (1..).take_while(|_| !is_done.load(Ordering::Relaxed)).flat_map(lines) {
+            let began = Instant::now();
+            let replies = pipeline(&mut connection, &lines).expect("replies");
+            assert!(!replies.iter().any(Reply::is_error), "{lines}: {replies:?}");
+            longest = longest.max(began.elapsed());
+        }
+        longest
+    };
+    let files = ["f0", "f1", "f2", "f3", "f4", "f5"];
+    scope(|scope| {
+        let (stop, repeat) = (StopOnDrop(&is_done), &repeat);
+        for node in 0..3 {
+            scope.spawn(move || repeat(node, &|_| vec![TRANSACTION.to_owned()]));
+            let rename = move |(from, to)| format!("RENAME {{{from}}}ring{node} {{{to}}}ring{node}");
+            scope.spawn(move || repeat(node, &|_| [('a', 'b'), ('b', 'c'), ('c', 'a')].map(rename).to_vec()));
+        }
+        let working = workers.map(|(results, jobs)| {
+            let work = move |job| vec![format!("XADD {results} * f v"), format!("XACK {jobs} g {job}")];
+            scope.spawn(move || repeat(0, &work))
+        });
+        let began = Instant::now();
+        for file in files {
+            operator.succeeds(&cluster, &format!("backup {file} --wait-seconds 30"), "backed up");
+        }
+        let took = began.elapsed();
+        drop(stop);
+        let longest = working.map(|worker| worker.join().expect("no error replies"));
+        eprintln!("{} backups took {took:?}; the longest waits of a write were {longest:?}", files.len());
+    });
+    let target = Cluster::start(1, 1);
+    for file in files {
+        let [a, b] = restore(&operator, &target, file);
+        assert_eq!(a, b, "{file} has a part of a transaction");
+        for (results, jobs) in workers {
+            let acknowledged = JOBS - integer(&target, &format!("XPENDING {file}:{jobs} g"));
+            let results = integer(&target, &format!("XLEN {file}:{results}")).min(JOBS);
+            assert!(
+                (0..=1).contains(&(results - acknowledged)),
+                "{file}: {results} for {acknowledged} {jobs}"
+            );
+        }
+        for ring in 0..3 {
+            assert_eq!(send(&target, &format!("KEYS {file}:*ring{ring}")).items().len(), 1, "{file}");
+        }
+    }
+}
+
+#[test]
+fn the_folder_of_a_node_that_was_killed_under_load_has_whole_transactions_and_moves() -> io::Result<()> {
+    let (mut source, target, operator) = (Cluster::start(1, 3), Cluster::start(1, 1), Operator::new());
+    std::os::unix::fs::symlink(source.data(), operator.path("data"))?;
+    send(&source, "XADD {a}ring * f v \n XADD {b}ring * f v \n XADD {b}ring * f v");
+    let copies = "COPY {a}ring {c}ring REPLACE \n COPY {b}ring {c}ring REPLACE";
+    for file in ["f0", "f1", "f2"] {
+        let before = integer(&source, "XLEN b");
+        scope(|scope| {
+            for lines in [TRANSACTION; 8].into_iter().chain([copies]) {
+                let mut connection = source.connect(0);
+                scope.spawn(move || while pipeline(&mut connection, lines).is_ok() {});
+            }
+            source.wait_until("transactions run", |source| integer(source, "XLEN b") > before + 50);
+            source.kill(0);
+        });
+        source.wait_for_end(0);
+        let printed = operator.succeeds(&source, &format!("backup --folder data/node-1 {file}"), "backed up");
+        assert!(!printed.contains("only part") && !printed.contains(".moving"), "{printed}");
+        let [a, b] = restore(&operator, &target, file);
+        assert_eq!(a, b, "{file} has a part of a transaction");
+        source.restart(0);
+    }
+    Ok(())
+}
+
+fn copy(from: &Path, to: &Path) {
+    assert!(Command::new("cp").arg("-r").args([from, to]).status().expect("cp runs").success());
+}
+
+#[test]
+fn replicas_of_different_ages_give_whole_transactions_or_a_warning() -> io::Result<()> {
+    let (mut source, target, operator) = (Cluster::start(1, 2), Cluster::start(1, 1), Operator::new());
+    let mut stop_and_copy = |commands: &str, name: &str| {
+        send(&source, commands);
+        // The sender settles a part a moment after the reply.
+        std::thread::sleep(Duration::from_millis(300));
+        source.kill(0);
+        source.wait_for_end(0);
+        copy(&source.data().join("node-1"), &operator.path(name));
+        source.restart(0);
+    };
+    stop_and_copy(&format!("{TRANSACTION} \n XADD {{b}}old * f v \n SAVE"), "early");
+    stop_and_copy(&format!("{TRANSACTION} \n RENAME {{b}}old {{a}}new \n {TRANSACTION}"), "logged");
+    stop_and_copy("SAVE", "saved");
+    // The later folder loses one shard, which therefore comes from the early one.
+    let back_up = |later: &str, stale_shard: u32, expected: &str| -> io::Result<(String, String)> {
+        let name = format!("{later}{stale_shard}");
+        copy(&operator.path(later), &operator.path(&format!("{name}.d")));
+        for snapshot in operator.path(&format!("{name}.d/snapshots/{stale_shard}")).read_dir()? {
+            fs::write(snapshot?.path(), "damaged")?;
+        }
+        let line = format!("backup --folder early --folder {name}.d {name}");
+        Ok((operator.succeeds(&source, &line, expected), name))
+    };
+    for (stale_shard, length, stream) in [(1, 1, "{b}old"), (2, 3, "{a}new")] {
+        let (printed, file) = back_up("logged", stale_shard, "backed up 3 streams")?;
+        assert!(!printed.contains("only part"), "{printed}");
+        assert_eq!(restore(&operator, &target, &file), [length; 2], "{printed}");
+        assert_eq!(integer(&target, &format!("XLEN {file}:{stream}")), 1);
+        back_up("saved", stale_shard, "only part of a transaction or a move between shards 1 and 2")?;
+    }
+    operator.succeeds(&source, "backup --folder saved2.d --partial partial", "shards 1 and 2, because one");
+    Ok(())
+}
