@@ -91,13 +91,24 @@ pub fn check(history: &History, observation: Option<&Observation>) -> Result<Rep
             found.undecided.push(format!("group {group:?} of stream {:?}: {why}", stream.key));
         }
     }
-    let verdict = match (found.violations.is_empty(), found.undecided.is_empty()) {
-        (false, _) => Verdict::Violated,
-        (true, false) => Verdict::Undecided,
-        (true, true) => Verdict::Sound,
-    };
     let counts = Counts::of(&evidence);
-    Ok(Report { verdict, counts, violations: found.violations, undecided: found.undecided })
+    let mut report =
+        Report { verdict: Verdict::Sound, counts, violations: Vec::new(), undecided: Vec::new() };
+    report.add(found);
+    Ok(report)
+}
+
+impl Report {
+    /// Adds the findings of another check, and updates the verdict.
+    pub fn add(&mut self, findings: Findings) {
+        self.violations.extend(findings.violations);
+        self.undecided.extend(findings.undecided);
+        self.verdict = match (self.violations.is_empty(), self.undecided.is_empty()) {
+            (false, _) => Verdict::Violated,
+            (true, false) => Verdict::Undecided,
+            (true, true) => Verdict::Sound,
+        };
+    }
 }
 
 impl Counts {

@@ -18,6 +18,7 @@ mod evidence;
 pub mod history;
 mod id_text;
 pub mod invariants;
+pub mod keyspace;
 mod linearizable;
 pub mod model;
 pub mod observation;

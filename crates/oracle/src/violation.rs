@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::call::Call;
 
-/// The promises, each with its own file in `invariants/`.
+/// The promises. Each has its own file in `invariants/`, except the last five, which `keyspace/` decides together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Invariant {
@@ -26,6 +26,11 @@ pub enum Invariant {
     ReplicasAgree,
     Responsive,
     WholeTransactions,
+    LinearizableKeys,
+    PipelineOrder,
+    RefusedMeansUntouched,
+    TransactionOrder,
+    WatchExact,
 }
 
 /// A broken promise.
@@ -34,7 +39,7 @@ pub struct Violation {
     pub invariant: Invariant,
     /// What happened, for readers who have the history at hand.
     pub message: String,
-    /// The indexes of the invocations concerned, among the history's events.
+    /// The indexes of the invocations concerned, among the history's events or the trial's requests.
     pub events: Vec<usize>,
 }
 

@@ -12,4 +12,5 @@ mod profile;
 mod random;
 mod scale;
 mod soundness;
+mod trials;
 mod written;

@@ -1,0 +1,39 @@
+//! Decides a trial, and names the promise that it breaks.
+
+use super::search::{self, SearchResult};
+use super::trial::Trial;
+use crate::violation::{Findings, Invariant, Violation};
+
+/// The promises that the search can do without, each with what it means if the trial then has an order.
+const WAIVABLE: [(Invariant, &str); 5] = [
+    (
+        Invariant::WatchExact,
+        "EXEC was aborted although its watched key had not changed, or ran although it had",
+    ),
+    (Invariant::WholeTransactions, "a transaction took effect on some of its shards only"),
+    (
+        Invariant::TransactionOrder,
+        "transactions with the same first shard took effect in another order on a later shard",
+    ),
+    (Invariant::PipelineOrder, "a command took effect before, or without, an earlier write of its pipeline"),
+    (Invariant::RefusedMeansUntouched, "a command that was refused took effect"),
+];
+
+/// Checks a trial against all promises about keys.
+pub fn check(trial: &Trial) -> Findings {
+    match search::run(trial, None) {
+        SearchResult::Found => Findings::default(),
+        SearchResult::TooLarge => {
+            let undecided = vec![format!("trial {}: too many possible orders\n{trial}", trial.name)];
+            Findings { violations: Vec::new(), undecided }
+        }
+        SearchResult::Impossible => {
+            let (invariant, reason) = WAIVABLE
+                .into_iter()
+                .find(|(waived, _)| search::run(trial, Some(*waived)) == SearchResult::Found)
+                .unwrap_or((Invariant::LinearizableKeys, "no order of the commands explains their replies"));
+            let message = format!("trial {}: {reason}\n{trial}", trial.name);
+            vec![Violation { invariant, message, events: (0..trial.requests.len()).collect() }].into()
+        }
+    }
+}
