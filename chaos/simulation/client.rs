@@ -53,16 +53,36 @@ impl Connection {
         Ok(Self { socket, input: BytesMut::new() })
     }
 
+    /// Connects to the node with index `home`, or else to the next one that is up.
+    pub async fn open_any(nodes: u64, home: u64) -> Option<Self> {
+        for step in 0..nodes {
+            if let Ok(connection) = Self::open((home + step) % nodes + 1).await {
+                return Some(connection);
+            }
+        }
+        None
+    }
+
     /// Sends a command and reads its reply.
     ///
     /// # Errors
     /// If the connection breaks, or there is no reply in time.
     pub async fn command<A: AsRef<[u8]>>(&mut self, words: &[A]) -> io::Result<Wire> {
-        timeout(REPLY_TIMEOUT, self.exchange(&encode(words))).await.map_err(|_| io::ErrorKind::TimedOut)?
+        self.send(&encode(words)).await?;
+        self.reply().await
     }
 
-    async fn exchange(&mut self, request: &[u8]) -> io::Result<Wire> {
-        self.socket.write_all(request).await?;
+    /// Sends encoded commands in one write.
+    pub async fn send(&mut self, requests: &[u8]) -> io::Result<()> {
+        timeout(REPLY_TIMEOUT, self.socket.write_all(requests)).await.map_err(|_| io::ErrorKind::TimedOut)?
+    }
+
+    /// Reads the next reply, with the errors of [`Self::command`].
+    pub async fn reply(&mut self) -> io::Result<Wire> {
+        timeout(REPLY_TIMEOUT, self.read_reply()).await.map_err(|_| io::ErrorKind::TimedOut)?
+    }
+
+    async fn read_reply(&mut self) -> io::Result<Wire> {
         loop {
             if let Some((frame, length)) = decode(&self.input).map_err(io::Error::other)? {
                 self.input.advance(length);
@@ -182,11 +202,6 @@ impl Client {
     }
 
     async fn connect(&self) -> Option<Connection> {
-        for step in 0..self.nodes {
-            if let Ok(connection) = Connection::open((self.home + step) % self.nodes + 1).await {
-                return Some(connection);
-            }
-        }
-        None
+        Connection::open_any(self.nodes, self.home).await
     }
 }

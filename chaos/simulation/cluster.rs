@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rivermark_fs::{CrashOptions, SimulatedFileSystem};
+use rivermark_oracle::keyspace::PipelineOrder;
 use rivermark_raft::{RaftRole, ReplicaStatus, Scrub};
 use rivermark_raft_log::{Options, SegmentPreparation, WriterMode};
 use rivermark_server::clock::unix_ms;
@@ -28,6 +29,8 @@ pub const RPC_PORT: u16 = 16379;
 /// The port for operators' tools.
 pub const HTTP_PORT: u16 = 8379;
 pub const DATA_FOLDER: &str = "/data";
+/// How long nodes retry a command: less than the time that clients wait.
+pub const RETRY_MS_MAX: u64 = 4_000;
 const KIB: u64 = 1024;
 /// The interval between two comparisons of a shard's replicas.
 const COMPARE_EVERY: Duration = Duration::from_secs(2);
@@ -48,6 +51,7 @@ pub struct Layout {
     pub lease_reads: bool,
     /// Whether nodes search their disks for damage while they run.
     pub scrubs: bool,
+    pub pipeline_order: PipelineOrder,
 }
 
 impl Layout {
@@ -119,8 +123,7 @@ impl Machine {
             replication: layout.replication,
             lease_reads: layout.lease_reads,
             protected_mode: Live::new(false),
-            // Less than the time that clients wait.
-            retry_ms_max: 4_000,
+            retry_ms_max: RETRY_MS_MAX,
             ..Config::default()
         };
         let (disk, skew_ms, ended, forgotten) = Default::default();

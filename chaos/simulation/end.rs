@@ -140,7 +140,8 @@ async fn streams(connection: &mut Connection) -> Result<BTreeMap<String, FinalSt
     Ok(streams)
 }
 
-async fn ask(connection: &mut Connection, words: &[&str]) -> Result<Wire> {
+/// Sends a command, and treats an error reply as an error.
+pub async fn ask(connection: &mut Connection, words: &[&str]) -> Result<Wire> {
     match connection.command(words).await? {
         Wire::Error(error) => bail!("{}: {error}", words.join(" ")),
         reply => Ok(reply),

@@ -14,6 +14,7 @@ mod disk;
 mod end;
 mod fingerprint;
 mod history;
+mod memory_limit;
 mod mutant;
 mod nemesis;
 mod network;
@@ -23,6 +24,7 @@ mod run;
 mod scene;
 #[path = "../cluster/transaction.rs"]
 mod transaction;
+mod trials;
 mod workload;
 mod world;
 

@@ -6,6 +6,7 @@ use std::io::{self, BufWriter};
 use std::path::Path;
 use std::time::Duration;
 
+use rivermark_oracle::keyspace::{PipelineOrder, Trial};
 use rivermark_oracle::{History, Observation};
 
 use crate::cluster::Layout;
@@ -62,6 +63,7 @@ pub struct Outcome {
     pub faults: Vec<String>,
     /// What clients sent and received.
     pub history: History,
+    pub trials: Vec<Trial>,
     /// The state at the end, if the run got that far.
     pub observation: Option<Observation>,
     pub failure: Option<Failure>,
@@ -70,12 +72,15 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// Writes the history, the state at the end and the faults to files in a folder.
+    /// Writes the history, the trials, the state at the end and the faults to files in a folder.
     pub fn keep(&self, folder: &Path) -> io::Result<()> {
         fs::create_dir_all(folder)?;
         self.history.write(BufWriter::new(fs::File::create(folder.join("history.jsonl"))?))?;
         let observation = BufWriter::new(fs::File::create(folder.join("observation.json"))?);
         serde_json::to_writer_pretty(observation, &self.observation)?;
+        let trials: Vec<String> =
+            self.trials.iter().map(|trial| format!("trial {}\n{trial}", trial.name)).collect();
+        fs::write(folder.join("trials.txt"), trials.concat())?;
         fs::write(folder.join("faults.txt"), self.faults.join("\n") + "\n")
     }
 }
@@ -84,14 +89,16 @@ impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "seed {}: {} nodes, {} shards of {},{} {:.1} s simulated, {} events, {} faults and repairs, fingerprint {:016x}",
+            "seed {}: {} nodes, {} shards of {},{}{} {:.1} s simulated, {} events, {} trials, {} faults and repairs, fingerprint {:016x}",
             self.seed,
             self.layout.nodes,
             self.layout.shards,
             self.layout.replication,
             if self.layout.lease_reads { " lease reads," } else { "" },
+            if self.layout.pipeline_order == PipelineOrder::Strict { " strict pipelines," } else { "" },
             self.simulated.as_secs_f64(),
             self.history.events.len(),
+            self.trials.len(),
             self.faults.len(),
             self.fingerprint
         )?;

@@ -12,6 +12,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
+use rivermark_oracle::keyspace::{self, PipelineOrder, Trial};
 use rivermark_oracle::observation::Healed;
 use rivermark_oracle::{History, Observation, Verdict, check};
 use tokio::task::JoinSet;
@@ -24,9 +25,10 @@ use crate::nemesis::Nemesis;
 use crate::operator::Mover;
 use crate::outcome::{Failure, Kind, Outcome};
 use crate::scene::Scene;
+use crate::trials::Trials;
 use crate::workload::{self, STREAMS, Turn};
 use crate::world::{CLIENTS, World};
-use crate::{determinism, end, fingerprint};
+use crate::{determinism, end, fingerprint, memory_limit};
 
 /// The precision of the network, and of the clocks of all programs.
 const TICK: Duration = Duration::from_millis(2);
@@ -43,6 +45,8 @@ const SETTLE: Duration = Duration::from_secs(1);
 const RESTARTED: Duration = Duration::from_secs(1);
 /// How long it may take to stop clients, drain groups and read the state at the end.
 const ENDED_WITHIN: Duration = Duration::from_secs(120);
+/// How many shards of streams a cluster has. Each of these is equally likely.
+const SHARDS: [u32; 10] = [1, 2, 2, 2, 2, 2, 2, 2, 3, 3];
 
 /// What the seed decides before the run starts.
 #[derive(Clone, Copy, Debug)]
@@ -54,22 +58,28 @@ struct Plan {
     latency_max: Duration,
     /// How long faults are injected.
     faults_for: Duration,
+    /// Whether `maxmemory` is checked at the end.
+    limits_memory: bool,
 }
 
 impl Plan {
     fn new(seed: u64) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
-        let (mut nodes, shards) = (random.random_range(3..=4), random.random_range(1..=2));
+        let mut nodes = random.random_range(3..=4);
+        let shards = SHARDS[random.random_range(0..SHARDS.len())];
         let latency_max = Duration::from_millis(random.random_range(1..=10));
         let faults_for = Duration::from_millis(random.random_range(6_000..=10_000));
         let lease_reads = random.random();
         let has_five = random.random_bool(0.2);
         let replication = if has_five { 5 } else { 3 };
         nodes = nodes.max(replication.into());
-        let layout = Layout { nodes, shards, replication, lease_reads, scrubs: false };
+        let pipeline_order =
+            if random.random_ratio(1, 4) { PipelineOrder::Strict } else { PipelineOrder::Default };
+        let limits_memory = shards > 1 && random.random_ratio(1, 4);
+        let layout = Layout { nodes, shards, replication, lease_reads, scrubs: false, pipeline_order };
         let scene = Scene::of(seed);
         let layout = scene.map_or(layout, |scene| scene.fit(layout));
-        Self { seed, layout, scene, latency_max, faults_for }
+        Self { seed, layout, scene, latency_max, faults_for, limits_memory }
     }
 }
 
@@ -90,6 +100,7 @@ struct Shared {
     /// When everything was repaired and clients had noticed it, on the history's clock.
     healed_ns: Cell<u64>,
     recorder: RefCell<Option<Rc<Recorder>>>,
+    trials: RefCell<Option<Rc<Trials>>>,
     observation: RefCell<Option<Observation>>,
     /// Nodes that should be down at the end.
     down: RefCell<BTreeSet<u64>>,
@@ -104,6 +115,7 @@ pub fn simulate(seed: u64, prepare: impl Fn(&Machine)) -> Outcome {
         stage: Cell::new(Stage::Founding),
         healed_ns: Cell::new(0),
         recorder: RefCell::default(),
+        trials: RefCell::default(),
         observation: RefCell::default(),
         down: RefCell::default(),
         findings: RefCell::default(),
@@ -128,6 +140,7 @@ pub fn simulate(seed: u64, prepare: impl Fn(&Machine)) -> Outcome {
     world.sim.client(CLIENTS, clients(Rc::clone(&shared), Rc::clone(&world.visit)));
     let stuck = drive(&mut world, &shared).err();
     let history = shared.recorder.borrow().as_ref().map(|recorder| recorder.take()).unwrap_or_default();
+    let trials = shared.trials.take().map(|trials| trials.recorded()).unwrap_or_default();
     let observation = shared.observation.take();
     for text in
         world.told().iter().chain(&history.events.iter().map(|e| format!("{e:?}")).collect::<Vec<_>>())
@@ -140,13 +153,14 @@ pub fn simulate(seed: u64, prepare: impl Fn(&Machine)) -> Outcome {
         .find_map(|machine| machine.forgotten())
         .map(|what| Failure { kind: Kind::Safety, what })
         .or_else(|| stuck.map(|what| Failure { kind: Kind::Liveness, what }))
-        .or_else(|| judge(&history, observation.as_ref(), &shared.findings.borrow()).err());
+        .or_else(|| judge(&history, &trials, observation.as_ref(), &shared.findings.borrow()).err());
     Outcome {
         seed,
         layout: plan.layout,
         simulated: world.now(),
         faults: world.told().to_vec(),
         history,
+        trials,
         observation,
         failure,
         fingerprint: fingerprint::value(),
@@ -207,6 +221,8 @@ async fn clients(shared: Rc<Shared>, visit: Rc<Cell<Option<usize>>>) -> turmoil:
     let mut operator = Client::new(Rc::clone(&recorder), nodes, 0);
     workload::prepare(&mut operator).await?;
     let mut mover = Mover::new(nodes, shared.plan.seed).await?;
+    let trials = Rc::new(Trials::new(Rc::clone(&recorder), shared.plan.layout, shared.plan.seed).await?);
+    shared.trials.replace(Some(Rc::clone(&trials)));
     shared.stage.set(shared.plan.scene.map_or(Stage::Faults, Stage::Scene));
     let mut turns = JoinSet::new();
     for (number, (key, role)) in (0..).zip(workload::clients()) {
@@ -219,6 +235,10 @@ async fn clients(shared: Rc<Shared>, visit: Rc<Cell<Option<usize>>>) -> turmoil:
         });
     }
     turns.spawn_local(visitors(Rc::clone(&shared), Rc::clone(&recorder), visit));
+    let trying = Rc::clone(&shared);
+    turns.spawn_local(
+        Rc::clone(&trials).run(move || matches!(trying.stage.get(), Stage::Calm | Stage::Ending)),
+    );
     let moving = Rc::clone(&shared);
     turns.spawn_local(async move {
         loop {
@@ -238,9 +258,19 @@ async fn clients(shared: Rc<Shared>, visit: Rc<Cell<Option<usize>>>) -> turmoil:
     for key in STREAMS {
         workload::drain(&mut operator, key).await?;
     }
-    let (mut observation, differences) = end::observe(nodes).await?;
+    conclude(&shared, &trials).await
+}
+
+/// Reads the final state, and runs the checks that need a repaired cluster without other clients.
+async fn conclude(shared: &Shared, trials: &Trials) -> turmoil::Result {
+    let (mut observation, differences) = end::observe(shared.plan.layout.nodes).await?;
     shared.findings.borrow_mut().extend(differences);
     observation.replicas = end::examine().await?;
+    trials.settle().await?;
+    if shared.plan.limits_memory {
+        let found = memory_limit::check(shared.plan.layout).await?;
+        shared.findings.borrow_mut().extend(found);
+    }
     for down in end::minorities(&shared.plan.layout) {
         shared.down.replace(down.clone());
         tokio::time::sleep(TICK * 2).await;
@@ -249,6 +279,8 @@ async fn clients(shared: Rc<Shared>, visit: Rc<Cell<Option<usize>>>) -> turmoil:
         shared.down.take();
         tokio::time::sleep(RESTARTED).await;
     }
+    let found = [trials.check_expiry().await?, trials.flush_all().await?];
+    shared.findings.borrow_mut().extend(found.into_iter().flatten());
     let budget_ns = u64::try_from(REPLY_TIMEOUT.as_nanos()).expect("seconds");
     observation.healed = Some(Healed { at_ns: shared.healed_ns.get(), budget_ns });
     shared.observation.replace(Some(observation));
@@ -268,14 +300,20 @@ async fn visitors(shared: Rc<Shared>, recorder: Rc<Recorder>, visit: Rc<Cell<Opt
     }
 }
 
-fn judge(history: &History, observation: Option<&Observation>, findings: &[String]) -> Result<(), Failure> {
+fn judge(
+    history: &History,
+    trials: &[Trial],
+    observation: Option<&Observation>,
+    findings: &[String],
+) -> Result<(), Failure> {
     let fail = |kind, what| Err(Failure { kind, what });
-    let report = match check(history, observation) {
+    let mut report = match check(history, observation) {
         Ok(report) => report,
         Err(error) => return fail(Kind::Rig, error.to_string()),
     };
-    if let Some(finding) = findings.first() {
-        return fail(Kind::Safety, finding.clone());
+    trials.iter().for_each(|trial| report.add(keyspace::check(trial)));
+    if !findings.is_empty() {
+        return fail(Kind::Safety, format!("{}\n{report}", findings.join("\n")));
     }
     let only_late = |violation: &rivermark_oracle::Violation| {
         violation.invariant == rivermark_oracle::Invariant::Responsive

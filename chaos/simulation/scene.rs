@@ -6,6 +6,7 @@
 mod changes;
 mod damage;
 mod disks;
+mod outage;
 
 use std::time::Duration;
 
@@ -36,10 +37,11 @@ pub enum Scene {
     MissingDisks,
     ForeignDisk,
     RepeatedLoss,
+    ShardOutage,
 }
 
 impl Scene {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::InterruptedChange,
         Self::LearnerAhead,
         Self::Decay,
@@ -47,9 +49,10 @@ impl Scene {
         Self::MissingDisks,
         Self::ForeignDisk,
         Self::RepeatedLoss,
+        Self::ShardOutage,
     ];
 
-    /// Seeds 1, 6, 11 and so on have the scenes in turn, so that any 35 seeds in a row have all of them.
+    /// Seeds 1, 6, 11 and so on have the scenes in turn, so that any 40 seeds in a row have all of them.
     pub fn of(seed: u64) -> Option<Self> {
         (seed % ONE_IN == 1).then(|| Self::ALL[(seed / ONE_IN) as usize % Self::ALL.len()])
     }
@@ -59,6 +62,7 @@ impl Scene {
         match self {
             Self::LearnerAhead => Layout { nodes: 4, replication: 3, ..layout },
             Self::Decay => Layout { scrubs: true, ..layout },
+            Self::ShardOutage => Layout { nodes: 4, replication: 3, shards: layout.shards.max(2), ..layout },
             _ => layout,
         }
     }
@@ -81,6 +85,7 @@ impl Scene {
             Self::MissingDisks => disks::start_without_disks(world, layout),
             Self::ForeignDisk => disks::start_with_a_foreign_disk(world),
             Self::RepeatedLoss => disks::lose_a_disk_again_and_again(world),
+            Self::ShardOutage => outage::stop_one_shard(world),
         }?;
         world.heal();
         wait(world, SETTLED)?;

@@ -1,0 +1,36 @@
+//! A scene in which one shard is down for long while another serves.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use rand::seq::IndexedRandom;
+use rivermark_fs::Unsynced;
+use rivermark_types::ShardId;
+
+use super::{Played, replicas, wait};
+use crate::cluster::RETRY_MS_MAX;
+use crate::world::{Repair, World};
+
+/// Long enough for a client to run into the nodes' timeout twice.
+const OUTAGE: Duration = Duration::from_millis(2 * RETRY_MS_MAX + 1_000);
+
+/// Stops two nodes that are a majority of some shards of streams, but not of all. Commands over several shards then fail
+/// halfway, and outbox messages pile up.
+pub(super) fn stop_one_shard(world: &mut World) -> Played {
+    let held: Vec<(usize, ShardId)> =
+        replicas(world).map(|(index, replica)| (index, replica.shard)).collect();
+    let shards: BTreeSet<ShardId> = held.iter().map(|(_, shard)| *shard).collect();
+    let stops_some = |pair: &[usize; 2]| {
+        let is_down = |shard: &&ShardId| pair.iter().all(|index| held.contains(&(*index, **shard)));
+        let down: Vec<&ShardId> = shards.iter().filter(is_down).collect();
+        !down.contains(&&ShardId::METADATA) && (1..shards.len() - 1).contains(&down.len())
+    };
+    let pairs = (0..world.machines.len()).flat_map(|second| (0..second).map(move |first| [first, second]));
+    let pairs: Vec<[usize; 2]> = pairs.filter(stops_some).collect();
+    let pair = *pairs.choose(&mut world.random).ok_or("no two nodes are a majority of some shards only")?;
+    for index in pair {
+        world.go_down(index, Unsynced::Kept);
+        world.repair_at(Duration::MAX, Repair::Start(index));
+    }
+    wait(world, OUTAGE)
+}

@@ -1,0 +1,243 @@
+//! Trials: short bursts of concurrent commands on fresh keys, which run beside the clients of the long-lived streams.
+//!
+//! Each trial is checked by itself (`rivermark_oracle::keyspace`), so a command of unknown outcome leaves only the keys of
+//! its own trial in doubt. Those keys are never used again, and are read once more at the end.
+
+mod plans;
+mod session;
+mod wire;
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use futures_util::future::join_all;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use rivermark_cluster::assign_slots;
+use rivermark_oracle::keyspace::{Action, Command, Key, Outcome, PipelineOrder, Trial};
+use rivermark_tests::Reply as Wire;
+use rivermark_types::Slot;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use crate::client::Connection;
+use crate::cluster::Layout;
+use crate::end::ask;
+use crate::history::Recorder;
+use crate::workload::STREAMS;
+use plans::{Kind, Plan, Script};
+use session::{Context, Session};
+use wire::Names;
+
+/// The longest pause between the starts of two trials.
+const START_MS_MAX: u64 = 900;
+/// Trials start at their own pace, so that some are ready to act while others wait for a shard. This limits how many.
+const CONCURRENT_MAX: usize = 12;
+/// The longest pause between a trial's setup and its scripts, in which a fault may begin.
+const DELAY_MS_MAX: u64 = 1_200;
+/// Database 0 is shared with the long-lived streams.
+const PRIVATE_DATABASES: std::ops::RangeInclusive<u8> = 1..=15;
+/// How often the keys of a trial are read at the end before the cluster counts as stuck.
+const FINAL_READS_MAX: u32 = 10;
+const FINAL_READ_PAUSE: Duration = Duration::from_millis(200);
+
+/// All trials of a run.
+pub struct Trials {
+    recorder: Rc<Recorder>,
+    layout: Layout,
+    /// The DUMP that RESTORE sends.
+    dump: Rc<[u8]>,
+    random: RefCell<StdRng>,
+    /// Whether a stream of several chunks is still to be moved. One in a run is enough, since it costs much CPU time.
+    wants_large: Cell<bool>,
+    /// Databases that are empty, and that no command is in flight to.
+    free_databases: RefCell<Vec<u8>>,
+    started: RefCell<Vec<Rc<Context>>>,
+    /// Trials whose final state is not known yet.
+    unsettled: RefCell<Vec<Rc<Context>>>,
+    /// Trials whose keys were left to expire.
+    expiring: RefCell<Vec<Rc<Context>>>,
+}
+
+/// A hash tag whose slot belongs to a shard of streams, counted from 0.
+pub fn hash_tag(shard: u32, shards: u32) -> String {
+    let slots = assign_slots(shard, shards);
+    let tag = (0u32..).map(|number| number.to_string()).find(|tag| slots.contains(Slot::of(tag.as_bytes())));
+    format!("{{{}}}", tag.expect("every shard has slots"))
+}
+
+impl Trials {
+    /// # Errors
+    /// If the first node does not serve.
+    pub async fn new(recorder: Rc<Recorder>, layout: Layout, seed: u64) -> Result<Self> {
+        let mut connection = Connection::open(1).await?;
+        ask(&mut connection, &["XADD", "template", "0-1", "payload", "0"]).await?;
+        let Wire::Bulk(dump) = ask(&mut connection, &["DUMP", "template"]).await? else {
+            bail!("DUMP returned no payload");
+        };
+        if layout.pipeline_order == PipelineOrder::Strict {
+            ask(&mut connection, &["CONFIG", "SET", "pipeline-order", "strict"]).await?;
+            // The other nodes learn of a setting a moment later.
+            sleep(FINAL_READ_PAUSE).await;
+        }
+        let mut random = StdRng::seed_from_u64(seed.rotate_left(29));
+        Ok(Self {
+            recorder,
+            layout,
+            dump: dump.into(),
+            wants_large: Cell::new(random.random_ratio(1, 8)),
+            random: RefCell::new(random),
+            free_databases: RefCell::new(PRIVATE_DATABASES.collect()),
+            started: RefCell::default(),
+            unsettled: RefCell::default(),
+            expiring: RefCell::default(),
+        })
+    }
+
+    /// Starts trials of each kind in turn until `is_over`, and waits for them.
+    pub async fn run(self: Rc<Self>, is_over: impl Fn() -> bool) {
+        let mut running = JoinSet::new();
+        let first = self.random.borrow_mut().random_range(0..Kind::ALL.len());
+        let mut kinds = Kind::ALL.into_iter().cycle().skip(first);
+        while !is_over() {
+            while running.try_join_next().is_some() {}
+            if running.len() < CONCURRENT_MAX
+                && let Some(kind) = kinds.next()
+            {
+                let trials = Rc::clone(&self);
+                running.spawn_local(async move { trials.run_one(kind).await });
+            }
+            self.pause(START_MS_MAX).await;
+        }
+        running.join_all().await;
+    }
+
+    async fn run_one(&self, kind: Kind) {
+        let database = kind.needs_database().then(|| self.free_databases.borrow_mut().pop()).flatten();
+        let kind = match kind {
+            _ if kind.needs_database() && database.is_none() => Kind::Move,
+            Kind::Move if self.wants_large.take() => Kind::LargeMove,
+            _ => kind,
+        };
+        let context = self.play(kind, database.unwrap_or(0)).await;
+        let is_settled = self.read_keys(&context).await && !context.has_unknown_writes();
+        // A large stream that stayed would slow down every snapshot for the rest of the run.
+        if !is_settled && kind != Kind::LargeMove {
+            return self.unsettled.borrow_mut().push(context);
+        }
+        if matches!(kind, Kind::Pipeline | Kind::Mixed) {
+            let will_expire = self.session(&context).expire_keys().await;
+            return self.expiring.borrow_mut().extend(will_expire.then_some(context));
+        }
+        let is_deleted = self.session(&context).delete_keys().await;
+        self.free_databases.borrow_mut().extend(database.filter(|_| is_deleted));
+    }
+
+    async fn play(&self, kind: Kind, database: u8) -> Rc<Context> {
+        let Layout { shards, pipeline_order, .. } = self.layout;
+        let Plan { keys, setup, scripts } = plans::plan(kind, shards, &mut self.random.borrow_mut());
+        let number = self.started.borrow().len();
+        let name = format!("{number} ({kind:?}, database {database})");
+        let trial = Trial { name, shards, pipeline_order, ..Trial::default() };
+        let names = Names::new(number, &keys, shards, Rc::clone(&self.dump));
+        let context = Rc::new(Context::new(trial, names, database, Rc::clone(&self.recorder)));
+        self.started.borrow_mut().push(Rc::clone(&context));
+        join_all(setup.into_iter().map(|script| self.follow(&context, script))).await;
+        self.pause(DELAY_MS_MAX).await;
+        join_all(scripts.into_iter().map(|script| self.follow(&context, script))).await;
+        context
+    }
+
+    async fn follow(&self, context: &Context, script: Script) {
+        let mut session = self.session(context);
+        for pipeline in script.pipelines {
+            self.pause(script.pause_ms_max).await;
+            if context.is_too_uncertain() {
+                return;
+            }
+            session.send(&pipeline).await;
+        }
+    }
+
+    /// Reads all that is checked of each key. Returns whether every read got a reply.
+    async fn read_keys(&self, context: &Context) -> bool {
+        let reads = |key: Key| {
+            [Action::Xrange, Action::Xpending, Action::Pttl].map(|read| Command::Stream(key, read))
+        };
+        let pipeline: Vec<Command> = context.names.keys().flat_map(reads).collect();
+        let outcomes = self.session(context).send(&pipeline).await;
+        !outcomes.is_empty() && outcomes.iter().all(|outcome| matches!(outcome, Outcome::Reply(_)))
+    }
+
+    /// Reads the keys that faults left in doubt. All faults must have been repaired some seconds ago.
+    ///
+    /// # Errors
+    /// If they cannot be read.
+    pub async fn settle(&self) -> Result<()> {
+        let settling = |context: Rc<Context>| async move {
+            context.mark_settled();
+            for _ in 0..FINAL_READS_MAX {
+                if self.read_keys(&context).await {
+                    return Ok(());
+                }
+                sleep(FINAL_READ_PAUSE).await;
+            }
+            bail!("cannot read the keys of trial {}", context.trial().name)
+        };
+        join_all(self.unsettled.take().into_iter().map(settling)).await.into_iter().collect()
+    }
+
+    /// Returns a finding if a key outlives its deadline. All clocks must have been right for longer than any was wrong by.
+    ///
+    /// # Errors
+    /// If the cluster does not serve.
+    pub async fn check_expiry(&self) -> Result<Option<String>> {
+        let mut connection = Connection::open(1).await?;
+        for context in self.expiring.take() {
+            let exists = context.names.words(&Command::Exists(context.names.keys().collect()));
+            match connection.command(&exists).await? {
+                Wire::Integer(0) => {}
+                Wire::Integer(_) => {
+                    return Ok(Some(format!("a key of trial {} has not expired", context.trial().name)));
+                }
+                other => bail!("EXISTS: {other:?}"),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Runs a trial with FLUSHALL, which must come after everything else. Returns a finding if a long-lived stream
+    /// survives it.
+    ///
+    /// # Errors
+    /// If the cluster does not serve.
+    pub async fn flush_all(&self) -> Result<Option<String>> {
+        let context = self.play(Kind::FlushAll, 0).await;
+        self.read_keys(&context).await;
+        let is_flushed = context.trial().requests.iter().any(|request| {
+            request.command == Command::Flushall && matches!(request.outcome, Outcome::Reply(_))
+        });
+        if !is_flushed {
+            return Ok(None);
+        }
+        let left = ask(&mut Connection::open(1).await?, &[&["EXISTS"], STREAMS].concat()).await?;
+        Ok((left != Wire::Integer(0)).then(|| format!("after FLUSHALL, EXISTS of {STREAMS:?} is {left:?}")))
+    }
+
+    /// What all trials have sent and received so far.
+    pub fn recorded(&self) -> Vec<Trial> {
+        self.started.borrow().iter().map(|context| context.trial()).collect()
+    }
+
+    fn session<'a>(&self, context: &'a Context) -> Session<'a> {
+        let home = self.random.borrow_mut().random_range(0..self.layout.nodes);
+        Session::new(context, self.layout.nodes, home)
+    }
+
+    async fn pause(&self, ms_max: u64) {
+        let ms = self.random.borrow_mut().random_range(0..=ms_max);
+        sleep(Duration::from_millis(ms)).await;
+    }
+}
