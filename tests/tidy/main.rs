@@ -10,3 +10,4 @@ mod sizes;
 mod sources;
 mod unused;
 mod vocabulary;
+mod workloads;
