@@ -34,7 +34,7 @@ use wire::Names;
 /// The longest pause between the starts of two trials.
 const START_MS_MAX: u64 = 900;
 /// Trials start at their own pace, so that some are ready to act while others wait for a shard. This limits how many.
-const CONCURRENT_MAX: usize = 12;
+const CONCURRENT_MAX: usize = 16;
 /// The longest pause between a trial's setup and its scripts, in which a fault may begin.
 const DELAY_MS_MAX: u64 = 1_200;
 /// Database 0 is shared with the long-lived streams.

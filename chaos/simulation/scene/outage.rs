@@ -12,7 +12,7 @@ use crate::cluster::RETRY_MS_MAX;
 use crate::world::{Repair, World};
 
 /// Long enough for a client to run into the nodes' timeout twice.
-const OUTAGE: Duration = Duration::from_millis(2 * RETRY_MS_MAX + 1_000);
+const OUTAGE: Duration = Duration::from_millis(2 * RETRY_MS_MAX + 2_000);
 
 /// Stops two nodes that are a majority of some shards of streams, but not of all. Commands over several shards then fail
 /// halfway, and outbox messages pile up.
@@ -31,6 +31,9 @@ pub(super) fn stop_one_shard(world: &mut World) -> Played {
     for index in pair {
         world.go_down(index, Unsynced::Kept);
         world.repair_at(Duration::MAX, Repair::Start(index));
+        // Connecting to a stopped host hangs, which leaves every write in doubt. Over a cut link it fails at once, as it
+        // does for a killed process, so that nodes can also refuse writes with CLUSTERDOWN.
+        world.cut(world.links_of(index), Duration::MAX);
     }
     wait(world, OUTAGE)
 }
