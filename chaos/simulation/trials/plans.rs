@@ -7,6 +7,8 @@ use rivermark_types::limits::SNAPSHOT_CHUNK_BYTES_MAX;
 
 /// The longest pause between the pipelines of a script: about one commit, so that the commands of a trial overlap.
 const PAUSE_MS_MAX: u64 = 30;
+/// The same for scripts that must fit several commands into one commit of another client.
+const SHORT_PAUSE_MS_MAX: u64 = 3;
 /// Commands name entries up to this id, which most streams of a trial have.
 const NAMED_ID_MAX: u64 = 3;
 /// Greater than any id that XADD reaches in a trial by itself.
@@ -119,7 +121,16 @@ impl Planner<'_> {
                 Command::Unlink(vec![new, old]),
             ]),
         };
-        let mut scripts = vec![mover, counter, one_by_one([Command::Stream(old, Action::Xlen), write])];
+        let look = Command::Stream(old, Action::Xlen);
+        if self.random.random() {
+            // The write aims at the moment when the stream has left one shard and not reached the other.
+            let writer = one_by_one([look.clone(), look, write]);
+            return (
+                setup,
+                [mover, writer].map(|script| Script { pause_ms_max: SHORT_PAUSE_MS_MAX, ..script }).into(),
+            );
+        }
+        let mut scripts = vec![mover, counter, one_by_one([look, write])];
         if self.random.random_ratio(1, 4) {
             scripts.push(one_by_one([self.move_between(new, old)]));
         }
@@ -150,7 +161,8 @@ impl Planner<'_> {
         }
         pipeline.push(Command::Stream(self.pick([results, audit]), Action::Xlen));
         let reads = [Command::Stream(jobs, Action::Xpending), Command::Stream(results, Action::Xlen)];
-        let observer = Script { pause_ms_max: 4, ..one_by_one(reads.into_iter().cycle().take(6)) };
+        let observer =
+            Script { pause_ms_max: SHORT_PAUSE_MS_MAX, ..one_by_one(reads.into_iter().cycle().take(6)) };
         (vec![self.fill(jobs)], vec![pipelined(vec![pipeline]), observer])
     }
 
