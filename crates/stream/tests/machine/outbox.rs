@@ -117,7 +117,7 @@ fn whatever_concerns_the_new_key_waits_for_the_stream() {
     assert_eq!(sender.run(collect(0)), WAITING);
     sender.run(settle(None));
     assert_eq!(sender.run(collect(0)), Outcome::Done);
-    assert_eq!(sender.machine.snapshot().move_balance(), receiver.machine.snapshot().move_balance());
+    assert_eq!(sender.machine.move_balance(), receiver.machine.move_balance());
 }
 
 #[test]
