@@ -21,7 +21,7 @@ use crate::export::WRITE_PAUSE_MAX;
 use crate::loads::in_calls;
 use crate::remote::{Remote, is_final, of_node};
 
-/// After a failed attempt, writes run this many times as long as they were paused.
+/// A failed step has held up moves or writes. They get this many times as long to catch up, counting at most one full pause.
 const RECOVERY_FACTOR: u32 = 4;
 
 /// A shard's state at one moment, which its leader keeps until this is dropped.
@@ -40,27 +40,21 @@ pub(crate) struct Image {
 pub(crate) async fn take_images(remote: &Remote) -> anyhow::Result<Vec<Image>> {
     let (mut patience, mut topology) = (remote.patience(), remote.topology.clone());
     loop {
-        let failure = match try_join_all(topology.stream_shards().map(|shard| prepare(remote, shard))).await {
-            Ok(prepared) => {
-                let began = Instant::now();
-                match capture(prepared).await {
-                    Ok(images) => return Ok(images),
-                    Err(status) => {
-                        sleep(pause_after(began.elapsed())).await;
-                        status
-                    }
-                }
-            }
+        let mut began = Instant::now();
+        let attempt = async {
+            let prepared = try_join_all(topology.stream_shards().map(|shard| prepare(remote, shard))).await?;
+            began = Instant::now();
+            capture(prepared).await
+        };
+        let failure = match attempt.await {
+            Ok(images) => return Ok(images),
             Err(status) => status,
         };
+        sleep(began.elapsed().min(WRITE_PAUSE_MAX) * RECOVERY_FACTOR).await;
         patience.pause(&failure).await?;
         // Replicas may have moved.
         topology = remote.operator.topology().await.unwrap_or(topology);
     }
-}
-
-fn pause_after(attempt: Duration) -> Duration {
-    attempt.min(WRITE_PAUSE_MAX) * RECOVERY_FACTOR
 }
 
 async fn capture(mut images: Vec<Image>) -> Result<Vec<Image>, Status> {
