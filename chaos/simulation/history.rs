@@ -42,6 +42,10 @@ impl Recorder {
         self.history.borrow_mut().events.push(event);
     }
 
+    pub fn read<T>(&self, read: impl FnOnce(&History) -> T) -> T {
+        read(&self.history.borrow())
+    }
+
     pub fn take(&self) -> History {
         self.history.take()
     }

@@ -3,6 +3,7 @@
 //!
 //! `cargo xtask simulate` runs many seeds; docs/simulation.md says what it covers.
 
+mod backup;
 mod campaign;
 mod client;
 mod cluster;

@@ -36,6 +36,8 @@ pub enum Mutant {
     FoundByMajority,
     /// A node that lost its disk counts its starts from one again.
     CountStartsFromOne,
+    /// A backup leaves out the parts of transactions that are still in an outbox.
+    SkipCompletion,
 }
 
 impl Mutant {
@@ -57,6 +59,7 @@ impl Mutant {
             Self::IgnoreCluster => mutants::switch_on(RaftMutant::IgnoreCluster),
             Self::FoundByMajority => mutants::switch_on(RaftMutant::FoundByMajority),
             Self::CountStartsFromOne => mutants::switch_on(RaftMutant::CountStartsFromOne),
+            Self::SkipCompletion => mutants::switch_on(RaftMutant::SkipCompletion),
         }
     }
 

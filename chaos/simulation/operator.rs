@@ -19,6 +19,19 @@ use crate::network::SimulatedDialer;
 
 const PAUSE_MS: std::ops::Range<u64> = 500..3_000;
 
+/// # Errors
+/// If the first node does not reply, or has not joined a cluster yet.
+pub async fn cluster_id() -> Result<u128> {
+    let status: ClusterStatus = ask_http(1, "/v1/status").await?;
+    u128::from_str_radix(&status.cluster_id, 16).context("no cluster yet")
+}
+
+pub fn operator(cluster_id: u128, nodes: u64) -> Operator {
+    let addresses: BTreeMap<NodeId, String> =
+        (1..=nodes).map(|node| (NodeId::new(node), host(node, RPC_PORT))).collect();
+    Operator::new(Arc::new(SimulatedDialer), cluster_id, &addresses)
+}
+
 pub struct Mover {
     operator: Operator,
     random: StdRng,
@@ -30,11 +43,7 @@ impl Mover {
     /// # Errors
     /// If the node does not reply, or has not joined a cluster yet.
     pub async fn new(nodes: u64, seed: u64) -> Result<Self> {
-        let status: ClusterStatus = ask_http(1, "/v1/status").await?;
-        let cluster_id = u128::from_str_radix(&status.cluster_id, 16).context("no cluster yet")?;
-        let addresses: BTreeMap<NodeId, String> =
-            (1..=nodes).map(|node| (NodeId::new(node), host(node, RPC_PORT))).collect();
-        let operator = Operator::new(Arc::new(SimulatedDialer), cluster_id, &addresses);
+        let operator = operator(cluster_id().await?, nodes);
         Ok(Self { operator, random: StdRng::seed_from_u64(seed.rotate_left(41)) })
     }
 

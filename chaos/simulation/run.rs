@@ -18,6 +18,7 @@ use rivermark_oracle::{History, Observation, Verdict, check};
 use tokio::task::JoinSet;
 use turmoil::Builder;
 
+use crate::backup::Backups;
 use crate::client::{Client, REPLY_TIMEOUT};
 use crate::cluster::{Layout, Machine, name};
 use crate::history::Recorder;
@@ -223,6 +224,7 @@ async fn clients(shared: Rc<Shared>, visit: Rc<Cell<Option<usize>>>) -> turmoil:
     let mut mover = Mover::new(nodes, shared.plan.seed).await?;
     let trials = Rc::new(Trials::new(Rc::clone(&recorder), shared.plan.layout, shared.plan.seed).await?);
     shared.trials.replace(Some(Rc::clone(&trials)));
+    let backups = Backups::new(Rc::clone(&recorder), nodes, shared.plan.seed).await?;
     shared.stage.set(shared.plan.scene.map_or(Stage::Faults, Stage::Scene));
     let mut turns = JoinSet::new();
     for (number, (key, role)) in (0..).zip(workload::clients()) {
@@ -239,6 +241,10 @@ async fn clients(shared: Rc<Shared>, visit: Rc<Cell<Option<usize>>>) -> turmoil:
     turns.spawn_local(
         Rc::clone(&trials).run(move || matches!(trying.stage.get(), Stage::Calm | Stage::Ending)),
     );
+    if let Some(backups) = backups.clone() {
+        let shared = Rc::clone(&shared);
+        turns.spawn_local(backups.run(move || matches!(shared.stage.get(), Stage::Calm | Stage::Ending)));
+    }
     let moving = Rc::clone(&shared);
     turns.spawn_local(async move {
         loop {
@@ -258,15 +264,19 @@ async fn clients(shared: Rc<Shared>, visit: Rc<Cell<Option<usize>>>) -> turmoil:
     for key in STREAMS {
         workload::drain(&mut operator, key).await?;
     }
-    conclude(&shared, &trials).await
+    conclude(&shared, &trials, backups.as_deref()).await
 }
 
 /// Reads the final state, and runs the checks that need a repaired cluster without other clients.
-async fn conclude(shared: &Shared, trials: &Trials) -> turmoil::Result {
+async fn conclude(shared: &Shared, trials: &Trials, backups: Option<&Backups>) -> turmoil::Result {
     let (mut observation, differences) = end::observe(shared.plan.layout.nodes).await?;
     shared.findings.borrow_mut().extend(differences);
     observation.replicas = end::examine().await?;
     trials.settle().await?;
+    if let Some(backups) = backups {
+        let found = backups.check().await?;
+        shared.findings.borrow_mut().extend(found);
+    }
     if shared.plan.limits_memory {
         let found = memory_limit::check(shared.plan.layout).await?;
         shared.findings.borrow_mut().extend(found);

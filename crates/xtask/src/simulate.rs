@@ -16,12 +16,13 @@ const SEEDS: &str = "31";
 /// Each mutant must be found within this many seeds. The search ends at the first seed that finds it.
 const MUTANT_SEEDS: &str = "1000";
 /// Each mutant with the seed at which its search begins, which is known to find it.
-const MUTANTS: [(&str, &str); 15] = [
+const MUTANTS: [(&str, &str); 16] = [
     ("skip-fsync", "8"),
     ("answer-before-commit", "3"),
     ("forget-vote", "19"),
     ("drop-sessions", "7"),
     ("half-snapshot", "3"),
+    ("skip-completion", "3"),
     ("keep-silent", "177"),
     ("reuse-replica-ids", "2"),
     ("answer-for-others", "6"),

@@ -1,0 +1,189 @@
+//! Live backups while faults are injected, and a restore of the last one.
+//!
+//! Every backup that succeeds must be a state that the cluster could have had, as far as the long-lived streams show it.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use bytes::Bytes;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use rivermark_backup::InMemoryBackup;
+use rivermark_commands::query::{Direction, XRange};
+use rivermark_commands::{Outcome, Query};
+use rivermark_oracle::{EventKind, History, Operation};
+use rivermark_stream::Machine;
+use rivermark_tests::Reply as Wire;
+use rivermark_types::{DatabaseIndex, EntryId, StreamKey};
+use tokio::time::{sleep, timeout};
+
+use crate::client::Connection;
+use crate::end::ask;
+use crate::history::Recorder;
+use crate::operator::{cluster_id, operator};
+use crate::workload::STREAMS;
+
+/// Backups cost CPU time, so only the multiples of this take them.
+const SEEDS_PER_BACKUP_SEED: u64 = 3;
+const PAUSE_MS_MAX: u64 = 1_500;
+/// A backup is given up after this, as if its command were killed. The simulated network loses data without closing connections.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(6);
+const RESTORED_PREFIX: &str = "restored:";
+
+/// An entry's key and payload, which identify it.
+type Written = (String, String);
+
+pub struct Backups {
+    recorder: Rc<Recorder>,
+    nodes: u64,
+    cluster_id: u128,
+    seed: u64,
+    /// Each backup that succeeded, with the time at which it began.
+    taken: RefCell<Vec<(u64, InMemoryBackup)>>,
+}
+
+impl Backups {
+    /// `None` if the seed takes no backups.
+    ///
+    /// # Errors
+    /// If the first node does not reply.
+    pub async fn new(recorder: Rc<Recorder>, nodes: u64, seed: u64) -> Result<Option<Rc<Self>>> {
+        if !seed.is_multiple_of(SEEDS_PER_BACKUP_SEED) {
+            return Ok(None);
+        }
+        let cluster_id = cluster_id().await?;
+        Ok(Some(Rc::new(Self { recorder, nodes, cluster_id, seed, taken: RefCell::default() })))
+    }
+
+    /// Takes backups until `is_over`. They may fail.
+    pub async fn run(self: Rc<Self>, is_over: impl Fn() -> bool) {
+        let mut random = StdRng::seed_from_u64(self.seed.rotate_left(53));
+        while !is_over() {
+            drop(timeout(ATTEMPT_TIMEOUT, self.take()).await);
+            sleep(Duration::from_millis(random.random_range(0..PAUSE_MS_MAX))).await;
+        }
+    }
+
+    async fn take(&self) -> Result<()> {
+        let began_ns = self.recorder.now_ns();
+        let backup = InMemoryBackup::take(operator(self.cluster_id, self.nodes)).await?;
+        self.taken.borrow_mut().push((began_ns, backup));
+        Ok(())
+    }
+
+    /// Returns what is wrong with the backups, and with a restore of the last one.
+    ///
+    /// # Errors
+    /// If the repaired cluster cannot be backed up or restored into.
+    pub async fn check(&self) -> Result<Vec<String>> {
+        if self.taken.borrow().is_empty() {
+            self.take().await.context("cannot back up the repaired cluster")?;
+        }
+        let (taken, writes) = (self.taken.take(), self.recorder.read(writes));
+        let mut findings = Vec::new();
+        for (began_ns, backup) in &taken {
+            let found = violation(&writes, *began_ns, &entries(&backup.contents()?)?);
+            findings.extend(found.map(|what| format!("the backup that began at {began_ns} ns {what}")));
+        }
+        if let Some((_, last)) = taken.last() {
+            findings.extend(self.restore(last).await?);
+        }
+        Ok(findings)
+    }
+
+    async fn restore(&self, backup: &InMemoryBackup) -> Result<Vec<String>> {
+        let keys: Vec<_> = STREAMS.iter().map(|name| key(name)).collect();
+        let restored =
+            backup.restore(operator(self.cluster_id, self.nodes), &keys, RESTORED_PREFIX.as_bytes());
+        restored.await.context("cannot restore into the repaired cluster")?;
+        let (contents, mut connection) = (backup.contents()?, Connection::open(1).await?);
+        let mut findings = Vec::new();
+        for name in STREAMS {
+            let copy = format!("{RESTORED_PREFIX}{name}");
+            let saved = contents.query(contents.last_stamp(), &Query::Dump(key(name)));
+            match (saved, ask(&mut connection, &["DUMP", &copy]).await?) {
+                (Outcome::Bytes(saved), Wire::Bulk(restored)) if saved == restored => {}
+                _ => findings.push(format!("{copy} differs from {name} in the backup")),
+            }
+            ask(&mut connection, &["DEL", &copy]).await?;
+        }
+        Ok(findings)
+    }
+}
+
+fn key(name: &'static str) -> StreamKey {
+    StreamKey::new(DatabaseIndex::new(0).expect("database 0 exists"), Bytes::from_static(name.as_bytes()))
+}
+
+fn entries(contents: &Machine) -> Result<BTreeSet<Written>> {
+    let mut found = BTreeSet::new();
+    for name in STREAMS {
+        let (start, end, direction) = (EntryId::MIN, EntryId::MAX, Direction::Forward);
+        let all = Query::XRange(XRange { key: key(name), start, end, count: None, direction });
+        let Outcome::Entries(entries) = contents.query(contents.last_stamp(), &all) else {
+            bail!("cannot read {name} in a backup");
+        };
+        for entry in entries.iter() {
+            let payloads = entry
+                .fields
+                .into_iter()
+                .flatten()
+                .map(|(_, value)| String::from_utf8_lossy(value).into_owned());
+            found.extend(payloads.map(|payload| ((*name).to_owned(), payload)));
+        }
+    }
+    Ok(found)
+}
+
+/// What the history says about an entry. An idempotent one may have been sent several times.
+struct Write {
+    first_sent_ns: u64,
+    first_acknowledged_ns: Option<u64>,
+    transaction: Option<u64>,
+}
+
+fn writes(history: &History) -> BTreeMap<Written, Write> {
+    let (mut writes, mut in_flight) = (BTreeMap::new(), BTreeMap::new());
+    for event in &history.events {
+        if let EventKind::Invoke { operation } = &event.kind {
+            in_flight.remove(&event.process);
+            if let Operation::Xadd { key, payload, .. } = operation {
+                let entry = (key.clone(), payload.clone());
+                let write =
+                    Write { first_sent_ns: event.time_ns, first_acknowledged_ns: None, transaction: None };
+                writes.entry(entry.clone()).or_insert(write);
+                in_flight.insert(event.process, entry);
+            }
+        }
+        let Some(write) = in_flight.get(&event.process).and_then(|entry| writes.get_mut(entry)) else {
+            continue;
+        };
+        match event.kind {
+            EventKind::Joined { transaction } => write.transaction = Some(transaction),
+            EventKind::Ok { .. } => {
+                write.first_acknowledged_ns = write.first_acknowledged_ns.or(Some(event.time_ns))
+            }
+            _ => {}
+        }
+    }
+    writes
+}
+
+fn violation(writes: &BTreeMap<Written, Write>, began_ns: u64, saved: &BTreeSet<Written>) -> Option<String> {
+    let (present, absent): (Vec<_>, Vec<_>) = writes.iter().partition(|(entry, _)| saved.contains(*entry));
+    let transactions: BTreeSet<u64> = present.iter().filter_map(|(_, write)| write.transaction).collect();
+    // The backup shows no earlier instant than this.
+    let instant_ns = present.iter().map(|(_, write)| write.first_sent_ns).fold(began_ns, u64::max);
+    absent.into_iter().find_map(|((key, payload), write)| {
+        if write.transaction.is_some_and(|transaction| transactions.contains(&transaction)) {
+            return Some(format!("has a part of transaction {payload}, but not its entry in {key}"));
+        }
+        let acknowledged_ns = write.first_acknowledged_ns.filter(|at_ns| *at_ns < instant_ns)?;
+        Some(format!(
+            "is of {instant_ns} ns or later, but lacks {payload} in {key}, which was acknowledged at {acknowledged_ns} ns"
+        ))
+    })
+}

@@ -1,0 +1,83 @@
+//! Backups and restores without a command line or a named file, for the simulation.
+
+use std::io::Write;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use rivermark_commands::command::Settings;
+use rivermark_commands::{Batch, Command, PartBuilder};
+use rivermark_raft::Operator;
+use rivermark_stream::Machine;
+use rivermark_types::{SessionId, StreamKey};
+
+use crate::arguments::ClusterArguments;
+use crate::catalog::Catalog;
+use crate::chain::Chain;
+use crate::existing::Mode;
+use crate::live::read_cluster;
+use crate::loader::Loader;
+use crate::loads::{LOAD_BYTES_TARGET, Target};
+use crate::reader::BackupFile;
+use crate::remote::Remote;
+use crate::writer::Writer;
+
+const NAME: &str = "the backup in memory";
+const WAIT_SECONDS: u64 = 30;
+
+/// The bytes of a full backup.
+pub struct InMemoryBackup(Vec<u8>);
+
+impl InMemoryBackup {
+    /// # Errors
+    /// The cluster could not be read in time.
+    pub async fn take(operator: Operator) -> anyhow::Result<Self> {
+        let remote = connect(operator).await?;
+        let writer = Arc::new(Mutex::new(Writer::new(Vec::new(), rand::random(), Vec::new())?));
+        let origin = read_cluster(&remote, Catalog::default(), &writer, NAME, 0).await?;
+        let mut writer = writer.lock();
+        writer.finish(&origin)?;
+        Ok(Self(std::mem::take(&mut writer.out)))
+    }
+
+    /// A machine with all streams of the backup.
+    ///
+    /// # Errors
+    /// The backup is damaged.
+    pub fn contents(&self) -> anyhow::Result<Machine> {
+        let ((chain, catalog), mut machine) = (self.open()?, Machine::new(Settings::default()));
+        for target in catalog.streams().map(|listed| Target::new(listed, b"")) {
+            let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
+            for load in target.loads(LOAD_BYTES_TARGET, |span| chain.records(span)) {
+                part.push(&Command::Load(load?));
+            }
+            machine.apply(&Batch { stamp: chain.latest().summary.moment, parts: vec![part.finish()] });
+        }
+        Ok(machine)
+    }
+
+    /// Restores some streams under names that the cluster does not have.
+    ///
+    /// # Errors
+    /// The backup is damaged, or the cluster did not take it in time.
+    pub async fn restore(&self, operator: Operator, keys: &[StreamKey], prefix: &[u8]) -> anyhow::Result<()> {
+        let ((chain, catalog), remote) = (self.open()?, connect(operator).await?);
+        let chosen = catalog.streams().filter(|listed| keys.contains(&listed.key));
+        let targets: Vec<_> = chosen.map(|listed| Target::new(listed, prefix)).collect();
+        Loader::new(&remote, &chain, Mode::Exclusive).load(&targets).await
+    }
+
+    fn open(&self) -> anyhow::Result<(Chain, Catalog)> {
+        // The reader needs a file. This one has no name, and is never synced.
+        let mut file = tempfile::tempfile()?;
+        file.write_all(&self.0)?;
+        let chain = Chain::of(vec![BackupFile::of(NAME.to_owned(), file)?])?;
+        let catalog = chain.latest().catalog()?;
+        chain.check(catalog.streams())?;
+        Ok((chain, catalog))
+    }
+}
+
+async fn connect(operator: Operator) -> anyhow::Result<Remote> {
+    let arguments = ClusterArguments { address: String::new(), config: None, wait_seconds: WAIT_SECONDS };
+    Remote::connect(Box::pin(async { Ok(operator) }), &arguments).await
+}
