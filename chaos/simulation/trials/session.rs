@@ -13,7 +13,7 @@ use crate::client::Connection;
 use crate::history::Recorder;
 
 /// A trial sends no more after this many writes of unknown outcome, because each multiplies the orders to search.
-const UNKNOWN_WRITES_MAX: usize = 4;
+const UNKNOWN_WRITES_MAX: usize = 3;
 
 /// What the clients of one trial share.
 pub struct Context {
