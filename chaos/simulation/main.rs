@@ -3,6 +3,7 @@
 //!
 //! `cargo xtask simulate` runs many seeds; docs/simulation.md says what it covers.
 
+mod backup;
 mod campaign;
 mod client;
 mod cluster;
@@ -14,6 +15,7 @@ mod disk;
 mod end;
 mod fingerprint;
 mod history;
+mod memory_limit;
 mod mutant;
 mod nemesis;
 mod network;
@@ -23,6 +25,7 @@ mod run;
 mod scene;
 #[path = "../cluster/transaction.rs"]
 mod transaction;
+mod trials;
 mod workload;
 mod world;
 
