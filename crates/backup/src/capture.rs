@@ -4,7 +4,6 @@
 //! cluster's state between these two steps. Pausing writes only makes that likely.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use futures_util::{StreamExt, stream};
