@@ -125,6 +125,7 @@ fn a_new_command_is_refused_until_the_last_node_is_upgraded() {
     assert_eq!(cluster.connect(2).command(&["DBSIZE"]).expect("an answer"), Reply::Integer(0));
     upgrade(&mut cluster, 2);
     cluster.wait_until("the transaction is taken", |cluster| !transact(cluster).is_error());
+    wait_for_version_3(&cluster);
     crate::moves::assert_commands_wait_for_a_stream(&cluster);
     cluster.kill(2);
     assert!(!transact(&cluster).is_error(), "a node that is down holds nothing up");
@@ -153,6 +154,17 @@ fn nodes_are_upgraded_one_by_one_under_load_and_go_back() {
             connection.command(&["FLUSHALL"]).expect("an answer");
         }
     }
+}
+
+/// WATCH completes the upgrade, and its behaviour shows that.
+fn wait_for_version_3(cluster: &Cluster) {
+    cluster.wait_until("WATCH ignores groups", |cluster| {
+        let mut producer = cluster.connect(1);
+        for line in ["XGROUP CREATE watched g 0 MKSTREAM", "WATCH watched", "XGROUP DESTROY watched g"] {
+            keys::run(&mut producer, line);
+        }
+        exec(&mut producer, &["XLEN watched".to_owned()]) != Reply::NilArray
+    });
 }
 
 /// Sends transactions over shards and renames a stream back and forth, until it is told to stop. Returns how many rounds it made.
@@ -229,13 +241,7 @@ fn second_release_gets_the_new_promises_with_its_last_node() {
         scope.spawn(move || work_across_shards(port, is_over));
         cluster.signal(2, Signal::TERM);
         cluster.restart(2);
-        cluster.wait_until("WATCH ignores groups", |cluster| {
-            let mut producer = cluster.connect(1);
-            keys::run(&mut producer, "XGROUP CREATE watched g 0 MKSTREAM");
-            keys::run(&mut producer, "WATCH watched");
-            keys::run(&mut producer, "XGROUP DESTROY watched g");
-            exec(&mut producer, &["XLEN watched".to_owned()]) != Reply::NilArray
-        });
+        wait_for_version_3(&cluster);
     });
     crate::moves::assert_commands_wait_for_a_stream(&cluster);
 }

@@ -78,7 +78,11 @@ mod tests {
     fn of_bytes(bytes: usize) -> Command {
         let with_name =
             |bytes| Command::Persist(StreamKey::new(DatabaseIndex::default(), vec![b'k'; bytes].into()));
-        let taken = |command: Command| EncodedCommands::from(vec![command]).open.bytes.len();
+        let taken = |command: Command| {
+            let mut encoded = Vec::new();
+            codec::encode_command(&command, &mut encoded);
+            encoded.len()
+        };
         (bytes - 8..bytes).map(with_name).find(|command| taken(command.clone()) == bytes).expect("one fits")
     }
 
@@ -110,5 +114,14 @@ mod tests {
     fn a_command_that_is_too_large_takes_the_others_with_it() {
         let commands = vec![Command::FlushAll, of_bytes(COMMAND_BYTES_MAX + 1), Command::FlushAll];
         assert_eq!(counts(commands), Err(Unavailable::CommandTooLarge));
+    }
+
+    #[test]
+    fn the_commands_of_a_pipeline_are_refused_one_by_one() {
+        let mut encoded = EncodedCommands::default();
+        let pushed = [Command::FlushAll, of_bytes(COMMAND_BYTES_MAX + 1), Command::FlushAll]
+            .map(|it| encoded.try_push(&it));
+        assert_eq!(pushed, [Ok(()), Err(Unavailable::CommandTooLarge), Ok(())]);
+        assert_eq!((encoded.open.count, encoded.open.bytes.len()), (2, 2));
     }
 }
