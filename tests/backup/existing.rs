@@ -64,6 +64,7 @@ fn an_interrupted_restore_completes_its_own_streams_and_changes_no_other() {
     operator.fails(&target, "restore file --skip-existing", "maxmemory");
     assert!(matches!(send(&target, "XLEN large"), Reply::Integer(1..=11)));
     set_maxmemory(&target, "0");
+    operator.fails(&target, "restore file", "begun with --skip-existing");
     let printed =
         operator.succeeds(&target, "restore file --skip-existing", "continuing an interrupted restore");
     assert!(

@@ -162,6 +162,8 @@ fn with_a_shard_down_a_refusal_means_that_nothing_was_changed() {
         replies[0].is_error() && replies[1..].iter().all(|reply| is_error(reply, "TRYAGAIN")),
         "{replies:?}"
     );
+    let guarded = [&format!("WATCH {away}"), "MULTI", &format!("DEL {here}"), "EXEC"].map(str::to_owned);
+    assert!(is_error(&pipeline(&mut client, &guarded)[3], "TRYAGAIN"));
     assert_eq!(pending(&mut client, &here), Reply::Integer(1));
     assert_eq!(
         run(&mut client, &format!("XACK {here} g 1")),
@@ -188,4 +190,29 @@ fn a_full_shard_refuses_what_begins_at_another_one() {
     // Neither needs more memory on any node.
     assert_eq!(run(&mut client, "RENAME c {b}renamed"), Reply::Simple("OK".to_owned()));
     assert_eq!(exec(&mut client, &["DEL c".to_owned(), "DEL b".to_owned()]).items().len(), 2);
+}
+
+#[test]
+fn moves_at_the_same_time_neither_share_free_memory_nor_count_twice() {
+    let cluster = Cluster::start(1, 8);
+    let mut client = cluster.connect(0);
+    let keys: Vec<_> = (1..=8).map(|shard| key_in(&mut client, shard, 8)).collect();
+    pipeline(&mut client, &vec![format!("XADD {} * v {}", keys[0], "x".repeat(500_000)); 8]);
+    run(&mut client, "CONFIG SET maxmemory 10mb");
+    std::thread::scope(|scope| {
+        for key in &keys[1..] {
+            let (mut connection, line) = (cluster.connect(0), format!("COPY {} {key}", keys[0]));
+            scope.spawn(move || run(&mut connection, &line));
+        }
+    });
+    assert!(matches!(run(&mut client, "DBSIZE"), Reply::Integer(1..=2)), "only one copy of 4 MB fits");
+    run(&mut client, &format!("DEL {}", keys[1..].join(" ")));
+    run(&mut client, "CONFIG SET maxmemory 6mb");
+    let add = format!("XADD {} * n 1", keys[2]);
+    cluster.wait_until("writes are taken", |_| !run(&mut client, &add).is_error());
+    let mut mover = cluster.connect(0);
+    mover.send(format!("RENAME {} {}\r\n", keys[0], keys[1]).as_bytes()).expect("sent");
+    while !mover.has_input() {
+        assert!(!run(&mut client, &add).is_error());
+    }
 }

@@ -60,6 +60,12 @@ async fn run(arguments: &RestoreArguments, connecting: Connecting<'_>) -> anyhow
     let is_unfinished = |mode: &Mode| remote.topology.is_restoring(mode.restore_id(choice_id));
     let interrupted = [Mode::Exclusive, Mode::SkipExisting].into_iter().find(is_unfinished);
     let mode = match interrupted {
+        Some(Mode::SkipExisting) if !choice.skip_existing && choice.includes_metadata(Mode::Exclusive) => {
+            bail!(
+                "the interrupted restore of this backup was begun with --skip-existing, which leaves out users and settings: add \
+             that flag to continue it, or end it with `rivermark restore --abandon` and restore into an empty cluster"
+            )
+        }
         Some(mode) => {
             say!("continuing an interrupted restore");
             mode

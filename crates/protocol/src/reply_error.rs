@@ -245,7 +245,7 @@ reply_errors! {
     Displaced(key) => "ERR Both keys were created while the stream was being renamed. It is kept as '{}'",
     KeyReserved(shard) => "TRYAGAIN A stream that RENAME or COPY is moving from shard {} has not arrived in time, this command was not applied",
     MoveContended => "TRYAGAIN RENAME or COPY could not reserve its keys in time, this command was not applied",
-    Skipped => "TRYAGAIN An earlier write of this pipeline failed, this command was not applied",
+    Skipped => "TRYAGAIN Another command of this pipeline failed, this command was not applied",
     SlotNotServed => "CLUSTERDOWN Hash slot not served",
     ClusterDown => "CLUSTERDOWN The cluster is down",
     ShardDown(shard, reason) => "CLUSTERDOWN Shard {} is down, this command was not applied: {}",

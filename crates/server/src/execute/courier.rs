@@ -9,8 +9,10 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use rivermark_commands::command::{Carrier, Message, MoveTarget, ParcelId, Transfer};
-use rivermark_commands::{Outcome, Rejection};
+use rivermark_commands::command::{
+    Carrier, MemoryCheck, Message, MoveTarget, ParcelId, Reservation, Transfer,
+};
+use rivermark_commands::{Outcome, Query, Rejection};
 use rivermark_stream::{LeavingStream, Machine, Parcel};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -23,6 +25,8 @@ use crate::shards::{Unavailable, pause_after};
 const ROUND_EVERY: Duration = Duration::from_millis(500);
 /// If a message is queued at its receiver for this long, the router of an earlier one has probably died.
 pub const OVERDUE_AFTER: Duration = Duration::from_millis(50);
+/// A smaller stream can exceed a limit by no more than an ordinary write does.
+const RECHECKED_BYTES_MIN: u64 = 64 * 1024;
 /// How many parcels of a lane may be under way.
 const PARCELS_MAX: usize = 4096;
 
@@ -81,26 +85,27 @@ async fn trip(shards: &Shards, id: ParcelId, parcel: Parcel) -> ParcelId {
 }
 
 async fn carry(shards: &Shards, parcel: ParcelId, mut contents: Parcel) -> Result<(), Unavailable> {
-    let deliver = |message| shards.transfer(Transfer::Deliver { parcel, message, carrier: Carrier::Courier });
     let began = Instant::now();
     let rejection = loop {
         match contents {
             Parcel::Part(part) => {
                 break shards.deliver_part(parcel, part, Carrier::Courier).await.map(|_| None)?;
             }
-            Parcel::Cancel => break deliver(Message::Cancel).await.map(|_| None)?,
-            Parcel::Stream(stream) => break carry_stream(shards, parcel, &stream).await?,
-            Parcel::Move(pending) => {
-                match target_of(deliver(Message::Reserve(pending.reservation.clone())).await?) {
-                    Some(target) => drop(shards.transfer(Transfer::Decide { parcel, target }).await?),
-                    None => {
-                        if began.elapsed() >= OVERDUE_AFTER {
-                            shards.host.parts_overdue.notify_one();
-                        }
-                        sleep(pause_after(began.elapsed())).await;
-                    }
-                }
+            Parcel::Cancel => {
+                let cancel =
+                    Transfer::Deliver { parcel, message: Message::Cancel, carrier: Carrier::Courier };
+                break shards.transfer(cancel).await.map(|_| None)?;
             }
+            Parcel::Stream(stream) => break carry_stream(shards, parcel, &stream).await?,
+            Parcel::Move(pending) => match reserve(shards, parcel, &pending.reservation).await? {
+                Some(target) => drop(shards.transfer(Transfer::Decide { parcel, target }).await?),
+                None => {
+                    if began.elapsed() >= OVERDUE_AFTER {
+                        shards.host.parts_overdue.notify_one();
+                    }
+                    sleep(pause_after(began.elapsed())).await;
+                }
+            },
         }
         // The router may have cancelled the move, and only the log knows which decision came first.
         let sender = shards.host.led().into_iter().find(|replica| replica.shard() == parcel.lane.from);
@@ -113,13 +118,26 @@ async fn carry(shards: &Shards, parcel: ParcelId, mut contents: Parcel) -> Resul
 }
 
 /// `None` while the reservation is queued.
-fn target_of(outcome: Outcome) -> Option<MoveTarget> {
-    match outcome {
-        Outcome::Integer(0) => Some(MoveTarget::Missing),
-        Outcome::Integer(_) => Some(MoveTarget::Exists),
-        Outcome::Rejected(rejection) => Some(MoveTarget::Refused(rejection)),
-        _ => None,
-    }
+async fn reserve(
+    shards: &Shards,
+    parcel: ParcelId,
+    wanted: &Reservation,
+) -> Result<Option<MoveTarget>, Unavailable> {
+    let (shard, memory) = (parcel.lane.to, wanted.memory);
+    // A stream that stays on the same nodes counts in the outbox. Counted twice, it would make other keys fail with OOM.
+    let bytes = if memory == MemoryCheck::Enforce { wanted.bytes } else { 0 };
+    let message = Message::Reserve(Reservation { bytes, ..wanted.clone() });
+    let target =
+        match shards.transfer(Transfer::Deliver { parcel, message, carrier: Carrier::Courier }).await? {
+            Outcome::Integer(0) => MoveTarget::Missing,
+            Outcome::Integer(_) => MoveTarget::Exists,
+            Outcome::Rejected(rejection) => return Ok(Some(MoveTarget::Refused(rejection))),
+            _ => return Ok(None),
+        };
+    // Other shards of the receiver's node may have reserved the same free memory. The last one to ask sees them all.
+    let admission = Query::Admission { shard, keys: Vec::new(), memory };
+    let fits = bytes < RECHECKED_BYTES_MIN || shards.ask_one(shard, admission).await? == Outcome::Done;
+    Ok(Some(if fits { target } else { MoveTarget::Refused(Rejection::MoveContended) }))
 }
 
 async fn carry_stream(

@@ -14,7 +14,7 @@ use rivermark_commands::{Outcome, Query, Rejection};
 use rivermark_protocol::ReplyError;
 use rivermark_router::Reached;
 use rivermark_types::StreamKey;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::execute::across::{admit, require_outbox};
 use crate::node::Node;
@@ -37,6 +37,8 @@ pub async fn execute(node: &Node, lane: Lane, moved: Move) -> Answer {
 
 async fn move_with_reservation(shards: &Shards, lane: Lane, moved: &Move) -> Result<Outcome, Answer> {
     let (memory, began) = (memory_check(&shards.topology(), lane, moved.kind), Instant::now());
+    // Only one move at a time can reserve a key, and a crowd would spend its time on cancellations.
+    let _turn = timeout(shards.clients.timeout(), shards.move_targets.lock(&moved.to)).await;
     loop {
         admit(shards, lane.to, vec![moved.to.clone()], memory).await?;
         let outcome =
@@ -91,13 +93,13 @@ async fn move_without_reservation(shards: &Shards, lane: Lane, moved: &Move) -> 
     let posted = shards.transfer(Transfer::PostStream(lane, moved.clone())).await?;
     let Outcome::Posted { numbers, own } = &posted else { return Ok(posted) };
     let (&[number], &[Outcome::Integer(bytes)]) = (&numbers[..], &own[..]) else { return Err(unknown(lane)) };
-    let timeout =
+    let limit =
         shards.clients.timeout() + Duration::from_millis(bytes.unsigned_abs() / MOVED_BYTES_PER_MS_MIN);
     let ask = |_| async move {
         let outcome = shards.ask_one(lane.from, Query::Receipt(ParcelId { lane, number })).await?;
         Ok(if outcome == Outcome::Nil { Outcome::Waiting { progress: 0 } } else { outcome })
     };
-    let outcome = poll(timeout, ask).await.ok();
+    let outcome = poll(limit, ask).await.ok();
     outcome.filter(|outcome| !matches!(outcome, Outcome::Waiting { .. })).ok_or_else(|| unknown(lane))
 }
 

@@ -101,6 +101,7 @@ impl MemoryLimit {
     /// Measures, and tells the shards what follows.
     pub async fn enforce(&self, cluster: &ClusterView, shards: &Shards) {
         let mut guard = self.guard.lock().await;
+        shards.host.memory_max.store(self.config.maxmemory.get(), Ordering::Relaxed);
         let stored = self.count(cluster);
         let real = (stored >= GUARDED_BYTES_MIN).then(process::real_memory).flatten();
         let is_short = guard.is_short(real.as_ref(), stored);

@@ -1,5 +1,6 @@
 //! The way to the shards: which of them a request concerns, and one answer made of theirs.
 
+mod key_locks;
 mod leases;
 pub mod reads;
 pub mod writes;
@@ -18,6 +19,7 @@ use rivermark_router::{Plan, plan_command, plan_query};
 use rivermark_types::ShardId;
 use tokio::sync::watch;
 
+use self::key_locks::KeyLocks;
 use self::reads::Reads;
 use crate::reply::{reply_error, unroutable};
 use crate::shards::{ShardClients, ShardHost, Turns, Unavailable};
@@ -31,6 +33,8 @@ pub struct Shards {
     pub host: Arc<ShardHost>,
     /// The blocked readers of groups among this node's clients.
     pub turns: Turns,
+    /// The keys to which clients of this node are moving streams.
+    pub move_targets: KeyLocks,
     /// Parcels that this node has carried and not settled yet.
     arrived: Arc<Mutex<Vec<ParcelId>>>,
     /// The versions that shards are known to have.
@@ -48,6 +52,7 @@ impl Shards {
             clients,
             host,
             turns: Turns::default(),
+            move_targets: KeyLocks::default(),
             arrived: Arc::default(),
             announced: Mutex::default(),
             topology,

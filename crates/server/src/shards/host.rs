@@ -3,14 +3,16 @@
 //! While this node leads a shard, blocked readers wait in its [`WaitingRoom`].
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::RwLock;
-use rivermark_commands::{Effect, Query, Tally};
+use rivermark_commands::command::MemoryCheck;
+use rivermark_commands::{Effect, Outcome, Query, Rejection, Tally};
 use rivermark_raft::{EffectSink, EncodedPart, ProposeError, RaftNode, ReadError, Replica};
+use rivermark_stream::Machine;
 use rivermark_types::{NodeId, ShardId};
 use tokio::sync::{Notify, mpsc};
 
@@ -30,6 +32,8 @@ pub struct ShardHost {
     pub stream_posted: Notify,
     /// Tells the courier not to wait for routers.
     pub parts_overdue: Notify,
+    /// The setting `maxmemory` as of a moment ago.
+    pub memory_max: AtomicU64,
 }
 
 impl ShardHost {
@@ -41,6 +45,7 @@ impl ShardHost {
             counters,
             stream_posted: Notify::new(),
             parts_overdue: Notify::new(),
+            memory_max: AtomicU64::new(0),
         })
     }
 
@@ -66,6 +71,18 @@ impl ShardHost {
             self.node.get().and_then(Weak::upgrade).map(|node| node.replicas()).unwrap_or_default();
         replicas.retain(|replica| replica.leadership().borrow().is_local_leader);
         replicas
+    }
+
+    /// A shard learns only every 100 ms what the others of its node store, and moves can reserve any amount in that time. So
+    /// the node counts again before it admits work from another shard.
+    fn lacks_memory_for(&self, queries: &[Query]) -> bool {
+        let max = self.memory_max.load(Ordering::Relaxed);
+        if max == 0 || !matches!(queries, [Query::Admission { memory: MemoryCheck::Enforce, .. }]) {
+            return false;
+        }
+        let replicas =
+            self.node.get().and_then(Weak::upgrade).map(|node| node.replicas()).unwrap_or_default();
+        replicas.iter().map(|replica| replica.with_machine(Machine::memory_bytes) as u64).sum::<u64>() > max
     }
 
     fn replica(&self, shard: ShardId) -> Result<Arc<Replica>, Refusal> {
@@ -110,9 +127,13 @@ impl LeaderEndpoint for ShardHost {
         _: Arc<AtomicU64>,
     ) -> BoxFuture<'static, QueryAnswer> {
         let (replica, counters) = (self.replica(shard), Arc::clone(&self.counters));
+        let lacks_memory = self.lacks_memory_for(&queries);
         Box::pin(async move {
             let replica = replica?;
             replica.read_barrier().await?;
+            if lacks_memory {
+                return Ok(vec![Outcome::Rejected(Rejection::OutOfMemory)]);
+            }
             answer(&replica, &queries, &counters).await
         })
     }

@@ -80,7 +80,7 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ("randomkey", "Chooses from the keys of the whole cluster."),
     (
         "rename",
-        "Between two shards it takes as long as the stream needs to travel, and is refused inside a transaction.",
+        "Between two shards, commands for the new key wait until the stream has arrived, and it is refused inside a transaction.",
     ),
     ("renamenx", "Like RENAME."),
     (

@@ -89,8 +89,10 @@ impl Connection {
 
     /// Begins a task that has the connection to itself.
     fn begin(&mut self, asked: Asked, task: Task, is_write: bool) {
+        // A transaction behind a WATCH that failed would run unguarded.
+        let guards_writes = is_write || matches!(task, Task::Watch(_));
         let performed = perform(Arc::clone(&self.node), Arc::clone(&self.client), task);
-        let (started, origin) = (Instant::now(), is_write.then(|| self.origin.clone()));
+        let (started, origin) = (Instant::now(), guards_writes.then(|| self.origin.clone()));
         self.under_way.push_back(Box::pin(async move {
             let answer = performed.await;
             if let (Some(origin), Performed::Answer(answer)) = (origin, &answer)
