@@ -17,22 +17,22 @@ const SEEDS: &str = "36";
 const MUTANT_SEEDS: &str = "1000";
 /// Each mutant with the seed at which its search begins, which is known to find it.
 const MUTANTS: [(&str, &str); 16] = [
-    ("skip-fsync", "8"),
-    ("answer-before-commit", "3"),
-    ("forget-vote", "19"),
-    ("drop-sessions", "7"),
-    ("half-snapshot", "3"),
+    ("skip-fsync", "9"),
+    ("answer-before-commit", "4"),
+    ("forget-vote", "22"),
+    ("drop-sessions", "8"),
+    ("half-snapshot", "4"),
     ("skip-completion", "3"),
     ("keep-silent", "177"),
     ("reuse-replica-ids", "2"),
-    ("answer-for-others", "6"),
-    ("remove-log-first", "676"),
-    ("skip-leave", "51"),
-    ("leave-changes-half-done", "36"),
-    ("keep-learners-out", "6"),
-    ("ignore-cluster", "61"),
-    ("found-by-majority", "91"),
-    ("count-starts-from-one", "66"),
+    ("answer-for-others", "7"),
+    ("remove-log-first", "411"),
+    ("skip-leave", "56"),
+    ("leave-changes-half-done", "161"),
+    ("keep-learners-out", "46"),
+    ("ignore-cluster", "66"),
+    ("found-by-majority", "61"),
+    ("count-starts-from-one", "151"),
 ];
 
 #[derive(Args)]
