@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rivermark_cluster::{NodeState, Topology};
-use rivermark_raft::{Replica, ReplicaError, ReplicaStatus};
+use rivermark_raft::{ReplicaError, ReplicaStatus};
 use rivermark_stream::Machine;
 use rivermark_types::{NodeId, ShardId, UnixMillis};
 use rivermark_wire::peer::peer_client::PeerClient;
@@ -24,6 +24,7 @@ use crate::health_watch::{HealthHistory, LOOKED_EVERY};
 use crate::judge::strain;
 use crate::node::cluster_view::ClusterView;
 use crate::routers::Routers;
+use crate::shards::stored_by;
 use crate::status::{
     ClusterStatus, NodeSelf, NodeStatus, ReplicaLine, RouterStatus, ShardStatus, position, role_name,
 };
@@ -99,8 +100,7 @@ impl Lookout {
 
     fn local(&self) -> StatusResponse {
         let (raft, vitals) = (&self.cluster.raft, *self.vitals.lock());
-        let stored = |replica: &Arc<Replica>| replica.with_machine(Machine::memory_bytes) as u64;
-        let stored: u64 = raft.replicas().iter().map(stored).sum();
+        let stored = stored_by(&raft.replicas());
         let to_wire = |status: &ReplicaStatus| {
             replica_to_wire(status, raft.replica(status.shard).map(|replica| replica.with_machine(is_full)))
         };

@@ -4,6 +4,7 @@
 //! leads how much it may store, and holds back every shard that it has a replica of while real memory is short. It also
 //! refuses its own clients, which is all that it can do until the cluster knows bounds.
 
+use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -12,7 +13,6 @@ use futures_util::future::join_all;
 use rivermark_commands::Command;
 use rivermark_commands::command::Bound;
 use rivermark_protocol::ReplyError;
-use rivermark_raft::Replica;
 use rivermark_stream::Machine;
 use rivermark_types::versions;
 use tokio::sync::Mutex;
@@ -25,6 +25,7 @@ use crate::node::cluster_view::ClusterView;
 use crate::node::shards::Shards;
 use crate::node::telemetry::Telemetry;
 use crate::process::{self, RealMemory};
+use crate::shards::stored_by;
 
 const MIB: u64 = 1 << 20;
 const ENFORCED_EVERY: Duration = Duration::from_millis(100);
@@ -71,7 +72,7 @@ impl MemoryLimit {
     }
 
     fn count(&self, cluster: &ClusterView) -> u64 {
-        let stored = cluster.raft.replicas().iter().map(|replica| stored_by(replica)).sum();
+        let stored = stored_by(&cluster.raft.replicas());
         let (before, is_full) = (self.stored.swap(stored, Ordering::Relaxed), self.is_above_max(stored));
         if self.is_above_max(before) != is_full {
             tracing::warn!(is_full, stored, "memory against maxmemory");
@@ -115,7 +116,12 @@ impl MemoryLimit {
         let mut bounds = Vec::new();
         for replica in shards.host.led() {
             let told = replica.with_machine(|machine: &Machine| machine.bounds().bytes_max);
-            let bound = bound_to_tell(self.config.maxmemory.get(), stored, stored_by(&replica), told);
+            let bound = bound_to_tell(
+                self.config.maxmemory.get(),
+                stored,
+                stored_by(slice::from_ref(&replica)),
+                told,
+            );
             bounds.extend(bound.map(|bound| (replica.shard(), bound)));
         }
         if is_short {
@@ -129,10 +135,6 @@ impl MemoryLimit {
         // The next round finds what has not arrived.
         let _ = timeout(TOLD_WITHIN, join_all(telling)).await;
     }
-}
-
-fn stored_by(replica: &Replica) -> u64 {
-    replica.with_machine(Machine::memory_bytes) as u64
 }
 
 /// A shard may store what the node's other replicas leave of `max`. The fuller the node, the more exactly it is told.

@@ -82,7 +82,7 @@ impl ShardHost {
         }
         let replicas =
             self.node.get().and_then(Weak::upgrade).map(|node| node.replicas()).unwrap_or_default();
-        replicas.iter().map(|replica| replica.with_machine(Machine::memory_bytes) as u64).sum::<u64>() > max
+        stored_by(&replicas) > max
     }
 
     fn replica(&self, shard: ShardId) -> Result<Arc<Replica>, Refusal> {
@@ -105,6 +105,11 @@ impl ShardHost {
         rooms.insert(replica.shard(), Arc::clone(&room));
         room
     }
+}
+
+/// What counts against `maxmemory`, in bytes.
+pub fn stored_by(replicas: &[Arc<Replica>]) -> u64 {
+    replicas.iter().map(|replica| replica.with_machine(Machine::memory_bytes) as u64).sum()
 }
 
 impl LeaderEndpoint for ShardHost {

@@ -47,7 +47,7 @@ pub use client::ShardClients;
 pub use counters::Counters;
 pub use encoded::EncodedCommands;
 pub use endpoint::{GroupWait, LeaderEndpoint, WaitCondition};
-pub use host::ShardHost;
+pub use host::{ShardHost, stored_by};
 pub use leader::Directory;
 pub use link::{Links, PeerLink};
 pub use origin::Origin;
