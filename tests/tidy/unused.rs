@@ -7,8 +7,9 @@ use regex::Regex;
 
 use crate::sources::{Source, rust_files};
 
-/// Files that exist for tests of other crates.
+/// Files that exist for tests of other crates, or for openraft.
 const FOR_TESTS: &[&str] = &[
+    "crates/openraft-rt/src/",
     "crates/fs/src/simulated.rs",
     "crates/fuzz/src/",
     "crates/oracle/src/builder.rs",
@@ -17,8 +18,6 @@ const FOR_TESTS: &[&str] = &[
 
 /// Items that only tests use, with the reason. The list only shrinks.
 const EXCUSED: &[(&str, &str)] = &[
-    ("percentile_stats", "openraft calls it"),
-    ("record_n", "openraft calls it"),
     ("wanted_bytes", "the decoder's memory cannot be seen from outside otherwise"),
     ("WORDINGS", "every error must be shown by a script"),
 ];

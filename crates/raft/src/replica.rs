@@ -38,7 +38,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use openraft::Instant as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
 use openraft::impls::EmptyNode;
@@ -298,7 +297,7 @@ impl Replica {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let is_alone = metrics.membership_config.membership().voter_ids().all(|voter| voter == self.id);
-        let answered = metrics.last_quorum_acked.map(|answered| answered.into_inner().elapsed());
+        let answered = metrics.last_quorum_acked.map(|answered| answered.elapsed());
         is_alone || answered.is_some_and(|ago| ago < MAJORITY_HEARD_WITHIN)
     }
 

@@ -9,8 +9,8 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use futures_util::future::Either;
-use openraft::rt::{AsyncRuntime, Instant};
-use openraft::{OptionalSend, TokioRuntime};
+use openraft::OptionalSend;
+use openraft::rt::{AsyncRuntime, TokioRuntime};
 use tokio::task::JoinHandle;
 
 /// Sleeps shorter than this end at once.

@@ -44,6 +44,8 @@ const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 
 /// The channels to the other nodes. A node gets new ones when its address changes.
 pub struct Peers {
+    /// Random, and never zero. It tells two processes with one node id apart.
+    process: u64,
     roads: Arc<Roads>,
     links: RwLock<BTreeMap<NodeId, Link>>,
 }
@@ -59,7 +61,12 @@ struct Link {
 impl Peers {
     /// `own` is this node. `cluster` is the low half of the cluster's id, and zero until the cluster is known.
     pub(crate) fn new(own: NodeId, dialer: Arc<dyn Dialer>, cluster: Arc<AtomicU64>) -> Self {
-        Self { roads: Arc::new(Roads::new(own, dialer, cluster)), links: RwLock::default() }
+        let process = rivermark_store::ReplicaNumbers::draw();
+        Self { process, roads: Arc::new(Roads::new(own, dialer, cluster)), links: RwLock::default() }
+    }
+
+    pub(crate) fn process(&self) -> u64 {
+        self.process
     }
 
     /// Returns the bulk channel to a node, or `None` if its address is not known.

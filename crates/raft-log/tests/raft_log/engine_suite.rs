@@ -22,6 +22,7 @@ openraft::declare_raft_types!(
         D = String,
         R = (),
         Node = openraft::impls::EmptyNode,
+        AsyncRuntime = openraft::rt::TokioRuntime,
 );
 
 struct Codec;

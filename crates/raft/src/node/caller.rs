@@ -24,6 +24,9 @@ impl Caller {
     pub(crate) fn reach(&self, shard: ShardId, node: NodeId) -> Option<(Channel, wire::Target)> {
         let channel = self.peers.control(node)?;
         let [from, to] = [self.node, node].map(|node| ReplicaId::new(node, 0));
-        Some((channel, convert::target(shard, from, to, self.cluster.load(Ordering::Relaxed))))
+        Some((
+            channel,
+            convert::target(shard, from, to, self.cluster.load(Ordering::Relaxed), self.peers.process()),
+        ))
     }
 }

@@ -120,7 +120,7 @@ impl Follower {
 
     async fn listen(&self, peer: NodeId) -> Result<(), tonic::Status> {
         let Some(channel) = self.peers.control(peer) else { return Ok(()) };
-        let request = wire::WatchTopologyRequest { from_node: self.node.get() };
+        let request = wire::WatchTopologyRequest { from_node: self.node.get(), ..Default::default() };
         let mut client = RaftClient::new(channel).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
         let mut updates = client.watch_topology(request).await?.into_inner();
         let mut is_refused = false;

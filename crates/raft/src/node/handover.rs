@@ -68,7 +68,8 @@ pub(crate) async fn resign(replica: Arc<Replica>, term: Term) {
     tracing::warn!(shard = %replica.shard(), %term, "nobody has taken over: resigning");
     let Some(own) = position(&replica).await else { return };
     let vote = Vote::new(term.get() + 1, ReplicaId::default());
-    let request = VoteRequest { vote, last_log_id: own.last_log_id, leadership_transfer: true };
+    let request =
+        VoteRequest { vote, last_log_id: own.last_log_id, leadership_transfer_from: Some(own.vote) };
     if let Err(error) = replica.raft.vote(request).await {
         tracing::debug!(shard = %replica.shard(), %error, "the engine is gone");
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use openraft::raft::AppendEntriesResponse;
+use openraft::raft::AppendError;
 use rivermark_types::NodeId;
 use rivermark_wire::raft as wire;
 use rivermark_wire::raft::heartbeat_answer::Result as Answer;
@@ -77,13 +77,12 @@ impl HeartbeatAnswers {
         let request = convert::append_from_wire(request)?;
         let (leader, previous) = (request.vote.leader_id, request.prev_log_id);
         let committed = request.leader_commit;
-        let last = request.entries.last().map(|entry| entry.log_id).or(previous);
         let response = replica.raft.append_entries(request).await;
         let response = response.map_err(|error| Status::unavailable(error.to_string()))?;
-        if response.is_conflict() && previous.is_none() {
+        if matches!(response, Err(AppendError::Conflict { .. })) && previous.is_none() {
             return Err(Status::internal("a conflict before the first entry"));
         }
-        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+        if !matches!(response, Err(AppendError::HigherVote(_))) {
             replica.election_clock.heard_leader();
             replica.hear_committed(committed);
             if !told.is_empty() {
@@ -91,6 +90,6 @@ impl HeartbeatAnswers {
                 self.memory.learn(replica.shard, convert::leader_to_log(leader), told);
             }
         }
-        Ok(convert::append_result_to_wire(response.into_stream_result(previous, last), None))
+        Ok(convert::append_result_to_wire(response))
     }
 }

@@ -75,12 +75,7 @@ impl Operator {
         let channel = newcomer.control(node.id).ok_or("that is no address")?;
         let mut client = RaftClient::new(channel);
         let answer = async {
-            client
-                .watch_topology(wire::WatchTopologyRequest { from_node: 0 })
-                .await?
-                .get_mut()
-                .message()
-                .await
+            client.watch_topology(wire::WatchTopologyRequest::default()).await?.get_mut().message().await
         };
         match tokio::time::timeout(ANSWER_MAX, answer).await {
             Ok(Ok(update)) => update.map(|update| update.speaks).ok_or_else(|| "it is stopping".to_owned()),
@@ -98,8 +93,7 @@ impl Operator {
             let mut client =
                 RaftClient::new(self.peers.control(node)?).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
             let asked = async {
-                let mut updates =
-                    client.watch_topology(wire::WatchTopologyRequest { from_node: 0 }).await.ok()?;
+                let mut updates = client.watch_topology(wire::WatchTopologyRequest::default()).await.ok()?;
                 updates.get_mut().message().await.ok().flatten()
             };
             let update = tokio::time::timeout(ANSWER_MAX, asked).await.ok().flatten()?;

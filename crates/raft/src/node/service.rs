@@ -91,8 +91,8 @@ impl RaftCalls for Service {
         let candidate = sender(request.target.as_ref());
         let replica = self.addressees.replica(request.target)?;
         let remembered = self.memory.of(replica.shard, candidate);
-        let request = convert::vote_request_from_wire(request)?;
-        if !request.leadership_transfer {
+        let request = convert::vote_request_from_wire(request, replica.vote())?;
+        if request.leadership_transfer_from.is_none() {
             replica.may_vote().await;
         }
         let response = replica.raft.vote(request).await.map_err(engine_gone)?;
@@ -104,7 +104,7 @@ impl RaftCalls for Service {
         let candidate = sender(request.target.as_ref());
         let replica = self.addressees.replica(request.target)?;
         let remembered = self.memory.of(replica.shard, candidate);
-        let request = convert::vote_request_from_wire(request)?;
+        let request = convert::vote_request_from_wire(request, replica.vote())?;
         let response = replica.raft.pre_vote(request).await.map_err(engine_gone)?;
         Ok(Response::new(convert::vote_response_to_wire(response, remembered)))
     }
@@ -237,14 +237,7 @@ async fn take_appends(
         })
         .filter_map(|request| std::future::ready(request.ok()));
     let results = replica.raft.stream_append(requests);
-    let log = replica.log.shard(replica.shard());
-    let responses = results.enumerate().map(move |(number, result)| match result {
-        Ok(result) => {
-            let held = if number == 0 { log.last_durable().ok().flatten() } else { None };
-            Ok(convert::append_result_to_wire(result, held.map(convert::log_id_from_log)))
-        }
-        Err(fatal) => Err(engine_gone(fatal)),
-    });
+    let responses = results.map(|result| result.map(convert::append_result_to_wire).map_err(engine_gone));
     Ok(Box::pin(responses))
 }
 

@@ -18,7 +18,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::{TransferLeaderRequest, VoteRequest, VoteResponse};
 use rivermark_types::{NodeId, ReplicaId};
 use rivermark_wire::raft::raft_client::RaftClient;
@@ -138,7 +137,7 @@ pub(crate) async fn lead_as_learner(replica: Arc<Replica>) {
 
 /// A question that changes nothing, and whose answer tells how far a log reaches.
 fn question(replica: &Replica) -> VoteRequest<TypeConfig> {
-    VoteRequest::new(replica.raft.metrics().borrow_watched().vote, None)
+    VoteRequest::new(replica.vote(), None)
 }
 
 /// This node's own answer to the question; `None` if the engine has ended.

@@ -13,7 +13,7 @@ use rivermark_wire::raft::raft_client::RaftClient;
 use tonic::transport::Channel;
 
 use crate::replica::convert;
-use crate::type_config::{AppendRequest, RpcError, StreamAppendResult};
+use crate::type_config::{AppendRequest, AppendResult, RpcError};
 
 /// Replaces the vote in a shard's log by the one that the last log entry implies.
 pub(crate) fn forget_vote(log: &ShardLog) {
@@ -35,7 +35,7 @@ pub(crate) fn believe<'s>(
     requests: impl Stream<Item = AppendRequest> + Send + 's,
     client: RaftClient<Channel>,
     target: wire::Target,
-) -> BoxStream<'s, Result<StreamAppendResult, RpcError>> {
+) -> BoxStream<'s, Result<AppendResult, RpcError>> {
     const PATIENCE: Duration = Duration::from_millis(100);
     Box::pin(requests.then(move |request| {
         let sent = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use openraft::raft::StreamAppendError;
+use openraft::raft::AppendError;
 use rivermark_types::ReplicaId;
 use rivermark_wire::raft as wire;
 use tokio::time::Instant;
@@ -98,7 +98,7 @@ async fn is_followed_by(speaker: &Speaker, vote: Vote, peer: ReplicaId) -> Resul
         };
         let answer = speaker.heartbeats.send(peer.node(), heartbeat, ANSWER_WAIT_MAX).await;
         match answer.and_then(convert::append_result_from_wire) {
-            Ok(Err(StreamAppendError::HigherVote(later))) => {
+            Ok(Err(AppendError::HigherVote(later))) => {
                 let leader = later.committed.then(|| later.leader_id.node_id.node());
                 return Err(ReadError::NotLeader { leader });
             }

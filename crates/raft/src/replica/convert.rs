@@ -1,16 +1,14 @@
 //! Converts between the engine's messages and those sent between nodes. Incomplete and invalid messages are refused.
 
 use openraft::EntryPayload;
-use openraft::raft::{StreamAppendError, TransferLeaderError, VoteRequest, VoteResponse};
+use openraft::raft::{AppendError, ConflictHint, TransferLeaderError, VoteRequest, VoteResponse};
 use rivermark_types::{LogIndex, ReplicaId, ShardId, Term};
 use rivermark_wire::raft as wire;
 use tonic::Status;
 
 use crate::codec::{decode_membership, encode_membership};
 use crate::replica::memory::{Acknowledged, Promise};
-use crate::type_config::{
-    AppendRequest, Entry, LeaderId, LogId, Payload, StreamAppendResult, TypeConfig, Vote,
-};
+use crate::type_config::{AppendRequest, AppendResult, Entry, LeaderId, LogId, Payload, TypeConfig, Vote};
 
 type TransferLeaderResponse = openraft::raft::TransferLeaderResponse<TypeConfig>;
 
@@ -20,7 +18,13 @@ pub(crate) fn low_half(cluster_id: u128) -> u64 {
 }
 
 /// Says which replica a message is for, and which one it comes from. Every message between replicas begins with this.
-pub(crate) fn target(shard: ShardId, from: ReplicaId, to: ReplicaId, cluster: u64) -> wire::Target {
+pub(crate) fn target(
+    shard: ShardId,
+    from: ReplicaId,
+    to: ReplicaId,
+    cluster: u64,
+    process: u64,
+) -> wire::Target {
     wire::Target {
         shard: shard.get(),
         from_node: from.node().get(),
@@ -29,6 +33,7 @@ pub(crate) fn target(shard: ShardId, from: ReplicaId, to: ReplicaId, cluster: u6
         to_replica: to.number(),
         from_replica: from.number(),
         remembered: None,
+        from_process: process,
     }
 }
 
@@ -125,34 +130,30 @@ pub(crate) fn log_id_from_log(id: rivermark_raft_log::LogId) -> LogId {
     LogId { leader_id, index: id.index.get() }
 }
 
-/// `held` is the last log entry on this node's disk, if the leader should know it.
-pub(crate) fn append_result_to_wire(result: StreamAppendResult, held: Option<LogId>) -> wire::AppendResponse {
+pub(crate) fn append_result_to_wire(result: AppendResult) -> wire::AppendResponse {
     use wire::append_response::Result as R;
-    let result = match result {
-        Ok(last) => {
-            let (last, held) = (last.map(log_id_to_wire), held.map(log_id_to_wire));
-            R::Matched(wire::Matched { last, held })
-        }
-        Err(StreamAppendError::Conflict(id)) => R::Conflict(log_id_to_wire(id)),
-        Err(StreamAppendError::HigherVote(vote)) => R::HigherVote(vote_to_wire(&vote)),
+    let (result, hint) = match result {
+        Ok(last) => (R::Matched(wire::Matched { last: last.map(log_id_to_wire) }), None),
+        Err(AppendError::Conflict { log_id, hint }) => (R::Conflict(log_id_to_wire(log_id)), hint),
+        Err(AppendError::HigherVote(vote)) => (R::HigherVote(vote_to_wire(&vote)), None),
     };
-    wire::AppendResponse { result: Some(result) }
+    let hint = hint
+        .map(|hint| wire::ConflictHint { log_ids: hint.log_ids.into_iter().map(log_id_to_wire).collect() });
+    wire::AppendResponse { result: Some(result), hint }
 }
 
-/// Returns the last log entry on the follower's disk, if it told.
-pub(crate) fn held_from_wire(response: &wire::AppendResponse) -> Option<LogId> {
-    match &response.result {
-        Some(wire::append_response::Result::Matched(matched)) => matched.held.map(log_id_from_wire),
-        _ => None,
-    }
-}
-
-pub(crate) fn append_result_from_wire(response: wire::AppendResponse) -> Result<StreamAppendResult, Status> {
+pub(crate) fn append_result_from_wire(response: wire::AppendResponse) -> Result<AppendResult, Status> {
     use wire::append_response::Result as R;
     match response.result {
         Some(R::Matched(matched)) => Ok(Ok(matched.last.map(log_id_from_wire))),
-        Some(R::Conflict(id)) => Ok(Err(StreamAppendError::Conflict(log_id_from_wire(id)))),
-        Some(R::HigherVote(vote)) => Ok(Err(StreamAppendError::HigherVote(vote_from_wire(Some(vote))?))),
+        Some(R::Conflict(id)) => {
+            let log_ids = response.hint.map(|hint| hint.log_ids.into_iter().map(log_id_from_wire).collect());
+            Ok(Err(AppendError::Conflict {
+                log_id: log_id_from_wire(id),
+                hint: log_ids.map(ConflictHint::new),
+            }))
+        }
+        Some(R::HigherVote(vote)) => Ok(Err(AppendError::HigherVote(vote_from_wire(Some(vote))?))),
         None => Err(Status::invalid_argument("an append response without result")),
     }
 }
@@ -165,15 +166,21 @@ pub(crate) fn vote_request_to_wire(
         target: Some(target),
         vote: Some(vote_to_wire(&request.vote)),
         last: request.last_log_id.map(log_id_to_wire),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
+        transfer_from: request.leadership_transfer_from.as_ref().map(vote_to_wire),
     }
 }
 
-pub(crate) fn vote_request_from_wire(request: wire::VoteRequest) -> Result<VoteRequest<TypeConfig>, Status> {
+/// `own` is the receiver's vote. Earlier releases do not say which leader a transfer is from, and mean the receiver's.
+pub(crate) fn vote_request_from_wire(
+    request: wire::VoteRequest,
+    own: Vote,
+) -> Result<VoteRequest<TypeConfig>, Status> {
+    let from = request.transfer_from.map_or(Ok(own), |from| vote_from_wire(Some(from)))?;
     Ok(VoteRequest {
         vote: vote_from_wire(request.vote)?,
         last_log_id: request.last.map(log_id_from_wire),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer_from: request.leadership_transfer.then_some(from),
     })
 }
 

@@ -27,7 +27,7 @@ pub(crate) fn engine_config(shard: ShardId, timing: &Timing) -> Config {
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         install_snapshot_timeout: 60_000,
-        backoff: "20ms 50ms 100ms ...500ms".to_owned(),
+        backoff: Some("20ms 50ms 100ms ...500ms".to_owned()),
         // This only concerns statistics that nobody reads.
         log_stage_capacity: Some(1),
         ..Config::default()

@@ -30,7 +30,10 @@ pub(crate) enum Step {
 
 impl Members {
     pub(crate) fn of(membership: &Membership) -> Self {
-        Self { voters: membership.get_joint_config().clone(), learners: membership.learner_ids().collect() }
+        Self {
+            voters: membership.get_joint_config().clone(),
+            learners: membership.non_write_voter_ids().collect(),
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -18,12 +18,12 @@ use openraft::errors::{
 use openraft::impls::BoxedErrorSource;
 use openraft::network::{RPCOption, RPCTypes};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
 };
 use openraft::{RaftNetworkFactory, RaftNetworkV2, StorageError, alias};
+use rivermark_types::ReplicaId;
 use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
-use rivermark_types::{LogIndex, ReplicaId};
 use rivermark_wire::raft as wire;
 use rivermark_wire::raft::raft_client::RaftClient;
 use tokio::sync::{mpsc, oneshot};
@@ -40,7 +40,7 @@ use crate::replica::snapshot::SnapshotData;
 use crate::replica::snapshot_sending::{SNAPSHOT_CHUNKS_AHEAD, SNAPSHOT_STALL_MAX, send_parts, stalled};
 use crate::replica::speaker::Speaker;
 use crate::runtime::spawn;
-use crate::type_config::{AppendRequest, LogId, RpcError, StreamAppendResult, TypeConfig, Vote};
+use crate::type_config::{AppendRequest, AppendResult, LogId, RpcError, TypeConfig, Vote};
 
 /// How long a stream may take to open. It may have to connect first, and the connection may be busy with other shards' log
 /// entries. If the peer hangs, the connection's pings find that out.
@@ -138,11 +138,7 @@ impl PeerClient {
         }
     }
 
-    async fn heartbeat(
-        &mut self,
-        request: AppendRequest,
-        ttl: Duration,
-    ) -> Result<StreamAppendResult, RpcError> {
+    async fn heartbeat(&mut self, request: AppendRequest, ttl: Duration) -> Result<AppendResult, RpcError> {
         self.matched = self.matched.max(request.prev_log_id);
         self.speaker.check_memory(None).map_err(|status| rpc_error(&status))?;
         let leader = convert::leader_to_log(request.vote.leader_id);
@@ -159,30 +155,17 @@ impl PeerClient {
         self.check_reversion(result)
     }
 
-    /// Uses what a follower says about the end of its log. A new leader does not know that, and the engine would find it out by
-    /// binary search, with a round trip for each step, while every write waits. If the follower's last log entry is in this log
-    /// too, everything before it is the same (the Log Matching Property, Raft thesis, section 3.5).
-    fn with_held(&self, result: StreamAppendResult, held: Option<LogId>) -> StreamAppendResult {
-        match (result, held) {
-            (Ok(matched), Some(held)) if matched < Some(held) && self.is_in_log(held) => Ok(Some(held)),
-            (result, _) => result,
-        }
-    }
-
-    fn is_in_log(&self, id: LogId) -> bool {
-        let own = self.speaker.log.shard(self.speaker.shard).id_at(LogIndex::new(id.index));
-        own.is_ok_and(|own| own.map(convert::log_id_from_log) == Some(id))
-    }
-
     /// Passes a result on unless it shows that the peer has lost log entries.
-    fn check_reversion(&mut self, result: StreamAppendResult) -> Result<StreamAppendResult, RpcError> {
+    fn check_reversion(&mut self, result: AppendResult) -> Result<AppendResult, RpcError> {
         match &result {
             Ok(matched) => {
                 self.matched = self.matched.max(*matched);
                 self.reversion_reported = false;
             }
-            Err(StreamAppendError::Conflict(id)) if self.matched.is_some_and(|had| id.index <= had.index) => {
-                return Err(self.lost_log(*id));
+            Err(AppendError::Conflict { log_id, .. })
+                if self.matched.is_some_and(|had| log_id.index <= had.index) =>
+            {
+                return Err(self.lost_log(*log_id));
             }
             Err(_) => {}
         }
@@ -223,15 +206,15 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
-        self.heartbeat(request, option.soft_ttl()).await.map(Into::into)
+    ) -> Result<AppendResult, RpcError> {
+        self.heartbeat(request, option.soft_ttl()).await
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         mut input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult, RpcError>>, RpcError>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult, RpcError>>, RpcError>>
     where
         S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
     {
@@ -269,12 +252,9 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
                 let (mut responses, client, ended) = state?;
                 let result = match responses.message().await {
                     Ok(None) => return None,
-                    Ok(Some(response)) => {
-                        let held = convert::held_from_wire(&response);
-                        convert::append_result_from_wire(response)
-                            .map_err(|status| rpc_error(&status))
-                            .and_then(|result| client.check_reversion(client.with_held(result, held)))
-                    }
+                    Ok(Some(response)) => convert::append_result_from_wire(response)
+                        .map_err(|status| rpc_error(&status))
+                        .and_then(|result| client.check_reversion(result)),
                     Err(status) => Err(rpc_error(&status)),
                 };
                 let goes_on = matches!(result, Ok(Ok(_)));

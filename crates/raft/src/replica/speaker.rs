@@ -38,7 +38,13 @@ pub(crate) struct Speaker {
 impl Speaker {
     /// Returns what a message to a replica begins with.
     pub(crate) fn target(&self, peer: ReplicaId) -> wire::Target {
-        convert::target(self.shard, self.replica, peer, self.cluster.load(Ordering::Relaxed))
+        convert::target(
+            self.shard,
+            self.replica,
+            peer,
+            self.cluster.load(Ordering::Relaxed),
+            self.peers.process(),
+        )
     }
 
     /// Like [`Self::target`], with what this node remembers about that replica.

@@ -81,6 +81,11 @@ impl Replica {
         *self.proposals.commit_times.lock()
     }
 
+    /// The latest durable vote.
+    pub(crate) fn vote(&self) -> crate::type_config::Vote {
+        self.raft.metrics().borrow_watched().vote
+    }
+
     pub fn status(&self) -> ReplicaStatus {
         let (mut status, followers) = self.told_by_engine();
         status.lags = self.lags(status.applied);
@@ -113,7 +118,9 @@ impl Replica {
         let mut followers = BTreeMap::new();
         for (id, matched) in others {
             // If a node has a learner, that is its latest replica. The voter beside it will go soon, or has gone.
-            if membership.learner_ids().any(|learner| learner == *id) || !followers.contains_key(&id.node()) {
+            if membership.non_write_voter_ids().any(|learner| learner == *id)
+                || !followers.contains_key(&id.node())
+            {
                 followers.insert(id.node(), (*id, index(*matched)));
             }
         }
@@ -131,7 +138,7 @@ impl Replica {
             term: Term::new(metrics.current_term),
             leader: metrics.current_leader.map(ReplicaId::node),
             voters: membership.voter_ids().collect(),
-            learners: membership.learner_ids().collect(),
+            learners: membership.non_write_voter_ids().collect(),
             last_log: metrics.last_log_index.map(LogIndex::new),
             committed: index(metrics.local_committed),
             applied: index(metrics.last_applied),

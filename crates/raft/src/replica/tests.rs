@@ -1,5 +1,6 @@
 //! Damaged log entries and messages between nodes are refused, or decoded to something whose encoding can be decoded again.
 
+use openraft::raft::{AppendError, ConflictHint};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 
@@ -17,7 +18,8 @@ use tonic::Status;
 use crate::codec::{Codec, decode_snapshot_meta, encode_snapshot_meta};
 use crate::replica::convert::*;
 use crate::type_config::{
-    AppendRequest, Entry, LeaderId, LogId, Membership, Payload, SnapshotMeta, StoredMembership, Vote,
+    AppendRequest, AppendResult, Entry, LeaderId, LogId, Membership, Payload, SnapshotMeta, StoredMembership,
+    Vote,
 };
 
 const CORPUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/corpus/");
@@ -74,6 +76,40 @@ where
     assert_eq!(to(from(again).expect("what is sent is understood")), sent);
 }
 
+fn conflict() -> AppendResult {
+    Err(AppendError::Conflict {
+        log_id: log_id(9),
+        hint: Some(ConflictHint::new(vec![log_id(4), log_id(6)])),
+    })
+}
+
+#[test]
+fn conflict_hints_reach_the_leader() {
+    let sent = append_result_to_wire(conflict());
+    assert_eq!(append_result_from_wire(sent.clone()).expect("valid"), conflict());
+    let of_earlier_release = append_result_from_wire(wire::AppendResponse { hint: None, ..sent });
+    assert_eq!(
+        of_earlier_release.expect("valid"),
+        Err(AppendError::Conflict { log_id: log_id(9), hint: None })
+    );
+}
+
+#[test]
+fn a_transfer_from_an_earlier_release_overrides_the_receivers_lease() {
+    let [own, other] = [3, 2].map(|term| Vote::new_committed(term, 2.into()));
+    let from = |leadership_transfer, from: Option<Vote>| {
+        let (vote, transfer_from) =
+            (Some(vote_to_wire(&Vote::new(4, 1.into()))), from.as_ref().map(vote_to_wire));
+        let request =
+            wire::VoteRequest { target: None, vote, last: None, leadership_transfer, transfer_from };
+        vote_request_from_wire(request, own).expect("valid").leadership_transfer_from
+    };
+    assert_eq!(
+        [from(false, None), from(true, None), from(true, Some(other))],
+        [None, Some(own), Some(other)]
+    );
+}
+
 #[test]
 fn damaged_messages_are_refused_or_whole() {
     let vote = Vote { leader_id: LeaderId { term: 3, node_id: 2.into() }, committed: true };
@@ -84,20 +120,25 @@ fn damaged_messages_are_refused_or_whole() {
         entries: entries(),
     };
     let (vote, last) = (Some(vote_to_wire(&vote)), Some(log_id_to_wire(log_id(6))));
-    let ask = wire::VoteRequest { target: None, vote, last, leadership_transfer: true };
+    let ask = wire::VoteRequest { target: None, vote, last, leadership_transfer: true, transfer_from: vote };
     let transferred = wire::transfer_leader_response::VoteChanged { expected: vote, actual: vote };
     let transferred = wire::transfer_leader_response::Result::VoteChanged(transferred);
     let valid = vec![
         append_to_wire(append, None).encode_to_vec(),
-        append_result_to_wire(Ok(Some(log_id(6))), Some(log_id(9))).encode_to_vec(),
+        append_result_to_wire(Ok(Some(log_id(6)))).encode_to_vec(),
+        append_result_to_wire(conflict()).encode_to_vec(),
         ask.encode_to_vec(),
         wire::VoteResponse { vote, granted: true, last, remembered: None }.encode_to_vec(),
         wire::TransferLeaderResponse { result: Some(transferred) }.encode_to_vec(),
     ];
     decoder(&format!("{CORPUS}message"), select(valid), |bytes| {
         passes(bytes, append_from_wire, |append| append_to_wire(append, None));
-        passes(bytes, append_result_from_wire, |result| append_result_to_wire(result, None));
-        passes(bytes, vote_request_from_wire, |ask| vote_request_to_wire(ask, wire::Target::default()));
+        passes(bytes, append_result_from_wire, append_result_to_wire);
+        passes(
+            bytes,
+            |ask| vote_request_from_wire(ask, Vote::new(1, 1.into())),
+            |ask| vote_request_to_wire(ask, wire::Target::default()),
+        );
         passes(bytes, vote_response_from_wire, |response| vote_response_to_wire(response, None));
         passes(bytes, transfer_response_from_wire, transfer_response_to_wire);
     });
