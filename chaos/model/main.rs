@@ -5,6 +5,8 @@
 //! `cargo xtask model` runs the searches listed in `searches.rs`. Each one shows that all promises are kept,
 //! or the shortest way to break one. The run fails if a search has an unexpected result.
 //!
+//! `identity.rs` is a second, smaller model: of the rules by which a node knows its cluster and its id.
+//!
 //! # Reading a trace
 //!
 //! ```text
@@ -48,6 +50,7 @@ mod elections;
 mod faults;
 mod fingerprints;
 mod healing;
+mod identity;
 mod log;
 mod members;
 mod membership;
@@ -96,9 +99,11 @@ impl Wanted {
     }
 
     fn includes(&self, search: &Search) -> bool {
-        let name = search.to_string();
-        let is_named = self.words.is_empty() || self.words.iter().any(|word| name.contains(word.as_str()));
-        search.length <= self.up_to && is_named
+        search.length <= self.up_to && self.names(&search.to_string())
+    }
+
+    fn names(&self, name: &str) -> bool {
+        self.words.is_empty() || self.words.iter().any(|word| name.contains(word.as_str()))
     }
 }
 
@@ -108,12 +113,18 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     };
     let searches = chosen(|search| wanted.includes(search));
-    if searches.is_empty() {
+    let mut of_identity = identity::searches();
+    of_identity.retain(|search| wanted.names(&search.name()));
+    if searches.is_empty() && of_identity.is_empty() {
         eprintln!("no search has such a name; some are run only with --long");
         return ExitCode::from(2);
     }
-    let unexpected = searches.iter().filter(|search| !run(search, wanted.states_max)).count();
-    println!("{} searches, {unexpected} of them with an unexpected result", searches.len());
+    let unexpected = searches.iter().filter(|search| !run(search, wanted.states_max)).count()
+        + of_identity.iter().filter(|search| !search.run()).count();
+    println!(
+        "{} searches, {unexpected} of them with an unexpected result",
+        searches.len() + of_identity.len()
+    );
     if unexpected == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 

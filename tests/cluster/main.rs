@@ -7,6 +7,7 @@ mod durability;
 mod failover;
 mod full_disk;
 mod idempotence;
+mod identity;
 mod keys;
 mod load;
 mod membership;

@@ -61,6 +61,7 @@ impl Folders {
     pub fn read(mut self, writer: &mut Writer<Destination>) -> anyhow::Result<Origin> {
         let metadata = self.machine::<rivermark_cluster::Machine>(ShardId::METADATA, METADATA)?;
         let topology = metadata.map_or_else(Topology::default, |machine| (*machine.topology()).clone());
+        let topology = topology.forked_as(self.folders[0].data.cluster()).unwrap_or(topology);
         let mut shards: BTreeSet<ShardId> =
             self.folders.iter().flat_map(|folder| folder.data.shards()).collect();
         shards.extend(topology.shards().keys());

@@ -23,11 +23,13 @@ pub mod topology;
 pub mod users;
 
 mod encoding;
+mod fork;
 mod replicated;
 
 pub use assignment::{assign_replicas, assign_slots};
 pub use codec::DecodeError;
 pub use command::Command;
+pub use fork::fork_id;
 pub use leaders::leader_targets;
 pub use machine::Machine;
 pub use outcome::{Outcome, Rejection};

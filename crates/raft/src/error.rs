@@ -55,6 +55,9 @@ pub enum StartError {
     /// The options cannot work, or contradict each other.
     #[error("{0}")]
     Options(String),
+    /// Another process answers for this node's id.
+    #[error(transparent)]
+    Duplicate(FatalError),
     /// The data folder belongs to another node, or is damaged.
     #[error(transparent)]
     Identity(#[from] IdentityError),

@@ -41,6 +41,7 @@ pub use file_work::{do_file_work_in_turn, file_work, is_file_work_in_turn};
 pub use node::RaftNode;
 pub use node::comparison::Comparison;
 pub use node::damaged::ScrubCounters;
+pub use node::discovery::rules::ClusterConflict;
 pub use node::node_news::SPOKEN;
 pub use node::operator::{Operator, OperatorError};
 pub use node::options::{InitialCluster, NodeOptions, Role, SNAPSHOT_LOG_BYTES_DEFAULT, Scrub};

@@ -16,6 +16,7 @@ pub(crate) mod cluster_view;
 pub(crate) mod comparison;
 pub(crate) mod damaged;
 pub(crate) mod data_folder;
+pub(crate) mod discovery;
 pub(crate) mod election_watch;
 pub(crate) mod failures;
 pub(crate) mod follow;
@@ -72,6 +73,8 @@ use crate::node::cluster_view::ClusterView;
 use crate::node::comparison::Comparer;
 use crate::node::damaged::ScrubCounters;
 use crate::node::data_folder::DataFolder;
+use crate::node::discovery::Discovery;
+use crate::node::discovery::rules::LocalIdentity;
 use crate::node::election_watch::ElectionWatch;
 use crate::node::follow::{Followed, Follower};
 use crate::node::founding::Founding;
@@ -110,6 +113,7 @@ pub struct RaftNode {
     lifetime: Arc<Lifetime>,
     metadata: Arc<MetadataProposer>,
     comparer: Arc<Comparer>,
+    discovery: Arc<Discovery>,
     scrub_counters: Arc<ScrubCounters>,
     /// What stands in the way of founding a cluster, for people.
     founding_waits_for: Arc<Mutex<Vec<String>>>,
@@ -128,11 +132,14 @@ impl RaftNode {
             let (folder, topology) = DataFolder::open(&options).await?;
             let node = Self::new(options, folder, topology);
             let follower = Arc::new(node.follower());
-            follower.update_addresses();
+            node.discovery.update_addresses();
+            // A copy of a running node must stop before its replicas vote.
+            node.discovery.check_id_is_free(&node.view.topology()).await.map_err(StartError::Duplicate)?;
             let hosting = node.hosting();
             if let Some(hosting) = &hosting {
                 hosting.resume().await?;
             }
+            node.discovery.begin_listening();
             *node.tasks.lock() = node.start_loops(follower, hosting);
             Ok(Arc::new(node))
         })
@@ -153,13 +160,31 @@ impl RaftNode {
             stopping: lifetime.stopping(),
         };
         let comparer = Comparer { caller, view: Arc::clone(&view), hosted: Arc::clone(&hosted) };
+        let (initial, folder) = (Arc::new(options.initial.clone()), Arc::new(folder));
+        let discovery = Discovery {
+            own: LocalIdentity {
+                node,
+                process: peers.process(),
+                address: options.advertised.rpc_address.clone(),
+            },
+            role: options.role,
+            initial: Arc::clone(&initial),
+            listening_since: Default::default(),
+            bootstrap_delay: options.bootstrap_delay,
+            contacts: Arc::default(),
+            peers: Arc::clone(&peers),
+            view: Arc::clone(&view),
+            folder: Arc::clone(&folder),
+            lifetime: Arc::clone(&lifetime),
+        };
         Self {
-            initial: Arc::new(options.initial.clone()),
+            initial,
+            discovery: Arc::new(discovery),
             beat: Beat::new(timing.heartbeat_ms, Instant::now(), options.clock.now()),
             clocks: Arc::new(Clocks::new(Arc::clone(&options.clock))),
             peers,
             view,
-            folder: Arc::new(folder),
+            folder,
             hosted,
             lifetime,
             metadata: Arc::new(metadata),
@@ -175,7 +200,7 @@ impl RaftNode {
     fn follower(&self) -> Follower {
         Follower {
             node: self.options.node_id,
-            initial: Arc::clone(&self.initial),
+            discovery: Arc::clone(&self.discovery),
             peers: Arc::clone(&self.peers),
             view: Arc::clone(&self.view),
             succession: Succession {
@@ -232,7 +257,7 @@ impl RaftNode {
                     let machine: &dyn Any = machine;
                     let machine: &Machine =
                         machine.downcast_ref().expect("the metadata shard has this machine");
-                    view.publish(machine.topology());
+                    view.publish_local(machine.topology());
                 }),
                 leadership: Arc::new(move |shard, leadership, members| {
                     leaders.observed(shard, leadership, members);
@@ -258,6 +283,7 @@ impl RaftNode {
         let stopping = || self.lifetime.stopping();
         let mut loops = vec![
             spawn(self.reconciler(follower, hosting).run(self.beat)),
+            spawn(Arc::clone(&self.discovery).run(self.beat)),
             spawn(self.balance().run(self.beat)),
             spawn(catch_up::run(Arc::clone(&self.view), Arc::clone(&self.metadata), stopping())),
             spawn(Arc::new(self.healer()).run(self.beat, stopping())),
@@ -274,6 +300,7 @@ impl RaftNode {
     fn reconciler(&self, follower: Arc<Follower>, hosting: Option<Hosting>) -> Reconciler {
         let announcer = Announcer {
             node: self.options.node_id,
+            advertised: hosting.as_ref().map(|_| self.options.advertised.clone()),
             view: Arc::clone(&self.view),
             initial: Arc::clone(&self.initial),
             folder: Arc::clone(&self.folder),
@@ -283,6 +310,7 @@ impl RaftNode {
         Reconciler {
             view: Arc::clone(&self.view),
             folder: Arc::clone(&self.folder),
+            discovery: Arc::clone(&self.discovery),
             followed: Followed::new(follower),
             hosting,
             announcer,

@@ -22,7 +22,6 @@ use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use parking_lot::RwLock;
-use rivermark_cluster::Node;
 use rivermark_types::NodeId;
 use tokio::sync::watch;
 use tonic::transport::{Channel, Endpoint};
@@ -79,6 +78,24 @@ impl Peers {
         self.links.read().get(&node).map(|link| link.control.clone())
     }
 
+    /// Returns the address that a node's channels lead to.
+    pub(crate) fn address(&self, node: NodeId) -> Option<String> {
+        self.links.read().get(&node).map(|link| link.address.clone())
+    }
+
+    /// Returns a new channel to an address that does not go through other nodes.
+    pub(crate) fn direct_channel(&self, address: &str) -> Option<Channel> {
+        Some(self.direct(&Endpoint::from_shared(format!("http://{address}")).ok()?, address))
+    }
+
+    fn direct(&self, endpoint: &Endpoint, address: &str) -> Channel {
+        let (roads, address) = (Arc::clone(&self.roads), address.to_owned());
+        endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
+            let (roads, address) = (Arc::clone(&roads), address.clone());
+            async move { roads.reach_straight(address).await.map(TokioIo::new) }
+        }))
+    }
+
     /// Ends the bulk connection to a node that no longer answers.
     pub(crate) fn give_up_bulk(&self, node: NodeId) {
         if let Some(link) = self.links.read().get(&node) {
@@ -96,15 +113,15 @@ impl Peers {
     }
 
     /// Takes over the addresses of these nodes and forgets all other nodes.
-    pub(crate) fn update<'a>(&self, nodes: impl Iterator<Item = &'a Node>) {
+    pub(crate) fn update<'a>(&self, nodes: impl Iterator<Item = (NodeId, &'a str)>) {
         let mut links = self.links.write();
         let mut known = std::mem::take(&mut *links);
-        for node in nodes {
-            let link = match known.remove(&node.id) {
-                Some(link) if link.address == node.rpc_address => Some(link),
-                _ => self.link(node.id, &node.rpc_address),
+        for (node, address) in nodes {
+            let link = match known.remove(&node) {
+                Some(link) if link.address == address => Some(link),
+                _ => self.link(node, address),
             };
-            links.extend(link.map(|link| (node.id, link)));
+            links.extend(link.map(|link| (node, link)));
         }
         known.into_keys().filter(|node| !links.contains_key(node)).for_each(|node| self.roads.forget(node));
     }
@@ -142,12 +159,7 @@ impl Peers {
                 }
             }))
         };
-        let (roads, at) = (Arc::clone(&self.roads), address.to_owned());
-        let straight = endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
-            let (roads, at) = (Arc::clone(&roads), at.clone());
-            async move { roads.reach_straight(at).await.map(TokioIo::new) }
-        }));
-        self.roads.know(node, straight);
+        self.roads.know(node, self.direct(&endpoint, address));
         let mut patient = endpoint.clone();
         if self.roads.dialer().sends_pings() && self.roads.dialer().notices_silence() {
             patient = patient

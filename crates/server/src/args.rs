@@ -13,7 +13,7 @@ pub use rivermark_terminal::ReportFormat;
 
 use self::examples::{
     ADD_NODE_EXAMPLES, BENCH_EXAMPLES, COMPLETIONS_EXAMPLES, DEV_EXAMPLES, DOCTOR_EXAMPLES, EXAMPLES,
-    HEALTH_EXAMPLES, MAN_PAGES_EXAMPLES, SECRET_EXAMPLES, SERVER_EXAMPLES, STATUS_EXAMPLES,
+    FORK_EXAMPLES, HEALTH_EXAMPLES, MAN_PAGES_EXAMPLES, SECRET_EXAMPLES, SERVER_EXAMPLES, STATUS_EXAMPLES,
 };
 use self::settings::GivenSettings;
 use crate::logs;
@@ -60,6 +60,16 @@ pub enum Action {
     Restore(rivermark_backup::RestoreArguments),
     /// Copy streams from a running Redis or Valkey, with their groups
     Import(Box<rivermark_import::ImportArguments>),
+    /// Turn copies of a cluster's data directories into a separate cluster
+    #[command(after_help = FORK_EXAMPLES)]
+    Fork {
+        /// Determines the new cluster's id. Use the same name for every directory of one copy, and another for the next copy
+        #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        name: String,
+        /// Copied data directories. They can never rejoin the original cluster
+        #[arg(value_name = "DIR", required = true)]
+        directories: Vec<PathBuf>,
+    },
     /// Generate a secret with which the nodes of a cluster authenticate to each other
     #[command(after_help = SECRET_EXAMPLES)]
     Secret {

@@ -311,6 +311,8 @@ fn spawn(node: &Node) -> anyhow::Result<Child> {
         .arg(&node.config)
         .arg("--parent-pid")
         .arg(std::process::id().to_string())
+        // No other cluster can have these nodes as members. This is not in their files, which earlier releases must read too.
+        .env("RIVERMARK_BOOTSTRAP_DELAY_MS", "0")
         .stdin(Stdio::null())
         .stdout(log.try_clone()?)
         .stderr(log)

@@ -63,7 +63,7 @@ async fn examined(State(node): State<Arc<Node>>) -> Json<DoctorReport> {
 }
 
 async fn readyz(State(node): State<Arc<Node>>) -> impl IntoResponse {
-    match unready(&node.lifetime, &node.cluster) {
+    match unready(&node.config, &node.lifetime, &node.cluster) {
         None => (StatusCode::OK, "ready\n".to_owned()),
         Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n")),
     }

@@ -27,6 +27,7 @@ pub mod doctor;
 pub mod durations;
 pub mod events;
 pub mod execute;
+mod fork;
 pub mod gather;
 pub mod health;
 pub mod health_watch;

@@ -73,13 +73,19 @@ impl Operation {
             bail!("{address} is a router: routers need not be added");
         }
         let (id, node) = (NodeId::new(node.id), as_member(node));
-        let speaks = self.operator.greet(&node).await.map_err(|reason| {
+        let (speaks, other_cluster) = self.operator.greet(&node).await.map_err(|reason| {
             anyhow!(
                 "node {id} cannot be spoken to as a node, at {}: {reason}. It was not added: give it the `cluster-secret`, or \
                  `tls-cluster` and a certificate, that the other nodes have, and name a configuration with them by `--config`",
                 node.rpc_address
             )
         })?;
+        if let Some(other) = other_cluster {
+            bail!(
+                "node {id} was not added: its data directory belongs to another cluster, {other:032x}. Start it with a new, \
+                 empty data-dir, and with nodes of this cluster as its initial-nodes"
+            );
+        }
         if !self.operator.topology().await?.admits(speaks) {
             bail!(
                 "node {id} was not added: the cluster uses features of a later release. Upgrade the node first"

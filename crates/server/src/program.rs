@@ -77,6 +77,10 @@ fn perform(action: Action) -> anyhow::Result<ExitCode> {
             on_one_thread(operate::backup::restore(&arguments))?.map(|()| ExitCode::SUCCESS)
         }
         Action::Import(arguments) => Ok(rivermark_import::run(&arguments)),
+        Action::Fork { name, directories } => {
+            crate::fork::run(&name, &directories)?;
+            Ok(ExitCode::SUCCESS)
+        }
         Action::Secret { file } => {
             make_secret::run(file.as_deref())?;
             Ok(ExitCode::SUCCESS)

@@ -3,15 +3,16 @@
 pub mod initial_nodes;
 
 use rivermark_raft::{RaftRole, ReplicaStatus};
-use rivermark_types::ShardId;
+use rivermark_types::{NodeId, ShardId};
 
+use crate::config::{Config, Role};
 use crate::health::LAG_READY_MAX;
 use crate::node::cluster_view::ClusterView;
 use crate::node::lifetime::Lifetime;
 use crate::status::{position, role_name};
 
 /// Why clients should not be sent to this node yet; `None` if they may be.
-pub fn unready(lifetime: &Lifetime, cluster: &ClusterView) -> Option<String> {
+pub fn unready(config: &Config, lifetime: &Lifetime, cluster: &ClusterView) -> Option<String> {
     if lifetime.closing.is_cancelled() {
         return Some("shutting down".to_owned());
     }
@@ -22,6 +23,13 @@ pub fn unready(lifetime: &Lifetime, cluster: &ClusterView) -> Option<String> {
         let mut lines = vec![format!("the cluster is not known yet{why}")];
         lines.extend(lifetime.unreached.lock().iter().map(|reason| format!("- {reason}")));
         return Some(lines.join("\n"));
+    }
+    if config.role == Role::Replica && topology.node(cluster.id()).is_none() {
+        return Some(not_a_member(
+            cluster.id(),
+            topology.is_removed(cluster.id()),
+            &config.advertised().http_address,
+        ));
     }
     if !cluster.raft.has_caught_up() {
         let why = cluster.raft.why_leaderless(ShardId::METADATA);
@@ -34,6 +42,18 @@ pub fn unready(lifetime: &Lifetime, cluster: &ClusterView) -> Option<String> {
     let replicas = cluster.raft.statuses();
     let hosted = |shard: ShardId| replicas.iter().find(|replica| replica.shard == shard);
     topology.shards_on(cluster.id()).find_map(|shard| unready_replica(shard.id, hosted(shard.id)))
+}
+
+fn not_a_member(node: NodeId, is_removed: bool, http_address: &str) -> String {
+    let command = format!("`rivermark cluster add-node {http_address} --address MEMBER`");
+    if is_removed {
+        format!(
+            "node {node} was removed from the cluster, and ids are never reused: start it with a new node-id and an empty \
+             data-dir, then run {command}"
+        )
+    } else {
+        format!("node {node} has not been added to the cluster: run {command}")
+    }
 }
 
 /// Why clients should not rely on this node's replica of a shard; `None` if they may.

@@ -1,6 +1,7 @@
 //! Puts the parts of a node together, and runs it until it must stop.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Context;
 use futures_util::future::BoxFuture;
@@ -12,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::access::retire_connections_of_deleted_users;
-use crate::config::{Config, Role};
+use crate::config::{Config, InitialNode, Role};
 use crate::data_lock::DataLock;
 use crate::execute::courier;
 use crate::net::listener::{accept, accept_tls};
@@ -172,14 +173,14 @@ pub async fn run(config: Config) -> anyhow::Result<()> {
 fn raft_options(config: &Config, host: &Arc<ShardHost>, platform: Platform) -> NodeOptions {
     let Platform { fs, clock, dialer, log, snapshot_log_bytes, scrub, compare_every, cache, secret: _ } =
         platform;
-    let nodes = config.founders().into_iter().map(|node| cluster::Node {
+    let as_member = |node: InitialNode| cluster::Node {
         id: NodeId::new(node.id),
         rpc_address: node.rpc_address,
         resp_address: node.resp_address,
         resp_tls_address: node.resp_tls_address,
         http_address: node.http_address,
         state: cluster::NodeState::Active,
-    });
+    };
     NodeOptions {
         node_id: NodeId::new(config.node_id),
         role: match config.role {
@@ -191,10 +192,12 @@ fn raft_options(config: &Config, host: &Arc<ShardHost>, platform: Platform) -> N
         clock,
         dialer,
         initial: InitialCluster {
-            nodes: nodes.collect(),
+            nodes: config.founders().into_iter().map(as_member).collect(),
             shards: config.shards,
             replication: config.founding_replication(),
         },
+        advertised: as_member(config.advertised()),
+        bootstrap_delay: Duration::from_millis(config.bootstrap_delay_ms),
         timing: Timing {
             heartbeat_ms: config.heartbeat_ms,
             election_min_ms: config.election_min_ms,

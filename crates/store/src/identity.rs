@@ -142,6 +142,24 @@ impl NodeIdentity {
         self.change(fs, directory, Self { cluster: Some(cluster), ..*self })
     }
 
+    /// Moves a stopped node's directory to another cluster, durably.
+    ///
+    /// # Errors
+    /// A file cannot be written.
+    pub fn fork(
+        &mut self,
+        fs: &dyn FileSystem,
+        directory: &Path,
+        cluster: ClusterId,
+    ) -> Result<(), IdentityError> {
+        // If a crash leaves one copy unchanged, the greater incarnation decides.
+        self.change(
+            fs,
+            directory,
+            Self { cluster: Some(cluster), incarnation: self.incarnation + 1, ..*self },
+        )
+    }
+
     /// Stores durably that the folder numbers its replicas.
     ///
     /// # Errors

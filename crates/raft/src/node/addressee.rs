@@ -1,7 +1,7 @@
 //! Finds the replica that a message from another node is for.
 //!
 //! A message that is meant for another node, another cluster, or a shard that this node does not host is refused before it
-//! reaches a replica. A vote or a log entry that went to the wrong place must not count anywhere.
+//! reaches a replica, as is one from a second process with a peer's id. A vote or a log entry that went to the wrong place must not count anywhere.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -44,7 +44,11 @@ impl Addressees {
             };
             return Err(Status::failed_precondition(what));
         }
-        self.view.admit(NodeId::new(target.from_node)).map_err(Status::failed_precondition)?;
+        let sender = NodeId::new(target.from_node);
+        self.view.admit(sender).map_err(Status::failed_precondition)?;
+        if self.view.peers.follows_other_process(sender, target.from_process) {
+            return Err(Status::failed_precondition(format!("another process answers for node {sender}")));
+        }
         Ok(ShardId::new(target.shard))
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use rivermark_cluster::command::{Bootstrap, UpdateNode};
 use rivermark_cluster::topology::FIRST_VERSION;
-use rivermark_cluster::{Command, Machine, Topology};
+use rivermark_cluster::{Command, Machine, Node, Topology};
 use rivermark_store::{ClusterId, ReplicaNumbers};
 use rivermark_types::{NodeId, ShardId};
 
@@ -21,6 +21,8 @@ use crate::node::options::InitialCluster;
 
 pub(crate) struct Announcer {
     pub(crate) node: NodeId,
+    /// `None` on a router.
+    pub(crate) advertised: Option<Node>,
     pub(crate) initial: Arc<InitialCluster>,
     pub(crate) folder: Arc<DataFolder>,
     pub(crate) view: Arc<ClusterView>,
@@ -62,7 +64,7 @@ impl Announcer {
 
     /// Tells the cluster where this node can be reached, if that has changed.
     async fn announce_addresses(&self, topology: &Topology) {
-        let Some(own) = self.initial.nodes.iter().find(|node| node.id == self.node) else { return };
+        let Some(own) = &self.advertised else { return };
         let Some(known) = topology.node(self.node) else { return };
         let is_same = known.rpc_address == own.rpc_address
             && known.resp_address == own.resp_address

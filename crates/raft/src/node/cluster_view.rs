@@ -16,6 +16,8 @@ use crate::replica::convert::low_half;
 pub(crate) struct ClusterView {
     /// The low half of the cluster's id, which every message between nodes carries; zero until the cluster is known.
     id: Arc<AtomicU64>,
+    /// The cluster of the data directory when the node started.
+    home: Option<ClusterId>,
     topology: watch::Sender<Arc<Topology>>,
     /// Set once `topology` is at least as new as the cluster's was when this node started.
     caught_up: SetOnce<()>,
@@ -26,9 +28,11 @@ pub(crate) struct ClusterView {
 impl ClusterView {
     /// `home` is the cluster of the data folder. `topology` is the one that the node knew before it was last stopped.
     pub(crate) fn new(own: NodeId, home: Option<ClusterId>, topology: Option<Topology>) -> Self {
+        let topology = topology.map(|topology| as_forked(Arc::new(topology), home.map(ClusterId::get)));
         Self {
+            home,
             id: Arc::new(AtomicU64::new(home.map_or(0, |home| low_half(home.get())))),
-            topology: watch::Sender::new(Arc::new(topology.unwrap_or_default())),
+            topology: watch::Sender::new(topology.unwrap_or_default()),
             caught_up: SetOnce::new(),
             leaders: Arc::new(Leaders::new(own)),
             peers: PeerStates::default(),
@@ -80,6 +84,17 @@ impl ClusterView {
         own != 0 && own != low_half(cluster)
     }
 
+    /// Whether the node belongs to a cluster, or takes part in bootstrapping one.
+    pub(crate) fn has_cluster(&self) -> bool {
+        self.id.load(Ordering::Relaxed) != 0
+    }
+
+    /// Like [`Self::publish`], for the topology of this node's replica of the metadata shard.
+    pub(crate) fn publish_local(&self, topology: Arc<Topology>) {
+        let cluster = self.home.map(ClusterId::get).or(self.topology.borrow().cluster_id());
+        self.publish(as_forked(topology, cluster));
+    }
+
     /// Takes over a topology if it is newer than the one known, and of the same cluster.
     pub(crate) fn publish(&self, topology: Arc<Topology>) {
         let Some(id) = topology.cluster_id() else { return };
@@ -116,6 +131,10 @@ impl ClusterView {
     }
 }
 
+fn as_forked(topology: Arc<Topology>, cluster: Option<u128>) -> Arc<Topology> {
+    cluster.and_then(|cluster| topology.forked_as(cluster)).map_or(topology, Arc::new)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -136,6 +155,16 @@ mod tests {
         assert_eq!(epoch_after(topology(8, 2)), epochs[1], "another cluster");
         assert_eq!(epoch_after(topology(7, 2)), epochs[2]);
         assert_eq!(view.id().load(Ordering::Relaxed), 7);
+    }
+
+    #[test]
+    fn a_fork_takes_its_parents_topology_only_from_its_own_replica() {
+        let fork = rivermark_cluster::fork_id(7, "staging");
+        let view = ClusterView::new(NodeId::new(1), Some(ClusterId::new(fork)), None);
+        view.publish(topology(7, &[node(1, "a:1")], 2));
+        assert_eq!(view.topology().cluster_id(), None);
+        view.publish_local(topology(7, &[node(1, "a:1")], 0));
+        assert_eq!(view.topology().cluster_id(), Some(fork));
     }
 
     #[test]

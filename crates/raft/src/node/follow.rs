@@ -7,18 +7,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rivermark_cluster::{Node, Topology};
+use rivermark_cluster::Topology;
 use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
 use rivermark_types::{NodeId, ReplicaId, ShardId, Term};
 use rivermark_wire::raft as wire;
 use rivermark_wire::raft::raft_client::RaftClient;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
+use tonic::Status;
 
 use crate::node::cluster_view::ClusterView;
+use crate::node::discovery::Discovery;
+use crate::node::discovery::probe::identity_from_wire;
 use crate::node::leaders::KnownLeader;
 use crate::node::node_news::NodeNews;
-use crate::node::options::InitialCluster;
 use crate::node::succession::{Succession, is_refusal};
 use crate::runtime::spawn;
 use crate::transport::Peers;
@@ -32,7 +34,7 @@ const RETRY_MAX: Duration = Duration::from_secs(1);
 
 pub(crate) struct Follower {
     pub(crate) node: NodeId,
-    pub(crate) initial: Arc<InitialCluster>,
+    pub(crate) discovery: Arc<Discovery>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) view: Arc<ClusterView>,
     pub(crate) succession: Succession,
@@ -41,7 +43,8 @@ pub(crate) struct Follower {
 /// The tasks that follow peers, one for each. They end when this is dropped.
 pub(crate) struct Followed {
     follower: Arc<Follower>,
-    tasks: BTreeMap<NodeId, JoinHandle<()>>,
+    /// With the address that each one follows.
+    tasks: BTreeMap<NodeId, (Option<String>, JoinHandle<()>)>,
 }
 
 impl Followed {
@@ -52,11 +55,11 @@ impl Followed {
     /// Follows exactly the nodes that are known at present.
     pub(crate) fn update(&mut self) {
         let follower = &self.follower;
-        follower.update_addresses();
+        follower.discovery.update_addresses();
         let mut peers = follower.peers.nodes();
         peers.retain(|node| *node != follower.node);
-        self.tasks.retain(|node, task| {
-            let stays = peers.contains(node);
+        self.tasks.retain(|node, (address, task)| {
+            let stays = peers.contains(node) && follower.peers.address(*node) == *address;
             if !stays {
                 task.abort();
                 follower.view.peers.set_up(*node, false);
@@ -64,31 +67,20 @@ impl Followed {
             stays
         });
         for peer in peers {
-            self.tasks.entry(peer).or_insert_with(|| spawn(Arc::clone(follower).follow(peer)));
+            self.tasks
+                .entry(peer)
+                .or_insert_with(|| (follower.peers.address(peer), spawn(Arc::clone(follower).follow(peer))));
         }
     }
 }
 
 impl Drop for Followed {
     fn drop(&mut self) {
-        self.tasks.values().for_each(JoinHandle::abort);
+        self.tasks.values().for_each(|(_, task)| task.abort());
     }
-}
-
-/// Returns the nodes to talk to. A node that is not in the topology is not a member yet, or is a router. The nodes named in its
-/// options may then know more than it does.
-fn reachable<'a>(own: NodeId, topology: &'a Topology, named: &'a [Node]) -> Vec<&'a Node> {
-    let is_member = topology.cluster_id().is_some() && topology.node(own).is_some();
-    let named = named.iter().filter(|node| !is_member && topology.node(node.id).is_none());
-    topology.nodes().values().chain(named).collect()
 }
 
 impl Follower {
-    pub(crate) fn update_addresses(&self) {
-        let topology = self.view.topology();
-        self.peers.update(reachable(self.node, &topology, &self.initial.nodes).into_iter());
-    }
-
     async fn follow(self: Arc<Self>, peer: NodeId) {
         let mut retry = RETRY_MIN;
         let mut lost_at: Option<Instant> = None;
@@ -118,13 +110,18 @@ impl Follower {
         }
     }
 
-    async fn listen(&self, peer: NodeId) -> Result<(), tonic::Status> {
+    async fn listen(&self, peer: NodeId) -> Result<(), Status> {
         let Some(channel) = self.peers.control(peer) else { return Ok(()) };
-        let request = wire::WatchTopologyRequest { from_node: self.node.get(), ..Default::default() };
         let mut client = RaftClient::new(channel).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
-        let mut updates = client.watch_topology(request).await?.into_inner();
+        let opened = client.watch_topology(self.discovery.request_to(peer)).await;
+        let mut updates = opened.inspect_err(|_| self.discovery.forget_offer(peer))?.into_inner();
         let mut is_refused = false;
         while let Some(update) = updates.message().await? {
+            let topology = decode_topology(peer, &update.topology);
+            let identity = identity_from_wire(&update, topology.as_ref());
+            if let Some(other) = identity.node.filter(|node| *node != peer) {
+                return Err(Status::failed_precondition(format!("node {other} answers at its address")));
+            }
             // The news come before the topology, because a node that hears of its cluster must not found another one.
             let news = NodeNews::from_wire(&update);
             let belongs = self.view.check_cluster_of_peer(news.cluster);
@@ -136,14 +133,27 @@ impl Follower {
                 self.view.peers.set_up(peer, false);
                 continue;
             }
-            let epoch = take_topology(&self.view, peer, &update.topology);
+            // The next attempt decides again.
+            if !self.view.has_cluster() && topology.is_some() && !self.discovery.may_join(peer, &identity) {
+                return Err(Status::failed_precondition("not joining its cluster yet"));
+            }
+            if !update.duplicate_at.is_empty() {
+                self.discovery.lifetime.fail(self.discovery.duplicate(&update.duplicate_at));
+                return Ok(());
+            }
             // The epoch is recorded before the peer counts as up. Otherwise somebody could rely on what the peer knew before it
             // restarted.
+            let epoch = topology.as_ref().map_or(0, Topology::epoch);
+            topology.into_iter().for_each(|topology| self.view.publish(Arc::new(topology)));
             self.view.peers.hear_epoch(peer, epoch);
+            self.view.peers.hear_process(peer, identity.process);
             if self.view.peers.set_up(peer, true) {
                 tracing::info!(%peer, "following the node");
             }
-            self.view.leaders.heard(update.leaders.into_iter().map(leader_from_wire));
+            // Terms mean nothing until it is known which cluster they are from.
+            if self.view.has_cluster() {
+                self.view.leaders.heard(update.leaders.into_iter().map(leader_from_wire));
+            }
         }
         Ok(())
     }
@@ -155,41 +165,10 @@ fn leader_from_wire(known: wire::ShardLeader) -> (ShardId, KnownLeader) {
     (ShardId::new(known.shard), KnownLeader { term, leader, members })
 }
 
-/// Takes over the topology that a peer told. Returns its epoch, or zero if there was none.
-fn take_topology(view: &ClusterView, peer: NodeId, encoded: &[u8]) -> u64 {
-    if encoded.is_empty() {
-        return 0;
-    }
-    match Topology::decode(encoded) {
-        Ok(topology) => {
-            let epoch = topology.epoch();
-            view.publish(Arc::new(topology));
-            epoch
-        }
-        Err(error) => {
-            tracing::warn!(%peer, %error, "topology not understood");
-            0
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::node::tests::{node, topology};
-
-    #[test]
-    fn only_a_node_that_is_not_a_member_talks_to_nodes_outside_the_topology() {
-        let cluster = topology(7, &[node(1, "new:1"), node(2, "new:2")], 0);
-        let named = [node(1, "old:1"), node(3, "old:3")];
-        for (case, own, topology, expected) in [
-            ("a member", 1, &*cluster, &["new:1", "new:2"][..]),
-            ("a node that is about to join", 3, &*cluster, &["new:1", "new:2", "old:3"]),
-            ("no topology is known yet", 1, &Topology::default(), &["old:1", "old:3"]),
-        ] {
-            let found = reachable(NodeId::new(own), topology, &named);
-            let found: Vec<&str> = found.iter().map(|node| node.rpc_address.as_str()).collect();
-            assert_eq!(found, expected, "{case}");
-        }
-    }
+/// Returns `None` if the peer knows no topology.
+fn decode_topology(peer: NodeId, encoded: &[u8]) -> Option<Topology> {
+    let encoded = Some(encoded).filter(|encoded| !encoded.is_empty())?;
+    Topology::decode(encoded)
+        .inspect_err(|error| tracing::warn!(%peer, %error, "topology not understood"))
+        .ok()
 }

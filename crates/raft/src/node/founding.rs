@@ -1,7 +1,8 @@
 //! How a cluster is founded: once, and only where nothing can be lost by it.
 //!
 //! A node with an empty folder cannot know whether it is new or has lost everything. So a cluster is founded only if every node
-//! that it is to begin with has said that it holds nothing. The first of these nodes decides, and writes down whose folders it
+//! that it is to begin with has said that it holds nothing, and no member of an existing cluster has called
+//! ([`crate::node::discovery`]). The first of these nodes decides, and writes down whose folders it
 //! has heard of before it tells anybody. A node whose present folder is among them takes part. Any other node came later, and
 //! joins the cluster like a new one. So what one folder promised is never taken for the promise of another.
 
@@ -14,10 +15,12 @@ use rivermark_types::{NodeId, ShardId};
 use crate::error::{FatalError, ReplicaError};
 use crate::mutants::{self, Mutant};
 use crate::node::data_folder::DataFolder;
+use crate::node::discovery::Discovery;
 use crate::node::node_news::{NodeNews, SPOKEN, upgrade_it};
 use crate::node::options::InitialCluster;
-use crate::node::peer_states::PeerStates;
 use crate::node::starter::Starter;
+
+const LISTENING: &str = "waiting for calls from members of an existing cluster (bootstrap-delay-ms)";
 
 #[derive(Debug, PartialEq, Eq)]
 enum Decision {
@@ -27,12 +30,14 @@ enum Decision {
     Wait(Vec<String>),
 }
 
-/// Decides whether a node with an empty folder takes part in founding a cluster.
+/// Decides whether a node with an empty folder takes part in founding a cluster. `veto` is a reason not to begin one
+/// although all initial nodes are empty.
 fn decide(
     own: NodeId,
     folder: u64,
     initial: &BTreeSet<NodeId>,
     told: &BTreeMap<NodeId, NodeNews>,
+    veto: Option<String>,
 ) -> Decision {
     if let Some(founded) = told.values().find(|news| news.founders.contains(&folder)) {
         return Decision::Found(founded.founders.clone());
@@ -45,40 +50,13 @@ fn decide(
             holds_nothing.ok_or_else(|| format!("node {node} holds data, and its cluster has no leader yet"))
         }
     };
-    let (folders, obstacles): (Vec<_>, Vec<_>) = initial.iter().map(folder_of).partition(Result::is_ok);
+    let (folders, obstacles): (Vec<_>, Vec<_>) =
+        initial.iter().map(folder_of).chain(veto.map(Err)).partition(Result::is_ok);
     match initial.first() {
         _ if !obstacles.is_empty() => Decision::Wait(obstacles.into_iter().filter_map(Result::err).collect()),
         Some(first) if *first != own => Decision::Wait(vec![format!("node {first} is about to found it")]),
         _ => Decision::Found(folders.into_iter().flatten().collect()),
     }
-}
-
-/// Returns the cluster that most of the `nodes` nodes belong to, if it is another one than `own`.
-fn other_cluster(own: u128, nodes: usize, told: &BTreeMap<NodeId, NodeNews>) -> Option<u128> {
-    let named = |cluster: u128| told.values().filter(|news| news.cluster == Some(cluster)).count();
-    let mut others = told.values().filter_map(|news| news.cluster).filter(|cluster| *cluster != own);
-    others.find(|cluster| named(*cluster) * 2 > nodes)
-}
-
-/// Checks that the folder belongs to the cluster of the other nodes, if it belongs to any.
-///
-/// # Errors
-/// It belongs to another one. The other nodes will always refuse this node.
-pub(crate) fn check_cluster(
-    folder: &DataFolder,
-    initial: &InitialCluster,
-    peers: &PeerStates,
-) -> Result<(), FatalError> {
-    let Some(own) = folder.cluster().filter(|_| !mutants::is_on(Mutant::IgnoreCluster)) else {
-        return Ok(());
-    };
-    let other = other_cluster(own.get(), initial.nodes.len(), &peers.news());
-    other.map_or(Ok(()), |other| {
-        let folder = folder.path().display();
-        Err(FatalError::Identity(format!(
-            "{folder} belongs to cluster {own}, and the other nodes to {other:032x}: move it away and start the node again"
-        )))
-    })
 }
 
 /// This node's part in founding the cluster and its shards.
@@ -99,18 +77,20 @@ impl Founding {
     }
 
     /// Takes part in founding the cluster if that has been decided. Until then, records what stands in the way.
-    pub(crate) async fn take_part(&self, peers: &PeerStates) -> Result<(), FatalError> {
+    pub(crate) async fn take_part(&self, discovery: &Discovery) -> Result<(), FatalError> {
         let mut initial = self.initial.node_ids();
         let folder = self.folder.news.borrow().holds_nothing.filter(|_| initial.contains(&self.node));
         let Some(folder) = folder else {
             self.waits_for.lock().clear();
             return Ok(());
         };
-        let told = peers.news();
+        let told = discovery.view.peers.news();
         if mutants::is_on(Mutant::FoundByMajority) && told.len() >= initial.len() / 2 {
             initial.retain(|node| *node == self.node || told.contains_key(node));
         }
-        match decide(self.node, folder, &initial, &told) {
+        let listening = (!discovery.has_listened()).then(|| LISTENING.to_owned());
+        let veto = discovery.contacts.bootstrap_obstacle().or(listening);
+        match decide(self.node, folder, &initial, &told, veto) {
             Decision::Found(founders) => {
                 tracing::info!("the cluster is founded: no founding node holds anything");
                 self.folder.set_founders(founders).await?;
@@ -159,19 +139,17 @@ mod tests {
         let nodes = (1..).map(NodeId::new).zip(told.split(' '));
         let initial = nodes.clone().map(|(node, _)| node).collect();
         let told = nodes.filter_map(|(node, word)| Some((node, news(word)?))).collect();
-        decide(NodeId::new(own), folder, &initial, &told)
+        decide(NodeId::new(own), folder, &initial, &told, None)
     }
 
     #[test]
-    fn a_folder_is_of_another_cluster_if_most_nodes_say_so() {
-        let other = |clusters: &[Option<u128>]| {
-            let news = |cluster: &Option<u128>| NodeNews { cluster: *cluster, ..NodeNews::default() };
-            other_cluster(7, 3, &(1..).map(NodeId::new).zip(clusters.iter().map(news)).collect())
-        };
-        assert_eq!(other(&[Some(7), Some(7)]), None);
-        assert_eq!(other(&[Some(8), None]), None, "one of three may be wrong itself");
-        assert_eq!(other(&[Some(8), Some(9)]), None);
-        assert_eq!(other(&[Some(8), Some(8)]), Some(8));
+    fn a_veto_prevents_a_new_bootstrap_but_not_one_that_was_decided() {
+        let [one, two] = [1, 2].map(NodeId::new);
+        let veto = || Some("called".to_owned());
+        let alone = decide(one, 7, &[one].into(), &BTreeMap::new(), veto());
+        assert_eq!(alone, Decision::Wait(vec!["called".to_owned()]));
+        let decided = [(one, NodeNews { founders: vec![7, 8], ..NodeNews::default() })].into();
+        assert_eq!(decide(two, 8, &[one, two].into(), &decided, veto()), Decision::Found(vec![7, 8]));
     }
 
     #[test]

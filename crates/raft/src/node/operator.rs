@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use rivermark_cluster::{Command, Node, NodeState, Outcome, Rejection, Topology};
+use rivermark_cluster::{Command, Node, Outcome, Rejection, Topology};
 use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
 use rivermark_types::{NodeId, ShardId};
 use rivermark_wire::raft as wire;
@@ -17,6 +17,7 @@ use tonic::transport::Channel;
 
 use crate::error::ProposeError;
 use crate::node::metadata::{propose_in_turn, propose_over};
+use crate::node::node_news::NodeNews;
 use crate::replica::convert::low_half;
 use crate::transport::Peers;
 use crate::transport::dialer::Dialer;
@@ -48,37 +49,29 @@ impl Operator {
         let cluster = low_half(cluster_id);
         // The program is not a node, so it has no id.
         let peers = Peers::new(NodeId::default(), Arc::clone(&dialer), Arc::new(AtomicU64::new(cluster)));
-        let known: Vec<Node> = nodes
-            .iter()
-            .map(|(id, rpc_address)| Node {
-                id: *id,
-                rpc_address: rpc_address.clone(),
-                resp_address: String::new(),
-                resp_tls_address: String::new(),
-                http_address: String::new(),
-                state: NodeState::Active,
-            })
-            .collect();
-        peers.update(known.iter());
+        peers.update(nodes.iter().map(|(node, address)| (*node, address.as_str())));
         Self { dialer, peers, cluster }
     }
 
     /// Checks that the cluster's nodes will be able to talk to a node that has not joined yet. Returns the version that it
-    /// speaks.
+    /// speaks, and the other cluster that its data directory belongs to, if there is one.
     ///
     /// # Errors
     /// Says why it does not answer, for people.
-    pub async fn greet(&self, node: &Node) -> Result<u32, String> {
+    pub async fn greet(&self, node: &Node) -> Result<(u32, Option<u128>), String> {
         let cluster = Arc::new(AtomicU64::new(self.cluster));
         let newcomer = Peers::new(NodeId::default(), Arc::clone(&self.dialer), cluster);
-        newcomer.update([node].into_iter());
+        newcomer.update([(node.id, node.rpc_address.as_str())].into_iter());
         let channel = newcomer.control(node.id).ok_or("that is no address")?;
         let mut client = RaftClient::new(channel);
         let answer = async {
             client.watch_topology(wire::WatchTopologyRequest::default()).await?.get_mut().message().await
         };
         match tokio::time::timeout(ANSWER_MAX, answer).await {
-            Ok(Ok(update)) => update.map(|update| update.speaks).ok_or_else(|| "it is stopping".to_owned()),
+            Ok(Ok(update)) => {
+                let news = NodeNews::from_wire(&update.ok_or("it is stopping")?);
+                Ok((news.speaks, news.cluster.filter(|cluster| low_half(*cluster) != self.cluster)))
+            }
             Ok(Err(status)) => Err(root_cause(&status)),
             Err(_) => Err(format!("no answer within {ANSWER_MAX:?}")),
         }

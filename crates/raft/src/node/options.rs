@@ -33,6 +33,10 @@ pub struct NodeOptions {
     pub dialer: Arc<dyn Dialer>,
     /// The nodes that the cluster is founded with. A node that joins later asks these.
     pub initial: InitialCluster,
+    /// The addresses at which this node can be reached. If the topology has others, the node tells the cluster.
+    pub advertised: Node,
+    /// How long a node with an empty directory waits for calls from an existing cluster before it bootstraps a new one.
+    pub bootstrap_delay: Duration,
     /// Remembers the topology for a start at which no peer answers.
     pub cache: Option<Arc<Cache>>,
     pub timing: Timing,
@@ -98,7 +102,7 @@ pub enum Role {
 /// The cluster as it is founded. All nodes named here must have the same configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialCluster {
-    /// The founding nodes. If a node finds itself here with other addresses than in the topology, it tells the cluster.
+    /// The founding nodes. Later, their addresses are tried where those of the topology do not answer.
     pub nodes: Vec<Node>,
     /// The number of shards that hold streams.
     pub shards: u32,

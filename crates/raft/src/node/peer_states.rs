@@ -14,6 +14,8 @@ pub(crate) struct PeerStates {
     /// The epoch of the topology that each peer last told.
     epochs: watch::Sender<BTreeMap<NodeId, u64>>,
     news: Mutex<BTreeMap<NodeId, NodeNews>>,
+    /// The process that last answered for each peer. Zero for earlier releases.
+    processes: Mutex<BTreeMap<NodeId, u64>>,
 }
 
 impl PeerStates {
@@ -54,6 +56,15 @@ impl PeerStates {
                 return;
             }
         }
+    }
+
+    pub(crate) fn hear_process(&self, peer: NodeId, process: u64) {
+        self.processes.lock().insert(peer, process);
+    }
+
+    /// Whether a process other than this one answers for the peer at present.
+    pub(crate) fn follows_other_process(&self, peer: NodeId, process: u64) -> bool {
+        self.is_up(peer) && self.processes.lock().get(&peer).is_some_and(|followed| *followed != process)
     }
 
     pub(crate) fn hear_news(&self, peer: NodeId, news: NodeNews) {

@@ -19,6 +19,7 @@ use crate::node::RaftNode;
 use crate::node::addressee::Addressees;
 use crate::node::comparison::Comparison;
 use crate::node::damaged::ScrubCounters;
+use crate::node::discovery::rules::ClusterConflict;
 use crate::node::handover::hand_over_all;
 use crate::node::heartbeat_answers::HeartbeatAnswers;
 use crate::node::majority::why_leaderless;
@@ -90,9 +91,8 @@ impl RaftNode {
             snapshots: self.folder.snapshots.clone(),
             metadata: Arc::clone(&self.metadata),
             view: Arc::clone(&self.view),
-            news: self.folder.news.clone(),
+            discovery: Arc::clone(&self.discovery),
             dialer: Arc::clone(&self.options.dialer),
-            stopping: self.lifetime.stopping(),
         };
         service.routes()
     }
@@ -150,7 +150,14 @@ impl RaftNode {
 
     /// Says what stands in the way of founding a cluster while this node belongs to none, for people.
     pub fn founding_waits_for(&self) -> Vec<String> {
-        self.founding_waits_for.lock().clone()
+        let mut obstacles = self.founding_waits_for.lock().clone();
+        obstacles.extend(self.discovery.contacts.refusals());
+        obstacles
+    }
+
+    /// Returns the other clusters that have this node as a member.
+    pub fn cluster_conflicts(&self) -> Vec<ClusterConflict> {
+        self.discovery.contacts.conflicts()
     }
 
     /// Compares the replicas of a shard at one log index while the shard serves.

@@ -14,8 +14,8 @@ use crate::error::FatalError;
 use crate::node::announce::Announcer;
 use crate::node::cluster_view::ClusterView;
 use crate::node::data_folder::DataFolder;
+use crate::node::discovery::Discovery;
 use crate::node::follow::Followed;
-use crate::node::founding::check_cluster;
 use crate::node::hosting::Hosting;
 use crate::node::lifetime::Lifetime;
 use crate::node::node_news::{SPOKEN, too_early};
@@ -27,6 +27,7 @@ const STEP_INTERVAL: Duration = Duration::from_millis(50);
 pub(crate) struct Reconciler {
     pub(crate) view: Arc<ClusterView>,
     pub(crate) folder: Arc<DataFolder>,
+    pub(crate) discovery: Arc<Discovery>,
     pub(crate) followed: Followed,
     /// `None` on a router.
     pub(crate) hosting: Option<Hosting>,
@@ -74,9 +75,10 @@ impl Reconciler {
         }
         // Founding comes first: what a node hears of it may come together with the topology.
         if let Some(hosting) = &self.hosting {
-            hosting.founding.take_part(&self.view.peers).await?;
+            hosting.founding.take_part(&self.discovery).await?;
         }
-        check_cluster(&self.folder, &self.announcer.initial, &self.view.peers)?;
+        // A process that is not at its recorded address neither starts replicas nor announces itself before this check.
+        self.discovery.check_id_is_free(topology).await?;
         // The folder must belong to the cluster before a replica of the metadata can be removed from it. Otherwise the node would
         // found a new cluster at its next start.
         if let Some(cluster) = topology.cluster_id() {

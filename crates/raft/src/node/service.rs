@@ -11,7 +11,7 @@ use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
 use rivermark_types::{NodeId, ReplicaId};
 use rivermark_wire::raft as wire;
 use rivermark_wire::raft::raft_server::{Raft as RaftCalls, RaftServer};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -20,10 +20,10 @@ use crate::error::ProposeError;
 use crate::node::addressee::Addressees;
 use crate::node::cluster_view::ClusterView;
 use crate::node::comparison::take_step;
+use crate::node::discovery::Discovery;
 use crate::node::heartbeat_answers::HeartbeatAnswers;
 use crate::node::joining::{Joining, take_in};
 use crate::node::metadata::MetadataProposer;
-use crate::node::node_news::NodeNews;
 use crate::node::updates::updates;
 use crate::replica::Replica;
 use crate::replica::convert;
@@ -50,9 +50,8 @@ pub(crate) struct Service {
     pub(crate) snapshots: SnapshotStore,
     pub(crate) metadata: Arc<MetadataProposer>,
     pub(crate) view: Arc<ClusterView>,
-    pub(crate) news: watch::Sender<NodeNews>,
+    pub(crate) discovery: Arc<Discovery>,
     pub(crate) dialer: Arc<dyn Dialer>,
-    pub(crate) stopping: watch::Receiver<bool>,
 }
 
 impl Service {
@@ -211,9 +210,9 @@ impl RaftCalls for Service {
 
     async fn watch_topology(
         &self,
-        _request: Request<wire::WatchTopologyRequest>,
+        request: Request<wire::WatchTopologyRequest>,
     ) -> Reply<Self::WatchTopologyStream> {
-        let updates = updates(&self.view, &self.news, self.stopping.clone());
+        let updates = updates(&self.discovery, request.into_inner()).await;
         Ok(Response::new(Box::pin(updates.map(Ok))))
     }
 }

@@ -8,11 +8,31 @@ use rivermark_wire::raft as wire;
 use tokio::sync::watch;
 
 use crate::node::cluster_view::ClusterView;
+use crate::node::discovery::Discovery;
 use crate::node::leaders::KnownLeader;
 use crate::node::node_news::NodeNews;
 
+/// Answers a process that begins to follow this one. It counts as a caller until the stream is dropped.
+pub(crate) async fn updates(
+    discovery: &Discovery,
+    request: wire::WatchTopologyRequest,
+) -> impl Stream<Item = wire::TopologyUpdate> + Send + use<> {
+    let (guard, mut duplicate_at) = discovery.accept(request).await;
+    let own = discovery.own.clone();
+    changes(&discovery.view, &discovery.folder.news, discovery.lifetime.stopping()).map(move |update| {
+        let _registered = &guard;
+        wire::TopologyUpdate {
+            node: own.node.get(),
+            process: own.process,
+            rpc_address: own.address.clone(),
+            duplicate_at: duplicate_at.take().unwrap_or_default(),
+            ..update
+        }
+    })
+}
+
 /// Returns a stream that begins with everything there is to tell, and continues with every change until the node stops.
-pub(crate) fn updates(
+fn changes(
     view: &ClusterView,
     news: &watch::Sender<NodeNews>,
     stopping: watch::Receiver<bool>,

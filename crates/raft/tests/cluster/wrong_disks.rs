@@ -68,7 +68,7 @@ fn a_folder_from_an_unfinished_founding_takes_part_in_no_other_cluster() {
     let fatal = cluster.node(2).node.fatal();
     let fatal =
         cluster.node(2).block_on(async { tokio::time::timeout(Duration::from_secs(10), fatal).await });
-    assert!(fatal.unwrap().to_string().contains("move it away and start the node again"));
+    assert!(fatal.unwrap().to_string().contains("but nodes 1, 3 belong to cluster"));
     assert_eq!(length(&cluster, SHARD), 1);
     // Node 2 still answers, but nothing that it says about leaders may count.
     std::thread::sleep(FOLLOWED_WITHIN);

@@ -53,6 +53,11 @@ Examples:
   rivermark health
   systemctl restart rivermark && rivermark health --wait-seconds 60 --config /etc/rivermark/rivermark.toml";
 
+pub const FORK_EXAMPLES: &str = "\
+Examples:
+  rivermark fork --name staging /var/lib/rivermark    on each machine of the copy, before its node starts
+  rivermark fork --name drill copy/node-*             all copies at once";
+
 pub const SECRET_EXAMPLES: &str = "\
 Examples:
   rivermark secret                                prints one, for cluster-secret on every node

@@ -99,14 +99,18 @@ settings! {
 
     ["A new cluster"]
     /// The nodes that found the cluster; empty: this node founds one alone.
-    /// The list must be the same on every node, and is read only at the very first start. It needs at least as many nodes
-    /// as `replication` says. The other nodes must be able to connect to this one, so set `bind`, `rpc-address` and
+    /// For a new cluster, the list must be the same on every node, and needs at least as many nodes as `replication` says.
+    /// Later it only supplies addresses to try when a node does not answer at its recorded one.
+    /// The other nodes must be able to connect to this one, so set `bind`, `rpc-address` and
     /// `http-address` to its own address or 0.0.0.0. If you use `tls-port`, add a `resp-tls-address` to each node.
     "initial-nodes" initial_nodes: Vec<InitialNode> = Vec::new(), examples(&[
         r#"{ id = 1, rpc-address = "10.0.0.1:16379", resp-address = "10.0.0.1:6379", http-address = "10.0.0.1:8379" }"#,
         r#"{ id = 2, rpc-address = "10.0.0.2:16379", resp-address = "10.0.0.2:6379", http-address = "10.0.0.2:8379" }"#,
         r#"{ id = 3, rpc-address = "10.0.0.3:16379", resp-address = "10.0.0.3:6379", http-address = "10.0.0.3:8379" }"#,
     ]);
+    /// How long a node with an empty data directory waits before it bootstraps a new cluster, in milliseconds.
+    /// If the node has lost its disk, the members of its cluster call it within that time, and it joins them instead.
+    "bootstrap-delay-ms" bootstrap_delay_ms: u64 = 2000;
     /// The number of stream shards in a new cluster.
     /// About one for each core is right.
     "shards" shards: u32 = 3, min(1), flag("N");

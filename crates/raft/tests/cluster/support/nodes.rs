@@ -180,6 +180,13 @@ impl Cluster {
             clock: Arc::new(SystemClock),
             dialer: self.dialer(id),
             initial: self.initial.clone(),
+            advertised: Node {
+                id: NodeId::new(id),
+                rpc_address: listen.unwrap_or("127.0.0.1:1").to_owned(),
+                resp_address: format!("127.0.0.1:{}", 20000 + id),
+                ..self.initial.nodes[0].clone()
+            },
+            bootstrap_delay: Duration::ZERO,
             cache: None,
             timing: self.timing,
             log,

@@ -117,6 +117,8 @@ fn launch(id: u64, initial: &InitialCluster, directory: &TempDir) -> Running {
         clock: Arc::new(SystemClock),
         dialer: Arc::new(TcpDialer),
         initial: initial.clone(),
+        advertised: initial.nodes[id as usize - 1].clone(),
+        bootstrap_delay: Duration::ZERO,
         timing: Timing::default(),
         log: rivermark_raft_log::Options { segment_bytes: 4 << 20, ..Default::default() },
         snapshot_log_bytes: 64 << 20,

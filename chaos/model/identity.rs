@@ -1,0 +1,135 @@
+//! A model of the rules by which a node knows its cluster and its id (decision 0026). It is separate from the model of a shard,
+//! because these rules act before any replica does.
+//!
+//! The rules rely on answers, so they promise nothing about a process that cannot be reached. A search for each part shows
+//! that limit.
+
+mod bootstrap;
+mod duplicates;
+
+use std::collections::{HashMap, VecDeque};
+use std::hash::Hash;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Promise {
+    /// No second cluster is bootstrapped while a member of the first one is running.
+    OneCluster,
+    /// A node with an empty directory does not join the cluster of a misplaced directory.
+    OwnCluster,
+    /// A new cluster that does not list a node never makes that node stop.
+    KeepsRunning,
+    /// While a process runs as a node, no other one takes its address, is heard in its name, or makes it stop.
+    KeepsId,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Rule {
+    /// An empty node waits for calls before it bootstraps.
+    Listen,
+    /// A call from a member prevents the bootstrap.
+    HeedCallers,
+    /// A node that is not at its recorded address is no evidence of a cluster.
+    DistrustDisplaced,
+    /// A node stops only for a cluster that lists it.
+    StopOnlyIfListed,
+    /// A process that is not at its recorded address probes that address first.
+    Probe,
+    /// A node refuses messages from a second process with a peer's id.
+    RefuseDuplicates,
+}
+
+#[derive(Clone, Copy)]
+struct Setup {
+    without: Option<Rule>,
+    /// Whether the network may hide a running process from the others.
+    is_partitioned: bool,
+}
+
+impl Setup {
+    fn has(self, rule: Rule) -> bool {
+        self.without != Some(rule)
+    }
+}
+
+/// A description, the next state, and the promise that the step breaks.
+type Step<S> = (String, S, Option<Promise>);
+
+struct Outcome {
+    states: usize,
+    broken: Option<(Promise, Vec<String>)>,
+}
+
+/// Searches breadth first, so that a trace is a shortest one.
+fn search<S: Copy + Eq + Hash>(starts: &[S], steps: impl Fn(&S) -> Vec<Step<S>>) -> Outcome {
+    let mut parents: HashMap<S, Option<(S, String)>> = starts.iter().map(|start| (*start, None)).collect();
+    let mut queue: VecDeque<S> = starts.iter().copied().collect();
+    while let Some(state) = queue.pop_front() {
+        for (step, next, broken) in steps(&state) {
+            if let Some(promise) = broken {
+                let earlier =
+                    std::iter::successors(parents[&state].as_ref(), |(parent, _)| parents[parent].as_ref());
+                let mut trace: Vec<String> =
+                    [step].into_iter().chain(earlier.map(|(_, step)| step.clone())).collect();
+                trace.reverse();
+                return Outcome { states: parents.len(), broken: Some((promise, trace)) };
+            }
+            parents.entry(next).or_insert_with(|| {
+                queue.push_back(next);
+                Some((state, step))
+            });
+        }
+    }
+    Outcome { states: parents.len(), broken: None }
+}
+
+pub struct Search {
+    part: (&'static str, fn(Setup) -> Outcome),
+    setup: Setup,
+    breaks: Option<Promise>,
+}
+
+/// All of them are quick.
+pub fn searches() -> Vec<Search> {
+    let bootstrap: (_, fn(Setup) -> Outcome) = ("disks are lost or misplaced", bootstrap::run);
+    let duplicates: (_, fn(Setup) -> Outcome) = ("two processes have one id", duplicates::run);
+    let search = |part, without, is_partitioned, breaks| Search {
+        part,
+        setup: Setup { without, is_partitioned },
+        breaks,
+    };
+    vec![
+        search(bootstrap, None, false, None),
+        search(bootstrap, Some(Rule::Listen), false, Some(Promise::OneCluster)),
+        search(bootstrap, Some(Rule::HeedCallers), false, Some(Promise::OneCluster)),
+        search(bootstrap, Some(Rule::DistrustDisplaced), false, Some(Promise::OwnCluster)),
+        search(bootstrap, Some(Rule::StopOnlyIfListed), false, Some(Promise::KeepsRunning)),
+        search(bootstrap, None, true, Some(Promise::OneCluster)),
+        search(duplicates, None, false, None),
+        search(duplicates, Some(Rule::Probe), false, Some(Promise::KeepsId)),
+        search(duplicates, Some(Rule::RefuseDuplicates), false, Some(Promise::KeepsId)),
+        search(duplicates, None, true, Some(Promise::KeepsId)),
+    ]
+}
+
+impl Search {
+    pub fn name(&self) -> String {
+        let rules = self.setup.without.map_or("all rules".to_owned(), |rule| format!("without {rule:?}"));
+        let network = if self.setup.is_partitioned { ", and the network is partitioned" } else { "" };
+        format!("identity, {rules}, {}{network}", self.part.0)
+    }
+
+    /// Prints the result, and returns whether it was the expected one.
+    pub fn run(&self) -> bool {
+        let Outcome { states, broken } = (self.part.1)(self.setup);
+        let (found, trace) = broken.unzip();
+        let verdict = found.map_or("holds".to_owned(), |promise| format!("breaks {promise:?}"));
+        println!("{}: {verdict}; {states} states", self.name());
+        for (number, step) in (1..).zip(trace.unwrap_or_default()) {
+            println!("{number:4}. {step}");
+        }
+        if found != self.breaks {
+            println!("   UNEXPECTED: the promise that it should break is {:?}", self.breaks);
+        }
+        found == self.breaks
+    }
+}
