@@ -2,6 +2,7 @@
 
 use std::net::TcpListener;
 use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use rand::Rng;
 
@@ -14,6 +15,22 @@ const HELD_AT: &str = "127.0.0.2";
 
 /// The ports of the nodes whose data is in `tests/released`, which know each other by them.
 const OF_RELEASED_DATA: std::ops::RangeInclusive<u16> = 16_479..=16_481;
+
+/// Waits until no other test, in any process, uses the ports of the data in `tests/released`. They are
+/// reserved until the result is dropped.
+///
+/// # Panics
+/// If that takes longer than five minutes.
+pub fn lock_released_ports() -> TcpListener {
+    let deadline = Instant::now() + Duration::from_secs(300);
+    loop {
+        match TcpListener::bind((HELD_AT, *OF_RELEASED_DATA.start())) {
+            Ok(lock) => return lock,
+            Err(error) => assert!(Instant::now() < deadline, "cannot reserve {OF_RELEASED_DATA:?}: {error}"),
+        }
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
 
 /// A free port on loopback, for which the port at each given offset is free too. With offsets up to slightly
 /// more than 10,000, all of them are below the range from which the kernel takes ports for outgoing

@@ -1,0 +1,209 @@
+//! Nodes of earlier releases are upgraded one by one under load, and downgraded again.
+//!
+//! Only these tests need the builds of the releases. `cargo xtask test` skips them by this module's name if the
+//! builds are missing.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use rivermark_tests::cluster::binary;
+use rivermark_tests::{Cluster, Connection, Reply};
+use rustix::process::Signal;
+use tempfile::TempDir;
+
+use super::{Release, for_releases, run};
+use crate::across::StopOnDrop;
+use crate::keys::{self, exec, is_error};
+use crate::load::{Load, verify};
+
+/// Entries that each writer must add around the replacement of each node.
+const ENTRIES: u64 = 20;
+
+/// The directory that `RIVERMARK_RELEASES` names, or else the one that `cargo xtask releases` fills.
+fn builds_directory() -> PathBuf {
+    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    let target = variable("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
+    let directory = variable("RIVERMARK_RELEASES").unwrap_or_else(|| target.join("releases"));
+    // A relative path starts at the repository's root, but tests run in `tests`.
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(directory)
+}
+
+/// The executable of a release. A compressed one is unpacked into `scratch`.
+fn executable(release: &Release, scratch: &Path) -> PathBuf {
+    let plain = builds_directory().join(release.commit).join("rivermark");
+    if plain.is_file() {
+        return plain;
+    }
+    let (compressed, unpacked) = (plain.with_extension("zst"), scratch.join("rivermark"));
+    assert!(
+        compressed.is_file(),
+        "the build of release {} is missing: neither {} nor rivermark.zst beside it exists. Run `cargo xtask \
+         releases` and unset RIVERMARK_RELEASES, or set it to a directory that has the builds",
+        release.commit,
+        plain.display()
+    );
+    run(Command::new("zstd").arg("-dq").arg(compressed).arg("-o").arg(&unpacked));
+    fs::set_permissions(&unpacked, Permissions::from_mode(0o755)).expect("the file is ours");
+    unpacked
+}
+
+/// Runs a test with the executable of each release that it applies to.
+fn for_builds(applies: impl Fn(&Release) -> bool, test: impl Fn(&Path)) {
+    for_releases(applies, |release| {
+        let scratch = TempDir::new().expect("a temporary directory");
+        test(&executable(release, scratch.path()));
+    });
+}
+
+#[test]
+fn a_new_command_is_refused_until_the_last_node_is_upgraded() {
+    for_builds(|release| release.protocol_version == 1, upgrade_from_version_1);
+}
+
+fn upgrade_from_version_1(old: &Path) {
+    let mut cluster = Cluster::start_build(old, 3, 3);
+    cluster.use_build(&binary());
+    let upgrade = |cluster: &mut Cluster, node| {
+        cluster.signal(node, Signal::TERM);
+        cluster.restart(node);
+    };
+    let transact =
+        |cluster: &Cluster| crate::across::transact(&mut cluster.connect(0), 0, 0).expect("an answer");
+    upgrade(&mut cluster, 0);
+    upgrade(&mut cluster, 1);
+    cluster.wait_until("the refusal names the old node", |cluster| match transact(cluster) {
+        Reply::Error(text) => text.starts_with("CROSSSLOT") && text.contains("node 3"),
+        reply => panic!("not refused: {reply:?}"),
+    });
+    assert_eq!(cluster.connect(2).command(&["DBSIZE"]).expect("an answer"), Reply::Integer(0));
+    upgrade(&mut cluster, 2);
+    cluster.wait_until("the transaction is taken", |cluster| !transact(cluster).is_error());
+    wait_for_version_3(&cluster);
+    crate::moves::assert_commands_wait_for_a_stream(&cluster);
+    cluster.kill(2);
+    assert!(!transact(&cluster).is_error(), "a node that is down holds nothing up");
+}
+
+#[test]
+fn nodes_are_upgraded_one_by_one_under_load_and_go_back() {
+    for_builds(|_| true, upgrade_and_downgrade);
+}
+
+fn upgrade_and_downgrade(old: &Path) {
+    let mut cluster = Cluster::start_build(old, 3, 3);
+    for (build, name) in [(binary(), "upgraded"), (old.to_owned(), "back")] {
+        cluster.use_build(&build);
+        for node in 0..3 {
+            let others: Vec<u16> = (0..3).filter(|other| *other != node).map(|n| cluster.port(n)).collect();
+            let load = Load::start(4, &others);
+            load.go_on(ENTRIES);
+            cluster.signal(node, Signal::TERM);
+            cluster.restart(node);
+            load.go_on(ENTRIES);
+            let mut connection = cluster.connect(node);
+            for (key, written) in load.finish() {
+                assert_eq!(written.errors, Vec::<String>::new(), "{name}: node {node}: {key}");
+                verify(&mut connection, &key, &written);
+            }
+            connection.command(&["FLUSHALL"]).expect("an answer");
+        }
+    }
+}
+
+/// WATCH completes the upgrade, and its behaviour shows that.
+fn wait_for_version_3(cluster: &Cluster) {
+    cluster.wait_until("WATCH ignores groups", |cluster| {
+        let mut producer = cluster.connect(1);
+        for line in ["XGROUP CREATE watched g 0 MKSTREAM", "WATCH watched", "XGROUP DESTROY watched g"] {
+            keys::run(&mut producer, line);
+        }
+        exec(&mut producer, &["XLEN watched".to_owned()]) != Reply::NilArray
+    });
+}
+
+/// Sends transactions over shards and renames a stream back and forth, until it is told to stop. Returns how many rounds it made.
+fn work_across_shards(port: u16, is_over: &AtomicBool) -> i64 {
+    let mut connection = Connection::open(port).expect("the node listens");
+    let mut rounds = 0;
+    while !is_over.load(Ordering::Relaxed) {
+        let reply = exec(&mut connection, &["XADD {a}t * n 1".to_owned(), "XADD {b}t * n 1".to_owned()]);
+        assert_eq!(reply.items().len(), 2, "{reply:?}");
+        for line in
+            ["RENAME {a}m {b}m", "XREADGROUP GROUP g c STREAMS {b}m 0", "RENAME {b}m {a}m", "DEL {a}x {b}x"]
+        {
+            let reply = keys::run(&mut connection, line);
+            assert!(!reply.is_error(), "{line}: {reply:?}");
+        }
+        rounds += 1;
+    }
+    rounds
+}
+
+#[test]
+fn an_old_router_and_work_across_shards_continue_during_an_upgrade() {
+    for_builds(|release| release.protocol_version >= 2, upgrade_with_an_old_router);
+}
+
+fn upgrade_with_an_old_router(old: &Path) {
+    let mut cluster = Cluster::start_build(old, 3, 3);
+    let router = cluster.start_router();
+    cluster.wait_until("the router is known", |cluster| {
+        (0..3).all(|node| cluster.status(node)["routers"][0].is_object())
+    });
+    keys::run(&mut cluster.connect(0), "XGROUP CREATE {a}m g 0 MKSTREAM");
+    let mut rounds = 0;
+    // While the old router is there, the upgrade is not completed, so a node can go back.
+    for (node, build) in [(0, binary()), (1, binary()), (2, binary()), (0, old.to_owned()), (0, binary())] {
+        cluster.use_build(&build);
+        let (is_over, port) = (&AtomicBool::new(false), cluster.port((node + 2) % 3));
+        rounds += std::thread::scope(|scope| {
+            let stop = StopOnDrop(is_over);
+            let worker = scope.spawn(move || work_across_shards(port, is_over));
+            let load = Load::start(2, &[router]);
+            load.go_on(ENTRIES);
+            cluster.signal(node, Signal::TERM);
+            cluster.restart(node);
+            load.go_on(10 * ENTRIES);
+            for (key, written) in load.finish() {
+                assert_eq!(written.errors, Vec::<String>::new(), "node {node}: {key}");
+                verify(&mut cluster.connect(node), &key, &written);
+                keys::run(&mut cluster.connect(node), &format!("DEL {key}"));
+            }
+            drop(stop);
+            worker.join().expect("no panic")
+        });
+    }
+    cluster.wait_until_sound();
+    for key in ["{a}t", "{b}t"] {
+        assert_eq!(keys::run(&mut cluster.connect(0), &format!("XLEN {key}")), Reply::Integer(rounds));
+    }
+}
+
+#[test]
+fn the_guarantees_of_version_3_begin_with_the_last_upgraded_node() {
+    for_builds(|release| release.protocol_version == 2, upgrade_from_version_2);
+}
+
+fn upgrade_from_version_2(old: &Path) {
+    let mut cluster = Cluster::start_build(old, 3, 3);
+    keys::run(&mut cluster.connect(0), "XGROUP CREATE {a}m g 0 MKSTREAM");
+    cluster.use_build(&binary());
+    for node in 0..2 {
+        cluster.signal(node, Signal::TERM);
+        cluster.restart(node);
+    }
+    let refusal = keys::run(&mut cluster.connect(0), "CONFIG SET pipeline-order strict");
+    assert!(is_error(&refusal, "ERR") && format!("{refusal:?}").contains("node 3"), "{refusal:?}");
+    let (is_over, port) = (&AtomicBool::new(false), cluster.port(0));
+    std::thread::scope(|scope| {
+        let _stop = StopOnDrop(is_over);
+        scope.spawn(move || work_across_shards(port, is_over));
+        cluster.signal(2, Signal::TERM);
+        cluster.restart(2);
+        wait_for_version_3(&cluster);
+    });
+    crate::moves::assert_commands_wait_for_a_stream(&cluster);
+}
