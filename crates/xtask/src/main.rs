@@ -16,6 +16,7 @@ mod package;
 mod plan;
 mod prerequisites;
 mod proto;
+mod releases;
 mod servers;
 mod simulate;
 mod soak;
@@ -38,6 +39,8 @@ enum Command {
     Test(test::TestArguments),
     /// Run the test suites of client libraries against a cluster: docs/testing.md.
     Clients(suites::ClientsArguments),
+    /// Build earlier releases from their commits into target/releases, for the upgrade tests: docs/testing.md.
+    Releases,
     /// Measure Rivermark beside redis-server or NATS, in one run: docs/performance.md.
     Bench(bench::BenchArguments),
     /// Measure the Raft log beside raft-engine.
@@ -79,6 +82,7 @@ fn main() -> anyhow::Result<()> {
     match Arguments::parse().command {
         Command::Test(arguments) => test::run(&arguments),
         Command::Clients(arguments) => suites::run(&arguments),
+        Command::Releases => releases::run(),
         Command::Bench(arguments) => bench::run(&arguments),
         Command::LogBench(arguments) => log_bench::run(&arguments),
         Command::Growth(arguments) => growth::run(&arguments),

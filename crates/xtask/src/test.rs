@@ -19,6 +19,7 @@ use crate::plan::{Plan, Step};
 use crate::prerequisites::{
     allow_open_files, ensure_debian_package, ensure_debian_program, ensure_python, npm_is_reachable, succeeds,
 };
+use crate::releases;
 use crate::simulate;
 use crate::suites;
 use crate::workspace::{Profile, built, cargo, root, target_directory};
@@ -280,8 +281,8 @@ fn prepare_cluster(command: &mut Command, plan: &Plan) {
     if let Err(reason) = ensure_debian_program("zstd", "zstd") {
         leave_out("released::", reason, command, plan);
     }
-    if std::env::var_os("RIVERMARK_RELEASES").is_none() {
-        leave_out("released::second_release", "RIVERMARK_RELEASES is not set".to_owned(), command, plan);
+    if let Some(reason) = releases::reason_to_skip_upgrades() {
+        leave_out("released::upgrade::", reason, command, plan);
     }
     if let Err(reason) = ensure_debian_program("redis-cli", "redis-tools") {
         leave_out("tls::", reason, command, plan);
