@@ -3,6 +3,7 @@
 
 mod circles;
 mod dependencies;
+mod executables;
 mod former_name;
 mod generated;
 mod merges;
