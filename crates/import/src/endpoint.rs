@@ -2,15 +2,17 @@
 
 use std::fmt;
 use std::io::IsTerminal;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use redis::aio::MultiplexedConnection;
+use redis::io::AsyncDNSResolver;
 use redis::io::tcp::TcpSettings;
 use redis::{
     AsyncConnectionConfig, Client, ClientTlsConfig, ConnectionAddr, IntoConnectionInfo, RedisConnectionInfo,
-    RedisResult, TlsCertificates,
+    RedisFuture, RedisResult, TlsCertificates,
 };
 
 use crate::arguments::ImportArguments;
@@ -177,6 +179,8 @@ impl Endpoint {
     }
 
     async fn dial(&self, node: &Address) -> RedisResult<MultiplexedConnection> {
+        // The lookup has its own timeout, so that a slow name server does not use up that of the connection.
+        let resolved = Resolved(rivermark_dial::resolve(&node.to_string()).await?.addresses().to_vec());
         let Address { host, port } = node.clone();
         let address = match self.tls {
             Some(_) => ConnectionAddr::TcpTls { host, port, insecure: false, tls_params: None },
@@ -191,9 +195,23 @@ impl Endpoint {
             None => Client::open(info)?,
         };
         let config = AsyncConnectionConfig::new()
+            .set_dns_resolver(resolved)
             .set_connection_timeout(Some(CONNECT_TIMEOUT))
             .set_response_timeout(Some(REPLY_TIMEOUT));
         Box::pin(client.get_multiplexed_async_connection_with_config(&config)).await
+    }
+}
+
+/// Hands the result of a lookup to the client library, which tries all addresses at once.
+struct Resolved(Vec<SocketAddr>);
+
+impl AsyncDNSResolver for Resolved {
+    fn resolve<'a, 'b: 'a>(
+        &'a self,
+        _host: &'b str,
+        _port: u16,
+    ) -> RedisFuture<'a, Box<dyn Iterator<Item = SocketAddr> + Send + 'a>> {
+        Box::pin(async { Ok(Box::new(self.0.iter().copied()) as Box<dyn Iterator<Item = _> + Send>) })
     }
 }
 

@@ -3,9 +3,13 @@
 //! A closed pipe only drops the output. It must neither break off a change to a cluster nor turn a failed check into a
 //! success. Commands that do nothing but print ask [`is_closed`] and end.
 
+mod throttle;
+
 use std::fmt::{Arguments, Write as _};
 use std::io::{self, ErrorKind, Write};
 use std::sync::OnceLock;
+
+pub use throttle::LogThrottle;
 
 /// The first error on stdout. Nothing is written after it, so the output never has a hole.
 static FAILURE: OnceLock<io::Error> = OnceLock::new();

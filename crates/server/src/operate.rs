@@ -73,6 +73,8 @@ impl Operation {
             bail!("{address} is a router: routers need not be added");
         }
         let (id, node) = (NodeId::new(node.id), as_member(node));
+        // A slow lookup must not use up the timeout of the greeting, which reuses its result.
+        rivermark_dial::resolve(&node.rpc_address).await?;
         let (speaks, other_cluster) = self.operator.greet(&node).await.map_err(|reason| {
             anyhow!(
                 "node {id} cannot be spoken to as a node, at {}: {reason}. It was not added: give it the `cluster-secret`, or \
@@ -232,7 +234,17 @@ pub(crate) async fn operator(address: &str, config: Option<&Path>) -> anyhow::Re
         .with_context(|| format!("{address} has not joined a cluster"))?;
     let nodes: BTreeMap<NodeId, String> =
         status.nodes.iter().map(|node| (NodeId::new(node.id), node.rpc_address.clone())).collect();
+    resolve_ahead(&status).await;
     Ok(Operator::new(dialer(address, config).await?, cluster_id, &nodes))
+}
+
+/// Calls to nodes have short timeouts, which a slow name lookup would use up. They reuse the results of these lookups.
+async fn resolve_ahead(status: &ClusterStatus) {
+    let reachable = status.nodes.iter().filter(|node| node.reachable);
+    let lookups = reachable.map(|node| rivermark_dial::resolve(&node.rpc_address));
+    for error in futures_util::future::join_all(lookups).await.into_iter().filter_map(Result::err) {
+        remark!("{error}");
+    }
 }
 
 /// Connects to nodes with the secret or the certificates by which nodes recognise each other.

@@ -18,7 +18,6 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use serde::de::DeserializeOwned;
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
@@ -109,7 +108,7 @@ impl Client {
     async fn exchange(&self, path: &str) -> anyhow::Result<(StatusCode, Bytes)> {
         let (address, login) = (self.address.as_str(), self.authorization.as_deref());
         let path = format!("{}{path}", self.prefix);
-        let stream = TcpStream::connect(address).await.context(NO_NODE)?;
+        let stream = rivermark_dial::resolve(address).await?.connect().await.context(NO_NODE)?;
         let Some(tls) = &self.tls else {
             return get_as(login, stream, address, &path).await.context(NO_NODE);
         };

@@ -9,24 +9,21 @@ use hyper::header::{AUTHORIZATION, HOST};
 use hyper::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 
 /// Enough for the longest list, and for the largest entry with every byte escaped.
 const RESPONSE_BYTES_MAX: usize = 512 * 1024 * 1024;
 
-/// `address` is `host:port`.
+/// `address` is `host:port`. The deadline begins after the name lookup, which has its own timeout.
 ///
 /// # Errors
 /// The node cannot be reached, takes too long, or does not speak HTTP.
 pub async fn http_get(address: &str, path: &str, deadline: Duration) -> anyhow::Result<(StatusCode, Bytes)> {
-    tokio::time::timeout(deadline, get(address, path))
+    let destination = rivermark_dial::resolve(address).await?;
+    let get = async { get_over(destination.connect().await?, address, path).await };
+    tokio::time::timeout(deadline, get)
         .await
         .with_context(|| format!("http://{address}{path}: no answer within {} ms", deadline.as_millis()))?
         .with_context(|| format!("http://{address}{path}"))
-}
-
-async fn get(address: &str, path: &str) -> anyhow::Result<(StatusCode, Bytes)> {
-    get_over(TcpStream::connect(address).await?, address, path).await
 }
 
 /// Sends the request over a stream that leads to `address`.

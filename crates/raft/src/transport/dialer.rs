@@ -4,7 +4,6 @@ use std::io;
 
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 
 /// How long sent data may stay unacknowledged before the kernel ends the connection.
 #[cfg(target_os = "linux")]
@@ -19,7 +18,7 @@ pub type Connection = Box<dyn Stream>;
 
 /// Makes connections: over TCP in production, over a simulated network in tests.
 pub trait Dialer: Send + Sync + 'static {
-    /// Connects to `host:port`.
+    /// Connects to `host:port`. A caller may give up and call again at any time: a slow name lookup continues meanwhile.
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Connection>>;
 
     /// Makes the node at that address prove its identity over a connection, which may lead through another node.
@@ -45,7 +44,7 @@ pub struct TcpDialer;
 impl Dialer for TcpDialer {
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Connection>> {
         Box::pin(async move {
-            let stream = TcpStream::connect(address).await?;
+            let stream = rivermark_dial::connect(&address).await?;
             // Messages between nodes are small, and the next one often waits for the answer.
             stream.set_nodelay(true)?;
             // On a slow line, pings wait behind other data although something arrives all the time. The kernel can tell that
