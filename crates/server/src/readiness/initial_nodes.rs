@@ -22,6 +22,7 @@ const TRIED_EVERY: Duration = Duration::from_secs(2);
 const STEP_MAX: Duration = Duration::from_secs(3);
 
 enum Fault {
+    NoAddress(io::Error),
     NoConnection(io::Error),
     NoProof(io::Error),
     NoNode,
@@ -58,6 +59,8 @@ pub async fn examine(node: Arc<Node>, dialer: Arc<dyn Dialer>) {
 
 async fn reach(cluster: &ClusterView, dialer: &dyn Dialer, listed: &InitialNode) -> Result<(), Fault> {
     let address = &listed.rpc_address;
+    // A lookup may take longer than a step, and its failure needs another cure than a silent host.
+    rivermark_dial::resolve(address).await.map_err(Fault::NoAddress)?;
     let connection = in_time(dialer.connect(address.clone())).await.map_err(Fault::NoConnection)?;
     let id = NodeId::new(listed.id);
     let Some(channel) = cluster.raft.peers().control(id).filter(|_| id != cluster.id()) else {
@@ -81,6 +84,7 @@ fn explain(listed: &InitialNode, fault: &Fault, own_listener: Option<SocketAddr>
     const COMPARE: &str = "Check that initial-nodes has its rpc-address (by default port 16379), and that all nodes have the \
         same cluster-secret and tls-cluster";
     let reason = match (fault, own_listener) {
+        (Fault::NoAddress(error), _) => format!("{error}, or {CORRECT}"),
         (Fault::NoConnection(error), Some(listener)) => {
             format!("{error}. That is this node, which listens on {listener}: {CORRECT}, on every node")
         }
