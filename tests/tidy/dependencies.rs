@@ -51,7 +51,7 @@ const PURE: &[(&str, &[&str])] = &[
     ("cluster", &["bytes", "crc", "thiserror"]),
     ("router", &["thiserror"]),
     ("protocol", &["bytes", "itoa", "thiserror"]),
-    ("acl", &["bytes", "sha2", "thiserror"]),
+    ("acl", &["bytes", "sha2", "subtle", "thiserror"]),
 ];
 
 /// What a pure crate's code must not contain, tests aside.

@@ -3,6 +3,7 @@
 
 use rivermark_cluster::users::{PasswordHash, Passwords};
 use sha2::{Digest, Sha256};
+use subtle::{Choice, ConstantTimeEq};
 
 pub fn hash(password: &[u8]) -> PasswordHash {
     PasswordHash(Sha256::digest(password).into())
@@ -31,15 +32,10 @@ pub fn is_accepted(passwords: &Passwords, given: &[u8]) -> bool {
         Passwords::NotAsked => true,
         Passwords::AnyOf(accepted) => {
             let given = hash(given);
-            accepted.iter().fold(false, |found, one| found | equal_in_constant_time(&one.0, &given.0))
+            // The time must not reveal which hash matches, or how much of it.
+            accepted.iter().fold(Choice::from(0), |found, one| found | one.0.ct_eq(&given.0)).into()
         }
     }
-}
-
-/// Takes the same time whether the hash is almost right or completely wrong.
-fn equal_in_constant_time(known: &[u8; 32], given: &[u8; 32]) -> bool {
-    let difference = known.iter().zip(given).fold(0, |all, (a, b)| std::hint::black_box(all | (a ^ b)));
-    std::hint::black_box(difference) == 0
 }
 
 fn digit(text: u8) -> Option<u8> {
