@@ -1,5 +1,5 @@
-//! How much memory this process can get before the kernel ends it: the machine and every control group above the process
-//! each set a limit.
+//! How much memory this process can get before the kernel throttles or ends it: the machine and every control group above
+//! the process each set a limit.
 
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
@@ -17,7 +17,8 @@ struct Version {
     file_system: &'static str,
     /// Version 2 has one hierarchy for all controllers, and names none.
     controller: &'static str,
-    limit_file: &'static str,
+    /// The lowest counts. Above `memory.high` the kernel throttles the process, which without swap all but stops it.
+    limit_files: &'static [&'static str],
     usage_file: &'static str,
     cache_lines: [&'static str; 2],
 }
@@ -26,14 +27,14 @@ const VERSIONS: [Version; 2] = [
     Version {
         file_system: "cgroup",
         controller: "memory",
-        limit_file: "memory.limit_in_bytes",
+        limit_files: &["memory.limit_in_bytes"],
         usage_file: "memory.usage_in_bytes",
         cache_lines: ["total_inactive_file", "total_active_file"],
     },
     Version {
         file_system: "cgroup2",
         controller: "",
-        limit_file: "memory.max",
+        limit_files: &["memory.max", "memory.high"],
         usage_file: "memory.current",
         cache_lines: ["inactive_file", "active_file"],
     },
@@ -64,7 +65,8 @@ fn measure(groups: &[ControlGroup], read: Read<'_>) -> Option<RealMemory> {
     for ControlGroup { folder, version } in groups {
         let number = |file| read(&folder.join(file)).trim().parse::<u64>().ok();
         // Without a limit, version 1 shows a huge number and version 2 the word `max`.
-        let Some(limit) = number(version.limit_file).filter(|limit| *limit < total) else { continue };
+        let lowest = version.limit_files.iter().copied().filter_map(number).min();
+        let Some(limit) = lowest.filter(|limit| *limit < total) else { continue };
         let details = read(&folder.join("memory.stat"));
         let cached = version.cache_lines.iter().filter_map(|name| number_after(&details, name)).sum();
         let used = number(version.usage_file).unwrap_or(0).saturating_sub(cached);
@@ -168,5 +170,29 @@ mod tests {
             ("/cg/pods/memory.stat", "inactive_file 300\nactive_file 200\n"),
         ];
         assert_eq!(measured(&files), Some((10_000, 1_500)));
+    }
+
+    #[test]
+    fn in_version_2_the_throttling_threshold_is_a_limit() {
+        for (max, high, parent_high, expected) in [
+            ("max", "8000", "max", (8_000, 7_000)),
+            ("10000", "8000", "max", (8_000, 7_000)),
+            ("6000", "8000", "max", (6_000, 5_000)),
+            ("10000", "max", "9000", (9_000, 4_000)),
+            ("max", "500", "max", (500, 0)),
+            ("max", "max", "max", (1_024_000, 512_000)),
+        ] {
+            let files = [
+                MACHINE,
+                ("/proc/self/cgroup", "0::/slice/node\n"),
+                ("/proc/self/mountinfo", "30 23 0:26 / /cg rw - cgroup2 cgroup2 rw\n"),
+                ("/cg/slice/node/memory.max", max),
+                ("/cg/slice/node/memory.high", high),
+                ("/cg/slice/node/memory.current", "1000"),
+                ("/cg/slice/memory.high", parent_high),
+                ("/cg/slice/memory.current", "5000"),
+            ];
+            assert_eq!(measured(&files), Some(expected), "{max} {high} {parent_high}");
+        }
     }
 }
