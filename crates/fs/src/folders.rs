@@ -16,7 +16,11 @@ pub fn create_durably(fs: &dyn FileSystem, path: &Path) -> io::Result<()> {
     // died before syncing its name.
     for created in path.ancestors().take(missing.max(1)) {
         let Some(parent) = created.parent() else { break };
-        fs.sync_directory(if parent.as_os_str().is_empty() { Path::new(".") } else { parent })?;
+        match fs.sync_directory(if parent.as_os_str().is_empty() { Path::new(".") } else { parent }) {
+            // Only a readable directory can be synced. A new name is on the same file system as its parent.
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => fs.sync_file_system(created)?,
+            synced => synced?,
+        }
     }
     Ok(())
 }
@@ -34,9 +38,11 @@ mod tests {
     use super::*;
     use crate::{File, OsFileSystem};
 
-    /// The real file system. It also records which folders are synced.
+    /// The real file system. It also records which folders are synced, and cannot sync those named `unreadable`.
     #[derive(Debug, Default)]
     struct Noting(Mutex<Vec<PathBuf>>);
+
+    const WHOLE_FILE_SYSTEM: &str = "*";
 
     impl FileSystem for Noting {
         fn create_directory(&self, path: &Path) -> io::Result<()> {
@@ -58,8 +64,15 @@ mod tests {
             OsFileSystem.remove(path)
         }
         fn sync_directory(&self, path: &Path) -> io::Result<()> {
+            if path.ends_with("unreadable") {
+                return Err(io::ErrorKind::PermissionDenied.into());
+            }
             self.0.lock().unwrap().push(path.to_owned());
             OsFileSystem.sync_directory(path)
+        }
+        fn sync_file_system(&self, _: &Path) -> io::Result<()> {
+            self.0.lock().unwrap().push(WHOLE_FILE_SYSTEM.into());
+            Ok(())
         }
         fn available_bytes(&self, path: &Path) -> io::Result<u64> {
             OsFileSystem.available_bytes(path)
@@ -79,5 +92,15 @@ mod tests {
         assert_eq!(synced(&root.join("a/b/c")), [root.join("a/b"), root.join("a"), root.to_owned()]);
         assert_eq!(synced(&root.join("a/b/c")), [root.join("a/b")]);
         assert_eq!(synced(&root.join("a/d")), [root.join("a")]);
+    }
+
+    #[test]
+    fn below_an_unreadable_parent_the_file_system_is_synced() {
+        let root = tempfile::tempdir().unwrap();
+        let parent = root.path().join("unreadable");
+        std::fs::create_dir(&parent).unwrap();
+        let fs = Noting::default();
+        create_durably(&fs, &parent.join("a/b")).unwrap();
+        assert_eq!(fs.0.into_inner().unwrap(), [parent.join("a"), WHOLE_FILE_SYSTEM.into()]);
     }
 }

@@ -45,6 +45,10 @@ pub trait FileSystem: Debug + Send + Sync + 'static {
     fn remove(&self, path: &Path) -> io::Result<()>;
     /// Makes the names in a folder durable.
     fn sync_directory(&self, path: &Path) -> io::Result<()>;
+    /// Makes everything durable on the file system that holds a directory (syncfs). Only file systems with permissions need it.
+    fn sync_file_system(&self, _directory: &Path) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// How many bytes an unprivileged process can still write to the file system that holds `path`.
     fn available_bytes(&self, path: &Path) -> io::Result<u64>;
 }

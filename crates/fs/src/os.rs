@@ -48,6 +48,11 @@ impl FileSystem for OsFileSystem {
         fs::File::open(path)?.sync_all()
     }
 
+    #[cfg(target_os = "linux")]
+    fn sync_file_system(&self, directory: &Path) -> io::Result<()> {
+        Ok(rustix::fs::syncfs(fs::File::open(directory)?)?)
+    }
+
     fn available_bytes(&self, path: &Path) -> io::Result<u64> {
         let stat = rustix::fs::statvfs(path)?;
         Ok(stat.f_bavail.saturating_mul(stat.f_frsize))

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::path::Path;
 
 use anyhow::{Context, bail};
+use rivermark_fs::{OsFileSystem, create_durably};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
@@ -21,7 +22,10 @@ impl DataLock {
     /// # Errors
     /// Another process holds the folder, or it cannot be written.
     pub fn take(folder: &Path) -> anyhow::Result<Self> {
-        std::fs::create_dir_all(folder).with_context(|| format!("creating {}", folder.display()))?;
+        // Whoever comes later cannot tell which parents are new, so their names are synced here.
+        if !folder.is_dir() {
+            create_durably(&OsFileSystem, folder).with_context(|| format!("creating {}", folder.display()))?;
+        }
         let path = folder.join(FILE);
         let file = File::options()
             .create(true)
