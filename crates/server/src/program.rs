@@ -5,6 +5,8 @@
 
 mod allocator;
 mod freed_memory;
+#[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
+mod name_service;
 mod redis_folder;
 
 use std::process::ExitCode;
@@ -37,6 +39,8 @@ pub fn run() -> ExitCode {
 }
 
 fn perform(action: Action) -> anyhow::Result<ExitCode> {
+    #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
+    name_service::use_built_in_sources()?;
     match action {
         Action::Dev(arguments) => {
             redis_folder::refuse(&arguments.data_dir)?;
