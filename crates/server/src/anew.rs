@@ -16,6 +16,8 @@ pub fn begin_anew(flags: &[&str]) -> anyhow::Error {
     };
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
     let missing = flags.iter().filter(|flag| !arguments.iter().any(|argument| argument == **flag));
+    // `exec` resets a signal with a handler to its default action.
+    crate::hangup::ignore();
     let error = Command::new(&program).args(&arguments).args(missing).exec();
     anyhow::Error::new(error).context(format!("starting {} anew", program.display()))
 }

@@ -29,6 +29,7 @@ pub mod events;
 pub mod execute;
 mod fork;
 pub mod gather;
+mod hangup;
 pub mod health;
 pub mod health_watch;
 pub mod http;

@@ -20,11 +20,15 @@ use crate::args::{Action, Arguments, ClusterAction, ServerArguments};
 use crate::config::Config;
 use crate::disk_room::{self, Waited};
 use crate::health::Health;
-use crate::{admin, dev, logs, make_secret, manual, open_files, operate, start};
+use crate::{admin, dev, hangup, logs, make_secret, manual, open_files, operate, start};
 
 pub use allocator::Allocator;
 
 pub fn run() -> ExitCode {
+    // Even parsing the arguments takes a while. Other subcommands should end when their terminal closes.
+    if std::env::args_os().nth(1).is_some_and(|subcommand| subcommand == "server") {
+        hangup::ignore();
+    }
     let performed = perform(Arguments::parse().action).and_then(|code| match rivermark_output::failure() {
         Some(error) if code == ExitCode::SUCCESS => anyhow::bail!("the output could not be written: {error}"),
         _ => Ok(code),

@@ -41,7 +41,7 @@ pub async fn start(config: Config) -> anyhow::Result<Running> {
     for port in config.unreachable_ports() {
         tracing::warn!("{port}");
     }
-    // From now on SIGHUP does not end the process. With TLS it reloads the certificates, and without TLS it does nothing.
+    // With TLS, SIGHUP reloads the certificates. Without TLS it does nothing.
     drop(signal(SignalKind::hangup()).context("receiving signals")?);
     let certificates = Certificates::load(&config)?;
     let listeners = Listeners::open(&config)?;
