@@ -8,6 +8,7 @@ mod error;
 mod handshake;
 mod node_verifier;
 mod pem;
+mod refusal;
 #[cfg(test)]
 mod tests;
 

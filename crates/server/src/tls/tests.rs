@@ -8,12 +8,14 @@ use rcgen::ExtendedKeyUsagePurpose::{self, ClientAuth, ServerAuth};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use tempfile::TempDir;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::Certificates;
 use super::certificates::provider;
+use super::refusal::Refusal;
 use crate::config::{AuthClients, Config};
 
 /// A CA and the folder its certificates are put in.
@@ -196,4 +198,57 @@ fn new_files_replace_old_ones_and_broken_ones_do_not() {
     authority.put("node.key", &new_key);
     assert!(node.reload().expect("a pair"));
     assert!(!in_force(&first));
+}
+
+/// Made by `openssl x509 -req` of OpenSSL 3.0, without extensions.
+const VERSION_1: &str = "-----BEGIN CERTIFICATE-----
+MIIBHTCBxQIUUw+14h9C+ro2tYq2vPAe+rpN6bUwCgYIKoZIzj0EAwIwETEPMA0G
+A1UEAwwGY2xpZW50MCAXDTI2MTIyNjA2MzUxOVoYDzIxMjYxMjAyMDYzNTE5WjAR
+MQ8wDQYDVQQDDAZjbGllbnQwWTATBgcqhkjOPQIBBggqhkjOPQMBBwNCAAQ1czp9
+nunfgFmG/M5snAXnjq69ZlyKXNC08plkmVLG57JPbP2ymkn1OqKKpAx6Y669WB0T
+T61pTtv+9TCYrcrgMAoGCCqGSM49BAMCA0cAMEQCIHTFD+amNcpQsFi7OcA0nCGM
+EFk601gDiOs+NNb/bOxlAiBaQ0cUsxnFWpCUsbhq1Idpov4qlP32iHGB5IsaEbfR
+gw==
+-----END CERTIFICATE-----";
+
+#[tokio::test]
+async fn each_refused_certificate_has_its_reason() {
+    let (authority, foreign) = (Authority::new(), Authority::new());
+    let (node, key) = (authority.node(), KeyPair::generate().expect("a key"));
+    let issue = |by: &Authority, change: fn(&mut CertificateParams)| {
+        let mut params = CertificateParams::default();
+        change(&mut params);
+        params.signed_by(&key, &by.issuer).expect("signed").der().clone()
+    };
+    let showing = |certificate| {
+        // Unlike `with_client_auth_cert`, this does not check the certificate.
+        let key = provider().key_provider.load_private_key(key.serialize_der().try_into().expect("a key"));
+        let pair = CertifiedKey::new(vec![certificate], key.expect("a supported key"));
+        let mut config = ClientConfig::clone(&authority.dialing(None));
+        config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(pair));
+        Arc::new(config)
+    };
+    let version_1 = CertificateDer::from_pem_slice(VERSION_1.as_bytes()).expect("PEM");
+    let expired = issue(&authority, |params| params.not_after = rcgen::date_time_ymd(2001, 1, 1));
+    let for_servers = issue(&authority, |params| params.extended_key_usages = vec![ServerAuth]);
+    let of_ca = issue(&authority, |params| params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained));
+    for (client, expected) in [
+        (showing(issue(&authority, |_| {})), Ok(())),
+        (authority.dialing(None), Err(Some(Refusal::Missing))),
+        (showing(version_1), Err(Some(Refusal::Version1))),
+        (showing(issue(&foreign, |_| {})), Err(Some(Refusal::UnknownIssuer))),
+        (showing(expired), Err(Some(Refusal::OutsideValidity))),
+        (showing(for_servers), Err(Some(Refusal::WrongUsage))),
+        (showing(of_ca), Err(Some(Refusal::CaCertificate))),
+        (showing(vec![1, 2, 3].into()), Err(Some(Refusal::Invalid))),
+    ] {
+        let (near, far) = tokio::io::duplex(64 * 1024);
+        let name = ServerName::try_from("localhost").expect("a name");
+        let (accepted, _) = tokio::join!(
+            TlsAcceptor::from(node.for_clients()).accept(far),
+            TlsConnector::from(client).connect(name, near)
+        );
+        assert_eq!(accepted.map(drop).map_err(|error| Refusal::of(&error)), expected);
+    }
+    assert_eq!(Refusal::of(&std::io::ErrorKind::UnexpectedEof.into()), None);
 }
