@@ -6,9 +6,12 @@
 //! - `/v1/status`: the whole cluster as JSON. `/v1/doctor`: what is wrong with it. `/v1/node`: this node.
 //! - Everything else belongs to the console.
 
+mod activity;
+mod connection;
 mod incoming;
+#[cfg(test)]
+mod tests;
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,21 +21,22 @@ use axum::http::{Method, StatusCode};
 use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::{Json, Router};
+use rivermark_console::backend::Remote;
 use rivermark_console::{Console, refuse};
 use rivermark_survey::Failure;
 
-use self::incoming::{Caller, Incoming};
+use self::connection::Service;
 use crate::doctor::DoctorReport;
 use crate::net::socket::AnyListener;
 use crate::node::Node;
 use crate::readiness::unready;
-use crate::{doctor, metrics};
+use crate::tls::Handshakes;
+use crate::{doctor, metrics, open_files};
 
 /// Serves until the node stops.
-pub async fn serve(node: Arc<Node>, listener: AnyListener, console: Option<Console>) -> io::Result<()> {
-    let incoming = Incoming::new(listener, node.certificates.clone());
+pub async fn serve(node: Arc<Node>, listener: AnyListener, console: Option<Console>) {
     let console = console.map(Arc::new);
-    let page = move |ConnectInfo(Caller(remote)), request: Request| async move {
+    let page = move |ConnectInfo(remote): ConnectInfo<Remote>, request: Request| async move {
         match console {
             // A change runs to its end even if the browser leaves.
             Some(console) if request.method() == Method::POST => {
@@ -43,7 +47,6 @@ pub async fn serve(node: Arc<Node>, listener: AnyListener, console: Option<Conso
             None => refuse(&Failure::Forbidden("the setting `console` is \"no\" on this node".to_owned())),
         }
     };
-    let stopping = node.lifetime.stopping.clone();
     let routes = Router::new()
         .route("/livez", get(async || "ok\n"))
         .route("/healthz", get(async || "ok\n"))
@@ -53,9 +56,14 @@ pub async fn serve(node: Arc<Node>, listener: AnyListener, console: Option<Conso
         .route("/v1/node", get(async |State(node): State<Arc<Node>>| Json(node.lookout.of_itself())))
         .route("/v1/doctor", get(examined))
         .fallback(page)
-        .with_state(node)
-        .into_make_service_with_connect_info::<Caller>();
-    axum::serve(incoming, routes).with_graceful_shutdown(stopping.cancelled_owned()).await
+        .with_state(Arc::clone(&node));
+    let service = Service {
+        routes,
+        certificates: node.certificates.clone(),
+        handshakes: Handshakes::default(),
+        stopping: node.lifetime.stopping.clone(),
+    };
+    incoming::accept(listener, service, || open_files::http_connections(node.config.maxclients.get())).await;
 }
 
 async fn examined(State(node): State<Arc<Node>>) -> Json<DoctorReport> {

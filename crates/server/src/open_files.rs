@@ -1,6 +1,7 @@
 //! Every client needs an open file. If clients took them all, the node could not open its next log segment and would stop.
 
 use anyhow::ensure;
+use rivermark_types::limits::HTTP_CONNECTIONS_MAX;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::config::Config;
@@ -42,13 +43,28 @@ pub fn check(wanted: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// How many connections the HTTP port may keep open beside this many clients.
+pub fn http_connections(clients: usize) -> usize {
+    http_connections_within(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX), clients as u64)
+}
+
+/// HTTP gets a quarter of the reserve, and the files that neither the reserve nor clients can take.
+fn http_connections_within(limit: u64, clients: u64) -> usize {
+    let spare = (limit - reserve(limit)).saturating_sub(clients);
+    (reserve(limit) / 4 + spare).clamp(1, HTTP_CONNECTIONS_MAX as u64) as usize
+}
+
+fn reserve(limit: u64) -> u64 {
+    RESERVED_FILES.min(limit / 2)
+}
+
 fn clients_within(limit: u64, wanted: u64) -> anyhow::Result<u64> {
     ensure!(
         limit >= OPEN_FILES_MIN,
         "only {limit} files may be open, and a node needs at least {OPEN_FILES_MIN}: {}",
         cure(wanted)
     );
-    Ok(wanted.min(limit - RESERVED_FILES.min(limit / 2)))
+    Ok(wanted.min(limit - reserve(limit)))
 }
 
 fn cure(clients: u64) -> String {
@@ -66,6 +82,20 @@ mod tests {
             [(63, None), (64, Some(32)), (1024, Some(768)), (10_255, Some(9_999)), (10_256, Some(10_000))]
         {
             assert_eq!(clients_within(limit, 10_000).ok(), clients, "{limit}");
+        }
+    }
+
+    #[test]
+    fn http_gets_a_share_of_the_reserve_and_the_spare_files() {
+        for (limit, clients, connections) in [
+            (64, 32, 8),
+            (1024, 768, 64),
+            (1024, 700, 132),
+            (11_215, 10_000, 1023),
+            (11_217, 10_000, 1024),
+            (u64::MAX, 10_000, 1024),
+        ] {
+            assert_eq!(http_connections_within(limit, clients), connections, "{limit} {clients}");
         }
     }
 }

@@ -100,12 +100,7 @@ pub fn start_on(
             secret,
         };
         services.spawn(rpc::serve(port, rpc_listener, rpc_closing.clone()));
-        let serving = http::serve(Arc::clone(&node), http, console);
-        services.spawn(async move {
-            if let Err(error) = serving.await {
-                tracing::error!(%error, "HTTP ended");
-            }
-        });
+        services.spawn(http::serve(Arc::clone(&node), http, console));
         spawn_loops(&node, &services);
         if let Some(listener) = resp {
             services.spawn(accept(Arc::clone(&node), listener, connections.clone()));

@@ -115,6 +115,17 @@ pub const CLIENTS_DEFAULT: usize = 10_000;
 pub const TLS_HANDSHAKES_MAX: usize = 512;
 /// The longest time that a TLS handshake may take.
 pub const TLS_HANDSHAKE_MS_MAX: u64 = 5_000;
+/// How many connections the HTTP port keeps open, if the limit of open files allows it.
+pub const HTTP_CONNECTIONS_MAX: usize = 1024;
+/// How long a client may take to send an HTTP request: its headers and its body, and before the first one the TLS handshake.
+pub const HTTP_REQUEST_MS_MAX: u64 = 30_000;
+/// How long an HTTP client may send no further request, or take nothing of a response. Load balancers commonly reuse a
+/// connection for 60 s.
+pub const HTTP_IDLE_MS_MAX: u64 = 75_000;
+/// How long an HTTP connection must have waited for its client before a new one may evict it.
+pub const HTTP_EVICTION_MS_MIN: u64 = 100;
+/// After how many idle seconds TCP keepalive probes an HTTP connection.
+pub const HTTP_KEEPALIVE_S: u64 = 30;
 /// How many requests of a connection may be in progress. No more are decoded until some finish.
 pub const CONNECTION_REQUESTS_IN_FLIGHT_MAX: usize = 16 * 1024;
 /// The same for their bytes. The commands of other clients queue up behind them.

@@ -1,93 +1,101 @@
-//! The connections of the HTTP port. A node with a certificate takes TLS beside plain text; the first byte tells which.
+//! Accepts the connections of the HTTP port, and limits their number.
+//!
+//! They need no login, and must not take the files that the node needs for its data. Refusing new ones at the limit would let
+//! idle ones lock out health checks, so the one that has kept the node waiting longest is evicted instead.
 
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::connect_info::Connected;
-use axum::serve::{IncomingStream, Listener};
-use rivermark_console::backend::Remote;
-use rivermark_types::limits::TLS_HANDSHAKE_MS_MAX;
-use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::task::JoinSet;
-use tokio::time::timeout;
-use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
-use tokio_util::either::Either;
+use rivermark_output::LogThrottle;
+use rivermark_raft::Connection as Stream;
+use rivermark_types::limits::HTTP_KEEPALIVE_S;
+use tokio::sync::Notify;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{Instant, sleep, timeout};
 
-use crate::net::socket::{AnyListener, AnySocket};
-use crate::tls::{Certificates, Handshakes};
+use super::activity::Tracker;
+use super::connection::{Connection, Service};
+use crate::net::socket::AnyListener;
 
-/// When the process has no file descriptors left, accepting again at once would only spin.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
-/// The first byte of every TLS handshake.
-const TLS_RECORD: u8 = 0x16;
+/// The pause after a failed accept, and between two searches for a connection to evict.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-type Stream = Either<BufReader<AnySocket>, Box<TlsStream<BufReader<AnySocket>>>>;
-
-pub(super) struct Incoming {
-    listener: AnyListener,
-    certificates: Option<Arc<Certificates>>,
-    handshakes: Handshakes,
-    /// A connection that stays silent must not delay the others.
-    opening: JoinSet<Option<(Stream, SocketAddr)>>,
-}
-
-#[derive(Clone)]
-pub(super) struct Caller(pub Remote);
-
-impl Connected<IncomingStream<'_, Incoming>> for Caller {
-    fn connect_info(stream: IncomingStream<'_, Incoming>) -> Self {
-        Self(Remote { address: *stream.remote_addr(), is_tls: matches!(stream.io(), Either::Right(_)) })
-    }
-}
-
-impl Incoming {
-    pub fn new(listener: AnyListener, certificates: Option<Arc<Certificates>>) -> Self {
-        Self { listener, certificates, handshakes: Handshakes::default(), opening: JoinSet::new() }
-    }
-}
-
-impl Listener for Incoming {
-    type Io = Stream;
-    type Addr = SocketAddr;
-
-    async fn accept(&mut self) -> (Stream, SocketAddr) {
+/// Serves until the node stops and the responses in flight are sent. `limit` returns how many connections may be open.
+pub(super) async fn accept(listener: AnyListener, service: Service, limit: impl Fn() -> usize) {
+    let (stopping, failures) = (service.stopping.clone(), LogThrottle::default());
+    let mut connections = Connections::new(service);
+    let accepting = async {
         loop {
-            let accepted = tokio::select! {
-                biased;
-                Some(opened) = self.opening.join_next() => match opened {
-                    Ok(Some(opened)) => return opened,
-                    _ => continue,
-                },
-                accepted = self.listener.accept() => accepted,
-            };
-            match (accepted, &self.certificates) {
-                (Ok((socket, address)), None) => return (Either::Left(BufReader::new(socket)), address),
-                (Ok((socket, address)), Some(certificates)) => {
-                    let opening = open(socket, certificates.for_http().into(), self.handshakes.clone());
-                    let opening = timeout(Duration::from_millis(TLS_HANDSHAKE_MS_MAX), opening);
-                    self.opening.spawn(async move { Some((opening.await.ok()?.ok()?, address)) });
+            match listener.accept().await {
+                Ok((socket, peer)) => {
+                    if let Err(error) = socket.keep_alive(Duration::from_secs(HTTP_KEEPALIVE_S)) {
+                        tracing::debug!(%peer, %error, "cannot enable TCP keepalive");
+                    }
+                    connections.admit(Box::new(socket), peer, limit()).await;
                 }
-                (Err(error), _) => {
-                    tracing::warn!(%error, "an HTTP connection could not be accepted");
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                Err(error) => {
+                    if let Some(suppressed) = failures.admit((), Instant::now().into_std()) {
+                        tracing::warn!(%error, suppressed, "an HTTP connection could not be accepted");
+                    }
+                    sleep(RETRY_PAUSE).await;
                 }
             }
         }
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.listener.local_address()
-    }
+    };
+    stopping.run_until_cancelled(accepting).await;
+    drop(listener);
+    while connections.tasks.join_next().await.is_some() {}
 }
 
-async fn open(socket: AnySocket, acceptor: TlsAcceptor, handshakes: Handshakes) -> io::Result<Stream> {
-    let mut socket = BufReader::new(socket);
-    if socket.fill_buf().await?.first() != Some(&TLS_RECORD) {
-        return Ok(Either::Left(socket));
+pub(super) struct Connections {
+    service: Arc<Service>,
+    tasks: JoinSet<()>,
+    open: Vec<(AbortHandle, Arc<Connection>)>,
+    log: LogThrottle<()>,
+}
+
+impl Connections {
+    pub(super) fn new(service: Service) -> Self {
+        Self { service: Arc::new(service), tasks: JoinSet::new(), open: Vec::new(), log: LogThrottle::default() }
     }
-    let _permit = handshakes.permit().await;
-    Ok(Either::Right(Box::new(acceptor.accept(socket).await?)))
+
+    /// Starts to serve a connection, as soon as fewer than `limit` others are open.
+    pub(super) async fn admit(&mut self, socket: Stream, peer: SocketAddr, limit: usize) {
+        if self.count() >= limit
+            && let Some(suppressed) = self.log.admit((), Instant::now().into_std())
+        {
+            tracing::warn!(
+                limit,
+                suppressed,
+                "the HTTP port is at its connection limit, so idle connections are closed. Look for a client that leaks \
+                 connections, or raise the limit of open files"
+            );
+        }
+        while self.count() >= limit {
+            self.evict_one();
+            let _ = timeout(RETRY_PAUSE, self.tasks.join_next()).await;
+        }
+        let connection = Arc::new(Connection { peer, tracker: Tracker::start(), eviction: Notify::new() });
+        let (served, service) = (Arc::clone(&connection), Arc::clone(&self.service));
+        let task = self.tasks.spawn(async move { served.serve(&service, socket).await });
+        self.open.push((task, connection));
+    }
+
+    fn count(&mut self) -> usize {
+        while self.tasks.try_join_next().is_some() {}
+        self.open.retain(|(task, _)| !task.is_finished());
+        self.open.len()
+    }
+
+    fn evict_one(&self) {
+        let now = Instant::now();
+        let ranked = self
+            .open
+            .iter()
+            .filter_map(|(_, connection)| Some((connection.tracker.activity().eviction_rank(now)?, connection)));
+        if let Some((_, connection)) = ranked.min_by_key(|(rank, _)| *rank) {
+            connection.eviction.notify_one();
+        }
+    }
 }
