@@ -108,6 +108,16 @@ mod tests {
     }
 
     #[test]
+    fn postinst_gives_away_no_file_of_root() {
+        if !rustix::process::geteuid().is_root() {
+            return eprintln!("skipped: changing owners needs root");
+        }
+        let mut test = Command::new("sh");
+        test.arg(root().join("tests/package/postinst.sh")).arg(root().join("deploy/debian/postinst"));
+        output_of(&mut test).expect("the script passes");
+    }
+
+    #[test]
     fn what_the_package_changes_in_its_sources_is_there() {
         let source = |name: &str| std::fs::read_to_string(root().join("deploy").join(name)).expect(name);
         let unit = unit_of_several(&source("systemd/rivermark.service")).expect("the unit names both");
