@@ -6,10 +6,12 @@ WORKDIR /source
 COPY . .
 # The C library is linked into the binary, because the image contains nothing else.
 ENV RUSTFLAGS="-C target-feature=+crt-static"
-RUN cargo build --profile shipped --locked --target x86_64-unknown-linux-gnu --bin rivermark \
+# With an explicit target, that flag spares procedural macros. The Rust image has only its own architecture's target.
+RUN target="$(rustc --print host-tuple)" \
+    && cargo build --profile shipped --locked --target "$target" --bin rivermark \
     && mkdir -p /root-of-image/data /root-of-image/secret /root-of-image/etc/rivermark \
     && cp deploy/image.toml /root-of-image/etc/rivermark/rivermark.toml \
-    && cp target/x86_64-unknown-linux-gnu/shipped/rivermark /root-of-image/rivermark
+    && cp "target/$target/shipped/rivermark" /root-of-image/rivermark
 
 FROM scratch
 COPY --from=build --chown=10001:10001 /root-of-image/ /

@@ -15,8 +15,8 @@ x-node: &node
   command: ["server", "--config", "/etc/rivermark.toml"]
   restart: unless-stopped
   depends_on: { secret: { condition: service_completed_successfully } }
-  # A node hands its shards over before it stops: give it time for that.
-  stop_grace_period: 20s
+  # A node hands its shards over before it stops: that may take three times as long as shutdown-ms-max (10 s).
+  stop_grace_period: 40s
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

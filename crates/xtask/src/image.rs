@@ -87,3 +87,28 @@ pub fn build_image(binary: &Path, tag: &str) -> Result<()> {
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn deployed(name: &str) -> String {
+        std::fs::read_to_string(root().join("deploy").join(name)).expect(name)
+    }
+
+    #[test]
+    fn no_dockerfile_names_an_architecture() {
+        for name in ["Dockerfile", "Dockerfile.scratch"] {
+            let text = deployed(name);
+            assert!(!["x86_64", "amd64", "aarch64", "arm64"].iter().any(|word| text.contains(word)), "{name}");
+        }
+    }
+
+    #[test]
+    fn containers_get_as_long_to_stop_as_services() {
+        let unit = deployed("systemd/rivermark.service");
+        let seconds = unit.lines().find_map(|line| line.strip_prefix("TimeoutStopSec=")).expect("a timeout");
+        assert!(deployed("compose/docker-compose.yml").contains(&format!("stop_grace_period: {seconds}s\n")));
+        assert!(deployed("README.md").contains(&format!("--stop-timeout {seconds} ")));
+    }
+}
