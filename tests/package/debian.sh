@@ -15,6 +15,7 @@ fail() {
 
 dpkg --install /package.deb
 if systemctl is-active rivermark; then fail "the package must not start a node: the first start founds a cluster"; fi
+[ -s /usr/share/doc/rivermark/changelog.gz ]
 
 # One node.
 systemctl start rivermark
@@ -45,7 +46,11 @@ pids() {
     systemctl show --value --property ExecMainPID rivermark@1 rivermark@2 rivermark@3 | grep .
 }
 pids >/tmp/before
+install --mode 600 /dev/null /tmp/of-root
+ln -s /tmp/of-root /etc/rivermark/link.toml
 dpkg --install /package.deb
+[ "$(stat -c '%U %a' /tmp/of-root)" = 'root 600' ] || fail "the upgrade followed a link"
+rm /etc/rivermark/link.toml
 for node in 1 2 3; do ready node-$node || fail "node $node after the upgrade"; done
 if pids | grep -Fxf /tmp/before; then fail "the upgrade left a node running"; fi
 [ "$(redis-cli -e -p 6381 XLEN orders)" = 1 ]

@@ -20,6 +20,7 @@ pub fn build(shipment: &Shipment) -> Result<PathBuf> {
     place_services(&tree)?;
     let copyright = std::fs::read(root().join("deploy/debian/copyright"))?;
     place(&copyright, &tree.join("usr/share/doc/rivermark/copyright"), 0o644)?;
+    place_changelog(&tree, VERSION)?;
     std::fs::create_dir_all(tree.join("var/lib/rivermark"))?;
     let architecture = output_of(Command::new("dpkg").arg("--print-architecture"))?.trim().to_owned();
     place_control(&tree, &architecture)?;
@@ -31,6 +32,17 @@ pub fn build(shipment: &Shipment) -> Result<PathBuf> {
     pack.arg("--build").arg(&tree).arg(&file);
     run_tool(pack.env("SOURCE_DATE_EPOCH", &shipment.epoch).stdout(std::process::Stdio::null()))?;
     Ok(file)
+}
+
+/// Debian Policy 12.7 requires it, under this name for a package whose version has no Debian revision.
+fn place_changelog(tree: &Path, release: &str) -> Result<()> {
+    let changelog = std::fs::read_to_string(root().join("deploy/debian/changelog"))?;
+    if !changelog.starts_with(&format!("rivermark ({}) ", version(release))) {
+        bail!("deploy/debian/changelog does not begin with version {}: add an entry for it", version(release));
+    }
+    let path = tree.join("usr/share/doc/rivermark/changelog");
+    place(changelog.as_bytes(), &path, 0o644)?;
+    run_tool(Command::new("gzip").args(["--best", "--no-name"]).arg(&path))
 }
 
 fn place_services(tree: &Path) -> Result<()> {
@@ -105,6 +117,16 @@ mod tests {
     #[test]
     fn a_release_candidate_is_older_than_the_release() {
         assert_eq!(version("1.0.0-rc.1"), "1.0.0~rc.1");
+    }
+
+    #[test]
+    fn the_changelog_is_packaged_and_begins_with_this_version() {
+        let tree = std::env::temp_dir().join(format!("rivermark-changelog-{}", std::process::id()));
+        place_changelog(&tree, "99.0.0").expect_err("no such entry");
+        place_changelog(&tree, VERSION).expect("an entry for this version");
+        let is_packaged = tree.join("usr/share/doc/rivermark/changelog.gz").is_file();
+        std::fs::remove_dir_all(tree).expect("removed");
+        assert!(is_packaged);
     }
 
     #[test]
