@@ -8,7 +8,7 @@ use rivermark_tests::ports::free_ports;
 use crate::process::Server;
 use crate::shell::{Running, run};
 
-fn server_line(folder: &Path, [port, rpc, http]: [u16; 3]) -> String {
+pub fn server_line(folder: &Path, [port, rpc, http]: [u16; 3]) -> String {
     let folder = folder.display();
     format!(
         "rivermark server --data-dir {folder} --port {port} --rpc-address 127.0.0.1:{rpc} --http-address 127.0.0.1:{http}"

@@ -1,0 +1,25 @@
+//! Private mount, network and host name namespaces, so that tests can change what belongs to the machine.
+
+#![expect(unsafe_code, reason = "unshare has no safe wrapper")]
+
+use std::path::Path;
+
+use crate::shell::run;
+
+/// Runs a test on a thread whose namespaces, and those of its threads and processes, are new. The network has only
+/// loopback. The test gets an empty directory. It is skipped without root or iproute2.
+pub fn in_namespaces(test: impl FnOnce(&Path) + Send) {
+    let directory = tempfile::tempdir().expect("a directory");
+    let isolated = || {
+        // SAFETY: these namespaces affect only this thread, and no file descriptor.
+        if unsafe { libc::unshare(libc::CLONE_NEWNS | libc::CLONE_NEWNET | libc::CLONE_NEWUTS) } != 0 {
+            return eprintln!("skipped: cannot create namespaces: {}", std::io::Error::last_os_error());
+        }
+        let prepared = run("mount --make-rprivate / && PATH=$PATH:/usr/sbin ip link set lo up");
+        if prepared.code != 0 {
+            return eprintln!("skipped: cannot prepare the namespaces: {}", prepared.err);
+        }
+        test(directory.path());
+    };
+    std::thread::scope(|scope| drop(scope.spawn(isolated)));
+}
