@@ -18,7 +18,8 @@ pub struct Connection {
 impl Connection {
     /// Connects to host:port.
     pub async fn open(address: &str) -> Result<Self> {
-        let socket = rivermark_dial::connect(address).await.with_context(|| format!("connecting to {address}"))?;
+        let socket =
+            rivermark_dial::connect(address).await.with_context(|| format!("connecting to {address}"))?;
         socket.set_nodelay(true)?;
         Ok(Self { socket, arrived: BytesMut::with_capacity(BUFFER_BYTES) })
     }

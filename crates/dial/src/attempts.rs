@@ -98,7 +98,10 @@ impl Destination {
             // Every start and restart of a node causes this.
             tracing::info!(suppressed, "cannot connect to {name}: {error}. Nothing listens there");
         } else {
-            tracing::warn!(suppressed, "cannot connect to {name}: {error}. Check its host, the network and firewalls");
+            tracing::warn!(
+                suppressed,
+                "cannot connect to {name}: {error}. Check its host, the network and firewalls"
+            );
         }
     }
 }
@@ -115,7 +118,8 @@ impl Drop for SilenceGuard<'_> {
 /// Alternates between IPv6 and IPv4, because one of them is often broken as a whole. Unanswered addresses go last.
 fn attempt_order(addresses: &[SocketAddr], unanswered: &[SocketAddr]) -> Vec<SocketAddr> {
     let rank = |(index, address): (usize, &SocketAddr)| {
-        let in_family = addresses[..index].iter().filter(|other| other.is_ipv4() == address.is_ipv4()).count();
+        let in_family =
+            addresses[..index].iter().filter(|other| other.is_ipv4() == address.is_ipv4()).count();
         (unanswered.iter().position(|other| other == address), in_family, index, *address)
     };
     let mut ranked: Vec<_> = addresses.iter().enumerate().map(rank).collect();

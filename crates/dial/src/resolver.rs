@@ -134,7 +134,8 @@ mod tests {
     fn scripted() -> (Resolver, Sender<io::Result<Vec<SocketAddr>>>) {
         let (sender, results) = channel();
         let results = Mutex::new(results);
-        let look_up = move |_: &str| results.lock().recv().unwrap_or_else(|_| Err(io::Error::other("no result")));
+        let look_up =
+            move |_: &str| results.lock().recv().unwrap_or_else(|_| Err(io::Error::other("no result")));
         (Resolver::new(Arc::new(look_up)), sender)
     }
 

@@ -48,7 +48,11 @@ mod tests {
             ('b', 60, None),
             ('a', 120, Some(0)),
         ] {
-            assert_eq!(throttle.admit(key, start + Duration::from_secs(second)), expected, "{key} at {second}");
+            assert_eq!(
+                throttle.admit(key, start + Duration::from_secs(second)),
+                expected,
+                "{key} at {second}"
+            );
         }
     }
 }

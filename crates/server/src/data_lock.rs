@@ -24,7 +24,8 @@ impl DataLock {
     pub fn take(folder: &Path) -> anyhow::Result<Self> {
         // Whoever comes later cannot tell which parents are new, so their names are synced here.
         if !folder.is_dir() {
-            create_durably(&OsFileSystem, folder).with_context(|| format!("creating {}", folder.display()))?;
+            create_durably(&OsFileSystem, folder)
+                .with_context(|| format!("creating {}", folder.display()))?;
         }
         let path = folder.join(FILE);
         let file = File::options()

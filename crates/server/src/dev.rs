@@ -192,7 +192,8 @@ fn is_own_child(pid: u32) -> bool {
 
 fn prepare_data_dir(arguments: &DevArguments) -> anyhow::Result<PathBuf> {
     let path = &arguments.data_dir;
-    rivermark_fs::create_durably(&rivermark_fs::OsFileSystem, path).with_context(|| format!("creating {}", path.display()))?;
+    rivermark_fs::create_durably(&rivermark_fs::OsFileSystem, path)
+        .with_context(|| format!("creating {}", path.display()))?;
     let path = path.canonicalize()?;
     let layout = Layout { nodes: arguments.nodes, port: arguments.port, shards: arguments.shards };
     let file = path.join("dev.toml");

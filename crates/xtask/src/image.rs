@@ -100,7 +100,10 @@ mod tests {
     fn no_dockerfile_names_an_architecture() {
         for name in ["Dockerfile", "Dockerfile.scratch"] {
             let text = deployed(name);
-            assert!(!["x86_64", "amd64", "aarch64", "arm64"].iter().any(|word| text.contains(word)), "{name}");
+            assert!(
+                !["x86_64", "amd64", "aarch64", "arm64"].iter().any(|word| text.contains(word)),
+                "{name}"
+            );
         }
     }
 

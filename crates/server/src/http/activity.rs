@@ -128,7 +128,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for TrackedSocket<S> {
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for TrackedSocket<S> {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         let written = ready!(Pin::new(&mut self.socket).poll_write(context, bytes));
         self.tracker.record(Event::Wrote);
         Poll::Ready(written)

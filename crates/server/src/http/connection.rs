@@ -82,7 +82,8 @@ impl Connection {
                 response
             }
         });
-        let serving = http1::Builder::new().header_read_timeout(None).serve_connection(TokioIo::new(stream), handle);
+        let serving =
+            http1::Builder::new().header_read_timeout(None).serve_connection(TokioIo::new(stream), handle);
         let mut serving = pin!(serving);
         let ended = tokio::select! {
             biased;

@@ -57,7 +57,12 @@ pub(super) struct Connections {
 
 impl Connections {
     pub(super) fn new(service: Service) -> Self {
-        Self { service: Arc::new(service), tasks: JoinSet::new(), open: Vec::new(), log: LogThrottle::default() }
+        Self {
+            service: Arc::new(service),
+            tasks: JoinSet::new(),
+            open: Vec::new(),
+            log: LogThrottle::default(),
+        }
     }
 
     /// Starts to serve a connection, as soon as fewer than `limit` others are open.
@@ -90,10 +95,9 @@ impl Connections {
 
     fn evict_one(&self) {
         let now = Instant::now();
-        let ranked = self
-            .open
-            .iter()
-            .filter_map(|(_, connection)| Some((connection.tracker.activity().eviction_rank(now)?, connection)));
+        let ranked = self.open.iter().filter_map(|(_, connection)| {
+            Some((connection.tracker.activity().eviction_rank(now)?, connection))
+        });
         if let Some((_, connection)) = ranked.min_by_key(|(rank, _)| *rank) {
             connection.eviction.notify_one();
         }

@@ -40,8 +40,12 @@ impl Port {
             .route("/large", get(async || "x".repeat(10 * BUFFER_BYTES) + "done"))
             .route("/echo", post(async |body: String| body));
         let stopping = CancellationToken::new();
-        let service =
-            Service { routes, certificates: None, handshakes: Handshakes::default(), stopping: stopping.clone() };
+        let service = Service {
+            routes,
+            certificates: None,
+            handshakes: Handshakes::default(),
+            stopping: stopping.clone(),
+        };
         Self { connections: Connections::new(service), stopping }
     }
 

@@ -38,7 +38,10 @@ pub fn build(shipment: &Shipment) -> Result<PathBuf> {
 fn place_changelog(tree: &Path, release: &str) -> Result<()> {
     let changelog = std::fs::read_to_string(root().join("deploy/debian/changelog"))?;
     if !changelog.starts_with(&format!("rivermark ({}) ", version(release))) {
-        bail!("deploy/debian/changelog does not begin with version {}: add an entry for it", version(release));
+        bail!(
+            "deploy/debian/changelog does not begin with version {}: add an entry for it",
+            version(release)
+        );
     }
     let path = tree.join("usr/share/doc/rivermark/changelog");
     place(changelog.as_bytes(), &path, 0o644)?;
