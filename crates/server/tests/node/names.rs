@@ -21,10 +21,10 @@ fn start_node(directory: &Path, id: u8) -> Running {
         format!("{{id={n},rpc-address=node-{n}:1600{n},resp-address=node-{n}:600{n},http-address=node-{n}:800{n}}}")
     });
     Running::start(&format!(
-        "exec rivermark server --node-id {id} --data-dir {}/{id} --shards 1 --replication 2 --initial-nodes '[{}]' \
+        "RIVERMARK_INITIAL_NODES='[{}]' exec rivermark server --node-id {id} --data-dir {}/{id} --shards 1 --replication 2 \
          --port 600{id} --rpc-address 127.0.0.4:1600{id} --http-address 127.0.0.4:800{id} 2>&1",
-        directory.display(),
-        nodes.join(",")
+        nodes.join(","),
+        directory.display()
     ))
 }
 
