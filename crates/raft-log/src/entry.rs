@@ -1,6 +1,7 @@
 //! The values the log stores: leaders, log ids, votes and entries.
 
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 
 use bytes::{Buf, Bytes};
 use rivermark_types::{LogIndex, ReplicaId, Term};
@@ -65,6 +66,11 @@ impl EncodedPayload {
         self.parts.iter()
     }
 
+    /// The CRC32C of all bytes. Unlike the checksum of a frame, it is the same on every node.
+    pub fn checksum(&self) -> u32 {
+        self.parts.iter().fold(0, |checksum, part| crc32c::crc32c_append(checksum, part))
+    }
+
     /// All bytes in one piece: shared if there is only one part, otherwise copied.
     pub fn into_bytes(mut self) -> Bytes {
         let length = self.len();
@@ -127,6 +133,16 @@ pub struct ShardLogState {
     pub first: Option<LogId>,
     /// The last entry or, if the log is empty, the last purged one.
     pub last: Option<LogId>,
+}
+
+/// A shard's log at one moment, without the payloads.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Outline {
+    /// The leader of the last purged entry, and those of the entries in the log, in log order.
+    pub runs: Vec<(LeaderId, RangeInclusive<LogIndex>)>,
+    /// The last of these entries that is known to be committed.
+    pub committed: Option<LogId>,
+    pub vote: Option<Vote>,
 }
 
 #[cfg(test)]

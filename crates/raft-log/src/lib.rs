@@ -35,7 +35,7 @@ mod store;
 mod writer;
 
 pub use counters::{Counters, SYNC_BUCKETS, SyncTimes};
-pub use entry::{EncodedPayload, LeaderId, LogEntry, LogId, ShardLogState, StoredEntry, Vote};
+pub use entry::{EncodedPayload, LeaderId, LogEntry, LogId, Outline, ShardLogState, StoredEntry, Vote};
 pub use error::{AppendError, Corruption, LogError, LogFailed, OpenError, StorageError};
 pub use on_durable::OnDurable;
 pub use openraft_storage::{CommittedLeader, EntryCodec, LogStorage};

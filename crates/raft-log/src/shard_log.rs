@@ -6,7 +6,7 @@ use std::sync::Arc;
 use parking_lot::{Mutex, MutexGuard};
 use rivermark_types::{LogIndex, ShardId};
 
-use crate::entry::{EncodedPayload, LogEntry, LogId, ShardLogState, StoredEntry, Vote};
+use crate::entry::{EncodedPayload, LogEntry, LogId, Outline, ShardLogState, StoredEntry, Vote};
 use crate::error::{AppendError, Corruption, LogError, LogFailed};
 use crate::handle::Handle;
 use crate::index::{Located, Place, ShardIndex};
@@ -237,6 +237,26 @@ impl ShardLog {
     /// The last entry of each leader, in log order.
     pub fn leader_ends(&self) -> Result<Vec<LogId>, LogError> {
         Ok(self.readable()?.leader_ends().collect())
+    }
+
+    pub fn outline(&self) -> Result<Outline, LogError> {
+        let index = self.readable()?;
+        let range = index.hard.range;
+        let mut runs: Vec<_> = range.purged.iter().map(|id| (id.leader, id.index..=id.index)).collect();
+        let mut first = range.first;
+        for end in index.leader_ends() {
+            runs.push((end.leader, LogIndex::new(first)..=end.index));
+            first = end.index.get() + 1;
+        }
+        // A hint may be ahead of the log, whose tail may then still be one that is about to be replaced.
+        let hint = index.hard.committed.filter(|id| index.id_at(id.index.get()) == Some(*id));
+        Ok(Outline { runs, committed: hint.or(range.purged), vote: index.hard.vote })
+    }
+
+    /// The checksum of an entry's payload; `None` if the log does not hold that entry or cannot read it.
+    pub fn checksum_of(&self, id: LogId) -> Option<u32> {
+        let entries = self.read(id.index..LogIndex::new(id.index.get() + 1), 0).ok()?;
+        entries.first().filter(|entry| entry.id == id).map(|entry| entry.payload.checksum())
     }
 
     /// Returns the entries of a range that the log holds, in order and without holes: about `bytes_max` of

@@ -1,7 +1,7 @@
-//! The file in which a node keeps how much other replicas have acknowledged.
+//! The files in which a node keeps how much other replicas have acknowledged, and which leaders wrote its own logs.
 //!
-//! It is the only evidence against a folder that was put back from a copy, so it must outlast a power cut at any moment. The
-//! cache does not: it is wiped if one interrupts a write.
+//! They are the only evidence against a folder that was put back from a copy, so they must outlast a power cut at any moment.
+//! The cache does not: it is wiped if one interrupts a write.
 
 use std::path::Path;
 
@@ -14,6 +14,8 @@ use crate::replace::{read_file, replace_file};
 const FILE_NAME: &str = "acknowledged";
 /// Magic and version.
 const HEAD: &[u8] = b"RVMKACKD\x01\0\0\0";
+const HISTORY_FILE_NAME: &str = "history";
+const HISTORY_HEAD: &[u8] = b"RVMKHIST\x01\0\0\0";
 const CHECKSUM_BYTES: usize = 4;
 /// Far above what the greatest number of shards needs.
 const LENGTH_MAX: usize = 16 << 20;
@@ -23,9 +25,21 @@ const LENGTH_MAX: usize = 16 << 20;
 /// # Errors
 /// The file cannot be written. It then has the old content or the new one.
 pub fn save_acknowledged(fs: &dyn FileSystem, directory: &Path, content: &[u8]) -> Result<(), StorageError> {
-    let mut bytes = [HEAD, content].concat();
+    save(fs, &directory.join(FILE_NAME), HEAD, content)
+}
+
+/// Like [`save_acknowledged`], for the history of the logs.
+///
+/// # Errors
+/// The file cannot be written.
+pub fn save_history(fs: &dyn FileSystem, directory: &Path, content: &[u8]) -> Result<(), StorageError> {
+    save(fs, &directory.join(HISTORY_FILE_NAME), HISTORY_HEAD, content)
+}
+
+fn save(fs: &dyn FileSystem, path: &Path, head: &[u8], content: &[u8]) -> Result<(), StorageError> {
+    let mut bytes = [head, content].concat();
     bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
-    replace_file(fs, &directory.join(FILE_NAME), &bytes)
+    replace_file(fs, path, &bytes)
 }
 
 /// Returns what was saved last, or nothing if there is no file.
@@ -33,13 +47,24 @@ pub fn save_acknowledged(fs: &dyn FileSystem, directory: &Path, content: &[u8]) 
 /// # Errors
 /// The file is damaged or cannot be read.
 pub fn load_acknowledged(fs: &dyn FileSystem, directory: &Path) -> Result<Bytes, StoreError> {
-    let path = directory.join(FILE_NAME);
-    let Some(bytes) = read_file(fs, &path, CHECKSUM_BYTES..=LENGTH_MAX)? else { return Ok(Bytes::new()) };
+    load(fs, &directory.join(FILE_NAME), HEAD)
+}
+
+/// Like [`load_acknowledged`], for the history of the logs.
+///
+/// # Errors
+/// The file is damaged or cannot be read.
+pub fn load_history(fs: &dyn FileSystem, directory: &Path) -> Result<Bytes, StoreError> {
+    load(fs, &directory.join(HISTORY_FILE_NAME), HISTORY_HEAD)
+}
+
+fn load(fs: &dyn FileSystem, path: &Path, head: &[u8]) -> Result<Bytes, StoreError> {
+    let Some(bytes) = read_file(fs, path, CHECKSUM_BYTES..=LENGTH_MAX)? else { return Ok(Bytes::new()) };
     let (checked, checksum) = bytes.split_at(bytes.len() - CHECKSUM_BYTES);
     if crc32c::crc32c(checked).to_le_bytes() != checksum {
-        return Err(Corruption::new(&path, 0, "checksum mismatch").into());
+        return Err(Corruption::new(path, 0, "checksum mismatch").into());
     }
-    let content = checked.strip_prefix(HEAD).ok_or_else(|| StorageError::unknown_version(&path))?;
+    let content = checked.strip_prefix(head).ok_or_else(|| StorageError::unknown_version(path))?;
     Ok(Bytes::copy_from_slice(content))
 }
 

@@ -9,14 +9,16 @@
 
 mod acknowledged;
 mod cache;
+mod dropped;
 mod error;
 mod identity;
 mod replace;
 mod replicas;
 mod snapshot;
 
-pub use acknowledged::{load_acknowledged, save_acknowledged};
+pub use acknowledged::{load_acknowledged, load_history, save_acknowledged, save_history};
 pub use cache::{Cache, CacheError, CacheOrigin, CacheScan, Change};
+pub use dropped::{DropReason, DroppedEntries, DroppedRange, DroppedStore, LostFile};
 pub use error::{Corruption, StorageError, StoreError};
 pub use identity::{ClusterId, IdentityError, NodeIdentity};
 pub use replicas::ReplicaNumbers;
