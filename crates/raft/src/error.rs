@@ -79,6 +79,9 @@ pub enum ReplicaError {
     /// It contradicts other replicas, and nobody knows which of them are right. It has stopped, and its data is kept.
     #[error("stopped, with its data kept: {0}")]
     Contradicts(String),
+    /// Its shard's leader lacks entries that are committed here. It refuses that leader, and its data is kept.
+    #[error("diverged: {0}")]
+    Diverged(String),
     /// A majority of its shard's replicas is lost for good.
     #[error("{0}")]
     MajorityLost(String),
@@ -99,6 +102,7 @@ impl ReplicaError {
         match self {
             Self::Corrupt(_) => "damaged",
             Self::Contradicts(_) => "contradicts",
+            Self::Diverged(_) => "diverged",
             Self::MajorityLost(_) => "majority-lost",
             Self::Changing(_) => "changing",
             Self::Outside(_) => "outside",
@@ -111,6 +115,10 @@ impl ReplicaError {
         match self {
             Self::Corrupt(_) => "its peers fill it again by themselves; examine that node's disk",
             Self::Contradicts(_) => "keep the data folders of all its nodes, and report this as a defect",
+            Self::Diverged(_) => {
+                "a data directory was probably restored from a copy. Once a majority follows that leader, the replica saves its \
+                 entries to a file and is rebuilt. If that does not happen, see \"Lost writes\" in docs/repair.md"
+            }
             Self::MajorityLost(_) => {
                 "put the old data folder of one of them back, if there is one; nothing is deleted meanwhile. Otherwise \
                  save the remaining folders with `rivermark backup --folder`, and restore into a new cluster"

@@ -15,7 +15,8 @@
 //!   * `version.rs` switches on what earlier releases do not understand. `stopped.rs` reads the folder of a stopped node.
 //! * [`replica`]: one shard on this node. Writes go through `propose.rs` and `apply.rs`, linearizable reads through `read.rs` and
 //!   `confirm.rs`. `members.rs` decides who holds the shard, `memory.rs` finds replicas whose data folder was restored from a
-//!   copy, `snapshot_keeper.rs` keeps the log short, and `network.rs` talks to the other replicas.
+//!   copy, `divergence.rs` finds the losses that result if that fails,
+//!   `snapshot_keeper.rs` keeps the log short, and `network.rs` talks to the other replicas.
 //! * [`transport`]: the connections to other nodes. `roads.rs` finds a way around a broken network, and `heartbeats.rs` sends the
 //!   heartbeats of all shards together.
 //!

@@ -271,6 +271,8 @@ impl RaftNode {
                 heartbeats: Arc::new(Heartbeats::new(Arc::clone(&self.peers), Arc::clone(&self.clocks))),
                 cluster: self.view.id(),
                 memory: Arc::clone(&self.folder.memory),
+                histories: Arc::clone(&self.folder.histories),
+                first_vote: None,
                 passages: Arc::default(),
                 has_forgotten: Arc::default(),
                 on_forgotten: failures::on_forgotten(&self.hosted),
@@ -287,7 +289,13 @@ impl RaftNode {
             spawn(self.balance().run(self.beat)),
             spawn(catch_up::run(Arc::clone(&self.view), Arc::clone(&self.metadata), stopping())),
             spawn(Arc::new(self.healer()).run(self.beat, stopping())),
-            spawn(remember::run(Arc::clone(&self.hosted), Arc::clone(&self.folder), self.beat, stopping())),
+            spawn(remember::run(
+                Arc::clone(&self.hosted),
+                Arc::clone(&self.folder),
+                Arc::clone(&self.view),
+                self.beat,
+                stopping(),
+            )),
             spawn(Arc::new(self.scrubber()).run()),
             spawn(audit::run(Arc::clone(&self.comparer), self.options.compare_every, stopping())),
         ];

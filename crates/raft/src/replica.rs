@@ -9,8 +9,11 @@ pub(crate) mod commit_news;
 pub(crate) mod confirm;
 pub(crate) mod convert;
 pub(crate) mod data;
+pub(crate) mod divergence;
 pub(crate) mod election_clock;
 pub(crate) mod engine_config;
+pub(crate) mod histories;
+pub(crate) mod history;
 pub(crate) mod leadership;
 pub(crate) mod leadership_task;
 pub(crate) mod members;
@@ -43,7 +46,7 @@ use openraft::errors::{InitializeError, RaftError};
 use openraft::impls::EmptyNode;
 use parking_lot::Mutex;
 use rivermark_commands::{MachineKind, PartOutcome, StateMachine};
-use rivermark_raft_log::{LeaderId, LogStorage, RaftLog, ShardLog};
+use rivermark_raft_log::{LogStorage, RaftLog, ShardLog};
 use rivermark_store::SnapshotStore;
 use rivermark_types::{LogIndex, NodeId, ReplicaId, ShardId, UnixMillis};
 use tokio::sync::{oneshot, watch};
@@ -57,13 +60,12 @@ use crate::error::{FatalError, ProposeError, ReadError, ReplicaError};
 use crate::file_work::file_work;
 use crate::mutants::{self, Mutant};
 use crate::replica::apply::{Applier, Audience, MachineCell, Raft};
-use crate::replica::convert::leader_to_log;
 use crate::replica::data::{check_history, find_damage};
+use crate::replica::divergence::Divergence;
 use crate::replica::election_clock::ElectionClock;
 use crate::replica::engine_config::engine_config;
 use crate::replica::leadership::Leadership;
 use crate::replica::leadership_task::LeadershipTask;
-use crate::replica::memory::Acknowledged;
 use crate::replica::past_ends::PastEnds;
 use crate::replica::propose::plan::Plan;
 use crate::replica::propose::queue::{EncodedPart, ProposeQueue};
@@ -112,6 +114,8 @@ pub struct Replica {
     pub(crate) lost_majority: Mutex<Option<String>>,
     /// Since when there have been two sets of voters; `None` if there is one.
     pub(crate) changing_since: Mutex<Option<Instant>>,
+    /// The last leader whose log was found to lack entries that are committed here.
+    divergence: Mutex<Option<Divergence>>,
     pub(crate) proposals: Arc<ProposeQueue>,
     pub(crate) cell: Arc<MachineCell>,
     pub(crate) stamps: Arc<Stamps>,
@@ -147,9 +151,7 @@ impl Replica {
         let (snapshots, audience) = (context.snapshots.clone(), context.audience.clone());
         let machine = Applier::new(shard, Arc::clone(&cell), snapshots, context.log.clone(), audience);
         let storage = LogStorage::<TypeConfig, Codec>::new(shard_log.clone());
-        let has_forgotten = Arc::default();
-        let passages = Arc::default();
-        let speaker = Speaker { shard, replica: id, has_forgotten, passages, ..context.speaker.clone() };
+        let speaker = context.speaker.for_replica(shard, id)?;
         let config = Arc::new(engine_config(shard, &context.timing));
         let raft = match Raft::new(id, config, speaker.clone(), storage, machine).await {
             Ok(raft) => raft,
@@ -174,6 +176,7 @@ impl Replica {
             changing: tokio::sync::Mutex::default(),
             lost_majority: Mutex::default(),
             changing_since: Mutex::default(),
+            divergence: Mutex::default(),
             proposals: Arc::default(),
             cell,
             stamps: Arc::new(stamps),
@@ -340,21 +343,6 @@ impl Replica {
         let applied = applied.map_or(0, LogIndex::get);
         let end = self.known_end();
         !self.is_leader() && (end == 0 || self.past_ends.lock().is_missed(applied, end))
-    }
-
-    /// Returns how much of this leader's log each member has on its disk, or `None` if this replica does not lead.
-    pub(crate) fn acknowledged(&self) -> Option<(LeaderId, Acknowledged)> {
-        if !self.is_leader() {
-            return None;
-        }
-        let own = self.log.shard(self.shard).last_durable().ok().flatten().map(|id| id.index);
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let matched = |(id, matched): (&ReplicaId, &Option<LogId>)| {
-            (*id, if *id == self.id { own } else { matched.map(|id| LogIndex::new(id.index)) })
-        };
-        let matched = metrics.replication.as_ref()?.iter().map(matched).collect();
-        Some((leader_to_log(metrics.vote.leader_id), matched))
     }
 
     /// Founds the shard with these members, unless it exists. All founding members may do so, with the same list.

@@ -23,6 +23,7 @@ use crate::mutants::{self, Mutant};
 use crate::node::node_news::{NodeNews, SPOKEN};
 use crate::node::options::{NodeOptions, Role};
 use crate::replica::data::remove_data;
+use crate::replica::histories::Histories;
 use crate::replica::memory::Memory;
 use crate::replica::parting;
 
@@ -39,6 +40,7 @@ pub(crate) struct DataFolder {
     pub(crate) log: Option<RaftLog>,
     pub(crate) snapshots: SnapshotStore,
     pub(crate) memory: Arc<Memory>,
+    pub(crate) histories: Arc<Histories>,
     pub(crate) cache: Option<Arc<Cache>>,
     /// What this node tells its peers about itself. Everything but `yields` follows from the folder, and is updated here.
     pub(crate) news: watch::Sender<NodeNews>,
@@ -66,9 +68,13 @@ impl DataFolder {
                 |error| tracing::warn!(%error, "cannot read the saved progress of other replicas"),
             );
             let memory = Arc::new(Memory::decode(remembered.unwrap_or_default()));
+            let histories = Arc::new(Histories::open(&fs, &path)?);
             let news = watch::Sender::new(news(&identity, &numbers, log.as_ref()));
             let (identity, numbers) = (Mutex::new(identity), Mutex::new(numbers));
-            Ok((Self { node, fs, path, identity, numbers, log, snapshots, memory, cache, news }, topology))
+            Ok((
+                Self { node, fs, path, identity, numbers, log, snapshots, memory, histories, cache, news },
+                topology,
+            ))
         };
         file_work(open).await.map_err(|error| StartError::Options(error.to_string()))?
     }

@@ -17,6 +17,9 @@
 //! A replica that contradicts others is damaged in a way that nobody can name, and its data may be right. It stops, and does not
 //! begin anew.
 //!
+//! A replica that has diverged from its leader ([`crate::replica::divergence`]) takes the same steps, and saves its entries
+//! before the second. The first one proves that a majority has the leader's history.
+//!
 //! The leader does not let a replica go if too few voters would be left. If the only replica of a shard is damaged when it
 //! starts, or a majority of them, nobody can let them go: the shard refuses everything rather than guess, and the status says
 //! why.
@@ -26,6 +29,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use rivermark_store::{DropReason, ReplicaNumbers};
 use rivermark_types::{NodeId, ShardId};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -39,7 +43,9 @@ use crate::node::damaged::ScrubCounters;
 use crate::node::data_folder::DataFolder;
 use crate::node::handover::hand_over;
 use crate::node::hosted::HostedReplicas;
-use crate::node::joining::{Joiner, Joining};
+use crate::node::joining::{Joiner, Joining, ask};
+use crate::replica::Replica;
+use crate::replica::divergence::Divergence;
 use crate::runtime::spawn;
 
 /// How often to look for damaged replicas and for those outside their shards.
@@ -70,6 +76,10 @@ impl Healer {
             let damaged = self.hosted.damaged();
             for (shard, _) in damaged.into_iter().filter(|(_, damaged)| damaged.successor.is_some()) {
                 healing.entry(shard).or_insert_with(|| spawn(Arc::clone(&self).heal(shard)));
+            }
+            for replica in self.hosted.all().into_iter().filter(|replica| replica.divergence().is_some()) {
+                let shard = replica.shard();
+                healing.entry(shard).or_insert_with(|| spawn(Arc::clone(&self).resolve_divergence(replica)));
             }
             for replica in self.joiner.outside() {
                 let shard = replica.shard();
@@ -103,6 +113,51 @@ impl Healer {
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }
+    }
+
+    async fn resolve_divergence(self: Arc<Self>, replica: Arc<Replica>) {
+        let Some(divergence) = replica.divergence() else { return };
+        if let Err(obstacle) = self.replace_diverged(&replica, divergence).await {
+            replica.note_divergence_obstacle(obstacle);
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    async fn replace_diverged(&self, replica: &Replica, divergence: Divergence) -> Result<(), String> {
+        let (shard, Divergence { leader, index, .. }) = (replica.shard(), divergence);
+        let purged = replica.log.shard(shard).state().map_err(|error| error.to_string())?.purged;
+        if purged.is_some_and(|purged| purged.index >= index) {
+            return Err("some of these entries exist only in its snapshot, so its data is kept".to_owned());
+        }
+        self.view.peers.know_numbers()?;
+        // With a new number, the leader has to commit an entry. Another replica that has diverged answers its heartbeats until it
+        // finds out, but never takes its entries.
+        let successor = ReplicaNumbers::draw();
+        let joining = Joining { successor, gives_up: true, abandoned: None };
+        ask(&self.joiner.caller, shard, leader.replica.node(), joining).await?;
+        if replica.divergence().is_none_or(|now| now.leader != leader) {
+            return Ok(());
+        }
+        // This keeps the replica from being started again meanwhile, and for good if its entries cannot be saved.
+        self.hosted.keep_out(shard, format!("it has diverged from its leader at log entry {index}")).await;
+        let rebuilt = async {
+            let saved = replica.save_entries(index, DropReason::Lost).await;
+            match saved.map_err(|error| format!("cannot save its entries: {error}"))? {
+                Some(file) => tracing::error!(%shard, file = %file.display(),
+                    "the shard has lost acknowledged writes; saved them for `rivermark lost-writes`"),
+                None => tracing::warn!(%shard, "the entries that the shard has lost contain no writes"),
+            }
+            begin_anew(&self.hosted, &self.folder, shard, successor).await.map_err(|error| error.to_string())
+        };
+        match rebuilt.await {
+            Ok(()) => self.hosted.forget_damage(shard),
+            Err(error) => {
+                let what =
+                    format!("it has diverged from its leader, and {error}. Restart the node to try again");
+                self.hosted.keep_out(shard, what).await;
+            }
+        }
+        Ok(())
     }
 
     async fn replace(&self, shard: ShardId, successor: u64) -> Result<(), String> {

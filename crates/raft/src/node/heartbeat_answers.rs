@@ -77,6 +77,7 @@ impl HeartbeatAnswers {
         let request = convert::append_from_wire(request)?;
         let (leader, previous) = (request.vote.leader_id, request.prev_log_id);
         let committed = request.leader_commit;
+        replica.check_leader(convert::leader_to_log(leader))?;
         let response = replica.raft.append_entries(request).await;
         let response = response.map_err(|error| Status::unavailable(error.to_string()))?;
         if matches!(response, Err(AppendError::Conflict { .. })) && previous.is_none() {
@@ -84,7 +85,8 @@ impl HeartbeatAnswers {
         }
         if !matches!(response, Err(AppendError::HigherVote(_))) {
             replica.election_clock.heard_leader();
-            replica.hear_committed(committed);
+            // After a conflict, the replica has lost entries, and must not count as caught up.
+            replica.hear_committed(committed.filter(|_| response.is_ok()));
             if !told.is_empty() {
                 let told = convert::acknowledged_from_wire(told);
                 self.memory.learn(replica.shard, convert::leader_to_log(leader), told);

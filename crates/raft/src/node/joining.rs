@@ -133,7 +133,13 @@ impl Joiner {
     }
 }
 
-async fn ask(caller: &Caller, shard: ShardId, node: NodeId, joining: Joining) -> Result<(), String> {
+/// Like [`Joiner::join`], but asks only one node.
+pub(crate) async fn ask(
+    caller: &Caller,
+    shard: ShardId,
+    node: NodeId,
+    joining: Joining,
+) -> Result<(), String> {
     let (channel, target) = caller.reach(shard, node).ok_or("its address is not known")?;
     let Joining { successor, gives_up, abandoned } = joining;
     let request = wire::JoinRequest { target: Some(target), successor, gives_up, abandoned };

@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use rivermark_cluster::{Command, Outcome, Topology};
 use rivermark_raft_log::RaftLog;
+use rivermark_store::LostFile;
 use rivermark_types::{NodeId, ShardId};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -168,6 +169,16 @@ impl RaftNode {
     /// Returns the status of each replica, beginning with that of the metadata shard.
     pub fn statuses(&self) -> Vec<ReplicaStatus> {
         self.hosted.statuses()
+    }
+
+    /// Returns this node's files of acknowledged writes that their shards have lost.
+    pub fn lost_files(&self) -> Vec<LostFile> {
+        self.folder.histories.dropped.lost()
+    }
+
+    /// Whether the node has begun to shut down.
+    pub fn is_stopping(&self) -> bool {
+        self.lifetime.is_handing_over()
     }
 
     /// Returns the nodes that this one can only reach through others at present.

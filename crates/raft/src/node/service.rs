@@ -27,13 +27,14 @@ use crate::node::metadata::MetadataProposer;
 use crate::node::updates::updates;
 use crate::replica::Replica;
 use crate::replica::convert;
+use crate::replica::history::History;
 use crate::replica::memory::Memory;
 use crate::replica::snapshot::SnapshotData;
 use crate::replica::snapshot_receiving::{contradiction, next_part, receive};
 use crate::runtime::spawn;
 use crate::transport::dialer::Dialer;
 use crate::transport::roads::pump;
-use crate::type_config::TypeConfig;
+use crate::type_config::{AppendRequest, TypeConfig};
 
 type Reply<T> = Result<Response<T>, Status>;
 type BoxedStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -120,6 +121,9 @@ impl RaftCalls for Service {
         let vote = convert::vote_from_wire(header.vote)?;
         let meta = decode_snapshot_meta(header.meta.clone());
         let meta = meta.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let history = History::from_wire(header.history);
+        replica.compare_history(convert::leader_to_log(vote.leader_id), &history).await?;
+        let committed_history = history.before(meta.last_log_id.map_or(0, |id| id.index + 1));
         tracing::info!(shard = %replica.shard(), last = ?meta.last_log_id, "receiving snapshot");
         let writer = receive(self.snapshots.clone(), &replica, &meta, header.meta, parts).await?;
         if let Some(what) = contradiction(&replica, &meta) {
@@ -128,6 +132,9 @@ impl RaftCalls for Service {
         }
         let snapshot = EngineSnapshot { meta, snapshot: SnapshotData::Received(Box::new(writer)) };
         let response = replica.raft.install_full_snapshot(vote, snapshot).await.map_err(engine_gone)?;
+        if response.vote == vote {
+            replica.speaker.histories.learn(replica.shard, replica.id, committed_history);
+        }
         Ok(Response::new(wire::SnapshotResponse { vote: Some(convert::vote_to_wire(&response.vote)) }))
     }
 
@@ -222,12 +229,20 @@ async fn take_appends(
     addressees: Addressees,
     mut requests: Streaming<wire::AppendRequest>,
 ) -> Result<BoxedStream<wire::AppendResponse>, Status> {
-    let Some(first) = requests.message().await? else { return Ok(Box::pin(stream::empty())) };
+    let Some(mut first) = requests.message().await? else { return Ok(Box::pin(stream::empty())) };
     let replica = addressees.replica(first.target)?;
+    let leader = convert::leader_to_log(convert::vote_from_wire(first.vote)?.leader_id);
+    let log_end =
+        replica.compare_history(leader, &History::from_wire(std::mem::take(&mut first.history))).await?;
+    let receiver = Arc::clone(&replica);
+    let compare = move |request: AppendRequest| match request.entries.first() {
+        Some(entry) if entry.log_id.index < log_end => receiver.compare_entries(&request).map(|()| request),
+        _ => Ok(request),
+    };
     // If the input breaks off, it ends here, and what arrived before is answered.
     let requests = stream::once(std::future::ready(Ok(first)))
         .chain(requests)
-        .map(|request| request.and_then(convert::append_from_wire))
+        .map(move |request| request.and_then(convert::append_from_wire).and_then(&compare))
         .take_while(|request| {
             if let Err(status) = request {
                 tracing::debug!(%status, "an append stream ended");

@@ -89,6 +89,7 @@ pub(crate) fn append_to_wire(request: AppendRequest, target: Option<wire::Target
         committed: request.leader_commit.map(log_id_to_wire),
         entries: request.entries.into_iter().map(entry_to_wire).collect(),
         acknowledged: Vec::new(),
+        history: Vec::new(),
     }
 }
 

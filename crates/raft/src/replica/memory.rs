@@ -6,7 +6,8 @@
 //! replica that finds out that it is behind stops taking part, and begins anew as after damage.
 //!
 //! If the replica has a later vote, that proves nothing, because the vote may have been given after the folder was restored. And
-//! if none of the nodes that answer remembers more than the copy holds, nobody can know.
+//! if none of the nodes that answer remembers more than the copy holds, nobody can know. The loss then shows when a replica
+//! with the lost entries returns ([`crate::replica::divergence`]).
 
 use std::collections::BTreeMap;
 
@@ -29,11 +30,26 @@ impl Promise {
         vote < Some(self.leader) || vote == Some(self.leader) && last < Some(self.index)
     }
 
-    /// Whether the replica with this log has forgotten the promise. If the log cannot be read, that is noticed elsewhere.
-    pub(crate) fn is_forgotten_by(self, log: &ShardLog) -> bool {
+    /// Whether the reminder comes too late, because a leader that the replica has accepted since its start has committed
+    /// entries without the promised ones. Stopping the replica would no longer save those, and could leave neither history with
+    /// a majority. It is not too late if the replica has turned to the promise's leader since.
+    fn is_superseded(
+        self,
+        first_vote: Option<LeaderId>,
+        vote: Option<Vote>,
+        committed: Option<LeaderId>,
+    ) -> bool {
+        let follows_it = vote == Some(Vote { leader: self.leader, committed: true });
+        committed > first_vote && (!follows_it || committed == Some(self.leader))
+    }
+
+    /// Whether the replica with this log has forgotten the promise, and must stop. If the log cannot be read, that is noticed
+    /// elsewhere.
+    pub(crate) fn is_forgotten_by(self, log: &ShardLog, first_vote: Option<LeaderId>) -> bool {
         // The vote is read first, because whatever is appended in between only adds to the log.
         let (Ok(vote), Ok(last)) = (log.vote(), log.last_durable()) else { return false };
-        self.is_forgotten(vote, last.map(|id| id.index))
+        let committed = || log.committed().ok().flatten().map(|id| id.leader);
+        self.is_forgotten(vote, last.map(|id| id.index)) && !self.is_superseded(first_vote, vote, committed())
     }
 }
 
@@ -130,6 +146,23 @@ mod tests {
         assert!(forgets(5, 19) && !forgets(5, 20) && !forgets(5, 21));
         assert!(!forgets(6, 10), "a later leader may have cut its log");
         assert!(promise(5, 20).is_forgotten(None, None));
+    }
+
+    #[test]
+    fn a_reminder_is_too_late_once_a_second_history_has_committed_entries() {
+        for (case, first_vote, vote, committed, expected) in [
+            ("just restored", 3, 3, 3, false),
+            ("elected, with nothing committed", 3, 4, 3, false),
+            ("committed under an earlier leader than the promise's", 3, 4, 4, true),
+            ("committed in the promise's term, which was reused", 3, 5, 5, true),
+            ("followed a deposed leader first", 3, 5, 4, false),
+            ("the promise's leader was known to the copy", 5, 5, 5, false),
+        ] {
+            let vote = Some(Vote { leader: leader(vote, 1), committed: true });
+            let found =
+                promise(5, 20).is_superseded(Some(leader(first_vote, 1)), vote, Some(leader(committed, 1)));
+            assert_eq!(found, expected, "{case}");
+        }
     }
 
     #[test]

@@ -238,7 +238,9 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
                 let requests = stream::once(std::future::ready(first)).chain(input);
                 return Ok(breakages::believe(requests, self.bulk()?, self.target()));
             }
-            let first = convert::append_to_wire(first, Some(self.target()));
+            let history = self.speaker.history().map_err(|status| rpc_error(&status))?;
+            let first =
+                wire::AppendRequest { history, ..convert::append_to_wire(first, Some(self.target())) };
             // The engine only opens another stream once the input has been dropped. So the input ends when the responses are
             // dropped, and not only when the connection notices that.
             let (ended_with_responses, ended) = oneshot::channel::<std::convert::Infallible>();
@@ -303,6 +305,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             target: Some(self.target()),
             vote: Some(convert::vote_to_wire(&vote)),
             meta: encode_snapshot_meta(&snapshot.meta),
+            history: self.speaker.history().map_err(|status| rpc_error(&status))?,
         };
         let (parts, received) = mpsc::channel(SNAPSHOT_CHUNKS_AHEAD);
         let passage = self.speaker.passages.begin(self.peer, data.bytes());

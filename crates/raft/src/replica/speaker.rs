@@ -4,13 +4,14 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use rivermark_raft_log::RaftLog;
+use rivermark_raft_log::{LeaderId, LogError, RaftLog};
 use rivermark_types::{ReplicaId, ShardId};
 use rivermark_wire::raft as wire;
 use tonic::Status;
 
 use crate::mutants::{self, Mutant};
 use crate::replica::convert;
+use crate::replica::histories::Histories;
 use crate::replica::memory::Memory;
 use crate::replica::snapshot_sending::Passages;
 use crate::transport::Peers;
@@ -28,6 +29,9 @@ pub(crate) struct Speaker {
     /// The low half of the cluster's id; zero until the cluster is known.
     pub(crate) cluster: Arc<AtomicU64>,
     pub(crate) memory: Arc<Memory>,
+    pub(crate) histories: Arc<Histories>,
+    /// The replica's vote when it started.
+    pub(crate) first_vote: Option<LeaderId>,
     /// The snapshots that this replica is sending.
     pub(crate) passages: Arc<Passages>,
     /// Whether this replica has found out that it forgot something. It must not talk to others any more then.
@@ -36,6 +40,19 @@ pub(crate) struct Speaker {
 }
 
 impl Speaker {
+    /// Returns the speaker of a replica that is about to start, given that of its node.
+    pub(crate) fn for_replica(&self, shard: ShardId, replica: ReplicaId) -> Result<Self, LogError> {
+        let first_vote = self.log.shard(shard).vote()?.map(|vote| vote.leader);
+        let (has_forgotten, passages) = Default::default();
+        Ok(Self { shard, replica, first_vote, has_forgotten, passages, ..self.clone() })
+    }
+
+    /// Returns what a follower compares its log with, see [`crate::replica::divergence`].
+    pub(crate) fn history(&self) -> Result<Vec<wire::LeaderRun>, Status> {
+        let summary = self.histories.summarize(self.replica, &self.log.shard(self.shard));
+        Ok(summary.map_err(|error| Status::unavailable(error.to_string()))?.history.into_wire())
+    }
+
     /// Returns what a message to a replica begins with.
     pub(crate) fn target(&self, peer: ReplicaId) -> wire::Target {
         convert::target(
@@ -60,7 +77,8 @@ impl Speaker {
     pub(crate) fn check_memory(&self, remembered: Option<wire::LogId>) -> Result<(), Status> {
         let remembered = remembered.filter(|_| !mutants::is_on(Mutant::KeepSilent));
         let remembered = remembered.map(convert::promise_from_wire);
-        if remembered.is_some_and(|promise| promise.is_forgotten_by(&self.log.shard(self.shard)))
+        if remembered
+            .is_some_and(|promise| promise.is_forgotten_by(&self.log.shard(self.shard), self.first_vote))
             && !self.has_forgotten.swap(true, Ordering::Relaxed)
         {
             (self.on_forgotten)(self.shard);

@@ -44,6 +44,8 @@ pub struct ReplicaStatus {
     /// While the members are changing, these are the voters of both sets.
     pub voters: BTreeSet<ReplicaId>,
     pub learners: BTreeSet<ReplicaId>,
+    /// Whether the latest membership is known to be committed, and has one set of voters.
+    pub is_membership_committed: bool,
     /// The last log entry.
     pub last_log: Option<LogIndex>,
     /// The last log entry that is known to be committed.
@@ -109,7 +111,8 @@ impl Replica {
         let log_bytes = self.log.bytes_of(self.shard);
         let (waiting_bytes, batches_in_flight) = self.proposals.load();
         let keys = self.cell.read(StateMachine::key_count);
-        let obstacle = self.loss().or_else(|| self.endless_change());
+        let diverged = self.divergence().map(|divergence| divergence.error());
+        let obstacle = diverged.or_else(|| self.loss()).or_else(|| self.endless_change());
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let index = |id: Option<crate::type_config::LogId>| id.map(|id| LogIndex::new(id.index));
@@ -139,6 +142,8 @@ impl Replica {
             leader: metrics.current_leader.map(ReplicaId::node),
             voters: membership.voter_ids().collect(),
             learners: membership.non_write_voter_ids().collect(),
+            is_membership_committed: membership.get_joint_config().len() == 1
+                && metrics.membership_config.log_id() == metrics.committed_membership_config.log_id(),
             last_log: metrics.last_log_index.map(LogIndex::new),
             committed: index(metrics.local_committed),
             applied: index(metrics.last_applied),
@@ -169,6 +174,7 @@ impl ReplicaStatus {
             leader: None,
             voters: BTreeSet::new(),
             learners: BTreeSet::new(),
+            is_membership_committed: false,
             last_log: None,
             committed: None,
             applied: None,

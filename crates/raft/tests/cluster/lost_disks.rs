@@ -124,7 +124,7 @@ pub fn led_at_home(cluster: &Cluster) -> u64 {
     })
 }
 
-fn copy(from: &Path, to: &Path) {
+pub fn copy(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
@@ -138,7 +138,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 /// Returns all connections between a node and the others.
-fn all_ways(node: u64) -> Vec<Way> {
+pub fn all_ways(node: u64) -> Vec<Way> {
     let others = (1..=3).filter(|other| *other != node);
     let pairs = others.flat_map(|other| [(node, other), (other, node)]);
     pairs.flat_map(|(by, to)| [Way::Requests { by, to }, Way::Answers { by, to }]).collect()

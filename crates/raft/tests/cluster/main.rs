@@ -1,6 +1,7 @@
 //! Whole nodes without the part that serves clients, connected over loopback. All tests are in one program, because building one
 //! takes longer than running it.
 
+mod divergence;
 mod faults;
 mod lagging;
 mod lost_disks;

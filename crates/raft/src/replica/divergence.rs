@@ -1,0 +1,230 @@
+//! Compares a leader's log with this replica's before the engine sees any of it.
+//!
+//! In Raft, a leader has every committed entry. That fails if a replica was restored from a copy and voted before anybody could
+//! tell it. Then two histories exist, each with acknowledged writes. A replica that finds out has *diverged*: it keeps its log
+//! and refuses that leader as if the link were cut. So the history that a majority holds elects the next leader, and the other
+//! replicas save their entries and are rebuilt ([`crate::node::heal`]).
+//!
+//! A tail that is not known to be committed is replaced as usual. It is saved first, because the news of a commit may have been
+//! lost with the power.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use openraft::EntryPayload;
+use rivermark_commands::Batch;
+use rivermark_raft_log::{EncodedPayload, EntryCodec, LeaderId, LogId, ShardLog, StoredEntry};
+use rivermark_store::{DropReason, DroppedRange};
+use rivermark_types::{LogIndex, ShardId};
+use tonic::Status;
+
+use crate::codec::Codec;
+use crate::error::ReplicaError;
+use crate::file_work::file_work;
+use crate::replica::Replica;
+use crate::replica::convert::{leader_to_log, log_id_from_log};
+use crate::replica::histories::LogSummary;
+use crate::replica::history::History;
+use crate::type_config::{AppendRequest, Entry};
+
+const READ_BYTES: usize = 1 << 20;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Divergence {
+    /// The leader whose log differs.
+    pub(crate) leader: LeaderId,
+    /// The first entry that differs.
+    pub(crate) index: LogIndex,
+    /// Why the replica has not been rebuilt yet.
+    pub(crate) obstacle: Option<String>,
+}
+
+impl Divergence {
+    pub(crate) fn error(&self) -> ReplicaError {
+        let (index, node) = (self.index, self.leader.replica.node());
+        let obstacle = self.obstacle.as_ref().map(|why| format!("; not rebuilt: {why}")).unwrap_or_default();
+        ReplicaError::Diverged(format!(
+            "it has committed log entries from index {index} on that the leader, node {node}, does not have{obstacle}"
+        ))
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Verdict {
+    /// Leave the message to the engine.
+    Pass,
+    /// The engine will replace the entries from this index on.
+    Truncate(u64),
+    Diverged(u64),
+}
+
+fn judge(own: &LogSummary, leader: LeaderId, theirs: &History) -> Verdict {
+    match own.history.first_difference(theirs) {
+        // A deposed leader may lack committed entries, and the engine will tell it about its successor.
+        Some(_) if Some(leader) < own.vote => Verdict::Pass,
+        Some(index) if index < own.committed_end => Verdict::Diverged(index),
+        // The engine takes entries with equal ids for equal, and would keep them.
+        Some(index) if own.history.leader_at(index) == theirs.leader_at(index) => Verdict::Diverged(index),
+        Some(index) => Verdict::Truncate(index),
+        None => Verdict::Pass,
+    }
+}
+
+impl Replica {
+    /// Must be called before a stream of entries or a snapshot reaches the engine. Leaders of earlier releases send an empty
+    /// history. Returns the index after this log's last entry.
+    ///
+    /// # Errors
+    /// The replica has diverged from this leader.
+    pub(crate) async fn compare_history(&self, leader: LeaderId, theirs: &History) -> Result<u64, Status> {
+        self.check_leader(leader)?;
+        let own = self.speaker.histories.summarize(self.id, &self.log.shard(self.shard));
+        let own = own.map_err(|error| Status::unavailable(error.to_string()))?;
+        match judge(&own, leader, theirs) {
+            Verdict::Pass => {}
+            Verdict::Diverged(index) => return Err(self.diverge(leader, index)),
+            Verdict::Truncate(index) => {
+                let shard = self.shard;
+                match self.save_entries(LogIndex::new(index), DropReason::Unconfirmed).await {
+                    Ok(None) => {}
+                    Ok(Some(file)) => tracing::info!(%shard, file = %file.display(),
+                        "the new leader replaces log entries that were not known to be committed; saved a copy"),
+                    Err(error) => tracing::warn!(%shard, %error,
+                        "cannot save the uncommitted log entries that the new leader replaces"),
+                }
+            }
+        }
+        Ok(own.history.end())
+    }
+
+    /// Compares the entries of a request with those that have the same ids here. A history does not cover entries that the
+    /// leader wrote after it opened the stream.
+    ///
+    /// # Errors
+    /// The replica has diverged from this leader.
+    pub(crate) fn compare_entries(&self, request: &AppendRequest) -> Result<(), Status> {
+        let (log, leader) = (self.log.shard(self.shard), leader_to_log(request.vote.leader_id));
+        let differs = |entry: &&Entry| {
+            let id = LogId { leader, index: LogIndex::new(entry.log_id.index) };
+            entry.log_id.leader_id == request.vote.leader_id
+                && log
+                    .checksum_of(id)
+                    .is_some_and(|own| own != EncodedPayload::from(Codec::encode(entry)).checksum())
+        };
+        request
+            .entries
+            .iter()
+            .find(differs)
+            .map_or(Ok(()), |entry| Err(self.diverge(leader, entry.log_id.index)))
+    }
+
+    /// # Errors
+    /// The replica has diverged from this leader, which must not count it.
+    pub(crate) fn check_leader(&self, leader: LeaderId) -> Result<(), Status> {
+        match &*self.divergence.lock() {
+            Some(divergence) if divergence.leader == leader => Err(self.refusal(divergence)),
+            _ => Ok(()),
+        }
+    }
+
+    /// A divergence ends when the replica accepts a later leader. If that one has the other history too, it is found again.
+    pub(crate) fn divergence(&self) -> Option<Divergence> {
+        let divergence = self.divergence.lock().clone()?;
+        let vote = self.log.shard(self.shard).vote().ok()?;
+        (vote.map(|vote| vote.leader) <= Some(divergence.leader)).then_some(divergence)
+    }
+
+    pub(crate) fn note_divergence_obstacle(&self, obstacle: String) {
+        if let Some(divergence) = &mut *self.divergence.lock()
+            && divergence.obstacle.as_ref() != Some(&obstacle)
+        {
+            tracing::warn!(shard = %self.shard, obstacle, "cannot rebuild the diverged replica");
+            divergence.obstacle = Some(obstacle);
+        }
+    }
+
+    fn diverge(&self, leader: LeaderId, index: u64) -> Status {
+        let divergence = Divergence { leader, index: LogIndex::new(index), obstacle: None };
+        let (error, refusal) = (divergence.error(), self.refusal(&divergence));
+        tracing::error!(shard = %self.shard, advice = error.advice(), "the replica has {error}");
+        *self.divergence.lock() = Some(divergence);
+        refusal
+    }
+
+    fn refusal(&self, divergence: &Divergence) -> Status {
+        Status::failed_precondition(format!(
+            "replica {} of shard {} has {}",
+            self.id,
+            self.shard,
+            divergence.error()
+        ))
+    }
+
+    /// Saves the entries from `first` on that contain writes. Returns the file, or `None` if there are no such entries.
+    pub(crate) async fn save_entries(
+        &self,
+        first: LogIndex,
+        reason: DropReason,
+    ) -> io::Result<Option<PathBuf>> {
+        let (shard, log, histories) =
+            (self.shard, self.log.shard(self.shard), Arc::clone(&self.speaker.histories));
+        let Some(last) = log.state()?.last else { return Ok(None) };
+        let range = DroppedRange { shard, term: last.leader.term, first, last: last.index, reason };
+        let save = move || {
+            let writes = read_range(&log, first.get(), last.index.get() + 1)
+                .filter_map(|entry| entry.and_then(|entry| payload_with_writes(shard, entry)).transpose());
+            histories.dropped.save(range, writes).map_err(io::Error::other)
+        };
+        file_work(save).await?
+    }
+}
+
+/// Fails at an entry that the log does not hold.
+fn read_range(log: &ShardLog, start: u64, end: u64) -> impl Iterator<Item = io::Result<StoredEntry>> {
+    let mut batch = Vec::new().into_iter();
+    (start..end).map(move |index| {
+        if batch.len() == 0 {
+            batch = log.read(LogIndex::new(index)..LogIndex::new(end), READ_BYTES)?.into_iter();
+        }
+        let entry = batch.next().filter(|entry| entry.id.index.get() == index);
+        entry.ok_or_else(|| io::Error::other(format!("log entry {index} is no longer in the log")))
+    })
+}
+
+fn payload_with_writes(shard: ShardId, entry: StoredEntry) -> io::Result<Option<(LogIndex, Bytes)>> {
+    let EntryPayload::Normal(payload) = Codec::decode(log_id_from_log(entry.id), entry.payload)?.payload
+    else {
+        return Ok(None);
+    };
+    let is_empty = if shard == ShardId::METADATA {
+        rivermark_cluster::Command::decode(&payload.0).is_ok_and(|command| command.is_nothing())
+    } else {
+        Batch::decode(&payload.0).is_ok_and(|batch| batch.parts.iter().all(|part| part.count == 0))
+    };
+    Ok((!is_empty).then_some((entry.id.index, payload.0)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replica::history::tests::{history, leader};
+
+    #[test]
+    fn only_a_current_leader_that_lacks_committed_entries_causes_a_divergence() {
+        for (case, own, committed_end, vote, theirs, term, expected) in [
+            ("a follower is behind", "1a 1b", 2, 1, "1a 1b 1c 2d", 2, Verdict::Pass),
+            ("an ordinary failover", "1a 1b 1c", 2, 1, "1a 1b 2x", 2, Verdict::Truncate(2)),
+            ("a committed entry is gone", "1a 1b 1c", 3, 1, "1a 1b 2x", 2, Verdict::Diverged(2)),
+            ("its heartbeat came first", "1a 1b 1c", 3, 2, "1a 1b 2x", 2, Verdict::Diverged(2)),
+            ("a deposed leader", "1a 1b 2x", 3, 2, "1a 1b 1c", 1, Verdict::Pass),
+            ("a reused term", "1a 2b 2c", 3, 2, "1a 2b 2x", 2, Verdict::Diverged(2)),
+            ("a reused term, not committed", "1a 2b 2c", 1, 2, "1a 2b 2x 3y", 3, Verdict::Diverged(2)),
+            ("a leader of an earlier release", "1a 1b", 2, 1, "-", 2, Verdict::Pass),
+        ] {
+            let own = LogSummary { history: history(own), committed_end, vote: Some(leader(vote)) };
+            assert_eq!(judge(&own, leader(term), &history(theirs)), expected, "{case}");
+        }
+    }
+}

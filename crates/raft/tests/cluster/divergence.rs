@@ -1,0 +1,190 @@
+//! A data directory is restored from a copy, and its shard goes on without an acknowledged write. The node that has the write
+//! saves it when it returns, and ends up with the same state as the others.
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+
+use std::path::Path;
+use std::time::Duration;
+
+use rivermark_raft::{ReplicaError, ReplicaStatus, Timing};
+
+use crate::lost_disks::{SHARD, all_ways, copy, led_at_home, lose_disk, wait_until_whole};
+use crate::support::{Cluster, Links, Session, add, length, wait};
+
+const LIMIT: Duration = Duration::from_secs(30);
+
+/// Three stopped nodes with one entry, and a copy of one of them.
+struct Fork {
+    cluster: Cluster,
+    /// The node that leads in both histories.
+    restored: u64,
+    /// The node that has only the first history.
+    witness: u64,
+    /// The node that has only the second one.
+    absent: u64,
+}
+
+impl Fork {
+    fn new() -> Self {
+        let mut cluster = Cluster::start(3, 1, 3);
+        let restored = led_at_home(&cluster);
+        Session::new(1).write(&cluster, SHARD, b"common");
+        cluster.wait_until_equal(SHARD);
+        let (witness, absent) = (restored % 3 + 1, (restored + 1) % 3 + 1);
+        [restored, witness, absent].into_iter().for_each(|id| cluster.stop(id));
+        copy(&cluster.data_dir(restored), &cluster.directory.path().join("copy"));
+        Self { cluster, restored, witness, absent }
+    }
+
+    /// Starts the node that leads, and another one that does not campaign.
+    fn start_with(&mut self, follower: u64) {
+        self.cluster.timing =
+            Timing { election_min_ms: 20_000, election_max_ms: 30_000, ..Timing::default() };
+        self.cluster.start_node(follower);
+        self.cluster.timing = Timing::default();
+        self.cluster.start_node(self.restored);
+    }
+
+    /// Has a write acknowledged in a new term, and stops both nodes. Returns the term.
+    fn write_first_history(&mut self, session: u64) -> u64 {
+        self.start_with(self.witness);
+        Session::new(session).write(&self.cluster, SHARD, b"precious");
+        self.cluster.wait_until_equal(SHARD);
+        let term = self.status(self.witness).term.get();
+        [self.restored, self.witness].into_iter().for_each(|id| self.cluster.stop(id));
+        term
+    }
+
+    /// Restores the copy, and has another write acknowledged. Returns the term.
+    fn begin_second_history(&mut self) -> u64 {
+        std::fs::remove_dir_all(self.cluster.data_dir(self.restored)).unwrap();
+        copy(&self.cluster.directory.path().join("copy"), &self.cluster.data_dir(self.restored));
+        self.start_with(self.absent);
+        Session::new(100).write(&self.cluster, SHARD, b"later");
+        self.cluster.wait_until_equal(SHARD);
+        self.status(self.restored).term.get()
+    }
+
+    fn status(&self, node: u64) -> ReplicaStatus {
+        self.cluster.node(node).node.replica(SHARD).unwrap().status()
+    }
+
+    /// Starts the witness, and checks that the second history, with this many entries, has prevailed.
+    fn assert_the_loss_is_saved(&mut self, entries: i64) {
+        self.cluster.start_node(self.witness);
+        let node = &self.cluster.node(self.witness).node;
+        let file = wait("the witness reports the loss", LIMIT, || node.lost_files().pop());
+        assert_eq!(file.shard, SHARD);
+        assert!(contains(&file.path, "precious") && !contains(&file.path, "common"));
+        wait_until_whole(&self.cluster);
+        assert_eq!(length(&self.cluster, SHARD), entries);
+        let files = self.cluster.running().flat_map(|running| running.node.lost_files());
+        assert_eq!(files.collect::<Vec<_>>(), [file]);
+    }
+}
+
+fn contains(file: &Path, value: &str) -> bool {
+    String::from_utf8_lossy(&std::fs::read(file).unwrap()).contains(value)
+}
+
+#[test]
+fn entries_with_equal_ids_are_told_apart_after_a_term_was_reused() {
+    let mut fork = Fork::new();
+    assert_eq!(fork.write_first_history(2), fork.begin_second_history(), "the term is reused");
+    fork.assert_the_loss_is_saved(2);
+}
+
+#[test]
+fn a_returning_replica_with_a_later_term_does_not_overwrite_the_majority() {
+    let mut fork = Fork::new();
+    let first_term = (2..6).map(|session| fork.write_first_history(session)).max();
+    assert!(Some(fork.begin_second_history()) < first_term);
+    fork.cluster.stop(fork.absent);
+    fork.cluster.start_node(fork.absent);
+    fork.assert_the_loss_is_saved(2);
+}
+
+#[test]
+fn a_loss_is_noticed_after_the_majority_has_purged_its_log_and_restarted() {
+    let mut fork = Fork::new();
+    fork.write_first_history(2);
+    let witness_log_bytes = std::mem::replace(&mut fork.cluster.snapshot_log_bytes, 4096);
+    fork.begin_second_history();
+    let mut session = Session::new(101);
+    (0..100).for_each(|_| session.write(&fork.cluster, SHARD, &[b'v'; 1024]));
+    let majority = [fork.restored, fork.absent];
+    wait("the logs are purged", LIMIT, || {
+        majority.iter().all(|id| fork.status(*id).purged.is_some_and(|index| index.get() > 50)).then_some(())
+    });
+    // The history is saved once a second.
+    std::thread::sleep(Duration::from_secs(2));
+    majority.into_iter().for_each(|id| fork.cluster.stop(id));
+    majority.into_iter().for_each(|id| fork.cluster.start_node(id));
+    session.write(&fork.cluster, SHARD, b"after the restart");
+    fork.cluster.snapshot_log_bytes = witness_log_bytes;
+    fork.assert_the_loss_is_saved(103);
+}
+
+#[test]
+fn a_replica_whose_lost_entries_are_in_its_snapshot_keeps_its_data() {
+    let mut fork = Fork::new();
+    let log_bytes = std::mem::replace(&mut fork.cluster.snapshot_log_bytes, 4096);
+    fork.start_with(fork.witness);
+    let mut session = Session::new(2);
+    (0..100).for_each(|_| session.write(&fork.cluster, SHARD, &[b'v'; 1024]));
+    wait("the log is purged", LIMIT, || fork.status(fork.witness).purged.filter(|index| index.get() > 50));
+    [fork.restored, fork.witness].into_iter().for_each(|id| fork.cluster.stop(id));
+    fork.cluster.snapshot_log_bytes = log_bytes;
+    fork.begin_second_history();
+    fork.cluster.start_node(fork.witness);
+    wait("the witness says that it keeps its data", LIMIT, || match fork.status(fork.witness).failure? {
+        ReplicaError::Diverged(what) => what.contains("only in its snapshot").then_some(()),
+        _ => None,
+    });
+    assert_eq!(length(&fork.cluster, SHARD), 2);
+    lose_disk(&mut fork.cluster, fork.witness);
+    fork.cluster.start_node(fork.witness);
+    wait_until_whole(&fork.cluster);
+}
+
+#[test]
+fn an_ordinary_failover_saves_the_uncommitted_tail_and_reports_no_loss() {
+    let links = Links::new();
+    let mut cluster = Cluster::start_linked(&links);
+    let leader = led_at_home(&cluster);
+    Session::new(1).write(&cluster, SHARD, b"common");
+    cluster.wait_until_equal(SHARD);
+    links.hold(all_ways(leader));
+    let replica = cluster.node(leader).node.replica(SHARD).unwrap();
+    let before = replica.status().last_log;
+    drop(replica.submit(Session::new(2).part(&[add(b"never acknowledged")])));
+    wait("the entry is in the leader's log", LIMIT, || (replica.status().last_log > before).then_some(()));
+    drop(replica);
+    cluster.stop(leader);
+    Session::new(3).write(&cluster, SHARD, b"later");
+    all_ways(leader).into_iter().for_each(|way| links.let_go(way));
+    cluster.start_node(leader);
+    wait_until_whole(&cluster);
+
+    assert_eq!(length(&cluster, SHARD), 2);
+    let node = &cluster.node(leader).node;
+    assert_eq!((node.lost_files(), node.replica(SHARD).unwrap().status().id.number()), (Vec::new(), 0));
+    let file =
+        std::fs::read_dir(cluster.data_dir(leader).join("dropped")).unwrap().next().unwrap().unwrap().path();
+    assert!(file.extension().unwrap() == "unconfirmed" && contains(&file, "never acknowledged"));
+}
+
+#[test]
+fn an_idle_shard_commits_empty_entries_only_while_a_voter_is_down() {
+    let mut cluster = Cluster::start(3, 1, 3);
+    let leader = led_at_home(&cluster);
+    Session::new(1).write(&cluster, SHARD, b"first");
+    std::thread::sleep(Duration::from_secs(2));
+    let replica = cluster.node(leader).node.replica(SHARD).unwrap();
+    let committed = || replica.status().committed.unwrap().get();
+    let before = committed();
+    std::thread::sleep(Duration::from_millis(2500));
+    assert_eq!(committed(), before);
+    cluster.kill(leader % 3 + 1);
+    wait("empty entries are committed", LIMIT, || (committed() >= before + 3).then_some(()));
+    assert_eq!(length(&cluster, SHARD), 1);
+}
