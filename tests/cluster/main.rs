@@ -6,6 +6,7 @@ mod decay;
 mod durability;
 mod failover;
 mod full_disk;
+mod health;
 mod idempotence;
 mod identity;
 mod keys;

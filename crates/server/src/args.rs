@@ -13,7 +13,8 @@ pub use rivermark_terminal::ReportFormat;
 
 use self::examples::{
     ADD_NODE_EXAMPLES, BENCH_EXAMPLES, COMPLETIONS_EXAMPLES, DEV_EXAMPLES, DOCTOR_EXAMPLES, EXAMPLES,
-    FORK_EXAMPLES, HEALTH_EXAMPLES, MAN_PAGES_EXAMPLES, SECRET_EXAMPLES, SERVER_EXAMPLES, STATUS_EXAMPLES,
+    FORK_EXAMPLES, HEALTH_EXAMPLES, LOST_WRITES_EXAMPLES, MAN_PAGES_EXAMPLES, SECRET_EXAMPLES,
+    SERVER_EXAMPLES, STATUS_EXAMPLES,
 };
 use self::settings::GivenSettings;
 use crate::logs;
@@ -58,6 +59,13 @@ pub enum Action {
     Backup(rivermark_backup::BackupArguments),
     /// Fill a cluster from a backup
     Restore(rivermark_backup::RestoreArguments),
+    /// Print the XADD commands in a file of dropped log entries, for redis-cli
+    #[command(after_help = LOST_WRITES_EXAMPLES)]
+    LostWrites {
+        /// A file from `dropped` in a node's data directory; the node may be running
+        #[arg(value_name = "FILE")]
+        file: PathBuf,
+    },
     /// Copy streams from a running Redis or Valkey, with their groups
     Import(Box<rivermark_import::ImportArguments>),
     /// Turn copies of a cluster's data directories into a separate cluster
@@ -274,8 +282,8 @@ pub struct StatusArguments {
     /// How to print the report
     #[arg(long, value_enum, default_value = "table")]
     pub format: ReportFormat,
-    /// For `cluster status`: exit with 1 if the cluster is degraded, and with 2 if it is down. `doctor` always exits with 1 if
-    /// it finds a problem
+    /// For `cluster status`: exit with 1 if the cluster is degraded, and with 2 if it is down or the node does not answer.
+    /// `doctor` always exits with 1 if it finds a problem
     #[arg(long)]
     pub exit_code: bool,
 }

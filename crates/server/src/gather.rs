@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use rivermark_cluster::{NodeState, Topology};
 use rivermark_raft::{ReplicaError, ReplicaStatus};
 use rivermark_stream::Machine;
-use rivermark_types::{NodeId, ShardId, UnixMillis};
+use rivermark_types::{NodeId, ReplicaId, ShardId, UnixMillis};
 use rivermark_wire::peer::peer_client::PeerClient;
 use rivermark_wire::peer::{self as wire, Router, StatusRequest, StatusResponse};
 use tokio::time::Instant;
@@ -26,7 +26,8 @@ use crate::node::cluster_view::ClusterView;
 use crate::routers::Routers;
 use crate::shards::stored_by;
 use crate::status::{
-    ClusterStatus, NodeSelf, NodeStatus, ReplicaLine, RouterStatus, ShardStatus, position, role_name,
+    ClusterStatus, LostFile, Membership, NodeSelf, NodeStatus, ReplicaLine, RouterStatus, ShardStatus,
+    position, role_name,
 };
 use crate::version::VERSION;
 use crate::vitals::Vitals;
@@ -104,6 +105,10 @@ impl Lookout {
         let to_wire = |status: &ReplicaStatus| {
             replica_to_wire(status, raft.replica(status.shard).map(|replica| replica.with_machine(is_full)))
         };
+        let lost_files = raft.lost_files().into_iter().map(|file| wire::LostFile {
+            shard: file.shard.get(),
+            path: std::path::absolute(&file.path).unwrap_or(file.path).display().to_string(),
+        });
         StatusResponse {
             node: raft.node_id().get(),
             version: VERSION.to_owned(),
@@ -118,7 +123,16 @@ impl Lookout {
             open_to_all: self.config.is_open_to_all(),
             replicas_rebuilt: raft.scrub_counters().rebuilt.load(Relaxed),
             exceeds_maxmemory: (1..stored).contains(&self.config.maxmemory.get()),
+            lost_files: lost_files.collect(),
+            disconnected_from: self.disconnected_from(),
+            is_stopping: raft.is_stopping(),
         }
+    }
+
+    fn disconnected_from(&self) -> Vec<u64> {
+        let (topology, up) = (self.cluster.topology(), self.cluster.raft.peers_up().borrow().clone());
+        let others = topology.nodes().keys().filter(|id| **id != self.cluster.id());
+        others.filter(|id| !up.contains(id)).map(|id| id.get()).collect()
     }
 
     /// Asks every node for its status, and judges the cluster by the answers. A node that does not answer in time is shown
@@ -148,7 +162,8 @@ impl Lookout {
                 }
                 let answer = async { PeerClient::new(channel?).status(request).await.ok() };
                 let answer = tokio::time::timeout(GATHER_MAX, answer).await.ok().flatten();
-                (*id, answer.map(tonic::Response::into_inner))
+                // The address may belong to another node by now.
+                (*id, answer.map(tonic::Response::into_inner).filter(|answer| answer.node == id.get()))
             }
         });
         join_all(asked).await.into_iter().collect()
@@ -196,6 +211,22 @@ fn replica_to_wire(status: &ReplicaStatus, is_full: Option<bool>) -> wire::Repli
         advice: status.failure.as_ref().map(ReplicaError::advice).unwrap_or_default().to_owned(),
         lags: status.lags,
         is_full,
+        membership: Some(wire::Membership {
+            replica: status.id.get(),
+            voters: status.voters.iter().map(|id| id.get()).collect(),
+            learners: status.learners.iter().map(|id| id.get()).collect(),
+            is_committed: status.is_membership_committed,
+        }),
+    }
+}
+
+fn membership_from_wire(membership: &wire::Membership) -> Membership {
+    let name = |id: &u64| ReplicaId::from(*id).to_string();
+    Membership {
+        replica: name(&membership.replica),
+        voters: membership.voters.iter().map(name).collect(),
+        learners: membership.learners.iter().map(name).collect(),
+        is_committed: membership.is_committed,
     }
 }
 
@@ -208,6 +239,7 @@ fn assemble(topology: &Topology, answers: &BTreeMap<NodeId, Option<StatusRespons
         .map(|node| {
             let answer = answers.get(&node.id).and_then(Option::as_ref);
             let led = shards.iter().filter(|shard| shard.leader == Some(node.id.get()));
+            let lost_files = answer.iter().flat_map(|answer| &answer.lost_files);
             NodeStatus {
                 id: node.id.get(),
                 resp_address: node.resp_address.clone(),
@@ -225,6 +257,11 @@ fn assemble(topology: &Topology, answers: &BTreeMap<NodeId, Option<StatusRespons
                 vitals: answer.and_then(|answer| answer.vitals).map(Vitals::from),
                 open_to_all: answer.is_some_and(|answer| answer.open_to_all),
                 exceeds_maxmemory: answer.is_some_and(|answer| answer.exceeds_maxmemory),
+                disconnected_from: answer.map_or_else(Vec::new, |answer| answer.disconnected_from.clone()),
+                is_stopping: answer.is_some_and(|answer| answer.is_stopping),
+                lost_files: lost_files
+                    .map(|file| LostFile { shard: file.shard, path: file.path.clone() })
+                    .collect(),
             }
         })
         .collect();
@@ -259,10 +296,7 @@ fn shard_status(
         .filter(|(_, replica)| replica.role == "leader")
         .max_by_key(|(_, replica)| replica.term);
     let last = led.map(|(_, replica)| replica.last_log);
-    let missing_on = |node: &NodeId| {
-        let followers = &led?.1.followers;
-        followers.iter().find(|follower| follower.node == node.get()).map(|follower| follower.missing_bytes)
-    };
+    let follower_on = |node: &NodeId| led?.1.followers.iter().find(|follower| follower.node == node.get());
     let line = |node: &NodeId| {
         let found = replica_on(node);
         let answered = answers.get(node).is_some_and(Option::is_some);
@@ -277,10 +311,13 @@ fn shard_status(
             log_bytes: found.map(|replica| replica.log_bytes),
             lag: found.zip(last).map(|(replica, last)| last.saturating_sub(replica.applied)),
             lags: found.is_some_and(|replica| replica.lags),
-            missing_bytes: missing_on(node),
+            missing_bytes: follower_on(node).map(|follower| follower.missing_bytes),
             bytes_per_second: None,
             failure: found.map(|replica| replica.failure.clone()).unwrap_or_default(),
             advice: found.map(|replica| replica.advice.clone()).unwrap_or_default(),
+            term: found.map(|replica| replica.term),
+            matched: follower_on(node).map(|follower| follower.matched),
+            membership: found.and_then(|replica| replica.membership.as_ref()).map(membership_from_wire),
         }
     };
     let reporting = replicas.iter().filter_map(replica_on).filter(|replica| replica.is_full.is_some());

@@ -149,7 +149,7 @@ mod tests {
 
     /// The rows of the manual's table of faults whose `/readyz` is said by the node's own replica, or is not touched. The other
     /// two are in tests/cluster/told.rs: a majority that is away, and a node that does not answer for any reason.
-    const FAULTS: [(&str, Fault); 9] = [
+    const FAULTS: [(&str, Fault); 11] = [
         ("a node is away", |cluster, _| cluster.nodes[1].reachable = false),
         ("a disk was lost, a folder put back, a replica damaged", |cluster, replica| {
             cluster.shards[0].replicas[1].role = "learner".to_owned();
@@ -164,6 +164,13 @@ mod tests {
         ("a node was drained", |cluster, _| cluster.nodes[1].is_draining = true),
         ("a shard refuses writes", |cluster, _| cluster.shards[0].is_full = true),
         ("a restore is running or was interrupted", |cluster, _| cluster.has_unfinished_restore = true),
+        ("nodes run different releases", |cluster, _| {
+            cluster.nodes.iter_mut().for_each(|node| node.version = "0.3.0".to_owned());
+            cluster.nodes[0].version = "0.1.0".to_owned();
+        }),
+        ("acknowledged writes were lost", |cluster, _| {
+            cluster.nodes[0].lost_files.push(crate::status::LostFile { shard: 1, path: String::new() });
+        }),
         ("replicas contradict each other", |cluster, replica| {
             cluster.shards[0].replicas[1].failure = "stopped, with its data kept".to_owned();
             replica.role = RaftRole::Stopped;
@@ -179,6 +186,7 @@ mod tests {
             leader: None,
             voters: Default::default(),
             learners: Default::default(),
+            is_membership_committed: true,
             last_log: None,
             committed: None,
             applied: None,

@@ -1,18 +1,23 @@
 //! Judges the health of the cluster by the answers of its nodes.
 
+mod redundancy;
+
 use std::collections::BTreeSet;
 
 use rivermark_raft::CLOCK_DIFFERENCE_MAX_MS;
 use rivermark_types::ShardId;
 
 use crate::health::{Finding, Health, LAG_READY_MAX};
-use crate::status::{ClusterStatus, NodeStatus, ReplicaLine, ShardStatus};
+use crate::status::{ClusterStatus, LostFile, NodeStatus, ReplicaLine, ShardStatus};
+
+pub(crate) use redundancy::is_membership_settled;
 
 pub fn judge(status: &ClusterStatus) -> (Health, Vec<Finding>) {
     let mut findings: Vec<Finding> = status.nodes.iter().flat_map(of_node).collect();
     findings.extend(status.nodes.iter().flat_map(|node| strain(status, node.id)));
     findings.extend(status.has_unfinished_restore.then(unfinished_restore));
     findings.extend(status.nodes.iter().filter_map(|node| refused_writes(node, &status.shards)));
+    findings.extend(redundancy::of_links(status));
     let versions: BTreeSet<&String> =
         status.nodes.iter().filter(|node| node.reachable).map(|node| &node.version).collect();
     if versions.len() > 1 {
@@ -99,7 +104,21 @@ fn of_node(node: &NodeStatus) -> Vec<Finding> {
         let what = format!("node {id} takes no further work: it is drained");
         findings.push(Finding::new("drained", what, advice));
     }
+    if node.is_stopping {
+        let what = format!("node {id} is shutting down");
+        findings.push(Finding::new("node-stopping", what, "start it again before you stop another node"));
+    }
+    findings.extend(node.lost_files.iter().map(|file| lost_writes(id, file)));
     findings.into_iter().map(|finding| finding.on(id)).collect()
+}
+
+fn lost_writes(node: u64, LostFile { shard, path }: &LostFile) -> Finding {
+    let what = format!("shard {shard} has lost acknowledged writes, which node {node} has saved in {path}");
+    let advice = format!(
+        "a data directory was probably restored from a copy. On node {node}, `rivermark lost-writes {path}` prints the writes. \
+         Send those that you need again, then move the file away to clear this finding"
+    );
+    Finding::new("writes-lost", what, advice).of(*shard)
 }
 
 fn of_shard(shard: &ShardStatus) -> Vec<Finding> {
@@ -111,6 +130,9 @@ fn of_shard(shard: &ShardStatus) -> Vec<Finding> {
     }
     let of_replica = |replica: &ReplicaLine| Some(of_replica(shard.id, replica)?.on(replica.node));
     findings.extend(shard.replicas.iter().filter_map(of_replica));
+    if findings.is_empty() {
+        findings.extend(redundancy::of_shard(shard));
+    }
     findings.into_iter().map(|finding| finding.of(shard.id)).collect()
 }
 
@@ -221,9 +243,17 @@ pub(crate) mod tests {
     #[test]
     fn a_cluster_is_called_healthy_only_if_nothing_is_wrong() {
         assert_eq!(judge(&status()), (Health::Healthy, Vec::new()));
-        let cases: [(&str, Health, Spoil); 12] = [
+        let cases: [(&str, Health, Spoil); 14] = [
             ("node 2 does not answer", Health::Degraded, |status| status.nodes[1].reachable = false),
             ("nodes run {\"1\", \"2\"}", Health::Degraded, |status| status.nodes[1].version = "2".to_owned()),
+            ("node 2 is shutting down", Health::Degraded, |status| status.nodes[1].is_stopping = true),
+            (
+                "shard 1 has lost acknowledged writes, which node 3 has saved in /f",
+                Health::Degraded,
+                |status| {
+                    status.nodes[2].lost_files.push(LostFile { shard: 1, path: "/f".to_owned() });
+                },
+            ),
             ("node 3 takes no further work", Health::Degraded, |status| status.nodes[2].is_draining = true),
             ("the clock of node 1 is 600.0 s behind", Health::Degraded, |status| {
                 status.nodes[0].clock_ahead_ms = -600_000;

@@ -36,6 +36,7 @@ pub mod http;
 pub mod judge;
 pub mod latency;
 pub mod logs;
+mod lost_writes;
 pub mod make_secret;
 pub mod manual;
 pub mod metrics;

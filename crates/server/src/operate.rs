@@ -24,6 +24,7 @@ use tokio::time::Instant;
 use crate::admin::{ANSWER_MAX, ask};
 use crate::args::{OperateArguments, OperateTarget};
 use crate::config::{Config, InitialNode, Role};
+use crate::judge::is_membership_settled;
 use crate::platform;
 use crate::secret::ClusterSecret;
 use crate::status::{ClusterStatus, NodeSelf, ShardStatus};
@@ -295,7 +296,7 @@ fn as_member(node: InitialNode) -> Node {
 fn is_placed(shard: &ShardStatus, wanted: &BTreeSet<u64>) -> bool {
     let voters =
         shard.replicas.iter().filter(|replica| matches!(replica.role.as_str(), "leader" | "follower"));
-    voters.map(|replica| replica.node).collect::<BTreeSet<u64>>() == *wanted
+    voters.map(|replica| replica.node).collect::<BTreeSet<u64>>() == *wanted && is_membership_settled(shard)
 }
 
 fn progress(shard: &ShardStatus) -> String {

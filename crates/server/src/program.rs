@@ -20,7 +20,7 @@ use crate::args::{Action, Arguments, ClusterAction, ServerArguments};
 use crate::config::Config;
 use crate::disk_room::{self, Waited};
 use crate::health::Health;
-use crate::{admin, dev, hangup, logs, make_secret, manual, open_files, operate, start};
+use crate::{admin, dev, hangup, logs, lost_writes, make_secret, manual, open_files, operate, start};
 
 pub use allocator::Allocator;
 
@@ -71,7 +71,14 @@ fn perform(action: Action) -> anyhow::Result<ExitCode> {
             Ok(ExitCode::SUCCESS)
         }
         Action::Cluster { action: ClusterAction::Status(arguments) } => {
-            let health = on_one_thread(admin::status(&arguments))??;
+            let health = match on_one_thread(admin::status(&arguments))? {
+                // For a script, a cluster that cannot be asked is down. The usual code for errors would mean "degraded".
+                Err(error) if arguments.exit_code => {
+                    remark!("rivermark: {error:#}");
+                    Health::Down
+                }
+                health => health?,
+            };
             Ok(match health {
                 Health::Degraded if arguments.exit_code => ExitCode::from(1),
                 Health::Down if arguments.exit_code => ExitCode::from(2),
@@ -84,6 +91,7 @@ fn perform(action: Action) -> anyhow::Result<ExitCode> {
         Action::Restore(arguments) => {
             on_one_thread(operate::backup::restore(&arguments))?.map(|()| ExitCode::SUCCESS)
         }
+        Action::LostWrites { file } => lost_writes::print(&file).map(|()| ExitCode::SUCCESS),
         Action::Import(arguments) => Ok(rivermark_import::run(&arguments)),
         Action::Fork { name, directories } => {
             crate::fork::run(&name, &directories)?;

@@ -1,5 +1,6 @@
 //! The status of a cluster, its nodes and their replicas, as JSON.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use rivermark_raft::RaftRole;
@@ -101,6 +102,21 @@ pub struct NodeStatus {
     /// Whether the node stores more than its `maxmemory`. Earlier releases do not report it.
     #[serde(default)]
     pub exceeds_maxmemory: bool,
+    /// The other members that the node has no connection to.
+    #[serde(default)]
+    pub disconnected_from: Vec<u64>,
+    /// Whether the node has begun to shut down.
+    #[serde(default)]
+    pub is_stopping: bool,
+    #[serde(default)]
+    pub lost_files: Vec<LostFile>,
+}
+
+/// A file on a node with acknowledged writes that its shard has lost.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostFile {
+    pub shard: u32,
+    pub path: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -152,6 +168,26 @@ pub struct ReplicaLine {
     /// What an operator can do about it.
     #[serde(default)]
     pub advice: String,
+    /// The greatest term that the replica knows.
+    #[serde(default)]
+    pub term: Option<u64>,
+    /// The last index that the leader knows the replica to have. Absent for the leader itself.
+    #[serde(default)]
+    pub matched: Option<u64>,
+    /// Absent if the node runs an earlier release.
+    #[serde(default)]
+    pub membership: Option<Membership>,
+}
+
+/// The latest membership in a replica's log. Replica ids are strings, because JSON numbers are too short for them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Membership {
+    /// The replica that reports it.
+    pub replica: String,
+    pub voters: BTreeSet<String>,
+    pub learners: BTreeSet<String>,
+    /// Whether the replica knows that it is committed, and it has one set of voters.
+    pub is_committed: bool,
 }
 
 /// The name of a role in statuses and metrics.

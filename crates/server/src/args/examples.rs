@@ -42,6 +42,13 @@ Examples:
 Exits with 1 if it finds a problem. The replicas of a shard are compared at the same place of its log while the
 cluster goes on serving. Each of them reads its whole memory for that.";
 
+pub const LOST_WRITES_EXAMPLES: &str = "\
+Examples:
+  rivermark lost-writes /var/lib/rivermark/dropped/shard-1-term-4-index-90-97.lost > lost.txt
+  redis-cli < lost.txt                                    adds the entries again, with new ids
+
+Other commands in the file are listed on stderr.";
+
 pub const ADD_NODE_EXAMPLES: &str = "\
 Examples:
   rivermark server --config node-4.toml &                 a new id, the founding nodes as initial-nodes

@@ -1,0 +1,152 @@
+//! `rivermark lost-writes`: prints a file of dropped log entries as commands that redis-cli reads.
+//!
+//! Only XADD is printed that way. Other commands name entries by ids that are gone, or would destroy what was written since.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use anyhow::Context;
+use rivermark_commands::command::{Message, NewEntryId, Step, Transaction, Transfer, XAdd};
+use rivermark_commands::{Batch, Command, DecodeError};
+use rivermark_output::{printable, remark, say};
+use rivermark_store::DroppedEntries;
+use rivermark_survey::words::utc;
+use rivermark_types::{DatabaseIndex, SessionId, ShardId};
+
+/// # Errors
+/// The file cannot be read.
+pub(crate) fn print(file: &Path) -> anyhow::Result<()> {
+    let bytes = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
+    let DroppedEntries { shard, entries } = DroppedEntries::decode(file, bytes.into())?;
+    let (mut script, mut seen) = (Script::default(), BTreeSet::new());
+    for (index, payload) in entries {
+        let unknown = || format!("cannot decode log entry {index}; use the release that wrote the file");
+        if shard == ShardId::METADATA {
+            let command = rivermark_cluster::Command::decode(&payload).with_context(unknown)?;
+            remark!("log entry {index}, not printed: {} in the cluster's metadata", variant_name(&command));
+            continue;
+        }
+        let batch = Batch::decode(&payload).with_context(unknown)?;
+        for part in &batch.parts {
+            for (sequence, command) in (part.first_sequence..).zip(part.iter()) {
+                // A router sends a command again after a change of leader, and the shard applies it once.
+                if part.session == SessionId::NONE || seen.insert((part.session, sequence)) {
+                    command.and_then(|command| script.push(command)).with_context(unknown)?;
+                }
+            }
+        }
+        script.lines.drain(..).for_each(|line| say!("{line}"));
+        for other in script.others.drain(..) {
+            remark!("log entry {index} of {} UTC, not printed: {other}", utc(batch.stamp.get()));
+        }
+    }
+    Ok(())
+}
+
+#[derive(Default)]
+struct Script {
+    /// The database that the lines so far have selected.
+    database: DatabaseIndex,
+    lines: Vec<String>,
+    /// Descriptions of the commands that are left out.
+    others: Vec<String>,
+}
+
+impl Script {
+    fn push(&mut self, command: Command) -> Result<(), DecodeError> {
+        let transaction = match command {
+            Command::XAdd(add) => {
+                self.push_add(&add);
+                return Ok(());
+            }
+            Command::Transaction(transaction) => transaction,
+            Command::Transfer(transfer) => match *transfer {
+                Transfer::Post { own, .. } => own,
+                Transfer::Deliver { message: Message::Part(part), .. } | Transfer::Receive { part, .. } => {
+                    Transaction::unpack(&part)?
+                }
+                other => {
+                    self.others.push(format!("{} between shards", variant_name(&other)));
+                    return Ok(());
+                }
+            },
+            other => {
+                let keys: String = other.keys().map(|key| format!(" {}", printable(key.name()))).collect();
+                self.others.push(format!("{}{keys}", variant_name(&other)));
+                return Ok(());
+            }
+        };
+        transaction.steps.into_iter().try_for_each(|step| match step {
+            Step::Command(command) => self.push(command),
+            Step::Query(_) => Ok(()),
+        })
+    }
+
+    /// Leaves out trimming, which could remove entries that were added since.
+    fn push_add(&mut self, add: &XAdd) {
+        if std::mem::replace(&mut self.database, add.key.database()) != self.database {
+            self.lines.push(format!("SELECT {}", self.database.get()));
+        }
+        let id = match &add.id {
+            NewEntryId::Auto => "*".to_owned(),
+            NewEntryId::AutoSequence(ms) => format!("{ms}-*"),
+            NewEntryId::Exact(id) => id.to_string(),
+            NewEntryId::Idempotent(pair) => format!("IDMP {} {} *", quote(&pair.producer), quote(&pair.id)),
+        };
+        let pairs = add.fields.iter().map(|(field, value)| format!(" {} {}", quote(field), quote(value)));
+        self.lines.push(format!("XADD {} {id}{}", quote(add.key.name()), pairs.collect::<String>()));
+    }
+}
+
+/// redis-cli reads the same escapes that Rust writes.
+fn quote(bytes: &[u8]) -> String {
+    format!("\"{}\"", bytes.escape_ascii())
+}
+
+/// The arguments are left out, because they may be large or secret.
+fn variant_name(command: &impl std::fmt::Debug) -> String {
+    format!("{command:?}").chars().take_while(char::is_ascii_alphanumeric).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use rivermark_commands::Fields;
+    use rivermark_commands::command::{IdempotentId, MissingKey};
+    use rivermark_types::StreamKey;
+
+    use super::*;
+
+    fn key(database: u8) -> StreamKey {
+        StreamKey::new(DatabaseIndex::new(database).expect("in range"), Bytes::from_static(b"k"))
+    }
+
+    fn add(database: u8, id: NewEntryId, value: &[u8]) -> Command {
+        let fields = Fields::from_pairs([(&b"f"[..], value)]);
+        Command::XAdd(XAdd { key: key(database), missing_key: MissingKey::Create, trim: None, id, fields })
+    }
+
+    #[test]
+    fn adds_become_lines_for_redis_cli_and_other_commands_are_named() {
+        let pair = IdempotentId { producer: Bytes::from_static(b"p"), id: Bytes::from_static(b"7") };
+        let steps = vec![Step::Command(add(2, NewEntryId::Idempotent(pair), b"v"))];
+        let own = Transaction { watches: Vec::new(), steps };
+        let mut script = Script::default();
+        for command in [
+            add(0, NewEntryId::Auto, b"a \"b\"\n\xff"),
+            Command::Delete(vec![key(0)]),
+            Transfer::Post { from: ShardId::new(1), own, others: Vec::new() }.into(),
+            add(2, NewEntryId::AutoSequence(5), b""),
+        ] {
+            script.push(command).expect("valid");
+        }
+        let expected = [
+            r#"XADD "k" * "f" "a \"b\"\n\xff""#,
+            "SELECT 2",
+            r#"XADD "k" IDMP "p" "7" * "f" "v""#,
+            r#"XADD "k" 5-* "f" """#,
+        ];
+        assert_eq!(script.lines, expected);
+        assert_eq!(script.others, ["Delete k"]);
+    }
+}

@@ -1,0 +1,116 @@
+//! What the status says about lost writes, and what "healthy" promises.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use rivermark_tests::cluster::binary;
+use rivermark_tests::{Cluster, Reply};
+use rustix::process::Signal;
+use serde_json::Value;
+
+use crate::keys::run;
+
+fn finding(cluster: &Cluster, kind: &str) -> Option<Value> {
+    cluster.status(0)["findings"].as_array()?.iter().find(|finding| finding["kind"] == kind).cloned()
+}
+
+fn copy(from: &Path, to: &Path) {
+    assert!(
+        Command::new("cp")
+            .args(["-a", "--sparse=always"])
+            .args([from, to])
+            .status()
+            .expect("cp runs")
+            .success()
+    );
+}
+
+#[test]
+fn lost_writes_are_reported_until_their_file_is_removed_and_can_be_sent_again() {
+    let mut cluster = Cluster::start(3, 1);
+    run(&mut cluster.connect(0), "XADD s * n first");
+    cluster.wait_until_sound();
+    let (restored, kept) = (cluster.data().join("node-2"), cluster.data().join("copy"));
+    cluster.kill(2);
+    cluster.signal(1, Signal::STOP);
+    copy(&restored, &kept);
+    cluster.signal(1, Signal::CONT);
+    let added = run(&mut cluster.connect(0), "XADD s * n precious");
+    assert!(!added.is_error(), "{added:?}");
+    // Long enough for node 1 to save that the entry is committed.
+    std::thread::sleep(Duration::from_secs(2));
+    cluster.kill_all();
+    fs::remove_dir_all(&restored).expect("removed");
+    fs::rename(&kept, &restored).expect("renamed");
+    cluster.start_again(1);
+    cluster.restart(2);
+    cluster.wait_until("the others go on", |cluster| {
+        !run(&mut cluster.connect(2), "XADD t * n later").is_error()
+    });
+    assert_eq!(run(&mut cluster.connect(2), "XLEN s"), Reply::Integer(1));
+
+    cluster.restart(0);
+    let is_the_only_finding = |cluster: &Cluster| {
+        let findings = cluster.doctor(2).map(|report| report["findings"].clone()).unwrap_or_default();
+        findings[0]["kind"] == "writes-lost" && findings[1].is_null()
+    };
+    cluster.wait_until("the replica is rebuilt, and the loss is reported", is_the_only_finding);
+    cluster.kill(0);
+    cluster.restart(0);
+    cluster.wait_until("the loss is reported after a restart", is_the_only_finding);
+    let (status, found) = (cluster.status(0), finding(&cluster, "writes-lost").expect("reported"));
+    let file = status["nodes"][0]["lost_files"][0]["path"].as_str().expect("a path");
+    assert_eq!((&found["shard"], &found["node"]), (&1.into(), &1.into()));
+    assert!(found["advice"].as_str().expect("text").contains(&format!("rivermark lost-writes {file}")));
+    assert!(fs::read_to_string(cluster.data().join("node-1.log")).expect("a log").contains(file));
+    assert_eq!(cluster.operate(&["status", "--exit-code"]).status.code(), Some(1));
+
+    let printed = Command::new(binary()).args(["lost-writes", file]).output().expect("the binary runs");
+    let line = String::from_utf8(printed.stdout).expect("text");
+    assert_eq!(line, "XADD \"s\" * \"n\" \"precious\"\n");
+    run(&mut cluster.connect(0), line.trim_end().replace('"', "").as_str());
+    assert_eq!(run(&mut cluster.connect(2), "XLEN s"), Reply::Integer(2));
+    fs::remove_file(file).expect("removed");
+    cluster.wait_until_sound();
+}
+
+#[test]
+fn any_node_may_die_as_soon_as_the_status_is_healthy_after_a_lost_disk() {
+    let mut cluster = Cluster::start(3, 6);
+    for round in 0..4 {
+        cluster.kill(0);
+        cluster.wait_for_end(0);
+        fs::remove_dir_all(cluster.data().join("node-1")).expect("removed");
+        cluster.start_again(0);
+        // The window is short, so there is no pause between two requests.
+        let deadline = Instant::now() + Duration::from_secs(60);
+        let mut statuses =
+            std::iter::repeat_with(|| cluster.status(2)).take_while(|_| Instant::now() < deadline);
+        let healthy = statuses.find(|status| status["healthy"] == true).expect("the cluster recovers");
+        cluster.kill(1);
+        for shard in healthy["shards"].as_array().expect("a list") {
+            for replica in shard["replicas"].as_array().expect("a list") {
+                let membership = &replica["membership"];
+                let voters = membership["voters"].as_array().map(Vec::len);
+                assert!(membership["is_committed"] == true && voters == Some(3), "round {round}: {shard}");
+            }
+        }
+        // This needs a leader of every shard.
+        assert_eq!(run(&mut cluster.connect(2), "DBSIZE"), Reply::Integer(0), "round {round}");
+        cluster.restart(1);
+        cluster.wait_until_sound();
+    }
+}
+
+#[test]
+fn the_exit_code_of_the_status_is_2_if_no_node_answers() {
+    let mut cluster = Cluster::start(1, 1);
+    cluster.wait_until_sound();
+    assert_eq!(cluster.operate(&["status", "--exit-code"]).status.code(), Some(0), "one replica is healthy");
+    cluster.kill_all();
+    let output = cluster.operate(&["status", "--exit-code"]);
+    assert_eq!((output.status.code(), output.stderr.is_empty()), (Some(2), false));
+    assert_eq!(cluster.operate(&["status"]).status.code(), Some(1));
+}
