@@ -7,6 +7,7 @@ mod changes;
 mod damage;
 mod disks;
 mod outage;
+mod rollback;
 
 use std::time::Duration;
 
@@ -38,10 +39,11 @@ pub enum Scene {
     ForeignDisk,
     RepeatedLoss,
     ShardOutage,
+    Rollback,
 }
 
 impl Scene {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::InterruptedChange,
         Self::LearnerAhead,
         Self::Decay,
@@ -50,9 +52,10 @@ impl Scene {
         Self::ForeignDisk,
         Self::RepeatedLoss,
         Self::ShardOutage,
+        Self::Rollback,
     ];
 
-    /// Seeds 1, 6, 11 and so on have the scenes in turn, so that any 40 seeds in a row have all of them.
+    /// Seeds 1, 6, 11 and so on have the scenes in turn, so that any 45 seeds in a row have all of them.
     pub fn of(seed: u64) -> Option<Self> {
         (seed % ONE_IN == 1).then(|| Self::ALL[(seed / ONE_IN) as usize % Self::ALL.len()])
     }
@@ -63,6 +66,7 @@ impl Scene {
             Self::LearnerAhead => Layout { nodes: 4, replication: 3, ..layout },
             Self::Decay => Layout { scrubs: true, ..layout },
             Self::ShardOutage => Layout { nodes: 4, replication: 3, shards: layout.shards.max(2), ..layout },
+            Self::Rollback => Layout { nodes: 3, replication: 3, ..layout },
             _ => layout,
         }
     }
@@ -86,6 +90,7 @@ impl Scene {
             Self::ForeignDisk => disks::start_with_a_foreign_disk(world),
             Self::RepeatedLoss => disks::lose_a_disk_again_and_again(world),
             Self::ShardOutage => outage::stop_one_shard(world),
+            Self::Rollback => rollback::lose_acknowledged_writes(world, layout),
         }?;
         world.heal();
         wait(world, SETTLED)?;
