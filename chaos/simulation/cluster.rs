@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU16, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -75,7 +75,8 @@ pub fn host(node: u64, port: u16) -> String {
 pub struct Machine {
     pub id: u64,
     layout: Layout,
-    config: Config,
+    rpc_port: AtomicU16,
+    recorded_addresses: Mutex<Vec<String>>,
     pub disk: Mutex<Disk>,
     skew_ms: Arc<AtomicI64>,
     /// Why the process ended itself, if it did.
@@ -103,31 +104,60 @@ pub fn can_spare(machines: &[Arc<Machine>], index: usize) -> bool {
 impl Machine {
     /// A new machine with an empty disk.
     pub fn new(id: u64, layout: Layout) -> Arc<Self> {
+        let (disk, skew_ms, ended, forgotten, recorded_addresses) = Default::default();
+        Arc::new(Self {
+            id,
+            layout,
+            rpc_port: RPC_PORT.into(),
+            disk,
+            skew_ms,
+            ended,
+            forgotten,
+            recorded_addresses,
+        })
+    }
+
+    fn config(&self) -> Config {
+        let (layout, rpc_port) = (self.layout, self.rpc_port.load(Ordering::Relaxed));
         let unspecified = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
         let initial_nodes = (1..=layout.nodes).map(|id| InitialNode {
             id,
-            rpc_address: host(id, RPC_PORT),
+            rpc_address: host(id, rpc_port),
             resp_address: host(id, RESP_PORT),
             resp_tls_address: String::new(),
             http_address: host(id, HTTP_PORT),
         });
-        let config = Config {
-            node_id: id,
+        Config {
+            node_id: self.id,
             data_dir: DATA_FOLDER.into(),
             bind: unspecified,
             port: RESP_PORT,
-            rpc_address: SocketAddr::new(unspecified, RPC_PORT),
+            rpc_address: SocketAddr::new(unspecified, rpc_port),
             http_address: SocketAddr::new(unspecified, HTTP_PORT),
             initial_nodes: initial_nodes.collect(),
+            // Every node is an initial node, so the delay protects nothing here, and would only shorten the run.
+            bootstrap_delay_ms: 0,
             shards: layout.shards,
             replication: layout.replication,
             lease_reads: layout.lease_reads,
             protected_mode: Live::new(false),
             retry_ms_max: RETRY_MS_MAX,
             ..Config::default()
-        };
-        let (disk, skew_ms, ended, forgotten) = Default::default();
-        Arc::new(Self { id, layout, config, disk, skew_ms, ended, forgotten })
+        }
+    }
+
+    /// Takes effect at the next start.
+    pub fn set_rpc_port(&self, port: u16) {
+        self.rpc_port.store(port, Ordering::Relaxed);
+    }
+
+    pub fn rpc_address(&self) -> String {
+        host(self.id, self.rpc_port.load(Ordering::Relaxed))
+    }
+
+    /// The RPC addresses in its topology as last seen, ordered by node id.
+    pub fn recorded_addresses(&self) -> Vec<String> {
+        self.recorded_addresses.lock().clone()
     }
 
     pub fn files(&self) -> SimulatedFileSystem {
@@ -186,6 +216,9 @@ impl Machine {
                         Ok(error) => break error,
                         Err(_) => self.see(raft.statuses()),
                     }
+                    let topology = running.node.cluster.topology();
+                    *self.recorded_addresses.lock() =
+                        topology.nodes().values().map(|node| node.rpc_address.clone()).collect();
                 };
                 *self.ended.lock() = Some(format!("{:#}", anyhow::Error::from(error)));
                 // Nothing is cleaned up here: the nemesis sees the reason and ends the process.
@@ -201,7 +234,7 @@ impl Machine {
         let listeners = Listeners {
             resp: Some(listen(RESP_PORT)?),
             resp_tls: None,
-            rpc: listen(RPC_PORT)?,
+            rpc: listen(self.rpc_port.load(Ordering::Relaxed))?,
             http: listen(HTTP_PORT)?,
         };
         let log = Options {
@@ -223,7 +256,7 @@ impl Machine {
             compare_every: COMPARE_EVERY,
             cache: None,
         };
-        start_on(platform, listeners, None, self.config.clone()).await
+        start_on(platform, listeners, None, self.config()).await
     }
 }
 

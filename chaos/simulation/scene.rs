@@ -3,6 +3,7 @@
 //! A scene comes before the random faults, while clients work. It lets time pass by itself, and leaves a cluster that is
 //! whole again, so that the faults after it can tell what a shard can spare.
 
+mod addresses;
 mod changes;
 mod damage;
 mod disks;
@@ -40,10 +41,11 @@ pub enum Scene {
     RepeatedLoss,
     ShardOutage,
     Rollback,
+    NewAddresses,
 }
 
 impl Scene {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 10] = [
         Self::InterruptedChange,
         Self::LearnerAhead,
         Self::Decay,
@@ -53,9 +55,10 @@ impl Scene {
         Self::RepeatedLoss,
         Self::ShardOutage,
         Self::Rollback,
+        Self::NewAddresses,
     ];
 
-    /// Seeds 1, 6, 11 and so on have the scenes in turn, so that any 45 seeds in a row have all of them.
+    /// Seeds 1, 6, 11 and so on have the scenes in turn, so that any 50 seeds in a row have all of them.
     pub fn of(seed: u64) -> Option<Self> {
         (seed % ONE_IN == 1).then(|| Self::ALL[(seed / ONE_IN) as usize % Self::ALL.len()])
     }
@@ -90,6 +93,7 @@ impl Scene {
             Self::ForeignDisk => disks::start_with_a_foreign_disk(world),
             Self::RepeatedLoss => disks::lose_a_disk_again_and_again(world),
             Self::ShardOutage => outage::stop_one_shard(world),
+            Self::NewAddresses => addresses::change_addresses(world),
             Self::Rollback => rollback::lose_acknowledged_writes(world, layout),
         }?;
         world.heal();

@@ -16,6 +16,7 @@ fn grown_from_one_node() -> Site {
     let mut site = Site::bootstrap(&[1]);
     [2, 3].into_iter().for_each(|node| site.add(node, 1));
     site.operate(2, &["drain", "1"]);
+    site.operate(2, &["undrain", "1"]);
     site
 }
 
@@ -33,6 +34,7 @@ fn all_three_initial_nodes_rejoin_after_losing_their_disks() {
     let mut site = Site::bootstrap(&THREE);
     (4..=6).for_each(|node| site.add(node, 1));
     ["1", "2", "3"].into_iter().for_each(|node| site.operate(4, &["drain", node]));
+    ["1", "2", "3"].into_iter().for_each(|node| site.operate(4, &["undrain", node]));
     THREE.into_iter().for_each(|node| site.lose_disk(node));
     THREE.into_iter().for_each(|node| site.start(node));
     site.wait_until_healthy(1);

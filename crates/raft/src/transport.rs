@@ -55,6 +55,16 @@ struct Link {
     control: Channel,
     /// A change here ends the connections of `bulk`.
     ends: watch::Sender<()>,
+    /// A change here ends the connections of `control`.
+    ends_control: watch::Sender<()>,
+}
+
+impl Link {
+    /// A stream stays on its connection for as long as that is open, even if another node answers on it.
+    fn disconnect(&self) {
+        self.ends.send_replace(());
+        self.ends_control.send_replace(());
+    }
 }
 
 impl Peers {
@@ -96,6 +106,11 @@ impl Peers {
         }))
     }
 
+    /// Ends the connections to a node's address, at which another node has answered. A name may have been reassigned since.
+    pub(crate) fn disconnect(&self, node: NodeId) {
+        self.links.read().get(&node).into_iter().for_each(Link::disconnect);
+    }
+
     /// Ends the bulk connection to a node that no longer answers.
     pub(crate) fn give_up_bulk(&self, node: NodeId) {
         if let Some(link) = self.links.read().get(&node) {
@@ -119,7 +134,10 @@ impl Peers {
         for (node, address) in nodes {
             let link = match known.remove(&node) {
                 Some(link) if link.address == address => Some(link),
-                _ => self.link(node, address),
+                outdated => {
+                    outdated.iter().for_each(Link::disconnect);
+                    self.link(node, address)
+                }
             };
             links.extend(link.map(|link| (node, link)));
         }
@@ -144,18 +162,15 @@ impl Peers {
                 .keep_alive_timeout(KEEPALIVE_TIMEOUT)
                 .keep_alive_while_idle(true);
         }
-        let ends = watch::Sender::new(());
-        let by_any_way = |endpoint: &Endpoint, ends: Option<&watch::Sender<()>>| {
-            let (roads, address, ends) = (Arc::clone(&self.roads), address.to_owned(), ends.cloned());
+        let [ends, ends_control] = [(); 2].map(watch::Sender::new);
+        let by_any_way = |endpoint: &Endpoint, ends: &watch::Sender<()>| {
+            let (roads, address, ends) = (Arc::clone(&self.roads), address.to_owned(), ends.clone());
             endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
                 let (roads, address) = (Arc::clone(&roads), address.clone());
-                let ends = ends.as_ref().map(watch::Sender::subscribe);
+                let ends = ends.subscribe();
                 async move {
                     let connection = roads.reach(node, address).await?;
-                    io::Result::Ok(TokioIo::new(match ends {
-                        Some(ends) => severable(connection, ends),
-                        None => connection,
-                    }))
+                    io::Result::Ok(TokioIo::new(severable(connection, ends)))
                 }
             }))
         };
@@ -168,9 +183,10 @@ impl Peers {
         }
         Some(Link {
             address: address.to_owned(),
-            bulk: by_any_way(&patient, Some(&ends)),
-            control: by_any_way(&endpoint, None),
+            bulk: by_any_way(&patient, &ends),
+            control: by_any_way(&endpoint, &ends_control),
             ends,
+            ends_control,
         })
     }
 }

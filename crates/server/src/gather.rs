@@ -26,8 +26,8 @@ use crate::node::cluster_view::ClusterView;
 use crate::routers::Routers;
 use crate::shards::stored_by;
 use crate::status::{
-    ClusterStatus, LostFile, Membership, NodeSelf, NodeStatus, ReplicaLine, RouterStatus, ShardStatus,
-    position, role_name,
+    ClusterStatus, LostFile, Membership, NodeSelf, NodeStatus, OtherCluster, ReplicaLine, RouterStatus,
+    ShardStatus, position, role_name,
 };
 use crate::version::VERSION;
 use crate::vitals::Vitals;
@@ -109,6 +109,10 @@ impl Lookout {
             shard: file.shard.get(),
             path: std::path::absolute(&file.path).unwrap_or(file.path).display().to_string(),
         });
+        let other_clusters = raft.cluster_conflicts().into_iter().map(|conflict| wire::OtherCluster {
+            id: format!("{:032x}", conflict.cluster),
+            addresses: conflict.nodes.into_values().collect(),
+        });
         StatusResponse {
             node: raft.node_id().get(),
             version: VERSION.to_owned(),
@@ -126,6 +130,7 @@ impl Lookout {
             lost_files: lost_files.collect(),
             disconnected_from: self.disconnected_from(),
             is_stopping: raft.is_stopping(),
+            other_clusters: other_clusters.collect(),
         }
     }
 
@@ -259,6 +264,9 @@ fn assemble(topology: &Topology, answers: &BTreeMap<NodeId, Option<StatusRespons
                 exceeds_maxmemory: answer.is_some_and(|answer| answer.exceeds_maxmemory),
                 disconnected_from: answer.map_or_else(Vec::new, |answer| answer.disconnected_from.clone()),
                 is_stopping: answer.is_some_and(|answer| answer.is_stopping),
+                other_clusters: (answer.iter().flat_map(|answer| answer.other_clusters.clone()))
+                    .map(|wire::OtherCluster { id, addresses }| OtherCluster { id, addresses })
+                    .collect(),
                 lost_files: lost_files
                     .map(|file| LostFile { shard: file.shard, path: file.path.clone() })
                     .collect(),

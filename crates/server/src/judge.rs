@@ -8,7 +8,7 @@ use rivermark_raft::CLOCK_DIFFERENCE_MAX_MS;
 use rivermark_types::ShardId;
 
 use crate::health::{Finding, Health, LAG_READY_MAX};
-use crate::status::{ClusterStatus, LostFile, NodeStatus, ReplicaLine, ShardStatus};
+use crate::status::{ClusterStatus, LostFile, NodeStatus, OtherCluster, ReplicaLine, ShardStatus};
 
 pub(crate) use redundancy::is_membership_settled;
 
@@ -109,7 +109,16 @@ fn of_node(node: &NodeStatus) -> Vec<Finding> {
         findings.push(Finding::new("node-stopping", what, "start it again before you stop another node"));
     }
     findings.extend(node.lost_files.iter().map(|file| lost_writes(id, file)));
+    findings.extend(node.other_clusters.iter().map(|other| cluster_conflict(id, other)));
     findings.into_iter().map(|finding| finding.on(id)).collect()
+}
+
+fn cluster_conflict(node: u64, OtherCluster { id, addresses }: &OtherCluster) -> Finding {
+    let what =
+        format!("node {node} is also a member of cluster {id}, whose nodes run at {}", addresses.join(", "));
+    let advice = "find out which cluster has your data, and back up both. If it is the other one, start this node with a new, empty \
+        data-dir, and it joins that cluster. Otherwise stop those nodes, or remove this node from their cluster";
+    Finding::new("cluster-conflict", what, advice)
 }
 
 fn lost_writes(node: u64, LostFile { shard, path }: &LostFile) -> Finding {
@@ -243,7 +252,12 @@ pub(crate) mod tests {
     #[test]
     fn a_cluster_is_called_healthy_only_if_nothing_is_wrong() {
         assert_eq!(judge(&status()), (Health::Healthy, Vec::new()));
-        let cases: [(&str, Health, Spoil); 14] = [
+        let cases: [(&str, Health, Spoil); 15] = [
+            ("node 1 is also a member of cluster 7, whose nodes run at a:1", Health::Degraded, |status| {
+                status.nodes[0]
+                    .other_clusters
+                    .push(OtherCluster { id: "7".to_owned(), addresses: vec!["a:1".to_owned()] });
+            }),
             ("node 2 does not answer", Health::Degraded, |status| status.nodes[1].reachable = false),
             ("nodes run {\"1\", \"2\"}", Health::Degraded, |status| status.nodes[1].version = "2".to_owned()),
             ("node 2 is shutting down", Health::Degraded, |status| status.nodes[1].is_stopping = true),

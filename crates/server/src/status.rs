@@ -110,6 +110,16 @@ pub struct NodeStatus {
     pub is_stopping: bool,
     #[serde(default)]
     pub lost_files: Vec<LostFile>,
+    #[serde(default)]
+    pub other_clusters: Vec<OtherCluster>,
+}
+
+/// Another cluster that has a node of this one as a member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OtherCluster {
+    pub id: String,
+    /// The RPC addresses of its nodes that answer.
+    pub addresses: Vec<String>,
 }
 
 /// A file on a node with acknowledged writes that its shard has lost.

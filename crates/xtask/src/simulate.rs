@@ -12,7 +12,7 @@ use crate::workspace::{Profile, build, built, root, target_directory};
 
 const PROGRAM: &str = "rivermark-simulation";
 /// How many seeds a change must pass: enough for every scene.
-const SEEDS: &str = "36";
+const SEEDS: &str = "46";
 /// Each mutant must be found within this many seeds. The search ends at the first seed that finds it.
 const MUTANT_SEEDS: &str = "1000";
 /// Each mutant with the seed at which its search begins, which is known to find it.

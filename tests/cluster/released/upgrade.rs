@@ -195,6 +195,13 @@ fn upgrade_from_version_2(old: &Path) {
         cluster.signal(node, Signal::TERM);
         cluster.restart(node);
     }
+    for asked in [0, 2] {
+        cluster.wait_until("a half-upgraded cluster is degraded", |cluster| {
+            let status = cluster.status(asked);
+            let findings = &status["findings"];
+            status["health"] == "degraded" && findings[0]["kind"] == "versions" && findings[1].is_null()
+        });
+    }
     let refusal = keys::run(&mut cluster.connect(0), "CONFIG SET pipeline-order strict");
     assert!(is_error(&refusal, "ERR") && format!("{refusal:?}").contains("node 3"), "{refusal:?}");
     let (is_over, port) = (&AtomicBool::new(false), cluster.port(0));

@@ -43,8 +43,7 @@ pub(crate) struct Follower {
 /// The tasks that follow peers, one for each. They end when this is dropped.
 pub(crate) struct Followed {
     follower: Arc<Follower>,
-    /// With the address that each one follows.
-    tasks: BTreeMap<NodeId, (Option<String>, JoinHandle<()>)>,
+    tasks: BTreeMap<NodeId, JoinHandle<()>>,
 }
 
 impl Followed {
@@ -58,8 +57,8 @@ impl Followed {
         follower.discovery.update_addresses();
         let mut peers = follower.peers.nodes();
         peers.retain(|node| *node != follower.node);
-        self.tasks.retain(|node, (address, task)| {
-            let stays = peers.contains(node) && follower.peers.address(*node) == *address;
+        self.tasks.retain(|node, task| {
+            let stays = peers.contains(node);
             if !stays {
                 task.abort();
                 follower.view.peers.set_up(*node, false);
@@ -67,16 +66,14 @@ impl Followed {
             stays
         });
         for peer in peers {
-            self.tasks
-                .entry(peer)
-                .or_insert_with(|| (follower.peers.address(peer), spawn(Arc::clone(follower).follow(peer))));
+            self.tasks.entry(peer).or_insert_with(|| spawn(Arc::clone(follower).follow(peer)));
         }
     }
 }
 
 impl Drop for Followed {
     fn drop(&mut self) {
-        self.tasks.values().for_each(|(_, task)| task.abort());
+        self.tasks.values().for_each(JoinHandle::abort);
     }
 }
 
@@ -120,6 +117,7 @@ impl Follower {
             let topology = decode_topology(peer, &update.topology);
             let identity = identity_from_wire(&update, topology.as_ref());
             if let Some(other) = identity.node.filter(|node| *node != peer) {
+                self.peers.disconnect(peer);
                 return Err(Status::failed_precondition(format!("node {other} answers at its address")));
             }
             // The news come before the topology, because a node that hears of its cluster must not found another one.
