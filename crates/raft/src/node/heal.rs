@@ -45,7 +45,7 @@ use crate::node::handover::hand_over;
 use crate::node::hosted::HostedReplicas;
 use crate::node::joining::{Joiner, Joining, ask};
 use crate::replica::Replica;
-use crate::replica::divergence::Divergence;
+use crate::replica::history::Divergence;
 use crate::runtime::spawn;
 
 /// How often to look for damaged replicas and for those outside their shards.

@@ -21,35 +21,14 @@ use rivermark_types::{LogIndex, ShardId};
 use tonic::Status;
 
 use crate::codec::Codec;
-use crate::error::ReplicaError;
 use crate::file_work::file_work;
 use crate::replica::Replica;
 use crate::replica::convert::{leader_to_log, log_id_from_log};
 use crate::replica::histories::LogSummary;
-use crate::replica::history::History;
+use crate::replica::history::{Divergence, History};
 use crate::type_config::{AppendRequest, Entry};
 
 const READ_BYTES: usize = 1 << 20;
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Divergence {
-    /// The leader whose log differs.
-    pub(crate) leader: LeaderId,
-    /// The first entry that differs.
-    pub(crate) index: LogIndex,
-    /// Why the replica has not been rebuilt yet.
-    pub(crate) obstacle: Option<String>,
-}
-
-impl Divergence {
-    pub(crate) fn error(&self) -> ReplicaError {
-        let (index, node) = (self.index, self.leader.replica.node());
-        let obstacle = self.obstacle.as_ref().map(|why| format!("; not rebuilt: {why}")).unwrap_or_default();
-        ReplicaError::Diverged(format!(
-            "it has committed log entries from index {index} on that the leader, node {node}, does not have{obstacle}"
-        ))
-    }
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {

@@ -8,13 +8,36 @@ use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes, TryGetError};
 use rivermark_raft_log::LeaderId;
-use rivermark_types::Term;
+use rivermark_types::{LogIndex, Term};
 use rivermark_wire::raft as wire;
+
+use crate::error::ReplicaError;
 
 /// The number of leaders that a history covers.
 const RUNS_MAX: usize = 64;
 /// A run begins with a blank entry, which changes of membership may follow.
 const CHECKSUMS_MAX: u64 = 4;
+
+/// A difference between a replica's committed entries and its leader's log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Divergence {
+    /// The leader whose log differs.
+    pub(crate) leader: LeaderId,
+    /// The first entry that differs.
+    pub(crate) index: LogIndex,
+    /// Why the replica has not been rebuilt yet.
+    pub(crate) obstacle: Option<String>,
+}
+
+impl Divergence {
+    pub(crate) fn error(&self) -> ReplicaError {
+        let (index, node) = (self.index, self.leader.replica.node());
+        let obstacle = self.obstacle.as_ref().map(|why| format!("; not rebuilt: {why}")).unwrap_or_default();
+        ReplicaError::Diverged(format!(
+            "it has committed log entries from index {index} on that the leader, node {node}, does not have{obstacle}"
+        ))
+    }
+}
 
 /// Consecutive entries of one leader. The leader may have written more before and after them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -155,7 +178,7 @@ impl History {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use super::*;
+    use crate::replica::history::*;
 
     pub(crate) fn leader(term: u64) -> LeaderId {
         LeaderId { term: Term::new(term), replica: 1.into() }
