@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rand::Rng;
 use rivermark_fs::{FileSystem, SimulatedFileSystem, Unsynced};
-use rivermark_raft::ReplicaError;
+use rivermark_raft::{ReplicaError, ReplicaStatus};
 use rivermark_server::status::ClusterStatus;
 use rivermark_tests::Reply;
 use tokio::time::sleep;
@@ -67,7 +67,12 @@ pub(super) fn lose_acknowledged_writes(world: &mut World, layout: Layout) -> Pla
         let is_kept =
             |failure| matches!(failure, Some(ReplicaError::Diverged(what)) if what.contains("snapshot"));
         let keeps = replicas(world).any(|(index, of)| index == witness && is_kept(of.failure));
-        (keeps || is_whole(world)).then_some(keeps)
+        // The restored node may have to rebuild other replicas, which needs those of the witness.
+        let is_voter = |of: ReplicaStatus| {
+            of.failure.is_none() && of.is_membership_committed && of.voters.contains(&of.id)
+        };
+        let can_spare = replicas(world).all(|(index, of)| index == witness || is_voter(of));
+        (keeps && can_spare || is_whole(world)).then_some(keeps)
     })?;
     let node = world.machines[absent].id;
     if let Some(Added { key, id, .. }) = run_client(world, "second-reader", missing(node, later))?.first() {

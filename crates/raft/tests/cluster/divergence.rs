@@ -35,10 +35,9 @@ impl Fork {
         Self { cluster, restored, witness, absent }
     }
 
-    /// Starts the node that leads, and another one that does not campaign.
+    /// Starts the node that leads, and another one that is slow to campaign. That one votes once its lease has run out.
     fn start_with(&mut self, follower: u64) {
-        self.cluster.timing =
-            Timing { election_min_ms: 20_000, election_max_ms: 30_000, ..Timing::default() };
+        self.cluster.timing = Timing { election_min_ms: 3_000, election_max_ms: 3_100, ..Timing::default() };
         self.cluster.start_node(follower);
         self.cluster.timing = Timing::default();
         self.cluster.start_node(self.restored);
@@ -141,6 +140,18 @@ fn a_replica_whose_lost_entries_are_in_its_snapshot_keeps_its_data() {
         _ => None,
     });
     assert_eq!(length(&fork.cluster, SHARD), 2);
+    // The restored node may have to rebuild its replica of the metadata, which needs the witness's.
+    std::thread::sleep(Duration::from_secs(2));
+    wait("the metadata shard can spare a replica", LIMIT, || {
+        let is_voter = |of: ReplicaStatus| {
+            of.failure.is_none()
+                && of.is_membership_committed
+                && of.learners.is_empty()
+                && of.voters.contains(&of.id)
+        };
+        let mut metadata = fork.cluster.running().map(|running| running.node.statuses().remove(0));
+        metadata.all(|of| of.shard != SHARD && is_voter(of)).then_some(())
+    });
     lose_disk(&mut fork.cluster, fork.witness);
     fork.cluster.start_node(fork.witness);
     wait_until_whole(&fork.cluster);
