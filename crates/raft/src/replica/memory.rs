@@ -33,23 +33,33 @@ impl Promise {
     /// Whether the reminder comes too late, because a leader that the replica has accepted since its start has committed
     /// entries without the promised ones. Stopping the replica would no longer save those, and could leave neither history with
     /// a majority. It is not too late if the replica has turned to the promise's leader since.
+    ///
+    /// That holds only where the replica and its leader are a majority. In a larger shard, the commit may be an old one that a
+    /// deposed leader has passed on, and the replica's vote could still lose the promised entries.
     fn is_superseded(
         self,
         first_vote: Option<LeaderId>,
         vote: Option<Vote>,
         committed: Option<LeaderId>,
+        members: usize,
     ) -> bool {
         let follows_it = vote == Some(Vote { leader: self.leader, committed: true });
-        committed > first_vote && (!follows_it || committed == Some(self.leader))
+        members <= 3 && committed > first_vote && (!follows_it || committed == Some(self.leader))
     }
 
     /// Whether the replica with this log has forgotten the promise, and must stop. If the log cannot be read, that is noticed
     /// elsewhere.
-    pub(crate) fn is_forgotten_by(self, log: &ShardLog, first_vote: Option<LeaderId>) -> bool {
+    pub(crate) fn is_forgotten_by(
+        self,
+        log: &ShardLog,
+        first_vote: Option<LeaderId>,
+        members: usize,
+    ) -> bool {
         // The vote is read first, because whatever is appended in between only adds to the log.
         let (Ok(vote), Ok(last)) = (log.vote(), log.last_durable()) else { return false };
         let committed = || log.committed().ok().flatten().map(|id| id.leader);
-        self.is_forgotten(vote, last.map(|id| id.index)) && !self.is_superseded(first_vote, vote, committed())
+        self.is_forgotten(vote, last.map(|id| id.index))
+            && !self.is_superseded(first_vote, vote, committed(), members)
     }
 }
 
@@ -65,6 +75,11 @@ pub(crate) struct Memory(Mutex<BTreeMap<ShardId, Promises>>);
 impl Memory {
     pub(crate) fn of(&self, shard: ShardId, replica: ReplicaId) -> Option<Promise> {
         self.0.lock().get(&shard)?.get(&replica).copied().flatten()
+    }
+
+    /// Returns how many members of a shard this node remembers.
+    pub(crate) fn members(&self, shard: ShardId) -> usize {
+        self.0.lock().get(&shard).map_or(0, BTreeMap::len)
     }
 
     /// Takes over what a leader says about all members, including itself. Replicas that are no longer members are forgotten.
@@ -159,9 +174,10 @@ mod tests {
             ("the promise's leader was known to the copy", 5, 5, 5, false),
         ] {
             let vote = Some(Vote { leader: leader(vote, 1), committed: true });
+            let [first_vote, committed] = [first_vote, committed].map(|term| Some(leader(term, 1)));
             let found =
-                promise(5, 20).is_superseded(Some(leader(first_vote, 1)), vote, Some(leader(committed, 1)));
-            assert_eq!(found, expected, "{case}");
+                [3, 5].map(|members| promise(5, 20).is_superseded(first_vote, vote, committed, members));
+            assert_eq!(found, [expected, false], "{case}");
         }
     }
 

@@ -77,9 +77,13 @@ impl Speaker {
     pub(crate) fn check_memory(&self, remembered: Option<wire::LogId>) -> Result<(), Status> {
         let remembered = remembered.filter(|_| !mutants::is_on(Mutant::KeepSilent));
         let remembered = remembered.map(convert::promise_from_wire);
-        if remembered
-            .is_some_and(|promise| promise.is_forgotten_by(&self.log.shard(self.shard), self.first_vote))
-            && !self.has_forgotten.swap(true, Ordering::Relaxed)
+        if remembered.is_some_and(|promise| {
+            promise.is_forgotten_by(
+                &self.log.shard(self.shard),
+                self.first_vote,
+                self.memory.members(self.shard),
+            )
+        }) && !self.has_forgotten.swap(true, Ordering::Relaxed)
         {
             (self.on_forgotten)(self.shard);
         }
