@@ -3,7 +3,7 @@
 mod site;
 
 use std::fs;
-use std::process::Command;
+use std::process::{Command, Output};
 
 use rivermark_tests::cluster::binary;
 
@@ -18,6 +18,15 @@ fn grown_from_one_node() -> Site {
     site.operate(2, &["drain", "1"]);
     site.operate(2, &["undrain", "1"]);
     site
+}
+
+fn fork(site: &Site, nodes: &[usize]) -> Output {
+    let directories = nodes.iter().map(|node| site.data(*node));
+    Command::new(binary())
+        .args(["fork", "--name", "staging"])
+        .args(directories)
+        .output()
+        .expect("the binary runs")
 }
 
 #[test]
@@ -121,15 +130,8 @@ fn a_copy_stops_beside_the_original_and_runs_once_it_is_forked() {
         );
     }
 
-    let fork = |site: &Site| {
-        let forked = Command::new(binary())
-            .args(["fork", "--name", "staging"])
-            .args(THREE.map(|node| site.data(node)))
-            .output();
-        forked.expect("the binary runs")
-    };
-    assert!(String::from_utf8_lossy(&fork(&original).stderr).contains("must be stopped"));
-    assert!(fork(&copy).status.success() && fork(&copy).status.success());
+    assert!(String::from_utf8_lossy(&fork(&original, &THREE).stderr).contains("must be stopped"));
+    assert!(fork(&copy, &THREE).status.success() && fork(&copy, &THREE).status.success());
     THREE.into_iter().for_each(|node| copy.start(node));
     copy.wait_until_healthy(1);
     copy.add_order(1);
@@ -142,6 +144,44 @@ fn a_copy_stops_beside_the_original_and_runs_once_it_is_forked() {
     original.assert_orders(1, 1);
     assert_eq!(original.status(1)["epoch"], epoch);
     assert_ne!(original.status(1)["cluster_id"], copy.status(2)["cluster_id"]);
+}
+
+#[test]
+fn a_fork_without_one_node_neither_counts_nor_recruits_the_originals() {
+    let (mut original, mut copy) = (Site::bootstrap(&THREE), Site::new(&THREE));
+    THREE.into_iter().for_each(|node| original.kill(node));
+    for node in [1, 2] {
+        copy.copy_from(&original, node);
+        assert!(fork(&copy, &[node]).status.success());
+        copy.start(node);
+    }
+    original.start(3);
+    copy.wait_until("the fork serves without node 3", |copy| {
+        copy.unready(1).is_none() && copy.status(1)["nodes"][2]["reachable"] == false
+    });
+    original.lose_disk(3);
+    original.start(3);
+    original.wait_until("node 3 refuses the fork", |site| {
+        site.unready(3).is_some_and(|why| why.contains("it is a fork"))
+    });
+    [1, 2].into_iter().for_each(|node| original.start(node));
+    original.wait_until("node 3 is ready", |site| site.unready(3).is_none());
+    assert_eq!(original.status(3)["cluster_id"], original.status(1)["cluster_id"]);
+}
+
+#[test]
+fn a_node_that_advertises_its_old_address_says_so_and_stops_when_another_process_takes_it() {
+    let (mut site, mut moved) = (Site::bootstrap(&THREE), Site::new(&THREE));
+    site.kill(3);
+    let listen = format!("--rpc-address=127.0.0.1:{}", moved.ports[2][1]);
+    (moved.ports[0], moved.ports[1], moved.ports[2][1]) = (site.ports[0], site.ports[1], site.ports[2][1]);
+    moved.start_with(3, &[&listen]);
+    moved.wait_until("it names the cause", |site| {
+        site.unready(3).is_some_and(|why| why.contains("its own entry"))
+    });
+    site.start(3);
+    assert!(moved.wait_for_failure(3).contains("node 3 is already running at"));
+    site.wait_until_healthy(1);
 }
 
 #[test]

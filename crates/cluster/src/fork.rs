@@ -8,13 +8,19 @@ use crc::{CRC_64_XZ, Crc};
 use crate::topology::Topology;
 
 const LOW_HALF: u128 = u64::MAX as u128;
+/// The lowest 24 bits of every fork's id. A bootstrap sets the lowest bit.
+const MARK: u64 = 0xf0_f0f0;
+const MARK_BITS: u32 = 24;
 
 /// Returns the same id for each copy, however often it is applied, so that nodes can be forked without contact.
 pub fn fork_id(parent: u128, name: &str) -> u128 {
     let high = parent & !LOW_HALF;
     let low = Crc::<u64>::new(&CRC_64_XZ).checksum(&[&high.to_be_bytes(), name.as_bytes()].concat());
-    // In messages, zero stands for an unknown cluster.
-    high | u128::from(low.max(1))
+    high | u128::from(low << MARK_BITS | MARK)
+}
+
+pub fn is_fork(cluster: u128) -> bool {
+    cluster % (1 << MARK_BITS) == u128::from(MARK)
 }
 
 impl Topology {
@@ -36,6 +42,7 @@ mod tests {
     fn the_name_alone_distinguishes_forks() {
         let staging = fork_id(PARENT, "staging");
         assert_eq!(fork_id(staging, "staging"), staging);
+        assert!(is_fork(staging) && !is_fork(PARENT));
         assert!(
             ![PARENT, fork_id(PARENT, "drill")].iter().any(|other| other & LOW_HALF == staging & LOW_HALF)
         );

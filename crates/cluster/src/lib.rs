@@ -29,7 +29,7 @@ mod replicated;
 pub use assignment::{assign_replicas, assign_slots};
 pub use codec::DecodeError;
 pub use command::Command;
-pub use fork::fork_id;
+pub use fork::{fork_id, is_fork};
 pub use leaders::leader_targets;
 pub use machine::Machine;
 pub use outcome::{Outcome, Rejection};

@@ -171,6 +171,7 @@ impl RaftNode {
             initial: Arc::clone(&initial),
             listening_since: Default::default(),
             bootstrap_delay: options.bootstrap_delay,
+            is_address_wrong: AtomicBool::default(),
             contacts: Arc::default(),
             peers: Arc::clone(&peers),
             view: Arc::clone(&view),

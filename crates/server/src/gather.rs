@@ -159,7 +159,7 @@ impl Lookout {
         let (router, topology, peers) =
             (self.as_router(), self.cluster.topology(), self.cluster.raft.peers());
         let asked = topology.nodes().keys().map(|id| {
-            let channel = peers.control(*id);
+            let channel = peers.control(*id).filter(|_| !self.cluster.raft.is_foreign(*id));
             let request = StatusRequest { router: router.clone() };
             async move {
                 if *id == self.cluster.id() {

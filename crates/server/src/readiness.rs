@@ -31,6 +31,9 @@ pub fn unready(config: &Config, lifetime: &Lifetime, cluster: &ClusterView) -> O
             &config.advertised().http_address,
         ));
     }
+    if let Some(problem) = cluster.raft.address_problem() {
+        return Some(problem);
+    }
     if !cluster.raft.has_caught_up() {
         let why = cluster.raft.why_leaderless(ShardId::METADATA);
         return Some(format!("what changed in the cluster while the node was away is not known yet: {why}"));

@@ -54,6 +54,10 @@ impl Site {
     }
 
     pub fn start(&mut self, node: usize) {
+        self.start_with(node, &[]);
+    }
+
+    pub fn start_with(&mut self, node: usize, flags: &[&str]) {
         let addresses = |node: usize| {
             format!(
                 "rpc-address = '127.0.0.1:{}'\nhttp-address = '{}'\n",
@@ -75,7 +79,12 @@ impl Site {
         fs::write(&path, config).expect("the directory is ours");
         let log = fs::File::create(data.with_extension("log")).expect("a log");
         let mut server = Command::new(binary());
-        server.args(["server", "--config"]).arg(path).stdout(log.try_clone().expect("a handle")).stderr(log);
+        server
+            .args(["server", "--config"])
+            .arg(path)
+            .args(flags)
+            .stdout(log.try_clone().expect("a handle"))
+            .stderr(log);
         let earlier = self.processes.insert(node, server.spawn().expect("the binary is built"));
         assert!(earlier.is_none(), "node {node} was running");
     }

@@ -8,6 +8,7 @@ pub(crate) mod probe;
 pub(crate) mod rules;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -40,6 +41,7 @@ pub(crate) struct Discovery {
     pub(crate) initial: Arc<InitialCluster>,
     pub(crate) listening_since: OnceLock<Instant>,
     pub(crate) bootstrap_delay: Duration,
+    pub(crate) is_address_wrong: AtomicBool,
     pub(crate) contacts: Arc<Contacts>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) view: Arc<ClusterView>,
@@ -134,17 +136,40 @@ impl Discovery {
     /// One does.
     pub(crate) async fn check_id_is_free(&self, topology: &Topology) -> Result<(), FatalError> {
         let recorded = topology.node(self.own.node).map(|node| &node.rpc_address);
-        let Some(recorded) = recorded.filter(|recorded| **recorded != self.own.address) else {
-            return Ok(());
-        };
-        match probe(&self.peers, recorded).await {
-            Some(found)
-                if found.process != self.own.process && found.answers_for(self.own.node, self.cluster()) =>
-            {
-                Err(self.duplicate(recorded))
-            }
-            _ => Ok(()),
+        match recorded.filter(|recorded| **recorded != self.own.address) {
+            Some(recorded) => self.answers_at(recorded).await.map(drop),
+            None => Ok(()),
         }
+    }
+
+    /// Whether this process answers at an address.
+    ///
+    /// # Errors
+    /// Another process answers there for this node's id.
+    async fn answers_at(&self, address: &str) -> Result<bool, FatalError> {
+        match probe(&self.peers, address).await {
+            Some(found) if found.process == self.own.process => Ok(true),
+            Some(found) if found.answers_for(self.own.node, self.cluster()) => Err(self.duplicate(address)),
+            _ => Ok(false),
+        }
+    }
+
+    /// A member that reaches its peers and is called by none may advertise an address that is not its own.
+    async fn check_own_address(&self) -> Result<(), FatalError> {
+        let topology = self.view.topology();
+        let is_called = self.contacts.callers().iter().any(|caller| topology.node(caller.node).is_some());
+        let is_suspect =
+            topology.node(self.own.node).is_some() && !is_called && !self.view.peers.up().borrow().is_empty();
+        let is_wrong = is_suspect && !self.answers_at(&self.own.address).await?;
+        if !self.is_address_wrong.swap(is_wrong, Ordering::Relaxed) && is_wrong {
+            tracing::error!("{}", rules::wrong_address(&self.own));
+        }
+        Ok(())
+    }
+
+    /// Returns the cause and the cure if nobody can reach this node at the address that it advertises.
+    pub(crate) fn address_problem(&self) -> Option<String> {
+        self.is_address_wrong.load(Ordering::Relaxed).then(|| rules::wrong_address(&self.own))
     }
 
     pub(crate) fn duplicate(&self, address: &str) -> FatalError {
@@ -185,7 +210,7 @@ impl Discovery {
             loop {
                 ticks.tick().await;
                 self.find_moved_nodes().await;
-                if let Err(error) = self.find_conflicts().await {
+                if let Err(error) = self.find_conflicts().await.and(self.check_own_address().await) {
                     return self.lifetime.fail(error);
                 }
             }

@@ -156,6 +156,20 @@ impl RaftNode {
         obstacles
     }
 
+    /// Returns the cause and the cure if nobody can reach this node at the address that it advertises.
+    pub fn address_problem(&self) -> Option<String> {
+        self.discovery.address_problem()
+    }
+
+    /// Whether the process at a peer's address has said that it belongs to another cluster.
+    pub fn is_foreign(&self, peer: NodeId) -> bool {
+        self.view
+            .peers
+            .news()
+            .get(&peer)
+            .is_some_and(|news| self.view.check_cluster_of_peer(news.cluster).is_err())
+    }
+
     /// Returns the other clusters that have this node as a member.
     pub fn cluster_conflicts(&self) -> Vec<ClusterConflict> {
         self.discovery.contacts.conflicts()

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rivermark_cluster::{Node, Topology};
+use rivermark_cluster::{Node, Topology, is_fork};
 use rivermark_types::NodeId;
 
 /// This process.
@@ -127,7 +127,12 @@ pub(crate) fn check_offer(offer: Offer, all: &[Offer], has_listened: bool) -> Re
     if !has_listened {
         return Err("waiting for other clusters to call".to_owned());
     }
-    match all.iter().find(|other| other.has_member && other.cluster != offer.cluster) {
+    // A fork calls the original's nodes at the addresses that it has inherited, for as long as it has not replaced them.
+    let is_credible = |offer: &Offer| offer.is_configured || !is_fork(offer.cluster);
+    if !is_credible(&offer) {
+        return Err("it is a fork, which may have inherited this address. To join it, name that node in initial-nodes".to_owned());
+    }
+    match all.iter().find(|other| other.has_member && other.cluster != offer.cluster && is_credible(other)) {
         None => Ok(()),
         Some(other) => Err(format!(
             "it belongs to cluster {:032x}, but cluster {:032x} has this node as a member: name a node of the right \
@@ -204,6 +209,15 @@ pub(crate) fn duplicate_node(node: NodeId, address: &str) -> String {
         "node {node} is already running at {address}, and two processes must not share a node id. To move the node, stop that \
          process first. To add a node, give it a new node-id and an empty data-dir. To run a copy of the cluster's \
          directories as a separate cluster, run `rivermark fork` on each copy first"
+    )
+}
+
+/// The error of a member that nobody calls, and that does not answer its own probe.
+pub(crate) fn wrong_address(own: &LocalIdentity) -> String {
+    format!(
+        "node {} does not answer at {}, the RPC address that it advertises. If it has moved, correct its own entry in \
+         initial-nodes, or advertise-rpc-address",
+        own.node, own.address
     )
 }
 
@@ -284,6 +298,7 @@ mod tests {
     fn an_empty_node_prefers_the_cluster_that_has_it_as_a_member() {
         let offer = |cluster, has_member, is_configured| Offer { cluster, has_member, is_configured };
         let (listed, called, unlisted) = (offer(7, true, true), offer(8, true, false), offer(9, false, true));
+        let fork = offer(rivermark_cluster::fork_id(7, "staging"), true, false);
         for (case, offer, other, has_listened, joins) in [
             ("an initial node lists it", listed, Some(called), false, true),
             ("a caller, too early", called, None, false, false),
@@ -291,6 +306,8 @@ mod tests {
             ("a caller, although the initial nodes have a new cluster", called, Some(unlisted), true, true),
             ("not that new cluster", unlisted, Some(called), true, false),
             ("a node that is about to be added", unlisted, None, true, true),
+            ("a fork that calls", fork, None, true, false),
+            ("a caller, although a fork calls too", called, Some(fork), true, true),
             ("callers of two clusters", called, Some(offer(6, true, false)), true, false),
         ] {
             let all: Vec<Offer> = other.into_iter().chain([offer]).collect();
