@@ -114,6 +114,18 @@ fn all_nodes_change_their_addresses_at_once_even_to_each_others() {
 }
 
 #[test]
+fn a_running_router_follows_nodes_that_swap_their_addresses() {
+    let mut site = Site::bootstrap(&THREE);
+    site.start_with(4, &["--role=router"]);
+    site.wait_until("the router is ready", |site| site.unready(4).is_none());
+    THREE.into_iter().for_each(|node| site.kill(node));
+    site.ports[..3].rotate_left(1);
+    THREE.into_iter().for_each(|node| site.start(node));
+    site.wait_until_healthy(4);
+    site.assert_orders(4, 1);
+}
+
+#[test]
 fn a_copy_stops_beside_the_original_and_runs_once_it_is_forked() {
     let (mut original, mut copy) = (Site::bootstrap(&THREE), Site::new(&THREE));
     THREE.into_iter().for_each(|node| original.kill(node));

@@ -62,6 +62,9 @@ fn not_a_member(node: NodeId, is_removed: bool, http_address: &str) -> String {
 /// Why clients should not rely on this node's replica of a shard; `None` if they may.
 pub fn unready_replica(shard: ShardId, replica: Option<&ReplicaStatus>) -> Option<String> {
     let Some(replica) = replica else { return Some(format!("the replica of shard {shard} does not run")) };
+    if replica.role == RaftRole::Stopped {
+        return Some(format!("the replica of shard {shard} has stopped"));
+    }
     if !matches!(replica.role, RaftRole::Leader | RaftRole::Follower) {
         return Some(format!("the replica of shard {shard} is a {}", role_name(replica.role)));
     }

@@ -117,6 +117,10 @@ impl Follower {
             let topology = decode_topology(peer, &update.topology);
             let identity = identity_from_wire(&update, topology.as_ref());
             if let Some(other) = identity.node.filter(|node| *node != peer) {
+                // Nobody calls a router, so this may be its only way to learn that the nodes have swapped addresses.
+                let own = self.view.topology().cluster_id();
+                let of_own_cluster = topology.filter(|topology| topology.cluster_id() == own);
+                of_own_cluster.into_iter().for_each(|topology| self.view.publish(Arc::new(topology)));
                 self.peers.disconnect(peer);
                 return Err(Status::failed_precondition(format!("node {other} answers at its address")));
             }

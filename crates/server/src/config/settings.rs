@@ -33,7 +33,7 @@ const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 settings! {
     ["This node"]
     /// The number of this node, unique in the cluster.
-    /// Numbers begin at 1. Never give this number to another machine, not even after this one has lost its disk.
+    /// Numbers begin at 1. A node keeps its number when it moves or loses its disk. The number of a removed node is never reused.
     "node-id" node_id: u64 = 1, min(1), flag("N");
     /// Whether this node holds data or only serves clients.
     /// A "replica" holds shards and serves clients. A "router" only serves clients.
