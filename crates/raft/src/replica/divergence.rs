@@ -102,17 +102,18 @@ impl Replica {
     /// # Errors
     /// The replica has diverged from this leader, which must not count it.
     pub(crate) fn check_leader(&self, leader: LeaderId) -> Result<(), Status> {
-        match &*self.divergence.lock() {
-            Some(divergence) if divergence.leader == leader => Err(self.refusal(divergence)),
+        match self.divergence() {
+            Some(divergence) if divergence.leader == leader => Err(self.refusal(&divergence)),
             _ => Ok(()),
         }
     }
 
     /// A divergence ends when the replica accepts a later leader. If that one has the other history too, it is found again.
+    /// A failed campaign does not end it, because the leader stays and has to rebuild the replica.
     pub(crate) fn divergence(&self) -> Option<Divergence> {
         let divergence = self.divergence.lock().clone()?;
         let vote = self.log.shard(self.shard).vote().ok()?;
-        (vote.map(|vote| vote.leader) <= Some(divergence.leader)).then_some(divergence)
+        vote.is_none_or(|vote| !vote.committed || vote.leader <= divergence.leader).then_some(divergence)
     }
 
     pub(crate) fn note_divergence_obstacle(&self, obstacle: String) {
