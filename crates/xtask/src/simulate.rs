@@ -27,12 +27,12 @@ const MUTANTS: [(&str, &str); 16] = [
     ("reuse-replica-ids", "2"),
     ("answer-for-others", "7"),
     ("remove-log-first", "411"),
-    ("skip-leave", "56"),
-    ("leave-changes-half-done", "161"),
-    ("keep-learners-out", "46"),
-    ("ignore-cluster", "66"),
-    ("found-by-majority", "61"),
-    ("count-starts-from-one", "151"),
+    ("skip-leave", "16"),
+    ("leave-changes-half-done", "1"),
+    ("keep-learners-out", "56"),
+    ("ignore-cluster", "26"),
+    ("found-by-majority", "121"),
+    ("count-starts-from-one", "31"),
 ];
 
 #[derive(Args)]

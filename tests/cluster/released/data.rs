@@ -49,13 +49,17 @@ fn aged(recorded: &Value) -> Value {
 }
 
 fn assert_recorded_replies(cluster: &Cluster, node: u16, recording: &Value) {
+    assert_eq!(first_difference(cluster, node, recording), None, "node {node}");
+}
+
+fn first_difference(cluster: &Cluster, node: u16, recording: &Value) -> Option<String> {
     let mut connection = cluster.connect(node);
-    for pair in recording["replies"].as_array().expect("a list") {
+    recording["replies"].as_array().expect("a list").iter().find_map(|pair| {
         let words = pair[0].as_array().expect("a command").iter();
         let words: Vec<&str> = words.map(|word| word.as_str().expect("a word")).collect();
         let reply = connection.command(&words).expect("a reply");
-        assert!(is_same(&reply, &aged(&pair[1])), "node {node}: {words:?}: {reply:?} is not {}", pair[1]);
-    }
+        (!is_same(&reply, &aged(&pair[1]))).then(|| format!("{words:?}: {reply:?} is not {}", pair[1]))
+    })
 }
 
 /// Restores each recorded DUMP payload under a new key, and compares it with the stream it was taken from.
@@ -112,6 +116,10 @@ fn restore_backup(release: &Release) {
     let address = format!("127.0.0.1:{}", cluster.http_port(0));
     run(Command::new(binary()).args(["restore", "--address", &address]).arg(release.fixture("all.backup")));
     let recording = recording(release);
+    // The leaders of the shards take over the restored settings within a second.
+    cluster.wait_until("the shards have the settings", |cluster| {
+        first_difference(cluster, 0, &recording).is_none()
+    });
     for node in 0..3 {
         assert_recorded_replies(&cluster, node, &recording);
     }

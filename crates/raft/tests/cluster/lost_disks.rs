@@ -251,7 +251,7 @@ fn a_folder_of_another_cluster_takes_part_in_nothing() {
     let fatal = cluster.node(2).node.fatal();
     let fatal =
         cluster.node(2).block_on(async { tokio::time::timeout(Duration::from_secs(10), fatal).await });
-    assert!(fatal.unwrap().to_string().contains("move it away and start the node again"));
+    assert!(fatal.unwrap().to_string().contains("Keep this directory"));
     lose_disk(&mut cluster, 2);
     cluster.start_node(2);
     wait_until_whole(&cluster);
