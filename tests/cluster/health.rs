@@ -28,6 +28,38 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
+fn the_majoritys_users_prevail_over_lost_ones() {
+    for lost_changes in [1, 3] {
+        let mut cluster = Cluster::start(3, 1);
+        run(&mut cluster.connect(0), "ACL SETUSER fired on >pw +@all");
+        cluster.wait_until_sound();
+        let (restored, kept) = (cluster.data().join("node-2"), cluster.data().join("copy"));
+        cluster.kill(2);
+        cluster.signal(1, Signal::STOP);
+        copy(&restored, &kept);
+        cluster.signal(1, Signal::CONT);
+        for number in 0..lost_changes {
+            assert!(!run(&mut cluster.connect(0), &format!("ACL SETUSER lost-{number} on")).is_error());
+        }
+        // Long enough for node 1 to save the topology and the commit.
+        std::thread::sleep(Duration::from_secs(2));
+        cluster.kill_all();
+        fs::remove_dir_all(&restored).and_then(|()| fs::rename(&kept, &restored)).expect("restored");
+        cluster.start_again(1);
+        cluster.restart(2);
+        cluster.wait_until("the user is deleted", |cluster| {
+            !run(&mut cluster.connect(2), "ACL DELUSER fired").is_error()
+        });
+
+        cluster.restart(0);
+        cluster.wait_until("the loss is reported", |cluster| finding(cluster, "writes-lost").is_some());
+        cluster.wait_until("only the default user is left on every node", |cluster| {
+            (0..3).all(|node| run(&mut cluster.connect(node), "ACL USERS").items().len() == 1)
+        });
+    }
+}
+
+#[test]
 fn lost_writes_are_reported_until_their_file_is_removed_and_can_be_sent_again() {
     let mut cluster = Cluster::start(3, 1);
     run(&mut cluster.connect(0), "XADD s * n first");
@@ -50,6 +82,20 @@ fn lost_writes_are_reported_until_their_file_is_removed_and_can_be_sent_again() 
         !run(&mut cluster.connect(2), "XADD t * n later").is_error()
     });
     assert_eq!(run(&mut cluster.connect(2), "XLEN s"), Reply::Integer(1));
+
+    std::thread::sleep(Duration::from_secs(1));
+    cluster.kill_all();
+    let mut backup = Command::new(binary());
+    backup.arg("backup").arg(cluster.data().join("both.backup"));
+    let backup =
+        backup.arg("--folder").arg(cluster.data().join("node-1")).arg("--folder").arg(&restored).output();
+    assert!(
+        String::from_utf8_lossy(&backup.expect("the binary runs").stderr).contains("Back it up separately")
+    );
+    cluster.start_again(1);
+    cluster.restart(2);
+    // The restored node has restarted, and learns from the idle leader's commits that it is part of a majority.
+    std::thread::sleep(Duration::from_secs(4));
 
     cluster.restart(0);
     let is_the_only_finding = |cluster: &Cluster| {

@@ -141,6 +141,15 @@ impl Folders {
             {
                 Ok(machine) => {
                     remark!("shard {shard}: read from {} up to log entry {}", folder.name, reach.index());
+                    for other in
+                        self.folders.iter().filter(|other| folder.data.lacks_commit_of(&other.data, shard))
+                    {
+                        remark!(
+                            "warning: shard {shard}: {} has committed writes that {} lacks. Back it up separately to save them",
+                            other.name,
+                            folder.name
+                        );
+                    }
                     self.sources.insert(shard, index);
                     return Ok(Some(downcast(machine)));
                 }

@@ -273,7 +273,7 @@ impl RaftNode {
                 cluster: self.view.id(),
                 memory: Arc::clone(&self.folder.memory),
                 histories: Arc::clone(&self.folder.histories),
-                first_vote: None,
+                since_start: Arc::default(),
                 passages: Arc::default(),
                 has_forgotten: Arc::default(),
                 on_forgotten: failures::on_forgotten(&self.hosted),

@@ -6,12 +6,15 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::Context;
-use rivermark_commands::command::{Message, NewEntryId, Step, Transaction, Transfer, XAdd};
+use rivermark_commands::command::{Message, MissingKey, NewEntryId, Step, Transaction, Transfer, XAdd};
 use rivermark_commands::{Batch, Command, DecodeError};
 use rivermark_output::{printable, remark, say};
 use rivermark_store::DroppedEntries;
 use rivermark_survey::words::utc;
 use rivermark_types::{DatabaseIndex, SessionId, ShardId};
+
+/// A moved stream is an argument too.
+const DESCRIPTION_CHARS_MAX: usize = 400;
 
 /// # Errors
 /// The file cannot be read.
@@ -23,7 +26,10 @@ pub(crate) fn print(file: &Path) -> anyhow::Result<()> {
         let unknown = || format!("cannot decode log entry {index}; use the release that wrote the file");
         if shard == ShardId::METADATA {
             let command = rivermark_cluster::Command::decode(&payload).with_context(unknown)?;
-            remark!("log entry {index}, not printed: {} in the cluster's metadata", variant_name(&command));
+            remark!(
+                "log entry {index}, not printed: {} in the cluster's metadata",
+                describe_metadata(&command)
+            );
             continue;
         }
         let batch = Batch::decode(&payload).with_context(unknown)?;
@@ -66,13 +72,13 @@ impl Script {
                     Transaction::unpack(&part)?
                 }
                 other => {
-                    self.others.push(format!("{} between shards", variant_name(&other)));
+                    self.others.push(format!("between shards: {}", describe(&other)));
                     return Ok(());
                 }
             },
             other => {
-                let keys: String = other.keys().map(|key| format!(" {}", printable(key.name()))).collect();
-                self.others.push(format!("{}{keys}", variant_name(&other)));
+                let keys: String = other.keys().map(|key| format!("{}: ", printable(key.name()))).collect();
+                self.others.push(format!("{keys}{}", describe(&other)));
                 return Ok(());
             }
         };
@@ -94,7 +100,8 @@ impl Script {
             NewEntryId::Idempotent(pair) => format!("IDMP {} {} *", quote(&pair.producer), quote(&pair.id)),
         };
         let pairs = add.fields.iter().map(|(field, value)| format!(" {} {}", quote(field), quote(value)));
-        self.lines.push(format!("XADD {} {id}{}", quote(add.key.name()), pairs.collect::<String>()));
+        let option = if add.missing_key == MissingKey::Keep { "NOMKSTREAM " } else { "" };
+        self.lines.push(format!("XADD {} {option}{id}{}", quote(add.key.name()), pairs.collect::<String>()));
     }
 }
 
@@ -103,9 +110,16 @@ fn quote(bytes: &[u8]) -> String {
     format!("\"{}\"", bytes.escape_ascii())
 }
 
-/// The arguments are left out, because they may be large or secret.
-fn variant_name(command: &impl std::fmt::Debug) -> String {
-    format!("{command:?}").chars().take_while(char::is_ascii_alphanumeric).collect()
+fn describe(command: &impl std::fmt::Debug) -> String {
+    format!("{command:?}").chars().take(DESCRIPTION_CHARS_MAX).collect()
+}
+
+/// Leaves out a user's definition, which has password hashes.
+fn describe_metadata(command: &rivermark_cluster::Command) -> String {
+    match command {
+        rivermark_cluster::Command::SetUser(set) => format!("ACL SETUSER {}", printable(&set.name)),
+        other => describe(other),
+    }
 }
 
 #[cfg(test)]
@@ -147,6 +161,10 @@ mod tests {
             r#"XADD "k" 5-* "f" """#,
         ];
         assert_eq!(script.lines, expected);
-        assert_eq!(script.others, ["Delete k"]);
+        assert!(
+            matches!(&script.others[..], [only] if only.starts_with("k: Delete(")),
+            "{:?}",
+            script.others
+        );
     }
 }

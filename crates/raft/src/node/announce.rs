@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use rivermark_cluster::command::{Bootstrap, UpdateNode};
 use rivermark_cluster::topology::FIRST_VERSION;
-use rivermark_cluster::{Command, Machine, Node, Topology};
+use rivermark_cluster::{Command, Machine, Node, Outcome, Topology};
 use rivermark_store::{ClusterId, ReplicaNumbers};
 use rivermark_types::{NodeId, ShardId};
 
@@ -33,6 +33,7 @@ pub(crate) struct Announcer {
 impl Announcer {
     pub(crate) async fn run(&self, topology: &Topology) {
         self.bootstrap(topology).await;
+        self.supersede_lost_topology().await;
         self.announce_addresses(topology).await;
         self.mark_founded(topology).await;
     }
@@ -73,15 +74,43 @@ impl Announcer {
         if is_same {
             return;
         }
-        let command = Command::UpdateNode(UpdateNode {
-            node: own.id,
-            rpc_address: own.rpc_address.clone(),
-            resp_address: own.resp_address.clone(),
-            resp_tls_address: own.resp_tls_address.clone(),
-            http_address: own.http_address.clone(),
-        });
-        if let Err(error) = self.metadata.propose(&command).await {
+        if let Err(error) = self.metadata.propose(&update_node(own)).await {
             tracing::warn!(%error, "this node's new addresses are not known yet, trying again");
+        }
+    }
+
+    /// Makes the metadata shard's topology prevail over one from a history that the shard has lost with a restored directory.
+    ///
+    /// Nodes take the topology with the greatest epoch, so the leader raises its own past that one. Only a change does that, and
+    /// removing and restoring its own HTTP address is one that every release understands.
+    async fn supersede_lost_topology(&self) {
+        let Some(replica) = self.hosted.get(ShardId::METADATA).filter(|replica| replica.is_leader()) else {
+            return;
+        };
+        let implied = self.view.implied_epoch();
+        let current = || replica.with_machine(|machine: &Machine| machine.topology());
+        // Earlier releases drop what they do not know from the topologies that they pass on.
+        if current().epoch() >= implied || current().cluster_id().is_none() || !self.view.peers.speak_alike()
+        {
+            return;
+        }
+        // A follower may have applied an entry before this leader did.
+        let Ok(Ok(mut epoch)) =
+            self.metadata.propose_here(&Command::nothing()).await.map(Outcome::into_result)
+        else {
+            return;
+        };
+        let Some(own) = current().node(self.node).cloned().filter(|_| epoch < implied) else { return };
+        tracing::warn!(epoch, implied, "a topology with lost changes is in circulation; superseding it");
+        let http_address = if own.http_address.is_empty() { own.rpc_address.clone() } else { String::new() };
+        let changed = Node { http_address, ..own.clone() };
+        while epoch < implied {
+            for node in [&changed, &own] {
+                match self.metadata.propose_here(&update_node(node)).await {
+                    Ok(Outcome::Changed { epoch: raised }) => epoch = raised,
+                    _ => return,
+                }
+            }
         }
     }
 
@@ -97,6 +126,16 @@ impl Announcer {
             tracing::warn!(%error, "founded shards are not known as such yet, trying again");
         }
     }
+}
+
+fn update_node(node: &Node) -> Command {
+    Command::UpdateNode(UpdateNode {
+        node: node.id,
+        rpc_address: node.rpc_address.clone(),
+        resp_address: node.resp_address.clone(),
+        resp_tls_address: node.resp_tls_address.clone(),
+        http_address: node.http_address.clone(),
+    })
 }
 
 fn is_founded(machine: &Machine) -> bool {

@@ -19,6 +19,8 @@ pub(crate) struct ClusterView {
     /// The cluster of the data directory when the node started.
     home: Option<ClusterId>,
     topology: watch::Sender<Arc<Topology>>,
+    /// The greatest epoch of which this node has seen two different topologies.
+    disputed_epoch: AtomicU64,
     /// Set once `topology` is at least as new as the cluster's was when this node started.
     caught_up: SetOnce<()>,
     pub(crate) leaders: Arc<Leaders>,
@@ -33,6 +35,7 @@ impl ClusterView {
             home,
             id: Arc::new(AtomicU64::new(home.map_or(0, |home| low_half(home.get())))),
             topology: watch::Sender::new(topology.unwrap_or_default()),
+            disputed_epoch: AtomicU64::default(),
             caught_up: SetOnce::new(),
             leaders: Arc::new(Leaders::new(own)),
             peers: PeerStates::default(),
@@ -111,9 +114,17 @@ impl ClusterView {
             let is_newer = known.cluster_id().is_none() || age(&topology) > age(known);
             if is_newer {
                 *known = topology;
+            } else if age(&topology) == age(known) && topology != *known {
+                self.disputed_epoch.fetch_max(topology.epoch(), Ordering::Relaxed);
             }
             is_newer
         });
+    }
+
+    /// Returns an epoch that the metadata shard must have reached, unless a topology from a history that it has lost is in
+    /// circulation.
+    pub(crate) fn implied_epoch(&self) -> u64 {
+        self.topology.borrow().epoch().max(self.disputed_epoch.load(Ordering::Relaxed) + 1)
     }
 
     /// Whether the topology holds every change that was acknowledged before this node started. Once it does, it always will.
@@ -155,6 +166,16 @@ mod tests {
         assert_eq!(epoch_after(topology(8, 2)), epochs[1], "another cluster");
         assert_eq!(epoch_after(topology(7, 2)), epochs[2]);
         assert_eq!(view.id().load(Ordering::Relaxed), 7);
+    }
+
+    #[test]
+    fn two_topologies_of_one_epoch_call_for_a_later_one() {
+        let view = ClusterView::new(NodeId::new(1), None, None);
+        let implied = ["a:1", "a:1", "b:1"].map(|address| {
+            view.publish(topology(7, &[node(1, address)], 1));
+            view.implied_epoch() - view.topology().epoch()
+        });
+        assert_eq!(implied, [0, 0, 1]);
     }
 
     #[test]

@@ -87,6 +87,13 @@ impl HeartbeatAnswers {
             replica.election_clock.heard_leader();
             // After a conflict, the replica has lost entries, and must not count as caught up.
             replica.hear_committed(committed.filter(|_| response.is_ok()));
+            if let Some(committed) = committed {
+                replica
+                    .speaker
+                    .since_start
+                    .lock()
+                    .hear_commit(convert::leader_to_log(leader), committed.index);
+            }
             if !told.is_empty() {
                 let told = convert::acknowledged_from_wire(told);
                 self.memory.learn(replica.shard, convert::leader_to_log(leader), told);

@@ -90,6 +90,20 @@ impl StoppedFolder {
         Ok(logged.max(meta.and_then(|meta| meta.last_log_id)).map(Reach))
     }
 
+    /// Whether `other` has a committed entry that this directory's log, which reaches further, does not have. A log that cannot
+    /// be read shows nothing.
+    pub fn lacks_commit_of(&self, other: &Self, shard: ShardId) -> bool {
+        let (own, other) = (self.log.shard(shard), other.log.shard(shard));
+        let Ok(Some(committed)) = other.committed() else { return false };
+        let checksums = own.checksum_of(committed).zip(other.checksum_of(committed));
+        match own.id_at(committed.index) {
+            Ok(Some(id)) => id != committed || checksums.is_some_and(|(own, other)| own != other),
+            _ => self
+                .reach(shard)
+                .is_ok_and(|reach| reach.is_some_and(|reach| reach.index() < committed.index.get())),
+        }
+    }
+
     /// Applies the whole log to the latest snapshot. That includes log entries that were not known to be committed, because
     /// a follower learns that only after the client.
     ///

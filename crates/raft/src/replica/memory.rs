@@ -30,36 +30,58 @@ impl Promise {
         vote < Some(self.leader) || vote == Some(self.leader) && last < Some(self.index)
     }
 
-    /// Whether the reminder comes too late, because a leader that the replica has accepted since its start has committed
-    /// entries without the promised ones. Stopping the replica would no longer save those, and could leave neither history with
-    /// a majority. It is not too late if the replica has turned to the promise's leader since.
-    ///
-    /// That holds only where the replica and its leader are a majority. In a larger shard, the commit may be an old one that a
-    /// deposed leader has passed on, and the replica's vote could still lose the promised entries.
-    fn is_superseded(
-        self,
-        first_vote: Option<LeaderId>,
-        vote: Option<Vote>,
-        committed: Option<LeaderId>,
-        members: usize,
-    ) -> bool {
+    /// Whether the reminder comes too late, because a quorum has committed entries without the promised ones. Stopping the
+    /// replica would no longer save those, and could leave neither history with a majority. It is not too late if the replica has
+    /// turned to the promise's leader since.
+    fn is_superseded(self, had_quorum: bool, vote: Option<Vote>, committed: Option<LeaderId>) -> bool {
         let follows_it = vote == Some(Vote { leader: self.leader, committed: true });
-        members <= 3 && committed > first_vote && (!follows_it || committed == Some(self.leader))
+        had_quorum && (!follows_it || committed == Some(self.leader))
     }
 
     /// Whether the replica with this log has forgotten the promise, and must stop. If the log cannot be read, that is noticed
-    /// elsewhere.
+    /// elsewhere. `members` is the size of its shard.
     pub(crate) fn is_forgotten_by(
         self,
         log: &ShardLog,
-        first_vote: Option<LeaderId>,
+        since_start: &Mutex<SinceStart>,
         members: usize,
     ) -> bool {
         // The vote is read first, because whatever is appended in between only adds to the log.
         let (Ok(vote), Ok(last)) = (log.vote(), log.last_durable()) else { return false };
-        let committed = || log.committed().ok().flatten().map(|id| id.leader);
-        self.is_forgotten(vote, last.map(|id| id.index))
-            && !self.is_superseded(first_vote, vote, committed(), members)
+        if !self.is_forgotten(vote, last.map(|id| id.index)) {
+            return false;
+        }
+        let committed = log.committed().ok().flatten().map(|id| id.leader);
+        !self.is_superseded(since_start.lock().had_quorum(committed, members), vote, committed)
+    }
+}
+
+/// The evidence that a replica has been part of a working quorum since it started.
+#[derive(Debug, Default)]
+pub(crate) struct SinceStart {
+    replica: ReplicaId,
+    first_vote: Option<LeaderId>,
+    /// The commit index in the latest heartbeat.
+    heard: Option<(LeaderId, u64)>,
+    has_seen_progress: bool,
+}
+
+impl SinceStart {
+    pub(crate) fn new(replica: ReplicaId, first_vote: Option<LeaderId>) -> Self {
+        Self { replica, first_vote, ..Self::default() }
+    }
+
+    /// A deposed leader passes old commits on, but only one with a quorum advances its commit index.
+    pub(crate) fn hear_commit(&mut self, leader: LeaderId, index: u64) {
+        let before = self.heard.replace((leader, index));
+        self.has_seen_progress |= before.is_some_and(|before| before.0 == leader && before.1 < index);
+    }
+
+    /// `committed` is the leader that wrote the replica's last committed entry. A new one proves a quorum if it is the replica
+    /// itself, or if the two are a majority.
+    fn had_quorum(&self, committed: Option<LeaderId>, members: usize) -> bool {
+        let is_own = committed.is_some_and(|leader| leader.replica == self.replica);
+        self.has_seen_progress || committed > self.first_vote && (is_own || members <= 3)
     }
 }
 
@@ -175,9 +197,25 @@ mod tests {
         ] {
             let vote = Some(Vote { leader: leader(vote, 1), committed: true });
             let [first_vote, committed] = [first_vote, committed].map(|term| Some(leader(term, 1)));
+            let had_quorum = |members| SinceStart::new(2.into(), first_vote).had_quorum(committed, members);
             let found =
-                [3, 5].map(|members| promise(5, 20).is_superseded(first_vote, vote, committed, members));
+                [3, 5].map(|members| promise(5, 20).is_superseded(had_quorum(members), vote, committed));
             assert_eq!(found, [expected, false], "{case}");
+        }
+    }
+
+    #[test]
+    fn only_progress_under_one_leader_or_an_own_commit_proves_a_quorum_of_five() {
+        for (case, heartbeats, committed, expected) in [
+            ("a deposed leader", &[(4, 9), (4, 9)][..], leader(4, 1), false),
+            ("two of them", &[(3, 8), (4, 9)], leader(4, 1), false),
+            ("the leader from before the restart commits", &[(3, 8), (3, 9)], leader(3, 1), true),
+            ("it has led", &[], leader(4, 2), true),
+            ("it led before the copy was made", &[], leader(2, 2), false),
+        ] {
+            let mut since_start = SinceStart::new(2.into(), Some(leader(3, 1)));
+            heartbeats.iter().for_each(|(term, index)| since_start.hear_commit(leader(*term, 1), *index));
+            assert_eq!(since_start.had_quorum(Some(committed), 5), expected, "{case}");
         }
     }
 

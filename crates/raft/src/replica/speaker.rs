@@ -4,7 +4,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use rivermark_raft_log::{LeaderId, LogError, RaftLog};
+use parking_lot::Mutex;
+use rivermark_raft_log::{LogError, RaftLog};
 use rivermark_types::{ReplicaId, ShardId};
 use rivermark_wire::raft as wire;
 use tonic::Status;
@@ -12,7 +13,7 @@ use tonic::Status;
 use crate::mutants::{self, Mutant};
 use crate::replica::convert;
 use crate::replica::histories::Histories;
-use crate::replica::memory::Memory;
+use crate::replica::memory::{Memory, SinceStart};
 use crate::replica::snapshot_sending::Passages;
 use crate::transport::Peers;
 use crate::transport::heartbeats::Heartbeats;
@@ -30,8 +31,7 @@ pub(crate) struct Speaker {
     pub(crate) cluster: Arc<AtomicU64>,
     pub(crate) memory: Arc<Memory>,
     pub(crate) histories: Arc<Histories>,
-    /// The replica's vote when it started.
-    pub(crate) first_vote: Option<LeaderId>,
+    pub(crate) since_start: Arc<Mutex<SinceStart>>,
     /// The snapshots that this replica is sending.
     pub(crate) passages: Arc<Passages>,
     /// Whether this replica has found out that it forgot something. It must not talk to others any more then.
@@ -43,8 +43,9 @@ impl Speaker {
     /// Returns the speaker of a replica that is about to start, given that of its node.
     pub(crate) fn for_replica(&self, shard: ShardId, replica: ReplicaId) -> Result<Self, LogError> {
         let first_vote = self.log.shard(shard).vote()?.map(|vote| vote.leader);
+        let since_start = Arc::new(Mutex::new(SinceStart::new(replica, first_vote)));
         let (has_forgotten, passages) = Default::default();
-        Ok(Self { shard, replica, first_vote, has_forgotten, passages, ..self.clone() })
+        Ok(Self { shard, replica, since_start, has_forgotten, passages, ..self.clone() })
     }
 
     /// Returns what a follower compares its log with, see [`crate::replica::divergence`].
@@ -80,7 +81,7 @@ impl Speaker {
         if remembered.is_some_and(|promise| {
             promise.is_forgotten_by(
                 &self.log.shard(self.shard),
-                self.first_vote,
+                &self.since_start,
                 self.memory.members(self.shard),
             )
         }) && !self.has_forgotten.swap(true, Ordering::Relaxed)
