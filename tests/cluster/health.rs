@@ -56,6 +56,7 @@ fn the_majoritys_users_prevail_over_lost_ones() {
         cluster.wait_until("only the default user is left on every node", |cluster| {
             (0..3).all(|node| run(&mut cluster.connect(node), "ACL USERS").items().len() == 1)
         });
+        assert!((0..3).all(|node| run(&mut cluster.connect(node), "AUTH fired pw").is_error()));
     }
 }
 

@@ -88,6 +88,7 @@ impl Account {
 #[derive(Debug)]
 pub struct Accounts {
     version: u64,
+    users: Users,
     by_name: BTreeMap<Bytes, Arc<Account>>,
     default: Arc<Account>,
 }
@@ -96,8 +97,9 @@ impl Accounts {
     /// Compiles the users. Accounts of `former` whose user has not changed are reused.
     pub fn compile(users: &Users, initial_default: &User, former: Option<&Self>) -> Self {
         let compiled = |name: &Bytes, record: &UserRecord| {
-            let same = former.and_then(|former| former.by_name.get(name));
-            let same = same.filter(|account| account.revision == record.revision);
+            let unchanged =
+                former.filter(|former| former.users.get(name).is_some_and(|known| *known == *record));
+            let same = unchanged.and_then(|former| former.by_name.get(name));
             same.cloned().unwrap_or_else(|| Arc::new(Account::of_record(name, record)))
         };
         let by_name: BTreeMap<_, _> =
@@ -105,10 +107,14 @@ impl Accounts {
         let default = by_name.get(DEFAULT_USER).cloned();
         let default = default
             .unwrap_or_else(|| Arc::new(Account::new(Bytes::from_static(DEFAULT_USER), initial_default)));
-        Self { version: users.version(), by_name, default }
+        Self { version: users.version(), users: users.clone(), by_name, default }
     }
 
-    /// The version of the users from which the accounts were compiled.
+    pub(super) fn at_epoch(self, epoch: u64) -> Self {
+        Self { version: epoch, ..self }
+    }
+
+    /// An epoch at which the cluster had these users.
     pub fn version(&self) -> u64 {
         self.version
     }

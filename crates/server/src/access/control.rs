@@ -62,14 +62,17 @@ impl Access {
 
     /// The users of a topology, or of a later one.
     pub fn accounts_of(&self, topology: &Topology) -> Arc<Accounts> {
-        let version = topology.users().version();
+        // The users' own version can go back, if the metadata shard has lost changes. The epoch cannot.
+        let version = topology.epoch();
         let known = Arc::clone(&self.accounts.read());
         if known.version() >= version {
             return known;
         }
         let mut accounts = self.accounts.write();
         if accounts.version() < version {
-            *accounts = Arc::new(Accounts::compile(topology.users(), &self.initial_default, Some(&accounts)));
+            *accounts = Arc::new(
+                Accounts::compile(topology.users(), &self.initial_default, Some(&accounts)).at_epoch(version),
+            );
         }
         Arc::clone(&accounts)
     }

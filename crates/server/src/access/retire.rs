@@ -18,9 +18,9 @@ pub async fn retire_connections_of_deleted_users(
     let mut topology = cluster.watch_topology();
     let mut version = 0;
     loop {
-        let users = Arc::clone(topology.borrow_and_update().users());
-        if users.version() > version {
-            version = users.version();
+        let epoch = topology.borrow_and_update().epoch();
+        if epoch > version {
+            version = epoch;
             let accounts = access.accounts();
             for client in clients.all() {
                 if accounts.present(&client.account()).is_none() {

@@ -90,7 +90,7 @@ pub fn new_session(access: &Access) -> Session {
 
 /// Updates the session's user if the topology has newer users. Must come before any check of rights.
 pub fn follow_users(access: &Access, session: &mut Session, client: &Client, topology: &Topology) {
-    if session.is_behind(topology.users().version()) {
+    if session.is_behind(topology.epoch()) {
         session.follow(&access.accounts_of(topology));
         show_account(client, &session.account);
     }
