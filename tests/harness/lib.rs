@@ -11,7 +11,7 @@ pub mod resp;
 
 pub use cluster::{Cluster, Outsider};
 pub use compose::Compose;
-pub use redis_server::RedisServer;
+pub use redis_server::{Flavor, RedisServer};
 pub use resp::{Connection, Reply};
 
 /// A size or seed that the environment may set.

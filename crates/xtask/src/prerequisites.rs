@@ -72,6 +72,24 @@ pub fn ensure_debian_package(name: &str, package: &str, is_there: impl Fn() -> b
     is_there().then_some(()).ok_or_else(|| format!("{package} did not contain {name}"))
 }
 
+/// Installs the newest version of a package from conda-forge below `directory`, and returns the program that has its name.
+///
+/// # Errors
+/// Why the program is missing, as a sentence for the report.
+pub fn ensure_conda_program(directory: &Path, package: &str) -> Result<PathBuf, String> {
+    let environment = directory.join(package);
+    let program = environment.join("bin").join(package);
+    if !program.exists() {
+        println!("installing {package} from conda-forge");
+        let mut create = Command::new("micromamba");
+        create.args(["create", "--quiet", "--yes", "--channel", "conda-forge", "--prefix"]);
+        if !create.arg(&environment).arg(package).status().is_ok_and(|status| status.success()) {
+            return Err(format!("`micromamba` is missing, or cannot install {package} from conda-forge"));
+        }
+    }
+    Ok(program)
+}
+
 /// The Python of a virtual environment in which the packages of `requirements` are installed.
 ///
 /// # Errors

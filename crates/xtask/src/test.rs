@@ -17,7 +17,8 @@ use crate::model;
 use crate::package;
 use crate::plan::{Plan, Step};
 use crate::prerequisites::{
-    allow_open_files, ensure_debian_package, ensure_debian_program, ensure_python, npm_is_reachable, succeeds,
+    allow_open_files, ensure_conda_program, ensure_debian_package, ensure_debian_program, ensure_python,
+    npm_is_reachable, succeeds,
 };
 use crate::releases;
 use crate::simulate;
@@ -252,6 +253,9 @@ fn black_box(arguments: &TestArguments, found: &Built, plan: &Plan) -> Vec<Step>
         // Each test starts a cluster of its own.
         let at_once = if matches!(*step, "cluster" | "import" | "backup") { TESTS_AT_ONCE } else { "1" };
         command.args(["--test-threads", at_once]).env("RIVERMARK_BIN", binary());
+        if *needs_redis {
+            add_newest_servers(&mut command, plan);
+        }
         match *step {
             "cluster" => prepare_cluster(&mut command, plan),
             "protocol" => {
@@ -267,6 +271,21 @@ fn black_box(arguments: &TestArguments, found: &Built, plan: &Plan) -> Vec<Step>
         steps.push(Step { name: (*step).to_owned(), command });
     }
     steps
+}
+
+/// Tests that cannot do without one of these servers have it in their names.
+fn add_newest_servers(command: &mut Command, plan: &Plan) {
+    for (package, variable, tests) in [
+        ("redis-server", "RIVERMARK_TEST_REDIS", "newest_redis"),
+        ("valkey-server", "RIVERMARK_TEST_VALKEY", "valkey"),
+    ] {
+        match ensure_conda_program(&target_directory().join("conda"), package) {
+            Ok(program) => {
+                command.env(variable, program);
+            }
+            Err(reason) => leave_out(tests, reason, command, plan),
+        }
+    }
 }
 
 fn prepare_cluster(command: &mut Command, plan: &Plan) {

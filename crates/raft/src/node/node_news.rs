@@ -20,7 +20,7 @@ pub(crate) struct NodeNews {
 /// The version of what nodes of this release can tell each other. Version 1 added numbers of replicas, and
 /// [`rivermark_types::versions`] lists what later ones added. Raise it with every new message, command or setting that earlier releases do not
 /// understand, and with every change to the digests of machines.
-pub const SPOKEN: u32 = 3;
+pub const SPOKEN: u32 = 4;
 
 /// Tells people that a node speaks too early a version.
 pub(crate) fn upgrade_it(node: NodeId) -> String {
