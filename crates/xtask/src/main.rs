@@ -10,6 +10,7 @@ mod growth;
 mod guided;
 mod image;
 mod instructions;
+mod linters;
 mod log_bench;
 mod model;
 mod package;

@@ -13,6 +13,7 @@ use clap::Args;
 use crate::compile::{Built, TestProgram, build_and_lint, run_tests};
 use crate::fuzz::in_memory;
 use crate::image;
+use crate::linters::{check_alerts, lint_python, python};
 use crate::model;
 use crate::package;
 use crate::plan::{Plan, Step};
@@ -174,37 +175,6 @@ fn builds(arguments: &TestArguments, root: &Path) -> Vec<(PathBuf, Vec<&'static 
         });
     }
     builds
-}
-
-/// Checks Python files against the rules in `ruff.toml`, which lists older files as exceptions.
-fn lint_python(root: &Path, plan: &Plan) {
-    match python(root) {
-        Ok(python) => {
-            for (name, rule) in [("python lint", &["check"][..]), ("python format", &["format", "--check"])] {
-                let mut command = Command::new(&python);
-                plan.run(name, command.args(["-m", "ruff"]).args(rule).arg(".").current_dir(root));
-            }
-        }
-        Err(reason) => plan.skip("python lint", reason),
-    }
-}
-
-fn check_alerts(root: &Path, plan: &Plan) {
-    // From Debian 13 on, promtool is a package of its own.
-    let promtool = ensure_debian_program("promtool", "prometheus");
-    if let Err(reason) = promtool.or_else(|_| ensure_debian_program("promtool", "promtool")) {
-        plan.skip("alerts", reason);
-        return;
-    }
-    for (action, file) in [("check", "rivermark.rules.yml"), ("test", "rivermark.rules.test.yml")] {
-        let mut command = Command::new("promtool");
-        command.args([action, "rules", file]).current_dir(root.join("deploy/prometheus"));
-        plan.run(&format!("alerts {action}"), &mut command);
-    }
-}
-
-fn python(root: &Path) -> Result<PathBuf, String> {
-    ensure_python(&target_directory().join("python"), &root.join("tests/clients/requirements.txt"))
 }
 
 fn run_programs(arguments: &TestArguments, root: &Path, found: &Built, plan: &Plan) {
