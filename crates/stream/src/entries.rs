@@ -74,6 +74,14 @@ impl EntryLog {
         true
     }
 
+    /// Makes room for entries after `id`, which must not be below a live entry.
+    pub fn drop_tombstones_after(&mut self, id: EntryId) {
+        let Some(open) = self.blocks.last_mut().filter(|open| open.last() > id) else { return };
+        let before = open.memory_bytes();
+        Arc::make_mut(open).truncate_after(id);
+        self.bytes -= before - open.memory_bytes();
+    }
+
     pub fn contains(&self, id: EntryId) -> bool {
         self.block_of(id).is_some_and(|block| block.contains(id))
     }

@@ -21,3 +21,5 @@ pub const ORDERED_OUTBOX: u32 = 3;
 pub const WATCH_IGNORES_METADATA: u32 = 3;
 /// The setting `pipeline-order`.
 pub const PIPELINE_ORDER: u32 = 3;
+/// XSETID takes FORCE, and drops the tombstones beyond the last id that it sets.
+pub const FORCED_SET_ID: u32 = 4;

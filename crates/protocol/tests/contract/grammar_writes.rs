@@ -176,6 +176,7 @@ fn xsetid() {
         "5 MAXDELETEDID 4-1 ENTRIESADDED 0",
         XSetId { entries_added: Some(0), max_deleted_id: Some(id(4, 1)), ..set.clone() },
     );
+    check("5 FORCE MAXDELETEDID 9", XSetId { max_deleted_id: Some(id(9, 0)), ..set.clone() });
     refuse("XSETID s", "ERR wrong number of arguments for 'xsetid' command");
     refuse("XSETID s -", INVALID_ID);
     refuse("XSETID s 5 ENTRIESADDED", SYNTAX);

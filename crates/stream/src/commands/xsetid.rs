@@ -2,7 +2,7 @@
 
 use rivermark_commands::command::XSetId;
 use rivermark_commands::outcome::{Outcome, Rejection};
-use rivermark_types::EntryId;
+use rivermark_types::{EntryId, versions};
 
 use super::Change;
 use crate::stream::Stream;
@@ -10,13 +10,17 @@ use crate::stream::Stream;
 /// Sets a stream's last id, and its counters if given.
 pub(super) fn apply(change: &mut Change<'_>, command: &XSetId) -> Outcome {
     let watchers = change.metadata_watchers();
+    let knows_force = change.version() >= versions::FORCED_SET_ID;
     let Some(mut stream) = change.keyspace.get_mut(&command.key) else {
         return Outcome::Rejected(Rejection::NoSuchKey);
     };
     // MAXDELETEDID 0-0 keeps the current value.
     let max_deleted_id = command.max_deleted_id.filter(|id| *id != EntryId::MIN);
-    if let Some(rejection) = refusal(&stream, command, max_deleted_id) {
+    if let Some(rejection) = refusal(&stream, command, max_deleted_id, knows_force) {
         return Outcome::Rejected(rejection);
+    }
+    if knows_force {
+        stream.entries.drop_tombstones_after(command.last_id);
     }
     stream.last_id = command.last_id;
     stream.entries_added = command.entries_added.unwrap_or(stream.entries_added);
@@ -25,11 +29,18 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XSetId) -> Outcome {
     Outcome::Done
 }
 
-fn refusal(stream: &Stream, command: &XSetId, max_deleted_id: Option<EntryId>) -> Option<Rejection> {
-    if max_deleted_id.is_some_and(|id| command.last_id < id) {
+fn refusal(
+    stream: &Stream,
+    command: &XSetId,
+    max_deleted_id: Option<EntryId>,
+    knows_force: bool,
+) -> Option<Rejection> {
+    // Only a request with FORCE gets past the parser with such ids.
+    let is_forced = max_deleted_id.is_some_and(|id| command.last_id < id);
+    if is_forced && !knows_force {
         return Some(Rejection::SetIdBelowGivenMaxDeleted);
     }
-    if command.last_id < stream.max_deleted_id {
+    if !is_forced && command.last_id < stream.max_deleted_id {
         return Some(Rejection::SetIdBelowMaxDeleted);
     }
     let top = stream.entries.last().map(|entry| entry.id)?;

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use rivermark_rdb::{Element, EntriesRead, Group, Idempotence, Node, Stream, read};
 use rivermark_types::limits::{IDEMPOTENT_PAIRS_MAX, IDEMPOTENT_S_MAX, RESTORE_PAYLOAD_BYTES_MAX};
-use rivermark_types::{ConsumerName, DatabaseIndex, GroupName, StreamKey};
+use rivermark_types::{ConsumerName, DatabaseIndex, EntryId, GroupName, StreamKey};
 
 use super::dump::{HEAD, dump};
 use super::error::RestoreError;
@@ -50,11 +50,11 @@ fn converted(foreign: &Stream<'_>) -> Result<Bytes, ForeignError> {
         deadline: None,
     };
     restore.take_stream(head).map_err(malformed)?;
-    for node in &foreign.nodes {
-        if let Some(block) = block(node)? {
-            restore.take_block(block).map_err(malformed)?;
-        }
+    let (mut blocks, mut ceiling) = (Vec::new(), foreign.last_id);
+    for node in foreign.nodes.iter().rev() {
+        blocks.extend(block(node, &mut ceiling)?);
     }
+    blocks.into_iter().rev().try_for_each(|block| restore.take_block(block)).map_err(malformed)?;
     if let Some(idempotence) = &foreign.idempotence {
         take_idempotence(&mut restore, idempotence)?;
     }
@@ -64,10 +64,21 @@ fn converted(foreign: &Stream<'_>) -> Result<Bytes, ForeignError> {
 }
 
 /// `None` if all entries are deleted: no block is kept for them.
-fn block(node: &Node<'_>) -> Result<Option<Block>, ForeignError> {
+///
+/// After XSETID has set the last id back, Redis has tombstones that are out of order. So those above `ceiling` are dropped, which
+/// is then lowered below the node's entries.
+fn block(node: &Node<'_>, ceiling: &mut EntryId) -> Result<Option<Block>, ForeignError> {
+    let entries: Vec<_> = node.entries()?.collect::<Result<_, _>>()?;
+    let mut kept = Vec::with_capacity(entries.len());
+    for (index, entry) in entries.into_iter().enumerate().rev() {
+        // The first entry has the node's field names.
+        if !entry.is_deleted || entry.id <= *ceiling || index == 0 {
+            *ceiling = entry.id.predecessor().unwrap_or(EntryId::MIN).min(*ceiling);
+            kept.push(entry);
+        }
+    }
     let mut block: Option<BlockBuilder> = None;
-    for entry in node.entries()? {
-        let entry = entry?;
+    for entry in kept.into_iter().rev() {
         let block = block.get_or_insert_with(|| BlockBuilder::new(entry.id));
         block.begin(entry.id, entry.is_deleted, entry.own_fields);
         entry.texts().for_each(|text: Element<'_>| text.show(|text| block.text(text)));

@@ -94,3 +94,29 @@ proptest! {
         let _ = restore(&damaged);
     }
 }
+
+#[test]
+fn a_last_id_that_is_set_back_past_a_tombstone_survives_a_snapshot() {
+    let add = |ms| {
+        let Command::XAdd(add) = xadd("s") else { unreachable!() };
+        Command::XAdd(XAdd { id: NewEntryId::Exact(id(ms)), ..add })
+    };
+    let set = |last, max_deleted: Option<u64>| {
+        let (last_id, max_deleted_id) = (id(last), max_deleted.map(id));
+        Command::XSetId(XSetId { key: key("s"), last_id, entries_added: None, max_deleted_id })
+    };
+    let delete = Command::XDel(XDel { key: key("s"), ids: vec![id(2), id(8), id(9)] });
+    let filled = [add(1), add(2), add(8), add(9), delete];
+    let version = Command::Version(rivermark_types::versions::FORCED_SET_ID);
+    for set_back in [vec![set(9, Some(1)), set(3, None)], vec![set(3, Some(9))]] {
+        let mut machine = busy();
+        apply(&mut machine, 5000, &[version.clone(), Command::Delete(vec![key("s")])]);
+        apply(&mut machine, 5000, &filled);
+        assert_eq!(outcomes(apply(&mut machine, 5000, &set_back)).last(), Some(&Outcome::Done));
+        assert_eq!(outcomes(apply(&mut machine, 5000, &[add(4)])), [Outcome::EntryId(id(4))]);
+        let bytes: Vec<u8> = machine.snapshot().chunks().flatten().collect();
+        assert_eq!(restore(&bytes).expect("the snapshot restores").digest(), machine.digest());
+    }
+    let earlier = outcomes(apply(&mut busy(), 5000, &[set(u64::MAX - 1, Some(u64::MAX))]));
+    assert!(matches!(earlier[..], [Outcome::Rejected(_)]), "replicas of earlier releases refuse it");
+}

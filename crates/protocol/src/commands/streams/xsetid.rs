@@ -1,4 +1,4 @@
-//! `XSETID key last-id [ENTRIESADDED n] [MAXDELETEDID id]`
+//! `XSETID key last-id [ENTRIESADDED n] [FORCE] [MAXDELETEDID id]`
 
 use rivermark_commands::Command;
 use rivermark_commands::command::XSetId;
@@ -12,14 +12,16 @@ use crate::reply_error::ReplyError;
 pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     let key = arguments.key()?;
     let last_id = ids::strict(arguments.text()?)?;
-    let (mut entries_added, mut max_deleted_id) = (None, None);
+    let (mut entries_added, mut max_deleted_id, mut is_forced) = (None, None, false);
     while arguments.left() > 0 {
         if arguments.option("ENTRIESADDED", 1) {
             let added = u64::try_from(arguments.integer()?);
             entries_added = Some(added.map_err(|_| ReplyError::EntriesAddedNegative)?);
+        } else if arguments.option("FORCE", 0) {
+            is_forced = true;
         } else if arguments.option("MAXDELETEDID", 1) {
             let id = ids::strict(arguments.text()?)?;
-            if last_id < id {
+            if last_id < id && !is_forced {
                 return Err(ReplyError::SetIdBelowGivenMaxDeleted);
             }
             // 0-0 keeps the current value.

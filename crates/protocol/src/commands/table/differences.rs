@@ -28,6 +28,11 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
         "Like XREAD. All shards are asked whether the group exists before any entry is delivered.",
     ),
     ("xrevrange", "Like XRANGE."),
+    (
+        "xsetid",
+        "With FORCE before it, MAXDELETEDID may be greater than the last id, as it can be in a stream of Redis 7.0. \
+         `rivermark import` uses that.",
+    ),
     ("xgroup|create", "Arguments are checked before the key is looked up."),
     (
         "xgroup|setid",
