@@ -90,7 +90,7 @@ enum Holder {
     Nobody,
 }
 
-pub(crate) fn read_group<'a>(reader: &mut Reader<'a>, form: Form) -> Result<Group<'a>, Error> {
+pub(crate) fn read_group<'a>(reader: &mut impl Reader<'a>, form: Form) -> Result<Group<'a>, Error> {
     let (name, last_id) = (reader.string()?, reader.id()?);
     let entries_read = match form {
         Form::Plain => EntriesRead::NotCounted,
@@ -117,7 +117,7 @@ pub(crate) fn read_group<'a>(reader: &mut Reader<'a>, form: Form) -> Result<Grou
     Ok(Group { name, last_id, entries_read, consumers, pending, released })
 }
 
-fn read_delivered(reader: &mut Reader<'_>) -> Result<Vec<Delivered>, Error> {
+fn read_delivered<'a>(reader: &mut impl Reader<'a>) -> Result<Vec<Delivered>, Error> {
     let count = reader.count(ID_BYTES + TIME_BYTES + 1)?;
     let mut delivered: Vec<Delivered> = Vec::with_capacity(count);
     for _ in 0..count {
@@ -131,7 +131,7 @@ fn read_delivered(reader: &mut Reader<'_>) -> Result<Vec<Delivered>, Error> {
 }
 
 fn read_consumer<'a>(
-    reader: &mut Reader<'a>,
+    reader: &mut impl Reader<'a>,
     form: Form,
     number: usize,
     delivered: &mut [Delivered],
@@ -144,7 +144,10 @@ fn read_consumer<'a>(
     Ok(Consumer { name, seen_time: seen_time.unwrap_or_default(), active_time })
 }
 
-fn read_released(reader: &mut Reader<'_>, delivered: &mut [Delivered]) -> Result<Vec<Released>, Error> {
+fn read_released<'a>(
+    reader: &mut impl Reader<'a>,
+    delivered: &mut [Delivered],
+) -> Result<Vec<Released>, Error> {
     (0..reader.count(ID_BYTES)?)
         .map(|_| {
             let id = reader.raw_id()?;

@@ -31,14 +31,14 @@ pub struct Producer<'a> {
     pub ids: Vec<(Cow<'a, [u8]>, EntryId)>,
 }
 
-pub(crate) fn read_idempotence<'a>(reader: &mut Reader<'a>) -> Result<Idempotence<'a>, Error> {
+pub(crate) fn read_idempotence<'a>(reader: &mut impl Reader<'a>) -> Result<Idempotence<'a>, Error> {
     let (duration_s, ids_max) = (reader.length()?, reader.length()?);
     let producers = (0..reader.count(2)?).map(|_| read_producer(reader)).collect::<Result<_, _>>()?;
     let (added, duplicates) = (reader.length()?, reader.length()?);
     Ok(Idempotence { duration_s, ids_max, producers, added, duplicates })
 }
 
-fn read_producer<'a>(reader: &mut Reader<'a>) -> Result<Producer<'a>, Error> {
+fn read_producer<'a>(reader: &mut impl Reader<'a>) -> Result<Producer<'a>, Error> {
     let name = reader.string()?;
     let ids =
         (0..reader.count(3)?).map(|_| Ok((reader.string()?, reader.id()?))).collect::<Result<_, _>>()?;

@@ -14,6 +14,9 @@ use crate::listpack::{Element, Elements, contents, take_number};
 const DELETED: i64 = 1;
 const SAME_FIELDS: i64 = 2;
 
+/// An entry that is not deleted: its id, and its fields and values in turn.
+pub type LiveEntry = (EntryId, Vec<Vec<u8>>);
+
 /// Entries that Redis packed together.
 #[derive(Clone, Debug)]
 pub struct Node<'a> {
@@ -71,6 +74,18 @@ impl Node<'_> {
         let fields = Elements::take(&mut rest, count)?;
         take_number(&mut rest)?;
         Ok(NodeEntries { node_id: self.id, fields, rest, left: live as u64 + deleted as u64, is_first: true })
+    }
+
+    pub(crate) fn live_entries(&self) -> Result<Vec<LiveEntry>, Error> {
+        let entries = self.entries()?;
+        let shared = entries.fields;
+        let unpack = |entry: Entry<'_>| {
+            let fields = if entry.own_fields.is_none() { Some(shared) } else { entry.fields };
+            let texts = Entry { fields, ..entry }.texts();
+            (entry.id, texts.map(|text| text.show(<[u8]>::to_vec)).collect())
+        };
+        let live = entries.filter(|entry| !entry.is_ok_and(|entry| entry.is_deleted));
+        live.map(|entry| entry.map(unpack)).collect()
     }
 }
 

@@ -7,36 +7,30 @@ use rivermark_types::{EntryId, UnixMillis};
 use crate::compression::decompress;
 use crate::error::Error;
 
-const ENDS_EARLY: Error = Error::Malformed("it ends early");
+pub(crate) const ENDS_EARLY: Error = Error::Malformed("it ends early");
 const NO_LENGTH: Error = Error::Malformed("a length");
 
-/// Reads values off the front.
-#[derive(Debug)]
-pub(crate) struct Reader<'a> {
-    rest: &'a [u8],
-    /// What compressed strings may still take.
-    decompressed_max: usize,
-}
-
 /// A length, or how a string is written instead of one.
-enum Prefix {
+pub(crate) enum Prefix {
     Length(u64),
     /// As a number of so many bytes.
     Number(usize),
     Compressed,
 }
 
-impl<'a> Reader<'a> {
-    pub fn new(bytes: &'a [u8], decompressed_max: usize) -> Self {
-        Self { rest: bytes, decompressed_max }
-    }
+/// Reads values off the front of a payload or a file.
+pub(crate) trait Reader<'a> {
+    /// How many bytes are left.
+    fn left(&self) -> u64;
 
-    /// Ends the reading: nothing may be left.
-    pub fn finish(self) -> Result<(), Error> {
-        if self.rest.is_empty() { Ok(()) } else { Err(Error::Malformed("bytes behind its end")) }
-    }
+    fn take(&mut self, bytes: u64) -> Result<Cow<'a, [u8]>, Error>;
 
-    pub fn length(&mut self) -> Result<u64, Error> {
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], Error>;
+
+    /// Asks for the memory of a string that is about to be decompressed.
+    fn reserve(&mut self, bytes: usize) -> Result<(), Error>;
+
+    fn length(&mut self) -> Result<u64, Error> {
         match self.prefix()? {
             Prefix::Length(length) => Ok(length),
             Prefix::Number(_) | Prefix::Compressed => Err(NO_LENGTH),
@@ -44,40 +38,41 @@ impl<'a> Reader<'a> {
     }
 
     /// How many items follow that take so many bytes at least: never more than there is room for.
-    pub fn count(&mut self, item_bytes_min: usize) -> Result<usize, Error> {
-        let count = usize::try_from(self.length()?).map_err(|_| ENDS_EARLY)?;
-        if count > self.rest.len() / item_bytes_min { Err(ENDS_EARLY) } else { Ok(count) }
+    fn count(&mut self, item_bytes_min: usize) -> Result<usize, Error> {
+        let count = self.length()?;
+        let fits = count <= self.left() / item_bytes_min as u64;
+        usize::try_from(count).ok().filter(|_| fits).ok_or(ENDS_EARLY)
     }
 
-    pub fn string(&mut self) -> Result<Cow<'a, [u8]>, Error> {
+    fn string(&mut self) -> Result<Cow<'a, [u8]>, Error> {
         match self.prefix()? {
-            Prefix::Length(length) => self.take(length).map(Cow::Borrowed),
+            Prefix::Length(length) => self.take(length),
             Prefix::Number(bytes) => {
-                let number = little_endian(self.take(bytes as u64)?);
+                let number = little_endian(&self.take(bytes as u64)?);
                 Ok(Cow::Owned(itoa::Buffer::new().format(number).as_bytes().to_vec()))
             }
             Prefix::Compressed => {
                 let (compressed, length) = (self.length()?, self.length()?);
                 let compressed = self.take(compressed)?;
                 let length = usize::try_from(length).map_err(|_| Error::TooLarge)?;
-                self.decompressed_max = self.decompressed_max.checked_sub(length).ok_or(Error::TooLarge)?;
-                decompress(compressed, length).map(Cow::Owned).ok_or(Error::Malformed("a compressed string"))
+                self.reserve(length)?;
+                decompress(&compressed, length).map(Cow::Owned).ok_or(Error::Malformed("a compressed string"))
             }
         }
     }
 
     /// An id as two lengths.
-    pub fn id(&mut self) -> Result<EntryId, Error> {
+    fn id(&mut self) -> Result<EntryId, Error> {
         Ok(EntryId::new(self.length()?, self.length()?))
     }
 
     /// An id as the key of a radix tree: two numbers, so that ids sort as bytes do.
-    pub fn raw_id(&mut self) -> Result<EntryId, Error> {
+    fn raw_id(&mut self) -> Result<EntryId, Error> {
         self.array().map(id_of_key)
     }
 
     /// A time; `None` if it is negative, which stands for never.
-    pub fn time(&mut self) -> Result<Option<UnixMillis>, Error> {
+    fn time(&mut self) -> Result<Option<UnixMillis>, Error> {
         let ms = i64::from_le_bytes(self.array()?);
         Ok(u64::try_from(ms).ok().map(UnixMillis::new))
     }
@@ -97,16 +92,46 @@ impl<'a> Reader<'a> {
             _ => return Err(NO_LENGTH),
         })
     }
+}
 
-    fn take(&mut self, bytes: u64) -> Result<&'a [u8], Error> {
+/// Reads bytes that are in memory, and borrows from them.
+#[derive(Debug)]
+pub(crate) struct SliceReader<'a> {
+    rest: &'a [u8],
+    /// What compressed strings may still take.
+    decompressed_max: usize,
+}
+
+impl<'a> SliceReader<'a> {
+    pub fn new(bytes: &'a [u8], decompressed_max: usize) -> Self {
+        Self { rest: bytes, decompressed_max }
+    }
+
+    /// Ends the reading: nothing may be left.
+    pub fn finish(self) -> Result<(), Error> {
+        if self.rest.is_empty() { Ok(()) } else { Err(Error::Malformed("bytes behind its end")) }
+    }
+}
+
+impl<'a> Reader<'a> for SliceReader<'a> {
+    fn left(&self) -> u64 {
+        self.rest.len() as u64
+    }
+
+    fn take(&mut self, bytes: u64) -> Result<Cow<'a, [u8]>, Error> {
         let bytes = usize::try_from(bytes).map_err(|_| ENDS_EARLY)?;
-        self.rest.split_off(..bytes).ok_or(ENDS_EARLY)
+        self.rest.split_off(..bytes).map(Cow::Borrowed).ok_or(ENDS_EARLY)
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], Error> {
         let (array, rest) = self.rest.split_first_chunk().ok_or(ENDS_EARLY)?;
         self.rest = rest;
         Ok(*array)
+    }
+
+    fn reserve(&mut self, bytes: usize) -> Result<(), Error> {
+        self.decompressed_max = self.decompressed_max.checked_sub(bytes).ok_or(Error::TooLarge)?;
+        Ok(())
     }
 }
 

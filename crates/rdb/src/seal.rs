@@ -10,9 +10,9 @@ const CHECKSUM_BYTES: usize = size_of::<u64>();
 /// Files begin with their version, for which Valkey leaves three digits.
 const VERSION_MAX: u16 = 999;
 /// From here on versions are Valkey's, whose types above 22 are not those of Redis.
-const VALKEY_VERSION_MIN: u16 = 80;
+pub(crate) const VALKEY_VERSION_MIN: u16 = 80;
 
-static CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
+pub(crate) static CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
 /// The forms of a stream, oldest first. Each has all that those before it have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,7 +45,7 @@ pub(crate) fn open(payload: &[u8]) -> Result<(Form, &[u8]), Error> {
     Ok((form(kind, version)?, value))
 }
 
-fn form(kind: u8, version: u16) -> Result<Form, Error> {
+pub(crate) fn form(kind: u8, version: u16) -> Result<Form, Error> {
     Ok(match kind {
         15 => Form::Plain,
         19 => Form::Counters,

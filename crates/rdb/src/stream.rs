@@ -6,14 +6,14 @@ use crate::error::Error;
 use crate::group::{Group, read_group};
 use crate::idempotence::{Idempotence, read_idempotence};
 use crate::node::Node;
-use crate::reader::{Reader, id_of_key};
+use crate::reader::{Reader, SliceReader, id_of_key};
 use crate::seal::{Form, open};
 
-/// What a payload holds.
+/// What a payload holds. A stream in a file has the locations of its nodes instead of the nodes.
 #[derive(Clone, Debug)]
-pub struct Stream<'a> {
+pub struct Stream<'a, N = Node<'a>> {
     /// Its entries.
-    pub nodes: Vec<Node<'a>>,
+    pub nodes: Vec<N>,
     /// The greatest id ever generated.
     pub last_id: EntryId,
     /// The first live entry's id; 0-0 if there is none.
@@ -34,8 +34,20 @@ pub struct Stream<'a> {
 /// Any [`Error`]. Entries are not looked at, but for the first live one: [`Node::entries`] tells whether they are in order.
 pub fn read(payload: &[u8], decompressed_max: usize) -> Result<Stream<'_>, Error> {
     let (form, value) = open(payload)?;
-    let mut reader = Reader::new(value, decompressed_max);
+    let mut reader = SliceReader::new(value, decompressed_max);
     let nodes = (0..reader.count(2)?).map(|_| read_node(&mut reader)).collect::<Result<Vec<_>, _>>()?;
+    let first_id = first_id(&nodes)?;
+    let stream = read_after_nodes(&mut reader, form, nodes, first_id)?;
+    reader.finish()?;
+    Ok(stream)
+}
+
+pub(crate) fn read_after_nodes<'a, N>(
+    reader: &mut impl Reader<'a>,
+    form: Form,
+    nodes: Vec<N>,
+    first_id: EntryId,
+) -> Result<Stream<'a, N>, Error> {
     let (length, last_id) = (reader.length()?, reader.id()?);
     let (mut max_deleted_id, mut entries_added) = (EntryId::MIN, length);
     if form >= Form::Counters {
@@ -43,14 +55,12 @@ pub fn read(payload: &[u8], decompressed_max: usize) -> Result<Stream<'_>, Error
         reader.id()?;
         (max_deleted_id, entries_added) = (reader.id()?, reader.length()?);
     }
-    let groups = (0..reader.count(5)?).map(|_| read_group(&mut reader, form)).collect::<Result<_, _>>()?;
-    let idempotence = if form >= Form::Idempotence { Some(read_idempotence(&mut reader)?) } else { None };
-    reader.finish()?;
-    let first_id = first_id(&nodes)?;
+    let groups = (0..reader.count(5)?).map(|_| read_group(reader, form)).collect::<Result<_, _>>()?;
+    let idempotence = if form >= Form::Idempotence { Some(read_idempotence(reader)?) } else { None };
     Ok(Stream { nodes, last_id, first_id, max_deleted_id, entries_added, groups, idempotence })
 }
 
-fn read_node<'a>(reader: &mut Reader<'a>) -> Result<Node<'a>, Error> {
+pub(crate) fn read_node<'a>(reader: &mut impl Reader<'a>) -> Result<Node<'a>, Error> {
     let key = reader.string()?;
     let key = key.as_ref().try_into().map_err(|_| Error::Malformed("a node's id"))?;
     Ok(Node { id: id_of_key(key), listpack: reader.string()? })

@@ -1,0 +1,98 @@
+//! Reads a file from its first byte on, and computes its checksum meanwhile.
+
+use std::borrow::Cow;
+use std::io::{self, BufRead};
+
+use crc::{Digest, Table};
+
+use crate::error::Error;
+use crate::reader::{ENDS_EARLY, Prefix, Reader};
+use crate::seal::CHECKSUM;
+
+/// The most that Redis puts into a node. No other string that is read, rather than skipped, can be longer.
+pub(crate) const STRING_BYTES_MAX: usize = (1 << 30) + (1 << 20);
+
+pub(crate) struct FileReader<R> {
+    input: R,
+    length: u64,
+    offset: u64,
+    checksum: Digest<'static, u64, Table<16>>,
+    /// Why the input ended early, if it failed.
+    pub failure: Option<io::Error>,
+}
+
+impl<R: BufRead> FileReader<R> {
+    pub fn new(input: R, length: u64) -> Self {
+        Self { input, length, offset: 0, checksum: CHECKSUM.digest(), failure: None }
+    }
+
+    pub fn offset(&self) -> u64 {
+        self.offset
+    }
+
+    /// Of the bytes that were read.
+    pub fn checksum(&self) -> u64 {
+        self.checksum.clone().finalize()
+    }
+
+    pub fn skip(&mut self, bytes: u64) -> Result<(), Error> {
+        self.consume(bytes, |_| {})
+    }
+
+    /// Takes no memory, however long the string is.
+    pub fn skip_string(&mut self) -> Result<(), Error> {
+        let bytes = match self.prefix()? {
+            Prefix::Length(bytes) => bytes,
+            Prefix::Number(bytes) => bytes as u64,
+            Prefix::Compressed => (self.length()?, self.length()?).0,
+        };
+        self.skip(bytes)
+    }
+
+    fn consume(&mut self, bytes: u64, mut take: impl FnMut(&[u8])) -> Result<(), Error> {
+        let end = self.offset.checked_add(bytes).filter(|end| *end <= self.length).ok_or(ENDS_EARLY)?;
+        while self.offset < end {
+            let buffered = match self.input.fill_buf() {
+                Ok([]) => return Err(ENDS_EARLY),
+                Ok(buffered) => buffered,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                Err(error) => {
+                    self.failure = Some(error);
+                    return Err(ENDS_EARLY);
+                }
+            };
+            let count = (buffered.len() as u64).min(end - self.offset) as usize;
+            self.checksum.update(&buffered[..count]);
+            take(&buffered[..count]);
+            self.input.consume(count);
+            self.offset += count as u64;
+        }
+        Ok(())
+    }
+}
+
+impl<R: BufRead> Reader<'static> for FileReader<R> {
+    fn left(&self) -> u64 {
+        self.length - self.offset
+    }
+
+    fn take(&mut self, bytes: u64) -> Result<Cow<'static, [u8]>, Error> {
+        self.reserve(usize::try_from(bytes.min(self.left())).map_err(|_| Error::TooLarge)?)?;
+        let mut taken = Vec::new();
+        self.consume(bytes, |piece| taken.extend_from_slice(piece))?;
+        Ok(Cow::Owned(taken))
+    }
+
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], Error> {
+        let (mut array, mut filled) = ([0; N], 0);
+        self.consume(N as u64, |piece| {
+            array[filled..filled + piece.len()].copy_from_slice(piece);
+            filled += piece.len();
+        })?;
+        Ok(array)
+    }
+
+    fn reserve(&mut self, bytes: usize) -> Result<(), Error> {
+        if bytes <= STRING_BYTES_MAX { Ok(()) } else { Err(Error::TooLarge) }
+    }
+}
