@@ -49,7 +49,8 @@ fn a_run_after_the_switch_undoes_nothing_and_there_is_a_way_back() {
         return;
     }
     if !old.is_at_least(8, 8) {
-        import(&new, &old, "").ends(2, &["XNACK", "Claim"]);
+        import(&new, &old, "").ends(1, &["Failed:", r#""read": the target"#, "XNACK", "Claim"]);
+        old.assert_copied(&mut new, "added acked fresh");
         new.run("XAUTOCLAIM read g bob 0 0");
     }
     import(&new, &old, "--replace").ends(1, &[r#""taken": the key holds another type"#, "Not equal: 1 of 5"]);
@@ -82,7 +83,8 @@ fn mistakes_in_the_command_name_their_cure() {
         (format!("{old} --to {http}"), "Check that this is the port for Redis clients"),
         (format!("http://{old} --to {new}"), "must be written as redis://"),
         (format!("{old}/16 --to {new}"), "databases 0 to 15"),
-        (format!("{old}/1 --to {new}/2"), "streams keep the number of their database"),
+        (format!("{old} --db 1-2 --to {new}/2"), "name as many with --to-db"),
+        (format!("{old} --to {new} --insecure"), "with rediss://"),
         (format!("{old} --to {new} --cacert ca.crt"), "with rediss://"),
         (format!("rediss://{old} --to {new} --cacert missing.crt"), "cannot read missing.crt"),
     ] {

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use rivermark_tests::Reply;
 
-use crate::client::{both_sides, fields, number, wait_until};
+use crate::client::{Client, both_sides, fields, number, wait_until};
 use crate::program::{Import, import};
 
 #[test]
@@ -78,7 +78,65 @@ fn options_choose_streams_databases_and_entries() {
     assert_eq!(new.ask("XRANGE orders:eu - +"), old.ask("XRANGE orders:eu 86400000 +"));
     let one_database = format!("127.0.0.1:{}/1 --to 127.0.0.1:{}", old.port, new.port);
     Import::start(&one_database, &[]).ends(0, &["Equal: 1 stream, 1 entry"]);
-    import(&old, &new, "--match nothing").ends(0, &["No streams found"]);
+    Import::start(&format!("{one_database}/7"), &[]).ends(0, &["Equal: 1 stream, 1 entry"]);
+    new.run("SELECT 7");
+    assert_eq!(new.number("XLEN orders:one"), 1);
+    for options in ["--match orders", "--match jobs --match orders --check", "--match orders --dry-run"] {
+        import(&old, &new, options).ends(2, &[r#"--match "orders" selects no stream"#]);
+    }
+    import(&old, &new, "--db 9").ends(2, &["No streams found"]);
+}
+
+/// Only Redis 7.0 lets XSETID go below a deleted entry in one step. Later ones load such streams from its files.
+#[test]
+fn a_last_id_that_was_set_back_is_taken_as_redis_has_it() {
+    let (mut old, mut new, _servers) = both_sides();
+    old.run("XADD s 1000-0 n 1; XADD s 99999999999999-0 n 2; XDEL s 99999999999999-0");
+    if old.ask("XSETID s 2000-0").is_error() {
+        old.run("XSETID s 99999999999999-0 MAXDELETEDID 1-0; XSETID s 2000-0");
+    }
+    for change in ["XGROUP CREATE s g 0", "XADD s 3000-0 n 3; XADD s 4000-0 n 4; XDEL s 4000-0"] {
+        old.run(change);
+        import(&old, &new, "").ends(0, &["Equal"]);
+        old.assert_copied(&mut new, "s");
+        let Reply::Bulk(payload) = old.ask("DUMP s") else { panic!("no payload") };
+        let restored = new.connection.command(&[&b"RESTORE"[..], b"s", b"0", &payload, b"REPLACE"]).unwrap();
+        assert!(!restored.is_error(), "{restored:?}");
+        old.assert_copied(&mut new, "s");
+    }
+    old.run("FLUSHALL");
+    import(&new, &old, "").ends(0, &["Equal: 1 stream, 2 entries"]);
+}
+
+/// A server closes the connection of a client whose reply exceeds the limit.
+#[test]
+fn pages_stay_small_when_entries_grow() {
+    let (mut old, mut new, _servers) = both_sides();
+    old.fill("s", 1..=3000);
+    old.run_all((3001..=3100).map(|id| format!("XADD s {id}-0 n {}", "x".repeat(256 << 10))));
+    old.fill("s", 3101..=3101);
+    let limit = |side: &mut Client, limit| {
+        let set = ["CONFIG", "SET", "client-output-buffer-limit", &format!("normal {limit} 0 0")];
+        assert!(!side.connection.command(&set).unwrap().is_error());
+    };
+    limit(&mut old, "2mb");
+    limit(&mut new, "4mb");
+    import(&old, &new, "--retry-for 0 --rate 500MB").ends(0, &["Equal: 1 stream, 3,101 entries"]);
+    old.run("FLUSHALL");
+    import(&new, &old, "--retry-for 0").ends(0, &["Equal: 1 stream, 3,101 entries"]);
+    limit(&mut old, "16mb");
+    old.run("ACL SETUSER default -@scripting");
+    import(&old, &new, "--retry-for 0 --dry-run --rate 1000MB").ends(0, &["3,101 entries"]);
+}
+
+#[test]
+fn small_streams_share_their_transactions() {
+    let (mut old, mut new, _servers) = both_sides();
+    old.run_all((0..2000).map(|key| format!("XADD {key} 1-0 f v")));
+    import(&old, &new, "").ends(0, &["Equal: 2,000 streams"]);
+    let statistics = new.text("INFO commandstats");
+    let calls = statistics.split("cmdstat_exec:calls=").nth(1).and_then(|rest| rest.split(',').next());
+    assert!(calls.unwrap().parse::<u32>().unwrap() < 500, "{calls:?}");
 }
 
 #[test]
@@ -128,7 +186,7 @@ fn the_check_names_each_kind_of_difference() {
         );
     }
     import(&old, &new, "--match one --check=full").ends(1, &["entry 555-0 has other fields or values"]);
-    import(&old, &new, "--match most --check").ends(1, &["entry 21-0 has other fields or values"]);
+    import(&old, &new, "--match most --check=sample").ends(1, &["entry 21-0 has other fields or values"]);
 }
 
 #[test]

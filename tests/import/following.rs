@@ -110,8 +110,8 @@ fn random_changes_survive_a_broken_link_and_a_dead_node() {
     let (server, cluster) = (RedisServer::start(&[]), Cluster::start(3, 3));
     let (mut old, mut new) = (Client::open(server.port()), Client::open(cluster.port(0)));
     new.run("CONFIG SET cluster-redirects yes");
+    old.run("XADD steady 1-0 f v");
     let link = Link::to(old.port);
-    link.allow(i64::MAX);
     let mut running =
         Import::start(&format!("127.0.0.1:{} --to 127.0.0.1:{} --follow", link.port, new.port), &[]);
     running.prints("press Enter");

@@ -1,27 +1,43 @@
-//! A link to a server that goes down after a number of bytes, in the middle of a reply.
+//! A link to a server. It can go silent, go down in the middle of a reply, or lead to another server.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU16, AtomicU64};
+use std::time::Duration;
 
 pub struct Link {
     pub port: u16,
-    bytes_left: Arc<AtomicI64>,
+    state: Arc<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// 0 refuses new connections.
+    server: AtomicU16,
+    bytes_left: AtomicI64,
+    /// How many connections were made, and how many of the first ones are held.
+    connections: AtomicU64,
+    held: AtomicU64,
+    is_closed: AtomicBool,
 }
 
 impl Link {
     pub fn to(server: u16) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let link =
-            Self { port: listener.local_addr().expect("an address").port(), bytes_left: Arc::default() };
-        let bytes_left = Arc::clone(&link.bytes_left);
+        let link = Self { port: listener.local_addr().expect("an address").port(), state: Arc::default() };
+        link.lead_to(server);
+        link.allow(i64::MAX);
+        let state = Arc::clone(&link.state);
         std::thread::spawn(move || {
-            for near in listener.incoming().flatten().map(Arc::new) {
-                let Ok(far) = TcpStream::connect(("127.0.0.1", server)).map(Arc::new) else { return };
+            for near in listener.incoming().flatten().take_while(|_| !state.is_closed.load(SeqCst)) {
+                let Ok(far) = TcpStream::connect(("127.0.0.1", state.server.load(SeqCst))) else { continue };
+                let (near, far, number) =
+                    (Arc::new(near), Arc::new(far), state.connections.fetch_add(1, SeqCst));
                 for (from, to) in [(Arc::clone(&near), Arc::clone(&far)), (far, near)] {
-                    let bytes_left = Arc::clone(&bytes_left);
-                    std::thread::spawn(move || forward(&from, &to, &bytes_left));
+                    let state = Arc::clone(&state);
+                    std::thread::spawn(move || forward(&from, &to, &state, number));
                 }
             }
         });
@@ -30,15 +46,41 @@ impl Link {
 
     /// Brings the link up until it has carried this many bytes.
     pub fn allow(&self, bytes: i64) {
-        self.bytes_left.store(bytes, Ordering::SeqCst);
+        self.state.bytes_left.store(bytes, SeqCst);
+    }
+
+    /// While the link is held, connections stay open and nothing arrives.
+    pub fn hold(&self, is_held: bool) {
+        self.state.held.store(if is_held { u64::MAX } else { 0 }, SeqCst);
+    }
+
+    pub fn hold_open_connections(&self) {
+        self.state.held.store(self.state.connections.load(SeqCst), SeqCst);
+    }
+
+    /// Applies to new connections.
+    pub fn lead_to(&self, server: u16) {
+        self.state.server.store(server, SeqCst);
     }
 }
 
-fn forward(mut from: &TcpStream, mut to: &TcpStream, bytes_left: &AtomicI64) {
+impl Drop for Link {
+    fn drop(&mut self) {
+        self.state.is_closed.store(true, SeqCst);
+        self.hold(false);
+        // Wakes the listener.
+        let _ = TcpStream::connect(("127.0.0.1", self.port));
+    }
+}
+
+fn forward(mut from: &TcpStream, mut to: &TcpStream, state: &State, number: u64) {
     let mut buffer = vec![0; 64 * 1024];
     let _ = to.set_nodelay(true);
     while let Ok(count @ 1..) = from.read(&mut buffer) {
-        let allowed = bytes_left.fetch_sub(count as i64, Ordering::SeqCst).clamp(0, count as i64) as usize;
+        while number < state.held.load(SeqCst) {
+            std::thread::sleep(Duration::from_millis(5));
+        }
+        let allowed = state.bytes_left.fetch_sub(count as i64, SeqCst).clamp(0, count as i64) as usize;
         if to.write_all(&buffer[..allowed]).is_err() || allowed < count {
             break;
         }

@@ -1,10 +1,16 @@
-//! `rivermark import` between real servers. The source is the `redis-server` in `PATH`, of any version from 5 on.
+//! `rivermark import` between real servers. Unless a test names another, the source is the `redis-server` in `PATH`.
 
 mod client;
 mod conflicts;
 mod copying;
+mod deployment;
+mod files;
 mod following;
 mod leaving;
 mod link;
+mod losses;
 mod program;
+mod redis_cluster;
 mod sources;
+mod tls;
+mod verdicts;

@@ -47,6 +47,21 @@ impl Import {
         self.child.stdin.as_mut().expect("a pipe").write_all(b"\n").expect("the program reads");
     }
 
+    /// Presses Enter whenever the import goes back to following, and does something meanwhile. Returns the exit status.
+    pub fn finish(&mut self, mut meanwhile: impl FnMut()) -> i32 {
+        let mut presses = 0;
+        wait_until("the end of the import", || {
+            if presses == self.printed().matches("The source is still changing").count() {
+                // The import may have ended.
+                let _ = self.child.stdin.as_mut().expect("a pipe").write_all(b"\n");
+                presses += 1;
+            }
+            meanwhile();
+            self.has_ended()
+        });
+        self.child.wait().expect("a status").code().expect("no signal")
+    }
+
     /// Waits for the end, and returns all that was printed.
     #[track_caller]
     pub fn ends(mut self, status: i32, texts: &[&str]) -> String {

@@ -1,10 +1,11 @@
 //! The kinds of servers that streams come from.
 
 use rivermark_tests::ports::free_base;
-use rivermark_tests::{Cluster, RedisServer};
+use rivermark_tests::{Cluster, Flavor, RedisServer};
 
 use crate::client::{Client, both_sides, wait_until};
 use crate::program::{Import, import};
+use crate::redis_cluster::RedisCluster;
 
 fn add_stream(client: &mut Client, key: &str) {
     client.fill(key, 1..=5);
@@ -13,37 +14,52 @@ fn add_stream(client: &mut Client, key: &str) {
 
 #[test]
 fn a_cluster_is_read_through_any_node_while_a_slot_migrates() {
-    let servers = [(); 2].map(|()| RedisServer::start(&["--cluster-enabled", "yes"]));
-    let [mut low, mut high] = servers.each_ref().map(|server| Client::open(server.port()));
-    for (node, slots) in [(&mut low, 0..8192), (&mut high, 8192..16384)] {
-        node.run(&format!(
-            "CLUSTER ADDSLOTS {}",
-            slots.map(|slot| slot.to_string()).collect::<Vec<_>>().join(" ")
-        ));
-    }
-    low.run(&format!("CLUSTER MEET 127.0.0.1 {}", high.port));
+    let source = RedisCluster::start(Flavor::Distribution, 3, &[]);
+    let [mut low, mut high] = [0, 1].map(|node| source.client(node));
     let cluster = Cluster::start(1, 2);
     let mut new = Client::open(cluster.port(0));
-    for node in [&mut low, &mut high] {
-        wait_until("the cluster is up", || node.text("CLUSTER INFO").contains("cluster_state:ok"));
-    }
     add_stream(&mut high, "a");
-    add_stream(&mut low, "{b}stays");
-    add_stream(&mut low, "{b}moves");
-    let slot = low.number("CLUSTER KEYSLOT b");
-    high.run(&format!("CLUSTER SETSLOT {slot} IMPORTING {}", low.text("CLUSTER MYID")));
-    low.run(&format!("CLUSTER SETSLOT {slot} MIGRATING {}", high.text("CLUSTER MYID")));
-    low.run(&format!("MIGRATE 127.0.0.1 {} {{b}}moves 0 60000", high.port));
+    add_stream(&mut low, "{b}one");
+    add_stream(&mut low, "{b}two");
+    // The new node owns no slot, so CLUSTER SLOTS does not list it.
+    let migration = source.begin_migration("b", 2);
+    assert!(source.move_key(migration));
 
     import(&high, &new, "").ends(0, &["Equal: 3 streams, 15 entries, 3 groups, 6 pending entries"]);
     high.assert_copied(&mut new, "a");
-    low.assert_copied(&mut new, "{b}stays");
-    assert_eq!(new.ask("XRANGE {b}moves - +"), high.ask("XRANGE a - +"));
+    for key in ["{b}one", "{b}two"] {
+        assert_eq!(new.ask(&format!("XRANGE {key} - +")), high.ask("XRANGE a - +"));
+    }
+    source.abort_migration(migration);
+    for options in ["", "--check"] {
+        import(&high, &new, options).ends(1, &["without owning its slot", "Not equal: 1 of 3"]);
+    }
     import(&high, &low, "").ends(2, &["the same server or cluster"]);
     if high.is_at_least(6, 0) {
+        high.run("ACL SETUSER default -cluster +cluster|slots");
+        import(&high, &new, "").ends(2, &["the user needs +cluster|nodes"]);
         high.run("ACL SETUSER default -cluster");
         import(&high, &new, "").ends(2, &["the user needs +cluster|slots"]);
     }
+}
+
+#[test]
+fn databases_that_only_another_node_of_valkey_uses_are_found() {
+    let source = RedisCluster::start(Flavor::Valkey, 2, &["--cluster-databases", "32"]);
+    let cluster = Cluster::start(1, 1);
+    let (mut low, high, mut new) = (source.client(0), source.client(1), Client::open(cluster.port(0)));
+    low.run("SELECT 3; XADD {b}three 1-0 f v; SELECT 20; XADD {b}twenty 1-0 f v; SELECT 21; SET b 1");
+    let named = [
+        r#""{b}twenty" in database 20: Rivermark has no database 20"#,
+        "--db 20 --to-db",
+        "1 key of type string",
+    ];
+    import(&high, &new, "--dry-run").ends(1, &named);
+    import(&high, &new, "").ends(1, &named);
+    import(&high, &new, "--db 3,20 --to-db 3,4")
+        .ends(0, &["Equal: 2 streams", "database 21, which was not selected"]);
+    new.run("SELECT 4");
+    assert_eq!(new.number("XLEN {b}twenty"), 1);
 }
 
 #[test]
@@ -57,7 +73,7 @@ fn a_replica_will_do_as_long_as_it_has_its_leader() {
     leader.assert_copied(&mut new, "s");
     drop(server);
     wait_until("the replica notices", || replica.text("INFO replication").contains("link_status:down"));
-    import(&replica, &new, "--retry-for 0").ends(2, &["not connected to its leader"]);
+    import(&replica, &new, "--retry-for 0").ends(2, &["not connected to its primary"]);
 }
 
 #[test]
@@ -121,14 +137,10 @@ fn certificates_are_verified_on_both_sides() {
     old.assert_copied(&mut Client::open(cluster.port(0)), "s");
 }
 
-/// A second Rivermark stands in for a redis-server that is too old.
 #[test]
-fn entries_that_were_given_back_and_settings_of_redis_8_come_along() {
-    let (mut old, mut new, _servers) = both_sides();
-    let stand_in = (!old.is_at_least(8, 8)).then(|| Cluster::start(1, 1));
-    if let Some(cluster) = &stand_in {
-        old = Client::open(cluster.port(0));
-    }
+fn released_entries_and_settings_of_the_newest_redis_come_along() {
+    let (server, cluster) = (RedisServer::start_flavor(Flavor::Newest, &[]), Cluster::start(1, 1));
+    let (mut old, mut new) = (Client::open(server.port()), Client::open(cluster.port(0)));
     add_stream(&mut old, "s");
     old.run("XNACK s g FATAL IDS 1 1-0; XCFGSET s IDMP-DURATION 5000 IDMP-MAXSIZE 7; XADD s IDMP p 1 * f v");
     import(&old, &new, "").ends(0, &[r#""s": 1 idempotent id"#]);

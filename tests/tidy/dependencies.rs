@@ -32,7 +32,7 @@ const MAP: &[(&str, &[&str])] = &[
     ("output", &[]),
     ("bench", &["output", "dial"]),
     ("backup", &["output", "types", "commands", "stream", "cluster", "fs", "wire", "raft", "survey"]),
-    ("import", &["output", "dial", "types"]),
+    ("import", &["output", "dial", "rdb", "types"]),
     ("survey", &["types", "commands", "stream", "output"]),
     ("console", &["types", "survey"]),
     ("terminal", &["output", "dial", "types", "survey"]),

@@ -19,7 +19,13 @@ const BANNED: &[Banned] = &[
     Banned {
         word: "master",
         instead: "leader",
-        allowed_in: &["crates/protocol/", "crates/server/", "crates/router/", "tests/"],
+        allowed_in: &[
+            "crates/protocol/",
+            "crates/server/",
+            "crates/router/",
+            "crates/import/src/source/",
+            "tests/",
+        ],
     },
     Banned { word: "utils", instead: "the behaviour's name", allowed_in: &[] },
 ];

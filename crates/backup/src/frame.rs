@@ -30,6 +30,10 @@ pub(crate) enum Kind {
 pub(crate) enum Flaw {
     #[error("is not a Rivermark backup: it does not begin with RVMKBACK")]
     Foreign,
+    #[error(
+        "is an RDB file of Redis or Valkey, not a Rivermark backup: copy its streams with `rivermark import FILE`"
+    )]
+    Rdb,
     #[error("has format version {0}, and this release reads up to version {VERSION}: use a later release")]
     Newer(u32),
     #[error("is cut off after {0} bytes: the backup, or a copy of it, did not finish")]
@@ -54,6 +58,9 @@ pub(crate) fn preamble(id: u64) -> Vec<u8> {
 
 /// Returns the backup's id. `bytes` are fewer than a preamble has only if the file is that short.
 pub(crate) fn read_preamble(bytes: &[u8]) -> Result<u64, Flaw> {
+    if bytes.starts_with(b"REDIS") || bytes.starts_with(b"VALKEY") {
+        return Err(Flaw::Rdb);
+    }
     if !MAGIC.starts_with(&bytes[..bytes.len().min(MAGIC.len())]) {
         return Err(Flaw::Foreign);
     }

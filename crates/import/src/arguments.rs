@@ -1,20 +1,25 @@
 //! The command line.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use anyhow::ensure;
 use clap::{Args, ValueEnum};
 use rivermark_types::glob::glob_matches;
-use rivermark_types::limits::DATABASES;
 use rivermark_types::{EntryId, TimeId};
+
+use crate::model::Key;
 
 const EXAMPLES: &str = "\
 Examples:
   rivermark import redis://old:6379 --dry-run             count, and list what would be left behind
   rivermark import redis://old:6379 --to new:6379         copy and check; after a break, run it again
   rivermark import rediss://reader@old:6380 --follow      keep the copy up to date until you switch over
-  rivermark import redis://old:6379 --check=full          compare every entry
+  rivermark import redis://old:6379/20 --to new:6379/2    copy database 20 into database 2
+  rivermark import dump.rdb                               copy the streams of an RDB file
+  rivermark import redis://old:6379 --check               compare both sides
 
 Passwords are read from RIVERMARK_SOURCE_PASSWORD and, for the target, RIVERMARK_PASSWORD, or asked for.
 Exit status: 0 if both sides are equal, 1 if they are not, 2 if the import did not finish.";
@@ -22,10 +27,10 @@ Exit status: 0 if both sides are equal, 1 if they are not, 2 if the import did n
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct ImportArguments {
-    /// Server to read: redis://[USER@]HOST[:PORT][/DB], or rediss://… for TLS. Any node of a cluster will do
+    /// Server to read: redis://[USER@]HOST[:PORT][/DB], or rediss://… for TLS; any node of a cluster will do. Or an RDB file
     #[arg(value_name = "SOURCE")]
     pub(crate) source: String,
-    /// Client port of any Rivermark node: HOST:PORT, or a URL with a user or TLS
+    /// Client port of any Rivermark node: HOST:PORT, or a URL with a user, a database or TLS
     #[arg(long, value_name = "TARGET", default_value = "127.0.0.1:6379")]
     pub(crate) to: String,
     /// Copy only streams that match a pattern such as 'orders:*'; can be repeated
@@ -36,7 +41,10 @@ pub struct ImportArguments {
     exclude: Vec<String>,
     /// Databases to copy, such as 0-3,7 [default: the one in the URL, or all]
     #[arg(long, value_name = "NUMBERS", value_delimiter = ',', value_parser = databases)]
-    pub(crate) db: Vec<RangeInclusive<u8>>,
+    pub(crate) db: Vec<RangeInclusive<u16>>,
+    /// Databases to copy them into, in the same order [default: the one in the URL, or the same numbers]
+    #[arg(long, value_name = "NUMBERS", value_delimiter = ',', value_parser = databases)]
+    pub(crate) to_db: Vec<RangeInclusive<u16>>,
     /// Leave out entries before this time (2026-01-01, 2026-01-01T10:00Z) or id
     #[arg(long, value_name = "TIME", default_value = "0", hide_default_value = true, value_parser = first_id)]
     pub(crate) since: EntryId,
@@ -57,8 +65,11 @@ pub struct ImportArguments {
     pub(crate) dry_run: bool,
     /// Write nothing: compare both sides
     #[arg(long, value_name = "DEPTH", num_args = 0..=1, require_equals = true)]
-    #[arg(default_missing_value = "sample", conflicts_with_all = ["follow", "replace"])]
+    #[arg(default_missing_value = "full", conflicts_with_all = ["follow", "replace"])]
     pub(crate) check: Option<Depth>,
+    /// How to compare both sides at the end. A sample shortens the pause at the switch, but can miss a changed entry
+    #[arg(long, value_name = "DEPTH", default_value = "full", conflicts_with_all = ["check", "dry_run"])]
+    pub(crate) final_check: Depth,
     /// How long to keep trying when a server stops answering
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = duration)]
     pub(crate) retry_for: Duration,
@@ -71,6 +82,12 @@ pub struct ImportArguments {
     /// Private key of --cert
     #[arg(long, value_name = "FILE", help_heading = "TLS", requires = "cert")]
     pub(crate) key: Option<PathBuf>,
+    /// Name to verify the source's certificate against [default: the host in the URL]
+    #[arg(long, value_name = "NAME", help_heading = "TLS", visible_alias = "sni")]
+    pub(crate) server_name: Option<String>,
+    /// Do not verify the source's certificate
+    #[arg(long, help_heading = "TLS")]
+    pub(crate) insecure: bool,
     /// Authority that signed the target's certificate [default: those of the system]
     #[arg(long, value_name = "FILE", help_heading = "TLS")]
     pub(crate) to_cacert: Option<PathBuf>,
@@ -80,13 +97,20 @@ pub struct ImportArguments {
     /// Private key of --to-cert
     #[arg(long, value_name = "FILE", help_heading = "TLS", requires = "to_cert")]
     pub(crate) to_key: Option<PathBuf>,
+    /// Name to verify the target's certificate against [default: the host in the URL]
+    #[arg(long, value_name = "NAME", help_heading = "TLS")]
+    pub(crate) to_server_name: Option<String>,
+    /// Do not verify the target's certificate
+    #[arg(long, help_heading = "TLS")]
+    pub(crate) to_insecure: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Depth {
     /// Counters, groups, pending entries, and 100 entries of each stream
     Sample,
     /// Every entry as well
+    #[default]
     Full,
 }
 
@@ -95,13 +119,25 @@ impl ImportArguments {
         let matches = |pattern: &String| glob_matches(pattern.as_bytes(), name);
         (self.patterns.is_empty() || self.patterns.iter().any(matches)) && !self.exclude.iter().any(matches)
     }
+
+    /// A mistyped pattern would leave its streams behind, and the rest would be found equal.
+    pub(crate) fn ensure_patterns_match(&self, streams: &BTreeSet<Key>) -> anyhow::Result<()> {
+        for pattern in &self.patterns {
+            ensure!(
+                streams.iter().any(|key| glob_matches(pattern.as_bytes(), &key.name.0)),
+                "--match {pattern:?} selects no stream of the source. It must match the whole name, as in 'orders:*'. \
+                 Check --db and --exclude too"
+            );
+        }
+        Ok(())
+    }
 }
 
-fn databases(text: &str) -> Result<RangeInclusive<u8>, String> {
+fn databases(text: &str) -> Result<RangeInclusive<u16>, &'static str> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     match (first.trim().parse(), last.trim().parse()) {
-        (Ok(first), Ok(last)) if first <= last && last < DATABASES => Ok(first..=last),
-        _ => Err(format!("expected numbers from 0 to {}, such as 2 or 0-3,7", DATABASES - 1)),
+        (Ok(first), Ok(last)) if first <= last => Ok(first..=last),
+        _ => Err("expected numbers of databases, such as 2 or 0-3,7"),
     }
 }
 
@@ -172,6 +208,6 @@ mod tests {
             assert!(rate(text).is_err() && duration(text).is_err(), "{text}");
             assert!(databases(text).is_err() && first_id(text).is_err(), "{text}");
         }
-        assert!(rate("999").is_err() && databases("16").is_err() && databases("3-1").is_err());
+        assert!(rate("999").is_err() && databases("65536").is_err() && databases("3-1").is_err());
     }
 }

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use futures_util::future::try_join_all;
 use rand::Rng;
 use rivermark_types::EntryId;
-use tokio::try_join;
 
 use crate::arguments::Depth;
 use crate::entries::{Mismatch, Pages};
@@ -13,35 +12,41 @@ use crate::fault::Result;
 use crate::groups::Groups;
 use crate::job::Job;
 use crate::model::{Key, Moment, Stream};
+use crate::paging::Order;
 use crate::progress::Amount;
-use crate::read::{self, Order};
 use crate::report::{Findings, Report};
-use crate::{discover, plan};
+use crate::{plan, read};
 
 /// A sample has runs of entries from both ends of a stream and from this many random places.
 const SAMPLE_PLACES: usize = 10;
 const SAMPLE_RUN: usize = 10;
 
-pub(crate) async fn all(job: &Job<'_>, keys: &BTreeSet<Key>, depth: Depth) -> anyhow::Result<Report> {
+/// Replaces what the report says about these streams.
+pub(crate) async fn streams(job: &Job<'_>, keys: &BTreeSet<Key>, report: &mut Report) -> anyhow::Result<()> {
     job.progress.begin("Checking", Amount { streams: keys.len() as u64, ..Amount::default() }, 0);
-    let found = job.each(keys, async |key| stream(job, key, depth).await).await?;
-    let at_target = job.patiently(async || discover::streams_of_target(job).await).await?;
-    Ok(Report {
-        streams: found.into_iter().filter_map(|(key, found)| Some((key.clone(), found?))).collect(),
-        only_at_target: at_target.difference(keys).cloned().collect(),
-        ..Report::default()
-    })
+    let depth = report.depth;
+    for (key, found) in job.each(keys, async |key| stream(job, key, depth).await).await? {
+        report.streams.remove(key);
+        report.failed.remove(key);
+        match found {
+            Ok(found) => report.streams.extend(found.map(|found| (key.clone(), found))),
+            Err(reason) => drop(report.failed.insert(key.clone(), reason)),
+        }
+    }
+    Ok(())
 }
 
 /// `None` if the stream has left the source.
 async fn stream(job: &Job<'_>, key: &Key, depth: Depth) -> Result<Option<Findings>> {
-    let (source, target) = try_join!(read::stream(&job.source, key), read::stream(&job.target, key))?;
+    let source = job.source_stream(key).await?;
     let Some(source) = source else { return Ok(None) };
     let mut found = Findings::of(&source);
-    let Some(target) = target else {
+    let Some(target) = read::stream(&job.target, key).await? else {
         return Ok(Some(Findings { difference: Some("it is missing at the target".to_owned()), ..found }));
     };
     found.entries = target.summary.length;
+    found.max_deleted =
+        source.summary.deleted_beyond_last_id().filter(|_| target.summary.deleted_beyond_last_id().is_none());
     found.difference = difference(&source, &target);
     if found.difference.is_none() {
         for group in (Groups { job, key, source: &source.summary, target: &target.summary }).compare().await?
@@ -90,6 +95,7 @@ async fn entries(
         ];
         found.difference =
             kinds.iter().find_map(|(ids, what)| Some(format!("entry {} {what}", ids.first()?)));
+        found.has_other_entries = found.difference.is_some();
     }
     Ok(())
 }

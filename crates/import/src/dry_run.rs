@@ -25,7 +25,14 @@ pub(crate) async fn run(job: &Job<'_>) -> anyhow::Result<Verdict> {
     let mut report = Report { left_behind: inventory.left_behind(), ..Report::default() };
     let mut bytes = 0;
     for (key, forecast) in job.each(&inventory.streams, async |key| forecast(job, key).await).await? {
-        let Some(forecast) = forecast else { continue };
+        let forecast = match forecast {
+            Ok(Some(forecast)) => forecast,
+            Ok(None) => continue,
+            Err(reason) => {
+                report.failed.insert(key.clone(), reason);
+                continue;
+            }
+        };
         if let Some(conflict) = forecast.conflict {
             if !(job.arguments.replace && conflict.is_replaceable()) {
                 report.left_alone.insert(key.clone(), conflict);
@@ -34,18 +41,22 @@ pub(crate) async fn run(job: &Job<'_>) -> anyhow::Result<Verdict> {
             print(&format!("Would replace {key}: {conflict}."));
         }
         bytes += forecast.bytes;
-        report.streams.push((key.clone(), forecast.found));
+        report.streams.insert(key.clone(), forecast.found);
     }
     report.print_lists();
     if let Some(error) = &job.target_error {
         print(&format!("The target was not examined: {error:#}."));
     }
     print(&format!("Would copy {} ({}). Nothing was written.", report.totals(), size(bytes as f64)));
-    Ok(if report.left_alone.is_empty() { Verdict::Equal } else { Verdict::Different })
+    Ok(if report.left_alone.is_empty() && report.failed.is_empty() {
+        Verdict::Equal
+    } else {
+        Verdict::Different
+    })
 }
 
 async fn forecast(job: &Job<'_>, key: &Key) -> Result<Option<Forecast>> {
-    let Some(source) = read::stream(&job.source, key).await? else { return Ok(None) };
+    let Some(source) = job.source_stream(key).await? else { return Ok(None) };
     let (mut found, mut bytes) = (Findings::of(&source), 0);
     let mut orphans = pending_counts(job, key, &source).await?;
     let mut pages = Pages::new(job, key, &source, EntryId::MIN..=source.summary.last_id);
@@ -71,8 +82,8 @@ async fn forecast(job: &Job<'_>, key: &Key) -> Result<Option<Forecast>> {
 async fn pending_counts(job: &Job<'_>, key: &Key, source: &Stream) -> Result<BTreeMap<EntryId, u64>> {
     let mut counts = BTreeMap::new();
     for (name, group) in source.summary.groups.iter().filter(|(_, group)| group.pending > 0) {
-        let _turn = job.group_turns.acquire().await;
-        for id in read::members(&job.source, key, name, group).await?.pending.into_keys() {
+        let _turn = job.room_for_group(group.pending).await;
+        for id in job.source.members(key, name, group).await?.pending.into_keys() {
             *counts.entry(id).or_default() += 1;
         }
     }

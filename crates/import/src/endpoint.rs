@@ -1,25 +1,22 @@
 //! Where a server is and how to log in: URLs, passwords and certificates. No message contains a password.
 
 use std::fmt;
-use std::io::IsTerminal;
-use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use redis::aio::MultiplexedConnection;
-use redis::io::AsyncDNSResolver;
-use redis::io::tcp::TcpSettings;
-use redis::{
-    AsyncConnectionConfig, Client, ClientTlsConfig, ConnectionAddr, IntoConnectionInfo, RedisConnectionInfo,
-    RedisFuture, RedisResult, TlsCertificates,
-};
+use redis::{AsyncConnectionConfig, ConnectionAddr, IntoConnectionInfo, RedisConnectionInfo};
+use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::arguments::ImportArguments;
 use crate::fault::{Fault, Result, first_error};
+use crate::tls::{Tls, TlsOptions, is_certificate_refusal};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
+/// How many requests can leave in one write. Servers answer a long pipeline with far less work than many short ones.
+const REQUESTS_PER_WRITE_MAX: usize = 1024;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Address {
@@ -52,24 +49,26 @@ pub(crate) struct Endpoint {
     pub database: Option<i64>,
     user: Option<String>,
     password: Option<String>,
-    tls: Option<TlsCertificates>,
+    tls: Option<Tls>,
 }
 
 impl Endpoint {
     pub fn source(arguments: &ImportArguments) -> anyhow::Result<Self> {
-        Self::parse(SOURCE, &arguments.source)?.with_files([
-            &arguments.cacert,
-            &arguments.cert,
-            &arguments.key,
-        ])
+        let ImportArguments { source, cacert, cert, key, server_name, insecure, .. } = arguments;
+        let (authority, identity) = (cacert.as_ref(), cert.as_ref().zip(key.as_ref()));
+        let tls =
+            TlsOptions { authority, identity, server_name: server_name.as_ref(), is_insecure: *insecure };
+        Self::parse(SOURCE, source, &tls)
     }
 
     pub fn target(arguments: &ImportArguments) -> anyhow::Result<Self> {
-        let files = [&arguments.to_cacert, &arguments.to_cert, &arguments.to_key];
-        Self::parse(TARGET, &arguments.to)?.with_files(files)
+        let ImportArguments { to, to_cacert, to_cert, to_key, to_server_name, to_insecure, .. } = arguments;
+        let (authority, identity) = (to_cacert.as_ref(), to_cert.as_ref().zip(to_key.as_ref()));
+        let server_name = to_server_name.as_ref();
+        Self::parse(TARGET, to, &TlsOptions { authority, identity, server_name, is_insecure: *to_insecure })
     }
 
-    fn parse(side: Side, text: &str) -> anyhow::Result<Self> {
+    fn parse(side: Side, text: &str, options: &TlsOptions<'_>) -> anyhow::Result<Self> {
         let invalid = || {
             anyhow!(
                 "the {} must be written as redis://[USER@]HOST[:PORT][/DB], or rediss://… for TLS. \
@@ -83,12 +82,17 @@ impl Endpoint {
         let names_database = !url.path().trim_matches('/').is_empty();
         let info = url.into_connection_info().map_err(|_| invalid())?;
         let (host, port, tls) = match info.addr().clone() {
-            ConnectionAddr::Tcp(host, port) => (host, port, None),
-            ConnectionAddr::TcpTls { insecure: true, .. } => {
-                bail!("certificates are always verified: name the authority with {}cacert", side.flag_prefix)
+            ConnectionAddr::Tcp(host, port) => {
+                let (is_plain, side) = (*options == TlsOptions::default(), side.name);
+                ensure!(is_plain, "the TLS options need TLS: begin the address of the {side} with rediss://");
+                (host, port, None)
+            }
+            ConnectionAddr::TcpTls { insecure: true, .. } if !options.is_insecure => {
+                bail!("to skip the verification of the certificate, add {}insecure", side.flag_prefix)
             }
             ConnectionAddr::TcpTls { host, port, .. } => {
-                (host, port, Some(TlsCertificates { client_tls: None, root_cert: None }))
+                let tls = Tls::new(&host, options)?;
+                (host, port, Some(tls))
             }
             _ => return Err(invalid()),
         };
@@ -102,20 +106,6 @@ impl Endpoint {
             password: login.password().map(str::to_owned),
             tls,
         })
-    }
-
-    fn with_files(mut self, files: [&Option<PathBuf>; 3]) -> anyhow::Result<Self> {
-        if files.iter().all(|file| file.is_none()) {
-            return Ok(self);
-        }
-        let side = self.side.name;
-        ensure!(self.tls.is_some(), "certificates need TLS: begin the address of the {side} with rediss://");
-        let [authority, certificate, key] = files.map(|file| file.as_ref().map(read_pem).transpose());
-        let client_tls = certificate?
-            .zip(key?)
-            .map(|(client_cert, client_key)| ClientTlsConfig { client_cert, client_key });
-        self.tls = Some(TlsCertificates { client_tls, root_cert: authority? });
-        Ok(self)
     }
 
     /// Tries the login, and asks for the password if one is needed and a person is there to type it.
@@ -136,8 +126,8 @@ impl Endpoint {
                     )
                 }
                 Err(Fault::Unavailable(reason)) if self.tls.is_some() => bail!(
-                    "{reason}. Check that this is the TLS port. A private authority needs {flag}cacert, and a \
-                     server that checks its clients needs {flag}cert and {flag}key"
+                    "{reason}. Check that this is the TLS port. A server that checks its clients needs {flag}cert \
+                     and {flag}key"
                 ),
                 Err(Fault::Unavailable(reason)) => {
                     bail!("{reason}. Check that this is the port for Redis clients; for TLS, write rediss://")
@@ -151,14 +141,14 @@ impl Endpoint {
         format!("the {} {node}", self.side.name)
     }
 
-    pub fn unreachable(&self, node: &Address, error: &redis::RedisError) -> Fault {
+    pub fn unreachable(&self, node: &Address, error: &impl fmt::Display) -> Fault {
         let reason = error.to_string().replace(char::is_control, " ");
         Fault::Unavailable(format!("cannot reach {}: {reason}", self.describe(node)))
     }
 
     /// Connects to this server or another node of its cluster. The login is sent from here, because the client
     /// library would hide why it failed.
-    pub async fn connect(&self, node: &Address, database: u8) -> Result<MultiplexedConnection> {
+    pub async fn connect(&self, node: &Address, database: u32) -> Result<MultiplexedConnection> {
         let mut greeting = redis::pipe();
         if self.user.is_some() || self.password.is_some() {
             greeting.cmd("AUTH").arg(&self.user).arg(self.password.as_deref().unwrap_or_default());
@@ -168,58 +158,53 @@ impl Endpoint {
         if database != 0 {
             greeting.cmd("SELECT").arg(database);
         }
-        let unreachable = |error| self.unreachable(node, &error);
-        let mut connection = self.dial(node).await.map_err(unreachable)?;
-        let replies =
-            connection.send_packed_commands(&greeting, 0, greeting.len()).await.map_err(unreachable)?;
+        let mut connection =
+            Box::pin(self.dial(node)).await.map_err(|error| self.dial_fault(node, &error))?;
+        let replies = connection.send_packed_commands(&greeting, 0, greeting.len()).await;
+        let replies = replies.map_err(|error| self.unreachable(node, &error))?;
         match first_error(&replies) {
             Some(error) => Err(Fault::of_reply(&self.describe(node), error)),
             None => Ok(connection),
         }
     }
 
-    async fn dial(&self, node: &Address) -> RedisResult<MultiplexedConnection> {
+    async fn dial(&self, node: &Address) -> io::Result<MultiplexedConnection> {
         // The lookup has its own timeout, so that a slow name server does not use up that of the connection.
-        let resolved = Resolved(rivermark_dial::resolve(&node.to_string()).await?.addresses().to_vec());
-        let Address { host, port } = node.clone();
-        let address = match self.tls {
-            Some(_) => ConnectionAddr::TcpTls { host, port, insecure: false, tls_params: None },
-            None => ConnectionAddr::Tcp(host, port),
+        let destination = rivermark_dial::resolve(&node.to_string()).await?;
+        let connect = async {
+            let stream = destination.connect().await?;
+            stream.set_nodelay(true)?;
+            match &self.tls {
+                Some(tls) => multiplex(tls.connect(&node.host, stream).await?).await,
+                None => multiplex(stream).await,
+            }
         };
-        let info = address
-            .into_connection_info()?
-            .set_tcp_settings(TcpSettings::default().set_nodelay(true))
-            .set_redis_settings(RedisConnectionInfo::default().set_skip_set_lib_name());
-        let client = match &self.tls {
-            Some(certificates) => Client::build_with_tls(info, certificates.clone())?,
-            None => Client::open(info)?,
-        };
-        let config = AsyncConnectionConfig::new()
-            .set_dns_resolver(resolved)
-            .set_connection_timeout(Some(CONNECT_TIMEOUT))
-            .set_response_timeout(Some(REPLY_TIMEOUT));
-        Box::pin(client.get_multiplexed_async_connection_with_config(&config)).await
+        tokio::time::timeout(CONNECT_TIMEOUT, connect).await?
+    }
+
+    fn dial_fault(&self, node: &Address, error: &io::Error) -> Fault {
+        let (fault, flag) = (self.unreachable(node, error), self.side.flag_prefix);
+        if !is_certificate_refusal(error) {
+            return fault;
+        }
+        Fault::Certificate(format!(
+            "{fault}. Name a private authority with {flag}cacert, and the name in the certificate with \
+             {flag}server-name. {flag}insecure skips the verification"
+        ))
     }
 }
 
-/// Hands the result of a lookup to the client library, which tries all addresses at once.
-struct Resolved(Vec<SocketAddr>);
-
-impl AsyncDNSResolver for Resolved {
-    fn resolve<'a, 'b: 'a>(
-        &'a self,
-        _host: &'b str,
-        _port: u16,
-    ) -> RedisFuture<'a, Box<dyn Iterator<Item = SocketAddr> + Send + 'a>> {
-        Box::pin(async { Ok(Box::new(self.0.iter().copied()) as Box<dyn Iterator<Item = _> + Send>) })
-    }
-}
-
-fn read_pem(file: &PathBuf) -> anyhow::Result<Vec<u8>> {
-    let bytes = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
-    let text = String::from_utf8_lossy(&bytes);
-    ensure!(text.contains("-----BEGIN"), "{} is not a certificate or key in PEM format", file.display());
-    Ok(text.trim_start_matches('\u{feff}').into())
+async fn multiplex(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+) -> io::Result<MultiplexedConnection> {
+    let config = AsyncConnectionConfig::new()
+        .set_response_timeout(Some(REPLY_TIMEOUT))
+        .set_pipeline_buffer_size(REQUESTS_PER_WRITE_MAX);
+    let settings = RedisConnectionInfo::default().set_skip_set_lib_name();
+    let (connection, driver) =
+        MultiplexedConnection::new_with_config(&settings, stream, config).await.map_err(io::Error::other)?;
+    tokio::spawn(driver);
+    Ok(connection)
 }
 
 #[cfg(test)]
@@ -235,7 +220,7 @@ mod tests {
             ("rediss://reader@old/0", "old:6379", Some(0), true),
             (" valkey://old/3 ", "old:6379", Some(3), false),
         ] {
-            let endpoint = Endpoint::parse(SOURCE, text).unwrap();
+            let endpoint = Endpoint::parse(SOURCE, text, &TlsOptions::default()).unwrap();
             assert_eq!(endpoint.address.to_string(), address);
             assert_eq!((endpoint.database, endpoint.tls.is_some()), (database, is_tls), "{text}");
         }
@@ -244,7 +229,7 @@ mod tests {
     #[test]
     fn errors_do_not_repeat_the_password() {
         for text in ["http://u:hunter2@old", "redis://u:hunter2@old/x", "rediss://:hunter2@old#insecure"] {
-            let error = Endpoint::parse(SOURCE, text).err().unwrap();
+            let error = Endpoint::parse(SOURCE, text, &TlsOptions::default()).err().unwrap();
             assert!(!format!("{error:#}").contains("hunter2"), "{error:#}");
         }
     }

@@ -10,16 +10,16 @@ use redis::Cmd;
 use rivermark_types::EntryId;
 use rivermark_types::limits::{BATCH_BYTES_TARGET, COMMAND_BYTES_MAX};
 use tokio::sync::SemaphorePermit;
-use tokio::try_join;
+use tokio::{join, try_join};
 
 use crate::fault::{Fault, Result};
-use crate::job::Job;
+use crate::job::{Job, Writer};
 use crate::model::{Entry, Key, Stream};
+use crate::paging::{Order, Page, PageRequest, Span};
 use crate::plan::IDS_PER_COMMAND;
-use crate::read::{self, Order, Span};
 
 /// Pages start small, because the sizes of the entries are not known yet.
-const FIRST_PAGE_ENTRIES: usize = 100;
+const FIRST_PAGE_ENTRIES: u64 = 100;
 const PAGE_ENTRIES_MAX: usize = 2000;
 
 /// Walks over a span of ids, from either end.
@@ -45,15 +45,20 @@ impl<'a> Pages<'a> {
     /// Entries before `--since` are skipped.
     pub fn new(job: &'a Job<'a>, key: &'a Key, source: &Stream, span: Span) -> Self {
         let rest = Some(job.arguments.since.max(*span.start())..=*span.end()).filter(|span| !span.is_empty());
-        Self { job, key, rest, entry_bytes: source.entry_bytes, count_max: FIRST_PAGE_ENTRIES }
+        // A page that is not full shows that nothing follows.
+        let count_max = source.summary.length.saturating_add(1).min(FIRST_PAGE_ENTRIES) as usize;
+        Self { job, key, rest, entry_bytes: source.entry_bytes, count_max }
     }
 
     pub fn starting_with(self, count_max: usize) -> Self {
         Self { count_max, ..self }
     }
 
-    fn count(&self) -> usize {
-        (self.job.page_bytes() / self.entry_bytes.max(1)).clamp(1, self.count_max)
+    fn next_request(&mut self, order: Order) -> Option<PageRequest> {
+        let bytes = self.job.page_bytes();
+        let count = (bytes / self.entry_bytes.max(1)).clamp(1, self.count_max);
+        // With room to spare, the count ends most pages, and so those of both sides end at the same entry.
+        Some(PageRequest { span: self.rest.take()?, order, count, bytes: 2 * bytes })
     }
 
     async fn adapt_to(&mut self, page: &[Entry]) {
@@ -65,27 +70,26 @@ impl<'a> Pages<'a> {
 
     /// The next entries of the source, and the room in memory that they take.
     pub async fn read(&mut self) -> Result<Option<(Vec<Entry>, SemaphorePermit<'a>)>> {
-        let Some(span) = self.rest.take() else { return Ok(None) };
-        let count = self.count();
-        let room = self.job.room(count * self.entry_bytes).await;
-        let page = read::page(&self.job.source, self.key, &span, Order::OldestFirst, count).await?;
-        (_, self.rest) = split(&span, Order::OldestFirst, &[&page], count);
-        self.adapt_to(&page).await;
-        Ok(Some((page, room)))
+        let Some(request) = self.next_request(Order::OldestFirst) else { return Ok(None) };
+        let room = self.job.room(request.count * self.entry_bytes).await;
+        let page = self.job.source.page(self.key, &request).await?;
+        (_, self.rest) = split(&request.span, request.order, &[&page]);
+        self.adapt_to(&page.entries).await;
+        Ok(Some((page.entries, room)))
     }
 
     /// Compares the next entries of both sides.
     pub async fn compare(&mut self, order: Order) -> Result<Option<Mismatch>> {
-        let Some(span) = self.rest.take() else { return Ok(None) };
-        let (job, key, count) = (self.job, self.key, self.count());
-        let _room = job.room(2 * count * self.entry_bytes).await;
-        let page = |server| read::page(server, key, &span, order, count);
-        let (source, target) = try_join!(page(&job.source), page(&job.target))?;
+        let Some(request) = self.next_request(order) else { return Ok(None) };
+        let (job, key) = (self.job, self.key);
+        let _room = job.room(2 * request.count * self.entry_bytes).await;
+        let (source, target) =
+            try_join!(job.source.page(key, &request), job.target_pager.page(&job.target, key, &request))?;
         let covered;
-        (covered, self.rest) = split(&span, order, &[&source, &target], count);
-        self.adapt_to(&source).await;
-        job.progress.count_entries(source.len(), total_bytes(&source));
-        Ok(Some(mismatch(&source, &target, &covered)))
+        (covered, self.rest) = split(&request.span, order, &[&source, &target]);
+        self.adapt_to(&source.entries).await;
+        job.progress.count_entries(source.entries.len(), total_bytes(&source.entries));
+        Ok(Some(mismatch(&source.entries, &target.entries, &covered)))
     }
 }
 
@@ -93,10 +97,14 @@ pub(crate) fn total_bytes(entries: &[Entry]) -> usize {
     entries.iter().map(Entry::bytes).sum()
 }
 
-/// Splits a span into the part that all pages cover, and the rest. A page of fewer than `count` entries covers it all.
-fn split(span: &Span, order: Order, pages: &[&[Entry]], count: usize) -> (Span, Option<Span>) {
+/// Splits a span into the part that all pages cover, and the rest.
+fn split(span: &Span, order: Order, pages: &[&Page]) -> (Span, Option<Span>) {
     let (start, end) = (*span.start(), *span.end());
-    let reached = pages.iter().filter_map(|page| page.get(count - 1)).map(|entry| entry.id);
+    let reached = pages
+        .iter()
+        .filter(|page| !page.is_last)
+        .filter_map(|page| page.entries.last())
+        .map(|entry| entry.id);
     let (covered, rest) = match order {
         Order::OldestFirst => {
             let reached = reached.min().unwrap_or(end);
@@ -132,12 +140,12 @@ fn mismatch(source: &[Entry], target: &[Entry], covered: &Span) -> Mismatch {
 
 /// Adds the source's entries after `copied` to the target's stream, and calls `left_out` for those that are too large.
 pub(crate) async fn append(
-    job: &Job<'_>,
-    key: &Key,
+    writer: &Writer<'_>,
     source: &Stream,
     copied: Option<EntryId>,
     left_out: impl Fn(),
 ) -> Result<()> {
+    let Writer { job, key, .. } = writer;
     let first = copied.unwrap_or(EntryId::MIN).successor();
     let Some((first, newest)) = first.zip(source.summary.newest) else { return Ok(()) };
     let mut pages = Pages::new(job, key, source, first..=newest);
@@ -147,7 +155,7 @@ pub(crate) async fn append(
             // Given back as soon as the page is written, because the next read may be waiting for it.
             let _room = room;
             for batch in batches(&page, key.name.0.len()) {
-                match add(job, key, batch, exists).await {
+                match add(writer, batch, exists).await {
                     Ok(()) => exists = true,
                     Err(Fault::TooLarge) if batch.len() == 1 => left_out(),
                     Err(fault) => return Err(fault),
@@ -155,7 +163,9 @@ pub(crate) async fn append(
             }
             Ok(())
         };
-        ((), next) = try_join!(write, pages.read())?;
+        // A write that was abandoned could take effect during the next attempt.
+        let (written, read) = join!(write, pages.read());
+        next = written.and(read)?;
     }
     Ok(())
 }
@@ -172,7 +182,8 @@ fn batches(mut page: &[Entry], key_bytes: usize) -> impl Iterator<Item = &[Entry
     })
 }
 
-async fn add(job: &Job<'_>, key: &Key, batch: &[Entry], exists: bool) -> Result<()> {
+async fn add(writer: &Writer<'_>, batch: &[Entry], exists: bool) -> Result<()> {
+    let Writer { job, key, .. } = writer;
     // A request far beyond the limit would cost the connection.
     if batch.iter().flat_map(|entry| &entry.fields).map(Vec::len).sum::<usize>() > COMMAND_BYTES_MAX {
         return Err(Fault::TooLarge);
@@ -184,7 +195,7 @@ async fn add(job: &Job<'_>, key: &Key, batch: &[Entry], exists: bool) -> Result<
         command.arg(entry.id.to_string()).arg(&entry.fields);
         command
     };
-    job.target.apply(key, batch.iter().map(command).collect()).await?;
+    writer.apply(batch.iter().map(command).collect()).await?;
     job.copied.update(|copied| copied + batch.len() as u64);
     job.progress.count_entries(batch.len(), total_bytes(batch));
     Ok(())
@@ -194,7 +205,8 @@ async fn add(job: &Job<'_>, key: &Key, batch: &[Entry], exists: bool) -> Result<
 ///
 /// Redis does not say which they are. The search ends at the greatest deleted id if it can, and works from both
 /// ends, because queues delete old entries and corrections delete recent ones.
-pub(crate) async fn delete(job: &Job<'_>, key: &Key, source: &Stream, surplus: Option<u64>) -> Result<()> {
+pub(crate) async fn delete(writer: &Writer<'_>, source: &Stream, surplus: Option<u64>) -> Result<()> {
+    let Writer { job, key, .. } = writer;
     let likely_end = source.summary.counters.map_or(source.summary.last_id, |counters| counters.max_deleted);
     let unlikely = surplus.map(|_| likely_end..=source.summary.last_id);
     let mut left = surplus.unwrap_or(u64::MAX);
@@ -207,7 +219,7 @@ pub(crate) async fn delete(job: &Job<'_>, key: &Key, source: &Stream, surplus: O
                 command.arg(ids.iter().map(EntryId::to_string).collect::<Vec<_>>());
                 command
             };
-            job.target.apply(key, only_at_target.chunks(IDS_PER_COMMAND).map(command).collect()).await?;
+            writer.apply(only_at_target.chunks(IDS_PER_COMMAND).map(command).collect()).await?;
             left = left.saturating_sub(only_at_target.len() as u64);
             if left == 0 {
                 return Ok(());
@@ -238,19 +250,19 @@ mod tests {
             let (mut rest, mut found) = (Some(EntryId::MIN..=EntryId::MAX), Vec::new());
             while let Some(span) = rest {
                 let order = if random.random() { Order::OldestFirst } else { Order::NewestFirst };
-                let count = random.random_range(1..8);
                 let [source, target] = [0, 1].map(|side| {
                     let mut page: Vec<_> = (0..).zip(&rows).map(|(ms, row)| entry(ms, row[side])).collect();
                     page.retain(|entry| !entry.fields[1].is_empty() && span.contains(&entry.id));
                     if order == Order::NewestFirst {
                         page.reverse();
                     }
-                    page.truncate(count);
-                    page
+                    // A limit in bytes ends the pages of the two sides at different entries.
+                    let count = random.random_range(1..8);
+                    Page { is_last: page.len() < count, entries: page.into_iter().take(count).collect() }
                 });
                 let covered;
-                (covered, rest) = split(&span, order, &[&source, &target], count);
-                let page = mismatch(&source, &target, &covered);
+                (covered, rest) = split(&span, order, &[&source, &target]);
+                let page = mismatch(&source.entries, &target.entries, &covered);
                 assert!(page.only_at_target.iter().all(|id| rows[id.ms as usize][0] == 0));
                 found.extend([page.only_at_target, page.missing, page.unequal].concat());
             }

@@ -6,10 +6,11 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use tokio::try_join;
 
 use crate::fault::Result;
-use crate::job::{GROUPS_AT_ONCE, Job};
+use crate::job::{Job, Writer};
 use crate::model::{Group, Key, Members, Name, Summary};
 use crate::{plan, read};
 
+const GROUPS_AT_ONCE: usize = 64;
 const COMMANDS_PER_TRANSACTION: usize = 500;
 
 /// The groups of one stream on both sides.
@@ -38,10 +39,10 @@ impl Groups<'_> {
         let Self { job, key, source, target } = self;
         let wanted = source.groups.iter().filter(|(name, group)| is_wanted(group, target.groups.get(name)));
         let all = stream::iter(wanted).map(async |(name, group)| {
-            let _turn = job.group_turns.acquire().await;
+            let _turn = job.room_for_group(group.pending).await;
             let copy = target.groups.get(name).copied().unwrap_or_default();
             let (source, target) = try_join!(
-                read::members(&job.source, key, name, group),
+                job.source.members(key, name, group),
                 read::members(&job.target, key, name, &copy)
             )?;
             work(name, source, target).await
@@ -50,14 +51,14 @@ impl Groups<'_> {
     }
 
     /// Updates the groups whose summaries differ, or `all`. Returns a fingerprint of what it read at the source.
-    pub async fn copy(&self, all: bool) -> Result<u64> {
+    pub async fn copy(&self, writer: &Writer<'_>, all: bool) -> Result<u64> {
         let Self { job, key, .. } = self;
         let copy = async |name: &Name, source: Members, target: Members| {
             let (wanted, present) = (&self.source.groups[name], self.target.groups.get(name));
             let commands =
                 plan::group(key, name, (wanted, &source), (present, &target), job.target.ahead_ms());
             for commands in commands.chunks(COMMANDS_PER_TRANSACTION) {
-                job.target.apply(key, commands.to_vec()).await?;
+                writer.apply(commands.to_vec()).await?;
             }
             let pending = source.pending.iter().map(|(id, pending)| (id, &pending.owner, pending.deliveries));
             Ok(fingerprint(&(&source.consumers, pending.collect::<Vec<_>>())))

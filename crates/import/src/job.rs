@@ -2,71 +2,149 @@
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use redis::cmd;
-use rivermark_types::limits::DATABASES;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use redis::Cmd;
+use tokio::sync::{Mutex, Semaphore, SemaphorePermit};
 
 use crate::arguments::ImportArguments;
+use crate::databases::Databases;
 use crate::endpoint::Endpoint;
 use crate::fault::{Fault, Result};
-use crate::model::Key;
+use crate::model::{Key, Stream};
+use crate::paging::Pager;
 use crate::progress::{Progress, note};
 use crate::server::Server;
+use crate::source::{self, Dump, Epoch, Live, Source};
+use crate::transactions::Transactions;
 
 pub(crate) const HOW_TO_RESUME: &str = "Run the same command again to resume.";
 
-/// Enough to hide the round trips to a distant source.
-const STREAMS_AT_ONCE: usize = 256;
-pub(crate) const GROUPS_AT_ONCE: usize = 64;
+/// Enough to hide the round trips to a distant source, and to fill the target's transactions.
+const STREAMS_AT_ONCE: usize = 1024;
 const ENTRY_BYTES_IN_FLIGHT: usize = 4 << 20;
-/// A read waits for the writes before it on the same connection, and those wait for disks.
-const TARGET_LANES: u16 = 16;
+/// A summary contains two entries. Until some have arrived, they are assumed to be this large.
+const FIRST_SUMMARY_BYTES: usize = ENTRY_BYTES_IN_FLIGHT / 16;
+/// A large group counts for one part in 64, so that several are read at once.
+const PENDING_IN_FLIGHT: u32 = 64 * 1024;
+const GROUP_WEIGHTS: RangeInclusive<u64> = 32..=1024;
 /// How often the work on a stream starts again because the stream changed under it.
 const ATTEMPTS: usize = 5;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
+/// The result of some work for each stream, or why it failed for that stream.
+pub(crate) type Results<'k, T> = Vec<(&'k Key, std::result::Result<T, String>)>;
+
 pub(crate) struct Job<'a> {
     pub arguments: &'a ImportArguments,
-    pub source: Server,
+    pub source: Source,
     pub target: Server,
+    pub target_pager: Pager,
     /// Why the target cannot be used. Only a dry run goes on without it.
     pub target_error: Option<anyhow::Error>,
-    pub databases: BTreeSet<u8>,
+    pub databases: Databases,
     pub progress: Progress,
     /// How many entries this run has added to the target.
     pub copied: Cell<u64>,
-    pub group_turns: Semaphore,
+    transactions: Transactions,
+    pending: Semaphore,
     entry_bytes: Semaphore,
+    summary_bytes: Semaphore,
+    summary_turn: Mutex<()>,
+    /// The size of recent summaries.
+    summary_estimate: Cell<usize>,
     /// When the bytes read so far are paid for, at the rate of `--rate`.
     paid_at: Cell<Instant>,
 }
 
+/// Changes one stream at the target, on the grounds of what was read from the source in one epoch.
+pub(crate) struct Writer<'a> {
+    pub job: &'a Job<'a>,
+    pub key: &'a Key,
+    pub epoch: Epoch,
+}
+
+impl Writer<'_> {
+    /// Fails if the source has begun another history, because what was read may be the result of a loss.
+    pub async fn verify(&self) -> Result<Epoch> {
+        let now = self.job.source.verified_epoch().await?;
+        if now.history != self.epoch.history {
+            return Err(Fault::Overtaken(format!(
+                "the source keeps changing: {}",
+                self.job.source.last_event()
+            )));
+        }
+        Ok(now)
+    }
+
+    /// Applies all commands or none. No write reaches the target in another way.
+    pub async fn apply(&self, commands: Vec<Cmd>) -> Result<()> {
+        if commands.is_empty() {
+            return Ok(());
+        }
+        self.verify().await?;
+        Box::pin(self.job.transactions.apply(&self.job.target, self.key, commands)).await
+    }
+}
+
 impl<'a> Job<'a> {
     pub async fn open(arguments: &'a ImportArguments) -> anyhow::Result<Self> {
-        let (source, target) = (Endpoint::source(arguments)?, Endpoint::target(arguments)?);
-        let chosen = chosen_databases(arguments, &source, &target)?;
-        let (mut source, mut target) = (Server::new(source, 1), Server::new(target, TARGET_LANES));
-        source.open().await?;
-        let target_error = match open_target(&mut target, &source).await {
-            Err(error) if !arguments.dry_run => return Err(error),
-            opened => opened.err(),
+        let source =
+            (!source::is_file(&arguments.source)).then(|| Endpoint::source(arguments)).transpose()?;
+        let target = Endpoint::target(arguments)?;
+        let in_url = source.as_ref().and_then(|source| source.database);
+        let databases = Databases::choose((&arguments.db, in_url), (&arguments.to_db, target.database))?;
+        let source = match source {
+            Some(endpoint) => Source::Live(Box::new(Live::open(endpoint, &databases).await?)),
+            None => Source::Dump(Box::new(Dump::open(arguments, &databases)?)),
+        };
+        let mut target = Server::new(target, databases.clone());
+        let (range_starts, target_error) = match open_target(&mut target, source.live()).await {
+            Ok(range_starts) => (range_starts, None),
+            Err(error) if arguments.dry_run => (Vec::new(), Some(error)),
+            Err(error) => return Err(error),
         };
         Ok(Self {
             arguments,
-            databases: if chosen.is_empty() { offered_databases(&source).await? } else { chosen },
             source,
+            target_pager: Pager::new(&target),
             target,
             target_error,
+            databases,
             progress: Progress::default(),
             copied: Cell::new(0),
-            group_turns: Semaphore::new(GROUPS_AT_ONCE),
+            transactions: Transactions::new(range_starts),
+            pending: Semaphore::new(PENDING_IN_FLIGHT as usize),
             entry_bytes: Semaphore::new(bytes_in_flight(arguments)),
+            summary_bytes: Semaphore::new(ENTRY_BYTES_IN_FLIGHT),
+            summary_turn: Mutex::new(()),
+            summary_estimate: Cell::new(FIRST_SUMMARY_BYTES),
             paid_at: Cell::new(Instant::now()),
         })
+    }
+
+    /// Reads a stream of the source. Streams with large entries are read few at a time.
+    pub async fn source_stream(&self, key: &Key) -> Result<Option<Stream>> {
+        let estimate = || self.summary_estimate.get().min(ENTRY_BYTES_IN_FLIGHT) as u32;
+        let room = {
+            // The estimate is taken at the front of the queue, where it is the most recent.
+            let _turn = self.summary_turn.lock().await;
+            self.summary_bytes.acquire_many(estimate()).await
+        };
+        let stream = self.source.stream(key).await?;
+        let bytes = stream.as_ref().map_or(0, |stream| 2 * stream.entry_bytes);
+        self.summary_estimate.update(|estimate| bytes.max(estimate - estimate / 16));
+        drop(room);
+        Ok(stream)
+    }
+
+    /// Waits until there is room in memory for a group with this many pending entries.
+    pub async fn room_for_group(&self, pending: u64) -> SemaphorePermit<'_> {
+        let weight = pending.clamp(*GROUP_WEIGHTS.start(), *GROUP_WEIGHTS.end()) as u32;
+        self.pending.acquire_many(weight).await.expect("the semaphore is never closed")
     }
 
     /// The size to aim at for a page of entries.
@@ -88,22 +166,29 @@ impl<'a> Job<'a> {
     }
 
     /// Does some work for each stream, many at a time, and returns the results in the order of the keys. After an
-    /// outage, it goes on with the streams that were not done.
+    /// outage, it goes on with the streams that were not done. A failure that concerns one stream does not stop the others.
     pub async fn each<'k, T>(
         &self,
         keys: &'k BTreeSet<Key>,
         work: impl AsyncFn(&Key) -> Result<T>,
-    ) -> anyhow::Result<Vec<(&'k Key, T)>> {
+    ) -> anyhow::Result<Results<'k, T>> {
         let attempt = async |key: &Key| {
+            if !self.databases.fits_target(key.database) {
+                let from = key.database;
+                return Ok(Err(format!(
+                    "Rivermark has no database {from}. Copy it with --db {from} --to-db NUMBER"
+                )));
+            }
             let mut attempts = 1;
             loop {
                 match work(key).await {
                     Err(Fault::Overtaken(_)) if attempts < ATTEMPTS => attempts += 1,
-                    other => return other,
+                    Err(fault) if fault.is_about_stream() => return Ok(Err(fault.about(key))),
+                    other => return other.map(Ok),
                 }
             }
         };
-        let mut results: Vec<(&Key, Option<T>)> = keys.iter().map(|key| (key, None)).collect();
+        let mut results: Vec<(&Key, Option<_>)> = keys.iter().map(|key| (key, None)).collect();
         let mut outage = Outage::default();
         loop {
             let open = stream::iter(results.iter_mut().filter(|(_, result)| result.is_none()));
@@ -142,8 +227,8 @@ impl<'a> Job<'a> {
             note(&format!("Retrying: {fault}"));
             *outage = Outage { since: Some(Instant::now()), achieved };
         }
-        self.source.disconnect();
-        self.target.disconnect();
+        self.source.live().inspect(|live| live.reconnect());
+        self.target.reconnect(self.target.address().clone());
         tokio::time::sleep(RETRY_PAUSE).await;
         Ok(())
     }
@@ -159,60 +244,22 @@ fn bytes_in_flight(arguments: &ImportArguments) -> usize {
     arguments.rate.map_or(usize::MAX, |rate| rate as usize).min(ENTRY_BYTES_IN_FLIGHT)
 }
 
-async fn open_target(target: &mut Server, source: &Server) -> anyhow::Result<()> {
+/// Returns the first slot of each of the target's ranges.
+async fn open_target(target: &mut Server, source: Option<&Live>) -> anyhow::Result<Vec<u16>> {
     const SAME: &str = "the source and the target are the same server or cluster: name the target with --to";
-    ensure!(source.address() != target.address(), SAME);
+    let source = source.map(|live| &live.server);
+    ensure!(source.is_none_or(|source| source.address() != target.address()), SAME);
     target.open().await?;
-    let (ours, theirs) = (target.info("server").await?, source.info("server").await?);
-    ensure!(ours.get("run_id").is_none_or(|id| theirs.get("run_id") != Some(id)), SAME);
-    let leaders = source.leaders().await?;
-    ensure!(leaders.is_empty() || target.leaders().await.ok() != Some(leaders), SAME);
-    let major = ours.get("redis_version").and_then(|version| version.split('.').next()?.parse::<u32>().ok());
+    let ranges = target.slot_ranges().await.unwrap_or_default();
+    if let Some(source) = source {
+        ensure!(target.about.get("run_id").is_none_or(|id| source.about.get("run_id") != Some(id)), SAME);
+        ensure!(source.slot_ranges().await? != ranges || ranges.is_empty(), SAME);
+    }
+    let version = target.about.get("redis_version");
+    let major = version.and_then(|version| version.split('.').next()?.parse::<u32>().ok());
     ensure!(
         major.is_none_or(|major| major >= 7),
         "the target must be Rivermark, Valkey, or Redis 7 or later"
     );
-    Ok(())
-}
-
-/// Empty if the user did not choose.
-fn chosen_databases(
-    arguments: &ImportArguments,
-    source: &Endpoint,
-    target: &Endpoint,
-) -> anyhow::Result<BTreeSet<u8>> {
-    let mut chosen: BTreeSet<u8> = arguments.db.iter().cloned().flatten().collect();
-    if let Some(named) = source.database.filter(|_| chosen.is_empty()) {
-        let last = DATABASES - 1;
-        ensure!((0..=last.into()).contains(&named), "Rivermark has databases 0 to {last}, but not {named}");
-        chosen.insert(named as u8);
-    }
-    let keeps_number = |named: i64| match chosen.len() {
-        0 => named == 0,
-        _ => chosen.iter().all(|database| i64::from(*database) == named),
-    };
-    ensure!(
-        target.database.is_none_or(keeps_number),
-        "streams keep the number of their database: remove the number from --to"
-    );
-    Ok(chosen)
-}
-
-/// Clusters and many hosts have only database 0.
-async fn offered_databases(source: &Server) -> Result<BTreeSet<u8>> {
-    let mut offered = BTreeSet::from([0]);
-    for database in 1..DATABASES {
-        match source.ask(cmd("SELECT").arg(database)).await {
-            Ok(_) => offered.insert(database),
-            Err(Fault::Refused(_)) => break,
-            Err(Fault::Forbidden(_)) => {
-                note("Only database 0 is read, because the user may not run SELECT at the source.");
-                break;
-            }
-            Err(fault) => return Err(fault),
-        };
-    }
-    // The connection is in the wrong database.
-    source.disconnect();
-    Ok(offered)
+    Ok(ranges.iter().map(|range| range.first).collect())
 }

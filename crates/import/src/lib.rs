@@ -1,29 +1,35 @@
-//! `rivermark import` copies streams from a running Redis into Rivermark: docs/coming-from-redis.md.
+//! `rivermark import` copies streams from a running Redis or an RDB file into Rivermark: docs/coming-from-redis.md.
 //!
 //! The import is an ordinary client of both sides, the *source* and the *target*, and only reads the source.
 //! It works in passes. A pass compares each stream at the source with its copy at the target and writes the
 //! difference. The first copy, resuming after a break and following are therefore the same code, and nothing
-//! is stored between runs.
+//! is stored between runs. docs/decisions/0028-an-import-trusts-one-history.md says why a pass may delete.
 
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
 mod arguments;
 mod check;
+mod databases;
 mod discover;
 mod dry_run;
 mod endpoint;
 mod entries;
 mod fault;
 mod groups;
+mod inventory;
 mod job;
 mod mirror;
 mod model;
+mod paging;
 mod plan;
 mod progress;
 mod read;
 mod report;
 mod server;
+mod source;
 mod switch;
+mod tls;
+mod transactions;
 
 use std::process::ExitCode;
 

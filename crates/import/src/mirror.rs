@@ -1,7 +1,7 @@
 //! Brings one stream at the target up to date.
 //!
 //! A stream is changed only if this run created it, or found it to be an earlier copy of the source's, and only
-//! as long as nobody else changes it.
+//! as long as nobody else changes it. When the source begins another history, each stream has to be found so again.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,12 +9,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use rivermark_types::EntryId;
 use tokio::try_join;
 
-use crate::fault::{Fault, Result};
+use crate::fault::{Fault, Result, if_offered};
 use crate::groups::{Groups, fingerprint};
-use crate::job::Job;
-use crate::model::{Key, Moment, Stream, Summary};
+use crate::job::{Job, Writer};
+use crate::model::{Key, Moment, Stream, Summary, local_ms};
+use crate::paging::Order;
 use crate::plan::{self, Conflict};
-use crate::read::Order;
+use crate::source::Epoch;
 use crate::{entries, read};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +24,8 @@ pub(crate) enum Pass {
     Quick,
     /// Reads all pending entries, and so also finds claims.
     Thorough,
+    /// Copies the stream again.
+    Replace,
 }
 
 /// What this run remembers of a stream that it writes.
@@ -33,6 +36,9 @@ struct Owned {
     /// `None` while an update is under way, and after one that failed.
     settled: Option<Settled>,
     lacks_large_entries: bool,
+    /// In which the source was last seen to have the stream.
+    epoch: Epoch,
+    deadline: Option<Moment>,
 }
 
 /// Fingerprints from the end of an update.
@@ -42,18 +48,19 @@ struct Settled {
     target: u64,
     /// Only after a thorough pass.
     members: Option<u64>,
-    deadline: Option<Moment>,
 }
 
 pub(crate) struct Mirror<'a> {
     job: &'a Job<'a>,
     owned: RefCell<BTreeMap<Key, Owned>>,
     left_alone: RefCell<BTreeMap<Key, Conflict>>,
+    /// Streams of which the source has lost something that the target has.
+    lost: RefCell<BTreeSet<Key>>,
 }
 
 impl<'a> Mirror<'a> {
     pub fn new(job: &'a Job<'a>) -> Self {
-        Self { job, owned: RefCell::default(), left_alone: RefCell::default() }
+        Self { job, owned: RefCell::default(), left_alone: RefCell::default(), lost: RefCell::default() }
     }
 
     pub fn owned(&self) -> BTreeSet<Key> {
@@ -64,64 +71,114 @@ impl<'a> Mirror<'a> {
         self.left_alone.borrow().clone()
     }
 
+    pub fn lost(&self) -> BTreeSet<Key> {
+        self.lost.borrow().clone()
+    }
+
+    pub fn knows(&self, key: &Key) -> bool {
+        self.owned.borrow().contains_key(key) || self.left_alone.borrow().contains_key(key)
+    }
+
+    fn leave_alone(&self, key: &Key, conflict: Conflict) -> bool {
+        self.owned.borrow_mut().remove(key);
+        self.left_alone.borrow_mut().insert(key.clone(), conflict);
+        false
+    }
+
     fn remember<T>(&self, key: &Key, change: impl FnOnce(&mut Owned) -> T) -> T {
         change(self.owned.borrow_mut().entry(key.clone()).or_default())
     }
 
     /// Returns whether the stream has changed at the source since the last pass.
     pub async fn update(&self, key: &Key, pass: Pass) -> Result<bool> {
-        let job = self.job;
-        let owned = self.owned.borrow().get(key).copied();
-        let Some(source) = read::stream(&job.source, key).await? else {
-            return self.remove(key, owned).await;
+        let (job, owned) = (self.job, self.owned.borrow().get(key).copied());
+        let writer = Writer { job, key, epoch: job.source.epoch() };
+        let Some(source) = job.source_stream(key).await? else {
+            return Box::pin(self.remove(&writer, owned)).await;
         };
-        let unchanged = owned.and_then(|owned| owned.settled).filter(|settled| {
-            settled.source == fingerprint(&source.summary) && Moment::agree(settled.deadline, source.deadline)
-        });
-        if unchanged.is_some() && pass == Pass::Quick {
+        let unchanged = owned.filter(|owned| Moment::agree(owned.deadline, source.deadline));
+        let unchanged = unchanged.and_then(|owned| owned.settled);
+        let unchanged = unchanged.filter(|settled| settled.source == fingerprint(&source.summary));
+        let is_same_history = owned.is_none_or(|owned| owned.epoch.history == writer.epoch.history);
+        if unchanged.is_some() && is_same_history && pass == Pass::Quick {
+            self.remember(key, |owned| owned.epoch = writer.epoch);
             return Ok(false);
         }
-        let mut target = read::stream(&job.target, key).await?;
-        match self.obstacle(key, owned, &source.summary, target.as_ref()).await? {
-            Some(conflict) if conflict.is_replaceable() && (owned.is_some() || job.arguments.replace) => {
-                job.target.apply(key, vec![key.command("DEL")]).await?;
-                target = None;
+        // The usual case in the first pass takes one request instead of three.
+        let is_absent = owned.is_none() && read::kind(&job.target, key).await? == "none";
+        let mut target = if is_absent { None } else { read::stream(&job.target, key).await? };
+        let obstacle = match is_absent {
+            true => None,
+            false => Box::pin(self.obstacle(&writer, owned, &source.summary, target.as_ref())).await?,
+        };
+        match obstacle.or((pass == Pass::Replace).then_some(Conflict::Unrelated)) {
+            None => {}
+            Some(conflict @ (Conflict::Changed | Conflict::OtherType)) => {
+                return Ok(self.leave_alone(key, conflict));
             }
-            Some(conflict) => {
-                self.owned.borrow_mut().remove(key);
-                self.left_alone.borrow_mut().insert(key.clone(), conflict);
+            Some(_) if !is_same_history => {
+                self.lost.borrow_mut().insert(key.clone());
                 return Ok(false);
             }
-            None => {}
+            Some(conflict) if conflict.is_replaceable() && (owned.is_some() || job.arguments.replace) => {
+                let evictions = writer.verify().await?.evictions;
+                if pass != Pass::Replace && owned.is_some_and(|owned| owned.epoch.evictions != evictions) {
+                    return Ok(self.leave_alone(key, Conflict::Evicted));
+                }
+                writer.apply(vec![key.command("DEL")]).await?;
+                target = None;
+            }
+            Some(conflict) => return Ok(self.leave_alone(key, conflict)),
         }
         self.left_alone.borrow_mut().remove(key);
-        self.remember(key, |owned| (owned.written, owned.settled) = (source.summary.last_id, None));
-        let settled = Box::pin(self.write(key, &source, target, pass)).await?;
+        let (written, epoch, deadline) = (source.summary.last_id, writer.epoch, source.deadline);
+        self.remember(key, |owned| *owned = Owned { written, settled: None, epoch, deadline, ..*owned });
+        let settled = Box::pin(self.write(&writer, &source, target, pass)).await?;
         self.remember(key, |owned| owned.settled = Some(settled));
-        Ok(unchanged.is_none_or(|before| before.members.is_some() && before.members != settled.members))
+        let members = unchanged.map(|before| before.members.zip(settled.members));
+        Ok(members.is_none_or(|members| members.is_some_and(|(before, now)| before != now)))
     }
 
     /// Follows the deletion of a stream at the source.
-    async fn remove(&self, key: &Key, owned: Option<Owned>) -> Result<bool> {
-        self.left_alone.borrow_mut().remove(key);
-        let Some(owned) = owned else { return Ok(false) };
+    async fn remove(&self, writer: &Writer<'_>, owned: Option<Owned>) -> Result<bool> {
+        let key = writer.key;
+        let Some(owned) = owned else {
+            let is_kept = self.left_alone.borrow().get(key) == Some(&Conflict::Evicted)
+                && read::kind(&self.job.target, key).await? != "none";
+            if !is_kept {
+                self.left_alone.borrow_mut().remove(key);
+            }
+            return Ok(false);
+        };
+        // Keys go on expiring when all programs have stopped, which must not hold up the switch.
+        let now = Moment { ms: local_ms(), uncertainty_ms: 0 };
+        let has_expired =
+            owned.deadline.is_some_and(|due| due.ms < now.ms || Moment::agree(Some(due), Some(now)));
+        let epoch = writer.verify().await?;
+        if !has_expired && epoch.history != owned.epoch.history {
+            self.lost.borrow_mut().insert(key.clone());
+            return Ok(false);
+        }
+        if !has_expired && epoch.evictions != owned.epoch.evictions {
+            return Ok(self.leave_alone(key, Conflict::Evicted));
+        }
         let target = read::stream(&self.job.target, key).await?;
         if target.is_some_and(|target| owned.explains(&target.summary)) {
-            self.job.target.apply(key, vec![key.command("DEL")]).await?;
+            writer.apply(vec![key.command("DEL")]).await?;
         }
         self.owned.borrow_mut().remove(key);
-        // Keys go on expiring when all programs have stopped, which must not hold up the switch.
-        Ok(owned.settled.is_none_or(|settled| settled.deadline.is_none()))
+        Ok(owned.deadline.is_none())
     }
 
     /// Why the target's stream cannot simply be continued.
     async fn obstacle(
         &self,
-        key: &Key,
+        writer: &Writer<'_>,
         owned: Option<Owned>,
         source: &Summary,
         target: Option<&Stream>,
     ) -> Result<Option<Conflict>> {
+        let key = writer.key;
         let Some(Stream { summary: target, .. }) = target else {
             let kind = read::kind(&self.job.target, key).await?;
             return match kind.as_str() {
@@ -133,54 +190,68 @@ impl<'a> Mirror<'a> {
         if let Some(conflict) = self.left_alone.borrow().get(key) {
             return Ok(Some(conflict.clone()));
         }
-        let Some(owned) = owned else { return examine(self.job, key, source, target).await };
-        if !owned.explains(target) {
+        if owned.is_some_and(|owned| !owned.explains(target)) {
             return Ok(Some(Conflict::Changed));
         }
+        let Some(owned) = owned.filter(|owned| owned.epoch.history == writer.epoch.history) else {
+            return examine(self.job, key, source, target).await;
+        };
         let is_unchanged = owned.settled.is_some_and(|settled| settled.source == fingerprint(source));
         let is_new = !is_unchanged && was_recreated(self.job, key, source, target).await?;
         Ok(is_new.then_some(Conflict::Unrelated))
     }
 
-    async fn write(&self, key: &Key, source: &Stream, target: Option<Stream>, pass: Pass) -> Result<Settled> {
-        let job = self.job;
-        let target = self.write_entries(key, source, target, pass).await?;
+    async fn write(
+        &self,
+        writer: &Writer<'_>,
+        source: &Stream,
+        target: Option<Stream>,
+        pass: Pass,
+    ) -> Result<Settled> {
+        let Writer { job, key, .. } = *writer;
+        let mut target = self.write_entries(writer, source, target, pass).await?;
+        if source.summary.deleted_beyond_last_id().is_some()
+            && !plan::counters_agree(&source.summary, &target.summary)
+        {
+            // If the target refuses it, the properties settle for the last id.
+            if_offered(writer.apply(vec![plan::set_id(key, &source.summary, &target.summary, true)]).await)?;
+            target = self.reread(key).await?;
+        }
         let properties = plan::properties(key, source, &target, job.target.ahead_ms());
         let is_final = properties.is_empty() && source.summary.groups == target.summary.groups;
-        job.target.apply(key, properties).await?;
+        writer.apply(properties).await?;
         let groups = Groups { job, key, source: &source.summary, target: &target.summary };
-        let members = groups.copy(pass == Pass::Thorough).await?;
+        let members = groups.copy(writer, pass != Pass::Quick).await?;
         // A claim can change the number of pending entries even if the summaries were equal.
         let has_members = source.summary.groups.values().any(|group| group.pending + group.consumers > 0);
         let target = if is_final && !has_members { target } else { self.reread(key).await? };
         Ok(Settled {
             source: fingerprint(&source.summary),
             target: fingerprint(&target.summary),
-            members: (pass == Pass::Thorough).then_some(members),
-            deadline: source.deadline,
+            members: (pass != Pass::Quick).then_some(members),
         })
     }
 
     /// Trims, adds and deletes entries. Returns the stream as the target has it afterwards.
     async fn write_entries(
         &self,
-        key: &Key,
+        writer: &Writer<'_>,
         source: &Stream,
         target: Option<Stream>,
         pass: Pass,
     ) -> Result<Stream> {
-        let (job, wanted) = (self.job, &source.summary);
+        let (job, key, wanted) = (self.job, writer.key, &source.summary);
         let copied = target.as_ref().map(|target| target.summary.last_id);
         let trim = target.as_ref().and_then(|target| plan::trim(key, wanted, &target.summary));
         let target = if trim.is_none() && wanted.newest <= copied {
             target
         } else {
-            job.target.apply(key, trim.into_iter().collect()).await?;
+            writer.apply(trim.into_iter().collect()).await?;
             let left_out = || self.remember(key, |owned| owned.lacks_large_entries = true);
-            entries::append(job, key, source, copied, left_out).await?;
+            entries::append(writer, source, copied, left_out).await?;
             read::stream(&job.target, key).await?
         };
-        let Some(target) = target else { return self.create_empty(key, source).await };
+        let Some(target) = target else { return Box::pin(self.create_empty(writer, source)).await };
         if target.summary.last_id > wanted.last_id {
             return Err(changed_meanwhile(key));
         }
@@ -191,18 +262,18 @@ impl<'a> Mirror<'a> {
         if copied.is_none() || surplus.map_or(pass == Pass::Quick, |surplus| surplus == 0) {
             return Ok(target);
         }
-        entries::delete(job, key, source, surplus).await?;
+        Box::pin(entries::delete(writer, source, surplus)).await?;
         self.reread(key).await
     }
 
     /// For a stream of which no entry is copied. If there is one to copy, the copy has just expired.
-    async fn create_empty(&self, key: &Key, source: &Stream) -> Result<Stream> {
-        let all = self.job.arguments.since..=source.summary.last_id;
-        let oldest = read::page(&self.job.source, key, &all, Order::OldestFirst, 1).await?;
+    async fn create_empty(&self, writer: &Writer<'_>, source: &Stream) -> Result<Stream> {
+        let (key, all) = (writer.key, self.job.arguments.since..=source.summary.last_id);
+        let oldest = self.job.source.end_entry(key, all, Order::OldestFirst).await?;
         if oldest.iter().any(|entry| !entry.may_be_too_large()) {
             return Err(changed_meanwhile(key));
         }
-        self.job.target.apply(key, plan::create_empty(key)).await?;
+        writer.apply(plan::create_empty(key)).await?;
         self.reread(key).await
     }
 
@@ -228,11 +299,11 @@ fn changed_meanwhile(key: &Key) -> Fault {
 /// Whether the source's stream is no continuation of the one that was copied: it was deleted and written again,
 /// or has lost its end in a failover.
 async fn was_recreated(job: &Job<'_>, key: &Key, source: &Summary, target: &Summary) -> Result<bool> {
-    if source.last_id < target.last_id {
+    if source.last_id < target.last_id || plan::counters_contradict(source, target) {
         return Ok(true);
     }
     let copied = job.arguments.since..=target.last_id;
-    match read::page(&job.source, key, &copied, Order::NewestFirst, 1).await?.pop() {
+    match job.source.end_entry(key, copied, Order::NewestFirst).await? {
         Some(entry) if !entry.may_be_too_large() => {
             Ok(read::entry(&job.target, key, entry.id).await? != Some(entry))
         }
@@ -260,7 +331,7 @@ pub(crate) async fn examine(
     }
     let mut is_related = !was_recreated(job, key, source, target).await?;
     if let Some(id) = target.newest {
-        let (entry, copy) = try_join!(read::entry(&job.source, key, id), read::entry(&job.target, key, id))?;
+        let (entry, copy) = try_join!(job.source.entry(key, id), read::entry(&job.target, key, id))?;
         is_related &= entry == copy;
     }
     Ok(conflict.or((!is_related).then_some(Conflict::Unrelated)))

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::time::SystemTime;
 
 use redis::Value;
 use rivermark_types::EntryId;
@@ -21,7 +22,8 @@ impl fmt::Display for Name {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Key {
-    pub database: u8,
+    /// The number at the source.
+    pub database: u32,
     pub name: Name,
 }
 
@@ -96,6 +98,10 @@ impl Moment {
     }
 }
 
+pub(crate) fn local_ms() -> i64 {
+    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64)
+}
+
 /// The state of a stream that is cheap to ask for. Every write changes it, except claims and repeated deliveries.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Summary {
@@ -108,6 +114,13 @@ pub(crate) struct Summary {
     /// How long idempotent ids are remembered, and how many. Since Redis 8.6.
     pub idempotence: Option<(u64, u64)>,
     pub groups: BTreeMap<Name, Group>,
+}
+
+impl Summary {
+    /// The greatest deleted id, if XSETID has set the last id back below it. Only Redis 7.0 allows that.
+    pub fn deleted_beyond_last_id(&self) -> Option<EntryId> {
+        self.counters.map(|counters| counters.max_deleted).filter(|id| *id > self.last_id)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -218,7 +231,7 @@ impl Info {
     }
 }
 
-pub(crate) fn is_text(reply: &Value, wanted: &str) -> bool {
+fn is_text(reply: &Value, wanted: &str) -> bool {
     match reply {
         Value::BulkString(bytes) => bytes == wanted.as_bytes(),
         Value::SimpleString(text) => text == wanted,

@@ -23,6 +23,8 @@ pub(crate) enum Conflict {
     OwnGroup(Name),
     #[error("its newest entry at the target is not at the source, or has been trimmed there")]
     Unrelated,
+    #[error("the source has lost it while it evicted keys, so this may be the only copy")]
+    Evicted,
 }
 
 impl Conflict {
@@ -64,12 +66,34 @@ pub(crate) fn trim(key: &Key, source: &Summary, target: &Summary) -> Option<Cmd>
     Some(command)
 }
 
+/// Whether the source's counters rule out that its stream continues the one that was copied.
+pub(crate) fn counters_contradict(source: &Summary, target: &Summary) -> bool {
+    let Some((counted, copied)) = source.counters.zip(target.counters) else { return false };
+    let is_all_new = source.oldest.is_some_and(|oldest| oldest > target.last_id);
+    counted.added.saturating_sub(if is_all_new { source.length } else { 0 }) < copied.added
+}
+
 /// Whether the last id and the counters agree, as far as the source has them and XSETID can set them.
 pub(crate) fn counters_agree(source: &Summary, target: &Summary) -> bool {
     source.last_id == target.last_id
-        && source.counters.zip(target.counters).is_none_or(|(source, target)| {
-            source.added == target.added && [EntryId::MIN, target.max_deleted].contains(&source.max_deleted)
+        && source.counters.zip(target.counters).is_none_or(|(counted, copied)| {
+            let settable = [counted.max_deleted, counted.max_deleted.min(source.last_id)];
+            counted.added == copied.added
+                && (counted.max_deleted == EntryId::MIN || settable.contains(&copied.max_deleted))
         })
+}
+
+/// Sets the last id and the counters. Only Rivermark takes a greatest deleted id beyond the last id, and only with FORCE.
+pub(crate) fn set_id(key: &Key, source: &Summary, target: &Summary, is_forced: bool) -> Cmd {
+    let mut command = key.command("XSETID");
+    command.arg(source.last_id.to_string());
+    if let Some(counters) = source.counters {
+        let max_deleted =
+            if is_forced { counters.max_deleted } else { counters.max_deleted.min(source.last_id) };
+        command.arg("ENTRIESADDED").arg(counters.added.max(target.length)).arg(is_forced.then_some("FORCE"));
+        command.arg("MAXDELETEDID").arg(max_deleted.to_string());
+    }
+    command
 }
 
 /// Copies the counters, the settings and the deadline, and removes groups that the source has removed.
@@ -78,11 +102,7 @@ pub(crate) fn properties(key: &Key, source: &Stream, target: &Stream, ahead_ms: 
     let (wanted, present) = (&source.summary, &target.summary);
     let mut script = Script { key, commands: Vec::new() };
     if !counters_agree(wanted, present) {
-        let command = script.add("XSETID").arg(wanted.last_id.to_string());
-        if let Some(counters) = wanted.counters {
-            command.arg("ENTRIESADDED").arg(counters.added.max(present.length));
-            command.arg("MAXDELETEDID").arg(counters.max_deleted.to_string());
-        }
+        script.commands.push(set_id(key, wanted, present, false));
     }
     if let Some(((seconds, count), _)) = wanted.idempotence.zip(present.idempotence).filter(|(a, b)| a != b) {
         script.add("XCFGSET").arg("IDMP-DURATION").arg(seconds).arg("IDMP-MAXSIZE").arg(count);
@@ -166,6 +186,7 @@ impl Script<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::Counters;
 
     fn name(text: &str) -> Name {
         Name(text.into())
@@ -219,6 +240,20 @@ mod tests {
         let delivered = |ms| members(&[(1, "a", Some(ms))]);
         let commands = |ms| planned((&at(1), &delivered(ms)), (Some(&at(1)), &delivered(0))).len();
         assert_eq!([2000, 2001].map(commands), [0, 1]);
+    }
+
+    #[test]
+    fn a_stream_that_goes_on_has_counted_all_that_was_copied() {
+        let summary = |added, length, oldest, last| Summary {
+            length,
+            oldest: Some(EntryId::new(oldest, 0)),
+            last_id: EntryId::new(last, 0),
+            counters: Some(Counters { added, max_deleted: EntryId::MIN }),
+            ..Summary::default()
+        };
+        let contradicts = |source| counters_contradict(&source, &summary(5, 5, 1, 5));
+        assert_eq!([summary(5, 1, 5, 5), summary(7, 2, 6, 7)].map(contradicts), [false, false]);
+        assert_eq!([summary(4, 4, 1, 5), summary(7, 7, 6, 12)].map(contradicts), [true, true]);
     }
 
     #[test]

@@ -12,14 +12,6 @@ use crate::server::Server;
 const PENDING_PER_PAGE: usize = 1000;
 const LOOKUPS_AT_ONCE: usize = 100;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Order {
-    OldestFirst,
-    NewestFirst,
-}
-
-pub(crate) type Span = std::ops::RangeInclusive<EntryId>;
-
 pub(crate) async fn kind(server: &Server, key: &Key) -> Result<String> {
     text(server.query(key, key.command("TYPE")).await?)
 }
@@ -44,23 +36,12 @@ pub(crate) async fn stream(server: &Server, key: &Key) -> Result<Option<Stream>>
     Stream::parse(stream, groups, (time_to_live >= 0).then(|| now.plus(time_to_live))).map(Some)
 }
 
-pub(crate) async fn page(
-    server: &Server,
-    key: &Key,
-    span: &Span,
-    order: Order,
-    count: usize,
-) -> Result<Vec<Entry>> {
-    let (mut command, from, to) = match order {
-        Order::OldestFirst => (key.command("XRANGE"), span.start(), span.end()),
-        Order::NewestFirst => (key.command("XREVRANGE"), span.end(), span.start()),
-    };
-    command.arg(from.to_string()).arg(to.to_string()).arg("COUNT").arg(count);
-    list(server.query(key, command).await?)?.into_iter().map(Entry::parse).collect()
-}
-
 pub(crate) async fn entry(server: &Server, key: &Key, id: EntryId) -> Result<Option<Entry>> {
-    Ok(page(server, key, &(id..=id), Order::OldestFirst, 1).await?.pop())
+    let id = id.to_string();
+    list(server.query(key, key.command("XRANGE").arg(&id).arg(&id).take()).await?)?
+        .pop()
+        .map(Entry::parse)
+        .transpose()
 }
 
 /// Those of the ids that have an entry, in a stream whose oldest entry is `oldest`.

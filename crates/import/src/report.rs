@@ -1,10 +1,11 @@
 //! What the import prints at its end, and its exit status.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rivermark_types::EntryId;
 use rivermark_types::limits::COMMAND_BYTES_MAX;
 
+use crate::arguments::Depth;
 use crate::model::{Key, Stream};
 use crate::plan::Conflict;
 use crate::progress::{self, counted};
@@ -26,8 +27,12 @@ pub(crate) struct Findings {
     pub orphans: u64,
     pub too_large: Vec<EntryId>,
     pub idempotent_ids: u64,
+    /// A greatest deleted id that the target could not take.
+    pub max_deleted: Option<EntryId>,
     /// The first that was found.
     pub difference: Option<String>,
+    /// Whether that is an entry. Only a new copy can correct those.
+    pub has_other_entries: bool,
 }
 
 impl Findings {
@@ -50,13 +55,21 @@ impl Findings {
         let orphans =
             format!("{} whose data is deleted or not copied", counted(self.orphans, "pending entry"));
         let ids = counted(self.idempotent_ids, "idempotent id");
-        large.chain((self.orphans > 0).then_some(orphans)).chain((self.idempotent_ids > 0).then_some(ids))
+        let max_deleted =
+            self.max_deleted.map(|id| format!("max-deleted-entry-id {id}, which exceeds the last id"));
+        large
+            .chain(max_deleted)
+            .chain((self.orphans > 0).then_some(orphans))
+            .chain((self.idempotent_ids > 0).then_some(ids))
     }
 }
 
 #[derive(Default)]
 pub(crate) struct Report {
-    pub streams: Vec<(Key, Findings)>,
+    pub depth: Depth,
+    pub streams: BTreeMap<Key, Findings>,
+    /// Streams that could not be copied or read, and why.
+    pub failed: BTreeMap<Key, String>,
     /// What is left behind apart from pieces of streams.
     pub left_behind: Vec<String>,
     pub left_alone: BTreeMap<Key, Conflict>,
@@ -64,13 +77,24 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    pub fn differences(&self) -> Vec<String> {
-        let line = |(key, found): &(Key, Findings)| Some(format!("{key}: {}", found.difference.as_ref()?));
-        self.streams.iter().filter_map(line).collect()
+    pub fn mentions(&self, key: &Key) -> bool {
+        self.streams.contains_key(key) || self.failed.contains_key(key) || self.left_alone.contains_key(key)
+    }
+
+    pub fn differing(&self) -> BTreeSet<Key> {
+        self.streams
+            .iter()
+            .filter(|(_, found)| found.difference.is_some())
+            .map(|(key, _)| key.clone())
+            .collect()
+    }
+
+    fn differences(&self) -> impl Iterator<Item = String> {
+        self.streams.iter().filter_map(|(key, found)| Some(format!("{key}: {}", found.difference.as_ref()?)))
     }
 
     pub fn totals(&self) -> String {
-        let sum = |part: fn(&Findings) -> u64| self.streams.iter().map(|(_, found)| part(found)).sum();
+        let sum = |part: fn(&Findings) -> u64| self.streams.values().map(part).sum();
         let parts = [
             counted(self.streams.len() as u64, "stream"),
             counted(sum(|found| found.entries), "entry"),
@@ -91,22 +115,37 @@ impl Report {
             print(&format!("Only at the target, and not touched: {count}, such as {example}"));
         }
         print_left_alone(&self.left_alone, print);
+        print_list("Failed:", self.failed.iter().map(|(key, reason)| format!("{key}: {reason}")));
         print_list("Differences:", self.differences());
+        if self.streams.values().any(|found| found.has_other_entries) {
+            print("To copy streams with other entries again, import with --replace.");
+        }
     }
 
     /// Prints the result of a check.
     pub fn conclude(&self) -> Verdict {
         self.print_lists();
-        match self.differences().len() + self.left_alone.len() {
-            0 if self.streams.is_empty() => print("No streams found. Check the source, --match and --db."),
-            0 => print(&format!("Equal: {}", self.totals())),
+        let skipped = self.left_alone.len() + self.failed.len();
+        let all = self.streams.len() + skipped;
+        match self.differences().count() + skipped {
+            _ if all == 0 => {
+                print("No streams found. Check the address of the source, --db and --exclude.");
+                Verdict::Unfinished
+            }
+            0 => {
+                let caveat = if self.depth == Depth::Sample {
+                    " (only a sample of the entries was compared)"
+                } else {
+                    ""
+                };
+                print(&format!("Equal: {}{caveat}", self.totals()));
+                Verdict::Equal
+            }
             unequal => {
-                let all = counted((self.streams.len() + self.left_alone.len()) as u64, "stream");
-                print(&format!("Not equal: {unequal} of {all}"));
-                return Verdict::Different;
+                print(&format!("Not equal: {unequal} of {}", counted(all as u64, "stream")));
+                Verdict::Different
             }
         }
-        Verdict::Equal
     }
 }
 

@@ -1,41 +1,76 @@
-//! One side of the import: a single server or a cluster, its connections and its clock.
+//! A single server or a cluster, its connections and its clock.
 //!
 //! Requests follow MOVED and ASK, but are never repeated after a failure, because only the caller knows what a
 //! write of unknown outcome means. The client library's cluster connection would repeat them.
 
-use std::cell::RefCell;
-use std::collections::{BTreeMap, HashMap};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
-use std::time::{Instant, SystemTime};
+use std::time::Instant;
 
 use redis::aio::MultiplexedConnection;
-use redis::{Cmd, Pipeline, Value, cmd};
+use redis::{Cmd, Pipeline, ServerError, Value, cmd};
 use rivermark_types::Slot;
 use tokio::sync::OnceCell;
 
+use crate::databases::Databases;
 use crate::endpoint::{Address, Endpoint};
 use crate::fault::{Fault, Result, first_error, if_offered};
-use crate::model::{Info, Key, Moment, integer, is_text, list, text, tuple};
+use crate::model::{Info, Key, Moment, integer, list, local_ms, text, tuple};
 
 const REDIRECTS_MAX: usize = 5;
+/// Reads have a connection of their own, because they would wait for the writes before them, and those wait for disks.
+const READ_LANE: u16 = 0;
+/// A connection runs one transaction at a time.
+const WRITE_LANES: u16 = 16;
 
-/// A node, a database, and which of the connections to them.
-type Lane = (Address, u8, u16);
+/// A node and a database.
+pub(crate) type Place = (Address, u32);
+
+type LazyConnection = Rc<OnceCell<MultiplexedConnection>>;
+
+/// The fields of INFO.
+pub(crate) type Fields = BTreeMap<String, String>;
+
+/// A row of CLUSTER SLOTS.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SlotRange {
+    pub first: u16,
+    pub leader: Address,
+    pub leader_id: String,
+}
 
 pub(crate) struct Server {
     endpoint: Endpoint,
-    /// Connections per node and database. A stream always uses the same one.
-    lanes: u16,
-    connections: RefCell<HashMap<Lane, Rc<OnceCell<MultiplexedConnection>>>>,
-    /// The slots that the endpoint has redirected.
+    /// Keys have the numbers of the source's databases.
+    databases: Databases,
+    connections: RefCell<HashMap<(Place, u16), LazyConnection>>,
+    /// The node that is asked first.
+    seed: RefCell<Address>,
+    /// The slots that it has redirected.
     moved: RefCell<HashMap<u16, Address>>,
+    /// How many requests about keys were answered, and the last of them on each connection.
+    answers: Cell<u64>,
+    last_answers: RefCell<BTreeMap<Place, u64>>,
     /// How far the server's clock is ahead of this machine's; `None` if it withholds TIME.
     ahead_ms: Option<i64>,
+    /// INFO SERVER at the start; empty if the server withholds it.
+    pub about: Fields,
 }
 
 impl Server {
-    pub fn new(endpoint: Endpoint, lanes: u16) -> Self {
-        Self { endpoint, lanes, connections: RefCell::default(), moved: RefCell::default(), ahead_ms: None }
+    pub fn new(endpoint: Endpoint, databases: Databases) -> Self {
+        Self {
+            seed: RefCell::new(endpoint.address.clone()),
+            endpoint,
+            databases,
+            connections: RefCell::default(),
+            moved: RefCell::default(),
+            answers: Cell::new(0),
+            last_answers: RefCell::default(),
+            ahead_ms: None,
+            about: Fields::new(),
+        }
     }
 
     pub async fn open(&mut self) -> anyhow::Result<()> {
@@ -49,6 +84,8 @@ impl Server {
             samples.push((took, time_ms(time)?.saturating_sub(sent + took / 2)));
         }
         self.ahead_ms = samples.into_iter().min().map(|(_, ahead)| ahead);
+        self.about =
+            if_offered(self.info(&(self.address().clone(), 0), &["server"]).await)?.unwrap_or_default();
         Ok(())
     }
 
@@ -56,137 +93,194 @@ impl Server {
         &self.endpoint.address
     }
 
+    pub fn describe(&self, node: &Address) -> String {
+        self.endpoint.describe(node)
+    }
+
+    pub fn is_rivermark(&self) -> bool {
+        self.about.contains_key("rivermark_version")
+    }
+
     pub fn ahead_ms(&self) -> i64 {
         self.ahead_ms.unwrap_or(0)
     }
 
-    /// Forgets connections and redirects, after a failure that may have made them useless.
-    pub fn disconnect(&self) {
+    pub fn seed(&self) -> Address {
+        self.seed.borrow().clone()
+    }
+
+    /// Forgets connections and redirects, after a failure that may have made them useless, and goes on with this node.
+    pub fn reconnect(&self, seed: Address) {
         self.connections.take();
         self.moved.take();
+        self.last_answers.take();
+        self.seed.replace(seed);
     }
 
-    /// Sends a command without a key to the endpoint.
+    /// How many requests about keys were answered so far.
+    pub fn answers(&self) -> u64 {
+        self.answers.get()
+    }
+
+    /// The connections that have answered requests about keys since [`Self::answers`] was `since`.
+    pub fn places_read(&self, since: u64) -> BTreeSet<Place> {
+        self.last_answers
+            .borrow()
+            .iter()
+            .filter(|(_, last)| **last > since)
+            .map(|(place, _)| place.clone())
+            .collect()
+    }
+
+    /// Sends a command without a key to the seed.
     pub async fn ask(&self, command: &Cmd) -> Result<Value> {
-        self.ask_node(self.address(), 0, command).await
+        self.ask_node(&(self.seed(), 0), command).await
     }
 
-    pub async fn ask_node(&self, node: &Address, database: u8, command: &Cmd) -> Result<Value> {
-        let mut replies = self.exchange((node.clone(), database, 0), &pipeline([command.clone()])).await?;
+    pub async fn ask_node(&self, place: &Place, command: &Cmd) -> Result<Value> {
+        self.ask_all(place, [command.clone()]).await?.pop().ok_or(Fault::Malformed("a reply"))
+    }
+
+    async fn ask_all(&self, place: &Place, commands: impl IntoIterator<Item = Cmd>) -> Result<Vec<Value>> {
+        let replies = self.exchange(place, READ_LANE, &pipeline(commands)).await?;
         match first_error(&replies) {
-            Some(error) => Err(Fault::of_reply(&self.endpoint.describe(node), error)),
-            None => replies.pop().ok_or(Fault::Malformed("a reply")),
+            Some(error) => Err(Fault::of_reply(&self.describe(&place.0), error)),
+            None => Ok(replies),
         }
     }
 
-    pub async fn query(&self, key: &Key, command: Cmd) -> Result<Value> {
-        self.run(key, vec![command]).await?.pop().ok_or(Fault::Malformed("a reply"))
+    /// Before Redis 7, INFO takes one section.
+    pub async fn info(&self, place: &Place, sections: &[&str]) -> Result<Fields> {
+        let mut fields = Fields::new();
+        for reply in
+            self.ask_all(place, sections.iter().map(|section| cmd("INFO").arg(section).take())).await?
+        {
+            let lines = text(reply)?;
+            let pairs = lines.lines().filter_map(|line| line.split_once(':'));
+            fields.extend(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        }
+        Ok(fields)
     }
 
-    /// Like [`run`](Self::run), and also returns when the server ran the commands.
+    pub async fn query(&self, key: &Key, command: Cmd) -> Result<Value> {
+        self.run(key, READ_LANE, pipeline([command])).await?.pop().ok_or(Fault::Malformed("a reply"))
+    }
+
+    /// Like [`query`](Self::query), and also returns when the server ran the commands.
     pub async fn query_timed<const N: usize>(
         &self,
         key: &Key,
         commands: [Cmd; N],
     ) -> Result<(Moment, [Value; N])> {
-        let (start, ahead_ms) = (Instant::now(), self.ahead_ms);
+        // Rivermark answers TIME only after all requests before it, and would no longer batch the reads of a pipeline.
+        let (start, ahead_ms) = (Instant::now(), self.ahead_ms.filter(|_| !self.is_rivermark()));
         let time = ahead_ms.map(|_| cmd("TIME"));
-        let mut replies = self.run(key, time.into_iter().chain(commands).collect()).await?;
+        let mut replies = self.run(key, READ_LANE, pipeline(time.into_iter().chain(commands))).await?;
+        let uncertainty_ms = start.elapsed().as_millis() as u64;
         let ms = match ahead_ms {
             Some(ahead_ms) => time_ms(replies.remove(0))?.saturating_sub(ahead_ms),
-            None => local_ms(),
+            None => local_ms() - (uncertainty_ms / 2) as i64,
         };
-        Ok((Moment { ms, uncertainty_ms: start.elapsed().as_millis() as u64 }, tuple(Value::Array(replies))?))
+        Ok((Moment { ms, uncertainty_ms }, tuple(Value::Array(replies))?))
     }
 
     /// Applies all commands or none. In a plain pipeline, the server could refuse one and accept the next.
-    pub async fn apply(&self, key: &Key, mut commands: Vec<Cmd>) -> Result<()> {
-        if commands.len() > 1 {
-            commands.insert(0, cmd("MULTI"));
-            commands.push(cmd("EXEC"));
+    pub async fn apply(&self, key: &Key, commands: Vec<Cmd>) -> Result<()> {
+        let commands = if commands.len() == 1 { pipeline(commands) } else { transaction(commands) };
+        self.run(key, 1 + Slot::of(&key.name.0).get() % WRITE_LANES, commands).await.map(drop)
+    }
+
+    /// Applies commands about several keys of a database as one transaction. Returns their replies, or `None` if the server has
+    /// refused the transaction as a whole.
+    pub async fn apply_together(
+        &self,
+        database: u32,
+        lane: usize,
+        commands: Vec<Cmd>,
+    ) -> Result<Option<Vec<Value>>> {
+        let (place, lane) = ((self.seed(), database), 1 + lane as u16 % WRITE_LANES);
+        match self.exchange(&place, lane, &transaction(commands)).await?.pop() {
+            Some(Value::ServerError(error)) => match Fault::of_reply(&self.describe(&place.0), &error) {
+                fault @ Fault::Unavailable(_) if !is_redirect(&error) => Err(fault),
+                _ => Ok(None),
+            },
+            reply => list(reply.unwrap_or(Value::Nil)).map(Some),
         }
-        if !commands.is_empty() {
-            self.run(key, commands).await?;
-        }
-        Ok(())
     }
 
     /// Sends commands about one key to the node that has it. No reply is an error.
-    async fn run(&self, key: &Key, commands: Vec<Cmd>) -> Result<Vec<Value>> {
+    async fn run(&self, key: &Key, lane: u16, commands: Pipeline) -> Result<Vec<Value>> {
         let slot = Slot::of(&key.name.0).get();
-        let commands = pipeline(commands);
-        let mut node = self.moved.borrow().get(&slot).unwrap_or(self.address()).clone();
+        let mut place =
+            (self.moved.borrow().get(&slot).cloned().unwrap_or_else(|| self.seed()), key.database);
         let (mut is_migrating, mut redirects) = (false, 0);
         loop {
-            let lane = (node.clone(), key.database, slot % self.lanes);
             let replies = if is_migrating {
                 let asking =
                     pipeline(commands.cmd_iter().flat_map(|command| [cmd("ASKING"), command.clone()]));
-                self.exchange(lane, &asking).await?.into_iter().skip(1).step_by(2).collect()
+                self.exchange(&place, lane, &asking).await?.into_iter().skip(1).step_by(2).collect()
             } else {
-                self.exchange(lane, &commands).await?
+                self.exchange(&place, lane, &commands).await?
             };
-            let Some(error) = first_error(&replies) else { return Ok(replies) };
-            let follows = matches!(error.code(), "MOVED" | "ASK") && redirects < REDIRECTS_MAX;
-            let Some(next) = error.details().filter(|_| follows).and_then(|to| redirect(to, &node)) else {
-                return Err(Fault::of_reply(&format!("{key} at {}", self.endpoint.describe(&node)), error));
+            let error = first_error(&replies);
+            // MOVED says nothing about the key, and may come from a replica.
+            if error.is_none_or(|error| error.code() != "MOVED") {
+                self.answers.update(|answers| answers + 1);
+                self.last_answers.borrow_mut().insert(place.clone(), self.answers.get());
+            }
+            let Some(error) = error else { return Ok(replies) };
+            let follows = is_redirect(error) && redirects < REDIRECTS_MAX;
+            let Some(next) = error.details().filter(|_| follows).and_then(|to| redirect(to, &place.0)) else {
+                return Err(self.fault(key, &place.0, error));
             };
-            (node, is_migrating, redirects) = (next, error.code() == "ASK", redirects + 1);
+            (place.0, is_migrating, redirects) = (next, error.code() == "ASK", redirects + 1);
             if !is_migrating {
-                self.moved.borrow_mut().insert(slot, node.clone());
+                self.moved.borrow_mut().insert(slot, place.0.clone());
             }
         }
     }
 
-    async fn exchange(&self, lane: Lane, commands: &Pipeline) -> Result<Vec<Value>> {
-        let shared = Rc::clone(self.connections.borrow_mut().entry(lane.clone()).or_default());
-        let (node, database, _) = lane;
-        let connect = || Box::pin(self.endpoint.connect(&node, database));
-        let mut connection = shared.get_or_try_init(connect).await?.clone();
-        let replies = connection.send_packed_commands(commands, 0, commands.len()).await;
-        replies.map_err(|error| self.endpoint.unreachable(&node, &error))
+    pub fn fault(&self, key: &Key, node: &Address, error: &ServerError) -> Fault {
+        Fault::of_stream_reply(&format!("{key} at {}", self.describe(node)), error)
     }
 
-    /// The nodes that lead slots, with their ids. Empty if the server is not part of a cluster.
-    pub async fn leaders(&self) -> Result<BTreeMap<Address, String>> {
-        let ranges = match self.ask(cmd("CLUSTER").arg("SLOTS")).await {
+    async fn exchange(&self, place: &Place, lane: u16, commands: &Pipeline) -> Result<Vec<Value>> {
+        let (node, database) = (&place.0, self.databases.at_target(place.1));
+        let shared =
+            Rc::clone(self.connections.borrow_mut().entry(((node.clone(), database), lane)).or_default());
+        let connect = || Box::pin(self.endpoint.connect(node, database));
+        let mut connection = shared.get_or_try_init(connect).await?.clone();
+        let replies = connection.send_packed_commands(commands, 0, commands.len()).await;
+        replies.map_err(|error| self.endpoint.unreachable(node, &error))
+    }
+
+    /// Sorted. Empty if the server is not part of a cluster.
+    pub async fn slot_ranges(&self) -> Result<Vec<SlotRange>> {
+        let rows = match self.ask(cmd("CLUSTER").arg("SLOTS")).await {
             // Taking a node of a cluster for a single server would miss the streams of all other nodes.
-            Err(Fault::Forbidden(reason) | Fault::Refused(reason)) if self.is_cluster().await? => {
+            Err(Fault::Forbidden(reason) | Fault::Refused(reason))
+                if self.hello("mode").await? == "cluster" =>
+            {
                 return Err(Fault::Refused(format!("{reason}. In a cluster, the user needs +cluster|slots")));
             }
             other => if_offered(other)?.map_or(Ok(Vec::new()), list)?,
         };
-        let leader = |range| {
-            let [_, _, leader] = tuple(range)?;
+        let number = |reply| integer(reply)?.try_into().map_err(|_| Fault::Malformed("a slot or a port"));
+        let range = |row| {
+            let [first, _, leader] = tuple(row)?;
             let [host, port, id] = tuple(leader)?;
-            let port = integer(port)?.try_into().map_err(|_| Fault::Malformed("a port"))?;
-            Ok((announced(&text(host).unwrap_or_default(), port, self.address()), text(id)?))
+            let leader = announced(&text(host).unwrap_or_default(), number(port)?, &self.seed());
+            Ok(SlotRange { first: number(first)?, leader, leader_id: text(id)? })
         };
-        ranges.into_iter().map(leader).collect()
+        let mut ranges: Vec<SlotRange> = rows.into_iter().map(range).collect::<Result<_>>()?;
+        ranges.sort_by_key(|range| range.first);
+        Ok(ranges)
     }
 
-    /// Asks HELLO, which needs no rights.
-    async fn is_cluster(&self) -> Result<bool> {
-        let Some(hello) = if_offered(self.ask(cmd("HELLO").arg(2)).await)? else { return Ok(false) };
-        Ok(Info::parse(hello)?.required("mode", text).is_ok_and(|mode| mode == "cluster"))
-    }
-
-    /// The fields of a section of INFO; none if the server withholds it.
-    pub async fn info(&self, section: &str) -> Result<BTreeMap<String, String>> {
-        let info = if_offered(self.ask(cmd("INFO").arg(section)).await)?.map_or(Ok(String::new()), text)?;
-        let fields = info.lines().filter_map(|line| line.split_once(':'));
-        Ok(fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect())
-    }
-
-    /// Fails for a replica that has lost its leader, which would look like a source that nobody writes to.
-    pub async fn ensure_current(&self) -> Result<()> {
-        match if_offered(self.ask(&cmd("ROLE")).await)?.map(tuple) {
-            Some(Ok([_, _, _, link, _])) if !is_text(&link, "connected") => Err(Fault::Unavailable(format!(
-                "{} is a replica that is not connected to its leader, so it may be out of date",
-                self.endpoint.describe(self.address())
-            ))),
-            _ => Ok(()),
-        }
+    /// A field of the reply to HELLO, which needs no rights. Empty before Redis 6.
+    pub async fn hello(&self, field: &'static str) -> Result<String> {
+        let Some(hello) = if_offered(self.ask(cmd("HELLO").arg(2)).await)? else { return Ok(String::new()) };
+        Ok(Info::parse(hello)?.required(field, text).unwrap_or_default())
     }
 }
 
@@ -198,6 +292,14 @@ fn pipeline(commands: impl IntoIterator<Item = Cmd>) -> Pipeline {
     pipeline
 }
 
+fn transaction(commands: Vec<Cmd>) -> Pipeline {
+    pipeline([cmd("MULTI")].into_iter().chain(commands).chain([cmd("EXEC")]))
+}
+
+fn is_redirect(error: &ServerError) -> bool {
+    matches!(error.code(), "MOVED" | "ASK")
+}
+
 /// Reads the `SLOT HOST:PORT` of a redirect.
 fn redirect(details: &str, asked: &Address) -> Option<Address> {
     let (host, port) = details.split_once(' ')?.1.rsplit_once(':')?;
@@ -205,7 +307,7 @@ fn redirect(details: &str, asked: &Address) -> Option<Address> {
 }
 
 /// An empty host stands for that of the node that was asked.
-fn announced(host: &str, port: u16, asked: &Address) -> Address {
+pub(crate) fn announced(host: &str, port: u16, asked: &Address) -> Address {
     let host = if host.is_empty() { &asked.host } else { host.trim_matches(['[', ']']) };
     Address { host: host.to_owned(), port }
 }
@@ -213,10 +315,6 @@ fn announced(host: &str, port: u16, asked: &Address) -> Address {
 fn time_ms(reply: Value) -> Result<i64> {
     let [seconds, micros] = tuple(reply)?;
     Ok(integer(seconds)?.saturating_mul(1000).saturating_add(integer(micros)? / 1000))
-}
-
-fn local_ms() -> i64 {
-    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64)
 }
 
 #[cfg(test)]

@@ -1,12 +1,12 @@
 //! The course of an import: the first copy, following, and the last pass and check before programs switch over.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{IsTerminal, stdin};
 use std::time::{Duration, Instant};
 
+use anyhow::{bail, ensure};
 use tokio::sync::mpsc::{Receiver, channel};
 use tokio::time::sleep;
-use tokio::try_join;
 
 use crate::arguments::Depth;
 use crate::job::Job;
@@ -26,8 +26,21 @@ const QUIET: Duration = Duration::from_secs(1);
 
 pub(crate) async fn check_only(job: &Job<'_>, depth: Depth) -> anyhow::Result<Verdict> {
     let inventory = discover::inventory(job).await?;
-    let report = check::all(job, &inventory.streams, depth).await?;
-    Ok(Report { left_behind: inventory.left_behind(), ..report }.conclude())
+    let history = job.source.epoch().history;
+    catch_up(job).await?;
+    // A scan can miss a key that migrates meanwhile, so each verdict rests on more than one.
+    let mut streams = job.patiently(async || discover::streams(job).await).await?;
+    streams.extend(inventory.streams.iter().cloned());
+    let mut report = Report { depth, left_behind: inventory.left_behind(), ..Report::default() };
+    check::streams(job, &streams, &mut report).await?;
+    let listed = job.patiently(async || discover::streams(job).await).await?;
+    check::streams(job, &unreported(&listed, &report), &mut report).await?;
+    ensure!(
+        job.patiently(async || job.source.verified_epoch().await).await?.history == history,
+        "the source has changed during the check: {}. Run the check again",
+        job.source.last_event()
+    );
+    Ok(complete(job, &listed, report).await?.conclude())
 }
 
 pub(crate) async fn copy_once(job: &Job<'_>) -> anyhow::Result<Verdict> {
@@ -76,6 +89,11 @@ struct Import<'a> {
     left_behind: Vec<String>,
     /// The streams left alone that the user has been told about while following.
     announced: BTreeSet<Key>,
+    /// The streams whose last update has failed, and why.
+    failed: BTreeMap<Key, String>,
+    /// The history of the source in which all copies were last found intact.
+    history: u64,
+    first_history: u64,
 }
 
 impl<'a> Import<'a> {
@@ -83,34 +101,78 @@ impl<'a> Import<'a> {
     async fn copy(job: &'a Job<'a>) -> anyhow::Result<Self> {
         let start = Instant::now();
         let inventory = discover::inventory(job).await?;
-        let (left_behind, streams) = (inventory.left_behind(), inventory.streams);
+        let (left_behind, streams, history) =
+            (inventory.left_behind(), inventory.streams, job.source.epoch().history);
         announce_copy(job, &streams).await?;
-        let mirror = Mirror::new(job);
-        job.each(&streams, async |key| mirror.update(key, Pass::Quick).await).await?;
+        let (mirror, announced, failed) = (Mirror::new(job), BTreeSet::new(), BTreeMap::new());
+        let mut import = Self {
+            job,
+            mirror,
+            streams,
+            next_scan: start,
+            left_behind,
+            announced,
+            failed,
+            history,
+            first_history: history,
+        };
+        import.pass(|_| Some(Pass::Quick)).await?;
+        if import.history != history {
+            let is_gone = |key: &&Key| !import.mirror.knows(key) && !import.failed.contains_key(key);
+            ensure_nothing_lost(job, &import.streams.iter().filter(is_gone).cloned().collect())?;
+        }
         note(&format!(
             "Copied {} in {}.",
             counted(job.copied.get(), "entry"),
             time(start.elapsed().as_secs_f64())
         ));
-        Ok(Self { job, mirror, streams, next_scan: start, left_behind, announced: BTreeSet::new() })
+        Ok(import)
     }
 
-    async fn scan(&mut self) -> anyhow::Result<()> {
+    /// Returns the streams that the source lists.
+    async fn scan(&mut self) -> anyhow::Result<BTreeSet<Key>> {
         let job = self.job;
         let timed = async || {
             let start = Instant::now();
             Ok((discover::streams(job).await?, start + start.elapsed() * SCAN_SHARE))
         };
-        (self.streams, self.next_scan) = job.patiently(timed).await?;
+        let listed;
+        (listed, self.next_scan) = job.patiently(timed).await?;
         // Streams that have left the source need one more visit.
-        self.streams.extend(self.mirror.owned().into_iter().chain(self.mirror.left_alone().into_keys()));
-        Ok(())
+        let known = self.mirror.owned().into_iter().chain(self.mirror.left_alone().into_keys());
+        self.streams = listed.iter().cloned().chain(known).collect();
+        self.failed.retain(|key, _| self.streams.contains(key));
+        Ok(listed)
     }
 
-    /// Returns the streams that have changed at the source.
-    async fn pass(&self, pass: Pass) -> anyhow::Result<Vec<Key>> {
-        let visited = self.job.each(&self.streams, async |key| self.mirror.update(key, pass).await).await?;
-        Ok(visited.into_iter().filter(|(_, changed)| *changed).map(|(key, _)| key.clone()).collect())
+    /// Updates each stream for which `choose` returns a kind of pass. Returns the streams that have changed at the source.
+    ///
+    /// If the source has begun another history, all streams are visited in it before the import goes on.
+    async fn pass(&mut self, choose: impl Fn(&Key) -> Option<Pass>) -> anyhow::Result<BTreeSet<Key>> {
+        let (job, mirror, mut changed) = (self.job, &self.mirror, BTreeSet::new());
+        loop {
+            let history = job.source.epoch().history;
+            let choose = |key: &Key| if history == self.history { choose(key) } else { Some(Pass::Quick) };
+            let keys = self.streams.iter().filter(|key| choose(key).is_some()).cloned().collect();
+            let update = async |key: &Key| mirror.update(key, choose(key).unwrap_or(Pass::Quick)).await;
+            for (key, result) in job.each(&keys, update).await? {
+                self.failed.remove(key);
+                match result {
+                    Ok(has_changed) => changed.extend(has_changed.then(|| key.clone())),
+                    Err(reason) => drop(self.failed.insert(key.clone(), reason)),
+                }
+            }
+            ensure_nothing_lost(job, &mirror.lost())?;
+            if job.patiently(async || job.source.verified_epoch().await).await?.history == history {
+                if std::mem::replace(&mut self.history, history) != history {
+                    note(&format!(
+                        "At the source, {}. It still has all that was copied.",
+                        job.source.last_event()
+                    ));
+                }
+                return Ok(changed);
+            }
+        }
     }
 
     async fn follow_until_told(&mut self, enter: &mut Receiver<()>) -> anyhow::Result<()> {
@@ -126,7 +188,7 @@ impl<'a> Import<'a> {
             if start >= self.next_scan {
                 self.scan().await?;
             }
-            if !self.pass(Pass::Quick).await?.is_empty() {
+            if !self.pass(|_| Some(Pass::Quick)).await?.is_empty() {
                 last_change = Instant::now();
             } else if idle_limit.is_some_and(|limit| start.duration_since(last_change) >= limit) {
                 return Ok(());
@@ -152,39 +214,125 @@ impl<'a> Import<'a> {
 
     /// Makes the last pass and checks the copy. One more pass then shows whether the source stood still meanwhile.
     async fn finish(&mut self, quiet: Duration) -> anyhow::Result<Ending> {
-        self.job.progress.status("Copying the last changes");
+        let (job, depth) = (self.job, self.job.arguments.final_check);
+        job.progress.status("Copying the last changes");
+        catch_up(job).await?;
         self.scan().await?;
-        self.pass(Pass::Thorough).await?;
-        let copied = Instant::now();
-        let mut report = check::all(self.job, &self.mirror.owned(), Depth::Sample).await?;
-        self.job.progress.status("Making sure that the source has not changed");
+        // A full check finds all that a thorough pass would.
+        let first = if depth == Depth::Full { Pass::Quick } else { Pass::Thorough };
+        if !self.pass(|_| Some(first)).await?.is_empty() {
+            // A forgotten producer is named before the check, which takes much longer.
+            let changed = self.pass(|_| Some(Pass::Quick)).await?;
+            if !changed.is_empty() {
+                return Ok(Ending::StillChanging(some_of(&changed)));
+            }
+        }
+        let (copied, history) = (Instant::now(), self.history);
+        let mut report = Report { depth, left_behind: self.left_behind.clone(), ..Report::default() };
+        let checked = self.mirror.owned().into_iter().filter(|key| !self.failed.contains_key(key)).collect();
+        check::streams(job, &checked, &mut report).await?;
+        self.repair(&mut report).await?;
+        job.progress.status("Making sure that the source has not changed");
         sleep(quiet.saturating_sub(copied.elapsed())).await;
-        self.scan().await?;
+        catch_up(job).await?;
+        let (listed, differing) = (self.scan().await?, report.differing());
         let changed =
-            self.pass(if report.differences().is_empty() { Pass::Quick } else { Pass::Thorough }).await?;
+            self.pass(|key| Some(if differing.contains(key) { Pass::Thorough } else { Pass::Quick })).await?;
         if !changed.is_empty() {
             return Ok(Ending::StillChanging(some_of(&changed)));
         }
-        if !report.differences().is_empty() {
-            // A stream may have expired between the questions to the two sides.
-            report = check::all(self.job, &self.mirror.owned(), Depth::Sample).await?;
+        if self.history != history {
+            return Ok(Ending::StillChanging(job.source.last_event()));
         }
-        let left_alone = self.mirror.left_alone();
-        report.only_at_target.retain(|key| !left_alone.contains_key(key));
-        Ok(Ending::Checked(Report { left_alone, left_behind: self.left_behind.clone(), ..report }))
+        // A stream may have expired between the questions to the two sides.
+        check::streams(job, &differing, &mut report).await?;
+        report.left_alone = self.mirror.left_alone();
+        report.failed.extend(self.failed.clone());
+        report.failed.retain(|key, _| !report.left_alone.contains_key(key));
+        report
+            .streams
+            .retain(|key, _| !report.left_alone.contains_key(key) && !report.failed.contains_key(key));
+        let unchecked = unreported(&listed, &report);
+        if unchecked.iter().any(|key| self.mirror.knows(key)) {
+            return Ok(Ending::StillChanging(some_of(&unchecked)));
+        }
+        Ok(Ending::Checked(complete(job, &listed, report).await?))
     }
+
+    /// Updates the streams that differ, and checks them again. Claims do not show in summaries, and neither do entries that were
+    /// replaced under the same ids.
+    async fn repair(&mut self, report: &mut Report) -> anyhow::Result<()> {
+        let differing = report.differing();
+        if differing.is_empty() {
+            return Ok(());
+        }
+        self.pass(|key| differing.contains(key).then_some(Pass::Thorough)).await?;
+        check::streams(self.job, &differing, report).await?;
+        let mut replaced = report.differing();
+        // After a restart of the source, the copy may be the better one.
+        let may_replace = self.job.arguments.replace && self.history == self.first_history;
+        replaced.retain(|key| may_replace && report.streams[key].has_other_entries);
+        self.pass(|key| replaced.contains(key).then_some(Pass::Replace)).await?;
+        check::streams(self.job, &replaced, report).await
+    }
+}
+
+/// A source that is a replica must not pass for idle while it lacks writes.
+async fn catch_up(job: &Job<'_>) -> anyhow::Result<()> {
+    let Some(live) = job.source.live() else { return Ok(()) };
+    job.patiently(async || live.catch_up(job.arguments.retry_for).await).await
+}
+
+fn ensure_nothing_lost(job: &Job<'_>, lost: &BTreeSet<Key>) -> anyhow::Result<()> {
+    if lost.is_empty() {
+        return Ok(());
+    }
+    let target = job.target.address();
+    bail!(
+        "the source has lost data: {}, and now lacks all or part of {}: {}.\n\
+         The import has stopped, and has removed none of it from {target}. The choices are:\n  \
+         - Switch to {target} as it is. It lacks the latest writes to the source; --check shows where.\n  \
+         - Restore the source's data, and run the import again.\n  \
+         - Run the import again now, without --replace. Streams that are gone stay at the target, and those that differ are named and \
+         left alone.",
+        job.source.last_event(),
+        counted(lost.len() as u64, "stream"),
+        some_of(lost)
+    )
+}
+
+fn unreported(listed: &BTreeSet<Key>, report: &Report) -> BTreeSet<Key> {
+    listed.iter().filter(|key| !report.mentions(key)).cloned().collect()
+}
+
+/// Accounts for the streams that only one side lists.
+async fn complete(job: &Job<'_>, listed: &BTreeSet<Key>, mut report: Report) -> anyhow::Result<Report> {
+    const STRANDED: &str =
+        "a node has it without owning its slot, so it cannot be read. Run `redis-cli --cluster fix`";
+    let mut unread = unreported(listed, &report);
+    if !unread.is_empty() {
+        // The others have expired or were deleted since they were listed.
+        let still_listed = job.patiently(async || discover::streams(job).await).await?;
+        unread.retain(|key| still_listed.contains(key));
+        report.failed.extend(unread.into_iter().map(|key| (key, STRANDED.to_owned())));
+    }
+    let at_target = job.patiently(async || discover::streams_of_target(job).await).await?;
+    report.only_at_target = unreported(&at_target, &report).into_iter().collect();
+    Ok(report)
 }
 
 /// Counts the entries on both sides, so that progress can be shown in percent.
 async fn announce_copy(job: &Job<'_>, streams: &BTreeSet<Key>) -> anyhow::Result<()> {
+    let at_target = job.patiently(async || discover::streams_of_target(job).await).await?;
     let lengths = job.each(streams, async |key| {
-        let (source, target) = try_join!(read::length(&job.source, key), read::length(&job.target, key))?;
+        let source = job.source.length(key).await?;
+        let target = if at_target.contains(key) { read::length(&job.target, key).await? } else { 0 };
         Ok((source, target.min(source)))
     });
-    let (entries, resumed) =
-        lengths.await?.iter().fold((0, 0), |sum, (_, one)| (sum.0 + one.0, sum.1 + one.1));
+    let lengths = lengths.await?.into_iter().flat_map(|(_, lengths)| lengths);
+    let (entries, resumed) = lengths.fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1));
     let total = Amount { streams: streams.len() as u64, entries, bytes: 0 };
-    let (source, target) = (job.source.address(), job.target.address());
+    let (source, target) = (&job.source, job.target.address());
     note(&format!(
         "Found {} with {} at {source}.",
         counted(total.streams, "stream"),
@@ -197,7 +345,7 @@ async fn announce_copy(job: &Job<'_>, streams: &BTreeSet<Key>) -> anyhow::Result
     Ok(())
 }
 
-fn some_of(keys: &[Key]) -> String {
+fn some_of(keys: &BTreeSet<Key>) -> String {
     const NAMED: usize = 5;
     let names = keys.iter().take(NAMED).map(Key::to_string).collect::<Vec<_>>().join(", ");
     if keys.len() > NAMED { format!("{names} and {} more", keys.len() - NAMED) } else { names }

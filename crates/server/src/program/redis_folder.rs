@@ -16,8 +16,8 @@ pub fn refuse(folder: &Path) -> anyhow::Result<()> {
     let has = |name: &&str| folder.join(name).exists();
     match FILES_OF_REDIS.into_iter().find(has) {
         Some(name) if ![data_lock::FILE, FIRST_DEV_NODE].iter().any(has) => bail!(
-            "{} holds {name}, which is data of Redis, and Rivermark does not read that. Choose another --data-dir, and copy \
-             the streams from the running Redis with `rivermark import redis://HOST:PORT`",
+            "{} holds {name}, which is data of Redis, and a node does not load that. Choose another --data-dir, and copy \
+             the streams with `rivermark import redis://HOST:PORT` or `rivermark import dump.rdb`",
             folder.display()
         ),
         _ => Ok(()),

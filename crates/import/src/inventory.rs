@@ -1,0 +1,44 @@
+//! The keys of the source, sorted by what becomes of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::model::Key;
+use crate::progress::counted;
+
+#[derive(Clone, Default)]
+pub(crate) struct Inventory {
+    /// Those that are selected.
+    pub streams: BTreeSet<Key>,
+    /// For each other type, how many keys have it, and one of them.
+    other_types: BTreeMap<String, (u64, Key)>,
+    /// Databases with keys that are not selected.
+    pub other_databases: BTreeSet<u32>,
+    /// Streams of a file whose time to live is over.
+    pub expired: Vec<Key>,
+}
+
+impl Inventory {
+    pub fn add_other(&mut self, key: Key, kind: &str) {
+        match self.other_types.get_mut(kind) {
+            Some((count, _)) => *count += 1,
+            None => drop(self.other_types.insert(kind.to_owned(), (1, key))),
+        }
+    }
+
+    pub fn left_behind(&self) -> Vec<String> {
+        let types = self.other_types.iter().map(|(kind, (count, example))| {
+            format!("{} of type {}, such as {example}", counted(*count, "key"), kind.escape_debug())
+        });
+        let databases = self
+            .other_databases
+            .iter()
+            .map(|database| format!("database {database}, which was not selected"));
+        let expired = self.expired.first().map(|example| {
+            format!(
+                "{} whose time to live is over, such as {example}",
+                counted(self.expired.len() as u64, "stream")
+            )
+        });
+        types.chain(databases).chain(expired).collect()
+    }
+}

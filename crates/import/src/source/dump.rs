@@ -1,0 +1,199 @@
+//! An RDB file as the source. Groups are kept in memory, and entries are read from the file when they are needed.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{BufReader, Read};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, anyhow, ensure};
+use rivermark_rdb::{EntriesRead, FileError, NodeLocation, Record, Value};
+use rivermark_types::UnixMillis;
+
+use crate::arguments::ImportArguments;
+use crate::databases::Databases;
+use crate::fault::{Fault, Result};
+use crate::inventory::Inventory;
+use crate::model::{Counters, Entry, Group, Key, Members, Moment, Name, Pending, Stream, Summary, local_ms};
+use crate::paging::{Order, Page, PageRequest};
+use crate::progress::{note, size, time};
+
+const READ_BUFFER_BYTES: usize = 1 << 20;
+
+type Stored = rivermark_rdb::Stream<'static, NodeLocation>;
+
+pub(crate) struct Dump {
+    pub path: PathBuf,
+    file: File,
+    streams: BTreeMap<Key, (Stored, Option<Moment>)>,
+    pub inventory: Inventory,
+    opened_ms: i64,
+}
+
+/// Whether the argument names a file rather than a host. A host such as `redis` may share its name with some file.
+pub(crate) fn is_file(source: &str) -> bool {
+    let has_header = || {
+        let mut header = [0; 5];
+        let read = File::open(source).and_then(|mut file| file.read_exact(&mut header));
+        read.is_ok() && [b"REDIS", b"VALKE"].contains(&&header)
+    };
+    !source.contains("://")
+        && (source.starts_with(['/', '.', '~'])
+            || [".rdb", ".aof", ".gz", "appendonlydir"]
+                .iter()
+                .any(|end| source.to_lowercase().ends_with(end))
+            || (Path::new(source).is_file() && has_header()))
+}
+
+impl Dump {
+    /// Verifies the whole file.
+    pub fn open(arguments: &ImportArguments, databases: &Databases) -> anyhow::Result<Self> {
+        let path = PathBuf::from(&arguments.source);
+        let name = path.display();
+        ensure!(!arguments.follow, "{name} is a file, which does not change: remove --follow");
+        let metadata = path.metadata().with_context(|| format!("cannot read {name}"))?;
+        ensure!(
+            metadata.is_file(),
+            "{name} is not a regular file: name the RDB file itself, such as dump.rdb"
+        );
+        let file = File::open(&path).with_context(|| format!("cannot read {name}"))?;
+        note(&format!("Reading {name} ({}).", size(metadata.len() as f64)));
+        let (mut streams, mut inventory) = (BTreeMap::new(), Inventory::default());
+        let visit = |Record { database, key, deadline, value }| {
+            let key = Key { database: database.try_into().unwrap_or(u32::MAX), name: Name(key) };
+            let deadline = deadline.map(moment);
+            match value {
+                _ if !databases.selects(key.database) => drop(inventory.other_databases.insert(key.database)),
+                _ if !arguments.selects(&key.name.0) => {}
+                Value::Other(kind) => inventory.add_other(key, kind),
+                Value::Stream(_) if is_over(deadline) => inventory.expired.push(key),
+                Value::Stream(mut stream) => {
+                    stream.groups.sort_by(|one, other| one.name.cmp(&other.name));
+                    streams.insert(key, (stream, deadline));
+                }
+            }
+        };
+        let info =
+            rivermark_rdb::scan(BufReader::with_capacity(READ_BUFFER_BYTES, &file), metadata.len(), visit)
+                .map_err(|error| anyhow!("{name} {error}. {}", cure(&error)))?;
+        if let Some(saved) = info.saved {
+            let age = time((local_ms() - moment(saved).ms).max(0) as f64 / 1000.0);
+            note(&format!("It was saved {age} ago, and lacks the writes since."));
+        }
+        if info.is_of_cluster {
+            note("It has the keys of one node of a cluster. Import the file of each other primary as well.");
+        }
+        inventory.streams = streams.keys().cloned().collect();
+        Ok(Self { path, file, streams, inventory, opened_ms: local_ms() })
+    }
+
+    pub fn has(&self, key: &Key) -> bool {
+        self.streams.get(key).is_some_and(|(_, deadline)| !is_over(*deadline))
+    }
+
+    pub fn stream(&self, key: &Key) -> Option<Stream> {
+        let (stored, deadline) = self.streams.get(key).filter(|(_, deadline)| !is_over(*deadline))?;
+        let group = |group: &rivermark_rdb::Group<'_>| Group {
+            cursor: group.last_id,
+            entries_read: match group.entries_read {
+                EntriesRead::Count(count) => Some(count.min(stored.entries_added)),
+                EntriesRead::Unknown | EntriesRead::NotCounted => None,
+            },
+            consumers: group.consumers.len() as u64,
+            pending: (group.pending.len() + group.released.len()) as u64,
+        };
+        let summary = Summary {
+            length: stored.nodes.iter().map(|node| u64::from(node.live)).sum(),
+            oldest: stored.nodes.first().map(|node| node.first),
+            newest: stored.nodes.last().map(|node| node.last),
+            last_id: stored.last_id,
+            counters: Some(Counters { added: stored.entries_added, max_deleted: stored.max_deleted_id }),
+            idempotence: stored.idempotence.as_ref().map(|known| (known.duration_s, known.ids_max)),
+            groups: stored.groups.iter().map(|own| (Name(own.name.to_vec()), group(own))).collect(),
+        };
+        let producers = stored.idempotence.iter().flat_map(|known| &known.producers);
+        Some(Stream {
+            summary,
+            deadline: *deadline,
+            entry_bytes: stored.nodes.first().map_or(0, |node| (node.bytes / node.live) as usize),
+            idempotent_ids: producers.map(|producer| producer.ids.len() as u64).sum(),
+        })
+    }
+
+    pub fn page(&self, key: &Key, request: &PageRequest) -> Result<Page> {
+        let nodes = self.streams.get(key).map_or(&[][..], |(stored, _)| &stored.nodes);
+        let nodes = &nodes[nodes.partition_point(|node| node.last < *request.span.start())..];
+        let mut nodes = nodes[..nodes.partition_point(|node| node.first <= *request.span.end())].iter();
+        let is_forward = request.order == Order::OldestFirst;
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        while let Some(node) = if is_forward { nodes.next() } else { nodes.next_back() } {
+            let mut of_node = self.entries(node)?;
+            if !is_forward {
+                of_node.reverse();
+            }
+            for entry in of_node.into_iter().filter(|entry| request.span.contains(&entry.id)) {
+                bytes += entry.bytes();
+                entries.push(entry);
+                if entries.len() >= request.count || bytes >= request.bytes {
+                    return Ok(Page { entries, is_last: false });
+                }
+            }
+        }
+        Ok(Page { entries, is_last: true })
+    }
+
+    fn entries(&self, node: &NodeLocation) -> Result<Vec<Entry>> {
+        let (mut bytes, name) = (vec![0; node.bytes as usize], self.path.display());
+        let read = self.file.read_exact_at(&mut bytes, node.offset);
+        read.map_err(|error| Fault::Refused(format!("cannot read {name}: {error}")))?;
+        let entries = node.entries(&bytes).map_err(|_| Fault::Refused(format!("{name} has changed")))?;
+        Ok(entries.into_iter().map(|(id, fields)| Entry { id, fields }).collect())
+    }
+
+    pub fn members(&self, key: &Key, name: &Name) -> Members {
+        let groups = self.streams.get(key).map_or(&[][..], |(stored, _)| &stored.groups);
+        let Ok(index) = groups.binary_search_by_key(&&name.0[..], |group| &group.name) else {
+            return Members::default();
+        };
+        let group = &groups[index];
+        let consumers: Vec<Name> =
+            group.consumers.iter().map(|consumer| Name(consumer.name.to_vec())).collect();
+        let owned = group.pending.iter().map(|pending| {
+            let (owner, delivered) = (consumers[pending.consumer].clone(), moment(pending.delivery_time));
+            // The target takes no time in the future, which a clock that is ahead has written.
+            let delivered = Some(Moment { ms: delivered.ms.min(self.opened_ms), ..delivered });
+            (pending.id, Pending { owner, delivered, deliveries: pending.delivery_count })
+        });
+        let released = group.released.iter().map(|released| {
+            (
+                released.id,
+                Pending { owner: Name(Vec::new()), delivered: None, deliveries: released.delivery_count },
+            )
+        });
+        Members { pending: owned.chain(released).collect(), consumers: consumers.into_iter().collect() }
+    }
+}
+
+fn moment(time: UnixMillis) -> Moment {
+    Moment { ms: time.get().try_into().unwrap_or(i64::MAX), uncertainty_ms: 0 }
+}
+
+fn is_over(deadline: Option<Moment>) -> bool {
+    deadline.is_some_and(|deadline| deadline.ms <= local_ms())
+}
+
+fn cure(error: &FileError) -> &'static str {
+    match error {
+        FileError::Foreign => {
+            "Unpack a compressed file first. A backup of Rivermark needs `rivermark restore`. For an append-only file, \
+             start a redis-server on a copy of it, and import from there"
+        }
+        FileError::Unreadable(_) | FileError::Truncated | FileError::Damaged { .. } => {
+            "Use another copy of it"
+        }
+        FileError::SlotImport => "Save it again when the migration is over",
+        FileError::UnknownType { .. } | FileError::AppendOnly => {
+            "Start a redis-server on a copy of the data directory, and import from there"
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! When the source loses data, the copy may be the only one. When it is out of date, it must not pass for idle.
+
+use rivermark_tests::{Cluster, RedisServer};
+
+use crate::client::{Client, both_sides, wait_until};
+use crate::link::Link;
+use crate::program::{Import, import};
+
+const STOPPED: [&str; 3] = ["the source has lost data", "has removed none of it", "The choices are"];
+
+fn follow(old: &Client, new: &Client, options: &str) -> Import {
+    let mut running = import(old, new, &format!("--follow {options}"));
+    running.prints("press Enter");
+    running
+}
+
+#[test]
+fn a_source_that_restarts_empty_or_is_flushed_stops_the_import() {
+    let (mut old, mut new, (mut server, _cluster)) = both_sides();
+    for (cause, options) in [("has restarted", "--replace"), ("has run FLUSHALL", "")] {
+        new.run("FLUSHALL");
+        ["a", "b"].into_iter().for_each(|key| old.fill(key, 1..=5));
+        let running = follow(&old, &new, options);
+        if options.is_empty() {
+            old.run("FLUSHALL");
+        } else {
+            server.restart();
+            old = Client::open(server.port());
+        }
+        let printed = running.ends(2, &[&STOPPED[..], &[cause, r#"2 streams: "a", "b""#]].concat());
+        assert!(!printed.contains("Start producers"));
+        import(&old, &new, options).ends(2, &["No streams found"]);
+        assert_eq!([new.number("XLEN a"), new.number("XLEN b")], [5, 5]);
+    }
+}
+
+#[test]
+fn a_restart_is_noticed_without_info() {
+    let mut server = RedisServer::start(&["--rename-command", "INFO", ""]);
+    let cluster = Cluster::start(1, 1);
+    let (mut old, mut new) = (Client::open(server.port()), Client::open(cluster.port(0)));
+    old.fill("s", 1..=5);
+    let running = follow(&old, &new, "");
+    server.restart();
+    running.ends(2, &["withholds INFO", "may have restarted"]);
+    assert_eq!(new.number("XLEN s"), 5);
+}
+
+#[test]
+fn entries_that_an_older_snapshot_lacks_are_not_taken_for_deleted() {
+    let (mut old, mut new, (mut server, _cluster)) = both_sides();
+    old.run("XADD s 1-0 f v; XADD calm 1-0 f v; SAVE");
+    let link = Link::to(old.port);
+    let mut running =
+        Import::start(&format!("127.0.0.1:{} --to 127.0.0.1:{} --follow", link.port, new.port), &[]);
+    running.prints("press Enter");
+    server.restart();
+    running.prints("has restarted, or was replaced. It still has all that was copied");
+    Client::open(old.port).fill("s", 2..=3);
+    wait_until("the entries are copied", || new.number("XLEN s") == 3);
+
+    // By the time that the import is back, the stream has grown past the copy.
+    link.lead_to(0);
+    server.restart();
+    wait_until("the snapshot is loaded", || !Client::open(old.port).ask("XLEN s").is_error());
+    Client::open(old.port).fill("s", 4..=9);
+    link.lead_to(old.port);
+    running.ends(2, &[&STOPPED[..], &[r#"1 stream: "s""#]].concat());
+    import(&old, &new, "").ends(1, &[r#"Left alone: "s""#]);
+    assert_eq!([new.number("XLEN s"), new.ask("XRANGE s 2 3").items().len() as i64], [3, 2]);
+}
+
+#[test]
+fn an_evicted_stream_is_kept() {
+    let (mut old, mut new, _servers) = both_sides();
+    old.run("XADD kept 1-0 f v; XADD evicted 1-0 f v; EXPIRE evicted 9999");
+    let mut running = follow(&old, &new, "");
+    old.run("CONFIG SET maxmemory-policy volatile-random; CONFIG SET maxmemory 1");
+    running.prints(r#"Left alone: "evicted": the source has lost it while it evicted keys"#);
+    running.press_enter();
+    running.ends(1, &["Not equal: 1 of 2"]);
+    assert_eq!(new.number("XLEN evicted"), 1);
+}
+
+#[test]
+fn a_replica_must_prove_that_it_is_up_to_date() {
+    let (mut leader, mut new, _servers) = both_sides();
+    leader.run("CONFIG SET repl-diskless-sync-delay 0; CONFIG SET repl-ping-replica-period 1");
+    leader.fill("s", 1..=100);
+    let link = Link::to(leader.port);
+    let follower = RedisServer::start(&["--replicaof", "127.0.0.1", &link.port.to_string()]);
+    let mut replica = Client::open(follower.port());
+    wait_until("the replica is linked", || replica.text("INFO replication").contains("link_status:up"));
+    link.hold(true);
+    leader.fill("s", 101..=150);
+    // The import cannot ask the leader either.
+    link.lead_to(0);
+    let printed = import(&replica, &new, "--follow --finish-when-idle 1ms --retry-for 0")
+        .ends(2, &["may be out of date", "has had no PING"]);
+    assert!(!printed.contains("Equal"));
+    link.hold(false);
+    import(&replica, &new, "").ends(0, &["waiting for its next PING", "Equal: 1 stream, 150 entries"]);
+
+    // Now it can, and finds the replica behind.
+    link.lead_to(leader.port);
+    link.hold_open_connections();
+    leader.fill("s", 151..=151);
+    import(&replica, &new, "--check --retry-for 0").ends(2, &["bytes behind"]);
+    assert_eq!(new.number("XLEN s"), 150);
+}
+
+#[test]
+fn the_final_check_finds_a_stream_that_was_rebuilt_with_the_same_ends() {
+    let (mut old, mut new, _servers) = both_sides();
+    old.fill("s", 1..=2000);
+    let mut running = follow(&old, &new, "--match s");
+    old.fill("rebuilt", 1..=1233);
+    old.run("XADD rebuilt 1234-0 n other");
+    old.fill("rebuilt", 1235..=2000);
+    old.run("RENAME rebuilt s");
+    running.press_enter();
+    running.ends(1, &["entry 1234-0 has other fields or values", "--replace"]);
+    import(&old, &new, "--check").ends(1, &["entry 1234-0"]);
+    import(&old, &new, "--replace").ends(0, &["Equal"]);
+    old.assert_copied(&mut new, "s");
+    import(&old, &new, "--final-check sample").ends(0, &["only a sample"]);
+}
