@@ -2,8 +2,8 @@
 
 use rivermark_cluster::User;
 use rivermark_cluster::users::{
-    CommandRules, Grant, KeyAccess, KeyPattern, Login, PasswordHash, Passwords, Patterns, PayloadChecks,
-    Selector,
+    CommandRules, Databases, Grant, KeyAccess, KeyPattern, Login, PasswordHash, Passwords, Patterns,
+    PayloadChecks, Selector,
 };
 
 use crate::password::hash_text;
@@ -58,6 +58,13 @@ pub fn channels(selector: &Selector) -> Vec<u8> {
     }
 }
 
+/// Formats as `db=0,1`. `None` for all databases, because Redis would refuse `alldbs`.
+pub fn databases(selector: &Selector) -> Option<Vec<u8>> {
+    let Databases::Only(numbers) = &selector.databases else { return None };
+    let numbers: Vec<String> = numbers.iter().map(u32::to_string).collect();
+    Some(if numbers.is_empty() { "resetdbs".into() } else { format!("db={}", numbers.join(",")).into() })
+}
+
 /// Formats the whole definition in one line, without the name. ACL SETUSER with these rules creates the same user.
 pub fn line(user: &User) -> Vec<u8> {
     let mut words: Vec<Vec<u8>> = flags(user).into_iter().map(|flag| flag.as_bytes().to_vec()).collect();
@@ -70,7 +77,13 @@ pub fn line(user: &User) -> Vec<u8> {
 fn selector(selector: &Selector) -> Vec<u8> {
     let restricted = matches!(selector.channels, Patterns::Some(_));
     let reset = restricted.then(|| b"resetchannels".to_vec());
-    let words = [Some(keys(selector)), reset, Some(channels(selector)), Some(commands(&selector.commands))];
+    let words = [
+        Some(keys(selector)),
+        reset,
+        Some(channels(selector)),
+        databases(selector),
+        Some(commands(&selector.commands)),
+    ];
     joined(words.into_iter().flatten().filter(|word| !word.is_empty()))
 }
 

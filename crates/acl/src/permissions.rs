@@ -1,16 +1,21 @@
 //! What a user may do: the user's definition, compiled against the command table.
 //!
-//! Selectors are independent: a command may run if a single one of them allows the command and all its keys.
+//! Selectors are independent: a command may run if a single one of them allows the command, its databases and
+//! all its keys.
 //! Rules about commands that only Redis or a later release has, have no effect here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use rivermark_cluster::User;
-use rivermark_cluster::users::{CommandRules, Grant, KeyAccess, KeyPattern, Patterns, Selector};
-use rivermark_protocol::Request;
-use rivermark_protocol::commands::{CommandFlags, CommandSpec, table};
+use rivermark_cluster::users::{CommandRules, Databases, Grant, KeyAccess, KeyPattern, Patterns, Selector};
+use rivermark_commands::Command;
+use rivermark_protocol::commands::parsed::ConnectionCommand;
+use rivermark_protocol::commands::{AclCategories, CommandFlags, CommandSpec, table};
+use rivermark_protocol::{Parsed, Request};
+use rivermark_types::DatabaseIndex;
 use rivermark_types::glob::glob_matches;
+use rivermark_types::limits::DATABASES;
 
 use crate::selector_rules::{Subject, resolve};
 
@@ -18,6 +23,8 @@ use crate::selector_rules::{Subject, resolve};
 /// denial is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Denial {
+    /// No selector allows a database that the request uses.
+    Database,
     /// No selector allows the command.
     Command,
     /// Selectors allow the command, but none of them allows the key at this index of the request.
@@ -36,6 +43,7 @@ struct Compiled {
     /// First arguments, in lower case, with which a command may run that is not allowed in general.
     first_arguments: BTreeMap<&'static str, Vec<Bytes>>,
     keys: Patterns<KeyPattern>,
+    databases: Databases,
 }
 
 #[derive(Debug)]
@@ -49,8 +57,15 @@ enum Commands {
 #[derive(Debug, Default)]
 pub struct AllowedKeys<'a> {
     is_all: bool,
-    /// Each pattern, and the only first arguments for which it holds, if there is such a limit.
-    patterns: Vec<(&'a [u8], Option<&'a [Bytes]>)>,
+    patterns: Vec<AllowedPattern<'a>>,
+}
+
+#[derive(Debug, PartialEq)]
+struct AllowedPattern<'a> {
+    pattern: &'a [u8],
+    /// The only first arguments for which the pattern holds, if there is such a limit.
+    only: Option<&'a [Bytes]>,
+    databases: &'a Databases,
 }
 
 impl AllowedKeys<'_> {
@@ -58,13 +73,19 @@ impl AllowedKeys<'_> {
         self.is_all
     }
 
-    pub fn contains(&self, key: &[u8]) -> bool {
+    pub fn contains(&self, database: DatabaseIndex, key: &[u8]) -> bool {
         let is_listed = |only: &[Bytes]| only.iter().any(|one| one.eq_ignore_ascii_case(key));
-        self.is_all
-            || self
-                .patterns
-                .iter()
-                .any(|(pattern, only)| only.is_none_or(is_listed) && glob_matches(pattern, key))
+        let allows = |allowed: &AllowedPattern<'_>| {
+            allowed.databases.contains(database)
+                && allowed.only.is_none_or(is_listed)
+                && glob_matches(allowed.pattern, key)
+        };
+        self.is_all || self.patterns.iter().any(allows)
+    }
+
+    /// For keys whose database is not known, such as those in logs.
+    pub fn contains_in_every_database(&self, key: &[u8]) -> bool {
+        every_database().all(|database| self.contains(database, key))
     }
 }
 
@@ -88,29 +109,43 @@ impl Permissions {
         for selector in &self.selectors {
             let only = (!selector.allows_always(spec))
                 .then(|| selector.first_arguments.get(spec.name).map_or(&[][..], Vec::as_slice));
+            let databases = if uses_current_database(spec) { &selector.databases } else { &Databases::All };
             match &selector.keys {
                 Patterns::Some(patterns) if !access.is_empty() => {
                     let sufficient = patterns.iter().filter(|pattern| grants(pattern.access, access));
-                    allowed.patterns.extend(sufficient.map(|pattern| (&pattern.pattern[..], only)));
+                    allowed.patterns.extend(sufficient.map(|pattern| AllowedPattern {
+                        pattern: &pattern.pattern,
+                        only,
+                        databases,
+                    }));
                 }
-                _ => allowed.patterns.push((b"*", only)),
+                _ => allowed.patterns.push(AllowedPattern { pattern: b"*", only, databases }),
             }
         }
-        allowed.is_all = allowed.patterns.contains(&(b"*", None));
+        allowed.is_all = allowed.patterns.contains(&AllowedPattern {
+            pattern: b"*",
+            only: None,
+            databases: &Databases::All,
+        });
         allowed
     }
 
-    /// Checks whether a request may run. `spec` is the command it resolved to.
+    /// Checks whether a request may run. `spec` is the command it resolved to, and `database` the selected one.
     ///
     /// # Errors
     /// The reason why the request may not run.
-    pub fn check(&self, spec: &CommandSpec, request: &Request) -> Result<(), Denial> {
+    pub fn check(
+        &self,
+        spec: &CommandSpec,
+        request: &Request,
+        database: DatabaseIndex,
+    ) -> Result<(), Denial> {
         if self.unrestricted {
             return Ok(());
         }
-        let mut told = Denial::Command;
+        let mut told = Denial::Database;
         for selector in &self.selectors {
-            match selector.check(spec, request) {
+            match selector.check(spec, request, database) {
                 Ok(()) => return Ok(()),
                 Err(denial) => told = told.max(denial),
             }
@@ -124,14 +159,22 @@ impl Compiled {
         let (allowed, first_arguments) = replay(&selector.commands);
         let all = allowed.len() == every_command().count();
         let commands = if all { Commands::All } else { Commands::These(allowed.into_iter().collect()) };
-        Self { commands, first_arguments, keys: selector.keys.clone() }
+        Self { commands, first_arguments, keys: selector.keys.clone(), databases: selector.databases.clone() }
     }
 
     fn allows_everything(&self) -> bool {
-        matches!((&self.commands, &self.keys), (Commands::All, Patterns::All))
+        matches!(
+            (&self.commands, &self.keys, &self.databases),
+            (Commands::All, Patterns::All, Databases::All)
+        )
     }
 
-    fn check(&self, spec: &CommandSpec, request: &Request) -> Result<(), Denial> {
+    fn check(&self, spec: &CommandSpec, request: &Request, database: DatabaseIndex) -> Result<(), Denial> {
+        if self.databases != Databases::All
+            && !databases_used(spec, request, database).into_iter().all(|used| self.databases.contains(used))
+        {
+            return Err(Denial::Database);
+        }
         // Every user may run the commands that open or close a connection.
         if !spec.flags.contains(CommandFlags::NO_AUTH) && !self.allows(spec, request) {
             return Err(Denial::Command);
@@ -165,6 +208,29 @@ impl Compiled {
             request.len() > 1 && allowed.iter().any(|one| one.eq_ignore_ascii_case(given))
         })
     }
+}
+
+/// A request that cannot be parsed will not run, so it does not matter which other database it names.
+fn databases_used(spec: &CommandSpec, request: &Request, current: DatabaseIndex) -> Vec<DatabaseIndex> {
+    match spec.name {
+        "flushall" | "cluster|countkeysinslot" | "cluster|getkeysinslot" => every_database().collect(),
+        "select" | "copy" => match spec.parse(request, current) {
+            Ok(Parsed::Connection(ConnectionCommand::Select(selected))) => vec![selected],
+            Ok(Parsed::Command(Command::Copy(copy))) => vec![current, copy.to.database()],
+            _ => Vec::new(),
+        },
+        _ => Vec::from_iter(uses_current_database(spec).then_some(current)),
+    }
+}
+
+fn uses_current_database(spec: &CommandSpec) -> bool {
+    let categories = [AclCategories::KEYSPACE, AclCategories::READ, AclCategories::WRITE];
+    !spec.access_of_key(0).is_empty()
+        || categories.into_iter().any(|category| spec.categories.contains(category))
+}
+
+fn every_database() -> impl Iterator<Item = DatabaseIndex> {
+    (0..DATABASES).filter_map(DatabaseIndex::new)
 }
 
 /// Whether a pattern's access is sufficient for what a command does to the key, as described by its key

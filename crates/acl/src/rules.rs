@@ -1,4 +1,5 @@
-//! Applies the rules of ACL SETUSER to a user's definition. The grammar and the error texts are those of Redis 8.
+//! Applies the rules of ACL SETUSER to a user's definition. The grammar and the error texts are those of Redis 8, and
+//! for databases those of Valkey 9.1.
 //!
 //! Either all rules apply or none: the first invalid one is reported, and the definition stays unchanged.
 
@@ -39,6 +40,8 @@ pub enum RuleFault {
         "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters"
     )]
     BadHash,
+    #[error("The provided database ID is out of range")]
+    DatabaseOutOfRange,
     /// The rule has a first argument for a subcommand.
     #[error("Allowing first-arg of a subcommand is not supported")]
     FirstArgumentOfSubcommand,

@@ -1,10 +1,33 @@
-//! The rules that can be part of a selector, including the root selector: commands, keys and channels.
+//! The rules that can be part of a selector, including the root selector: commands, keys, channels and databases.
+
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use rivermark_cluster::users::{CommandRule, CommandRules, Grant, KeyAccess, KeyPattern, Patterns, Selector};
+use rivermark_cluster::users::{
+    CommandRule, CommandRules, Databases, Grant, KeyAccess, KeyPattern, Patterns, Selector,
+};
 use rivermark_protocol::commands::{AclCategories, CommandSpec, table};
 
 use crate::rules::{RuleFault, has_blanks};
+
+/// The commands that Valkey 9.1 has and Redis does not.
+const VALKEY_COMMANDS: [&str; 15] = [
+    "client|capa",
+    "client|import-source",
+    "cluster|cancelslotmigrations",
+    "cluster|flushslot",
+    "cluster|getslotmigrations",
+    "cluster|migrateslots",
+    "cluster|syncslots",
+    "clusterscan",
+    "commandlog",
+    "commandlog|get",
+    "commandlog|help",
+    "commandlog|len",
+    "commandlog|reset",
+    "delifeq",
+    "script|show",
+];
 
 pub(crate) fn apply(selector: &mut Selector, word: &[u8]) -> Result<(), RuleFault> {
     match word.to_ascii_lowercase().as_slice() {
@@ -14,6 +37,9 @@ pub(crate) fn apply(selector: &mut Selector, word: &[u8]) -> Result<(), RuleFaul
         b"resetchannels" => selector.channels = Patterns::default(),
         b"allcommands" | b"+@all" => begin_with(selector, Grant::Allow),
         b"nocommands" | b"-@all" => begin_with(selector, Grant::Deny),
+        b"alldbs" => selector.databases = Databases::All,
+        b"resetdbs" => selector.databases = Databases::Only(BTreeSet::new()),
+        [b'd', b'b', b'=', numbers @ ..] => selector.databases = Databases::Only(databases(numbers)?),
         _ => match word {
             [b'~', pattern @ ..] => add_keys(selector, KeyAccess::ReadWrite, pattern)?,
             [b'%', rest @ ..] => {
@@ -28,6 +54,18 @@ pub(crate) fn apply(selector: &mut Selector, word: &[u8]) -> Result<(), RuleFaul
         },
     }
     Ok(())
+}
+
+fn databases(numbers: &[u8]) -> Result<BTreeSet<u32>, RuleFault> {
+    let database = |number: &[u8]| {
+        let number: i64 =
+            str::from_utf8(number).ok().and_then(|text| text.parse().ok()).ok_or(RuleFault::Syntax)?;
+        i32::try_from(number)
+            .ok()
+            .and_then(|number| u32::try_from(number).ok())
+            .ok_or(RuleFault::DatabaseOutOfRange)
+    };
+    numbers.split(|byte| *byte == b',').map(database).collect()
 }
 
 fn begin_with(selector: &mut Selector, base: Grant) {
@@ -132,7 +170,19 @@ pub(crate) fn resolve(subject: &[u8]) -> Result<Subject<'_>, RuleFault> {
     Ok(Subject::FirstArgument(command, argument))
 }
 
-/// Finds a command or subcommand by its full name. Returns `None` if Redis doesn't have it either.
+/// Finds a command or subcommand by its full name. Returns `None` if Redis, Valkey and their modules don't have it either.
 fn named(name: &[u8]) -> Option<Named> {
-    table::find_full(name).map(Some).or_else(|| table::is_absent(name).then_some(None))
+    let is_of_valkey = || VALKEY_COMMANDS.iter().any(|known| known.as_bytes().eq_ignore_ascii_case(name));
+    table::find_full(name)
+        .map(Some)
+        .or_else(|| (table::is_absent(name) || is_of_valkey() || is_of_module(name)).then_some(None))
+}
+
+/// Modules name their commands `module.command`. No list can have them all, and no command here has a dot.
+fn is_of_module(name: &[u8]) -> bool {
+    let is_word = |word: &[u8]| {
+        !word.is_empty() && word.iter().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(byte))
+    };
+    let command = name.split(|byte| *byte == b'|').next().unwrap_or_default();
+    command.contains(&b'.') && name.split(|byte| b".|".contains(byte)).all(is_word)
 }

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::Args;
+use rivermark_input::{ConnectionArguments, duration};
 
 const BACKUP_EXAMPLES: &str = "\
 Examples:
@@ -72,14 +73,9 @@ pub struct RestoreArguments {
 
 #[derive(Clone, Debug, Args)]
 pub struct ClusterArguments {
-    /// HTTP address of any node
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8379")]
-    pub address: String,
-    /// Configuration file of a node, for the secret or the certificates with which nodes authenticate. Not needed on the
-    /// machine of the node at that address
-    #[arg(long, value_name = "FILE", env = "RIVERMARK_CONFIG")]
-    pub config: Option<PathBuf>,
     /// How long to wait for a shard that does not answer
-    #[arg(long, value_name = "SECONDS", default_value_t = 120)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = duration::parse_seconds)]
     pub(crate) wait_seconds: u64,
+    #[command(flatten)]
+    pub connection: ConnectionArguments,
 }

@@ -78,6 +78,6 @@ impl InMemoryBackup {
 }
 
 async fn connect(operator: Operator) -> anyhow::Result<Remote> {
-    let arguments = ClusterArguments { address: String::new(), config: None, wait_seconds: WAIT_SECONDS };
+    let arguments = ClusterArguments { connection: Default::default(), wait_seconds: WAIT_SECONDS };
     Remote::connect(Box::pin(async { Ok(operator) }), &arguments).await
 }

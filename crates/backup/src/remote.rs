@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, bail};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use rivermark_cluster::{Command, Topology, versions};
@@ -36,12 +36,7 @@ pub(crate) struct Remote {
 impl Remote {
     pub async fn connect(connecting: Connecting<'_>, arguments: &ClusterArguments) -> anyhow::Result<Self> {
         let operator = connecting.await?;
-        operator.topology().await.map_err(|_| {
-            anyhow!(
-                "no node accepted a connection on its port for nodes. This command needs the `cluster-secret` or the \
-                 certificate of a node: name a configuration that has it with --config"
-            )
-        })?;
+        operator.topology().await?;
         let wait_max = Duration::from_secs(arguments.wait_seconds);
         let mut patience = Patience { wait_max, since: Some(Instant::now()) };
         loop {

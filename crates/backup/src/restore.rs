@@ -217,6 +217,12 @@ async fn restore_metadata(remote: &Remote, saved: &Topology) -> anyhow::Result<(
     if saved.cluster_id().is_none() {
         return Ok(());
     }
+    let version = saved.users().iter().map(|(_, record)| record.user.version()).max().unwrap_or(0);
+    ensure!(
+        version <= remote.topology.version(),
+        "the backup has users that are limited to some databases, and the cluster has not completed its upgrade. Upgrade all \
+         nodes, and complete it with `ACL SETUSER NAME db=0` for one of these users"
+    );
     let settings = Setting::ALL.into_iter().map(|setting| (setting, saved.settings().get(setting)));
     remote.propose(&Command::SetSettings(settings.collect())).await?;
     for (name, record) in saved.users().iter() {

@@ -163,6 +163,7 @@ impl FromStr for Target {
         let (protocol, addresses) = match place.split_once("://") {
             Some(("nats", addresses)) => (Protocol::JetStream, addresses),
             Some(("amqp", addresses)) => (Protocol::RabbitMq, addresses),
+            Some(("redis", addresses)) => (Protocol::Resp, addresses.trim_end_matches('/')),
             _ => (Protocol::Resp, place),
         };
         let addresses: Vec<String> = addresses.split(',').map(str::to_owned).collect();

@@ -10,6 +10,7 @@ use rivermark_types::limits::{
     BLOCK_BYTES_DEFAULT, BLOCK_ENTRIES_DEFAULT, IDEMPOTENT_PAIRS_DEFAULT, IDEMPOTENT_PAIRS_MAX,
     IDEMPOTENT_S_DEFAULT, IDEMPOTENT_S_MAX,
 };
+use rivermark_types::size::{self, SizeError, Units};
 use rivermark_types::versions;
 
 const ORDERS: [&str; 2] = ["default", "strict"];
@@ -35,8 +36,7 @@ pub enum Setting {
 pub enum Unit {
     /// A number of stream entries or of idempotent ids.
     Entries,
-    /// Bytes. As in Redis, the suffixes `kb`, `mb`, `gb` (powers of 1024) and `k`, `m`, `g` (powers of 1000)
-    /// are allowed.
+    /// Bytes, with or without a unit.
     Bytes,
     Seconds,
     /// `no` (0) or `yes` (1).
@@ -238,24 +238,11 @@ fn parse_truth(text: &str) -> Option<u64> {
 
 /// A size beyond 64 bits counts as the greatest, so that the error is about the setting's bounds.
 fn parse_bytes(text: &str) -> Option<u64> {
-    let (number, unit) = split_size(text)?;
-    parse_digits(number).map(|number| number.saturating_mul(unit))
-}
-
-/// Splits a size as Redis writes it into its number and the bytes of its unit: `100`, `1k` (1000), `1kb` (1024), `5mb`, `1gb`.
-pub fn split_size(text: &str) -> Option<(&str, u64)> {
-    let number = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let unit = match text[number.len()..].to_ascii_lowercase().as_str() {
-        "" | "b" => 1,
-        "k" => 1000,
-        "kb" => 1 << 10,
-        "m" => 1_000_000,
-        "mb" => 1 << 20,
-        "g" => 1_000_000_000,
-        "gb" => 1 << 30,
-        _ => return None,
-    };
-    Some((number, unit))
+    match size::parse(text, Units::Redis) {
+        Ok(bytes) => Some(bytes),
+        Err(SizeError::TooLarge) => Some(u64::MAX),
+        Err(SizeError::Invalid) => None,
+    }
 }
 
 /// The current values of all settings.
@@ -386,7 +373,8 @@ mod tests {
         check(Bytes, "1Mb", Ok(1 << 20));
         check(Bytes, "4gb", Err(SettingError::OutOfBounds(Bytes)));
         check(Bytes, "99999999999gb", Err(SettingError::OutOfBounds(Bytes)));
-        for bad in ["", "kb", "1tb", "-1", "1 kb", "1kbé"] {
+        check(Bytes, "1.5 KiB", Ok(1536));
+        for bad in ["", "kb", "1xb", "-1", "1kbé"] {
             check(Bytes, bad, Err(SettingError::NotAValue(Bytes)));
         }
         check(Redirect, "YES", Ok(1));

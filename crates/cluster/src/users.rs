@@ -5,12 +5,13 @@
 //! belongs in a replicated machine. A new definition replaces the old one as a whole and contains the
 //! revision it is based on, so that concurrent changes never overwrite each other.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use rivermark_types::limits::{USER_BYTES_MAX, USERS_BYTES_MAX};
+use rivermark_types::{DatabaseIndex, versions};
 
 /// The name of the user as which connections begin. This user always exists. As long as the cluster stores no
 /// definition of it, it may do everything and has the password from each node's configuration.
@@ -128,6 +129,25 @@ impl Default for CommandRules {
     }
 }
 
+/// The databases that commands may use, as in Valkey 9.1.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Databases {
+    /// `alldbs`.
+    #[default]
+    All,
+    /// `db=0,1`, or `resetdbs` for none. Numbers that no database has here are kept to be listed.
+    Only(BTreeSet<u32>),
+}
+
+impl Databases {
+    pub fn contains(&self, database: DatabaseIndex) -> bool {
+        match self {
+            Self::All => true,
+            Self::Only(numbers) => numbers.contains(&database.get().into()),
+        }
+    }
+}
+
 /// A set of permissions that belong together: a command may run if one selector allows both it and all its keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selector {
@@ -135,6 +155,7 @@ pub struct Selector {
     pub keys: Patterns<KeyPattern>,
     /// Stored only to be listed: no command uses channels.
     pub channels: Patterns<Bytes>,
+    pub databases: Databases,
 }
 
 /// A user's definition.
@@ -154,8 +175,19 @@ impl User {
     /// The definition of `default` until it is changed: `on nopass ~* &* +@all`.
     pub fn initial_default() -> Self {
         let commands = CommandRules { base: Grant::Allow, rules: Vec::new() };
-        let root = Selector { commands, keys: Patterns::All, channels: Patterns::All };
+        let root =
+            Selector { commands, keys: Patterns::All, channels: Patterns::All, databases: Databases::All };
         Self { login: Login::Enabled, passwords: Passwords::NotAsked, root, ..Self::default() }
+    }
+
+    /// The version that the cluster must have before it stores this definition.
+    pub fn version(&self) -> u32 {
+        let mut selectors = std::iter::once(&self.root).chain(&self.selectors);
+        if selectors.all(|selector| selector.databases == Databases::All) {
+            versions::FIRST
+        } else {
+            versions::DATABASE_RULES
+        }
     }
 
     /// Whether the definition, together with this name, is small enough for the cluster to store.
@@ -192,7 +224,11 @@ impl Selector {
             Patterns::Some(channels) => channels.iter().map(|channel| channel.len() + ITEM_BYTES).sum(),
         };
         let rules: usize = self.commands.rules.iter().map(|rule| rule.subject.len() + ITEM_BYTES).sum();
-        keys + channels + rules + 2 * ITEM_BYTES
+        let databases = match &self.databases {
+            Databases::All => 0,
+            Databases::Only(numbers) => numbers.len() * ITEM_BYTES,
+        };
+        keys + channels + rules + databases + 2 * ITEM_BYTES
     }
 }
 

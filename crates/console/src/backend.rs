@@ -46,8 +46,8 @@ pub trait User: Send + Sync {
 
     fn is_unrestricted(&self) -> bool;
 
-    /// `command` is named as in ACL SETUSER. Commands without keys ignore `stream`.
-    fn may(&self, command: &str, stream: &[u8]) -> bool;
+    /// `command` is named as in ACL SETUSER. Commands without keys ignore `db` and `stream`.
+    fn may(&self, command: &str, db: u8, stream: &[u8]) -> bool;
 
     async fn streams(&self, request: ListRequest<StreamColumn>) -> Result<Listing<StreamRow>, Failure>;
 

@@ -96,7 +96,7 @@ impl Visit<'_> {
     }
 
     pub fn may(&self, command: &str, target: &Target) -> bool {
-        self.user.may(command, &target.stream.0)
+        self.user.may(command, target.db, &target.stream.0)
     }
 
     pub fn check(&self, action: Action, target: &Target) -> Result<(), Failure> {

@@ -158,6 +158,7 @@ reply_errors! {
     NoPasswordSet => "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?",
     CommandForbidden(user, command) => "NOPERM User {} has no permissions to run the '{}' command",
     KeyForbidden => "NOPERM No permissions to access a key",
+    DatabaseForbidden => "NOPERM No permissions to access database",
     AclModifier(rule, reason) => "ERR Error in ACL SETUSER modifier '{}': {}",
     AclUnmatched(start) => "ERR Unmatched parenthesis in acl selector starting at '{}'.",
     UserNameInvalid => "ERR Usernames can't contain spaces or null characters",

@@ -5,16 +5,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use comfy_table::{Table, presets};
+use rivermark_input::{HttpAddress, TlsFiles};
 use rivermark_output::say;
 use rivermark_survey::words::{duration, utc};
-use rivermark_terminal::{Endpoint, NO_NODE, TlsFiles};
+use rivermark_terminal::{Client, Endpoint};
 use serde::de::DeserializeOwned;
 
 use crate::args::{HealthArguments, ReportFormat, StatusArguments};
 use crate::config::Config;
 use crate::doctor::DoctorReport;
 use crate::health::{Finding, Health};
-use crate::http_get::http_get;
 use crate::judge::judge;
 use crate::status::{ClusterStatus, RouterStatus};
 
@@ -29,7 +29,8 @@ const EXAMINATION_MAX: Duration = Duration::from_secs(300);
 /// # Errors
 /// The node cannot be reached, or its answer is invalid.
 pub async fn status(arguments: &StatusArguments) -> anyhow::Result<Health> {
-    let (mut status, text): (ClusterStatus, _) = ask(&arguments.address, "/v1/status", ANSWER_MAX).await?;
+    let client = Client::open(&arguments.connection, endpoint).await?;
+    let (mut status, text): (ClusterStatus, _) = ask(&client, "/v1/status", ANSWER_MAX).await?;
     if status.health == Health::Down && status.findings.is_empty() {
         // A node of an earlier release does not judge its status.
         (status.health, status.findings) = judge(&status);
@@ -46,7 +47,8 @@ pub async fn status(arguments: &StatusArguments) -> anyhow::Result<Health> {
 /// # Errors
 /// The node cannot be reached, or its answer is invalid.
 pub async fn doctor(arguments: &StatusArguments) -> anyhow::Result<bool> {
-    let (report, text): (DoctorReport, _) = ask(&arguments.address, "/v1/doctor", EXAMINATION_MAX).await?;
+    let client = Client::open(&arguments.connection, endpoint).await?;
+    let (report, text): (DoctorReport, _) = ask(&client, "/v1/doctor", EXAMINATION_MAX).await?;
     match arguments.format {
         ReportFormat::Json => say!("{text}"),
         ReportFormat::Table => say!("{}", examination(&report)),
@@ -59,13 +61,13 @@ pub async fn doctor(arguments: &StatusArguments) -> anyhow::Result<bool> {
 /// # Errors
 /// The node cannot be reached, refuses, or sends an invalid answer.
 pub async fn ask<T: DeserializeOwned>(
-    address: &str,
+    client: &Client,
     path: &str,
     deadline: Duration,
 ) -> anyhow::Result<(T, String)> {
-    let (code, body) = http_get(address, path, deadline).await.context(NO_NODE)?;
+    let (code, body) = client.request(path, deadline).await?;
     if !code.is_success() {
-        bail!("{address} answered {code}: {}", String::from_utf8_lossy(&body));
+        bail!("{} answered {code}: {}", client.address(), String::from_utf8_lossy(&body));
     }
     let value = serde_json::from_slice(&body).context("reading the node's answer")?;
     Ok((value, String::from_utf8_lossy(&body).into_owned()))
@@ -77,14 +79,16 @@ pub async fn ask<T: DeserializeOwned>(
 /// The file is missing or invalid.
 pub fn endpoint(file: &Path) -> anyhow::Result<Endpoint> {
     let config = Config::load(Some(file), &[])?;
+    let parse = |address: String| address.parse::<HttpAddress>().map_err(anyhow::Error::msg);
+    let address = parse(config.http_address.to_string())?;
     if !config.uses_tls() {
-        return Ok(Endpoint { address: config.http_address.to_string(), tls: None });
+        return Ok(Endpoint { address, tls: None });
     }
     // The certificate is made for the name that the node advertises.
-    let address = config.advertised().http_address;
+    let advertised = parse(config.advertised().http_address)?;
     let cacert = Some(config.tls_ca_cert_file).filter(|file| !file.as_os_str().is_empty());
     let (cert, key) = (config.port == 0).then_some((config.tls_cert_file, config.tls_key_file)).unzip();
-    Ok(Endpoint { address, tls: Some(TlsFiles { cacert, cert, key }) })
+    Ok(Endpoint { address, tls: Some((advertised, TlsFiles { cacert, cert, key })) })
 }
 
 fn examination(report: &DoctorReport) -> String {
@@ -112,12 +116,9 @@ fn examination(report: &DoctorReport) -> String {
 /// # Errors
 /// The node cannot be reached, or is not ready. The error has its reason.
 pub async fn health(arguments: &HealthArguments) -> anyhow::Result<()> {
-    let address = match &arguments.config {
-        Some(file) => Config::load(Some(file), &[])?.http_address.to_string(),
-        None => arguments.address.clone(),
-    };
+    let client = Client::open(&arguments.connection, endpoint).await?;
     let deadline = Instant::now() + Duration::from_secs(arguments.wait_seconds);
-    while let Err(error) = ask_whether_ready(&address).await {
+    while let Err(error) = ask_whether_ready(&client).await {
         if Instant::now() >= deadline {
             return Err(error);
         }
@@ -127,11 +128,11 @@ pub async fn health(arguments: &HealthArguments) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn ask_whether_ready(address: &str) -> anyhow::Result<()> {
-    let (code, body) = http_get(address, "/readyz", ANSWER_MAX).await.context(NO_NODE)?;
+async fn ask_whether_ready(client: &Client) -> anyhow::Result<()> {
+    let (code, body) = client.request("/readyz", ANSWER_MAX).await?;
     if !code.is_success() {
         let reason = String::from_utf8_lossy(&body);
-        bail!("{address} is not ready: {}", reason.trim_start_matches("not ready: ").trim_end());
+        bail!("{} is not ready: {}", client.address(), reason.trim_start_matches("not ready: ").trim_end());
     }
     Ok(())
 }

@@ -5,9 +5,10 @@ mod settings;
 
 use std::path::PathBuf;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 use rivermark_bench::BenchArguments;
+use rivermark_input::{CONFIG_VARIABLE, ConnectionArguments, duration, path};
 use rivermark_terminal::Look;
 pub use rivermark_terminal::ReportFormat;
 
@@ -26,6 +27,14 @@ pub struct Arguments {
     /// What to do.
     #[command(subcommand)]
     pub action: Action,
+}
+
+impl Arguments {
+    /// Parses the command line of this process, or exits with a message.
+    pub fn of_process() -> Self {
+        let matches = path::expand_arguments(Self::command()).get_matches();
+        Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
+    }
 }
 
 /// The subcommands.
@@ -114,16 +123,11 @@ pub enum ClusterAction {
 /// What the subcommands that change a cluster have in common.
 #[derive(Clone, Debug, Args)]
 pub struct OperateTarget {
-    /// HTTP address of any node that stays in the cluster
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8379")]
-    pub address: String,
-    /// Configuration file of a node, for the secret or the certificates with which nodes authenticate. Not needed on the
-    /// machine of the node at that address
-    #[arg(long, value_name = "FILE", env = "RIVERMARK_CONFIG")]
-    pub config: Option<PathBuf>,
     /// How long to wait for the end; the cluster finishes the work in any case
-    #[arg(long, value_name = "SECONDS", default_value_t = 3600)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 3600, value_parser = duration::parse_seconds)]
     pub wait_seconds: u64,
+    #[command(flatten)]
+    pub connection: ConnectionArguments,
 }
 
 /// `rivermark cluster add-node` and the like.
@@ -132,7 +136,7 @@ pub enum OperateArguments {
     /// Add a running node to the cluster
     #[command(after_help = ADD_NODE_EXAMPLES)]
     AddNode {
-        /// HTTP address of the new node
+        /// HTTP address or URL of the new node
         #[arg(value_name = "HOST:PORT")]
         node: String,
         /// Where the cluster is.
@@ -246,7 +250,7 @@ pub struct DevArguments {
 #[derive(Clone, Debug, Default, Args)]
 pub struct ServerArguments {
     /// Configuration file in TOML, with any of the settings
-    #[arg(long, value_name = "FILE", env = "RIVERMARK_CONFIG")]
+    #[arg(long, value_name = "FILE", env = CONFIG_VARIABLE)]
     pub config: Option<PathBuf>,
     /// End when this process ends (set by `rivermark dev`)
     #[arg(long, hide = true)]
@@ -262,23 +266,16 @@ pub struct ServerArguments {
 /// `rivermark health`.
 #[derive(Clone, Debug, Args)]
 pub struct HealthArguments {
-    /// HTTP address of the node
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8379")]
-    pub address: String,
-    /// Configuration file of the node, which has its HTTP address
-    #[arg(long, value_name = "FILE", conflicts_with = "address")]
-    pub config: Option<PathBuf>,
     /// How long to wait until the node is ready
-    #[arg(long, value_name = "SECONDS", default_value_t = 0)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 0, value_parser = duration::parse_seconds)]
     pub wait_seconds: u64,
+    #[command(flatten)]
+    pub connection: ConnectionArguments,
 }
 
 /// `rivermark cluster status` and `rivermark doctor`.
 #[derive(Clone, Debug, Args)]
 pub struct StatusArguments {
-    /// HTTP address of any node
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:8379")]
-    pub address: String,
     /// How to print the report
     #[arg(long, value_enum, default_value = "table")]
     pub format: ReportFormat,
@@ -286,12 +283,13 @@ pub struct StatusArguments {
     /// `doctor` always exits with 1 if it finds a problem
     #[arg(long)]
     pub exit_code: bool,
+    #[command(flatten)]
+    pub connection: ConnectionArguments,
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
 
     #[test]
     fn the_command_line_is_consistent() {

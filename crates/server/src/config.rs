@@ -25,7 +25,7 @@ use crate::logs;
 
 pub use self::addresses::InitialNode;
 pub use self::error::ConfigError;
-pub use self::kinds::{ConsoleMode, DebugAccess, LogFormat, Role, Secret};
+pub use self::kinds::{ConsoleMode, DebugAccess, LogFormat, Patterns, Role, Secret};
 pub use self::live::Live;
 pub use self::node_setting::{NodeSetting, plain};
 pub use self::settings::{Config, SETTINGS};
@@ -58,7 +58,7 @@ impl Config {
 
     /// Returns the `RIVERMARK_…` variables that name no setting.
     pub fn unknown_variables() -> Vec<String> {
-        sources::unknown_variables(std::env::vars_os().map(|(name, _)| name))
+        sources::unknown_variables(std::env::vars_os())
     }
 
     /// Finds values that contradict each other, although each is valid by itself.
@@ -221,6 +221,14 @@ mod tests {
             ("maxclients", "5", &["5", "\"5\"", "5\t"]),
             ("slowlog-log-slower-than", "-1", &["-1", "\"-1\"", "-1 "]),
             ("maxmemory", "104857600", &["104857600", "100mb", "100MB", " 100mb\r", "\"100mb\""]),
+            ("maxmemory", "1610612736", &["1.5gb", "1.5 GiB", "1536Mi"]),
+            ("snapshot-log-mib", "2048", &["2048", "2GiB", "2 GB"]),
+            ("heartbeat-ms", "300", &["300", "300ms", "0.3 s"]),
+            ("timeout", "5400", &["5400", "1h30m"]),
+            ("slowlog-log-slower-than", "10000", &["10ms"]),
+            ("metrics-streams", "a b:*", &["a b:*", "a, b:*", r#"["a", 'b:*']"#, r#""a","b:*""#, "[a,b:*]"]),
+            ("metrics-streams", r#"["a b", "c"]"#, &["[\n  'a b', # first\n  'c',\n]"]),
+            ("metrics-streams", "", &["", "[]"]),
             ("maxmemory", "1000", &["1k", "1000b", "+1000"]),
             ("protected-mode", "no", &["no", "No", "false", "FALSE", "\"no\"", "false "]),
             ("tls-cluster", "yes", &["yes", "true", "'true'"]),
@@ -253,8 +261,10 @@ mod tests {
     #[test]
     fn a_file_in_another_encoding_is_refused_with_the_cure() {
         let file = tempfile::NamedTempFile::new().expect("a file");
-        let utf_16: Vec<u8> = "port = 1".encode_utf16().flat_map(u16::to_le_bytes).collect();
-        std::fs::write(file.path(), [&[0xff, 0xfe], utf_16.as_slice()].concat()).expect("written");
+        let utf_16: Vec<u8> = "\u{feff}port = 1".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        std::fs::write(file.path(), utf_16).expect("written");
+        assert_eq!(Config::load(Some(file.path()), &[]).expect("its mark names the encoding").port, 1);
+        std::fs::write(file.path(), b"requirepass = 'p\xe4ss'").expect("written");
         let error = Config::load(Some(file.path()), &[]).expect_err("no UTF-8").to_string();
         assert!(error.contains("save it with that encoding"), "{error}");
     }

@@ -5,6 +5,7 @@ use std::io::Write;
 use std::path::Path;
 
 use anyhow::anyhow;
+use rivermark_input::text_file::{self, BYTE_ORDER_MARK};
 use toml_edit::{DocumentMut, Item, TomlError};
 
 use crate::config::{Config, SETTINGS};
@@ -15,7 +16,7 @@ use crate::config::{Config, SETTINGS};
 /// # Errors
 /// The file cannot be read, is no TOML any more, or cannot be written. In that case it is unchanged.
 pub fn rewrite(file: &Path, config: &Config) -> anyhow::Result<()> {
-    let text = std::fs::read_to_string(file)?;
+    let text = text_file::read_with_mark(file)?;
     replace(file, rewritten(&text, config)?.as_bytes())?;
     Ok(())
 }
@@ -46,12 +47,10 @@ fn rewritten(text: &str, config: &Config) -> anyhow::Result<String> {
 
 /// Some editors on Windows end lines with two characters, and put a mark at the beginning. The parsed document has neither.
 fn as_saved_before(old: &str, new: &str) -> String {
-    let mark = if old.starts_with(MARK) { MARK } else { "" };
+    let mark = String::from_iter(old.starts_with(BYTE_ORDER_MARK).then_some(BYTE_ORDER_MARK));
     let line_end = if old.contains("\r\n") { "\r\n" } else { "\n" };
     format!("{mark}{}", new.replace("\r\n", "\n").replace('\n', line_end))
 }
-
-const MARK: &str = "\u{feff}";
 
 /// After a crash there is either the old file or the new one.
 fn replace(file: &Path, bytes: &[u8]) -> std::io::Result<()> {

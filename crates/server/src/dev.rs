@@ -24,7 +24,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use self::certificates::{Certificates, Pair};
 use self::report::{NodeReport, Report, TlsReport};
 use crate::args::{DevArguments, ReportFormat};
-use crate::config::{Config, InitialNode, SETTINGS};
+use crate::config::{Config, InitialNode, Patterns, SETTINGS};
 use crate::http_get::http_get;
 use crate::make_secret;
 
@@ -288,7 +288,7 @@ fn configure(
         lease_reads: arguments.lease_reads,
         shutdown_ms_max: SHUTDOWN_MS_MAX,
         io_threads: threads_a_node(arguments.nodes),
-        metrics_streams: "*".to_owned(),
+        metrics_streams: Patterns(vec!["*".to_owned()]),
         log_level: arguments.log_level.clone(),
         ..Config::default()
     };

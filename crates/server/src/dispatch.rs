@@ -116,7 +116,14 @@ fn admit(
     if !may_run {
         return Err(ReplyError::AuthenticationRequired);
     }
-    let allowed = node.access.authorise(client, &session.account, spec, request, session.context());
+    let allowed = node.access.authorise(
+        client,
+        &session.account,
+        spec,
+        request,
+        session.next_database(),
+        session.context(),
+    );
     allowed.map_err(|denial| denied(denial, &session.account, spec))?;
     if spec.flags.contains(CommandFlags::DENYOOM) {
         node.memory.check(&node.cluster)?;
@@ -134,7 +141,7 @@ fn plan(
 ) -> Result<(Shape, Next), ReplyError> {
     let parsed = spec.parse(request, session.database)?;
     redirect(&node.cluster, topology, client.transport, spec, request)?;
-    let permit = || Permit::new(&session.account, spec, request);
+    let permit = || Permit::new(&session.account, spec, request, session.database);
     let next = match parsed {
         Parsed::Reply(frame) => Next::Reply(frame),
         Parsed::Command(command) => propose(&node.cluster, in_own_form(command)?, topology),

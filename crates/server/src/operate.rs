@@ -8,7 +8,6 @@ pub mod backup;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,12 +15,14 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail};
 use rivermark_cluster::placement::{self, Move};
 use rivermark_cluster::{Command, Node, NodeState};
+use rivermark_input::{ConnectionArguments, HttpAddress};
 use rivermark_output::{remark, say};
 use rivermark_raft::{Dialer, Operator, TcpDialer};
+use rivermark_terminal::Client;
 use rivermark_types::{NodeId, ShardId};
 use tokio::time::Instant;
 
-use crate::admin::{ANSWER_MAX, ask};
+use crate::admin::{ANSWER_MAX, ask, endpoint};
 use crate::args::{OperateArguments, OperateTarget};
 use crate::config::{Config, InitialNode, Role};
 use crate::judge::is_membership_settled;
@@ -40,21 +41,22 @@ pub async fn run(arguments: &OperateArguments) -> anyhow::Result<()> {
 
 struct Operation {
     operator: Operator,
-    address: String,
+    client: Client,
     wait_max: Duration,
 }
 
 impl Operation {
     /// Asks the given node about the cluster.
     async fn open(target: &OperateTarget) -> anyhow::Result<Self> {
-        let operator = operator(&target.address, target.config.as_deref()).await?;
+        let client = Client::open(&target.connection, endpoint).await?;
+        let operator = operator(&client, &target.connection).await?;
         let wait_max = Duration::from_secs(target.wait_seconds);
-        Ok(Self { operator, address: target.address.clone(), wait_max })
+        Ok(Self { operator, client, wait_max })
     }
 
     async fn perform(&self, arguments: &OperateArguments) -> anyhow::Result<()> {
         match arguments {
-            OperateArguments::AddNode { node, .. } => self.add_node(node).await,
+            OperateArguments::AddNode { node, target } => self.add_node(node, &target.connection).await,
             OperateArguments::Drain { node, .. } => self.drain(NodeId::new(*node)).await,
             OperateArguments::Undrain { node, .. } => self.undrain(NodeId::new(*node)).await,
             OperateArguments::RemoveNode { node, .. } => self.remove_node(NodeId::new(*node)).await,
@@ -68,8 +70,11 @@ impl Operation {
         }
     }
 
-    async fn add_node(&self, address: &str) -> anyhow::Result<()> {
-        let (NodeSelf { role, node, .. }, _) = ask(address, "/v1/node", ANSWER_MAX).await?;
+    async fn add_node(&self, address: &str, connection: &ConnectionArguments) -> anyhow::Result<()> {
+        address.parse::<HttpAddress>().map_err(anyhow::Error::msg)?;
+        let connection = ConnectionArguments { address: Some(address.to_owned()), ..connection.clone() };
+        let client = Client::open(&connection, endpoint).await?;
+        let (NodeSelf { role, node, .. }, _) = ask(&client, "/v1/node", ANSWER_MAX).await?;
         if role != Role::Replica {
             bail!("{address} is a router: routers need not be added");
         }
@@ -211,7 +216,7 @@ impl Operation {
         let deadline = Instant::now() + self.wait_max;
         loop {
             // The node that is asked may be the one that restarts.
-            if let Ok(status) = status(&self.address).await
+            if let Ok(status) = status(&self.client).await
                 && holds(&status)
             {
                 return Ok(());
@@ -228,15 +233,16 @@ impl Operation {
     }
 }
 
-/// Finds the cluster of the node at an HTTP address.
-pub(crate) async fn operator(address: &str, config: Option<&Path>) -> anyhow::Result<Operator> {
-    let status = status(address).await?;
+/// Finds the cluster of the client's node.
+async fn operator(client: &Client, connection: &ConnectionArguments) -> anyhow::Result<Operator> {
+    let config = connection.config_file().map_err(anyhow::Error::msg)?;
+    let status = status(client).await?;
     let cluster_id = u128::from_str_radix(&status.cluster_id, 16)
-        .with_context(|| format!("{address} has not joined a cluster"))?;
+        .with_context(|| format!("{} has not joined a cluster", client.address()))?;
     let nodes: BTreeMap<NodeId, String> =
         status.nodes.iter().map(|node| (NodeId::new(node.id), node.rpc_address.clone())).collect();
     resolve_ahead(&status).await;
-    Ok(Operator::new(dialer(address, config).await?, cluster_id, &nodes))
+    Ok(Operator::new(dialer(client, config.as_deref()).await?, cluster_id, &nodes))
 }
 
 /// Calls to nodes have short timeouts, which a slow name lookup would use up. They reuse the results of these lookups.
@@ -249,10 +255,10 @@ async fn resolve_ahead(status: &ClusterStatus) {
 }
 
 /// Connects to nodes with the secret or the certificates by which nodes recognise each other.
-async fn dialer(address: &str, config: Option<&Path>) -> anyhow::Result<Arc<dyn Dialer>> {
+async fn dialer(client: &Client, config: Option<&Path>) -> anyhow::Result<Arc<dyn Dialer>> {
     let found = match config {
         Some(_) => None,
-        None => configuration_here(address).await,
+        None => configuration_here(client).await,
     };
     let Some(path) = config.or(found.as_deref()) else { return Ok(Arc::new(TcpDialer)) };
     if found.is_some()
@@ -267,19 +273,17 @@ async fn dialer(address: &str, config: Option<&Path>) -> anyhow::Result<Arc<dyn 
 }
 
 /// Returns the configuration file of a node on this machine, as the node reports it.
-async fn configuration_here(address: &str) -> Option<PathBuf> {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
-    let is_here = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
-    if !is_here {
+async fn configuration_here(client: &Client) -> Option<PathBuf> {
+    if !client.address().is_local() {
         return None;
     }
-    let (NodeSelf { config_file, .. }, _) = ask(address, "/v1/node", ANSWER_MAX).await.ok()?;
+    let (NodeSelf { config_file, .. }, _) = ask(client, "/v1/node", ANSWER_MAX).await.ok()?;
     // The node may run in a container with files of its own.
     config_file.filter(|file| file.exists())
 }
 
-async fn status(address: &str) -> anyhow::Result<ClusterStatus> {
-    Ok(ask(address, "/v1/status", ANSWER_MAX).await?.0)
+async fn status(client: &Client) -> anyhow::Result<ClusterStatus> {
+    Ok(ask(client, "/v1/status", ANSWER_MAX).await?.0)
 }
 
 fn as_member(node: InitialNode) -> Node {

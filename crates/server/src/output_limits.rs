@@ -7,6 +7,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use rivermark_types::limits::{OUTPUT_SOFT_BYTES_DEFAULT, OUTPUT_SOFT_S_DEFAULT};
+use rivermark_types::size::{self, Units};
 
 const CLASSES: [&[&str]; 3] = [&["normal"], &["slave", "replica"], &["pubsub"]];
 
@@ -67,8 +68,8 @@ impl OutputLimits {
             let at = at.ok_or("Invalid client class specified in buffer limit configuration.")?;
             let invalid = "Error in hard, soft or soft_seconds setting in buffer limit configuration.";
             self.0[at] = OutputLimit {
-                hard_bytes: parse_bytes(hard).ok_or(invalid)?,
-                soft_bytes: parse_bytes(soft).ok_or(invalid)?,
+                hard_bytes: size::parse(hard, Units::Redis).map_err(|_| invalid)?,
+                soft_bytes: size::parse(soft, Units::Redis).map_err(|_| invalid)?,
                 soft_s: seconds.parse().map_err(|_| invalid)?,
             };
         }
@@ -96,12 +97,6 @@ impl fmt::Display for OutputLimits {
     }
 }
 
-/// Parses a size as Redis writes it: `100`, `1k` (1000), `1kb` (1024), `5mb`, `1gb`.
-pub fn parse_bytes(text: &str) -> Option<u64> {
-    let (digits, unit) = rivermark_cluster::settings::split_size(text)?;
-    digits.parse::<u64>().ok()?.checked_mul(unit)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -116,16 +111,6 @@ mod tests {
         for bad in ["normal 1 1", "odd 1 1 1", "normal x 1 1", "normal 1 1 x", "normal -1 0 0"] {
             assert!(limits.with(bad).is_err(), "{bad}");
         }
-    }
-
-    #[test]
-    fn bytes_have_units() {
-        let read = parse_bytes;
-        assert_eq!(
-            [read("7"), read("7K"), read("7kB"), read("1gb")].map(Option::unwrap_or_default),
-            [7, 7000, 7168, 1 << 30]
-        );
-        assert_eq!([read("x"), read("1tb"), read(""), read("99999999999gb")], [None; 4]);
     }
 
     #[test]

@@ -12,7 +12,6 @@ mod redis_folder;
 use std::process::ExitCode;
 
 use anyhow::Context;
-use clap::Parser;
 use rivermark_output::remark;
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 
@@ -29,10 +28,13 @@ pub fn run() -> ExitCode {
     if std::env::args_os().nth(1).is_some_and(|subcommand| subcommand == "server") {
         hangup::ignore();
     }
-    let performed = perform(Arguments::parse().action).and_then(|code| match rivermark_output::failure() {
-        Some(error) if code == ExitCode::SUCCESS => anyhow::bail!("the output could not be written: {error}"),
-        _ => Ok(code),
-    });
+    let performed =
+        perform(Arguments::of_process().action).and_then(|code| match rivermark_output::failure() {
+            Some(error) if code == ExitCode::SUCCESS => {
+                anyhow::bail!("the output could not be written: {error}")
+            }
+            _ => Ok(code),
+        });
     match performed {
         Ok(code) => code,
         Err(error) => {

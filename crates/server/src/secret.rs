@@ -16,6 +16,7 @@ use anyhow::{Context as _, anyhow, ensure};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use ring::hmac::{self, HMAC_SHA256, Key};
+use rivermark_input::text_file::{self, BYTE_ORDER_MARK};
 use rivermark_raft::{Connection, Dialer};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, timeout};
@@ -36,7 +37,9 @@ const WITHOUT_FOR: Duration = Duration::from_secs(10);
 
 /// The secrets that a node knows.
 pub struct ClusterSecret {
+    /// Only the first [`SECRETS_MAX`] are shown to other nodes, which would refuse more.
     keys: Vec<Key>,
+    console_key: Vec<u8>,
     /// Whether nodes without a proof are accepted too.
     is_optional: bool,
 }
@@ -51,9 +54,9 @@ impl ClusterSecret {
         let text = if file.as_os_str().is_empty() {
             config.cluster_secret.reveal().unwrap_or_default().to_owned()
         } else {
-            let text = std::fs::read_to_string(file)
+            let text = text_file::read_with_mark(file)
                 .with_context(|| format!("reading cluster-secret-file {}", file.display()))?;
-            ensure!(!text.trim().is_empty(), "cluster-secret-file {} is empty", file.display());
+            ensure!(secrets(&text).next().is_some(), "cluster-secret-file {} is empty", file.display());
             Self::check(&text)
                 .map_err(|reason| anyhow!("cluster-secret-file {}: {reason}", file.display()))?;
             text
@@ -64,12 +67,12 @@ impl ClusterSecret {
     /// # Errors
     /// The secret is invalid. The error does not show it.
     pub fn check(text: &str) -> Result<(), String> {
-        if text.split_whitespace().any(|secret| secret.len() < SECRET_LENGTH_MIN) {
+        if secrets(text).any(|secret| secret.len() < SECRET_LENGTH_MIN) {
             return Err(format!(
                 "must have at least {SECRET_LENGTH_MIN} characters without blanks: `rivermark secret` makes one"
             ));
         }
-        if text.split_whitespace().count() > SECRETS_MAX {
+        if secrets(text).count() > SECRETS_MAX {
             return Err(format!("must not be more than {SECRETS_MAX}: the old one and the new will do"));
         }
         Ok(())
@@ -77,14 +80,23 @@ impl ClusterSecret {
 
     /// The key that signs logins to the console. It does not reveal the secret.
     pub fn console_key(&self) -> Vec<u8> {
-        hash(&self.keys[0], b"console", &[]).as_ref().to_vec()
+        self.console_key.clone()
     }
 
     /// Returns `None` without a secret. The text may have several secrets, separated by blanks, and each of them is valid.
+    ///
+    /// Earlier releases took a byte order mark for a part of the secret. Such a secret is valid with and without the mark, so
+    /// that nodes of those releases get in during an upgrade.
     fn new(text: &str, is_optional: bool) -> Option<Arc<Self>> {
-        let keys: Vec<Key> =
-            text.split_whitespace().map(|secret| Key::new(HMAC_SHA256, secret.as_bytes())).collect();
-        (!keys.is_empty()).then(|| Arc::new(Self { keys, is_optional }))
+        let key = |secret: &str| Key::new(HMAC_SHA256, secret.as_bytes());
+        let unmarked = secrets(text).filter_map(|secret| secret.strip_prefix(BYTE_ORDER_MARK));
+        let first = key(secrets(text).next()?.trim_start_matches(BYTE_ORDER_MARK));
+        let console_key = hash(&first, b"console", &[]).as_ref().to_vec();
+        Some(Arc::new(Self {
+            keys: secrets(text).chain(unmarked).map(key).collect(),
+            console_key,
+            is_optional,
+        }))
     }
 
     /// # Errors
@@ -97,8 +109,9 @@ impl ClusterSecret {
         let own: [u8; NUMBER_BYTES] = rand::random();
         numbers[NUMBER_BYTES..].copy_from_slice(&own);
         let mut proof = own.to_vec();
-        proof.push(u8::try_from(self.keys.len()).expect("there are few"));
-        self.keys.iter().for_each(|key| proof.extend_from_slice(hash(key, b"dials", &numbers).as_ref()));
+        let shown = &self.keys[..self.keys.len().min(SECRETS_MAX)];
+        proof.push(u8::try_from(shown.len()).expect("there are few"));
+        shown.iter().for_each(|key| proof.extend_from_slice(hash(key, b"dials", &numbers).as_ref()));
         stream.write_all(&proof).await?;
         stream.flush().await?;
         let mut answer = [0; HASH_BYTES];
@@ -150,6 +163,11 @@ impl ClusterSecret {
             Ok(Err(_)) | Err(_) => None,
         }
     }
+}
+
+/// The secrets in a text, each with its byte order mark if it has one.
+fn secrets(text: &str) -> impl Iterator<Item = &str> {
+    text.split_whitespace().filter(|secret| !secret.trim_start_matches(BYTE_ORDER_MARK).is_empty())
 }
 
 fn unknown(what: &str) -> io::Error {
@@ -299,6 +317,36 @@ mod tests {
         for one in ["0123456789abcdef", "fedcba9876543210"] {
             assert_eq!(meet(one, OLD_AND_NEW).await, (true, true), "{one}");
             assert_eq!(meet(OLD_AND_NEW, one).await, (true, true), "{one}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_byte_order_mark_makes_no_other_secret() {
+        let marked = format!("\u{feff}{FIRST}\r\n");
+        for other in [FIRST, &marked, &format!("\u{feff}\n{FIRST}")] {
+            assert_eq!(
+                (meet(&marked, other).await, meet(other, &marked).await),
+                ((true, true), (true, true))
+            );
+        }
+        assert_eq!(meet(&marked, "\u{feff}another-one-as-long").await, (false, false));
+        assert_eq!(meet("\u{feff} another-one-as-long", &format!("\u{feff} {FIRST}")).await, (false, false));
+        let console_key = |text| ClusterSecret::new(text, false).expect("a secret").console_key();
+        assert_eq!(console_key(&marked), console_key(FIRST));
+    }
+
+    #[tokio::test]
+    async fn a_node_that_takes_the_mark_for_a_part_of_the_secret_gets_in() {
+        let marked = format!("\u{feff}{FIRST}");
+        let keys = vec![Key::new(HMAC_SHA256, marked.as_bytes())];
+        let earlier = ClusterSecret { keys, console_key: Vec::new(), is_optional: false };
+        for text in [marked.clone(), format!("{marked} {OLD_AND_NEW} another-one-as-long")] {
+            let upgraded = ClusterSecret::new(&text, false).expect("a secret");
+            for (dials, answers) in [(&earlier, &*upgraded), (&*upgraded, &earlier)] {
+                let (mut near, far) = tokio::io::duplex(1024);
+                let (dialed, answered) = tokio::join!(dials.introduce(&mut near), answers.receive(far));
+                assert!(dialed.is_ok() && answered.is_ok(), "{text}");
+            }
         }
     }
 

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use rivermark_protocol::commands::CommandSpec;
-use rivermark_protocol::{Protocol, ReplyError, Request};
+use rivermark_protocol::commands::parsed::ConnectionCommand;
+use rivermark_protocol::{Parsed, Protocol, ReplyError, Request};
 use rivermark_types::limits::TRANSACTION_BYTES_MAX;
 use rivermark_types::{DatabaseIndex, StreamKey};
 
@@ -42,6 +43,8 @@ pub struct Queue {
     pub memory_bytes: usize,
     /// Set when a command could not be queued. EXEC then answers EXECABORT.
     pub poisoned: bool,
+    /// The database of the last SELECT among the commands.
+    selected: Option<DatabaseIndex>,
 }
 
 impl Queue {
@@ -55,6 +58,12 @@ impl Queue {
             self.poisoned = true;
             self.commands = Vec::new();
             return Err(ReplyError::TransactionTooLarge);
+        }
+        if spec.name == "select"
+            && let Ok(Parsed::Connection(ConnectionCommand::Select(database))) =
+                spec.parse(&request, DatabaseIndex::default())
+        {
+            self.selected = Some(database);
         }
         self.commands.push((spec, request));
         Ok(())
@@ -71,6 +80,11 @@ pub enum Replies {
 }
 
 impl Session {
+    /// The database in which the next command will run, after those that are queued.
+    pub fn next_database(&self) -> DatabaseIndex {
+        self.transaction.as_ref().and_then(|queue| queue.selected).unwrap_or(self.database)
+    }
+
     pub fn new(accounts: &Accounts, users: UsersKnown) -> Self {
         let account = Arc::clone(accounts.default_user());
         Self {

@@ -3,6 +3,7 @@
 //! Invariants: every block has a live entry; `length` and `bytes` are the sums over all blocks; each of
 //! `indexes` agrees with the live entries.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use rivermark_commands::command::Settings;
@@ -12,7 +13,7 @@ use rivermark_types::{EntryId, Score};
 
 use crate::block::{Block, BlockEntry};
 use crate::chunk_map::ChunkMap;
-use crate::field_index::{FieldIndex, FieldIndexes};
+use crate::field_index::{FieldIndex, FieldIndexes, InvalidTimes};
 
 /// The live entries of one stream.
 #[derive(Clone, Debug, Default)]
@@ -204,13 +205,13 @@ impl EntryLog {
         Some(out.finish())
     }
 
-    /// Copies at most `count` entries whose `field` has a score with `start <= score <= end`, ordered by
-    /// score, then id. Returns `None` if they take more than `bytes_max`.
+    /// Copies at most `count` entries whose `field` has one of the scores, ordered by
+    /// score, then id. Returns `None` if they take more than `bytes_max`. Values that `only` rejects are skipped.
     pub fn read_by_score(
         &self,
         field: &[u8],
-        start: Score,
-        end: Score,
+        scores: RangeInclusive<Score>,
+        only: Option<fn(&[u8]) -> bool>,
         count: u64,
         bytes_max: usize,
     ) -> Option<Entries> {
@@ -218,9 +219,10 @@ impl EntryLog {
         let index = self.indexes.get(field, || FieldIndex::of(all(), field));
         let count = usize::try_from(count).unwrap_or(usize::MAX);
         let mut out = EntriesBuilder::default();
-        index.visit(start, end, |id| {
+        let value = |id| self.get(id).and_then(|entry| entry.value(field));
+        index.visit(*scores.start(), *scores.end(), |id| {
             let wanted = out.len() < count;
-            if wanted {
+            if wanted && only.is_none_or(|only| value(id).is_some_and(only)) {
                 let found = self.copy(id, &mut out);
                 assert!(found, "an index holds live entries only");
             }
@@ -232,6 +234,10 @@ impl EntryLog {
     /// The index of a field, if a read has built it.
     pub fn index(&self, field: &[u8]) -> Option<Arc<FieldIndex>> {
         self.indexes.find(field)
+    }
+
+    pub fn invalid_times(&self) -> Option<InvalidTimes> {
+        self.indexes.invalid_times()
     }
 
     /// Takes over an index that was built on an earlier copy. That costs as much as the blocks that have changed since, and is

@@ -11,8 +11,8 @@
 //! replica that is no longer the leader does not keep its indexes, and rebuilding one costs no more than was
 //! saved by dropping it.
 //!
-//! If an entry repeats a field, the first occurrence counts. An entry without the field, or whose value is
-//! not a [`Score`], is not in the index.
+//! If an entry repeats a field, the first occurrence counts. An entry without the field is not in the index.
+//! One whose value is not a [`Score`] is only counted, so that operators learn of jobs that will never be due.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -28,6 +28,17 @@ use crate::chunk_map::ChunkMap;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FieldIndex {
     places: ChunkMap<(Score, EntryId), ()>,
+    /// The entries whose value is not a score.
+    invalid: ChunkMap<EntryId, ()>,
+}
+
+/// The entries that XRANGEBYSCORE can never return, because the field that it is asked for holds neither a number nor a time.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct InvalidTimes {
+    /// An entry counts once for each such field.
+    pub count: u64,
+    /// The oldest of the entries, and its field.
+    pub first: Option<(EntryId, Bytes)>,
 }
 
 /// The indexes a stream currently has, least recently read first. The lock is for reads, which may build an
@@ -46,9 +57,14 @@ struct Kept {
 impl FieldIndex {
     /// Builds the index of a field.
     pub fn of<'a>(entries: impl Iterator<Item = BlockEntry<'a>>, field: &[u8]) -> Self {
-        let mut places: Vec<(Score, EntryId)> = entries.filter_map(|entry| place(&entry, field)).collect();
+        let (mut index, mut places) = (Self::default(), Vec::new());
+        for (score, id) in entries.filter_map(|entry| place(&entry, field)) {
+            match score {
+                Some(score) => places.push((score, id)),
+                None => index.add(None, id),
+            }
+        }
         places.sort_unstable();
-        let mut index = Self::default();
         for place in places {
             index.places.insert(place, ());
         }
@@ -77,22 +93,29 @@ impl FieldIndex {
         }
     }
 
-    fn add(&mut self, score: Score, id: EntryId) {
-        self.places.insert((score, id), ());
+    fn add(&mut self, score: Option<Score>, id: EntryId) {
+        match score {
+            Some(score) => self.places.insert((score, id), ()),
+            None => self.invalid.insert(id, ()),
+        };
     }
 
-    fn remove(&mut self, score: Score, id: EntryId) {
-        let removed = self.places.remove(&(score, id));
+    fn remove(&mut self, score: Option<Score>, id: EntryId) {
+        let removed = match score {
+            Some(score) => self.places.remove(&(score, id)),
+            None => self.invalid.remove(&id),
+        };
         debug_assert!(removed.is_some(), "an index holds every live entry with the field");
     }
 
     fn len(&self) -> usize {
-        self.places.len()
+        self.places.len() + self.invalid.len()
     }
 }
 
-fn place(entry: &BlockEntry<'_>, field: &[u8]) -> Option<(Score, EntryId)> {
-    entry.value(field).and_then(Score::parse).map(|score| (score, entry.id))
+/// `None` if the entry does not have the field.
+fn place(entry: &BlockEntry<'_>, field: &[u8]) -> Option<(Option<Score>, EntryId)> {
+    entry.value(field).map(|value| (Score::parse(value), entry.id))
 }
 
 impl FieldIndexes {
@@ -117,11 +140,20 @@ impl FieldIndexes {
         self.lock().iter().find(|one| one.field == field).map(|one| Arc::clone(&one.index))
     }
 
+    /// `None` without indexes: no field is known to hold times.
+    pub fn invalid_times(&self) -> Option<InvalidTimes> {
+        let kept = self.lock();
+        let first =
+            kept.iter().filter_map(|one| Some((one.index.invalid.first()?.0, one.field.clone()))).min();
+        let count = kept.iter().map(|one| one.index.invalid.len() as u64).sum();
+        (!kept.is_empty()).then_some(InvalidTimes { count, first })
+    }
+
     /// Must be called for every entry that is added.
     pub fn added(&mut self, id: EntryId, fields: &Fields) {
         self.change(|field, index| {
             let value = fields.iter().find(|(name, _)| *name == field).map(|(_, value)| value);
-            if let Some(score) = value.and_then(Score::parse) {
+            if let Some(score) = value.map(Score::parse) {
                 Arc::make_mut(index).add(score, id);
             }
         });
@@ -130,7 +162,7 @@ impl FieldIndexes {
     /// Must be called for every entry that is removed.
     pub fn removed(&mut self, entry: &BlockEntry<'_>) {
         self.change(|field, index| {
-            if let Some(score) = entry.value(field).and_then(Score::parse) {
+            if let Some(score) = entry.value(field).map(Score::parse) {
                 Arc::make_mut(index).remove(score, entry.id);
             }
         });
@@ -162,7 +194,9 @@ impl FieldIndexes {
         kept.len() <= FIELD_INDEXES_MAX
             && kept.iter().all(|one| {
                 let anew = FieldIndex::of(entries(), &one.field);
-                one.index.places.is_sound() && one.index.places.iter().eq(anew.places.iter())
+                one.index.places.is_sound()
+                    && one.index.places.iter().eq(anew.places.iter())
+                    && one.index.invalid.iter().eq(anew.invalid.iter())
             })
     }
 
@@ -222,7 +256,7 @@ mod tests {
     }
 
     fn ids(log: &EntryLog, field: &str, start: Score, end: Score, count: u64) -> Vec<u64> {
-        let read = log.read_by_score(field.as_bytes(), start, end, count, RANGE_BYTES_MAX);
+        let read = log.read_by_score(field.as_bytes(), start..=end, None, count, RANGE_BYTES_MAX);
         read.expect("little is read").iter().map(|entry| entry.id.ms).collect()
     }
 
@@ -270,7 +304,7 @@ mod tests {
     #[test]
     fn more_bytes_than_allowed_are_not_returned_in_part() {
         let log = log_of(10);
-        let bytes_of = |bytes_max| log.read_by_score(b"at", Score::MIN, Score::MAX, 5, bytes_max);
+        let bytes_of = |bytes_max| log.read_by_score(b"at", Score::MIN..=Score::MAX, None, 5, bytes_max);
         let bytes = bytes_of(RANGE_BYTES_MAX).expect("little is read").packed().len();
         assert!(bytes_of(bytes).is_some());
         assert!(bytes_of(bytes - 1).is_none());

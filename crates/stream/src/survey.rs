@@ -3,6 +3,7 @@
 use rivermark_types::{ConsumerName, EntryId, GroupName, StreamKey, UnixMillis};
 
 use crate::block::BlockEntry;
+pub use crate::field_index::InvalidTimes;
 use crate::group::{Group, Progress};
 use crate::machine::Machine;
 use crate::pending::{DELIVERY_COUNT_MAX, PendingRecord};
@@ -72,6 +73,11 @@ impl<'a> StreamView<'a> {
 
     pub fn bytes(&self) -> u64 {
         self.stream.memory_bytes() as u64
+    }
+
+    /// `None` unless this replica has recently answered XRANGEBYSCORE for the stream.
+    pub fn invalid_times(&self) -> Option<InvalidTimes> {
+        self.stream.entries.invalid_times()
     }
 
     /// In the order of names.

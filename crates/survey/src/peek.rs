@@ -33,6 +33,9 @@ pub struct Detail {
     pub row: StreamRow,
     pub first_id: Option<Id>,
     pub expires_at: Option<u64>,
+    /// The oldest entry among the row's `invalid_times`, and its field.
+    #[serde(default)]
+    pub first_invalid_time: Option<(Id, Text)>,
     pub entries_above_cut: Option<u64>,
     /// How many groups have pending entries that are not above the cut.
     pub groups_pending_below_cut: u64,
@@ -59,8 +62,8 @@ impl Peek<'_> {
         read: impl FnOnce(StreamView<'_>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let missing = || Failure::no_stream(stream, db);
-        if !(self.may)(sight, &stream.0) {
-            let sees_any = Sight::ALL.iter().any(|sight| (self.may)(*sight, &stream.0));
+        if !(self.may)(sight, db, &stream.0) {
+            let sees_any = Sight::ALL.iter().any(|sight| (self.may)(*sight, db, &stream.0));
             return Err(if sees_any { Failure::may_not_run(sight.command()) } else { missing() });
         }
         let key = StreamKey::new(DatabaseIndex::new(db).ok_or_else(missing)?, stream.0.clone());
@@ -88,7 +91,7 @@ impl Peek<'_> {
                     .ok_or_else(|| Failure::no_group(stream, group))?;
             }
             let mut selection = select::groups(&Table::of_one(self.table, view, self.now), request, self.may);
-            if (self.may)(Sight::Consumers, &stream.0) {
+            if (self.may)(Sight::Consumers, view.key.database().get(), &stream.0) {
                 for (_, row) in &mut selection.rows {
                     let name = GroupName::new(row.group.0.clone());
                     row.consumer_rows = view.group(&name).map(consumer_rows).unwrap_or_default();
@@ -102,7 +105,7 @@ impl Peek<'_> {
         self.read((&request.stream, request.db), Sight::Stream, |view| {
             let table = Table::of_one(self.table, view, self.now);
             let stream = table.streams().next().expect("the table has this one stream");
-            let sees_groups = (self.may)(Sight::Groups, &request.stream.0);
+            let sees_groups = (self.may)(Sight::Groups, request.db, &request.stream.0);
             let mut groups: Vec<GroupRow> = stream.groups().filter(|_| sees_groups).cloned().collect();
             groups.sort_by_key(|row| Reverse(row.state));
             let holds_below_cut = |group: &GroupView<'_>| {
@@ -115,6 +118,10 @@ impl Peek<'_> {
                 row: select::visible_row(stream, self.may),
                 first_id: (view.length > 0).then_some(Id(view.first_id)),
                 expires_at: view.deadline.map(UnixMillis::get),
+                first_invalid_time: view
+                    .invalid_times()
+                    .and_then(|all| all.first)
+                    .map(|(id, field)| (Id(id), Text(field))),
                 entries_above_cut: request.cut.map(|cut| view.count_after(cut.0)),
                 groups_pending_below_cut: view.groups().filter(holds_below_cut).count() as u64,
                 groups,
@@ -146,7 +153,7 @@ impl Peek<'_> {
                 Some(_) => &mut group.pending_between(&from, &to),
                 None => &mut group.longest_idle_first(),
             };
-            let may_read = (self.may)(Sight::Entries, &request.stream.0);
+            let may_read = (self.may)(Sight::Entries, request.db, &request.stream.0);
             Ok(self.fill(request, found, |pending| Entry {
                 delivery: Some(delivery(&pending)),
                 ..clipped(pending.id, view.entry(pending.id).filter(|_| may_read), request)

@@ -29,8 +29,8 @@ impl Sight {
     }
 }
 
-/// Whether the user may see this part of the stream with this name.
-pub type Rights<'a> = &'a dyn Fn(Sight, &[u8]) -> bool;
+/// Whether the user may see this part of the stream with this database and name.
+pub type Rights<'a> = &'a dyn Fn(Sight, u8, &[u8]) -> bool;
 
 /// Why a request has no answer, with a message for the user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -49,6 +49,10 @@ pub struct StreamRow {
     pub last_added_at: Option<u64>,
     pub groups: u64,
     pub worst_group: Option<WorstGroup>,
+    /// Entries that XRANGEBYSCORE never returns, because their field holds neither a number nor a time. Known only for
+    /// streams that it has read recently.
+    #[serde(default)]
+    pub invalid_times: Option<u64>,
     /// Entries added per second in each minute of the last hour, oldest first. Only busy streams have a history.
     pub history: Vec<f64>,
 }
@@ -149,6 +153,8 @@ pub struct Totals {
     pub entries: u64,
     pub bytes: u64,
     pub added_per_second: Option<f64>,
+    #[serde(default)]
+    pub invalid_times: u64,
     /// The number of groups in each state that occurs.
     pub groups: BTreeMap<GroupState, u64>,
     pub undelivered: u64,
@@ -191,6 +197,7 @@ impl Totals {
     pub(crate) fn add(&mut self, other: &Self) {
         let earlier = |one: Option<u64>, other: Option<u64>| one.into_iter().chain(other).min();
         self.add_streams(other.streams, other.entries, other.bytes, other.added_per_second);
+        self.invalid_times += other.invalid_times;
         for (state, count) in &other.groups {
             *self.groups.entry(*state).or_default() += count;
         }

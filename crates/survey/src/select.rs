@@ -95,9 +95,9 @@ impl<'a, T> Top<'a, T> {
 
 pub fn streams(table: &Table, request: &ListRequest<StreamColumn>, may: Rights<'_>) -> Selection<StreamRow> {
     let (mut top, mut totals) = (Top::of(request), Totals::default());
-    for stream in table.streams().filter(|stream| may(Sight::Stream, stream.key().name())) {
+    for stream in table.streams().filter(|stream| may(Sight::Stream, stream.key().db, stream.key().name())) {
         let (name, db) = (stream.key().name(), stream.key().db);
-        let worst = stream.worst_group().filter(|_| may(Sight::Groups, name));
+        let worst = stream.worst_group().filter(|_| may(Sight::Groups, db, name));
         if !request.matches(db, &[name], worst.map(|group| group.state)) {
             continue;
         }
@@ -122,12 +122,15 @@ pub fn streams(table: &Table, request: &ListRequest<StreamColumn>, may: Rights<'
 
 pub(crate) fn visible_row(stream: Surveyed<'_>, may: Rights<'_>) -> StreamRow {
     let row = stream.row();
-    StreamRow { worst_group: row.worst_group.filter(|_| may(Sight::Groups, stream.key().name())), ..row }
+    StreamRow {
+        worst_group: row.worst_group.filter(|_| may(Sight::Groups, stream.key().db, stream.key().name())),
+        ..row
+    }
 }
 
 pub fn groups(table: &Table, request: &ListRequest<GroupColumn>, may: Rights<'_>) -> Selection<GroupRow> {
     let (mut top, mut totals) = (Top::of(request), Totals::default());
-    for row in table.groups().filter(|row| may(Sight::Groups, &row.stream.0)) {
+    for row in table.groups().filter(|row| may(Sight::Groups, row.db, &row.stream.0)) {
         let (stream, group) = (row.stream.as_ref(), row.group.as_ref());
         let is_named = request.group.as_ref().is_none_or(|wanted| *wanted == row.group);
         if !is_named || !request.matches(row.db, &[stream, group], Some(row.state)) {

@@ -47,6 +47,7 @@ pub(crate) struct Figures {
     added: u64,
     added_before: Marks,
     added_last_minute: u64,
+    invalid_times: Option<u32>,
     groups: Range<u32>,
     history: Option<Arc<Vec<f64>>>,
 }
@@ -104,6 +105,7 @@ impl<'a> Surveyed<'a> {
             last_added_at: Id(figures.last_id).time(),
             groups: figures.groups.len() as u64,
             worst_group: self.worst_group().map(worst),
+            invalid_times: figures.invalid_times.map(u64::from),
             history: figures.history.as_deref().cloned().unwrap_or_default(),
         }
     }
@@ -118,6 +120,7 @@ impl<'a> Surveyed<'a> {
 
     pub(crate) fn add_to(self, totals: &mut Totals) {
         totals.add_streams(1, self.figures.entries, self.figures.bytes, self.added_per_second());
+        totals.invalid_times += u64::from(self.figures.invalid_times.unwrap_or(0));
     }
 
     fn tracked(self) -> &'a [Tracked] {
@@ -218,6 +221,9 @@ impl Table {
                 .map_or(Marks::at(start), |known| known.added_before)
                 .next(view.added, self.moment),
             added_last_minute: known.map_or(start, |known| known.added_last_minute),
+            invalid_times: view
+                .invalid_times()
+                .map(|invalid| u32::try_from(invalid.count).unwrap_or(u32::MAX)),
             groups: first_group..self.groups.len() as u32,
             history: known.and_then(|known| known.history.clone()),
         });

@@ -82,17 +82,15 @@ impl Id {
     /// # Errors
     /// The text is none of these.
     pub fn span(text: &str) -> Result<(Self, Self), String> {
-        let typed = text.trim().trim_end_matches(" UTC").replacen(' ', "T", 1);
-        let bytes = typed.as_bytes();
-        let span = match bytes {
-            b"-" => Some((EntryId::MIN, EntryId::MIN)),
-            b"+" => Some((EntryId::MAX, EntryId::MAX)),
-            _ => EntryId::parse(bytes, 0).ok().zip(EntryId::parse(bytes, u64::MAX).ok()),
-        };
-        let span = span.or_else(|| TimeId::parse(bytes).map(|time| (time.first(), time.last())));
-        span.map(|(first, last)| (Self(first), Self(last))).ok_or_else(|| {
-            format!("`{text}` is neither an id such as 1770631200000-0 nor a time such as 2026-02-09T10:00")
-        })
+        TimeId::parse_argument(text).map(|span| (Self(span.first()), Self(span.last())))
+    }
+
+    /// Checks what a person typed as a position in the stream that has this id. Any number makes sense if ids are counters.
+    ///
+    /// # Errors
+    /// See [`TimeId::check_plausible`].
+    pub fn check_position(self, typed: &str) -> Result<(), String> {
+        self.time().map_or(Ok(()), |_| TimeId::check_plausible(typed))
     }
 }
 

@@ -1,13 +1,13 @@
 //! The command lines.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::{OsStringValueParser, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand, ValueEnum};
+use rivermark_input::{ConnectionArguments, duration};
 use rivermark_survey::{Column, GroupColumn, Id, ListRequest, StreamColumn, Text};
 
-use crate::condition::{Condition, parse_duration};
+use crate::condition::Condition;
 
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
@@ -55,7 +55,7 @@ pub enum Look {
 }
 
 impl Look {
-    pub(crate) fn source(&self) -> &Source {
+    pub(crate) fn source(&self) -> &ConnectionArguments {
         match self {
             Self::Top(TopArguments { source, .. })
             | Self::Streams(StreamsArguments { source, .. })
@@ -72,38 +72,6 @@ pub enum ReportFormat {
     Table,
     /// For programs.
     Json,
-}
-
-#[derive(Debug, Args)]
-#[command(next_help_heading = "Connection")]
-pub struct Source {
-    /// HTTP address of any node; begin it with https:// for TLS [default: 127.0.0.1:8379]
-    #[arg(long, value_name = "HOST:PORT")]
-    pub address: Option<String>,
-    /// Configuration file of a node, for its address and its certificates
-    #[arg(long, value_name = "FILE", env = "RIVERMARK_CONFIG")]
-    pub config: Option<PathBuf>,
-    /// User to log in as. The password comes from --password-file, RIVERMARK_PASSWORD or a prompt
-    #[arg(long, value_name = "NAME")]
-    pub user: Option<String>,
-    /// File whose first line is the password
-    #[arg(long, value_name = "FILE")]
-    pub password_file: Option<PathBuf>,
-    #[command(flatten)]
-    pub tls: Option<TlsFiles>,
-}
-
-#[derive(Clone, Debug, Default, Args)]
-pub struct TlsFiles {
-    /// Use TLS, and trust this certificate authority instead of those of the system
-    #[arg(long, value_name = "FILE")]
-    pub cacert: Option<PathBuf>,
-    /// Certificate to show to a node that asks for one
-    #[arg(long, value_name = "FILE", requires = "key")]
-    pub cert: Option<PathBuf>,
-    /// Private key of that certificate
-    #[arg(long, value_name = "FILE", requires = "cert")]
-    pub key: Option<PathBuf>,
 }
 
 #[derive(Debug, Args)]
@@ -146,7 +114,7 @@ pub struct StreamsArguments {
     #[command(flatten)]
     pub selection: Selection,
     #[command(flatten)]
-    pub source: Source,
+    pub source: ConnectionArguments,
 }
 
 #[derive(Debug, Args)]
@@ -164,7 +132,7 @@ pub struct GroupsArguments {
     #[command(flatten)]
     pub selection: Selection,
     #[command(flatten)]
-    pub source: Source,
+    pub source: ConnectionArguments,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -186,7 +154,7 @@ pub struct TopArguments {
     #[command(flatten)]
     pub selection: Selection,
     #[command(flatten)]
-    pub source: Source,
+    pub source: ConnectionArguments,
 }
 
 #[derive(Debug, Args)]
@@ -201,8 +169,8 @@ pub struct PeekArguments {
     #[arg(long, short = 'n', value_name = "N", default_value_t = 10)]
     pub limit: usize,
     /// Begin at this id or time (UTC, unless it has an offset) instead of showing the newest entries
-    #[arg(long, value_name = "TIME", value_parser = |text: &str| Id::span(text).map(|(first, _)| first))]
-    pub from: Option<Id>,
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| Id::span(text).map(|(first, _)| (first, text.to_owned())))]
+    pub from: Option<(Id, String)>,
     /// Only the entries that are pending in this group, from the oldest
     #[arg(long, value_parser = text())]
     pub group: Option<Text>,
@@ -228,7 +196,7 @@ pub struct PeekArguments {
     #[arg(long, value_enum, default_value = "table")]
     pub format: ReportFormat,
     #[command(flatten)]
-    pub source: Source,
+    pub source: ConnectionArguments,
 }
 
 /// Names need not be UTF-8.
@@ -241,7 +209,7 @@ fn column<C: Column + Send + Sync>() -> impl TypedValueParser<Value = C> {
 }
 
 fn interval(text: &str) -> Result<Duration, String> {
-    let interval = parse_duration(text)?;
+    let interval = duration::parse(text)?;
     if interval < INTERVAL_MIN {
         Err("the shortest interval is 0.1 seconds".to_owned())
     } else {

@@ -10,30 +10,32 @@ use anyhow::{Context, anyhow, ensure};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use hyper::http::uri::Authority;
-use hyper::{StatusCode, Uri};
-use rivermark_output::printable;
+use hyper::StatusCode;
+use rivermark_dial::Destination;
+use rivermark_input::{ConnectionArguments, HttpAddress, TlsFiles, pem, text_file};
+use rivermark_output::{printable, remark};
 use rivermark_survey::{GroupColumn, ListRequest, Refusal};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-use crate::arguments::{Source, TlsFiles};
 use crate::http_get::get_as;
 
-pub const NO_NODE: &str =
-    "no node answers there; --address takes a node's HTTP address, by default port 8379";
-const PORT_DEFAULT: u16 = 8379;
+const NO_NODE: &str = "no node answers there; --address takes a node's HTTP address, by default port 8379";
 const ANSWER_MAX: Duration = Duration::from_secs(30);
 
 /// Where a node listens, according to its configuration file.
+#[derive(Default)]
 pub struct Endpoint {
-    pub address: String,
-    pub tls: Option<TlsFiles>,
+    pub address: HttpAddress,
+    /// If the node has TLS: the address that its certificate is made for, and the files.
+    pub tls: Option<(HttpAddress, TlsFiles)>,
 }
+
+/// Reads a node's configuration file.
+pub type ReadEndpoint = fn(&Path) -> anyhow::Result<Endpoint>;
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
@@ -51,36 +53,86 @@ pub(crate) enum Failure {
     Unavailable(String),
 }
 
-pub(crate) struct Client {
-    address: Authority,
-    /// What a proxy wants before the routes.
-    prefix: String,
+pub struct Client {
+    address: HttpAddress,
     tls: Option<TlsConnector>,
     authorization: Option<String>,
+    /// What is odd about the password. It is shown if the login fails.
+    password_hint: &'static str,
 }
 
 impl Client {
-    /// Prompts for a password if one is needed and a person is there to type it.
-    pub(crate) async fn log_in(source: &Source, configured: Option<Endpoint>) -> anyhow::Result<Self> {
-        let configured = configured.unwrap_or(Endpoint { address: "127.0.0.1".to_owned(), tls: None });
-        let (scheme_is_tls, address, prefix) =
-            parse_address(source.address.as_ref().unwrap_or(&configured.address))?;
-        let uses_tls = source.tls.is_some() || scheme_is_tls.unwrap_or(configured.tls.is_some());
-        let files = source.tls.clone().or(configured.tls).unwrap_or_default();
-        let tls = uses_tls.then(|| connector(&files)).transpose()?;
-        let mut client = Self { address, prefix, tls, authorization: None };
+    /// For the routes that show streams. Uses TLS if the configuration has it, to protect the password. Prompts for the
+    /// password if one is needed and a person is there to type it.
+    pub(crate) async fn log_in(arguments: &ConnectionArguments, read: ReadEndpoint) -> anyhow::Result<Self> {
+        let file = arguments.config_file().map_err(anyhow::Error::msg)?;
+        let endpoint = file.as_deref().map(read).transpose()?.unwrap_or_default();
+        let prefers_tls = endpoint.tls.is_some();
+        Self::new(arguments, endpoint, prefers_tls)?.with_login(arguments).await
+    }
 
-        let user = source.user.as_deref().unwrap_or("default");
-        let mut password = given_password(source)?;
+    /// For the routes that need no login. Uses TLS or a login only if the arguments ask for it, as a proxy may require:
+    /// nodes always take plain text too, and their certificates need not name the address of a tunnel.
+    ///
+    /// # Errors
+    /// An argument is invalid, or a file cannot be used.
+    pub async fn open(arguments: &ConnectionArguments, read: ReadEndpoint) -> anyhow::Result<Self> {
+        let has_login = arguments.user.is_some() || arguments.password_file.is_some();
+        if has_login {
+            return Self::log_in(arguments, read).await;
+        }
+        let given = arguments.given_address().map_err(anyhow::Error::msg)?;
+        let needs_file = given.is_none_or(|address| address.is_tls == Some(true));
+        let file = arguments.config_file().map_err(anyhow::Error::msg)?.filter(|_| needs_file);
+        let endpoint = match file.as_deref().map(read).transpose() {
+            // In a container, the variable names a file that the node's own flags may complete. Health checks must work there.
+            Err(error) if arguments.config.is_none() => {
+                remark!("rivermark: ignoring RIVERMARK_CONFIG: {error:#}");
+                None
+            }
+            endpoint => endpoint?,
+        };
+        Self::new(arguments, endpoint.unwrap_or_default(), false)
+    }
+
+    fn new(arguments: &ConnectionArguments, endpoint: Endpoint, prefers_tls: bool) -> anyhow::Result<Self> {
+        let given = arguments.given_address().map_err(anyhow::Error::msg)?;
+        let scheme_is_tls = given.as_ref().and_then(|address| address.is_tls);
+        let uses_tls = arguments.tls.is_some() || scheme_is_tls.unwrap_or(prefers_tls);
+        let (certified, files) = endpoint.tls.filter(|_| uses_tls).unzip();
+        let files = arguments.tls.clone().or(files).unwrap_or_default();
+        let tls = uses_tls.then(|| connector(&files)).transpose()?;
+        Ok(Self {
+            address: given.or(certified).unwrap_or(endpoint.address),
+            tls,
+            authorization: None,
+            password_hint: "",
+        })
+    }
+
+    async fn with_login(mut self, arguments: &ConnectionArguments) -> anyhow::Result<Self> {
+        let user = arguments.user.as_deref().unwrap_or("default");
+        let mut password = given_password(arguments)?;
         let may_prompt = password.is_none() && stdin().is_terminal() && stdout().is_terminal();
-        if may_prompt && (source.user.is_some() || client.needs_login().await?) {
+        if may_prompt && (arguments.user.is_some() || self.needs_login().await?) {
             password = Some(rpassword::prompt_password(format!("Password of {user}: "))?.into_bytes());
         }
-        if password.is_some() || source.user.is_some() {
+        self.password_hint = match password.as_deref() {
+            Some([]) => " (the given password is empty)",
+            Some(password) if password.trim_ascii() != password => {
+                " (the given password begins or ends with white space)"
+            }
+            _ => "",
+        };
+        if password.is_some() || arguments.user.is_some() {
             let login = [user.as_bytes(), b":", &password.unwrap_or_default()].concat();
-            client.authorization = Some(format!("Basic {}", BASE64_STANDARD.encode(login)));
+            self.authorization = Some(format!("Basic {}", BASE64_STANDARD.encode(login)));
         }
-        Ok(client)
+        Ok(self)
+    }
+
+    pub fn address(&self) -> &HttpAddress {
+        &self.address
     }
 
     async fn needs_login(&self) -> Result<bool, Failure> {
@@ -97,26 +149,39 @@ impl Client {
     }
 
     pub(crate) async fn get(&self, path: &str) -> Result<Bytes, Failure> {
-        let silence = |_| Err(anyhow!("no answer within {} s", ANSWER_MAX.as_secs()));
-        match timeout(ANSWER_MAX, self.exchange(path)).await.unwrap_or_else(silence) {
+        match self.request(path, ANSWER_MAX).await {
             Ok((StatusCode::OK, body)) => Ok(body),
-            Ok((status, body)) => Err(failure(status, &body)),
-            Err(error) => Err(Failure::Unavailable(format!("{}: {error:#}", self.address))),
+            Ok((status, body)) => Err(match failure(status, &body) {
+                Failure::Login(reason) => Failure::Login(reason + self.password_hint),
+                other => other,
+            }),
+            Err(error) => Err(Failure::Unavailable(format!("{error:#}"))),
         }
     }
 
-    async fn exchange(&self, path: &str) -> anyhow::Result<(StatusCode, Bytes)> {
-        let (address, login) = (self.address.as_str(), self.authorization.as_deref());
-        let path = format!("{}{path}", self.prefix);
-        let stream = rivermark_dial::resolve(address).await?.connect().await.context(NO_NODE)?;
+    /// Sends a GET. The time limit begins after the name lookup, which has its own.
+    ///
+    /// # Errors
+    /// No response arrived. The message names the address and the cause.
+    pub async fn request(&self, path: &str, limit: Duration) -> anyhow::Result<(StatusCode, Bytes)> {
+        let destination = rivermark_dial::resolve(&self.address.to_string()).await?;
+        let silence = |_| Err(anyhow!("no answer within {} s", limit.as_secs()));
+        let response = timeout(limit, self.exchange(&destination, path)).await.unwrap_or_else(silence);
+        response.with_context(|| self.address.to_string())
+    }
+
+    async fn exchange(&self, destination: &Destination, path: &str) -> anyhow::Result<(StatusCode, Bytes)> {
+        let (address, login) = (self.address.to_string(), self.authorization.as_deref());
+        let path = format!("{}{path}", self.address.prefix);
+        let stream = destination.connect().await.context(NO_NODE)?;
         let Some(tls) = &self.tls else {
-            return get_as(login, stream, address, &path).await.context(NO_NODE);
+            return get_as(login, stream, &address, &path).await.context(NO_NODE);
         };
-        let name = ServerName::try_from(self.address.host().trim_matches(['[', ']']).to_owned())?;
+        let name = ServerName::try_from(self.address.host.clone())?;
         let advice =
             "TLS failed; the node needs a certificate for this host, signed by the authority in --cacert";
         let stream = tls.connect(name, stream).await.context(advice)?;
-        get_as(login, stream, address, &path)
+        get_as(login, stream, &address, &path)
             .await
             .context("the node broke off; it may want --cert and --key")
     }
@@ -137,41 +202,23 @@ fn failure(status: StatusCode, body: &[u8]) -> Failure {
     }
 }
 
-/// Returns whether the scheme asks for TLS if there is one, the host with its port, and the path.
-fn parse_address(typed: &str) -> anyhow::Result<(Option<bool>, Authority, String)> {
-    ensure!(!typed.contains('@'), "--address takes no login: use --user and RIVERMARK_PASSWORD");
-    let invalid = || anyhow!("`{typed}` is not an HTTP address such as 10.0.0.2:8379 or https://node-1:8379");
-    let (is_tls, port_default, rest) = match typed.trim().split_once("://") {
-        None => (None, PORT_DEFAULT, typed.trim()),
-        Some(("http", rest)) => (Some(false), 80, rest),
-        Some(("https", rest)) => (Some(true), 443, rest),
-        Some(_) => return Err(invalid()),
-    };
-    let uri: Uri = format!("http://{rest}").parse().map_err(|_| invalid())?;
-    let address = match uri.authority() {
-        Some(given) if given.port().is_some() => given.clone(),
-        Some(given) if given.host() == given.as_str() => format!("{given}:{port_default}").parse()?,
-        _ => return Err(invalid()),
-    };
-    Ok((is_tls, address, uri.path().trim_end_matches('/').to_owned()))
-}
-
-fn given_password(source: &Source) -> anyhow::Result<Option<Vec<u8>>> {
-    let Some(file) = &source.password_file else {
+fn given_password(arguments: &ConnectionArguments) -> anyhow::Result<Option<Vec<u8>>> {
+    let Some(file) = &arguments.password_file else {
         return Ok(std::env::var_os("RIVERMARK_PASSWORD")
             .filter(|given| !given.is_empty())
             .map(OsStringExt::into_vec));
     };
-    let text = std::fs::read_to_string(file)
-        .with_context(|| format!("reading --password-file {}", file.display()))?;
-    Ok(Some(text.trim_start_matches('\u{feff}').lines().next().unwrap_or_default().into()))
+    let password = text_file::read_first_line(file);
+    Ok(Some(password.with_context(|| format!("reading --password-file {}", file.display()))?.into()))
+}
+
+fn read_pem<T>(file: &Path, parse: fn(&[u8]) -> std::io::Result<T>) -> anyhow::Result<T> {
+    let parsed = std::fs::read(file).and_then(|contents| parse(&contents));
+    parsed.with_context(|| format!("reading the PEM file {}", file.display()))
 }
 
 fn connector(files: &TlsFiles) -> anyhow::Result<TlsConnector> {
-    let reading = |file: &Path| format!("reading the PEM file {}", file.display());
-    let certificates = |file: &Path| -> anyhow::Result<Vec<_>> {
-        CertificateDer::pem_file_iter(file).and_then(Iterator::collect).with_context(|| reading(file))
-    };
+    let certificates = |file: &Path| read_pem(file, pem::certificates);
     let trusted = match &files.cacert {
         Some(file) => certificates(file)?,
         None => rustls_native_certs::load_native_certs().certs,
@@ -186,7 +233,7 @@ fn connector(files: &TlsFiles) -> anyhow::Result<TlsConnector> {
         .with_root_certificates(roots);
     let config = match (&files.cert, &files.key) {
         (Some(cert), Some(key)) => {
-            let key = PrivateKeyDer::from_pem_file(key).with_context(|| reading(key))?;
+            let key = read_pem(key, pem::private_key)?;
             builder.with_client_auth_cert(certificates(cert)?, key).context("--cert and --key do not fit")?
         }
         _ => builder.with_no_client_auth(),
@@ -197,21 +244,6 @@ fn connector(files: &TlsFiles) -> anyhow::Result<TlsConnector> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn addresses_may_be_typed_or_pasted_from_a_browser() {
-        for (typed, is_tls, address, prefix) in [
-            ("node-1", None, "node-1:8379", ""),
-            (" [::1]:9000", None, "[::1]:9000", ""),
-            ("http://localhost:8380/", Some(false), "localhost:8380", ""),
-            ("https://proxy/rivermark/", Some(true), "proxy:443", "/rivermark"),
-        ] {
-            assert_eq!(parse_address(typed).unwrap(), (is_tls, address.parse().unwrap(), prefix.to_owned()));
-        }
-        for typed in ["", "redis://node-1", "node-1:99999", "node 1", "http://ann:secret@node-1"] {
-            assert!(!parse_address(typed).expect_err(typed).to_string().contains("secret"));
-        }
-    }
 
     #[test]
     fn a_node_without_the_route_does_not_pass_for_a_missing_stream() {

@@ -1,8 +1,8 @@
 //! The conditions of `--fail-if`.
 
 use std::str::FromStr;
-use std::time::Duration;
 
+use rivermark_input::{duration, list};
 use rivermark_survey::{Column, GroupColumn, GroupRow, GroupState, ListRequest};
 
 const FORMS: &str =
@@ -58,7 +58,7 @@ impl FromStr for Condition {
             (Some((column, figure)), ">" | ">=") => {
                 let bound = match column {
                     GroupColumn::Wait => {
-                        u64::try_from(parse_duration(value)?.as_millis()).unwrap_or(u64::MAX)
+                        u64::try_from(duration::parse(value)?.as_millis()).unwrap_or(u64::MAX)
                     }
                     _ => value
                         .replace([',', '_'], "")
@@ -67,8 +67,8 @@ impl FromStr for Condition {
                 };
                 Test::AtLeast { column, figure, bound: bound.saturating_add(u64::from(operator == ">")) }
             }
-            (None, "=" | "==" | "!=") if name == "state" => {
-                let named = value.split(',').map(parse_state).collect::<Result<Vec<_>, _>>()?;
+            (None, "=" | "==" | "!=") if name == "state" && !list::split(value).is_empty() => {
+                let named = list::split(value).into_iter().map(parse_state).collect::<Result<Vec<_>, _>>()?;
                 let states =
                     GroupState::ALL.into_iter().filter(|state| named.contains(state) != (operator == "!="));
                 Test::InState(states.collect())
@@ -84,30 +84,6 @@ fn parse_state(word: &str) -> Result<GroupState, String> {
     state.ok_or_else(|| {
         format!("unknown state `{word}`: use {}", GroupState::ALL.map(GroupState::name).join(", "))
     })
-}
-
-/// Reads `90`, `1.5s` or `1h30m`. A number alone stands for seconds.
-pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let invalid = || format!("`{text}` is not a duration such as 30s, 10m, 1h30m or 2d");
-    let (mut rest, mut seconds) = (text, 0.0);
-    loop {
-        let (number, after) = split_after(rest, |c| c.is_ascii_digit() || c == '.');
-        let (unit, after) = split_after(after, |c| c.is_ascii_alphabetic());
-        let unit_seconds = match unit {
-            "" if number == text => 1.0,
-            "ms" => 0.001,
-            "s" | "sec" | "second" | "seconds" => 1.0,
-            "m" | "min" | "minute" | "minutes" => 60.0,
-            "h" | "hour" | "hours" => 3600.0,
-            "d" | "day" | "days" => 86_400.0,
-            _ => return Err(invalid()),
-        };
-        seconds += number.parse::<f64>().map_err(|_| invalid())? * unit_seconds;
-        if after.is_empty() {
-            return Duration::try_from_secs_f64(seconds).map_err(|_| invalid());
-        }
-        rest = after;
-    }
 }
 
 fn split_after(text: &str, belongs: impl Fn(char) -> bool) -> (&str, &str) {

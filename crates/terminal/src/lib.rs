@@ -13,18 +13,17 @@ mod repeat;
 mod table;
 mod top;
 
-use std::path::Path;
 use std::process::ExitCode;
 
 use rivermark_output::remark;
 
-pub use crate::arguments::{Look, ReportFormat, TlsFiles};
-use crate::client::{Client, Failure};
-pub use crate::client::{Endpoint, NO_NODE};
+pub use crate::arguments::{Look, ReportFormat};
+use crate::client::Failure;
+pub use crate::client::{Client, Endpoint, ReadEndpoint};
 use crate::repeat::Verdict;
 
 /// Runs a command. `configured` reads where a node listens from its configuration file.
-pub fn run(look: &Look, configured: fn(&Path) -> anyhow::Result<Endpoint>) -> ExitCode {
+pub fn run(look: &Look, configured: ReadEndpoint) -> ExitCode {
     let verdict = perform(look, configured).unwrap_or_else(|error| {
         remark!("rivermark: {error:#}");
         if matches!(error.downcast_ref(), Some(Failure::Missing(_))) {
@@ -36,11 +35,9 @@ pub fn run(look: &Look, configured: fn(&Path) -> anyhow::Result<Endpoint>) -> Ex
     ExitCode::from(verdict as u8)
 }
 
-fn perform(look: &Look, configured: fn(&Path) -> anyhow::Result<Endpoint>) -> anyhow::Result<Verdict> {
-    let source = look.source();
-    let endpoint = source.config.as_deref().map(configured).transpose()?;
+fn perform(look: &Look, configured: ReadEndpoint) -> anyhow::Result<Verdict> {
     let verdict = tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-        let client = Client::log_in(source, endpoint).await?;
+        let client = Client::log_in(look.source(), configured).await?;
         match look {
             Look::Top(arguments) => top::run(&client, arguments).await,
             Look::Streams(arguments) => lists::streams(&client, arguments).await,

@@ -6,7 +6,7 @@ use crossterm::cursor::MoveTo;
 use crossterm::terminal::{Clear, ClearType};
 use rivermark_output::{is_closed, remark, say};
 use rivermark_survey::words::count;
-use rivermark_survey::{GroupColumn, GroupRow, ListRequest, Listing, Text};
+use rivermark_survey::{GroupColumn, GroupRow, ListRequest, Listing, StreamRow, Text};
 use rivermark_types::glob::glob_matches;
 use serde::Serialize;
 
@@ -25,6 +25,9 @@ pub(crate) async fn streams(client: &Client, arguments: &StreamsArguments) -> an
     repeat(selection.watch, async || {
         let listing = client.ask(&selection.request(*sort).path()).await?;
         let printed = print(&listing, selection, "streams", |listing| table::streams(listing).to_string())?;
+        if selection.format == ReportFormat::Table {
+            report_invalid_times(&listing);
+        }
         if fail_if.is_empty() { Ok(printed) } else { check.judge(client, fail_if).await }
     })
     .await
@@ -42,6 +45,21 @@ pub(crate) async fn groups(client: &Client, arguments: &GroupsArguments) -> anyh
         if fail_if.is_empty() { Ok(printed) } else { check.judge(client, fail_if).await }
     })
     .await
+}
+
+fn report_invalid_times(listing: &Listing<StreamRow>) {
+    let total = listing.totals.invalid_times;
+    if total == 0 {
+        return;
+    }
+    let affected =
+        listing.rows.iter().filter_map(|row| Some((&row.stream, row.invalid_times.filter(|n| *n > 0)?)));
+    let shown: String =
+        affected.map(|(stream, entries)| format!("\n  {stream}: {}", count(entries))).collect();
+    remark!(
+        "rivermark: entries that are never due, because their time field holds no time: {}{shown}",
+        count(total)
+    );
 }
 
 fn print<Row: Serialize>(

@@ -6,8 +6,8 @@ use std::time::Duration;
 use rivermark_output::{is_closed, remark, say, write};
 use rivermark_survey::words::{bytes, utc};
 use rivermark_survey::{Delivery, Entries, EntriesRequest, Entry, Id};
-use rivermark_types::EntryId;
 use rivermark_types::glob::glob_matches;
+use rivermark_types::{EntryId, TimeId};
 
 use crate::arguments::{PeekArguments, ReportFormat};
 use crate::client::Client;
@@ -22,8 +22,11 @@ const FIELDS_SHOWN: usize = 64;
 
 pub(crate) async fn run(client: &Client, arguments: &PeekArguments) -> anyhow::Result<Verdict> {
     let interval = arguments.watch.or(arguments.follow.then_some(FOLLOWED_EVERY));
-    let next = Some(arguments.from.unwrap_or_default());
+    let next = Some(arguments.from.as_ref().map(|(id, _)| *id).unwrap_or_default());
     let mut peek = Peek { client, arguments, next, now: 0, is_stale: false, follows: interval.is_some() };
+    if let Some((_, typed)) = &arguments.from {
+        peek.check_start(typed).await?;
+    }
     // Of pending entries, the oldest are those that need attention.
     let mut begins_at_end = arguments.from.is_none() && arguments.group.is_none();
     repeat(interval, async || {
@@ -49,6 +52,15 @@ struct Peek<'a> {
 }
 
 impl Peek<'_> {
+    async fn check_start(&mut self, typed: &str) -> anyhow::Result<()> {
+        if TimeId::check_plausible(typed).is_ok() {
+            return Ok(());
+        }
+        let newest = self.read(None, Id(EntryId::MAX), 1).await?.entries;
+        let checked = newest.first().map_or(Ok(()), |entry| entry.id.check_position(typed));
+        checked.map_err(|question| anyhow::anyhow!("--from: {question}"))
+    }
+
     async fn print_newest(&mut self) -> anyhow::Result<()> {
         let (mut found, mut to) = (Vec::new(), Some(EntryId::MAX));
         while let Some(last) = to {

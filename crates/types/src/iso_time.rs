@@ -1,4 +1,4 @@
-//! Times as people write them: the profile of ISO 8601 that RFC 3339 describes, with a few more forms.
+//! Times as people write them and programs print them. `docs/time.md` lists the forms.
 //!
 //! ```text
 //! time  = date [ ("T" | "t" | " ") clock [ zone ] ]
@@ -7,8 +7,13 @@
 //! zone  = "Z" | "z" | ("+" | "-") hh [ [":"] mm ]
 //! ```
 //!
+//! This is the strict grammar: the profile of ISO 8601 that RFC 3339 describes, with a few more forms. `printed.rs` has the
+//! full one, in which every strict time keeps its meaning.
+//!
 //! A time without a zone is in UTC. Leap seconds and hour 24 are rejected, as they have no milliseconds of
 //! their own in the time since 1970.
+
+mod printed;
 
 use chrono::{NaiveDate, NaiveTime};
 
@@ -33,31 +38,46 @@ pub struct IsoTime {
 }
 
 /// A position in a text. Every reading step returns `None` if the text is not a time.
+#[derive(Clone, Copy)]
 struct Cursor<'a>(&'a [u8]);
 
 impl IsoTime {
-    /// Reads a text that consists of a time and nothing else.
-    pub fn parse(mut text: &[u8]) -> Option<Self> {
+    /// Reads a text that consists of a time and nothing else but white space around it.
+    pub fn parse(text: &[u8]) -> Option<Self> {
+        let mut text = text.trim_ascii();
         let time = Self::take(&mut text)?;
         text.is_empty().then_some(time)
     }
 
     /// Takes a time off the front, as much of the text as belongs to it. A sign after a clock starts a zone;
-    /// after a date or a zone, a sign is not part of the time.
+    /// after a date or an offset, a sign is not part of the time.
     pub fn take(text: &mut &[u8]) -> Option<Self> {
         let mut cursor = Cursor(text);
-        let date = cursor.date()?;
-        let (clock, zone_s) = match cursor.0.first() {
+        let time = cursor.printed_time()?;
+        *text = cursor.0;
+        Some(time)
+    }
+
+    /// Reads only the strict grammar. It must never change: shards of earlier cluster versions replicate results that
+    /// depend on it.
+    pub(crate) fn parse_strict(text: &[u8]) -> Option<Self> {
+        let mut cursor = Cursor(text);
+        let date = cursor.date(b'-')?;
+        let time = match cursor.byte() {
+            None => Self::new(date, Clock::WHOLE_DAY, 0),
             Some(b'T' | b't' | b' ') => {
-                cursor.byte()?;
-                (cursor.clock()?, cursor.zone()?)
+                let hour = cursor.digits(2)?;
+                Self::new(date, cursor.clock_after(hour)?, cursor.zone()?)
             }
-            _ => (Clock { time: NaiveTime::MIN, nanos: 0, span_ms: DAY_MS }, 0),
+            Some(_) => return None,
         };
+        cursor.0.is_empty().then_some(time)
+    }
+
+    fn new(date: NaiveDate, clock: Clock, zone_s: i64) -> Self {
         let seconds = date.and_time(clock.time).and_utc().timestamp() - zone_s;
         let first_ms = seconds * 1000 + i64::from(clock.nanos / NANOS_PER_MS);
-        *text = cursor.0;
-        Some(Self { first_ms, nanos: clock.nanos % NANOS_PER_MS, span_ms: clock.span_ms })
+        Self { first_ms, nanos: clock.nanos % NANOS_PER_MS, span_ms: clock.span_ms }
     }
 
     /// The first millisecond of the span, since 1970.
@@ -95,18 +115,22 @@ struct Clock {
     span_ms: u32,
 }
 
+impl Clock {
+    const WHOLE_DAY: Self = Self { time: NaiveTime::MIN, nanos: 0, span_ms: DAY_MS };
+}
+
 impl Cursor<'_> {
-    fn date(&mut self) -> Option<NaiveDate> {
+    fn date(&mut self, separator: u8) -> Option<NaiveDate> {
         let year = self.digits(4)?;
-        self.expect(b'-')?;
+        self.expect(separator)?;
         let month = self.digits(2)?;
-        self.expect(b'-')?;
+        self.expect(separator)?;
         let day = self.digits(2)?;
         NaiveDate::from_ymd_opt(i32::try_from(year).ok()?, month, day)
     }
 
-    fn clock(&mut self) -> Option<Clock> {
-        let hour = self.digits(2)?;
+    /// Reads the rest of a clock whose hour has been read.
+    fn clock_after(&mut self, hour: u32) -> Option<Clock> {
         self.expect(b':')?;
         let minute = self.digits(2)?;
         let (mut second, mut nanos, mut span_ms) = (0, 0, MINUTE_MS);
@@ -260,9 +284,6 @@ mod tests {
             "2026-02-09T10:00:00+020",
             "2026-02-09Z",
             "2026-02-09+02:00",
-            "2026-02-09T10:00:00Z[Europe/Rome]",
-            " 2026-02-09",
-            "2026-02-09 ",
             "2026-W07-1",
             "2026-040",
             "２０２６-02-09",
@@ -305,6 +326,11 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn a_strict_time_keeps_its_meaning(text in "20[0-9]{2}-[01][0-9]-[0-2][0-9]([Tt ][0-2][0-9]:[0-5][0-9](:[0-5][0-9]([.,][0-9]{1,9})?)?([Zz]|[+-][0-2][0-9](:?[0-5][0-9])?)?)?") {
+            prop_assert_eq!(IsoTime::parse(text.as_bytes()), IsoTime::parse_strict(text.as_bytes()));
+        }
+
         #[test]
         fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
             let _ = IsoTime::parse(&bytes);

@@ -12,6 +12,7 @@ pub mod limits;
 mod names;
 mod replica_id;
 mod score;
+pub mod size;
 mod slot;
 mod time;
 mod time_id;

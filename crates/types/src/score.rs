@@ -21,7 +21,7 @@ impl Score {
         (!value.is_nan()).then_some(Self(value + 0.0))
     }
 
-    /// Reads a decimal number (`1770595200000`, `-1.5`, `2e3`, `inf`, `-inf`) or an ISO 8601 time, which
+    /// Reads a decimal number (`1770595200000`, `-1.5`, `2e3`, `inf`, `-inf`) or a time, which
     /// stands for its first moment in milliseconds since 1970. No text is both. Returns `None` if the text is
     /// neither, is longer than [`SCORE_BYTES_MAX`], or is a number beyond the range of a double.
     pub fn parse(text: &[u8]) -> Option<Self> {
@@ -29,6 +29,12 @@ impl Score {
             return None;
         }
         Self::parse_number(text).or_else(|| IsoTime::parse(text).map(IsoTime::first_score))
+    }
+
+    /// Whether a text is a score for shards below [`PRINTED_TIMES`](crate::versions::PRINTED_TIMES). If so, [`Self::parse`]
+    /// returns the same score as they do.
+    pub fn is_strict(text: &[u8]) -> bool {
+        Self::parse_number(text).is_some() || IsoTime::parse_strict(text).is_some()
     }
 
     /// Reads a decimal number. Returns `None` if the text is anything else, too long or out of range, as

@@ -8,8 +8,13 @@
 //! two and two digits. A dash after that starts the sequence number. After a clock, a sign starts the zone,
 //! so there a sequence number needs a zone before it (`10:00Z-5`, never `10:00-5`).
 
+use chrono::{DateTime, NaiveDate};
+
 use crate::entry_id::{EntryId, parse_u64};
 use crate::iso_time::IsoTime;
+
+/// In milliseconds, smaller numbers are times before September 2001. No stream with ids from a clock is that old.
+const PLAUSIBLE_MS_MIN: u64 = 1_000_000_000_000;
 
 /// The ids that a time, with or without a sequence number, stands for: all from the first to the last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +46,53 @@ impl TimeId {
         }
     }
 
+    /// Reads what a person gave a flag or a form: a time, an id, `-` or `+`.
+    ///
+    /// # Errors
+    /// The text is none of these. The message says what to write instead.
+    pub fn parse_argument(text: &str) -> Result<Self, String> {
+        let text = text.trim();
+        let bytes = text.as_bytes();
+        let ids = match bytes {
+            b"-" => Some((EntryId::MIN, EntryId::MIN)),
+            b"+" => Some((EntryId::MAX, EntryId::MAX)),
+            _ => EntryId::parse(bytes, 0).ok().zip(EntryId::parse(bytes, u64::MAX).ok()),
+        };
+        let plain = ids.map(|(first, last)| Self { first, last, names_one_ms: true });
+        plain.or_else(|| Self::parse(bytes)).ok_or_else(|| {
+            let is_zone = |word: &&str| IsoTime::parse(text.replace(*word, "UTC").as_bytes()).is_some();
+            let mut words =
+                text.split(' ').filter(|word| word.starts_with(char::is_alphabetic) && *word != "UTC");
+            match words.find(is_zone) {
+                Some(zone) => format!(
+                    "the zone `{zone}` has no certain offset: write the offset instead, such as +01:00"
+                ),
+                None => format!(
+                    "`{text}` is neither an id such as 1770631200000-0 nor a time such as 2026-02-09T10:00"
+                ),
+            }
+        })
+    }
+
+    /// Checks that a bare number makes sense as a time. Seconds or a date without dashes would select everything.
+    ///
+    /// # Errors
+    /// A question for the person who gave the number.
+    pub fn check_plausible(text: &str) -> Result<(), String> {
+        let Some(number) = text.trim().parse().ok().filter(|number| (1..PLAUSIBLE_MS_MIN).contains(number))
+        else {
+            return Ok(());
+        };
+        let day = DateTime::from_timestamp_millis(number.cast_signed()).unwrap_or_default().date_naive();
+        let question = match intended_time(number) {
+            Some(time) => format!("Did you mean {time}?"),
+            None => "Did you mean a time, such as 2026-02-09T10:00?".to_owned(),
+        };
+        Err(format!(
+            "a number counts milliseconds, so {number} would mean {day}. {question} For the id, write {number}-0"
+        ))
+    }
+
     pub fn first(self) -> EntryId {
         self.first
     }
@@ -53,6 +105,26 @@ impl TimeId {
     /// missing sequence number is zero, as in a plain id.
     pub fn exact(self) -> Option<EntryId> {
         self.names_one_ms.then_some(self.first)
+    }
+}
+
+/// The time that a number names if it is `YYYY`, `YYYYMMDD`, `YYYYMMDDhhmm` or seconds since 1970.
+fn intended_time(number: u64) -> Option<String> {
+    let date = |digits: u64| {
+        let digits = u32::try_from(digits).ok().filter(|digits| (1970..2200).contains(&(digits / 10_000)))?;
+        NaiveDate::from_ymd_opt((digits / 10_000).cast_signed(), digits / 100 % 100, digits % 100)
+    };
+    match number {
+        1970..2200 => Some(format!("{number}-01-01")),
+        1_000_000_000..10_000_000_000 => {
+            Some(format!("{:?}", DateTime::from_timestamp(number.cast_signed(), 0)?))
+        }
+        10_000_000_000.. => {
+            let time =
+                date(number / 10_000)?.and_hms_opt((number / 100 % 100) as u32, (number % 100) as u32, 0)?;
+            Some(format!("{time:?}"))
+        }
+        _ => date(number).map(|date| date.to_string()),
     }
 }
 
@@ -80,6 +152,8 @@ mod tests {
         check("2026-02-09T00:00:00.001Z", (DAY + 1, 0), (DAY + 1, u64::MAX), true);
         check("2026-02-09T00:00:00.001999Z", (DAY + 1, 0), (DAY + 1, u64::MAX), true);
         check("2026-02-08T19:00-0500", (DAY, 0), (DAY + 59_999, u64::MAX), false);
+        check("2026-02-09 02:00:00 +0200-7", (DAY, 7), (DAY, 7), true);
+        check("2026-02-09 00:00:00 UTC", (DAY, 0), (DAY + 999, u64::MAX), false);
         check("1970-01-01-18446744073709551615", (0, u64::MAX), (0, u64::MAX), true);
     }
 
@@ -103,6 +177,32 @@ mod tests {
             "2026-02-09 -1",
         ] {
             assert_eq!(TimeId::parse(text.as_bytes()), None, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn a_refused_argument_names_its_fault() {
+        let refusal = |text| TimeId::parse_argument(text).expect_err(text);
+        assert!(refusal("Mon Feb  9 10:00:00 CST 2026").starts_with("the zone `CST`"));
+        assert!(refusal("2026-02-09 10:00 Europe/Rome").starts_with("the zone `Europe/Rome`"));
+        assert!(refusal("1969-02-09 10:00 UTC").contains("neither an id"));
+        assert!(refusal("yesterday").contains("neither an id"));
+    }
+
+    #[test]
+    fn a_number_that_would_mean_1970_gets_a_question() {
+        for (text, meant) in [
+            ("1770631200", "would mean 1970-01-21. Did you mean 2026-02-09T10:00:00Z?"),
+            ("20260210", "Did you mean 2026-02-10?"),
+            ("202602101030", "Did you mean 2026-02-10T10:30:00?"),
+            ("2026", "Did you mean 2026-01-01?"),
+            ("3600", "such as 2026-02-09T10:00? For the id, write 3600-0"),
+        ] {
+            let question = TimeId::check_plausible(text).expect_err(text);
+            assert!(question.contains(meant), "{question}");
+        }
+        for text in ["0", "1770631200000", "1770631200-0", "1970-01-02", "-"] {
+            assert_eq!(TimeId::check_plausible(text), Ok(()), "{text}");
         }
     }
 

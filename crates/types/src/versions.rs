@@ -21,3 +21,7 @@ pub const ORDERED_OUTBOX: u32 = 3;
 pub const WATCH_IGNORES_METADATA: u32 = 3;
 /// The setting `pipeline-order`.
 pub const PIPELINE_ORDER: u32 = 3;
+/// XRANGEBYSCORE in a transaction also finds times that are not strict ISO 8601.
+pub const PRINTED_TIMES: u32 = 4;
+/// Users that are limited to some databases.
+pub const DATABASE_RULES: u32 = 4;

@@ -113,6 +113,42 @@ fn upgrade_and_downgrade(old: &Path) {
     }
 }
 
+#[test]
+fn a_marked_secret_and_jobs_with_printed_times_outlive_the_upgrade() {
+    for_builds(|release| release.protocol_version == 2, upgrade_with_marked_secret_and_jobs);
+}
+
+fn upgrade_with_marked_secret_and_jobs(old: &Path) {
+    let mut cluster = Cluster::start_build(old, 3, 1);
+    cluster.kill_all();
+    let secret = cluster.data().join("cluster-secret");
+    fs::write(&secret, "\u{feff}saved-by-an-editor-on-windows\r\n").expect("written");
+    cluster.run_dev(1);
+    // Raises the cluster's version above the first, as any backup does.
+    run(Command::new(old).args(["backup", "-", "--address", &format!("127.0.0.1:{}", cluster.http_port(0))]));
+    let added = cluster.connect(0).command(&["XADD", "jobs", "*", "run_at", "2026-02-09 10:00:00 UTC"]);
+    assert!(!added.expect("an answer").is_error());
+    let due = |cluster: &Cluster| {
+        let reply = exec(&mut cluster.connect(0), &["XRANGEBYSCORE jobs - +".to_owned()]);
+        reply.items()[0].items().len()
+    };
+    cluster.use_build(&binary());
+    for node in 0..3 {
+        assert_eq!(due(&cluster), 0, "replicas of both releases apply the transaction");
+        cluster.assert_replicas_agree();
+        assert!(is_error(&keys::run(&mut cluster.connect(0), "ACL SETUSER ann db=1"), "ERR"));
+        cluster.signal(node, Signal::TERM);
+        cluster.restart(node);
+        assert!(cluster.operate(&["rebalance"]).status.success());
+    }
+    cluster.wait_until("the job is due", |cluster| due(cluster) == 1);
+    fs::write(&secret, "saved-by-an-editor-on-windows").expect("written");
+    cluster.signal(0, Signal::TERM);
+    cluster.restart(0);
+    assert_eq!(due(&cluster), 1);
+    cluster.assert_replicas_agree();
+}
+
 /// WATCH completes the upgrade, and its behaviour shows that.
 fn wait_for_version_3(cluster: &Cluster) {
     cluster.wait_until("WATCH ignores groups", |cluster| {

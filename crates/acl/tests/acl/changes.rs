@@ -122,7 +122,7 @@ fn commands_of_redis_that_are_not_supported_can_be_named() {
     check("+get +set|k -ft.search -@search", &with("-@all +get +set|k -ft.search -@search"));
     check("(+eval ~a)", "off sanitize-payload resetchannels -@all (~a resetchannels -@all +eval)");
     const UNKNOWN: &str = "Unknown command or category name in ACL";
-    for bad in ["-script|nope", "+script|nope", "-cluster|nope", "-get|k", "-nope|load", "+ft.nope"] {
+    for bad in ["-script|nope", "+script|nope", "-cluster|nope", "-get|k", "-nope|load", "+ft."] {
         refuse(bad, &format!("Error in ACL SETUSER modifier '{bad}': {UNKNOWN}"));
     }
     refuse("+get|", "Error in ACL SETUSER modifier '+get|': Syntax error");

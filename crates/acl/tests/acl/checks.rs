@@ -3,13 +3,18 @@
 use rivermark_acl::{Denial, Permissions};
 use rivermark_protocol::Request;
 use rivermark_protocol::commands::{resolve, table};
+use rivermark_types::DatabaseIndex;
 
 use crate::changes::user;
 
 fn verdict(rules: &str, line: &str) -> Result<(), Denial> {
+    verdict_in(0, rules, line)
+}
+
+fn verdict_in(database: u8, rules: &str, line: &str) -> Result<(), Denial> {
     let request = Request::from_arguments(line.split(' '));
     let spec = resolve(&request).unwrap_or_else(|error| panic!("{line}: {error}"));
-    Permissions::of(&user(rules)).check(spec, &request)
+    Permissions::of(&user(rules)).check(spec, &request, DatabaseIndex::new(database).expect("a database"))
 }
 
 fn allow(rules: &str, lines: &[&str]) {
@@ -138,7 +143,10 @@ fn rules_of_a_later_release_have_no_effect() {
     }
     let permissions = Permissions::of(&user);
     let request = Request::from_arguments(["CONFIG", "GET", "x"]);
-    assert_eq!(permissions.check(resolve(&request).expect("a command"), &request), Ok(()));
+    assert_eq!(
+        permissions.check(resolve(&request).expect("a command"), &request, DatabaseIndex::default()),
+        Ok(())
+    );
 }
 
 #[test]
@@ -162,6 +170,8 @@ fn the_keys_for_a_command_are_those_with_which_it_may_run() {
         "+xrange|A ~*",
         "+xadd ~a (+@read ~b)",
         "+xinfo|groups ~b",
+        "+@all ~* db=1",
+        "+@all ~a db=0 (+@all ~* db=1)",
     ] {
         let permissions = Permissions::of(&user(format!("on {rules}").trim()));
         for line in
@@ -171,13 +181,60 @@ fn the_keys_for_a_command_are_those_with_which_it_may_run() {
                 let request =
                     Request::from_arguments(line.split(' ').map(|word| if word == "K" { key } else { word }));
                 let spec = resolve(&request).expect(line);
-                let is_allowed = permissions.check(spec, &request).is_ok();
+                let is_allowed = permissions.check(spec, &request, DatabaseIndex::default()).is_ok();
                 assert_eq!(
-                    permissions.keys_for(spec).contains(key.as_bytes()),
+                    permissions.keys_for(spec).contains(DatabaseIndex::default(), key.as_bytes()),
                     is_allowed,
                     "[{rules}] {line} {key}"
                 );
             }
         }
     }
+}
+
+#[test]
+fn database_rules_cover_every_database_that_a_command_uses() {
+    let (rules, denied) = ("+@all ~* db=1,2", Err(Denial::Database));
+    for line in
+        ["XLEN a", "WATCH a", "MEMORY USAGE a", "KEYS *", "SCAN 0", "DBSIZE", "FLUSHDB", "COPY a b DB 2"]
+    {
+        assert_eq!((verdict_in(1, rules, line), verdict_in(0, rules, line)), (Ok(()), denied), "{line}");
+    }
+    for line in ["SELECT 0", "COPY a b REPLACE DB 3", "FLUSHALL", "CLUSTER GETKEYSINSLOT 1 1"] {
+        assert_eq!(verdict_in(1, rules, line), denied, "{line}");
+    }
+    allow(rules, &["SELECT 2", "SELECT 99", "PING", "MULTI", "INFO", "HELLO 3"]);
+    assert_eq!(verdict("+@all ~* resetdbs", "XLEN a"), denied);
+    allow("+@all ~* db=1 alldbs", &["XLEN a", "FLUSHALL"]);
+    // Rights of different selectors do not add up.
+    let split = "+xlen ~a db=0 (+xlen ~b db=1)";
+    assert_eq!(
+        (verdict_in(1, split, "XLEN b"), verdict_in(1, split, "XLEN a")),
+        (Ok(()), Err(Denial::Key(1)))
+    );
+}
+
+#[test]
+fn no_command_with_keys_escapes_database_rules() {
+    let permissions = Permissions::of(&user("+@all ~* db=1"));
+    for spec in table::all().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands)) {
+        let words = spec.name.split('|').chain(["k"; 5]);
+        let request = Request::from_arguments(words);
+        if spec.name != "copy" && spec.keys_of(&request).is_ok_and(|keys| !keys.is_empty()) {
+            assert_eq!(
+                permissions.check(spec, &request, DatabaseIndex::default()),
+                Err(Denial::Database),
+                "{}",
+                spec.name
+            );
+        }
+    }
+}
+
+#[test]
+fn rules_about_commands_of_valkey_and_modules_grant_nothing() {
+    let foreign = "+@array +commandlog|get +client|capa +delifeq +graph.query +_FT.DEBUG|dump_invidx";
+    assert_eq!(verdict(&format!("~* {foreign}"), "CLIENT ID"), Err(Denial::Command));
+    assert_eq!(verdict(&format!("~* {foreign}"), "SLOWLOG GET"), Err(Denial::Command));
+    assert!(Permissions::of(&user(&format!("+@all ~* {}", foreign.replace('+', "-")))).is_unrestricted());
 }

@@ -27,6 +27,10 @@ const RULES: &[&str] = &[
     "&x",
     "allchannels",
     "resetchannels",
+    "db=0",
+    "db=1,20",
+    "resetdbs",
+    "alldbs",
     "+@all",
     "-@all",
     "+@stream",
@@ -96,9 +100,9 @@ proptest! {
         for line in REQUESTS {
             let request = Request::from_arguments(line.split(' '));
             let spec = resolve(&request).expect("a command");
-            let now = Permissions::of(&user).check(spec, &request);
-            prop_assert!(now.is_err() || all.check(spec, &request).is_ok(), "{}", line);
-            prop_assert!(none.check(spec, &request).is_err(), "{}", line);
+            let now = Permissions::of(&user).check(spec, &request, Default::default());
+            prop_assert!(now.is_err() || all.check(spec, &request, Default::default()).is_ok(), "{}", line);
+            prop_assert!(none.check(spec, &request, Default::default()).is_err(), "{}", line);
         }
     }
 

@@ -1,12 +1,18 @@
 //! Encodes users. Fields with default values are omitted.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::users::{
-    CommandRule, CommandRules, Grant, KeyAccess, KeyPattern, Login, PasswordHash, Passwords, Patterns,
-    PayloadChecks, Selector, User, UserRecord, Users,
+    CommandRule, CommandRules, Databases, Grant, KeyAccess, KeyPattern, Login, PasswordHash, Passwords,
+    Patterns, PayloadChecks, Selector, User, UserRecord, Users,
 };
+
+/// Added to field 1 of a selector that is limited to some databases. Readers of earlier releases refuse the sum. They would
+/// skip a new field in a topology or a backup, and so grant all databases.
+const SOME_DATABASES: u64 = 2;
 
 /// Writes all users as fields of a topology: field 7 for each user, and field 8 for their version.
 pub(super) fn write_users(writer: &mut Writer, users: &Users) {
@@ -81,8 +87,14 @@ pub(super) fn read_user(mut reader: Reader<'_>) -> Result<User, DecodeError> {
 }
 
 fn write_selector(writer: &mut Writer, selector: &Selector) {
-    if selector.commands.base == Grant::Allow {
-        writer.number(1, 1);
+    let base = u64::from(selector.commands.base == Grant::Allow);
+    match &selector.databases {
+        Databases::All if base == 0 => {}
+        Databases::All => writer.number(1, base),
+        Databases::Only(numbers) => {
+            writer.number(1, base + SOME_DATABASES);
+            numbers.iter().for_each(|number| writer.number(7, u64::from(*number)));
+        }
     }
     for rule in &selector.commands.rules {
         writer.message(2, |w| {
@@ -106,26 +118,35 @@ fn write_selector(writer: &mut Writer, selector: &Selector) {
 }
 
 fn read_selector(mut reader: Reader<'_>) -> Result<Selector, DecodeError> {
-    let mut commands = CommandRules::default();
+    let (mut commands, mut is_limited, mut databases) = (CommandRules::default(), false, BTreeSet::new());
     let (mut all_keys, mut keys, mut all_channels, mut channels) = (false, Vec::new(), false, Vec::new());
     while let Some((tag, field)) = reader.next()? {
         match tag {
-            1 => commands.base = grant(field.number()?)?,
+            1 => {
+                is_limited = field.number()? & SOME_DATABASES != 0;
+                commands.base = grant(field.number()? & !SOME_DATABASES)?;
+            }
             2 => commands.rules.push(read_rule(field.message()?)?),
             3 => all_keys = flag(field.number()?)?,
             4 => keys.push(read_key_pattern(field.message()?)?),
             5 => all_channels = flag(field.number()?)?,
             6 => channels.push(field.bytes()),
+            7 => databases
+                .extend([u32::try_from(field.number()?).map_err(|_| DecodeError::Invalid("database"))?]),
             _ => reader.unknown("selector field", tag)?,
         }
     }
-    if (all_keys && !keys.is_empty()) || (all_channels && !channels.is_empty()) {
+    if (all_keys && !keys.is_empty())
+        || (all_channels && !channels.is_empty())
+        || (!is_limited && !databases.is_empty())
+    {
         return Err(DecodeError::Invalid("selector"));
     }
     Ok(Selector {
         commands,
         keys: if all_keys { Patterns::All } else { Patterns::Some(keys) },
         channels: if all_channels { Patterns::All } else { Patterns::Some(channels) },
+        databases: if is_limited { Databases::Only(databases) } else { Databases::All },
     })
 }
 

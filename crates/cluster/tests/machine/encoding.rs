@@ -75,11 +75,13 @@ fn every_mark() -> User {
         commands: CommandRules { base: Grant::Allow, rules: vec![rule(Grant::Deny, "@admin")] },
         keys: Patterns::Some(vec![key(KeyAccess::Read, "a"), key(KeyAccess::Write, "b")]),
         channels: Patterns::All,
+        ..Selector::default()
     };
     let other = Selector {
         commands: CommandRules { base: Grant::Deny, rules: vec![rule(Grant::Allow, "xadd")] },
         keys: Patterns::All,
         channels: Patterns::Some(vec!["c".into()]),
+        ..Selector::default()
     };
     User {
         login: Login::Enabled,

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use rivermark_cluster::command::{Bootstrap, SetUser, UpdateNode};
 use rivermark_cluster::users::{
-    CommandRule, CommandRules, Grant, KeyAccess, KeyPattern, Login, PasswordHash, Passwords, Patterns,
-    PayloadChecks, Selector, User,
+    CommandRule, CommandRules, Databases, Grant, KeyAccess, KeyPattern, Login, PasswordHash, Passwords,
+    Patterns, PayloadChecks, Selector, User,
 };
 use rivermark_cluster::{Command, Machine, Node, NodeState, Setting};
 use rivermark_types::{NodeId, ShardId, UnixMillis};
@@ -102,11 +102,15 @@ fn selector() -> impl Strategy<Value = Selector> {
     let rule = (grant(), word()).prop_map(|(grant, subject)| CommandRule { grant, subject });
     let key = (access, word()).prop_map(|(access, pattern)| KeyPattern { access, pattern });
     let commands = (grant(), prop::collection::vec(rule, 0..3));
-    (commands, patterns(key), patterns(word())).prop_map(|((base, rules), keys, channels)| Selector {
-        commands: CommandRules { base, rules },
-        keys,
-        channels,
-    })
+    let databases = prop::option::of(prop::collection::btree_set(0..20u32, 0..3));
+    (commands, patterns(key), patterns(word()), databases).prop_map(
+        |((base, rules), keys, channels, databases)| Selector {
+            databases: databases.map_or(Databases::All, Databases::Only),
+            commands: CommandRules { base, rules },
+            keys,
+            channels,
+        },
+    )
 }
 
 pub(crate) fn user() -> impl Strategy<Value = User> {

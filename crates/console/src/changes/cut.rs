@@ -24,6 +24,8 @@ pub async fn plan(action: Action, visit: &Visit<'_>) -> Result<Plan, Failure> {
     let below =
         from.clone().ok().flatten().map(|(first, _)| Id(first.0.predecessor().unwrap_or(EntryId::MIN)));
     let detail = visit.user.detail(target.detail(below)).await?;
+    let from = from.and_then(|_| detail.row.last_id.check_position(typed.as_deref().unwrap_or_default()));
+    let below = below.filter(|_| from.is_ok());
     let input = Input::new("text", "from", label).hint("2026-02-09T10:00").value(typed);
     let extent = detail.first_id.map_or_else(
         || "is empty".to_owned(),

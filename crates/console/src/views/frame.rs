@@ -20,7 +20,7 @@ pub fn around(mut page: Page, gate: &Gate, admitted: Option<&Admitted>, here: &s
             format!("//{}/{here}", peer.http_address),
         )
     });
-    let may = |command| admitted.is_some_and(|admitted| admitted.user.may(command, b""));
+    let may = |command| admitted.is_some_and(|admitted| admitted.user.may(command, 0, b""));
     let mut tabs =
         vec![("Cluster", "./"), ("Streams", "streams"), ("Groups", "groups"), ("Failed", "failed")];
     tabs.extend((may("slowlog|get") || may("info")).then_some(("Slow", "slow")));

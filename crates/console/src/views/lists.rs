@@ -11,6 +11,7 @@ pub async fn streams(visit: &Visit<'_>) -> Result<Page, Failure> {
     let listing = visit.user.streams(request.clone()).await?;
     let mut page = Page::live("Streams", "streams");
     page.banners.extend(verdict::of_gaps(&listing.gaps, visit.now));
+    page.banners.extend(verdict::of_invalid_times(listing.totals.invalid_times, None));
     if listing.matched == 0 && listing.gaps.is_empty() && request == ListRequest::default() {
         page.sections.push(first_steps(visit));
         return Ok(page);

@@ -36,7 +36,7 @@ pub async fn slow(visit: &Visit<'_>) -> Result<Page, Failure> {
     let (logs, mut page) = (visit.user.logs().await, Page::live("Slow commands", "slow"));
     page.subtitle =
         sentence("commands that took longer than `slowlog-log-slower-than`, including disk and quorum");
-    if visit.user.may("slowlog|get", b"") {
+    if visit.user.may("slowlog|get", 0, b"") {
         let grid = slowest(&greatest(&logs, |logs| &logs.slow, |command| command.micros), visit.now);
         page.sections.push(section(
             "Slowest on all nodes",
@@ -44,7 +44,7 @@ pub async fn slow(visit: &Visit<'_>) -> Result<Page, Failure> {
             Block::grid_or(grid, "No command was slow."),
         ));
     }
-    if visit.user.may("info", b"") {
+    if visit.user.may("info", 0, b"") {
         let grid = timings(&greatest(&logs, |logs| &logs.timings, |timing| timing.p99_micros));
         page.sections.push(section(
             "Durations of all calls",
@@ -99,7 +99,7 @@ pub async fn users(visit: &Visit<'_>) -> Result<Page, Failure> {
         "Rights",
         [Block::Grid(Grid::new(headings, visit.user.users()?.iter().map(user)))],
     ));
-    if visit.user.may("acl|log", b"") {
+    if visit.user.may("acl|log", 0, b"") {
         let logs = visit.user.logs().await;
         let refusals = greatest(&logs, |logs| &logs.refusals, |refused| refused.at);
         let headings = ["Time", "Node", "User", "Count"]

@@ -24,6 +24,14 @@ pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
     let actions = visit.offered(&[Action::Add, Action::Trim], &target, &detail.gaps);
     page.actions.0.extend(actions.iter().map(|action| action.button(target.parameters())));
     page.banners.extend(verdict::of_gaps(&detail.gaps, visit.now));
+    let example = detail.first_invalid_time.as_ref().map(|(id, field)| {
+        spans![
+            "The oldest is ",
+            Span::Link(id.to_string(), target.entry_href(*id)),
+            format!(", in its field {field}.")
+        ]
+    });
+    page.banners.extend(verdict::of_invalid_times(row.invalid_times.unwrap_or(0), example));
     page.tiles = tiles(&detail, visit.now);
     if let Some(chart) = Chart::of(&row.history, row.added_per_second.unwrap_or(0.0)) {
         let caption = format!("Entries added per second peaked at {}.", words::rate(chart.peak));
@@ -68,6 +76,7 @@ async fn entries(
     after: Option<Id>,
 ) -> Result<Section, Failure> {
     let (to, newest) = (visit.query.span("to")?.map(|(_, last)| last), detail.row.last_id);
+    newest.check_position(&visit.query.word("to").unwrap_or_default())?;
     // A leader that is behind the browser has a new stream of the same name.
     let after = after.filter(|after| detail.row.entries > 0 && (*after <= newest || detail.leader.is_none()));
     // Entries that arrive after `detail` was read are left to the next refresh, so that its count stays exact.

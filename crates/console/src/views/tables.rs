@@ -28,8 +28,15 @@ pub fn streams(rows: &[StreamRow], now: u64) -> Grid {
         let group = worst.map(|worst| {
             spans![worst.state, " ", Target { group: Some(worst.group.clone()), ..target.clone() }.link()]
         });
+        let mut title = spans![target.link()];
+        if let Some(count @ 1..) = row.invalid_times {
+            title.0.extend([
+                " ".into(),
+                Span::Badge(counted(count, "invalid time", "invalid times"), Tone::Warn),
+            ]);
+        }
         let cells = [
-            spans![target.link()],
+            title,
             spans![row.entries],
             spans![words::bytes(row.bytes)],
             spans![

@@ -189,6 +189,16 @@ pub fn of_gaps(gaps: &[Gap], now: u64) -> Option<Banner> {
     (!gaps.is_empty()).then(|| Banner { lines, ..Banner::new(Tone::Warn, spans![headline]) })
 }
 
+/// `details` say where to find the entries.
+pub fn of_invalid_times(count: u64, details: impl IntoIterator<Item = Line>) -> Option<Banner> {
+    let cause = spans![
+        counted(count, "entry has", "entries have"),
+        " neither a time nor a number in the field that XRANGEBYSCORE reads. Write times as in 2026-02-09T10:00:00+01:00."
+    ];
+    let lines = std::iter::once(cause).chain(details).collect();
+    (count > 0).then(|| Banner { lines, ..Banner::new(Tone::Warn, spans!["Some jobs will never be due."]) })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -103,6 +103,7 @@ bits! {
         LIST = "list",
         HASH = "hash",
         STRING = "string",
+        ARRAY = "array",
         BITMAP = "bitmap",
         HYPERLOGLOG = "hyperloglog",
         GEO = "geo",

@@ -247,7 +247,7 @@ fn categories() {
     let names = |line: &str| -> Vec<String> { items(&answer(line)).iter().map(text).collect() };
     assert_eq!(
         names("ACL CAT").join(" "),
-        "keyspace read write set sortedset list hash string bitmap hyperloglog geo stream pubsub admin fast slow \
+        "keyspace read write set sortedset list hash string array bitmap hyperloglog geo stream pubsub admin fast slow \
          blocking dangerous connection transaction scripting json search tdigest cms bloom cuckoo topk timeseries"
     );
     assert_eq!(names("acl cat TRANSACTION"), ["discard", "exec", "multi", "unwatch", "watch"]);

@@ -28,6 +28,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 pub struct Operator {
     dialer: Arc<dyn Dialer>,
     peers: Peers,
+    addresses: BTreeMap<NodeId, String>,
     /// The low half of the cluster's id.
     cluster: u64,
 }
@@ -39,8 +40,20 @@ pub enum OperatorError {
     /// No node accepted the change in time. It may still take effect.
     #[error("no node could do it for {RETRY_MAX:?}: {0}")]
     Unreachable(ProposeError),
-    #[error("no node told the cluster's layout")]
-    NoTopology,
+    #[error("the nodes that answer have not heard of the latest change yet")]
+    Outdated,
+    /// Has the cause for each node.
+    #[error(
+        "this command needs a node's RPC port, and this machine reaches none at the addresses that the nodes advertise. Run it \
+         where they can be reached, such as on a node's machine or in its container (`docker exec`, `kubectl exec`):{0}"
+    )]
+    NoConnection(String),
+    /// Has an address that accepts connections.
+    #[error(
+        "{0} accepts connections, but no node answered on its RPC port. This command needs the `cluster-secret` or the \
+         certificate of a node: name a configuration that has it with --config"
+    )]
+    NotAdmitted(String),
 }
 
 impl Operator {
@@ -50,7 +63,7 @@ impl Operator {
         // The program is not a node, so it has no id.
         let peers = Peers::new(NodeId::default(), Arc::clone(&dialer), Arc::new(AtomicU64::new(cluster)));
         peers.update(nodes.iter().map(|(node, address)| (*node, address.as_str())));
-        Self { dialer, peers, cluster }
+        Self { dialer, peers, addresses: nodes.clone(), cluster }
     }
 
     /// Checks that the cluster's nodes will be able to talk to a node that has not joined yet. Returns the version that it
@@ -96,7 +109,29 @@ impl Operator {
         let of_cluster = told.into_iter().flatten().filter(|topology| {
             topology.cluster_id().is_some_and(|cluster_id| low_half(cluster_id) == self.cluster)
         });
-        of_cluster.max_by_key(Topology::epoch).ok_or(OperatorError::NoTopology)
+        match of_cluster.max_by_key(Topology::epoch) {
+            Some(topology) => Ok(topology),
+            None => Err(self.diagnose().await),
+        }
+    }
+
+    /// Finds out why no node answers. The errors of gRPC do not tell a failed connection from refused credentials.
+    async fn diagnose(&self) -> OperatorError {
+        let attempts = self
+            .addresses
+            .values()
+            .map(|address| tokio::time::timeout(ANSWER_MAX, self.dialer.connect(address.clone())));
+        let attempts = futures_util::future::join_all(attempts).await;
+        let mut causes = String::new();
+        for ((node, address), attempt) in self.addresses.iter().zip(attempts) {
+            let cause = match attempt {
+                Ok(Ok(_)) => return OperatorError::NotAdmitted(address.clone()),
+                Ok(Err(error)) => error.to_string(),
+                Err(_) => format!("no connection within {ANSWER_MAX:?}"),
+            };
+            causes += &format!("\n  node {node} at {address}: {cause}");
+        }
+        OperatorError::NoConnection(causes)
     }
 
     /// Returns a topology that has every change that was acknowledged before the call.
@@ -107,7 +142,7 @@ impl Operator {
         let epoch = self.decide(&Command::nothing()).await?.into_result()?;
         Some(self.topology().await?)
             .filter(|topology| topology.epoch() >= epoch)
-            .ok_or(OperatorError::NoTopology)
+            .ok_or(OperatorError::Outdated)
     }
 
     /// Returns a channel to a node for large messages, or `None` if the node is unknown.

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use rivermark_acl::{Permissions, password};
 use rivermark_cluster::users::{DEFAULT_USER, Login, Passwords, User, UserRecord, Users};
 use rivermark_protocol::commands::table;
+use rivermark_types::DatabaseIndex;
 
 /// A user that clients can log in as.
 #[derive(Debug)]
@@ -47,9 +48,10 @@ impl Account {
         &self.permissions
     }
 
-    /// Whether the user may run a command, named as in ACL SETUSER, on a key. Commands without keys ignore it.
-    pub fn may(&self, command: &str, key: &[u8]) -> bool {
-        table::find_full(command.as_bytes()).is_some_and(|spec| self.permissions.keys_for(spec).contains(key))
+    /// Whether the user may run a command, named as in ACL SETUSER, on a key. Commands without keys ignore both.
+    pub fn may(&self, command: &str, database: DatabaseIndex, key: &[u8]) -> bool {
+        table::find_full(command.as_bytes())
+            .is_some_and(|spec| self.permissions.keys_for(spec).contains(database, key))
     }
 
     pub fn revision(&self) -> u64 {

@@ -10,9 +10,11 @@ use rivermark_cluster::users::{Passwords, User};
 use rivermark_cluster::{Topology, Users};
 use rivermark_protocol::Request;
 use rivermark_protocol::commands::CommandSpec;
+use rivermark_types::DatabaseIndex;
 use rivermark_types::limits::ACL_LOG_TEXT_BYTES_MAX;
 
 use super::accounts::{Account, Accounts};
+use super::denied::log_subject;
 use super::log::{AclLog, Attempt, Context, Reason};
 use super::users_known::UsersKnown;
 use crate::clients::Client;
@@ -87,14 +89,15 @@ impl Access {
         account: &Account,
         spec: &'static CommandSpec,
         request: &Request,
+        database: DatabaseIndex,
         context: Context,
     ) -> Result<(), Denial> {
-        account.permissions().check(spec, request).inspect_err(|denial| {
-            let (reason, object) = match denial {
-                Denial::Command => (Reason::Command, Bytes::from_static(spec.name.as_bytes())),
-                Denial::Key(index) => (Reason::Key, cut(request.get(*index).unwrap_or_default())),
-            };
-            self.note(client, Attempt { reason, context, object, username: account.name().clone() });
+        account.permissions().check(spec, request, database).inspect_err(|denial| {
+            let (reason, object) = log_subject(*denial, spec, request);
+            self.note(
+                client,
+                Attempt { reason, context, object: cut(object), username: account.name().clone() },
+            );
         })
     }
 

@@ -6,6 +6,7 @@ use rivermark_protocol::commands::CommandSpec;
 use rivermark_protocol::{ReplyError, Request};
 
 use super::accounts::Account;
+use super::log::Reason;
 
 /// The reply to a request that was denied when it came.
 pub fn denied(denial: Denial, account: &Account, spec: &'static CommandSpec) -> ReplyError {
@@ -14,6 +15,7 @@ pub fn denied(denial: Denial, account: &Account, spec: &'static CommandSpec) -> 
             ReplyError::CommandForbidden(account.name().clone(), Bytes::from_static(spec.name.as_bytes()))
         }
         Denial::Key(_) => ReplyError::KeyForbidden,
+        Denial::Database => ReplyError::DatabaseForbidden,
     }
 }
 
@@ -22,6 +24,7 @@ pub fn denied_by_exec(denial: Denial) -> ReplyError {
     let reason: &'static [u8] = match denial {
         Denial::Command => b"no permission to run the command or subcommand",
         Denial::Key(_) => b"no permission to touch the specified keys",
+        Denial::Database => b"no permission to access the database",
     };
     ReplyError::QueuedForbidden(Bytes::from_static(reason))
 }
@@ -31,6 +34,27 @@ pub fn denied_in_trial(denial: Denial, user: &[u8], spec: &CommandSpec, request:
     let (what, object, kind): (&[u8], &[u8], &[u8]) = match denial {
         Denial::Command => (b"run", spec.name.as_bytes(), b"command"),
         Denial::Key(index) => (b"access", request.get(index).unwrap_or_default(), b"key"),
+        Denial::Database => {
+            return [
+                b"User ",
+                user,
+                b" has no permissions to access database ",
+                log_subject(denial, spec, request).1,
+            ]
+            .concat()
+            .into();
+        }
     };
     [b"User ", user, b" has no permissions to ", what, b" the '", object, b"' ", kind].concat().into()
+}
+
+/// The reason and the object of a denial in ACL LOG.
+pub fn log_subject<'a>(denial: Denial, spec: &'a CommandSpec, request: &'a Request) -> (Reason, &'a [u8]) {
+    match denial {
+        Denial::Command => (Reason::Command, spec.name.as_bytes()),
+        Denial::Key(index) => (Reason::Key, request.get(index).unwrap_or_default()),
+        // Valkey names the number for SELECT, and otherwise the command.
+        Denial::Database if spec.name == "select" => (Reason::Database, request.get(1).unwrap_or_default()),
+        Denial::Database => (Reason::Database, spec.name.as_bytes()),
+    }
 }

@@ -18,11 +18,13 @@ pub enum Reason {
     /// The user may not touch a key.
     Key,
     Auth,
+    /// The user may not use a database.
+    Database,
 }
 
 impl Reason {
     /// All reasons, in the order of the counts of the log.
-    pub const ALL: [Self; 3] = [Self::Command, Self::Key, Self::Auth];
+    pub const ALL: [Self; 4] = [Self::Command, Self::Key, Self::Auth, Self::Database];
 
     /// The name in ACL LOG.
     pub fn name(self) -> &'static str {
@@ -30,6 +32,7 @@ impl Reason {
             Self::Command => "command",
             Self::Key => "key",
             Self::Auth => "auth",
+            Self::Database => "database",
         }
     }
 }

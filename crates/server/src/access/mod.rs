@@ -10,7 +10,7 @@ mod users_known;
 
 pub use accounts::{Account, Accounts};
 pub use control::Access;
-pub use denied::{denied, denied_by_exec, denied_in_trial};
+pub use denied::{denied, denied_by_exec, denied_in_trial, log_subject};
 pub use log::{AclLog, Attempt, Context, Entry, Reason};
 pub use permit::Permit;
 pub use retire::retire_connections_of_deleted_users;

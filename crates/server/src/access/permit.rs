@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use rivermark_protocol::commands::CommandSpec;
 use rivermark_protocol::{ReplyError, Request};
+use rivermark_types::DatabaseIndex;
 
 use super::accounts::Account;
 use super::control::Access;
@@ -17,11 +18,17 @@ pub struct Permit {
     account: Arc<Account>,
     spec: &'static CommandSpec,
     request: Request,
+    database: DatabaseIndex,
 }
 
 impl Permit {
-    pub fn new(account: &Arc<Account>, spec: &'static CommandSpec, request: &Request) -> Self {
-        Self { account: Arc::clone(account), spec, request: request.clone() }
+    pub fn new(
+        account: &Arc<Account>,
+        spec: &'static CommandSpec,
+        request: &Request,
+        database: DatabaseIndex,
+    ) -> Self {
+        Self { account: Arc::clone(account), spec, request: request.clone(), database }
     }
 
     /// Whether the request is still allowed.
@@ -31,7 +38,8 @@ impl Permit {
     pub fn renew(&self, access: &Access, client: &Client) -> Result<(), ReplyError> {
         let accounts = access.accounts();
         let account = accounts.present(&self.account).ok_or(ReplyError::AuthenticationRequired)?;
-        let allowed = access.authorise(client, account, self.spec, &self.request, Context::TopLevel);
+        let allowed =
+            access.authorise(client, account, self.spec, &self.request, self.database, Context::TopLevel);
         allowed.map_err(|denial| denied(denial, account, self.spec))
     }
 }

@@ -22,8 +22,21 @@ const PAGE_HEAD: &str = "\
 
 A node reads its settings from its file (`port = 6379`), from the environment (`RIVERMARK_PORT=6379`) and, for settings with a
 flag, from the command line (`--port 6379`). The environment takes precedence over the file, and the command line over both. A
-value means the same in each of them, with or without quotes. Sizes may have units, as in `100mb`. [The sample
-file](../deploy/rivermark.toml) says more about each setting.
+value means the same in each of them, with or without quotes. [The sample file](../deploy/rivermark.toml) says more about each
+setting.
+
+| kind | examples | |
+|---|---|---|
+| sizes | `100mb`, `1.5gb`, `2 GB`, `2GiB`, `512Mi` | As in Redis, `k`, `m` and `g` are powers of 1000, and `kb`, `mb` and `gb` powers of 1024, in any case. A number alone has the setting's unit |
+| durations | `250ms`, `1.5s`, `1h30m`, `2 days` | A number alone has the setting's unit |
+| lists | `\"a b\"`, `\"a, b\"`, `[\"a\", \"b\"]` | Use the last form for items with a comma or a blank |
+| paths | `/var/lib/rivermark`, `~/data` | `~` is `$HOME`, unless the path exists below a directory that is really named `~` |
+
+The configuration, secrets, passwords, certificates and keys may be saved as UTF-8 with or without a byte order mark, or as UTF-16
+with one, and with any line ends.
+
+The variables that Kubernetes and Docker links set for a service named `rivermark`, such as `RIVERMARK_PORT=tcp://10.96.0.5:6379`,
+are ignored.
 
 `CONFIG GET` shows all settings except secrets that `CONFIG SET` cannot change. `CONFIG SET` changes the live settings until the
 node stops, and `CONFIG REWRITE` writes them to the file.

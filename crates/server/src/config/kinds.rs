@@ -6,11 +6,13 @@ use std::path::PathBuf;
 
 use clap::ValueEnum;
 use clap::builder::PossibleValue;
+use rivermark_input::{duration, list, path};
+use rivermark_types::size::{self, Units};
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::AuthClients;
-use super::node_setting::{Kind, NodeSetting, Refusal};
-use crate::output_limits::{OutputLimits, parse_bytes};
+use super::node_setting::{Kind, NodeSetting, Refusal, Unit};
+use crate::output_limits::OutputLimits;
 
 macro_rules! whole_numbers {
     ($($type:ty),+) => {$(
@@ -30,17 +32,23 @@ fn whole_number(text: &str, setting: &NodeSetting, (least, most): (i128, i128)) 
     let high = setting.max.map_or(most, i128::from);
     // TOML has more notations for numbers, such as 7_000 and 0x1F.
     let of_toml = || Some(text.parse::<toml_edit::Value>().ok()?.as_integer()?.into());
-    let of_size = || Some(parse_bytes(text).filter(|_| setting.in_bytes)?.into());
-    let number: Option<i128> = text.parse().ok().or_else(of_toml).or_else(of_size);
+    let number: Option<i128> = text.parse().ok().or_else(of_toml).or_else(|| converted(text, setting.unit));
     match number.filter(|number| (least..=most).contains(number)) {
-        None if setting.in_bytes => Err(Refusal::new(
-            format!("`{text}` is no whole number{}, nor a size such as 100mb", span(low, high)),
-            "argument must be a memory value",
-        )),
-        None => Err(Refusal::new(
-            format!("`{text}` is no whole number{}", span(low, high)),
-            "argument couldn't be parsed into an integer",
-        )),
+        None => {
+            let alternative = match setting.unit {
+                Unit::None => "",
+                Unit::Bytes => ", nor a size such as 100mb, 1.5gb or 2GiB",
+                Unit::Mebibytes => ", nor a size in whole MiB such as 512MiB or 2GiB",
+                Unit::Microseconds => ", nor a duration such as 500us or 10ms",
+                Unit::Milliseconds => ", nor a duration in whole milliseconds such as 250ms or 2s",
+                Unit::Seconds => ", nor a duration in whole seconds such as 90s or 1h30m",
+            };
+            let reply = match setting.unit {
+                Unit::Bytes => "argument must be a memory value",
+                _ => "argument couldn't be parsed into an integer",
+            };
+            Err(Refusal::new(format!("`{text}` is no whole number{}{alternative}", span(low, high)), reply))
+        }
         Some(number) if (low..=high).contains(&number) => Ok(number),
         Some(number) => {
             let reason = if number < low {
@@ -51,6 +59,23 @@ fn whole_number(text: &str, setting: &NodeSetting, (least, most): (i128, i128)) 
             Err(Refusal::new(reason, &format!("argument must be between {low} and {high} inclusive")))
         }
     }
+}
+
+/// Converts a size or a duration to a whole number of the setting's unit.
+fn converted(text: &str, unit: Unit) -> Option<i128> {
+    // The parsers would take a number without a unit for bytes or seconds.
+    let with_unit = Some(text).filter(|text| text.ends_with(char::is_alphabetic));
+    let bytes = |text: &str| size::parse(text, Units::Redis).ok().map(u128::from);
+    let micros = |text: &str| duration::parse(text).ok().map(|duration| duration.as_micros());
+    let (amount, per_unit) = match unit {
+        Unit::None => return None,
+        Unit::Bytes => (bytes(text)?, 1),
+        Unit::Mebibytes => (bytes(with_unit?)?, 1 << 20),
+        Unit::Microseconds => (micros(with_unit?)?, 1),
+        Unit::Milliseconds => (micros(with_unit?)?, 1000),
+        Unit::Seconds => (micros(with_unit?)?, 1_000_000),
+    };
+    amount.is_multiple_of(per_unit).then(|| i128::try_from(amount / per_unit).ok())?
 }
 
 /// The bounds as part of a sentence. Those of 64 bits are not mentioned.
@@ -82,17 +107,48 @@ impl Kind for bool {
     }
 }
 
-macro_rules! texts {
-    ($($type:ty),+) => {$(
-        impl Kind for $type {
-            fn read(&mut self, text: &str, _: &NodeSetting) -> Result<(), Refusal> {
-                *self = text.into();
-                Ok(())
-            }
-        }
-    )+};
+impl Kind for String {
+    fn read(&mut self, text: &str, _: &NodeSetting) -> Result<(), Refusal> {
+        *self = text.into();
+        Ok(())
+    }
 }
-texts!(String, PathBuf);
+
+impl Kind for PathBuf {
+    fn read(&mut self, text: &str, _: &NodeSetting) -> Result<(), Refusal> {
+        *self = path::expand(text.into())?;
+        Ok(())
+    }
+}
+
+/// A list of glob patterns.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Patterns(pub Vec<String>);
+
+impl Kind for Patterns {
+    const IS_LIST: bool = true;
+
+    fn read(&mut self, text: &str, _: &NodeSetting) -> Result<(), Refusal> {
+        let of_toml = || -> Option<Vec<String>> {
+            let value: toml_edit::Value = text.parse().ok()?;
+            value.as_array()?.iter().map(|item| item.as_str().map(str::to_owned)).collect()
+        };
+        self.0 = of_toml().unwrap_or_else(|| list::split(text).into_iter().map(str::to_owned).collect());
+        Ok(())
+    }
+}
+
+/// Earlier releases read only a text with spaces, and `rivermark dev` writes files for them too.
+impl Serialize for Patterns {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let joined = self.0.join(" ");
+        if list::split(&joined) == self.0 {
+            joined.serialize(serializer)
+        } else {
+            self.0.serialize(serializer)
+        }
+    }
+}
 
 impl Kind for IpAddr {
     fn read(&mut self, text: &str, _: &NodeSetting) -> Result<(), Refusal> {
@@ -245,7 +301,11 @@ mod tests {
             ("maxmemory", "much", "`much` is no whole number from 0"),
             ("maxmemory", "99999999999gb", "`99999999999gb` is no whole number from 0"),
             ("timeout", "1k", "`1k` is no whole number from 0"),
-            ("slowlog-log-slower-than", "1 s", "`1 s` is no whole number"),
+            ("timeout", "1500ms", "nor a duration in whole seconds"),
+            ("heartbeat-ms", "1.0", "nor a duration"),
+            ("snapshot-log-mib", "1g", "nor a size in whole MiB"),
+            ("maxmemory", "1,5gb", "nor a size such as 100mb, 1.5gb"),
+            ("data-dir", "~ann/data", "write the full path"),
             ("lease-reads", "maybe", "`maybe` is neither true nor false"),
             ("bind", "localhost", "A name goes into advertise-resp-address"),
             ("rpc-address", "node-1:16379", "A name goes into advertise-rpc-address"),

@@ -26,6 +26,17 @@ pub trait Kind: Sized {
     }
 }
 
+/// What a bare number of a setting counts. A value with another unit of the same kind is converted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unit {
+    None,
+    Bytes,
+    Mebibytes,
+    Microseconds,
+    Milliseconds,
+    Seconds,
+}
+
 /// Why a text is no valid value of a setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
@@ -71,7 +82,7 @@ pub struct NodeSetting {
     pub max: Option<u64>,
     /// The greatest value that CONFIG SET accepts, if a file may have a greater one.
     live_max: Option<u64>,
-    pub in_bytes: bool,
+    pub unit: Unit,
     pub is_live: bool,
     pub is_secret: bool,
     pub is_list: bool,
@@ -96,7 +107,7 @@ impl NodeSetting {
             min: None,
             max: None,
             live_max: None,
-            in_bytes: false,
+            unit: Unit::None,
             is_live: T::IS_LIVE,
             is_secret: T::IS_SECRET,
             is_list: T::IS_LIST,
@@ -118,8 +129,8 @@ impl NodeSetting {
         Self { live_max: Some(max), ..self }
     }
 
-    pub(super) const fn in_bytes(self) -> Self {
-        Self { in_bytes: true, ..self }
+    pub(super) const fn unit(self, unit: Unit) -> Self {
+        Self { unit, ..self }
     }
 
     pub(super) const fn flag(self, value_name: &'static str) -> Self {

@@ -24,8 +24,8 @@ use serde::Serialize;
 
 use super::kinds::{ConsoleMode, DebugAccess, LogFormat, Role, Secret};
 use super::live::Live;
-use super::node_setting::{Kind, NodeSetting, settings};
-use super::{AuthClients, InitialNode};
+use super::node_setting::{Kind, NodeSetting, Unit, settings};
+use super::{AuthClients, InitialNode, Patterns};
 use crate::output_limits::OutputLimits;
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
@@ -46,7 +46,7 @@ settings! {
     "io-threads" io_threads: usize = 0;
     /// How long this node may take to stop, in milliseconds.
     /// In this time, it hands its leadership over and answers the requests in flight.
-    "shutdown-ms-max" shutdown_ms_max: u64 = 10_000;
+    "shutdown-ms-max" shutdown_ms_max: u64 = 10_000, unit(Unit::Milliseconds);
 
     ["Where clients connect"]
     /// The address that clients connect to.
@@ -110,7 +110,7 @@ settings! {
     ]);
     /// How long a node with an empty data directory waits before it bootstraps a new cluster, in milliseconds.
     /// If the node has lost its disk, the members of its cluster call it within that time, and it joins them instead.
-    "bootstrap-delay-ms" bootstrap_delay_ms: u64 = 2000;
+    "bootstrap-delay-ms" bootstrap_delay_ms: u64 = 2000, unit(Unit::Milliseconds);
     /// The number of stream shards in a new cluster.
     /// About one for each core is right.
     "shards" shards: u32 = 3, min(1), flag("N");
@@ -120,12 +120,12 @@ settings! {
 
     ["Leaders and elections"]
     /// The time between a leader's heartbeats, in milliseconds.
-    "heartbeat-ms" heartbeat_ms: u64 = 100, min(1);
+    "heartbeat-ms" heartbeat_ms: u64 = 100, min(1), unit(Unit::Milliseconds);
     /// The shortest time without a heartbeat after which a follower starts an election, in milliseconds.
     /// Each time is chosen at random between this and `election-max-ms`.
-    "election-min-ms" election_min_ms: u64 = 300;
+    "election-min-ms" election_min_ms: u64 = 300, unit(Unit::Milliseconds);
     /// The longest time without a heartbeat after which a follower starts an election, in milliseconds.
-    "election-max-ms" election_max_ms: u64 = 600;
+    "election-max-ms" election_max_ms: u64 = 600, unit(Unit::Milliseconds);
     /// Whether a leader that its followers have just confirmed may answer reads without asking them again.
     /// A confirmation lasts for seven tenths of `election-min-ms`. Reads then depend on clocks: a read may miss the latest
     /// writes if the monotonic clock of one machine stands still while others go on, as when a virtual machine is
@@ -135,14 +135,14 @@ settings! {
 
     ["The disk"]
     /// A shard takes a snapshot and purges its log once the log has grown by this many MiB.
-    "snapshot-log-mib" snapshot_log_mib: u64 = 64, min(1);
+    "snapshot-log-mib" snapshot_log_mib: u64 = 64, min(1), unit(Unit::Mebibytes);
     /// The most MiB of purged log files that are kept for reuse, which is faster than creating new ones.
-    "log-spare-mib" log_spare_mib: u64 = 256;
+    "log-spare-mib" log_spare_mib: u64 = 256, unit(Unit::Mebibytes);
     /// How fast the log and snapshots are checked for damage, in MiB per second; 0: no checks.
     /// Damaged data is rebuilt from the other nodes. Every start checks the data as well.
-    "scrub-mib-per-second" scrub_mib_per_second: u64 = 16;
+    "scrub-mib-per-second" scrub_mib_per_second: u64 = 16, unit(Unit::Mebibytes);
     /// The time from the start or from one check for damage to the next check, in seconds.
-    "scrub-interval-seconds" scrub_interval_seconds: u64 = 86_400, min(1);
+    "scrub-interval-seconds" scrub_interval_seconds: u64 = 86_400, min(1), unit(Unit::Seconds);
 
     ["Clients"]
     /// The maximum number of client connections at the same time.
@@ -156,19 +156,19 @@ settings! {
     /// it exceeds the second for as many seconds as the third says. 0: no limit. All connections have the class "normal".
     "client-output-buffer-limit" client_output_buffer_limit: Live<OutputLimits> = Live::new(OutputLimits::default());
     /// How many bytes of streams this node may hold. Above that, commands that need more are refused; 0: no limit.
-    "maxmemory" maxmemory: Live<u64> = Live::new(0), in_bytes();
+    "maxmemory" maxmemory: Live<u64> = Live::new(0), unit(Unit::Bytes);
     /// How many bytes of replies all clients together may leave unread; 0: no limit.
     /// Above that, large reads wait for their turn, and clients that have stopped reading are disconnected.
-    "maxmemory-clients" maxmemory_clients: Live<u64> = Live::new(64 << 20), in_bytes();
+    "maxmemory-clients" maxmemory_clients: Live<u64> = Live::new(64 << 20), unit(Unit::Bytes);
     /// The longest bulk string in a request, in bytes.
-    "proto-max-bulk-len" proto_max_bulk_len: Live<usize> = Live::new(limits::REQUEST_BULK_BYTES_MAX), in_bytes(),
+    "proto-max-bulk-len" proto_max_bulk_len: Live<usize> = Live::new(limits::REQUEST_BULK_BYTES_MAX), unit(Unit::Bytes),
         min(1024), max(limits::REQUEST_BULK_BYTES_MAX as u64);
     /// How long a command waits for its shard to get a leader, in milliseconds.
-    "retry-ms-max" retry_ms_max: u64 = 10_000;
+    "retry-ms-max" retry_ms_max: u64 = 10_000, unit(Unit::Milliseconds);
     /// After how many idle seconds a connection is closed; 0: never.
-    "timeout" timeout: Live<u64> = Live::new(0), live_max(i32::MAX as u64);
+    "timeout" timeout: Live<u64> = Live::new(0), live_max(i32::MAX as u64), unit(Unit::Seconds);
     /// The time between TCP keepalive probes to clients, in seconds; 0: no probes.
-    "tcp-keepalive" tcp_keepalive: u64 = 300;
+    "tcp-keepalive" tcp_keepalive: u64 = 300, unit(Unit::Seconds);
 
     ["The console and the metrics"]
     /// Whether the HTTP port serves the console, a page that shows the cluster and its streams.
@@ -178,20 +178,21 @@ settings! {
     /// Whether other machines may use the console as the user "default" while that user needs no password.
     /// Set it only if something else guards the HTTP port, such as a container that publishes it on loopback.
     "console-open" console_open: bool = false, flag("BOOL");
-    /// The streams that get metrics of their own, as patterns separated by spaces; empty: none.
+    /// The streams that get metrics of their own, as a list of patterns; empty: none.
     /// `/metrics` needs no login, so anybody who reaches it can read the names of these streams and their groups.
-    "metrics-streams" metrics_streams: String = String::new(), flag("PATTERNS");
+    "metrics-streams" metrics_streams: Patterns = Patterns::default(), flag("PATTERNS");
     /// The maximum number of streams and groups with metrics of their own on this node.
     "metrics-rows-max" metrics_rows_max: usize = 2_000, min(1);
 
     ["Logs and diagnosis"]
     /// The slow log (SLOWLOG) records commands that took at least this many microseconds.
     /// The time runs from submission to reply, including disk and quorum. 0: every command; negative: none.
-    "slowlog-log-slower-than" slowlog_log_slower_than: Live<i64> = Live::new(100_000);
+    "slowlog-log-slower-than" slowlog_log_slower_than: Live<i64> = Live::new(100_000), unit(Unit::Microseconds);
     /// The maximum number of entries in the slow log.
     "slowlog-max-len" slowlog_max_len: Live<usize> = Live::new(128), max(limits::SLOW_LOG_ENTRIES_MAX);
     /// The latency monitor (LATENCY) records events that took at least this many milliseconds; 0: off.
-    "latency-monitor-threshold" latency_monitor_threshold: Live<u64> = Live::new(0), live_max(u32::MAX as u64);
+    "latency-monitor-threshold" latency_monitor_threshold: Live<u64> = Live::new(0), live_max(u32::MAX as u64),
+        unit(Unit::Milliseconds);
     /// The maximum number of entries in ACL LOG.
     "acllog-max-len" acllog_max_len: Live<usize> = Live::new(limits::ACL_LOG_ENTRIES_DEFAULT),
         max(limits::ACL_LOG_ENTRIES_MAX as u64);

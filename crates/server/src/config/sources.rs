@@ -5,14 +5,16 @@ use std::ffi::OsString;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use rivermark_input::{ADDRESS_VARIABLE, CONFIG_VARIABLE, text_file};
 use toml_edit::{Document, Item, Value};
 
 use super::node_setting::NodeSetting;
 use super::{Config, ConfigError, SETTINGS};
 
 const VARIABLE_PREFIX: &str = "RIVERMARK_";
-/// The variable that names the file.
-const FILE_VARIABLE: &str = "RIVERMARK_CONFIG";
+/// Variables that name no setting, but mean something to the program.
+const OTHER_VARIABLES: [&str; 4] =
+    [CONFIG_VARIABLE, ADDRESS_VARIABLE, "RIVERMARK_PASSWORD", "RIVERMARK_SOURCE_PASSWORD"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Place {
@@ -90,7 +92,9 @@ impl Given {
                 key: setting.name,
                 reason: "is not UTF-8 text".to_owned(),
             })?;
-            self.0.insert(setting.name, (text, place));
+            if !is_service_link(name, &text) {
+                self.0.insert(setting.name, (text, place));
+            }
         }
         Ok(())
     }
@@ -122,10 +126,8 @@ fn read_text(path: &Path) -> Result<String, ConfigError> {
     if !path.exists() {
         return Err(ConfigError::Missing(path.to_owned()));
     }
-    let unreadable = |reason: String| ConfigError::Unreadable { file: path.to_owned(), reason };
-    let bytes = std::fs::read(path).map_err(|error| unreadable(error.to_string()))?;
-    String::from_utf8(bytes)
-        .map_err(|_| unreadable("it is not UTF-8 text: save it with that encoding".to_owned()))
+    text_file::read(path)
+        .map_err(|error| ConfigError::Unreadable { file: path.to_owned(), reason: error.to_string() })
 }
 
 /// The text of a value in the file, without quotes. `None` if it is a list or a section, and the setting takes
@@ -133,13 +135,13 @@ fn read_text(path: &Path) -> Result<String, ConfigError> {
 fn written(document: &Document<&str>, item: &Item, setting: &NodeSetting) -> Option<String> {
     match item {
         Item::Value(Value::String(text)) => Some(text.value().clone()),
-        _ if setting.is_list => {
-            let item = document.clone().into_mut().remove(setting.name)?;
-            Some(item.into_value().ok()?.to_string())
-        }
         // A number keeps its notation, because it may be meant as a text, such as 1.50.
         Item::Value(value) if !value.is_array() && !value.is_inline_table() => {
             Some(document.raw()[value.span()?].to_owned())
+        }
+        _ if setting.is_list => {
+            let item = document.clone().into_mut().remove(setting.name)?;
+            Some(item.into_value().ok()?.decorated("", "").to_string())
         }
         _ => None,
     }
@@ -154,12 +156,30 @@ fn unknown(key: &str, item: &Item, place: Place) -> ConfigError {
 
 /// Returns the `RIVERMARK_…` variables that name no setting. They are logged at the start, because a misspelt
 /// one would go unnoticed.
-pub fn unknown_variables(names: impl Iterator<Item = OsString>) -> Vec<String> {
-    names
-        .filter_map(|name| name.into_string().ok())
-        .filter(|name| name != FILE_VARIABLE)
+pub fn unknown_variables(variables: impl Iterator<Item = (OsString, OsString)>) -> Vec<String> {
+    variables
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value)))
+        .filter(|(name, value)| !is_service_link(name, &value.to_string_lossy()))
+        .map(|(name, _)| name)
+        .filter(|name| !OTHER_VARIABLES.contains(&name.as_str()))
         .filter(|name| key_of_variable(name).is_some_and(|key| NodeSetting::find(&key).is_none()))
         .collect()
+}
+
+/// Whether Kubernetes or a Docker link has set the variable for a service named `rivermark` or `rivermark-…`. Such
+/// variables describe the service and not this node, although `RIVERMARK_PORT` and `RIVERMARK_TLS_PORT` name settings.
+fn is_service_link(name: &str, value: &str) -> bool {
+    let has_port_number = |rest: &str| {
+        let mut words = rest.split('_');
+        words.next().is_some_and(|port| port.parse::<u16>().is_ok())
+            && matches!(words.next(), Some("TCP" | "UDP" | "SCTP"))
+    };
+    (name.ends_with("_PORT") && matches!(value.split_once("://"), Some(("tcp" | "udp" | "sctp", _))))
+        || name.rsplit_once("_PORT_").is_some_and(|(_, rest)| has_port_number(rest))
+        || name.ends_with("_SERVICE_HOST")
+        || name.contains("_SERVICE_PORT")
+        || name.contains("_ENV_")
+        || (name.ends_with("_NAME") && value.starts_with('/'))
 }
 
 fn key_of_variable(name: &str) -> Option<String> {
@@ -237,9 +257,32 @@ mod tests {
         assert!(error.starts_with("RIVERMARK_PORT: port: "), "{error}");
     }
 
+    fn unknown_among(variables: &[(&str, &str)]) -> Vec<String> {
+        unknown_variables(variables.iter().map(|(name, text)| (name.into(), text.into())))
+    }
+
     #[test]
     fn variables_that_name_nothing_are_told() {
-        let names = ["RIVERMARK_PROT", "RIVERMARK_PORT", "RIVERMARK_CONFIG", "PORT"];
-        assert_eq!(unknown_variables(names.into_iter().map(OsString::from)), ["RIVERMARK_PROT"]);
+        let names = ["RIVERMARK_PROT", "RIVERMARK_PORT", "RIVERMARK_CONFIG", "RIVERMARK_ADDRESS", "PORT"];
+        assert_eq!(unknown_among(&names.map(|name| (name, "1"))), ["RIVERMARK_PROT"]);
+    }
+
+    #[test]
+    fn what_kubernetes_and_docker_set_for_a_service_is_ignored() {
+        let variables = [
+            ("RIVERMARK_PORT", "tcp://10.96.0.5:6379"),
+            ("RIVERMARK_TLS_PORT", "tcp://[fd00::5]:6380"),
+            ("RIVERMARK_HTTP_PORT", "tcp://10.96.0.6:8379"),
+            ("RIVERMARK_SERVICE_HOST", "10.96.0.5"),
+            ("RIVERMARK_SERVICE_PORT", "6379"),
+            ("RIVERMARK_SERVICE_PORT_RESP", "6379"),
+            ("RIVERMARK_PORT_6379_TCP", "tcp://10.96.0.5:6379"),
+            ("RIVERMARK_PORT_6379_TCP_PORT", "6379"),
+            ("RIVERMARK_ROUTER_PORT_6379_TCP_ADDR", "10.96.0.7"),
+            ("RIVERMARK_NAME", "/web/rivermark"),
+            ("RIVERMARK_ENV_RIVERMARK_DATA_DIR", "/data"),
+        ];
+        assert_eq!(of_variables(&variables).expect("valid"), Config::default());
+        assert_eq!(unknown_among(&variables), [""; 0]);
     }
 }

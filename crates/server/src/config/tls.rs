@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use rivermark_input::text_file::BYTE_ORDER_MARK;
 use serde::Serialize;
 
 use super::{Config, Contradiction};
@@ -49,6 +50,14 @@ impl Config {
             return Err((
                 "cluster-secret-optional",
                 "needs a cluster-secret, or cluster-secret-file".to_owned(),
+            ));
+        }
+        if !secret.trim().is_empty()
+            && secret.trim_matches(|c: char| c.is_whitespace() || c == BYTE_ORDER_MARK).is_empty()
+        {
+            return Err((
+                "cluster-secret",
+                "is only a byte order mark: `rivermark secret` makes a secret".to_owned(),
             ));
         }
         ClusterSecret::check(secret).map_err(|reason| ("cluster-secret", reason))

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use rivermark_acl::{Denial, describe};
+use rivermark_acl::describe;
 use rivermark_cluster::users::{DEFAULT_USER, Login, Passwords};
 use rivermark_commands::Outcome;
 use rivermark_console::backend::{NodeLogs, Operation, Reply, User, UserRow};
@@ -18,7 +18,7 @@ use rivermark_survey::{
 use rivermark_types::DatabaseIndex;
 
 use super::operations;
-use crate::access::{Account, Reason};
+use crate::access::{Account, log_subject};
 use crate::node::Node;
 use crate::survey::Inquiry;
 
@@ -34,12 +34,9 @@ impl ConsoleUser {
         Box::new(Self { node: Arc::clone(node), inquiry, address })
     }
 
-    fn admit(&self, spec: &CommandSpec, request: &Request) -> Result<(), Failure> {
-        if let Err(denial) = self.inquiry.account.permissions().check(spec, request) {
-            let (reason, object) = match denial {
-                Denial::Command => (Reason::Command, spec.name.as_bytes()),
-                Denial::Key(index) => (Reason::Key, request.get(index).unwrap_or_default()),
-            };
+    fn admit(&self, spec: &CommandSpec, request: &Request, database: DatabaseIndex) -> Result<(), Failure> {
+        if let Err(denial) = self.inquiry.account.permissions().check(spec, request, database) {
+            let (reason, object) = log_subject(denial, spec, request);
             self.node.access.note_from_console(self.address, &self.name().0, reason, object);
             return Err(Failure::may_not_run(spec.name));
         }
@@ -77,8 +74,8 @@ impl User for ConsoleUser {
         self.inquiry.account.permissions().is_unrestricted()
     }
 
-    fn may(&self, command: &str, stream: &[u8]) -> bool {
-        self.inquiry.account.may(command, stream)
+    fn may(&self, command: &str, db: u8, stream: &[u8]) -> bool {
+        DatabaseIndex::new(db).is_some_and(|database| self.inquiry.account.may(command, database, stream))
     }
 
     async fn streams(&self, request: ListRequest<StreamColumn>) -> Result<Listing<StreamRow>, Failure> {
@@ -102,7 +99,7 @@ impl User for ConsoleUser {
     }
 
     fn users(&self) -> Result<Vec<UserRow>, Failure> {
-        if !self.may("acl|list", b"") {
+        if !self.may("acl|list", 0, b"") {
             return Err(Failure::may_not_run("acl|list"));
         }
         let topology = self.node.cluster.topology();
@@ -127,8 +124,8 @@ impl User for ConsoleUser {
         let invalid = |error: ReplyError| Failure::Invalid(error.to_string());
         let request = Request::from_arguments(words);
         let spec = resolve(&request).map_err(invalid)?;
-        self.admit(spec, &request)?;
         let database = DatabaseIndex::new(db).ok_or_else(|| format!("there is no database {db}"))?;
+        self.admit(spec, &request, database)?;
         let Parsed::Command(command) = spec.parse(&request, database).map_err(invalid)? else {
             return Err(Failure::Invalid(format!("the console cannot run {}", spec.name)));
         };

@@ -14,9 +14,11 @@ use rivermark_protocol::commands::parsed::{AclCommand, UserChange};
 use rivermark_protocol::commands::resolve;
 use rivermark_protocol::{Frame, ReplyError, Request};
 use rivermark_types::limits::USER_BYTES_MAX;
+use rivermark_types::{DatabaseIndex, versions};
 use tokio::time::timeout;
 
 use crate::access::{Access, Entry, denied_in_trial};
+use crate::clients::Client;
 use crate::clock::unix_ms;
 use crate::node::cluster_view::ClusterView;
 use crate::reply::internal;
@@ -29,6 +31,7 @@ const TELLING_MAX: Duration = Duration::from_secs(1);
 pub async fn execute(
     access: &Access,
     cluster: &ClusterView,
+    client: &Client,
     command: AclCommand,
 ) -> Result<Frame, ReplyError> {
     Ok(match command {
@@ -47,7 +50,7 @@ pub async fn execute(
             let names = all(access, &cluster.topology()).into_iter().map(|(name, _)| Frame::Bulk(name));
             Frame::Array(names.collect())
         }
-        AclCommand::DryRun { user, request } => dry_run(access, &user, &request)?,
+        AclCommand::DryRun { user, request } => dry_run(access, client, &user, &request)?,
         AclCommand::Log(count) => {
             let now_ms = unix_ms();
             Frame::Array(access.log.newest(count).iter().map(|entry| log_entry(entry, now_ms)).collect())
@@ -85,6 +88,10 @@ pub async fn change_user(
         let user = rules::apply(&present, &change.rules).map_err(rule_error)?;
         if !user.fits(&change.name) {
             return Err(ReplyError::UserTooLarge);
+        }
+        if user.version() > versions::FIRST {
+            let refused = |reason: String| ReplyError::AclModifier(Bytes::from_static(b"db="), reason.into());
+            cluster.require_version(user.version()).await.map_err(refused)?;
         }
         let set = SetUser { name: change.name.clone(), replaces, user };
         match propose(cluster, Command::SetUser(set)).await? {
@@ -179,15 +186,17 @@ fn shown(user: &User) -> Frame {
     Frame::fields(fields)
 }
 
-fn selector_fields(selector: &Selector) -> [(&'static str, Frame); 3] {
-    [
+fn selector_fields(selector: &Selector) -> Vec<(&'static str, Frame)> {
+    let mut fields = vec![
         ("commands", Frame::Bulk(describe::commands(&selector.commands).into())),
         ("keys", Frame::Bulk(describe::keys(selector).into())),
         ("channels", Frame::Bulk(describe::channels(selector).into())),
-    ]
+    ];
+    fields.extend(describe::databases(selector).map(|rule| ("databases", Frame::Bulk(rule.into()))));
+    fields
 }
 
-fn dry_run(access: &Access, name: &Bytes, request: &Request) -> Result<Frame, ReplyError> {
+fn dry_run(access: &Access, client: &Client, name: &Bytes, request: &Request) -> Result<Frame, ReplyError> {
     let accounts = access.accounts();
     let account = accounts.get(name).ok_or_else(|| ReplyError::UnknownUser(name.clone()))?;
     let spec = resolve(request).map_err(|error| match error {
@@ -196,7 +205,8 @@ fn dry_run(access: &Access, name: &Bytes, request: &Request) -> Result<Frame, Re
         }
         other => other,
     })?;
-    Ok(match account.permissions().check(spec, request) {
+    let database = DatabaseIndex::new(client.shown().database).unwrap_or_default();
+    Ok(match account.permissions().check(spec, request, database) {
         Ok(()) => Frame::OK,
         Err(denial) => Frame::Bulk(denied_in_trial(denial, name, spec, request)),
     })

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use rivermark_commands::command::Step;
 use rivermark_commands::{Outcome, Query};
 use rivermark_protocol::commands::CommandSpec;
 use rivermark_protocol::{Frame, Output};
@@ -17,7 +18,7 @@ use crate::node::Node;
 use crate::node::telemetry::Telemetry;
 use crate::reply::{self, Answer};
 use crate::session::Session;
-use crate::task::{Asked, Task};
+use crate::task::{Asked, Prepared, Task};
 use crate::upgrade::try_version;
 
 #[derive(Debug)]
@@ -96,11 +97,27 @@ pub async fn perform(node: Arc<Node>, client: Arc<Client>, task: Task) -> Perfor
         Task::Walk(walk) => walk::execute(&node.shards, walk).await.into(),
         Task::Node(command) => node_command::execute(&node, &client, command).await.into(),
         Task::Watch(keys) => watch(&node, keys).await,
-        Task::Exec(prepared) => transaction::execute(&node, &client, *prepared).await.into(),
+        Task::Exec(prepared) => {
+            enable_printed_times(&node, &prepared).await;
+            transaction::execute(&node, &client, *prepared).await.into()
+        }
         Task::Write(command) => {
             node.shards.propose(command).await.map_or_else(Answer::from, Answer::Outcome).into()
         }
         Task::Move(lane, moved) => moves::execute(&node, lane, moved).await.into(),
+    }
+}
+
+/// Without this, workers that poll for jobs in a transaction would go on missing some after an upgrade.
+async fn enable_printed_times(node: &Node, prepared: &Prepared) {
+    let reads_scores = |step: &Step| matches!(step, Step::Query(Query::XRangeByScore(_)));
+    for (shard, _) in prepared.plan.parts.iter().filter(|(_, part)| part.steps.iter().any(reads_scores)) {
+        // Routers of the first release do not say what they support, and a read must not be what stops them.
+        if node.shards.version() > versions::FIRST
+            && try_version(&node.cluster, &node.lookout, versions::PRINTED_TIMES).await
+        {
+            node.shards.announce_version(*shard).await;
+        }
     }
 }
 

@@ -12,6 +12,7 @@ use rivermark_protocol::{Frame, ReplyError};
 use rivermark_router::Reached;
 use rivermark_types::glob::glob_matches;
 use rivermark_types::limits::{DATABASES, REQUEST_BYTES_MAX};
+use rivermark_types::size::{self, Units};
 use rivermark_types::{ShardId, versions};
 
 use crate::access::Access;
@@ -22,7 +23,6 @@ use crate::execute::info::PERCENTILES;
 use crate::node::cluster_view::ClusterView;
 use crate::node::shards::Shards;
 use crate::open_files;
-use crate::output_limits::parse_bytes;
 use crate::reply::{internal, partly_applied};
 
 pub fn get(config: &Config, topology: &Topology, patterns: &[Bytes]) -> Frame {
@@ -122,7 +122,7 @@ fn is_in_force(config: &Config, setting: &NodeSetting, text: &str) -> bool {
 
 fn means_the_same(known: &str, text: &str) -> bool {
     known.eq_ignore_ascii_case(text)
-        || parse_bytes(known).is_some_and(|bytes| parse_bytes(text) == Some(bytes))
+        || size::parse(known, Units::Redis).is_ok_and(|bytes| size::parse(text, Units::Redis) == Ok(bytes))
 }
 
 /// CONFIG SET. All parameters are checked before any is set.

@@ -67,7 +67,7 @@ pub async fn execute(node: &Node, client: &Client, command: NodeCommand) -> Answ
             Ok(Frame::OK)
         }
         NodeCommand::Cluster(command) => Ok(cluster::execute(cluster, client.transport, &command)),
-        NodeCommand::Acl(command) => acl::execute(access, cluster, command).await,
+        NodeCommand::Acl(command) => acl::execute(access, cluster, client, command).await,
     };
     result.unwrap_or_else(Frame::Error).into()
 }

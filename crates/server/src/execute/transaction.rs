@@ -80,7 +80,8 @@ pub fn prepare(node: &Node, session: &mut Session, client: &Client) -> Result<Pr
     let mut replies = Vec::with_capacity(queue.commands.len());
     for (spec, request) in queue.commands {
         // If a login is among the commands, the rights of the new user count for those after it.
-        let allowed = node.access.authorise(client, &session.account, spec, &request, Context::Multi);
+        let allowed =
+            node.access.authorise(client, &session.account, spec, &request, session.database, Context::Multi);
         let allowed = allowed.map_err(denied_by_exec);
         let (shape, source) = match allowed.and_then(|()| spec.parse(&request, session.database)) {
             Err(error) => (Shape::Plain, Source::Known(Frame::Error(error))),

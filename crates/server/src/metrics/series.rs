@@ -111,6 +111,10 @@ pub const SERIES: &[Series] = &[
     gauge("rivermark_pending_entries", "Entries that were delivered and not acked."),
     gauge("rivermark_failed_entries", "Pending entries that were delivered 5 times or more, or given up."),
     gauge(
+        "rivermark_invalid_time_entries",
+        "Entries that XRANGEBYSCORE skips because their field is no time or number.",
+    ),
+    gauge(
         "rivermark_oldest_undelivered_timestamp_seconds",
         "When the oldest undelivered entry was added; 0 if there is none.",
     ),
@@ -124,6 +128,10 @@ pub const SERIES: &[Series] = &[
     counter("redis_stream_entries_added_total", "Entries that were ever added to the stream."),
     gauge("redis_stream_last_generated_id", "The milliseconds of the stream's last id."),
     gauge("rivermark_stream_bytes", "Memory that the stream takes on each replica."),
+    gauge(
+        "rivermark_stream_invalid_time_entries",
+        "Entries of the stream that XRANGEBYSCORE skips as invalid.",
+    ),
     gauge("redis_stream_group_lag", "Entries that the group has not read yet."),
     gauge("redis_stream_group_messages_pending", "Entries that the group has read and not acked."),
     gauge("redis_stream_group_consumers", "Consumers of the group."),

@@ -21,7 +21,7 @@ pub fn add(
     config: &Config,
     told: &mut Exposition,
 ) {
-    let patterns: Vec<&[u8]> = config.metrics_streams.split_whitespace().map(str::as_bytes).collect();
+    let patterns: Vec<&[u8]> = config.metrics_streams.0.iter().map(String::as_bytes).collect();
     let mut rows = Rows { room: config.metrics_rows_max, left_out: 0 };
     for (shard, table) in tables {
         let is_led = led.contains(shard);
@@ -68,6 +68,7 @@ fn totals(shard: ShardId, totals: &Totals, told: &mut Exposition) {
     told.add("rivermark_undelivered_entries", &[shard], totals.undelivered);
     told.add("rivermark_pending_entries", &[shard], totals.pending);
     told.add("rivermark_failed_entries", &[shard], totals.failed);
+    told.add("rivermark_invalid_time_entries", &[shard], totals.invalid_times);
     told.add(
         "rivermark_oldest_undelivered_timestamp_seconds",
         &[shard],
@@ -87,6 +88,7 @@ fn stream(row: &StreamRow, told: &mut Exposition) {
     told.add("redis_stream_entries_added_total", &labels, row.added);
     told.add("redis_stream_last_generated_id", &labels, row.last_id.0.ms);
     told.add("rivermark_stream_bytes", &labels, row.bytes);
+    told.add("rivermark_stream_invalid_time_entries", &labels, row.invalid_times.unwrap_or(0));
 }
 
 fn group(row: &GroupRow, told: &mut Exposition) {

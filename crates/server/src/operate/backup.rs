@@ -5,8 +5,10 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use rivermark_backup::{BackupArguments, ClusterArguments, Connecting, RestoreArguments, ShardAccess};
 use rivermark_commands::{Command, Outcome, Query};
+use rivermark_terminal::Client;
 use rivermark_types::ShardId;
 
+use crate::admin::endpoint;
 use crate::gather::Lookout;
 use crate::node::cluster_view::ClusterView;
 use crate::node::shards::Shards;
@@ -26,7 +28,9 @@ pub async fn restore(arguments: &RestoreArguments) -> anyhow::Result<()> {
 }
 
 fn connecting(cluster: &ClusterArguments) -> Connecting<'_> {
-    Box::pin(operator(&cluster.address, cluster.config.as_deref()))
+    Box::pin(async {
+        operator(&Client::open(&cluster.connection, endpoint).await?, &cluster.connection).await
+    })
 }
 
 /// What the backup service needs of a node.

@@ -11,7 +11,7 @@ use rivermark_survey::peek::{DetailRequest, Peek};
 use rivermark_survey::{
     EntriesRequest, Failure, GroupColumn, ListRequest, Rights, Sight, StreamColumn, Table, select,
 };
-use rivermark_types::ShardId;
+use rivermark_types::{DatabaseIndex, ShardId};
 use rivermark_wire::peer::survey_server::Survey;
 use rivermark_wire::peer::{SurveyRequest, SurveyResponse};
 use serde::{Deserialize, Serialize};
@@ -81,7 +81,9 @@ impl Responder {
                 .permissions()
                 .keys_for(table::find_full(sight.command().as_bytes()).expect("a known command"))
         });
-        let may = |sight: Sight, name: &[u8]| keys[sight as usize].contains(name);
+        let may = |sight: Sight, db: u8, name: &[u8]| {
+            DatabaseIndex::new(db).is_some_and(|db| keys[sight as usize].contains(db, name))
+        };
         Ok(Reading { replica: &replica, table, standing, may: &may }.answer(topic))
     }
 

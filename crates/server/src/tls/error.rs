@@ -2,7 +2,6 @@
 
 use std::path::PathBuf;
 
-use rustls::pki_types::pem;
 use rustls::server::VerifierBuilderError;
 
 #[derive(Debug, thiserror::Error)]
@@ -14,11 +13,6 @@ pub enum TlsError {
         path: PathBuf,
         source: std::io::Error,
     },
-    /// A file is not in the PEM format, or has other contents than expected.
-    #[error("{key} {}: not PEM as expected: {source}", .path.display())]
-    NotPem { key: &'static str, path: PathBuf, source: pem::Error },
-    #[error("{key} {}: holds no certificate", .path.display())]
-    Empty { key: &'static str, path: PathBuf },
     /// The certificate and the key do not match, or their kind is not supported.
     #[error("tls-cert-file {} with tls-key-file {}: {source}", .certificate.display(), .key.display())]
     Pair { certificate: PathBuf, key: PathBuf, source: rustls::Error },

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use rivermark_input::pem;
 use rustls::RootCertStore;
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::error::TlsError;
@@ -62,14 +62,14 @@ impl Files {
 
     pub(super) fn parse(&self, contents: &Contents) -> Result<Material, TlsError> {
         let chain = certificates(CERTIFICATE, &self.certificate, &contents.certificate)?;
-        let key = PrivateKeyDer::from_pem_slice(&contents.key).map_err(|source| TlsError::NotPem {
+        let key = pem::private_key(&contents.key).map_err(|source| TlsError::Unreadable {
             key: KEY,
             path: self.key.clone(),
             source,
         })?;
         let mut roots = RootCertStore::empty();
-        if let (Some(path), Some(pem)) = (&self.authority, &contents.authority) {
-            for certificate in certificates(AUTHORITY, path, pem)? {
+        if let (Some(path), Some(contents)) = (&self.authority, &contents.authority) {
+            for certificate in certificates(AUTHORITY, path, contents)? {
                 roots
                     .add(certificate)
                     .map_err(|source| TlsError::Authority { path: path.clone(), source })?;
@@ -82,9 +82,7 @@ impl Files {
 fn certificates(
     key: &'static str,
     path: &Path,
-    pem: &[u8],
+    contents: &[u8],
 ) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let all = all.map_err(|source| TlsError::NotPem { key, path: path.to_owned(), source })?;
-    if all.is_empty() { Err(TlsError::Empty { key, path: path.to_owned() }) } else { Ok(all) }
+    pem::certificates(contents).map_err(|source| TlsError::Unreadable { key, path: path.to_owned(), source })
 }

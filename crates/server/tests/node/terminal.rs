@@ -150,6 +150,8 @@ fn passwords_come_from_a_variable_a_file_or_a_prompt() {
     server.perform("ACL SETUSER guest on >pa:ss ~clicks +@read\nACL SETUSER default >secret");
     run(&format!("rivermark streams {at}")).ends(2, "RIVERMARK_PASSWORD");
     run(&format!("RIVERMARK_PASSWORD=wrong rivermark streams {at}")).ends(2, "password");
+    run(&format!("rivermark streams {at} --password-file <(echo 'secret ')"))
+        .ends(2, "ends with white space");
     assert!(run(&format!("RIVERMARK_PASSWORD=secret rivermark streams {at}")).printed().contains("orders"));
     let guest = format!(r"{at} --user guest --password-file <(printf 'pa:ss\r\n')");
     assert_eq!(column(&run(&format!("rivermark streams {guest}")).printed(), 0), ["STREAM", "clicks"]);

@@ -22,7 +22,7 @@ pub(super) fn apply(change: &mut Change<'_>, transaction: &Transaction) -> Outco
                 transfers: change.transfers,
                 settings: change.settings,
                 now: change.stamp,
-                asked_by: AskedBy::Transaction,
+                asked_by: AskedBy::Transaction { version: change.version() },
             };
             view.count_lookups(query, change.tally);
             queries::answer(&view, query)

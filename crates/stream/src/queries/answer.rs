@@ -27,8 +27,8 @@ pub(crate) enum AskedBy {
     /// From a client. Only this replica answers it.
     Client,
     /// From a transaction. Every replica answers it, so the answer must follow from the replicated state
-    /// alone.
-    Transaction,
+    /// alone, which includes the cluster's version.
+    Transaction { version: u32 },
 }
 
 impl<'a> View<'a> {

@@ -115,7 +115,7 @@ pub(super) fn property(view: &View<'_>, query: &KeyProperty) -> Outcome {
             let key_bytes = query.key.name().len() + sizes::KEY;
             let index_bytes = match view.asked_by {
                 AskedBy::Client => stream.entries.index_bytes(),
-                AskedBy::Transaction => 0,
+                AskedBy::Transaction { .. } => 0,
             };
             integer((key_bytes + stream.memory_bytes() + index_bytes) as u64)
         }

@@ -4,8 +4,9 @@ use rivermark_commands::fields::Entries;
 use rivermark_commands::outcome::{Outcome, Rejection};
 use rivermark_commands::query::XRangeByScore;
 use rivermark_types::limits::RANGE_BYTES_MAX;
+use rivermark_types::{Score, versions};
 
-use super::View;
+use super::{AskedBy, View};
 
 /// Entries whose field has a score within the range.
 pub(super) fn answer(view: &View<'_>, query: &XRangeByScore) -> Outcome {
@@ -14,8 +15,16 @@ pub(super) fn answer(view: &View<'_>, query: &XRangeByScore) -> Outcome {
         Some(0) => Outcome::NilArray,
         count => {
             let count = count.unwrap_or(u64::MAX);
-            let read =
-                stream.entries.read_by_score(&query.field, query.start, query.end, count, RANGE_BYTES_MAX);
+            // Sessions store the outcome of a transaction, so it must be the same on replicas of earlier releases.
+            let is_strict = matches!(view.asked_by, AskedBy::Transaction { version } if version < versions::PRINTED_TIMES);
+            let only = is_strict.then_some(Score::is_strict as fn(&[u8]) -> bool);
+            let read = stream.entries.read_by_score(
+                &query.field,
+                query.start..=query.end,
+                only,
+                count,
+                RANGE_BYTES_MAX,
+            );
             read.map_or(Outcome::Rejected(Rejection::RangeTooLarge), Outcome::Entries)
         }
     }

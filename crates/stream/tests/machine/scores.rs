@@ -3,12 +3,12 @@
 use rivermark_commands::Query;
 use rivermark_commands::query::{KeyProperty, Property, XRangeByScore};
 use rivermark_stream::{Snapshot, SnapshotRestore};
-use rivermark_types::Score;
 use rivermark_types::limits::LIGHT_ANSWERS_BYTES_MAX;
+use rivermark_types::{Score, versions};
 
 use super::*;
 
-fn job(run_at: u64) -> Command {
+fn job(run_at: impl ToString) -> Command {
     let Command::XAdd(add) = xadd("s") else { unreachable!("xadd makes one") };
     let fields = Fields::from_pairs([(&b"run_at"[..], run_at.to_string().as_bytes())]);
     Command::XAdd(XAdd { fields, ..add })
@@ -133,4 +133,22 @@ fn an_index_that_was_built_on_a_copy_catches_up_with_the_stream() {
     machine.adopt_index(&copy, &due(3));
     assert!(!is_heavy(&machine, 3) && is_heavy(&machine, 50_000));
     assert_eq!(found(&machine.query(at(50), &due(3))), [0, 2, 50_000, 3]);
+}
+
+#[test]
+fn a_transaction_finds_printed_times_only_once_every_replica_does() {
+    let mut machine = Machine::new(Settings::default());
+    let jobs = ["1970-01-01 00:00:01 UTC", "1970-01-01 00:00:02Z", "3000", " 1970-01-01"].map(job);
+    apply(&mut machine, 10, &jobs);
+    let Query::XRangeByScore(all) = due(5000) else { unreachable!("due makes one") };
+    let first_two = Query::XRangeByScore(XRangeByScore { count: Some(2), ..all });
+    for (version, expected) in [(versions::PRINTED_TIMES - 1, [1, 2]), (versions::PRINTED_TIMES, [3, 0])] {
+        let steps = vec![Step::Query(first_two.clone())];
+        let commands =
+            [Command::Version(version), Command::Transaction(Transaction { watches: Vec::new(), steps })];
+        let applied = apply_parts(&mut machine, 20, vec![part(u64::from(version), 1, 0, &commands)]);
+        let Outcome::Transaction(outcomes) = &outcomes(applied)[1] else { panic!("no transaction") };
+        assert_eq!(found(&outcomes[0]), expected, "version {version}");
+        assert_eq!(found(&machine.query(at(50), &first_two)), [3, 0], "a plain read is not replicated");
+    }
 }

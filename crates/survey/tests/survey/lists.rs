@@ -38,7 +38,7 @@ fn pages_of_several_shards_are_slices_of_one_order_of_what_the_user_may_see() {
             .collect()
     };
     let mut replicas = [0, 1, 2].map(|shard| Replica::with(&commands(shard)));
-    let may = |_: Sight, name: &[u8]| !name.ends_with(b"7");
+    let may = |_: Sight, _: u8, name: &[u8]| !name.ends_with(b"7");
     let visible = (0..900u64).filter(|number| number % 10 != 7);
     let mut expected: Vec<(u64, String)> =
         visible.map(|number| (1 + number % 4, format!("s{number}"))).collect();
@@ -60,4 +60,21 @@ fn pages_of_several_shards_are_slices_of_one_order_of_what_the_user_may_see() {
         }
         expected.reverse();
     }
+}
+
+#[test]
+fn values_that_are_no_times_are_counted_once_a_worker_asks_for_their_field() {
+    let mut replica = Replica::with("XADD jobs 1 run_at soon; XADD jobs 2 run_at 5; XADD jobs 3 other x");
+    let counts = |replica: &mut Replica| {
+        let table = replica.walk();
+        (table.streams().next().expect("a stream").row().invalid_times, table.totals().invalid_times)
+    };
+    assert_eq!(counts(&mut replica), (None, 0));
+    let request = crate::Request::from_arguments(["XRANGEBYSCORE", "jobs", "-", "+"]);
+    let parsed = crate::resolve(&request).and_then(|spec| spec.parse(&request, Default::default()));
+    let Ok(crate::Parsed::Query(query)) = parsed else { panic!("not a query") };
+    replica.machine.query(crate::UnixMillis::new(replica.now), &query);
+    assert_eq!(counts(&mut replica), (Some(1), 1));
+    assert_eq!(counts(replica.run("XADD jobs 4 run_at 02/09/2026")), (Some(2), 2));
+    assert_eq!(counts(replica.run("XDEL jobs 4; XTRIM jobs MAXLEN 2")), (Some(0), 0));
 }

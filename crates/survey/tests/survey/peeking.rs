@@ -10,7 +10,8 @@ fn peek(replica: &mut Replica, query: &str, sights: &[Sight]) -> Result<Entries,
     replica.walk();
     let (table, now) = (replica.table.as_ref().expect("walked"), UnixMillis::new(replica.now));
     let request = EntriesRequest::parse(&Parameters::parse(query.as_bytes()).with("stream", "s"))?;
-    Peek { machine: &replica.machine, table, now, may: &|sight, _| sights.contains(&sight) }.entries(&request)
+    Peek { machine: &replica.machine, table, now, may: &|sight, _, _| sights.contains(&sight) }
+        .entries(&request)
 }
 
 #[test]

@@ -1,0 +1,74 @@
+//! The flags by which every subcommand finds a node.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+pub const ADDRESS_VARIABLE: &str = "RIVERMARK_ADDRESS";
+pub const CONFIG_VARIABLE: &str = "RIVERMARK_CONFIG";
+
+/// clap does not read the variables: `--config` must win over `RIVERMARK_ADDRESS`. Nor does it parse the address, because its
+/// error would show a password in a URL.
+#[derive(Clone, Debug, Default, Args)]
+#[command(next_help_heading = "Connection", about = None, long_about = None)]
+pub struct ConnectionArguments {
+    /// HTTP address or URL of a node; https:// asks for TLS [env: RIVERMARK_ADDRESS] [default: 127.0.0.1:8379]
+    #[arg(long, value_name = "HOST:PORT")]
+    pub address: Option<String>,
+    /// Configuration file of a node, for its address, certificates and secret [env: RIVERMARK_CONFIG]
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+    /// User to log in as. The password comes from --password-file, RIVERMARK_PASSWORD or a prompt
+    #[arg(long, value_name = "NAME")]
+    pub user: Option<String>,
+    /// File whose first line is the password
+    #[arg(long, value_name = "FILE")]
+    pub password_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub tls: Option<TlsFiles>,
+}
+
+#[derive(Clone, Debug, Default, Args)]
+pub struct TlsFiles {
+    /// Use TLS, and trust this certificate authority instead of those of the system
+    #[arg(long, value_name = "FILE")]
+    pub cacert: Option<PathBuf>,
+    /// Certificate to show to a node that asks for one
+    #[arg(long, value_name = "FILE", requires = "key")]
+    pub cert: Option<PathBuf>,
+    /// Private key of that certificate
+    #[arg(long, value_name = "FILE", requires = "cert")]
+    pub key: Option<PathBuf>,
+}
+
+impl ConnectionArguments {
+    /// The address from the flag or the environment. `None` if it is left to the configuration file or the default.
+    ///
+    /// # Errors
+    /// The address is invalid. The message names its source.
+    pub fn given_address(&self) -> Result<Option<crate::HttpAddress>, String> {
+        let given = match (&self.address, &self.config) {
+            (Some(address), _) => Some(("--address", address.clone())),
+            (None, Some(_)) => None,
+            (None, None) => {
+                variable(ADDRESS_VARIABLE).map(|text| (ADDRESS_VARIABLE, text.display().to_string()))
+            }
+        };
+        given.map(|(source, text)| text.parse().map_err(|error| format!("{source}: {error}"))).transpose()
+    }
+
+    /// The configuration file from the flag or the environment.
+    ///
+    /// # Errors
+    /// Those of [`crate::path::expand`].
+    pub fn config_file(&self) -> Result<Option<PathBuf>, String> {
+        match &self.config {
+            Some(file) => Ok(Some(file.clone())),
+            None => variable(CONFIG_VARIABLE).map(|file| crate::path::expand(file.into())).transpose(),
+        }
+    }
+}
+
+fn variable(name: &str) -> Option<std::ffi::OsString> {
+    std::env::var_os(name).filter(|value| !value.is_empty())
+}

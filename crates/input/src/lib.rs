@@ -1,0 +1,15 @@
+//! Values and files as people write them. Settings, flags and variables share one parser for each kind, so that a text
+//! means the same everywhere.
+//!
+//! Times and sizes are parsed in `rivermark-types`, because the replicated machines need them too.
+
+mod address;
+mod connection;
+pub mod duration;
+pub mod list;
+pub mod path;
+pub mod pem;
+pub mod text_file;
+
+pub use address::HttpAddress;
+pub use connection::{ADDRESS_VARIABLE, CONFIG_VARIABLE, ConnectionArguments, TlsFiles};
