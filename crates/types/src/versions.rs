@@ -23,3 +23,7 @@ pub const WATCH_IGNORES_METADATA: u32 = 3;
 pub const PIPELINE_ORDER: u32 = 3;
 /// XSETID takes FORCE, and drops the tombstones beyond the last id that it sets.
 pub const FORCED_SET_ID: u32 = 4;
+/// XRANGEBYSCORE in a transaction also finds times that are not strict ISO 8601.
+pub const PRINTED_TIMES: u32 = 4;
+/// Users that are limited to some databases.
+pub const DATABASE_RULES: u32 = 4;
