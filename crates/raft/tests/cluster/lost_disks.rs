@@ -120,7 +120,11 @@ fn nodes_that_lost_their_disks_found_no_cluster_while_one_is_away() {
 pub fn led_at_home(cluster: &Cluster) -> u64 {
     wait("the preferred node leads", Duration::from_secs(30), || {
         let preferred = cluster.node(1).node.topology().borrow().replicas(SHARD).first()?.get();
-        (cluster.leader(SHARD) == Some(preferred)).then_some(preferred)
+        // After the bootstrap, a candidate with a greater id can still win the same term. It recognizes no leader until then.
+        let leaders = cluster.running().filter_map(|running| running.node.replica(SHARD)?.status().leader);
+        let agreeing = leaders.filter(|leader| leader.get() == preferred).count();
+        let voters = cluster.node(1).node.topology().borrow().replicas(SHARD).len();
+        (agreeing >= voters && cluster.leads(preferred, SHARD)).then_some(preferred)
     })
 }
 
