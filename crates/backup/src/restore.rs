@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use rivermark_cluster::command::SetUser;
 use rivermark_cluster::{Command, Setting, Topology};
-use rivermark_output::say;
+use rivermark_output::{remark, say};
 use rivermark_survey::words;
 use rivermark_types::StreamKey;
 use rivermark_types::glob::glob_matches;
@@ -223,8 +223,17 @@ async fn restore_metadata(remote: &Remote, saved: &Topology) -> anyhow::Result<(
         "the backup has users that are limited to some databases, and the cluster has not completed its upgrade. Upgrade all \
          nodes, and complete it with `ACL SETUSER NAME db=0` for one of these users"
     );
+    // A node of an earlier release would stop at a setting that it does not know.
     let settings = Setting::ALL.into_iter().map(|setting| (setting, saved.settings().get(setting)));
-    remote.propose(&Command::SetSettings(settings.collect())).await?;
+    let (settings, newer): (Vec<_>, Vec<_>) =
+        settings.partition(|(setting, _)| setting.version() <= remote.topology.version());
+    for (setting, value) in newer.into_iter().filter(|(setting, value)| *value != setting.spec().default) {
+        let (name, value) = (setting.spec().name, setting.render(value));
+        remark!(
+            "The cluster has not completed its upgrade. Once it has, restore one more setting: CONFIG SET {name} {value}"
+        );
+    }
+    remote.propose(&Command::SetSettings(settings.into_iter().collect())).await?;
     for (name, record) in saved.users().iter() {
         let replaces = remote.topology.users().get(name).map_or(0, |present| present.revision);
         remote
