@@ -90,5 +90,12 @@ fn mistakes_in_the_command_name_their_cure() {
     ] {
         Import::start(&arguments, &[]).ends(2, &[expected]);
     }
+    for (target, variables) in [
+        (format!("--to http://{http}/"), &[][..]),
+        (format!("--address {http}"), &[]),
+        (String::new(), &[("RIVERMARK_ADDRESS", &http[..])]),
+    ] {
+        Import::start(&format!("{new} {target}"), variables).ends(2, &["the same server"]);
+    }
     Import::start(&format!("{old} --to {closed} --dry-run"), &[]).ends(0, &["The target was not examined"]);
 }

@@ -119,7 +119,7 @@ impl Deployment {
                 Client::open(servers[0].port()).run("REPLICAOF NO ONE");
                 [&address, &replication].into_iter().for_each(|link| link.lead_to(servers[0].port()));
                 replication.hold(false);
-                restart(&mut servers[1], random);
+                servers[1].restart();
                 replicate(&servers[1], replication);
                 "failover"
             }
@@ -165,7 +165,8 @@ fn restart(server: &mut RedisServer, random: &mut StdRng) -> &'static str {
 }
 
 fn replicate(replica: &RedisServer, link: &Link) {
-    Client::open(replica.port()).run(&format!("REPLICAOF 127.0.0.1 {}", link.port));
+    let command = format!("REPLICAOF 127.0.0.1 {}", link.port);
+    wait_until("the server has loaded", || !Client::open(replica.port()).ask(&command).is_error());
     await_link(replica.port());
 }
 

@@ -25,6 +25,7 @@ impl Import {
         let mut command = Command::new(binary());
         command.arg("import").args(arguments.split_whitespace());
         command.env_remove("RIVERMARK_PASSWORD").env_remove("RIVERMARK_SOURCE_PASSWORD");
+        command.env_remove("RIVERMARK_ADDRESS");
         command.envs(variables.iter().copied()).stdin(Stdio::piped()).stdout(writer()).stderr(writer());
         Self { child: command.spawn().expect("the program starts"), output }
     }

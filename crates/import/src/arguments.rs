@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use clap::{Args, ValueEnum};
+use rivermark_input::{ConnectionArguments, duration};
 use rivermark_types::glob::glob_matches;
+use rivermark_types::size::{self, Units};
 use rivermark_types::{EntryId, TimeId};
 
 use crate::model::Key;
@@ -30,9 +32,15 @@ pub struct ImportArguments {
     /// Server to read: redis://[USER@]HOST[:PORT][/DB], or rediss://… for TLS; any node of a cluster will do. Or an RDB file
     #[arg(value_name = "SOURCE")]
     pub(crate) source: String,
-    /// Client port of any Rivermark node: HOST:PORT, or a URL with a user, a database or TLS
-    #[arg(long, value_name = "TARGET", default_value = "127.0.0.1:6379")]
-    pub(crate) to: String,
+    /// Client port of any Rivermark node: HOST:PORT, or a URL with a user, a database or TLS [default: 127.0.0.1:6379]
+    #[arg(long, value_name = "TARGET")]
+    pub to: Option<String>,
+    /// Instead of --to, the HTTP address or URL of a node, which is asked for its client port [env: RIVERMARK_ADDRESS]
+    #[arg(long, value_name = "HOST:PORT", conflicts_with = "to")]
+    address: Option<String>,
+    /// Instead of --to, the configuration file of that node
+    #[arg(long, value_name = "FILE", conflicts_with = "to")]
+    config: Option<PathBuf>,
     /// Copy only streams that match a pattern such as 'orders:*'; can be repeated
     #[arg(long = "match", value_name = "PATTERN")]
     pub(crate) patterns: Vec<String>,
@@ -55,7 +63,7 @@ pub struct ImportArguments {
     #[arg(long)]
     pub(crate) follow: bool,
     /// Stop following once the source has not changed for this long, such as 10s
-    #[arg(long, value_name = "DURATION", requires = "follow", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", requires = "follow", value_parser = duration::parse)]
     pub(crate) finish_when_idle: Option<Duration>,
     /// Delete streams at the target that cannot be continued, and copy them again. Streams that are ahead of the source are kept
     #[arg(long)]
@@ -71,7 +79,7 @@ pub struct ImportArguments {
     #[arg(long, value_name = "DEPTH", default_value = "full", conflicts_with_all = ["check", "dry_run"])]
     pub(crate) final_check: Depth,
     /// How long to keep trying when a server stops answering
-    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = duration)]
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = duration::parse)]
     pub(crate) retry_for: Duration,
     /// Authority that signed the source's certificate [default: those of the system]
     #[arg(long, value_name = "FILE", help_heading = "TLS")]
@@ -115,6 +123,17 @@ pub(crate) enum Depth {
 }
 
 impl ImportArguments {
+    /// The node that must be asked for [`Self::to`], if the target is named as other subcommands name it.
+    pub fn node_to_ask(&self) -> Option<ConnectionArguments> {
+        let is_http = |to: &String| ["http://", "https://"].iter().any(|scheme| to.starts_with(scheme));
+        let address = self.address.clone().or(self.to.clone().filter(is_http));
+        let is_named = address.is_some();
+        let node =
+            ConnectionArguments { address, config: self.config.clone(), ..ConnectionArguments::default() };
+        let is_implied = self.to.is_none() && (node.config.is_some() || node.given_address() != Ok(None));
+        (is_named || is_implied).then_some(node)
+    }
+
     pub(crate) fn selects(&self, name: &[u8]) -> bool {
         let matches = |pattern: &String| glob_matches(pattern.as_bytes(), name);
         (self.patterns.is_empty() || self.patterns.iter().any(matches)) && !self.exclude.iter().any(matches)
@@ -141,46 +160,17 @@ fn databases(text: &str) -> Result<RangeInclusive<u16>, &'static str> {
     }
 }
 
-fn first_id(text: &str) -> Result<EntryId, &'static str> {
-    let text = text.trim().replacen(' ', "T", 1);
-    let time = TimeId::parse(text.as_bytes()).map(TimeId::first);
-    time.or_else(|| EntryId::parse(text.as_bytes(), 0).ok())
-        .ok_or("expected a time such as 2026-01-01 or 2026-01-01T10:00Z, or the id of an entry")
-}
-
-/// Splits `1.5 GB` into the number and the unit in lower case.
-fn quantity(text: &str) -> Option<(f64, String)> {
-    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
-    Some((number.trim().parse().ok()?, unit.trim().to_lowercase()))
+fn first_id(text: &str) -> Result<EntryId, String> {
+    TimeId::check_plausible(text)?;
+    TimeId::parse_argument(text).map(TimeId::first)
 }
 
 fn rate(text: &str) -> Result<f64, &'static str> {
-    const EXPECTED: &str = "expected bytes per second, at least 1kB, such as 500kB, 50MB or 1GiB";
-    let (number, unit) = quantity(text).ok_or(EXPECTED)?;
-    let bytes = match unit.trim_end_matches("/s").trim_end_matches('b') {
-        "" => 1,
-        "k" => 1000,
-        "m" => 1_000_000,
-        "g" => 1_000_000_000,
-        "ki" => 1 << 10,
-        "mi" => 1 << 20,
-        "gi" => 1 << 30,
-        _ => return Err(EXPECTED),
-    };
-    Some(number * f64::from(bytes)).filter(|rate| *rate >= 1000.0).ok_or(EXPECTED)
-}
-
-fn duration(text: &str) -> Result<Duration, &'static str> {
-    const EXPECTED: &str = "expected a duration such as 500ms, 10s, 5m or 1h";
-    let (number, unit) = quantity(text).ok_or(EXPECTED)?;
-    let seconds = match unit.as_str() {
-        "ms" => 0.001,
-        "" | "s" | "sec" => 1.0,
-        "m" | "min" => 60.0,
-        "h" => 3600.0,
-        _ => return Err(EXPECTED),
-    };
-    Duration::try_from_secs_f64(number * seconds).map_err(|_| EXPECTED)
+    let bytes =
+        size::parse(text.trim().trim_end_matches("/s"), Units::Si).ok().filter(|bytes| *bytes >= 1000);
+    bytes
+        .map(|bytes| bytes as f64)
+        .ok_or("expected bytes per second, at least 1kB, such as 500kB, 50MB or 1GiB")
 }
 
 #[cfg(test)]
@@ -194,9 +184,9 @@ mod tests {
         }
         assert_eq!([rate("1kB"), rate("1KiB")], [Ok(1000.0), Ok(1024.0)]);
         for text in ["90", "90s", "1.5m", "1.5 min", "90000ms"] {
-            assert_eq!(duration(text), Ok(Duration::from_secs(90)), "{text}");
+            assert_eq!(duration::parse(text), Ok(Duration::from_secs(90)), "{text}");
         }
-        for text in ["1970-01-02", "1970-01-02T01:00+01:00", "1970-01-02 00:00Z", "86400000", "86400000-0"] {
+        for text in ["1970-01-02", "1970-01-02T01:00+01:00", "1970-01-02 00:00:00 UTC", "86400000-0"] {
             assert_eq!(first_id(text), Ok(EntryId::new(86_400_000, 0)), "{text}");
         }
         assert_eq!([databases("0-15"), databases(" 7")], [Ok(0..=15), Ok(7..=7)]);
@@ -205,9 +195,10 @@ mod tests {
     #[test]
     fn other_values_are_refused() {
         for text in ["", "-1", "NaN", "inf", "5 parsecs", "é", "1e400"] {
-            assert!(rate(text).is_err() && duration(text).is_err(), "{text}");
+            assert!(rate(text).is_err() && duration::parse(text).is_err(), "{text}");
             assert!(databases(text).is_err() && first_id(text).is_err(), "{text}");
         }
+        assert!(first_id("20260210").unwrap_err().contains("Did you mean 2026-02-10"));
         assert!(rate("999").is_err() && databases("65536").is_err() && databases("3-1").is_err());
     }
 }

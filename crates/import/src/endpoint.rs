@@ -65,6 +65,7 @@ impl Endpoint {
         let ImportArguments { to, to_cacert, to_cert, to_key, to_server_name, to_insecure, .. } = arguments;
         let (authority, identity) = (to_cacert.as_ref(), to_cert.as_ref().zip(to_key.as_ref()));
         let server_name = to_server_name.as_ref();
+        let to = to.as_deref().unwrap_or("127.0.0.1:6379");
         Self::parse(TARGET, to, &TlsOptions { authority, identity, server_name, is_insecure: *to_insecure })
     }
 

@@ -5,15 +5,15 @@
 //! authority's own certificate.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
+use rivermark_input::pem;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring, verify_tls13_signature_with_raw_key};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
@@ -50,7 +50,7 @@ struct Trust {
 
 impl Tls {
     pub fn new(host: &str, options: &TlsOptions<'_>) -> anyhow::Result<Self> {
-        let private = options.authority.map(certificates).transpose()?;
+        let private = options.authority.map(|file| read(file, pem::certificates)).transpose()?;
         let mut roots = RootCertStore::empty();
         let of_system = || rustls_native_certs::load_native_certs().certs;
         roots.add_parsable_certificates(private.clone().unwrap_or_else(of_system));
@@ -229,20 +229,14 @@ fn public_key(certificate: &CertificateDer<'_>) -> Result<SubjectPublicKeyInfoDe
 
 /// `ConfigBuilder::with_client_auth_cert` would refuse a certificate of version 1.
 fn identity((certificate, key_file): (&PathBuf, &PathBuf)) -> anyhow::Result<SingleCertAndKey> {
-    let invalid = || format!("{} is not an unencrypted private key in PEM format", key_file.display());
-    let key = PrivateKeyDer::from_pem_slice(&read_pem(key_file)?).with_context(invalid)?;
-    let key = ring::sign::any_supported_type(&key).with_context(invalid)?;
-    Ok(CertifiedKey::new(certificates(certificate)?, key).into())
+    let key = read(key_file, pem::private_key)?;
+    let key =
+        ring::sign::any_supported_type(&key).with_context(|| format!("cannot use {}", key_file.display()))?;
+    Ok(CertifiedKey::new(read(certificate, pem::certificates)?, key).into())
 }
 
-fn certificates(file: &PathBuf) -> anyhow::Result<Vec<CertificateDer<'static>>> {
-    let all: Vec<_> =
-        CertificateDer::pem_slice_iter(&read_pem(file)?).collect::<Result<_, _>>().unwrap_or_default();
-    ensure!(!all.is_empty(), "{} is not a certificate in PEM format", file.display());
-    Ok(all)
-}
-
-fn read_pem(file: &PathBuf) -> anyhow::Result<Vec<u8>> {
-    let bytes = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
-    Ok(String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').into())
+fn read<T>(file: &Path, parse: fn(&[u8]) -> io::Result<T>) -> anyhow::Result<T> {
+    std::fs::read(file)
+        .and_then(|contents| parse(&contents))
+        .with_context(|| format!("cannot read {}", file.display()))
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use comfy_table::{Table, presets};
-use rivermark_input::{HttpAddress, TlsFiles};
+use rivermark_input::{ConnectionArguments, HttpAddress, TlsFiles};
 use rivermark_output::say;
 use rivermark_survey::words::{duration, utc};
 use rivermark_terminal::{Client, Endpoint};
@@ -16,7 +16,7 @@ use crate::config::Config;
 use crate::doctor::DoctorReport;
 use crate::health::{Finding, Health};
 use crate::judge::judge;
-use crate::status::{ClusterStatus, RouterStatus};
+use crate::status::{ClusterStatus, NodeSelf, RouterStatus};
 
 /// How long a node may take to answer, unless it examines something.
 pub const ANSWER_MAX: Duration = Duration::from_secs(5);
@@ -54,6 +54,19 @@ pub async fn doctor(arguments: &StatusArguments) -> anyhow::Result<bool> {
         ReportFormat::Table => say!("{}", examination(&report)),
     }
     Ok(report.is_sound)
+}
+
+/// The URL that a node advertises for Redis clients.
+///
+/// # Errors
+/// The node cannot be reached, or its answer is invalid.
+pub async fn client_url(connection: &ConnectionArguments) -> anyhow::Result<String> {
+    let client = Client::open(connection, endpoint).await?;
+    let (NodeSelf { node, .. }, _) = ask(&client, "/v1/node", ANSWER_MAX).await?;
+    Ok(match node.resp_address.as_str() {
+        "" => format!("rediss://{}", node.resp_tls_address),
+        plain => format!("redis://{plain}"),
+    })
 }
 
 /// Asks a node over HTTP for JSON. Returns the value and its text.

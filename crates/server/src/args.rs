@@ -75,7 +75,7 @@ pub enum Action {
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },
-    /// Copy streams from a running Redis or Valkey, with their groups
+    /// Copy streams from Redis, Valkey or an RDB file, with their groups
     Import(Box<rivermark_import::ImportArguments>),
     /// Turn copies of a cluster's data directories into a separate cluster
     #[command(after_help = FORK_EXAMPLES)]

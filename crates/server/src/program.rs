@@ -12,6 +12,7 @@ mod redis_folder;
 use std::process::ExitCode;
 
 use anyhow::Context;
+use rivermark_import::ImportArguments;
 use rivermark_output::remark;
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 
@@ -94,7 +95,7 @@ fn perform(action: Action) -> anyhow::Result<ExitCode> {
             on_one_thread(operate::backup::restore(&arguments))?.map(|()| ExitCode::SUCCESS)
         }
         Action::LostWrites { file } => lost_writes::print(&file).map(|()| ExitCode::SUCCESS),
-        Action::Import(arguments) => Ok(rivermark_import::run(&arguments)),
+        Action::Import(arguments) => import(*arguments),
         Action::Fork { name, directories } => {
             crate::fork::run(&name, &directories)?;
             Ok(ExitCode::SUCCESS)
@@ -112,6 +113,20 @@ fn perform(action: Action) -> anyhow::Result<ExitCode> {
             Ok(ExitCode::SUCCESS)
         }
     }
+}
+
+fn import(mut arguments: ImportArguments) -> anyhow::Result<ExitCode> {
+    if let Some(node) = arguments.node_to_ask() {
+        match on_one_thread(admin::client_url(&node))? {
+            Ok(url) => arguments.to = Some(url),
+            // The usual code for errors would mean that both sides differ.
+            Err(error) => {
+                remark!("rivermark: {error:#}");
+                return Ok(ExitCode::from(2));
+            }
+        }
+    }
+    Ok(rivermark_import::run(&arguments))
 }
 
 fn on_one_thread<T>(work: impl Future<Output = T>) -> std::io::Result<T> {

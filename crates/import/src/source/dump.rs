@@ -48,7 +48,8 @@ pub(crate) fn is_file(source: &str) -> bool {
 impl Dump {
     /// Verifies the whole file.
     pub fn open(arguments: &ImportArguments, databases: &Databases) -> anyhow::Result<Self> {
-        let path = PathBuf::from(&arguments.source);
+        let path =
+            rivermark_input::path::expand(PathBuf::from(&arguments.source)).map_err(anyhow::Error::msg)?;
         let name = path.display();
         ensure!(!arguments.follow, "{name} is a file, which does not change: remove --follow");
         let metadata = path.metadata().with_context(|| format!("cannot read {name}"))?;
