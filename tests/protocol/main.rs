@@ -94,7 +94,10 @@ fn wrong_commands_get_an_error_and_the_connection_lives() {
         (&["XADD", "s", "*", "a"], "ERR wrong number of arguments for 'xadd' command"),
         (&["XADD", "s", "0-0", "a", "1"], "ERR The ID specified in XADD must be greater than 0-0"),
         (&["XRANGE", "s", "x", "+"], "ERR Invalid stream ID specified as stream command argument"),
-        (&["GET", "s"], "ERR unknown command 'GET', with args beginning with: 's' "),
+        (
+            &["GET", "s"],
+            "ERR unknown command 'GET', with args beginning with: 's' (Rivermark stores only streams and does not have this command)",
+        ),
         (&["XGROUP", "NOSUCH"], "ERR unknown subcommand 'NOSUCH'. Try XGROUP HELP."),
         (
             &["XREADGROUP", "GROUP", "g", "c", "STREAMS", "nokey", ">"],

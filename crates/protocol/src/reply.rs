@@ -194,7 +194,8 @@ fn pending_summary(summary: &PendingSummary, writer: &mut ReplyWriter<'_>) {
             writer.null();
         }
     }
-    if summary.consumers.is_empty() {
+    // Entries that XNACK has released are pending without a consumer, and then the list is empty.
+    if summary.count == 0 {
         return writer.null_array();
     }
     writer.array(summary.consumers.len());

@@ -48,7 +48,7 @@ reply_errors! {
     NotPositive => "ERR value is out of range, must be positive",
     OutOfRange(low, high) => "ERR value is out of range, value must between {} and {}",
     WrongArity(name) => "ERR wrong number of arguments for '{}' command",
-    UnknownCommand(name, arguments) => "ERR unknown command '{}', with args beginning with: {}",
+    UnknownCommand(name, details) => "ERR unknown command '{}'{}",
     UnknownSubcommand(name, container) => "ERR unknown subcommand '{}'. Try {} HELP.",
     SubcommandSyntax(name, container) => "ERR unknown subcommand or wrong number of arguments for '{}'. Try {} HELP.",
     NoSuchKey => "ERR no such key",
@@ -124,13 +124,13 @@ reply_errors! {
     UnknownClaimOption(option) => "ERR Unrecognized XCLAIM option '{}'",
     CountNotPositive => "ERR COUNT must be > 0",
 
-    // In Redis these texts begin with a code of their own, to which it adds the usual code.
-    NackMode => "ERR ERR mode must be SILENT, FAIL, or FATAL",
-    NackIdsMissing => "ERR ERR syntax error, expected IDS keyword",
+    // XNACK.
+    NackMode => "ERR mode must be SILENT, FAIL, or FATAL",
+    NackIdsMissing => "ERR syntax error, expected IDS keyword",
     NackIdCountNotPositive => "ERR numids must be a positive integer",
-    NackIdCountMismatch => "ERR ERR number of IDs doesn't match numids",
-    NackRetryCount => "ERR ERR Invalid RETRYCOUNT value, must be >= 0",
-    UnknownNackOption(option) => "ERR ERR Unrecognized XNACK option '{}'",
+    NackIdCountMismatch => "ERR number of IDs doesn't match numids",
+    NackRetryCount => "ERR Invalid RETRYCOUNT value, must be >= 0",
+    UnknownNackOption(option) => "ERR Unrecognized XNACK option '{}'",
 
     // Keys.
     InvalidExpireTime(command) => "ERR invalid expire time in '{}' command",
@@ -149,7 +149,6 @@ reply_errors! {
     IdleTimeNotTracked => "ERR The time of last access is not tracked, so there is no idle time.",
     AccessFrequencyNotTracked => "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust.",
     InvalidCursor => "ERR invalid cursor",
-    UnknownType(name) => "ERR unknown type name '{}'",
 
     // Connections.
     AuthenticationRequired => "NOAUTH Authentication required.",

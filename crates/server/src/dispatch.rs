@@ -14,7 +14,7 @@ use rivermark_protocol::{Frame, Parsed, ReplyError, Request};
 use rivermark_router::slices::needs_slices;
 use rivermark_router::{self as router, Transport, plan_move, plan_query};
 use rivermark_stream::Machine;
-use rivermark_types::{Slot, StreamKey};
+use rivermark_types::{Slot, StreamKey, versions};
 
 use crate::access::{Permit, UsersKnown, denied};
 use crate::clients::Client;
@@ -161,7 +161,9 @@ fn propose(cluster: &ClusterView, command: Command, topology: &Topology) -> Next
     if let Some((lane, moved)) = plan_move(&command, topology) {
         return Next::Alone(Task::Move(lane, moved));
     }
-    if needs_slices(&command) && !is_light_add(cluster, &command, topology) {
+    let may_upgrade =
+        matches!(command, Command::Copy(_)) && topology.version() < versions::COPY_IDEMPOTENT_IDS;
+    if may_upgrade || (needs_slices(&command) && !is_light_add(cluster, &command, topology)) {
         return Next::Alone(Task::Write(command));
     }
     let owner = |key: &StreamKey| topology.shard_of(key.slot());

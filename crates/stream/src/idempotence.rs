@@ -99,7 +99,7 @@ impl Idempotence {
         }
     }
 
-    /// The limits without any pairs, which is what COPY copies.
+    /// The limits without any pairs.
     pub fn bounds(&self) -> Self {
         Self { duration_s: self.duration_s, pairs_max: self.pairs_max, ..Self::default() }
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use rivermark_commands::command::{NewEntryId, Settings};
 use rivermark_commands::fields::Fields;
 use rivermark_commands::outcome::{Rejection, StreamHead};
-use rivermark_types::{EntryId, GroupName, UnixMillis};
+use rivermark_types::{EntryId, GroupName, UnixMillis, versions};
 
 use crate::entries::EntryLog;
 use crate::group::{Group, Progress};
@@ -71,8 +71,11 @@ impl Stream {
         deleted
     }
 
-    /// What COPY makes of the stream: everything but its idempotent ids.
-    pub fn copied(&self) -> Self {
+    /// What COPY makes of the stream in a cluster of this version.
+    pub fn copied(&self, version: u32) -> Self {
+        if version >= versions::COPY_IDEMPOTENT_IDS {
+            return self.clone();
+        }
         let idempotence = self.idempotence.as_ref().map(|idempotence| Arc::new(idempotence.bounds()));
         Self { idempotence, ..self.clone() }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use rivermark_commands::command::{References, Settings, Trim, TrimKeep, TrimPrecision};
 use rivermark_types::limits::SLICE_ENTRIES;
-use rivermark_types::{EntryId, GroupName};
+use rivermark_types::{EntryId, GroupName, versions};
 
 use crate::group::Group;
 use crate::stream::Stream;
@@ -17,12 +17,12 @@ const BUDGET_UNBOUNDED: u64 = 10_000;
 const BUDGET_MAX: u64 = 1_000_000;
 
 /// Trims a stream from the front and returns how many entries were removed. Trimming leaves no tombstones.
-pub(crate) fn trim(stream: &mut Stream, trim: &Trim, settings: &Settings) -> u64 {
+pub(crate) fn trim(stream: &mut Stream, trim: &Trim, settings: &Settings, version: u32) -> u64 {
     let budget = removed_max(trim, settings);
     let removed = match trim.references {
         References::Keep => trim_blocks(stream, trim, budget),
         References::Drop | References::Acknowledged => {
-            trim_entries(stream, trim, budget, EntryId::MIN, u64::MAX).0
+            trim_entries(stream, trim, version, budget, EntryId::MIN, u64::MAX).0
         }
     };
     if removed > 0 {
@@ -37,10 +37,11 @@ pub(crate) fn trim_slice(
     stream: &mut Stream,
     trim: &Trim,
     settings: &Settings,
+    version: u32,
     from: EntryId,
 ) -> (u64, Option<(Trim, EntryId)>) {
     let budget = removed_max(trim, settings);
-    let (removed, next) = trim_entries(stream, trim, budget, from, SLICE_ENTRIES);
+    let (removed, next) = trim_entries(stream, trim, version, budget, from, SLICE_ENTRIES);
     if removed > 0 {
         stream.refresh_first_id();
     }
@@ -104,10 +105,12 @@ fn trim_blocks(stream: &mut Stream, trim: &Trim, budget: u64) -> u64 {
 fn trim_entries(
     stream: &mut Stream,
     trim: &Trim,
+    version: u32,
     budget: u64,
     from: EntryId,
     seen_max: u64,
 ) -> (u64, Option<EntryId>) {
+    let within_blocks = trim.precision == TrimPrecision::Exact || version >= versions::TRIM_WITHIN_BLOCKS;
     let (mut removed, mut seen) = (0u64, 0);
     let mut from = Some(from);
     let mut referrers = None;
@@ -119,7 +122,7 @@ fn trim_entries(
             TrimKeep::MaxLength(max) => length - live >= max,
             TrimKeep::MinId(min) => last < min,
         };
-        if removed + live > budget || (!goes_whole && trim.precision != TrimPrecision::Exact) {
+        if removed + live > budget || !(goes_whole || within_blocks) {
             break;
         }
         if seen >= seen_max {

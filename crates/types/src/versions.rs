@@ -21,3 +21,7 @@ pub const ORDERED_OUTBOX: u32 = 3;
 pub const WATCH_IGNORES_METADATA: u32 = 3;
 /// The setting `pipeline-order`.
 pub const PIPELINE_ORDER: u32 = 3;
+/// With DELREF or ACKED, `~` also trims a block that cannot be removed as a whole, as in Redis.
+pub const TRIM_WITHIN_BLOCKS: u32 = 4;
+/// COPY keeps idempotent ids, and XIDMPRECORD counts them as added, as in Redis.
+pub const COPY_IDEMPOTENT_IDS: u32 = 4;

@@ -95,7 +95,7 @@ pub struct ScanRequest {
 pub enum ScanTypes {
     /// TYPE is `stream` or not given: returns all keys, because every key is a stream.
     Streams,
-    /// TYPE is another type of Redis: returns no keys, because there are none of that type.
+    /// TYPE is anything else: returns no keys, because there are none of that type.
     Nothing,
 }
 

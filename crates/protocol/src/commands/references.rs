@@ -24,25 +24,43 @@ pub(super) fn ids_and_references(
 ) -> Result<(Vec<EntryId>, References), ReplyError> {
     let (mut listed, mut references) = (None, None);
     while arguments.left() > 0 {
-        if listed.is_none() && arguments.option("IDS", 0) {
-            listed = Some(counted_ids(arguments)?);
+        if arguments.option("IDS", 1) {
+            listed =
+                Some(IdBlock::take(arguments, ReplyError::IdCountNotPositive, ReplyError::IdCountMismatch)?);
         } else if !take(arguments, &mut references) {
             return Err(ReplyError::Syntax);
         }
     }
     // The arity guarantees at least three words. If IDS is missing, the loop has already rejected one of them.
-    Ok((listed.ok_or(ReplyError::Syntax)?, references.unwrap_or_default()))
+    Ok((listed.ok_or(ReplyError::Syntax)?.parse()?, references.unwrap_or_default()))
 }
 
-fn counted_ids(arguments: &mut Arguments<'_>) -> Result<Vec<EntryId>, ReplyError> {
-    let count = match arguments.left() {
-        0 => return Err(ReplyError::Syntax),
-        _ => arguments.integer_or(ReplyError::IdCountNotPositive)?,
-    };
-    let count =
-        usize::try_from(count).ok().filter(|count| *count > 0).ok_or(ReplyError::IdCountNotPositive)?;
-    if count > arguments.left() {
-        return Err(ReplyError::IdCountMismatch);
+/// The ids after IDS. As in Redis, they are parsed after all options, and only those of the last block.
+pub(super) struct IdBlock<'a> {
+    ids: Arguments<'a>,
+    count: usize,
+}
+
+impl<'a> IdBlock<'a> {
+    /// Takes `numids id [id ...]`. The errors are those for a wrong `numids`.
+    pub fn take(
+        arguments: &mut Arguments<'a>,
+        not_positive: ReplyError,
+        mismatch: ReplyError,
+    ) -> Result<Self, ReplyError> {
+        let count = arguments.integer().ok().and_then(|count| usize::try_from(count).ok());
+        let count = count.filter(|count| *count > 0).ok_or(not_positive)?;
+        if count > arguments.left() {
+            return Err(mismatch);
+        }
+        let ids = arguments.clone();
+        for _ in 0..count {
+            arguments.take();
+        }
+        Ok(Self { ids, count })
     }
-    (0..count).map(|_| ids::of_one_entry(arguments.text()?)).collect()
+
+    pub fn parse(mut self) -> Result<Vec<EntryId>, ReplyError> {
+        (0..self.count).map(|_| ids::of_one_entry(self.ids.text()?)).collect()
+    }
 }

@@ -52,17 +52,31 @@ pub(super) fn container(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> 
 }
 
 fn unknown_command(request: &Request) -> ReplyError {
-    let mut told = Vec::new();
+    let is_absent = table::is_absent(request.get(0).unwrap_or_default());
+    unsupported(request, is_absent.then_some("Rivermark stores only streams and does not have this command"))
+}
+
+/// The error of Redis for an unknown command, which clients recognise, with a note for people after it.
+pub(super) fn unsupported(request: &Request, note: Option<&str>) -> ReplyError {
+    let mut quoted = Vec::new();
     for argument in request.iter().skip(1) {
-        if told.len() >= TOLD_BYTES_MAX {
+        if quoted.len() >= TOLD_BYTES_MAX {
             break;
         }
-        told.push(b'\'');
-        told.extend_from_slice(&argument[..argument.len().min(TOLD_BYTES_MAX - told.len() + 1)]);
-        told.extend_from_slice(b"' ");
+        quoted.push(b'\'');
+        quoted.extend_from_slice(&argument[..argument.len().min(TOLD_BYTES_MAX - quoted.len() + 1)]);
+        quoted.extend_from_slice(b"' ");
     }
-    let name = request.bytes(0).unwrap_or_default();
-    ReplyError::UnknownCommand(clipped(&name), Bytes::from(told))
+    let mut details = Vec::new();
+    if !quoted.is_empty() {
+        details.extend_from_slice(b", with args beginning with: ");
+        details.extend(quoted);
+    }
+    if let Some(note) = note {
+        let space = if details.is_empty() { " " } else { "" };
+        details.extend(format!("{space}({note})").bytes());
+    }
+    ReplyError::UnknownCommand(clipped(&request.bytes(0).unwrap_or_default()), Bytes::from(details))
 }
 
 fn unknown_subcommand(command: &CommandSpec, request: &Request) -> ReplyError {

@@ -2,7 +2,7 @@
 
 use rivermark_types::KeyPosition;
 
-use super::args::{Arguments, clipped};
+use super::args::Arguments;
 use super::parsed::{Parsed, ScanRequest, ScanTypes, Walk};
 use crate::reply_error::ReplyError;
 
@@ -26,7 +26,8 @@ pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> 
         } else if arguments.option("MATCH", 1) {
             scan.pattern = Some(arguments.bytes()?);
         } else if arguments.option("TYPE", 1) {
-            scan.types = types(&mut arguments)?;
+            let is_stream = arguments.text()?.eq_ignore_ascii_case(b"stream");
+            scan.types = if is_stream { ScanTypes::Streams } else { ScanTypes::Nothing };
         } else {
             return Err(ReplyError::Syntax);
         }
@@ -37,17 +38,4 @@ pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> 
 fn cursor(text: &[u8]) -> Option<u64> {
     let digits = text.iter().all(u8::is_ascii_digit).then_some(text)?;
     std::str::from_utf8(digits).ok()?.parse().ok()
-}
-
-fn types(arguments: &mut Arguments<'_>) -> Result<ScanTypes, ReplyError> {
-    const OTHERS: [&str; 5] = ["string", "list", "set", "zset", "hash"];
-    let name = arguments.bytes()?;
-    let is = |known: &str| name.eq_ignore_ascii_case(known.as_bytes());
-    if is("stream") {
-        Ok(ScanTypes::Streams)
-    } else if OTHERS.into_iter().any(is) {
-        Ok(ScanTypes::Nothing)
-    } else {
-        Err(ReplyError::UnknownType(clipped(&name)))
-    }
 }

@@ -193,5 +193,4 @@ fn scan() {
     refuse("SCAN 0 COUNT x", NOT_AN_INTEGER);
     refuse("SCAN 0 COUNT", SYNTAX);
     refuse("SCAN 0 FOO", SYNTAX);
-    refuse("SCAN 0 TYPE foo", "ERR unknown type name 'foo'");
 }

@@ -93,19 +93,21 @@ fn xnack() {
         "FATAL IDS 2 5 6-1",
         XNack { mode: NackMode::Fatal, ids: vec![id(5, 0), id(6, 1)], ..nack.clone() },
     );
+    check("FAIL FORCE IDS 1 x IDS 1 5", XNack { force: Force::Yes, ..nack.clone() });
     check("FAIL IDS 1 5 FORCE", XNack { force: Force::Yes, ..nack.clone() });
     check("FAIL IDS 1 5 RETRYCOUNT 7 force", XNack { retry_count: Some(7), force: Force::Yes, ..nack });
     refuse("XNACK s g FAIL IDS 1", "ERR wrong number of arguments for 'xnack' command");
-    refuse("XNACK s g FAILED IDS 1 5", "ERR ERR mode must be SILENT, FAIL, or FATAL");
-    refuse("XNACK s g FAIL 1 5 6", "ERR ERR syntax error, expected IDS keyword");
+    refuse("XNACK s g FAILED IDS 1 5", "ERR mode must be SILENT, FAIL, or FATAL");
+    refuse("XNACK s g FAIL 1 5 6", "ERR Unrecognized XNACK option '1'");
+    refuse("XNACK s g FAIL FORCE RETRYCOUNT 1", "ERR syntax error, expected IDS keyword");
     refuse("XNACK s g FAIL IDS 0 5", "ERR numids must be a positive integer");
     refuse("XNACK s g FAIL IDS x 5", "ERR numids must be a positive integer");
-    refuse("XNACK s g FAIL IDS 2 5", "ERR ERR number of IDs doesn't match numids");
+    refuse("XNACK s g FAIL IDS 2 5", "ERR number of IDs doesn't match numids");
     refuse("XNACK s g FAIL IDS 1 x", INVALID_ID);
-    refuse("XNACK s g FAIL IDS 1 5 6", "ERR ERR Unrecognized XNACK option '6'");
-    refuse("XNACK s g FAIL IDS 1 5 RETRYCOUNT", "ERR ERR Unrecognized XNACK option 'RETRYCOUNT'");
-    refuse("XNACK s g FAIL IDS 1 5 RETRYCOUNT -1", "ERR ERR Invalid RETRYCOUNT value, must be >= 0");
-    refuse("XNACK s g FAIL IDS 1 5 RETRYCOUNT x", "ERR ERR Invalid RETRYCOUNT value, must be >= 0");
+    refuse("XNACK s g FAIL IDS 1 5 6", "ERR Unrecognized XNACK option '6'");
+    refuse("XNACK s g FAIL IDS 1 5 RETRYCOUNT", "ERR Unrecognized XNACK option 'RETRYCOUNT'");
+    refuse("XNACK s g FAIL IDS 1 5 RETRYCOUNT -1", "ERR Invalid RETRYCOUNT value, must be >= 0");
+    refuse("XNACK s g FAIL IDS 1 5 RETRYCOUNT x", "ERR value is not an integer or out of range");
 }
 
 fn idempotent_id(line: &str) -> IdempotentId {

@@ -31,15 +31,18 @@ fn every_name_is_found_and_found_once() {
 
 #[test]
 fn unknown_commands() {
-    refuse("FOO", "ERR unknown command 'FOO', with args beginning with: ");
+    refuse("FOO", "ERR unknown command 'FOO'");
     refuse("foo a b", "ERR unknown command 'foo', with args beginning with: 'a' 'b' ");
-    refuse("xad", "ERR unknown command 'xad', with args beginning with: ");
-    refuse("xadd2", "ERR unknown command 'xadd2', with args beginning with: ");
+    let note = "(Rivermark stores only streams and does not have this command)";
+    refuse("Set a b", &format!("ERR unknown command 'Set', with args beginning with: 'a' 'b' {note}"));
+    refuse("SYNC", &format!("ERR unknown command 'SYNC' {note}"));
+    refuse("xad", "ERR unknown command 'xad'");
+    refuse("xadd2", "ERR unknown command 'xadd2'");
     refuse(r#""" x"#, "ERR unknown command '', with args beginning with: 'x' ");
     refuse(r#""a\r\nb" "c\r\nd""#, "ERR unknown command 'a  b', with args beginning with: 'c  d' ");
     let long = "x".repeat(200);
     let clipped = "x".repeat(128);
-    refuse(&long, &format!("ERR unknown command '{clipped}', with args beginning with: "));
+    refuse(&long, &format!("ERR unknown command '{clipped}'"));
     refuse(
         &format!("foo {long}"),
         &format!("ERR unknown command 'foo', with args beginning with: '{clipped}' "),

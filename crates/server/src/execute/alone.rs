@@ -1,12 +1,12 @@
 //! Tasks that have their connection to themselves: they begin when every earlier request is answered, and
 //! nothing runs beside them.
 
+use std::slice;
 use std::sync::Arc;
 
-use rivermark_commands::{Outcome, Query};
+use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::commands::CommandSpec;
 use rivermark_protocol::{Frame, Output};
-use rivermark_router::by_shard;
 use rivermark_types::{StreamKey, versions};
 use tokio::time::Instant;
 
@@ -18,7 +18,7 @@ use crate::node::telemetry::Telemetry;
 use crate::reply::{self, Answer};
 use crate::session::Session;
 use crate::task::{Asked, Task};
-use crate::upgrade::try_version;
+use crate::upgrade::try_version_for_keys;
 
 #[derive(Debug)]
 pub enum Performed {
@@ -98,6 +98,9 @@ pub async fn perform(node: Arc<Node>, client: Arc<Client>, task: Task) -> Perfor
         Task::Watch(keys) => watch(&node, keys).await,
         Task::Exec(prepared) => transaction::execute(&node, &client, *prepared).await.into(),
         Task::Write(command) => {
+            if let Command::Copy(copy) = &command {
+                try_version_for_keys(&node, versions::COPY_IDEMPOTENT_IDS, slice::from_ref(&copy.from)).await;
+            }
             node.shards.propose(command).await.map_or_else(Answer::from, Answer::Outcome).into()
         }
         Task::Move(lane, moved) => moves::execute(&node, lane, moved).await.into(),
@@ -105,16 +108,8 @@ pub async fn perform(node: Arc<Node>, client: Arc<Client>, task: Task) -> Perfor
 }
 
 async fn watch(node: &Node, keys: Vec<StreamKey>) -> Performed {
-    let shards = &node.shards;
-    // Routers of the first release do not say what they support, and WATCH must not be what stops them.
-    if shards.version() > versions::FIRST
-        && try_version(&node.cluster, &node.lookout, versions::WATCH_IGNORES_METADATA).await
-    {
-        for share in by_shard(keys.iter().cloned(), &shards.topology()).into_iter().flatten() {
-            shards.announce_version(share.shard).await;
-        }
-    }
-    match shards.ask(Query::KeyVersions(keys.clone())).await {
+    try_version_for_keys(node, versions::WATCH_IGNORES_METADATA, &keys).await;
+    match node.shards.ask(Query::KeyVersions(keys.clone())).await {
         Ok(Outcome::KeyVersions(versions)) => Performed::Watched(keys.into_iter().zip(versions).collect()),
         Ok(other) => Performed::Answer(Answer::Outcome(other)),
         Err(error) => error.into(),

@@ -3,6 +3,7 @@
 //! The router begins a move at the shard of its source, and waits. The [courier](crate::execute::courier) at that shard's
 //! leader takes all further steps, so the move ends although this node may die.
 
+use std::slice;
 use std::time::Duration;
 
 use rand::Rng;
@@ -13,7 +14,7 @@ use rivermark_commands::command::{
 use rivermark_commands::{Outcome, Query, Rejection};
 use rivermark_protocol::ReplyError;
 use rivermark_router::Reached;
-use rivermark_types::StreamKey;
+use rivermark_types::{StreamKey, versions};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::execute::across::{admit, require_outbox};
@@ -21,13 +22,18 @@ use crate::node::Node;
 use crate::node::shards::Shards;
 use crate::reply::{Answer, partly_applied};
 use crate::shards::{pause_after, poll};
+use crate::upgrade::try_version_for_keys;
 
 /// Without a reservation, a client waits for a stream that moves at least this fast.
 const MOVED_BYTES_PER_MS_MIN: u64 = 1000;
 
 pub async fn execute(node: &Node, lane: Lane, moved: Move) -> Answer {
     let shards = &node.shards;
-    let ended = match require_outbox(node).await {
+    let is_ordered = require_outbox(node).await;
+    if is_ordered.is_ok() && moved.kind == MoveKind::Copy {
+        try_version_for_keys(node, versions::COPY_IDEMPOTENT_IDS, slice::from_ref(&moved.from)).await;
+    }
+    let ended = match is_ordered {
         Ok(true) => move_with_reservation(shards, lane, &moved).await,
         Ok(false) => move_without_reservation(shards, lane, &moved).await,
         Err(error) => Err(error.into()),

@@ -38,7 +38,7 @@ pub(super) fn copy(change: &mut Change<'_>, command: &CopyKey) -> Outcome {
     if command.occupied == Occupied::Keep && change.keyspace.get(&command.to).is_some() {
         return Outcome::Integer(0);
     }
-    put(change, &command.to, stream.copied());
+    put(change, &command.to, stream.copied(change.version()));
     Outcome::Integer(1)
 }
 

@@ -10,6 +10,7 @@ use crate::trim::trim;
 
 /// Adds an entry, then trims, which may remove the new entry itself (`MAXLEN 0`).
 pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> Outcome {
+    let version = change.version();
     let Change { keyspace, settings, effects, stamp, .. } = change;
     // A new stream accepts every id that the grammar allows, so no empty stream is left behind.
     let added = keyspace.change(&command.key, command.missing_key, |mut stream: StreamMut<'_>| {
@@ -27,7 +28,7 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> Outcome {
             idempotence.added += 1;
         }
         if let Some(wanted) = &command.trim {
-            trim(&mut stream, wanted, settings);
+            trim(&mut stream, wanted, settings, version);
         }
         stream.touch();
         effects.entry_added(&command.key);

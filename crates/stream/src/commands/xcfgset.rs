@@ -2,6 +2,7 @@
 
 use rivermark_commands::command::{XCfgSet, XIdmpRecord};
 use rivermark_commands::outcome::{Outcome, Rejection};
+use rivermark_types::versions;
 
 use super::Change;
 
@@ -18,7 +19,7 @@ pub(super) fn configure(change: &mut Change<'_>, command: &XCfgSet) -> Outcome {
 
 /// XIDMPRECORD: makes an idempotent id stand for an existing entry.
 pub(super) fn record(change: &mut Change<'_>, command: &XIdmpRecord) -> Outcome {
-    let watchers = change.metadata_watchers();
+    let (watchers, version) = (change.metadata_watchers(), change.version());
     let Some(mut stream) = change.keyspace.get_mut(&command.key) else {
         return Outcome::Rejected(Rejection::NoSuchKey);
     };
@@ -32,6 +33,7 @@ pub(super) fn record(change: &mut Change<'_>, command: &XIdmpRecord) -> Outcome 
         Some(_) => Outcome::Rejected(Rejection::IdempotentIdTaken),
         None => {
             idempotence.insert(&command.pair, command.entry, change.settings);
+            idempotence.added += u64::from(version >= versions::COPY_IDEMPOTENT_IDS);
             stream.count_change(watchers);
             Outcome::Done
         }

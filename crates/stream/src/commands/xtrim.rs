@@ -9,8 +9,9 @@ use crate::trim::{trim, trim_slice};
 
 /// Trims a stream and returns how many entries were removed.
 pub(super) fn apply(change: &mut Change<'_>, command: &XTrim) -> Outcome {
+    let version = change.version();
     let Some(mut stream) = change.keyspace.get_mut(&command.key) else { return Outcome::Integer(0) };
-    let removed = trim(&mut stream, &command.trim, change.settings);
+    let removed = trim(&mut stream, &command.trim, change.settings, version);
     if removed > 0 {
         stream.touch();
     }
@@ -18,8 +19,9 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XTrim) -> Outcome {
 }
 
 pub(super) fn apply_slice(change: &mut Change<'_>, command: &XTrim, from: EntryId) -> Outcome {
+    let version = change.version();
     let Some(mut stream) = change.keyspace.get_mut(&command.key) else { return Outcome::Integer(0) };
-    let (removed, next) = trim_slice(&mut stream, &command.trim, change.settings, from);
+    let (removed, next) = trim_slice(&mut stream, &command.trim, change.settings, version, from);
     if removed > 0 {
         stream.touch();
     }

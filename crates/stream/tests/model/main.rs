@@ -18,7 +18,7 @@ use rivermark_commands::query::{DeadlineForm, Direction, PendingRange, TimeToLiv
 use rivermark_commands::{Batch, Command, Outcome, PartBuilder, PartOutcome, Query};
 use rivermark_stream::invariants::check;
 use rivermark_stream::{Machine, SnapshotRestore};
-use rivermark_types::{ConsumerName, EntryId, SessionId, StreamKey, UnixMillis};
+use rivermark_types::{ConsumerName, EntryId, SessionId, StreamKey, UnixMillis, versions};
 
 const RUN_ENTRIES_MAX: u32 = 5;
 
@@ -176,7 +176,12 @@ fn count(outcome: &Outcome) {
 }
 
 fn run(batches: &[(u64, Vec<Command>)], snapshot_every: usize, cut: usize) {
-    let mut model = Naive { keys: Default::default(), run_entries_max: RUN_ENTRIES_MAX as usize, turns: 0 };
+    let mut model = Naive {
+        keys: Default::default(),
+        run_entries_max: RUN_ENTRIES_MAX as usize,
+        turns: 0,
+        version: versions::FIRST,
+    };
     let mut machine = machine();
     let mut log = Vec::new();
     let mut now = 100;
@@ -212,7 +217,9 @@ fn the_machine_does_what_the_model_does() {
     );
     let batches = prop::collection::vec(batch, 1..60);
     let config = ProptestConfig { cases: 768, max_shrink_iters: 2000, ..ProptestConfig::default() };
-    proptest!(config, |(mut batches in batches, prelude: bool, every in 1usize..20, cut in 1usize..5000)| {
+    proptest!(config, |(mut batches in batches, prelude: bool, upgrade in 0usize..30, every in 1usize..20, cut in 1usize..5000)| {
+        // Replicas must agree with those of earlier releases until the log says otherwise.
+        batches.insert(upgrade.min(batches.len()), (0, vec![Command::Version(versions::TRIM_WITHIN_BLOCKS)]));
         if prelude {
             batches.insert(0, (0, commands::prelude()));
         }

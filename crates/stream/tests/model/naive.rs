@@ -67,6 +67,8 @@ pub struct Naive {
     pub run_entries_max: usize,
     /// How many times entries were given back.
     pub turns: u64,
+    /// The version of the cluster.
+    pub version: u32,
 }
 
 impl Stream {
@@ -101,10 +103,10 @@ impl Stream {
         false
     }
 
-    fn trim(&mut self, trim: &Trim, run_entries_max: usize) -> u64 {
+    fn trim(&mut self, trim: &Trim, run_entries_max: usize, version: u32) -> u64 {
         let before = self.length();
         if trim.references != References::Keep {
-            self.trim_entries(trim, run_entries_max);
+            self.trim_entries(trim, run_entries_max, version);
             return before - self.length();
         }
         let goes = |item: &Item, length: u64| match trim.keep {
@@ -232,10 +234,14 @@ impl Naive {
 
     pub fn apply(&mut self, command: &Command, now: u64) -> Outcome {
         match command {
+            Command::Version(version) => {
+                self.version = self.version.max(*version);
+                Outcome::Done
+            }
             Command::XAdd(command) => self.xadd(command, now),
             Command::XTrim(XTrim { key, trim }) => {
                 let max = self.run_entries_max;
-                Outcome::Integer(self.keys.get_mut(key).map_or(0, |s| s.trim(trim, max)) as i64)
+                Outcome::Integer(self.keys.get_mut(key).map_or(0, |s| s.trim(trim, max, self.version)) as i64)
             }
             Command::XDel(XDel { key, ids }) => self.xdel(key, ids),
             Command::XSetId(command) => self.xsetid(command),

@@ -4,7 +4,7 @@
 use rivermark_commands::command::*;
 use rivermark_commands::outcome::IdempotenceInfo;
 use rivermark_commands::{Command, Outcome, Rejection};
-use rivermark_types::EntryId;
+use rivermark_types::{EntryId, versions};
 
 use super::naive::{Group, Idempotence, Naive, Pending, Stream, rejected};
 
@@ -69,7 +69,7 @@ impl Stream {
         self.groups.values_mut().for_each(|group| group.pending.retain(|record| record.id != id));
     }
 
-    pub fn trim_entries(&mut self, trim: &Trim, run_entries_max: usize) {
+    pub fn trim_entries(&mut self, trim: &Trim, run_entries_max: usize, version: u32) {
         let before = self.length();
         let budget = match trim.precision {
             TrimPrecision::Exact | TrimPrecision::Blocks { limit: Some(0) } => u64::MAX,
@@ -86,7 +86,11 @@ impl Stream {
                 TrimKeep::MinId(min) => last < min,
             };
             let over = before - length + ids.len() as u64 > budget;
-            if over || (!whole && trim.precision != TrimPrecision::Exact) {
+            if over
+                || (!whole
+                    && trim.precision != TrimPrecision::Exact
+                    && version < versions::TRIM_WITHIN_BLOCKS)
+            {
                 return;
             }
             for id in ids {
@@ -163,8 +167,10 @@ impl Naive {
                 let Some(mut copy) = self.keys.get(from).filter(|_| !taken).cloned() else {
                     return Outcome::Integer(0);
                 };
-                let Idempotence { duration_s, pairs_max, .. } = copy.idempotence;
-                copy.idempotence = Idempotence { duration_s, pairs_max, ..Idempotence::default() };
+                if self.version < versions::COPY_IDEMPOTENT_IDS {
+                    let Idempotence { duration_s, pairs_max, .. } = copy.idempotence;
+                    copy.idempotence = Idempotence { duration_s, pairs_max, ..Idempotence::default() };
+                }
                 self.keys.insert(to.clone(), copy);
                 Outcome::Integer(1)
             }
@@ -235,6 +241,7 @@ impl Naive {
             Some(_) => rejected(Rejection::IdempotentIdTaken),
             None => {
                 stream.idempotence.insert(&command.pair, command.entry);
+                stream.idempotence.added += u64::from(self.version >= versions::COPY_IDEMPOTENT_IDS);
                 Outcome::Done
             }
         }

@@ -14,15 +14,17 @@ pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> 
     let (mut duration_s, mut pairs_max) = (None, None);
     while arguments.left() > 0 {
         if arguments.option("IDMP-DURATION", 1) {
-            let value = bounded(&mut arguments, IDEMPOTENT_S_MAX)?.ok_or(ReplyError::IdempotentDuration)?;
-            if duration_s.replace(value).is_some() {
+            if duration_s.is_some() {
                 return Err(ReplyError::IdempotentDurationTwice);
             }
+            duration_s =
+                Some(bounded(&mut arguments, IDEMPOTENT_S_MAX)?.ok_or(ReplyError::IdempotentDuration)?);
         } else if arguments.option("IDMP-MAXSIZE", 1) {
-            let value = bounded(&mut arguments, IDEMPOTENT_PAIRS_MAX)?.ok_or(ReplyError::IdempotentSize)?;
-            if pairs_max.replace(value).is_some() {
+            if pairs_max.is_some() {
                 return Err(ReplyError::IdempotentSizeTwice);
             }
+            pairs_max =
+                Some(bounded(&mut arguments, IDEMPOTENT_PAIRS_MAX)?.ok_or(ReplyError::IdempotentSize)?);
         } else {
             return Err(ReplyError::Syntax);
         }

@@ -11,7 +11,6 @@ use rivermark_types::{ShardId, Slot, StreamKey};
 
 use crate::commands::rename::put;
 use crate::commands::{Change, integer, transaction};
-use crate::stream::Stream;
 use crate::transfers::outbox::{LeavingStream, Parcel, PendingMove};
 
 pub(super) fn post(
@@ -115,7 +114,7 @@ fn take(change: &mut Change<'_>, moved: Move) -> Result<Parcel, Rejection> {
             let taken = change.keyspace.take(&moved.from);
             taken.inspect(|_| change.effects.push(Effect::KeyRemoved(moved.from.clone())))
         }
-        MoveKind::Copy => change.keyspace.get(&moved.from).map(Stream::copied),
+        MoveKind::Copy => change.keyspace.get(&moved.from).map(|stream| stream.copied(change.version())),
     };
     let stream = stream.ok_or(Rejection::NoSuchKey)?;
     Ok(Parcel::Stream(Arc::new(LeavingStream { moved, stream })))
