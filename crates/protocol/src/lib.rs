@@ -15,10 +15,12 @@
 //! in the reply to EXEC.
 
 pub mod commands;
+mod redis_version;
 pub mod reply;
 mod reply_error;
 pub mod resp;
 
 pub use commands::{CommandSpec, Parsed};
+pub use redis_version::RedisVersion;
 pub use reply_error::ReplyError;
 pub use resp::{Authentication, DecodeError, Frame, Output, Protocol, ReplyWriter, Request, RequestDecoder};

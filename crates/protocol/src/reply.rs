@@ -14,11 +14,12 @@ use rivermark_commands::outcome::{
 use rivermark_commands::{Entries, Outcome};
 use rivermark_types::{EntryId, KeyPosition, StreamKey};
 
+use crate::redis_version::RedisVersion;
 use crate::reply_error::ReplyError;
 use crate::resp::{Protocol, ReplyWriter};
 
 /// Writes an outcome as the reply to its command or query.
-pub fn write_outcome(outcome: Outcome, writer: &mut ReplyWriter<'_>) {
+pub fn write_outcome(outcome: Outcome, version: RedisVersion, writer: &mut ReplyWriter<'_>) {
     match outcome {
         Outcome::Done => writer.ok(),
         Outcome::Integer(value) | Outcome::Unfinished { removed: value, .. } => writer.integer(value),
@@ -32,8 +33,8 @@ pub fn write_outcome(outcome: Outcome, writer: &mut ReplyWriter<'_>) {
         Outcome::AutoClaimed(claimed) => auto_claimed(claimed, writer),
         Outcome::PendingSummary(summary) => pending_summary(&summary, writer),
         Outcome::PendingRange(pending) => writer.list(pending, pending_entry),
-        Outcome::StreamInfo(stream) => info::stream(&stream, writer),
-        Outcome::StreamFull(stream) => info::stream_full(*stream, writer),
+        Outcome::StreamInfo(stream) => info::stream(&stream, version, writer),
+        Outcome::StreamFull(stream) => info::stream_full(*stream, version, writer),
         Outcome::Groups(groups) => info::groups(&groups, writer),
         Outcome::Consumers(consumers) => info::consumers(&consumers, writer),
         Outcome::KeyType(KeyType::None) => writer.simple("none"),
@@ -60,7 +61,7 @@ pub fn write_outcome(outcome: Outcome, writer: &mut ReplyWriter<'_>) {
         Outcome::Bytes(bytes) => writer.bulk(&bytes),
         Outcome::Transaction(outcomes) | Outcome::Posted { own: outcomes, .. } => {
             writer.array(outcomes.len());
-            outcomes.into_iter().for_each(|outcome| write_outcome(outcome, writer));
+            outcomes.into_iter().for_each(|outcome| write_outcome(outcome, version, writer));
         }
         Outcome::Waiting { .. } | Outcome::MoveWatermarks(_) => writer.error(&ReplyError::OutcomeUnknown),
         Outcome::Rejected(rejection) => writer.error(&ReplyError::from(&rejection)),

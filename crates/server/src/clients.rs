@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use rivermark_protocol::Protocol;
 use rivermark_protocol::commands::parsed::{ClientKill, ClientKind, Myself, UnblockReason};
+use rivermark_protocol::{Protocol, RedisVersion};
 use rivermark_router::Transport;
 use rivermark_types::ConnectionId;
 use tokio::sync::Notify;
@@ -34,6 +34,7 @@ pub struct Client {
     /// Unique on this node.
     pub id: ConnectionId,
     pub transport: Transport,
+    pub redis_version: RedisVersion,
     peer: SocketAddr,
     local: SocketAddr,
     connected: Instant,
@@ -224,9 +225,14 @@ pub struct Clients {
     /// CLIENT PAUSE.
     pub pauses: Pauses,
     pub reply_budget: Arc<ReplyBudget>,
+    redis_version: RedisVersion,
 }
 
 impl Clients {
+    pub fn new(redis_version: RedisVersion) -> Self {
+        Self { redis_version, ..Self::default() }
+    }
+
     /// Registers a new connection, which begins as the user `account`. Returns `None` if there are `max` already.
     pub fn enter(
         self: &Arc<Self>,
@@ -244,6 +250,7 @@ impl Clients {
         let client = Arc::new(Client {
             id,
             transport,
+            redis_version: self.redis_version,
             peer,
             local,
             connected: Instant::now(),

@@ -12,6 +12,7 @@ mod initial_nodes;
 mod kinds;
 mod live;
 mod node_setting;
+mod redis_version;
 mod settings;
 mod sources;
 mod thresholds;

@@ -55,7 +55,7 @@ impl Node {
     ) -> Arc<Self> {
         let config = Arc::new(config);
         let cluster = Arc::new(ClusterView::new(raft, config.retry_ms_max));
-        let clients: Arc<Clients> = Arc::default();
+        let clients = Arc::new(Clients::new(config.redis_version.0));
         let lifetime: Arc<Lifetime> = Arc::default();
         let lookout = Arc::new(Lookout::new(
             Arc::clone(&config),

@@ -5,7 +5,7 @@ use rivermark_commands::Outcome;
 use rivermark_commands::outcome::KeyType;
 use rivermark_protocol::commands::CommandSpec;
 use rivermark_protocol::reply::write_outcome;
-use rivermark_protocol::{Frame, Output, Protocol, ReplyError, ReplyWriter};
+use rivermark_protocol::{Frame, Output, Protocol, RedisVersion, ReplyError, ReplyWriter};
 use rivermark_raft::ProposeError;
 use rivermark_router::redirect::Target;
 use rivermark_router::{Reached, Redirect, Unroutable};
@@ -132,6 +132,7 @@ pub fn redirected(redirect: Redirect) -> ReplyError {
 /// Writes the answer of a shard. Returns the code if it is an error.
 pub fn write(
     writer: &mut ReplyWriter<'_>,
+    version: RedisVersion,
     shape: Shape,
     result: Result<Outcome, Unavailable>,
 ) -> Option<&'static str> {
@@ -146,7 +147,7 @@ pub fn write(
         }
         (Shape::Encoding, Ok(Outcome::KeyType(KeyType::Stream))) => writer.bulk(b"stream"),
         (Shape::Encoding, Ok(_)) => writer.null(),
-        (Shape::Plain, Ok(outcome)) => write_outcome(outcome, writer),
+        (Shape::Plain, Ok(outcome)) => write_outcome(outcome, version, writer),
     }
     None
 }
@@ -165,6 +166,7 @@ pub fn write_frame(writer: &mut ReplyWriter<'_>, frame: &Frame) -> Option<&'stat
 pub fn write_answer(
     out: &mut Output,
     protocol: Protocol,
+    version: RedisVersion,
     shape: Shape,
     answer: Answer,
     each: &mut dyn FnMut(&'static CommandSpec, Option<&'static str>),
@@ -172,11 +174,11 @@ pub fn write_answer(
     let mut writer = out.writer(protocol);
     match answer {
         Answer::Frame(frame) => write_frame(&mut writer, &frame),
-        Answer::Outcome(outcome) => write(&mut writer, shape, Ok(outcome)),
+        Answer::Outcome(outcome) => write(&mut writer, version, shape, Ok(outcome)),
         Answer::Transaction(steps) => {
             writer.array(steps.len());
             for AnsweredStep { spec, protocol, shape, answer } in steps {
-                let code = write_answer(out, protocol, shape, answer, each);
+                let code = write_answer(out, protocol, version, shape, answer, each);
                 each(spec, code);
             }
             None

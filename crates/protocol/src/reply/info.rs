@@ -6,11 +6,11 @@ use rivermark_commands::outcome::{
     StreamInfo,
 };
 
+use crate::redis_version::RedisVersion;
 use crate::resp::ReplyWriter;
 
-pub(super) fn stream(info: &StreamInfo, writer: &mut ReplyWriter<'_>) {
-    writer.map(16);
-    head(&info.head, writer);
+pub(super) fn stream(info: &StreamInfo, version: RedisVersion, writer: &mut ReplyWriter<'_>) {
+    head(&info.head, 3, version, writer);
     field("groups", info.groups, writer);
     for (name, entries) in [("first-entry", &info.first_entry), ("last-entry", &info.last_entry)] {
         writer.bulk(name.as_bytes());
@@ -18,14 +18,13 @@ pub(super) fn stream(info: &StreamInfo, writer: &mut ReplyWriter<'_>) {
     }
 }
 
-pub(super) fn stream_full(info: StreamFull, writer: &mut ReplyWriter<'_>) {
-    writer.map(15);
-    head(&info.head, writer);
+pub(super) fn stream_full(info: StreamFull, version: RedisVersion, writer: &mut ReplyWriter<'_>) {
+    head(&info.head, 2, version, writer);
     writer.bulk(b"entries");
     super::write_entries(&info.entries, writer);
     writer.bulk(b"groups");
     writer.array(info.groups.len());
-    info.groups.into_iter().for_each(|group| group_full(group, writer));
+    info.groups.into_iter().for_each(|group| group_full(group, version, writer));
 }
 
 pub(super) fn groups(groups: &[GroupInfo], writer: &mut ReplyWriter<'_>) {
@@ -55,8 +54,9 @@ pub(super) fn consumers(consumers: &[ConsumerInfo], writer: &mut ReplyWriter<'_>
     }
 }
 
-/// Writes the thirteen fields with which both forms begin.
-fn head(head: &StreamHead, writer: &mut ReplyWriter<'_>) {
+/// Begins the map with the fields that both forms have. The caller writes `following` more.
+fn head(head: &StreamHead, following: usize, version: RedisVersion, writer: &mut ReplyWriter<'_>) {
+    writer.map(following + if version.has_newer_fields() { 13 } else { 7 });
     field("length", head.length, writer);
     field("radix-tree-keys", head.blocks, writer);
     // In Redis, the radix tree has a root and about one node per key.
@@ -68,6 +68,9 @@ fn head(head: &StreamHead, writer: &mut ReplyWriter<'_>) {
     field("entries-added", head.entries_added, writer);
     writer.bulk(b"recorded-first-entry-id");
     writer.entry_id(head.first_id);
+    if !version.has_newer_fields() {
+        return;
+    }
     let IdempotenceInfo { duration_s, pairs_max, producers, pairs, added, duplicates } = head.idempotence;
     field("idmp-duration", duration_s, writer);
     field("idmp-maxsize", pairs_max, writer);
@@ -77,8 +80,8 @@ fn head(head: &StreamHead, writer: &mut ReplyWriter<'_>) {
     field("iids-duplicates", duplicates, writer);
 }
 
-fn group_full(group: GroupFull, writer: &mut ReplyWriter<'_>) {
-    writer.map(8);
+fn group_full(group: GroupFull, version: RedisVersion, writer: &mut ReplyWriter<'_>) {
+    writer.map(7 + usize::from(version.has_newer_fields()));
     writer.bulk(b"name");
     writer.bulk(group.name.as_bytes());
     writer.bulk(b"last-delivered-id");
@@ -86,7 +89,9 @@ fn group_full(group: GroupFull, writer: &mut ReplyWriter<'_>) {
     optional_field("entries-read", group.entries_read, writer);
     optional_field("lag", group.lag, writer);
     field("pel-count", group.pending_count, writer);
-    field("nacked-count", group.nacked_count, writer);
+    if version.has_newer_fields() {
+        field("nacked-count", group.nacked_count, writer);
+    }
     writer.bulk(b"pending");
     writer.list(group.pending, |record, writer| {
         writer.array(4);

@@ -98,6 +98,7 @@ mod tests {
     use rivermark_types::{DatabaseIndex, EntryId, StreamKey};
 
     use super::*;
+    use crate::RedisVersion;
     use crate::reply::write_outcome;
 
     #[test]
@@ -123,8 +124,12 @@ mod tests {
             for (outcome, protocol) in
                 outcomes.iter().zip([Protocol::Resp2, Protocol::Resp3].into_iter().cycle())
             {
-                write_outcome(outcome.clone(), &mut output.writer(protocol));
-                write_outcome(outcome.clone(), &mut ReplyWriter::new(&mut whole, protocol));
+                write_outcome(outcome.clone(), RedisVersion::default(), &mut output.writer(protocol));
+                write_outcome(
+                    outcome.clone(),
+                    RedisVersion::default(),
+                    &mut ReplyWriter::new(&mut whole, protocol),
+                );
             }
             while !output.is_empty() {
                 assert!(output.len() >= 4);

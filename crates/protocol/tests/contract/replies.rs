@@ -8,6 +8,7 @@ use rivermark_commands::outcome::{
     StreamHead, StreamInfo, StreamsRead,
 };
 use rivermark_commands::{Entries, Outcome, Rejection};
+use rivermark_protocol::RedisVersion;
 use rivermark_protocol::reply::write_outcome;
 use rivermark_protocol::{Protocol, ReplyWriter};
 use rivermark_types::KeyPosition;
@@ -16,7 +17,7 @@ use crate::check::{consumer, group, id, key};
 
 fn written(outcome: &Outcome, protocol: Protocol) -> String {
     let mut out = BytesMut::new();
-    write_outcome(outcome.clone(), &mut ReplyWriter::new(&mut out, protocol));
+    write_outcome(outcome.clone(), RedisVersion::default(), &mut ReplyWriter::new(&mut out, protocol));
     String::from_utf8(out.to_vec()).expect("tests use text").replace("\r\n", " ").trim_end().to_owned()
 }
 

@@ -16,13 +16,19 @@ impl Client {
         let shown = self.shown();
         let (input, output) = (self.levels.input(), self.levels.output());
         let (total_input, total_output) = self.levels.totals();
+        let (watch, totals) = if self.redis_version.has_newer_fields() {
+            let totals =
+                format!(" tot-net-in={total_input} tot-net-out={total_output} tot-cmds={}", shown.commands);
+            (format!(" watch={}", shown.watched), totals)
+        } else {
+            Default::default()
+        };
         let mut line = String::with_capacity(384);
         let _ = write!(
             line,
-            "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub=0 psub=0 ssub=0 multi={} \
-             watch={} qbuf={} qbuf-free={} multi-mem={} obl={} oll=0 omem={} tot-mem={} events={} cmd={} \
-             user={} redir=-1 resp={} lib-name={} lib-ver={} tot-net-in={total_input} \
-             tot-net-out={total_output} tot-cmds={}",
+            "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub=0 psub=0 ssub=0 multi={}{watch} \
+             qbuf={} qbuf-free={} multi-mem={} obl={} oll=0 omem={} tot-mem={} events={} cmd={} \
+             user={} redir=-1 resp={} lib-name={} lib-ver={}{totals}",
             self.id,
             self.peer,
             self.local,
@@ -33,7 +39,6 @@ impl Client {
             self.flags(&shown),
             shown.database,
             shown.queued,
-            shown.watched,
             input.bytes,
             input.capacity.saturating_sub(input.bytes),
             shown.queued_bytes,
@@ -49,7 +54,6 @@ impl Client {
             },
             text(&shown.library_name),
             text(&shown.library_version),
-            shown.commands,
         );
         line
     }

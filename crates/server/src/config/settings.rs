@@ -19,12 +19,14 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
+use rivermark_protocol::RedisVersion;
 use rivermark_types::limits;
 use serde::Serialize;
 
 use super::kinds::{ConsoleMode, DebugAccess, LogFormat, Role, Secret};
 use super::live::Live;
 use super::node_setting::{Kind, NodeSetting, settings};
+use super::redis_version::ReportedVersion;
 use super::{AuthClients, InitialNode};
 use crate::output_limits::OutputLimits;
 
@@ -169,6 +171,16 @@ settings! {
     "timeout" timeout: Live<u64> = Live::new(0), live_max(i32::MAX as u64);
     /// The time between TCP keepalive probes to clients, in seconds; 0: no probes.
     "tcp-keepalive" tcp_keepalive: u64 = 300;
+    /// The version of Redis that this node reports, and whose fields its replies have.
+    /// "7.2" is for clients that fail on the newer fields of XINFO STREAM, such as go-redis before 9.19. All commands work with
+    /// either version.
+    "redis-version" redis_version: ReportedVersion = ReportedVersion(RedisVersion::V8_10), flag("VERSION");
+    /// The master names that programs for Sentinel ask for, separated by spaces or commas.
+    /// SENTINEL MASTERS lists them, which is where redis-py looks. The other SENTINEL commands accept any name.
+    "sentinel-names" sentinel_names: String = "mymaster".to_owned(), flag("NAMES");
+    /// Whether clients may use SENTINEL and subscribe to its events without logging in.
+    /// It is for programs that send their password only to the master. Anybody who can connect learns the nodes' addresses.
+    "sentinel-open" sentinel_open: bool = false, flag("BOOL");
 
     ["The console and the metrics"]
     /// Whether the HTTP port serves the console, a page that shows the cluster and its streams.

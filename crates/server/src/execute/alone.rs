@@ -64,7 +64,7 @@ impl Done {
             telemetry.stats.command(step, 1, u64::from(code.is_some()), elapsed / steps);
             code.inspect(|code| telemetry.stats.error(code));
         };
-        let code = reply::write_answer(out, protocol, shape, answer, &mut each);
+        let code = reply::write_answer(out, protocol, client.redis_version, shape, answer, &mut each);
         code.inspect(|code| telemetry.stats.error(code));
         let Some(spec) = spec else { return };
         telemetry.stats.command(spec, 1, u64::from(code.is_some()), elapsed);

@@ -13,7 +13,6 @@ use crate::access::{Access, Account};
 use crate::clients::{Client, Clients};
 use crate::execute::client as client_command;
 use crate::session::{Replies, Session};
-use crate::version::REDIS_VERSION;
 
 /// Runs any of these commands except MONITOR and those that begin or end a transaction.
 pub fn immediate(
@@ -145,7 +144,7 @@ fn hello(access: &Access, session: &mut Session, client: &Client, hello: Hello) 
     };
     Ok(Frame::fields([
         ("server", Frame::literal("redis")),
-        ("version", Frame::literal(REDIS_VERSION)),
+        ("version", Frame::literal(client.redis_version.number())),
         ("proto", Frame::Integer(proto)),
         ("id", Frame::Integer(client.id.get().cast_signed())),
         ("mode", Frame::literal("cluster")),

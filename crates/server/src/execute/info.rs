@@ -107,7 +107,7 @@ async fn lines_of(node: &Node, section: Section) -> Lines {
         Section::ErrorStats => commands::error_stats(&node.telemetry.stats),
         Section::LatencyStats => commands::latency_stats(&node.telemetry.stats),
         Section::Cluster => cluster::health(&node.lookout.health),
-        Section::Keyspace => cluster::keyspace(&node.shards).await,
+        Section::Keyspace => cluster::keyspace(&node.shards, node.config.redis_version.0).await,
         // There are no modules.
         Section::Modules => Vec::new(),
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rivermark_cluster::Topology;
 use rivermark_protocol::commands::parsed::{NodeCommand, Save, Shutdown, ShutdownSave};
-use rivermark_protocol::{Frame, ReplyError};
+use rivermark_protocol::{Frame, RedisVersion, ReplyError};
 
 use crate::clients::Client;
 use crate::clock::unix_time;
@@ -16,7 +16,7 @@ use crate::node::cluster_view::ClusterView;
 use crate::reply::Answer;
 use crate::saves::Saves;
 use crate::shutdown_order::{HandOver, ShutdownOrder};
-use crate::version::{REDIS_VERSION, VERSION};
+use crate::version::VERSION;
 
 /// Runs a command with the services that it needs. All earlier requests of the connection are answered.
 pub async fn execute(node: &Node, client: &Client, command: NodeCommand) -> Answer {
@@ -53,7 +53,7 @@ pub async fn execute(node: &Node, client: &Client, command: NodeCommand) -> Answ
         }
         NodeCommand::AbortShutdown if lifetime.shutdown.is_given() => Err(ReplyError::ShutdownNotAbortable),
         NodeCommand::AbortShutdown => Err(ReplyError::NoShutdownInProgress),
-        NodeCommand::Lolwut => Ok(lolwut()),
+        NodeCommand::Lolwut => Ok(lolwut(config.redis_version.0)),
         NodeCommand::Memory(command) => Ok(memory::execute(cluster, clients, command)),
         NodeCommand::Latency(command) => latency_command::execute(telemetry, command),
         NodeCommand::Debug(command) => debug::execute(clients, shards, command).await,
@@ -128,8 +128,8 @@ async fn shut_down(
     std::future::pending().await
 }
 
-fn lolwut() -> Frame {
-    Frame::Verbatim(Bytes::from(format!("Redis ver. {REDIS_VERSION}, by Rivermark {VERSION}\n")))
+fn lolwut(version: RedisVersion) -> Frame {
+    Frame::Verbatim(Bytes::from(format!("Redis ver. {}, by Rivermark {VERSION}\n", version.number())))
 }
 
 fn time() -> Frame {

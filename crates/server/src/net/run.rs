@@ -184,10 +184,15 @@ impl Finished {
             let source = std::mem::replace(&mut slot.source, Source::Written);
             let code = match source {
                 Source::Frame(frame) => reply::write_frame(&mut writer, &frame),
-                Source::Part(part) => reply::write(&mut writer, slot.asked.shape, self.parts[part].take()),
-                Source::Parts(parts, join) => {
-                    reply::write(&mut writer, slot.asked.shape, joined(&mut self.parts, &parts, join))
+                Source::Part(part) => {
+                    reply::write(&mut writer, client.redis_version, slot.asked.shape, self.parts[part].take())
                 }
+                Source::Parts(parts, join) => reply::write(
+                    &mut writer,
+                    client.redis_version,
+                    slot.asked.shape,
+                    joined(&mut self.parts, &parts, join),
+                ),
                 Source::Written => unreachable!("each slot is written once"),
             };
             tally.count(slot.asked.spec, code);

@@ -2,6 +2,7 @@
 
 use rivermark_commands::outcome::DatabaseCount;
 use rivermark_commands::{Outcome, Query};
+use rivermark_protocol::RedisVersion;
 
 use super::{Lines, lines};
 use crate::health_watch::HealthHistory;
@@ -42,12 +43,13 @@ pub(super) fn health(history: &HealthHistory) -> Lines {
 }
 
 /// Counts the keys of all shards. Empty while a shard cannot be reached, because INFO must answer even then.
-pub(super) async fn keyspace(shards: &Shards) -> Lines {
+pub(super) async fn keyspace(shards: &Shards, version: RedisVersion) -> Lines {
     let Ok(Outcome::KeyspaceCounts(counts)) = shards.ask(Query::KeyspaceCounts).await else {
         return Vec::new();
     };
+    let newer = if version.has_newer_fields() { ",subexpiry=0" } else { "" };
     let line = |count: DatabaseCount| {
-        let value = format!("keys={},expires={},avg_ttl=0,subexpiry=0", count.keys, count.expiring);
+        let value = format!("keys={},expires={},avg_ttl=0{newer}", count.keys, count.expiring);
         (format!("db{}", count.database), value)
     };
     counts.into_iter().map(line).collect()

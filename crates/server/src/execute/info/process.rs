@@ -11,14 +11,14 @@ use crate::node::lifetime::Lifetime;
 use crate::process;
 use crate::saves::Saves;
 use crate::shards::ShardHost;
-use crate::version::{REDIS_VERSION, VERSION};
+use crate::version::VERSION;
 
 pub(super) fn server(config: &Config, lifetime: &Lifetime, cluster: &ClusterView) -> Lines {
     let uptime = lifetime.started.elapsed().as_secs();
     let (seconds, micros) = unix_time();
     let file = config.file.as_ref().map(|file| file.display().to_string());
     let mut lines = lines([
-        ("redis_version", REDIS_VERSION.to_owned()),
+        ("redis_version", config.redis_version.0.number().to_owned()),
         ("redis_git_sha1", "00000000".to_owned()),
         ("redis_git_dirty", "0".to_owned()),
         ("redis_build_id", "0".to_owned()),
