@@ -1,4 +1,4 @@
-//! Known differences between Rivermark, which follows Redis 8.10, and the redis-server 7.0 that it is
+//! Known differences between Rivermark, which follows Redis 8.10, and the newest redis-server that it is
 //! compared with. docs/compatibility.md lists the same ones for users. Each has a reason, and the list should
 //! stay short.
 
@@ -23,27 +23,9 @@ pub fn reason(command: &[Vec<u8>], redis: &Reply, ours: &Reply) -> Option<&'stat
     reasons?.first().copied()
 }
 
-/// Whether the servers' states differ from this reply on, so that later replies cannot be compared.
-pub fn parts_ways(ours: &Reply) -> bool {
-    let raised = |text: &str| text.ends_with("smaller than current max_deleted_entry_id");
-    match ours {
-        Reply::Error(text) => is_refused(ours) || raised(text),
-        // A reply to EXEC.
-        Reply::Array(items) => items.iter().any(parts_ways),
-        _ => false,
-    }
-}
-
 /// Whether the cluster was too slow: on a busy machine, leaders are elected now and then.
 pub fn is_too_busy(ours: &Reply) -> bool {
     matches!(ours, Reply::Error(text) if ["TIMEOUT", "CLUSTERDOWN", "TRYAGAIN"].iter().any(|code| text.starts_with(code)))
-}
-
-/// Whether a blocked read returned only what the first of its streams has. Later releases repeat the whole
-/// read.
-pub fn is_woken_by_one(redis: &Reply, ours: &Reply) -> bool {
-    let (redis, ours) = (streams(redis), streams(ours));
-    redis.len() < ours.len() && redis.iter().all(|stream| ours.contains(stream))
 }
 
 /// Whether a blocked XREADGROUP returned only the first entries of a stream. While others of the same node wait, each
@@ -54,11 +36,6 @@ pub fn is_share(redis: &Reply, ours: &Reply) -> bool {
         let (all, share) = (all.items(), share.items());
         name == same_name && !share.is_empty() && share.len() < all.len() && all.starts_with(share)
     })
-}
-
-/// Whether a blocked XREAD was woken for entries that no longer exist. Later releases let it wait on.
-pub fn is_woken_for_nothing(redis: &Reply) -> bool {
-    streams(redis).iter().any(|(_, entries)| matches!(entries, Reply::Array(entries) if entries.is_empty()))
 }
 
 fn streams(read: &Reply) -> Vec<(&Reply, &Reply)> {
@@ -72,30 +49,19 @@ fn streams(read: &Reply) -> Vec<(&Reply, &Reply)> {
     }
 }
 
-fn is_refused(ours: &Reply) -> bool {
+/// Whether Rivermark refused keys of several shards. The servers' states differ from then on.
+pub fn is_refused(ours: &Reply) -> bool {
     matches!(ours, Reply::Error(text) if text.starts_with("CROSSSLOT"))
 }
-
-const MAX_DELETED: &str = "8.x refuses an XSETID below the greatest deleted id, and before other checks";
 
 fn of_one(redis: &Reply, ours: &Reply) -> Option<&'static str> {
     let Reply::Error(ours) = ours else { return None };
     match redis {
         Reply::Integer(0) if ours.starts_with("ERR Invalid stream ID") => Some(ARGUMENTS_FIRST),
         Reply::Array(_) if ours == "ERR invalid cursor" => Some("a cursor is a decimal number"),
-        Reply::Simple(_) if ours.ends_with("smaller than current max_deleted_entry_id") => Some(MAX_DELETED),
-        Reply::Error(redis) if redis.starts_with("ERR The ID specified in XSETID is smaller") => {
-            ours.starts_with("ERR The ID specified in XSETID is smaller").then_some(MAX_DELETED)
-        }
-        Reply::Error(redis)
-            if redis.starts_with("UNBLOCKED the stream key")
-                || redis.starts_with("NOGROUP the consumer group this client was blocked on") =>
-        {
-            ours.starts_with("NOGROUP")
-                .then_some("since 7.2 a blocked read is done once more, and tells why it fails")
-        }
-        Reply::Error(redis) if redis.starts_with("ERR Unbalanced XREAD list") => {
-            ours.starts_with("ERR Unbalanced 'xread").then_some("8.0 names the command in the text")
+        // XDELEX and XACKDEL without their key or group.
+        Reply::Array(items) if items.iter().all(|item| *item == Reply::Integer(-1)) => {
+            ours.starts_with("ERR Invalid stream ID").then_some(ARGUMENTS_FIRST)
         }
         Reply::Error(redis) => {
             let of_missing = redis == "ERR no such key"

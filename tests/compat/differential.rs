@@ -1,4 +1,4 @@
-//! Holds the same random conversations with a real redis-server and with a cluster. Replies must be equal,
+//! Holds the same random conversations with the newest redis-server and with a cluster. Replies must be equal,
 //! and reach the same clients in the same order, once ids and times are normalised and documented differences
 //! are set aside.
 //!
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use rivermark_tests::{Cluster, RedisServer};
+use rivermark_tests::{Cluster, Flavor, RedisServer};
 
 use crate::client::{Met, PATIENCE};
 use crate::environment_number;
@@ -111,11 +111,11 @@ impl Run {
 }
 
 #[test]
-fn random_sequences_get_equal_replies() {
+fn random_sequences_get_the_replies_of_the_newest_redis() {
     let (sequences, seed) =
         (environment_number("COMPAT_SEQUENCES", 2_000), environment_number("COMPAT_SEED", 1));
     let first = environment_number("COMPAT_FIRST", 0);
-    let redis = RedisServer::start(&[]);
+    let redis = RedisServer::start_flavor(Flavor::Newest, &[]);
     let size = |name, default| u16::try_from(environment_number(name, default)).expect("a small number");
     let (nodes, shards) = (size("COMPAT_NODES", 3), size("COMPAT_SHARDS", 3));
     let cluster = Cluster::start(nodes, shards);

@@ -1,9 +1,13 @@
 //! Random commands, weighted so that they have an effect: few keys, few ids, few names, and now and then a
 //! wrong argument.
 
+mod newer;
+
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
+
+use self::newer::drop_claim_after_history;
 
 pub struct Generator<'a> {
     /// The source of randomness.
@@ -16,10 +20,12 @@ pub struct Generator<'a> {
     timed: Option<String>,
     /// Milliseconds of the greatest id given to XADD. Other ids are near it.
     newest: u64,
+    /// The ids given to XADD so far.
+    added: Vec<String>,
 }
 
-/// Minimum idle times. An entry that was just delivered reaches only the first, one claimed with `IDLE
-/// 9000000` also the second, and one claimed with `TIME 1` all of them. No run lasts as long as the second.
+/// Minimum idle times. An entry that was just delivered reaches only the first, one claimed with a large
+/// IDLE also the second, and one claimed with an early TIME all of them. No run lasts as long as the second.
 const IDLE_MS: &[&str] = &["0", "0", "0", "4000000", "99999999"];
 
 const WRONG: &[&str] =
@@ -53,7 +59,7 @@ impl<'a> Generator<'a> {
     /// A generator for one sequence.
     pub fn new(random: &'a mut StdRng) -> Self {
         let tagged = random.random_bool(0.5);
-        let mut generator = Self { random, tagged, timed: None, newest: 1 };
+        let mut generator = Self { random, tagged, timed: None, newest: 1, added: Vec::new() };
         generator.timed = Some(generator.key());
         generator
     }
@@ -90,6 +96,11 @@ impl<'a> Generator<'a> {
     }
 
     fn id(&mut self) -> String {
+        if self.chance(0.5)
+            && let Some(id) = self.added.choose(self.random)
+        {
+            return id.clone();
+        }
         let ms = self.random.random_range(1..self.newest + 3);
         match self.random.random_range(0..3) {
             0 => format!("{ms}"),
@@ -103,7 +114,9 @@ impl<'a> Generator<'a> {
             return self.id();
         }
         self.newest += self.random.random_range(1..3);
-        format!("{}-{}", self.newest, self.random.random_range(0..3))
+        let id = format!("{}-{}", self.newest, self.random.random_range(0..3));
+        self.added.push(id.clone());
+        id
     }
 
     fn bound(&mut self) -> String {
@@ -128,14 +141,8 @@ impl<'a> Generator<'a> {
         let mut command = self.sound_command();
         // XADD's key is left alone, because only the timed key may get ids from the clock.
         let first = if command[0] == "XADD" { 2 } else { 1 };
-        if self.chance(0.06) && command.len() > first {
-            let place = self.random.random_range(first..command.len());
-            match self.random.random_range(0..3) {
-                0 => command[place] = self.pick(WRONG),
-                1 => drop(command.remove(place)),
-                _ => command.insert(place, command[place].clone()),
-            }
-        }
+        self.maybe_corrupt(&mut command, first);
+        drop_claim_after_history(&mut command);
         if let Some(block) = command.iter().position(|word| word == "BLOCK")
             && command.get(block + 1).is_none_or(|ms| ms.parse::<i64>().is_ok_and(|ms| ms == 0 || ms > 20))
         {
@@ -150,8 +157,20 @@ impl<'a> Generator<'a> {
         command
     }
 
+    /// Now and then replaces, removes or repeats a word from `first` on.
+    fn maybe_corrupt(&mut self, command: &mut Vec<String>, first: usize) {
+        if self.chance(0.06) && command.len() > first {
+            let place = self.random.random_range(first..command.len());
+            match self.random.random_range(0..3) {
+                0 => command[place] = self.pick(WRONG),
+                1 => drop(command.remove(place)),
+                _ => command.insert(place, command[place].clone()),
+            }
+        }
+    }
+
     fn sound_command(&mut self) -> Vec<String> {
-        match self.random.random_range(0..100) {
+        match self.random.random_range(0..112) {
             0..26 => self.xadd(),
             26..34 => self.range(),
             34..40 => self.xread(),
@@ -163,7 +182,9 @@ impl<'a> Generator<'a> {
             76..80 => self.xautoclaim(),
             80..85 => self.xinfo(),
             85..91 => self.removal(),
-            _ => self.keyspace(),
+            91..100 => self.keyspace(),
+            100..106 => self.xnack(),
+            _ => self.deletion_with_references(),
         }
     }
 
@@ -203,6 +224,7 @@ impl<'a> Generator<'a> {
         if self.chance(0.15) {
             words.extend(["LIMIT".to_owned(), self.small()]);
         }
+        words.extend(self.references());
         words
     }
 
@@ -238,7 +260,7 @@ impl<'a> Generator<'a> {
         if self.chance(0.1) {
             command.extend(self.words("BLOCK 5"));
         }
-        command.extend(self.streams(&["0", "0-0", "$"]));
+        command.extend(self.streams(&["0", "0-0", "$", "+"]));
         command
     }
 
@@ -253,16 +275,22 @@ impl<'a> Generator<'a> {
         if self.chance(0.1) {
             command.push("NOACK".to_owned());
         }
+        // Among entries that were just delivered, the order would depend on the millisecond of each.
+        if self.chance(0.25) {
+            command.extend(self.words("CLAIM 4000000"));
+        }
         command.extend(self.streams(&[">", ">", ">", "0"]));
+        drop_claim_after_history(&mut command);
         command
     }
 
     /// Changes a group, and no entry.
     pub fn group_change(&mut self) -> Vec<String> {
-        match self.random.random_range(0..4) {
+        match self.random.random_range(0..5) {
             0 => self.xreadgroup(),
             1 => self.xack(),
             2 => self.xclaim(),
+            3 => self.xnack(),
             _ => self.xgroup(),
         }
     }
@@ -313,7 +341,10 @@ impl<'a> Generator<'a> {
     fn xclaim(&mut self) -> Vec<String> {
         let min_idle = self.pick(IDLE_MS);
         let mut command = vec!["XCLAIM".to_owned(), self.key(), self.group(), self.consumer(), min_idle];
-        command.extend(self.ids());
+        // CLAIM orders entries with equal delivery times by id, and Redis by their deliveries. So ids ascend, and times differ.
+        let mut ids = self.ids();
+        ids.sort_by_key(|id| id.split('-').map(|part| part.parse::<u64>().ok()).collect::<Vec<_>>());
+        command.extend(ids);
         for option in ["FORCE", "JUSTID"] {
             if self.chance(0.3) {
                 command.push(option.to_owned());
@@ -323,9 +354,11 @@ impl<'a> Generator<'a> {
             command.extend(self.words("RETRYCOUNT 7"));
         }
         if self.chance(0.2) {
-            command.extend(["IDLE".to_owned(), self.pick(&["0", "9000000", "-1"])]);
+            let long = (self.random.random_range(90..900) * 100_000).to_string();
+            command.extend(["IDLE".to_owned(), self.pick(&["0", &long, "-1"])]);
         } else if self.chance(0.1) {
-            command.extend(["TIME".to_owned(), self.pick(&["0", "1", "9999999999999"])]);
+            let early = self.random.random_range(0..1_000_000).to_string();
+            command.extend(["TIME".to_owned(), self.pick(&[&early, &early, "9999999999999"])]);
         }
         if self.chance(0.1) {
             command.extend(["LASTID".to_owned(), self.id()]);

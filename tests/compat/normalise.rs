@@ -4,27 +4,21 @@
 use std::collections::BTreeMap;
 
 use rivermark_tests::Reply;
-use rivermark_tests::notation::words::Word;
 
 /// For one server and one sequence.
+#[derive(Default)]
 pub struct Normaliser {
     ids: GeneratedIds,
-    relaxed: bool,
     /// The commands that each client has queued since MULTI.
     queued: BTreeMap<usize, Vec<Vec<Vec<u8>>>>,
 }
 
 impl Normaliser {
-    /// For a sequence of these commands.
-    pub fn new<'a>(mut commands: impl Iterator<Item = &'a [Word]>) -> Self {
-        Self { ids: GeneratedIds::default(), relaxed: commands.any(moves_lag), queued: BTreeMap::new() }
-    }
-
     /// A reply in which everything that may differ between two runs is replaced.
     pub fn reply(&mut self, client: usize, command: &[Vec<u8>], reply: &Reply) -> Reply {
         let reply = self.ids.replace(reply);
         match word(command, 0).as_str() {
-            "EXEC" => exec(&self.queued.remove(&client).unwrap_or_default(), reply, self.relaxed),
+            "EXEC" => exec(&self.queued.remove(&client).unwrap_or_default(), reply),
             "MULTI" | "DISCARD" => {
                 self.queued.remove(&client);
                 reply
@@ -33,40 +27,29 @@ impl Normaliser {
                 if reply == Reply::Simple("QUEUED".to_owned()) {
                     self.queued.entry(client).or_default().push(command.to_vec());
                 }
-                one(command, reply, self.relaxed)
+                one(command, reply)
             }
         }
     }
 }
 
-fn exec(queued: &[Vec<Vec<u8>>], reply: Reply, relaxed: bool) -> Reply {
+fn exec(queued: &[Vec<Vec<u8>>], reply: Reply) -> Reply {
     match reply {
-        Reply::Array(items) if items.len() == queued.len() => Reply::Array(
-            queued.iter().zip(items).map(|(command, item)| one(command, item, relaxed)).collect(),
-        ),
+        Reply::Array(items) if items.len() == queued.len() => {
+            Reply::Array(queued.iter().zip(items).map(|(command, item)| one(command, item)).collect())
+        }
         other => other,
     }
-}
-
-/// Whether 7.0 and 8.x differ in entries-read and lag afterwards, as they do after trims, deletions and
-/// ENTRIESREAD (streams-spec 3.1).
-fn moves_lag(command: &[Word]) -> bool {
-    let is = |word: &Word, names: &[&str]| match word {
-        Word::Literal(bytes) => names.iter().any(|name| bytes.eq_ignore_ascii_case(name.as_bytes())),
-        _ => false,
-    };
-    is(&command[0], &["XTRIM", "XDEL", "XSETID"])
-        || command.iter().any(|word| is(word, &["MAXLEN", "MINID", "ENTRIESREAD"]))
 }
 
 fn word(command: &[Vec<u8>], index: usize) -> String {
     command.get(index).map(|word| String::from_utf8_lossy(word).to_uppercase()).unwrap_or_default()
 }
 
-fn one(command: &[Vec<u8>], reply: Reply, relaxed: bool) -> Reply {
+fn one(command: &[Vec<u8>], reply: Reply) -> Reply {
     match (word(command, 0).as_str(), word(command, 1).as_str()) {
-        ("XPENDING", _) => pending(reply),
-        ("XINFO", _) => info(reply, relaxed),
+        ("XPENDING" | "XREADGROUP", _) => idle_times(reply),
+        ("XINFO", _) => info(reply),
         ("TTL" | "PTTL" | "EXPIRETIME" | "PEXPIRETIME", _) => match reply {
             Reply::Integer(value) if value > 0 => masked("time"),
             other => other,
@@ -94,22 +77,25 @@ fn sorted(reply: Reply) -> Reply {
     }
 }
 
-fn pending(reply: Reply) -> Reply {
-    let Reply::Array(rows) = reply else { return reply };
-    let row = |row: Reply| match row {
-        Reply::Array(mut cells) if cells.len() == 4 => {
+/// Masks the idle times in the rows of XPENDING, and in the entries of XREADGROUP with CLAIM. -1 stands for a released entry.
+fn idle_times(reply: Reply) -> Reply {
+    match reply {
+        Reply::Array(mut cells) if matches!(cells[..], [_, _, Reply::Integer(0..), Reply::Integer(_)]) => {
             cells[2] = masked("idle");
             Reply::Array(cells)
         }
+        Reply::Array(items) => Reply::Array(items.into_iter().map(idle_times).collect()),
+        Reply::Map(pairs) => {
+            Reply::Map(pairs.into_iter().map(|(key, entries)| (key, idle_times(entries))).collect())
+        }
         other => other,
-    };
-    Reply::Array(rows.into_iter().map(row).collect())
+    }
 }
 
-/// Masks times and numbers of the storage engine, and leaves out fields that 7.0 does not have.
-fn info(reply: Reply, relaxed: bool) -> Reply {
+/// Masks times and numbers of the storage engine.
+fn info(reply: Reply) -> Reply {
     match reply {
-        Reply::Map(pairs) => Reply::Map(fields(pairs, relaxed)),
+        Reply::Map(pairs) => Reply::Map(fields(pairs)),
         Reply::Array(items) => {
             let names = items.len() % 2 == 0 && !items.is_empty() && items.iter().step_by(2).all(is_name);
             if names {
@@ -118,15 +104,13 @@ fn info(reply: Reply, relaxed: bool) -> Reply {
                 while let (Some(name), Some(value)) = (items.next(), items.next()) {
                     pairs.push((name, value));
                 }
-                Reply::Array(
-                    fields(pairs, relaxed).into_iter().flat_map(|(name, value)| [name, value]).collect(),
-                )
+                Reply::Array(fields(pairs).into_iter().flat_map(|(name, value)| [name, value]).collect())
             } else {
-                Reply::Array(items.into_iter().map(|item| info(item, relaxed)).collect())
+                Reply::Array(items.into_iter().map(info).collect())
             }
         }
         // Delivery times in XINFO STREAM FULL.
-        Reply::Integer(value) if value > 1_600_000_000_000 => masked("time"),
+        Reply::Integer(value) if (1_600_000_000_000..10_000_000_000_000).contains(&value) => masked("time"),
         other => other,
     }
 }
@@ -167,21 +151,21 @@ fn is_name(reply: &Reply) -> bool {
     reply.text().is_some_and(|text| NAMES.contains(&text.as_str()))
 }
 
-fn fields(pairs: Vec<(Reply, Reply)>, relaxed: bool) -> Vec<(Reply, Reply)> {
+fn fields(pairs: Vec<(Reply, Reply)>) -> Vec<(Reply, Reply)> {
     pairs
         .into_iter()
-        .filter_map(|(name, value)| {
+        .map(|(name, value)| {
             let value = match name.text().unwrap_or_default().as_str() {
-                // Newer than 7.0.
-                "active-time" | "inactive" | "nacked-count" | "idmp-duration" | "idmp-maxsize"
-                | "pids-tracked" | "iids-tracked" | "iids-added" | "iids-duplicates" => return None,
                 "radix-tree-keys" | "radix-tree-nodes" => masked("engine"),
-                "seen-time" | "idle" => masked("time"),
-                "entries-read" | "lag" if relaxed => masked("since 8.0"),
+                "seen-time" | "idle" | "active-time" | "inactive" if value != Reply::Integer(-1) => {
+                    masked("time")
+                }
+                // After XSETID has lowered the number of added entries, Redis reports a negative lag.
+                "lag" if matches!(value, Reply::Integer(..0)) => Reply::Integer(0),
                 "first-entry" | "last-entry" | "entries" => value,
-                _ => info(value, relaxed),
+                _ => info(value),
             };
-            Some((name, value))
+            (name, value)
         })
         .collect()
 }

@@ -79,8 +79,7 @@ impl Pair {
     /// # Panics
     /// If redis-server does not answer.
     pub fn play(&mut self, sequence: &Sequence) -> Played {
-        let normaliser = || Normaliser::new(sequence.steps.iter().map(|step| &step.command[..]));
-        let (theirs, ours) = (normaliser(), normaliser());
+        let (theirs, ours) = Default::default();
         let mut play =
             Play { pair: self, sequence, waiting: BTreeMap::new(), theirs, ours, said: Vec::new() };
         let end = play.run().err().unwrap_or(End::Equal);
@@ -152,8 +151,8 @@ struct Play<'a> {
 
 impl Play<'_> {
     fn run(&mut self) -> Result<(), End> {
-        let steps: Vec<Step> = self.sequence.steps.iter().flat_map(Step::prepared).collect();
-        let clients = clients(&steps);
+        let steps = &self.sequence.steps;
+        let clients = clients(steps);
         if !self.pair.redis.begin(self.sequence, clients)
             || !self.pair.rivermark.begin(self.sequence, clients)
         {
@@ -215,9 +214,6 @@ impl Play<'_> {
     fn answered(&mut self, client: usize) -> Result<(), End> {
         let command = self.waiting.remove(&client).expect("it waited");
         let theirs = self.pair.redis.client(client).meets(false);
-        if matches!(&theirs, Met::Reply(reply) if differences::is_woken_for_nothing(reply)) {
-            return Err(End::PartedWays);
-        }
         let ours = self.pair.rivermark.client(client).meets(false);
         self.compare(client, None, &command, (theirs, ours))
     }
@@ -256,9 +252,6 @@ impl Play<'_> {
         }
         let their_reply = self.theirs.reply(client, command, their_reply);
         let our_reply = self.ours.reply(client, command, our_reply);
-        if said_before && differences::is_woken_by_one(&their_reply, &our_reply) {
-            return Err(End::PartedWays);
-        }
         let others_wait = !self.waiting.is_empty() && !self.sequence.spread;
         if said_before
             && others_wait
@@ -270,7 +263,7 @@ impl Play<'_> {
         if their_reply != our_reply && differences::reason(command, &their_reply, &our_reply).is_none() {
             return Err(End::Differs(ours));
         }
-        if differences::parts_ways(&our_reply) { Err(End::PartedWays) } else { Ok(()) }
+        if differences::is_refused(&our_reply) { Err(End::PartedWays) } else { Ok(()) }
     }
 }
 

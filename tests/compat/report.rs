@@ -13,7 +13,7 @@ use crate::sequence::{CLIENTS, Sequence};
 /// The script, which can be kept in tests/scripts once the difference is understood.
 pub fn script(title: &str, sequence: &Sequence, played: &Played) -> String {
     let protocol = if sequence.resp3 { 3 } else { 2 };
-    let mut lines = vec!["since 7.0".to_owned(), format!("protocol {protocol}\n\n== {title}")];
+    let mut lines = vec!["since 8.8".to_owned(), format!("protocol {protocol}\n\n== {title}")];
     let is_named = |name: &str| {
         let commands = played.said.iter().filter_map(|said| said.command.as_ref());
         commands.flatten().any(|word| matches!(word, Word::Variable(variable) if variable == name))

@@ -29,36 +29,6 @@ pub struct Step {
     pub command: Vec<Word>,
 }
 
-impl Step {
-    /// The command, after those that it needs. Since 7.2, a claim or read creates its consumer even if it
-    /// returns nothing, so for a comparison with 7.0 the consumer has to exist already.
-    pub fn prepared(&self) -> Vec<Self> {
-        let is = |word: &Word, name: &str| matches!(word, Word::Literal(bytes) if bytes == name.as_bytes());
-        let mut steps: Vec<Self> = match &self.command[..] {
-            [name, key, group, consumer, ..] if is(name, "XCLAIM") || is(name, "XAUTOCLAIM") => {
-                vec![self.with_consumer(key, group, consumer)]
-            }
-            [name, _, group, consumer, rest @ ..] if is(name, "XREADGROUP") => {
-                let after = rest.iter().skip_while(|word| !is(word, "STREAMS")).skip(1);
-                let keys: Vec<&Word> = after.collect();
-                let keys = &keys[..keys.len().div_ceil(2)];
-                keys.iter().map(|key| self.with_consumer(key, group, consumer)).collect()
-            }
-            _ => Vec::new(),
-        };
-        steps.push(self.clone());
-        steps
-    }
-
-    fn with_consumer(&self, key: &Word, group: &Word, consumer: &Word) -> Self {
-        let [command, verb] = ["XGROUP", "CREATECONSUMER"].map(|word| Word::Literal(word.into()));
-        Self {
-            client: self.client,
-            command: vec![command, verb, key.clone(), group.clone(), consumer.clone()],
-        }
-    }
-}
-
 pub fn sequence(random: &mut StdRng) -> Sequence {
     let clients = *[1, 2, 2, 3].choose(random).expect("numbers are given");
     let (resp3, spread) = (random.random_bool(0.4), clients > 1 && random.random_bool(0.5));
@@ -133,6 +103,7 @@ impl Composer<'_> {
             8..22 if self.clients > 1 => self.wait(),
             22..25 if self.clients > 1 && !self.spread => self.unblock(),
             25..27 => self.deadline(client),
+            27..31 => self.idempotence(client),
             _ => {
                 let command = self.generator.command();
                 self.say(client, command);
@@ -143,7 +114,8 @@ impl Composer<'_> {
     /// A client waits for entries, and usually another one adds some.
     fn wait(&mut self) {
         let reader = self.generator.random.random_range(1..self.clients);
-        let mut read = self.reading();
+        let mut read =
+            if self.generator.chance(0.5) { self.generator.xreadgroup() } else { self.generator.xread() };
         block(&mut read, "0");
         let key = streams(&read)[0].clone();
         self.say(reader, read);
@@ -153,15 +125,10 @@ impl Composer<'_> {
         }
     }
 
-    /// A read that names no stream twice, because 7.0 wakes such a read for only one of the ids.
-    fn reading(&mut self) -> Vec<String> {
-        loop {
-            let groups = self.generator.chance(0.5);
-            let read = if groups { self.generator.xreadgroup() } else { self.generator.xread() };
-            let streams = streams(&read);
-            if (1..streams.len()).all(|at| !streams[..at].contains(&streams[at])) {
-                return read;
-            }
+    fn idempotence(&mut self, client: usize) {
+        for _ in 0..self.generator.random.random_range(3..9) {
+            let command = self.generator.idempotent_command();
+            self.say(client, command);
         }
     }
 

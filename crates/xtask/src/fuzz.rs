@@ -7,8 +7,8 @@ use anyhow::{Context, Result, anyhow, bail};
 use clap::Args;
 
 use crate::compile::{build_and_lint, run_tests};
-use crate::prerequisites::ensure_debian_program;
-use crate::workspace::{Profile, build, root};
+use crate::prerequisites::ensure_conda_program;
+use crate::workspace::{Profile, build, root, target_directory};
 
 #[derive(Args)]
 pub struct FuzzArguments {
@@ -42,13 +42,16 @@ pub fn run(arguments: &FuzzArguments) -> Result<()> {
         }
         return Ok(());
     }
-    ensure_debian_program("redis-server", "redis-server").map_err(|reason| anyhow!(reason))?;
+    let redis = ensure_conda_program(&target_directory().join("conda"), "redis-server")
+        .map_err(|reason| anyhow!(reason))?;
     // With a debug build, each conversation takes three times as long.
     let binary = build(Profile::Release, "rivermark")?;
     let found = build_and_lint(&root, &["--workspace", "--test", "compat"])?;
     let program = found.test("tests compat").context("the test of conversations was not built")?;
     let mut test = run_tests(program);
-    test.args(["random_sequences", "--nocapture"]).env("RIVERMARK_BIN", binary);
+    test.args(["random_sequences", "--nocapture"])
+        .env("RIVERMARK_BIN", binary)
+        .env("RIVERMARK_TEST_REDIS", redis);
     test.env("COMPAT_SEQUENCES", arguments.sequences.to_string());
     test.env("COMPAT_FIRST", arguments.first.to_string()).env("COMPAT_SEED", seed);
     passes(in_memory(&mut test))

@@ -86,7 +86,7 @@ fn update_of(name: &str, path: PathBuf, servers: &Servers) -> Trial {
 fn trials_of(name: &str, path: &Path, servers: &Servers) -> Result<Vec<Trial>> {
     let script = Script::read(path)?;
     let mut trials = Vec::new();
-    for target in [Target::Redis, Target::OneNode, Target::EveryNode] {
+    for target in [Target::Redis, Target::NewestRedis, Target::OneNode, Target::EveryNode] {
         for protocol in [Protocol::Resp2, Protocol::Resp3] {
             if !script.sections.iter().any(|section| holds(section, target, protocol)) {
                 continue;
@@ -110,6 +110,7 @@ fn holds(section: &Section, target: Target, protocol: Protocol) -> bool {
     let scope = &section.scope;
     let in_place = match target {
         Target::Redis => scope.holds_on_judge(),
+        Target::NewestRedis => scope.holds_on_newest_redis(),
         Target::OneNode => true,
         Target::EveryNode => !scope.one_node,
     };

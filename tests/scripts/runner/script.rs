@@ -1,6 +1,6 @@
 //! A script file: sections of steps. README.md beside the scripts is the description for authors.
 
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -107,11 +107,17 @@ pub enum Place {
 
 /// The version of redis-server that judges.
 pub const JUDGE: Version = Version(7, 0);
+/// What the newest redis-server that can be installed is asked about. Parts for 8.0 need modules that its build lacks.
+const NEWEST_REDIS: RangeInclusive<Version> = Version(8, 2)..=Version(8, 8);
 
 impl Scope {
     /// Whether the redis-server can judge.
     pub fn holds_on_judge(&self) -> bool {
         self.since.is_some_and(|since| since <= JUDGE)
+    }
+
+    pub fn holds_on_newest_redis(&self) -> bool {
+        self.since.is_some_and(|since| NEWEST_REDIS.contains(&since))
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use rivermark_tests::notation::matching::Protocol;
-use rivermark_tests::{Cluster, Connection, RedisServer, Reply};
+use rivermark_tests::{Cluster, Connection, Flavor, RedisServer, Reply};
 
 /// How long anything that is to happen may take.
 pub const PATIENCE: Duration = Duration::from_secs(30);
@@ -22,6 +22,7 @@ const SHARDS: u16 = 3;
 #[derive(Clone, Default)]
 pub struct Servers {
     redis: Arc<OnceLock<RedisServer>>,
+    newest_redis: Arc<OnceLock<RedisServer>>,
     cluster: Arc<OnceLock<Cluster>>,
 }
 
@@ -31,6 +32,9 @@ impl Servers {
         let cluster = || self.cluster.get_or_init(|| Cluster::start(NODES, SHARDS));
         match target {
             Target::Redis => vec![self.redis.get_or_init(|| RedisServer::start(&[])).port()],
+            Target::NewestRedis => {
+                vec![self.newest_redis.get_or_init(|| RedisServer::start_flavor(Flavor::Newest, &[])).port()]
+            }
             Target::OneNode => vec![cluster().port(0)],
             Target::EveryNode => (0..NODES).map(|node| cluster().port(node)).collect(),
         }
@@ -42,6 +46,8 @@ impl Servers {
 pub enum Target {
     /// The redis-server that judges.
     Redis,
+    /// The newest redis-server, for what the judge is too old for.
+    NewestRedis,
     /// One node of a Rivermark cluster.
     OneNode,
     /// Each command on the next node of a Rivermark cluster.
@@ -52,6 +58,7 @@ impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Redis => "redis",
+            Self::NewestRedis => "newest_redis",
             Self::OneNode => "one node",
             Self::EveryNode => "every node",
         })
@@ -146,11 +153,13 @@ const TYING: &[&str] = &[
     "HELLO",
     "MONITOR",
     "MULTI",
+    "PSUBSCRIBE",
     "QUIT",
     "READONLY",
     "READWRITE",
     "RESET",
     "SELECT",
+    "SUBSCRIBE",
     "WATCH",
 ];
 

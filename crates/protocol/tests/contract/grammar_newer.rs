@@ -67,7 +67,7 @@ fn xdelex_and_xackdel() {
         refused("IDS x 5", POSITIVE);
         refused("IDS 2 5", MATCH);
         refused("IDS 1 5 6", SYNTAX);
-        refused("IDS 1 5 IDS 1 6", SYNTAX);
+        refused("IDS 1 x IDS", SYNTAX);
         refused("IDS 1 5 ACKED KEEPREF", SYNTAX);
         refused("IDS 1 x", INVALID_ID);
         refused("KEEPREF FOO 1", SYNTAX);

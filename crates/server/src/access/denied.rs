@@ -20,7 +20,7 @@ pub fn denied(denial: Denial, account: &Account, spec: &'static CommandSpec) -> 
 /// The reply to a request that MULTI queued and EXEC denied, because the user's rights had changed meanwhile.
 pub fn denied_by_exec(denial: Denial) -> ReplyError {
     let reason: &'static [u8] = match denial {
-        Denial::Command => b"no permission to run the command or subcommand",
+        Denial::Command => b"no permission to execute the command or subcommand",
         Denial::Key(_) => b"no permission to touch the specified keys",
     };
     ReplyError::QueuedForbidden(Bytes::from_static(reason))
