@@ -2,6 +2,8 @@
 
 mod limits;
 mod monitors;
+mod redis_version;
+mod sentinel;
 mod versions;
 
 use std::io::{Read, Write};
@@ -41,6 +43,22 @@ fn exchange(port: u16, bytes: &[u8]) -> (String, Closed) {
 enum Closed {
     Yes,
     No,
+}
+
+/// Sends a command whose words are separated by spaces.
+fn ask(connection: &mut Connection, line: &str) -> Reply {
+    connection.command(&line.split(' ').collect::<Vec<_>>()).expect("the server answers")
+}
+
+/// Starts a router with one more setting, and waits until it serves.
+fn router_with(cluster: &mut Cluster, name: &str, value: toml::Value) -> u16 {
+    let port = cluster.start_router_with(|config| drop(config.insert(name.to_owned(), value)));
+    let mut connection = Connection::open(port).expect("the router listens");
+    cluster.wait_until(
+        "the router has started",
+        |_| !matches!(ask(&mut connection, "DBSIZE"), Reply::Error(text) if text.starts_with("LOADING")),
+    );
+    port
 }
 
 fn still_serves(cluster: &Cluster) {

@@ -133,7 +133,7 @@ impl Default for CommandRules {
 pub struct Selector {
     pub commands: CommandRules,
     pub keys: Patterns<KeyPattern>,
-    /// Stored only to be listed: no command uses channels.
+    /// Stored only to be listed: Sentinel's events, the only channels, are the same for every user.
     pub channels: Patterns<Bytes>,
 }
 

@@ -193,7 +193,15 @@ reply_errors! {
     PauseMode => "ERR CLIENT PAUSE mode must be WRITE or ALL",
     UnblockReason => "ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR",
     TrackingUnsupported => "ERR client-side caching is not supported by this server",
+    CachingNoWithOptIn => "ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.",
     CachingWithoutTracking => "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled",
+
+    // Sentinel and its events.
+    NoSuchMaster => "ERR No such master with that name",
+    NoQuorum(usable) => "NOQUORUM {} usable Sentinels. Not enough available Sentinels to reach the majority and authorize a failover",
+    MasterUnknown => "CLUSTERDOWN This node cannot reach the majority of its cluster, ask another one for the master",
+    NotAllowedWhileSubscribed(command) => "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
+    TooManySubscriptions => "ERR A connection may have at most 128 subscriptions",
 
     // Transactions and blocking.
     MultiNested => "ERR MULTI calls can not be nested",

@@ -226,7 +226,7 @@ fn leader_first<'t>(
     all.filter_map(|(id, role)| topology.node(id).map(|node| (node, role))).collect()
 }
 
-fn endpoint(topology: &Topology, node: &Node, transport: Transport) -> Endpoint {
+pub(crate) fn endpoint(topology: &Topology, node: &Node, transport: Transport) -> Endpoint {
     let (plain, tls) = (address::split(&node.resp_address), address::split(&node.resp_tls_address));
     let (asked, other) = match transport {
         Transport::Plain => (plain, tls),

@@ -5,13 +5,15 @@
 //!
 //! [`plan`] says which shards execute a request, [`redirect`] whether a client should go elsewhere (only
 //! if the setting `cluster-redirects` says so: by default any node answers for any key),
-//! [`cluster_view`] what CLUSTER SLOTS, SHARDS, NODES and INFO tell clients that find leaders themselves.
+//! [`cluster_view`] what CLUSTER SLOTS, SHARDS, NODES and INFO tell clients that find leaders themselves, and
+//! [`sentinel`] which node is named to clients that are set up for Sentinel.
 
 pub mod cluster_view;
 pub mod node_name;
 pub mod observation;
 pub mod plan;
 pub mod redirect;
+pub mod sentinel;
 pub mod slices;
 pub mod transport;
 

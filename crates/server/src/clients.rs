@@ -6,6 +6,7 @@
 mod levels;
 mod line;
 pub mod reply_budget;
+mod subscriptions;
 
 pub use levels::{Fill, Levels};
 
@@ -17,7 +18,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use rivermark_protocol::commands::parsed::{ClientKill, ClientKind, Myself, UnblockReason};
+use rivermark_protocol::commands::parsed::{ClientKill, ClientKind, Myself, OptInTracking, UnblockReason};
 use rivermark_protocol::{Protocol, RedisVersion};
 use rivermark_router::Transport;
 use rivermark_types::ConnectionId;
@@ -26,6 +27,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::reply_budget::ReplyBudget;
+use self::subscriptions::Subscriptions;
 use crate::access::Account;
 use crate::pauses::Pauses;
 
@@ -82,12 +84,22 @@ pub struct Shown {
     pub no_evict: bool,
     /// CLIENT NO-TOUCH ON.
     pub no_touch: bool,
+    /// CLIENT TRACKING.
+    pub tracking: Option<OptInTracking>,
+    pub subscriptions: Subscriptions,
+}
+
+impl Shown {
+    /// The client that would get invalidation messages, as Redis numbers it: 0 for the connection itself, and -1 for none.
+    pub fn tracking_redirect(&self) -> i64 {
+        if self.tracking.is_some() { 0 } else { -1 }
+    }
 }
 
 impl Client {
     /// Changes what CLIENT LIST shows.
-    pub fn show(&self, change: impl FnOnce(&mut Shown)) {
-        change(&mut self.shown.lock());
+    pub fn show<T>(&self, change: impl FnOnce(&mut Shown) -> T) -> T {
+        change(&mut self.shown.lock())
     }
 
     pub fn shown(&self) -> Shown {
@@ -96,6 +108,14 @@ impl Client {
 
     pub fn peer(&self) -> SocketAddr {
         self.peer
+    }
+
+    pub fn local(&self) -> SocketAddr {
+        self.local
+    }
+
+    pub fn kind(&self) -> ClientKind {
+        if self.shown.lock().subscriptions.is_empty() { ClientKind::Normal } else { ClientKind::PubSub }
     }
 
     pub fn age(&self) -> Duration {
@@ -184,7 +204,7 @@ impl Client {
         kill.id.is_none_or(|id| id == self.id)
             && is(&kill.address, self.peer)
             && is(&kill.local_address, self.local)
-            && kill.kind.is_none_or(|kind| kind == ClientKind::Normal)
+            && kill.kind.is_none_or(|kind| kind == self.kind())
             && kill.user.as_ref().is_none_or(|user| user == self.account().name())
             && kill.age_s_min.is_none_or(|age| self.age().as_secs() >= age)
     }
@@ -270,6 +290,8 @@ impl Clients {
                 monitors: false,
                 no_evict: false,
                 no_touch: false,
+                tracking: None,
+                subscriptions: Subscriptions::default(),
             }),
             killed: CancellationToken::new(),
             retired: AtomicBool::new(false),

@@ -19,7 +19,7 @@ use rivermark_types::{Slot, StreamKey, versions};
 use crate::access::{Permit, UsersKnown, denied};
 use crate::clients::Client;
 use crate::execute::restore::in_own_form;
-use crate::execute::{connection, debug, transaction};
+use crate::execute::{connection, debug, pubsub, transaction};
 use crate::node::Node;
 use crate::node::cluster_view::ClusterView;
 use crate::node::telemetry::Telemetry;
@@ -30,7 +30,7 @@ use crate::task::{Asked, Dispatched, Next, Task};
 
 /// Changes the session where the request says so.
 pub fn dispatch(node: &Node, session: &mut Session, client: &Arc<Client>, request: Request) -> Dispatched {
-    let muted = session.take_muted();
+    let (muted, asked_to_cache) = (session.take_muted(), std::mem::take(&mut session.asked_to_cache));
     let (topology, users) = node.access.judged_by();
     connection::follow_users(&node.access, session, client, &topology);
     let resolved = resolve(&request);
@@ -55,6 +55,10 @@ pub fn dispatch(node: &Node, session: &mut Session, client: &Arc<Client>, reques
             (planned, Some((spec, request)))
         }
     };
+    // rueidis reads what it caches in a transaction, and ignores the reply to the CLIENT CACHING before it.
+    if asked_to_cache && let Some(queue) = &mut session.transaction {
+        queue.poisoned = true;
+    }
     let (shape, next) = planned.unwrap_or_else(|error| (Shape::Plain, Next::Reply(Frame::Error(error))));
     let muted = connection::is_muted(muted, session, spec);
     let spec = asked.as_ref().map(|(spec, _)| *spec);
@@ -107,17 +111,23 @@ fn admit(
     spec: &'static CommandSpec,
     request: &Request,
 ) -> Result<&'static CommandSpec, ReplyError> {
-    let may_run = session.is_let_in() || spec.flags.contains(CommandFlags::NO_AUTH);
+    let is_open = node.access.is_open_to_all(spec.name) && !session.is_let_in();
+    let may_run = is_open || session.is_let_in() || spec.flags.contains(CommandFlags::NO_AUTH);
     let is_for_anytime =
         spec.flags.contains(CommandFlags::LOADING) && !spec.categories.contains(AclCategories::ADMIN);
-    if !may_run || !is_for_anytime {
+    if is_open || !may_run || !is_for_anytime {
         users.check()?;
     }
     if !may_run {
         return Err(ReplyError::AuthenticationRequired);
     }
-    let allowed = node.access.authorise(client, &session.account, spec, request, session.context());
-    allowed.map_err(|denial| denied(denial, &session.account, spec))?;
+    if !is_open {
+        let allowed = node.access.authorise(client, &session.account, spec, request, session.context());
+        allowed.map_err(|denial| denied(denial, &session.account, spec))?;
+    }
+    if session.is_resp2_subscriber() {
+        pubsub::allow_for_resp2_subscriber(spec)?;
+    }
     if spec.flags.contains(CommandFlags::DENYOOM) {
         node.memory.check(&node.cluster)?;
     }
@@ -136,6 +146,7 @@ fn plan(
     redirect(&node.cluster, topology, client.transport, spec, request)?;
     let permit = || Permit::new(&session.account, spec, request);
     let next = match parsed {
+        Parsed::Reply(_) if session.is_resp2_subscriber() => Next::Reply(pubsub::pong(request)),
         Parsed::Reply(frame) => Next::Reply(frame),
         Parsed::Command(command) => propose(&node.cluster, in_own_form(command)?, topology),
         Parsed::Query(query) => ask(query, topology)?,
@@ -221,6 +232,10 @@ fn of_connection(
             session.monitor.get_or_insert_with(|| node.telemetry.monitors.watch(client));
             Frame::OK
         }
+        ConnectionCommand::Subscribe(topic, names) => {
+            pubsub::subscribe(&node.sentinel, session, client, topic, &names)?
+        }
+        ConnectionCommand::Unsubscribe(topic, names) => pubsub::unsubscribe(session, client, topic, names),
         ConnectionCommand::Watch(keys) => return Ok(Next::Alone(Task::Watch(keys))),
         other => connection::immediate(&node.access, &node.clients, session, client, other)?,
     };

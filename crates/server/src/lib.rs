@@ -59,6 +59,7 @@ pub mod running;
 pub mod sampling;
 pub mod saves;
 pub mod secret;
+pub mod sentinel;
 pub mod session;
 pub mod settings;
 pub mod shards;

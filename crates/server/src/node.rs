@@ -24,6 +24,7 @@ use crate::clock::unix_time;
 use crate::config::Config;
 use crate::gather::Lookout;
 use crate::saves::Saves;
+use crate::sentinel::Sentinel;
 use crate::shards::{ShardClients, ShardHost};
 use crate::survey::{Responder, Walks};
 use crate::tls::Certificates;
@@ -39,6 +40,7 @@ pub struct Node {
     pub lifetime: Arc<Lifetime>,
     pub memory: Arc<MemoryLimit>,
     pub saves: Arc<Saves>,
+    pub sentinel: Arc<Sentinel>,
     pub walks: Arc<Walks>,
     pub responder: Arc<Responder>,
     pub certificates: Option<Arc<Certificates>>,
@@ -76,6 +78,7 @@ impl Node {
             shards: Arc::new(Shards::new(shard_clients, host, cluster.watch_topology())),
             memory: Arc::new(MemoryLimit::new(Arc::clone(&config))),
             saves: Arc::new(Saves::new(unix_time().0)),
+            sentinel: Arc::new(Sentinel::new(Arc::clone(&cluster), &config.sentinel_names)),
             access,
             telemetry,
             walks,

@@ -9,6 +9,7 @@ use rivermark_types::{DatabaseIndex, StreamKey};
 
 use crate::access::{Account, Accounts, Context, UsersKnown};
 use crate::monitors::Watching;
+use crate::sentinel::Subscriber;
 
 #[derive(Debug)]
 pub struct Session {
@@ -27,6 +28,10 @@ pub struct Session {
     pub watches: Vec<(StreamKey, u64)>,
     /// Set while the connection is a MONITOR.
     pub monitor: Option<Watching>,
+    /// Set while the connection has subscriptions.
+    pub subscriber: Option<Box<Subscriber>>,
+    /// Whether the last command was a CLIENT CACHING YES, which is always refused.
+    pub asked_to_cache: bool,
     /// CLIENT REPLY.
     pub replies: Replies,
     /// Set when the connection must end after this command.
@@ -82,6 +87,8 @@ impl Session {
             transaction: None,
             watches: Vec::new(),
             monitor: None,
+            subscriber: None,
+            asked_to_cache: false,
             replies: Replies::On,
             quit: false,
         }
@@ -95,6 +102,11 @@ impl Session {
     /// Whether the connection may run commands: after a login, or while `default` needs none.
     pub fn is_let_in(&self) -> bool {
         self.authenticated || self.account.is_open()
+    }
+
+    /// In RESP2, a subscriber cannot tell replies from messages, so it may only manage its subscriptions.
+    pub fn is_resp2_subscriber(&self) -> bool {
+        self.subscriber.is_some() && self.protocol == Protocol::Resp2
     }
 
     /// How ACL LOG names the state of the session.

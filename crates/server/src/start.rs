@@ -146,6 +146,7 @@ fn spawn_loops(node: &Node, services: &TaskTracker) {
     ));
     services.spawn(sampler.run(stopping.clone()));
     services.spawn(Arc::clone(&node.walks).run(stopping.clone()));
+    services.spawn(Arc::clone(&node.sentinel).run(stopping.clone()));
     services.spawn(Arc::clone(lookout).run(stopping.clone()));
 }
 

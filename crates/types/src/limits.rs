@@ -170,6 +170,15 @@ pub const SLOW_LOG_REQUEST_BYTES_KEPT: usize = 4 * KIB;
 pub const SLOW_LOG_ENTRIES_MAX: u64 = 100_000;
 /// How many samples the latency monitor keeps per event, as in Redis.
 pub const LATENCY_SAMPLES_MAX: usize = 160;
+/// How many channels and patterns a connection may subscribe to.
+pub const SUBSCRIPTIONS_MAX: usize = 128;
+/// The longest master name for SENTINEL, and the longest channel or pattern.
+pub const SENTINEL_NAME_BYTES_MAX: usize = 128;
+/// How many master names a node remembers for Sentinel's events, besides those of `sentinel-names`.
+pub const SENTINEL_NAMES_MAX: usize = 64;
+/// With `sentinel-open`, the most arguments of a request before the client has authenticated. Lettuce subscribes to more than
+/// ten events at once.
+pub const SENTINEL_ARGUMENTS_MAX: usize = 32;
 /// How many bytes of lines a MONITOR connection may leave unread before it is disconnected.
 pub const MONITOR_BYTES_MAX: usize = 8 * MIB;
 /// How many bytes of an argument a MONITOR line shows, before escaping. A note after them says how many more

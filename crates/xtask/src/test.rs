@@ -259,6 +259,7 @@ fn black_box(arguments: &TestArguments, found: &Built, plan: &Plan) -> Vec<Step>
         match *step {
             "cluster" => prepare_cluster(&mut command, plan),
             "protocol" => {
+                add_newest_servers(&mut command, plan);
                 if let Err(reason) = allow_open_files(12_000) {
                     leave_out("ten_thousand_connections", reason, &mut command, plan);
                 }

@@ -6,11 +6,11 @@ use rivermark_types::ConnectionId;
 use super::args::{Arguments, clipped};
 use super::block;
 use super::parsed::{
-    Block, ClientAttribute, ClientCommand, ClientFilter, ClientKind, ConnectionCommand, Parsed, Pause,
-    PauseScope, ReplyMode, Switch, UnblockReason,
+    Block, ClientAttribute, ClientCommand, ClientFilter, ClientKind, ConnectionCommand, OptInTracking,
+    Parsed, Pause, PauseScope, ReplyMode, Switch, UnblockReason,
 };
 use crate::reply_error::ReplyError;
-use crate::resp::{Frame, parse_integer};
+use crate::resp::parse_integer;
 
 fn client(command: ClientCommand) -> Result<Parsed, ReplyError> {
     Ok(Parsed::Connection(ConnectionCommand::Client(command)))
@@ -131,30 +131,45 @@ pub(super) fn unblock(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError
     client(ClientCommand::Unblock(ConnectionId::new(u64::try_from(id).unwrap_or(0)), reason))
 }
 
-/// `CLIENT TRACKING ON|OFF ...`. Tracking is always off, so OFF has no effect.
+/// `CLIENT TRACKING ON|OFF [REDIRECT id] [PREFIX prefix ...] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]`. No key is ever tracked, so
+/// ON is refused unless OPTIN leaves that to CLIENT CACHING.
 pub(super) fn tracking(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
-    match switch(&mut arguments)? {
-        Switch::On => Err(ReplyError::TrackingUnsupported),
-        Switch::Off => arguments.end().map(|()| Parsed::Reply(Frame::OK)),
+    let switch = switch(&mut arguments)?;
+    let (mut opt_in, mut no_loop, mut needs_invalidation) = (false, false, false);
+    while arguments.left() > 0 {
+        if arguments.option("OPTIN", 0) {
+            opt_in = true;
+        } else if arguments.option("NOLOOP", 0) {
+            no_loop = true;
+        } else if arguments.option("BCAST", 0) || arguments.option("OPTOUT", 0) {
+            needs_invalidation = true;
+        } else if arguments.option("REDIRECT", 1) || arguments.option("PREFIX", 1) {
+            arguments.take();
+            needs_invalidation = true;
+        } else {
+            return Err(ReplyError::Syntax);
+        }
     }
+    if switch == Switch::On && (needs_invalidation || !opt_in) {
+        return Err(ReplyError::TrackingUnsupported);
+    }
+    client(ClientCommand::Tracking((switch == Switch::On).then_some(OptInTracking { no_loop })))
 }
 
 pub(super) fn tracking_info(_: Arguments<'_>) -> Result<Parsed, ReplyError> {
-    Ok(Parsed::Reply(Frame::fields([
-        ("flags", Frame::Set(vec![Frame::literal("off")])),
-        ("redirect", Frame::Integer(-1)),
-        ("prefixes", Frame::Array(Vec::new())),
-    ])))
+    client(ClientCommand::TrackingInfo)
 }
 
 /// `CLIENT GETREDIR`
 pub(super) fn get_redirection(_: Arguments<'_>) -> Result<Parsed, ReplyError> {
-    Ok(Parsed::Reply(Frame::Integer(-1)))
+    client(ClientCommand::TrackingRedirect)
 }
 
 /// `CLIENT CACHING YES|NO`
-pub(super) fn caching(_: Arguments<'_>) -> Result<Parsed, ReplyError> {
-    Err(ReplyError::CachingWithoutTracking)
+pub(super) fn caching(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
+    let answer =
+        [("YES", Switch::On), ("NO", Switch::Off)].into_iter().find(|(word, _)| arguments.option(word, 0));
+    client(ClientCommand::Caching(answer.map(|(_, switch)| switch)))
 }
 
 pub(super) fn help(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
@@ -164,7 +179,7 @@ pub(super) fn help(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
             "GETNAME",
             "    Return this connection's name.",
             "GETREDIR",
-            "    Return where invalidation messages go; -1, as nothing is tracked.",
+            "    Return where invalidation messages go: 0 for this connection, -1 if tracking is off.",
             "ID",
             "    Return this connection's id.",
             "INFO",
@@ -188,8 +203,8 @@ pub(super) fn help(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
             "    Tell which library the client uses.",
             "SETNAME <name>",
             "    Name this connection.",
-            "TRACKING (ON|OFF)",
-            "    Client-side caching is not supported.",
+            "TRACKING (ON OPTIN [NOLOOP]|OFF)",
+            "    Accepted, but no key can be cached: CLIENT CACHING YES is refused.",
             "TRACKINGINFO",
             "    Describe client-side caching of this connection.",
             "UNBLOCK <id> [TIMEOUT|ERROR]",

@@ -31,6 +31,7 @@ mod save;
 mod scan;
 mod scores;
 mod secrets;
+mod sentinel;
 mod shutdown;
 mod spec;
 mod streams;

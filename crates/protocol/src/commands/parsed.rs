@@ -14,8 +14,8 @@ use crate::resp::{Frame, Protocol};
 
 pub use acl::{AclCommand, UserChange};
 pub use node::{
-    ClusterCommand, DebugCommand, LatencyCommand, MemoryCommand, NodeCommand, Save, Shutdown, ShutdownSave,
-    WaitReplicas,
+    ClusterCommand, DebugCommand, LatencyCommand, MemoryCommand, NodeCommand, PubSubCommand, Save,
+    SentinelCommand, Shutdown, ShutdownSave, WaitReplicas,
 };
 
 /// A request with its grammar applied.
@@ -121,6 +121,17 @@ pub enum ConnectionCommand {
     Asking,
     /// From now on, the commands that this node runs are pushed to the connection.
     Monitor,
+    /// SUBSCRIBE and PSUBSCRIBE.
+    Subscribe(Topic, Vec<Bytes>),
+    /// UNSUBSCRIBE and PUNSUBSCRIBE; from all if the list is empty.
+    Unsubscribe(Topic, Vec<Bytes>),
+}
+
+/// What a subscription names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Topic {
+    Channel,
+    Pattern,
 }
 
 /// HELLO's arguments.
@@ -171,6 +182,20 @@ pub enum ClientCommand {
     Unpause,
     /// Replies 1 if the connection was waiting, otherwise 0.
     Unblock(ConnectionId, UnblockReason),
+    /// `None` stands for OFF.
+    Tracking(Option<OptInTracking>),
+    TrackingInfo,
+    /// CLIENT GETREDIR.
+    TrackingRedirect,
+    /// CLIENT CACHING, with `None` for an argument that is neither YES nor NO.
+    Caching(Option<Switch>),
+}
+
+/// CLIENT TRACKING ON OPTIN: the only mode in which no key is tracked until the client asks for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OptInTracking {
+    /// NOLOOP.
+    pub no_loop: bool,
 }
 
 /// Which connections CLIENT LIST returns: all of them if this is empty.
@@ -208,7 +233,7 @@ pub enum Myself {
     Include,
 }
 
-/// The kinds of connections in Redis. Here, all are normal.
+/// The kinds of connections in Redis.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientKind {
     /// An ordinary client.
@@ -217,7 +242,7 @@ pub enum ClientKind {
     Replica,
     /// A replication link. No connection is of this kind.
     Leader,
-    /// A subscriber. No connection is of this kind.
+    /// A subscriber.
     PubSub,
 }
 

@@ -28,6 +28,7 @@ pub enum CommandGroup {
     /// The node.
     Server,
     Cluster,
+    Sentinel,
 }
 
 impl CommandGroup {
@@ -41,6 +42,7 @@ impl CommandGroup {
             Self::PubSub => "pubsub",
             Self::Server => "server",
             Self::Cluster => "cluster",
+            Self::Sentinel => "sentinel",
         }
     }
 }

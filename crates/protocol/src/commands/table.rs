@@ -9,13 +9,20 @@ mod connection;
 mod differences;
 mod keys;
 mod node;
+mod sentinel;
 mod users;
 
 use super::spec::CommandSpec;
 use super::streams;
 
-const FAMILIES: [&[CommandSpec]; 5] =
-    [streams::COMMANDS, keys::COMMANDS, connection::COMMANDS, node::COMMANDS, users::COMMANDS];
+const FAMILIES: [&[CommandSpec]; 6] = [
+    streams::COMMANDS,
+    keys::COMMANDS,
+    connection::COMMANDS,
+    node::COMMANDS,
+    users::COMMANDS,
+    sentinel::COMMANDS,
+];
 
 /// The size of the index: a power of two, several times the number of commands.
 const PLACES: usize = 512;

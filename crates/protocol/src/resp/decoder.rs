@@ -95,6 +95,7 @@ impl DecodeError {
 #[derive(Debug)]
 pub struct RequestDecoder {
     authentication: Authentication,
+    unauthenticated_arguments_max: usize,
     bulk_bytes_max: usize,
     /// Number of arguments still missing from the current array; zero between requests.
     arguments_left: usize,
@@ -112,6 +113,7 @@ impl RequestDecoder {
     pub fn new(authentication: Authentication) -> Self {
         Self {
             authentication,
+            unauthenticated_arguments_max: UNAUTHENTICATED_ARGUMENTS_MAX,
             bulk_bytes_max: REQUEST_BULK_BYTES_MAX,
             arguments_left: 0,
             spans: Vec::new(),
@@ -124,6 +126,10 @@ impl RequestDecoder {
     /// The limits for this state apply from the next argument on.
     pub fn set_authentication(&mut self, authentication: Authentication) {
         self.authentication = authentication;
+    }
+
+    pub fn set_unauthenticated_arguments_max(&mut self, max: usize) {
+        self.unauthenticated_arguments_max = max;
     }
 
     /// Sets the maximum size of one argument (`proto-max-bulk-len`).
@@ -208,7 +214,7 @@ impl RequestDecoder {
         if count > REQUEST_ARGUMENTS_MAX {
             return Err(DecodeError::InvalidArgumentCount);
         }
-        if self.authentication == Authentication::Required && count > UNAUTHENTICATED_ARGUMENTS_MAX {
+        if self.authentication == Authentication::Required && count > self.unauthenticated_arguments_max {
             return Err(DecodeError::UnauthenticatedArgumentCount);
         }
         Ok(Some(count))

@@ -243,6 +243,7 @@ impl<'a> ReplyWriter<'a> {
             Frame::Array(items) => self.sequence(b'*', items),
             Frame::Set(items) => self.sequence(self.mark(b'~'), items),
             Frame::Push(items) => self.sequence(self.mark(b'>'), items),
+            Frame::Several(frames) => frames.iter().for_each(|frame| self.frame(frame)),
             Frame::Map(pairs) => {
                 self.map(pairs.len());
                 for (key, value) in pairs {

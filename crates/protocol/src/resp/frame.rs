@@ -32,6 +32,8 @@ pub enum Frame {
     Verbatim(Bytes),
     /// An out-of-band message; an array in RESP2.
     Push(Vec<Frame>),
+    /// Not a value, but several replies to one request, as SUBSCRIBE has.
+    Several(Vec<Frame>),
 }
 
 impl Frame {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use rivermark_protocol::commands::table;
+use rivermark_protocol::commands::{CommandGroup, table};
 use rivermark_protocol::{Frame, Parsed};
 
 use crate::check::{SYNTAX, parsed, refuse, reply};
@@ -74,7 +74,11 @@ fn rows_are_those_of_redis() {
 fn only_newer_commands_are_missing_from_the_fixture() {
     let known: Vec<_> = REDIS.lines().filter_map(|line| line.split(' ').next()).collect();
     let all = table::all().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands));
-    let newer: Vec<_> = all.map(|spec| spec.name).filter(|name| !known.contains(name)).collect();
+    let newer: Vec<_> = all
+        .filter(|spec| spec.group != CommandGroup::Sentinel)
+        .map(|spec| spec.name)
+        .filter(|name| !known.contains(name))
+        .collect();
     assert_eq!(
         newer,
         [

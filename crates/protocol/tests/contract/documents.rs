@@ -28,6 +28,7 @@ fn document() -> String {
         (CommandGroup::PubSub, "Channels"),
         (CommandGroup::Server, "The server"),
         (CommandGroup::Cluster, "The cluster"),
+        (CommandGroup::Sentinel, "Sentinel"),
     ];
     let mut text = HEAD.to_owned();
     for (group, title) in chapters {

@@ -199,14 +199,17 @@ fn client_kill() {
 }
 
 #[test]
-fn nothing_is_tracked() {
-    reply("CLIENT TRACKING OFF", Frame::OK);
-    reply("CLIENT GETREDIR", Frame::Integer(-1));
-    refuse("CLIENT TRACKING ON", "ERR client-side caching is not supported by this server");
-    refuse("CLIENT TRACKING foo", SYNTAX);
-    refuse(
-        "CLIENT CACHING yes",
-        "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled",
-    );
-    assert!(matches!(crate::check::parsed("CLIENT TRACKINGINFO"), Ok(Parsed::Reply(Frame::Map(_)))));
+fn tracking_is_accepted_only_if_it_tracks_nothing_yet() {
+    for options in ["", "OPTOUT", "BCAST", "OPTIN BCAST", "OPTIN PREFIX a", "REDIRECT 1 OPTIN"] {
+        refuse(
+            &format!("CLIENT TRACKING ON {options}"),
+            "ERR client-side caching is not supported by this server",
+        );
+    }
+    for arguments in ["foo", "ON OPTIN foo", "OFF foo", "ON OPTIN PREFIX"] {
+        refuse(&format!("CLIENT TRACKING {arguments}"), SYNTAX);
+    }
+    for arguments in ["on optin", "ON NOLOOP OPTIN", "OFF", "OFF BCAST PREFIX a"] {
+        assert!(crate::check::parsed(&format!("CLIENT TRACKING {arguments}")).is_ok(), "{arguments}");
+    }
 }

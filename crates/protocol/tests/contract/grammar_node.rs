@@ -62,17 +62,12 @@ fn the_node() {
 }
 
 #[test]
-fn there_are_no_modules_and_no_channels() {
+fn there_are_no_modules_and_no_shard_channels() {
     let none = || Frame::Array(Vec::new());
     reply("MODULE LIST", none());
-    for line in ["PUBSUB CHANNELS", "pubsub channels a*", "PUBSUB SHARDCHANNELS", "PUBSUB NUMSUB"] {
-        reply(line, none());
-    }
-    reply("PUBSUB NUMPAT", Frame::Integer(0));
-    for line in ["PUBSUB NUMSUB a b", "PUBSUB SHARDNUMSUB a b"] {
-        let count = |name| [Frame::literal(name), Frame::Integer(0)];
-        reply(line, Frame::Array([count("a"), count("b")].concat()));
-    }
+    reply("PUBSUB SHARDCHANNELS", none());
+    let count = |name| [Frame::literal(name), Frame::Integer(0)];
+    reply("PUBSUB SHARDNUMSUB a b", Frame::Array([count("a"), count("b")].concat()));
     refuse("MODULE LOAD x", "ERR unknown subcommand 'LOAD'. Try MODULE HELP.");
     refuse("MODULE LIST x", "ERR wrong number of arguments for 'module|list' command");
     refuse(

@@ -11,6 +11,7 @@ const NOT_IN_SCRIPTS: &[&str] = &[
     // A node is starting, stopping or unreachable, a shard is electing its leader, or there is too much load.
     "CLUSTERDOWN ",
     "LOADING ",
+    "NOQUORUM ",
     "TIMEOUT ",
     "TRYAGAIN ",
     "UNBLOCKED force",
@@ -45,6 +46,8 @@ const NOT_IN_SCRIPTS: &[&str] = &[
     "ERR The range holds more",
     "ERR The stream is larger than what RESTORE accepts",
     "ERR The definitions of all users",
+    // Tested beside the subscriptions.
+    "ERR A connection may have at most",
 ];
 
 fn repository() -> PathBuf {

@@ -105,7 +105,9 @@ fn as_resp3(frame: &Frame) -> Resp3 {
             let data = pairs.iter().map(|(key, value)| (as_resp3(key), as_resp3(value))).collect();
             Resp3::Map { data, attributes }
         }
-        Frame::Set(_) | Frame::Push(_) | Frame::Verbatim(_) => unreachable!("not generated"),
+        Frame::Set(_) | Frame::Push(_) | Frame::Several(_) | Frame::Verbatim(_) => {
+            unreachable!("not generated")
+        }
     }
 }
 
@@ -122,7 +124,9 @@ fn as_resp2(frame: &Frame) -> Resp2 {
         Frame::Map(pairs) => {
             Resp2::Array(pairs.iter().flat_map(|(key, value)| [as_resp2(key), as_resp2(value)]).collect())
         }
-        Frame::Set(_) | Frame::Push(_) | Frame::Verbatim(_) => unreachable!("not generated"),
+        Frame::Set(_) | Frame::Push(_) | Frame::Several(_) | Frame::Verbatim(_) => {
+            unreachable!("not generated")
+        }
     }
 }
 

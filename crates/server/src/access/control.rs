@@ -55,6 +55,23 @@ impl Access {
         (self.cluster.topology(), users)
     }
 
+    /// Whether `sentinel-open` lets anybody run the command with this full name. Clients send some of these to every server
+    /// before anything else, and give up if one fails.
+    pub fn is_open_to_all(&self, command: &str) -> bool {
+        const COMMANDS: [&str; 9] = [
+            "client|setinfo",
+            "client|setname",
+            "client|tracking",
+            "hello",
+            "ping",
+            "psubscribe",
+            "punsubscribe",
+            "subscribe",
+            "unsubscribe",
+        ];
+        self.config.sentinel_open && (command.starts_with("sentinel|") || COMMANDS.contains(&command))
+    }
+
     /// The users now.
     pub fn accounts(&self) -> Arc<Accounts> {
         self.accounts_of(&self.cluster.topology())

@@ -7,6 +7,7 @@ use std::fmt::Write;
 
 use bytes::Bytes;
 use rivermark_protocol::Protocol;
+use rivermark_protocol::commands::parsed::Topic;
 
 use super::{Client, Shown};
 
@@ -26,9 +27,9 @@ impl Client {
         let mut line = String::with_capacity(384);
         let _ = write!(
             line,
-            "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub=0 psub=0 ssub=0 multi={}{watch} \
+            "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={} psub={} ssub=0 multi={}{watch} \
              qbuf={} qbuf-free={} multi-mem={} obl={} oll=0 omem={} tot-mem={} events={} cmd={} \
-             user={} redir=-1 resp={} lib-name={} lib-ver={}{totals}",
+             user={} redir={} resp={} lib-name={} lib-ver={}{totals}",
             self.id,
             self.peer,
             self.local,
@@ -38,6 +39,8 @@ impl Client {
             self.idle().as_secs(),
             self.flags(&shown),
             shown.database,
+            shown.subscriptions.of(Topic::Channel).len(),
+            shown.subscriptions.of(Topic::Pattern).len(),
             shown.queued,
             input.bytes,
             input.capacity.saturating_sub(input.bytes),
@@ -48,6 +51,7 @@ impl Client {
             self.levels.events(),
             shown.command,
             text(shown.account.name()),
+            shown.tracking_redirect(),
             match shown.protocol {
                 Protocol::Resp2 => 2,
                 Protocol::Resp3 => 3,
@@ -68,8 +72,10 @@ impl Client {
     fn flags(&self, shown: &Shown) -> String {
         let flags: String = [
             (shown.monitors, 'O'),
+            (!shown.subscriptions.is_empty(), 'P'),
             (self.is_blocked(), 'b'),
             (shown.queued >= 0, 'x'),
+            (shown.tracking.is_some(), 't'),
             (shown.no_evict, 'e'),
             (shown.no_touch, 'T'),
         ]

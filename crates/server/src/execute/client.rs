@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rivermark_protocol::commands::parsed::{
-    ClientAttribute, ClientCommand, ClientFilter, ClientKind, Switch,
+    ClientAttribute, ClientCommand, ClientFilter, OptInTracking, Switch,
 };
 use rivermark_protocol::{Frame, ReplyError};
 
 use crate::access::Access;
-use crate::clients::{Client, Clients};
+use crate::clients::{Client, Clients, Shown};
 
 pub fn execute(
     access: &Access,
@@ -64,7 +64,36 @@ pub fn execute(
             let unblocked = clients.get(id).is_some_and(|client| client.unblock(reason));
             Frame::Integer(i64::from(unblocked))
         }
+        ClientCommand::Tracking(tracking) => {
+            client.show(|shown| shown.tracking = tracking);
+            Frame::OK
+        }
+        ClientCommand::TrackingInfo => tracking_info(&client.shown()),
+        ClientCommand::TrackingRedirect => Frame::Integer(client.shown().tracking_redirect()),
+        ClientCommand::Caching(answer) => return Err(caching_error(client.shown().tracking, answer)),
     })
+}
+
+fn tracking_info(shown: &Shown) -> Frame {
+    let flags: &[&str] = match shown.tracking {
+        None => &["off"],
+        Some(OptInTracking { no_loop: false }) => &["on", "optin"],
+        Some(OptInTracking { no_loop: true }) => &["on", "optin", "noloop"],
+    };
+    Frame::fields([
+        ("flags", Frame::Set(flags.iter().map(|flag| Frame::literal(flag)).collect())),
+        ("redirect", Frame::Integer(shown.tracking_redirect())),
+        ("prefixes", Frame::Array(Vec::new())),
+    ])
+}
+
+fn caching_error(tracking: Option<OptInTracking>, answer: Option<Switch>) -> ReplyError {
+    match (tracking, answer) {
+        (None, _) => ReplyError::CachingWithoutTracking,
+        (_, Some(Switch::On)) => ReplyError::TrackingUnsupported,
+        (_, Some(Switch::Off)) => ReplyError::CachingNoWithOptIn,
+        (_, None) => ReplyError::Syntax,
+    }
 }
 
 /// CLIENT SETNAME, and the SETNAME option of HELLO.
@@ -89,12 +118,12 @@ fn set_attribute(client: &Client, attribute: ClientAttribute, value: &Bytes) {
 
 fn list(clients: &Clients, filter: &ClientFilter) -> Bytes {
     let mut text = String::new();
-    if filter.kind.is_none_or(|kind| kind == ClientKind::Normal) {
-        for client in clients.all() {
-            if filter.ids.is_empty() || filter.ids.contains(&client.id) {
-                text.push_str(&client.line());
-                text.push('\n');
-            }
+    for client in clients.all() {
+        if filter.kind.is_none_or(|kind| kind == client.kind())
+            && (filter.ids.is_empty() || filter.ids.contains(&client.id))
+        {
+            text.push_str(&client.line());
+            text.push('\n');
         }
     }
     Bytes::from(text)

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rivermark_cluster::{DEFAULT_USER, Topology};
 use rivermark_protocol::commands::CommandSpec;
-use rivermark_protocol::commands::parsed::{ClientCommand, ConnectionCommand, Credentials, Hello, ReplyMode};
+use rivermark_protocol::commands::parsed::{
+    ClientCommand, ConnectionCommand, Credentials, Hello, ReplyMode, Switch,
+};
 use rivermark_protocol::{Frame, Protocol, ReplyError};
 
 use crate::access::{Access, Account};
@@ -14,7 +16,7 @@ use crate::clients::{Client, Clients};
 use crate::execute::client as client_command;
 use crate::session::{Replies, Session};
 
-/// Runs any of these commands except MONITOR and those that begin or end a transaction.
+/// Runs any of these commands except MONITOR, subscriptions and those that begin or end a transaction.
 pub fn immediate(
     access: &Access,
     clients: &Clients,
@@ -46,6 +48,7 @@ pub fn immediate(
                 shown.account = account;
                 shown.database = 0;
                 (shown.no_evict, shown.no_touch) = (false, false);
+                (shown.tracking, shown.subscriptions) = Default::default();
                 shown.protocol = Protocol::Resp2;
                 shown.name = Bytes::new();
             });
@@ -59,7 +62,10 @@ pub fn immediate(
             };
             Frame::OK
         }
-        ConnectionCommand::Client(command) => client_command::execute(access, clients, client, command)?,
+        ConnectionCommand::Client(command) => {
+            session.asked_to_cache = command == ClientCommand::Caching(Some(Switch::On));
+            client_command::execute(access, clients, client, command)?
+        }
         ConnectionCommand::Unwatch => {
             session.watches.clear();
             Frame::OK
@@ -69,7 +75,10 @@ pub fn immediate(
         ConnectionCommand::Multi => return Err(ReplyError::MultiNested),
         ConnectionCommand::Watch(_) => return Err(ReplyError::WatchInsideMulti),
         ConnectionCommand::Monitor => return Err(ReplyError::MonitorInTransaction),
-        ConnectionCommand::Exec | ConnectionCommand::Discard => return Err(ReplyError::NotAllowedInMulti),
+        ConnectionCommand::Exec
+        | ConnectionCommand::Discard
+        | ConnectionCommand::Subscribe(..)
+        | ConnectionCommand::Unsubscribe(..) => return Err(ReplyError::NotAllowedInMulti),
     };
     Ok(frame)
 }
@@ -127,7 +136,7 @@ fn hello(access: &Access, session: &mut Session, client: &Client, hello: Hello) 
     if let Some(credentials) = &hello.credentials {
         authenticate(access, session, client, credentials)?;
     }
-    if !session.is_let_in() {
+    if !session.is_let_in() && !access.is_open_to_all("hello") {
         access.judged_by().1.check()?;
         return Err(ReplyError::HelloUnauthenticated);
     }

@@ -10,7 +10,7 @@ use rivermark_protocol::{Frame, RedisVersion, ReplyError};
 use crate::clients::Client;
 use crate::clock::unix_time;
 use crate::execute::save::{save, save_in_background};
-use crate::execute::{acl, cluster, config_command, debug, info, latency_command, memory};
+use crate::execute::{acl, cluster, config_command, debug, info, latency_command, memory, pubsub, sentinel};
 use crate::node::Node;
 use crate::node::cluster_view::ClusterView;
 use crate::reply::Answer;
@@ -67,6 +67,8 @@ pub async fn execute(node: &Node, client: &Client, command: NodeCommand) -> Answ
             Ok(Frame::OK)
         }
         NodeCommand::Cluster(command) => Ok(cluster::execute(cluster, client.transport, &command)),
+        NodeCommand::PubSub(command) => Ok(pubsub::execute(clients, command)),
+        NodeCommand::Sentinel(command) => sentinel::execute(&node.sentinel, cluster, client, command),
         NodeCommand::Acl(command) => acl::execute(access, cluster, command).await,
     };
     result.unwrap_or_else(Frame::Error).into()

@@ -16,7 +16,9 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
 use rivermark_protocol::{Authentication, Output, RequestDecoder};
-use rivermark_types::limits::{CONNECTION_OUTPUT_BYTES_MAX, LIGHT_TRANSACTION_COMMANDS_MAX};
+use rivermark_types::limits::{
+    CONNECTION_OUTPUT_BYTES_MAX, LIGHT_TRANSACTION_COMMANDS_MAX, SENTINEL_ARGUMENTS_MAX,
+};
 use tokio::io::Interest;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
@@ -33,6 +35,7 @@ use crate::net::pipeline::{Action, Ending, Event, Pipeline};
 use crate::net::run::{Finished, Run};
 use crate::net::stream::ClientStream;
 use crate::node::Node;
+use crate::sentinel::Subscriber;
 use crate::session::Session;
 use crate::shards::Origin;
 use crate::task::Dispatched;
@@ -87,6 +90,9 @@ impl Connection {
         let needed = if session.is_let_in() { Authentication::Done } else { Authentication::Required };
         let mut decoder = RequestDecoder::new(needed);
         decoder.set_bulk_bytes_max(node.config.proto_max_bulk_len.get());
+        if node.config.sentinel_open {
+            decoder.set_unauthenticated_arguments_max(SENTINEL_ARGUMENTS_MAX);
+        }
         Self {
             orders: Orders::new(&client, &node.lifetime.stopping),
             node,
@@ -174,7 +180,8 @@ impl Connection {
     async fn wait(&mut self) {
         let wanted = self.interest();
         let patient_until = self.idle_deadline().into_iter().chain(self.slow_deadline()).min();
-        let takes_lines = self.takes_monitor_lines();
+        let takes_lines = self.session.monitor.is_some() && self.takes_messages();
+        let takes_events = self.session.subscriber.is_some() && self.takes_messages();
         let ending = self.pipeline.ending();
         let Self { stream, under_way, gate, client, orders, session, .. } = self;
         tokio::select! {
@@ -193,7 +200,8 @@ impl Connection {
             ready = stream.ready(wanted.unwrap_or(Interest::READABLE)), if wanted.is_some() => {
                 self.transfer(ready);
             }
-            () = monitored(session), if takes_lines => {
+            () = master_changed(&mut session.subscriber), if takes_events => self.write_events(),
+            () = monitored(session.monitor.as_ref()), if takes_lines => {
                 let lines = self.session.monitor.as_ref().map(Watching::take).unwrap_or_default();
                 self.output.push_encoded(&lines);
             }
@@ -205,17 +213,24 @@ impl Connection {
         }
     }
 
-    /// Lines of MONITOR come between replies, and only when every request is answered.
-    fn takes_monitor_lines(&self) -> bool {
-        self.session.monitor.is_some()
-            && self.pipeline.ending() == Ending::No
+    fn write_events(&mut self) {
+        let Some(subscriber) = &mut self.session.subscriber else { return };
+        for message in self.node.sentinel.take_messages(subscriber, &self.client) {
+            self.output.writer(self.session.protocol).frame(&message);
+        }
+    }
+
+    /// Lines of MONITOR and Sentinel's events come between replies, and only when every request is answered.
+    fn takes_messages(&self) -> bool {
+        self.pipeline.ending() == Ending::No
             && self.pipeline.is_idle()
             && self.output.len() < CONNECTION_OUTPUT_BYTES_MAX
     }
 
     fn idle_deadline(&self) -> Option<Instant> {
         let max = Duration::from_secs(self.node.config.timeout.get());
-        (!max.is_zero() && self.under_way.is_empty()).then(|| self.last_active + max)
+        let is_waiting = !self.under_way.is_empty() || self.session.subscriber.is_some();
+        (!max.is_zero() && !is_waiting).then(|| self.last_active + max)
     }
 
     fn slow_deadline(&self) -> Option<Instant> {
@@ -245,9 +260,16 @@ impl Connection {
 }
 
 /// Resolves when there are lines of MONITOR.
-async fn monitored(session: &Session) {
-    match &session.monitor {
+async fn monitored(monitor: Option<&Watching>) {
+    match monitor {
         Some(watching) => watching.ready().await,
+        None => std::future::pending().await,
+    }
+}
+
+async fn master_changed(subscriber: &mut Option<Box<Subscriber>>) {
+    match subscriber {
+        Some(subscriber) => subscriber.changed().await,
         None => std::future::pending().await,
     }
 }

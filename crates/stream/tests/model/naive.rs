@@ -331,7 +331,7 @@ impl Naive {
             stream.idempotence.added += 1;
         }
         if let Some(trim) = &command.trim {
-            stream.trim(trim, max);
+            stream.trim(trim, max, self.version);
         }
         Outcome::EntryId(id)
     }

@@ -41,6 +41,31 @@ pub enum NodeCommand {
     SlowLogReset,
     Cluster(ClusterCommand),
     Acl(AclCommand),
+    PubSub(PubSubCommand),
+    Sentinel(SentinelCommand),
+}
+
+/// PUBSUB's subcommands about the subscriptions of this node's clients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PubSubCommand {
+    /// Contains the pattern, if one is given.
+    Channels(Option<Bytes>),
+    /// NUMSUB: contains the channels.
+    Subscribers(Vec<Bytes>),
+    /// NUMPAT.
+    Patterns,
+}
+
+/// SENTINEL's subcommands. A name is a master's, and has neither spaces nor control characters.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SentinelCommand {
+    /// GET-MASTER-ADDR-BY-NAME.
+    MasterAddress(String),
+    Master(String),
+    Masters,
+    Sentinels(String),
+    CheckQuorum,
+    MyId,
 }
 
 /// WAIT's arguments.

@@ -69,8 +69,7 @@ pub(super) const ABSENT: &[(&[&str], &str)] = &[
     ),
     (
         &[
-            "psubscribe", "publish", "punsubscribe", "spublish", "ssubscribe", "subscribe", "sunsubscribe",
-            "unsubscribe",
+            "publish", "spublish", "ssubscribe", "sunsubscribe",
         ],
         "Streams take the place of messages that nobody stores: XREAD with BLOCK reaches every reader and loses \
          nothing. For the same reason, there are no notifications about keys.",
@@ -103,6 +102,14 @@ pub(super) const ABSENT: &[(&[&str], &str)] = &[
             "cluster|setslot",
         ],
         "The cluster decides which node holds what, and its operators can change that with `rivermark cluster`.",
+    ),
+    (
+        &[
+            "sentinel|config", "sentinel|debug", "sentinel|failover", "sentinel|flushconfig", "sentinel|info-cache",
+            "sentinel|is-master-down-by-addr", "sentinel|monitor", "sentinel|pending-scripts", "sentinel|remove",
+            "sentinel|reset", "sentinel|set", "sentinel|simulate-failure",
+        ],
+        "There is nothing to monitor or to configure: the nodes elect their leaders by themselves.",
     ),
     (
         &[

@@ -132,7 +132,7 @@ const CLIENT: &[CommandSpec] = &[
     row("client|tracking", -3, OWN, client::tracking).doc(
         "6.0.0",
         "O(1)",
-        "Controls client-side caching, which is not supported.",
+        "Turns tracking for client-side caching on or off.",
     ),
     row("client|trackinginfo", 2, OWN, client::tracking_info).doc(
         "6.2.0",

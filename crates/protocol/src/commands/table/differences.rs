@@ -99,9 +99,12 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
         "auth",
         "Replies LOADING while the node starts, because the node does not know yet which users were revoked.",
     ),
-    ("client|caching", "Refused: keys are not tracked."),
+    (
+        "client|caching",
+        "Refused: keys are not tracked. A MULTI directly after it is aborted, so that no client caches its replies.",
+    ),
     ("client|info", "Like CLIENT LIST."),
-    ("client|kill", "Closes only connections of this node. All of them have the type `normal`."),
+    ("client|kill", "Closes only connections of this node. They have the type `normal` or `pubsub`."),
     (
         "client|list",
         "Lists only connections of this node. `argv-mem`, `rbs`, `rbp` and `io-thread` are missing, because \
@@ -116,7 +119,7 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
         "CLIENT LIST shows it, but it has no other effect: accesses to keys are not tracked.",
     ),
     ("client|pause", "Holds back only the clients of this node."),
-    ("client|tracking", "ON is refused: keys are not tracked."),
+    ("client|tracking", "ON is accepted only with OPTIN, and without REDIRECT: keys are not tracked."),
     ("client|unblock", "Finds only connections of this node."),
     (
         "exec",
@@ -124,6 +127,12 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
          the reply is CROSSSLOT. Its commands may take 16 MiB together. Commands about connections and nodes are not part of the log entry.",
     ),
     ("hello", "`mode` is `cluster`, and `role` is always `master`, because any node accepts writes."),
+    ("psubscribe", "Like SUBSCRIBE: a pattern must match an event of Sentinel."),
+    (
+        "subscribe",
+        "Accepts only the channels of [Sentinel's events](clients.md#programs-for-sentinel), at most 128, and not in \
+         a transaction. A user's channel patterns do not apply.",
+    ),
     ("readonly", "Has no effect: any node answers for any key, and reads see every acknowledged write."),
     ("readwrite", "Like READONLY."),
     ("select", "Is allowed in a cluster, because the number of the database is part of a key's identity."),
@@ -259,6 +268,16 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
         "Is always `master` without replicas, because any node accepts writes. The offset is the number of \
          log entries that this node has applied.",
     ),
+    ("sentinel|ckquorum", "Every node counts as a sentinel."),
+    (
+        "sentinel|get-master-addr-by-name",
+        "Accepts any name. The master is the node that leads the metadata shard.",
+    ),
+    ("sentinel|master", "Accepts any name. The times of pings and the settings of Sentinel are missing."),
+    ("sentinel|masters", "Lists the same node under each name of the setting `sentinel-names`."),
+    ("sentinel|replicas", "Is always empty, as in ROLE: every node is a master."),
+    ("sentinel|sentinels", "Lists the other nodes, but no routers."),
+    ("sentinel|slaves", "Like SENTINEL REPLICAS."),
     ("save", "Takes snapshots of this node's replicas while the node goes on serving."),
     (
         "shutdown",

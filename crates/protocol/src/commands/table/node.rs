@@ -1,9 +1,7 @@
 //! Commands for the node and the cluster.
 
 use super::super::spec::{AclCategories, CommandFlags, CommandGroup, CommandSpec, Parse};
-use super::super::{
-    cluster, command, config, connection, debug, latency, module, node, pubsub, save, shutdown,
-};
+use super::super::{cluster, command, config, connection, debug, latency, module, node, save, shutdown};
 
 const OPERATOR_FOLLOWING: CommandFlags =
     CommandFlags::ADMIN.with(CommandFlags::NOSCRIPT).with(CommandFlags::STALE);
@@ -23,12 +21,6 @@ const LATENCY_TIPS: &[&str] =
 
 const fn row(name: &'static str, arity: i32, flags: CommandFlags, parse: Parse) -> CommandSpec {
     CommandSpec::new(name, arity, CommandGroup::Server, parse).flags(flags)
-}
-
-const fn about_channels(name: &'static str, arity: i32, parse: Parse) -> CommandSpec {
-    CommandSpec::new(name, arity, CommandGroup::PubSub, parse)
-        .flags(ANYTIME.with(CommandFlags::PUBSUB))
-        .also(AclCategories::PUBSUB)
 }
 
 const fn of_cluster(name: &'static str, arity: i32, parse: Parse) -> CommandSpec {
@@ -95,9 +87,6 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "O(1)",
         "Shows the commands of this node's clients while they run.",
     ),
-    CommandSpec::new("pubsub", -2, CommandGroup::PubSub, super::super::container)
-        .doc("2.8.0", "Depends on the subcommand", "Describes channels, of which there are none.")
-        .subcommands(PUBSUB),
     row("replicaof", 3, REPLICATES, node::replica_of).doc(
         "5.0.0",
         "O(1)",
@@ -300,39 +289,6 @@ const MODULE: &[CommandSpec] = &[
     row("module|list", 2, CommandFlags::ADMIN.with(CommandFlags::NOSCRIPT), module::list)
         .tips(ANY_ORDER)
         .doc("4.0.0", "O(1)", "Returns the loaded modules, of which there are none."),
-];
-
-const PUBSUB: &[CommandSpec] = &[
-    about_channels("pubsub|channels", -2, pubsub::channels).doc(
-        "2.8.0",
-        "O(1)",
-        "Returns the channels that have subscribers, of which there are none.",
-    ),
-    CommandSpec::new("pubsub|help", 2, CommandGroup::PubSub, pubsub::help).flags(ANYTIME).doc(
-        "6.2.0",
-        "O(1)",
-        "Lists the subcommands.",
-    ),
-    about_channels("pubsub|numpat", 2, pubsub::patterns).doc(
-        "2.8.0",
-        "O(1)",
-        "Returns the number of patterns that have subscribers, which is 0.",
-    ),
-    about_channels("pubsub|numsub", -2, pubsub::subscribers).doc(
-        "2.8.0",
-        "O(N) for N channels",
-        "Returns the number of subscribers of each channel, which is 0.",
-    ),
-    about_channels("pubsub|shardchannels", -2, pubsub::channels).doc(
-        "7.0.0",
-        "O(1)",
-        "Does the same as PUBSUB CHANNELS, for channels of shards.",
-    ),
-    about_channels("pubsub|shardnumsub", -2, pubsub::subscribers).doc(
-        "7.0.0",
-        "O(N) for N channels",
-        "Does the same as PUBSUB NUMSUB, for channels of shards.",
-    ),
 ];
 
 const SLOWLOG: &[CommandSpec] = &[

@@ -2,9 +2,12 @@
 
 use std::sync::atomic::Ordering;
 
+use rivermark_protocol::commands::parsed::Topic;
+
 use super::{Lines, lines};
 use crate::access::{AclLog, Reason};
 use crate::clients::Clients;
+use crate::execute::pubsub;
 use crate::node::telemetry::Telemetry;
 use crate::shards::Counters;
 use crate::stats::{CommandStats, Stats};
@@ -29,8 +32,8 @@ pub(super) fn stats(telemetry: &Telemetry, clients: &Clients, denied: &AclLog, c
         ("evicted_keys", "0".to_owned()),
         ("keyspace_hits", counters.key_hits.counted().to_string()),
         ("keyspace_misses", counters.key_misses.counted().to_string()),
-        ("pubsub_channels", "0".to_owned()),
-        ("pubsub_patterns", "0".to_owned()),
+        ("pubsub_channels", pubsub::subscribers(clients, Topic::Channel).len().to_string()),
+        ("pubsub_patterns", pubsub::subscribers(clients, Topic::Pattern).len().to_string()),
         ("acl_access_denied_auth", denied.count(Reason::Auth).to_string()),
         ("acl_access_denied_cmd", denied.count(Reason::Command).to_string()),
         ("acl_access_denied_key", denied.count(Reason::Key).to_string()),

@@ -52,14 +52,16 @@ pub(super) fn clients(config: &Config, clients: &Clients, cluster: &ClusterView,
     let shown: Vec<_> = all.iter().map(|client| client.shown()).collect();
     let watching = shown.iter().filter(|shown| shown.watched > 0).count();
     let watched: usize = shown.iter().map(|shown| shown.watched).sum();
+    let tracking = shown.iter().filter(|shown| shown.tracking.is_some()).count();
+    let subscribers = shown.iter().filter(|shown| !shown.subscriptions.is_empty()).count();
     let monitors = shown.iter().filter(|shown| shown.monitors).count();
     lines([
         ("connected_clients", all.len().to_string()),
         ("cluster_connections", cluster.raft.peers_up().borrow().len().to_string()),
         ("maxclients", config.maxclients.get().to_string()),
         ("blocked_clients", clients.blocked().to_string()),
-        ("tracking_clients", "0".to_owned()),
-        ("pubsub_clients", "0".to_owned()),
+        ("tracking_clients", tracking.to_string()),
+        ("pubsub_clients", subscribers.to_string()),
         ("watching_clients", watching.to_string()),
         ("monitor_clients", monitors.to_string()),
         ("total_watched_keys", watched.to_string()),
