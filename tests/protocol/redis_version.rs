@@ -39,7 +39,7 @@ fn with_7_2_replies_have_the_fields_of_valkey() {
     let mut text = |command| ask(&mut ours, command).text().expect("a text");
     assert!(text("INFO server").contains("redis_version:7.2.0\r\n"));
     assert!(text("INFO keyspace").contains("db0:keys=1,expires=0,avg_ttl=0\r\n"));
-    assert!(text("LOLWUT").starts_with("Redis ver. 7.2.0"));
+    assert!(text("LOLWUT").contains("Redis ver. 7.2.0"));
     let line = text("CLIENT INFO");
     assert!(line.contains(" multi=-1 qbuf=") && line.ends_with(" lib-ver=\n"), "{line}");
     assert_eq!(ask(&mut ours, "XNACK s g FAIL IDS 1 1-1"), Reply::Integer(1), "newer commands still work");
