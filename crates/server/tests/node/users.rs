@@ -108,7 +108,7 @@ fn a_transaction_is_judged_when_queued_and_when_executed() {
     bob.expect("*3");
     const CHANGED: &str = "-NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC \
                            call. This command is no longer allowed for the following reason: no permission to ";
-    bob.expect_raw(&format!("{CHANGED}run the command or subcommand\r\n"));
+    bob.expect_raw(&format!("{CHANGED}execute the command or subcommand\r\n"));
     bob.expect_raw(&format!("{CHANGED}touch the specified keys\r\n+PONG\r\n"));
     operator.check("ACL SETUSER bob -exec", "+OK");
     bob.check("MULTI", "+OK");
