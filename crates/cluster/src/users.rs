@@ -153,7 +153,7 @@ impl Databases {
 pub struct Selector {
     pub commands: CommandRules,
     pub keys: Patterns<KeyPattern>,
-    /// Stored only to be listed: no command uses channels.
+    /// Stored only to be listed: Sentinel's events, the only channels, are the same for every user.
     pub channels: Patterns<Bytes>,
     pub databases: Databases,
 }

@@ -12,6 +12,7 @@ mod initial_nodes;
 mod kinds;
 mod live;
 mod node_setting;
+mod redis_version;
 mod settings;
 mod sources;
 mod thresholds;
@@ -25,7 +26,7 @@ use crate::logs;
 
 pub use self::addresses::InitialNode;
 pub use self::error::ConfigError;
-pub use self::kinds::{ConsoleMode, DebugAccess, LogFormat, Patterns, Role, Secret};
+pub use self::kinds::{ConsoleMode, DebugAccess, List, LogFormat, Role, Secret};
 pub use self::live::Live;
 pub use self::node_setting::{NodeSetting, plain};
 pub use self::settings::{Config, SETTINGS};

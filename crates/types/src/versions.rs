@@ -27,3 +27,7 @@ pub const FORCED_SET_ID: u32 = 4;
 pub const PRINTED_TIMES: u32 = 4;
 /// Users that are limited to some databases.
 pub const DATABASE_RULES: u32 = 4;
+/// With DELREF or ACKED, `~` also trims a block that cannot be removed as a whole, as in Redis.
+pub const TRIM_WITHIN_BLOCKS: u32 = 4;
+/// COPY keeps idempotent ids, and XIDMPRECORD counts them as added, as in Redis.
+pub const COPY_IDEMPOTENT_IDS: u32 = 4;

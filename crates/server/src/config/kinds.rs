@@ -121,11 +121,11 @@ impl Kind for PathBuf {
     }
 }
 
-/// A list of glob patterns.
+/// A list of names or glob patterns.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Patterns(pub Vec<String>);
+pub struct List(pub Vec<String>);
 
-impl Kind for Patterns {
+impl Kind for List {
     const IS_LIST: bool = true;
 
     fn read(&mut self, text: &str, _: &NodeSetting) -> Result<(), Refusal> {
@@ -139,7 +139,7 @@ impl Kind for Patterns {
 }
 
 /// Earlier releases read only a text with spaces, and `rivermark dev` writes files for them too.
-impl Serialize for Patterns {
+impl Serialize for List {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let joined = self.0.join(" ");
         if list::split(&joined) == self.0 {

@@ -19,13 +19,15 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
+use rivermark_protocol::RedisVersion;
 use rivermark_types::limits;
 use serde::Serialize;
 
 use super::kinds::{ConsoleMode, DebugAccess, LogFormat, Role, Secret};
 use super::live::Live;
 use super::node_setting::{Kind, NodeSetting, Unit, settings};
-use super::{AuthClients, InitialNode, Patterns};
+use super::redis_version::ReportedVersion;
+use super::{AuthClients, InitialNode, List};
 use crate::output_limits::OutputLimits;
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
@@ -169,6 +171,16 @@ settings! {
     "timeout" timeout: Live<u64> = Live::new(0), live_max(i32::MAX as u64), unit(Unit::Seconds);
     /// The time between TCP keepalive probes to clients, in seconds; 0: no probes.
     "tcp-keepalive" tcp_keepalive: u64 = 300, unit(Unit::Seconds);
+    /// The version of Redis that this node reports, and whose fields its replies have.
+    /// "7.2" is for clients that fail on the newer fields of XINFO STREAM, such as go-redis before 9.19. All commands work with
+    /// either version.
+    "redis-version" redis_version: ReportedVersion = ReportedVersion(RedisVersion::V8_10), flag("VERSION");
+    /// The master names that programs for Sentinel ask for, separated by spaces or commas.
+    /// SENTINEL MASTERS lists them, which is where redis-py looks. The other SENTINEL commands accept any name.
+    "sentinel-names" sentinel_names: List = List(vec!["mymaster".to_owned()]), flag("NAMES");
+    /// Whether clients may use SENTINEL and subscribe to its events without logging in.
+    /// It is for programs that send their password only to the master. Anybody who can connect learns the nodes' addresses.
+    "sentinel-open" sentinel_open: bool = false, flag("BOOL");
 
     ["The console and the metrics"]
     /// Whether the HTTP port serves the console, a page that shows the cluster and its streams.
@@ -180,7 +192,7 @@ settings! {
     "console-open" console_open: bool = false, flag("BOOL");
     /// The streams that get metrics of their own, as a list of patterns; empty: none.
     /// `/metrics` needs no login, so anybody who reaches it can read the names of these streams and their groups.
-    "metrics-streams" metrics_streams: Patterns = Patterns::default(), flag("PATTERNS");
+    "metrics-streams" metrics_streams: List = List::default(), flag("PATTERNS");
     /// The maximum number of streams and groups with metrics of their own on this node.
     "metrics-rows-max" metrics_rows_max: usize = 2_000, min(1);
 

@@ -1,13 +1,13 @@
 //! Tasks that have their connection to themselves: they begin when every earlier request is answered, and
 //! nothing runs beside them.
 
+use std::slice;
 use std::sync::Arc;
 
 use rivermark_commands::command::Step;
-use rivermark_commands::{Outcome, Query};
+use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::commands::CommandSpec;
 use rivermark_protocol::{Frame, Output};
-use rivermark_router::by_shard;
 use rivermark_types::{StreamKey, versions};
 use tokio::time::Instant;
 
@@ -19,7 +19,7 @@ use crate::node::telemetry::Telemetry;
 use crate::reply::{self, Answer};
 use crate::session::Session;
 use crate::task::{Asked, Prepared, Task};
-use crate::upgrade::try_version;
+use crate::upgrade::try_version_for_keys;
 
 #[derive(Debug)]
 pub enum Performed {
@@ -65,7 +65,7 @@ impl Done {
             telemetry.stats.command(step, 1, u64::from(code.is_some()), elapsed / steps);
             code.inspect(|code| telemetry.stats.error(code));
         };
-        let code = reply::write_answer(out, protocol, shape, answer, &mut each);
+        let code = reply::write_answer(out, protocol, client.redis_version, shape, answer, &mut each);
         code.inspect(|code| telemetry.stats.error(code));
         let Some(spec) = spec else { return };
         telemetry.stats.command(spec, 1, u64::from(code.is_some()), elapsed);
@@ -102,6 +102,9 @@ pub async fn perform(node: Arc<Node>, client: Arc<Client>, task: Task) -> Perfor
             transaction::execute(&node, &client, *prepared).await.into()
         }
         Task::Write(command) => {
+            if let Command::Copy(copy) = &command {
+                try_version_for_keys(&node, versions::COPY_IDEMPOTENT_IDS, slice::from_ref(&copy.from)).await;
+            }
             node.shards.propose(command).await.map_or_else(Answer::from, Answer::Outcome).into()
         }
         Task::Move(lane, moved) => moves::execute(&node, lane, moved).await.into(),
@@ -110,28 +113,16 @@ pub async fn perform(node: Arc<Node>, client: Arc<Client>, task: Task) -> Perfor
 
 /// Without this, workers that poll for jobs in a transaction would go on missing some after an upgrade.
 async fn enable_printed_times(node: &Node, prepared: &Prepared) {
-    let reads_scores = |step: &Step| matches!(step, Step::Query(Query::XRangeByScore(_)));
-    for (shard, _) in prepared.plan.parts.iter().filter(|(_, part)| part.steps.iter().any(reads_scores)) {
-        // Routers of the first release do not say what they support, and a read must not be what stops them.
-        if node.shards.version() > versions::FIRST
-            && try_version(&node.cluster, &node.lookout, versions::PRINTED_TIMES).await
-        {
-            node.shards.announce_version(*shard).await;
+    for step in prepared.plan.parts.iter().flat_map(|(_, part)| &part.steps) {
+        if let Step::Query(Query::XRangeByScore(range)) = step {
+            try_version_for_keys(node, versions::PRINTED_TIMES, slice::from_ref(&range.key)).await;
         }
     }
 }
 
 async fn watch(node: &Node, keys: Vec<StreamKey>) -> Performed {
-    let shards = &node.shards;
-    // Routers of the first release do not say what they support, and WATCH must not be what stops them.
-    if shards.version() > versions::FIRST
-        && try_version(&node.cluster, &node.lookout, versions::WATCH_IGNORES_METADATA).await
-    {
-        for share in by_shard(keys.iter().cloned(), &shards.topology()).into_iter().flatten() {
-            shards.announce_version(share.shard).await;
-        }
-    }
-    match shards.ask(Query::KeyVersions(keys.clone())).await {
+    try_version_for_keys(node, versions::WATCH_IGNORES_METADATA, &keys).await;
+    match node.shards.ask(Query::KeyVersions(keys.clone())).await {
         Ok(Outcome::KeyVersions(versions)) => Performed::Watched(keys.into_iter().zip(versions).collect()),
         Ok(other) => Performed::Answer(Answer::Outcome(other)),
         Err(error) => error.into(),
