@@ -28,6 +28,18 @@ pub fn is_too_busy(ours: &Reply) -> bool {
     matches!(ours, Reply::Error(text) if ["TIMEOUT", "CLUSTERDOWN", "TRYAGAIN"].iter().any(|code| text.starts_with(code)))
 }
 
+/// Whether the command may wake a blocked XREADGROUP that waits on in Redis.
+pub fn wakes_only_ours(command: &[Vec<u8>]) -> bool {
+    matches!(command, [name, subcommand, ..] if name == b"XGROUP" && subcommand == b"SETID")
+}
+
+/// Whether a blocked read over several shards returned only some of the streams. It may see one shard's part of a transaction first.
+pub fn is_woken_by_one_shard(command: &[Vec<u8>], redis: &Reply, ours: &Reply) -> bool {
+    let (redis, ours) = (streams(redis), streams(ours));
+    let shares_slot = command.iter().any(|word| word.starts_with(b"{t}"));
+    !shares_slot && (1..redis.len()).contains(&ours.len()) && ours.iter().all(|stream| redis.contains(stream))
+}
+
 /// Whether a blocked XREADGROUP returned only the first entries of a stream. While others of the same node wait, each
 /// reader takes one, but in Redis the first reader takes all that a transaction added.
 pub fn is_share(redis: &Reply, ours: &Reply) -> bool {

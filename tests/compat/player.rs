@@ -252,6 +252,9 @@ impl Play<'_> {
         }
         let their_reply = self.theirs.reply(client, command, their_reply);
         let our_reply = self.ours.reply(client, command, our_reply);
+        if said_before && differences::is_woken_by_one_shard(command, &their_reply, &our_reply) {
+            return Err(End::PartedWays);
+        }
         let others_wait = !self.waiting.is_empty() && !self.sequence.spread;
         if said_before
             && others_wait
@@ -263,7 +266,12 @@ impl Play<'_> {
         if their_reply != our_reply && differences::reason(command, &their_reply, &our_reply).is_none() {
             return Err(End::Differs(ours));
         }
-        if differences::is_refused(&our_reply) { Err(End::PartedWays) } else { Ok(()) }
+        let group_waits = self.waiting.values().any(|read| read[0] == b"XREADGROUP");
+        if differences::is_refused(&our_reply) || (group_waits && differences::wakes_only_ours(command)) {
+            Err(End::PartedWays)
+        } else {
+            Ok(())
+        }
     }
 }
 

@@ -172,9 +172,9 @@ pub const SLOW_LOG_ENTRIES_MAX: u64 = 100_000;
 pub const LATENCY_SAMPLES_MAX: usize = 160;
 /// How many channels and patterns a connection may subscribe to.
 pub const SUBSCRIPTIONS_MAX: usize = 128;
-/// The longest master name for SENTINEL, and the longest channel or pattern.
+/// The longest name for SENTINEL, and the longest channel or pattern.
 pub const SENTINEL_NAME_BYTES_MAX: usize = 128;
-/// How many master names a node remembers for Sentinel's events, besides those of `sentinel-names`.
+/// How many names a node remembers for Sentinel's events, besides those of `sentinel-names`.
 pub const SENTINEL_NAMES_MAX: usize = 64;
 /// With `sentinel-open`, the most arguments of a request before the client has authenticated. Lettuce subscribes to more than
 /// ten events at once.
