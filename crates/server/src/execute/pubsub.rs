@@ -63,7 +63,7 @@ pub fn execute(clients: &Clients, command: PubSubCommand) -> Frame {
             };
             Frame::Array(names.into_iter().flat_map(counted).collect())
         }
-        PubSubCommand::List => Frame::Integer(subscribers(clients, Topic::Pattern).len() as i64),
+        PubSubCommand::Patterns => Frame::Integer(subscribers(clients, Topic::Pattern).len() as i64),
     }
 }
 
