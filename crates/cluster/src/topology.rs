@@ -179,6 +179,12 @@ impl Topology {
     pub fn users(&self) -> &Arc<Users> {
         &self.users
     }
+
+    /// A form that every release can decode. A router that could not would keep its old users for good, instead of learning from
+    /// the version that it must stop.
+    pub fn for_earlier_releases(&self) -> Self {
+        Self { users: Arc::new(self.users.without_newer_rules()), ..self.clone() }
+    }
 }
 
 /// The owner of every slot, for constant-time lookup. Shared between topologies with the same owners.

@@ -268,6 +268,15 @@ impl Users {
         self.records.iter().map(|(name, record)| (name, &**record))
     }
 
+    /// Disables the users that the first release cannot decode, and takes all their rights.
+    pub(crate) fn without_newer_rules(&self) -> Self {
+        let mut users = self.clone();
+        for record in users.records.values_mut().filter(|record| record.user.version() > versions::FIRST) {
+            Arc::make_mut(record).user = User::default();
+        }
+        users
+    }
+
     /// Whether all size limits are met.
     pub(crate) fn fit(&self) -> bool {
         let all = || self.records.iter();

@@ -149,6 +149,25 @@ fn upgrade_with_marked_secret_and_jobs(old: &Path) {
     cluster.assert_replicas_agree();
 }
 
+#[test]
+fn an_old_router_stops_even_if_it_cannot_decode_the_users() {
+    for_builds(|release| release.protocol_version == 2, start_old_router_beside_database_rules);
+}
+
+fn start_old_router_beside_database_rules(old: &Path) {
+    let mut cluster = Cluster::start_build(old, 1, 1);
+    cluster.use_build(&binary());
+    cluster.signal(0, Signal::TERM);
+    cluster.restart(0);
+    assert!(!keys::run(&mut cluster.connect(0), "ACL SETUSER ann db=1").is_error());
+    // The router must not stop before it is seen to listen.
+    cluster.signal(0, Signal::STOP);
+    cluster.use_build(old);
+    let router = cluster.start_router_with(|_| {});
+    cluster.signal(0, Signal::CONT);
+    cluster.wait_until("the router has stopped", |_| Connection::open(router).is_err());
+}
+
 /// WATCH completes the upgrade, and its behaviour shows that.
 fn wait_for_version_3(cluster: &Cluster) {
     cluster.wait_until("WATCH ignores groups", |cluster| {

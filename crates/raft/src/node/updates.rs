@@ -17,9 +17,11 @@ pub(crate) async fn updates(
     discovery: &Discovery,
     request: wire::WatchTopologyRequest,
 ) -> impl Stream<Item = wire::TopologyUpdate> + Send + use<> {
+    let is_earlier_release = request.from_node != 0 && request.process == 0;
     let (guard, mut duplicate_at) = discovery.accept(request).await;
     let own = discovery.own.clone();
-    changes(&discovery.view, &discovery.folder.news, discovery.lifetime.stopping()).map(move |update| {
+    let stopping = discovery.lifetime.stopping();
+    changes(&discovery.view, &discovery.folder.news, stopping, is_earlier_release).map(move |update| {
         let _registered = &guard;
         wire::TopologyUpdate {
             node: own.node.get(),
@@ -36,13 +38,14 @@ fn changes(
     view: &ClusterView,
     news: &watch::Sender<NodeNews>,
     stopping: watch::Receiver<bool>,
+    is_earlier_release: bool,
 ) -> impl Stream<Item = wire::TopologyUpdate> + Send + use<> {
     let mut topology = view.follow_topology();
     let mut leaders = view.leaders.first_hand();
     topology.mark_changed();
     leaders.mark_changed();
     let state = (topology, leaders, news.subscribe(), stopping);
-    stream::unfold(state, |(mut topology, mut leaders, mut news, mut stopping)| async move {
+    stream::unfold(state, move |(mut topology, mut leaders, mut news, mut stopping)| async move {
         tokio::select! {
             biased;
             _ = stopping.wait_for(|stopping| *stopping) => return None,
@@ -51,7 +54,7 @@ fn changes(
             changed = news.changed() => changed.ok()?,
         }
         // Each message has all three parts, because they are small.
-        let encoded = encode(&topology.borrow_and_update());
+        let encoded = encode(&topology.borrow_and_update(), is_earlier_release);
         let known = leaders.borrow_and_update().iter().map(leader_to_wire).collect();
         let latest = news.borrow_and_update().clone();
         let update = wire::TopologyUpdate { topology: encoded, leaders: known, ..latest.into_wire() };
@@ -61,8 +64,12 @@ fn changes(
 }
 
 /// Empty if no topology is known.
-fn encode(topology: &Topology) -> Bytes {
-    if topology.cluster_id().is_some() { topology.encode() } else { Bytes::new() }
+fn encode(topology: &Topology, is_for_earlier_release: bool) -> Bytes {
+    match topology.cluster_id() {
+        None => Bytes::new(),
+        Some(_) if is_for_earlier_release => topology.for_earlier_releases().encode(),
+        Some(_) => topology.encode(),
+    }
 }
 
 fn leader_to_wire((shard, known): (&ShardId, &KnownLeader)) -> wire::ShardLeader {
