@@ -32,7 +32,8 @@ pub fn parse(text: &str, units: Units) -> Result<u64, SizeError> {
     let scaled = digits.checked_mul(unit).ok_or(SizeError::TooLarge)?;
     let bytes = if exponent < 0 { scaled / scale } else { scaled.saturating_mul(scale) };
     let is_rounded = exponent < 0 && scaled % scale != 0;
-    if is_rounded && (unit == 1 || bytes == 0) {
+    // In much of the world, `1.000` is a thousand.
+    if (is_rounded && (unit == 1 || bytes == 0)) || (unit == 1 && exponent == -3) {
         return Err(SizeError::Invalid);
     }
     u64::try_from(bytes).map_err(|_| SizeError::TooLarge)
@@ -96,8 +97,8 @@ mod tests {
     #[test]
     fn what_is_unclear_is_refused() {
         for text in [
-            "", "gb", ".", "-1", "1.5", "1,5gb", "1,500", "0.0001k", "1 gbit", "1 2", "1e", "50%", "inf",
-            "1é",
+            "", "gb", ".", "-1", "1.5", "1,5gb", "1,500", "1.000", "0.0001k", "1 gbit", "1 2", "1e", "50%",
+            "inf", "1é",
         ] {
             assert_eq!(parse(text, Units::Redis), Err(SizeError::Invalid), "{text}");
         }

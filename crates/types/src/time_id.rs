@@ -38,6 +38,8 @@ impl TimeId {
                 last: EntryId::new(last_ms, u64::MAX),
                 names_one_ms: first_ms == last_ms,
             }),
+            // `Mon Feb 9 11:00:00 2026-0100` ends with an offset that lacks its blank.
+            Some((b'-', [b'0', _, ..])) if text[0].is_ascii_alphabetic() => None,
             Some((b'-', seq)) => {
                 let id = EntryId::new(first_ms, parse_u64(seq).ok()?);
                 Some(Self { first: id, last: id, names_one_ms: true })
@@ -167,6 +169,7 @@ mod tests {
             "2026-02-09--1",
             "2026-02-09-1-1",
             "2026-02-09-x",
+            "Mon Feb 9 11:00:00 2026-0100",
             "2026-02-09-*",
             "2026-02-09-18446744073709551616",
             "2026-02-09T10:00-5",

@@ -22,8 +22,8 @@ const PAGE_HEAD: &str = "\
 
 A node reads its settings from its file (`port = 6379`), from the environment (`RIVERMARK_PORT=6379`) and, for settings with a
 flag, from the command line (`--port 6379`). The environment takes precedence over the file, and the command line over both. A
-value means the same in each of them, with or without quotes. [The sample file](../deploy/rivermark.toml) says more about each
-setting.
+value means the same in each of them. In the file, quotes are optional around numbers and booleans, and needed around anything else,
+such as `\"1gb\"`. [The sample file](../deploy/rivermark.toml) says more about each setting.
 
 | kind | examples | |
 |---|---|---|

@@ -196,8 +196,15 @@ impl<'a> Cursor<'a> {
         str::from_utf8(self.run_of(u8::is_ascii_alphabetic)).unwrap_or_default()
     }
 
+    /// Java and JavaScript put a no-break space before AM and PM.
     fn blanks(&mut self) -> Option<()> {
-        (!self.run_of(|byte| *byte == b' ').is_empty()).then_some(())
+        let before = self.0.len();
+        while let Some(rest) =
+            [" ", "\u{a0}", "\u{202f}"].iter().find_map(|blank| self.0.strip_prefix(blank.as_bytes()))
+        {
+            self.0 = rest;
+        }
+        (self.0.len() < before).then_some(())
     }
 
     fn separator(&mut self) -> Option<()> {
@@ -270,6 +277,7 @@ mod tests {
                 ("JavaScript", "Mon Feb 09 2026 11:00:00 GMT+0100 (Central European Standard Time)"),
                 ("Java", "2026-02-09T11:00:00+01:00[Europe/Rome]"),
                 ("Java", "Feb 9, 2026, 3:30:00 PM GMT+5:30"),
+                ("Java 20", "Feb 9, 2026, 3:30:00\u{202f}PM GMT+5:30"),
                 (".NET", "2026-02-09 11:00:00 +01:00"),
                 ("systemd", "Mon 2026-02-09 10:00:00 UTC"),
                 ("iCalendar", "20260209T100000Z"),

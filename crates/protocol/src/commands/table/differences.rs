@@ -47,8 +47,7 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ("xrangebyscore", "This command is Rivermark's own. Redis does not have it."),
     (
         "xtrim",
-        "With `~` and DELREF or ACKED, only those blocks are touched that KEEPREF would remove as a whole. \
-         The reference of Redis leaves this open.",
+        "A block that a trim has emptied is removed, so later trims with `~` can end at other entries.",
     ),
     // Keys, and their memory.
     ("copy", "Like RENAME. DB accepts any database."),
