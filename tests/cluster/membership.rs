@@ -73,8 +73,7 @@ fn a_node_joins_takes_over_from_another_and_nobody_notices() {
         let reply = through_new.command(&["XLEN", &key(number)]).expect("an answer");
         assert_eq!(reply, Reply::Integer(count), "{}", key(number));
     }
-    let report = cluster.doctor(0).expect("a report");
-    assert_eq!(report["is_sound"], true, "{report:#}");
+    cluster.wait_until_sound();
 }
 
 #[test]

@@ -52,7 +52,11 @@ fn the_doctor_compares_replicas_under_load_and_tells_what_is_wrong() {
         let key = format!("examined:{}", number % 7);
         connection.command(&["XADD", &key, "*", "n", &number.to_string()]).expect("an answer");
         if number % 100 == 0 {
-            let report = cluster.doctor(1).expect("a report");
+            let mut report = serde_json::Value::Null;
+            cluster.wait_until("no leader is being moved", |cluster| {
+                report = cluster.doctor(1).expect("a report");
+                !report["findings"].to_string().contains("replica-not-following")
+            });
             assert_eq!(report["is_sound"], true, "{report:#}");
             for shard in report["shards"].as_array().expect("shards") {
                 let digests: Vec<_> = shard["replicas"].as_array().expect("replicas").iter().collect();

@@ -102,8 +102,8 @@ fn only_nodes_with_a_certificate_of_the_ca_get_in() {
     for (number, port) in outsiders.into_iter().enumerate() {
         assert!(!knows_cluster(port), "outsider {number} got in");
     }
-    let status = cluster.status(0);
-    assert_eq!(status["healthy"].as_bool(), Some(true), "{status}");
+    // A new cluster moves its leaders, and is degraded for a moment each time.
+    cluster.wait_until("the cluster is healthy", |cluster| cluster.status(0)["healthy"] == true);
     assert_eq!(redis_cli(&cluster, 0, "client", &["XADD", "s", "1-1", "a", "1"]).trim(), "1-1");
     let refused = redis_cli(&cluster, 0, "foreign", &["PING"]);
     assert!(!refused.contains("PONG"), "{refused}");
