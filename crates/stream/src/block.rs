@@ -21,6 +21,7 @@ use crate::{listpack, sizes};
 
 mod building;
 mod durable;
+mod truncating;
 
 pub(crate) use building::BlockBuilder;
 
@@ -178,16 +179,6 @@ impl Block {
                 _ => return false,
             }
         }
-    }
-
-    /// Removes the entries after `id`, which must all be deleted. As in Redis, they still count towards the node's bytes.
-    pub fn truncate_after(&mut self, id: EntryId) {
-        let (mut walk, mut kept, mut end, mut last) = (self.all(), 0, 0, self.first);
-        while let Some(entry) = walk.next().filter(|entry| entry.id <= id) {
-            (kept, end, last) = (kept + 1, self.packed.len() - walk.rest.len(), entry.id);
-        }
-        self.packed_mut().truncate(end);
-        (self.last, self.deleted) = (last, kept - self.live);
     }
 
     /// Marks live entries as deleted, from the front, until `goes` returns false. Returns how many were

@@ -57,7 +57,8 @@ fn every_changed_byte_is_found_at_or_after_the_place_that_is_named() {
 
 #[test]
 fn foreign_newer_and_spliced_files_are_told_apart() {
-    assert!(refusal(&[b"REDIS0011".to_vec()]).starts_with("FILE is not a Rivermark backup"));
+    assert!(refusal(&[b"SQLite format 3".to_vec()]).starts_with("FILE is not a Rivermark backup"));
+    assert!(refusal(&[b"REDIS0011".to_vec()]).contains("`rivermark import FILE`"));
     let mut newer = sample(1);
     newer[8] = 2;
     let checksum = crc32c::crc32c(&newer[..20]);

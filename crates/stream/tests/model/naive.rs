@@ -9,7 +9,7 @@ use rivermark_commands::command::*;
 use rivermark_commands::fields::EntriesBuilder;
 use rivermark_commands::outcome::{AutoClaimed, Claimed};
 use rivermark_commands::{Command, Entries, Fields, Outcome, Rejection};
-use rivermark_types::{ConsumerName, EntryId, GroupName, StreamKey};
+use rivermark_types::{ConsumerName, EntryId, GroupName, StreamKey, versions};
 
 #[derive(Clone, Debug)]
 pub struct Item {
@@ -351,10 +351,11 @@ impl Naive {
     fn xsetid(&mut self, command: &XSetId) -> Outcome {
         let Some(stream) = self.keys.get_mut(&command.key) else { return rejected(Rejection::NoSuchKey) };
         let given = command.max_deleted_id.unwrap_or(EntryId::MIN);
-        if command.last_id < given {
+        let (is_forced, knows_force) = (command.last_id < given, self.version >= versions::FORCED_SET_ID);
+        if is_forced && !knows_force {
             return rejected(Rejection::SetIdBelowGivenMaxDeleted);
         }
-        if command.last_id < stream.max_deleted_id {
+        if !is_forced && command.last_id < stream.max_deleted_id {
             return rejected(Rejection::SetIdBelowMaxDeleted);
         }
         if let Some(top) = stream.live().last().map(|item| item.id) {
@@ -364,6 +365,9 @@ impl Naive {
             if command.entries_added.is_some_and(|added| added < stream.length()) {
                 return rejected(Rejection::EntriesAddedBelowLength);
             }
+        }
+        if let Some(open) = stream.runs.last_mut().filter(|_| knows_force) {
+            open.retain(|item| item.id <= command.last_id);
         }
         stream.last_id = command.last_id;
         if let Some(added) = command.entries_added {
