@@ -6,7 +6,8 @@ use crate::client::{Client, both_sides, wait_until};
 use crate::link::Link;
 use crate::program::{Import, import};
 
-const STOPPED: [&str; 3] = ["the source has lost data", "has removed none of it", "The choices are"];
+const STOPPED: [&str; 3] =
+    ["the source seems to have lost data", "has removed none of it", "The choices are"];
 
 fn follow(old: &Client, new: &Client, options: &str) -> Import {
     let mut running = import(old, new, &format!("--follow {options}"));
@@ -35,15 +36,17 @@ fn a_source_that_restarts_empty_or_is_flushed_stops_the_import() {
 }
 
 #[test]
-fn a_restart_is_noticed_without_info() {
+fn without_info_no_stream_is_deleted() {
     let mut server = RedisServer::start(&["--rename-command", "INFO", ""]);
     let cluster = Cluster::start(1, 1);
     let (mut old, mut new) = (Client::open(server.port()), Client::open(cluster.port(0)));
-    old.fill("s", 1..=5);
-    let running = follow(&old, &new, "");
+    ["s", "gone"].into_iter().for_each(|key| old.fill(key, 1..=5));
+    let mut running = follow(&old, &new, "");
+    old.run("DEL gone");
+    running.prints(r#"Left alone: "gone""#);
     server.restart();
     running.ends(2, &["withholds INFO", "may have restarted"]);
-    assert_eq!(new.number("XLEN s"), 5);
+    assert_eq!([new.number("XLEN s"), new.number("XLEN gone")], [5, 5]);
 }
 
 #[test]
@@ -71,12 +74,52 @@ fn entries_that_an_older_snapshot_lacks_are_not_taken_for_deleted() {
 }
 
 #[test]
+fn a_time_to_live_that_an_older_snapshot_brings_back_is_not_copied() {
+    let (mut old, mut new, (mut server, _cluster)) = both_sides();
+    old.run("XADD s 1-0 f v; EXPIRE s 600; SAVE; PERSIST s");
+    let running = follow(&old, &new, "");
+    server.restart();
+    running.ends(2, &STOPPED);
+    assert_eq!(new.number("TTL s"), -1);
+}
+
+#[test]
+fn the_verdict_is_about_the_server_that_the_address_leads_to_now() {
+    let (mut old, mut new, _servers) = both_sides();
+    let promoted = RedisServer::start(&[]);
+    old.run("XADD s 1-0 f v");
+    Client::open(promoted.port()).run("XADD s 1-0 f v; XADD later 1-0 f v");
+    let link = Link::to(old.port);
+    let mut running =
+        Import::start(&format!("127.0.0.1:{} --to 127.0.0.1:{} --follow", link.port, new.port), &[]);
+    running.prints("press Enter");
+    link.lead_to(promoted.port());
+    assert_eq!(running.finish(|| {}), 0);
+    assert_eq!(new.number("XLEN later"), 1);
+}
+
+#[test]
+fn a_leader_whose_replica_was_promoted_does_not_pass_for_idle() {
+    let (mut leader, new, _servers) = both_sides();
+    leader.run("CONFIG SET repl-diskless-sync-delay 0; XADD s 1-0 f v");
+    let follower = RedisServer::start(&["--replicaof", "127.0.0.1", &leader.port.to_string()]);
+    wait_until("the replica is linked", || leader.text("INFO replication").contains("state=online"));
+    let mut replica = Client::open(follower.port());
+    wait_until("the replica has loaded", || replica.text("INFO replication").contains("link_status:up"));
+    let mut running = follow(&leader, &new, "--retry-for 0");
+    replica.run("REPLICAOF NO ONE; XADD s 2-0 f v");
+    wait_until("the leader notices", || leader.text("INFO replication").contains("connected_slaves:0"));
+    running.press_enter();
+    running.ends(2, &[&format!("its replica 127.0.0.1:{} was promoted", replica.port)]);
+}
+
+#[test]
 fn an_evicted_stream_is_kept() {
     let (mut old, mut new, _servers) = both_sides();
     old.run("XADD kept 1-0 f v; XADD evicted 1-0 f v; EXPIRE evicted 9999");
     let mut running = follow(&old, &new, "");
     old.run("CONFIG SET maxmemory-policy volatile-random; CONFIG SET maxmemory 1");
-    running.prints(r#"Left alone: "evicted": the source has lost it while it evicted keys"#);
+    running.prints(r#"Left alone: "evicted": the source may have evicted it"#);
     running.press_enter();
     running.ends(1, &["Not equal: 1 of 2"]);
     assert_eq!(new.number("XLEN evicted"), 1);

@@ -30,7 +30,12 @@ fn a_cluster_is_read_through_any_node_while_a_slot_migrates() {
     for key in ["{b}one", "{b}two"] {
         assert_eq!(new.ask(&format!("XRANGE {key} - +")), high.ask("XRANGE a - +"));
     }
+    let mut running = import(&high, &new, "--follow");
+    running.prints("press Enter");
     source.abort_migration(migration);
+    running.prints("lost it in a migration");
+    drop(running);
+    assert_eq!(new.number("DBSIZE"), 3);
     for options in ["", "--check"] {
         import(&high, &new, options).ends(1, &["without owning its slot", "Not equal: 1 of 3"]);
     }

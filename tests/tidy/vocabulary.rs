@@ -14,7 +14,13 @@ const BANNED: &[Banned] = &[
     Banned {
         word: "slave",
         instead: "follower",
-        allowed_in: &["crates/protocol/", "crates/server/", "crates/router/", "tests/"],
+        allowed_in: &[
+            "crates/protocol/",
+            "crates/server/",
+            "crates/router/",
+            "crates/import/src/source/",
+            "tests/",
+        ],
     },
     Banned {
         word: "master",

@@ -14,7 +14,7 @@ use tokio::{join, try_join};
 
 use crate::fault::{Fault, Result};
 use crate::job::{Job, Writer};
-use crate::model::{Entry, Key, Stream};
+use crate::model::{Entry, Key, Stream, Summary};
 use crate::paging::{Order, Page, PageRequest, Span};
 use crate::plan::IDS_PER_COMMAND;
 
@@ -138,25 +138,26 @@ fn mismatch(source: &[Entry], target: &[Entry], covered: &Span) -> Mismatch {
     found
 }
 
-/// Adds the source's entries after `copied` to the target's stream, and calls `left_out` for those that are too large.
+/// Adds the source's entries after `copied` to the target's stream, and calls `left_out` for those that are too large. Returns the
+/// summary of a stream that has only the added entries.
 pub(crate) async fn append(
     writer: &Writer<'_>,
     source: &Stream,
     copied: Option<EntryId>,
     left_out: impl Fn(),
-) -> Result<()> {
-    let Writer { job, key, .. } = writer;
+) -> Result<Summary> {
+    let (Writer { job, key, .. }, mut added) = (writer, Summary::default());
     let first = copied.unwrap_or(EntryId::MIN).successor();
-    let Some((first, newest)) = first.zip(source.summary.newest) else { return Ok(()) };
+    let Some((first, newest)) = first.zip(source.summary.newest) else { return Ok(added) };
     let mut pages = Pages::new(job, key, source, first..=newest);
-    let (mut next, mut exists) = (pages.read().await?, copied.is_some());
+    let mut next = pages.read().await?;
     while let Some((page, room)) = next {
         let write = async {
             // Given back as soon as the page is written, because the next read may be waiting for it.
             let _room = room;
             for batch in batches(&page, key.name.0.len()) {
-                match add(writer, batch, exists).await {
-                    Ok(()) => exists = true,
+                match add(writer, batch, copied.is_some() || added.length > 0).await {
+                    Ok(()) => added.append(batch),
                     Err(Fault::TooLarge) if batch.len() == 1 => left_out(),
                     Err(fault) => return Err(fault),
                 }
@@ -167,7 +168,7 @@ pub(crate) async fn append(
         let (written, read) = join!(write, pages.read());
         next = written.and(read)?;
     }
-    Ok(())
+    Ok(added)
 }
 
 /// Splits a page into transactions. A large entry travels alone.

@@ -63,6 +63,9 @@ impl Fault {
                 "{request}: this version cannot hold entries that were given back with XNACK. Claim them first"
             )),
             _ if RACES.iter().any(|race| details.contains(race)) => Self::Overtaken(text),
+            _ if details.starts_with("unknown command 'SCAN'") => Self::Refused(format!(
+                "{request} does not know SCAN. If it is a Sentinel, name its primary instead"
+            )),
             _ if details.starts_with("max number of clients") => Self::Unavailable(text),
             _ => Self::Refused(text),
         }

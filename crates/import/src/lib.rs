@@ -49,7 +49,8 @@ pub fn run(arguments: &ImportArguments) -> ExitCode {
 }
 
 fn perform(arguments: &ImportArguments) -> anyhow::Result<Verdict> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+    // The worker drives the connections and parses the replies, which is half of the work.
+    tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?.block_on(async {
         let job = Job::open(arguments).await?;
         let work = async {
             match arguments.check {

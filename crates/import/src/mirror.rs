@@ -3,7 +3,7 @@
 //! A stream is changed only if this run created it, or found it to be an earlier copy of the source's, and only
 //! as long as nobody else changes it. When the source begins another history, each stream has to be found so again.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
 use rivermark_types::EntryId;
@@ -56,11 +56,18 @@ pub(crate) struct Mirror<'a> {
     left_alone: RefCell<BTreeMap<Key, Conflict>>,
     /// Streams of which the source has lost something that the target has.
     lost: RefCell<BTreeSet<Key>>,
+    default_idempotence: OnceCell<Option<(u64, u64)>>,
 }
 
 impl<'a> Mirror<'a> {
     pub fn new(job: &'a Job<'a>) -> Self {
-        Self { job, owned: RefCell::default(), left_alone: RefCell::default(), lost: RefCell::default() }
+        Self {
+            job,
+            owned: RefCell::default(),
+            left_alone: RefCell::default(),
+            lost: RefCell::default(),
+            default_idempotence: OnceCell::new(),
+        }
     }
 
     pub fn owned(&self) -> BTreeSet<Key> {
@@ -85,6 +92,11 @@ impl<'a> Mirror<'a> {
         false
     }
 
+    fn note_loss(&self, key: &Key) -> bool {
+        self.lost.borrow_mut().insert(key.clone());
+        false
+    }
+
     fn remember<T>(&self, key: &Key, change: impl FnOnce(&mut Owned) -> T) -> T {
         change(self.owned.borrow_mut().entry(key.clone()).or_default())
     }
@@ -104,6 +116,11 @@ impl<'a> Mirror<'a> {
             self.remember(key, |owned| owned.epoch = writer.epoch);
             return Ok(false);
         }
+        if !is_same_history && owned.is_some_and(|owned| Moment::is_earlier(source.deadline, owned.deadline))
+        {
+            // The source may have lost a PERSIST or an EXPIRE, and the copy would expire with it.
+            return Ok(self.note_loss(key));
+        }
         // The usual case in the first pass takes one request instead of three.
         let is_absent = owned.is_none() && read::kind(&job.target, key).await? == "none";
         let mut target = if is_absent { None } else { read::stream(&job.target, key).await? };
@@ -116,14 +133,13 @@ impl<'a> Mirror<'a> {
             Some(conflict @ (Conflict::Changed | Conflict::OtherType)) => {
                 return Ok(self.leave_alone(key, conflict));
             }
-            Some(_) if !is_same_history => {
-                self.lost.borrow_mut().insert(key.clone());
-                return Ok(false);
-            }
+            Some(_) if !is_same_history => return Ok(self.note_loss(key)),
             Some(conflict) if conflict.is_replaceable() && (owned.is_some() || job.arguments.replace) => {
-                let evictions = writer.verify().await?.evictions;
-                if pass != Pass::Replace && owned.is_some_and(|owned| owned.epoch.evictions != evictions) {
-                    return Ok(self.leave_alone(key, Conflict::Evicted));
+                let displacements = writer.verify().await?.displacements;
+                if pass != Pass::Replace
+                    && owned.is_some_and(|owned| owned.epoch.displacements != displacements)
+                {
+                    return Ok(self.leave_alone(key, Conflict::Vanished));
                 }
                 writer.apply(vec![key.command("DEL")]).await?;
                 target = None;
@@ -143,7 +159,7 @@ impl<'a> Mirror<'a> {
     async fn remove(&self, writer: &Writer<'_>, owned: Option<Owned>) -> Result<bool> {
         let key = writer.key;
         let Some(owned) = owned else {
-            let is_kept = self.left_alone.borrow().get(key) == Some(&Conflict::Evicted)
+            let is_kept = self.left_alone.borrow().get(key) == Some(&Conflict::Vanished)
                 && read::kind(&self.job.target, key).await? != "none";
             if !is_kept {
                 self.left_alone.borrow_mut().remove(key);
@@ -156,11 +172,10 @@ impl<'a> Mirror<'a> {
             owned.deadline.is_some_and(|due| due.ms < now.ms || Moment::agree(Some(due), Some(now)));
         let epoch = writer.verify().await?;
         if !has_expired && epoch.history != owned.epoch.history {
-            self.lost.borrow_mut().insert(key.clone());
-            return Ok(false);
+            return Ok(self.note_loss(key));
         }
-        if !has_expired && epoch.evictions != owned.epoch.evictions {
-            return Ok(self.leave_alone(key, Conflict::Evicted));
+        if !has_expired && epoch.displacements != owned.epoch.displacements {
+            return Ok(self.leave_alone(key, Conflict::Vanished));
         }
         let target = read::stream(&self.job.target, key).await?;
         if target.is_some_and(|target| owned.explains(&target.summary)) {
@@ -248,7 +263,10 @@ impl<'a> Mirror<'a> {
         } else {
             writer.apply(trim.into_iter().collect()).await?;
             let left_out = || self.remember(key, |owned| owned.lacks_large_entries = true);
-            entries::append(writer, source, copied, left_out).await?;
+            let added = entries::append(writer, source, copied, left_out).await?;
+            if target.is_none() && added.length > 0 {
+                return self.created(key, added).await;
+            }
             read::stream(&job.target, key).await?
         };
         let Some(target) = target else { return Box::pin(self.create_empty(writer, source)).await };
@@ -264,6 +282,18 @@ impl<'a> Mirror<'a> {
         }
         Box::pin(entries::delete(writer, source, surplus)).await?;
         self.reread(key).await
+    }
+
+    /// A stream that has just been created. Once the target's defaults are known, it need not be read back.
+    async fn created(&self, key: &Key, added: Summary) -> Result<Stream> {
+        if let Some(idempotence) = self.default_idempotence.get().copied() {
+            return Ok(Stream { summary: Summary { idempotence, ..added }, ..Stream::default() });
+        }
+        let created = self.reread(key).await?;
+        if created.summary == (Summary { idempotence: created.summary.idempotence, ..added }) {
+            self.default_idempotence.get_or_init(|| created.summary.idempotence);
+        }
+        Ok(created)
     }
 
     /// For a stream of which no entry is copied. If there is one to copy, the copy has just expired.

@@ -88,6 +88,11 @@ impl Moment {
         Self { ms: self.ms.saturating_add(ms), ..self }
     }
 
+    /// Compares deadlines, where `None` is never.
+    pub fn is_earlier(one: Option<Self>, other: Option<Self>) -> bool {
+        one.is_some_and(|one| other.is_none_or(|other| one.ms < other.ms)) && !Self::agree(one, other)
+    }
+
     pub fn agree(one: Option<Self>, other: Option<Self>) -> bool {
         match (one, other) {
             (Some(one), Some(other)) => {
@@ -117,6 +122,14 @@ pub(crate) struct Summary {
 }
 
 impl Summary {
+    /// Accounts for entries that were added to a new stream.
+    pub fn append(&mut self, entries: &[Entry]) {
+        let Some((first, last)) = entries.first().zip(entries.last()) else { return };
+        self.length += entries.len() as u64;
+        (self.oldest, self.newest, self.last_id) = (self.oldest.or(Some(first.id)), Some(last.id), last.id);
+        self.counters = Some(Counters { added: self.length, max_deleted: EntryId::MIN });
+    }
+
     /// The greatest deleted id, if XSETID has set the last id back below it. Only Redis 7.0 allows that.
     pub fn deleted_beyond_last_id(&self) -> Option<EntryId> {
         self.counters.map(|counters| counters.max_deleted).filter(|id| *id > self.last_id)

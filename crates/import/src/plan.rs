@@ -23,8 +23,8 @@ pub(crate) enum Conflict {
     OwnGroup(Name),
     #[error("its newest entry at the target is not at the source, or has been trimmed there")]
     Unrelated,
-    #[error("the source has lost it while it evicted keys, so this may be the only copy")]
-    Evicted,
+    #[error("the source may have evicted it, or lost it in a migration, so this may be the only copy")]
+    Vanished,
 }
 
 impl Conflict {

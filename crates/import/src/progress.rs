@@ -41,6 +41,8 @@ pub(crate) struct Progress {
     label: RefCell<String>,
     task: Cell<Option<Task>>,
     done: Cell<Amount>,
+    /// While following, when the last complete pass began.
+    current_at: Cell<Option<Instant>>,
 }
 
 impl Progress {
@@ -48,6 +50,13 @@ impl Progress {
     pub fn status(&self, sentence: &str) {
         self.label.replace(sentence.to_owned());
         self.task.set(None);
+        self.current_at.set(None);
+    }
+
+    /// Shows how old the copy is. The figure goes on growing while a pass is stuck.
+    pub fn lag(&self, current_at: Instant, advice: &str) {
+        self.status(advice);
+        self.current_at.set(Some(current_at));
     }
 
     pub fn begin(&self, label: &str, total: Amount, resumed: u64) {
@@ -79,7 +88,9 @@ impl Progress {
 
     pub fn draw(&self) {
         let figures = self.task.get().map(|task| figures(&task, self.done.get(), task.start.elapsed()));
-        let line = format!("{}{}", self.label.borrow(), figures.unwrap_or_default());
+        let lag = self.current_at.get().map(|at| format!("{} behind: ", time(at.elapsed().as_secs_f64())));
+        let line =
+            format!("{}{}{}", lag.unwrap_or_default(), self.label.borrow(), figures.unwrap_or_default());
         if stderr().is_terminal() {
             // Wrapping is off meanwhile, because only one row can be erased.
             write_remark(format_args!("{ERASE_LINE}\x1b[?7l{line}\x1b[?7h"));

@@ -10,6 +10,8 @@ use crate::model::{
 use crate::server::Server;
 
 const PENDING_PER_PAGE: usize = 1000;
+/// A time to live that took longer to arrive is read again, together with the server's clock.
+const DEADLINE_UNCERTAINTY_MS_MAX: u64 = 200;
 const LOOKUPS_AT_ONCE: usize = 100;
 
 pub(crate) async fn kind(server: &Server, key: &Key) -> Result<String> {
@@ -28,11 +30,18 @@ pub(crate) async fn length(server: &Server, key: &Key) -> Result<u64> {
 pub(crate) async fn stream(server: &Server, key: &Key) -> Result<Option<Stream>> {
     // The groups come first, so that they have read nothing beyond the stream's last id.
     let questions = ["XINFO GROUPS", "XINFO STREAM", "PTTL"].map(|words| key.command(words));
-    let (now, [groups, stream, time_to_live]) = match server.query_timed(key, questions).await {
+    let (now, [groups, stream, time_to_live]) = match server.query_all(key, questions).await {
         Err(Fault::Overtaken(_)) => return Ok(None),
         other => other?,
     };
-    let time_to_live = integer(time_to_live)?;
+    let (now, time_to_live) = match integer(time_to_live)? {
+        0.. if now.uncertainty_ms > DEADLINE_UNCERTAINTY_MS_MAX => {
+            let (now, time_to_live) = server.query_timed(key, key.command("PTTL")).await?;
+            // -2 means that the key has expired meanwhile.
+            (now, integer(time_to_live).map(|ms| if ms == -2 { 0 } else { ms })?)
+        }
+        time_to_live => (now, time_to_live),
+    };
     Stream::parse(stream, groups, (time_to_live >= 0).then(|| now.plus(time_to_live))).map(Some)
 }
 
@@ -67,7 +76,7 @@ pub(crate) async fn members(server: &Server, key: &Key, name: &Name, group: &Gro
     while let Some(from) = next {
         let mut command = key.command("XPENDING");
         command.arg(&name.0).arg(from.to_string()).arg("+").arg(PENDING_PER_PAGE);
-        let (now, [rows]) = server.query_timed(key, [command]).await?;
+        let (now, rows) = server.query_timed(key, command).await?;
         let rows: Vec<_> =
             list(rows)?.into_iter().map(|row| Pending::parse(row, now)).collect::<Result<_>>()?;
         next = rows.get(PENDING_PER_PAGE - 1).and_then(|(id, _)| id.successor());

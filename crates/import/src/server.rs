@@ -52,6 +52,9 @@ pub(crate) struct Server {
     /// How many requests about keys were answered, and the last of them on each connection.
     answers: Cell<u64>,
     last_answers: RefCell<BTreeMap<Place, u64>>,
+    /// The node that has last served each slot, and how often that was another one than before.
+    served_by: RefCell<HashMap<u16, Address>>,
+    relocations: Cell<u64>,
     /// How far the server's clock is ahead of this machine's; `None` if it withholds TIME.
     ahead_ms: Option<i64>,
     /// INFO SERVER at the start; empty if the server withholds it.
@@ -68,6 +71,8 @@ impl Server {
             moved: RefCell::default(),
             answers: Cell::new(0),
             last_answers: RefCell::default(),
+            served_by: RefCell::default(),
+            relocations: Cell::new(0),
             ahead_ms: None,
             about: Fields::new(),
         }
@@ -122,6 +127,11 @@ impl Server {
         self.answers.get()
     }
 
+    /// How often a slot was served by another node than before.
+    pub fn relocations(&self) -> u64 {
+        self.relocations.get()
+    }
+
     /// The connections that have answered requests about keys since [`Self::answers`] was `since`.
     pub fn places_read(&self, since: u64) -> BTreeSet<Place> {
         self.last_answers
@@ -166,22 +176,27 @@ impl Server {
         self.run(key, READ_LANE, pipeline([command])).await?.pop().ok_or(Fault::Malformed("a reply"))
     }
 
-    /// Like [`query`](Self::query), and also returns when the server ran the commands.
-    pub async fn query_timed<const N: usize>(
+    /// Like [`query`](Self::query), and also estimates when the server ran the commands.
+    pub async fn query_all<const N: usize>(
         &self,
         key: &Key,
         commands: [Cmd; N],
     ) -> Result<(Moment, [Value; N])> {
-        // Rivermark answers TIME only after all requests before it, and would no longer batch the reads of a pipeline.
-        let (start, ahead_ms) = (Instant::now(), self.ahead_ms.filter(|_| !self.is_rivermark()));
-        let time = ahead_ms.map(|_| cmd("TIME"));
-        let mut replies = self.run(key, READ_LANE, pipeline(time.into_iter().chain(commands))).await?;
+        let start = Instant::now();
+        let replies = self.run(key, READ_LANE, pipeline(commands)).await?;
         let uncertainty_ms = start.elapsed().as_millis() as u64;
-        let ms = match ahead_ms {
-            Some(ahead_ms) => time_ms(replies.remove(0))?.saturating_sub(ahead_ms),
-            None => local_ms() - (uncertainty_ms / 2) as i64,
-        };
+        let ms = local_ms() - (uncertainty_ms / 2) as i64;
         Ok((Moment { ms, uncertainty_ms }, tuple(Value::Array(replies))?))
+    }
+
+    /// Like [`query`](Self::query), and also asks the server when it ran the command.
+    pub async fn query_timed(&self, key: &Key, command: Cmd) -> Result<(Moment, Value)> {
+        // Rivermark answers TIME only after all requests before it, and would no longer batch the reads of a pipeline.
+        let Some(ahead_ms) = self.ahead_ms.filter(|_| !self.is_rivermark()) else {
+            return self.query_all(key, [command]).await.map(|(now, [reply])| (now, reply));
+        };
+        let (estimate, [time, reply]) = self.query_all(key, [cmd("TIME"), command]).await?;
+        Ok((Moment { ms: time_ms(time)?.saturating_sub(ahead_ms), ..estimate }, reply))
     }
 
     /// Applies all commands or none. In a plain pipeline, the server could refuse one and accept the next.
@@ -223,11 +238,7 @@ impl Server {
                 self.exchange(&place, lane, &commands).await?
             };
             let error = first_error(&replies);
-            // MOVED says nothing about the key, and may come from a replica.
-            if error.is_none_or(|error| error.code() != "MOVED") {
-                self.answers.update(|answers| answers + 1);
-                self.last_answers.borrow_mut().insert(place.clone(), self.answers.get());
-            }
+            self.record_answer(slot, &place, error.map(ServerError::code));
             let Some(error) = error else { return Ok(replies) };
             let follows = is_redirect(error) && redirects < REDIRECTS_MAX;
             let Some(next) = error.details().filter(|_| follows).and_then(|to| redirect(to, &place.0)) else {
@@ -237,6 +248,20 @@ impl Server {
             if !is_migrating {
                 self.moved.borrow_mut().insert(slot, place.0.clone());
             }
+        }
+    }
+
+    fn record_answer(&self, slot: u16, place: &Place, error: Option<&str>) {
+        // MOVED says nothing about the key, and may come from a replica.
+        if error == Some("MOVED") {
+            return;
+        }
+        self.answers.update(|answers| answers + 1);
+        self.last_answers.borrow_mut().insert(place.clone(), self.answers.get());
+        let mut served_by = self.served_by.borrow_mut();
+        if error != Some("ASK") && served_by.get(&slot) != Some(&place.0) {
+            let is_relocated = served_by.insert(slot, place.0.clone()).is_some();
+            self.relocations.update(|relocations| relocations + u64::from(is_relocated));
         }
     }
 

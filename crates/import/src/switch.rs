@@ -23,6 +23,7 @@ const REST_MAX: Duration = Duration::from_secs(2);
 const SCAN_SHARE: u32 = 10;
 /// How long the source must stay unchanged after the last pass.
 const QUIET: Duration = Duration::from_secs(1);
+const SHORT_STREAM_ENTRIES: u64 = 100;
 
 pub(crate) async fn check_only(job: &Job<'_>, depth: Depth) -> anyhow::Result<Verdict> {
     let inventory = discover::inventory(job).await?;
@@ -94,6 +95,7 @@ struct Import<'a> {
     /// The history of the source in which all copies were last found intact.
     history: u64,
     first_history: u64,
+    has_short_streams: bool,
 }
 
 impl<'a> Import<'a> {
@@ -103,7 +105,7 @@ impl<'a> Import<'a> {
         let inventory = discover::inventory(job).await?;
         let (left_behind, streams, history) =
             (inventory.left_behind(), inventory.streams, job.source.epoch().history);
-        announce_copy(job, &streams).await?;
+        let total = announce_copy(job, &streams).await?;
         let (mirror, announced, failed) = (Mirror::new(job), BTreeSet::new(), BTreeMap::new());
         let mut import = Self {
             job,
@@ -115,6 +117,7 @@ impl<'a> Import<'a> {
             failed,
             history,
             first_history: history,
+            has_short_streams: total.entries <= total.streams * SHORT_STREAM_ENTRIES,
         };
         import.pass(|_| Some(Pass::Quick)).await?;
         if import.history != history {
@@ -182,7 +185,7 @@ impl<'a> Import<'a> {
             None => "stop producers and consumers, then press Enter".to_owned(),
         };
         self.job.progress.status("Catching up");
-        let (mut previous_start, mut last_change) = (None, Instant::now());
+        let (mut is_first, mut last_change) = (true, Instant::now());
         loop {
             let start = Instant::now();
             if start >= self.next_scan {
@@ -196,11 +199,8 @@ impl<'a> Import<'a> {
             let mut left_alone = self.mirror.left_alone();
             left_alone.retain(|key, _| self.announced.insert(key.clone()));
             print_left_alone(&left_alone, note);
-            // A write that the previous pass just missed has waited this long.
-            let behind = previous_start.unwrap_or(start).elapsed();
-            let status = format!("{} behind: {advice}", time(behind.as_secs_f64()));
-            self.job.progress.status(&status);
-            if previous_start.replace(start).is_none() {
+            self.job.progress.lag(start, &advice);
+            if std::mem::take(&mut is_first) {
                 // A key that was pressed before the question is no answer to it.
                 while stdin().is_terminal() && enter.try_recv().is_ok() {}
                 self.job.progress.draw();
@@ -220,7 +220,10 @@ impl<'a> Import<'a> {
         self.scan().await?;
         // A full check finds all that a thorough pass would.
         let first = if depth == Depth::Full { Pass::Quick } else { Pass::Thorough };
-        if !self.pass(|_| Some(first)).await?.is_empty() {
+        // If streams are short, a pass right after the first copy costs as much as the check that it might spare.
+        let is_recent = !job.arguments.follow && depth == Depth::Full && self.has_short_streams;
+        let current = if is_recent { self.mirror.owned() } else { BTreeSet::new() };
+        if !self.pass(|key| (!current.contains(key)).then_some(first)).await?.is_empty() {
             // A forgotten producer is named before the check, which takes much longer.
             let changed = self.pass(|_| Some(Pass::Quick)).await?;
             if !changed.is_empty() {
@@ -289,7 +292,7 @@ fn ensure_nothing_lost(job: &Job<'_>, lost: &BTreeSet<Key>) -> anyhow::Result<()
     }
     let target = job.target.address();
     bail!(
-        "the source has lost data: {}, and now lacks all or part of {}: {}.\n\
+        "the source seems to have lost data: {}, and now lacks all or part of {}: {}.\n\
          The import has stopped, and has removed none of it from {target}. The choices are:\n  \
          - Switch to {target} as it is. It lacks the latest writes to the source; --check shows where.\n  \
          - Restore the source's data, and run the import again.\n  \
@@ -322,8 +325,12 @@ async fn complete(job: &Job<'_>, listed: &BTreeSet<Key>, mut report: Report) -> 
 }
 
 /// Counts the entries on both sides, so that progress can be shown in percent.
-async fn announce_copy(job: &Job<'_>, streams: &BTreeSet<Key>) -> anyhow::Result<()> {
+async fn announce_copy(job: &Job<'_>, streams: &BTreeSet<Key>) -> anyhow::Result<Amount> {
     let at_target = job.patiently(async || discover::streams_of_target(job).await).await?;
+    if !at_target.is_disjoint(streams) {
+        // A replica that lags would make the copy of an earlier run look like a conflict.
+        catch_up(job).await?;
+    }
     let lengths = job.each(streams, async |key| {
         let source = job.source.length(key).await?;
         let target = if at_target.contains(key) { read::length(&job.target, key).await? } else { 0 };
@@ -342,7 +349,7 @@ async fn announce_copy(job: &Job<'_>, streams: &BTreeSet<Key>) -> anyhow::Result
         note(&format!("Resuming: {target} has {} of these streams.", counted(resumed, "entry")));
     }
     job.progress.begin("Copying", total, resumed);
-    Ok(())
+    Ok(total)
 }
 
 fn some_of(keys: &BTreeSet<Key>) -> String {

@@ -9,14 +9,17 @@ use crate::endpoint::Address;
 use crate::server::Fields;
 
 pub(super) const INFO_SECTIONS: [&str; 4] = ["server", "replication", "stats", "commandstats"];
+/// Commands that drop or replace data wholesale, and one that hides them. DEBUG RELOAD loads the last snapshot.
+const LOSSY_COMMANDS: [&str; 7] =
+    ["flushall", "flushdb", "swapdb", "sflush", "cluster|flushslot", "debug", "config|resetstat"];
 
 /// Counts the events at which the source may have lost data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Epoch {
     /// Restarts, failovers and flushes.
     pub history: u64,
-    /// A cache may evict all day, and loses only whole keys that way.
-    pub evictions: u64,
+    /// Evictions and migrations. They can go on all day, and lose only whole keys.
+    pub displacements: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,20 +27,24 @@ pub(super) struct Identity {
     process: Option<String>,
     /// Changes when a replica is promoted, or loads another data set.
     replication: Option<String>,
-    flushes: [Option<String>; 3],
-    evictions: Option<String>,
+    calls: [Option<String>; LOSSY_COMMANDS.len()],
+    displacements: [Option<String>; 2],
 }
 
 impl Identity {
     pub fn of(info: &Fields) -> Self {
         let field = |name: &str| info.get(name).cloned();
-        let calls =
-            |name| Some(info.get(name)?.split(',').next()?.to_owned()).filter(|calls| calls != "calls=0");
+        // The time tells two calls apart if the statistics were reset between them.
+        let calls = |command| {
+            let statistics = info.get(&format!("cmdstat_{command}"))?;
+            Some(statistics.split(",usec_per_call").next()?.to_owned())
+                .filter(|calls| !calls.starts_with("calls=0,"))
+        };
         Self {
             process: field("run_id"),
             replication: field("master_replid"),
-            flushes: ["cmdstat_flushall", "cmdstat_flushdb", "cmdstat_swapdb"].map(calls),
-            evictions: field("evicted_keys"),
+            calls: LOSSY_COMMANDS.map(calls),
+            displacements: [field("evicted_keys"), calls("migrate")],
         }
     }
 }
@@ -70,19 +77,18 @@ impl History {
             |leader: &&Address| self.nodes.get(leader).is_some_and(|known| known.process == now.process);
         let alias = self.leaders.iter().filter(|_| !self.leaders.contains(&node)).find(is_same);
         let node = alias.cloned().unwrap_or(node);
-        let event = match self.nodes.insert(node.clone(), now.clone()) {
-            None => "has become a primary",
-            Some(before) if before.process != now.process => "has restarted, or was replaced",
-            Some(before) if before.replication != now.replication => {
-                "has a new replication id, as after a failover"
-            }
-            Some(before) if before.flushes != now.flushes => "has run FLUSHALL, FLUSHDB or SWAPDB",
-            Some(before) => {
-                self.epoch.evictions += u64::from(before.evictions != now.evictions);
-                return;
-            }
+        let Some(before) = self.nodes.insert(node.clone(), now.clone()) else {
+            return self.begin(format!("{node} has become a primary"));
         };
-        self.begin(format!("{node} {event}"));
+        let run = (0..LOSSY_COMMANDS.len()).rev().find(|index| before.calls[*index] != now.calls[*index]);
+        if before.process != now.process {
+            self.begin(format!("{node} has restarted, or was replaced"));
+        } else if before.replication != now.replication {
+            self.begin(format!("{node} has a new replication id"));
+        } else if let Some(index) = run {
+            self.begin(format!("{node} has run {}", LOSSY_COMMANDS[index].replace('|', " ").to_uppercase()));
+        }
+        self.epoch.displacements += u64::from(before.displacements != now.displacements);
     }
 
     pub fn begin(&mut self, cause: String) {
@@ -104,18 +110,25 @@ mod tests {
     #[test]
     fn each_event_that_can_lose_data_begins_an_epoch() {
         let first = "run_id:a master_replid:r evicted_keys:0 cmdstat_flushdb:calls=1,usec=5";
-        for (from, to, history, evictions, cause) in [
-            ("usec=5", "usec=9 cmdstat_flushall:calls=0,rejected_calls=1", 0, 0, ""),
+        for (from, to, history, displacements, cause) in [
+            ("keys:0", "keys:0 cmdstat_flushall:calls=0,usec=0,rejected_calls=1", 0, 0, ""),
+            (
+                "usec=5",
+                "usec=9 cmdstat_config|resetstat:calls=1,usec=7",
+                1,
+                0,
+                "old:1 has run CONFIG RESETSTAT",
+            ),
             ("run_id:a", "run_id:b", 1, 0, "old:1 has restarted"),
             ("replid:r", "replid:s", 1, 0, "old:1 has a new replication id"),
-            ("calls=1", "calls=2", 1, 0, "old:1 has run FLUSHALL"),
+            ("calls=1", "calls=2", 1, 0, "old:1 has run FLUSHDB"),
             ("keys:0", "keys:7", 0, 1, ""),
         ] {
             let mut known = History::default();
             known.survey([node(1, first), node(2, "")].into());
             for _ in 0..2 {
                 known.survey([node(1, &first.replace(from, to)), node(2, "")].into());
-                assert_eq!(known.epoch, Epoch { history, evictions }, "{to}");
+                assert_eq!(known.epoch, Epoch { history, displacements }, "{to}");
                 assert!(known.cause.starts_with(cause), "{}", known.cause);
             }
         }

@@ -32,6 +32,8 @@ pub(crate) struct Live {
     /// The history was verified after this many of the server's answers.
     verified: Mutex<u64>,
     had_outage: Cell<bool>,
+    /// All that the source has had during this run.
+    replicas: RefCell<BTreeSet<Address>>,
 }
 
 impl Live {
@@ -40,7 +42,7 @@ impl Live {
         server.open().await?;
         if server.about.is_empty() {
             note(
-                "The source withholds INFO, so a failover behind a proxy would not be noticed. Grant the user +info.",
+                "The source withholds INFO, so streams that it deletes are kept, and a failover may go unnoticed. Grant +info.",
             );
         }
         let offered = match databases.chosen() {
@@ -55,6 +57,7 @@ impl Live {
             is_cluster: Cell::new(false),
             verified: Mutex::new(0),
             had_outage: Cell::new(false),
+            replicas: RefCell::default(),
         })
     }
 
@@ -67,7 +70,8 @@ impl Live {
     }
 
     pub fn epoch(&self) -> Epoch {
-        self.history.borrow().epoch
+        let epoch = self.history.borrow().epoch;
+        Epoch { displacements: epoch.displacements + self.server.relocations(), ..epoch }
     }
 
     pub fn last_event(&self) -> String {
@@ -96,7 +100,10 @@ impl Live {
         if self.had_outage.get() {
             Box::pin(self.survey()).await?;
         }
-        if *verified < due && self.has_info() {
+        if !self.has_info() {
+            // Nothing rules out an eviction or a flush.
+            self.history.borrow_mut().epoch.displacements += 1;
+        } else if *verified < due {
             let (answers, places) = (self.server.answers(), self.server.places_read(*verified));
             for (node, identity) in try_join_all(places.into_iter().map(|place| self.identify(place))).await?
             {
@@ -131,6 +138,7 @@ impl Live {
         }
         let info = self.server.info(&place, &INFO_SECTIONS).await?;
         replica::ensure_linked(&self.server, &place.0, &info)?;
+        self.replicas.borrow_mut().extend(replica::linked_replicas(&info));
         Ok((place.0, Identity::of(&info)))
     }
 
@@ -155,9 +163,18 @@ impl Live {
 
     /// Returns once the source has all writes that were acknowledged before the call.
     pub async fn catch_up(&self, patience: Duration) -> Result<()> {
+        if self.has_info() {
+            // After a failover, a proxy or a DNS name leads only new connections to the new primary.
+            self.verify().await?;
+            self.server.reconnect(self.server.seed());
+        }
         match (self.is_cluster(), self.has_info()) {
             (true, _) => Ok(()),
-            (false, true) => replica::catch_up(&self.server, patience).await,
+            (false, true) => {
+                let replicas = self.replicas.borrow().clone();
+                replica::ensure_not_superseded(&self.server, &replicas).await?;
+                replica::catch_up(&self.server, patience).await
+            }
             (false, false) if self.server.hello("role").await? != "replica" => Ok(()),
             (false, false) => Err(Fault::Refused(format!(
                 "{} is a replica, and only INFO can show that it is up to date. Grant the user +info, or import from \

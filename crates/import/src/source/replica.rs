@@ -1,8 +1,9 @@
-//! Proves that a replica has all that its leader has acknowledged.
+//! Proves that a single server has all that was acknowledged: as a replica, or as a leader that may have been replaced.
 //!
 //! A replica reports its link as up until `repl-timeout`, however silent it is. So its offset must reach the one that the leader has
 //! now. Where the leader cannot be asked, a PING that arrives alone shows that nothing is waiting on the link.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use tokio::time::{sleep, timeout};
@@ -18,6 +19,8 @@ const POLL: Duration = Duration::from_millis(20);
 const WAIT_MIN: Duration = Duration::from_secs(2);
 /// Replicas can have replicas.
 const HOPS_MAX: usize = 8;
+/// A replica reports its offset every second.
+const REPORT_LAG_MAX_S: u32 = 2;
 /// `*1\r\n$4\r\nPING\r\n`
 const PING_BYTES: u64 = 14;
 const SILENCE_BEFORE_PING: Duration = Duration::from_millis(200);
@@ -39,6 +42,37 @@ pub(super) fn ensure_linked(server: &Server, node: &Address, info: &Fields) -> R
         ))),
         _ => Ok(()),
     }
+}
+
+/// The replicas in INFO that have reported within the last seconds.
+pub(super) fn linked_replicas(info: &Fields) -> impl Iterator<Item = Address> {
+    info.iter().filter(|(name, _)| name.starts_with("slave")).filter_map(|(_, fields)| {
+        let field = |name| fields.split(',').find_map(|field| field.strip_prefix(name));
+        let replica = Address { host: field("ip=")?.to_owned(), port: field("port=")?.parse().ok()? };
+        (field("lag=")?.parse::<u32>().ok()? <= REPORT_LAG_MAX_S).then_some(replica)
+    })
+}
+
+/// Fails if one of the replicas that the server has lost was promoted. Sentinel demotes the old leader only seconds later, and
+/// until then it looks idle.
+pub(super) async fn ensure_not_superseded(server: &Server, replicas: &BTreeSet<Address>) -> Result<()> {
+    let node = server.address();
+    let own = server.info(&(node.clone(), 0), &["replication"]).await?;
+    let linked: BTreeSet<Address> = linked_replicas(&own).collect();
+    for replica in replicas.difference(&linked).filter(|_| !own.contains_key("master_host")) {
+        let place = (replica.clone(), 0);
+        let Ok(Ok(info)) = timeout(LEADER_TIMEOUT, server.info(&place, &["replication"])).await else {
+            continue;
+        };
+        if !info.contains_key("master_host") && info.get("master_replid2") == own.get("master_replid") {
+            return Err(Fault::Unavailable(format!(
+                "{} may no longer get the writes: its replica {replica} was promoted. If programs use that server, import \
+                 from there",
+                server.describe(node)
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Returns at once if the server is no replica.
