@@ -107,6 +107,11 @@ fn run_seed(seed: u64, new: &mut Client, database: u64) -> i32 {
             removed.extend(before.difference(&entries(|line| old.ask(line))).cloned());
         }
         events.extend((change.starts_with("EVAL") && replace.is_empty()).then_some("rebuild"));
+        // The import keeps a stream that disappears while keys migrate.
+        let is_removal = ["DEL", "RENAME", "EVAL"].iter().any(|command| change.starts_with(command));
+        events.extend(
+            (is_removal && matches!(old, Deployment::Cluster { .. })).then_some("removal in a cluster"),
+        );
         if step % 5 == 0 {
             old.maintain(&mut random);
         }
