@@ -15,12 +15,17 @@ use tokio::{join, try_join};
 use crate::fault::{Fault, Result};
 use crate::job::{Job, Writer};
 use crate::model::{Entry, Key, Stream, Summary};
-use crate::paging::{Order, Page, PageRequest, Span};
+use crate::paging::{FEW_ENTRIES, Order, Page, PageRequest, Span};
 use crate::plan::IDS_PER_COMMAND;
+use crate::read;
 
 /// Pages start small, because the sizes of the entries are not known yet.
 const FIRST_PAGE_ENTRIES: u64 = 100;
 const PAGE_ENTRIES_MAX: usize = 2000;
+/// The pages of a stream that takes less memory need no limit in bytes, which costs Redis ten times the work.
+const SMALL_STREAM_BYTES: u64 = 8 << 20;
+/// Longer streams are not measured, because that would block Redis.
+const MEASURED_ENTRIES_MAX: u64 = 100_000;
 
 /// Walks over a span of ids, from either end.
 pub(crate) struct Pages<'a> {
@@ -30,6 +35,8 @@ pub(crate) struct Pages<'a> {
     rest: Option<Span>,
     entry_bytes: usize,
     count_max: usize,
+    /// `None` until the stream is measured.
+    is_small: Option<bool>,
 }
 
 /// How a page differs between the two sides.
@@ -47,7 +54,8 @@ impl<'a> Pages<'a> {
         let rest = Some(job.arguments.since.max(*span.start())..=*span.end()).filter(|span| !span.is_empty());
         // A page that is not full shows that nothing follows.
         let count_max = source.summary.length.saturating_add(1).min(FIRST_PAGE_ENTRIES) as usize;
-        Self { job, key, rest, entry_bytes: source.entry_bytes, count_max }
+        let is_small = (source.summary.length > MEASURED_ENTRIES_MAX).then_some(false);
+        Self { job, key, rest, entry_bytes: source.entry_bytes, count_max, is_small }
     }
 
     pub fn starting_with(self, count_max: usize) -> Self {
@@ -61,6 +69,17 @@ impl<'a> Pages<'a> {
         Some(PageRequest { span: self.rest.take()?, order, count, bytes: 2 * bytes })
     }
 
+    async fn for_source(&mut self, request: &PageRequest) -> Result<PageRequest> {
+        if let Some(live) =
+            self.job.source.live().filter(|_| self.is_small.is_none() && request.count > FEW_ENTRIES)
+        {
+            let usage = read::memory_usage(&live.server, self.key).await?;
+            self.is_small = Some(usage.is_some_and(|bytes| bytes <= SMALL_STREAM_BYTES));
+        }
+        let bytes = if self.is_small == Some(true) { usize::MAX } else { request.bytes };
+        Ok(PageRequest { bytes, ..request.clone() })
+    }
+
     async fn adapt_to(&mut self, page: &[Entry]) {
         let bytes = total_bytes(page);
         self.entry_bytes = bytes.checked_div(page.len()).unwrap_or(self.entry_bytes);
@@ -71,6 +90,7 @@ impl<'a> Pages<'a> {
     /// The next entries of the source, and the room in memory that they take.
     pub async fn read(&mut self) -> Result<Option<(Vec<Entry>, SemaphorePermit<'a>)>> {
         let Some(request) = self.next_request(Order::OldestFirst) else { return Ok(None) };
+        let request = self.for_source(&request).await?;
         let room = self.job.room(request.count * self.entry_bytes).await;
         let page = self.job.source.page(self.key, &request).await?;
         (_, self.rest) = split(&request.span, request.order, &[&page]);
@@ -81,10 +101,10 @@ impl<'a> Pages<'a> {
     /// Compares the next entries of both sides.
     pub async fn compare(&mut self, order: Order) -> Result<Option<Mismatch>> {
         let Some(request) = self.next_request(order) else { return Ok(None) };
-        let (job, key) = (self.job, self.key);
+        let (job, key, of_source) = (self.job, self.key, self.for_source(&request).await?);
         let _room = job.room(2 * request.count * self.entry_bytes).await;
         let (source, target) =
-            try_join!(job.source.page(key, &request), job.target_pager.page(&job.target, key, &request))?;
+            try_join!(job.source.page(key, &of_source), job.target_pager.page(&job.target, key, &request))?;
         let covered;
         (covered, self.rest) = split(&request.span, order, &[&source, &target]);
         self.adapt_to(&source.entries).await;

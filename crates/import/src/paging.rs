@@ -16,7 +16,7 @@ use crate::read;
 use crate::server::Server;
 
 /// So many entries are requested without regard to their size.
-const FEW_ENTRIES: usize = 16;
+pub(crate) const FEW_ENTRIES: usize = 16;
 /// MEMORY USAGE walks over a whole stream, so it gets at most one part in this many of the server's time.
 const MEASURING_SHARE: u32 = 100;
 
@@ -51,6 +51,7 @@ pub(crate) struct PageRequest {
     pub span: Span,
     pub order: Order,
     pub count: usize,
+    /// `usize::MAX` if the count is known to be a sufficient limit.
     pub bytes: usize,
 }
 
@@ -94,7 +95,7 @@ impl Pager {
     }
 
     pub async fn page(&self, server: &Server, key: &Key, request: &PageRequest) -> Result<Page> {
-        if request.count <= FEW_ENTRIES {
+        if request.count <= FEW_ENTRIES || request.bytes == usize::MAX {
             return by_count(server, key, request, request.count).await;
         }
         loop {
@@ -121,10 +122,7 @@ impl Pager {
             Some((mean, _)) => mean,
             None => {
                 let start = Instant::now();
-                let usage = if_offered(
-                    server.query(key, key.command("MEMORY USAGE").arg("SAMPLES").arg(0).take()).await,
-                )?;
-                let bytes = usage.and_then(|usage| count(usage).ok()).unwrap_or(0);
+                let bytes = read::memory_usage(server, key).await?.unwrap_or(0);
                 let mean = (bytes / read::length(server, key).await?.max(1)) as usize;
                 self.means
                     .borrow_mut()

@@ -3,7 +3,7 @@
 use futures_util::future::try_join_all;
 use rivermark_types::EntryId;
 
-use crate::fault::{Fault, Result};
+use crate::fault::{Fault, Result, if_offered};
 use crate::model::{
     Entry, Group, Info, Key, Members, Name, Pending, Stream, bytes, count, integer, list, text,
 };
@@ -24,6 +24,12 @@ pub(crate) async fn length(server: &Server, key: &Key) -> Result<u64> {
         Err(Fault::Overtaken(_)) => Ok(0),
         other => count(other?),
     }
+}
+
+/// `None` if the server withholds it, or the key is missing. It can visit every node of the stream.
+pub(crate) async fn memory_usage(server: &Server, key: &Key) -> Result<Option<u64>> {
+    let usage = server.query(key, key.command("MEMORY USAGE").arg("SAMPLES").arg(0).take()).await;
+    Ok(if_offered(usage)?.and_then(|usage| count(usage).ok()))
 }
 
 /// `None` if the key is missing or holds another type.
