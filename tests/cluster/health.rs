@@ -27,26 +27,34 @@ fn copy(from: &Path, to: &Path) {
     );
 }
 
+/// Has `write` acknowledged by nodes 0 and 1, and then starts nodes 1 and 2 without it: node 1 is restored from an earlier copy.
+/// Node 0, which alone has the write, stays down.
+fn lose_a_write(cluster: &mut Cluster, write: impl FnOnce(&Cluster)) {
+    cluster.wait_until_sound();
+    let (restored, kept) = (cluster.data().join("node-2"), cluster.data().join("copy"));
+    cluster.kill(2);
+    cluster.signal(1, Signal::STOP);
+    copy(&restored, &kept);
+    cluster.signal(1, Signal::CONT);
+    write(cluster);
+    // Long enough for node 0 to save the topology and the commit.
+    std::thread::sleep(Duration::from_secs(2));
+    cluster.kill_all();
+    fs::remove_dir_all(&restored).and_then(|()| fs::rename(&kept, &restored)).expect("restored");
+    cluster.start_again(1);
+    cluster.restart(2);
+}
+
 #[test]
 fn the_majoritys_users_prevail_over_lost_ones() {
     for lost_changes in [1, 3] {
         let mut cluster = Cluster::start(3, 1);
         run(&mut cluster.connect(0), "ACL SETUSER fired on >pw +@all");
-        cluster.wait_until_sound();
-        let (restored, kept) = (cluster.data().join("node-2"), cluster.data().join("copy"));
-        cluster.kill(2);
-        cluster.signal(1, Signal::STOP);
-        copy(&restored, &kept);
-        cluster.signal(1, Signal::CONT);
-        for number in 0..lost_changes {
-            assert!(!run(&mut cluster.connect(0), &format!("ACL SETUSER lost-{number} on")).is_error());
-        }
-        // Long enough for node 1 to save the topology and the commit.
-        std::thread::sleep(Duration::from_secs(2));
-        cluster.kill_all();
-        fs::remove_dir_all(&restored).and_then(|()| fs::rename(&kept, &restored)).expect("restored");
-        cluster.start_again(1);
-        cluster.restart(2);
+        lose_a_write(&mut cluster, |cluster| {
+            for number in 0..lost_changes {
+                assert!(!run(&mut cluster.connect(0), &format!("ACL SETUSER lost-{number} on")).is_error());
+            }
+        });
         cluster.wait_until("the user is deleted", |cluster| {
             !run(&mut cluster.connect(2), "ACL DELUSER fired").is_error()
         });
@@ -64,21 +72,10 @@ fn the_majoritys_users_prevail_over_lost_ones() {
 fn lost_writes_are_reported_until_their_file_is_removed_and_can_be_sent_again() {
     let mut cluster = Cluster::start(3, 1);
     run(&mut cluster.connect(0), "XADD s * n first");
-    cluster.wait_until_sound();
-    let (restored, kept) = (cluster.data().join("node-2"), cluster.data().join("copy"));
-    cluster.kill(2);
-    cluster.signal(1, Signal::STOP);
-    copy(&restored, &kept);
-    cluster.signal(1, Signal::CONT);
-    let added = run(&mut cluster.connect(0), "XADD s * n precious");
-    assert!(!added.is_error(), "{added:?}");
-    // Long enough for node 1 to save that the entry is committed.
-    std::thread::sleep(Duration::from_secs(2));
-    cluster.kill_all();
-    fs::remove_dir_all(&restored).expect("removed");
-    fs::rename(&kept, &restored).expect("renamed");
-    cluster.start_again(1);
-    cluster.restart(2);
+    lose_a_write(&mut cluster, |cluster| {
+        let added = run(&mut cluster.connect(0), "XADD s * n precious");
+        assert!(!added.is_error(), "{added:?}");
+    });
     cluster.wait_until("the others go on", |cluster| {
         !run(&mut cluster.connect(2), "XADD t * n later").is_error()
     });
@@ -88,8 +85,12 @@ fn lost_writes_are_reported_until_their_file_is_removed_and_can_be_sent_again() 
     cluster.kill_all();
     let mut backup = Command::new(binary());
     backup.arg("backup").arg(cluster.data().join("both.backup"));
-    let backup =
-        backup.arg("--folder").arg(cluster.data().join("node-1")).arg("--folder").arg(&restored).output();
+    let backup = backup
+        .arg("--folder")
+        .arg(cluster.data().join("node-1"))
+        .arg("--folder")
+        .arg(cluster.data().join("node-2"))
+        .output();
     assert!(
         String::from_utf8_lossy(&backup.expect("the binary runs").stderr).contains("Back it up separately")
     );

@@ -9,30 +9,14 @@ struct Banned {
     allowed_in: &'static [&'static str],
 }
 
+/// Code that writes or reads the words of Redis's protocol.
+const SPEAKS_REDIS: &[&str] =
+    &["crates/protocol/", "crates/server/", "crates/router/", "crates/import/src/source/", "tests/"];
+
 const BANNED: &[Banned] = &[
     Banned { word: "partition", instead: "shard", allowed_in: &["chaos/", "crates/fs/", "crates/oracle/"] },
-    Banned {
-        word: "slave",
-        instead: "follower",
-        allowed_in: &[
-            "crates/protocol/",
-            "crates/server/",
-            "crates/router/",
-            "crates/import/src/source/",
-            "tests/",
-        ],
-    },
-    Banned {
-        word: "master",
-        instead: "leader",
-        allowed_in: &[
-            "crates/protocol/",
-            "crates/server/",
-            "crates/router/",
-            "crates/import/src/source/",
-            "tests/",
-        ],
-    },
+    Banned { word: "slave", instead: "follower", allowed_in: SPEAKS_REDIS },
+    Banned { word: "master", instead: "leader", allowed_in: SPEAKS_REDIS },
     Banned { word: "utils", instead: "the behaviour's name", allowed_in: &[] },
 ];
 

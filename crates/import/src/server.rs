@@ -102,6 +102,10 @@ impl Server {
         self.endpoint.describe(node)
     }
 
+    pub fn has_info(&self) -> bool {
+        !self.about.is_empty()
+    }
+
     pub fn is_rivermark(&self) -> bool {
         self.about.contains_key("rivermark_version")
     }

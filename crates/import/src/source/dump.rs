@@ -89,11 +89,15 @@ impl Dump {
     }
 
     pub fn has(&self, key: &Key) -> bool {
-        self.streams.get(key).is_some_and(|(_, deadline)| !is_over(*deadline))
+        self.unexpired(key).is_some()
+    }
+
+    fn unexpired(&self, key: &Key) -> Option<&(Stored, Option<Moment>)> {
+        self.streams.get(key).filter(|(_, deadline)| !is_over(*deadline))
     }
 
     pub fn stream(&self, key: &Key) -> Option<Stream> {
-        let (stored, deadline) = self.streams.get(key).filter(|(_, deadline)| !is_over(*deadline))?;
+        let (stored, deadline) = self.unexpired(key)?;
         let group = |group: &rivermark_rdb::Group<'_>| Group {
             cursor: group.last_id,
             entries_read: match group.entries_read {

@@ -40,7 +40,7 @@ impl Live {
     pub async fn open(endpoint: Endpoint, databases: &Databases) -> anyhow::Result<Self> {
         let mut server = Server::new(endpoint, Databases::default());
         server.open().await?;
-        if server.about.is_empty() {
+        if !server.has_info() {
             note(
                 "The source withholds INFO, so streams that it deletes are kept, and a failover may go unnoticed. Grant +info.",
             );
@@ -61,14 +61,6 @@ impl Live {
         })
     }
 
-    fn has_info(&self) -> bool {
-        !self.server.about.is_empty()
-    }
-
-    pub fn is_cluster(&self) -> bool {
-        self.is_cluster.get()
-    }
-
     pub fn epoch(&self) -> Epoch {
         let epoch = self.history.borrow().epoch;
         Epoch { displacements: epoch.displacements + self.server.relocations(), ..epoch }
@@ -81,7 +73,7 @@ impl Live {
     /// After an outage, in which the node that the user named may have died.
     pub fn reconnect(&self) {
         let (history, seed) = (self.history.borrow(), self.server.seed());
-        let next = match self.is_cluster() {
+        let next = match self.is_cluster.get() {
             true if seed == *self.server.address() => history.leaders.iter().find(|node| **node != seed),
             true => history
                 .leaders
@@ -100,7 +92,7 @@ impl Live {
         if self.had_outage.get() {
             Box::pin(self.survey()).await?;
         }
-        if !self.has_info() {
+        if !self.server.has_info() {
             // Nothing rules out an eviction or a flush.
             self.history.borrow_mut().epoch.displacements += 1;
         } else if *verified < due {
@@ -126,14 +118,14 @@ impl Live {
         let identities = try_join_all(leaders.iter().map(|node| self.identify((node.clone(), 0)))).await?;
         let mut history = self.history.borrow_mut();
         history.survey(identities.into_iter().collect());
-        if self.had_outage.take() && !self.has_info() {
+        if self.had_outage.take() && !self.server.has_info() {
             history.begin(format!("{} may have restarted", self.server.address()));
         }
         Ok(leaders)
     }
 
     async fn identify(&self, place: Place) -> Result<(Address, Identity)> {
-        if !self.has_info() {
+        if !self.server.has_info() {
             return Ok((place.0, Identity::default()));
         }
         let info = self.server.info(&place, &INFO_SECTIONS).await?;
@@ -146,7 +138,7 @@ impl Live {
     pub async fn places(&self) -> Result<Vec<Place>> {
         let of_node = async |node: Address| {
             let mut used = BTreeSet::new();
-            if self.has_info() {
+            if self.server.has_info() {
                 let names = self.server.info(&(node.clone(), 0), &["keyspace"]).await?.into_keys();
                 used.extend(names.filter_map(|name| name.strip_prefix("db")?.parse::<u32>().ok()));
             }
@@ -163,12 +155,12 @@ impl Live {
 
     /// Returns once the source has all writes that were acknowledged before the call.
     pub async fn catch_up(&self, patience: Duration) -> Result<()> {
-        if self.has_info() {
+        if self.server.has_info() {
             // After a failover, a proxy or a DNS name leads only new connections to the new primary.
             self.verify().await?;
             self.server.reconnect(self.server.seed());
         }
-        match (self.is_cluster(), self.has_info()) {
+        match (self.is_cluster.get(), self.server.has_info()) {
             (true, _) => Ok(()),
             (false, true) => {
                 let replicas = self.replicas.borrow().clone();
@@ -188,7 +180,7 @@ impl Live {
 /// Clusters and many hosts have only database 0.
 async fn offered_databases(server: &Server) -> Result<BTreeSet<u32>> {
     let mut offered = BTreeSet::from([0]);
-    for database in 1..if server.about.is_empty() { PROBED_DATABASES_MAX } else { DATABASES.into() } {
+    for database in 1..if server.has_info() { DATABASES.into() } else { PROBED_DATABASES_MAX } {
         match server.ask(cmd("SELECT").arg(database)).await {
             Ok(_) => offered.insert(database),
             Err(Fault::Refused(_)) => break,
