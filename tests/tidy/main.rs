@@ -4,7 +4,6 @@
 mod circles;
 mod dependencies;
 mod executables;
-mod former_name;
 mod generated;
 mod merges;
 mod sizes;

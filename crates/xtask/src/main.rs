@@ -11,7 +11,6 @@ mod guided;
 mod image;
 mod instructions;
 mod linters;
-mod log_bench;
 mod model;
 mod package;
 mod plan;
@@ -44,8 +43,6 @@ enum Command {
     Releases,
     /// Measure Rivermark beside redis-server or NATS, in one run: docs/performance.md.
     Bench(bench::BenchArguments),
-    /// Measure the Raft log beside raft-engine.
-    LogBench(log_bench::LogBenchArguments),
     /// Measure throughput as shards, streams, connections and so on grow: docs/growth.
     Growth(growth::GrowthArguments),
     /// Measure an idle cluster's processor time, and the memory and disk writes that entries take:
@@ -85,7 +82,6 @@ fn main() -> anyhow::Result<()> {
         Command::Clients(arguments) => suites::run(&arguments),
         Command::Releases => releases::run(),
         Command::Bench(arguments) => bench::run(&arguments),
-        Command::LogBench(arguments) => log_bench::run(&arguments),
         Command::Growth(arguments) => growth::run(&arguments),
         Command::Footprint(arguments) => footprint::run(&arguments),
         Command::Instructions(arguments) => instructions::run(&arguments),
