@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::crates::{Crate, crate_named, crates};
 use crate::sources::{Source, rust_files};
 
 /// How many files each circle of a crate has, the largest first. Crates that are not here have none. The numbers may only shrink.
@@ -26,7 +27,7 @@ type Module = Vec<String>;
 
 /// What each module of a crate imports from others of it.
 fn imports(crate_name: &str) -> BTreeMap<Module, BTreeSet<Module>> {
-    let folder = format!("crates/{crate_name}/src");
+    let folder = format!("{}/src", crate_named(crate_name).directory());
     let sources = rust_files(&folder);
     let is_program = |source: &&Source| source.path.ends_with("/main.rs") && sources.len() > 1;
     let sources = sources.iter().filter(|source| !source.is_test() && !is_program(source));
@@ -113,17 +114,9 @@ fn circles(imports: &BTreeMap<Module, BTreeSet<Module>>) -> Vec<BTreeSet<&Module
     found
 }
 
-fn crates() -> Vec<String> {
-    let folders: BTreeSet<String> = rust_files("crates")
-        .iter()
-        .filter_map(|source| source.path.split('/').nth(1).map(str::to_owned))
-        .collect();
-    folders.into_iter().collect()
-}
-
 #[test]
 fn circles_of_imports_only_shrink() {
-    for crate_name in crates() {
+    for Crate { name: crate_name, .. } in crates() {
         let imports = imports(&crate_name);
         let circles = circles(&imports);
         let sizes: Vec<usize> = circles.iter().map(BTreeSet::len).collect();

@@ -3,14 +3,18 @@
 use std::collections::BTreeSet;
 use std::fs;
 
+use crate::crates::{crate_named, crates};
 use crate::sources::{root, rust_files};
+
+/// The directories of `crates/`. A crate uses only crates of its own group and of the groups before it.
+const GROUPS: [&str; 6] = ["core", "storage", "replication", "tools", "node", "dev"];
 
 /// Which of our crates each crate may use.
 const MAP: &[(&str, &[&str])] = &[
     ("types", &[]),
     ("fs", &[]),
     ("input", &[]),
-    ("dial", &["output"]),
+    ("dial", &[]),
     ("rdb", &["types"]),
     ("commands", &["types"]),
     ("stream", &["types", "commands", "rdb"]),
@@ -82,7 +86,7 @@ const BANNED_CALLS: &[&str] = &[
 ];
 
 fn dependencies(crate_name: &str, section: &str) -> BTreeSet<String> {
-    let path = root().join("crates").join(crate_name).join("Cargo.toml");
+    let path = root().join(crate_named(crate_name).directory()).join("Cargo.toml");
     let text = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     let manifest: toml::Table = text.parse().unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     manifest
@@ -95,11 +99,31 @@ fn dependencies(crate_name: &str, section: &str) -> BTreeSet<String> {
 #[test]
 fn every_crate_is_in_the_map() {
     let listed: BTreeSet<String> = MAP.iter().map(|(name, _)| (*name).to_owned()).collect();
-    let present: BTreeSet<String> = fs::read_dir(root().join("crates"))
-        .expect("crates/ is there")
-        .map(|entry| entry.expect("readable").file_name().to_string_lossy().into_owned())
-        .collect();
+    let present: BTreeSet<String> = crates().into_iter().map(|found| found.name).collect();
     assert_eq!(listed, present);
+}
+
+#[test]
+fn the_map_follows_the_order_of_the_groups() {
+    let rank = |name: &str| {
+        let group = crate_named(name).group;
+        GROUPS
+            .iter()
+            .position(|known| *known == group)
+            .unwrap_or_else(|| panic!("crates/{group} is no group"))
+    };
+    for (name, allowed) in MAP {
+        let own = rank(name);
+        let later: Vec<_> = allowed.iter().filter(|other| rank(other) > own).collect();
+        assert!(later.is_empty(), "{name} must not use {later:?}, which are in later groups");
+    }
+}
+
+#[test]
+fn the_core_is_pure() {
+    let core = crates().into_iter().filter(|found| found.group == "core").map(|found| found.name);
+    let pure: BTreeSet<String> = PURE.iter().map(|(name, _)| (*name).to_owned()).collect();
+    assert_eq!(core.collect::<BTreeSet<_>>(), pure);
 }
 
 #[test]
@@ -130,7 +154,8 @@ fn pure_crates_use_only_what_is_listed() {
 fn pure_crates_touch_nothing_outside() {
     let mut found = Vec::new();
     for (name, _) in PURE {
-        for source in rust_files(&format!("crates/{name}/src")).iter().filter(|source| !source.is_test()) {
+        for source in rust_files(&format!("crates/core/{name}/src")).iter().filter(|source| !source.is_test())
+        {
             for (number, line) in source.without_tests().lines().enumerate() {
                 let code = line.split("//").next().unwrap_or_default();
                 if let Some(call) = BANNED_CALLS.iter().find(|call| code.contains(**call)) {

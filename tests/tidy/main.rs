@@ -2,6 +2,7 @@
 //! not touch, how long files and functions may be, which words have one meaning.
 
 mod circles;
+mod crates;
 mod dependencies;
 mod executables;
 mod generated;

@@ -9,11 +9,11 @@ use crate::sources::{Source, rust_files};
 
 /// Files that exist for tests of other crates, or for openraft.
 const FOR_TESTS: &[&str] = &[
-    "crates/openraft-rt/src/",
-    "crates/fs/src/simulated.rs",
-    "crates/fuzz/src/",
-    "crates/oracle/src/builder.rs",
-    "crates/router/src/observation.rs",
+    "crates/replication/openraft-rt/src/",
+    "crates/storage/fs/src/simulated.rs",
+    "crates/dev/fuzz/src/",
+    "crates/dev/oracle/src/builder.rs",
+    "crates/core/router/src/observation.rs",
 ];
 
 /// Items that only tests use, with the reason. The list only shrinks.
@@ -24,14 +24,14 @@ const EXCUSED: &[(&str, &str)] = &[
 
 /// Enums whose variants are stored or sent, and the files that only translate them.
 const ENUMS: &[(&str, &str)] = &[
-    ("crates/commands/src/command.rs", "Command"),
-    ("crates/commands/src/query.rs", "Query"),
-    ("crates/commands/src/outcome.rs", "Outcome"),
-    ("crates/commands/src/outcome.rs", "Rejection"),
-    ("crates/commands/src/effect.rs", "Effect"),
-    ("crates/cluster/src/command.rs", "Command"),
-    ("crates/cluster/src/outcome.rs", "Outcome"),
-    ("crates/cluster/src/outcome.rs", "Rejection"),
+    ("crates/core/commands/src/command.rs", "Command"),
+    ("crates/core/commands/src/query.rs", "Query"),
+    ("crates/core/commands/src/outcome.rs", "Outcome"),
+    ("crates/core/commands/src/outcome.rs", "Rejection"),
+    ("crates/core/commands/src/effect.rs", "Effect"),
+    ("crates/core/cluster/src/command.rs", "Command"),
+    ("crates/core/cluster/src/outcome.rs", "Outcome"),
+    ("crates/core/cluster/src/outcome.rs", "Rejection"),
 ];
 
 /// The code of the product, without comments and tests.

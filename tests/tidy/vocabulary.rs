@@ -10,11 +10,20 @@ struct Banned {
 }
 
 /// Code that writes or reads the words of Redis's protocol.
-const SPEAKS_REDIS: &[&str] =
-    &["crates/protocol/", "crates/server/", "crates/router/", "crates/import/src/source/", "tests/"];
+const SPEAKS_REDIS: &[&str] = &[
+    "crates/core/protocol/",
+    "crates/node/server/",
+    "crates/core/router/",
+    "crates/tools/import/src/source/",
+    "tests/",
+];
 
 const BANNED: &[Banned] = &[
-    Banned { word: "partition", instead: "shard", allowed_in: &["chaos/", "crates/fs/", "crates/oracle/"] },
+    Banned {
+        word: "partition",
+        instead: "shard",
+        allowed_in: &["chaos/", "crates/storage/fs/", "crates/dev/oracle/"],
+    },
     Banned { word: "slave", instead: "follower", allowed_in: SPEAKS_REDIS },
     Banned { word: "master", instead: "leader", allowed_in: SPEAKS_REDIS },
     Banned { word: "utils", instead: "the behaviour's name", allowed_in: &[] },

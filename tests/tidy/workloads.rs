@@ -31,7 +31,7 @@ fn code(path: &str) -> String {
 /// The full names of the rows with the WRITE flag, such as `xadd` and `xgroup|create`.
 fn writing_commands() -> BTreeSet<String> {
     let row = Regex::new(r#"\(\s*"([a-z_|-]+)",\s*-?\d+,[^,]*WRITE"#).expect("a pattern");
-    let sources = rust_files("crates/protocol/src/commands");
+    let sources = rust_files("crates/core/protocol/src/commands");
     let rows = sources.iter().flat_map(|source| row.captures_iter(source.without_tests()));
     rows.map(|row| row[1].to_owned()).collect()
 }
@@ -59,7 +59,7 @@ fn every_writing_command_is_in_a_workload() {
 /// A command that can be encoded is not sent unless some plan chooses it.
 #[test]
 fn every_command_of_a_trial_is_in_a_plan() {
-    let defined = code("crates/oracle/src/keyspace/trial.rs");
+    let defined = code("crates/dev/oracle/src/keyspace/trial.rs");
     let planned = code("chaos/simulation/trials/plans.rs") + &code("chaos/simulation/trials.rs");
     let variant = Regex::new(r"(?m)^    ([A-Z]\w*)").expect("a pattern");
     let mut unplanned = Vec::new();

@@ -1,0 +1,90 @@
+//! Everything that the subcommands print goes through here, because `println!` panics at a closed pipe.
+//!
+//! A closed pipe only drops the output. It must neither break off a change to a cluster nor turn a failed check into a
+//! success. Commands that do nothing but print ask [`is_closed`] and end.
+
+use std::fmt::{Arguments, Write as _};
+use std::io::{self, ErrorKind, Write};
+use std::sync::OnceLock;
+
+/// The first error on stdout. Nothing is written after it, so the output never has a hole.
+static FAILURE: OnceLock<io::Error> = OnceLock::new();
+
+/// Prints a line on stdout, like `println!`.
+#[macro_export]
+macro_rules! say {
+    ($($arguments:tt)+) => { $crate::write((format!($($arguments)+) + "\n").as_bytes()) };
+}
+
+/// Prints a line on stderr, like `eprintln!`.
+#[macro_export]
+macro_rules! remark {
+    ($($arguments:tt)+) => { $crate::write_remark(format_args!("{}\n", format_args!($($arguments)+))) };
+}
+
+/// Writes bytes to stdout and flushes them.
+pub fn write(bytes: &[u8]) {
+    if is_closed() {
+        return;
+    }
+    let mut stdout = io::stdout().lock();
+    if let Err(error) = stdout.write_all(bytes).and_then(|()| stdout.flush()) {
+        FAILURE.get_or_init(|| error);
+    }
+}
+
+/// Writes text to stderr, without a line end.
+pub fn write_remark(text: Arguments<'_>) {
+    // There is no other place to report this failure.
+    let _ = io::stderr().write_all(text.to_string().as_bytes());
+}
+
+/// Whether stdout takes no more output.
+pub fn is_closed() -> bool {
+    FAILURE.get().is_some()
+}
+
+/// Why output was lost that somebody wanted, for example on a full disk.
+pub fn failure() -> Option<&'static io::Error> {
+    FAILURE.get().filter(|error| error.kind() != ErrorKind::BrokenPipe)
+}
+
+/// A user's name or value on one line, with escapes for everything that a terminal would obey instead of showing.
+pub fn printable(bytes: &[u8]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        for character in chunk.valid().chars() {
+            if character.is_ascii_control() {
+                let _ = write!(text, "{}", (character as u8).escape_ascii());
+            } else if character.is_control() || rearranges_text(character) {
+                text.extend(character.escape_unicode());
+            } else {
+                text.push(character);
+            }
+        }
+        let _ = write!(text, "{}", chunk.invalid().escape_ascii());
+    }
+    text
+}
+
+/// Unicode's line separators, and its marks that change the direction of the text after them.
+fn rearranges_text(character: char) -> bool {
+    matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_stays_and_commands_for_the_terminal_are_escaped() {
+        for (given, shown) in [
+            ("größe 注文 \"a\\b\"".as_bytes(), "größe 注文 \"a\\b\""),
+            (b"\x1b[2J\x07\r\n\t\0\x7f", r"\x1b[2J\x07\r\n\t\x00\x7f"),
+            ("\u{9b}a\u{202e}".as_bytes(), r"\u{9b}a\u{202e}"),
+            (b"a\xff\xc3", r"a\xff\xc3"),
+        ] {
+            assert_eq!(printable(given), shown);
+        }
+    }
+}
