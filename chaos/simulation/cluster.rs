@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicI64, AtomicU16, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rivermark_config::{Config, InitialNode, Live};
 use rivermark_fs::{CrashOptions, SimulatedFileSystem};
 use rivermark_oracle::keyspace::PipelineOrder;
 use rivermark_raft::{RaftRole, ReplicaStatus, Scrub};
 use rivermark_raft_log::{Options, SegmentPreparation, WriterMode};
 use rivermark_server::clock::unix_ms;
-use rivermark_server::config::{Config, InitialNode, Live};
 use rivermark_server::platform::{Listeners, Platform};
 use rivermark_server::running::Running;
 use rivermark_server::start::start_on;

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use rivermark_dial::http::get_over;
 use rivermark_oracle::Observation;
 use rivermark_oracle::observation::{Drained, FinalGroup, FinalPending, FinalStream, ReplicaDigest};
 use rivermark_oracle::operation::Entry;
 use rivermark_server::doctor::DoctorReport;
-use rivermark_server::http_get::get_over;
 use rivermark_tests::Reply as Wire;
 use rivermark_types::EntryId;
 use serde::de::DeserializeOwned;

@@ -1,6 +1,7 @@
 //! What every black-box test needs: real servers on free ports, and a client that shows replies exactly as
 //! they were sent.
 
+mod clock;
 pub mod cluster;
 pub mod compose;
 pub mod decay;
@@ -9,6 +10,7 @@ pub mod ports;
 pub mod redis_server;
 pub mod resp;
 
+pub use clock::SystemClock;
 pub use cluster::{Cluster, Outsider};
 pub use compose::Compose;
 pub use redis_server::{Flavor, RedisServer};

@@ -26,12 +26,20 @@ const MAP: &[(&str, &[&str])] = &[
     ("raft-log", &["types", "fs"]),
     ("store", &["types", "fs"]),
     ("raft", &["types", "fs", "dial", "commands", "cluster", "wire", "raft-log", "store"]),
+    ("shards", &["types", "commands", "stream", "wire", "raft"]),
+    ("config", &["types", "input", "cluster", "protocol"]),
+    (
+        "cli",
+        &[
+            "types", "fs", "dial", "input", "commands", "cluster", "store", "raft", "config", "server",
+            "bench", "backup", "import", "survey", "output",
+        ],
+    ),
     (
         "server",
         &[
-            "types", "fs", "commands", "stream", "cluster", "router", "protocol", "acl", "wire", "raft-log",
-            "store", "raft", "bench", "backup", "import", "survey", "console", "terminal", "output", "dial",
-            "input",
+            "types", "fs", "dial", "input", "commands", "stream", "cluster", "router", "acl", "protocol",
+            "wire", "raft-log", "store", "raft", "shards", "config", "backup", "survey", "console", "output",
         ],
     ),
     ("openraft-rt", &[]),
@@ -44,7 +52,6 @@ const MAP: &[(&str, &[&str])] = &[
     ("import", &["output", "dial", "input", "rdb", "types"]),
     ("survey", &["types", "commands", "stream", "output"]),
     ("console", &["types", "survey"]),
-    ("terminal", &["output", "dial", "types", "survey", "input"]),
     ("oracle", &["types"]),
     ("fuzz", &[]),
     ("xtask", &[]),

@@ -84,7 +84,7 @@ impl Built {
             let folder = Path::new(message["manifest_path"].as_str()?).parent()?;
             let package = folder.file_name()?.to_str()?;
             let target = message["target"]["name"].as_str()?;
-            let is_own = message["target"]["kind"][0] == "lib" || target == package;
+            let is_own = message["target"]["kind"][0] == "lib" || target == package || target == "rivermark";
             let name = if is_own { package.to_owned() } else { format!("{package} {target}") };
             let executable = executable.into();
             self.tests.push(TestProgram { folder: folder.to_owned(), name, executable });

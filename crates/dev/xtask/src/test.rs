@@ -12,19 +12,14 @@ use clap::Args;
 
 use crate::compile::{Built, TestProgram, build_and_lint, run_tests};
 use crate::fuzz::in_memory;
-use crate::image;
 use crate::linters::{check_alerts, lint_python, python};
-use crate::model;
-use crate::package;
 use crate::plan::{Plan, Step};
 use crate::prerequisites::{
     allow_open_files, ensure_conda_program, ensure_debian_package, ensure_debian_program, ensure_python,
     npm_is_reachable, succeeds,
 };
-use crate::releases;
-use crate::simulate;
-use crate::suites;
 use crate::workspace::{Profile, built, cargo, root, target_directory};
+use crate::{image, model, package, releases, simulate, suites};
 
 /// Named apart from any image that the user may have built.
 const TEST_IMAGE: &str = "rivermark-test";
@@ -99,7 +94,13 @@ const BLACK_BOX: &[BlackBox] = &[
 
 /// Crates whose tests need most of the others. They are built together with the package below, which gives
 /// them the same features as in a build for all steps, so that nothing is compiled twice.
-const LARGE: [(&str, &str); 2] = [("raft", "rivermark-raft"), ("server", "rivermark")];
+const LARGE: [(&str, &str); 5] = [
+    ("raft", "rivermark-raft"),
+    ("shards", "rivermark-shards"),
+    ("config", "rivermark-config"),
+    ("server", "rivermark-server"),
+    ("cli", "rivermark"),
+];
 const WITH_ALL_FEATURES: &str = "rivermark-chaos";
 
 /// Runs the wanted steps and prints the report.

@@ -8,7 +8,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use rivermark_cluster::{NodeState, Topology};
+use rivermark_config::{Config, Role};
 use rivermark_raft::{ReplicaError, ReplicaStatus};
+use rivermark_shards::stored_by;
 use rivermark_stream::Machine;
 use rivermark_types::{NodeId, ReplicaId, ShardId, UnixMillis};
 use rivermark_wire::peer::peer_client::PeerClient;
@@ -17,14 +19,12 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::clients::Clients;
-use crate::config::{Config, Role};
 use crate::events::Events;
 use crate::health::Health;
 use crate::health_watch::{HealthHistory, LOOKED_EVERY};
 use crate::judge::strain;
 use crate::node::cluster_view::ClusterView;
 use crate::routers::Routers;
-use crate::shards::stored_by;
 use crate::status::{
     ClusterStatus, LostFile, Membership, NodeSelf, NodeStatus, OtherCluster, ReplicaLine, RouterStatus,
     ShardStatus, position, role_name,

@@ -10,7 +10,7 @@ use rivermark_types::ShardId;
 use crate::health::{Finding, Health, LAG_READY_MAX};
 use crate::status::{ClusterStatus, LostFile, NodeStatus, OtherCluster, ReplicaLine, ShardStatus};
 
-pub(crate) use redundancy::is_membership_settled;
+pub use redundancy::is_membership_settled;
 
 pub fn judge(status: &ClusterStatus) -> (Health, Vec<Finding>) {
     let mut findings: Vec<Finding> = status.nodes.iter().flat_map(of_node).collect();

@@ -12,6 +12,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use rivermark_raft::RaftRole;
 use rivermark_raft_log::SyncTimes;
+use rivermark_shards::Counters;
 use rivermark_types::{ShardId, UnixMillis};
 
 use self::exposition::{Exposition, timestamp};
@@ -20,7 +21,6 @@ use crate::health::Health;
 use crate::health_watch::HealthHistory;
 use crate::node::Node;
 use crate::node::cluster_view::ClusterView;
-use crate::shards::Counters;
 use crate::stats::Stats;
 use crate::status::{position, role_name};
 use crate::version::VERSION;

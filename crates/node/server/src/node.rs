@@ -3,6 +3,7 @@
 //! Each service has one job, and a handler takes the services that it needs. The whole [`Node`] belongs to the code that
 //! hands them out: the start of the node, its listeners, and the dispatcher of a connection.
 
+pub mod backup;
 pub mod cluster_view;
 pub mod lifetime;
 pub mod memory_limit;
@@ -11,7 +12,9 @@ pub mod telemetry;
 
 use std::sync::Arc;
 
+use rivermark_config::Config;
 use rivermark_raft::RaftNode;
+use rivermark_shards::{ShardClients, ShardHost};
 
 use self::cluster_view::ClusterView;
 use self::lifetime::Lifetime;
@@ -21,11 +24,9 @@ use self::telemetry::Telemetry;
 use crate::access::Access;
 use crate::clients::Clients;
 use crate::clock::unix_time;
-use crate::config::Config;
 use crate::gather::Lookout;
 use crate::saves::Saves;
 use crate::sentinel::Sentinel;
-use crate::shards::{ShardClients, ShardHost};
 use crate::survey::{Responder, Walks};
 use crate::tls::Certificates;
 

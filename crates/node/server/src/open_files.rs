@@ -1,10 +1,9 @@
 //! Every client needs an open file. If clients took them all, the node could not open its next log segment and would stop.
 
 use anyhow::ensure;
+use rivermark_config::Config;
 use rivermark_types::limits::HTTP_CONNECTIONS_MAX;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-
-use crate::config::Config;
 
 /// For the log, snapshots, other nodes and HTTP. Under a low limit, half of the files are reserved.
 const RESERVED_FILES: u64 = 256;

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rivermark_config::Config;
 use rivermark_fs::{OsFileSystem, SharedFileSystem};
 use rivermark_raft::{Dialer, Scrub, TcpDialer};
 use rivermark_store::Cache;
@@ -12,7 +13,6 @@ use rivermark_types::Clock;
 
 use crate::anew::SurvivePanics;
 use crate::clock::SystemClock;
-use crate::config::Config;
 use crate::net::socket::{AnyListener, listen};
 use crate::secret::{ClusterSecret, SecretDialer};
 use crate::tls::{Certificates, TlsDialer};

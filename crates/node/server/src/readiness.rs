@@ -2,10 +2,10 @@
 
 pub mod initial_nodes;
 
+use rivermark_config::{Config, Role};
 use rivermark_raft::{RaftRole, ReplicaStatus};
 use rivermark_types::{NodeId, ShardId};
 
-use crate::config::{Config, Role};
 use crate::health::LAG_READY_MAX;
 use crate::node::cluster_view::ClusterView;
 use crate::node::lifetime::Lifetime;

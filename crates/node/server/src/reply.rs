@@ -9,8 +9,7 @@ use rivermark_protocol::{Frame, Output, Protocol, RedisVersion, ReplyError, Repl
 use rivermark_raft::ProposeError;
 use rivermark_router::redirect::Target;
 use rivermark_router::{Reached, Redirect, Unroutable};
-
-use crate::shards::Unavailable;
+use rivermark_shards::Unavailable;
 
 /// How an outcome is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

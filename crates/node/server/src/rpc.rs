@@ -4,8 +4,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::stream::BoxStream;
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::stream::{self, BoxStream};
+use futures_util::{Stream, StreamExt};
+use rivermark_shards::PeerService;
+use rivermark_shards::link::peer::PeerOptions;
 use rivermark_wire::peer::StatusResponse;
 use rivermark_wire::peer::survey_server::SurveyServer;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -17,13 +19,11 @@ use tonic::transport::server::Router;
 
 use crate::gather::Lookout;
 use crate::net::socket::{AnyListener, AnySocket};
+use crate::node::backup::NodeAccess;
 use crate::node::cluster_view::ClusterView;
 use crate::node::shards::Shards;
 use crate::node::telemetry::Telemetry;
-use crate::operate::backup::NodeAccess;
 use crate::secret::{ClusterSecret, Introduced};
-use crate::shards::PeerService;
-use crate::shards::peer::PeerOptions;
 use crate::survey::Responder;
 use crate::tls::{Certificates, Handshakes, perform};
 

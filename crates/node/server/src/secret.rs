@@ -16,20 +16,17 @@ use anyhow::{Context as _, anyhow, ensure};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use ring::hmac::{self, HMAC_SHA256, Key};
+use rivermark_config::Config;
+use rivermark_config::secret::{SECRETS_MAX, check, secrets};
 use rivermark_input::text_file::{self, BYTE_ORDER_MARK};
 use rivermark_raft::{Connection, Dialer};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, timeout};
 use tonic::transport::server::Connected;
 
-use crate::config::Config;
-
 const MARK: [u8; 8] = *b"RVMKNODE";
 const NUMBER_BYTES: usize = 16;
 const HASH_BYTES: usize = 32;
-/// There are two while the secret is being changed.
-const SECRETS_MAX: usize = 4;
-const SECRET_LENGTH_MIN: usize = 16;
 /// The time for each side's part.
 const PATIENCE: Duration = Duration::from_secs(5);
 /// How long a node that knows no secret is contacted without one, where that is allowed.
@@ -57,25 +54,10 @@ impl ClusterSecret {
             let text = text_file::read_with_mark(file)
                 .with_context(|| format!("reading cluster-secret-file {}", file.display()))?;
             ensure!(secrets(&text).next().is_some(), "cluster-secret-file {} is empty", file.display());
-            Self::check(&text)
-                .map_err(|reason| anyhow!("cluster-secret-file {}: {reason}", file.display()))?;
+            check(&text).map_err(|reason| anyhow!("cluster-secret-file {}: {reason}", file.display()))?;
             text
         };
         Ok(Self::new(&text, config.cluster_secret_optional))
-    }
-
-    /// # Errors
-    /// The secret is invalid. The error does not show it.
-    pub fn check(text: &str) -> Result<(), String> {
-        if secrets(text).any(|secret| secret.len() < SECRET_LENGTH_MIN) {
-            return Err(format!(
-                "must have at least {SECRET_LENGTH_MIN} characters without blanks: `rivermark secret` makes one"
-            ));
-        }
-        if secrets(text).count() > SECRETS_MAX {
-            return Err(format!("must not be more than {SECRETS_MAX}: the old one and the new will do"));
-        }
-        Ok(())
     }
 
     /// The key that signs logins to the console. It does not reveal the secret.
@@ -163,11 +145,6 @@ impl ClusterSecret {
             Ok(Err(_)) | Err(_) => None,
         }
     }
-}
-
-/// The secrets in a text, each with its byte order mark if it has one.
-fn secrets(text: &str) -> impl Iterator<Item = &str> {
-    text.split_whitespace().filter(|secret| !secret.trim_start_matches(BYTE_ORDER_MARK).is_empty())
 }
 
 fn unknown(what: &str) -> io::Error {

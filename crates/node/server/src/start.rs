@@ -4,30 +4,30 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, LocalBoxFuture};
 use rivermark_cluster as cluster;
+use rivermark_config::{Config, InitialNode, Role};
 use rivermark_raft::{InitialCluster, NodeOptions, RaftNode, Timing};
+use rivermark_shards::{ClientOptions, Counters, ShardClients, ShardHost};
 use rivermark_types::NodeId;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::access::retire_connections_of_deleted_users;
-use crate::config::{Config, InitialNode, Role};
 use crate::data_lock::DataLock;
 use crate::execute::courier;
 use crate::net::listener::{accept, accept_tls};
 use crate::node::Node;
 use crate::platform::{Listeners, Platform};
 use crate::readiness::initial_nodes;
-use crate::rpc::PeerPort;
+use crate::rpc::{self, PeerPort};
 use crate::running::Running;
 use crate::sampling::{Sampler, sample_processor, sample_vitals};
 use crate::secret::ClusterSecret;
-use crate::shards::{ClientOptions, Counters, ShardClients, ShardHost};
 use crate::shutdown::{self, Ended};
 use crate::tls::Certificates;
-use crate::{console, http, rpc, settings};
+use crate::{console, http, settings};
 
 /// Starts a node on this machine.
 ///
@@ -154,7 +154,12 @@ fn spawn_loops(node: &Node, services: &TaskTracker) {
 ///
 /// # Errors
 /// The node could not start, or had to stop because it can no longer trust its disk or its machine.
-pub async fn run(config: Config) -> anyhow::Result<()> {
+pub fn run(config: Config) -> LocalBoxFuture<'static, anyhow::Result<()>> {
+    // An async function is compiled where it is polled, so the binary would compile most of this crate a second time.
+    Box::pin(run_until_stopped(config))
+}
+
+async fn run_until_stopped(config: Config) -> anyhow::Result<()> {
     let running = start(config).await?;
     match shutdown::wait(&running).await {
         Ended::Asked(by, hand_over) => {

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use rivermark_protocol::commands::{CommandSpec, table};
+use rivermark_shards::counters::Counter;
 
 use crate::durations::Durations;
-use crate::shards::counters::Counter;
 
 #[derive(Debug, Default)]
 pub struct CommandStats {

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use rivermark_config::{InitialNode, Role};
 use rivermark_raft::RaftRole;
 use rivermark_types::LogIndex;
 use serde::{Deserialize, Serialize};
 
-use crate::config::{InitialNode, Role};
 use crate::health::{Finding, Health};
 use crate::vitals::Vitals;
 

@@ -7,6 +7,7 @@
 //! The simulation has its own network, and never calls this crate.
 
 mod attempts;
+pub mod http;
 mod resolver;
 mod throttle;
 

@@ -8,6 +8,7 @@ use parking_lot::RwLock;
 use rivermark_acl::{Denial, password};
 use rivermark_cluster::users::{Passwords, User};
 use rivermark_cluster::{Topology, Users};
+use rivermark_config::Config;
 use rivermark_protocol::Request;
 use rivermark_protocol::commands::CommandSpec;
 use rivermark_types::DatabaseIndex;
@@ -19,7 +20,6 @@ use super::log::{AclLog, Attempt, Context, Reason};
 use super::users_known::UsersKnown;
 use crate::clients::Client;
 use crate::clock::unix_ms;
-use crate::config::Config;
 use crate::node::cluster_view::ClusterView;
 
 /// Invariant: [`Self::accounts_of`] a topology are never older than that topology's users. So whatever is dispatched

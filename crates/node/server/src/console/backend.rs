@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use rivermark_config::ConsoleMode;
 use rivermark_console::Console;
 use rivermark_console::backend::{self as page, Backend, Cluster, Policy, User};
 use rivermark_survey::Failure;
@@ -10,7 +11,6 @@ use rivermark_survey::Failure;
 use super::user::ConsoleUser;
 use crate::access::{Account, Reason};
 use crate::clock::unix_ms;
-use crate::config::ConsoleMode;
 use crate::node::Node;
 use crate::secret::ClusterSecret;
 use crate::status::{NodeStatus, ShardStatus};

@@ -9,6 +9,7 @@ use rivermark_commands::command::{Carrier, Lane, MemoryCheck, ParcelId, Step, Tr
 use rivermark_commands::{Outcome, Query};
 use rivermark_protocol::ReplyError;
 use rivermark_router::Reached;
+use rivermark_shards::poll;
 use rivermark_types::limits::PARCEL_BYTES_MAX;
 use rivermark_types::{ShardId, StreamKey, versions};
 
@@ -16,7 +17,6 @@ use crate::execute::courier::OVERDUE_AFTER;
 use crate::node::Node;
 use crate::node::shards::Shards;
 use crate::reply::{Answer, partly_applied, transaction_error};
-use crate::shards::poll;
 use crate::upgrade::try_version;
 
 /// Returns whether the outbox keeps order, which it does once the upgrade of the cluster is complete.

@@ -22,6 +22,7 @@ use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::ReplyError;
 use rivermark_protocol::commands::parsed::{Block, BlockingRead, BlockingReadGroup, UnblockReason};
 use rivermark_router::{GroupReadSequence, Reached, by_shard};
+use rivermark_shards::{GroupWait, Turn, Unavailable, Wait, WaitCondition, Wake};
 use rivermark_types::{EntryId, ShardId, StreamKey};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -31,7 +32,6 @@ use crate::clients::Client;
 use crate::node::shards::Shards;
 use crate::node::shards::writes::propose_in_slices;
 use crate::reply::{Answer, partly_applied, reply_error, unroutable};
-use crate::shards::{GroupWait, Turn, Unavailable, Wait, WaitCondition, Wake};
 
 /// The client that reads, and what may end its wait besides data and the deadline.
 pub struct Reader<'a> {
@@ -311,10 +311,11 @@ async fn notice_hang_up() {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use bytes::Bytes;
     use rivermark_commands::command::Acknowledgement;
     use rivermark_types::{ConsumerName, DatabaseIndex, GroupName};
+
+    use super::*;
 
     #[test]
     fn only_the_dollar_is_frozen() {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use rivermark_cluster::{Command as ClusterCommand, DEFAULT_USER, Setting, Topology};
 use rivermark_commands::Command;
 use rivermark_commands::command::Settings;
+use rivermark_config::{Config, NodeSetting, plain, rewrite};
 use rivermark_protocol::commands::parsed::UserChange;
 use rivermark_protocol::{Frame, ReplyError};
 use rivermark_router::Reached;
@@ -16,8 +17,6 @@ use rivermark_types::size::{self, Units};
 use rivermark_types::{ShardId, versions};
 
 use crate::access::Access;
-use crate::config::{Config, NodeSetting, plain};
-use crate::config_file;
 use crate::execute::acl;
 use crate::execute::info::PERCENTILES;
 use crate::node::cluster_view::ClusterView;
@@ -204,7 +203,7 @@ fn after_a_change(error: ReplyError) -> ReplyError {
 pub async fn rewrite(config: &Config) -> Result<Frame, ReplyError> {
     let Some(file) = config.file.clone() else { return Err(ReplyError::NoConfigFile) };
     let config = config.clone();
-    let written = tokio::task::spawn_blocking(move || config_file::rewrite(&file, &config));
+    let written = tokio::task::spawn_blocking(move || rewrite::rewrite(&file, &config));
     let written = written.await.map_err(internal)?;
     written.map_err(|error| ReplyError::ConfigFileNotWritten(error.to_string().into()))?;
     Ok(Frame::OK)
@@ -222,11 +221,11 @@ pub fn shard_settings(topology: &Topology) -> Settings {
 
 #[cfg(test)]
 mod tests {
+    use rivermark_config::{SETTINGS, Secret};
     use rivermark_protocol::Request;
     use rivermark_protocol::commands::table;
 
     use super::*;
-    use crate::config::{SETTINGS, Secret};
 
     /// The error of a CONFIG SET, `OK` without.
     fn reply(config: &Config, line: &[(&'static str, &'static str)]) -> String {

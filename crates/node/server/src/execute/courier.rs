@@ -13,13 +13,13 @@ use rivermark_commands::command::{
     Carrier, MemoryCheck, Message, MoveTarget, ParcelId, Reservation, Transfer,
 };
 use rivermark_commands::{Outcome, Query, Rejection};
+use rivermark_shards::{Unavailable, pause_after};
 use rivermark_stream::{LeavingStream, Machine, Parcel};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use crate::node::cluster_view::ClusterView;
 use crate::node::shards::Shards;
-use crate::shards::{Unavailable, pause_after};
 
 /// A router is late if its parcel is in the outbox in two rounds in a row.
 const ROUND_EVERY: Duration = Duration::from_millis(500);

@@ -3,6 +3,7 @@
 use rivermark_commands::outcome::KeyType;
 use rivermark_commands::query::{KeyProperty, Property};
 use rivermark_commands::{Outcome, Query};
+use rivermark_config::DebugAccess;
 use rivermark_protocol::commands::CommandSpec;
 use rivermark_protocol::commands::parsed::{DebugCommand, PauseScope};
 use rivermark_protocol::{Frame, ReplyError};
@@ -10,7 +11,6 @@ use rivermark_types::StreamKey;
 
 use crate::clients::{Client, Clients};
 use crate::clock::set_skew_ms;
-use crate::config::DebugAccess;
 use crate::node::shards::Shards;
 
 /// # Errors

@@ -14,6 +14,7 @@ use rivermark_commands::command::{
 use rivermark_commands::{Outcome, Query, Rejection};
 use rivermark_protocol::ReplyError;
 use rivermark_router::Reached;
+use rivermark_shards::{pause_after, poll};
 use rivermark_types::{StreamKey, versions};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -21,7 +22,6 @@ use crate::execute::across::{admit, require_outbox};
 use crate::node::Node;
 use crate::node::shards::Shards;
 use crate::reply::{Answer, partly_applied};
-use crate::shards::{pause_after, poll};
 use crate::upgrade::try_version_for_keys;
 
 /// Without a reservation, a client waits for a stream that moves at least this fast.

@@ -10,11 +10,11 @@ use rivermark_commands::query::Scan;
 use rivermark_commands::{Outcome, Query};
 use rivermark_protocol::Frame;
 use rivermark_protocol::commands::parsed::{ScanRequest, ScanTypes, Walk};
+use rivermark_shards::Unavailable;
 use rivermark_types::{DatabaseIndex, KeyPosition, SLOT_COUNT, ShardId, Slot, StreamKey};
 
 use crate::node::shards::Shards;
 use crate::reply::Answer;
-use crate::shards::Unavailable;
 
 /// How many keys RANDOMKEY reads in one step. It takes the first of its database.
 const RANDOM_KEYS_LOOKED_AT: u64 = 100;

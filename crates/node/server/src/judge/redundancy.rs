@@ -38,7 +38,7 @@ pub(super) fn of_shard(shard: &ShardStatus) -> Option<Finding> {
 
 /// Whether every replica knows a committed membership whose voters are exactly the replicas that run on the shard's nodes.
 /// True if some replica does not report its membership.
-pub(crate) fn is_membership_settled(shard: &ShardStatus) -> bool {
+pub fn is_membership_settled(shard: &ShardStatus) -> bool {
     let reported: Option<Vec<&Membership>> =
         shard.replicas.iter().map(|replica| replica.membership.as_ref()).collect();
     let reported = reported.unwrap_or_default();

@@ -4,13 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use rivermark_config::Config;
 use rivermark_output::printable;
 use rivermark_survey::{GroupRow, GroupState, StreamRow, Table, Totals};
 use rivermark_types::ShardId;
 use rivermark_types::glob::glob_matches;
 
 use super::exposition::{Exposition, timestamp};
-use crate::config::Config;
 
 /// Every sample repeats its names, so the number of rows alone would not bound a scrape.
 const NAME_BYTES_MAX: usize = 1024;

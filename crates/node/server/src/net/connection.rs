@@ -16,6 +16,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
 use rivermark_protocol::{Authentication, Output, RequestDecoder};
+use rivermark_shards::Origin;
 use rivermark_types::limits::{
     CONNECTION_OUTPUT_BYTES_MAX, LIGHT_TRANSACTION_COMMANDS_MAX, SENTINEL_ARGUMENTS_MAX,
 };
@@ -37,7 +38,6 @@ use crate::net::stream::ClientStream;
 use crate::node::Node;
 use crate::sentinel::Subscriber;
 use crate::session::Session;
-use crate::shards::Origin;
 use crate::task::Dispatched;
 
 /// A connection lets others run after it has decoded this many requests, or done as much work for replies.

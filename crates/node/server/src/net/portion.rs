@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use rivermark_commands::command::FirstEntry;
 use rivermark_commands::{Outcome, Query};
+use rivermark_shards::Unavailable;
 use rivermark_types::{ShardId, versions};
 
 use crate::node::shards::Shards;
 use crate::node::shards::reads::{Answers, Reads};
-use crate::shards::Unavailable;
 
 pub struct Portion {
     outcomes: Result<std::vec::IntoIter<Outcome>, Unavailable>,

@@ -13,6 +13,7 @@ use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::commands::CommandSpec;
 use rivermark_protocol::{Frame, Output};
 use rivermark_router::{Join, Plan};
+use rivermark_shards::{Origin, Unavailable};
 use rivermark_types::ShardId;
 use tokio::time::Instant;
 
@@ -23,7 +24,6 @@ use crate::net::writes::Writes;
 use crate::node::shards::Shards;
 use crate::node::telemetry::Telemetry;
 use crate::reply;
-use crate::shards::{Origin, Unavailable};
 use crate::stats::Stats;
 use crate::task::Asked;
 
@@ -246,12 +246,13 @@ fn joined(portions: &mut [Portion], parts: &[usize], join: Join) -> Result<Outco
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use bytes::Bytes;
     use rivermark_cluster::command::Bootstrap;
     use rivermark_cluster::{Command as ClusterCommand, Machine, Node, NodeState, Topology};
     use rivermark_router::plan_query;
     use rivermark_types::{DatabaseIndex, NodeId, StreamKey};
+
+    use super::*;
 
     /// A topology of two shards. Slots: hello 866, bar 5061, foo 12182.
     fn exists(keys: &[&'static str]) -> Plan<Query> {

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use rivermark_commands::Command;
+use rivermark_shards::{EncodedCommands, Origin, ShardClients, Submitted, Unavailable};
 use rivermark_types::ShardId;
 
 use super::order::{Class, Footprint};
 use super::portion::Portion;
-use crate::shards::{EncodedCommands, Origin, ShardClients, Submitted, Unavailable};
 
 #[derive(Debug)]
 pub struct Writes {

@@ -12,7 +12,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use rivermark_commands::Command;
 use rivermark_commands::command::Bound;
+use rivermark_config::Config;
 use rivermark_protocol::ReplyError;
+use rivermark_shards::stored_by;
 use rivermark_stream::Machine;
 use rivermark_types::versions;
 use tokio::sync::Mutex;
@@ -20,12 +22,10 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::clients::Clients;
-use crate::config::Config;
 use crate::node::cluster_view::ClusterView;
 use crate::node::shards::Shards;
 use crate::node::telemetry::Telemetry;
 use crate::process::{self, RealMemory};
-use crate::shards::stored_by;
 
 const MIB: u64 = 1 << 20;
 const ENFORCED_EVERY: Duration = Duration::from_millis(100);

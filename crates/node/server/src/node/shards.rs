@@ -16,13 +16,13 @@ use rivermark_commands::command::{Carrier, Message, ParcelId, Transfer};
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::ReplyError;
 use rivermark_router::{Plan, plan_command, plan_query};
+use rivermark_shards::{ShardClients, ShardHost, Turns, Unavailable};
 use rivermark_types::ShardId;
 use tokio::sync::watch;
 
 use self::key_locks::KeyLocks;
 use self::reads::Reads;
 use crate::reply::{reply_error, unroutable};
-use crate::shards::{ShardClients, ShardHost, Turns, Unavailable};
 
 /// Well before the courier would take a parcel for late.
 const SETTLED_AFTER: Duration = Duration::from_millis(50);

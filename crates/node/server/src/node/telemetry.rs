@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rivermark_config::Config;
 use rivermark_protocol::commands::{CommandFlags, CommandSpec};
 
 use crate::clients::Client;
 use crate::clock::unix_time;
-use crate::config::Config;
 use crate::latency::{LatencyEvent, LatencyMonitor};
 use crate::monitors::Monitors;
 use crate::rates::Rates;

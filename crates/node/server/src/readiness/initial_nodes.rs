@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use rivermark_config::InitialNode;
 use rivermark_raft::Dialer;
 use rivermark_types::NodeId;
 use rivermark_wire::peer::StatusRequest;
 use rivermark_wire::peer::peer_client::PeerClient;
 use tokio::time::{sleep, timeout};
 
-use crate::config::InitialNode;
 use crate::node::Node;
 use crate::node::cluster_view::ClusterView;
 

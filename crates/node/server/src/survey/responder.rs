@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rivermark_protocol::commands::table;
 use rivermark_raft::{RaftRole, Replica, ReplicaError};
+use rivermark_shards::link::peer::check_hello;
 use rivermark_stream::Machine;
 use rivermark_survey::peek::{DetailRequest, Peek};
 use rivermark_survey::{
@@ -23,7 +24,6 @@ use super::walks::Walks;
 use crate::access::{Access, Account};
 use crate::node::cluster_view::ClusterView;
 use crate::node::telemetry::Telemetry;
-use crate::shards::peer::check_hello;
 use crate::status::position;
 
 /// A leader that cannot confirm in this time that it leads answers like any other replica.

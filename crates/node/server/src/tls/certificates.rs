@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
+use rivermark_config::{AuthClients, Config};
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::CertificateDer;
 use rustls::server::WebPkiClientVerifier;
@@ -20,7 +21,6 @@ use tokio_util::sync::CancellationToken;
 use super::error::TlsError;
 use super::node_verifier::NodeVerifier;
 use super::pem::{Contents, Files, Material};
-use crate::config::{AuthClients, Config};
 
 /// How often the files are checked.
 const LOOKED_AT_EVERY: Duration = Duration::from_secs(5);

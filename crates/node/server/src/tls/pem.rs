@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use rivermark_config::Config;
 use rivermark_input::pem;
 use rustls::RootCertStore;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::error::TlsError;
-use crate::config::Config;
 
 const CERTIFICATE: &str = "tls-cert-file";
 const KEY: &str = "tls-key-file";

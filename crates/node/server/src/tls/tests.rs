@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use rcgen::ExtendedKeyUsagePurpose::{self, ClientAuth, ServerAuth};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
+use rivermark_config::{AuthClients, Config};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -16,7 +17,6 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use super::Certificates;
 use super::certificates::provider;
 use super::refusal::Refusal;
-use crate::config::{AuthClients, Config};
 
 /// A CA and the folder its certificates are put in.
 struct Authority {

@@ -3,13 +3,13 @@
 use std::sync::atomic::Ordering;
 
 use rivermark_protocol::commands::parsed::Topic;
+use rivermark_shards::Counters;
 
 use super::{Lines, lines};
 use crate::access::{AclLog, Reason};
 use crate::clients::Clients;
 use crate::execute::pubsub;
 use crate::node::telemetry::Telemetry;
-use crate::shards::Counters;
 use crate::stats::{CommandStats, Stats};
 
 /// The default of `latency-tracking-info-percentiles` in Redis.

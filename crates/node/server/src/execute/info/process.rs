@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
+use rivermark_config::Config;
+use rivermark_shards::ShardHost;
+
 use super::{Lines, lines};
 use crate::clients::Clients;
 use crate::clock::unix_time;
-use crate::config::Config;
 use crate::node::cluster_view::ClusterView;
 use crate::node::lifetime::Lifetime;
 use crate::process;
 use crate::saves::Saves;
-use crate::shards::ShardHost;
 use crate::version::VERSION;
 
 pub(super) fn server(config: &Config, lifetime: &Lifetime, cluster: &ClusterView) -> Lines {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures_util::{FutureExt, StreamExt};
 use rivermark_protocol::{Authentication, Frame, ReplyError};
+use rivermark_shards::Origin;
 use rivermark_types::limits::LIGHT_ANSWERS_BYTES_MAX;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -14,7 +15,6 @@ use crate::execute::alone::{Done, Performed, perform};
 use crate::net::order::Footprint;
 use crate::net::pipeline::{Ending, Event, Kind};
 use crate::net::run::{Finished, Slot, Source, Work};
-use crate::shards::Origin;
 use crate::task::{Asked, Dispatched, Next, Task};
 
 impl Connection {

@@ -5,11 +5,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use rivermark_commands::command::{Scope, Transfer};
 use rivermark_commands::{Command, Outcome};
+use rivermark_shards::{ShardClients, Unavailable};
 use rivermark_types::ShardId;
 use rivermark_types::limits::MOVE_LEASE_MS;
 use tokio::time::Instant;
-
-use crate::shards::{ShardClients, Unavailable};
 
 /// A lease that took longer to get is asked for again, so that the request has time under it.
 const ACQUIRED_WITHIN: Duration = Duration::from_millis(MOVE_LEASE_MS / 2);

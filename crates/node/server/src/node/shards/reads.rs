@@ -8,10 +8,10 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use rivermark_commands::command::{MoveWatermarks, Scope};
 use rivermark_commands::{Outcome, Query, Rejection};
+use rivermark_shards::{ShardClients, Unavailable};
 use rivermark_types::{ShardId, versions};
 
 use super::leases::{LeaseError, MoveLease};
-use crate::shards::{ShardClients, Unavailable};
 
 /// After so many attempts that moves have spoiled, the reads take a lease.
 const ATTEMPTS_WITHOUT_LEASE: u32 = 3;

@@ -6,11 +6,11 @@ use rivermark_commands::{Command, Outcome};
 use rivermark_protocol::ReplyError;
 use rivermark_router::slices::{Interrupted, in_slices, needs_slices};
 use rivermark_router::{Incomplete, PartEnd, Plan};
+use rivermark_shards::{ShardClients, Unavailable};
 use rivermark_types::{ShardId, versions};
 
 use super::leases::{LeaseError, MoveLease};
 use crate::reply::{partly_applied, reply_error};
-use crate::shards::{ShardClients, Unavailable};
 
 /// # Errors
 /// A shard could not be reached in time. The error says "not applied" only if that holds for all shards.

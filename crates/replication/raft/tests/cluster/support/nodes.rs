@@ -6,7 +6,7 @@ use std::fmt::Debug;
 use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -19,8 +19,9 @@ use rivermark_raft::{
     Scrub, TcpDialer, Timing,
 };
 use rivermark_stream::Machine;
+use rivermark_tests::SystemClock;
 use rivermark_tests::ports::free_ports;
-use rivermark_types::{Clock, DatabaseIndex, NodeId, SessionId, ShardId, StreamKey, UnixMillis};
+use rivermark_types::{DatabaseIndex, NodeId, SessionId, ShardId, StreamKey};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
@@ -31,15 +32,6 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use super::links::Links;
-
-pub struct SystemClock;
-
-impl Clock for SystemClock {
-    fn now(&self) -> UnixMillis {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
-        UnixMillis::new(since.as_millis() as u64)
-    }
-}
 
 /// Records all calls.
 #[derive(Default)]

@@ -1,0 +1,331 @@
+//! The command line. Help is the first documentation a user reads, hence the examples.
+
+mod examples;
+mod settings;
+
+use std::path::PathBuf;
+
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap_complete::Shell;
+use rivermark_bench::BenchArguments;
+use rivermark_input::{CONFIG_VARIABLE, ConnectionArguments, duration, path};
+
+use crate::inspect::Look;
+pub use crate::inspect::ReportFormat;
+
+use rivermark_config::logs;
+
+use self::examples::{
+    ADD_NODE_EXAMPLES, BENCH_EXAMPLES, COMPLETIONS_EXAMPLES, DEV_EXAMPLES, DOCTOR_EXAMPLES, EXAMPLES,
+    FORK_EXAMPLES, HEALTH_EXAMPLES, LOST_WRITES_EXAMPLES, MAN_PAGES_EXAMPLES, SECRET_EXAMPLES,
+    SERVER_EXAMPLES, STATUS_EXAMPLES,
+};
+use self::settings::GivenSettings;
+
+/// A clustered, replicated stream broker that speaks Redis Streams.
+#[derive(Debug, Parser)]
+#[command(name = "rivermark", version, after_help = EXAMPLES)]
+pub struct Arguments {
+    /// What to do.
+    #[command(subcommand)]
+    pub action: Action,
+}
+
+impl Arguments {
+    /// Parses the command line of this process, or exits with a message.
+    pub fn of_process() -> Self {
+        let matches = path::expand_arguments(Self::command()).get_matches();
+        Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
+    }
+}
+
+/// The subcommands.
+#[derive(Debug, Subcommand)]
+pub enum Action {
+    /// Run a whole cluster on this machine
+    #[command(after_help = DEV_EXAMPLES)]
+    Dev(DevArguments),
+    /// Run one node
+    #[command(after_help = SERVER_EXAMPLES)]
+    Server(Box<ServerArguments>),
+    /// The commands that show streams and groups.
+    #[command(flatten)]
+    Look(Box<Look>),
+    /// Measure XADD on one or more servers that speak RESP
+    #[command(after_help = BENCH_EXAMPLES)]
+    Bench(BenchArguments),
+    /// Check a cluster: its nodes, leaders and lags, and whether all replicas have the same data
+    #[command(after_help = DOCTOR_EXAMPLES)]
+    Doctor(StatusArguments),
+    /// Exit 0 if a node is ready to serve (for container health checks)
+    #[command(after_help = HEALTH_EXAMPLES)]
+    Health(HealthArguments),
+    /// Show or change a cluster
+    Cluster {
+        /// What to show or to change.
+        #[command(subcommand)]
+        action: ClusterAction,
+    },
+    /// Write a backup of a cluster or of a stopped node's folder, or verify one
+    Backup(rivermark_backup::BackupArguments),
+    /// Fill a cluster from a backup
+    Restore(rivermark_backup::RestoreArguments),
+    /// Print the XADD commands in a file of dropped log entries, for redis-cli
+    #[command(after_help = LOST_WRITES_EXAMPLES)]
+    LostWrites {
+        /// A file from `dropped` in a node's data directory; the node may be running
+        #[arg(value_name = "FILE")]
+        file: PathBuf,
+    },
+    /// Copy streams from Redis, Valkey or an RDB file, with their groups
+    Import(Box<rivermark_import::ImportArguments>),
+    /// Turn copies of a cluster's data directories into a separate cluster
+    #[command(after_help = FORK_EXAMPLES)]
+    Fork {
+        /// Determines the new cluster's id. Use the same name for every directory of one copy, and another for the next copy
+        #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        name: String,
+        /// Copied data directories. They can never rejoin the original cluster
+        #[arg(value_name = "DIR", required = true)]
+        directories: Vec<PathBuf>,
+    },
+    /// Generate a secret with which the nodes of a cluster authenticate to each other
+    #[command(after_help = SECRET_EXAMPLES)]
+    Secret {
+        /// File to write the secret to, for `cluster-secret-file`; an existing file is kept. Without it, the secret is printed
+        #[arg(value_name = "FILE")]
+        file: Option<PathBuf>,
+    },
+    /// Print the completion script for a shell
+    #[command(after_help = COMPLETIONS_EXAMPLES)]
+    Completions {
+        /// Which shell
+        shell: Shell,
+    },
+    /// Write a manual page for each command
+    #[command(after_help = MAN_PAGES_EXAMPLES)]
+    ManPages {
+        /// Folder to write to; created if it does not exist
+        #[arg(value_name = "DIR")]
+        folder: PathBuf,
+    },
+}
+
+/// `rivermark cluster …`.
+#[derive(Debug, Subcommand)]
+pub enum ClusterAction {
+    /// Show nodes, shards, leaders, positions and health
+    #[command(after_help = STATUS_EXAMPLES)]
+    Status(StatusArguments),
+    /// Changes to what each node holds.
+    #[command(flatten)]
+    Operate(OperateArguments),
+}
+
+/// What the subcommands that change a cluster have in common.
+#[derive(Clone, Debug, Args)]
+pub struct OperateTarget {
+    /// How long to wait for the end; the cluster finishes the work in any case
+    #[arg(long, value_name = "SECONDS", default_value_t = 3600, value_parser = duration::parse_seconds)]
+    pub wait_seconds: u64,
+    #[command(flatten)]
+    pub connection: ConnectionArguments,
+}
+
+/// `rivermark cluster add-node` and the like.
+#[derive(Clone, Debug, Subcommand)]
+pub enum OperateArguments {
+    /// Add a running node to the cluster
+    #[command(after_help = ADD_NODE_EXAMPLES)]
+    AddNode {
+        /// HTTP address or URL of the new node
+        #[arg(value_name = "HOST:PORT")]
+        node: String,
+        /// Where the cluster is.
+        #[command(flatten)]
+        target: OperateTarget,
+    },
+    /// Move everything off a node, so that it can be stopped or removed
+    Drain {
+        /// Number of the node
+        #[arg(value_name = "NODE")]
+        node: u64,
+        /// Where the cluster is.
+        #[command(flatten)]
+        target: OperateTarget,
+    },
+    /// Let a drained node take work again
+    Undrain {
+        /// Number of the node
+        #[arg(value_name = "NODE")]
+        node: u64,
+        /// Where the cluster is.
+        #[command(flatten)]
+        target: OperateTarget,
+    },
+    /// Drain and remove a node; its id is never used again
+    RemoveNode {
+        /// Number of the node
+        #[arg(value_name = "NODE")]
+        node: u64,
+        /// Where the cluster is.
+        #[command(flatten)]
+        target: OperateTarget,
+    },
+    /// Give everything that a node holds to another, and remove the first; for example after a disk was lost
+    ReplaceNode {
+        /// Number of the node to remove, which need not run
+        #[arg(value_name = "OLD")]
+        old: u64,
+        /// Number of the node that takes over; add it to the cluster first
+        #[arg(value_name = "NEW")]
+        new: u64,
+        /// Where the cluster is.
+        #[command(flatten)]
+        target: OperateTarget,
+    },
+    /// Spread the replicas evenly over the nodes
+    Rebalance {
+        /// Where the cluster is.
+        #[command(flatten)]
+        target: OperateTarget,
+    },
+    /// Make a node lead a shard, now and whenever it can
+    TransferLeader {
+        /// Number of the shard
+        #[arg(value_name = "SHARD")]
+        shard: u32,
+        /// Number of the new leader
+        #[arg(value_name = "NODE")]
+        node: u64,
+        /// Where the cluster is.
+        #[command(flatten)]
+        target: OperateTarget,
+    },
+}
+
+impl OperateArguments {
+    /// Where the cluster is.
+    pub fn target(&self) -> &OperateTarget {
+        match self {
+            Self::AddNode { target, .. }
+            | Self::Drain { target, .. }
+            | Self::Undrain { target, .. }
+            | Self::RemoveNode { target, .. }
+            | Self::ReplaceNode { target, .. }
+            | Self::Rebalance { target }
+            | Self::TransferLeader { target, .. } => target,
+        }
+    }
+}
+
+/// `rivermark dev`.
+#[derive(Clone, Debug, Args)]
+pub struct DevArguments {
+    /// Number of nodes
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=100))]
+    pub nodes: u16,
+    /// RESP port of the first node
+    #[arg(long, default_value_t = 6379, value_parser = clap::value_parser!(u16).range(1024..=55_000))]
+    pub port: u16,
+    /// Number of stream shards in a new cluster
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1024))]
+    pub shards: u32,
+    /// Folder for the data, with a folder inside for each node
+    #[arg(long, value_name = "DIR", default_value = "rivermark-data")]
+    pub data_dir: PathBuf,
+    /// Use TLS between the nodes, and offer it to clients on port+1000; the certificates are written to DIR/tls
+    #[arg(long)]
+    pub tls: bool,
+    /// Let leaders answer reads from a lease, without asking their followers
+    #[arg(long)]
+    pub lease_reads: bool,
+    /// Log level of the nodes (their logs are in DIR/node-N.log)
+    #[arg(long, default_value = "info", value_parser = |level: &str| logs::filter(level).map(|_| level.to_owned()))]
+    pub log_level: String,
+    /// What to print when all nodes are ready: a table and `ready`, or one line of JSON
+    #[arg(long, value_enum, default_value = "table")]
+    pub format: ReportFormat,
+}
+
+/// `rivermark server`.
+#[derive(Clone, Debug, Default, Args)]
+pub struct ServerArguments {
+    /// Configuration file in TOML, with any of the settings
+    #[arg(long, value_name = "FILE", env = CONFIG_VARIABLE)]
+    pub config: Option<PathBuf>,
+    /// End when this process ends (set by `rivermark dev`)
+    #[arg(long, hide = true)]
+    pub parent_pid: Option<i32>,
+    /// Wait for room on the disk first (set by a node that stopped because the disk was full)
+    #[arg(long, hide = true)]
+    pub await_disk_room: bool,
+    /// Settings that take precedence over the file.
+    #[command(flatten)]
+    pub settings: GivenSettings,
+}
+
+/// `rivermark health`.
+#[derive(Clone, Debug, Args)]
+pub struct HealthArguments {
+    /// How long to wait until the node is ready
+    #[arg(long, value_name = "SECONDS", default_value_t = 0, value_parser = duration::parse_seconds)]
+    pub wait_seconds: u64,
+    #[command(flatten)]
+    pub connection: ConnectionArguments,
+}
+
+/// `rivermark cluster status` and `rivermark doctor`.
+#[derive(Clone, Debug, Args)]
+pub struct StatusArguments {
+    /// How to print the report
+    #[arg(long, value_enum, default_value = "table")]
+    pub format: ReportFormat,
+    /// For `cluster status`: exit with 1 if the cluster is degraded, and with 2 if it is down or the node does not answer.
+    /// `doctor` always exits with 1 if it finds a problem
+    #[arg(long)]
+    pub exit_code: bool,
+    #[command(flatten)]
+    pub connection: ConnectionArguments,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_line_is_consistent() {
+        Arguments::command().debug_assert();
+    }
+
+    /// Returns the settings that these flags give, or the error.
+    fn given(flags: &[&str]) -> Result<Vec<(&'static str, String)>, String> {
+        let line = ["rivermark", "server"].iter().chain(flags);
+        match Arguments::try_parse_from(line).map_err(|error| error.to_string())?.action {
+            Action::Server(arguments) => Ok(arguments.settings.0),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn only_given_flags_are_passed_on() {
+        assert_eq!(given(&["--port", "7000"]), Ok(vec![("port", "7000".to_owned())]));
+    }
+
+    #[test]
+    fn flags_take_what_the_file_takes() {
+        for flags in
+            [["--protected-mode", "no"], ["--tls-cluster", "true"], ["--bind", "[::1]"], ["--role", "Router"]]
+        {
+            assert!(given(&flags).is_ok(), "{flags:?}");
+        }
+        for (flags, reason) in [
+            (["--port", "many"], "`many` is no whole number from 0 to 65535"),
+            (["--node-id", "0"], "must be at least 1"),
+            (["--role", "boss"], "expected `replica` or `router`"),
+        ] {
+            let told = given(&flags).expect_err("refused");
+            assert!(told.contains(flags[0]) && told.contains(reason), "{told}");
+        }
+    }
+}

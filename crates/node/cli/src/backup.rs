@@ -1,0 +1,25 @@
+//! `rivermark backup` and `rivermark restore`: connects the crate `backup` to a cluster.
+
+use rivermark_backup::{BackupArguments, ClusterArguments, Connecting, RestoreArguments};
+
+use crate::admin::endpoint;
+use crate::client::Client;
+use crate::operate::operator;
+
+/// # Errors
+/// No backup was written, or the one to verify is not intact.
+pub async fn backup(arguments: &BackupArguments) -> anyhow::Result<()> {
+    rivermark_backup::backup(arguments, connecting(&arguments.cluster)).await
+}
+
+/// # Errors
+/// The restore was refused, or broke off.
+pub async fn restore(arguments: &RestoreArguments) -> anyhow::Result<()> {
+    rivermark_backup::restore(arguments, connecting(&arguments.cluster)).await
+}
+
+fn connecting(cluster: &ClusterArguments) -> Connecting<'_> {
+    Box::pin(async {
+        operator(&Client::open(&cluster.connection, endpoint).await?, &cluster.connection).await
+    })
+}

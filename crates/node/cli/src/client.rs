@@ -1,0 +1,255 @@
+//! Asks a node's HTTP port as a user, with or without TLS.
+
+use std::io::{IsTerminal, stdin, stdout};
+use std::os::unix::ffi::OsStringExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, ensure};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use hyper::StatusCode;
+use rivermark_dial::Destination;
+use rivermark_dial::http::get_as;
+use rivermark_input::{ConnectionArguments, HttpAddress, TlsFiles, pem, text_file};
+use rivermark_output::{printable, remark};
+use rivermark_survey::{GroupColumn, ListRequest, Refusal};
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, RootCertStore};
+use serde::de::DeserializeOwned;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+const NO_NODE: &str = "no node answers there; --address takes a node's HTTP address, by default port 8379";
+const ANSWER_MAX: Duration = Duration::from_secs(30);
+
+/// Where a node listens, according to its configuration file.
+#[derive(Default)]
+pub struct Endpoint {
+    pub address: HttpAddress,
+    /// If the node has TLS: the address that its certificate is made for, and the files.
+    pub tls: Option<(HttpAddress, TlsFiles)>,
+}
+
+/// Reads a node's configuration file.
+pub type ReadEndpoint = fn(&Path) -> anyhow::Result<Endpoint>;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Failure {
+    /// The stream or the group does not exist.
+    #[error("{0}")]
+    Missing(String),
+    #[error(
+        "{0}. Name the user with --user, and give the password in RIVERMARK_PASSWORD or with --password-file"
+    )]
+    Login(String),
+    #[error("{0}")]
+    Refused(String),
+    /// Asking again may help.
+    #[error("{0}")]
+    Unavailable(String),
+}
+
+pub struct Client {
+    address: HttpAddress,
+    tls: Option<TlsConnector>,
+    authorization: Option<String>,
+    /// What is odd about the password. It is shown if the login fails.
+    password_hint: &'static str,
+}
+
+impl Client {
+    /// For the routes that show streams. Uses TLS if the configuration has it, to protect the password. Prompts for the
+    /// password if one is needed and a person is there to type it.
+    pub(crate) async fn log_in(arguments: &ConnectionArguments, read: ReadEndpoint) -> anyhow::Result<Self> {
+        let file = arguments.config_file().map_err(anyhow::Error::msg)?;
+        let endpoint = file.as_deref().map(read).transpose()?.unwrap_or_default();
+        let prefers_tls = endpoint.tls.is_some();
+        Self::new(arguments, endpoint, prefers_tls)?.with_login(arguments).await
+    }
+
+    /// For the routes that need no login. Uses TLS or a login only if the arguments ask for it, as a proxy may require:
+    /// nodes always take plain text too, and their certificates need not name the address of a tunnel.
+    ///
+    /// # Errors
+    /// An argument is invalid, or a file cannot be used.
+    pub async fn open(arguments: &ConnectionArguments, read: ReadEndpoint) -> anyhow::Result<Self> {
+        let has_login = arguments.user.is_some() || arguments.password_file.is_some();
+        if has_login {
+            return Self::log_in(arguments, read).await;
+        }
+        let given = arguments.given_address().map_err(anyhow::Error::msg)?;
+        let needs_file = given.is_none_or(|address| address.is_tls == Some(true));
+        let file = arguments.config_file().map_err(anyhow::Error::msg)?.filter(|_| needs_file);
+        let endpoint = match file.as_deref().map(read).transpose() {
+            // In a container, the variable names a file that the node's own flags may complete. Health checks must work there.
+            Err(error) if arguments.config.is_none() => {
+                remark!("rivermark: ignoring RIVERMARK_CONFIG: {error:#}");
+                None
+            }
+            endpoint => endpoint?,
+        };
+        Self::new(arguments, endpoint.unwrap_or_default(), false)
+    }
+
+    fn new(arguments: &ConnectionArguments, endpoint: Endpoint, prefers_tls: bool) -> anyhow::Result<Self> {
+        let given = arguments.given_address().map_err(anyhow::Error::msg)?;
+        let scheme_is_tls = given.as_ref().and_then(|address| address.is_tls);
+        let uses_tls = arguments.tls.is_some() || scheme_is_tls.unwrap_or(prefers_tls);
+        let (certified, files) = endpoint.tls.filter(|_| uses_tls).unzip();
+        let files = arguments.tls.clone().or(files).unwrap_or_default();
+        let tls = uses_tls.then(|| connector(&files)).transpose()?;
+        Ok(Self {
+            address: given.or(certified).unwrap_or(endpoint.address),
+            tls,
+            authorization: None,
+            password_hint: "",
+        })
+    }
+
+    async fn with_login(mut self, arguments: &ConnectionArguments) -> anyhow::Result<Self> {
+        let user = arguments.user.as_deref().unwrap_or("default");
+        let mut password = given_password(arguments)?;
+        let may_prompt = password.is_none() && stdin().is_terminal() && stdout().is_terminal();
+        if may_prompt && (arguments.user.is_some() || self.needs_login().await?) {
+            password = Some(rpassword::prompt_password(format!("Password of {user}: "))?.into_bytes());
+        }
+        self.password_hint = match password.as_deref() {
+            Some([]) => " (the given password is empty)",
+            Some(password) if password.trim_ascii() != password => {
+                " (the given password begins or ends with white space)"
+            }
+            _ => "",
+        };
+        if password.is_some() || arguments.user.is_some() {
+            let login = [user.as_bytes(), b":", &password.unwrap_or_default()].concat();
+            self.authorization = Some(format!("Basic {}", BASE64_STANDARD.encode(login)));
+        }
+        Ok(self)
+    }
+
+    pub fn address(&self) -> &HttpAddress {
+        &self.address
+    }
+
+    async fn needs_login(&self) -> Result<bool, Failure> {
+        match self.get(&ListRequest::<GroupColumn> { limit: 0, ..ListRequest::default() }.path()).await {
+            Err(failure @ Failure::Unavailable(_)) => Err(failure),
+            answer => Ok(matches!(answer, Err(Failure::Login(_)))),
+        }
+    }
+
+    pub(crate) async fn ask<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
+        let body = self.get(path).await?;
+        serde_json::from_slice(&body)
+            .with_context(|| format!("{} does not answer like a Rivermark node", self.address))
+    }
+
+    pub(crate) async fn get(&self, path: &str) -> Result<Bytes, Failure> {
+        match self.request(path, ANSWER_MAX).await {
+            Ok((StatusCode::OK, body)) => Ok(body),
+            Ok((status, body)) => Err(match failure(status, &body) {
+                Failure::Login(reason) => Failure::Login(reason + self.password_hint),
+                other => other,
+            }),
+            Err(error) => Err(Failure::Unavailable(format!("{error:#}"))),
+        }
+    }
+
+    /// Sends a GET. The time limit begins after the name lookup, which has its own.
+    ///
+    /// # Errors
+    /// No response arrived. The message names the address and the cause.
+    pub async fn request(&self, path: &str, limit: Duration) -> anyhow::Result<(StatusCode, Bytes)> {
+        let destination = rivermark_dial::resolve(&self.address.to_string()).await?;
+        let silence = |_| Err(anyhow!("no answer within {} s", limit.as_secs()));
+        let response = timeout(limit, self.exchange(&destination, path)).await.unwrap_or_else(silence);
+        response.with_context(|| self.address.to_string())
+    }
+
+    async fn exchange(&self, destination: &Destination, path: &str) -> anyhow::Result<(StatusCode, Bytes)> {
+        let (address, login) = (self.address.to_string(), self.authorization.as_deref());
+        let path = format!("{}{path}", self.address.prefix);
+        let stream = destination.connect().await.context(NO_NODE)?;
+        let Some(tls) = &self.tls else {
+            return get_as(login, stream, &address, &path).await.context(NO_NODE);
+        };
+        let name = ServerName::try_from(self.address.host.clone())?;
+        let advice =
+            "TLS failed; the node needs a certificate for this host, signed by the authority in --cacert";
+        let stream = tls.connect(name, stream).await.context(advice)?;
+        get_as(login, stream, &address, &path)
+            .await
+            .context("the node broke off; it may want --cert and --key")
+    }
+}
+
+fn failure(status: StatusCode, body: &[u8]) -> Failure {
+    let reason = serde_json::from_slice(body).map(|Refusal { error }| printable(error.as_bytes()));
+    match (status, reason) {
+        (StatusCode::NOT_FOUND, Ok(reason)) => Failure::Missing(reason),
+        (StatusCode::NOT_FOUND, Err(_)) => Failure::Refused(
+            "nothing shows streams at this address: check it, or upgrade the node".to_owned(),
+        ),
+        (StatusCode::UNAUTHORIZED, Ok(reason)) => Failure::Login(reason.trim_end_matches('.').to_owned()),
+        (_, reason) => {
+            let reason = reason.unwrap_or_else(|_| format!("the node answered {status}"));
+            if status.is_server_error() { Failure::Unavailable(reason) } else { Failure::Refused(reason) }
+        }
+    }
+}
+
+fn given_password(arguments: &ConnectionArguments) -> anyhow::Result<Option<Vec<u8>>> {
+    let Some(file) = &arguments.password_file else {
+        return Ok(std::env::var_os("RIVERMARK_PASSWORD")
+            .filter(|given| !given.is_empty())
+            .map(OsStringExt::into_vec));
+    };
+    let password = text_file::read_first_line(file);
+    Ok(Some(password.with_context(|| format!("reading --password-file {}", file.display()))?.into()))
+}
+
+fn read_pem<T>(file: &Path, parse: fn(&[u8]) -> std::io::Result<T>) -> anyhow::Result<T> {
+    let parsed = std::fs::read(file).and_then(|contents| parse(&contents));
+    parsed.with_context(|| format!("reading the PEM file {}", file.display()))
+}
+
+fn connector(files: &TlsFiles) -> anyhow::Result<TlsConnector> {
+    let certificates = |file: &Path| read_pem(file, pem::certificates);
+    let trusted = match &files.cacert {
+        Some(file) => certificates(file)?,
+        None => rustls_native_certs::load_native_certs().certs,
+    };
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(trusted);
+    ensure!(!roots.is_empty(), "found no certificate authority: name its PEM file with --cacert");
+    #[expect(deprecated, reason = "nodes use the same provider")]
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let builder = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(roots);
+    let config = match (&files.cert, &files.key) {
+        (Some(cert), Some(key)) => {
+            let key = read_pem(key, pem::private_key)?;
+            builder.with_client_auth_cert(certificates(cert)?, key).context("--cert and --key do not fit")?
+        }
+        _ => builder.with_no_client_auth(),
+    };
+    Ok(Arc::new(config).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_without_the_route_does_not_pass_for_a_missing_stream() {
+        assert!(matches!(failure(StatusCode::NOT_FOUND, b""), Failure::Refused(_)));
+        assert!(matches!(
+            failure(StatusCode::NOT_FOUND, br#"{"error":"no such stream"}"#),
+            Failure::Missing(_)
+        ));
+    }
+}

@@ -1,0 +1,218 @@
+//! The command lines.
+
+use std::time::Duration;
+
+use clap::builder::{OsStringValueParser, PossibleValuesParser, TypedValueParser};
+use clap::{Args, Subcommand, ValueEnum};
+use rivermark_input::{ConnectionArguments, duration};
+use rivermark_survey::{Column, GroupColumn, Id, ListRequest, StreamColumn, Text};
+
+use crate::inspect::condition::Condition;
+
+const INTERVAL_MIN: Duration = Duration::from_millis(100);
+
+const TOP_EXAMPLES: &str = "\
+Examples:
+  rivermark top
+  rivermark top --view commands --address 10.0.0.2:8379
+
+Keys: g groups, s streams, c commands, n nodes, o sort, r reverse, / filter, q quit. In a pipe, it prints one screen.";
+
+const STREAMS_EXAMPLES: &str = "\
+Examples:
+  rivermark streams --sort bytes --limit 10
+  rivermark streams --match 'orders:*' --format json | jq .totals.entries";
+
+const GROUPS_EXAMPLES: &str = "\
+Examples:
+  rivermark groups                         the groups in trouble come first
+  rivermark groups orders --watch          with their consumers
+  rivermark groups --fail-if 'wait>10m'    for cron
+
+Exits with 1 if a condition holds or the stream does not exist, and with 2 if it could not tell.";
+
+const PEEK_EXAMPLES: &str = "\
+Examples:
+  rivermark peek orders --follow
+  rivermark peek orders --from 2026-02-09T10:00 -n 100
+  rivermark peek orders --group billing                    what is pending, and with whom
+  rivermark peek images -n 1 --field png --raw > last.png";
+
+#[derive(Debug, Subcommand)]
+pub enum Look {
+    /// Watch the cluster, its groups, streams and commands on a full screen
+    #[command(after_help = TOP_EXAMPLES)]
+    Top(TopArguments),
+    /// List streams with their sizes and rates
+    #[command(after_help = STREAMS_EXAMPLES)]
+    Streams(StreamsArguments),
+    /// List consumer groups with their states and backlogs
+    #[command(after_help = GROUPS_EXAMPLES)]
+    Groups(GroupsArguments),
+    /// Show entries of a stream without consuming them
+    #[command(after_help = PEEK_EXAMPLES)]
+    Peek(PeekArguments),
+}
+
+impl Look {
+    pub(crate) fn source(&self) -> &ConnectionArguments {
+        match self {
+            Self::Top(TopArguments { source, .. })
+            | Self::Streams(StreamsArguments { source, .. })
+            | Self::Groups(GroupsArguments { source, .. })
+            | Self::Peek(PeekArguments { source, .. }) => source,
+        }
+    }
+}
+
+/// How a report is printed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum ReportFormat {
+    /// For people.
+    Table,
+    /// For programs.
+    Json,
+}
+
+#[derive(Debug, Args)]
+pub struct Selection {
+    /// Only names that match this pattern, such as 'orders:*'
+    #[arg(long = "match", value_name = "PATTERN", value_parser = text())]
+    pub pattern: Option<Text>,
+    /// Only this database
+    #[arg(long, value_name = "N")]
+    pub db: Option<u8>,
+    /// Reverse the order
+    #[arg(long)]
+    pub reverse: bool,
+    /// Most rows to print
+    #[arg(long, short = 'n', value_name = "N", default_value_t = 50)]
+    pub limit: usize,
+    /// How to print the rows
+    #[arg(long, value_enum, default_value = "table")]
+    pub format: ReportFormat,
+    /// Print again every 2 seconds, or at this interval
+    #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2", value_parser = interval)]
+    pub watch: Option<Duration>,
+}
+
+impl Selection {
+    pub(crate) fn request<C: Column>(&self, sort: C) -> ListRequest<C> {
+        let Self { db, reverse, limit, .. } = *self;
+        ListRequest { pattern: self.pattern.clone(), db, sort, reverse, limit, ..ListRequest::default() }
+    }
+}
+
+#[derive(Debug, Args)]
+pub struct StreamsArguments {
+    /// Column to sort by
+    #[arg(long, value_name = "COLUMN", default_value = "rate", ignore_case = true, value_parser = column::<StreamColumn>())]
+    pub sort: StreamColumn,
+    /// Exit with 1 if a group of these streams meets a condition, as for `rivermark groups`
+    #[arg(long, value_name = "CONDITION")]
+    pub fail_if: Vec<Condition>,
+    #[command(flatten)]
+    pub selection: Selection,
+    #[command(flatten)]
+    pub source: ConnectionArguments,
+}
+
+#[derive(Debug, Args)]
+pub struct GroupsArguments {
+    /// Only the groups of this stream, with their consumers
+    #[arg(value_parser = text())]
+    pub stream: Option<Text>,
+    /// Column to sort by
+    #[arg(long, value_name = "COLUMN", default_value = "state", ignore_case = true, value_parser = column::<GroupColumn>())]
+    pub sort: GroupColumn,
+    /// Exit with 1 if a group meets a condition such as 'wait>10m', 'backlog>1000', 'failed>0' or 'state=stopped,losing'. May
+    /// be repeated
+    #[arg(long, value_name = "CONDITION")]
+    pub fail_if: Vec<Condition>,
+    #[command(flatten)]
+    pub selection: Selection,
+    #[command(flatten)]
+    pub source: ConnectionArguments,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum View {
+    Groups,
+    Streams,
+    Commands,
+    Nodes,
+}
+
+#[derive(Debug, Args)]
+pub struct TopArguments {
+    /// What to show first
+    #[arg(long, value_enum, default_value = "groups")]
+    pub view: View,
+    /// Column to sort by; for groups, the longest wait comes first by default
+    #[arg(long, value_name = "COLUMN")]
+    pub sort: Option<String>,
+    #[command(flatten)]
+    pub selection: Selection,
+    #[command(flatten)]
+    pub source: ConnectionArguments,
+}
+
+#[derive(Debug, Args)]
+pub struct PeekArguments {
+    /// Name of the stream
+    #[arg(value_parser = text())]
+    pub stream: Text,
+    /// Database of the stream
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    pub db: u8,
+    /// Number of entries
+    #[arg(long, short = 'n', value_name = "N", default_value_t = 10)]
+    pub limit: usize,
+    /// Begin at this id or time (UTC, unless it has an offset) instead of showing the newest entries
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| Id::span(text).map(|(first, _)| (first, text.to_owned())))]
+    pub from: Option<(Id, String)>,
+    /// Only the entries that are pending in this group, from the oldest
+    #[arg(long, value_parser = text())]
+    pub group: Option<Text>,
+    /// Only entries with a value that matches this pattern; may read the whole stream
+    #[arg(long = "match", value_name = "PATTERN", value_parser = text())]
+    pub pattern: Option<Text>,
+    /// Only this field, at its full length
+    #[arg(long, value_parser = text())]
+    pub field: Option<Text>,
+    /// Print the bare bytes of the field, with a line end after each value unless you ask for one entry
+    #[arg(long, requires = "field", conflicts_with = "format")]
+    pub raw: bool,
+    /// Print the newest entry first
+    #[arg(long, conflicts_with_all = ["follow", "watch"])]
+    pub reverse: bool,
+    /// Go on printing new entries
+    #[arg(long, short)]
+    pub follow: bool,
+    /// Like --follow, but ask only every 2 seconds, or at this interval
+    #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2", value_parser = interval)]
+    pub watch: Option<Duration>,
+    /// How to print the entries
+    #[arg(long, value_enum, default_value = "table")]
+    pub format: ReportFormat,
+    #[command(flatten)]
+    pub source: ConnectionArguments,
+}
+
+/// Names need not be UTF-8.
+fn text() -> impl TypedValueParser<Value = Text> {
+    OsStringValueParser::new().map(|given| Text::of(given.as_encoded_bytes()))
+}
+
+fn column<C: Column + Send + Sync>() -> impl TypedValueParser<Value = C> {
+    PossibleValuesParser::new(C::ALL.iter().map(|column| column.name())).try_map(|name| C::parse(&name))
+}
+
+fn interval(text: &str) -> Result<Duration, String> {
+    let interval = duration::parse(text)?;
+    if interval < INTERVAL_MIN {
+        Err("the shortest interval is 0.1 seconds".to_owned())
+    } else {
+        Ok(interval)
+    }
+}

@@ -1,0 +1,119 @@
+//! `rivermark streams` and `rivermark groups`.
+
+use std::io::{IsTerminal, stdout};
+
+use crossterm::cursor::MoveTo;
+use crossterm::terminal::{Clear, ClearType};
+use rivermark_output::{is_closed, remark, say};
+use rivermark_survey::words::count;
+use rivermark_survey::{GroupColumn, GroupRow, ListRequest, Listing, StreamRow, Text};
+use rivermark_types::glob::glob_matches;
+use serde::Serialize;
+
+use crate::client::Client;
+use crate::inspect::arguments::{GroupsArguments, ReportFormat, Selection, StreamsArguments};
+use crate::inspect::condition::Condition;
+use crate::inspect::repeat::{Verdict, repeat};
+use crate::inspect::table;
+
+const ROWS_CHECKED_AT_ONCE: usize = 100;
+
+pub(crate) async fn streams(client: &Client, arguments: &StreamsArguments) -> anyhow::Result<Verdict> {
+    let StreamsArguments { sort, fail_if, selection, .. } = arguments;
+    let check =
+        Check { groups: selection.request(GroupColumn::default()), streams: selection.pattern.clone() };
+    repeat(selection.watch, async || {
+        let listing = client.ask(&selection.request(*sort).path()).await?;
+        let printed = print(&listing, selection, "streams", |listing| table::streams(listing).to_string())?;
+        if selection.format == ReportFormat::Table {
+            report_invalid_times(&listing);
+        }
+        if fail_if.is_empty() { Ok(printed) } else { check.judge(client, fail_if).await }
+    })
+    .await
+}
+
+pub(crate) async fn groups(client: &Client, arguments: &GroupsArguments) -> anyhow::Result<Verdict> {
+    let GroupsArguments { stream, sort, fail_if, selection, .. } = arguments;
+    let request = ListRequest { stream: stream.clone(), ..selection.request(*sort) };
+    let check = Check { groups: request.clone(), streams: None };
+    repeat(selection.watch, async || {
+        let printed = print(&client.ask(&request.path()).await?, selection, "groups", |listing| {
+            let consumers = table::consumers(listing).map(|table| format!("\n\n{table}"));
+            table::groups(listing).to_string() + &consumers.unwrap_or_default()
+        })?;
+        if fail_if.is_empty() { Ok(printed) } else { check.judge(client, fail_if).await }
+    })
+    .await
+}
+
+fn report_invalid_times(listing: &Listing<StreamRow>) {
+    let total = listing.totals.invalid_times;
+    if total == 0 {
+        return;
+    }
+    let affected =
+        listing.rows.iter().filter_map(|row| Some((&row.stream, row.invalid_times.filter(|n| *n > 0)?)));
+    let shown: String =
+        affected.map(|(stream, entries)| format!("\n  {stream}: {}", count(entries))).collect();
+    remark!(
+        "rivermark: entries that are never due, because their time field holds no time: {}{shown}",
+        count(total)
+    );
+}
+
+fn print<Row: Serialize>(
+    listing: &Listing<Row>,
+    selection: &Selection,
+    noun: &str,
+    table: fn(&Listing<Row>) -> String,
+) -> anyhow::Result<Verdict> {
+    match (selection.format, selection.watch) {
+        (ReportFormat::Json, _) => say!("{}", table::json(listing)?),
+        (ReportFormat::Table, None) => say!("{}", table(listing)),
+        (ReportFormat::Table, Some(_)) if stdout().is_terminal() => {
+            say!("{}{}{}", MoveTo(0, 0), Clear(ClearType::FromCursorDown), table(listing));
+        }
+        (ReportFormat::Table, Some(_)) => say!("{}\n", table(listing)),
+    }
+    let shown = listing.rows.len() as u64;
+    if shown < listing.matched && !is_closed() {
+        remark!("showing {} of {} {noun}; --limit shows more", count(shown), count(listing.matched));
+    }
+    listing.gaps.iter().for_each(|gap| remark!("rivermark: {}", table::gap(gap)));
+    Ok(if listing.gaps.iter().any(|gap| gap.as_of.is_none()) { Verdict::Unknown } else { Verdict::Done })
+}
+
+/// The groups that `--fail-if` looks at, including those that `--limit` hides.
+struct Check {
+    groups: ListRequest<GroupColumn>,
+    /// A pattern that the stream's name must match. That of the request also takes a group by its own name.
+    streams: Option<Text>,
+}
+
+impl Check {
+    async fn judge(&self, client: &Client, conditions: &[Condition]) -> anyhow::Result<Verdict> {
+        let is_selected =
+            |row: &&GroupRow| self.streams.iter().all(|pattern| glob_matches(&pattern.0, &row.stream.0));
+        let mut verdict = Verdict::Done;
+        for condition in conditions {
+            for offset in (0..).step_by(ROWS_CHECKED_AT_ONCE) {
+                let request = ListRequest { offset, limit: ROWS_CHECKED_AT_ONCE, ..self.groups.clone() };
+                let Listing { mut rows, gaps, .. } =
+                    client.ask(&condition.worst_first(request).path()).await?;
+                rows.retain(|row| condition.holds_for(row));
+                if let Some(GroupRow { group, stream, .. }) = rows.iter().find(is_selected) {
+                    remark!("rivermark: group {group} of {stream} has {}", condition.typed);
+                    return Ok(Verdict::Failed);
+                }
+                if !gaps.is_empty() {
+                    verdict = Verdict::Unknown;
+                }
+                if rows.len() < ROWS_CHECKED_AT_ONCE {
+                    break;
+                }
+            }
+        }
+        Ok(verdict)
+    }
+}

@@ -1,0 +1,184 @@
+//! `rivermark peek`.
+
+use std::io::{IsTerminal, stdout};
+use std::time::Duration;
+
+use rivermark_output::{is_closed, remark, say, write};
+use rivermark_survey::words::{bytes, utc};
+use rivermark_survey::{Delivery, Entries, EntriesRequest, Entry, Id};
+use rivermark_types::glob::glob_matches;
+use rivermark_types::{EntryId, TimeId};
+
+use crate::client::Client;
+use crate::inspect::arguments::{PeekArguments, ReportFormat};
+use crate::inspect::repeat::{Verdict, repeat};
+use crate::inspect::table;
+
+const FOLLOWED_EVERY: Duration = Duration::from_millis(250);
+const ENTRIES_AT_ONCE: usize = 1000;
+/// How much of an entry a line shows, unless it is searched or one field is asked for.
+const VALUE_BYTES_SHOWN: usize = 256;
+const FIELDS_SHOWN: usize = 64;
+
+pub(crate) async fn run(client: &Client, arguments: &PeekArguments) -> anyhow::Result<Verdict> {
+    let interval = arguments.watch.or(arguments.follow.then_some(FOLLOWED_EVERY));
+    let next = Some(arguments.from.as_ref().map(|(id, _)| *id).unwrap_or_default());
+    let mut peek = Peek { client, arguments, next, now: 0, is_stale: false, follows: interval.is_some() };
+    if let Some((_, typed)) = &arguments.from {
+        peek.check_start(typed).await?;
+    }
+    // Of pending entries, the oldest are those that need attention.
+    let mut begins_at_end = arguments.from.is_none() && arguments.group.is_none();
+    repeat(interval, async || {
+        if std::mem::take(&mut begins_at_end) {
+            peek.print_newest().await?;
+        } else {
+            peek.print_next(if peek.follows { usize::MAX } else { arguments.limit }).await?;
+        }
+        Ok(Verdict::Done)
+    })
+    .await
+}
+
+struct Peek<'a> {
+    client: &'a Client,
+    arguments: &'a PeekArguments,
+    /// The id after the newest entry that was read. `None` after the greatest possible id.
+    next: Option<Id>,
+    /// The time of the latest answer.
+    now: u64,
+    is_stale: bool,
+    follows: bool,
+}
+
+impl Peek<'_> {
+    async fn check_start(&mut self, typed: &str) -> anyhow::Result<()> {
+        if TimeId::check_plausible(typed).is_ok() {
+            return Ok(());
+        }
+        let newest = self.read(None, Id(EntryId::MAX), 1).await?.entries;
+        let checked = newest.first().map_or(Ok(()), |entry| entry.id.check_position(typed));
+        checked.map_err(|question| anyhow::anyhow!("--from: {question}"))
+    }
+
+    async fn print_newest(&mut self) -> anyhow::Result<()> {
+        let (mut found, mut to) = (Vec::new(), Some(EntryId::MAX));
+        while let Some(last) = to {
+            let wanted = self.arguments.limit - found.len();
+            let Entries { entries, more, .. } = self.read(None, Id(last), wanted).await?;
+            if let Some(newest) = entries.first().filter(|_| last == EntryId::MAX) {
+                self.next = newest.id.0.successor().map(Id);
+            }
+            to = entries.last().and_then(|oldest| oldest.id.0.predecessor());
+            found.extend(entries.into_iter().filter_map(|entry| select(entry, self.arguments)).take(wanted));
+            if !more || found.len() == self.arguments.limit {
+                break;
+            }
+        }
+        if !self.arguments.reverse {
+            found.reverse();
+        }
+        found.iter().try_for_each(|entry| self.print(entry))
+    }
+
+    async fn print_next(&mut self, mut wanted: usize) -> anyhow::Result<()> {
+        let mut held_back = Vec::new();
+        while self.next.is_some() && !is_closed() {
+            let Entries { entries, more, .. } = self.read(self.next, Id(EntryId::MAX), wanted).await?;
+            let Some(newest) = entries.last() else { break };
+            self.next = newest.id.0.successor().map(Id);
+            for entry in entries.into_iter().filter_map(|entry| select(entry, self.arguments)).take(wanted) {
+                wanted -= 1;
+                if self.arguments.reverse {
+                    held_back.push(entry);
+                } else {
+                    self.print(&entry)?;
+                }
+            }
+            if !more || wanted == 0 {
+                break;
+            }
+        }
+        held_back.iter().rev().try_for_each(|entry| self.print(entry))
+    }
+
+    async fn read(&mut self, from: Option<Id>, to: Id, wanted: usize) -> anyhow::Result<Entries> {
+        let PeekArguments { stream, db, group, pattern, field, format, .. } = self.arguments;
+        let is_clipped = *format == ReportFormat::Table && pattern.is_none() && field.is_none();
+        let request = EntriesRequest {
+            from,
+            to: Some(to),
+            group: group.clone(),
+            limit: if pattern.is_some() { ENTRIES_AT_ONCE } else { wanted.clamp(1, ENTRIES_AT_ONCE) },
+            bytes_max: is_clipped.then_some(VALUE_BYTES_SHOWN),
+            fields_max: is_clipped.then_some(FIELDS_SHOWN),
+            ..EntriesRequest::of(stream.clone(), *db)
+        };
+        let answer: Entries = self.client.ask(&request.path()).await?;
+        if !std::mem::replace(&mut self.is_stale, !answer.gaps.is_empty()) {
+            answer.gaps.iter().for_each(|gap| remark!("rivermark: {}", table::gap(gap)));
+        }
+        self.now = answer.now;
+        Ok(answer)
+    }
+
+    fn print(&self, entry: &Entry) -> anyhow::Result<()> {
+        match self.arguments.format {
+            ReportFormat::Json => say!("{}", table::json(entry)?),
+            ReportFormat::Table if self.arguments.raw => self.print_raw(entry),
+            ReportFormat::Table => say!("{}", line(entry, self.now)),
+        }
+        Ok(())
+    }
+
+    fn print_raw(&self, entry: &Entry) {
+        if entry.fields.is_empty() {
+            remark!("rivermark: entry {} does not have this field", entry.id);
+        }
+        let is_alone = self.arguments.limit == 1 && !self.follows && entry.fields.len() == 1;
+        for (_, value) in &entry.fields {
+            if stdout().is_terminal() {
+                say!("{value}");
+            } else if is_alone {
+                write(&value.0);
+            } else {
+                write(&[&value.0[..], b"\n"].concat());
+            }
+        }
+    }
+}
+
+/// Applies `--field` and `--match`.
+fn select(mut entry: Entry, arguments: &PeekArguments) -> Option<Entry> {
+    if let Some(field) = &arguments.field {
+        let all = entry.fields.into_iter().zip(entry.value_bytes);
+        (entry.fields, entry.value_bytes) = all.filter(|((name, _), _)| name == field).unzip();
+    }
+    let Some(pattern) = &arguments.pattern else { return Some(entry) };
+    entry.fields.iter().any(|(_, value)| glob_matches(&pattern.0, &value.0)).then_some(entry)
+}
+
+fn line(entry: &Entry, now: u64) -> String {
+    let mut cells =
+        vec![table::or_unknown(entry.added_at.map(|time| utc(time) + " UTC")), entry.id.to_string()];
+    cells.extend(entry.delivery.as_ref().map(|pending| delivery(pending, now)));
+    cells.extend(entry.fields.iter().zip(&entry.value_bytes).map(|((name, value), whole)| {
+        let rest =
+            if *whole > value.0.len() as u64 { format!("… ({})", bytes(*whole)) } else { String::new() };
+        format!("{name}={value}{rest}")
+    }));
+    if entry.fields_left_out > 0 {
+        cells.push(format!("… ({} more)", entry.fields_left_out));
+    }
+    cells.join("  ")
+}
+
+fn delivery(delivery: &Delivery, now: u64) -> String {
+    match (&delivery.consumer, delivery.deliveries) {
+        (_, None) => "[given up]".to_owned(),
+        (None, Some(number)) => format!("[given back after delivery {number}]"),
+        (Some(consumer), Some(number)) => {
+            format!("[delivery {number} to {consumer}, {}]", table::ago(now, delivery.delivered_at))
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! `rivermark top`. [`choice`] is what the keys have chosen, [`screen`] fetches and words it, and this file owns the terminal.
+
+mod choice;
+mod cluster;
+mod commands;
+mod screen;
+
+use std::io::{self, IsTerminal, stdin, stdout};
+use std::time::Duration;
+
+use crossterm::cursor::{Hide, MoveTo, Show};
+use crossterm::event::{self, Event};
+use crossterm::style::Attribute;
+use crossterm::terminal::{
+    self, Clear, ClearType, DisableLineWrap, EnableLineWrap, EnterAlternateScreen, LeaveAlternateScreen,
+};
+use rivermark_output::{is_closed, say, write};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::mpsc;
+
+use self::choice::Choice;
+use self::screen::{Screen, Screens};
+use crate::client::Client;
+use crate::inspect::arguments::{ReportFormat, TopArguments};
+use crate::inspect::repeat::{Verdict, repeat};
+use crate::inspect::table;
+
+const REFRESHED_EVERY: Duration = Duration::from_secs(2);
+/// For terminals that do not know their size.
+const SIZE_DEFAULT: (u16, u16) = (80, 24);
+
+pub(crate) async fn run(client: &Client, arguments: &TopArguments) -> anyhow::Result<Verdict> {
+    let selection = &arguments.selection;
+    let choice = Choice::of(arguments)?;
+    let mut screens = Screens::new(client, selection);
+    if selection.format == ReportFormat::Table && stdin().is_terminal() && stdout().is_terminal() {
+        return interact(screens, choice, selection.watch.unwrap_or(REFRESHED_EVERY)).await;
+    }
+    repeat(selection.watch, async || {
+        let screen = screens.fetch(&choice).await?;
+        match selection.format {
+            ReportFormat::Json => say!("{}", table::json(&screen)?),
+            ReportFormat::Table => {
+                say!("{}\n\n{}", screen.summary().join("\n"), screen.table())
+            }
+        }
+        Ok(if screen.lacks_rows() { Verdict::Unknown } else { Verdict::Done })
+    })
+    .await
+}
+
+async fn interact(
+    mut screens: Screens<'_>,
+    mut choice: Choice,
+    interval: Duration,
+) -> anyhow::Result<Verdict> {
+    let mut screen = screens.fetch(&choice).await?;
+    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let _full_screen = FullScreen::enter()?;
+    let mut events = events();
+    let (mut pause, mut trouble) = (interval, None);
+    while !choice.quits && !is_closed() {
+        let size = terminal::size().ok().filter(|(width, height)| *width > 0 && *height > 0);
+        write(frame(&screen, trouble.as_ref(), &choice, size.unwrap_or(SIZE_DEFAULT)).as_bytes());
+        let refresh = async {
+            tokio::time::sleep(pause).await;
+            screens.fetch(&choice).await
+        };
+        tokio::select! {
+            fetched = refresh => (pause, trouble) = (interval, fetched.map(|fresh| screen = fresh).err()),
+            event = events.recv() => match event {
+                Some(Event::Key(key)) => {
+                    choice.press(key);
+                    pause = Duration::ZERO;
+                }
+                Some(_) => {}
+                None => break,
+            },
+            _ = terminate.recv() => break,
+            _ = interrupt.recv() => break,
+        }
+    }
+    Ok(Verdict::Done)
+}
+
+fn events() -> mpsc::Receiver<Event> {
+    let (sender, receiver) = mpsc::channel(64);
+    std::thread::spawn(move || while event::read().is_ok_and(|event| sender.blocking_send(event).is_ok()) {});
+    receiver
+}
+
+/// Overwrites every line of the terminal.
+fn frame(
+    screen: &Screen,
+    trouble: Option<&anyhow::Error>,
+    choice: &Choice,
+    (width, height): (u16, u16),
+) -> String {
+    let width = usize::from(width);
+    let mut lines = screen.summary();
+    if let Some(error) = trouble {
+        lines[0] = format!("These figures are out of date: {error:#}");
+    }
+    lines.truncate(usize::from(height / 3).max(1));
+    lines.push(String::new());
+    let header = lines.len();
+    lines.extend(screen.table().within(width, height.into()).lines().map(str::to_owned));
+    lines.resize(usize::from(height - 1), String::new());
+    lines.push(choice.help());
+    let placed = (0..height).zip(lines).map(|(row, line)| {
+        let style = if usize::from(row) == header { Attribute::Reverse } else { Attribute::Reset };
+        format!(
+            "{}{}{style}{line:.width$}{}",
+            MoveTo(0, row),
+            Clear(ClearType::CurrentLine),
+            Attribute::Reset
+        )
+    });
+    placed.collect()
+}
+
+/// Gives the terminal back as it was when dropped.
+struct FullScreen;
+
+impl FullScreen {
+    fn enter() -> io::Result<Self> {
+        terminal::enable_raw_mode()?;
+        let entered = Self;
+        crossterm::execute!(stdout(), EnterAlternateScreen, DisableLineWrap, Hide)?;
+        Ok(entered)
+    }
+}
+
+impl Drop for FullScreen {
+    fn drop(&mut self) {
+        // These fail only if the terminal is gone.
+        let _ = crossterm::execute!(stdout(), Show, EnableLineWrap, LeaveAlternateScreen);
+        let _ = terminal::disable_raw_mode();
+    }
+}

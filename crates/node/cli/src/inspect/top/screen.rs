@@ -1,0 +1,153 @@
+//! Fetches what one screen of `top` shows, and words it.
+
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use rivermark_dial::http::http_get;
+use rivermark_survey::words::{bytes, count, rate};
+use rivermark_survey::{
+    Column, GroupColumn, GroupRow, GroupState, ListRequest, Listing, StreamColumn, StreamRow,
+};
+use serde::Serialize;
+
+use super::choice::{COMMAND_ORDERS, Choice, NODE_ORDERS};
+use super::cluster::{Cluster, NodeRow, node_table};
+use super::commands::{self, CommandRow, Reading, command_table};
+use crate::client::Client;
+use crate::inspect::arguments::{Selection, View};
+use crate::inspect::table::{self, Table, or_unknown};
+
+/// Rates over a shorter time would jump.
+const READINGS_APART_MIN: Duration = Duration::from_millis(500);
+const READING_MAX: Duration = Duration::from_secs(2);
+
+/// Only the chosen view has rows. Streams and groups always have their totals.
+#[derive(Serialize)]
+pub(super) struct Screen {
+    #[serde(skip)]
+    view: View,
+    cluster: Cluster,
+    streams: Listing<StreamRow>,
+    groups: Listing<GroupRow>,
+    commands: Vec<CommandRow>,
+    nodes: Vec<NodeRow>,
+    /// Nodes whose commands are not counted, because this machine does not reach them.
+    nodes_left_out: Vec<u64>,
+}
+
+pub(super) struct Screens<'a> {
+    client: &'a Client,
+    selection: &'a Selection,
+    last_reading: Option<(Instant, Reading)>,
+}
+
+impl<'a> Screens<'a> {
+    pub(super) fn new(client: &'a Client, selection: &'a Selection) -> Self {
+        Self { client, selection, last_reading: None }
+    }
+
+    pub(super) async fn fetch(&mut self, choice: &Choice) -> anyhow::Result<Screen> {
+        let (client, view, limit) = (self.client, choice.view, self.selection.limit);
+        let streams = self.path::<StreamColumn>(choice, View::Streams);
+        let groups = self.path::<GroupColumn>(choice, View::Groups);
+        let (cluster, streams, groups) =
+            tokio::try_join!(client.ask::<Cluster>("/v1/status"), client.ask(&streams), client.ask(&groups))?;
+        let (mut commands, mut nodes, mut nodes_left_out) = (Vec::new(), Vec::new(), Vec::new());
+        let last_reading = self.last_reading.take();
+        if view == View::Commands {
+            let (then, before) = match last_reading {
+                Some(last) => last,
+                None => (Instant::now(), read_commands(client, &cluster).await?),
+            };
+            tokio::time::sleep(READINGS_APART_MIN.saturating_sub(then.elapsed())).await;
+            let (now, after) = (Instant::now(), read_commands(client, &cluster).await?);
+            commands = choice.arrange(
+                commands::rows(&before, &after, now - then),
+                COMMAND_ORDERS,
+                |row| &row.command,
+                limit,
+            );
+            nodes_left_out.extend(cluster.serving().map(|(id, _)| id).filter(|id| !after.contains_key(id)));
+            self.last_reading = Some((now, after));
+        } else if view == View::Nodes {
+            nodes = choice.arrange(cluster.nodes.clone(), NODE_ORDERS, |row| &row.http_address, limit);
+        }
+        Ok(Screen { view, cluster, streams, groups, commands, nodes, nodes_left_out })
+    }
+
+    fn path<C: Column>(&self, choice: &Choice, view: View) -> String {
+        let pattern = choice.pattern.clone().filter(|_| matches!(choice.view, View::Groups | View::Streams));
+        let request =
+            ListRequest { pattern, reverse: choice.reverse, ..self.selection.request(C::default()) };
+        if choice.view == view {
+            ListRequest { sort: C::ALL[choice.column], ..request }.path()
+        } else {
+            ListRequest { limit: 0, ..request }.path()
+        }
+    }
+}
+
+/// The node that the user named is asked at that address, because the one it advertises may be of an inner network. The
+/// others get no password, which metrics do not need.
+async fn read_commands(client: &Client, cluster: &Cluster) -> anyhow::Result<Reading> {
+    let named = client.ask::<serde_json::Value>("/v1/node").await?["node"]["id"].as_u64();
+    let readings = cluster.serving().map(async |(id, address)| {
+        let metrics = if named == Some(id) {
+            client.get("/metrics").await.ok()?
+        } else {
+            http_get(address, "/metrics", READING_MAX).await.ok().filter(|(status, _)| status.is_success())?.1
+        };
+        Some((id, commands::parse(&String::from_utf8_lossy(&metrics))))
+    });
+    Ok(join_all(readings).await.into_iter().flatten().collect())
+}
+
+impl Screen {
+    pub(super) fn lacks_rows(&self) -> bool {
+        self.streams.gaps.iter().chain(&self.groups.gaps).any(|gap| gap.as_of.is_none())
+    }
+
+    /// The lines above the table.
+    pub(super) fn summary(&self) -> Vec<String> {
+        let (streams, groups) = (&self.streams.totals, &self.groups.totals);
+        let in_trouble = GroupState::ALL
+            .into_iter()
+            .filter(|state| *state != GroupState::Ok && groups.groups_in(*state) > 0);
+        let states: String = in_trouble
+            .map(|state| format!(", {} {}", count(groups.groups_in(state)), state.name()))
+            .collect();
+        let mut lines = vec![
+            self.cluster.sentence(),
+            format!(
+                "Streams: {}   entries: {} ({})   added/s: {}",
+                count(streams.streams),
+                count(streams.entries),
+                bytes(streams.bytes),
+                or_unknown(streams.added_per_second.map(rate))
+            ),
+            format!(
+                "Groups: {}{states}   undelivered: {}   pending: {}   failed: {}",
+                count(self.groups.matched),
+                count(groups.undelivered),
+                count(groups.pending),
+                count(groups.failed)
+            ),
+        ];
+        let left_out = self
+            .nodes_left_out
+            .iter()
+            .map(|id| format!("the commands of node {id} are missing: it cannot be reached from here"));
+        let notes = self.cluster.findings().chain(self.groups.gaps.iter().map(table::gap)).chain(left_out);
+        lines.extend(notes.map(|note| format!("- {note}")));
+        lines
+    }
+
+    pub(super) fn table(&self) -> Table {
+        match self.view {
+            View::Groups => table::groups(&self.groups),
+            View::Streams => table::streams(&self.streams),
+            View::Commands => command_table(&self.commands),
+            View::Nodes => node_table(&self.nodes),
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! The `rivermark` binary: the command line and its subcommands.
+//!
+//! Start at [`args`], which defines the command line, and at [`perform`], which calls the module of each subcommand. The node
+//! itself is the crate `rivermark_server`; [`server`] only prepares the process for it.
+
+// These macros panic at a closed pipe: use `rivermark_output`.
+#![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
+
+mod admin;
+mod args;
+mod backup;
+mod client;
+mod dev;
+mod fork;
+mod inspect;
+mod lost_writes;
+mod manual;
+mod operate;
+mod process;
+mod secret;
+mod server;
+
+use std::process::ExitCode;
+
+use rivermark_import::ImportArguments;
+use rivermark_output::remark;
+use rivermark_server::hangup;
+use rivermark_server::health::Health;
+
+use crate::args::{Action, Arguments, ClusterAction};
+use crate::process::redis_folder;
+use crate::process::runtime::{on_one_thread, runtime};
+
+// The unit tests link an allocator that counts.
+#[cfg(not(test))]
+#[global_allocator]
+static ALLOCATOR: process::allocator::Allocator = process::allocator::Allocator;
+
+fn main() -> ExitCode {
+    // Even parsing the arguments takes a while. Other subcommands should end when their terminal closes.
+    if std::env::args_os().nth(1).is_some_and(|subcommand| subcommand == "server") {
+        hangup::ignore();
+    }
+    let performed =
+        perform(Arguments::of_process().action).and_then(|code| match rivermark_output::failure() {
+            Some(error) if code == ExitCode::SUCCESS => {
+                anyhow::bail!("the output could not be written: {error}")
+            }
+            _ => Ok(code),
+        });
+    match performed {
+        Ok(code) => code,
+        Err(error) => {
+            remark!("rivermark: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn perform(action: Action) -> anyhow::Result<ExitCode> {
+    #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
+    process::name_service::use_built_in_sources()?;
+    match action {
+        Action::Dev(arguments) => {
+            redis_folder::refuse(&arguments.data_dir)?;
+            // There is only one thread, because the kernel ties child processes to the thread that started them.
+            on_one_thread(dev::run(arguments))?
+        }
+        Action::Server(arguments) => server::run(&arguments),
+        Action::Look(look) => Ok(inspect::run(&look, admin::endpoint)),
+        Action::Bench(arguments) => {
+            // The load generator should take as little processor time as possible from the servers that it measures.
+            runtime(1)?.block_on(rivermark_bench::run(&arguments))?;
+            Ok(ExitCode::SUCCESS)
+        }
+        Action::Doctor(arguments) => {
+            let is_sound = on_one_thread(admin::doctor(&arguments))??;
+            Ok(if is_sound { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        }
+        Action::Health(arguments) => {
+            on_one_thread(admin::health(&arguments))??;
+            Ok(ExitCode::SUCCESS)
+        }
+        Action::Cluster { action: ClusterAction::Operate(arguments) } => {
+            on_one_thread(operate::run(&arguments))??;
+            Ok(ExitCode::SUCCESS)
+        }
+        Action::Cluster { action: ClusterAction::Status(arguments) } => {
+            let health = match on_one_thread(admin::status(&arguments))? {
+                // For a script, a cluster that cannot be asked is down. The usual code for errors would mean "degraded".
+                Err(error) if arguments.exit_code => {
+                    remark!("rivermark: {error:#}");
+                    Health::Down
+                }
+                health => health?,
+            };
+            Ok(match health {
+                Health::Degraded if arguments.exit_code => ExitCode::from(1),
+                Health::Down if arguments.exit_code => ExitCode::from(2),
+                _ => ExitCode::SUCCESS,
+            })
+        }
+        Action::Backup(arguments) => on_one_thread(backup::backup(&arguments))?.map(|()| ExitCode::SUCCESS),
+        Action::Restore(arguments) => on_one_thread(backup::restore(&arguments))?.map(|()| ExitCode::SUCCESS),
+        Action::LostWrites { file } => lost_writes::print(&file).map(|()| ExitCode::SUCCESS),
+        Action::Import(arguments) => import(*arguments),
+        Action::Fork { name, directories } => {
+            fork::run(&name, &directories)?;
+            Ok(ExitCode::SUCCESS)
+        }
+        Action::Secret { file } => {
+            secret::run(file.as_deref())?;
+            Ok(ExitCode::SUCCESS)
+        }
+        Action::Completions { shell } => {
+            manual::print_completions(shell);
+            Ok(ExitCode::SUCCESS)
+        }
+        Action::ManPages { folder } => {
+            manual::write_pages(&folder)?;
+            Ok(ExitCode::SUCCESS)
+        }
+    }
+}
+
+fn import(mut arguments: ImportArguments) -> anyhow::Result<ExitCode> {
+    if let Some(node) = arguments.node_to_ask() {
+        match on_one_thread(admin::client_url(&node))? {
+            Ok(url) => arguments.to = Some(url),
+            // The usual code for errors would mean that both sides differ.
+            Err(error) => {
+                remark!("rivermark: {error:#}");
+                return Ok(ExitCode::from(2));
+            }
+        }
+    }
+    Ok(rivermark_import::run(&arguments))
+}

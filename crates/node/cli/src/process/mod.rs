@@ -1,0 +1,8 @@
+//! The setup of the process: its allocator, its runtime, its name service and its data directory.
+
+pub mod allocator;
+pub mod freed_memory;
+#[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
+pub mod name_service;
+pub mod redis_folder;
+pub mod runtime;

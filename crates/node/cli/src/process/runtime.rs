@@ -1,0 +1,20 @@
+//! The tokio runtimes of the subcommands.
+
+pub fn on_one_thread<T>(work: impl Future<Output = T>) -> std::io::Result<T> {
+    Ok(tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(work))
+}
+
+/// The runtime of a node. A single thread has no others to wake, finds more work in each turn, and needs
+/// nothing that lets threads share work.
+pub fn runtime(threads: usize) -> std::io::Result<tokio::runtime::Runtime> {
+    let threads = match threads {
+        0 => std::thread::available_parallelism()?.get(),
+        threads => threads,
+    };
+    let mut builder = match threads {
+        1 => tokio::runtime::Builder::new_current_thread(),
+        _ => tokio::runtime::Builder::new_multi_thread(),
+    };
+    // A single-threaded runtime ignores the number of threads.
+    builder.worker_threads(threads).enable_all().build()
+}

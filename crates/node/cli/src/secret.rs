@@ -1,0 +1,77 @@
+//! `rivermark secret`: a secret for the nodes of a cluster.
+
+use std::fs::{self, File};
+use std::io::{ErrorKind, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use anyhow::Context;
+use rivermark_output::say;
+
+/// Prints a new secret, or writes it to a file. An existing file stays, because the nodes know its secret already.
+///
+/// # Errors
+/// The file cannot be written.
+pub fn run(file: Option<&Path>) -> anyhow::Result<()> {
+    let Some(path) = file else {
+        say!("{}", draw());
+        return Ok(());
+    };
+    let is_new = make(path)?;
+    say!("{} {}", path.display(), if is_new { "holds a new secret" } else { "is there already, and stays" });
+    Ok(())
+}
+
+/// Writes a new secret to a file, unless the file exists. Returns whether it is new.
+///
+/// # Errors
+/// The file cannot be written.
+pub fn make(path: &Path) -> anyhow::Result<bool> {
+    keep(path, &draw()).with_context(|| format!("writing {}", path.display()))
+}
+
+fn draw() -> String {
+    rand::random::<[u8; 32]>().iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Returns whether the file is new. The file appears with its whole content, because an empty one would keep
+/// every node from starting.
+fn keep(path: &Path, secret: &str) -> std::io::Result<bool> {
+    let mut name = path.file_name().ok_or(ErrorKind::IsADirectory)?.to_owned();
+    name.push(format!(".{}", std::process::id()));
+    let draft = path.with_file_name(name);
+    let mut written = File::options().write(true).create_new(true).mode(0o600).open(&draft)?;
+    let linked = writeln!(written, "{secret}").and_then(|()| written.sync_all()).and_then(|()| {
+        // Unlike a rename, this replaces no existing file.
+        fs::hard_link(&draft, path)
+    });
+    fs::remove_file(&draft)?;
+    match linked {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use rivermark_config::secret::check;
+
+    use super::*;
+
+    #[test]
+    fn a_secret_is_made_once_and_for_its_owner() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("cluster-secret");
+        run(Some(&path)).expect("it can be written");
+        let secret = fs::read_to_string(&path).expect("readable");
+        assert_eq!((secret.trim_end().len(), check(&secret)), (64, Ok(())));
+        assert_eq!(fs::metadata(&path).expect("there").permissions().mode() & 0o777, 0o600);
+        run(Some(&path)).expect("it is there already");
+        assert_eq!(fs::read_to_string(&path).expect("readable"), secret);
+        assert_eq!(fs::read_dir(folder.path()).expect("readable").count(), 1, "no draft is left");
+        run(Some(&folder.path().join("missing/secret"))).expect_err("no such folder");
+    }
+}

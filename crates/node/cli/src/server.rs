@@ -1,0 +1,54 @@
+//! `rivermark server`: prepares the process, and runs a node in it.
+
+use std::process::ExitCode;
+
+use anyhow::Context;
+use rivermark_config::{Config, logs};
+use rivermark_server::disk_room::{self, Waited};
+use rivermark_server::{open_files, start};
+use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
+
+use crate::args::ServerArguments;
+use crate::process::runtime::{on_one_thread, runtime};
+use crate::process::{freed_memory, redis_folder};
+
+/// Operators select the lines of a node with the filter `rivermark_server`.
+const LOG_TARGET: &str = "rivermark_server::program";
+
+pub fn run(arguments: &ServerArguments) -> anyhow::Result<ExitCode> {
+    if let Some(parent) = arguments.parent_pid {
+        end_with(parent)?;
+    }
+    let config = Config::load(arguments.config.as_deref(), &arguments.settings.0)?;
+    logs::install(&config);
+    redis_folder::refuse(&config.data_dir)?;
+    open_files::make_room(&config)?;
+    let data_dir = config.data_dir.clone();
+    if arguments.await_disk_room && disk_room::is_missing(&data_dir) {
+        tracing::error!(target: LOG_TARGET, folder = %data_dir.display(), "the disk is full: the node waits for room");
+        if on_one_thread(disk_room::wait(&data_dir))?? == Waited::Stopped {
+            return Ok(ExitCode::SUCCESS);
+        }
+    }
+    freed_memory::keep_returning().context("starting a thread")?;
+    let runtime = runtime(config.io_threads)?;
+    let ended = runtime.block_on(start::run(config));
+    // Tasks of connections that were cut off must not keep the process alive.
+    runtime.shutdown_background();
+    match ended {
+        Err(error) if disk_room::is_missing(&data_dir) => {
+            tracing::error!(target: LOG_TARGET, reason = format!("{error:#}"), "the node stopped");
+            Err(disk_room::start_anew())
+        }
+        ended => ended.map(|()| ExitCode::SUCCESS),
+    }
+}
+
+/// Ends this process when its parent ends, for whatever reason.
+fn end_with(parent: i32) -> anyhow::Result<()> {
+    set_parent_process_death_signal(Some(Signal::TERM)).context("asking to end with the parent")?;
+    if getppid().map(Pid::as_raw_nonzero).is_none_or(|actual| actual.get() != parent) {
+        anyhow::bail!("the process that started this one is gone");
+    }
+    Ok(())
+}

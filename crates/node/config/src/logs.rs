@@ -1,0 +1,85 @@
+//! Writes the log to stderr, as text or JSON, filtered by `log-level` or `RUST_LOG`.
+
+use tracing::level_filters::LevelFilter;
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{Layer, fmt};
+
+use crate::{Config, LogFormat};
+
+/// Operators select the lines of a node with the filter `rivermark_server`.
+const LOG_TARGET: &str = "rivermark_server::logs";
+
+/// Installs the subscriber of the process. A second call changes nothing, so tests may start several nodes.
+pub fn install(config: &Config) {
+    let of_variable =
+        std::env::var("RUST_LOG").ok().filter(|level| !level.is_empty()).map(|level| filter(&level));
+    let filter = match &of_variable {
+        Some(Ok(filter)) => filter.clone(),
+        _ => filter(&config.log_level).unwrap_or_default(),
+    };
+    // The subscriber would report a closed stderr on stderr, and panic.
+    let layer = fmt::layer().with_writer(std::io::stderr).log_internal_errors(false);
+    let layer = match config.log_format {
+        LogFormat::Text => layer.with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr())).boxed(),
+        LogFormat::Json => layer.json().flatten_event(true).boxed(),
+    };
+    if tracing_subscriber::registry().with(layer.with_filter(filter)).try_init().is_err() {
+        tracing::debug!(target: LOG_TARGET, "a subscriber is installed already");
+    }
+    if let Some(Err(reason)) = of_variable {
+        tracing::warn!(target: LOG_TARGET, "RUST_LOG is ignored: {reason}");
+    }
+}
+
+/// Parses `log-level`.
+///
+/// # Errors
+/// The text is neither a level nor a filter. The error shows valid ones.
+pub fn filter(level: &str) -> Result<Targets, String> {
+    let levels =
+        "a level is off, error, warn, info, debug or trace; for one module write info,rivermark_raft=debug";
+    for directive in level.split(',').map(str::trim).filter(|directive| !directive.is_empty()) {
+        // The name of a module alone enables the whole module. Any other word would count as a module that logs nothing.
+        let names_module = directive.contains('=')
+            || ["rivermark", "openraft"].iter().any(|module| directive.starts_with(module));
+        if !names_module && directive.parse::<LevelFilter>().is_err() {
+            return Err(format!("`{directive}` is no level: {levels}"));
+        }
+    }
+    let filter: Targets = level.parse().map_err(|_| format!("`{level}` is no filter: {levels}"))?;
+    // The consensus engine logs every step of every election, so it must be named explicitly.
+    let asks_for_engine = level.contains("openraft");
+    Ok(if asks_for_engine { filter } else { filter.with_target("openraft", LevelFilter::ERROR) })
+}
+
+#[cfg(test)]
+mod tests {
+    use tracing::Level;
+
+    use super::*;
+
+    #[test]
+    fn levels_and_filters_choose_what_is_logged() {
+        let enables = |level: &str, target: &str, wanted: Level| {
+            filter(level).expect("a filter").would_enable(target, &wanted)
+        };
+        assert!(enables("info", "rivermark_server", Level::INFO));
+        assert!(!enables("info", "rivermark_server", Level::DEBUG));
+        assert!(!enables("debug", "openraft::engine", Level::WARN));
+        assert!(enables("info,openraft=debug", "openraft::engine", Level::DEBUG));
+        assert!(enables("info,rivermark_raft=debug", "rivermark_raft::heal", Level::DEBUG));
+        assert!(!enables("info,rivermark_raft=debug", "rivermark_server", Level::DEBUG));
+        assert!(enables("rivermark_raft", "rivermark_raft::heal", Level::TRACE));
+        assert!(!enables("off", "rivermark_server", Level::ERROR));
+    }
+
+    #[test]
+    fn a_word_that_is_no_level_is_refused_with_those_that_are() {
+        for level in ["verbose", "info,verbose", "rivermark_raft=loud"] {
+            let reason = filter(level).expect_err(level);
+            assert!(reason.contains("error, warn, info"), "{reason}");
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! CONFIG REWRITE: changes values in the configuration file, and keeps everything else in it, including comments.
+
+use std::fs::File;
+use std::io::Write;
+use std::path::Path;
+
+use anyhow::anyhow;
+use rivermark_input::text_file::{self, BYTE_ORDER_MARK};
+use toml_edit::{DocumentMut, Item, TomlError};
+
+use crate::{Config, SETTINGS};
+
+/// Writes the live settings to the file. A setting that the file does not have is only added if its value is
+/// not the default.
+///
+/// # Errors
+/// The file cannot be read, is no TOML any more, or cannot be written. In that case it is unchanged.
+pub fn rewrite(file: &Path, config: &Config) -> anyhow::Result<()> {
+    let text = text_file::read_with_mark(file)?;
+    replace(file, rewritten(&text, config)?.as_bytes())?;
+    Ok(())
+}
+
+fn rewritten(text: &str, config: &Config) -> anyhow::Result<String> {
+    // The error itself would show the line, which may contain a password.
+    let unreadable = |error: TomlError| anyhow!("the file is no TOML any more: {}", error.message());
+    let mut document: DocumentMut = text.parse().map_err(unreadable)?;
+    let (mut values, defaults) = (config.values(), Config::default().values());
+    for setting in SETTINGS.iter().filter(|setting| setting.is_live) {
+        let Some(mut new) = values.remove(setting.name) else { continue };
+        match document.get_mut(setting.name) {
+            Some(item) => {
+                // Keeps the blanks around the value, and the comment after it.
+                if let Some(old) = item.as_value() {
+                    *new.decor_mut() = old.decor().clone();
+                }
+                *item = new.into();
+            }
+            None if new.to_string() == defaults[setting.name].to_string() => {}
+            None => {
+                document.insert(setting.name, Item::Value(new));
+            }
+        }
+    }
+    Ok(as_saved_before(text, &document.to_string()))
+}
+
+/// Some editors on Windows end lines with two characters, and put a mark at the beginning. The parsed document has neither.
+fn as_saved_before(old: &str, new: &str) -> String {
+    let mark = String::from_iter(old.starts_with(BYTE_ORDER_MARK).then_some(BYTE_ORDER_MARK));
+    let line_end = if old.contains("\r\n") { "\r\n" } else { "\n" };
+    format!("{mark}{}", new.replace("\r\n", "\n").replace('\n', line_end))
+}
+
+/// After a crash there is either the old file or the new one.
+fn replace(file: &Path, bytes: &[u8]) -> std::io::Result<()> {
+    let mut name = file.file_name().unwrap_or_default().to_owned();
+    name.push(".rewritten");
+    let temporary = file.with_file_name(name);
+    let mut new = File::create(&temporary)?;
+    new.set_permissions(std::fs::metadata(file)?.permissions())?;
+    new.write_all(bytes)?;
+    new.sync_all()?;
+    std::fs::rename(&temporary, file)?;
+    let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty());
+    File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::NodeSetting;
+
+    fn after(text: &str, changes: &[(&str, &str)]) -> String {
+        let mut config = Config::default();
+        for (name, value) in changes {
+            NodeSetting::find(name).expect(name).read_live(&mut config, value).expect(value);
+        }
+        rewritten(text, &config).expect("TOML")
+    }
+
+    #[test]
+    fn values_change_and_comments_stay() {
+        let text = "# a node\nmaxclients = 5 # few\nport = 7000\n\nprotected-mode = true\n";
+        assert_eq!(
+            after(text, &[("maxclients", "6"), ("protected-mode", "no"), ("requirepass", "pq")]),
+            "# a node\nmaxclients = 6 # few\nport = 7000\n\nprotected-mode = false\nrequirepass = \"pq\"\n"
+        );
+    }
+
+    #[test]
+    fn a_file_saved_on_windows_stays_one() {
+        let text = "\u{feff}# a node\r\nmaxclients = 5 # few\r\n";
+        assert_eq!(after(text, &[("maxclients", "6")]), text.replace('5', "6"));
+    }
+
+    #[test]
+    fn a_file_that_was_damaged_meanwhile_is_not_shown() {
+        let error = rewritten("requirepass = hunter2\n", &Config::default()).expect_err("no TOML");
+        assert!(!format!("{error:#}").contains("hunter2"), "{error:#}");
+    }
+
+    #[test]
+    fn defaults_are_not_added_but_take_the_place_of_what_stands_there() {
+        let default = Config::default().slowlog_max_len.get().to_string();
+        assert_eq!(after("port = 1\n", &[("slowlog-max-len", &default)]), "port = 1\n");
+        let text = "slowlog-max-len = 7\n";
+        assert_eq!(after(text, &[("slowlog-max-len", &default)]), format!("slowlog-max-len = {default}\n"));
+    }
+
+    #[test]
+    fn every_live_setting_is_read_back_from_its_file() {
+        let node = "id = 1\nrpc-address = \"a:1\"\nresp-address = \"a:2\"\nhttp-address = \"a:3\"";
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(file.path(), format!("replication = 1\n[[initial-nodes]]\n{node}\n"))
+            .expect("written");
+        let mut config = Config::load(Some(file.path()), &[]).expect("valid");
+        let unusual = ["se\"cr\\et ", "18446744073709551615", "-1", "yes", "no", "7", "2mb", "normal 1 2 3"];
+        for setting in SETTINGS.iter().filter(|setting| setting.is_live) {
+            let default = config.clone();
+            let is_changed =
+                unusual.iter().any(|text| setting.read_live(&mut config, text).is_ok() && config != default);
+            assert!(is_changed, "{} takes one of these", setting.name);
+        }
+        rewrite(file.path(), &config).expect("rewritten");
+        assert_eq!(Config::load(Some(file.path()), &[]).expect("valid"), config);
+    }
+}

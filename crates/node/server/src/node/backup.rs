@@ -1,0 +1,35 @@
+//! Connects the crate `backup` to this node: its service reads and writes the node's shards.
+
+use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
+use rivermark_backup::ShardAccess;
+use rivermark_commands::{Command, Outcome, Query};
+use rivermark_types::ShardId;
+
+use crate::gather::Lookout;
+use crate::node::cluster_view::ClusterView;
+use crate::node::shards::Shards;
+use crate::upgrade::try_version;
+
+/// What the backup service needs of a node.
+pub struct NodeAccess {
+    pub cluster: Arc<ClusterView>,
+    pub lookout: Arc<Lookout>,
+    pub shards: Arc<Shards>,
+}
+
+impl ShardAccess for NodeAccess {
+    fn submit(&self, shard: ShardId, command: Command) -> BoxFuture<'static, Result<Outcome, String>> {
+        let submitted = self.shards.clients.submit(shard, vec![command]);
+        Box::pin(async { Ok(submitted.await.map_err(|error| error.to_string())?.remove(0)) })
+    }
+
+    fn query(&self, query: Query) -> BoxFuture<'_, Result<Outcome, String>> {
+        Box::pin(async { self.shards.ask(query).await.map_err(|_| "a shard has no leader".to_owned()) })
+    }
+
+    fn try_version(&self, version: u32) -> BoxFuture<'_, bool> {
+        Box::pin(try_version(&self.cluster, &self.lookout, version))
+    }
+}

@@ -1,0 +1,167 @@
+//! The readers of one group that are blocked on one stream, and whose turn it is.
+//!
+//! What a reader can take depends on what it asked for. New entries are for all readers. A reader with CLAIM
+//! also takes pending entries that have been idle for as long as it asked, and takes those first. So the
+//! readers with the same CLAIM form a line, and the lines share the new entries. Among the readers that can get
+//! something, those that came first wake first.
+//!
+//! Readers that wake run their commands at the same time, in any order. So a reader that could take what is
+//! kept for one before it must not wake until that one is served.
+
+use std::collections::{BTreeMap, btree_map};
+
+use rivermark_types::UnixMillis;
+
+use crate::endpoint::WaiterId;
+
+/// CLAIM in milliseconds. `None` for a reader that takes only new entries.
+pub(super) type Claim = Option<u64>;
+
+/// The readers of one group on one stream.
+#[derive(Debug, Default)]
+pub(super) struct GroupQueue {
+    /// The readers by CLAIM, and how many entries each may take. Without a bound that is `u64::MAX`.
+    waiting: BTreeMap<Claim, BTreeMap<WaiterId, u64>>,
+    granted: BTreeMap<WaiterId, Grant>,
+    /// When the passing of time may let one of the readers claim an entry.
+    pub look_at: Option<UnixMillis>,
+}
+
+/// Entries that are kept for a reader that was woken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Grant {
+    claim: Claim,
+    count: u64,
+}
+
+/// The readers to wake.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Chosen {
+    /// All readers, and nothing is kept for them, because the group was deleted.
+    Everyone(Vec<WaiterId>),
+    /// These readers, in this order.
+    Granted(Vec<(WaiterId, Grant)>),
+}
+
+/// How many entries are kept for other readers.
+#[derive(Clone, Copy, Debug, Default)]
+struct Held {
+    /// Kept for readers that take only new entries.
+    new: u64,
+    /// Kept for readers with CLAIM, which may take new and pending entries.
+    any: u64,
+}
+
+/// The readers of one line that have not been considered yet.
+struct Line<'a> {
+    claim: Claim,
+    /// How many entries these readers could take, including those that are kept for others.
+    there: u64,
+    next: Option<(WaiterId, u64)>,
+    rest: btree_map::Iter<'a, WaiterId, u64>,
+}
+
+impl GroupQueue {
+    pub fn is_empty(&self) -> bool {
+        self.waiting.is_empty() && self.granted.is_empty()
+    }
+
+    pub fn insert(&mut self, id: WaiterId, claim: Claim, count: u64) {
+        self.waiting.entry(claim).or_default().insert(id, count);
+    }
+
+    pub fn remove(&mut self, id: WaiterId, claim: Claim) {
+        let Some(line) = self.waiting.get_mut(&claim) else { return };
+        line.remove(&id);
+        if line.is_empty() {
+            self.waiting.remove(&claim);
+        }
+    }
+
+    pub fn hold(&mut self, id: WaiterId, grant: Grant) {
+        self.granted.insert(id, grant);
+    }
+
+    pub fn release(&mut self, id: WaiterId) {
+        self.granted.remove(&id);
+    }
+
+    /// The CLAIMs of the waiting readers.
+    pub fn claims(&self) -> impl Iterator<Item = u64> + '_ {
+        self.waiting.keys().copied().flatten()
+    }
+
+    /// Chooses the readers to wake. `there` returns how many entries there are for a CLAIM, or `None` if the
+    /// group was deleted.
+    pub fn choose(&self, there: impl Fn(Claim) -> Option<u64>) -> Chosen {
+        if self.waiting.is_empty() {
+            return Chosen::Granted(Vec::new());
+        }
+        let Some(new) = there(None) else {
+            return Chosen::Everyone(self.waiting.values().flat_map(BTreeMap::keys).copied().collect());
+        };
+        let mut lines: Vec<Line<'_>> = self
+            .waiting
+            .iter()
+            .map(|(claim, readers)| {
+                let there = if claim.is_some() { there(*claim).unwrap_or(new) } else { new };
+                Line::new(*claim, there, readers)
+            })
+            .collect();
+        let mut held = self.held();
+        let mut chosen = Vec::new();
+        loop {
+            // The number of kept entries only rises, so a line whose first reader must wait is done.
+            lines.retain(|line| line.may_wake(held.from(line.claim, new)));
+            let Some(line) = lines.iter_mut().min_by_key(|line| line.next) else { break };
+            if let Some((id, count)) = line.take() {
+                let grant = Grant { claim: line.claim, count };
+                held.add(grant);
+                chosen.push((id, grant));
+            }
+        }
+        Chosen::Granted(chosen)
+    }
+
+    fn held(&self) -> Held {
+        let mut held = Held::default();
+        self.granted.values().for_each(|grant| held.add(*grant));
+        held
+    }
+}
+
+impl<'a> Line<'a> {
+    fn new(claim: Claim, there: u64, readers: &'a BTreeMap<WaiterId, u64>) -> Self {
+        let mut rest = readers.iter();
+        let next = rest.next().map(copied);
+        Self { claim, there, next, rest }
+    }
+
+    /// Whether there is something for the next reader, and it cannot take what is kept for others even if it is faster.
+    fn may_wake(&self, held: u64) -> bool {
+        let free = self.there.saturating_sub(held);
+        self.next.is_some_and(|(_, count)| free > 0 && (held == 0 || count <= free))
+    }
+
+    fn take(&mut self) -> Option<(WaiterId, u64)> {
+        std::mem::replace(&mut self.next, self.rest.next().map(copied))
+    }
+}
+
+fn copied((id, count): (&WaiterId, &u64)) -> (WaiterId, u64) {
+    (*id, *count)
+}
+
+impl Held {
+    fn add(&mut self, grant: Grant) {
+        let held = if grant.claim.is_some() { &mut self.any } else { &mut self.new };
+        *held = held.saturating_add(grant.count);
+    }
+
+    /// How many of the entries that such a reader sees are kept for others. Readers without CLAIM cannot take
+    /// more than the new ones.
+    fn from(self, claim: Claim, new: u64) -> u64 {
+        let of_new = if claim.is_some() { self.new.min(new) } else { self.new };
+        of_new.saturating_add(self.any)
+    }
+}

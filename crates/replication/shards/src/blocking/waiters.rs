@@ -1,0 +1,306 @@
+//! The blocked readers of one shard, in the order in which they came. This code is pure: `waiting_room` brings
+//! the time and the machine, and wakes the readers.
+//!
+//! - Readers of entries (XREAD) wake whenever one of their streams has an entry after their id. All of them wake together.
+//! - Readers of a group (XREADGROUP) wake first come, first served, and only as many as there are entries for.
+//!   A reader that wakes holds a *grant* of as many entries as it may take, until it was served
+//!   ([`Waiters::cancel`]), found nothing ([`Waiters::rearm`]), or took too long ([`Waiters::expire`]). Other
+//!   readers do not wake for granted entries.
+//! - Readers with CLAIM also wake when pending entries have been idle for long enough
+//!   ([`Waiters::look_again`]). Only the clock can tell.
+//! - When a group is deleted, all its readers wake and learn it by running their commands again.
+//!
+//! Invariant after each call: if the condition of a waiting reader holds and the grants leave something for it,
+//! then it or a reader before it could take what is granted to another.
+//!
+//! Being woken is no promise. The reader runs its command again, and comes back if another one was faster. It
+//! keeps its place, because the [`WaiterId`] decides the place and only rises.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rivermark_commands::Effect;
+use rivermark_types::{DatabaseIndex, EntryId, GroupName, StreamKey, UnixMillis};
+use tokio::time::Instant;
+
+use super::group_queue::Chosen;
+use super::wait_queues::Queues;
+pub use crate::endpoint::WaiterId;
+use crate::endpoint::{GroupWait, WaitCondition};
+
+/// What waiters must know of a shard's machine.
+pub trait MachineView {
+    /// Whether the stream has a live entry with a greater id.
+    fn has_entries_after(&self, key: &StreamKey, after: EntryId) -> bool;
+
+    /// How many live entries were never delivered to the group. With `claim_min_idle_ms`, pending entries that
+    /// have been idle for that long count too. `None` if the key or the group is missing. Counting may stop at
+    /// a bound.
+    fn deliverable(&self, key: &StreamKey, group: &GroupName, claim_min_idle_ms: Option<u64>) -> Option<u64>;
+
+    /// When [`Self::deliverable`] may rise for this CLAIM just because time passes. Later than the present.
+    fn look_again_at(&self, key: &StreamKey, group: &GroupName, claim_min_idle_ms: u64)
+    -> Option<UnixMillis>;
+}
+
+#[derive(Debug, Default)]
+pub struct Waiters {
+    last_id: u64,
+    waiters: BTreeMap<WaiterId, Waiter>,
+    queues: Queues,
+    /// The keys with effects since the last [`Self::evaluate`].
+    dirty: BTreeSet<StreamKey>,
+    /// When the grants end.
+    overdue: BTreeSet<(Instant, WaiterId)>,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    condition: WaitCondition,
+    state: State,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum State {
+    Waiting,
+    /// The reader was woken and holds no grant.
+    Woken,
+    /// The reader was woken, and entries of this stream are kept for it until then.
+    Granted(StreamKey, Instant),
+}
+
+impl Waiters {
+    /// Queues a reader behind all others. Returns its id and the readers to wake, which may include the new one.
+    pub fn register(
+        &mut self,
+        condition: WaitCondition,
+        machine: &impl MachineView,
+        grant_until: Instant,
+    ) -> (WaiterId, Vec<WaiterId>) {
+        self.last_id += 1;
+        let id = WaiterId(self.last_id);
+        self.waiters.insert(id, Waiter { condition, state: State::Waiting });
+        self.enqueue(id);
+        (id, self.look(id, machine, grant_until))
+    }
+
+    /// A woken reader found nothing. It waits on in its old place, and its grant becomes free. Returns the readers to wake.
+    pub fn rearm(&mut self, id: WaiterId, machine: &impl MachineView, grant_until: Instant) -> Vec<WaiterId> {
+        match self.waiters.get(&id) {
+            None => return Vec::new(),
+            Some(waiter) if waiter.state == State::Waiting => return Vec::new(),
+            Some(_) => {}
+        }
+        self.release(id);
+        self.waiters.get_mut(&id).expect("looked up above").state = State::Waiting;
+        self.enqueue(id);
+        self.look(id, machine, grant_until)
+    }
+
+    /// The reader was served, or is gone. Returns the readers to wake, because its grant becomes free.
+    pub fn cancel(
+        &mut self,
+        id: WaiterId,
+        machine: &impl MachineView,
+        grant_until: Instant,
+    ) -> Vec<WaiterId> {
+        self.release(id);
+        self.dequeue(id);
+        let Some(Waiter { condition: WaitCondition::Group(wait), .. }) = self.waiters.remove(&id) else {
+            return Vec::new();
+        };
+        self.look_at_group(&wait, machine, grant_until)
+    }
+
+    /// Notes an effect of a command. Costs little for keys without readers.
+    pub fn affected_by(&mut self, effect: &Effect) {
+        match effect {
+            Effect::EntriesAdded(key)
+            | Effect::KeyRemoved(key)
+            | Effect::GroupRemoved(key, _)
+            | Effect::GroupMoved(key, _) => {
+                if self.queues.contains(key) {
+                    self.dirty.insert(key.clone());
+                }
+            }
+            Effect::StreamPosted | Effect::PartsOverdue => {}
+            Effect::Flushed(database) => {
+                let flushed = |key: &&StreamKey| database.is_none_or(|database| key.database() == database);
+                self.dirty.extend(self.queues.keys().filter(flushed).cloned());
+            }
+        }
+    }
+
+    /// Whether there are effects for [`Self::evaluate`].
+    pub fn is_dirty(&self) -> bool {
+        !self.dirty.is_empty()
+    }
+
+    /// Returns the readers to wake after the noted effects.
+    pub fn evaluate(&mut self, machine: &impl MachineView, grant_until: Instant) -> Vec<WaiterId> {
+        let mut woken = Vec::new();
+        for key in std::mem::take(&mut self.dirty) {
+            let ready = self.queues.readers_of_entries(&key, |after| machine.has_entries_after(&key, after));
+            for id in ready {
+                self.wake(id, State::Woken);
+                woken.push(id);
+            }
+            for group in self.queues.groups_of(&key) {
+                self.grant(&key, &group, machine, grant_until, &mut woken);
+            }
+        }
+        woken
+    }
+
+    /// Ends the grants of readers that took too long. Returns the readers to wake.
+    pub fn expire(
+        &mut self,
+        now: Instant,
+        machine: &impl MachineView,
+        grant_until: Instant,
+    ) -> Vec<WaiterId> {
+        let mut woken = Vec::new();
+        while let Some((until, id)) = self.overdue.first().copied().filter(|(until, _)| *until <= now) {
+            self.overdue.remove(&(until, id));
+            let Some(Waiter { condition: WaitCondition::Group(wait), .. }) = self.waiters.get(&id) else {
+                continue;
+            };
+            let wait = wait.clone();
+            self.release(id);
+            woken.extend(self.look_at_group(&wait, machine, grant_until));
+        }
+        woken
+    }
+
+    /// When the next grant ends.
+    pub fn next_overdue(&self) -> Option<Instant> {
+        self.overdue.first().map(|(until, _)| *until)
+    }
+
+    /// Returns the readers to wake because time has passed.
+    pub fn look_again(
+        &mut self,
+        now: UnixMillis,
+        machine: &impl MachineView,
+        grant_until: Instant,
+    ) -> Vec<WaiterId> {
+        let mut woken = Vec::new();
+        for (key, group) in self.queues.due(now) {
+            self.grant(&key, &group, machine, grant_until, &mut woken);
+        }
+        woken
+    }
+
+    /// When to call [`Self::look_again`].
+    pub fn next_look(&self) -> Option<UnixMillis> {
+        self.queues.next_look()
+    }
+
+    /// Removes and returns all readers. Their ids are not used again.
+    pub fn clear(&mut self) -> Vec<WaiterId> {
+        let all = self.waiters.keys().copied().collect();
+        *self = Self { last_id: self.last_id, ..Self::default() };
+        all
+    }
+
+    /// The number of readers, including those that were woken.
+    #[cfg(test)]
+    pub fn len(&self) -> usize {
+        self.waiters.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.waiters.is_empty()
+    }
+
+    /// The number of keys with readers, and how many of them have readers of a group (INFO clients).
+    pub fn blocking_keys(&self, database: Option<DatabaseIndex>) -> (u64, u64) {
+        self.queues.count(database)
+    }
+
+    /// Returns the readers to wake after something about the waiting reader `id` has changed.
+    fn look(&mut self, id: WaiterId, machine: &impl MachineView, grant_until: Instant) -> Vec<WaiterId> {
+        match &self.waiters[&id].condition {
+            WaitCondition::Entries(streams) => {
+                if streams.iter().any(|(key, after)| machine.has_entries_after(key, *after)) {
+                    self.wake(id, State::Woken);
+                    return vec![id];
+                }
+                Vec::new()
+            }
+            WaitCondition::Group(wait) => {
+                let wait = wait.clone();
+                self.look_at_group(&wait, machine, grant_until)
+            }
+        }
+    }
+
+    fn look_at_group(
+        &mut self,
+        wait: &GroupWait,
+        machine: &impl MachineView,
+        grant_until: Instant,
+    ) -> Vec<WaiterId> {
+        let mut woken = Vec::new();
+        for key in &wait.keys {
+            self.grant(key, &wait.group, machine, grant_until, &mut woken);
+        }
+        woken
+    }
+
+    /// Wakes readers of one group in order while the grants leave something, and notes when to look again for the others.
+    fn grant(
+        &mut self,
+        key: &StreamKey,
+        group: &GroupName,
+        machine: &impl MachineView,
+        until: Instant,
+        woken: &mut Vec<WaiterId>,
+    ) {
+        let Some(queue) = self.queues.group(key, group) else { return };
+        match queue.choose(|claim| machine.deliverable(key, group, claim)) {
+            Chosen::Everyone(ids) => {
+                for id in ids {
+                    self.wake(id, State::Woken);
+                    woken.push(id);
+                }
+            }
+            Chosen::Granted(chosen) => {
+                for (id, grant) in chosen {
+                    self.queues.hold(id, key, group, grant);
+                    self.overdue.insert((until, id));
+                    self.wake(id, State::Granted(key.clone(), until));
+                    woken.push(id);
+                }
+            }
+        }
+        self.queues.schedule(key, group, |claim| machine.look_again_at(key, group, claim));
+    }
+
+    /// Removes a reader from all queues.
+    fn wake(&mut self, id: WaiterId, state: State) {
+        self.dequeue(id);
+        if let Some(waiter) = self.waiters.get_mut(&id) {
+            waiter.state = state;
+        }
+    }
+
+    fn enqueue(&mut self, id: WaiterId) {
+        self.queues.insert(id, &self.waiters[&id].condition);
+    }
+
+    fn dequeue(&mut self, id: WaiterId) {
+        if let Some(waiter) = self.waiters.get(&id) {
+            self.queues.remove(id, &waiter.condition);
+        }
+    }
+
+    /// Ends the grant of a reader, if it holds one.
+    fn release(&mut self, id: WaiterId) {
+        let Some(waiter) = self.waiters.get_mut(&id) else { return };
+        let State::Granted(key, until) = &waiter.state else { return };
+        let WaitCondition::Group(wait) = &waiter.condition else { return };
+        self.overdue.remove(&(*until, id));
+        self.queues.release(id, key, &wait.group);
+        waiter.state = State::Woken;
+    }
+}

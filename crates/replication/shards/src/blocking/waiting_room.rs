@@ -1,0 +1,283 @@
+//! The place where blocked readers of a shard wait while this node leads it.
+//!
+//! A reader is queued before the machine is looked at, and effects arrive after the machine shows them. So
+//! whatever makes a condition true, one of the two notices it. The room's own task notices what time alone
+//! makes true (CLAIM). When this node no longer leads, all readers in the room are sent to the new leader.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rivermark_commands::Effect;
+use rivermark_raft::{Leadership, Replica};
+use rivermark_stream::{Machine, Readiness};
+use rivermark_types::limits::GRANT_MS_MAX;
+use rivermark_types::{EntryId, GroupName, StreamKey, UnixMillis};
+use tokio::sync::{Notify, mpsc, watch};
+use tokio::time::Instant;
+
+use super::waiters::{MachineView, WaiterId, Waiters};
+use crate::counters::Counters;
+use crate::endpoint::{Notice, Place, WaitCondition, WaitControl, WaitEvent};
+
+const GRANT: Duration = Duration::from_millis(GRANT_MS_MAX);
+
+/// While readers wait for an instant, the clock is read at least this often, because it may have been set forward.
+const CLOCK_TRUSTED: Duration = Duration::from_secs(1);
+
+/// The blocked readers of one shard that this node leads.
+///
+/// The machine's lock is always taken before the room's. Apply holds neither when it brings effects.
+pub(crate) struct WaitingRoom {
+    /// Gone when the replica was removed from this node. No reader is left then.
+    replica: Weak<Replica>,
+    leadership: watch::Receiver<Leadership>,
+    state: Mutex<RoomState>,
+    /// Notified when the room's task has something to look at.
+    wanted: Notify,
+    counters: Arc<Counters>,
+}
+
+#[derive(Default)]
+struct RoomState {
+    waiters: Waiters,
+    /// Where to send the events of each reader, and the tag to send with them.
+    listeners: HashMap<WaiterId, (u64, mpsc::UnboundedSender<Notice>)>,
+}
+
+impl WaitingRoom {
+    /// The task of the room ends with the replica.
+    pub fn open(replica: &Arc<Replica>, counters: Arc<Counters>) -> Arc<Self> {
+        let room = Arc::new(Self {
+            replica: Arc::downgrade(replica),
+            leadership: replica.leadership(),
+            state: Mutex::default(),
+            wanted: Notify::new(),
+            counters,
+        });
+        tokio::spawn(Arc::clone(&room).run());
+        room
+    }
+
+    /// Whether this is the room of this replica, and not of one that it replaced.
+    pub fn is_of(&self, replica: &Arc<Replica>) -> bool {
+        self.replica.as_ptr() == Arc::as_ptr(replica)
+    }
+
+    /// The number of keys with readers, and how many of them have readers of a group.
+    pub fn blocking_keys(&self) -> (u64, u64) {
+        self.state.lock().waiters.blocking_keys(None)
+    }
+
+    /// Lets a reader wait, or sends it to the leader.
+    pub fn enter(
+        self: &Arc<Self>,
+        replica: &Replica,
+        condition: WaitCondition,
+        tag: u64,
+        events: mpsc::UnboundedSender<Notice>,
+    ) -> Place {
+        // This must be read before the reader is queued. Then a reader that enters while this node leads misses no effect.
+        let leadership = *self.leadership.borrow();
+        if !leadership.is_local_leader {
+            let _ = events.send((tag, WaitEvent::Moved { leader: leadership.leader }));
+            return Place::none();
+        }
+        self.counters.waiters.increase();
+        let waiter = self.with_view(replica, |state, view| {
+            let (waiter, woken) = state.waiters.register(condition, view, grant_until());
+            state.listeners.insert(waiter, (tag, events));
+            (waiter, woken)
+        });
+        // There may be new grants.
+        self.wanted.notify_one();
+        // This must be read after the reader was queued. If this node no longer leads by then, the room may
+        // have been emptied before.
+        if !self.leadership.borrow().is_local_leader {
+            self.send_away();
+        }
+        let control: Arc<dyn WaitControl> = Arc::clone(self) as Arc<dyn WaitControl>;
+        Place::new(control, waiter)
+    }
+
+    /// Notes the effects of a batch. The room's task looks at them.
+    pub fn affected_by(&self, effects: &[Effect]) {
+        let mut state = self.state.lock();
+        if state.waiters.is_empty() {
+            return;
+        }
+        effects.iter().for_each(|effect| state.waiters.affected_by(effect));
+        if state.waiters.is_dirty() {
+            self.wanted.notify_one();
+        }
+    }
+
+    /// Evaluates effects, ends overdue grants, and empties the room when this node no longer leads.
+    async fn run(self: Arc<Self>) {
+        let mut leadership = self.leadership.clone();
+        let mut term = leadership.borrow_and_update().term;
+        loop {
+            let next = self.next_look();
+            tokio::select! {
+                () = self.wanted.notified() => {}
+                changed = leadership.changed() => {
+                    let now: Leadership = *leadership.borrow_and_update();
+                    if !now.is_local_leader || now.term != term || changed.is_err() {
+                        self.send_away();
+                    }
+                    term = now.term;
+                    if changed.is_err() {
+                        return;
+                    }
+                }
+                () = sleep_until(next) => {}
+            }
+            self.look();
+        }
+    }
+
+    /// When to look even if nothing happens, because a grant ends or an entry may become claimable.
+    fn next_look(&self) -> Option<Instant> {
+        let (overdue, claimable) = {
+            let waiters = &self.state.lock().waiters;
+            (waiters.next_overdue(), waiters.next_look())
+        };
+        let claimable = claimable.zip(self.replica.upgrade()).map(|(at, replica)| {
+            Instant::now() + Duration::from_millis(at.since_ms(replica.now())).min(CLOCK_TRUSTED)
+        });
+        overdue.into_iter().chain(claimable).min()
+    }
+
+    fn look(&self) {
+        let Some(replica) = self.replica.upgrade() else { return };
+        let is_wanted = {
+            // This may take the machine's lock, so it must come before the room's.
+            let now = replica.now();
+            let waiters = &self.state.lock().waiters;
+            waiters.is_dirty()
+                || waiters.next_overdue().is_some_and(|at| at <= Instant::now())
+                || waiters.next_look().is_some_and(|at| at <= now)
+        };
+        if !is_wanted {
+            return;
+        }
+        self.with_view(&replica, |state, view| {
+            let mut woken = state.waiters.evaluate(view, grant_until());
+            woken.extend(state.waiters.expire(Instant::now(), view, grant_until()));
+            woken.extend(state.waiters.look_again(view.now, view, grant_until()));
+            ((), woken)
+        });
+    }
+
+    /// Changes the queues with a view of the machine, and wakes readers.
+    fn with_view<T>(
+        &self,
+        replica: &Replica,
+        change: impl FnOnce(&mut RoomState, &View<'_>) -> (T, Vec<WaiterId>),
+    ) -> T {
+        let now = replica.now();
+        replica.with_machine(|machine: &Machine| {
+            let mut state = self.state.lock();
+            let (result, woken) = change(&mut state, &View { machine, now });
+            self.tell(&state, &woken);
+            result
+        })
+    }
+
+    fn tell(&self, state: &RoomState, woken: &[WaiterId]) {
+        for waiter in woken {
+            if let Some((tag, events)) = state.listeners.get(waiter) {
+                self.counters.wakes.increase();
+                let _ = events.send((*tag, WaitEvent::Woken));
+            }
+        }
+    }
+
+    /// Empties the room, because this node does not lead.
+    pub fn send_away(&self) {
+        let leader = self.leadership.borrow().leader;
+        let mut state = self.state.lock();
+        state.waiters.clear();
+        let listeners = std::mem::take(&mut state.listeners);
+        drop(state);
+        self.counters.waiters.subtract(listeners.len() as u64);
+        for (tag, events) in listeners.into_values() {
+            let _ = events.send((tag, WaitEvent::Moved { leader }));
+        }
+    }
+}
+
+impl WaitControl for WaitingRoom {
+    fn rearm(&self, waiter: WaiterId) {
+        let Some(replica) = self.replica.upgrade() else { return };
+        self.with_view(&replica, |state, view| ((), state.waiters.rearm(waiter, view, grant_until())));
+        self.wanted.notify_one();
+    }
+
+    fn cancel(&self, waiter: WaiterId) {
+        let Some(replica) = self.replica.upgrade() else { return };
+        self.with_view(&replica, |state, view| {
+            if state.listeners.remove(&waiter).is_some() {
+                self.counters.waiters.decrease();
+            }
+            ((), state.waiters.cancel(waiter, view, grant_until()))
+        });
+        self.wanted.notify_one();
+    }
+}
+
+fn grant_until() -> Instant {
+    Instant::now() + GRANT
+}
+
+async fn sleep_until(at: Option<Instant>) {
+    match at {
+        Some(at) => tokio::time::sleep_until(at).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// The machine of a shard at one moment.
+struct View<'a> {
+    machine: &'a Machine,
+    now: UnixMillis,
+}
+
+impl MachineView for View<'_> {
+    fn has_entries_after(&self, key: &StreamKey, after: EntryId) -> bool {
+        let condition = rivermark_stream::WaitCondition::Entries { key: key.clone(), after };
+        self.machine.readiness(self.now, &condition) != Readiness::Wait
+    }
+
+    fn deliverable(&self, key: &StreamKey, group: &GroupName, claim_min_idle_ms: Option<u64>) -> Option<u64> {
+        match self.machine.readiness(self.now, &condition_of(key, group, claim_min_idle_ms)) {
+            Readiness::Wait => Some(0),
+            // Ready without any entries means that the key or the group is gone.
+            Readiness::Ready { available: 0 } => None,
+            Readiness::Ready { available } => Some(available),
+        }
+    }
+
+    fn look_again_at(
+        &self,
+        key: &StreamKey,
+        group: &GroupName,
+        claim_min_idle_ms: u64,
+    ) -> Option<UnixMillis> {
+        self.machine.look_again_at(self.now, &condition_of(key, group, Some(claim_min_idle_ms)))
+    }
+}
+
+fn condition_of(
+    key: &StreamKey,
+    group: &GroupName,
+    claim_min_idle_ms: Option<u64>,
+) -> rivermark_stream::WaitCondition {
+    use rivermark_stream::WaitCondition::{Claim, Group};
+    let (key, group) = (key.clone(), group.clone());
+    match claim_min_idle_ms {
+        None => Group { key, group },
+        Some(min_idle_ms) => Claim { key, group, min_idle_ms },
+    }
+}

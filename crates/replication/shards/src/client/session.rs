@@ -1,0 +1,389 @@
+//! The session of one shard: takes submissions from connections, keeps parts in flight to the leader, finds the
+//! new leader when it changes, and answers the callers.
+//!
+//! The fast path has no timer and no channel for a single command. Submissions wait in [`Intake`], and the task
+//! takes all of them as one part when it wakes. `window` decides what happens to parts.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use futures_util::stream::{BoxStream, FuturesUnordered};
+use futures_util::{FutureExt, StreamExt};
+use rivermark_types::NodeId;
+use rivermark_types::limits::{BATCHES_IN_FLIGHT_MAX, SESSION_REFRESH_MS};
+use tokio::sync::watch;
+use tokio::time::{Instant, Sleep};
+
+use super::backlog::Backlog;
+use super::intake::Intake;
+use super::leader_tracker::{LeaderTracker, SILENCE_SUSPECT, Seeker};
+use super::queries::reservation_ends;
+use super::session_ids::SessionIds;
+use super::submitted::{ClientOptions, Reply, Unavailable};
+use super::window::{Attempt, Step, Window};
+use crate::counters::Counters;
+use crate::endpoint::{ProposeAnswer, Refusal};
+
+const REFRESH: Duration = Duration::from_millis(SESSION_REFRESH_MS);
+
+/// The callers' side of the session of a shard. Dropping it ends the session's task.
+pub(super) struct Session {
+    pub(super) intake: Arc<Intake>,
+}
+
+impl Session {
+    pub(super) fn start(
+        tracker: Arc<LeaderTracker>,
+        ids: SessionIds,
+        options: ClientOptions,
+        counters: Arc<Counters>,
+    ) -> Self {
+        let intake = Arc::new(Intake::new(options, Arc::clone(&counters)));
+        let task = Task::new(tracker, ids, Arc::clone(&intake), options, counters);
+        tokio::spawn(task.run());
+        Self { intake }
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.intake.close();
+    }
+}
+
+/// How many parts the task sends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Pace {
+    /// The leader takes parts, so several may be under way.
+    Streaming,
+    /// The last answer was a refusal. One part finds out whether the target leads.
+    Probing,
+    /// Nothing is sent before this instant.
+    Pausing(Instant),
+}
+
+type Answered = BoxFuture<'static, (Attempt, ProposeAnswer)>;
+
+struct Task {
+    tracker: Arc<LeaderTracker>,
+    ids: SessionIds,
+    intake: Arc<Intake>,
+    patience: Duration,
+    counters: Arc<Counters>,
+    window: Window<Reply>,
+    backlog: Backlog,
+    seeker: Seeker,
+    pace: Pace,
+    under_way: FuturesUnordered<Answered>,
+    /// Changes of the supposed leader, including those that this session found.
+    believed: watch::Receiver<Option<NodeId>>,
+    /// The leaders that this node's replicas see, or that other nodes report.
+    local_leaders: Option<BoxStream<'static, Option<NodeId>>>,
+    /// The latest of `local_leaders`.
+    told: Option<NodeId>,
+    /// Set while other replicas are asked about a silent leader.
+    inquiry: Option<BoxFuture<'static, ()>>,
+    /// When the window last sent or received something.
+    active: Instant,
+    /// Rings when something is due, or earlier, because it is not moved back.
+    alarm: Pin<Box<Sleep>>,
+}
+
+enum Happened {
+    Answer(Attempt, ProposeAnswer),
+    Filled,
+    LocalLeader(Option<Option<NodeId>>),
+    Believed,
+    Inquired,
+    Alarm,
+}
+
+impl Task {
+    fn new(
+        tracker: Arc<LeaderTracker>,
+        mut ids: SessionIds,
+        intake: Arc<Intake>,
+        options: ClientOptions,
+        counters: Arc<Counters>,
+    ) -> Self {
+        counters.sessions.increase();
+        let (now, to_ask) = (Instant::now(), (Arc::clone(&tracker), Arc::clone(&counters)));
+        let watch = move |parcel| {
+            reservation_ends(Arc::clone(&to_ask.0), parcel, options, Arc::clone(&to_ask.1)).boxed()
+        };
+        Self {
+            backlog: Backlog::new(Arc::clone(&intake), Box::new(watch)),
+            window: Window::new(ids.next()),
+            seeker: Seeker::new(&tracker),
+            pace: Pace::Streaming,
+            under_way: FuturesUnordered::new(),
+            believed: tracker.subscribe(),
+            local_leaders: tracker.local_leaders(),
+            told: None,
+            inquiry: None,
+            active: now,
+            alarm: Box::pin(tokio::time::sleep_until(now + REFRESH)),
+            tracker,
+            ids,
+            intake,
+            patience: options.patience(),
+            counters,
+        }
+    }
+
+    async fn run(mut self) {
+        while !self.intake.is_closed() {
+            self.send();
+            self.set_alarm();
+            match self.next().await {
+                Happened::Answer(attempt, answer) => {
+                    self.answered(attempt, answer);
+                    while let Some(Some((attempt, answer))) = self.under_way.next().now_or_never() {
+                        self.answered(attempt, answer);
+                    }
+                }
+                // Other tasks that are ready run first, and what they submit joins the part.
+                Happened::Filled => tokio::task::yield_now().await,
+                Happened::LocalLeader(Some(leader)) => self.told(leader),
+                Happened::LocalLeader(None) => self.local_leaders = None,
+                Happened::Believed => {
+                    let believed = *self.believed.borrow_and_update();
+                    believed.into_iter().for_each(|leader| self.led_by(leader));
+                }
+                Happened::Inquired => {
+                    self.inquiry = None;
+                    self.active = Instant::now();
+                }
+                Happened::Alarm => self.alarm_rang(),
+            }
+        }
+        self.close();
+    }
+
+    async fn next(&mut self) -> Happened {
+        tokio::select! {
+            Some((attempt, answer)) = self.under_way.next() => Happened::Answer(attempt, answer),
+            () = self.intake.filled() => Happened::Filled,
+            Some(()) = self.backlog.unpark(), if self.backlog.has_parked() => Happened::Filled,
+            leader = next_of(&mut self.local_leaders) => Happened::LocalLeader(leader),
+            Ok(()) = self.believed.changed() => Happened::Believed,
+            () = done(&mut self.inquiry) => Happened::Inquired,
+            () = &mut self.alarm => Happened::Alarm,
+        }
+    }
+
+    /// Sends as much as the pace allows. Parts that must be sent again come before new submissions.
+    fn send(&mut self) {
+        if self.window.resume() {
+            self.backlog.resume(Vec::new());
+        }
+        let outstanding_max = match self.pace {
+            Pace::Streaming => BATCHES_IN_FLIGHT_MAX,
+            Pace::Probing => 1,
+            Pace::Pausing(until) if Instant::now() < until => return,
+            Pace::Pausing(_) => {
+                self.pace = Pace::Probing;
+                1
+            }
+        };
+        loop {
+            if let Some((attempt, part, again)) = self.window.send_next(outstanding_max) {
+                self.send_part(attempt, &part, again);
+            } else if self.window.outstanding() < outstanding_max
+                && self.window.len() < BATCHES_IN_FLIGHT_MAX
+                && !self.window.is_suspended()
+            {
+                let submissions = self.backlog.take_part();
+                if submissions.is_empty() {
+                    return;
+                }
+                self.window.push(submissions, Instant::now());
+            } else {
+                return;
+            }
+        }
+    }
+
+    fn send_part(&mut self, attempt: Attempt, part: &rivermark_commands::batch::Part, again: bool) {
+        self.counters.proposals.increase();
+        if again {
+            self.counters.retries.increase();
+        }
+        self.active = Instant::now();
+        let count = part.count;
+        let mut encoded = Vec::with_capacity(part.commands.len() + PART_HEADER_BYTES);
+        part.encode(&mut encoded);
+        let answer = match self.tracker.endpoint(self.seeker.target()) {
+            Some(endpoint) => endpoint.propose(self.tracker.shard(), encoded.into(), count),
+            None => Box::pin(std::future::ready(Err(Refusal::Unreachable))),
+        };
+        self.under_way.push(Box::pin(answer.map(move |answer| (attempt, answer))));
+    }
+
+    fn answered(&mut self, attempt: Attempt, answer: ProposeAnswer) {
+        match self.window.answered(attempt, answer) {
+            Step::Ignore => {}
+            Step::Deliver(callers, outcomes) => {
+                self.leader_answered();
+                self.window.release(&outcomes, self.active);
+                self.backlog.deliver(callers, outcomes);
+            }
+            Step::Deferred(sequence, submissions, outcomes) => {
+                self.leader_answered();
+                self.backlog.take_back(sequence, submissions, outcomes);
+            }
+            // The answer came from the machine, so the target leads.
+            Step::Resend => self.pace = Pace::Probing,
+            Step::Renew => {
+                self.counters.sessions.increase();
+                let unknown = self.window.renew(self.ids.next());
+                self.backlog.fail(unknown, &Unavailable::OutcomeUnknown);
+                self.backlog.resume(self.window.withdraw());
+                self.under_way.clear();
+                self.pace = Pace::Probing;
+            }
+            Step::Retry(refusal) => {
+                let asked = self.seeker.target();
+                let pause = match refusal {
+                    Refusal::Malformed => return self.not_understood(),
+                    Refusal::NotLeader { leader } => self.seeker.refused(&self.tracker, leader),
+                    // The target led when it took the part, and knows best whether it still does.
+                    Refusal::OutcomeUnknown => self.seeker.refused(&self.tracker, None),
+                    Refusal::Overloaded => self.seeker.busy(),
+                    Refusal::ShuttingDown | Refusal::Unreachable | Refusal::LinkBroken => {
+                        self.seeker.unreachable(&self.tracker)
+                    }
+                };
+                if self.seeker.target() != asked {
+                    self.window.give_up();
+                    self.under_way.clear();
+                }
+                self.pace = pause.map_or(Pace::Probing, |pause| Pace::Pausing(Instant::now() + pause));
+            }
+        }
+    }
+
+    fn leader_answered(&mut self) {
+        self.pace = Pace::Streaming;
+        self.active = Instant::now();
+        self.seeker.succeeded(&self.tracker);
+    }
+
+    /// The leader would refuse the part again and again, and nothing after the part can be applied without it.
+    /// So all parts are answered, and the next command begins a new session.
+    fn not_understood(&mut self) {
+        self.end_parts(Instant::now(), Unavailable::NotUnderstood(self.tracker.shard()));
+        self.under_way.clear();
+        self.pace = Pace::Probing;
+    }
+
+    /// Tells the other sessions of this node. A repeated message is no news, and may be outdated.
+    fn told(&mut self, leader: Option<NodeId>) {
+        if std::mem::replace(&mut self.told, leader) == leader {
+            return;
+        }
+        if let Some(leader) = leader {
+            self.tracker.learned(leader);
+            self.led_by(leader);
+        }
+    }
+
+    /// If another node leads than the one that was asked, goes there at once and does not wait for the old one.
+    fn led_by(&mut self, leader: NodeId) {
+        if leader != self.seeker.target() {
+            self.window.give_up();
+            self.under_way.clear();
+            self.seeker.follow(leader);
+            self.pace = Pace::Probing;
+        } else if matches!(self.pace, Pace::Pausing(_)) {
+            self.pace = Pace::Probing;
+        }
+    }
+
+    /// The alarm is only moved to an earlier instant, so a busy session never touches it.
+    fn set_alarm(&mut self) {
+        let mut at = self.active + REFRESH;
+        if let Some(oldest) = self.window.oldest() {
+            at = at.min(oldest + self.patience);
+        }
+        if self.window.outstanding() > 0 && self.inquiry.is_none() {
+            at = at.min(self.active + SILENCE_SUSPECT);
+        }
+        if let Pace::Pausing(until) = self.pace {
+            at = at.min(until);
+        }
+        if at < self.alarm.deadline() || self.alarm.is_elapsed() {
+            self.alarm.as_mut().reset(at);
+        }
+    }
+
+    fn alarm_rang(&mut self) {
+        let now = Instant::now();
+        if let Some(limit) = now.checked_sub(self.patience) {
+            self.expire(limit);
+        }
+        let silent_for = now - self.active;
+        if self.window.outstanding() > 0 && silent_for >= SILENCE_SUSPECT && self.inquiry.is_none() {
+            self.inquiry = Some(self.tracker.suspect(self.seeker.target()));
+        }
+        if silent_for >= REFRESH {
+            self.active = now;
+            if self.window.is_empty() && self.window.is_begun() {
+                self.window.push(Vec::new(), now);
+            }
+        }
+        if self.local_leaders.is_none() {
+            self.local_leaders = self.tracker.local_leaders();
+        }
+    }
+
+    fn expire(&mut self, limit: Instant) {
+        if self.window.oldest().is_none_or(|oldest| oldest > limit) {
+            return;
+        }
+        self.end_parts(limit, self.tracker.unavailable());
+        let queued = self.intake.take_expired(limit);
+        self.backlog.fail(queued, &self.tracker.unavailable());
+    }
+
+    /// Answers the callers that have waited since `limit` or longer. Those whose commands were certainly not
+    /// applied get `error`.
+    fn end_parts(&mut self, limit: Instant, error: Unavailable) {
+        let session = self.window.session();
+        let (not_applied, unknown) = self.window.expire(limit, || self.ids.next());
+        self.backlog.fail(not_applied, &error);
+        self.backlog.fail(unknown, &Unavailable::OutcomeUnknown);
+        // Nothing in a new session may overtake what has failed or was deferred in the old one.
+        if self.window.session() != session {
+            self.backlog.resume(self.window.withdraw());
+        }
+    }
+
+    fn close(&mut self) {
+        let (not_applied, unknown) = self.window.close();
+        self.backlog.fail(not_applied, &self.tracker.unavailable());
+        self.backlog.fail(unknown, &Unavailable::OutcomeUnknown);
+        let queued = self.intake.take_all();
+        self.backlog.fail(queued, &self.tracker.unavailable());
+        self.backlog.close(&self.tracker.unavailable());
+    }
+}
+
+/// The most bytes that the numbers before the commands of a part can take.
+const PART_HEADER_BYTES: usize = 64;
+
+async fn next_of(leaders: &mut Option<BoxStream<'static, Option<NodeId>>>) -> Option<Option<NodeId>> {
+    match leaders {
+        Some(leaders) => leaders.next().await,
+        None => std::future::pending().await,
+    }
+}
+
+async fn done(inquiry: &mut Option<BoxFuture<'static, ()>>) {
+    match inquiry {
+        Some(inquiry) => inquiry.await,
+        None => std::future::pending().await,
+    }
+}

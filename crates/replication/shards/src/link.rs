@@ -1,0 +1,221 @@
+//! The way to the shards of another node: one multiplexed stream to each peer, which opens when it is first
+//! needed, and again after it broke.
+//!
+//! Requests queue here in the order in which they were made. Whenever the stream can carry a message, it takes
+//! all of them. If the link breaks, a request that was not taken certainly did not arrive
+//! ([`Refusal::Unreachable`]), and one that was taken may have been carried out ([`Refusal::LinkBroken`]).
+//! Nothing is sent twice here. The caller decides whether to try again.
+
+pub(crate) mod answer_queue;
+pub(crate) mod exchange;
+pub(crate) mod messages;
+pub mod peer;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use parking_lot::RwLock;
+use rivermark_commands::Query;
+use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
+use rivermark_types::{NodeId, ShardId};
+use rivermark_wire::peer as wire;
+use rivermark_wire::peer::peer_client::PeerClient;
+use tokio::sync::{mpsc, oneshot};
+use tonic::transport::Channel;
+use tonic::{Status, Streaming};
+
+use super::counters::Counters;
+use super::endpoint::{
+    LeaderEndpoint, Notice, Place, ProposeAnswer, QueryAnswer, Refusal, WaitCondition, WaitControl, WaiterId,
+};
+use crate::link::exchange::{Awaits, Exchange, Requests};
+
+/// Operators select the lines of a node with the filter `rivermark_server`.
+const LOG_TARGET: &str = "rivermark_server::shards::link";
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const BACKOFF_MIN: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
+
+/// What links must know of the node that they start from.
+pub struct LinkOptions {
+    pub node: NodeId,
+    /// `None` until the cluster is known.
+    pub cluster_id: Box<dyn Fn() -> Option<u128> + Send + Sync>,
+    /// A connection to the RPC address of a node, which is made when it is first used. `None` if the topology
+    /// does not contain the node.
+    pub channel: Box<dyn Fn(NodeId) -> Option<Channel> + Send + Sync>,
+}
+
+/// The links of this node, one to each peer.
+pub struct Links {
+    options: Arc<LinkOptions>,
+    counters: Arc<Counters>,
+    links: RwLock<BTreeMap<NodeId, Arc<PeerLink>>>,
+}
+
+impl Links {
+    pub fn new(options: LinkOptions, counters: Arc<Counters>) -> Self {
+        Self { options: Arc::new(options), counters, links: RwLock::default() }
+    }
+
+    /// Returns the link to a node, and makes it the first time.
+    pub fn to(&self, node: NodeId) -> Arc<PeerLink> {
+        if let Some(link) = self.links.read().get(&node) {
+            return Arc::clone(link);
+        }
+        let mut links = self.links.write();
+        let link = links
+            .entry(node)
+            .or_insert_with(|| PeerLink::start(node, Arc::clone(&self.options), Arc::clone(&self.counters)));
+        Arc::clone(link)
+    }
+}
+
+pub struct PeerLink {
+    exchange: Arc<Exchange>,
+}
+
+impl PeerLink {
+    fn start(node: NodeId, options: Arc<LinkOptions>, counters: Arc<Counters>) -> Arc<Self> {
+        let exchange = Arc::new(Exchange::default());
+        let task =
+            LinkTask { node, options, counters, exchange: Arc::clone(&exchange), backoff: BACKOFF_MIN };
+        tokio::spawn(task.run());
+        Arc::new(Self { exchange })
+    }
+}
+
+impl Drop for PeerLink {
+    fn drop(&mut self) {
+        self.exchange.close();
+    }
+}
+
+impl LeaderEndpoint for PeerLink {
+    fn propose(&self, shard: ShardId, part: Bytes, count: u32) -> BoxFuture<'static, ProposeAnswer> {
+        let (reply, answer) = oneshot::channel();
+        let verb = wire::request::Verb::Propose(wire::Propose { part, count });
+        self.exchange.send(shard, verb, Awaits::Propose { reply, pieces: Vec::new() });
+        Box::pin(async move { answer.await.unwrap_or(Err(Refusal::LinkBroken)) })
+    }
+
+    fn query(
+        &self,
+        shard: ShardId,
+        queries: Arc<[Query]>,
+        arrived: Arc<AtomicU64>,
+    ) -> BoxFuture<'static, QueryAnswer> {
+        let (reply, answer) = oneshot::channel();
+        let count = u32::try_from(queries.len()).unwrap_or(u32::MAX);
+        let queries = messages::encode_queries(&queries);
+        let verb = wire::request::Verb::Query(wire::QueryAll { queries, count });
+        self.exchange.send(shard, verb, Awaits::Query { reply, pieces: Vec::new(), arrived });
+        Box::pin(async move { answer.await.unwrap_or(Err(Refusal::LinkBroken)) })
+    }
+
+    fn park(
+        &self,
+        shard: ShardId,
+        condition: WaitCondition,
+        tag: u64,
+        events: mpsc::UnboundedSender<Notice>,
+    ) -> Place {
+        let verb = wire::request::Verb::Wait(messages::condition_to_wire(&condition));
+        let waiter = WaiterId(self.exchange.send(shard, verb, Awaits::Wait { tag, events }));
+        Place::new(Arc::new(LinkControl { exchange: Arc::clone(&self.exchange), shard }), waiter)
+    }
+
+    fn find_leader(&self, shard: ShardId) -> BoxFuture<'static, Option<NodeId>> {
+        let (reply, answer) = oneshot::channel();
+        let verb = wire::request::Verb::FindLeader(wire::FindLeader {});
+        self.exchange.send(shard, verb, Awaits::Leader { reply });
+        Box::pin(async move { answer.await.ok().flatten() })
+    }
+}
+
+struct LinkControl {
+    exchange: Arc<Exchange>,
+    shard: ShardId,
+}
+
+impl WaitControl for LinkControl {
+    fn rearm(&self, waiter: WaiterId) {
+        self.exchange.rearm(self.shard, waiter.0);
+    }
+
+    fn cancel(&self, waiter: WaiterId) {
+        self.exchange.cancel(self.shard, waiter.0);
+    }
+}
+
+/// Connects and reads answers for as long as the link is held.
+struct LinkTask {
+    node: NodeId,
+    options: Arc<LinkOptions>,
+    counters: Arc<Counters>,
+    exchange: Arc<Exchange>,
+    backoff: Duration,
+}
+
+impl LinkTask {
+    async fn run(mut self) {
+        loop {
+            self.exchange.wanted().await;
+            if self.exchange.is_closed() {
+                break;
+            }
+            match tokio::time::timeout(CONNECT_TIMEOUT, self.connect()).await {
+                Ok(Ok(answers)) => {
+                    self.counters.link_connects.increase();
+                    self.backoff = BACKOFF_MIN;
+                    let reason = self.read(answers).await;
+                    self.counters.link_breaks.increase();
+                    tracing::info!(target: LOG_TARGET, peer = %self.node, reason, "link broke");
+                }
+                Ok(Err(status)) => {
+                    tracing::debug!(target: LOG_TARGET, peer = %self.node, %status, "link refused")
+                }
+                Err(_) => tracing::debug!(target: LOG_TARGET, peer = %self.node, "link not made in time"),
+            }
+            self.exchange.disconnect(self.backoff);
+            self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
+        }
+        self.exchange.disconnect(Duration::ZERO);
+    }
+
+    async fn connect(&self) -> Result<Streaming<wire::LinkResponse>, Status> {
+        let unknown = || Status::unavailable("the topology does not know the node");
+        let channel = (self.options.channel)(self.node).ok_or_else(unknown)?;
+        let mut client = PeerClient::new(channel)
+            .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX);
+        let hello = wire::Hello {
+            from_node: self.options.node.get(),
+            to_node: self.node.get(),
+            cluster_id: (self.options.cluster_id)()
+                .map_or_else(Bytes::new, |id| Bytes::copy_from_slice(&id.to_be_bytes())),
+        };
+        let requests = Requests::new(Arc::clone(&self.exchange), hello);
+        Ok(client.link(requests).await?.into_inner())
+    }
+
+    async fn read(&self, mut answers: Streaming<wire::LinkResponse>) -> String {
+        loop {
+            let message = tokio::select! {
+                message = answers.message() => message,
+                () = self.exchange.closed() => return "no longer needed".to_owned(),
+            };
+            match message {
+                Ok(Some(response)) => {
+                    response.answers.into_iter().for_each(|answer| self.exchange.answered(answer))
+                }
+                Ok(None) => return "the peer ended it".to_owned(),
+                Err(status) => return status.to_string(),
+            }
+        }
+    }
+}

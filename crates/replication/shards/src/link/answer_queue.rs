@@ -1,0 +1,178 @@
+//! The answers that wait for the link to a peer. Short ones overtake long ones, which go piece by piece.
+
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use bytes::Bytes;
+use futures_util::Stream;
+use parking_lot::Mutex;
+use rivermark_commands::Outcome;
+use rivermark_commands::outcome::GroupFull;
+use rivermark_types::limits::{LINK_ANSWERS_BYTES_MAX, LINK_MESSAGE_BYTES_TARGET, LINK_PIECE_BYTES_MAX};
+use rivermark_wire::peer as wire;
+use tokio::sync::Notify;
+use tokio::task::spawn_blocking;
+use tonic::Status;
+
+use super::messages;
+use crate::endpoint::Refusal;
+
+const ANSWER_BYTES_ABOUT: usize = 32;
+
+#[derive(Default)]
+pub(super) struct AnswerQueue {
+    state: Mutex<State>,
+    /// Notified when the peer has gone.
+    pub abandoned: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    short: Waiting,
+    long: Waiting,
+    taker: Option<Waker>,
+    closed: bool,
+}
+
+#[derive(Default)]
+struct Waiting {
+    answers: VecDeque<wire::Answer>,
+    /// The size of the pieces among them.
+    bytes: usize,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Length {
+    Short,
+    Long,
+}
+
+impl State {
+    fn waiting(&mut self, length: Length) -> &mut Waiting {
+        if length == Length::Long { &mut self.long } else { &mut self.short }
+    }
+}
+
+impl Waiting {
+    fn pop(&mut self) -> Option<wire::Answer> {
+        self.answers.pop_front().inspect(|answer| self.bytes -= piece_bytes(answer))
+    }
+}
+
+impl AnswerQueue {
+    pub fn push(&self, tag: u64, answer: wire::answer::Answer) {
+        self.push_all(Length::Short, [wire::Answer { tag, answer: Some(answer) }]);
+    }
+
+    pub fn refuse(&self, tag: u64, refusal: Refusal) {
+        self.push(tag, wire::answer::Answer::Refusal(messages::refusal_to_wire(refusal)));
+    }
+
+    /// The answer to a proposal is never refused: sessions bound them, and only this answer has their outcomes.
+    pub fn push_payload(&self, tag: u64, payload: Bytes) {
+        self.push_all(Length::Short, pieces(tag, payload));
+    }
+
+    /// The answer to queries. A peer that does not read its answers must not fill this node's memory.
+    pub async fn push_outcomes(&self, tag: u64, outcomes: Vec<Outcome>) {
+        let is_long = outcomes.iter().map(bulk_bytes).sum::<usize>() > LINK_PIECE_BYTES_MAX;
+        let length = if is_long { Length::Long } else { Length::Short };
+        if self.state.lock().waiting(length).bytes >= LINK_ANSWERS_BYTES_MAX {
+            return self.refuse(tag, Refusal::Overloaded);
+        }
+        let encode = move || messages::encode_outcomes(&outcomes);
+        match if is_long { spawn_blocking(encode).await } else { Ok(encode()) } {
+            Ok(payload) => self.push_all(length, pieces(tag, payload)),
+            Err(_) => self.refuse(tag, Refusal::ShuttingDown),
+        }
+    }
+
+    fn push_all(&self, length: Length, answers: impl IntoIterator<Item = wire::Answer>) {
+        let mut state = self.state.lock();
+        if state.closed {
+            return;
+        }
+        let waiting = state.waiting(length);
+        for answer in answers {
+            waiting.bytes += piece_bytes(&answer);
+            waiting.answers.push_back(answer);
+        }
+        if let Some(taker) = state.taker.take() {
+            taker.wake();
+        }
+    }
+
+    pub fn close(&self) {
+        let mut state = self.state.lock();
+        state.closed = true;
+        if let Some(taker) = state.taker.take() {
+            taker.wake();
+        }
+    }
+}
+
+/// The answers of a link. A message is made when the link can carry one.
+pub struct Answers(pub(super) Arc<AnswerQueue>);
+
+impl Stream for Answers {
+    type Item = Result<wire::LinkResponse, Status>;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let mut state = self.0.state.lock();
+        let (mut answers, mut bytes) = (Vec::new(), 0);
+        while bytes < LINK_MESSAGE_BYTES_TARGET
+            && let Some(answer) = state.short.pop()
+        {
+            bytes += piece_bytes(&answer) + ANSWER_BYTES_ABOUT;
+            answers.push(answer);
+        }
+        answers.extend(state.long.pop());
+        if !answers.is_empty() {
+            return Poll::Ready(Some(Ok(wire::LinkResponse { answers })));
+        }
+        if state.closed {
+            return Poll::Ready(None);
+        }
+        state.taker = Some(context.waker().clone());
+        Poll::Pending
+    }
+}
+
+impl Drop for Answers {
+    fn drop(&mut self) {
+        self.0.abandoned.notify_one();
+    }
+}
+
+fn pieces(tag: u64, mut payload: Bytes) -> impl Iterator<Item = wire::Answer> {
+    (0..payload.len().div_ceil(LINK_PIECE_BYTES_MAX).max(1)).map(move |_| {
+        let bytes = payload.split_to(payload.len().min(LINK_PIECE_BYTES_MAX));
+        let piece = wire::Piece { bytes, last: payload.is_empty() };
+        wire::Answer { tag, answer: Some(wire::answer::Answer::Piece(piece)) }
+    })
+}
+
+fn piece_bytes(answer: &wire::Answer) -> usize {
+    match &answer.answer {
+        Some(wire::answer::Answer::Piece(piece)) => piece.bytes.len(),
+        _ => 0,
+    }
+}
+
+/// The memory of those lists in the outcome of a query that can be long.
+fn bulk_bytes(outcome: &Outcome) -> usize {
+    let of_group = |group: &GroupFull| size_of_val(group) + size_of_val(&group.pending[..]);
+    match outcome {
+        Outcome::Entries(entries) => entries.packed().len(),
+        Outcome::Streams(read) => read.streams.iter().map(|stream| stream.entries.packed().len()).sum(),
+        Outcome::StreamFull(full) => {
+            full.entries.packed().len() + full.groups.iter().map(of_group).sum::<usize>()
+        }
+        Outcome::PendingRange(pending) => size_of_val(&pending[..]),
+        Outcome::Keys(keys) => size_of_val(&keys[..]),
+        Outcome::Bytes(bytes) => bytes.len(),
+        _ => 0,
+    }
+}

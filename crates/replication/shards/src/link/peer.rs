@@ -1,0 +1,237 @@
+//! The other end of a link: takes the requests of a peer in the order in which they were sent, and gives them
+//! to this node's host.
+//!
+//! Everything that belongs to a peer ends with its link. Its blocked readers leave their queues, and answers to
+//! its proposals are dropped, because its sessions ask again.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use rivermark_commands::batch::Part;
+use rivermark_commands::codec::Reader;
+use rivermark_types::limits::{BATCH_BYTES_TARGET, PEER_MESSAGE_BYTES_MAX};
+use rivermark_types::{NodeId, ShardId};
+use rivermark_wire::peer as wire;
+use rivermark_wire::peer::peer_server::{Peer, PeerServer};
+use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
+use tonic::{Request, Response, Status, Streaming};
+
+use super::answer_queue::{AnswerQueue, Answers};
+use super::messages;
+use crate::endpoint::{LeaderEndpoint, Notice, Place, Refusal, WaitEvent};
+
+/// What the service must know of its node.
+pub struct PeerOptions {
+    /// Links that are meant for another node are refused.
+    pub node: NodeId,
+    /// Links from another cluster are refused. `None` until the cluster is known.
+    pub cluster_id: Box<dyn Fn() -> Option<u128> + Send + Sync>,
+    pub status: Box<dyn Fn(wire::StatusRequest) -> wire::StatusResponse + Send + Sync>,
+}
+
+/// Serves the links and the status requests of peers.
+pub struct PeerService {
+    host: Arc<dyn LeaderEndpoint>,
+    options: PeerOptions,
+}
+
+impl PeerService {
+    pub fn new(host: Arc<dyn LeaderEndpoint>, options: PeerOptions) -> PeerServer<Self> {
+        PeerServer::new(Self { host, options })
+            .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX)
+    }
+}
+
+/// Refuses a call that is meant for another node or another cluster.
+pub fn check_hello(hello: &wire::Hello, node: NodeId, cluster_id: Option<u128>) -> Result<(), Status> {
+    if hello.to_node != node.get() {
+        let message = format!("this is node {}, not node {}", node, hello.to_node);
+        return Err(Status::failed_precondition(message));
+    }
+    let own = cluster_id.map(u128::to_be_bytes);
+    match own {
+        Some(own) if !hello.cluster_id.is_empty() && hello.cluster_id != own[..] => {
+            Err(Status::failed_precondition("this node belongs to another cluster"))
+        }
+        _ => Ok(()),
+    }
+}
+
+#[tonic::async_trait]
+impl Peer for PeerService {
+    type LinkStream = Answers;
+
+    async fn link(
+        &self,
+        request: Request<Streaming<wire::LinkRequest>>,
+    ) -> Result<Response<Self::LinkStream>, Status> {
+        let mut requests = request.into_inner();
+        let first = requests.message().await?.ok_or_else(|| Status::invalid_argument("no hello"))?;
+        let hello = first.hello.as_ref().ok_or_else(|| Status::invalid_argument("no hello"))?;
+        check_hello(hello, self.options.node, (self.options.cluster_id)())?;
+        let queue = Arc::new(AnswerQueue::default());
+        let (events, notices) = mpsc::unbounded_channel();
+        let served = Served {
+            host: Arc::clone(&self.host),
+            queue: Arc::clone(&queue),
+            places: HashMap::new(),
+            events,
+        };
+        tokio::spawn(served.run(first, requests, notices));
+        Ok(Response::new(Answers(queue)))
+    }
+
+    async fn status(
+        &self,
+        request: Request<wire::StatusRequest>,
+    ) -> Result<Response<wire::StatusResponse>, Status> {
+        Ok(Response::new((self.options.status)(request.into_inner())))
+    }
+}
+
+/// The link of one peer, seen from this side.
+struct Served {
+    host: Arc<dyn LeaderEndpoint>,
+    queue: Arc<AnswerQueue>,
+    /// The peer's blocked readers by tag. Dropping a place gives it up.
+    places: HashMap<u64, Place>,
+    events: mpsc::UnboundedSender<Notice>,
+}
+
+impl Served {
+    async fn run(
+        mut self,
+        first: wire::LinkRequest,
+        mut requests: Streaming<wire::LinkRequest>,
+        mut notices: mpsc::UnboundedReceiver<Notice>,
+    ) {
+        self.take_all(first).await;
+        loop {
+            tokio::select! {
+                message = requests.message() => match message {
+                    Ok(Some(message)) => self.take_all(message).await,
+                    Ok(None) | Err(_) => break,
+                },
+                Some((tag, event)) = notices.recv() => self.notice(tag, event),
+                () = self.queue.abandoned.notified() => break,
+            }
+        }
+        self.queue.close();
+    }
+
+    async fn take_all(&mut self, message: wire::LinkRequest) {
+        for request in message.requests {
+            self.take(request).await;
+        }
+    }
+
+    async fn take(&mut self, request: wire::Request) {
+        use wire::request::Verb;
+        let tag = request.tag;
+        let shard = ShardId::new(request.shard);
+        match request.verb {
+            Some(Verb::Propose(propose)) => self.propose(tag, shard, propose).await,
+            Some(Verb::Query(query)) => self.query(tag, shard, &query),
+            Some(Verb::Wait(wait)) => match messages::condition_from_wire(wait) {
+                Ok(condition) => {
+                    let place = self.host.park(shard, condition, tag, self.events.clone());
+                    self.places.insert(tag, place);
+                }
+                Err(messages::Malformed) => self.queue.refuse(tag, Refusal::Malformed),
+            },
+            Some(Verb::Rearm(_)) => {
+                if let Some(place) = self.places.get(&tag) {
+                    place.rearm();
+                }
+            }
+            Some(Verb::Cancel(_)) => drop(self.places.remove(&tag)),
+            Some(Verb::FindLeader(_)) => {
+                let leader = self.host.find_leader(shard);
+                let queue = Arc::clone(&self.queue);
+                tokio::spawn(async move {
+                    let leader = messages::leader_to_wire(leader.await);
+                    queue.push(tag, wire::answer::Answer::Leader(wire::Leader { leader }));
+                });
+            }
+            None => self.queue.refuse(tag, Refusal::Malformed),
+        }
+    }
+
+    /// The proposer gets the part within this call, which keeps the order of the requests.
+    async fn propose(&self, tag: u64, shard: ShardId, propose: wire::Propose) {
+        // Only a single command, such as a long transaction, makes a part this large.
+        let is_heavy = propose.part.len() > 2 * BATCH_BYTES_TARGET;
+        let Some(propose) = perform(is_heavy, move || Some(propose).filter(is_sound)).await else {
+            return self.queue.refuse(tag, Refusal::Malformed);
+        };
+        let answer = self.host.propose(shard, propose.part, propose.count);
+        let queue = Arc::clone(&self.queue);
+        tokio::spawn(async move {
+            match answer.await {
+                Ok(outcome) => {
+                    queue.push_payload(
+                        tag,
+                        perform(is_heavy, move || messages::encode_part_outcome(&outcome)).await,
+                    );
+                }
+                Err(refusal) => queue.refuse(tag, refusal),
+            }
+        });
+    }
+
+    fn query(&self, tag: u64, shard: ShardId, query: &wire::QueryAll) {
+        let Ok(queries) = messages::decode_queries(&query.queries) else {
+            return self.queue.refuse(tag, Refusal::Malformed);
+        };
+        let answer = self.host.query(shard, queries.into(), Arc::default());
+        let queue = Arc::clone(&self.queue);
+        tokio::spawn(async move {
+            match answer.await {
+                Ok(outcomes) => queue.push_outcomes(tag, outcomes).await,
+                Err(refusal) => queue.refuse(tag, refusal),
+            }
+        });
+    }
+
+    fn notice(&mut self, tag: u64, event: WaitEvent) {
+        let answer = match event {
+            WaitEvent::Woken if !self.places.contains_key(&tag) => return,
+            WaitEvent::Woken => wire::answer::Answer::Woken(wire::Woken {}),
+            WaitEvent::Moved { leader } => {
+                self.places.remove(&tag);
+                let leader = messages::leader_to_wire(leader);
+                wire::answer::Answer::Moved(wire::Moved { leader })
+            }
+            WaitEvent::Unreachable => {
+                self.places.remove(&tag);
+                wire::answer::Answer::Moved(wire::Moved { leader: 0 })
+            }
+            WaitEvent::NotUnderstood => {
+                self.places.remove(&tag);
+                return self.queue.refuse(tag, Refusal::Malformed);
+            }
+        };
+        self.queue.push(tag, answer);
+    }
+}
+
+/// The machine relies on parts that can be decoded.
+fn is_sound(propose: &wire::Propose) -> bool {
+    let mut reader = Reader::new(&propose.part);
+    Part::decode(&mut reader).is_ok_and(|part| part.count == propose.count && part.check().is_ok())
+        && reader.finish().is_ok()
+}
+
+/// Heavy work is done on another thread.
+async fn perform<T: Send + 'static>(is_heavy: bool, work: impl FnOnce() -> T + Send + 'static) -> T {
+    if !is_heavy {
+        return work();
+    }
+    match spawn_blocking(work).await {
+        Ok(done) => done,
+        // The runtime is going down, and takes this task with it.
+        Err(_) => std::future::pending().await,
+    }
+}

@@ -1,0 +1,65 @@
+//! Connects the two halves to a running node.
+
+use std::sync::Arc;
+
+use futures_util::StreamExt;
+use rivermark_raft::RaftNode;
+use rivermark_types::ShardId;
+use tokio_stream::wrappers::WatchStream;
+
+use super::client::ShardClients;
+use super::counters::Counters;
+use super::endpoint::LeaderEndpoint;
+use super::link::{LinkOptions, Links};
+use crate::client::leader_tracker::Directory;
+use crate::client::submitted::ClientOptions;
+use crate::leader::ShardHost;
+
+impl ShardClients {
+    /// The clients of a node that has started. `host` serves the shards that this node leads, and links lead to all others.
+    pub fn of_node(
+        raft: &Arc<RaftNode>,
+        host: &Arc<ShardHost>,
+        options: ClientOptions,
+        counters: Arc<Counters>,
+    ) -> Arc<Self> {
+        let links = Links::new(LinkOptions::of_node(raft), Arc::clone(&counters));
+        Self::new(Directory::of_node(raft, host, links), raft.session_seed(), options, counters)
+    }
+}
+
+impl LinkOptions {
+    fn of_node(raft: &RaftNode) -> Self {
+        let (topology, peers) = (raft.topology(), raft.peers());
+        Self {
+            node: raft.node_id(),
+            cluster_id: Box::new(move || topology.borrow().cluster_id()),
+            channel: Box::new(move |node| peers.channel(node)),
+        }
+    }
+}
+
+impl Directory {
+    fn of_node(raft: &Arc<RaftNode>, host: &Arc<ShardHost>, links: Links) -> Self {
+        let local = raft.node_id();
+        let (topology, known) = (raft.topology(), raft.topology());
+        let (hinting, asked, leaders) = (Arc::clone(raft), Arc::clone(raft), raft.leaders());
+        let host = Arc::clone(host);
+        Self {
+            replicas: Box::new(move |shard| topology.borrow().replicas(shard).to_vec()),
+            leader: Box::new(move |shard| hinting.leader_of(shard)),
+            leaders: Box::new(move |shard: ShardId| {
+                let of_shard = WatchStream::new(leaders.clone()).map(move |all| all.get(&shard).copied());
+                Some(of_shard.boxed())
+            }),
+            obstacle: Box::new(move |shard| asked.why_leaderless(shard)),
+            endpoint: Box::new(move |node| {
+                if node == local {
+                    return Some(Arc::clone(&host) as Arc<dyn LeaderEndpoint>);
+                }
+                known.borrow().node(node)?;
+                Some(links.to(node) as Arc<dyn LeaderEndpoint>)
+            }),
+        }
+    }
+}
