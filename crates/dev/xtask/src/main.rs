@@ -22,6 +22,7 @@ mod simulate;
 mod soak;
 mod suites;
 mod test;
+mod timeout;
 mod workspace;
 
 use clap::{Parser, Subcommand};

@@ -67,11 +67,6 @@ struct Shipment {
 /// The version of everything in the workspace.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Makes packages of this binary, tries them, and keeps none.
-pub fn try_out(binary: PathBuf) -> Result<()> {
-    run(&PackageArguments { only: Vec::new(), binary: Some(binary), trial: true, debian_root: None })
-}
-
 /// Makes the packages and tries them.
 ///
 /// # Errors

@@ -5,12 +5,14 @@ use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command};
+use std::process::{Child, Command, Stdio};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
-use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
+use rustix::process::Pid;
+
+use crate::timeout::{stat_fields, wait_or_kill};
 
 /// How much of a failed step's output is repeated. Test runners print their failures last.
 const REPEATED_LINES_MAX: usize = 300;
@@ -32,8 +34,8 @@ pub struct Step {
 #[derive(Clone, Copy, Default)]
 pub struct Cost {
     took: Duration,
-    /// Processor time that the step's processes used, if known. `took` also depends on steps that run at the
-    /// same time, because they compete for processors.
+    /// CPU time that the step's processes used, if known. `took` also depends on steps that run at the
+    /// same time, because they compete for CPUs.
     busy: Option<Duration>,
 }
 
@@ -48,41 +50,32 @@ pub struct Plan {
     results: Mutex<Vec<(String, Verdict, Cost)>>,
     /// The directory for the output of commands.
     logs: PathBuf,
+    /// After this time a step is killed, and fails.
+    timeout: Duration,
 }
 
 impl Plan {
-    pub fn new(logs: PathBuf) -> Self {
-        Self { results: Mutex::default(), logs }
+    pub fn new(logs: PathBuf, timeout: Duration) -> Self {
+        Self { results: Mutex::default(), logs, timeout }
     }
 
     /// Runs a command as a step and returns whether it passed. Later steps run even if it fails.
     pub fn run(&self, name: &str, command: &mut Command) -> bool {
         println!("\n=== {name}");
-        let (passed, cost, output) = run_quietly(command, &self.log_of(name));
+        let (passed, cost, output) = run_quietly(command, &self.log_of(name), self.timeout);
         print!("{output}");
         self.note(name, passed, cost, output);
         passed
     }
 
-    /// Like [`run`](Self::run), for work that is not a command.
-    pub fn perform(&self, name: &str, work: impl FnOnce() -> Result<()>) -> bool {
-        println!("\n=== {name}");
-        let start = Instant::now();
-        let done = work();
-        let output = done.as_ref().err().map(|error| format!("{error:#}\n")).unwrap_or_default();
-        print!("{output}");
-        self.note(name, done.is_ok(), start.elapsed(), output);
-        done.is_ok()
-    }
-
     /// Runs steps in their order, `lanes` at a time. The output of each is printed when it has ended.
-    pub fn run_beside(&self, lanes: usize, steps: Vec<Step>) {
+    pub fn run_in_parallel(&self, lanes: usize, steps: Vec<Step>) {
         let waiting = Mutex::new(VecDeque::from(steps));
         let work = || {
             loop {
                 let next = waiting.lock().expect("no lane panics").pop_front();
                 let Some(Step { name, mut command }) = next else { return };
-                let (passed, cost, output) = run_quietly(&mut command, &self.log_of(&name));
+                let (passed, cost, output) = run_quietly(&mut command, &self.log_of(&name), self.timeout);
                 // In one write, since other lanes print too.
                 let section = format!("\n=== {name}, {:.0} s\n{output}", cost.took.as_secs_f64());
                 let _ = std::io::stdout().write_all(section.as_bytes());
@@ -122,7 +115,7 @@ impl Plan {
     /// # Errors
     /// If a step failed. The error ends with the command that `repeat` returns for the names of those steps.
     pub fn finish(self, out: &mut impl Write, repeat: impl FnOnce(&[&str]) -> String) -> Result<()> {
-        writeln!(out, "\n=== report: seconds elapsed, and seconds of processor time")?;
+        writeln!(out, "\n=== report: seconds elapsed, and seconds of CPU time")?;
         let results = self.results.into_inner().expect("no lane panics");
         let (mut passed, mut failed, mut skipped) = (0, Vec::new(), 0);
         for (name, verdict, cost) in &results {
@@ -164,28 +157,26 @@ fn write_failure(out: &mut impl Write, name: &str, output: &str) -> std::io::Res
     output.lines().skip(omitted).try_for_each(|line| writeln!(out, "{line}"))
 }
 
-/// Runs a command and returns whether it passed and what it cost.
-fn measure(command: &mut Command) -> std::io::Result<(bool, Cost)> {
+/// Runs a command. Returns whether it passed, what it cost, and a report if it timed out.
+fn measure(command: &mut Command, timeout: Duration) -> std::io::Result<(bool, Cost, Option<String>)> {
     let start = Instant::now();
     let mut child = command.spawn()?;
-    let busy = processor_time(&child);
+    let timed_out = wait_or_kill(&child, timeout);
+    let busy = cpu_time(&child);
     let passed = child.wait().is_ok_and(|status| status.success());
-    Ok((passed, Cost { took: start.elapsed(), busy }))
+    Ok((passed, Cost { took: start.elapsed(), busy }, timed_out))
 }
 
-/// Waits until a process has ended, and returns the processor time used by it and by the children it waited
-/// for. This must run before the process is reaped, because the kernel forgets the time then.
-fn processor_time(child: &Child) -> Option<Duration> {
-    waitid(WaitId::Pid(Pid::from_child(child)), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT).ok()?;
-    let stat = fs::read_to_string(format!("/proc/{}/stat", child.id())).ok()?;
-    // The second field is the program's name in brackets, which may contain anything.
-    let fields = stat.rsplit_once(") ")?.1.split(' ').skip(11).take(4);
-    let ticks: u64 = fields.map(|field| field.parse().unwrap_or(0)).sum();
+/// The CPU time used by a process that has exited, and by the children it waited for. This must run before the process is
+/// reaped, because the kernel forgets the time then.
+fn cpu_time(child: &Child) -> Option<Duration> {
+    let fields = stat_fields(Pid::from_child(child))?;
+    let ticks: u64 = fields.iter().skip(11).take(4).map(|field| field.parse().unwrap_or(0)).sum();
     Some(Duration::from_millis(ticks * 1000 / rustix::param::clock_ticks_per_second()))
 }
 
 /// Runs a command with its output going to a file, and returns the output too.
-fn run_quietly(command: &mut Command, log: &Path) -> (bool, Cost, String) {
+fn run_quietly(command: &mut Command, log: &Path, timeout: Duration) -> (bool, Cost, String) {
     let open = || {
         fs::create_dir_all(log.parent()?).ok()?;
         let file = File::create(log).ok()?;
@@ -194,9 +185,10 @@ fn run_quietly(command: &mut Command, log: &Path) -> (bool, Cost, String) {
     let Some((out, errors)) = open() else {
         return (false, Cost::default(), format!("{} cannot be written\n", log.display()));
     };
-    match measure(command.stdout(out).stderr(errors)) {
-        Ok((passed, cost)) => {
-            (passed, cost, String::from_utf8_lossy(&fs::read(log).unwrap_or_default()).into_owned())
+    match measure(command.stdin(Stdio::null()).stdout(out).stderr(errors), timeout) {
+        Ok((passed, cost, timed_out)) => {
+            let output = String::from_utf8_lossy(&fs::read(log).unwrap_or_default()).into_owned();
+            (passed, cost, timed_out.map_or_else(|| output.clone(), |report| format!("{output}\n{report}")))
         }
         Err(error) => {
             (false, Cost::default(), format!("cannot start {:?}: {error}\n", command.get_program()))
@@ -215,10 +207,13 @@ mod tests {
     }
 
     #[test]
-    fn every_step_is_run_and_counted_whatever_becomes_of_the_others() {
+    fn every_step_runs_even_if_others_fail() {
         let logs = std::env::temp_dir().join(format!("rivermark-plan-{}", std::process::id()));
-        let plan = Plan::new(logs.clone());
-        plan.run_beside(2, vec![shell("one", "exit 1"), shell("two", "echo hello"), shell("three", "true")]);
+        let plan = Plan::new(logs.clone(), Duration::from_secs(60));
+        plan.run_in_parallel(
+            2,
+            vec![shell("one", "exit 1"), shell("two", "echo hello"), shell("three", "true")],
+        );
         let mut found: Vec<(String, bool)> = Vec::new();
         for (name, verdict, cost) in &*plan.results.lock().expect("no lane panicked") {
             found.push((name.clone(), matches!(verdict, Verdict::Passed)));
@@ -232,14 +227,26 @@ mod tests {
     }
 
     #[test]
+    fn a_step_that_hangs_fails_with_its_output_so_far() {
+        let logs = std::env::temp_dir().join(format!("rivermark-plan-hangs-{}", std::process::id()));
+        let plan = Plan::new(logs.clone(), Duration::from_secs(2));
+        assert!(!plan.run("hangs", &mut shell("hangs", "echo begun; sleep 60").command));
+        let mut report = Vec::new();
+        plan.finish(&mut report, |_| String::new()).expect_err("failed");
+        let report = String::from_utf8(report).expect("text");
+        assert!(report.contains("=== FAILED: hangs\nbegun\n\ntimed out after 2 s"), "{report}");
+        fs::remove_dir_all(logs).expect("removed");
+    }
+
+    #[test]
     fn a_failed_run_ends_with_the_failed_output_and_the_command_that_repeats_it() {
         let logs = std::env::temp_dir().join(format!("rivermark-plan-failed-{}", std::process::id()));
-        let plan = Plan::new(logs.clone());
+        let plan = Plan::new(logs.clone(), Duration::from_secs(60));
         let misformatted = shell("format", "echo misplaced brace >&2; exit 1");
-        plan.run_beside(1, vec![shell("fine", "echo all is well"), misformatted]);
+        plan.run_in_parallel(1, vec![shell("fine", "echo all is well"), misformatted]);
         plan.run("absent", &mut Command::new("/no/such/program"));
         plan.note("clippy", false, Duration::ZERO, "warning: unused\n".to_owned());
-        plan.perform("packages", || bail!("no tarball"));
+        plan.run("packages", &mut shell("packages", "echo no tarball; exit 1").command);
         plan.run("long", &mut shell("long", "seq 302; exit 1").command);
         let mut report = Vec::new();
         let error =

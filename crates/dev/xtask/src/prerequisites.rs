@@ -3,8 +3,14 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use crate::timeout::succeeds_within;
+
+/// A download that stalls must not block the run.
+pub const INSTALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Whether a program answers `--version`.
 pub fn has_program(name: &str) -> bool {
@@ -13,12 +19,8 @@ pub fn has_program(name: &str) -> bool {
 
 /// Whether a program exists and succeeds with these arguments.
 pub fn succeeds(program: &str, arguments: &[&str]) -> bool {
-    Command::new(program)
-        .args(arguments)
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .status()
-        .is_ok_and(|status| status.success())
+    let mut command = Command::new(program);
+    succeeds_within(command.args(arguments).stdout(Stdio::null()).stderr(Stdio::null()), INSTALL_TIMEOUT)
 }
 
 /// Lets this process, and those it starts, open `count` files.
@@ -59,7 +61,7 @@ pub fn ensure_debian_package(name: &str, package: &str, is_there: impl Fn() -> b
             command.args(["-n", "apt-get"]);
         }
         command.env("DEBIAN_FRONTEND", "noninteractive").args(arguments).stdout(Stdio::null());
-        command.status().is_ok_and(|status| status.success())
+        succeeds_within(&mut command, INSTALL_TIMEOUT)
     };
     let install = ["install", "-y", "--no-install-recommends", package];
     let installed = apt(&install) || (apt(&["update"]) && apt(&install));
@@ -67,8 +69,7 @@ pub fn ensure_debian_package(name: &str, package: &str, is_there: impl Fn() -> b
         return Err(format!("{name} is not installed and `apt-get install {package}` did not work"));
     }
     // Debian starts the service on its default port, but tests start their own servers.
-    let _ =
-        Command::new("service").args([package, "stop"]).stdout(Stdio::null()).stderr(Stdio::null()).status();
+    succeeds("service", &[package, "stop"]);
     is_there().then_some(()).ok_or_else(|| format!("{package} did not contain {name}"))
 }
 
@@ -83,7 +84,7 @@ pub fn ensure_conda_program(directory: &Path, package: &str) -> Result<PathBuf, 
         println!("installing {package} from conda-forge");
         let mut create = Command::new("micromamba");
         create.args(["create", "--quiet", "--yes", "--channel", "conda-forge", "--prefix"]);
-        if !create.arg(&environment).arg(package).status().is_ok_and(|status| status.success()) {
+        if !succeeds_within(create.arg(&environment).arg(package), INSTALL_TIMEOUT) {
             return Err(format!("`micromamba` is missing, or cannot install {package} from conda-forge"));
         }
     }
@@ -102,11 +103,9 @@ pub fn ensure_python(environment: &Path, requirements: &Path) -> Result<PathBuf,
             return Err("python3 -m venv did not work".to_owned());
         }
     }
-    let installed = Command::new(&python)
-        .args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "-r"])
-        .arg(requirements)
-        .status();
-    if !installed.is_ok_and(|status| status.success()) {
+    let mut pip = Command::new(&python);
+    pip.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "-r"]).arg(requirements);
+    if !succeeds_within(&mut pip, INSTALL_TIMEOUT) {
         return Err(format!("pip could not install {}", requirements.display()));
     }
     Ok(python)

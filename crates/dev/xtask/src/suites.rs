@@ -7,7 +7,8 @@ use std::process::Command;
 use anyhow::{Result, anyhow, ensure};
 use clap::Args;
 
-use crate::prerequisites::ensure_python;
+use crate::prerequisites::{INSTALL_TIMEOUT, ensure_python};
+use crate::timeout::succeeds_within;
 use crate::workspace::{Profile, build, remove_folder, root, target_directory};
 
 #[derive(Args)]
@@ -92,8 +93,7 @@ fn download(
     std::fs::create_dir_all(folder).map_err(failed)?;
     let mut pip = Command::new(python);
     task(pip.args(["-m", "pip", "--quiet", "--disable-pip-version-check"]));
-    let status = pip.args(["--require-hashes", "-r"]).arg(list).status();
-    if !status.is_ok_and(|status| status.success()) {
+    if !succeeds_within(pip.args(["--require-hashes", "-r"]).arg(list), INSTALL_TIMEOUT) {
         return Err(format!("pip could not download {}", list.display()));
     }
     std::fs::write(done, wanted).map_err(failed)

@@ -1,7 +1,7 @@
 //! `cargo xtask test` runs every test that a change must pass.
 //!
 //! One build makes all programs and lints them. Then the tests run, several at a time, because most of them
-//! wait for clusters more than they compute. The simulations use the processor time that is left.
+//! wait for clusters more than they compute. The simulations use the CPU time that is left.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -19,7 +19,7 @@ use crate::prerequisites::{
     npm_is_reachable, succeeds,
 };
 use crate::workspace::{Profile, built, cargo, root, target_directory};
-use crate::{image, model, package, releases, simulate, suites};
+use crate::{image, model, releases, simulate, suites};
 
 /// Named apart from any image that the user may have built.
 const TEST_IMAGE: &str = "rivermark-test";
@@ -33,6 +33,9 @@ pub struct TestArguments {
     /// Run only the steps whose name contains one of these words.
     #[arg(value_name = "STEP")]
     only: Vec<String>,
+    /// Kill a step that runs for longer, and count it as failed.
+    #[arg(long, default_value_t = 20)]
+    timeout_minutes: u64,
 }
 
 impl TestArguments {
@@ -109,7 +112,8 @@ const WITH_ALL_FEATURES: &str = "rivermark-chaos";
 /// If a step failed.
 pub fn run(arguments: &TestArguments) -> Result<()> {
     let root = root();
-    let plan = Plan::new(target_directory().join("steps"));
+    let plan =
+        Plan::new(target_directory().join("steps"), Duration::from_secs(60 * arguments.timeout_minutes));
     if arguments.wants("format") {
         plan.run("format", cargo(&root).args(["fmt", "--all", "--check"]));
     }
@@ -133,7 +137,7 @@ pub fn run(arguments: &TestArguments) -> Result<()> {
             run_programs(arguments, &root, &found, &plan);
         }
     } else if arguments.wants("model") {
-        plan.run_beside(1, vec![model::step()]);
+        plan.run_in_parallel(1, vec![model::step()]);
     }
     plan.finish(&mut std::io::stdout(), |failed| arguments.command_to_repeat(failed))
 }
@@ -197,8 +201,8 @@ fn run_programs(arguments: &TestArguments, root: &Path, found: &Built, plan: &Pl
         searches.push(model::step());
     }
     std::thread::scope(|scope| {
-        scope.spawn(|| plan.run_beside(1, searches));
-        plan.run_beside(LANES, steps);
+        scope.spawn(|| plan.run_in_parallel(1, searches));
+        plan.run_in_parallel(LANES, steps);
         run_packages(arguments, found, plan);
     });
 }
@@ -363,10 +367,10 @@ fn run_packages(arguments: &TestArguments, found: &Built, plan: &Plan) {
         return;
     }
     if arguments.wants("packages") {
-        plan.perform("packages", || package::try_out(binary()));
+        plan.run("packages", xtask(&["package", "--trial", "--binary"]).arg(binary()));
     }
     if let Some(program) = compose
-        && plan.perform("compose image", || image::build_image(&binary(), TEST_IMAGE))
+        && plan.run("compose image", xtask(&["image", "--tag", TEST_IMAGE, "--binary"]).arg(binary()))
     {
         let mut command = run_tests(program);
         command.arg("--test-threads=1").env("RIVERMARK_IMAGE", TEST_IMAGE);
@@ -375,6 +379,13 @@ fn run_packages(arguments: &TestArguments, found: &Built, plan: &Plan) {
         }
         plan.run("compose", &mut command);
     }
+}
+
+/// This program, so that its work runs as a process with a timeout.
+fn xtask(arguments: &[&str]) -> Command {
+    let mut command = Command::new(std::env::current_exe().unwrap_or_default());
+    command.args(arguments);
+    command
 }
 
 fn binary() -> PathBuf {
@@ -387,7 +398,8 @@ mod tests {
 
     #[test]
     fn a_name_does_not_stand_for_a_longer_one() {
-        let arguments = TestArguments { only: vec!["unit raft".to_owned(), "python".to_owned()] };
+        let arguments =
+            TestArguments { only: vec!["unit raft".to_owned(), "python".to_owned()], timeout_minutes: 1 };
         let wanted = ["unit raft", "unit raft cluster", "unit raft-log", "clients python", "tidy"]
             .map(|step| arguments.wants(step));
         assert_eq!(wanted, [true, true, false, true, false]);
@@ -402,7 +414,8 @@ mod tests {
             (&[], &["format", "build"], "format clippy"),
             (&["backup", "unit fs"], &["build"], "backup 'unit fs'"),
         ] {
-            let arguments = TestArguments { only: only.iter().map(ToString::to_string).collect() };
+            let arguments =
+                TestArguments { only: only.iter().map(ToString::to_string).collect(), timeout_minutes: 1 };
             assert_eq!(arguments.command_to_repeat(failed), format!("cargo xtask test {expected}"));
         }
     }
