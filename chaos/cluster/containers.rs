@@ -13,11 +13,11 @@ use anyhow::{Context, Result, ensure};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rivermark_tests::compose::{Changes, SERVICES};
-use rivermark_tests::decay::damage;
+use rivermark_tests::corruption::damage;
 use rivermark_tests::{Compose, Connection};
 
-use crate::folders;
-use crate::rig::{COPY_AGE, Kind, Rig, wait_until_whole};
+use crate::directories;
+use crate::test_cluster::{COPY_AGE, Kind, Rig, wait_until_whole};
 
 const NODES: u16 = 3;
 const ROUTER: u16 = 3;
@@ -136,7 +136,7 @@ impl Containers {
 
     fn lose_disk(&self, node: u16) -> Result<()> {
         self.docker(&["kill"], node)?;
-        Ok(folders::empty(&self.disks[usize::from(node)].folder)?)
+        Ok(directories::empty(&self.disks[usize::from(node)].folder)?)
     }
 
     /// Starts nodes that are down, and waits until all are healthy.
@@ -308,12 +308,12 @@ impl Rig for Containers {
                 let folder = self.disks[usize::from(node)].folder.clone();
                 let copy = folder.with_extension("copy");
                 self.docker(&["stop", "--time", STOP_SECONDS], node)?;
-                folders::replace(&copy, &folder)?;
+                directories::replace(&copy, &folder)?;
                 self.bring_back()?;
                 wait_until_whole(self.composition.http_port(node))?;
                 sleep(COPY_AGE);
                 self.docker(&["kill"], node)?;
-                folders::replace(&folder, &copy)?;
+                directories::replace(&folder, &copy)?;
                 self.disks[usize::from(node)].give_to_node()
             }
             Kind::DiskFull => {

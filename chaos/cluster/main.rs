@@ -5,7 +5,7 @@
 mod client;
 mod commands;
 mod containers;
-mod folders;
+mod directories;
 mod leaders;
 mod nemesis;
 mod observation;
@@ -13,7 +13,7 @@ mod page;
 mod processes;
 mod recorder;
 mod report;
-mod rig;
+mod test_cluster;
 mod transaction;
 mod verdict;
 mod workload;
@@ -39,7 +39,7 @@ use crate::nemesis::Nemesis;
 use crate::processes::Processes;
 use crate::recorder::Recorder;
 use crate::report::RunReport;
-use crate::rig::Rig;
+use crate::test_cluster::Rig;
 use crate::workload::{STREAMS, Workload};
 
 const NODES: u16 = 3;

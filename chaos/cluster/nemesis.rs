@@ -12,7 +12,7 @@ use rand::{Rng, SeedableRng};
 use serde::Serialize;
 
 use crate::recorder::Recorder;
-use crate::rig::{Kind, Rig};
+use crate::test_cluster::{Kind, Rig};
 
 /// A fault that was injected and repaired.
 #[derive(Clone, Debug, Serialize)]

@@ -9,11 +9,11 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rivermark_tests::Cluster;
 use rivermark_tests::cluster::Outsider;
-use rivermark_tests::decay::damage;
+use rivermark_tests::corruption::damage;
 use rustix::process::Signal;
 
-use crate::folders;
-use crate::rig::{COPY_AGE, Kind, Rig, wait_until_whole};
+use crate::directories;
+use crate::test_cluster::{COPY_AGE, Kind, Rig, wait_until_whole};
 
 const KINDS: &[(Kind, u32)] = &[
     (Kind::Kill, 8),
@@ -53,7 +53,7 @@ impl Processes {
     fn lose_disk(&mut self, node: u16) -> Result<()> {
         self.cluster.signal(node, Signal::KILL);
         self.cluster.wait_for_end(node);
-        Ok(folders::empty(&self.folder(node))?)
+        Ok(directories::empty(&self.folder(node))?)
     }
 
     fn operate(&self, arguments: &[&str]) -> Result<()> {
@@ -104,13 +104,13 @@ impl Rig for Processes {
                 let copy = self.cluster.data().join("copy");
                 self.cluster.signal(node, Signal::TERM);
                 self.cluster.wait_for_end(node);
-                folders::replace(&copy, &self.folder(node))?;
+                directories::replace(&copy, &self.folder(node))?;
                 self.cluster.restart(node);
                 wait_until_whole(self.cluster.http_port(node))?;
                 sleep(COPY_AGE);
                 self.cluster.signal(node, Signal::KILL);
                 self.cluster.wait_for_end(node);
-                folders::replace(&self.folder(node), &copy)?;
+                directories::replace(&self.folder(node), &copy)?;
             }
             Kind::Newcomer => {
                 let newcomer = self.cluster.start_node(self.next_id);

@@ -140,7 +140,7 @@ mod tests {
     use rivermark_oracle::builder::{HistoryBuilder, added, xadd};
 
     use super::*;
-    use crate::rig::Kind;
+    use crate::test_cluster::Kind;
 
     #[test]
     fn the_pause_of_a_fault_is_the_longest_gap_it_touches() {

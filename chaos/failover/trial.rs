@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::ValueEnum;
-use rivermark_tests::decay::all_vote;
+use rivermark_tests::corruption::all_vote;
 use rivermark_tests::{Cluster, Outsider};
 use rustix::process::Signal;
 use serde::Serialize;

@@ -1,9 +1,9 @@
 //! Elections, vote by vote. A candidate may campaign long before any other node hears of it.
 
+use crate::invariants::Broken;
 use crate::log::{Content, LogEntry};
 use crate::members::{Members, ReplicaId, Replicas};
 use crate::node::{Health, Role};
-use crate::promises::Broken;
 use crate::rules::Rule;
 use crate::state::State;
 use crate::steps::{Protocol, Step, Take};

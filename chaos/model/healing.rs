@@ -3,10 +3,10 @@
 //! To find out, everything runs without further faults, in one fixed order. If that ends badly, so can a real
 //! run.
 
+use crate::invariants::Broken;
 use crate::log::{Content, LOG_ENTRIES_MAX, Log, LogEntry};
 use crate::members::Replicas;
 use crate::node::{Health, Role};
-use crate::promises::Broken;
 use crate::rules::Rule;
 use crate::state::State;
 use crate::steps::Protocol;

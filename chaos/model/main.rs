@@ -44,20 +44,19 @@
 //! other programs need. It is a program of the package all the same, so that it is formatted and linted like
 //! them.
 
-mod anew;
 mod bounds;
 mod elections;
 mod faults;
 mod fingerprints;
 mod healing;
 mod identity;
+mod invariants;
 mod log;
 mod members;
 mod membership;
-mod memory;
 mod node;
 mod one_id;
-mod promises;
+mod rebuild;
 mod replication;
 mod rules;
 mod search;
@@ -66,6 +65,7 @@ mod state;
 mod steps;
 mod symmetry;
 mod trace;
+mod watermarks;
 
 use std::process::ExitCode;
 use std::time::Instant;

@@ -1,9 +1,9 @@
 //! Replication, one log entry at a time.
 
+use crate::invariants::Broken;
 use crate::log::{Content, LogEntry};
 use crate::members::Replicas;
 use crate::node::{Health, Role};
-use crate::promises::Broken;
 use crate::rules::Rule;
 use crate::state::State;
 use crate::steps::{Protocol, Step, Take};

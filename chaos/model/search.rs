@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use crate::fingerprints::Seen;
-use crate::promises::{Broken, Promise};
+use crate::invariants::{Broken, Promise};
 use crate::state::State;
 use crate::steps::Protocol;
 use crate::trace::{Origin, Trace};

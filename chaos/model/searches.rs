@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::bounds::Bounds;
-use crate::promises::Promise::{self, Heals, NothingLost, OneHistory, Survives};
+use crate::invariants::Promise::{self, Heals, NothingLost, OneHistory, Survives};
 use crate::rules::{Rule, Rules};
 
 /// When to run a search.

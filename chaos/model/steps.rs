@@ -4,8 +4,8 @@
 //! while.
 
 use crate::bounds::Bounds;
+use crate::invariants::Broken;
 use crate::node::Role;
-use crate::promises::Broken;
 use crate::rules::Rules;
 use crate::state::State;
 

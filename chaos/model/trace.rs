@@ -2,9 +2,9 @@
 
 use std::fmt;
 
+use crate::invariants::Broken;
 use crate::members::{Members, ReplicaId, Replicas};
 use crate::node::{Health, Role};
-use crate::promises::Broken;
 use crate::state::State;
 use crate::steps::{Protocol, Step};
 use crate::symmetry::Names;

@@ -21,7 +21,7 @@ use rivermark_types::{DatabaseIndex, EntryId, StreamKey};
 use tokio::time::{sleep, timeout};
 
 use crate::client::Connection;
-use crate::end::ask;
+use crate::final_checks::ask;
 use crate::history::Recorder;
 use crate::operator::{cluster_id, operator};
 use crate::workload::STREAMS;

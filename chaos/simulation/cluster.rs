@@ -12,10 +12,10 @@ use rivermark_fs::{CrashOptions, SimulatedFileSystem};
 use rivermark_oracle::keyspace::PipelineOrder;
 use rivermark_raft::{RaftRole, ReplicaStatus, Scrub};
 use rivermark_raft_log::{Options, SegmentPreparation, WriterMode};
-use rivermark_server::clock::unix_ms;
-use rivermark_server::platform::{Listeners, Platform};
-use rivermark_server::running::Running;
-use rivermark_server::start::start_on;
+use rivermark_server::process::clock::unix_ms;
+use rivermark_server::startup::platform::{Listeners, Platform};
+use rivermark_server::startup::running::Running;
+use rivermark_server::startup::start::start_on;
 use rivermark_types::{Clock, UnixMillis};
 use tokio::time::timeout;
 

@@ -12,7 +12,7 @@ mod commands;
 mod copies;
 mod determinism;
 mod disk;
-mod end;
+mod final_checks;
 mod fingerprint;
 mod history;
 mod memory_limit;
@@ -22,7 +22,7 @@ mod network;
 mod operator;
 mod outcome;
 mod run;
-mod scene;
+mod scenario;
 #[path = "../cluster/transaction.rs"]
 mod transaction;
 mod trials;

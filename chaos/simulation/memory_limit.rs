@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use crate::client::Connection;
 use crate::cluster::Layout;
-use crate::end::ask;
+use crate::final_checks::ask;
 use crate::trials::hash_tag;
 
 /// Longer than it takes nodes to pass a limit on to their shards.

@@ -13,7 +13,7 @@ use bytes::{Buf, BytesMut};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rivermark_raft::{Connection, Dialer};
-use rivermark_server::net::socket::{AnyListener, AnySocket, Listener, Socket};
+use rivermark_server::process::socket::{AnyListener, AnySocket, Listener, Socket};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf, Ready};
 use turmoil::net::{TcpListener, TcpStream};
 

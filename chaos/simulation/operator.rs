@@ -10,11 +10,11 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use rivermark_cluster::{Command, Topology};
 use rivermark_raft::Operator;
-use rivermark_server::status::ClusterStatus;
+use rivermark_server::health::status::ClusterStatus;
 use rivermark_types::NodeId;
 
 use crate::cluster::{RPC_PORT, host};
-use crate::end::ask_http;
+use crate::final_checks::ask_http;
 use crate::network::SimulatedDialer;
 
 const PAUSE_MS: std::ops::Range<u64> = 500..3_000;

@@ -25,11 +25,11 @@ use crate::history::Recorder;
 use crate::nemesis::Nemesis;
 use crate::operator::Mover;
 use crate::outcome::{Failure, Kind, Outcome};
-use crate::scene::Scene;
+use crate::scenario::Scene;
 use crate::trials::Trials;
 use crate::workload::{self, STREAMS, Turn};
 use crate::world::{CLIENTS, World};
-use crate::{determinism, end, fingerprint, memory_limit};
+use crate::{determinism, final_checks, fingerprint, memory_limit};
 
 /// The precision of the network, and of the clocks of all programs.
 const TICK: Duration = Duration::from_millis(2);
@@ -269,9 +269,9 @@ async fn clients(shared: Rc<Shared>, visit: Rc<Cell<Option<usize>>>) -> turmoil:
 
 /// Reads the final state, and runs the checks that need a repaired cluster without other clients.
 async fn conclude(shared: &Shared, trials: &Trials, backups: Option<&Backups>) -> turmoil::Result {
-    let (mut observation, differences) = end::observe(shared.plan.layout.nodes).await?;
+    let (mut observation, differences) = final_checks::observe(shared.plan.layout.nodes).await?;
     shared.findings.borrow_mut().extend(differences);
-    observation.replicas = end::examine().await?;
+    observation.replicas = final_checks::examine().await?;
     trials.settle().await?;
     if let Some(backups) = backups {
         let found = backups.check().await?;
@@ -281,10 +281,10 @@ async fn conclude(shared: &Shared, trials: &Trials, backups: Option<&Backups>) -
         let found = memory_limit::check(shared.plan.layout).await?;
         shared.findings.borrow_mut().extend(found);
     }
-    for down in end::minorities(&shared.plan.layout) {
+    for down in final_checks::minorities(&shared.plan.layout) {
         shared.down.replace(down.clone());
         tokio::time::sleep(TICK * 2).await;
-        let found = end::go_on_without(&down, &observation.streams).await?;
+        let found = final_checks::go_on_without(&down, &observation.streams).await?;
         shared.findings.borrow_mut().extend(found);
         shared.down.take();
         tokio::time::sleep(RESTARTED).await;

@@ -24,7 +24,7 @@ use tokio::time::sleep;
 
 use crate::client::Connection;
 use crate::cluster::Layout;
-use crate::end::ask;
+use crate::final_checks::ask;
 use crate::history::Recorder;
 use crate::workload::STREAMS;
 use plans::{Kind, Plan, Script};

@@ -1,12 +1,12 @@
 //! `rivermark backup` and `rivermark restore` with real clusters.
 
+mod benchmark;
 mod compare;
 mod consistency;
 mod contents;
 mod existing;
 mod faults;
-mod figures;
-mod moving;
+mod migration;
 mod operator;
 mod refusals;
 mod unfinished;

@@ -1,10 +1,11 @@
 //! Real three-node clusters, killed and restarted under load.
 
-mod across;
 mod blocking;
-mod decay;
+mod corruption;
+mod cross_shard;
 mod durability;
 mod failover;
+mod findings;
 mod full_disk;
 mod health;
 mod idempotence;
@@ -13,14 +14,13 @@ mod keys;
 mod load;
 mod membership;
 mod moves;
-mod newcomer;
 mod order;
 mod overload;
+mod quickstart;
 mod recovery;
 mod released;
 mod secret;
 mod shutdown;
 mod slow_leader;
 mod tls;
-mod told;
 mod users;

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use rivermark_tests::{Cluster, Connection, Reply};
 
-use crate::across::StopOnDrop;
+use crate::cross_shard::StopOnDrop;
 use crate::keys::{exec, pipeline, run};
 
 const ENTRIES: i64 = 20;

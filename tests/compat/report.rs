@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use rivermark_tests::notation::render::shown;
 use rivermark_tests::notation::words::Word;
-use rivermark_tests::notation::written::shown;
 
 use crate::client::Met;
 use crate::player::{End, Played, Said};

@@ -32,14 +32,15 @@ const MAP: &[(&str, &[&str])] = &[
         "cli",
         &[
             "types", "fs", "dial", "input", "commands", "cluster", "store", "raft", "config", "server",
-            "bench", "backup", "import", "survey", "output",
+            "bench", "backup", "import", "inspect", "output",
         ],
     ),
     (
         "server",
         &[
             "types", "fs", "dial", "input", "commands", "stream", "cluster", "router", "acl", "protocol",
-            "wire", "raft-log", "store", "raft", "shards", "config", "backup", "survey", "console", "output",
+            "wire", "raft-log", "store", "raft", "shards", "config", "backup", "inspect", "console",
+            "output",
         ],
     ),
     ("openraft-rt", &[]),
@@ -47,11 +48,11 @@ const MAP: &[(&str, &[&str])] = &[
     ("bench", &["output", "dial"]),
     (
         "backup",
-        &["output", "types", "commands", "stream", "cluster", "fs", "wire", "raft", "survey", "input"],
+        &["output", "types", "commands", "stream", "cluster", "fs", "wire", "raft", "inspect", "input"],
     ),
     ("import", &["output", "dial", "input", "rdb", "types"]),
-    ("survey", &["types", "commands", "stream", "output"]),
-    ("console", &["types", "survey"]),
+    ("inspect", &["types", "commands", "stream", "output"]),
+    ("console", &["types", "inspect"]),
     ("oracle", &["types"]),
     ("fuzz", &[]),
     ("xtask", &[]),

@@ -15,7 +15,7 @@ use rustix::process::Signal;
 use tempfile::TempDir;
 
 use super::{Release, for_releases, run};
-use crate::across::StopOnDrop;
+use crate::cross_shard::StopOnDrop;
 use crate::keys::{self, exec, is_error};
 use crate::load::{Load, verify};
 
@@ -71,7 +71,7 @@ fn upgrade_from_version_1(old: &Path) {
         cluster.restart(node);
     };
     let transact =
-        |cluster: &Cluster| crate::across::transact(&mut cluster.connect(0), 0, 0).expect("an answer");
+        |cluster: &Cluster| crate::cross_shard::transact(&mut cluster.connect(0), 0, 0).expect("an answer");
     upgrade(&mut cluster, 0);
     upgrade(&mut cluster, 1);
     cluster.wait_until("the refusal names the old node", |cluster| match transact(cluster) {

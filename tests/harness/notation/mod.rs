@@ -4,6 +4,6 @@
 pub mod expected;
 pub mod matching;
 pub mod parse;
+pub mod render;
 pub mod variables;
 pub mod words;
-pub mod written;

@@ -19,7 +19,7 @@ use anyhow::{Context, Result};
 use libtest_mimic::{Arguments, Failed, Trial};
 use rivermark_tests::notation::expected::Expected;
 use rivermark_tests::notation::matching::Protocol;
-use rivermark_tests::notation::written::shown;
+use rivermark_tests::notation::render::shown;
 use similar::TextDiff;
 
 use crate::run::{Got, expectation};

@@ -5,7 +5,7 @@ use std::fs;
 
 use anyhow::Result;
 use rivermark_tests::notation::matching::Protocol;
-use rivermark_tests::notation::written::{both, shown};
+use rivermark_tests::notation::render::{both, shown};
 
 use crate::run::{Got, run};
 use crate::script::{Outcome, Script, Section, Step};

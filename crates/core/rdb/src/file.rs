@@ -8,9 +8,9 @@ use rivermark_types::{EntryId, UnixMillis};
 
 use crate::error::Error;
 use crate::file_reader::{FileReader, STRING_BYTES_MAX};
+use crate::footer::{Form, VALKEY_VERSION_MIN, form};
 use crate::node::LiveEntry;
 use crate::reader::{ENDS_EARLY, Reader, SliceReader};
-use crate::seal::{Form, VALKEY_VERSION_MIN, form};
 use crate::skip::{Part, Templates, layout, skip};
 use crate::stream::{Stream, read_after_nodes, read_node};
 

@@ -6,8 +6,8 @@ use std::io::{self, BufRead};
 use crc::{Digest, Table};
 
 use crate::error::Error;
+use crate::footer::CHECKSUM;
 use crate::reader::{ENDS_EARLY, Prefix, Reader};
-use crate::seal::CHECKSUM;
 
 /// The most that Redis puts into a node. No other string that is read, rather than skipped, can be longer.
 pub(crate) const STRING_BYTES_MAX: usize = (1 << 30) + (1 << 20);

@@ -8,8 +8,8 @@ use std::borrow::Cow;
 use rivermark_types::{EntryId, UnixMillis};
 
 use crate::error::Error;
+use crate::footer::Form;
 use crate::reader::Reader;
-use crate::seal::Form;
 
 const ID_BYTES: usize = size_of::<EntryId>();
 const TIME_BYTES: usize = size_of::<UnixMillis>();

@@ -10,12 +10,12 @@ mod compression;
 mod error;
 mod file;
 mod file_reader;
+mod footer;
 mod group;
 mod idempotence;
 mod listpack;
 mod node;
 mod reader;
-mod seal;
 mod skip;
 mod stream;
 #[cfg(test)]

@@ -3,11 +3,11 @@
 use rivermark_types::EntryId;
 
 use crate::error::Error;
+use crate::footer::{Form, open};
 use crate::group::{Group, read_group};
 use crate::idempotence::{Idempotence, read_idempotence};
 use crate::node::Node;
 use crate::reader::{Reader, SliceReader, id_of_key};
-use crate::seal::{Form, open};
 
 /// What a payload holds. A stream in a file has the locations of its nodes instead of the nodes.
 #[derive(Clone, Debug)]

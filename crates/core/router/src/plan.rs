@@ -4,21 +4,22 @@
 //! which shard owns which slot. A shard executes its part as if that were the whole request, and the plan's [`Join`]
 //! knows where each part came from. Transactions, and streams that move between shards, have plans of their own.
 
-mod across;
 mod join;
+mod outbox;
 mod sequence;
 pub(crate) mod streams;
 mod writes;
 
-use join::Rule;
 use rivermark_cluster::Topology;
 use rivermark_commands::command::{CommandSpread, ReadBudget, XReadGroup};
 use rivermark_commands::query::{GroupsExist, QuerySpread, Total, XRead};
 use rivermark_commands::{Command, Query};
 use rivermark_types::{ShardId, Slot, StreamKey};
 
-pub use across::{StepsJoin, TransactionPlan, plan_move, plan_transaction};
+use join::Rule;
+
 pub use join::Join;
+pub use outbox::{StepsJoin, TransactionPlan, plan_move, plan_transaction};
 pub use sequence::GroupReadSequence;
 pub use writes::{Incomplete, PartEnd, Reached};
 

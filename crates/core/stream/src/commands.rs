@@ -3,9 +3,9 @@
 mod expire;
 mod keys;
 mod load;
+mod outbox;
 pub(crate) mod rename;
 mod transaction;
-mod transfer;
 mod xack;
 mod xadd;
 mod xautoclaim;
@@ -27,7 +27,7 @@ use rivermark_types::{StreamKey, UnixMillis, versions};
 use crate::bounds::Bounds;
 use crate::effect::Effects;
 use crate::keyspace::{Keyspace, StreamMut, Watchers};
-use crate::transfers::Transfers;
+use crate::outbox::Transfers;
 use crate::version::Version;
 
 /// The state that a transition may change, and the current stamp.
@@ -153,7 +153,7 @@ pub(crate) fn apply(change: &mut Change<'_>, command: &Command) -> Outcome {
             Outcome::Done
         }
         Command::Transaction(transaction) => transaction::apply(change, transaction),
-        Command::Transfer(transfer) => transfer::apply(change, transfer),
+        Command::Transfer(transfer) => outbox::apply(change, transfer),
     }
 }
 

@@ -12,11 +12,11 @@ use rivermark_commands::{Batch, Command, Query};
 use rivermark_types::limits::{LIGHT_ANSWERS_BYTES_MAX, LIGHT_STEPS_MAX, SLICE_ENTRIES};
 use rivermark_types::{EntryId, GroupName, StreamKey};
 
-use crate::block::Block;
 use crate::queries::View;
 use crate::sizes;
 use crate::stream::Stream;
-use crate::trim::{lowest_cursor, removed_max};
+use crate::stream::block::Block;
+use crate::stream::trim::{lowest_cursor, removed_max};
 
 /// How many bytes are decoded or copied in a step.
 const STEP_BYTES: usize = 256;

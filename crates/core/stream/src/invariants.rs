@@ -2,9 +2,9 @@
 
 use rivermark_types::{EntryId, StreamKey, versions};
 
-use crate::group::Group;
 use crate::machine::Machine;
 use crate::stream::Stream;
+use crate::stream::group::Group;
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{claim} (key {key:?})")]

@@ -8,38 +8,28 @@
 //! code that applies a command is in the file of `commands/` named after it, and reads are in `queries/`.
 
 pub mod backup;
+pub mod inspect;
 pub mod invariants;
 pub mod machine;
-pub mod survey;
+mod outbox;
 
-mod block;
 mod bounds;
 mod chunk_map;
 mod commands;
-mod consumer;
 mod cost;
 mod digest;
 mod effect;
-mod entries;
-mod field_index;
-mod group;
-mod groups;
-mod idempotence;
 mod keyspace;
-mod listpack;
-mod pending;
 mod queries;
 mod replicated;
 mod session;
 mod sizes;
 mod snapshot;
 mod stream;
-mod transfers;
-mod trim;
 mod version;
 
 pub use bounds::Bounds;
 pub use machine::{Applied, Machine, Readiness, WaitCondition};
+pub use outbox::outgoing::{LeavingStream, Parcel, PendingMove};
 pub use replicated::STREAMS;
 pub use snapshot::{Chunks, ForeignError, RestoreError, Snapshot, SnapshotRestore, restorable};
-pub use transfers::outbox::{LeavingStream, Parcel, PendingMove};

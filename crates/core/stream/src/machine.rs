@@ -24,13 +24,13 @@ use crate::bounds::Bounds;
 use crate::commands::{self, Change};
 use crate::cost;
 use crate::effect::Effects;
-use crate::group::Group;
 use crate::keyspace::Keyspace;
+use crate::outbox::Transfers;
+use crate::outbox::outgoing::Parcel;
 use crate::queries::{self, AskedBy, View};
 use crate::session::{Admission, Sessions};
 use crate::stream::Stream;
-use crate::transfers::Transfers;
-use crate::transfers::outbox::Parcel;
+use crate::stream::group::Group;
 use crate::version::Version;
 
 /// The most available entries that are counted for a blocked read. The host never tries more waiting readers

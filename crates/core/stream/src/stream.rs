@@ -3,6 +3,17 @@
 //! Invariants: `first_id` is the first live entry's id, or 0-0 if there is none; no entry's id is above
 //! `last_id`. `entries_added` has no invariant, as XSETID can set it to anything.
 
+pub(crate) mod block;
+pub(crate) mod consumer;
+pub(crate) mod entries;
+pub(crate) mod field_index;
+pub(crate) mod group;
+pub(crate) mod groups;
+pub(crate) mod idempotence;
+pub(crate) mod listpack;
+pub(crate) mod pending;
+pub(crate) mod trim;
+
 use std::sync::Arc;
 
 use rivermark_commands::command::{NewEntryId, Settings};
@@ -10,11 +21,11 @@ use rivermark_commands::fields::Fields;
 use rivermark_commands::outcome::{Rejection, StreamHead};
 use rivermark_types::{EntryId, GroupName, UnixMillis, versions};
 
-use crate::entries::EntryLog;
-use crate::group::{Group, Progress};
-use crate::groups::{GroupMut, Groups};
-use crate::idempotence::Idempotence;
 use crate::sizes;
+use crate::stream::entries::EntryLog;
+use crate::stream::group::{Group, Progress};
+use crate::stream::groups::{GroupMut, Groups};
+use crate::stream::idempotence::Idempotence;
 
 /// Clones share entries and groups until either side changes them.
 #[derive(Clone, Debug, Default)]

@@ -7,12 +7,12 @@ use anyhow::{Context, bail};
 use comfy_table::{Table, presets};
 use rivermark_config::Config;
 use rivermark_input::{ConnectionArguments, HttpAddress, TlsFiles};
+use rivermark_inspect::words::{duration, utc};
 use rivermark_output::say;
-use rivermark_server::doctor::DoctorReport;
+use rivermark_server::health::checks::judge;
+use rivermark_server::health::doctor::DoctorReport;
+use rivermark_server::health::status::{ClusterStatus, NodeSelf, RouterStatus};
 use rivermark_server::health::{Finding, Health};
-use rivermark_server::judge::judge;
-use rivermark_server::status::{ClusterStatus, NodeSelf, RouterStatus};
-use rivermark_survey::words::{duration, utc};
 use serde::de::DeserializeOwned;
 
 use crate::args::{HealthArguments, ReportFormat, StatusArguments};

@@ -6,7 +6,7 @@ use anyhow::{Context, bail};
 use rivermark_cluster::fork_id;
 use rivermark_fs::OsFileSystem;
 use rivermark_output::say;
-use rivermark_server::data_lock::DataLock;
+use rivermark_server::process::data_lock::DataLock;
 use rivermark_store::{ClusterId, NodeIdentity};
 
 /// Changes no directory unless all of them can be forked.

@@ -8,9 +8,9 @@ use std::path::Path;
 use anyhow::Context;
 use rivermark_commands::command::{Message, MissingKey, NewEntryId, Step, Transaction, Transfer, XAdd};
 use rivermark_commands::{Batch, Command, DecodeError};
+use rivermark_inspect::words::utc;
 use rivermark_output::{printable, remark, say};
 use rivermark_store::DroppedEntries;
-use rivermark_survey::words::utc;
 use rivermark_types::{DatabaseIndex, SessionId, ShardId};
 
 /// A moved stream is an argument too.

@@ -24,11 +24,11 @@ use std::process::ExitCode;
 
 use rivermark_import::ImportArguments;
 use rivermark_output::remark;
-use rivermark_server::hangup;
 use rivermark_server::health::Health;
+use rivermark_server::process::sighup;
 
 use crate::args::{Action, Arguments, ClusterAction};
-use crate::process::redis_folder;
+use crate::process::redis_directory;
 use crate::process::runtime::{on_one_thread, runtime};
 
 // The unit tests link an allocator that counts.
@@ -39,7 +39,7 @@ static ALLOCATOR: process::allocator::Allocator = process::allocator::Allocator;
 fn main() -> ExitCode {
     // Even parsing the arguments takes a while. Other subcommands should end when their terminal closes.
     if std::env::args_os().nth(1).is_some_and(|subcommand| subcommand == "server") {
-        hangup::ignore();
+        sighup::ignore();
     }
     let performed =
         perform(Arguments::of_process().action).and_then(|code| match rivermark_output::failure() {
@@ -62,7 +62,7 @@ fn perform(action: Action) -> anyhow::Result<ExitCode> {
     process::name_service::use_built_in_sources()?;
     match action {
         Action::Dev(arguments) => {
-            redis_folder::refuse(&arguments.data_dir)?;
+            redis_directory::refuse(&arguments.data_dir)?;
             // There is only one thread, because the kernel ties child processes to the thread that started them.
             on_one_thread(dev::run(arguments))?
         }

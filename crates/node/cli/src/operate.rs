@@ -17,11 +17,11 @@ use rivermark_config::{Config, InitialNode, Role};
 use rivermark_input::{ConnectionArguments, HttpAddress};
 use rivermark_output::{remark, say};
 use rivermark_raft::{Dialer, Operator, TcpDialer};
-use rivermark_server::judge::is_membership_settled;
-use rivermark_server::platform;
-use rivermark_server::secret::ClusterSecret;
-use rivermark_server::status::{ClusterStatus, NodeSelf, ShardStatus};
-use rivermark_server::tls::Certificates;
+use rivermark_server::health::checks::is_membership_settled;
+use rivermark_server::health::status::{ClusterStatus, NodeSelf, ShardStatus};
+use rivermark_server::security::secret::ClusterSecret;
+use rivermark_server::security::tls::Certificates;
+use rivermark_server::startup::platform;
 use rivermark_types::{NodeId, ShardId};
 use tokio::time::Instant;
 

@@ -4,13 +4,14 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use rivermark_config::{Config, logs};
-use rivermark_server::disk_room::{self, Waited};
-use rivermark_server::{open_files, start};
+use rivermark_server::process::disk::{self, Waited};
+use rivermark_server::process::open_files;
+use rivermark_server::startup::start;
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 
 use crate::args::ServerArguments;
 use crate::process::runtime::{on_one_thread, runtime};
-use crate::process::{freed_memory, redis_folder};
+use crate::process::{freed_memory, redis_directory};
 
 /// Operators select the lines of a node with the filter `rivermark_server`.
 const LOG_TARGET: &str = "rivermark_server::program";
@@ -21,12 +22,12 @@ pub fn run(arguments: &ServerArguments) -> anyhow::Result<ExitCode> {
     }
     let config = Config::load(arguments.config.as_deref(), &arguments.settings.0)?;
     logs::install(&config);
-    redis_folder::refuse(&config.data_dir)?;
+    redis_directory::refuse(&config.data_dir)?;
     open_files::make_room(&config)?;
     let data_dir = config.data_dir.clone();
-    if arguments.await_disk_room && disk_room::is_missing(&data_dir) {
+    if arguments.await_disk_room && disk::is_missing(&data_dir) {
         tracing::error!(target: LOG_TARGET, folder = %data_dir.display(), "the disk is full: the node waits for room");
-        if on_one_thread(disk_room::wait(&data_dir))?? == Waited::Stopped {
+        if on_one_thread(disk::wait(&data_dir))?? == Waited::Stopped {
             return Ok(ExitCode::SUCCESS);
         }
     }
@@ -36,9 +37,9 @@ pub fn run(arguments: &ServerArguments) -> anyhow::Result<ExitCode> {
     // Tasks of connections that were cut off must not keep the process alive.
     runtime.shutdown_background();
     match ended {
-        Err(error) if disk_room::is_missing(&data_dir) => {
+        Err(error) if disk::is_missing(&data_dir) => {
             tracing::error!(target: LOG_TARGET, reason = format!("{error:#}"), "the node stopped");
-            Err(disk_room::start_anew())
+            Err(disk::start_anew())
         }
         ended => ended.map(|()| ExitCode::SUCCESS),
     }

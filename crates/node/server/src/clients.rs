@@ -1,14 +1,19 @@
 //! The connections of this node, for CLIENT LIST, KILL, UNBLOCK and PAUSE.
 //!
 //! A [`Client`] is the part of a connection that others see, and through which they can end the connection or
-//! its wait. Everything else belongs to the connection's own task ([`crate::session`]).
+//! its wait. Everything else belongs to the connection's own task ([`crate::clients::connection_state`]).
 
-mod levels;
+pub mod access;
+pub mod connection_state;
+mod io_stats;
 mod line;
+pub mod monitors;
+pub mod pauses;
 pub mod reply_budget;
+pub mod sentinel;
 mod subscriptions;
 
-pub use levels::{Fill, Levels};
+pub use io_stats::{Fill, Levels};
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -28,8 +33,8 @@ use tokio_util::sync::CancellationToken;
 
 use self::reply_budget::ReplyBudget;
 use self::subscriptions::Subscriptions;
-use crate::access::Account;
-use crate::pauses::Pauses;
+use crate::clients::access::Account;
+use crate::clients::pauses::Pauses;
 
 #[derive(Debug)]
 pub struct Client {

@@ -1,5 +1,15 @@
 //! The health of a cluster and the reasons for it, as status, doctor, INFO and the metrics show them.
 
+pub mod checks;
+pub mod doctor;
+pub mod events;
+pub mod history;
+pub mod monitor;
+pub mod pressure;
+pub mod readiness;
+pub mod routers;
+pub mod status;
+
 use serde::{Deserialize, Serialize};
 
 /// A replica counts as caught up while it trails the commit by no more log entries than this.

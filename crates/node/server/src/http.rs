@@ -8,7 +8,9 @@
 
 mod activity;
 mod connection;
+pub mod console;
 mod incoming;
+pub mod metrics;
 #[cfg(test)]
 mod tests;
 
@@ -23,15 +25,15 @@ use axum::routing::get;
 use axum::{Json, Router};
 use rivermark_console::backend::Remote;
 use rivermark_console::{Console, refuse};
-use rivermark_survey::Failure;
+use rivermark_inspect::Failure;
 
 use self::connection::Service;
-use crate::doctor::DoctorReport;
-use crate::net::socket::AnyListener;
+use crate::health::doctor::{self, DoctorReport};
+use crate::health::readiness::unready;
 use crate::node::Node;
-use crate::readiness::unready;
-use crate::tls::Handshakes;
-use crate::{doctor, metrics, open_files};
+use crate::process::open_files;
+use crate::process::socket::AnyListener;
+use crate::security::tls::Handshakes;
 
 /// Serves until the node stops.
 pub async fn serve(node: Arc<Node>, listener: AnyListener, console: Option<Console>) {

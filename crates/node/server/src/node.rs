@@ -4,11 +4,9 @@
 //! hands them out: the start of the node, its listeners, and the dispatcher of a connection.
 
 pub mod backup;
-pub mod cluster_view;
-pub mod lifetime;
 pub mod memory_limit;
-pub mod shards;
-pub mod telemetry;
+pub mod saves;
+pub mod upgrade;
 
 use std::sync::Arc;
 
@@ -16,19 +14,19 @@ use rivermark_config::Config;
 use rivermark_raft::RaftNode;
 use rivermark_shards::{ShardClients, ShardHost};
 
-use self::cluster_view::ClusterView;
-use self::lifetime::Lifetime;
 use self::memory_limit::MemoryLimit;
-use self::shards::Shards;
-use self::telemetry::Telemetry;
-use crate::access::Access;
 use crate::clients::Clients;
-use crate::clock::unix_time;
-use crate::gather::Lookout;
-use crate::saves::Saves;
-use crate::sentinel::Sentinel;
-use crate::survey::{Responder, Walks};
-use crate::tls::Certificates;
+use crate::clients::access::Access;
+use crate::clients::sentinel::Sentinel;
+use crate::cluster::handle::ClusterView;
+use crate::cluster::shards::Shards;
+use crate::health::monitor::Lookout;
+use crate::inspect::{Responder, Walks};
+use crate::node::saves::Saves;
+use crate::process::clock::unix_time;
+use crate::process::shutdown_signals::Lifetime;
+use crate::security::tls::Certificates;
+use crate::telemetry::Telemetry;
 
 pub struct Node {
     /// What the node was told at its start, and by CONFIG SET since.

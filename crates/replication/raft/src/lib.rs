@@ -23,31 +23,31 @@
 //! The consensus engine's types stay in this crate (`type_config.rs`). The state machines do not know about replication, and
 //! sockets, sessions and waiters belong to the server.
 
-mod beat;
 mod clocks;
 mod codec;
 mod error;
-mod file_work;
 pub mod mutants;
 mod node;
+mod offload;
 mod replica;
 mod runtime;
+mod ticker;
 mod timing;
 mod transport;
 mod type_config;
 
 pub use clocks::CLOCK_DIFFERENCE_MAX_MS;
 pub use error::{FatalError, MembershipError, ProposeError, ReadError, ReplicaError, StartError};
-pub use file_work::{do_file_work_in_turn, file_work, is_file_work_in_turn};
 pub use node::RaftNode;
-pub use node::comparison::Comparison;
-pub use node::damaged::ScrubCounters;
-pub use node::discovery::rules::ClusterConflict;
-pub use node::node_news::SPOKEN;
-pub use node::operator::{Operator, OperatorError};
+pub use node::admin_client::{Operator, OperatorError};
+pub use node::bootstrap::discovery::rules::ClusterConflict;
+pub use node::offline::reader::{ApplyPayload, Reach, StoppedFolder};
 pub use node::options::{InitialCluster, NodeOptions, Role, SNAPSHOT_LOG_BYTES_DEFAULT, Scrub};
+pub use node::peers::node_info::SPOKEN;
+pub use node::repair::comparison::Comparison;
+pub use node::repair::damage::ScrubCounters;
 pub use node::session_seed::SESSION_SEED_FREE_BITS;
-pub use node::stopped::{ApplyPayload, Reach, StoppedFolder};
+pub use offload::{do_file_work_in_turn, file_work, is_file_work_in_turn};
 pub use replica::Replica;
 pub use replica::apply::EffectSink;
 pub use replica::leadership::Leadership;

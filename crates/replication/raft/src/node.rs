@@ -6,48 +6,26 @@
 //!
 //! This file puts the parts of a node together and owns them. Everything that runs gets only the parts that it needs.
 
-pub(crate) mod addressee;
-pub(crate) mod announce;
-pub(crate) mod audit;
-pub(crate) mod balance;
-pub(crate) mod caller;
-pub(crate) mod catch_up;
+pub(crate) mod admin_client;
+pub(crate) mod api;
+pub(crate) mod bootstrap;
 pub(crate) mod cluster_view;
-pub(crate) mod comparison;
-pub(crate) mod damaged;
-pub(crate) mod data_folder;
-pub(crate) mod discovery;
-pub(crate) mod election_watch;
-pub(crate) mod failures;
-pub(crate) mod follow;
-pub(crate) mod founding;
-pub(crate) mod handover;
-pub(crate) mod heal;
-pub(crate) mod heartbeat_answers;
+pub(crate) mod data_directory;
 pub(crate) mod hosted;
 pub(crate) mod hosting;
-pub(crate) mod joining;
-pub(crate) mod leaders;
+pub(crate) mod leadership;
 pub(crate) mod lifetime;
-pub(crate) mod majority;
 pub(crate) mod metadata;
-pub(crate) mod node_news;
-pub(crate) mod operator;
+pub(crate) mod offline;
 pub(crate) mod options;
-pub(crate) mod peer_states;
-pub(crate) mod queries;
+pub(crate) mod peers;
 pub(crate) mod reconcile;
-pub(crate) mod remember;
-pub(crate) mod scrub;
-pub(crate) mod service;
+pub(crate) mod repair;
+pub(crate) mod rpc;
 pub(crate) mod session_seed;
 pub(crate) mod starter;
-pub(crate) mod stopped;
-pub(crate) mod succession;
 #[cfg(test)]
 mod tests;
-pub(crate) mod untouched;
-pub(crate) mod updates;
 pub(crate) mod version;
 
 use std::any::Any;
@@ -62,37 +40,39 @@ use rivermark_types::{ReplicaId, ShardId};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::beat::Beat;
 use crate::clocks::Clocks;
 use crate::error::StartError;
-use crate::file_work::file_work;
-use crate::node::announce::Announcer;
-use crate::node::balance::Balance;
-use crate::node::caller::Caller;
+use crate::node::bootstrap::announce::Announcer;
+use crate::node::bootstrap::bootstrapper::Founding;
+use crate::node::bootstrap::catch_up;
+use crate::node::bootstrap::discovery::Discovery;
+use crate::node::bootstrap::discovery::rules::LocalIdentity;
+use crate::node::bootstrap::join::Joiner;
 use crate::node::cluster_view::ClusterView;
-use crate::node::comparison::Comparer;
-use crate::node::damaged::ScrubCounters;
-use crate::node::data_folder::DataFolder;
-use crate::node::discovery::Discovery;
-use crate::node::discovery::rules::LocalIdentity;
-use crate::node::election_watch::ElectionWatch;
-use crate::node::follow::{Followed, Follower};
-use crate::node::founding::Founding;
-use crate::node::heal::Healer;
+use crate::node::data_directory::DataFolder;
 use crate::node::hosted::HostedReplicas;
 use crate::node::hosting::Hosting;
-use crate::node::joining::Joiner;
+use crate::node::leadership::balance::Balance;
+use crate::node::leadership::election_monitor::ElectionWatch;
+use crate::node::leadership::fast_failover::Succession;
 use crate::node::lifetime::Lifetime;
 use crate::node::metadata::MetadataProposer;
 use crate::node::options::{InitialCluster, NodeOptions, Role};
+use crate::node::peers::watch::{Followed, Follower};
 use crate::node::reconcile::Reconciler;
-use crate::node::scrub::Scrubber;
+use crate::node::repair::comparison::Comparer;
+use crate::node::repair::damage::ScrubCounters;
+use crate::node::repair::rebuild::Healer;
+use crate::node::repair::scrub::Scrubber;
+use crate::node::repair::{audit, failures, rollback_evidence};
+use crate::node::rpc::caller::Caller;
 use crate::node::starter::Starter;
-use crate::node::succession::Succession;
+use crate::offload::file_work;
 use crate::replica::ReplicaContext;
 use crate::replica::apply::Audience;
-use crate::replica::speaker::Speaker;
+use crate::replica::network::Speaker;
 use crate::runtime::spawn;
+use crate::ticker::Beat;
 use crate::transport::Peers;
 use crate::transport::heartbeats::Heartbeats;
 
@@ -290,7 +270,7 @@ impl RaftNode {
             spawn(self.balance().run(self.beat)),
             spawn(catch_up::run(Arc::clone(&self.view), Arc::clone(&self.metadata), stopping())),
             spawn(Arc::new(self.healer()).run(self.beat, stopping())),
-            spawn(remember::run(
+            spawn(rollback_evidence::run(
                 Arc::clone(&self.hosted),
                 Arc::clone(&self.folder),
                 Arc::clone(&self.view),

@@ -3,37 +3,29 @@
 //! A replica starts from what is on its node's disk, and never begins anew where data is present. Its tasks end with it.
 
 pub(crate) mod apply;
-pub(crate) mod breakages;
 pub(crate) mod checkpoints;
-pub(crate) mod commit_news;
+pub(crate) mod commit_coalescer;
 pub(crate) mod confirm;
 pub(crate) mod convert;
 pub(crate) mod data;
 pub(crate) mod divergence;
 pub(crate) mod election_clock;
 pub(crate) mod engine_config;
-pub(crate) mod histories;
-pub(crate) mod history;
 pub(crate) mod leadership;
 pub(crate) mod leadership_task;
-pub(crate) mod members;
+pub(crate) mod legacy_promise;
 pub(crate) mod membership;
-pub(crate) mod memory;
+pub(crate) mod mutant_faults;
 pub(crate) mod network;
-pub(crate) mod parting;
-pub(crate) mod past_ends;
+pub(crate) mod peer_client;
 pub(crate) mod propose;
 pub(crate) mod read;
-pub(crate) mod saving;
 pub(crate) mod snapshot;
-pub(crate) mod snapshot_keeper;
-pub(crate) mod snapshot_receiving;
-pub(crate) mod snapshot_sending;
-pub(crate) mod speaker;
 pub(crate) mod stamps;
 pub(crate) mod status;
 #[cfg(test)]
 mod tests;
+pub(crate) mod watermarks;
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -53,28 +45,28 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::beat::Beat;
 use crate::clocks::Clocks;
 use crate::codec::Codec;
 use crate::error::{FatalError, ProposeError, ReadError, ReplicaError};
-use crate::file_work::file_work;
 use crate::mutants::{self, Mutant};
+use crate::offload::file_work;
 use crate::replica::apply::{Applier, Audience, MachineCell, Raft};
 use crate::replica::data::{check_history, find_damage};
+use crate::replica::divergence::history::Divergence;
 use crate::replica::election_clock::ElectionClock;
 use crate::replica::engine_config::engine_config;
-use crate::replica::history::Divergence;
 use crate::replica::leadership::Leadership;
 use crate::replica::leadership_task::LeadershipTask;
-use crate::replica::past_ends::PastEnds;
+use crate::replica::membership::lag_tracker::PastEnds;
+use crate::replica::network::Speaker;
 use crate::replica::propose::plan::Plan;
 use crate::replica::propose::queue::{EncodedPart, ProposeQueue};
 use crate::replica::propose::run::Proposer;
 use crate::replica::read::{ReadQueue, Reader, Round};
-use crate::replica::snapshot_keeper::SnapshotKeeper;
-use crate::replica::speaker::Speaker;
+use crate::replica::snapshot::scheduler::SnapshotKeeper;
 use crate::replica::stamps::Stamps;
 use crate::runtime::spawn;
+use crate::ticker::Beat;
 use crate::timing::Timing;
 use crate::type_config::{LogId, TypeConfig};
 
@@ -140,13 +132,13 @@ impl Replica {
         let started = Instant::now();
         let shard_log = context.log.shard(shard);
         if mutants::is_on(Mutant::ForgetVote) {
-            breakages::forget_vote(&shard_log);
+            mutant_faults::forget_vote(&shard_log);
         }
         let kind = if shard == ShardId::METADATA { context.metadata } else { context.streams };
         let cell = Arc::new(MachineCell::new(kind));
         check_history(&shard_log, &context.snapshots)?;
         if id.number() == 0 {
-            parting::check(&context.log, shard)?;
+            legacy_promise::check(&context.log, shard)?;
         }
         let (snapshots, audience) = (context.snapshots.clone(), context.audience.clone());
         let machine = Applier::new(shard, Arc::clone(&cell), snapshots, context.log.clone(), audience);
@@ -323,7 +315,7 @@ impl Replica {
         }
     }
 
-    /// Must be called every [`crate::replica::past_ends::NOTED_EVERY`].
+    /// Must be called every [`crate::replica::membership::lag_tracker::NOTED_EVERY`].
     pub(crate) fn note_end(&self) {
         self.cell.checkpoints.release_unwanted();
         if self.is_leader() {

@@ -2,7 +2,7 @@
 //!
 //! Each peer has two channels, so that a heartbeat never waits behind megabytes. The control channel is for elections, heartbeats
 //! and other small calls. The bulk channel is for log entries, snapshots and the server's own traffic. Both connect when they are
-//! first used, and again after a failure, directly or through another node ([`crate::transport::roads`]). Both send HTTP/2 pings
+//! first used, and again after a failure, directly or through another node ([`crate::transport::relay`]). Both send HTTP/2 pings
 //! even when idle. Without them, a connection that is half-open after a network failure would stay dead for good.
 //!
 //! On a slow line, a ping waits behind the megabytes that were sent before it. So the bulk channel is patient with pings. It ends
@@ -11,7 +11,7 @@
 
 pub(crate) mod dialer;
 pub(crate) mod heartbeats;
-pub(crate) mod roads;
+pub(crate) mod relay;
 pub(crate) mod severable;
 
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ use tokio::sync::watch;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::transport::dialer::Dialer;
-use crate::transport::roads::Roads;
+use crate::transport::relay::Roads;
 use crate::transport::severable::severable;
 
 /// Covers all ways to reach a node. The direct one is tried first.

@@ -22,7 +22,7 @@ use super::counters::Counters;
 use super::endpoint::{
     LeaderEndpoint, Notice, Place, ProposeAnswer, QueryAnswer, Refusal, WaitCondition, WaitEvent,
 };
-use crate::blocking::waiting_room::WaitingRoom;
+use crate::blocking::leader_waiters::WaitingRoom;
 use crate::leader::queries::answer;
 
 pub struct ShardHost {

@@ -22,7 +22,7 @@ pub mod leader;
 pub mod link;
 mod wiring;
 
-pub use blocking::turns::{Turn, Turns};
+pub use blocking::local_waiters::{Turn, Turns};
 pub use blocking::waits::{Wait, Wake};
 pub use client::ShardClients;
 pub use client::encoded::EncodedCommands;

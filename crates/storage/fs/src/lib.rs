@@ -13,9 +13,9 @@
 
 mod background;
 mod folders;
+mod incremental_sync;
 mod os;
 mod simulated;
-mod steady;
 
 use std::fmt::Debug;
 use std::io::{self, IoSlice};
@@ -24,9 +24,9 @@ use std::sync::Arc;
 
 pub use background::spawn_in_background;
 pub use folders::create_durably;
+pub use incremental_sync::SteadySync;
 pub use os::OsFileSystem;
 pub use simulated::{CrashOptions, SimulatedFileSystem, Unsynced};
-pub use steady::SteadySync;
 
 pub type SharedFileSystem = Arc<dyn FileSystem>;
 

@@ -8,8 +8,8 @@ use anyhow::{Context, bail, ensure};
 use futures_util::future::LocalBoxFuture;
 use parking_lot::Mutex;
 use rivermark_cluster::Command;
+use rivermark_inspect::words;
 use rivermark_output::{remark, say};
-use rivermark_survey::words;
 
 use crate::arguments::BackupArguments;
 use crate::destination::Destination;

@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rivermark_inspect::words;
 use rivermark_output::printable;
 use rivermark_stream::backup::Rehearsal;
-use rivermark_survey::words;
 
 use crate::catalog::{Listed, PiecePlace, Span};
 use crate::progress::Progress;

@@ -23,8 +23,8 @@ use tonic::{Status, Streaming};
 
 use crate::access::ShardAccess;
 use crate::catalog::decode_listing;
-use crate::cutting::cut;
 use crate::loads::in_calls;
+use crate::packing::cut;
 
 /// The longest that one attempt holds up a write, even if the caller stops or dies.
 pub(crate) const WRITE_PAUSE_MAX: Duration = Duration::from_millis(500);

@@ -20,8 +20,8 @@ use rivermark_stream::backup::{Ledger, Pruned, Pruner, StreamImage};
 use rivermark_stream::{LeavingStream, Machine, Parcel, STREAMS};
 use rivermark_types::{ShardId, StreamKey, UnixMillis};
 
-use crate::cutting::cut;
 use crate::destination::Destination;
+use crate::packing::cut;
 use crate::progress::Progress;
 use crate::writer::{Origin, Writer};
 

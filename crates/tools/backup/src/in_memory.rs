@@ -13,12 +13,12 @@ use rivermark_types::{SessionId, StreamKey};
 use crate::arguments::ClusterArguments;
 use crate::catalog::Catalog;
 use crate::chain::Chain;
-use crate::existing::Mode;
 use crate::live::read_cluster;
-use crate::loader::Loader;
 use crate::loads::{LOAD_BYTES_TARGET, Target};
 use crate::reader::BackupFile;
 use crate::remote::Remote;
+use crate::restore::existing::Mode;
+use crate::restore::loader::Loader;
 use crate::writer::Writer;
 
 const NAME: &str = "the backup in memory";

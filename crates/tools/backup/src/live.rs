@@ -22,7 +22,7 @@ use tonic::Status;
 
 use crate::capture::{Image, garbled, next_part, take_images};
 use crate::catalog::{Catalog, Listed, listings};
-use crate::cutting::Piece;
+use crate::packing::Piece;
 use crate::progress::Progress;
 use crate::remote::{Remote, is_final};
 use crate::writer::{Origin, Writer};

@@ -4,8 +4,8 @@ use std::io::{IsTerminal, stderr};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use rivermark_inspect::words;
 use rivermark_output::write_remark;
-use rivermark_survey::words;
 
 const SHOWN_EVERY: Duration = Duration::from_millis(100);
 const CLEAR_LINE: &str = "\r\x1b[K";

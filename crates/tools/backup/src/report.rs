@@ -2,8 +2,8 @@
 
 use rivermark_cluster::{ClusterSettings, Setting, Topology};
 use rivermark_commands::command::StreamTotals;
+use rivermark_inspect::words;
 use rivermark_output::{printable, remark};
-use rivermark_survey::words;
 use rivermark_types::StreamKey;
 
 use crate::catalog::Listed;

@@ -3,6 +3,9 @@
 //! The files are checked before the cluster is touched. The cluster notes which restores are unfinished, and each stream shows how
 //! far it has come, so the same command continues from any machine. `existing.rs` decides about streams that are already there.
 
+pub(crate) mod existing;
+pub(crate) mod loader;
+
 use std::collections::BTreeSet;
 use std::os::unix::ffi::OsStrExt;
 use std::time::{Instant, SystemTime};
@@ -12,21 +15,21 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use rivermark_cluster::command::SetUser;
 use rivermark_cluster::{Command, Setting, Topology};
+use rivermark_inspect::words;
 use rivermark_output::{remark, say};
-use rivermark_survey::words;
 use rivermark_types::StreamKey;
 use rivermark_types::glob::glob_matches;
 
 use crate::arguments::RestoreArguments;
 use crate::catalog::{Catalog, Listed, encoded};
 use crate::chain::Chain;
-use crate::existing::{Mode, first_existing};
-use crate::loader::{Loader, find_progress};
 use crate::loads::Target;
 use crate::remote::{Connecting, Remote};
 use crate::report::{
     counted, stream_name, totals, users_and_settings, warn_of_missing, warn_of_unfinished_restore,
 };
+use crate::restore::existing::{Mode, first_existing};
+use crate::restore::loader::{Loader, find_progress};
 
 const UNFINISHED: &str = "the restore is unfinished, and the same command continues it";
 /// How many of the skipped streams are named.

@@ -20,8 +20,8 @@ use rivermark_types::{SessionId, StreamKey, UnixMillis};
 
 use self::commands::key_of;
 use crate::chain::Chain;
-use crate::cutting::cut;
 use crate::loads::{LOAD_BYTES_TARGET, Target};
+use crate::packing::cut;
 use crate::reader::BackupFile;
 use crate::writer::{Origin, Writer};
 

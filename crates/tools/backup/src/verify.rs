@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
+use rivermark_inspect::words;
 use rivermark_output::{printable, say};
 use rivermark_stream::backup::Outline;
-use rivermark_survey::words;
 
 use crate::catalog::Listed;
 use crate::chain::Chain;

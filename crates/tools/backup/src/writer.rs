@@ -6,8 +6,8 @@ use rivermark_cluster::Topology;
 use rivermark_types::UnixMillis;
 
 use crate::catalog::{Catalog, PiecePlace, Summary, decode_listing, encoded, listings};
-use crate::cutting::Piece;
 use crate::frame::{Compressor, Header, Kind, PREAMBLE_BYTES, preamble};
+use crate::packing::Piece;
 
 pub(crate) struct Writer<W> {
     pub out: W,

@@ -6,8 +6,8 @@
 use std::net::SocketAddr;
 
 use async_trait::async_trait;
-use rivermark_survey::peek::{Detail, DetailRequest};
-use rivermark_survey::{
+use rivermark_inspect::peek::{Detail, DetailRequest};
+use rivermark_inspect::{
     Entries, EntriesRequest, Failure, GroupColumn, GroupRow, Id, ListRequest, Listing, StreamColumn,
     StreamRow, Text,
 };

@@ -3,7 +3,7 @@
 use axum::http::HeaderMap;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use rivermark_survey::Failure;
+use rivermark_inspect::Failure;
 
 use crate::backend::{Backend, Policy, User};
 use crate::origin::{Origin, header};

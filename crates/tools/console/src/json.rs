@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use rivermark_survey::{EntriesRequest, Failure, ListRequest, Parameters, Refusal};
+use rivermark_inspect::{EntriesRequest, Failure, ListRequest, Parameters, Refusal};
 
 use crate::backend::User;
 

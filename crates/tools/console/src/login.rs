@@ -1,6 +1,6 @@
 //! The forms that log in and allow changes.
 
-use rivermark_survey::{Parameters, Text, link};
+use rivermark_inspect::{Parameters, Text, link};
 
 use crate::backend::User;
 use crate::html::{Banner, Block, Form, Input, Page, Section, Tone, name, spans};

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use axum::http::HeaderMap;
 use axum::http::uri::Authority;
-use rivermark_survey::Failure;
+use rivermark_inspect::Failure;
 
 use crate::backend::{Policy, Remote};
 

@@ -7,7 +7,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, StatusCode};
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use futures_util::future::BoxFuture;
-use rivermark_survey::{Failure, Parameters, link, words};
+use rivermark_inspect::{Failure, Parameters, link, words};
 
 use crate::backend::{Backend, Policy, Remote, User};
 use crate::changes::dialog::Dialog;

@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use ring::hmac::{self, HMAC_SHA256, Key};
-use rivermark_survey::Text;
+use rivermark_inspect::Text;
 use serde::{Deserialize, Serialize};
 
 const IDLE_MS_MAX: u64 = 30 * 60_000;

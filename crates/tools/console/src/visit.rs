@@ -2,8 +2,8 @@
 //!
 //! All links are relative, so that they hold on every node and under the prefix of a proxy.
 
-use rivermark_survey::peek::DetailRequest;
-use rivermark_survey::{
+use rivermark_inspect::peek::DetailRequest;
+use rivermark_inspect::{
     EntriesRequest, Failure, Gap, GroupColumn, GroupRow, Id, ListRequest, Parameters, Text, link,
 };
 

@@ -2,8 +2,8 @@
 
 mod cluster;
 mod dump;
-mod history;
 mod live;
+mod loss_detector;
 mod replica;
 
 use std::fmt;
@@ -11,12 +11,12 @@ use std::fmt;
 use rivermark_types::EntryId;
 
 pub(crate) use self::dump::{Dump, is_file};
-pub(crate) use self::history::Epoch;
 pub(crate) use self::live::Live;
 use crate::fault::Result;
 use crate::model::{Entry, Group, Key, Members, Name, Stream};
 use crate::paging::{Order, Page, PageRequest, Span};
 use crate::read;
+pub(crate) use crate::source::loss_detector::Epoch;
 
 pub(crate) enum Source {
     Live(Box<Live>),

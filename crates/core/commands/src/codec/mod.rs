@@ -11,7 +11,9 @@
 //! Framing and checksums are not handled here. They belong to the code that stores or sends the bytes.
 
 mod batch;
-mod former;
+#[cfg(test)]
+mod golden;
+mod legacy;
 mod outcome;
 mod reader;
 mod values;
@@ -26,10 +28,8 @@ pub use values::{
 
 pub use wire::{Wire as WireValue, wire_struct};
 
-pub(crate) use former::configure as former_configure;
+pub(crate) use legacy::configure as former_configure;
 pub(crate) use wire::{EXTENDED, take_mark, wire_enum};
 
-#[cfg(test)]
-mod frozen;
 #[cfg(test)]
 mod tests;

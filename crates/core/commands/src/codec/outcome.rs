@@ -41,7 +41,7 @@ wire_enum! {
         68 => Unfinished { removed, read, next },
         69 => Waiting { progress },
         70 => MoveWatermarks(lanes),
-        ; formerly 12 => super::former::stream_info, 13 => super::former::stream_full,
+        ; formerly 12 => super::legacy::stream_info, 13 => super::legacy::stream_full,
     }
     Rejection {
         1 => NoSuchKey,

@@ -9,7 +9,7 @@ use crate::resp::{Request, parse_integer};
 /// The arguments of a request that are still to be parsed. Taking one when none is left is the command's
 /// wrong-arity error.
 #[derive(Clone, Debug)]
-pub(super) struct Arguments<'a> {
+pub(crate) struct Arguments<'a> {
     command: &'static str,
     request: &'a Request,
     next: usize,

@@ -1,6 +1,12 @@
 //! Connection commands with few or no arguments: PING, ECHO, AUTH, SELECT, QUIT, RESET, READONLY, READWRITE,
 //! ASKING, MONITOR.
 
+pub(crate) mod client;
+pub(crate) mod client_kill;
+pub(crate) mod hello;
+pub(crate) mod pubsub;
+pub(crate) mod transaction;
+
 use bytes::Bytes;
 use rivermark_types::DatabaseIndex;
 

@@ -1,6 +1,11 @@
 //! Commands for keys of any type: DEL, UNLINK, EXISTS, TOUCH, TYPE, KEYS, RANDOMKEY, DBSIZE, FLUSHDB,
 //! FLUSHALL, OBJECT.
 
+pub(crate) mod expire;
+pub(crate) mod rename;
+pub(crate) mod scan;
+pub(crate) mod ttl;
+
 use rivermark_commands::query::{KeyProperty, Keys, Property};
 use rivermark_commands::{Command, Query};
 

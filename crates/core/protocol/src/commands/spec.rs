@@ -234,7 +234,7 @@ impl CommandSpec {
                 first..last.saturating_add(1).min(request.len())
             }
             KeySpec::Streams { .. } => {
-                let words = super::streams_option::find(request, self.name_words())
+                let words = super::streams::options::keys_position::find(request, self.name_words())
                     .ok_or(ReplyError::GetKeysInvalid)?;
                 let left = request.len() - words;
                 if left == 0 || !left.is_multiple_of(2) {

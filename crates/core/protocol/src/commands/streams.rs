@@ -1,5 +1,6 @@
 //! The table of the stream commands. The grammar of each is in the file named after it.
 
+pub(crate) mod options;
 mod xack;
 mod xackdel;
 mod xadd;

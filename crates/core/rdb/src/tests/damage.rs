@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 use proptest::sample::select;
 
-use super::made::{PAYLOADS, SMALL, seal};
+use super::fixtures::{PAYLOADS, SMALL, seal};
 use crate::read;
 
 const CORPUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/corpus/payloads");

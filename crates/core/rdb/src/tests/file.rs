@@ -2,8 +2,8 @@
 
 use proptest::prelude::*;
 
-use super::made::{PAYLOADS, SMALL, entries};
-use crate::seal::CHECKSUM;
+use super::fixtures::{PAYLOADS, SMALL, entries};
+use crate::footer::CHECKSUM;
 use crate::{FileError, LiveEntry, NodeLocation, Record, Value, read, scan};
 
 const CORPUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/corpus/files");

@@ -2,5 +2,5 @@
 
 mod damage;
 mod file;
-mod made;
-mod seal;
+mod fixtures;
+mod footer;

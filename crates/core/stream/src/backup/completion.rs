@@ -11,8 +11,8 @@ use crate::commands::rename::put;
 use crate::commands::{self, Change};
 use crate::effect::Effects;
 use crate::machine::Machine;
+use crate::outbox::outgoing::{LeavingStream, Parcel};
 use crate::snapshot::Snapshot;
-use crate::transfers::outbox::{LeavingStream, Parcel};
 
 /// A shard's state with nothing left to receive.
 pub struct Completed {

@@ -10,8 +10,8 @@ use rivermark_commands::{Batch, Command, Part};
 use rivermark_types::ShardId;
 
 use crate::machine::Machine;
-use crate::transfers::Transfers;
-use crate::transfers::outbox::Parcel;
+use crate::outbox::Transfers;
+use crate::outbox::outgoing::Parcel;
 
 #[derive(Default)]
 pub struct Ledger {

@@ -13,7 +13,7 @@ use rivermark_types::ShardId;
 use super::ledger::Ledger;
 use super::outline::Outline;
 use crate::machine::{Applied, Machine};
-use crate::transfers::outbox::Parcel;
+use crate::outbox::outgoing::Parcel;
 
 const NOTHING: Transaction = Transaction { watches: Vec::new(), steps: Vec::new() };
 

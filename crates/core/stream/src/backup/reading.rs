@@ -6,12 +6,12 @@ use rivermark_types::StreamKey;
 use rivermark_types::limits::BATCH_BYTES_TARGET;
 
 use super::outline::Outline;
-use crate::block::Block;
 use crate::digest::Digest;
+use crate::outbox::outgoing::LeavingStream;
 use crate::snapshot::image::Snapshot;
 use crate::snapshot::record::{Record, stream_records};
 use crate::stream::Stream;
-use crate::transfers::outbox::LeavingStream;
+use crate::stream::block::Block;
 
 /// A record must fit into a command, and `stream-node-max-bytes` allows blocks that do not. Larger ones than this are split.
 const BLOCK_BYTES_MAX: usize = BATCH_BYTES_TARGET;

@@ -6,7 +6,7 @@ use rivermark_types::{EntryId, UnixMillis};
 
 use super::Change;
 use crate::keyspace::StreamMut;
-use crate::trim::trim;
+use crate::stream::trim::trim;
 
 /// Adds an entry, then trims, which may remove the new entry itself (`MAXLEN 0`).
 pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> Outcome {

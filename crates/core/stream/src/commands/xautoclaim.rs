@@ -6,7 +6,7 @@ use rivermark_types::EntryId;
 
 use super::Change;
 use super::xclaim::{Claim, count_deliveries, stream_to_claim};
-use crate::pending::PendingRecord;
+use crate::stream::pending::PendingRecord;
 
 /// How many pending records to look at for each entry wanted.
 const SCANNED_PER_COUNT: u64 = 10;

@@ -7,13 +7,13 @@ use rivermark_commands::outcome::{Claimed, Outcome, Rejection};
 use rivermark_types::{ConsumerName, EntryId, UnixMillis};
 
 use super::Change;
-use crate::consumer::{ConsumerId, Created};
-use crate::entries::Finder;
-use crate::group::Group;
-use crate::groups::GroupMut;
 use crate::keyspace::StreamMut;
-use crate::pending::{DELIVERY_COUNT_MAX, PendingRecord};
 use crate::stream::Stream;
+use crate::stream::consumer::{ConsumerId, Created};
+use crate::stream::entries::Finder;
+use crate::stream::group::Group;
+use crate::stream::groups::GroupMut;
+use crate::stream::pending::{DELIVERY_COUNT_MAX, PendingRecord};
 
 /// Assigns pending entries to the claiming consumer.
 pub(super) fn apply(change: &mut Change<'_>, command: &XClaim) -> Outcome {

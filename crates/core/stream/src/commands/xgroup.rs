@@ -11,10 +11,10 @@ use rivermark_types::EntryId;
 use rivermark_types::limits::SLICE_ENTRIES;
 
 use super::{Change, integer, unfinished};
-use crate::consumer::Created;
-use crate::group::Group;
 use crate::keyspace::StreamMut;
 use crate::stream::Stream;
+use crate::stream::consumer::Created;
+use crate::stream::group::Group;
 
 pub(super) fn create(change: &mut Change<'_>, command: &XGroupCreate) -> Outcome {
     let watchers = change.metadata_watchers();

@@ -5,7 +5,7 @@ use rivermark_commands::command::{Force, NackMode, XNack};
 use rivermark_commands::outcome::{Outcome, Rejection};
 
 use super::{Change, integer};
-use crate::pending::DELIVERY_COUNT_MAX;
+use crate::stream::pending::DELIVERY_COUNT_MAX;
 
 /// Takes pending entries away from their consumers, whichever those are, and returns how many there were.
 pub(super) fn apply(change: &mut Change<'_>, command: &XNack) -> Outcome {

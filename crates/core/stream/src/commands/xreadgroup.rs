@@ -11,11 +11,11 @@ use rivermark_types::limits::SLICE_ENTRIES;
 use rivermark_types::{EntryId, UnixMillis, versions};
 
 use super::Change;
-use crate::consumer::{ConsumerId, Created};
-use crate::entries::Finder;
-use crate::group::{Group, Progress};
-use crate::pending::DELIVERY_COUNT_MAX;
 use crate::stream::Stream;
+use crate::stream::consumer::{ConsumerId, Created};
+use crate::stream::entries::Finder;
+use crate::stream::group::{Group, Progress};
+use crate::stream::pending::DELIVERY_COUNT_MAX;
 
 pub(super) fn apply(change: &mut Change<'_>, command: &XReadGroup) -> Outcome {
     read_streams(change, command, ReadProgress::START, u64::MAX)
@@ -176,7 +176,7 @@ impl<'a> Read<'a> {
     fn claim(&mut self, min_idle_ms: u64) {
         let group = &self.stream.groups[&self.command.group];
         let (mut claimed, mut finder) = (Vec::new(), Finder::new(&self.stream.entries));
-        let idle_enough = |(_, record): &(EntryId, &crate::pending::PendingRecord)| {
+        let idle_enough = |(_, record): &(EntryId, &crate::stream::pending::PendingRecord)| {
             record.is_idle_for(min_idle_ms, self.now)
         };
         for (id, record) in group.pending.by_turn().take_while(idle_enough) {

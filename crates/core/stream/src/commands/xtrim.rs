@@ -5,7 +5,7 @@ use rivermark_commands::outcome::Outcome;
 use rivermark_types::EntryId;
 
 use super::{Change, integer, unfinished};
-use crate::trim::{trim, trim_slice};
+use crate::stream::trim::{trim, trim_slice};
 
 /// Trims a stream and returns how many entries were removed.
 pub(super) fn apply(change: &mut Change<'_>, command: &XTrim) -> Outcome {

@@ -9,8 +9,8 @@ use rivermark_types::{StreamKey, UnixMillis};
 use super::{dump, keys, xinfo, xpending, xrange, xrangebyscore, xread};
 use crate::commands::integer;
 use crate::keyspace::Keyspace;
+use crate::outbox::Transfers;
 use crate::stream::Stream;
-use crate::transfers::Transfers;
 
 /// The shard at one moment. Keys whose deadline has been reached are missing.
 pub(crate) struct View<'a> {

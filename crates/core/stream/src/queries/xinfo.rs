@@ -11,10 +11,10 @@ use rivermark_types::{ConsumerName, EntryId, GroupName, StreamKey};
 
 use super::View;
 use super::xpending::owner_name;
-use crate::block::BlockEntry;
-use crate::consumer::Consumer;
-use crate::group::{Group, Progress};
-use crate::pending;
+use crate::stream::block::BlockEntry;
+use crate::stream::consumer::Consumer;
+use crate::stream::group::{Group, Progress};
+use crate::stream::pending;
 
 pub(super) fn stream(view: &View<'_>, key: &StreamKey) -> Outcome {
     let Some(stream) = view.get(key) else { return Outcome::Rejected(Rejection::NoSuchKey) };

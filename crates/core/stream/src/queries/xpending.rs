@@ -6,8 +6,8 @@ use rivermark_commands::query::{PendingRange, PendingSummary};
 use rivermark_types::{ConsumerName, GroupName, StreamKey};
 
 use super::View;
-use crate::group::Group;
-use crate::pending::PendingRecord;
+use crate::stream::group::Group;
+use crate::stream::pending::PendingRecord;
 
 /// XPENDING without a range: how much is pending, and with which consumers.
 pub(super) fn summary(view: &View<'_>, query: &PendingSummary) -> Outcome {

@@ -11,10 +11,10 @@ use crate::bounds::Bounds;
 use crate::chunk_map::ChunkMap;
 use crate::digest::Digest;
 use crate::machine::Machine;
+use crate::outbox::Transfers;
+use crate::outbox::records::transfer_records;
 use crate::session::Sessions;
 use crate::stream::Stream;
-use crate::transfers::Transfers;
-use crate::transfers::records::transfer_records;
 use crate::version::Version;
 
 /// A machine's state at one moment.

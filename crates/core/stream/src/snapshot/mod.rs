@@ -16,15 +16,15 @@ pub(crate) mod chunks;
 mod damage;
 mod dump;
 mod error;
-mod foreign;
 pub(crate) mod image;
 pub(crate) mod record;
+mod redis_dump;
 pub(crate) mod restore;
 pub(crate) mod stream_restore;
 
 pub use chunks::Chunks;
 pub(crate) use dump::{dump, undump};
 pub use error::RestoreError;
-pub use foreign::{ForeignError, restorable};
 pub use image::Snapshot;
+pub use redis_dump::{ForeignError, restorable};
 pub use restore::SnapshotRestore;

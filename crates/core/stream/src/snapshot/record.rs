@@ -10,13 +10,13 @@ use rivermark_commands::command::Settings;
 use rivermark_commands::outcome::Outcome;
 use rivermark_types::{ConsumerName, EntryId, GroupName, SessionId, StreamKey, UnixMillis};
 
-use crate::block::Block;
-use crate::consumer::{Consumer, ConsumerId};
-use crate::group::Group;
-use crate::idempotence::Idempotence;
-use crate::pending::PendingRecord;
 use crate::session::Session;
 use crate::stream::Stream;
+use crate::stream::block::Block;
+use crate::stream::consumer::{Consumer, ConsumerId};
+use crate::stream::group::Group;
+use crate::stream::idempotence::Idempotence;
+use crate::stream::pending::PendingRecord;
 
 /// The version of the records and of their order.
 pub(crate) const VERSION: u8 = 1;

@@ -15,8 +15,8 @@ use crate::bounds::Bounds;
 use crate::digest::Digest;
 use crate::keyspace::Keyspace;
 use crate::machine::Machine;
+use crate::outbox::records::TransfersRestore;
 use crate::session::{Session, Sessions};
-use crate::transfers::records::TransfersRestore;
 use crate::version::Version;
 
 /// Builds a machine from a snapshot's chunks, in order.

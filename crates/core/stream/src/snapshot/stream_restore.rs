@@ -10,11 +10,11 @@ use super::error::RestoreError;
 use super::record::{
     ConsumerHead, GroupHead, IdempotenceHead, PairItem, PendingItem, StreamHead, UnownedItem, tag,
 };
-use crate::block::Block;
 use crate::chunk_map::ChunkMap;
-use crate::consumer::{Consumer, ConsumerId};
-use crate::group::{Group, Progress};
 use crate::stream::Stream;
+use crate::stream::block::Block;
+use crate::stream::consumer::{Consumer, ConsumerId};
+use crate::stream::group::{Group, Progress};
 
 /// No group ever has this many consumers. The limit keeps numbers from running out.
 const CONSUMER_NUMBERS_MAX: u64 = 1 << 48;

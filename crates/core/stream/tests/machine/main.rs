@@ -9,12 +9,12 @@ mod expiry;
 mod heavy;
 mod moving;
 mod outbox;
+mod outbox_v2;
 mod scores;
 mod sessions;
 mod snapshots;
 mod tally;
 mod transactions;
-mod transfers;
 mod waiting;
 
 use bytes::Bytes;

@@ -6,8 +6,8 @@ use rivermark_stream::Parcel;
 use rivermark_types::limits::MOVE_LEASE_MS;
 use rivermark_types::versions;
 
-use super::transfers::{LANE, Shard, adding, parcel, post, settle};
 use super::*;
+use crate::outbox_v2::{LANE, Shard, adding, parcel, post, settle};
 
 const WAITING: Outcome = Outcome::Waiting { progress: 0 };
 const CONTENDED: Outcome = Outcome::Rejected(Rejection::MoveContended);

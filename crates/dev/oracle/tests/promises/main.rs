@@ -2,15 +2,15 @@
 //! history, is found by its invariant.
 
 mod choices;
+mod examples;
 mod exhaustive;
 mod generator;
+mod group_mutations;
 mod linearizable;
 mod mutation;
-mod mutations_of_groups;
-mod mutations_of_streams;
 mod profile;
 mod random;
 mod scale;
 mod soundness;
+mod stream_mutations;
 mod trials;
-mod written;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::builder::{OsStringValueParser, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand, ValueEnum};
 use rivermark_input::{ConnectionArguments, duration};
-use rivermark_survey::{Column, GroupColumn, Id, ListRequest, StreamColumn, Text};
+use rivermark_inspect::{Column, GroupColumn, Id, ListRequest, StreamColumn, Text};
 
 use crate::inspect::condition::Condition;
 

@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use rivermark_input::{duration, list};
-use rivermark_survey::{Column, GroupColumn, GroupRow, GroupState, ListRequest};
+use rivermark_inspect::{Column, GroupColumn, GroupRow, GroupState, ListRequest};
 
 const FORMS: &str =
     "write a condition in quotes, such as 'wait>10m', 'backlog>1000', 'failed>0' or 'state=stopped,losing'";

@@ -4,9 +4,9 @@ use std::io::{IsTerminal, stdout};
 
 use crossterm::cursor::MoveTo;
 use crossterm::terminal::{Clear, ClearType};
+use rivermark_inspect::words::count;
+use rivermark_inspect::{GroupColumn, GroupRow, ListRequest, Listing, StreamRow, Text};
 use rivermark_output::{is_closed, remark, say};
-use rivermark_survey::words::count;
-use rivermark_survey::{GroupColumn, GroupRow, ListRequest, Listing, StreamRow, Text};
 use rivermark_types::glob::glob_matches;
 use serde::Serialize;
 

@@ -3,9 +3,9 @@
 use std::io::{IsTerminal, stdout};
 use std::time::Duration;
 
+use rivermark_inspect::words::{bytes, utc};
+use rivermark_inspect::{Delivery, Entries, EntriesRequest, Entry, Id};
 use rivermark_output::{is_closed, remark, say, write};
-use rivermark_survey::words::{bytes, utc};
-use rivermark_survey::{Delivery, Entries, EntriesRequest, Entry, Id};
 use rivermark_types::glob::glob_matches;
 use rivermark_types::{EntryId, TimeId};
 

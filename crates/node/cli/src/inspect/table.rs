@@ -3,9 +3,9 @@
 use std::fmt;
 
 use comfy_table::{CellAlignment, presets};
+use rivermark_inspect::words::{bytes, count, duration, rate, utc};
+use rivermark_inspect::{Gap, GroupRow, Listing, StreamRow};
 use rivermark_output::printable;
-use rivermark_survey::words::{bytes, count, duration, rate, utc};
-use rivermark_survey::{Gap, GroupRow, Listing, StreamRow};
 use serde::Serialize;
 
 /// One longer name would widen every row. JSON has all names whole.
@@ -159,7 +159,7 @@ pub(crate) fn json(value: &impl Serialize) -> anyhow::Result<String> {
 
 #[cfg(test)]
 mod tests {
-    use rivermark_survey::Text;
+    use rivermark_inspect::Text;
 
     use super::*;
 

@@ -1,9 +1,9 @@
 //! `rivermark top`. [`choice`] is what the keys have chosen, [`screen`] fetches and words it, and this file owns the terminal.
 
-mod choice;
 mod cluster;
 mod commands;
 mod screen;
+mod view_state;
 
 use std::io::{self, IsTerminal, stdin, stdout};
 use std::time::Duration;
@@ -18,12 +18,12 @@ use rivermark_output::{is_closed, say, write};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
-use self::choice::Choice;
 use self::screen::{Screen, Screens};
 use crate::client::Client;
 use crate::inspect::arguments::{ReportFormat, TopArguments};
 use crate::inspect::repeat::{Verdict, repeat};
 use crate::inspect::table;
+use crate::inspect::top::view_state::Choice;
 
 const REFRESHED_EVERY: Duration = Duration::from_secs(2);
 /// For terminals that do not know their size.

@@ -4,5 +4,5 @@ pub mod allocator;
 pub mod freed_memory;
 #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
 pub mod name_service;
-pub mod redis_folder;
+pub mod redis_directory;
 pub mod runtime;

@@ -12,7 +12,7 @@ use rivermark_tests::Connection;
 use rivermark_tests::ports::free_ports;
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
-use crate::first_contact::server_line;
+use crate::first_start::server_line;
 use crate::namespace::in_namespaces;
 use crate::process::Server;
 use crate::shell::{Running, run};

@@ -3,7 +3,7 @@
 mod blocking;
 mod commands;
 mod connections;
-mod first_contact;
+mod first_start;
 mod input;
 mod lifecycle;
 mod machine;

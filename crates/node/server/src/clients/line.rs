@@ -64,7 +64,7 @@ impl Client {
 
     /// The memory of the connection: its buffers, its queued commands and the connection itself.
     pub fn memory_bytes(&self) -> usize {
-        let own = size_of::<Self>() + size_of::<crate::net::connection::Connection>();
+        let own = size_of::<Self>() + size_of::<crate::connection::Connection>();
         let queued = self.shown.lock().queued_bytes;
         own + self.levels.input().capacity + self.levels.output().capacity + queued
     }

@@ -17,11 +17,11 @@ use rivermark_types::limits::USER_BYTES_MAX;
 use rivermark_types::{DatabaseIndex, versions};
 use tokio::time::timeout;
 
-use crate::access::{Access, Entry, denied_in_trial};
 use crate::clients::Client;
-use crate::clock::unix_ms;
-use crate::node::cluster_view::ClusterView;
-use crate::reply::internal;
+use crate::clients::access::{Access, Entry, denied_in_trial};
+use crate::cluster::handle::ClusterView;
+use crate::cluster::reply::internal;
+use crate::process::clock::unix_ms;
 
 /// How often a change is tried again because another one came first.
 const ATTEMPTS_MAX: usize = 16;

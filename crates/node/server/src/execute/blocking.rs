@@ -27,11 +27,11 @@ use rivermark_types::{EntryId, ShardId, StreamKey};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::access::{Access, Permit};
 use crate::clients::Client;
-use crate::node::shards::Shards;
-use crate::node::shards::writes::propose_in_slices;
-use crate::reply::{Answer, partly_applied, reply_error, unroutable};
+use crate::clients::access::{Access, Permit};
+use crate::cluster::reply::{Answer, partly_applied, reply_error, unroutable};
+use crate::cluster::shards::Shards;
+use crate::cluster::shards::writes::propose_in_slices;
 
 /// The client that reads, and what may end its wait besides data and the deadline.
 pub struct Reader<'a> {

@@ -8,7 +8,7 @@ use rivermark_protocol::commands::parsed::{
 };
 use rivermark_protocol::{Frame, ReplyError};
 
-use crate::access::Access;
+use crate::clients::access::Access;
 use crate::clients::{Client, Clients, Shown};
 
 pub fn execute(

@@ -6,7 +6,7 @@ use rivermark_protocol::{Frame, ReplyError};
 use rivermark_router::cluster_view::{self, Endpoint, NodesRow, ReplicaRow, ShardRow, SlotsRow};
 use rivermark_router::{NodeName, Transport};
 
-use crate::node::cluster_view::ClusterView;
+use crate::cluster::handle::ClusterView;
 
 /// `transport` is how the client is connected.
 pub fn execute(cluster: &ClusterView, transport: Transport, command: &ClusterCommand) -> Frame {

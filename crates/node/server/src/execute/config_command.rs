@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use rivermark_cluster::{Command as ClusterCommand, DEFAULT_USER, Setting, Topology};
 use rivermark_commands::Command;
-use rivermark_commands::command::Settings;
 use rivermark_config::{Config, NodeSetting, plain, rewrite};
 use rivermark_protocol::commands::parsed::UserChange;
 use rivermark_protocol::{Frame, ReplyError};
@@ -16,13 +15,14 @@ use rivermark_types::limits::{DATABASES, REQUEST_BYTES_MAX};
 use rivermark_types::size::{self, Units};
 use rivermark_types::{ShardId, versions};
 
-use crate::access::Access;
+use crate::clients::access::Access;
+use crate::cluster::handle::ClusterView;
+use crate::cluster::reply::{internal, partly_applied};
+use crate::cluster::settings::shard_settings;
+use crate::cluster::shards::Shards;
 use crate::execute::acl;
 use crate::execute::info::PERCENTILES;
-use crate::node::cluster_view::ClusterView;
-use crate::node::shards::Shards;
-use crate::open_files;
-use crate::reply::{internal, partly_applied};
+use crate::process::open_files;
 
 pub fn get(config: &Config, topology: &Topology, patterns: &[Bytes]) -> Frame {
     let lower: Vec<Vec<u8>> = patterns.iter().map(|pattern| pattern.to_ascii_lowercase()).collect();
@@ -207,16 +207,6 @@ pub async fn rewrite(config: &Config) -> Result<Frame, ReplyError> {
     let written = written.await.map_err(internal)?;
     written.map_err(|error| ReplyError::ConfigFileNotWritten(error.to_string().into()))?;
     Ok(Frame::OK)
-}
-
-/// The settings of the cluster that affect how a shard applies commands.
-pub fn shard_settings(topology: &Topology) -> Settings {
-    Settings {
-        block_entries_max: topology.settings().stream_node_max_entries(),
-        block_bytes_max: topology.settings().stream_node_max_bytes(),
-        idempotent_s: topology.settings().stream_idmp_duration_s(),
-        idempotent_pairs_max: topology.settings().stream_idmp_maxsize(),
-    }
 }
 
 #[cfg(test)]

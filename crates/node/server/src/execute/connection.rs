@@ -11,10 +11,10 @@ use rivermark_protocol::commands::parsed::{
 };
 use rivermark_protocol::{Frame, Protocol, ReplyError};
 
-use crate::access::{Access, Account};
+use crate::clients::access::{Access, Account};
+use crate::clients::connection_state::{Replies, Session};
 use crate::clients::{Client, Clients};
 use crate::execute::client as client_command;
-use crate::session::{Replies, Session};
 
 /// Runs any of these commands except MONITOR, subscriptions and those that begin or end a transaction.
 pub fn immediate(
@@ -168,7 +168,7 @@ mod tests {
     use rivermark_protocol::commands::table;
 
     use super::*;
-    use crate::access::{Accounts, UsersKnown};
+    use crate::clients::access::{Accounts, UsersKnown};
 
     #[test]
     fn client_reply_decides_which_replies_are_sent() {

@@ -10,8 +10,8 @@ use rivermark_protocol::{Frame, ReplyError};
 use rivermark_types::StreamKey;
 
 use crate::clients::{Client, Clients};
-use crate::clock::set_skew_ms;
-use crate::node::shards::Shards;
+use crate::cluster::shards::Shards;
+use crate::process::clock::set_skew_ms;
 
 /// # Errors
 /// `enable-debug-command` forbids DEBUG for this client. All other commands pass.

@@ -7,10 +7,10 @@ use rivermark_protocol::commands::parsed::LatencyCommand;
 use rivermark_protocol::commands::table;
 use rivermark_protocol::{Frame, ReplyError};
 
-use crate::clock::unix_time;
-use crate::latency::{LatencyEvent, Sample, Series};
-use crate::node::telemetry::Telemetry;
-use crate::stats::CommandStats;
+use crate::process::clock::unix_time;
+use crate::telemetry::Telemetry;
+use crate::telemetry::latency::{LatencyEvent, Sample, Series};
+use crate::telemetry::stats::CommandStats;
 
 /// One column per sample.
 const GRAPH_COLUMNS: usize = 80;

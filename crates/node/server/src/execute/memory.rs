@@ -5,8 +5,8 @@ use rivermark_protocol::Frame;
 use rivermark_protocol::commands::parsed::MemoryCommand;
 
 use crate::clients::Clients;
-use crate::node::cluster_view::ClusterView;
-use crate::process;
+use crate::cluster::handle::ClusterView;
+use crate::process::usage;
 
 /// DOCTOR has no remarks if less memory than this is resident.
 const REMARKABLE_BYTES: u64 = 5 * 1024 * 1024;
@@ -34,9 +34,9 @@ impl Figures {
     fn of(clients: &Clients) -> Self {
         let clients = clients.all();
         Self {
-            resident: process::resident_bytes(),
-            peak: process::peak_bytes(),
-            system: process::system_bytes(),
+            resident: usage::resident_bytes(),
+            peak: usage::peak_bytes(),
+            system: usage::system_bytes(),
             clients: clients.len() as u64,
             client_bytes: clients.iter().map(|client| client.memory_bytes() as u64).sum(),
         }

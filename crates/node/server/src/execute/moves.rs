@@ -1,6 +1,6 @@
 //! RENAME, RENAMENX and COPY from one shard to another.
 //!
-//! The router begins a move at the shard of its source, and waits. The [courier](crate::execute::courier) at that shard's
+//! The router begins a move at the shard of its source, and waits. The [courier](crate::cluster::outbox) at that shard's
 //! leader takes all further steps, so the move ends although this node may die.
 
 use std::slice;
@@ -18,11 +18,11 @@ use rivermark_shards::{pause_after, poll};
 use rivermark_types::{StreamKey, versions};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::execute::across::{admit, require_outbox};
+use crate::cluster::reply::{Answer, partly_applied};
+use crate::cluster::shards::Shards;
+use crate::execute::outbox::{admit, require_outbox};
 use crate::node::Node;
-use crate::node::shards::Shards;
-use crate::reply::{Answer, partly_applied};
-use crate::upgrade::try_version_for_keys;
+use crate::node::upgrade::try_version_for_keys;
 
 /// Without a reservation, a client waits for a stream that moves at least this fast.
 const MOVED_BYTES_PER_MS_MIN: u64 = 1000;

@@ -8,15 +8,15 @@ use rivermark_protocol::commands::parsed::{NodeCommand, Save, Shutdown, Shutdown
 use rivermark_protocol::{Frame, RedisVersion, ReplyError};
 
 use crate::clients::Client;
-use crate::clock::unix_time;
+use crate::cluster::handle::ClusterView;
+use crate::cluster::reply::Answer;
 use crate::execute::save::{save, save_in_background};
 use crate::execute::{acl, cluster, config_command, debug, info, latency_command, memory, pubsub, sentinel};
 use crate::node::Node;
-use crate::node::cluster_view::ClusterView;
-use crate::reply::Answer;
-use crate::saves::Saves;
-use crate::shutdown_order::{HandOver, ShutdownOrder};
-use crate::version::VERSION;
+use crate::node::saves::Saves;
+use crate::process::clock::unix_time;
+use crate::process::shutdown_request::{HandOver, ShutdownOrder};
+use crate::process::version::VERSION;
 
 /// Runs a command with the services that it needs. All earlier requests of the connection are answered.
 pub async fn execute(node: &Node, client: &Client, command: NodeCommand) -> Answer {

@@ -7,9 +7,9 @@ use rivermark_protocol::commands::parsed::{PubSubCommand, Topic};
 use rivermark_protocol::{CommandSpec, Frame, ReplyError, Request};
 use rivermark_types::glob::glob_matches;
 
+use crate::clients::connection_state::Session;
+use crate::clients::sentinel::Sentinel;
 use crate::clients::{Client, Clients};
-use crate::sentinel::Sentinel;
-use crate::session::Session;
 
 /// # Errors
 /// The connection would have too many subscriptions.

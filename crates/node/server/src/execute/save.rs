@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use rivermark_protocol::ReplyError;
 
-use crate::node::cluster_view::ClusterView;
-use crate::saves::Saves;
+use crate::cluster::handle::ClusterView;
+use crate::node::saves::Saves;
 
 /// How long a replica may take for its snapshot.
 const SAVE_MAX: Duration = Duration::from_secs(600);

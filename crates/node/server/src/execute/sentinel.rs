@@ -7,8 +7,8 @@ use rivermark_router::cluster_view::Endpoint;
 use rivermark_router::sentinel::{has_quorum, sentinels};
 
 use crate::clients::Client;
-use crate::node::cluster_view::ClusterView;
-use crate::sentinel::{Sentinel, host_for};
+use crate::clients::sentinel::{Sentinel, host_for};
+use crate::cluster::handle::ClusterView;
 
 /// # Errors
 /// This node is cut off from the majority. Clients then ask the next sentinel.

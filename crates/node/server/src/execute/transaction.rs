@@ -11,14 +11,14 @@ use rivermark_protocol::{Frame, Parsed, ReplyError, Request};
 use rivermark_router::plan_transaction;
 use rivermark_types::ShardId;
 
-use crate::access::{Context, denied_by_exec};
 use crate::clients::Client;
+use crate::clients::access::{Context, denied_by_exec};
+use crate::clients::connection_state::Session;
+use crate::cluster::reply::{Answer, AnsweredStep, Shape, transaction_error, unroutable};
 use crate::execute::restore::in_own_form;
-use crate::execute::{across, connection, node_command};
+use crate::execute::task::{Next, Prepared, Source};
+use crate::execute::{connection, node_command, outbox};
 use crate::node::Node;
-use crate::reply::{Answer, AnsweredStep, Shape, transaction_error, unroutable};
-use crate::session::Session;
-use crate::task::{Next, Prepared, Source};
 
 pub fn queues(session: &Session, spec: &CommandSpec) -> bool {
     let runs_anyway = ["multi", "exec", "discard", "watch", "quit", "reset"];
@@ -127,7 +127,7 @@ fn add(steps: &mut Vec<Step>, parsed: Parsed) -> Result<(Shape, Source), ReplyEr
 /// Returns the outcomes of each part, or the reply to an EXEC that has none.
 async fn apply(node: &Node, mut parts: Vec<(ShardId, Transaction)>) -> Result<Vec<Vec<Outcome>>, Answer> {
     if parts.len() > 1 {
-        return across::transact(node, parts).await;
+        return outbox::transact(node, parts).await;
     }
     let Some((shard, only)) = parts.pop() else { return Ok(Vec::new()) };
     match node.shards.clients.propose(shard, Command::Transaction(only)).await.map_err(transaction_error)? {

@@ -21,7 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 
 use super::activity::{Event, TrackedSocket, Tracker};
-use crate::tls::{Certificates, Handshakes, perform};
+use crate::security::tls::{Certificates, Handshakes, perform};
 
 /// The first byte of every TLS handshake.
 const TLS_RECORD: u8 = 0x16;

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::activity::Tracker;
 use super::connection::{Connection, Service};
-use crate::net::socket::AnyListener;
+use crate::process::socket::AnyListener;
 
 /// The pause after a failed accept, and between two searches for a connection to evict.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::connection::Service;
 use super::incoming::Connections;
-use crate::tls::Handshakes;
+use crate::security::tls::Handshakes;
 
 const LIMIT: usize = 3;
 const BUFFER_BYTES: usize = 1024;

@@ -7,10 +7,10 @@ use rivermark_backup::ShardAccess;
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_types::ShardId;
 
-use crate::gather::Lookout;
-use crate::node::cluster_view::ClusterView;
-use crate::node::shards::Shards;
-use crate::upgrade::try_version;
+use crate::cluster::handle::ClusterView;
+use crate::cluster::shards::Shards;
+use crate::health::monitor::Lookout;
+use crate::node::upgrade::try_version;
 
 /// What the backup service needs of a node.
 pub struct NodeAccess {

@@ -22,10 +22,10 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::clients::Clients;
-use crate::node::cluster_view::ClusterView;
-use crate::node::shards::Shards;
-use crate::node::telemetry::Telemetry;
-use crate::process::{self, RealMemory};
+use crate::cluster::handle::ClusterView;
+use crate::cluster::shards::Shards;
+use crate::process::usage::{self, RealMemory};
+use crate::telemetry::Telemetry;
 
 const MIB: u64 = 1 << 20;
 const ENFORCED_EVERY: Duration = Duration::from_millis(100);
@@ -104,7 +104,7 @@ impl MemoryLimit {
         let mut guard = self.guard.lock().await;
         shards.host.memory_max.store(self.config.maxmemory.get(), Ordering::Relaxed);
         let stored = self.count(cluster);
-        let real = (stored >= GUARDED_BYTES_MIN).then(process::real_memory).flatten();
+        let real = (stored >= GUARDED_BYTES_MIN).then(usage::real_memory).flatten();
         let is_short = guard.is_short(real.as_ref(), stored);
         if self.is_short.swap(is_short, Ordering::Relaxed) != is_short {
             let what = if is_short { "is short of memory: writes are refused" } else { "has memory again" };

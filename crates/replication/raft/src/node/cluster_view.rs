@@ -8,9 +8,9 @@ use rivermark_store::ClusterId;
 use rivermark_types::{NodeId, ShardId};
 use tokio::sync::{SetOnce, watch};
 
-use crate::node::leaders::Leaders;
-use crate::node::node_news::too_early;
-use crate::node::peer_states::PeerStates;
+use crate::node::leadership::leaders::Leaders;
+use crate::node::peers::node_info::too_early;
+use crate::node::peers::states::PeerStates;
 use crate::replica::convert::low_half;
 
 pub(crate) struct ClusterView {

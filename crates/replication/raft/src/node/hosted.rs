@@ -8,14 +8,14 @@ use rivermark_store::ReplicaNumbers;
 use rivermark_types::{ReplicaId, ShardId, Term};
 
 use crate::error::ReplicaError;
-use crate::node::damaged::Damaged;
-use crate::node::leaders::Leaders;
+use crate::node::leadership::leaders::Leaders;
+use crate::node::repair::damage::Damaged;
 use crate::replica::Replica;
 use crate::replica::status::ReplicaStatus;
 
 pub(crate) struct HostedReplicas {
     running: RwLock<BTreeMap<ShardId, Arc<Replica>>>,
-    /// A damaged replica may still run, see [`crate::node::heal`].
+    /// A damaged replica may still run, see [`crate::node::repair::rebuild`].
     damaged: RwLock<BTreeMap<ShardId, Damaged>>,
     /// Why replicas of this node are not members of their shards yet.
     outside: Mutex<BTreeMap<ShardId, String>>,
@@ -68,7 +68,7 @@ impl HostedReplicas {
         self.damaged.read().get(&shard)?.successor
     }
 
-    /// Declares a replica damaged, so that [`crate::node::heal`] has it begin anew.
+    /// Declares a replica damaged, so that [`crate::node::repair::rebuild`] has it begin anew.
     pub(crate) fn quarantine(&self, shard: ShardId, what: String) {
         let mut damaged = self.damaged.write();
         damaged.entry(shard).or_insert_with(|| {

@@ -2,7 +2,7 @@
 //!
 //! A replica founds its shard, which means that it writes the first membership, only under two conditions: the cluster was
 //! founded with this node's folder, and the topology still places the shard where it is to be founded. A replica that begins
-//! later gets its membership from the leader ([`crate::node::joining`]). A replica is stopped, and its data removed, only once
+//! later gets its membership from the leader ([`crate::node::bootstrap::join`]). A replica is stopped, and its data removed, only once
 //! its shard's committed membership no longer names it.
 
 use std::collections::BTreeSet;
@@ -13,11 +13,11 @@ use rivermark_store::ReplicaNumbers;
 use rivermark_types::{NodeId, ShardId};
 
 use crate::error::{FatalError, StartError};
+use crate::node::bootstrap::bootstrapper::Founding;
 use crate::node::cluster_view::ClusterView;
-use crate::node::data_folder::DataFolder;
-use crate::node::founding::Founding;
-use crate::node::heal::begin_anew;
+use crate::node::data_directory::DataFolder;
 use crate::node::hosted::HostedReplicas;
+use crate::node::repair::rebuild::begin_anew;
 
 pub(crate) struct Hosting {
     pub(crate) node: NodeId,

@@ -15,9 +15,9 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 
 use crate::error::ProposeError;
-use crate::node::caller::Caller;
 use crate::node::hosted::HostedReplicas;
-use crate::node::leaders::Leaders;
+use crate::node::leadership::leaders::Leaders;
+use crate::node::rpc::caller::Caller;
 use crate::replica::Replica;
 use crate::replica::propose::is_lease_expired;
 use crate::type_config::Payload;

@@ -9,16 +9,16 @@ use std::time::Duration;
 use rivermark_cluster::Topology;
 use rivermark_store::ClusterId;
 
-use crate::beat::Beat;
 use crate::error::FatalError;
-use crate::node::announce::Announcer;
+use crate::node::bootstrap::announce::Announcer;
+use crate::node::bootstrap::discovery::Discovery;
 use crate::node::cluster_view::ClusterView;
-use crate::node::data_folder::DataFolder;
-use crate::node::discovery::Discovery;
-use crate::node::follow::Followed;
+use crate::node::data_directory::DataFolder;
 use crate::node::hosting::Hosting;
 use crate::node::lifetime::Lifetime;
-use crate::node::node_news::{SPOKEN, too_early};
+use crate::node::peers::node_info::{SPOKEN, too_early};
+use crate::node::peers::watch::Followed;
+use crate::ticker::Beat;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// Applies while the cluster is being founded or replicas are moving, because other nodes wait for the next step then.

@@ -8,7 +8,7 @@ use rivermark_types::{ReplicaId, ShardId};
 use crate::error::ReplicaError;
 use crate::mutants::{self, Mutant};
 use crate::node::cluster_view::ClusterView;
-use crate::node::data_folder::DataFolder;
+use crate::node::data_directory::DataFolder;
 use crate::node::hosted::HostedReplicas;
 use crate::node::options::InitialCluster;
 use crate::replica::{Replica, ReplicaContext};

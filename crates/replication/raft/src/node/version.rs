@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use crate::node::cluster_view::ClusterView;
 use crate::node::metadata::MetadataProposer;
-use crate::node::node_news::{SPOKEN, upgrade_it};
+use crate::node::peers::node_info::{SPOKEN, upgrade_it};
 
 /// How long it may take to notice that a node has started.
 const NOTICE_MAX: Duration = Duration::from_millis(1500);

@@ -32,11 +32,11 @@ use rivermark_store::SnapshotStore;
 use rivermark_types::{ReplicaId, ShardId, UnixMillis};
 use tokio::sync::watch;
 
-use crate::file_work::{file_work, free_elsewhere};
 use crate::mutants::{self, Mutant};
-use crate::replica::breakages;
+use crate::offload::{file_work, free_elsewhere};
 use crate::replica::checkpoints::Checkpoints;
 use crate::replica::leadership::Leadership;
+use crate::replica::mutant_faults;
 use crate::replica::snapshot::{self, SnapshotBuilder, SnapshotData};
 use crate::type_config::{Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 
@@ -198,7 +198,7 @@ impl Applier {
 
     async fn apply_payload(&mut self, index: u64, mut payload: Bytes) -> io::Result<Applied> {
         if mutants::is_on(Mutant::DropSessions) && self.shard != ShardId::METADATA {
-            payload = breakages::drop_sessions(&payload);
+            payload = mutant_faults::drop_sessions(&payload);
         }
         let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
         let attempt = self.cell.machine.write().apply_or_fork(&payload).map_err(invalid)?;

@@ -12,7 +12,7 @@ use rivermark_commands::Image;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use crate::file_work::{file_work, free_elsewhere};
+use crate::offload::{file_work, free_elsewhere};
 
 /// How long a replica watches for checkpoints after it was told to.
 const WATCH_FOR: Duration = Duration::from_secs(60);

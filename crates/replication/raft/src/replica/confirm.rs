@@ -19,8 +19,8 @@ use tokio::time::Instant;
 use crate::error::ReadError;
 use crate::replica::apply::Raft;
 use crate::replica::convert;
-use crate::replica::members::is_majority;
-use crate::replica::speaker::Speaker;
+use crate::replica::membership::members::is_majority;
+use crate::replica::network::Speaker;
 use crate::type_config::{StoredMembership, Vote};
 
 /// How long to wait for answers. Followers may be far away, and broken connections are noticed earlier.

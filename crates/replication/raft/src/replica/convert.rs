@@ -7,7 +7,7 @@ use rivermark_wire::raft as wire;
 use tonic::Status;
 
 use crate::codec::{decode_membership, encode_membership};
-use crate::replica::memory::{Acknowledged, Promise};
+use crate::replica::watermarks::{Acknowledged, Promise};
 use crate::type_config::{AppendRequest, AppendResult, Entry, LeaderId, LogId, Payload, TypeConfig, Vote};
 
 type TransferLeaderResponse = openraft::raft::TransferLeaderResponse<TypeConfig>;

@@ -4,7 +4,7 @@ use rivermark_raft_log::{OnDurable, ShardLog};
 use rivermark_store::{SnapshotStore, StoreError};
 
 use crate::error::ReplicaError;
-use crate::file_work::file_work;
+use crate::offload::file_work;
 
 /// Describes the damage to a shard's log and snapshot, if there is any. Reads the whole snapshot.
 pub(crate) fn find_damage(log: &ShardLog, snapshots: &SnapshotStore) -> Option<String> {

@@ -3,10 +3,13 @@
 //! In Raft, a leader has every committed entry. That fails if a replica was restored from a copy and voted before anybody could
 //! tell it. Then two histories exist, each with acknowledged writes. A replica that finds out has *diverged*: it keeps its log
 //! and refuses that leader as if the link were cut. So the history that a majority holds elects the next leader, and the other
-//! replicas save their entries and are rebuilt ([`crate::node::heal`]).
+//! replicas save their entries and are rebuilt ([`crate::node::repair::rebuild`]).
 //!
 //! A tail that is not known to be committed is replaced as usual. It is saved first, because the news of a commit may have been
 //! lost with the power.
+
+pub(crate) mod histories;
+pub(crate) mod history;
 
 use std::io;
 use std::path::PathBuf;
@@ -21,11 +24,11 @@ use rivermark_types::{LogIndex, ShardId};
 use tonic::Status;
 
 use crate::codec::Codec;
-use crate::file_work::file_work;
+use crate::offload::file_work;
 use crate::replica::Replica;
 use crate::replica::convert::{leader_to_log, log_id_from_log};
-use crate::replica::histories::LogSummary;
-use crate::replica::history::{Divergence, History};
+use crate::replica::divergence::histories::LogSummary;
+use crate::replica::divergence::history::{Divergence, History};
 use crate::type_config::{AppendRequest, Entry};
 
 const READ_BYTES: usize = 1 << 20;
@@ -189,7 +192,7 @@ fn payload_with_writes(shard: ShardId, entry: StoredEntry) -> io::Result<Option<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::history::tests::{history, leader};
+    use crate::replica::divergence::history::tests::{history, leader};
 
     #[test]
     fn only_a_current_leader_that_lacks_committed_entries_causes_a_divergence() {

@@ -1,4 +1,7 @@
-//! Changes the members of a shard that is led here, one step at a time. [`crate::replica::members`] decides which one.
+//! Changes the members of a shard that is led here, one step at a time. [`crate::replica::membership::members`] decides which one.
+
+pub(crate) mod lag_tracker;
+pub(crate) mod members;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,7 +18,7 @@ use crate::error::{MembershipError, ReadError, ReplicaError};
 use crate::mutants::{self, Mutant};
 use crate::replica::Replica;
 use crate::replica::confirm::{confirm, followers, own_leadership};
-use crate::replica::members::{Members, Step, may_leave, next_step};
+use crate::replica::membership::members::{Members, Step, may_leave, next_step};
 use crate::type_config::{LogId, TypeConfig};
 
 /// If a change of members takes longer, it waits for replicas that do not answer.

@@ -1,356 +1,100 @@
-//! The engine's calls to other replicas. There is one client for each shard, peer and use, over the channels that all shards
-//! share.
-//!
-//! Every call ends at its deadline, whatever the peer does, because a peer that hangs must not hold up the engine. A long stream
-//! of appends has no deadline. It ends when its connection does.
-//!
-//! If a follower reports a conflict at a log entry that it had acknowledged, it has forgotten something. The engine must not see
-//! that, because it would give up. So the peer counts as unreachable until it begins anew ([`crate::replica::memory`]).
+//! How a replica talks to others: which messages name whom, what they remind the receiver of, and whether the replica may still
+//! talk at all.
 
-use std::future::Future;
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use futures_util::{Stream, StreamExt, stream};
-use openraft::base::{BoxFuture, BoxStream, OptionalSend};
-use openraft::errors::{
-    ErrorSource, NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable,
-};
-use openraft::impls::BoxedErrorSource;
-use openraft::network::{RPCOption, RPCTypes};
-use openraft::raft::{
-    AppendEntriesRequest, AppendError, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
-};
-use openraft::{RaftNetworkFactory, RaftNetworkV2, StorageError, alias};
-use rivermark_types::ReplicaId;
-use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
+use parking_lot::Mutex;
+use rivermark_raft_log::{LogError, RaftLog};
+use rivermark_types::{ReplicaId, ShardId};
 use rivermark_wire::raft as wire;
-use rivermark_wire::raft::raft_client::RaftClient;
-use tokio::sync::{mpsc, oneshot};
-use tokio::time::Instant;
-use tonic::transport::Channel;
-use tonic::{Code, Status};
+use tonic::Status;
 
-use crate::codec::encode_snapshot_meta;
 use crate::mutants::{self, Mutant};
-use crate::replica::breakages;
-use crate::replica::commit_news::CommitNews;
 use crate::replica::convert;
-use crate::replica::snapshot::SnapshotData;
-use crate::replica::snapshot_sending::{SNAPSHOT_CHUNKS_AHEAD, SNAPSHOT_STALL_MAX, send_parts, stalled};
-use crate::replica::speaker::Speaker;
-use crate::runtime::spawn;
-use crate::type_config::{AppendRequest, AppendResult, LogId, RpcError, TypeConfig, Vote};
+use crate::replica::divergence::histories::Histories;
+use crate::replica::snapshot::sending::Passages;
+use crate::replica::watermarks::{Memory, SinceStart};
+use crate::transport::Peers;
+use crate::transport::heartbeats::Heartbeats;
 
-/// How long a stream may take to open. It may have to connect first, and the connection may be busy with other shards' log
-/// entries. If the peer hangs, the connection's pings find that out.
-const STREAM_OPEN_MAX: Duration = Duration::from_secs(10);
-/// The least time to wait for the answer to a heartbeat. A peer that is far away is not dead.
-const HEARTBEAT_ANSWER_MIN: Duration = Duration::from_secs(1);
-/// How often a peer is told how much of the log all members have.
-const MEMORY_INTERVAL: Duration = Duration::from_secs(1);
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Use {
-    Replication,
-    Heartbeat,
+/// The sender of one replica's messages. It also makes the engine's clients ([`crate::replica::peer_client`]).
+#[derive(Clone)]
+pub(crate) struct Speaker {
+    pub(crate) shard: ShardId,
+    /// The replica that sends.
+    pub(crate) replica: ReplicaId,
+    pub(crate) log: RaftLog,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) heartbeats: Arc<Heartbeats>,
+    /// The low half of the cluster's id; zero until the cluster is known.
+    pub(crate) cluster: Arc<AtomicU64>,
+    pub(crate) memory: Arc<Memory>,
+    pub(crate) histories: Arc<Histories>,
+    pub(crate) since_start: Arc<Mutex<SinceStart>>,
+    /// The snapshots that this replica is sending.
+    pub(crate) passages: Arc<Passages>,
+    /// Whether this replica has found out that it forgot something. It must not talk to others any more then.
+    pub(crate) has_forgotten: Arc<AtomicBool>,
+    pub(crate) on_forgotten: Arc<dyn Fn(ShardId) + Send + Sync>,
 }
 
-/// A client for a shard's replica on one peer.
-pub(crate) struct PeerClient {
-    speaker: Speaker,
-    peer: ReplicaId,
-    usage: Use,
-    /// The greatest log id that the peer has acknowledged to this client.
-    matched: Option<LogId>,
-    reversion_reported: bool,
-    /// When the peer was last told how much of the log all members have.
-    told_at: Option<Instant>,
-}
+impl Speaker {
+    /// Returns the speaker of a replica that is about to start, given that of its node.
+    pub(crate) fn for_replica(&self, shard: ShardId, replica: ReplicaId) -> Result<Self, LogError> {
+        let first_vote = self.log.shard(shard).vote()?.map(|vote| vote.leader);
+        let since_start = Arc::new(Mutex::new(SinceStart::new(replica, first_vote)));
+        let (has_forgotten, passages) = Default::default();
+        Ok(Self { shard, replica, since_start, has_forgotten, passages, ..self.clone() })
+    }
 
-impl PeerClient {
-    fn new(speaker: &Speaker, peer: ReplicaId, usage: Use) -> Self {
-        Self {
-            speaker: speaker.clone(),
+    /// Returns what a follower compares its log with, see [`crate::replica::divergence`].
+    pub(crate) fn history(&self) -> Result<Vec<wire::LeaderRun>, Status> {
+        let summary = self.histories.summarize(self.replica, &self.log.shard(self.shard));
+        Ok(summary.map_err(|error| Status::unavailable(error.to_string()))?.history.into_wire())
+    }
+
+    /// Returns what a message to a replica begins with.
+    pub(crate) fn target(&self, peer: ReplicaId) -> wire::Target {
+        convert::target(
+            self.shard,
+            self.replica,
             peer,
-            usage,
-            matched: None,
-            reversion_reported: false,
-            told_at: None,
+            self.cluster.load(Ordering::Relaxed),
+            self.peers.process(),
+        )
+    }
+
+    /// Like [`Self::target`], with what this node remembers about that replica.
+    pub(crate) fn reminding_target(&self, peer: ReplicaId) -> wire::Target {
+        let remembered = self.memory.of(self.shard, peer).map(convert::promise_to_wire);
+        wire::Target { remembered, ..self.target(peer) }
+    }
+
+    /// Compares what another node remembers about this replica with what the replica has.
+    ///
+    /// # Errors
+    /// The replica has forgotten something, as this call or an earlier one has shown.
+    pub(crate) fn check_memory(&self, remembered: Option<wire::LogId>) -> Result<(), Status> {
+        let remembered = remembered.filter(|_| !mutants::is_on(Mutant::KeepSilent));
+        let remembered = remembered.map(convert::promise_from_wire);
+        if remembered.is_some_and(|promise| {
+            promise.is_forgotten_by(
+                &self.log.shard(self.shard),
+                &self.since_start,
+                self.memory.members(self.shard),
+            )
+        }) && !self.has_forgotten.swap(true, Ordering::Relaxed)
+        {
+            (self.on_forgotten)(self.shard);
         }
-    }
-}
-
-impl RaftNetworkFactory<TypeConfig> for Speaker {
-    type Network = PeerClient;
-
-    async fn new_client(&mut self, target: ReplicaId, _node: &openraft::EmptyNode) -> PeerClient {
-        PeerClient::new(self, target, Use::Replication)
-    }
-
-    async fn new_heartbeat_client(&mut self, target: ReplicaId, _node: &openraft::EmptyNode) -> PeerClient {
-        PeerClient::new(self, target, Use::Heartbeat)
-    }
-}
-
-impl PeerClient {
-    fn target(&self) -> wire::Target {
-        self.speaker.reminding_target(self.peer)
-    }
-
-    fn control(&self) -> Result<RaftClient<Channel>, RpcError> {
-        self.over(self.speaker.peers.control(self.peer.node()))
-    }
-
-    fn bulk(&self) -> Result<RaftClient<Channel>, RpcError> {
-        self.over(self.speaker.peers.channel(self.peer.node()))
-    }
-
-    fn over(&self, channel: Option<Channel>) -> Result<RaftClient<Channel>, RpcError> {
-        self.speaker.check_memory(None).map_err(|status| rpc_error(&status))?;
-        let channel = channel.ok_or_else(|| {
-            RPCError::Unreachable(Unreachable::from_string(format!(
-                "node {} has no address",
-                self.peer.node()
-            )))
-        })?;
-        Ok(RaftClient::new(channel)
-            .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX))
-    }
-
-    /// Waits for a call until its deadline.
-    async fn within<T>(
-        &self,
-        action: RPCTypes,
-        deadline: Duration,
-        call: impl Future<Output = Result<tonic::Response<T>, Status>>,
-    ) -> Result<T, RpcError> {
-        match tokio::time::timeout(deadline, call).await {
-            Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(rpc_error(&status)),
-            Err(_) => Err(RPCError::Timeout(Timeout {
-                action,
-                id: self.speaker.replica,
-                target: self.peer,
-                timeout: deadline,
-            })),
+        if self.has_forgotten.load(Ordering::Relaxed) {
+            let what = format!(
+                "replica {} of shard {} has forgotten what it acknowledged",
+                self.replica, self.shard
+            );
+            return Err(Status::failed_precondition(what));
         }
-    }
-
-    async fn heartbeat(&mut self, request: AppendRequest, ttl: Duration) -> Result<AppendResult, RpcError> {
-        self.matched = self.matched.max(request.prev_log_id);
-        self.speaker.check_memory(None).map_err(|status| rpc_error(&status))?;
-        let leader = convert::leader_to_log(request.vote.leader_id);
-        let mut request = convert::append_to_wire(request, Some(self.target()));
-        if self.told_at.is_none_or(|told| told.elapsed() >= MEMORY_INTERVAL) {
-            self.told_at = Some(Instant::now());
-            let told = self.speaker.memory.told_by(self.speaker.shard, leader);
-            request.acknowledged = convert::acknowledged_to_wire(told);
-        }
-        let patience = ttl.max(HEARTBEAT_ANSWER_MIN);
-        let response = self.speaker.heartbeats.send(self.peer.node(), request, patience).await;
-        let result =
-            response.and_then(convert::append_result_from_wire).map_err(|status| rpc_error(&status))?;
-        self.check_reversion(result)
-    }
-
-    /// Passes a result on unless it shows that the peer has lost log entries.
-    fn check_reversion(&mut self, result: AppendResult) -> Result<AppendResult, RpcError> {
-        match &result {
-            Ok(matched) => {
-                self.matched = self.matched.max(*matched);
-                self.reversion_reported = false;
-            }
-            Err(AppendError::Conflict { log_id, .. })
-                if self.matched.is_some_and(|had| log_id.index <= had.index) =>
-            {
-                return Err(self.lost_log(*log_id));
-            }
-            Err(_) => {}
-        }
-        Ok(result)
-    }
-
-    fn lost_log(&mut self, at: LogId) -> RpcError {
-        if !std::mem::replace(&mut self.reversion_reported, true) {
-            tracing::error!(shard = %self.speaker.shard, peer = %self.peer, %at,
-                "the peer lost log entries it had acknowledged");
-        }
-        RPCError::Unreachable(Unreachable::from_string(format!("node {} lost its log", self.peer.node())))
-    }
-
-    async fn open_append_stream(
-        &mut self,
-        requests: impl Stream<Item = wire::AppendRequest> + Send + 'static,
-    ) -> Result<tonic::Streaming<wire::AppendResponse>, RpcError> {
-        let mut client = self.bulk()?;
-        self.within(RPCTypes::AppendEntries, STREAM_OPEN_MAX, client.append(requests)).await
-    }
-}
-
-/// Tells the engine whether it may retry at once or should back off first.
-fn rpc_error(status: &Status) -> RpcError {
-    match status.code() {
-        Code::Cancelled | Code::Aborted | Code::DeadlineExceeded => {
-            RPCError::Network(NetworkError::new(status))
-        }
-        _ => RPCError::Unreachable(Unreachable::new(status)),
-    }
-}
-
-impl RaftNetworkV2<TypeConfig> for PeerClient {
-    type SnapshotData = SnapshotData;
-
-    async fn append_entries(
-        &mut self,
-        request: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<AppendResult, RpcError> {
-        self.heartbeat(request, option.soft_ttl()).await
-    }
-
-    fn stream_append<'s, S>(
-        &'s mut self,
-        mut input: S,
-        option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult, RpcError>>, RpcError>>
-    where
-        S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
-    {
-        let ttl = option.soft_ttl();
-        if self.usage == Use::Heartbeat {
-            return Box::pin(async move {
-                let Some(request) = input.next().await else {
-                    return Ok(Box::pin(stream::empty()) as BoxStream<'s, _>);
-                };
-                let result = self.heartbeat(request, ttl).await;
-                Ok(Box::pin(stream::once(std::future::ready(result))) as BoxStream<'s, _>)
-            });
-        }
-        Box::pin(async move {
-            // The first request is taken before the stream is opened. The engine waits here after a failure, and would try again
-            // without a pause if opening failed before that.
-            let Some(first) = input.next().await else {
-                return Ok(Box::pin(stream::empty()) as BoxStream<'s, _>);
-            };
-            if mutants::is_on(Mutant::AnswerBeforeCommit) {
-                let requests = stream::once(std::future::ready(first)).chain(input);
-                return Ok(breakages::believe(requests, self.bulk()?, self.target()));
-            }
-            let history = self.speaker.history().map_err(|status| rpc_error(&status))?;
-            let first =
-                wire::AppendRequest { history, ..convert::append_to_wire(first, Some(self.target())) };
-            // The engine only opens another stream once the input has been dropped. So the input ends when the responses are
-            // dropped, and not only when the connection notices that.
-            let (ended_with_responses, ended) = oneshot::channel::<std::convert::Infallible>();
-            let rest = CommitNews::new(input)
-                .map(|request| convert::append_to_wire(request, None))
-                .take_until(ended);
-            let requests = stream::once(std::future::ready(first)).chain(rest);
-            let responses = self.open_append_stream(requests).await?;
-            let state = (responses, self, ended_with_responses);
-            let results = stream::unfold(Some(state), |state| async move {
-                let (mut responses, client, ended) = state?;
-                let result = match responses.message().await {
-                    Ok(None) => return None,
-                    Ok(Some(response)) => convert::append_result_from_wire(response)
-                        .map_err(|status| rpc_error(&status))
-                        .and_then(|result| client.check_reversion(result)),
-                    Err(status) => Err(rpc_error(&status)),
-                };
-                let goes_on = matches!(result, Ok(Ok(_)));
-                Some((result, goes_on.then_some((responses, client, ended))))
-            });
-            Ok(Box::pin(results) as BoxStream<'s, _>)
-        })
-    }
-
-    async fn vote(
-        &mut self,
-        request: VoteRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let request = convert::vote_request_to_wire(request, self.target());
-        let mut client = self.control()?;
-        let response = self.within(RPCTypes::Vote, option.soft_ttl(), client.vote(request)).await?;
-        self.speaker.check_memory(response.remembered).map_err(|status| rpc_error(&status))?;
-        convert::vote_response_from_wire(response).map_err(|status| rpc_error(&status))
-    }
-
-    async fn pre_vote(
-        &mut self,
-        request: VoteRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let request = convert::vote_request_to_wire(request, self.target());
-        let mut client = self.control()?;
-        let response = self.within(RPCTypes::Vote, option.soft_ttl(), client.pre_vote(request)).await?;
-        // This comes before the replica votes for itself in a later term, because after that it could not tell any more.
-        self.speaker.check_memory(response.remembered).map_err(|status| rpc_error(&status))?;
-        convert::vote_response_from_wire(response).map_err(|status| rpc_error(&status))
-    }
-
-    async fn full_snapshot(
-        &mut self,
-        vote: Vote,
-        snapshot: alias::SnapshotOf<TypeConfig, SnapshotData>,
-        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
-        _option: RPCOption,
-    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let SnapshotData::Stored(data) = snapshot.snapshot else {
-            unreachable!("only finished snapshots are sent")
-        };
-        let header = wire::SnapshotHeader {
-            target: Some(self.target()),
-            vote: Some(convert::vote_to_wire(&vote)),
-            meta: encode_snapshot_meta(&snapshot.meta),
-            history: self.speaker.history().map_err(|status| rpc_error(&status))?,
-        };
-        let (parts, received) = mpsc::channel(SNAPSHOT_CHUNKS_AHEAD);
-        let passage = self.speaker.passages.begin(self.peer, data.bytes());
-        let mut client = self.bulk()?;
-        tracing::info!(shard = %self.speaker.shard, peer = %self.peer, bytes = data.bytes(), "sending snapshot");
-        let reading = spawn(send_parts(header, data, parts, passage.sent()));
-        let sending = client.install_snapshot(tokio_stream::wrappers::ReceiverStream::new(received));
-        let sent = passage.sent();
-        let stalled = stalled(&sent);
-        tokio::pin!(cancel, stalled);
-        let response = tokio::select! {
-            response = sending => response,
-            closed = &mut cancel => return Err(closed.into()),
-            () = &mut stalled => return Err(StreamingError::Timeout(Timeout {
-                action: RPCTypes::InstallSnapshot,
-                id: self.speaker.replica,
-                target: self.peer,
-                timeout: SNAPSHOT_STALL_MAX,
-            })),
-        };
-        // If the snapshot cannot be read here, that must not look like a failure of the peer.
-        if let Ok(Err(error)) = reading.await {
-            let error = StorageError::read_snapshot(None, BoxedErrorSource::from_error(&error));
-            return Err(StreamingError::StorageError(error));
-        }
-        let response = response.map_err(|status| StreamingError::from(rpc_error(&status)))?.into_inner();
-        let vote = convert::vote_from_wire(response.vote)
-            .map_err(|status| StreamingError::from(rpc_error(&status)))?;
-        Ok(SnapshotResponse::new(vote))
-    }
-
-    async fn transfer_leader(
-        &mut self,
-        request: TransferLeaderRequest<TypeConfig>,
-        option: RPCOption,
-    ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
-        let request = wire::TransferLeaderRequest {
-            target: Some(self.target()),
-            from_leader: Some(convert::vote_to_wire(request.from_leader())),
-            last: request.last_log_id().copied().map(convert::log_id_to_wire),
-            successor: request.to_node_id().get(),
-        };
-        let mut client = self.control()?;
-        let call = client.transfer_leader(request);
-        let response = self.within(RPCTypes::TransferLeader, option.soft_ttl(), call).await?;
-        convert::transfer_response_from_wire(response).map_err(|status| rpc_error(&status))
+        Ok(())
     }
 }

@@ -15,7 +15,7 @@
 //! * A new leader may not propose until a quorum has answered it; until then the engine refuses with "lease expired". The
 //!   proposer then tries again for a limited time, with one batch in flight until the first one succeeds.
 
-pub(crate) mod gather;
+pub(crate) mod linger;
 pub(crate) mod pause;
 pub(crate) mod plan;
 pub(crate) mod queue;

@@ -21,7 +21,7 @@ use crate::error::ReadError;
 use crate::replica::apply::{MachineCell, Raft};
 use crate::replica::confirm::{confirm, leadership};
 use crate::replica::leadership::Leadership;
-use crate::replica::speaker::Speaker;
+use crate::replica::network::Speaker;
 use crate::timing::Timing;
 use crate::type_config::{LeaderId, LogId};
 

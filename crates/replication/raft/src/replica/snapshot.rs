@@ -6,6 +6,11 @@
 //! * A received snapshot gets its name only when it is installed, after the engine has removed from the log what contradicts it.
 //!   If it had its name earlier, a crash could leave a snapshot and a log that disagree.
 
+pub(crate) mod on_demand;
+pub(crate) mod receiving;
+pub(crate) mod scheduler;
+pub(crate) mod sending;
+
 use std::io;
 
 use openraft::{RaftSnapshotBuilder, alias};
@@ -15,7 +20,7 @@ use rivermark_store::{Chunks, Snapshot, SnapshotStore, SnapshotWriter, StoreErro
 use rivermark_types::{LogIndex, ShardId};
 
 use crate::codec::{decode_snapshot_meta, encode_snapshot_meta};
-use crate::file_work::{background_work, file_work};
+use crate::offload::{background_work, file_work};
 use crate::type_config::{SnapshotMeta, TypeConfig};
 
 type EngineSnapshot = alias::SnapshotOf<TypeConfig, SnapshotData>;

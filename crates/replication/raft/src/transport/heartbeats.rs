@@ -1,6 +1,6 @@
 //! Sends the heartbeats of all shards that this node leads over one stream to each peer.
 //!
-//! All leaders on a node send their heartbeats at the same time ([`crate::beat`]), and reads of several shards often need one together.
+//! All leaders on a node send their heartbeats at the same time ([`crate::ticker`]), and reads of several shards often need one together.
 //! Before a message is sent, all tasks that are ready run once, and their heartbeats join it. The peer answers for each shard as
 //! soon as it can, so a shard that is held up there does not hold up the others.
 

@@ -6,8 +6,8 @@ use rivermark_fuzz::decoder;
 
 use super::*;
 use crate::catalog::{decoded, encoded};
-use crate::cutting::Piece;
 use crate::frame::{Compressor, PREAMBLE_BYTES, decompress};
+use crate::packing::Piece;
 
 const CORPUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/corpus/");
 

@@ -3,7 +3,7 @@
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
 use ring::digest::{Context, SHA256};
-use rivermark_survey::{Failure, Parameters, Text};
+use rivermark_inspect::{Failure, Parameters, Text};
 
 use super::plan::{Confirmation, Offer, Plan, Work, words};
 use crate::html::{Block, Input, counted, listed, name, sentence, spans};

@@ -1,6 +1,6 @@
 //! Changing a shard's leader, and draining a node.
 
-use rivermark_survey::Failure;
+use rivermark_inspect::Failure;
 
 use super::plan::{Confirmation, Offer, Plan, Work};
 use crate::backend::Operation;

@@ -3,8 +3,8 @@
 
 use std::cmp::Reverse;
 
-use rivermark_survey::peek::Detail;
-use rivermark_survey::{Failure, GroupRow, Id, words};
+use rivermark_inspect::peek::Detail;
+use rivermark_inspect::{Failure, GroupRow, Id, words};
 use rivermark_types::EntryId;
 
 use super::plan::{Confirmation, Offer, Plan, Work};

@@ -1,6 +1,6 @@
 //! Shows a plan, checks its confirmation, and carries it out.
 
-use rivermark_survey::{Failure, Id, Parameters, Text};
+use rivermark_inspect::{Failure, Id, Parameters, Text};
 
 use super::plan::{Confirmation, Offer, Plan, Work, words};
 use super::{add, cluster, cut, pending, shell};

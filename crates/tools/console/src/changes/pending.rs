@@ -1,6 +1,6 @@
 //! The changes of pending entries.
 
-use rivermark_survey::{EntriesRequest, Failure, Id, Parameters, Text};
+use rivermark_inspect::{EntriesRequest, Failure, Id, Parameters, Text};
 use rivermark_types::limits::IDEMPOTENT_PAIRS_DEFAULT;
 
 use super::add;

@@ -1,6 +1,6 @@
 //! A change that has not happened yet.
 
-use rivermark_survey::{Id, Parameters, Text};
+use rivermark_inspect::{Id, Parameters, Text};
 
 use crate::backend::Operation;
 use crate::html::{Block, Input};

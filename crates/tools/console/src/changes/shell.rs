@@ -1,6 +1,6 @@
 //! A command as a line that is safe to paste into a shell.
 
-use rivermark_survey::{Text, words};
+use rivermark_inspect::{Text, words};
 
 const LINE_BYTES_MAX: usize = 4096;
 

@@ -2,7 +2,7 @@
 
 use askama::Template;
 use askama::filters::HtmlSafe;
-use rivermark_survey::{GroupState, Text, words};
+use rivermark_inspect::{GroupState, Text, words};
 
 use super::chart::Chart;
 

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use futures_util::join;
-use rivermark_survey::{Failure, GroupColumn, GroupState, ListRequest, Parameters, Totals, words};
+use rivermark_inspect::{Failure, GroupColumn, GroupState, ListRequest, Parameters, Totals, words};
 
 use super::{lists, tables, verdict};
 use crate::backend::{Backend, Cluster, Node, Shard};

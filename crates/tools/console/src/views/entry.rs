@@ -1,7 +1,7 @@
 //! One entry with its neighbours, and its values as downloads.
 
 use futures_util::try_join;
-use rivermark_survey::{EntriesRequest, Entry, Failure, Id, Text, link, words};
+use rivermark_inspect::{EntriesRequest, Entry, Failure, Id, Text, link, words};
 
 use super::{tables, value, verdict};
 use crate::html::{Banner, Block, Page, Section, Span, Tone, counted, name, spans};

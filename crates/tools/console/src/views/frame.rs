@@ -1,6 +1,6 @@
 //! What surrounds every page: the tabs, the login, and news of lost nodes.
 
-use rivermark_survey::words;
+use rivermark_inspect::words;
 
 use super::verdict;
 use crate::gate::{Admitted, Gate};

@@ -1,7 +1,7 @@
 //! One group with its consumers and pending entries, and the failed entries of all groups.
 
 use futures_util::future::join_all;
-use rivermark_survey::{
+use rivermark_inspect::{
     ConsumerRow, Entries, EntriesRequest, Failure, GroupColumn, GroupRow, ListRequest, link, words,
 };
 

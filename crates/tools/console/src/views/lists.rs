@@ -1,6 +1,6 @@
 //! All streams and all groups, filtered, sorted and paged by the server.
 
-use rivermark_survey::{Column, Failure, GroupState, ListRequest, Listing, Parameters, Text, link, words};
+use rivermark_inspect::{Column, Failure, GroupState, ListRequest, Listing, Parameters, Text, link, words};
 
 use super::{tables, verdict};
 use crate::html::{Block, Form, Grid, Heading, Input, Page, Section, Span, counted, sentence, spans};

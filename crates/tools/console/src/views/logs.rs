@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use rivermark_survey::Failure;
+use rivermark_inspect::Failure;
 
 use crate::backend::{NodeLogs, Refused, SlowCommand, Timing, UserRow};
 use crate::html::{Block, Grid, Heading, Page, Row, Section, Span, Tone, listed, name, sentence, spans};

@@ -1,7 +1,7 @@
 //! One stream: its figures, its groups, and its entries as they arrive.
 
-use rivermark_survey::peek::Detail;
-use rivermark_survey::{EntriesRequest, Failure, Id, Parameters, link, words};
+use rivermark_inspect::peek::Detail;
+use rivermark_inspect::{EntriesRequest, Failure, Id, Parameters, link, words};
 
 use super::{tables, verdict};
 use crate::html::{Block, Chart, Feed, Form, Input, Page, Row, Section, Span, Tile, counted, spans};

@@ -1,6 +1,6 @@
 //! Streams, groups and entries as tables.
 
-use rivermark_survey::{Entry, GroupColumn, GroupRow, StreamColumn, StreamRow, words};
+use rivermark_inspect::{Entry, GroupColumn, GroupRow, StreamColumn, StreamRow, words};
 
 use super::value;
 use crate::html::{Chart, Grid, Heading, Line, Row, Span, Tone, counted, name, spans};

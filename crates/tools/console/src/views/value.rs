@@ -1,6 +1,6 @@
 //! The values of fields as text, hex or indented JSON.
 
-use rivermark_survey::{Text, words};
+use rivermark_inspect::{Text, words};
 use serde::de::IgnoredAny;
 
 const BRIEF_HEX_BYTES: usize = 24;

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use rivermark_survey::{Gap, GroupRow, GroupState, Totals, words};
+use rivermark_inspect::{Gap, GroupRow, GroupState, Totals, words};
 
 use crate::backend::{Cluster, Shard};
 use crate::html::{Banner, Line, Span, Tone, counted, listed, sentence, spans};

@@ -1,4 +1,4 @@
-//! A running server or cluster as the source. Keeps track of its nodes and of their [history](super::history).
+//! A running server or cluster as the source. Keeps track of its nodes and of their [history](super::loss_detector).
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -10,7 +10,7 @@ use redis::cmd;
 use rivermark_types::limits::DATABASES;
 use tokio::sync::Mutex;
 
-use super::history::{Epoch, History, INFO_SECTIONS, Identity};
+use super::loss_detector::{Epoch, History, INFO_SECTIONS, Identity};
 use super::{cluster, replica};
 use crate::databases::Databases;
 use crate::endpoint::{Address, Endpoint};

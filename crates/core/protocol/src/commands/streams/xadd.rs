@@ -9,10 +9,10 @@ use rivermark_commands::{Command, Fields};
 use rivermark_types::EntryId;
 
 use crate::commands::args::Arguments;
-use crate::commands::content_id::content_id;
-use crate::commands::ids;
 use crate::commands::parsed::Parsed;
-use crate::commands::trim::TrimOptions;
+use crate::commands::streams::options::content_id::content_id;
+use crate::commands::streams::options::ids;
+use crate::commands::streams::options::trim::TrimOptions;
 use crate::reply_error::ReplyError;
 
 pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {

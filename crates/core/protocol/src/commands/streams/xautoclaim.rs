@@ -5,8 +5,8 @@ use rivermark_commands::command::{ClaimReply, ConsumerRef, XAutoClaim};
 
 use super::xclaim;
 use crate::commands::args::Arguments;
-use crate::commands::ids;
 use crate::commands::parsed::Parsed;
+use crate::commands::streams::options::ids;
 use crate::reply_error::ReplyError;
 
 const COUNT_DEFAULT: u64 = 100;

@@ -8,8 +8,8 @@ use rivermark_commands::command::{ClaimReply, ConsumerRef, DeliveryTime, Force, 
 use rivermark_types::EntryId;
 
 use crate::commands::args::{Arguments, clipped};
-use crate::commands::ids;
 use crate::commands::parsed::Parsed;
+use crate::commands::streams::options::ids;
 use crate::reply_error::ReplyError;
 
 pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {

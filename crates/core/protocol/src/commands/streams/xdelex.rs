@@ -5,7 +5,7 @@ use rivermark_commands::command::XDelEx;
 
 use crate::commands::args::Arguments;
 use crate::commands::parsed::Parsed;
-use crate::commands::references::ids_and_references;
+use crate::commands::streams::options::references::ids_and_references;
 use crate::reply_error::ReplyError;
 
 pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {

@@ -4,8 +4,8 @@ use rivermark_commands::Command;
 use rivermark_commands::command::{ConsumerRef, GroupRef, GroupStart, MissingKey, XGroupCreate, XGroupSetId};
 
 use crate::commands::args::Arguments;
-use crate::commands::ids;
 use crate::commands::parsed::Parsed;
+use crate::commands::streams::options::ids;
 use crate::reply_error::ReplyError;
 
 /// `XGROUP CREATE key group <id|$> [MKSTREAM] [ENTRIESREAD n]`

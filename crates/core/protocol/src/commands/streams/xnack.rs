@@ -5,7 +5,7 @@ use rivermark_commands::command::{Force, GroupRef, NackMode, XNack};
 
 use crate::commands::args::{Arguments, clipped};
 use crate::commands::parsed::Parsed;
-use crate::commands::references::IdBlock;
+use crate::commands::streams::options::references::IdBlock;
 use crate::reply_error::ReplyError;
 
 pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {

@@ -4,8 +4,8 @@ use rivermark_commands::Query;
 use rivermark_commands::query::{Direction, XRange};
 
 use crate::commands::args::Arguments;
-use crate::commands::ids;
 use crate::commands::parsed::Parsed;
+use crate::commands::streams::options::ids;
 use crate::reply_error::ReplyError;
 
 pub(super) fn parse(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {

@@ -6,7 +6,7 @@ use rivermark_commands::query::XRangeByScore;
 
 use crate::commands::args::Arguments;
 use crate::commands::parsed::Parsed;
-use crate::commands::scores;
+use crate::commands::streams::options::scores;
 use crate::reply_error::ReplyError;
 
 /// The field that is used without BY.

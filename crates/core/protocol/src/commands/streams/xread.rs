@@ -6,8 +6,9 @@ use rivermark_commands::query::{ReadFrom, XRead};
 use rivermark_types::StreamKey;
 
 use crate::commands::args::Arguments;
+use crate::commands::block;
 use crate::commands::parsed::{BlockingRead, Parsed};
-use crate::commands::{block, budget, ids};
+use crate::commands::streams::options::{budget, ids};
 use crate::reply_error::ReplyError;
 
 pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {

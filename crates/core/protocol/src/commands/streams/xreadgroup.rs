@@ -6,8 +6,9 @@ use rivermark_commands::command::{Acknowledgement, GroupReadFrom, ReadBudget, XR
 
 use super::xread;
 use crate::commands::args::Arguments;
+use crate::commands::block;
 use crate::commands::parsed::{BlockingReadGroup, Parsed};
-use crate::commands::{block, budget, ids};
+use crate::commands::streams::options::{budget, ids};
 use crate::reply_error::ReplyError;
 
 pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {

@@ -5,8 +5,8 @@ use rivermark_commands::command::XSetId;
 use rivermark_types::EntryId;
 
 use crate::commands::args::Arguments;
-use crate::commands::ids;
 use crate::commands::parsed::Parsed;
+use crate::commands::streams::options::ids;
 use crate::reply_error::ReplyError;
 
 pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {

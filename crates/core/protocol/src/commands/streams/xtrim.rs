@@ -5,7 +5,7 @@ use rivermark_commands::command::XTrim;
 
 use crate::commands::args::Arguments;
 use crate::commands::parsed::Parsed;
-use crate::commands::trim::TrimOptions;
+use crate::commands::streams::options::trim::TrimOptions;
 use crate::reply_error::ReplyError;
 
 pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {

@@ -1,7 +1,8 @@
 //! Commands for connections, including transactions.
 
+use super::super::connection;
 use super::super::spec::{AclCategories, CommandFlags, CommandGroup, CommandSpec, Parse};
-use super::super::{client, client_kill, connection, hello, transaction};
+use crate::commands::connection::{client, client_kill, hello, transaction};
 
 const FAST: CommandFlags = CommandFlags::FAST;
 const ANYTIME: CommandFlags = CommandFlags::LOADING.with(CommandFlags::STALE);

@@ -1,7 +1,9 @@
 //! Commands for keys of any type.
 
+use super::super::keys;
 use super::super::spec::{AclCategories, CommandFlags, CommandGroup, CommandSpec, Parse};
-use super::super::{expire, keys, memory, rename, scan, ttl};
+use crate::commands::admin::memory;
+use crate::commands::keys::{expire, rename, scan, ttl};
 
 const WRITE: CommandFlags = CommandFlags::WRITE;
 const FAST_WRITE: CommandFlags = CommandFlags::WRITE.with(CommandFlags::FAST);

@@ -1,7 +1,8 @@
 //! Commands for the node and the cluster.
 
+use super::super::connection;
 use super::super::spec::{AclCategories, CommandFlags, CommandGroup, CommandSpec, Parse};
-use super::super::{cluster, command, config, connection, debug, latency, module, node, save, shutdown};
+use crate::commands::admin::{cluster, command, config, debug, latency, module, node, save, shutdown};
 
 const OPERATOR_FOLLOWING: CommandFlags =
     CommandFlags::ADMIN.with(CommandFlags::NOSCRIPT).with(CommandFlags::STALE);

@@ -1,7 +1,9 @@
 //! Commands of Sentinel, and those for the channels of its events.
 
+use super::super::container;
 use super::super::spec::{AclCategories, CommandFlags, CommandGroup, CommandSpec, Parse};
-use super::super::{container, pubsub, sentinel};
+use crate::commands::admin::sentinel;
+use crate::commands::connection::pubsub;
 
 const ANYTIME: CommandFlags = CommandFlags::LOADING.with(CommandFlags::STALE);
 const ABOUT_CHANNELS: CommandFlags = ANYTIME.with(CommandFlags::PUBSUB);

@@ -1,7 +1,7 @@
 //! Commands for users.
 
-use super::super::acl;
 use super::super::spec::{CommandFlags, CommandGroup, CommandSpec, Parse};
+use crate::commands::admin::acl;
 
 const ANYTIME: CommandFlags = CommandFlags::LOADING.with(CommandFlags::STALE);
 const OWN: CommandFlags = ANYTIME.with(CommandFlags::NOSCRIPT);

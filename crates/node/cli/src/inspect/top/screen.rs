@@ -4,15 +4,15 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use rivermark_dial::http::http_get;
-use rivermark_survey::words::{bytes, count, rate};
-use rivermark_survey::{
+use rivermark_inspect::words::{bytes, count, rate};
+use rivermark_inspect::{
     Column, GroupColumn, GroupRow, GroupState, ListRequest, Listing, StreamColumn, StreamRow,
 };
 use serde::Serialize;
 
-use super::choice::{COMMAND_ORDERS, Choice, NODE_ORDERS};
 use super::cluster::{Cluster, NodeRow, node_table};
 use super::commands::{self, CommandRow, Reading, command_table};
+use super::view_state::{COMMAND_ORDERS, Choice, NODE_ORDERS};
 use crate::client::Client;
 use crate::inspect::arguments::{Selection, View};
 use crate::inspect::table::{self, Table, or_unknown};

@@ -5,10 +5,10 @@ use rivermark_commands::{Outcome, Query};
 use rivermark_protocol::RedisVersion;
 
 use super::{Lines, lines};
-use crate::health_watch::HealthHistory;
-use crate::node::cluster_view::ClusterView;
-use crate::node::lifetime::Lifetime;
-use crate::node::shards::Shards;
+use crate::cluster::handle::ClusterView;
+use crate::cluster::shards::Shards;
+use crate::health::history::HealthHistory;
+use crate::process::shutdown_signals::Lifetime;
 
 /// Every node takes writes for every key, and that is what clients look for when they ask for the role. CLUSTER
 /// SHARDS shows the replicas of shards.

@@ -6,11 +6,11 @@ use rivermark_protocol::commands::parsed::Topic;
 use rivermark_shards::Counters;
 
 use super::{Lines, lines};
-use crate::access::{AclLog, Reason};
 use crate::clients::Clients;
+use crate::clients::access::{AclLog, Reason};
 use crate::execute::pubsub;
-use crate::node::telemetry::Telemetry;
-use crate::stats::{CommandStats, Stats};
+use crate::telemetry::Telemetry;
+use crate::telemetry::stats::{CommandStats, Stats};
 
 /// The default of `latency-tracking-info-percentiles` in Redis.
 pub(in crate::execute) const PERCENTILES: [f64; 3] = [50.0, 99.0, 99.9];

@@ -7,12 +7,12 @@ use rivermark_shards::ShardHost;
 
 use super::{Lines, lines};
 use crate::clients::Clients;
-use crate::clock::unix_time;
-use crate::node::cluster_view::ClusterView;
-use crate::node::lifetime::Lifetime;
-use crate::process;
-use crate::saves::Saves;
-use crate::version::VERSION;
+use crate::cluster::handle::ClusterView;
+use crate::node::saves::Saves;
+use crate::process::clock::unix_time;
+use crate::process::shutdown_signals::Lifetime;
+use crate::process::usage;
+use crate::process::version::VERSION;
 
 pub(super) fn server(config: &Config, lifetime: &Lifetime, cluster: &ClusterView) -> Lines {
     let uptime = lifetime.started.elapsed().as_secs();
@@ -73,8 +73,7 @@ pub(super) fn clients(config: &Config, clients: &Clients, cluster: &ClusterView,
 
 /// Resident memory counts as used, because the allocator does not tell which part of it is free.
 pub(super) fn memory(config: &Config, clients: &Clients, stored: u64) -> Lines {
-    let (resident, peak, system) =
-        (process::resident_bytes(), process::peak_bytes(), process::system_bytes());
+    let (resident, peak, system) = (usage::resident_bytes(), usage::peak_bytes(), usage::system_bytes());
     let of_clients: usize = clients.all().iter().map(|client| client.memory_bytes()).sum();
     let max = config.maxmemory.get();
     lines([
@@ -126,7 +125,7 @@ pub(super) fn persistence(cluster: &ClusterView, saves: &Saves) -> Lines {
 }
 
 pub(super) fn cpu() -> Lines {
-    let (user, system) = process::processor_time();
+    let (user, system) = usage::processor_time();
     lines([
         ("used_cpu_sys", format!("{:.6}", system.as_secs_f64())),
         ("used_cpu_user", format!("{:.6}", user.as_secs_f64())),

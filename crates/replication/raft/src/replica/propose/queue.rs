@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use crate::error::ProposeError;
 use crate::replica::leadership::Leadership;
-use crate::replica::propose::gather::{Expected, Gathered};
+use crate::replica::propose::linger::{Expected, Gathered};
 use crate::replica::propose::plan::{BatchSize, Refusals, Situation};
 use crate::type_config::ClientWriteResult;
 

@@ -9,13 +9,13 @@ use rivermark_types::ShardId;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::beat::Beat;
 use crate::error::ProposeError;
 use crate::replica::apply::Raft;
 use crate::replica::leadership::Leadership;
 use crate::replica::propose::plan::{Plan, Step};
 use crate::replica::propose::queue::{EncodedPart, ProposeQueue};
 use crate::replica::stamps::Stamps;
+use crate::ticker::Beat;
 use crate::type_config::{ClientWriteResult, Completion, Payload};
 
 /// A batch removes only so many expired keys, and the rest should not wait for a beat each.

@@ -1,0 +1,184 @@
+//! The end of a run: what clients see once faults are healed and groups drained, and what the replicas hold.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use rivermark_dial::http::get_over;
+use rivermark_oracle::Observation;
+use rivermark_oracle::observation::{Drained, FinalGroup, FinalPending, FinalStream, ReplicaDigest};
+use rivermark_oracle::operation::Entry;
+use rivermark_server::health::doctor::DoctorReport;
+use rivermark_tests::Reply as Wire;
+use rivermark_types::EntryId;
+use serde::de::DeserializeOwned;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::client::Connection;
+use crate::cluster::{HTTP_PORT, Layout, host};
+use crate::commands::{entries, field, id, pending_entry};
+use crate::network::SimulatedSocket;
+use crate::workload::{GROUP, STREAMS};
+
+const PAGE: &str = "1000";
+/// How long a healed cluster may take until its own examination finds nothing.
+const SOUND_WITHIN: Duration = Duration::from_secs(30);
+const EXAMINATION_MAX: Duration = Duration::from_secs(20);
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// Reads the state at the end through every node. Returns what the first node shows, and how others differ
+/// from it.
+///
+/// # Errors
+/// If a node does not reply, or a group is missing.
+pub async fn observe(nodes: u64) -> Result<(Observation, Vec<String>)> {
+    let first = streams(&mut Connection::open(1).await?).await.context("node 1")?;
+    let mut differences = Vec::new();
+    for node in 2..=nodes {
+        let other =
+            streams(&mut Connection::open(node).await?).await.with_context(|| format!("node {node}"))?;
+        let differing = STREAMS.iter().filter(|key| first.get(**key) != other.get(**key));
+        differences.extend(differing.map(|key| format!("nodes 1 and {node} show different ends of {key}")));
+    }
+    Ok((Observation { streams: first, ..Observation::default() }, differences))
+}
+
+/// The sets of nodes that a healed cluster has to do without: each node by itself or, with five replicas,
+/// with the next one.
+pub fn minorities(layout: &Layout) -> Vec<BTreeSet<u64>> {
+    let minority = layout.minority() as u64;
+    (0..layout.nodes)
+        .map(|first| (first..first + minority).map(|node| node % layout.nodes + 1).collect())
+        .collect()
+}
+
+/// Writes and reads while these nodes are down. Returns how the streams differ from those before, if they do.
+///
+/// # Errors
+/// If the other nodes do not serve.
+pub async fn go_on_without(
+    down: &BTreeSet<u64>,
+    before: &BTreeMap<String, FinalStream>,
+) -> Result<Option<String>> {
+    let node = (1..).find(|node| !down.contains(node)).context("a node that is up")?;
+    let deadline = Instant::now() + SOUND_WITHIN;
+    let now = loop {
+        match write_and_read(node).await {
+            Ok(streams) => break streams,
+            Err(error) if Instant::now() >= deadline => {
+                return Err(error.context(format!("without nodes {down:?}")));
+            }
+            Err(_) => sleep(PAUSE).await,
+        }
+    };
+    let differing = STREAMS.iter().find(|key| now.get(**key) != before.get(**key));
+    Ok(differing.map(|key| format!("without nodes {down:?} {key} has another end")))
+}
+
+async fn write_and_read(node: u64) -> Result<BTreeMap<String, FinalStream>> {
+    let mut connection = Connection::open(node).await?;
+    for key in STREAMS {
+        // In the same shard as the stream.
+        ask(&mut connection, &["XADD", &format!("{{{key}}}:after"), "*", "f", "v"]).await?;
+    }
+    streams(&mut connection).await
+}
+
+/// Lets the cluster examine itself until it finds nothing wrong, and returns the digests of its replicas.
+///
+/// # Errors
+/// If it keeps finding something.
+pub async fn examine() -> Result<Vec<ReplicaDigest>> {
+    let deadline = Instant::now() + SOUND_WITHIN;
+    loop {
+        let found = match timeout(EXAMINATION_MAX, ask_http::<DoctorReport>(1, "/v1/doctor")).await {
+            Ok(Ok(report)) if report.is_sound || report.replicas_differ => return Ok(digests(&report)),
+            Ok(Ok(report)) => format!("{:?}", report.findings),
+            Ok(Err(error)) => format!("{error:#}"),
+            Err(_) => "no answer".to_owned(),
+        };
+        if Instant::now() >= deadline {
+            bail!("the healed cluster finds: {found}");
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// A node's response to a GET request.
+pub async fn ask_http<T: DeserializeOwned>(node: u64, path: &str) -> Result<T> {
+    let address = host(node, HTTP_PORT);
+    let socket = SimulatedSocket::connect(&address).await?;
+    let (status, body) = get_over(socket, &address, path).await?;
+    if !status.is_success() {
+        bail!("{status}");
+    }
+    Ok(serde_json::from_slice(&body)?)
+}
+
+fn digests(report: &DoctorReport) -> Vec<ReplicaDigest> {
+    let mut digests = Vec::new();
+    for shard in &report.shards {
+        digests.extend(shard.replicas.iter().filter_map(|replica| {
+            Some(ReplicaDigest {
+                shard: shard.id,
+                node: replica.node,
+                applied: shard.index?,
+                digest: replica.digest.clone()?,
+            })
+        }));
+    }
+    digests
+}
+
+async fn streams(connection: &mut Connection) -> Result<BTreeMap<String, FinalStream>> {
+    let mut streams = BTreeMap::new();
+    for key in STREAMS {
+        let groups = BTreeMap::from([(GROUP.to_owned(), group(connection, key).await?)]);
+        let entries = all_entries(connection, key).await?;
+        streams.insert((*key).to_owned(), FinalStream { entries, groups });
+    }
+    Ok(streams)
+}
+
+/// Sends a command, and treats an error reply as an error.
+pub async fn ask(connection: &mut Connection, words: &[&str]) -> Result<Wire> {
+    match connection.command(words).await? {
+        Wire::Error(error) => bail!("{}: {error}", words.join(" ")),
+        reply => Ok(reply),
+    }
+}
+
+async fn all_entries(connection: &mut Connection, key: &str) -> Result<Vec<Entry>> {
+    let mut found: Vec<Entry> = Vec::new();
+    let mut start = Some(EntryId::MIN);
+    while let Some(from) = start {
+        let reply = ask(connection, &["XRANGE", key, &from.to_string(), "+", "COUNT", PAGE]).await?;
+        let page = entries(&reply).with_context(|| format!("XRANGE {key}: {reply:?}"))?;
+        start = page.last().and_then(|entry| entry.id.successor());
+        found.extend(page);
+    }
+    Ok(found)
+}
+
+async fn group(connection: &mut Connection, key: &str) -> Result<FinalGroup> {
+    let reply = ask(connection, &["XINFO", "GROUPS", key]).await?;
+    let last_delivered =
+        last_delivered(&reply).with_context(|| format!("{key} has lost its group: {reply:?}"))?;
+    let mut pending: Vec<FinalPending> = Vec::new();
+    let mut start = Some(EntryId::MIN);
+    while let Some(from) = start {
+        let reply = ask(connection, &["XPENDING", key, GROUP, &from.to_string(), "+", PAGE]).await?;
+        let page: Option<Vec<FinalPending>> = reply.items().iter().map(pending_entry).collect();
+        let page = page.with_context(|| format!("XPENDING {key}: {reply:?}"))?;
+        start = page.last().and_then(|entry| entry.id.successor());
+        pending.extend(page);
+    }
+    Ok(FinalGroup { last_delivered, drained: Drained::Yes, pending })
+}
+
+fn last_delivered(reply: &Wire) -> Option<EntryId> {
+    let groups = reply.items().iter();
+    let mut of_name =
+        groups.filter(|group| field(group, "name").and_then(Wire::text).as_deref() == Some(GROUP));
+    id(field(of_name.next()?, "last-delivered-id")?)
+}

@@ -1,0 +1,165 @@
+//! A scene in which acknowledged writes are lost, because a data directory is restored from a copy and no node can tell.
+//!
+//! The oracle allows no loss. So the usual clients are cut off meanwhile, and the scene writes to streams of its own.
+
+use std::cell::RefCell;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::time::Duration;
+
+use rand::Rng;
+use rivermark_fs::{FileSystem, SimulatedFileSystem, Unsynced};
+use rivermark_raft::{ReplicaError, ReplicaStatus};
+use rivermark_server::health::status::ClusterStatus;
+use rivermark_tests::Reply;
+use tokio::time::sleep;
+
+use super::{Played, SETTLED, expect, is_whole, leaders, replicas, some, wait};
+use crate::client::Connection;
+use crate::cluster::{DATA_FOLDER, Layout};
+use crate::final_checks::{ask, ask_http};
+use crate::workload::STREAMS;
+use crate::world::{CLIENTS, Repair, World};
+
+/// After this time, a replica has saved that an entry is committed.
+const COMMIT_SAVED: Duration = Duration::from_millis(3_500);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// An acknowledged XADD.
+#[derive(Clone)]
+struct Added {
+    key: String,
+    id: String,
+    value: String,
+}
+
+/// One node is down while the other two acknowledge writes and lose power. One of those returns from a copy, and goes on with
+/// the node that was down. Then the node with the writes returns.
+pub(super) fn lose_acknowledged_writes(world: &mut World, layout: Layout) -> Played {
+    let links = (0..world.machines.len()).map(|index| (world.name(index), CLIENTS.to_owned())).collect();
+    world.cut(links, Duration::MAX);
+    wait(world, SETTLED * 2)?;
+    let [witness, restored, absent] = some(world, 3)[..] else { unreachable!("three were drawn") };
+    let copy = world.machines[restored].files().copy();
+    world.go_down(absent, Unsynced::Kept);
+    let added = run_client(world, "first-writer", add(world.machines[witness].id, "first"))?;
+    let must_be_reported = world.random.random_bool(0.7);
+    if must_be_reported {
+        wait(world, COMMIT_SAVED)?;
+    }
+
+    [witness, restored].into_iter().for_each(|index| world.go_down(index, Unsynced::Lost));
+    let rolled_back = world.machines[restored].replicas().iter().map(|of| (of.shard, of.id)).collect();
+    world.machines[restored].disk.lock().put_back(copy, rolled_back);
+    world.tell(&format!("{} is restored from a copy", world.name(restored)));
+    [restored, absent].into_iter().for_each(|index| world.repair(Repair::Start(index)));
+    let later = run_client(world, "second-writer", add(world.machines[absent].id, "second"))?;
+    expect(world, "every shard has a leader", |world| {
+        (leaders(world).count() > layout.shards as usize).then_some(())
+    })?;
+    wait(world, SETTLED)?;
+    // These replicas are the shards now, so the faults after the scene may count on them.
+    world.machines[restored].disk.lock().forgetful.clear();
+
+    world.repair(Repair::Start(witness));
+    wait(world, SETTLED * 4)?;
+    let keeps_its_data = expect(world, "the witness is rebuilt, or keeps its data", |world| {
+        let is_kept =
+            |failure| matches!(failure, Some(ReplicaError::Diverged(what)) if what.contains("snapshot"));
+        let keeps = replicas(world).any(|(index, of)| index == witness && is_kept(of.failure));
+        // The restored node may have to rebuild other replicas, which needs those of the witness.
+        let is_voter = |of: ReplicaStatus| {
+            of.failure.is_none() && of.is_membership_committed && of.voters.contains(&of.id)
+        };
+        let can_spare = replicas(world).all(|(index, of)| index == witness || is_voter(of));
+        (keeps && can_spare || is_whole(world)).then_some(keeps)
+    })?;
+    let node = world.machines[absent].id;
+    if let Some(Added { key, id, .. }) = run_client(world, "second-reader", missing(node, later))?.first() {
+        return Err(format!("the majority has lost {id} of {key} to the node that returned"));
+    }
+    if keeps_its_data {
+        world.lose_disk(witness);
+        return Ok(());
+    }
+    let lost = run_client(world, "first-reader", missing(node, added))?;
+    check_files(world, witness, &lost, must_be_reported)
+}
+
+/// Checks that the witness has every lost write in a file, and clears the findings as an operator would.
+fn check_files(world: &mut World, witness: usize, lost: &[Added], must_be_reported: bool) -> Played {
+    let status =
+        run_client(world, "operator", ask_http::<ClusterStatus>(world.machines[witness].id, "/v1/status"))?;
+    let findings = status.map_err(|error| error.to_string())?.findings;
+    let is_reported = |path: &PathBuf| {
+        findings
+            .iter()
+            .any(|finding| finding.kind == "writes-lost" && finding.what.contains(&*path.to_string_lossy()))
+    };
+    let (disk, directory) = (world.machines[witness].files(), Path::new(DATA_FOLDER).join("dropped"));
+    let files = disk.list(&directory).unwrap_or_default();
+    for Added { key, id, value } in lost {
+        if !files.iter().any(|path| contains(&disk, path, value) && (!must_be_reported || is_reported(path)))
+        {
+            return Err(format!("{id} of {key} is lost unnoticed; files: {files:?}, findings: {findings:?}"));
+        }
+    }
+    world.tell(&format!("{} writes are lost, and saved in {files:?}", lost.len()));
+    let remove = |path: &PathBuf| disk.remove(path).and_then(|()| disk.sync_directory(&directory));
+    files.iter().try_for_each(remove).map_err(|error| error.to_string())
+}
+
+fn contains(disk: &SimulatedFileSystem, path: &Path, value: &str) -> bool {
+    let read = disk.open(path).and_then(|file| {
+        let mut bytes = vec![0; file.length()? as usize];
+        file.read_exact_at(&mut bytes, 0).map(|()| bytes)
+    });
+    read.is_ok_and(|bytes| bytes.windows(value.len()).any(|window| window == value.as_bytes()))
+}
+
+/// Runs a client on a host of its own until it is done.
+fn run_client<T: 'static>(
+    world: &mut World,
+    name: &str,
+    client: impl Future<Output = T> + 'static,
+) -> Played<T> {
+    let result = Rc::new(RefCell::new(None));
+    let done = Rc::clone(&result);
+    world.sim.client(name, async move {
+        done.replace(Some(client.await));
+        Ok(())
+    });
+    expect(world, &format!("the {name} is done"), |_| result.take())
+}
+
+/// Adds an entry in the shard of each long-lived stream.
+async fn add(node: u64, name: &'static str) -> Vec<Added> {
+    let mut added = Vec::new();
+    for stream in STREAMS {
+        let (key, value) = (format!("{{{stream}}}:rollback"), format!("{name} history of {stream}"));
+        let id = retry(node, &["XADD", &key, "*", "f", &value]).await.text().unwrap_or_default();
+        added.push(Added { key, id, value });
+    }
+    added
+}
+
+async fn missing(node: u64, added: Vec<Added>) -> Vec<Added> {
+    let mut missing = Vec::new();
+    for entry in added {
+        if retry(node, &["XRANGE", &entry.key, &entry.id, &entry.id]).await.items().is_empty() {
+            missing.push(entry);
+        }
+    }
+    missing
+}
+
+async fn retry(node: u64, words: &[&str]) -> Reply {
+    loop {
+        if let Ok(mut connection) = Connection::open(node).await
+            && let Ok(reply) = ask(&mut connection, words).await
+        {
+            return reply;
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}

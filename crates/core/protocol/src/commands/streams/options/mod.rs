@@ -1,0 +1,9 @@
+//! Arguments that several stream commands share.
+
+pub(crate) mod budget;
+pub(crate) mod content_id;
+pub(crate) mod ids;
+pub(crate) mod keys_position;
+pub(crate) mod references;
+pub(crate) mod scores;
+pub(crate) mod trim;

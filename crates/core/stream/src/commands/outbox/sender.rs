@@ -1,0 +1,144 @@
+//! The steps of the shard that decides a transaction or a move.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rivermark_commands::command::{
+    Lane, MemoryCheck, Move, MoveKind, MoveTarget, Occupied, ParcelId, Reservation, Transaction,
+};
+use rivermark_commands::{Effect, Outcome, Rejection};
+use rivermark_types::{ShardId, Slot, StreamKey};
+
+use crate::commands::rename::put;
+use crate::commands::{Change, integer, transaction};
+use crate::outbox::outgoing::{LeavingStream, Parcel, PendingMove};
+
+pub(super) fn post(
+    change: &mut Change<'_>,
+    from: ShardId,
+    own: &Transaction,
+    others: &[(ShardId, Bytes)],
+) -> Outcome {
+    if let Some((to, _)) =
+        others.iter().find(|(to, _)| change.transfers.outbox.is_full(Lane { from, to: *to }))
+    {
+        return Outcome::Rejected(Rejection::OutboxFull(*to));
+    }
+    let own = match transaction::apply(change, own) {
+        Outcome::Transaction(outcomes) => outcomes,
+        refusal => return refusal,
+    };
+    // Copied, because a part that has to wait would keep the whole log entry in memory.
+    let owe = |(to, part): &(ShardId, Bytes)| {
+        change.transfers.outbox.post(Lane { from, to: *to }, Parcel::Part(Bytes::copy_from_slice(part)))
+    };
+    Outcome::Posted { numbers: others.iter().map(owe).collect(), own }
+}
+
+pub(super) fn begin_move(change: &mut Change<'_>, lane: Lane, moved: &Move, memory: MemoryCheck) -> Outcome {
+    let Some(bytes) = size_of_source(change, moved) else { return Outcome::Rejected(Rejection::NoSuchKey) };
+    if !change.transfers.leases.let_move(&moved.from, change.stamp) {
+        return Outcome::Rejected(Rejection::MoveContended);
+    }
+    let moved = detached(moved);
+    let reservation = Reservation { key: moved.to.clone(), bytes, memory };
+    let number =
+        change.transfers.outbox.post(lane, Parcel::Move(Arc::new(PendingMove { moved, reservation })));
+    change.effects.push(Effect::StreamPosted);
+    Outcome::Posted { numbers: vec![number], own: Vec::new() }
+}
+
+pub(super) fn decide(change: &mut Change<'_>, parcel: ParcelId, target: &MoveTarget) -> Outcome {
+    let moved = match change.transfers.outbox.get(parcel) {
+        Some(Parcel::Move(pending)) => pending.moved.clone(),
+        Some(Parcel::Stream(_)) => return Outcome::Done,
+        _ => return change.transfers.receipts.get(&parcel).map_or(Outcome::Nil, |kept| kept.outcome.clone()),
+    };
+    let (next, outcome) = match check(change, &moved, target).and_then(|()| take(change, moved)) {
+        Ok(stream) => {
+            change.transfers.note_moved(parcel);
+            (stream, Outcome::Done)
+        }
+        Err(rejection) => (Parcel::Cancel, Outcome::Rejected(rejection)),
+    };
+    change.transfers.outbox.remove(parcel);
+    change.transfers.outbox.insert(parcel, next);
+    change.transfers.keep_receipt(parcel, outcome.clone(), change.stamp);
+    change.effects.push(Effect::StreamPosted);
+    outcome
+}
+
+/// A move has a reservation by now, so it must not wait for another one: two moves in opposite directions would deadlock. It
+/// is cancelled instead, and its router begins again.
+fn check(change: &mut Change<'_>, moved: &Move, target: &MoveTarget) -> Result<(), Rejection> {
+    if let MoveTarget::Refused(rejection) = target {
+        return Err(rejection.clone());
+    }
+    let is_reserved = change.transfers.reservations.of_key(&moved.from).is_some();
+    if is_reserved || !change.transfers.leases.let_move(&moved.from, change.stamp) {
+        return Err(Rejection::MoveContended);
+    }
+    if !change.exists(&moved.from) {
+        return Err(Rejection::NoSuchKey);
+    }
+    match (target, moved.occupied) {
+        (MoveTarget::Exists, Occupied::Keep) => Err(Rejection::KeyExists),
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn post_stream(change: &mut Change<'_>, lane: Lane, moved: &Move) -> Outcome {
+    let own = size_of_source(change, moved).map(integer).into_iter().collect();
+    take(change, detached(moved)).map_or_else(Outcome::Rejected, |stream| {
+        change.effects.push(Effect::StreamPosted);
+        Outcome::Posted { numbers: vec![change.transfers.outbox.post(lane, stream)], own }
+    })
+}
+
+fn size_of_source(change: &mut Change<'_>, moved: &Move) -> Option<u64> {
+    let bytes = change.keyspace.get(&moved.from).map(|stream| stream.memory_bytes() as u64);
+    if moved.kind == MoveKind::Copy {
+        change.tally.count_lookup(bytes.is_some());
+    }
+    bytes
+}
+
+fn detached(moved: &Move) -> Move {
+    Move { from: moved.from.detached(), to: moved.to.detached(), ..*moved }
+}
+
+/// A renamed stream loses its key at once. If it kept it until it has arrived, what is added meanwhile would be lost.
+fn take(change: &mut Change<'_>, moved: Move) -> Result<Parcel, Rejection> {
+    let stream = match moved.kind {
+        MoveKind::Rename => {
+            let taken = change.keyspace.take(&moved.from);
+            taken.inspect(|_| change.effects.push(Effect::KeyRemoved(moved.from.clone())))
+        }
+        MoveKind::Copy => change.keyspace.get(&moved.from).map(|stream| stream.copied(change.version())),
+    };
+    let stream = stream.ok_or(Rejection::NoSuchKey)?;
+    Ok(Parcel::Stream(Arc::new(LeavingStream { moved, stream })))
+}
+
+pub(super) fn settle(change: &mut Change<'_>, parcel: ParcelId, rejection: Option<&Rejection>) -> Outcome {
+    let Some(Parcel::Stream(leaving)) = change.transfers.outbox.remove(parcel) else { return Outcome::Done };
+    let mut rejection = rejection.cloned();
+    if rejection.is_some() && leaving.moved.kind == MoveKind::Rename {
+        let mut key = leaving.moved.from.clone();
+        while change.exists(&key) || change.transfers.reservations.of_key(&key).is_some() {
+            key = displaced(&key);
+            rejection = Some(Rejection::Displaced(key.clone()));
+        }
+        put(change, &key, leaving.stream.clone());
+    }
+    change.transfers.end_move(parcel, rejection.map_or(Outcome::Done, Outcome::Rejected));
+    Outcome::Done
+}
+
+/// Another key of the same slot.
+fn displaced(key: &StreamKey) -> StreamKey {
+    let mut tags = (0u32..).map(|number| format!("{{{number}}}"));
+    let tag =
+        tags.find(|tag| Slot::of(tag.as_bytes()) == key.slot()).expect("some number hashes to each slot");
+    StreamKey::new(key.database(), [tag.as_bytes(), b"displaced:", key.name()].concat().into())
+}

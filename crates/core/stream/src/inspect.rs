@@ -1,0 +1,190 @@
+//! What the machine tells the survey about its streams and groups: views that borrow from it and change nothing.
+
+use rivermark_types::{ConsumerName, EntryId, GroupName, StreamKey, UnixMillis};
+
+use crate::machine::Machine;
+use crate::stream::Stream;
+use crate::stream::block::BlockEntry;
+pub use crate::stream::field_index::InvalidTimes;
+use crate::stream::group::{Group, Progress};
+use crate::stream::pending::{DELIVERY_COUNT_MAX, PendingRecord};
+
+#[derive(Clone, Copy)]
+pub struct StreamView<'a> {
+    pub key: &'a StreamKey,
+    pub length: u64,
+    pub added: u64,
+    /// 0-0 if the stream is empty.
+    pub first_id: EntryId,
+    pub last_id: EntryId,
+    pub deadline: Option<UnixMillis>,
+    stream: &'a Stream,
+}
+
+#[derive(Clone, Copy)]
+pub struct GroupView<'a> {
+    pub name: &'a GroupName,
+    /// The last delivered id.
+    pub cursor: EntryId,
+    pub entries_read: Option<u64>,
+    pub pending: u64,
+    pub failed: u64,
+    stream: &'a Stream,
+    group: &'a Group,
+}
+
+pub struct ConsumerView<'a> {
+    pub name: &'a ConsumerName,
+    pub pending: u64,
+    pub seen: UnixMillis,
+    pub active: Option<UnixMillis>,
+}
+
+pub struct PendingView<'a> {
+    pub id: EntryId,
+    /// Who has the entry, and since when; `None` if it was given back.
+    pub holder: Option<(&'a ConsumerName, UnixMillis)>,
+    /// `None` if the entry was given up.
+    pub deliveries: Option<u64>,
+}
+
+pub struct EntryView<'a>(BlockEntry<'a>);
+
+impl Machine {
+    /// The streams from a key on, in the order of keys, including expired ones that have not been removed yet.
+    pub fn views_from<'a>(&'a self, from: &'a StreamKey) -> impl Iterator<Item = StreamView<'a>> {
+        self.keyspace.streams().range_from(from).map(|(key, stream)| StreamView::of(key, stream))
+    }
+
+    pub fn view_of<'a>(&'a self, key: &'a StreamKey, now: UnixMillis) -> Option<StreamView<'a>> {
+        self.keyspace.get(key).map(|stream| StreamView::of(key, stream)).filter(|view| view.exists_at(now))
+    }
+}
+
+impl<'a> StreamView<'a> {
+    fn of(key: &'a StreamKey, stream: &'a Stream) -> Self {
+        let Stream { entries_added: added, first_id, last_id, deadline, .. } = *stream;
+        Self { key, length: stream.length(), added, first_id, last_id, deadline, stream }
+    }
+
+    pub fn exists_at(&self, now: UnixMillis) -> bool {
+        self.deadline.is_none_or(|deadline| deadline > now)
+    }
+
+    pub fn bytes(&self) -> u64 {
+        self.stream.memory_bytes() as u64
+    }
+
+    /// `None` unless this replica has recently answered XRANGEBYSCORE for the stream.
+    pub fn invalid_times(&self) -> Option<InvalidTimes> {
+        self.stream.entries.invalid_times()
+    }
+
+    /// In the order of names.
+    pub fn groups(self) -> impl ExactSizeIterator<Item = GroupView<'a>> {
+        self.stream.groups.iter().map(move |(name, group)| GroupView::of(self.stream, name, group))
+    }
+
+    pub fn group(self, name: &'a GroupName) -> Option<GroupView<'a>> {
+        self.stream.group(name).map(|group| GroupView::of(self.stream, name, group))
+    }
+
+    /// The number of live entries above `id`.
+    pub fn count_after(&self, id: EntryId) -> u64 {
+        self.stream.entries.count_after(id, u64::MAX)
+    }
+
+    pub fn entry(self, id: EntryId) -> Option<EntryView<'a>> {
+        self.stream.entries.get(id).map(EntryView)
+    }
+
+    /// The entries with `from <= id <= to`.
+    pub fn oldest_first(self, from: &'a EntryId, to: &'a EntryId) -> impl Iterator<Item = EntryView<'a>> {
+        self.stream.entries.range(from, to).map(EntryView)
+    }
+
+    /// The entries with `id <= to`.
+    pub fn newest_first(self, to: &'a EntryId) -> impl Iterator<Item = EntryView<'a>> {
+        let blocks = self.stream.entries.blocks_of(&EntryId::MIN, to).rev();
+        let entries = blocks.flat_map(|block| block.iter().collect::<Vec<_>>().into_iter().rev());
+        entries.filter(move |entry| entry.id <= *to).map(EntryView)
+    }
+}
+
+impl<'a> GroupView<'a> {
+    fn of(stream: &'a Stream, name: &'a GroupName, group: &'a Group) -> Self {
+        let (pending, failed) = (group.pending.len() as u64, group.pending.failed().len() as u64);
+        Self { name, cursor: group.last_id, entries_read: group.entries_read, pending, failed, stream, group }
+    }
+
+    /// The first live entry after the cursor, and the number of such entries.
+    pub fn undelivered(&self) -> Option<(EntryId, u64)> {
+        let Self { stream, cursor, .. } = *self;
+        if cursor >= stream.last_id || stream.length() == 0 {
+            return None;
+        }
+        if cursor < stream.first_id {
+            return Some((stream.first_id, stream.length()));
+        }
+        let first = stream.entries.range(&cursor.successor()?, &EntryId::MAX).next()?.id;
+        // Clients can set the counters from which the lag follows to anything.
+        let lag = self.group.lag(&Progress::of(stream)).filter(|lag| (1..stream.length()).contains(lag));
+        Some((first, lag.unwrap_or_else(|| stream.entries.count_after(cursor, u64::MAX))))
+    }
+
+    /// Whether only trimming can explain entries that are missing after the cursor.
+    pub fn is_before_start(&self) -> bool {
+        let Self { stream, cursor, .. } = *self;
+        let start = if stream.length() == 0 { stream.last_id } else { stream.first_id };
+        cursor < start && stream.max_deleted_id <= cursor
+    }
+
+    pub fn oldest_delivery(&self) -> Option<UnixMillis> {
+        self.group.pending.oldest_delivery()
+    }
+
+    pub fn consumers(self) -> impl Iterator<Item = ConsumerView<'a>> {
+        self.group.consumers.iter().map(|(_, consumer)| ConsumerView {
+            name: &consumer.name,
+            pending: consumer.pending.len() as u64,
+            seen: consumer.seen_time,
+            active: consumer.active_time,
+        })
+    }
+
+    pub fn pending_entry(self, id: EntryId) -> Option<PendingView<'a>> {
+        self.group.pending.get(id).map(|record| self.describe(id, record))
+    }
+
+    pub fn longest_idle_first(self) -> impl Iterator<Item = PendingView<'a>> {
+        self.group.pending.by_turn().map(move |(id, record)| self.describe(id, record))
+    }
+
+    pub fn pending_between(
+        self,
+        from: &'a EntryId,
+        to: &'a EntryId,
+    ) -> impl Iterator<Item = PendingView<'a>> {
+        self.group.pending.range(from, to).map(move |(id, record)| self.describe(*id, record))
+    }
+
+    pub fn failed_between(self, from: &'a EntryId, to: &'a EntryId) -> impl Iterator<Item = PendingView<'a>> {
+        self.group.pending.failed().range(from, to).filter_map(move |(id, ())| self.pending_entry(*id))
+    }
+
+    fn describe(self, id: EntryId, record: &PendingRecord) -> PendingView<'a> {
+        let holder = record.consumer().map(|id| (&self.group.consumers.get(id).name, record.delivery_time));
+        let deliveries = Some(record.delivery_count).filter(|count| *count < DELIVERY_COUNT_MAX);
+        PendingView { id, holder, deliveries }
+    }
+}
+
+impl<'a> EntryView<'a> {
+    pub fn id(&self) -> EntryId {
+        self.0.id
+    }
+
+    pub fn fields(&self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
+        self.0.fields()
+    }
+}

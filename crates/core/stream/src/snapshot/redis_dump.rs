@@ -1,0 +1,160 @@
+//! What Redis' DUMP made of a stream, as our own would have made it.
+//!
+//! This is for whoever takes a RESTORE from a client, before it enters the log. The machine must not do it: two builds may
+//! read the same payload differently, and two replicas must not.
+
+use bytes::Bytes;
+use rivermark_rdb::{Element, EntriesRead, Group, Idempotence, Node, Stream, read};
+use rivermark_types::limits::{IDEMPOTENT_PAIRS_MAX, IDEMPOTENT_S_MAX, RESTORE_PAYLOAD_BYTES_MAX};
+use rivermark_types::{ConsumerName, DatabaseIndex, EntryId, GroupName, StreamKey};
+
+use super::dump::{HEAD, dump};
+use super::error::RestoreError;
+use super::record::{
+    ConsumerHead, GroupHead, IdempotenceHead, PairItem, PendingItem, StreamHead, UnownedItem,
+};
+use super::stream_restore::StreamRestore;
+use crate::stream::block::{Block, BlockBuilder};
+use crate::stream::pending::DELIVERY_COUNT_MAX;
+
+pub use rivermark_rdb::Error as ForeignError;
+
+/// What compressed entries may take. In our own form they take a quarter at least, so beyond it RESTORE would refuse them.
+const DECOMPRESSED_MAX: usize = 4 * RESTORE_PAYLOAD_BYTES_MAX;
+
+/// What the machine can restore of a payload. One that Redis did not make is returned as it is: the machine judges it, once it
+/// has looked whether the key is free.
+///
+/// # Errors
+/// Redis made it, but not of a stream, or of one that is damaged or larger than RESTORE accepts.
+pub fn restorable(payload: &Bytes) -> Result<Bytes, ForeignError> {
+    if payload.starts_with(&HEAD) {
+        return Ok(payload.clone());
+    }
+    match read(payload, DECOMPRESSED_MAX) {
+        Ok(stream) => converted(&stream),
+        Err(ForeignError::Seal) => Ok(payload.clone()),
+        Err(error) => Err(error),
+    }
+}
+
+fn converted(foreign: &Stream<'_>) -> Result<Bytes, ForeignError> {
+    let mut restore = StreamRestore::default();
+    let head = StreamHead {
+        key: StreamKey::new(DatabaseIndex::default(), Bytes::new()),
+        last_id: foreign.last_id,
+        first_id: foreign.first_id,
+        max_deleted_id: foreign.max_deleted_id,
+        entries_added: foreign.entries_added,
+        version: 1,
+        deadline: None,
+    };
+    restore.take_stream(head).map_err(malformed)?;
+    let (mut blocks, mut ceiling) = (Vec::new(), foreign.last_id);
+    for node in foreign.nodes.iter().rev() {
+        blocks.extend(block(node, &mut ceiling)?);
+    }
+    blocks.into_iter().rev().try_for_each(|block| restore.take_block(block)).map_err(malformed)?;
+    if let Some(idempotence) = &foreign.idempotence {
+        take_idempotence(&mut restore, idempotence)?;
+    }
+    foreign.groups.iter().try_for_each(|group| take_group(&mut restore, group)).map_err(malformed)?;
+    let (_, stream) = restore.close().map_err(malformed)?.ok_or(ForeignError::Malformed("no stream"))?;
+    dump(&stream, RESTORE_PAYLOAD_BYTES_MAX).map(Bytes::from).ok_or(ForeignError::TooLarge)
+}
+
+/// `None` if all entries are deleted: no block is kept for them.
+///
+/// After XSETID has set the last id back, Redis has tombstones that are out of order. So those above `ceiling` are dropped, which
+/// is then lowered below the node's entries.
+fn block(node: &Node<'_>, ceiling: &mut EntryId) -> Result<Option<Block>, ForeignError> {
+    let entries: Vec<_> = node.entries()?.collect::<Result<_, _>>()?;
+    let mut kept = Vec::with_capacity(entries.len());
+    for (index, entry) in entries.into_iter().enumerate().rev() {
+        // The first entry has the node's field names.
+        if !entry.is_deleted || entry.id <= *ceiling || index == 0 {
+            *ceiling = entry.id.predecessor().unwrap_or(EntryId::MIN).min(*ceiling);
+            kept.push(entry);
+        }
+    }
+    let mut block: Option<BlockBuilder> = None;
+    for entry in kept.into_iter().rev() {
+        let block = block.get_or_insert_with(|| BlockBuilder::new(entry.id));
+        block.begin(entry.id, entry.is_deleted, entry.own_fields);
+        entry.texts().for_each(|text: Element<'_>| text.show(|text| block.text(text)));
+    }
+    let Some(block) = block.filter(|block| block.live() > 0) else { return Ok(None) };
+    block.finish(node.bytes()).map(Some).ok_or(ForeignError::Malformed("entries out of order"))
+}
+
+fn take_group(restore: &mut StreamRestore, group: &Group<'_>) -> Result<(), RestoreError> {
+    let entries_read = match group.entries_read {
+        EntriesRead::Count(count) => Some(count),
+        EntriesRead::Unknown => None,
+        EntriesRead::NotCounted => restore.progress().and_then(|stream| stream.distance(group.last_id)),
+    };
+    restore.take_group(GroupHead {
+        name: GroupName::new(copy(&group.name)),
+        last_id: group.last_id,
+        entries_read,
+        next_consumer: group.consumers.len() as u64,
+    })?;
+    for (number, consumer) in group.consumers.iter().enumerate() {
+        restore.take_consumer(&ConsumerHead {
+            id: number as u64,
+            name: ConsumerName::new(copy(&consumer.name)),
+            seen_time: consumer.seen_time,
+            active_time: consumer.active_time,
+        })?;
+    }
+    for pending in &group.pending {
+        restore.take_pending(&PendingItem {
+            id: pending.id,
+            consumer: pending.consumer as u64,
+            delivery_time: pending.delivery_time,
+            delivery_count: pending.delivery_count.min(DELIVERY_COUNT_MAX),
+        })?;
+    }
+    group.released.iter().try_for_each(|released| {
+        let delivery_count = released.delivery_count.min(DELIVERY_COUNT_MAX);
+        restore.take_unowned(&UnownedItem { id: released.id, delivery_count })
+    })
+}
+
+fn take_idempotence(restore: &mut StreamRestore, foreign: &Idempotence<'_>) -> Result<(), ForeignError> {
+    let within = |value: u64, max: u32| u32::try_from(value).ok().filter(|value| (1..=max).contains(value));
+    let head = IdempotenceHead {
+        duration_s: within(foreign.duration_s, IDEMPOTENT_S_MAX),
+        pairs_max: within(foreign.ids_max, IDEMPOTENT_PAIRS_MAX),
+        added: foreign.added,
+        duplicates: foreign.duplicates,
+    };
+    restore.take_idempotence(&head).map_err(malformed)?;
+    let mut bytes = 0usize;
+    for producer in &foreign.producers {
+        // Our own form repeats the name with each id: what would be too large is not begun.
+        bytes = bytes.saturating_add(producer.name.len().saturating_mul(producer.ids.len()));
+        if bytes > RESTORE_PAYLOAD_BYTES_MAX {
+            return Err(ForeignError::TooLarge);
+        }
+        let name = copy(&producer.name);
+        for (id, entry) in &producer.ids {
+            let pair = PairItem { producer: name.clone(), id: copy(id), entry: *entry };
+            restore.take_pair(&pair).map_err(malformed)?;
+        }
+    }
+    Ok(())
+}
+
+fn copy(text: &[u8]) -> Bytes {
+    Bytes::copy_from_slice(text)
+}
+
+fn malformed(error: RestoreError) -> ForeignError {
+    match error {
+        RestoreError::Contradiction(what) => ForeignError::Malformed(what),
+        RestoreError::Record(_) | RestoreError::DigestMismatch | RestoreError::Incomplete => {
+            ForeignError::Malformed("a record")
+        }
+    }
+}

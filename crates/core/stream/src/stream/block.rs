@@ -1,0 +1,397 @@
+//! A block: a run of entries in insertion order, packed into one buffer.
+//!
+//! An entry consists of a header byte, its id and its pairs. The id is stored as two varints: the
+//! milliseconds since the block's first entry, then the sequence number (relative to the first entry's if
+//! both are of the same millisecond). An entry with the same field names as the block's first entry stores
+//! only values, as Redis's nodes do.
+//!
+//! A deleted entry is marked in its header and stays until the whole block is removed, so it still counts
+//! towards the block's size. This is visible to clients, whose test suites check it: `~` trimming removes
+//! whole blocks.
+
+use std::sync::OnceLock;
+
+use rivermark_commands::allowance::{ReplySize, entry_reply_bytes};
+use rivermark_commands::command::Settings;
+use rivermark_commands::fields::{EntriesBuilder, Fields, FieldsIter, take_bytes};
+use rivermark_commands::varint::{put_varint, take_varint};
+use rivermark_types::EntryId;
+
+use crate::sizes;
+use crate::stream::listpack;
+
+mod building;
+mod durable;
+mod truncating;
+
+pub(crate) use building::BlockBuilder;
+
+const DELETED: u8 = 1;
+const SAME_FIELDS: u8 = 2;
+/// The largest node Redis allows, which applies if `stream-node-max-bytes` is 0 or greater than this.
+const LISTPACK_BYTES_MAX: u32 = 1 << 30;
+
+/// The most room that a block begins with. Redis gives this much to every node.
+const RESERVED_BYTES_MAX: usize = 4096;
+
+/// A run of entries, at least one of which is live. The first may be deleted.
+#[derive(Clone, Debug)]
+pub(crate) struct Block {
+    /// All other ids are stored relative to this one.
+    first: EntryId,
+    /// The newest entry's id, deleted or not.
+    last: EntryId,
+    live: u32,
+    deleted: u32,
+    /// The size of the entries in Redis's encoding, without the node's two counters.
+    listpack_bytes: u32,
+    packed: Vec<u8>,
+    /// Kept from one backup to the next, so that unchanged blocks need not be read. Every change clears it.
+    fingerprint: OnceLock<u64>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BlockEntry<'a> {
+    pub id: EntryId,
+    deleted: bool,
+    pairs: u32,
+    /// The first entry's pairs, if this entry stores only values.
+    names: Option<&'a [u8]>,
+    /// Pairs, or only values.
+    body: &'a [u8],
+}
+
+impl Block {
+    /// `expected_bytes` is how large the block will probably get.
+    pub fn new(id: EntryId, fields: &Fields, expected_bytes: usize) -> Self {
+        let names = fields.iter().map(|(name, _)| listpack::string_bytes(name)).sum::<u32>();
+        // Apart from its counters, a node starts with the number of fields, their names and an end mark.
+        let head = listpack::EMPTY_BYTES
+            + listpack::integer_bytes(i64::from(fields.pairs()))
+            + names
+            + listpack::integer_bytes(0);
+        let mut block = Self::empty(id, head);
+        block.packed.reserve_exact(expected_bytes.max(fields.packed().len() + 16));
+        block.push_entry(id, fields, FieldNames::Own);
+        block.listpack_bytes += entry_listpack_bytes(block.first, id, fields, FieldNames::Shared);
+        block
+    }
+
+    fn empty(first: EntryId, listpack_bytes: u32) -> Self {
+        Self {
+            first,
+            last: first,
+            live: 0,
+            deleted: 0,
+            listpack_bytes,
+            packed: Vec::new(),
+            fingerprint: OnceLock::new(),
+        }
+    }
+
+    pub fn first(&self) -> EntryId {
+        self.first
+    }
+
+    pub fn last(&self) -> EntryId {
+        self.last
+    }
+
+    /// Entries that are not deleted; at least 1.
+    pub fn live(&self) -> u32 {
+        self.live
+    }
+
+    /// Bytes in memory. Spare capacity and allocator overhead are left out, as they differ between replicas.
+    pub fn memory_bytes(&self) -> usize {
+        sizes::BLOCK + self.packed.len()
+    }
+
+    /// The room that the block after this full one begins with, so that it need not be moved as it grows.
+    pub fn next_bytes(&self) -> usize {
+        (self.packed.len() + self.packed.len() / 32).min(RESERVED_BYTES_MAX)
+    }
+
+    /// Whether an entry with these fields has to start the next block. Follows `streamAppendItem` in Redis's
+    /// t_stream.c.
+    pub fn is_full_for(&self, fields: &Fields, settings: &Settings) -> bool {
+        let entries_max = settings.block_entries_max;
+        if entries_max != 0 && self.live + self.deleted >= entries_max {
+            return true;
+        }
+        let bytes_max = match settings.block_bytes_max {
+            0 => LISTPACK_BYTES_MAX,
+            bytes => bytes.min(LISTPACK_BYTES_MAX),
+        };
+        let counters =
+            listpack::integer_bytes(i64::from(self.live)) + listpack::integer_bytes(i64::from(self.deleted));
+        let room = bytes_max.saturating_sub(self.listpack_bytes.saturating_add(counters)) as usize;
+        // The packed fields are longer than their texts, and their length is known without a walk.
+        fields.packed().len() >= room
+            && fields.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() >= room
+    }
+
+    /// Appends an entry. `id` must be greater than the last.
+    pub fn push(&mut self, id: EntryId, fields: &Fields) {
+        let names = if self.has_names_of(fields) { FieldNames::Shared } else { FieldNames::Own };
+        self.listpack_bytes =
+            self.listpack_bytes.saturating_add(entry_listpack_bytes(self.first, id, fields, names));
+        self.push_entry(id, fields, names);
+        self.last = id;
+    }
+
+    /// Frees the spare capacity once no more entries will follow.
+    pub fn seal(&mut self) {
+        self.packed.shrink_to_fit();
+    }
+
+    /// Whether the entry exists and is not deleted.
+    pub fn contains(&self, id: EntryId) -> bool {
+        self.find(id).is_some()
+    }
+
+    /// The live entry with this id.
+    pub fn find(&self, id: EntryId) -> Option<BlockEntry<'_>> {
+        if id < self.first || self.last < id {
+            return None;
+        }
+        self.iter().find(|entry| entry.id >= id).filter(|entry| entry.id == id)
+    }
+
+    /// Live entries in order.
+    pub fn iter(&self) -> impl Iterator<Item = BlockEntry<'_>> {
+        self.all().filter(|entry| !entry.deleted)
+    }
+
+    /// Marks an entry as deleted; false if there is no such live entry. The caller drops the block once
+    /// [`Self::live`] is zero.
+    pub fn delete(&mut self, id: EntryId) -> bool {
+        let mut walk = self.all();
+        loop {
+            let at = self.packed.len() - walk.rest.len();
+            match walk.next() {
+                Some(entry) if entry.id < id => {}
+                Some(entry) if entry.id == id && !entry.deleted => {
+                    self.packed_mut()[at] |= DELETED;
+                    self.live -= 1;
+                    self.deleted += 1;
+                    return true;
+                }
+                _ => return false,
+            }
+        }
+    }
+
+    /// Marks live entries as deleted, from the front, until `goes` returns false. Returns how many were
+    /// marked.
+    pub fn delete_front(&mut self, mut goes: impl FnMut(&BlockEntry<'_>) -> bool) -> u32 {
+        self.delete_where(|entry| if goes(entry) { Verdict::Goes } else { Verdict::End })
+    }
+
+    /// Marks the listed entries as deleted and calls `goes` for each that was live. Returns how many were.
+    /// `ids` must be sorted.
+    pub fn delete_listed(&mut self, ids: &[EntryId], mut goes: impl FnMut(&BlockEntry<'_>)) -> u32 {
+        self.delete_where(|entry| match ids.binary_search(&entry.id) {
+            Ok(_) => {
+                goes(entry);
+                Verdict::Goes
+            }
+            Err(at) if at == ids.len() => Verdict::End,
+            Err(_) => Verdict::Stays,
+        })
+    }
+
+    fn delete_where(&mut self, mut verdict: impl FnMut(&BlockEntry<'_>) -> Verdict) -> u32 {
+        let mut marks = Vec::new();
+        let mut walk = self.all();
+        loop {
+            let at = self.packed.len() - walk.rest.len();
+            let Some(entry) = walk.next() else { break };
+            if entry.deleted {
+                continue;
+            }
+            match verdict(&entry) {
+                Verdict::Goes => marks.push(at),
+                Verdict::Stays => {}
+                Verdict::End => break,
+            }
+        }
+        for at in &marks {
+            self.packed_mut()[*at] |= DELETED;
+        }
+        let count = marks.len() as u32;
+        self.live -= count;
+        self.deleted += count;
+        count
+    }
+
+    fn packed_mut(&mut self) -> &mut Vec<u8> {
+        self.fingerprint.take();
+        &mut self.packed
+    }
+
+    fn all(&self) -> BlockWalk<'_> {
+        BlockWalk { first: self.first, names: None, rest: &self.packed }
+    }
+
+    fn has_names_of(&self, fields: &Fields) -> bool {
+        // The first entry has its own names. They follow its header, its id and the number of its pairs.
+        let mut first = &self.packed[1..];
+        let [_, _, pairs] = std::array::from_fn(|_| take_varint(&mut first));
+        pairs == Some(u64::from(fields.pairs()))
+            && fields.iter().zip(FieldsIter::new(first, fields.pairs())).all(|(new, own)| new.0 == own.0)
+    }
+
+    fn push_entry(&mut self, id: EntryId, fields: &Fields, names: FieldNames) {
+        let (first, packed) = (self.first, self.packed_mut());
+        packed.push(match names {
+            FieldNames::Shared => SAME_FIELDS,
+            FieldNames::Own => 0,
+        });
+        put_varint(packed, id.ms - first.ms);
+        put_varint(packed, if id.ms == first.ms { id.seq - first.seq } else { id.seq });
+        match names {
+            FieldNames::Own => {
+                put_varint(packed, u64::from(fields.pairs()));
+                packed.extend_from_slice(fields.packed());
+            }
+            FieldNames::Shared => {
+                for (_, value) in fields.iter() {
+                    put_varint(packed, value.len() as u64);
+                    packed.extend_from_slice(value);
+                }
+            }
+        }
+        self.live += 1;
+    }
+}
+
+/// Counts the entries this thread has looked at in blocks. That measures the cost of a read independently of
+/// the machine it runs on.
+#[cfg(test)]
+pub(crate) mod unpacked {
+    thread_local! {
+        pub static COUNT: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
+    }
+}
+
+/// What to do with a live entry.
+enum Verdict {
+    Goes,
+    Stays,
+    /// It stays, and so do all entries after it.
+    End,
+}
+
+/// Whether an entry stores its field names or uses the first entry's.
+#[derive(Clone, Copy)]
+enum FieldNames {
+    Own,
+    Shared,
+}
+
+/// The size of an entry in Redis's encoding: flags, id, fields, number of elements.
+fn entry_listpack_bytes(first: EntryId, id: EntryId, fields: &Fields, names: FieldNames) -> u32 {
+    let pairs = i64::from(fields.pairs());
+    let ids = listpack::integer_bytes(id.ms.wrapping_sub(first.ms).cast_signed())
+        + listpack::integer_bytes(id.seq.wrapping_sub(first.seq).cast_signed());
+    let values: u32 = fields.iter().map(|(_, value)| listpack::string_bytes(value)).sum();
+    let flags = listpack::integer_bytes(0);
+    match names {
+        FieldNames::Shared => flags + ids + values + listpack::integer_bytes(pairs + 3),
+        FieldNames::Own => {
+            let own: u32 = fields.iter().map(|(name, _)| listpack::string_bytes(name)).sum();
+            let counts = listpack::integer_bytes(pairs) + listpack::integer_bytes(2 * pairs + 4);
+            flags + ids + own + values + counts
+        }
+    }
+}
+
+impl ReplySize for BlockEntry<'_> {
+    fn reply_bytes(&self) -> u64 {
+        let pairs = Some(u64::from(self.pairs));
+        match self.names {
+            None => {
+                let own = FieldsIter::new(self.body, self.pairs);
+                entry_reply_bytes(self.id, pairs, own.map(|(name, value)| (name.len(), value.len())))
+            }
+            Some(names) => {
+                let mut body = self.body;
+                let lengths = FieldsIter::new(names, self.pairs)
+                    .map(|(name, _)| (name.len(), take_bytes(&mut body).map_or(0, <[u8]>::len)));
+                entry_reply_bytes(self.id, pairs, lengths)
+            }
+        }
+    }
+
+    fn kept_bytes(&self) -> u64 {
+        (self.body.len() + self.names.map_or(0, <[u8]>::len) + size_of::<EntryId>()) as u64
+    }
+}
+
+impl<'a> BlockEntry<'a> {
+    /// The value of the first pair with this field.
+    pub fn value(&self, field: &[u8]) -> Option<&'a [u8]> {
+        self.fields().find(|(name, _)| *name == field).map(|(_, value)| value)
+    }
+
+    pub fn fields(&self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
+        let (names, mut body) = (self.names, self.body);
+        FieldsIter::new(names.unwrap_or(body), self.pairs).map_while(move |(name, own)| {
+            Some((name, if names.is_some() { take_bytes(&mut body)? } else { own }))
+        })
+    }
+
+    pub fn copy_to(&self, out: &mut EntriesBuilder) {
+        out.begin(self.id, self.pairs);
+        match self.names {
+            None => out.packed_pairs(self.body),
+            Some(names) => {
+                let mut body = self.body;
+                for (name, _) in FieldsIter::new(names, self.pairs) {
+                    let value = take_bytes(&mut body).expect("a block holds what its entries announce");
+                    out.pair(name, value);
+                }
+            }
+        }
+    }
+}
+
+/// Walks a block's entries, including deleted ones. Malformed bytes end the walk early; [`Block::is_sound`]
+/// tells this from the real end.
+struct BlockWalk<'a> {
+    first: EntryId,
+    /// The first entry's pairs, set once the walk has passed them.
+    names: Option<(&'a [u8], u32)>,
+    rest: &'a [u8],
+}
+
+impl<'a> Iterator for BlockWalk<'a> {
+    type Item = BlockEntry<'a>;
+
+    fn next(&mut self) -> Option<BlockEntry<'a>> {
+        #[cfg(test)]
+        unpacked::COUNT.set(unpacked::COUNT.get() + 1);
+        let (&header, mut rest) = self.rest.split_first()?;
+        let ms = take_varint(&mut rest)?;
+        let seq = take_varint(&mut rest)?;
+        let seq = if ms == 0 { self.first.seq.checked_add(seq)? } else { seq };
+        let id = EntryId::new(self.first.ms.checked_add(ms)?, seq);
+        let shares_names = header & SAME_FIELDS != 0;
+        let (pairs, names) = if shares_names {
+            let (names, pairs) = self.names?;
+            (pairs, Some(names))
+        } else {
+            (u32::try_from(take_varint(&mut rest)?).ok()?, None)
+        };
+        let body = rest;
+        let strings = if shares_names { u64::from(pairs) } else { u64::from(pairs) * 2 };
+        for _ in 0..strings {
+            take_bytes(&mut rest)?;
+        }
+        let body = &body[..body.len() - rest.len()];
+        self.names.get_or_insert((body, pairs));
+        self.rest = rest;
+        Some(BlockEntry { id, deleted: header & DELETED != 0, pairs, names, body })
+    }
+}

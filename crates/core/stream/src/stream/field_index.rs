@@ -1,0 +1,377 @@
+//! Indexes of a stream's entries by the value of one field, which serve XRANGEBYSCORE.
+//!
+//! An index is not part of the replicated state. It follows from the entries alone, so a read may build it on
+//! demand on the replica that answers, and replicas need not have the same indexes: snapshots, digests, dumps
+//! and command outcomes do not depend on them. Building an index takes a walk over the whole stream. From
+//! then on [`EntryLog`](crate::stream::entries::EntryLog), which adds and removes all entries, keeps it up to date at
+//! the cost of one search per change.
+//!
+//! A stream has at most [`FIELD_INDEXES_MAX`] indexes. An index is dropped when it has not been read for as
+//! many changes of the stream as it has entries (and at least [`FIELD_INDEX_UNREAD_CHANGES_MIN`]). So a
+//! replica that is no longer the leader does not keep its indexes, and rebuilding one costs no more than was
+//! saved by dropping it.
+//!
+//! If an entry repeats a field, the first occurrence counts. An entry without the field is not in the index.
+//! One whose value is not a [`Score`] is only counted, so that operators learn of jobs that will never be due.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use rivermark_commands::fields::Fields;
+use rivermark_types::limits::{FIELD_INDEX_UNREAD_CHANGES_MIN, FIELD_INDEXES_MAX};
+use rivermark_types::{EntryId, Score};
+
+use crate::chunk_map::ChunkMap;
+use crate::stream::block::{Block, BlockEntry};
+
+/// Live entries ordered by score, then id. Clones share their content until either side changes it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct FieldIndex {
+    places: ChunkMap<(Score, EntryId), ()>,
+    /// The entries whose value is not a score.
+    invalid: ChunkMap<EntryId, ()>,
+}
+
+/// The entries that XRANGEBYSCORE can never return, because the field that it is asked for holds neither a number nor a time.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct InvalidTimes {
+    /// An entry counts once for each such field.
+    pub count: u64,
+    /// The oldest of the entries, and its field.
+    pub first: Option<(EntryId, Bytes)>,
+}
+
+/// The indexes a stream currently has, least recently read first. The lock is for reads, which may build an
+/// index; changes have exclusive access to the stream.
+#[derive(Debug, Default)]
+pub(crate) struct FieldIndexes(Mutex<Vec<Kept>>);
+
+#[derive(Clone, Debug)]
+struct Kept {
+    field: Bytes,
+    index: Arc<FieldIndex>,
+    /// Entries added or removed since the index was last read.
+    changes_unread: u64,
+}
+
+impl FieldIndex {
+    /// Builds the index of a field.
+    pub fn of<'a>(entries: impl Iterator<Item = BlockEntry<'a>>, field: &[u8]) -> Self {
+        let (mut index, mut places) = (Self::default(), Vec::new());
+        for (score, id) in entries.filter_map(|entry| place(&entry, field)) {
+            match score {
+                Some(score) => places.push((score, id)),
+                None => index.add(None, id),
+            }
+        }
+        places.sort_unstable();
+        for place in places {
+            index.places.insert(place, ());
+        }
+        index
+    }
+
+    /// The index once some blocks have been replaced by others.
+    pub fn with_blocks_replaced(&self, field: &[u8], old: &[&Block], new: &[&Block]) -> Self {
+        let places = |blocks: &[&Block]| -> Vec<_> {
+            blocks.iter().flat_map(|block| block.iter()).filter_map(|entry| place(&entry, field)).collect()
+        };
+        let mut index = self.clone();
+        places(old).into_iter().for_each(|(score, id)| index.remove(score, id));
+        places(new).into_iter().for_each(|(score, id)| index.add(score, id));
+        index
+    }
+
+    /// Calls `visit` for the entries with `start <= score <= end`, ordered by score, then id, until it
+    /// returns false.
+    pub fn visit(&self, start: Score, end: Score, mut visit: impl FnMut(EntryId) -> bool) {
+        let (from, to) = ((start, EntryId::MIN), (end, EntryId::MAX));
+        for ((_, id), ()) in self.places.range(&from, &to) {
+            if !visit(*id) {
+                break;
+            }
+        }
+    }
+
+    fn add(&mut self, score: Option<Score>, id: EntryId) {
+        match score {
+            Some(score) => self.places.insert((score, id), ()),
+            None => self.invalid.insert(id, ()),
+        };
+    }
+
+    fn remove(&mut self, score: Option<Score>, id: EntryId) {
+        let removed = match score {
+            Some(score) => self.places.remove(&(score, id)),
+            None => self.invalid.remove(&id),
+        };
+        debug_assert!(removed.is_some(), "an index holds every live entry with the field");
+    }
+
+    fn len(&self) -> usize {
+        self.places.len() + self.invalid.len()
+    }
+}
+
+/// `None` if the entry does not have the field.
+fn place(entry: &BlockEntry<'_>, field: &[u8]) -> Option<(Option<Score>, EntryId)> {
+    entry.value(field).map(|value| (Score::parse(value), entry.id))
+}
+
+impl FieldIndexes {
+    /// The index of a field. If there is none yet, `make` builds it.
+    pub fn get(&self, field: &[u8], make: impl FnOnce() -> FieldIndex) -> Arc<FieldIndex> {
+        // Not under the lock, which a change of the stream needs while a copy is being read.
+        let index = self.find(field).unwrap_or_else(|| Arc::new(make()));
+        let mut kept = self.lock();
+        kept.retain(|one| one.field != field);
+        let surplus = (kept.len() + 1).saturating_sub(FIELD_INDEXES_MAX);
+        kept.drain(..surplus);
+        // The name is copied, because a slice would keep a whole network buffer in memory.
+        kept.push(Kept {
+            field: Bytes::copy_from_slice(field),
+            index: Arc::clone(&index),
+            changes_unread: 0,
+        });
+        index
+    }
+
+    pub fn find(&self, field: &[u8]) -> Option<Arc<FieldIndex>> {
+        self.lock().iter().find(|one| one.field == field).map(|one| Arc::clone(&one.index))
+    }
+
+    /// `None` without indexes: no field is known to hold times.
+    pub fn invalid_times(&self) -> Option<InvalidTimes> {
+        let kept = self.lock();
+        let first =
+            kept.iter().filter_map(|one| Some((one.index.invalid.first()?.0, one.field.clone()))).min();
+        let count = kept.iter().map(|one| one.index.invalid.len() as u64).sum();
+        (!kept.is_empty()).then_some(InvalidTimes { count, first })
+    }
+
+    /// Must be called for every entry that is added.
+    pub fn added(&mut self, id: EntryId, fields: &Fields) {
+        self.change(|field, index| {
+            let value = fields.iter().find(|(name, _)| *name == field).map(|(_, value)| value);
+            if let Some(score) = value.map(Score::parse) {
+                Arc::make_mut(index).add(score, id);
+            }
+        });
+    }
+
+    /// Must be called for every entry that is removed.
+    pub fn removed(&mut self, entry: &BlockEntry<'_>) {
+        self.change(|field, index| {
+            if let Some(score) = entry.value(field).map(Score::parse) {
+                Arc::make_mut(index).remove(score, entry.id);
+            }
+        });
+    }
+
+    /// Whether there are no indexes, so that changes need not be reported.
+    pub fn is_empty(&mut self) -> bool {
+        self.kept().is_empty()
+    }
+
+    /// Moves the indexes out and leaves none behind. Used when only a snapshot still needs the stream's old
+    /// state.
+    pub fn take(&self) -> Self {
+        Self(Mutex::new(std::mem::take(&mut *self.lock())))
+    }
+
+    /// Bytes in memory, without allocator overhead.
+    pub fn memory_bytes(&self) -> usize {
+        let place_bytes = size_of::<((Score, EntryId), ())>();
+        self.lock()
+            .iter()
+            .map(|one| size_of::<Kept>() + one.field.len() + one.index.len() * place_bytes)
+            .sum()
+    }
+
+    /// Whether each index equals the one [`FieldIndex::of`] builds from the entries.
+    pub fn are_sound<'a, E: Iterator<Item = BlockEntry<'a>>>(&self, entries: impl Fn() -> E) -> bool {
+        let kept = self.lock();
+        kept.len() <= FIELD_INDEXES_MAX
+            && kept.iter().all(|one| {
+                let anew = FieldIndex::of(entries(), &one.field);
+                one.index.places.is_sound()
+                    && one.index.places.iter().eq(anew.places.iter())
+                    && one.index.invalid.iter().eq(anew.invalid.iter())
+            })
+    }
+
+    fn change(&mut self, mut update: impl FnMut(&[u8], &mut Arc<FieldIndex>)) {
+        self.kept().retain_mut(|one| {
+            one.changes_unread += 1;
+            let is_read = one.changes_unread <= FIELD_INDEX_UNREAD_CHANGES_MIN.max(one.index.len() as u64);
+            if is_read {
+                update(&one.field, &mut one.index);
+            }
+            is_read
+        });
+    }
+
+    /// Ignores poisoning: an index is stored only once it is complete, so a reader that panics leaves the
+    /// list intact.
+    fn lock(&self) -> MutexGuard<'_, Vec<Kept>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn kept(&mut self) -> &mut Vec<Kept> {
+        self.0.get_mut().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Clones share the indexes until either side changes them.
+impl Clone for FieldIndexes {
+    fn clone(&self) -> Self {
+        Self(Mutex::new(self.lock().clone()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rivermark_commands::command::Settings;
+    use rivermark_types::limits::{BLOCK_ENTRIES_DEFAULT, RANGE_BYTES_MAX};
+
+    use super::*;
+    use crate::stream::block::unpacked;
+    use crate::stream::entries::EntryLog;
+
+    fn score(value: u64) -> Score {
+        Score::new(value as f64).expect("a number")
+    }
+
+    fn fields(field: &str, value: &str) -> Fields {
+        Fields::from_pairs([(field.as_bytes(), value.as_bytes())])
+    }
+
+    /// Entry `n` of `count` has the score `count - n`.
+    fn log_of(count: u64) -> EntryLog {
+        let mut log = EntryLog::default();
+        for n in 1..=count {
+            log.append(EntryId::new(n, 0), &fields("at", &(count - n).to_string()), &Settings::default());
+        }
+        log
+    }
+
+    fn ids(log: &EntryLog, field: &str, start: Score, end: Score, count: u64) -> Vec<u64> {
+        let read = log.read_by_score(field.as_bytes(), start..=end, None, count, RANGE_BYTES_MAX);
+        read.expect("little is read").iter().map(|entry| entry.id.ms).collect()
+    }
+
+    fn unpacked(act: impl FnOnce()) -> u64 {
+        let before = unpacked::COUNT.get();
+        act();
+        unpacked::COUNT.get() - before
+    }
+
+    #[test]
+    fn a_read_costs_what_it_answers() {
+        let answer = 10;
+        let costs = [1_000, 10_000, 60_000].map(|count| {
+            let mut log = log_of(count);
+            let first = unpacked(|| assert_eq!(ids(&log, "at", score(0), score(0), 1), [count]));
+            assert!(first >= count, "the first read walks over the stream");
+            let newest = EntryId::new(count + 1, 0);
+            let changes = unpacked(|| {
+                log.append(newest, &fields("at", "5"), &Settings::default());
+                assert!(log.delete(newest));
+            });
+            let again = unpacked(|| {
+                let middle = count / 2;
+                let found = ids(&log, "at", score(middle), Score::MAX, answer);
+                assert_eq!(found.len() as u64, answer);
+                assert_eq!(found[0], count - middle);
+            });
+            // Each of the two changes, and each entry that is returned, takes a walk through one block.
+            let block = u64::from(BLOCK_ENTRIES_DEFAULT);
+            assert!(changes <= 4 * block, "{changes} entries looked at to change one of {count}");
+            assert!(again <= (answer + 1) * (block + 1), "{again} entries looked at of {count}");
+            again
+        });
+        assert!(costs.iter().all(|cost| cost.abs_diff(costs[0]) <= answer * 100), "{costs:?}");
+    }
+
+    #[test]
+    fn nothing_found_looks_at_nothing() {
+        let log = log_of(1000);
+        ids(&log, "at", score(0), score(0), 1);
+        assert_eq!(unpacked(|| assert!(ids(&log, "at", score(5000), Score::MAX, 10).is_empty())), 0);
+        assert_eq!(unpacked(|| assert!(ids(&log, "at", Score::MAX, Score::MIN, 10).is_empty())), 0);
+    }
+
+    #[test]
+    fn more_bytes_than_allowed_are_not_returned_in_part() {
+        let log = log_of(10);
+        let bytes_of = |bytes_max| log.read_by_score(b"at", Score::MIN..=Score::MAX, None, 5, bytes_max);
+        let bytes = bytes_of(RANGE_BYTES_MAX).expect("little is read").packed().len();
+        assert!(bytes_of(bytes).is_some());
+        assert!(bytes_of(bytes - 1).is_none());
+    }
+
+    #[test]
+    fn the_first_occurrence_counts_and_ties_go_by_id() {
+        let mut log = EntryLog::default();
+        let pairs: [&[(&str, &str)]; 5] = [
+            &[("at", "2"), ("at", "1")],
+            &[("x", "0"), ("at", "1")],
+            &[("at", "soon"), ("at", "1")],
+            &[("at", "1")],
+            &[("at", "1970-01-01T00:00:00.001Z")],
+        ];
+        for (n, pairs) in (1..).zip(pairs) {
+            let pairs = pairs.iter().map(|(field, value)| (field.as_bytes(), value.as_bytes()));
+            log.append(EntryId::new(n, 0), &Fields::from_pairs(pairs), &Settings::default());
+        }
+        assert_eq!(ids(&log, "at", Score::MIN, Score::MAX, 9), [2, 4, 5, 1]);
+        assert_eq!(ids(&log, "at", Score::MIN, Score::MAX, 2), [2, 4]);
+    }
+
+    #[test]
+    fn a_stream_keeps_so_many_indexes_and_forgets_the_one_read_least_recently() {
+        let log = log_of(200);
+        let walks = |field: &str| unpacked(|| drop(ids(&log, field, Score::MAX, Score::MAX, 1))) > 0;
+        let names: Vec<String> = (0..FIELD_INDEXES_MAX).map(|n| format!("field{n}")).collect();
+        assert!(names.iter().all(|name| walks(name)));
+        assert!(!names.iter().any(|name| walks(name)), "the bound itself is kept");
+        assert!(walks("one more"));
+        assert!(!walks(&names[1]));
+        assert!(walks(&names[0]), "the least recently read was forgotten");
+        assert!(!walks(&names[1]));
+        assert!(walks(&names[2]));
+    }
+
+    #[test]
+    fn an_unread_index_is_forgotten() {
+        let mut log = log_of(10);
+        let walks = |log: &EntryLog| unpacked(|| drop(ids(log, "at", Score::MAX, Score::MAX, 1))) > 0;
+        let settings = Settings::default();
+        let mut next = 11;
+        let mut change = |log: &mut EntryLog, times: u64| {
+            for _ in 0..times {
+                log.append(EntryId::new(next, 0), &fields("other", "1"), &settings);
+                next += 1;
+            }
+        };
+        assert!(walks(&log));
+        change(&mut log, FIELD_INDEX_UNREAD_CHANGES_MIN);
+        assert!(!walks(&log), "it was read in time");
+        change(&mut log, FIELD_INDEX_UNREAD_CHANGES_MIN);
+        assert_ne!(log.index_bytes(), 0);
+        change(&mut log, 1);
+        assert_eq!(log.index_bytes(), 0);
+        assert!(walks(&log));
+    }
+
+    #[test]
+    fn clones_share_until_one_changes() {
+        let mut log = log_of(100);
+        ids(&log, "at", score(0), score(0), 1);
+        let copy = log.clone();
+        assert!(log.delete(EntryId::new(100, 0)));
+        assert_eq!(ids(&log, "at", score(0), score(1), 9), [99]);
+        assert_eq!(ids(&copy, "at", score(0), score(1), 9), [100, 99]);
+        assert!(log.is_sound() && copy.is_sound());
+    }
+}

@@ -1,0 +1,199 @@
+//! What a connection remembers between commands. It belongs to the connection's task alone.
+
+use std::sync::Arc;
+
+use rivermark_protocol::commands::CommandSpec;
+use rivermark_protocol::commands::parsed::ConnectionCommand;
+use rivermark_protocol::{Parsed, Protocol, ReplyError, Request};
+use rivermark_types::limits::TRANSACTION_BYTES_MAX;
+use rivermark_types::{DatabaseIndex, StreamKey};
+
+use crate::clients::access::{Account, Accounts, Context, UsersKnown};
+use crate::clients::monitors::Watching;
+use crate::clients::sentinel::Subscriber;
+
+#[derive(Debug)]
+pub struct Session {
+    /// RESP2 until HELLO 3.
+    pub protocol: Protocol,
+    pub database: DatabaseIndex,
+    /// The user that the connection acts for: `default` until it logs in.
+    pub account: Arc<Account>,
+    /// Whether the client logged in, or connected while no login was needed.
+    pub authenticated: bool,
+    /// The version of the users at which `account` was last updated.
+    users_version: u64,
+    /// Set between MULTI and EXEC.
+    pub transaction: Option<Queue>,
+    /// The keys under WATCH, and their versions at that time.
+    pub watches: Vec<(StreamKey, u64)>,
+    /// Set while the connection is a MONITOR.
+    pub monitor: Option<Watching>,
+    /// Set while the connection has subscriptions.
+    pub subscriber: Option<Box<Subscriber>>,
+    /// Whether the last command was a CLIENT CACHING YES, which is always refused.
+    pub asked_to_cache: bool,
+    /// CLIENT REPLY.
+    pub replies: Replies,
+    /// Set when the connection must end after this command.
+    pub quit: bool,
+}
+
+#[derive(Debug, Default)]
+pub struct Queue {
+    pub commands: Vec<(&'static CommandSpec, Request)>,
+    /// The size of their arguments.
+    argument_bytes: usize,
+    /// About how much memory they take.
+    pub memory_bytes: usize,
+    /// Set when a command could not be queued. EXEC then answers EXECABORT.
+    pub poisoned: bool,
+    /// The database of the last SELECT among the commands.
+    selected: Option<DatabaseIndex>,
+}
+
+impl Queue {
+    /// # Errors
+    /// The commands are larger than [`TRANSACTION_BYTES_MAX`]. The queue then keeps none of them.
+    pub fn add(&mut self, spec: &'static CommandSpec, request: Request) -> Result<(), ReplyError> {
+        let argument_bytes = request.iter().map(<[u8]>::len).sum::<usize>();
+        self.argument_bytes += argument_bytes;
+        self.memory_bytes += argument_bytes + request.len() * size_of::<Request>();
+        if self.argument_bytes > TRANSACTION_BYTES_MAX {
+            self.poisoned = true;
+            self.commands = Vec::new();
+            return Err(ReplyError::TransactionTooLarge);
+        }
+        if spec.name == "select"
+            && let Ok(Parsed::Connection(ConnectionCommand::Select(database))) =
+                spec.parse(&request, DatabaseIndex::default())
+        {
+            self.selected = Some(database);
+        }
+        self.commands.push((spec, request));
+        Ok(())
+    }
+}
+
+/// The state of CLIENT REPLY.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Replies {
+    On,
+    Off,
+    /// Only the reply to the next command is left out.
+    SkipNext,
+}
+
+impl Session {
+    /// The database in which the next command will run, after those that are queued.
+    pub fn next_database(&self) -> DatabaseIndex {
+        self.transaction.as_ref().and_then(|queue| queue.selected).unwrap_or(self.database)
+    }
+
+    pub fn new(accounts: &Accounts, users: UsersKnown) -> Self {
+        let account = Arc::clone(accounts.default_user());
+        Self {
+            protocol: Protocol::Resp2,
+            database: DatabaseIndex::default(),
+            authenticated: users == UsersKnown::Yes && account.is_open(),
+            account,
+            users_version: accounts.version(),
+            transaction: None,
+            watches: Vec::new(),
+            monitor: None,
+            subscriber: None,
+            asked_to_cache: false,
+            replies: Replies::On,
+            quit: false,
+        }
+    }
+
+    /// RESET: as for a new connection.
+    pub fn reset(&mut self, accounts: &Accounts, users: UsersKnown) {
+        *self = Self::new(accounts, users);
+    }
+
+    /// Whether the connection may run commands: after a login, or while `default` needs none.
+    pub fn is_let_in(&self) -> bool {
+        self.authenticated || self.account.is_open()
+    }
+
+    /// In RESP2, a subscriber cannot tell replies from messages, so it may only manage its subscriptions.
+    pub fn is_resp2_subscriber(&self) -> bool {
+        self.subscriber.is_some() && self.protocol == Protocol::Resp2
+    }
+
+    /// How ACL LOG names the state of the session.
+    pub fn context(&self) -> Context {
+        if self.transaction.is_some() { Context::Multi } else { Context::TopLevel }
+    }
+
+    /// Whether the users have changed since the session was last updated.
+    pub fn is_behind(&self, users_version: u64) -> bool {
+        self.users_version < users_version
+    }
+
+    /// Updates the user. If it was deleted, the session goes back to `default` without a login, and the connection ends.
+    pub fn follow(&mut self, accounts: &Accounts) {
+        self.users_version = accounts.version();
+        match accounts.present(&self.account) {
+            Some(account) => self.account = Arc::clone(account),
+            None => {
+                self.account = Arc::clone(accounts.default_user());
+                self.authenticated = false;
+                self.quit = true;
+            }
+        }
+    }
+
+    /// Whether the reply to the command that is being dispatched is left out. Uses up CLIENT REPLY SKIP.
+    pub fn take_muted(&mut self) -> bool {
+        match self.replies {
+            Replies::On => false,
+            Replies::Off => true,
+            Replies::SkipNext => {
+                self.replies = Replies::On;
+                true
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rivermark_cluster::{User, Users};
+    use rivermark_protocol::commands::table;
+
+    use super::*;
+
+    fn accounts(default: &User) -> Accounts {
+        Accounts::compile(&Users::default(), default, None)
+    }
+
+    #[test]
+    fn who_came_before_the_users_were_known_is_let_in_only_while_nobody_has_to_log_in() {
+        let (open, closed) = (User::initial_default(), User::default());
+        for (users, stays) in [(UsersKnown::Yes, true), (UsersKnown::No, false)] {
+            let mut session = Session::new(&accounts(&open), users);
+            assert!(session.is_let_in());
+            session.follow(&accounts(&closed));
+            assert_eq!((session.is_let_in(), session.quit), (stays, false), "{users:?}");
+        }
+        assert!(!Session::new(&accounts(&closed), UsersKnown::Yes).is_let_in());
+    }
+
+    #[test]
+    fn a_transaction_is_as_large_as_its_arguments() {
+        let (xadd, ping) =
+            (table::find(b"xadd").expect("a command"), table::find(b"ping").expect("a command"));
+        let small = Request::from_arguments(["XADD", "k", "*", "f", "v"]);
+        let left = TRANSACTION_BYTES_MAX - 50_000 * "XADDk*fv".len() - "PING".len();
+        for (bytes, expected) in [(left, Ok(())), (left + 1, Err(ReplyError::TransactionTooLarge))] {
+            let mut queue = Queue::default();
+            (0..50_000).for_each(|_| queue.add(xadd, small.clone()).expect("there is room"));
+            let last = Request::from_arguments([&b"PING"[..], &vec![b'x'; bytes]]);
+            assert_eq!(queue.add(ping, last), expected);
+            assert_eq!((queue.poisoned, queue.commands.is_empty()), (expected.is_err(), expected.is_err()));
+        }
+    }
+}

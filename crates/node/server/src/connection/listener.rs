@@ -1,0 +1,132 @@
+//! Accepts client connections, and turns away those that are not allowed.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use rivermark_protocol::{Protocol, ReplyError, ReplyWriter};
+use tokio::io::Interest;
+use tokio_util::task::TaskTracker;
+
+use crate::connection::Connection;
+use crate::connection::stream::ClientStream;
+use crate::node::Node;
+use crate::process::linger::linger;
+use crate::process::socket::{AnyListener, AnySocket, Listener};
+use crate::security::tls::{Certificates, Handshakes, perform};
+
+/// When the process has no file descriptors left, accepting again at once would only spin.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
+
+/// How long new connections wait while a starting node learns who its users are. Most starts take less, and
+/// clients that reconnect at once see a pause instead of `LOADING`.
+const CATCH_UP_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// Accepts connections until the node closes. They run on `tasks`.
+pub async fn accept(node: Arc<Node>, listener: AnyListener, tasks: TaskTracker) {
+    let_catch_up(&node).await;
+    while let Some((stream, peer)) = next(&node, &*listener).await {
+        admit(&node, ClientStream::Plain(stream), BytesMut::new(), peer, &tasks);
+    }
+}
+
+/// Like [`accept`], over TLS.
+pub async fn accept_tls(
+    node: Arc<Node>,
+    listener: AnyListener,
+    tasks: TaskTracker,
+    certificates: Arc<Certificates>,
+) {
+    let handshakes = Handshakes::default();
+    let_catch_up(&node).await;
+    loop {
+        let permit = handshakes.permit().await;
+        let Some((stream, peer)) = next(&node, &*listener).await else { return };
+        // A handshake would only add to the load, and without one the client cannot be told why.
+        if node.clients.count() >= node.config.maxclients.get() {
+            node.telemetry.stats.rejected_connections.increase();
+            continue;
+        }
+        let (node, own_tasks, config) = (Arc::clone(&node), tasks.clone(), certificates.for_clients());
+        tasks.spawn(async move {
+            let performed = tokio::select! {
+                performed = perform(permit, stream, peer, config) => performed,
+                () = node.lifetime.stopping.cancelled() => return,
+            };
+            match performed.map(ClientStream::after_handshake) {
+                Some(Ok((stream, input))) => return admit(&node, stream, input, peer, &own_tasks),
+                Some(Err(error)) => tracing::debug!(%peer, %error, "no TLS connection"),
+                None => {}
+            }
+            node.telemetry.stats.failed_handshakes.increase();
+        });
+    }
+}
+
+async fn let_catch_up(node: &Node) {
+    tokio::select! {
+        () = node.cluster.raft.caught_up() => {}
+        () = tokio::time::sleep(CATCH_UP_WAIT_MAX) => {}
+        () = node.lifetime.closing.cancelled() => {}
+    }
+}
+
+/// Returns the next connection, or `None` when the node accepts no more.
+async fn next(node: &Node, listener: &dyn Listener) -> Option<(AnySocket, SocketAddr)> {
+    loop {
+        let accepted = tokio::select! {
+            accepted = listener.accept() => accepted,
+            () = node.lifetime.closing.cancelled() => return None,
+        };
+        match accepted {
+            Ok((stream, peer)) => {
+                let idle = Duration::from_secs(node.config.tcp_keepalive);
+                if !idle.is_zero()
+                    && let Err(error) = stream.keep_alive(idle)
+                {
+                    tracing::debug!(%error, "socket options could not be set");
+                }
+                return Some((stream, peer));
+            }
+            Err(error) => {
+                tracing::warn!(%error, "a connection could not be accepted");
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
+}
+
+fn admit(node: &Arc<Node>, stream: ClientStream, input: BytesMut, peer: SocketAddr, tasks: &TaskTracker) {
+    let refused = |stream, refusal| {
+        node.telemetry.stats.rejected_connections.increase();
+        tasks.spawn(turn_away(stream, refusal));
+    };
+    if is_protected(node) && !peer.ip().to_canonical().is_loopback() {
+        return refused(stream, ReplyError::ProtectedMode);
+    }
+    let local = stream.socket().local_address().unwrap_or_else(|_| SocketAddr::new(node.config.bind, 0));
+    let account = Arc::clone(node.access.accounts().default_user());
+    match node.clients.enter(node.config.maxclients.get(), stream.transport(), peer, local, account) {
+        Some(client) => {
+            client.levels.set_descriptor(stream.socket().descriptor());
+            tasks.spawn(Connection::new(Arc::clone(node), client, stream, input).serve());
+        }
+        None => refused(stream, ReplyError::TooManyClients),
+    }
+}
+
+/// As in Redis, a node without a password serves only clients on its own machine.
+fn is_protected(node: &Node) -> bool {
+    let open = || node.access.accounts().default_user().asks_no_password();
+    node.config.protected_mode.get() && open()
+}
+
+/// The socket of a new connection takes one line at once. If it does not, the client is not told.
+async fn turn_away(mut stream: ClientStream, refusal: ReplyError) {
+    let mut line = BytesMut::new();
+    ReplyWriter::new(&mut line, Protocol::Resp2).error(&refusal);
+    if stream.ready(Interest::WRITABLE).await.is_ok() && stream.try_write(&line).is_ok() {
+        linger(stream.finish()).await;
+    }
+}

@@ -1,0 +1,307 @@
+//! A run: consecutive requests of one connection that go to the shards together.
+//!
+//! Invariant: slots are in the order of the requests, and the commands of each part are in the order of the
+//! slots. So the n-th outcome of a part belongs to the n-th slot that names the part, and replies leave in the
+//! order of the requests, in whatever order the shards answer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use rivermark_commands::command::FirstEntry;
+use rivermark_commands::{Command, Outcome, Query};
+use rivermark_protocol::commands::CommandSpec;
+use rivermark_protocol::{Frame, Output};
+use rivermark_router::{Join, Plan};
+use rivermark_shards::{Origin, Unavailable};
+use rivermark_types::ShardId;
+use tokio::time::Instant;
+
+use crate::clients::Client;
+use crate::cluster::reply;
+use crate::cluster::shards::Shards;
+use crate::connection::order::Footprint;
+use crate::connection::read_batch::Portion;
+use crate::connection::writes::Writes;
+use crate::execute::encode;
+use crate::execute::task::Asked;
+use crate::telemetry::Telemetry;
+use crate::telemetry::stats::Stats;
+
+#[derive(Debug)]
+pub enum Source {
+    /// The reply is known.
+    Frame(Frame),
+    Part(usize),
+    /// The next outcome of each of these parts, joined to one.
+    Parts(Vec<usize>, Join),
+    /// The reply has been written.
+    Written,
+}
+
+impl Source {
+    fn parts(&self) -> &[usize] {
+        match self {
+            Self::Part(part) => std::slice::from_ref(part),
+            Self::Parts(parts, _) => parts,
+            Self::Frame(_) | Self::Written => &[],
+        }
+    }
+}
+
+#[derive(Debug)]
+pub struct Slot {
+    pub asked: Asked,
+    pub source: Source,
+}
+
+/// What a run asks of the shards. Reads and writes must not overtake each other, so a run has only one of them.
+#[derive(Debug)]
+pub enum Work {
+    /// Every reply is known.
+    None,
+    Propose(Writes),
+    Query(Vec<(ShardId, Vec<Query>)>),
+}
+
+/// Requests that were collected and have not started.
+#[derive(Debug)]
+pub struct Run {
+    pub work: Work,
+    pub slots: Vec<Slot>,
+}
+
+impl Default for Run {
+    fn default() -> Self {
+        Self { work: Work::None, slots: Vec::new() }
+    }
+}
+
+impl Run {
+    pub fn is_empty(&self) -> bool {
+        self.slots.is_empty()
+    }
+
+    /// Adds a write. The run must have no queries.
+    pub fn propose(
+        &mut self,
+        origin: &Origin,
+        shard: ShardId,
+        command: &Command,
+        footprint: Footprint,
+    ) -> Source {
+        if matches!(self.work, Work::None) {
+            self.work = Work::Propose(Writes::new(origin.clone(), footprint));
+        }
+        let Work::Propose(writes) = &mut self.work else { unreachable!("a run is of one kind") };
+        let too_large = |error| Source::Frame(Frame::Error(reply::reply_error(error)));
+        writes.push(shard, command, footprint).map_or_else(too_large, Source::Part)
+    }
+
+    /// Adds a read. The run must have no commands.
+    pub fn query(&mut self, plan: Plan<Query>) -> Source {
+        if matches!(self.work, Work::None) {
+            self.work = Work::Query(Vec::new());
+        }
+        let Work::Query(parts) = &mut self.work else { unreachable!("a run is of one kind") };
+        let mut put = |(shard, query)| {
+            let index = parts.iter().position(|(known, _)| *known == shard).unwrap_or_else(|| {
+                parts.push((shard, Vec::new()));
+                parts.len() - 1
+            });
+            parts[index].1.push(query);
+            index
+        };
+        let Plan { parts: mut items, join } = plan;
+        if items.len() > 1 {
+            return Source::Parts(items.into_iter().map(put).collect(), join);
+        }
+        Source::Part(put(items.pop().expect("a request has at least one part")))
+    }
+
+    /// Submits the writes at once, and returns a future of the outcomes. The caller has made sure that the shards have room.
+    pub fn start(self, shards: &Arc<Shards>) -> impl Future<Output = Finished> + Send + use<> {
+        let (started, slots) = (Instant::now(), self.slots);
+        let (mut writing, mut reading) = (None, None);
+        match self.work {
+            Work::None => {}
+            Work::Propose(writes) => writing = Some(writes.start(&shards.clients)),
+            Work::Query(parts) => {
+                let shards = Arc::clone(shards);
+                // Boxed, because it would make the future of every write large.
+                reading =
+                    Some(async move { Portion::ask(&shards, parts, FirstEntry::IfItFits).await }.boxed());
+            }
+        }
+        async move {
+            let parts = match (writing, reading) {
+                (Some(writing), _) => writing.await,
+                (_, Some(reading)) => reading.await,
+                _ => Vec::new(),
+            };
+            Finished { slots, parts, started, written: 0, bytes: 0 }
+        }
+    }
+}
+
+/// A run that was answered, or the first portions of it.
+pub struct Finished {
+    slots: Vec<Slot>,
+    parts: Vec<Portion>,
+    started: Instant,
+    /// How many replies are written.
+    pub written: usize,
+    /// Their size.
+    pub bytes: usize,
+}
+
+impl Finished {
+    /// If the next reply needs outcomes that have yet to be asked for, about how many bytes they have.
+    pub fn missing_bytes(&self) -> Option<usize> {
+        let parts = self.slots.get(self.written)?.source.parts().iter();
+        parts.filter_map(|part| self.parts[*part].missing_bytes()).reduce(usize::saturating_add)
+    }
+
+    /// Asks for what the next reply needs. All its shards are asked again, so that their answers fit together.
+    pub async fn refill(&mut self, shards: &Shards) {
+        let parts = self.slots[self.written].source.parts().iter();
+        let (parts, asked): (Vec<_>, _) =
+            parts.filter_map(|part| Some((*part, self.parts[*part].remaining()?))).unzip();
+        for (part, portion) in parts.into_iter().zip(Portion::ask(shards, asked, FirstEntry::Always).await) {
+            self.parts[part] = portion;
+        }
+    }
+
+    /// Writes the replies in the order of the requests, as far as their outcomes are here.
+    pub fn write(&mut self, telemetry: &Telemetry, client: &Client, out: &mut Output) {
+        let (elapsed, first, before) = (self.started.elapsed(), self.written, out.len());
+        let mut tally = Tally { stats: &telemetry.stats, elapsed, spec: None, calls: 0, failed: 0 };
+        let mut discarded = Output::default();
+        while self.written < self.slots.len() && self.missing_bytes().is_none() {
+            let slot = &mut self.slots[self.written];
+            self.written += 1;
+            let mut writer =
+                if slot.asked.muted { &mut discarded } else { &mut *out }.writer(slot.asked.protocol);
+            let source = std::mem::replace(&mut slot.source, Source::Written);
+            let code = match source {
+                Source::Frame(frame) => encode::write_frame(&mut writer, &frame),
+                Source::Part(part) => encode::write(
+                    &mut writer,
+                    client.redis_version,
+                    slot.asked.shape,
+                    self.parts[part].take(),
+                ),
+                Source::Parts(parts, join) => encode::write(
+                    &mut writer,
+                    client.redis_version,
+                    slot.asked.shape,
+                    joined(&mut self.parts, &parts, join),
+                ),
+                Source::Written => unreachable!("each slot is written once"),
+            };
+            tally.count(slot.asked.spec, code);
+        }
+        tally.flush();
+        self.bytes += out.len() - before;
+        let slots = &mut self.slots[first..self.written];
+        telemetry.note_commands(elapsed, slots.iter().filter_map(|slot| slot.asked.spec));
+        if telemetry.is_slow(elapsed) {
+            let told = slots.iter_mut().filter_map(|slot| slot.asked.told.take()).collect();
+            telemetry.note_slow(told, elapsed, client);
+        }
+    }
+}
+
+/// Counts successive calls of one command together, because most pipelines repeat one command.
+struct Tally<'a> {
+    stats: &'a Stats,
+    elapsed: Duration,
+    spec: Option<&'static CommandSpec>,
+    calls: u64,
+    failed: u64,
+}
+
+impl Tally<'_> {
+    fn count(&mut self, spec: Option<&'static CommandSpec>, code: Option<&'static str>) {
+        if self.spec != spec {
+            self.flush();
+            self.spec = spec;
+        }
+        self.calls += 1;
+        if let Some(code) = code {
+            self.failed += 1;
+            self.stats.error(code);
+        }
+    }
+
+    fn flush(&mut self) {
+        if let Some(spec) = self.spec {
+            self.stats.command(spec, self.calls, self.failed, self.elapsed);
+        }
+        (self.calls, self.failed) = (0, 0);
+    }
+}
+
+fn joined(portions: &mut [Portion], parts: &[usize], join: Join) -> Result<Outcome, Unavailable> {
+    // Every part gives up its outcome, even after one that failed. Otherwise the next reply would get it.
+    let all: Vec<_> = parts.iter().map(|part| portions[*part].take()).collect();
+    Ok(join.join(all.into_iter().collect::<Result<_, _>>()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use rivermark_cluster::command::Bootstrap;
+    use rivermark_cluster::{Command as ClusterCommand, Machine, Node, NodeState, Topology};
+    use rivermark_router::plan_query;
+    use rivermark_types::{DatabaseIndex, NodeId, StreamKey};
+
+    use super::*;
+
+    /// A topology of two shards. Slots: hello 866, bar 5061, foo 12182.
+    fn exists(keys: &[&'static str]) -> Plan<Query> {
+        let key = |name: &&'static str| {
+            StreamKey::new(DatabaseIndex::default(), Bytes::from_static(name.as_bytes()))
+        };
+        let query = Query::Exists(keys.iter().map(key).collect());
+        plan_query(query, &two_shards()).expect("the cluster has shards")
+    }
+
+    fn two_shards() -> Topology {
+        let node = Node {
+            id: NodeId::new(1),
+            rpc_address: "a:1".to_owned(),
+            resp_address: "a:2".to_owned(),
+            resp_tls_address: String::new(),
+            http_address: "a:3".to_owned(),
+            state: NodeState::Active,
+        };
+        let bootstrap = Bootstrap { cluster_id: 1, nodes: vec![node], shards: 2, replication: 1 };
+        let mut machine = Machine::new();
+        machine.apply(&ClusterCommand::Bootstrap(bootstrap));
+        Topology::clone(&machine.topology())
+    }
+
+    #[test]
+    fn a_shard_that_fails_does_not_shift_the_outcomes_of_another() {
+        let answered = Ok(vec![Outcome::Integer(1), Outcome::Integer(2)]);
+        let mut portions = [Err(Unavailable::OutcomeUnknown), answered].map(Portion::whole);
+        assert_eq!(
+            joined(&mut portions, &[0, 1], exists(&["hello", "foo"]).join),
+            Err(Unavailable::OutcomeUnknown)
+        );
+        assert_eq!(portions[1].take(), Ok(Outcome::Integer(2)));
+    }
+
+    #[test]
+    fn items_of_a_shard_stay_in_order() {
+        let mut run = Run::default();
+        assert!(matches!(run.query(exists(&["foo"])), Source::Part(0)));
+        assert!(matches!(run.query(exists(&["bar"])), Source::Part(1)));
+        let Source::Parts(places, _) = run.query(exists(&["hello", "foo"])) else { panic!("two parts") };
+        assert_eq!(places, [1, 0]);
+        let Work::Query(parts) = run.work else { panic!("queries") };
+        let counts: Vec<_> = parts.iter().map(|(shard, queries)| (shard.get(), queries.len())).collect();
+        assert_eq!(counts, [(2, 2), (1, 2)]);
+    }
+}

@@ -1,0 +1,102 @@
+//! The writes of a run, in two stages. See [`super::order`].
+
+use std::sync::Arc;
+
+use rivermark_commands::Command;
+use rivermark_shards::{EncodedCommands, Origin, ShardClients, Submitted, Unavailable};
+use rivermark_types::ShardId;
+
+use super::order::{Class, Footprint};
+use super::read_batch::Portion;
+
+#[derive(Debug)]
+pub struct Writes {
+    origin: Origin,
+    footprint: Footprint,
+    parts: Vec<Part>,
+}
+
+#[derive(Debug)]
+struct Part {
+    stage: Stage,
+    shard: ShardId,
+    commands: EncodedCommands,
+    submitted: Option<Submitted>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// XADDs, as long as only XACKs are in the second stage.
+    First,
+    Second,
+}
+
+impl Writes {
+    /// For a run whose first write has this footprint.
+    pub fn new(origin: Origin, footprint: Footprint) -> Self {
+        Self { origin, footprint, parts: Vec::new() }
+    }
+
+    pub fn shards(&self) -> impl Iterator<Item = ShardId> {
+        self.parts.iter().map(|part| part.shard)
+    }
+
+    /// Returns the index of the part that will have the command's outcome.
+    ///
+    /// # Errors
+    /// The command is too large. The others are not affected.
+    pub fn push(
+        &mut self,
+        shard: ShardId,
+        command: &Command,
+        footprint: Footprint,
+    ) -> Result<usize, Unavailable> {
+        self.footprint = self.footprint.and(footprint);
+        let is_first = footprint.class == Class::Adds && self.footprint.class != Class::Ordered;
+        let stage = if is_first { Stage::First } else { Stage::Second };
+        let index = self
+            .parts
+            .iter()
+            .position(|part| (part.stage, part.shard) == (stage, shard))
+            .unwrap_or_else(|| {
+                self.parts.push(Part { stage, shard, commands: EncodedCommands::default(), submitted: None });
+                self.parts.len() - 1
+            });
+        self.parts[index].commands.try_push(command).map(|()| index)
+    }
+
+    /// Submits at once what need not wait. The future submits the rest, and returns the outcomes of each part.
+    pub fn start(mut self, clients: &Arc<ShardClients>) -> impl Future<Output = Vec<Portion>> + Send + use<> {
+        self.submit(Stage::First, clients);
+        let held_back = (!self.footprint.may_overlap()).then(|| Arc::clone(clients));
+        if held_back.is_none() {
+            self.submit(Stage::Second, clients);
+        }
+        async move {
+            let mut portions: Vec<_> = self.parts.iter().map(|_| Portion::whole(Ok(Vec::new()))).collect();
+            self.collect(&mut portions).await;
+            if let Some(clients) = held_back {
+                self.submit(Stage::Second, &clients);
+                self.collect(&mut portions).await;
+            }
+            portions
+        }
+    }
+
+    fn submit(&mut self, stage: Stage, clients: &ShardClients) {
+        for part in self.parts.iter_mut().filter(|part| part.stage == stage) {
+            part.submitted =
+                Some(clients.submit_from(&self.origin, part.shard, std::mem::take(&mut part.commands)));
+        }
+    }
+
+    /// What was submitted is in flight whether or not it is polled, so it can be awaited in turn.
+    async fn collect(&mut self, portions: &mut [Portion]) {
+        for (part, portion) in self.parts.iter_mut().zip(portions) {
+            if let Some(submitted) = &mut part.submitted {
+                *portion = Portion::whole(submitted.await);
+                part.submitted = None;
+            }
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Tasks that have their connection to themselves: they begin when every earlier request is answered, and
+//! nothing runs beside them.
+
+use std::slice;
+use std::sync::Arc;
+
+use rivermark_commands::command::Step;
+use rivermark_commands::{Command, Outcome, Query};
+use rivermark_protocol::commands::CommandSpec;
+use rivermark_protocol::{Frame, Output};
+use rivermark_types::{StreamKey, versions};
+use tokio::time::Instant;
+
+use crate::clients::Client;
+use crate::clients::connection_state::Session;
+use crate::cluster::reply::Answer;
+use crate::execute::blocking::{self, Reader};
+use crate::execute::task::{Asked, Prepared, Task};
+use crate::execute::{encode, moves, node_command, scan, transaction};
+use crate::node::Node;
+use crate::node::upgrade::try_version_for_keys;
+use crate::telemetry::Telemetry;
+
+#[derive(Debug)]
+pub enum Performed {
+    Answer(Answer),
+    /// WATCH: the reply is `+OK`, and the session remembers these versions.
+    Watched(Vec<(StreamKey, u64)>),
+}
+
+impl<T: Into<Answer>> From<T> for Performed {
+    fn from(answer: T) -> Self {
+        Self::Answer(answer.into())
+    }
+}
+
+/// A finished task, and what it takes to write its reply.
+#[derive(Debug)]
+pub struct Done {
+    pub asked: Asked,
+    pub started: Instant,
+    pub answer: Performed,
+}
+
+impl Done {
+    /// Writes the reply, and updates the session.
+    pub fn write(self, telemetry: &Telemetry, session: &mut Session, client: &Client, out: &mut Output) {
+        let answer = match self.answer {
+            Performed::Answer(answer) => answer,
+            Performed::Watched(watches) => {
+                remember(&mut session.watches, watches);
+                Answer::Frame(Frame::OK)
+            }
+        };
+        let mut discarded = Output::default();
+        let Asked { protocol, muted, spec, shape, told } = self.asked;
+        let out = if muted { &mut discarded } else { out };
+        let elapsed = self.started.elapsed().saturating_sub(client.take_waited());
+        // The commands of a transaction are applied together, so each is counted with its share of the time.
+        let steps = match &answer {
+            Answer::Transaction(steps) => u32::try_from(steps.len()).unwrap_or(u32::MAX).max(1),
+            _ => 1,
+        };
+        let mut each = |step: &'static CommandSpec, code: Option<&'static str>| {
+            telemetry.stats.command(step, 1, u64::from(code.is_some()), elapsed / steps);
+            code.inspect(|code| telemetry.stats.error(code));
+        };
+        let code = encode::write_answer(out, protocol, client.redis_version, shape, answer, &mut each);
+        code.inspect(|code| telemetry.stats.error(code));
+        let Some(spec) = spec else { return };
+        telemetry.stats.command(spec, 1, u64::from(code.is_some()), elapsed);
+        telemetry.note_commands(elapsed, [spec]);
+        if telemetry.is_slow(elapsed) {
+            telemetry.note_slow(told.into_iter().collect(), elapsed, client);
+        }
+    }
+}
+
+/// A key that is watched twice keeps the older version, because a change between the two must count.
+fn remember(watches: &mut Vec<(StreamKey, u64)>, new: Vec<(StreamKey, u64)>) {
+    for (key, version) in new {
+        if !watches.iter().any(|(known, _)| *known == key) {
+            watches.push((key.detached(), version));
+        }
+    }
+}
+
+/// Runs a task to its end, with the services that it needs.
+pub async fn perform(node: Arc<Node>, client: Arc<Client>, task: Task) -> Performed {
+    let reader =
+        |permit| Reader { client: &client, permit, access: &node.access, stopping: &node.lifetime.stopping };
+    match task {
+        Task::Read(read, permit) => blocking::read(&node.shards, reader(permit), read).await.into(),
+        Task::ReadGroup(read, permit) => {
+            blocking::read_group(&node.shards, reader(permit), read).await.into()
+        }
+        Task::Walk(walk) => scan::execute(&node.shards, walk).await.into(),
+        Task::Node(command) => node_command::execute(&node, &client, command).await.into(),
+        Task::Watch(keys) => watch(&node, keys).await,
+        Task::Exec(prepared) => {
+            enable_printed_times(&node, &prepared).await;
+            transaction::execute(&node, &client, *prepared).await.into()
+        }
+        Task::Write(command) => {
+            if let Command::Copy(copy) = &command {
+                try_version_for_keys(&node, versions::COPY_IDEMPOTENT_IDS, slice::from_ref(&copy.from)).await;
+            }
+            node.shards.propose(command).await.map_or_else(Answer::from, Answer::Outcome).into()
+        }
+        Task::Move(lane, moved) => moves::execute(&node, lane, moved).await.into(),
+    }
+}
+
+/// Without this, workers that poll for jobs in a transaction would go on missing some after an upgrade.
+async fn enable_printed_times(node: &Node, prepared: &Prepared) {
+    for step in prepared.plan.parts.iter().flat_map(|(_, part)| &part.steps) {
+        if let Step::Query(Query::XRangeByScore(range)) = step {
+            try_version_for_keys(node, versions::PRINTED_TIMES, slice::from_ref(&range.key)).await;
+        }
+    }
+}
+
+async fn watch(node: &Node, keys: Vec<StreamKey>) -> Performed {
+    try_version_for_keys(node, versions::WATCH_IGNORES_METADATA, &keys).await;
+    match node.shards.ask(Query::KeyVersions(keys.clone())).await {
+        Ok(Outcome::KeyVersions(versions)) => Performed::Watched(keys.into_iter().zip(versions).collect()),
+        Ok(other) => Performed::Answer(Answer::Outcome(other)),
+        Err(error) => error.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use rivermark_types::DatabaseIndex;
+
+    use super::*;
+
+    #[test]
+    fn watching_again_keeps_the_older_version() {
+        let key = StreamKey::new(DatabaseIndex::default(), Bytes::from_static(b"k"));
+        let mut watches = Vec::new();
+        remember(&mut watches, vec![(key.clone(), 3)]);
+        remember(&mut watches, vec![(key.clone(), 4)]);
+        assert_eq!(watches, [(key, 3)]);
+    }
+}

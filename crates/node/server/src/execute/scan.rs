@@ -1,0 +1,109 @@
+//! Commands that visit one shard after another: SCAN and RANDOMKEY.
+//!
+//! Each shard answers from one state of its own, but together the answers are no snapshot of all keys. The
+//! cursor of SCAN is a position in the order of all keys. This order begins with the slot, so the cursor stays
+//! valid when slots move.
+
+use bytes::Bytes;
+use rivermark_cluster::Topology;
+use rivermark_commands::query::Scan;
+use rivermark_commands::{Outcome, Query};
+use rivermark_protocol::Frame;
+use rivermark_protocol::commands::parsed::{ScanRequest, ScanTypes, Walk};
+use rivermark_shards::Unavailable;
+use rivermark_types::{DatabaseIndex, KeyPosition, SLOT_COUNT, ShardId, Slot, StreamKey};
+
+use crate::cluster::reply::Answer;
+use crate::cluster::shards::Shards;
+
+/// How many keys RANDOMKEY reads in one step. It takes the first of its database.
+const RANDOM_KEYS_LOOKED_AT: u64 = 100;
+
+pub async fn execute(shards: &Shards, walk: Walk) -> Answer {
+    match walk {
+        Walk::Scan(request) => scan(shards, request).await.unwrap_or_else(Answer::from),
+        Walk::RandomKey(database) => random(shards, database).await.unwrap_or_else(Answer::from),
+    }
+}
+
+fn names(keys: impl IntoIterator<Item = StreamKey>) -> Frame {
+    Frame::Array(keys.into_iter().map(|key| Frame::Bulk(key.name().clone())).collect())
+}
+
+/// Fills a page from the shard of the cursor's slot, and from the shards after it while the page has fewer than
+/// COUNT keys. Thus fewer than COUNT keys fit on one page, as with a single Redis.
+async fn scan(shards: &Shards, request: ScanRequest) -> Result<Answer, Unavailable> {
+    if request.types == ScanTypes::Nothing {
+        return Ok(scan_page(None, Vec::new()));
+    }
+    let mut at = request.cursor;
+    let mut keys = Vec::new();
+    loop {
+        let Some((part, shard_end)) = scan_part(&shards.topology(), &request, at) else {
+            return Ok(scan_page(None, keys));
+        };
+        let (shard, query) = part;
+        let page = match shards.ask_one(shard, query).await? {
+            Outcome::ScanPage(page) => page,
+            refusal => return Ok(Answer::Outcome(refusal)),
+        };
+        // A shard may own several ranges of slots. Its keys beyond this range come when the cursor reaches theirs.
+        let inside = |position: KeyPosition| shard_end.is_none_or(|end| position < end);
+        keys.extend(page.keys.into_iter().filter(|key| inside(key.position())));
+        match (page.next.filter(|next| inside(*next)), shard_end) {
+            (None, Some(end)) if (keys.len() as u64) < request.count => at = end,
+            (None, end) => return Ok(scan_page(end, keys)),
+            (next, _) => return Ok(scan_page(next, keys)),
+        }
+    }
+}
+
+/// Returns the query for the shard at the cursor, and the end of its range of slots. The end is `None` after the last slot.
+fn scan_part(
+    topology: &Topology,
+    request: &ScanRequest,
+    at: KeyPosition,
+) -> Option<((ShardId, Query), Option<KeyPosition>)> {
+    let first = at.slot();
+    let shard = topology.shard_of(first)?;
+    let end = (first.get()..SLOT_COUNT)
+        .filter_map(Slot::new)
+        .find(|slot| topology.shard_of(*slot) != Some(shard))
+        .map(KeyPosition::of_slot);
+    let scan =
+        Scan { database: request.database, from: at, count: request.count, pattern: request.pattern.clone() };
+    Some(((shard, Query::Scan(scan)), end))
+}
+
+fn scan_page(next: Option<KeyPosition>, keys: Vec<StreamKey>) -> Answer {
+    let cursor = next.map_or(0, KeyPosition::get).to_string();
+    Frame::Array(vec![Frame::text(cursor), names(keys)]).into()
+}
+
+/// Takes the first key at or after a random position, so that every shard with keys has a chance.
+async fn random(shards: &Shards, database: DatabaseIndex) -> Result<Answer, Unavailable> {
+    let start = KeyPosition::new(rand::random());
+    for from in [start, KeyPosition::START] {
+        let mut at = Some(from);
+        while let Some(position) = at {
+            let request = ScanRequest {
+                database,
+                cursor: position,
+                count: RANDOM_KEYS_LOOKED_AT,
+                pattern: None,
+                types: ScanTypes::Streams,
+            };
+            let Some((part, end)) = scan_part(&shards.topology(), &request, position) else { break };
+            let (shard, query) = part;
+            let page = match shards.ask_one(shard, query).await? {
+                Outcome::ScanPage(page) => page,
+                refusal => return Ok(Answer::Outcome(refusal)),
+            };
+            if let Some(key) = page.keys.first() {
+                return Ok(Frame::Bulk(Bytes::clone(key.name())).into());
+            }
+            at = page.next.filter(|next| end.is_none_or(|end| *next < end)).or(end);
+        }
+    }
+    Ok(Frame::Null.into())
+}

@@ -1,0 +1,86 @@
+//! What has happened to the cluster lately, as this node saw it between one look and the next.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use parking_lot::Mutex;
+use rivermark_console::backend::Event;
+
+use crate::health::status::ClusterStatus;
+use crate::process::clock::unix_ms;
+
+const EVENTS_MAX: usize = 200;
+
+#[derive(Default)]
+pub struct Events(Mutex<Seen>);
+
+#[derive(Default)]
+struct Seen {
+    /// Newest first.
+    events: VecDeque<Event>,
+    status: Option<ClusterStatus>,
+    answered_at: BTreeMap<u64, u64>,
+    rebuilt: BTreeMap<u64, u64>,
+}
+
+impl Events {
+    pub fn note(&self, what: String) {
+        self.0.lock().note(what);
+    }
+
+    /// `rebuilt` has, for each node that answered, how many damaged replicas it has rebuilt.
+    pub fn observe(&self, status: &ClusterStatus, rebuilt: impl Iterator<Item = (u64, u64)>) {
+        let mut seen = self.0.lock();
+        for (node, count) in rebuilt {
+            seen.answered_at.insert(node, unix_ms());
+            if seen.rebuilt.insert(node, count).unwrap_or(0) < count {
+                seen.note(format!("node {node} has rebuilt damaged data from its peers"));
+            }
+        }
+        // The elections of a cluster that is still starting are no news.
+        if (seen.status.is_some() || status.shards.iter().all(|shard| shard.leader.is_some()))
+            && !status.shards.is_empty()
+            && let Some(before) = seen.status.replace(status.clone())
+        {
+            changes(&before, status).into_iter().for_each(|what| seen.note(what));
+        }
+    }
+
+    pub fn latest(&self) -> Vec<Event> {
+        self.0.lock().events.iter().cloned().collect()
+    }
+
+    pub fn seen_at(&self, node: u64) -> Option<u64> {
+        self.0.lock().answered_at.get(&node).copied()
+    }
+}
+
+impl Seen {
+    fn note(&mut self, what: String) {
+        self.events.push_front(Event { at: unix_ms(), what });
+        self.events.truncate(EVENTS_MAX);
+    }
+}
+
+fn changes(before: &ClusterStatus, now: &ClusterStatus) -> Vec<String> {
+    let only_in = |one: &ClusterStatus, other: &ClusterStatus| {
+        let mut findings = one.findings.clone();
+        findings.retain(|a| {
+            !other.findings.iter().any(|b| (&a.kind, a.node, a.shard) == (&b.kind, b.node, b.shard))
+        });
+        findings.into_iter()
+    };
+    let mut changes: Vec<String> = only_in(now, before).map(|finding| finding.what).collect();
+    changes.extend(only_in(before, now).filter_map(|finding| match (&*finding.kind, finding.node) {
+        (_, Some(id)) if !now.nodes.iter().any(|node| node.id == id && node.reachable) => None,
+        ("node-unreachable", Some(id)) => Some(format!("node {id} is back")),
+        ("no-leader", _) => None,
+        _ => Some(format!("resolved: {}", finding.what)),
+    }));
+    for shard in &now.shards {
+        let has_changed = before.shards.iter().any(|old| old.id == shard.id && old.leader != shard.leader);
+        if let Some(leader) = shard.leader.filter(|_| has_changed) {
+            changes.push(format!("node {leader} took the lead of shard {}", shard.id));
+        }
+    }
+    changes
+}

@@ -1,0 +1,359 @@
+//! Asks all nodes for their status, and makes one picture of the answers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use rivermark_cluster::{NodeState, Topology};
+use rivermark_config::{Config, Role};
+use rivermark_raft::{ReplicaError, ReplicaStatus};
+use rivermark_shards::stored_by;
+use rivermark_stream::Machine;
+use rivermark_types::{NodeId, ReplicaId, ShardId, UnixMillis};
+use rivermark_wire::peer::peer_client::PeerClient;
+use rivermark_wire::peer::{self as wire, Router, StatusRequest, StatusResponse};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::clients::Clients;
+use crate::cluster::handle::{ClusterView, position};
+use crate::health::Health;
+use crate::health::checks::strain;
+use crate::health::events::Events;
+use crate::health::history::{HealthHistory, LOOKED_EVERY};
+use crate::health::pressure::Vitals;
+use crate::health::routers::Routers;
+use crate::health::status::{
+    ClusterStatus, LostFile, Membership, NodeSelf, NodeStatus, OtherCluster, ReplicaLine, RouterStatus,
+    ShardStatus, role_name,
+};
+use crate::process::version::VERSION;
+
+const GATHER_MAX: Duration = Duration::from_secs(1);
+
+/// What this node says of itself, and what it learns by asking the other nodes.
+pub struct Lookout {
+    config: Arc<Config>,
+    cluster: Arc<ClusterView>,
+    clients: Arc<Clients>,
+    started: Instant,
+    /// The state of the cluster at each look.
+    pub health: HealthHistory,
+    pub events: Events,
+    /// The latest of this node.
+    pub vitals: Mutex<Vitals>,
+    /// The routers that ask this node.
+    pub routers: Routers,
+}
+
+impl Lookout {
+    pub fn new(
+        config: Arc<Config>,
+        cluster: Arc<ClusterView>,
+        clients: Arc<Clients>,
+        started: Instant,
+    ) -> Self {
+        let (health, routers) = (HealthHistory::default(), Routers::default());
+        Self {
+            config,
+            cluster,
+            clients,
+            started,
+            health,
+            events: Events::default(),
+            vitals: Mutex::default(),
+            routers,
+        }
+    }
+
+    /// Looks at the cluster now and then, until the node stops.
+    pub async fn run(self: Arc<Self>, stopping: CancellationToken) {
+        let mut looks = self.cluster.raft.ticks(LOOKED_EVERY);
+        loop {
+            tokio::select! {
+                _ = looks.tick() => {}
+                () = stopping.cancelled() => return,
+            }
+            if let Some(reason) = strain(&self.gather().await, self.cluster.id().get()).first()
+                && self.cluster.raft.stand_back()
+            {
+                tracing::warn!("{}, so it leaves leading to other nodes if they can", reason.what);
+            }
+        }
+    }
+
+    /// The role, the addresses and the configuration file of this node.
+    pub fn of_itself(&self) -> NodeSelf {
+        let config_file = self.config.file.as_ref().and_then(|file| std::path::absolute(file).ok());
+        NodeSelf { role: self.config.role, node: self.config.advertised(), config_file }
+    }
+
+    /// Answers another node that asks for this one's status.
+    pub fn answer(&self, request: StatusRequest) -> StatusResponse {
+        if let Some(router) = request.router {
+            self.routers.hear(router);
+        }
+        self.local()
+    }
+
+    fn local(&self) -> StatusResponse {
+        let (raft, vitals) = (&self.cluster.raft, *self.vitals.lock());
+        let stored = stored_by(&raft.replicas());
+        let to_wire = |status: &ReplicaStatus| {
+            replica_to_wire(status, raft.replica(status.shard).map(|replica| replica.with_machine(is_full)))
+        };
+        let lost_files = raft.lost_files().into_iter().map(|file| wire::LostFile {
+            shard: file.shard.get(),
+            path: std::path::absolute(&file.path).unwrap_or(file.path).display().to_string(),
+        });
+        let other_clusters = raft.cluster_conflicts().into_iter().map(|conflict| wire::OtherCluster {
+            id: format!("{:032x}", conflict.cluster),
+            addresses: conflict.nodes.into_values().collect(),
+        });
+        StatusResponse {
+            node: raft.node_id().get(),
+            version: VERSION.to_owned(),
+            uptime_ms: u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX),
+            topology_epoch: self.cluster.topology().epoch(),
+            replicas: raft.statuses().iter().map(to_wire).collect(),
+            clients: self.clients.count() as u64,
+            clock_ahead_ms: raft.clock_ahead_ms(),
+            detours: raft.detours().into_iter().map(NodeId::get).collect(),
+            routers: self.routers.heard(),
+            vitals: Some(vitals.into()),
+            open_to_all: self.config.is_open_to_all(),
+            replicas_rebuilt: raft.scrub_counters().rebuilt.load(Relaxed),
+            exceeds_maxmemory: (1..stored).contains(&self.config.maxmemory.get()),
+            lost_files: lost_files.collect(),
+            disconnected_from: self.disconnected_from(),
+            is_stopping: raft.is_stopping(),
+            other_clusters: other_clusters.collect(),
+        }
+    }
+
+    fn disconnected_from(&self) -> Vec<u64> {
+        let (topology, up) = (self.cluster.topology(), self.cluster.raft.peers_up().borrow().clone());
+        let others = topology.nodes().keys().filter(|id| **id != self.cluster.id());
+        others.filter(|id| !up.contains(id)).map(|id| id.get()).collect()
+    }
+
+    /// Asks every node for its status, and judges the cluster by the answers. A node that does not answer in time is shown
+    /// as unreachable.
+    pub async fn gather(&self) -> ClusterStatus {
+        let (topology, answers) = (self.cluster.topology(), self.ask_all().await);
+        let mut status = assemble(&topology, &answers);
+        status.routers = all_routers(self.as_router(), &answers);
+        self.health.judge(&mut status);
+        self.events.observe(
+            &status,
+            answers.values().flatten().map(|answer| (answer.node, answer.replicas_rebuilt)),
+        );
+        status
+    }
+
+    /// The status of each node; `None` if it does not answer in time.
+    pub async fn ask_all(&self) -> BTreeMap<NodeId, Option<StatusResponse>> {
+        let (router, topology, peers) =
+            (self.as_router(), self.cluster.topology(), self.cluster.raft.peers());
+        let asked = topology.nodes().keys().map(|id| {
+            let channel = peers.control(*id).filter(|_| !self.cluster.raft.is_foreign(*id));
+            let request = StatusRequest { router: router.clone() };
+            async move {
+                if *id == self.cluster.id() {
+                    return (*id, Some(self.local()));
+                }
+                let answer = async { PeerClient::new(channel?).status(request).await.ok() };
+                let answer = tokio::time::timeout(GATHER_MAX, answer).await.ok().flatten();
+                // The address may belong to another node by now.
+                (*id, answer.map(tonic::Response::into_inner).filter(|answer| answer.node == id.get()))
+            }
+        });
+        join_all(asked).await.into_iter().collect()
+    }
+
+    /// How this node introduces itself to others, if it is a router.
+    fn as_router(&self) -> Option<Router> {
+        let addresses = (self.config.role == Role::Router).then(|| self.config.advertised())?;
+        Some(Router {
+            node: self.cluster.id().get(),
+            version: VERSION.to_owned(),
+            resp_address: addresses.resp_address,
+            http_address: addresses.http_address,
+            speaks: rivermark_raft::SPOKEN,
+        })
+    }
+}
+
+/// The limit is replicated, so followers know this too, even if the leader runs a release that does not report it.
+fn is_full(machine: &Machine) -> bool {
+    machine.bounds().bytes_max.is_some_and(|max| machine.memory_bytes() as u64 > max)
+}
+
+fn replica_to_wire(status: &ReplicaStatus, is_full: Option<bool>) -> wire::ReplicaStatus {
+    wire::ReplicaStatus {
+        shard: status.shard.get(),
+        role: role_name(status.role).to_owned(),
+        term: status.term.get(),
+        leader: status.leader.map_or(0, NodeId::get),
+        last_log: position(status.last_log),
+        committed: position(status.committed),
+        applied: position(status.applied),
+        snapshot: position(status.snapshot),
+        log_bytes: status.log_bytes,
+        followers: status
+            .followers
+            .iter()
+            .map(|follower| wire::FollowerStatus {
+                node: follower.node.get(),
+                matched: position(follower.matched),
+                missing_bytes: follower.missing_bytes,
+            })
+            .collect(),
+        failure: status.failure.as_ref().map(ToString::to_string).unwrap_or_default(),
+        advice: status.failure.as_ref().map(ReplicaError::advice).unwrap_or_default().to_owned(),
+        lags: status.lags,
+        is_full,
+        membership: Some(wire::Membership {
+            replica: status.id.get(),
+            voters: status.voters.iter().map(|id| id.get()).collect(),
+            learners: status.learners.iter().map(|id| id.get()).collect(),
+            is_committed: status.is_membership_committed,
+        }),
+    }
+}
+
+fn membership_from_wire(membership: &wire::Membership) -> Membership {
+    let name = |id: &u64| ReplicaId::from(*id).to_string();
+    Membership {
+        replica: name(&membership.replica),
+        voters: membership.voters.iter().map(name).collect(),
+        learners: membership.learners.iter().map(name).collect(),
+        is_committed: membership.is_committed,
+    }
+}
+
+fn assemble(topology: &Topology, answers: &BTreeMap<NodeId, Option<StatusResponse>>) -> ClusterStatus {
+    let shards: Vec<ShardStatus> =
+        topology.shards().keys().map(|shard| shard_status(topology, answers, *shard)).collect();
+    let nodes: Vec<NodeStatus> = topology
+        .nodes()
+        .values()
+        .map(|node| {
+            let answer = answers.get(&node.id).and_then(Option::as_ref);
+            let led = shards.iter().filter(|shard| shard.leader == Some(node.id.get()));
+            let lost_files = answer.iter().flat_map(|answer| &answer.lost_files);
+            NodeStatus {
+                id: node.id.get(),
+                resp_address: node.resp_address.clone(),
+                resp_tls_address: node.resp_tls_address.clone(),
+                rpc_address: node.rpc_address.clone(),
+                http_address: node.http_address.clone(),
+                reachable: answer.is_some(),
+                version: answer.map(|answer| answer.version.clone()).unwrap_or_default(),
+                uptime_ms: answer.map_or(0, |answer| answer.uptime_ms),
+                clients: answer.map_or(0, |answer| answer.clients),
+                leads: led.map(|shard| shard.id).collect(),
+                is_draining: node.state == NodeState::Draining,
+                clock_ahead_ms: answer.map_or(0, |answer| answer.clock_ahead_ms),
+                detours: answer.map_or_else(Vec::new, |answer| answer.detours.clone()),
+                vitals: answer.and_then(|answer| answer.vitals).map(Vitals::from),
+                open_to_all: answer.is_some_and(|answer| answer.open_to_all),
+                exceeds_maxmemory: answer.is_some_and(|answer| answer.exceeds_maxmemory),
+                disconnected_from: answer.map_or_else(Vec::new, |answer| answer.disconnected_from.clone()),
+                is_stopping: answer.is_some_and(|answer| answer.is_stopping),
+                other_clusters: (answer.iter().flat_map(|answer| answer.other_clusters.clone()))
+                    .map(|wire::OtherCluster { id, addresses }| OtherCluster { id, addresses })
+                    .collect(),
+                lost_files: lost_files
+                    .map(|file| LostFile { shard: file.shard, path: file.path.clone() })
+                    .collect(),
+            }
+        })
+        .collect();
+    ClusterStatus {
+        cluster_id: topology.cluster_id().map_or_else(String::new, |id| format!("{id:032x}")),
+        epoch: topology.epoch(),
+        healthy: false,
+        health: Health::Down,
+        for_ms: 0,
+        findings: Vec::new(),
+        nodes,
+        shards,
+        routers: Vec::new(),
+        last_backup_ms: topology.last_backup().map(UnixMillis::get),
+        has_unfinished_restore: !topology.unfinished_restores().is_empty(),
+    }
+}
+
+fn shard_status(
+    topology: &Topology,
+    answers: &BTreeMap<NodeId, Option<StatusResponse>>,
+    id: ShardId,
+) -> ShardStatus {
+    let replica_on = |node: &NodeId| {
+        let answer = answers.get(node).and_then(Option::as_ref)?;
+        answer.replicas.iter().find(|replica| replica.shard == id.get())
+    };
+    let replicas = topology.replicas(id);
+    let led = replicas
+        .iter()
+        .filter_map(|node| Some((node, replica_on(node)?)))
+        .filter(|(_, replica)| replica.role == "leader")
+        .max_by_key(|(_, replica)| replica.term);
+    let last = led.map(|(_, replica)| replica.last_log);
+    let follower_on = |node: &NodeId| led?.1.followers.iter().find(|follower| follower.node == node.get());
+    let line = |node: &NodeId| {
+        let found = replica_on(node);
+        let answered = answers.get(node).is_some_and(Option::is_some);
+        let absent = if answered { "missing" } else { "unreachable" };
+        ReplicaLine {
+            node: node.get(),
+            role: found.map_or(absent, |replica| replica.role.as_str()).to_owned(),
+            last_log: found.map(|replica| replica.last_log),
+            committed: found.map(|replica| replica.committed),
+            applied: found.map(|replica| replica.applied),
+            snapshot: found.map(|replica| replica.snapshot),
+            log_bytes: found.map(|replica| replica.log_bytes),
+            lag: found.zip(last).map(|(replica, last)| last.saturating_sub(replica.applied)),
+            lags: found.is_some_and(|replica| replica.lags),
+            missing_bytes: follower_on(node).map(|follower| follower.missing_bytes),
+            bytes_per_second: None,
+            failure: found.map(|replica| replica.failure.clone()).unwrap_or_default(),
+            advice: found.map(|replica| replica.advice.clone()).unwrap_or_default(),
+            term: found.map(|replica| replica.term),
+            matched: follower_on(node).map(|follower| follower.matched),
+            membership: found.and_then(|replica| replica.membership.as_ref()).map(membership_from_wire),
+        }
+    };
+    let reporting = replicas.iter().filter_map(replica_on).filter(|replica| replica.is_full.is_some());
+    ShardStatus {
+        id: id.get(),
+        slots: topology.shard(id).map(|shard| shard.slots.to_string()).unwrap_or_default(),
+        leader: led.map(|(node, _)| node.get()),
+        term: led.map_or(0, |(_, replica)| replica.term),
+        replicas: replicas.iter().map(line).collect(),
+        is_full: reporting.max_by_key(|replica| replica.applied).is_some_and(wire::ReplicaStatus::is_full),
+    }
+}
+
+/// The routers that any node has heard of.
+fn all_routers(
+    this: Option<Router>,
+    answers: &BTreeMap<NodeId, Option<StatusResponse>>,
+) -> Vec<RouterStatus> {
+    let told = answers.values().flatten().flat_map(|answer| answer.routers.iter().cloned());
+    let statuses: BTreeSet<RouterStatus> = this
+        .into_iter()
+        .chain(told)
+        .map(|router| RouterStatus {
+            id: router.node,
+            resp_address: router.resp_address,
+            http_address: router.http_address,
+            version: router.version,
+        })
+        .collect();
+    statuses.into_iter().collect()
+}

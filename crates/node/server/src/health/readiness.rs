@@ -1,0 +1,71 @@
+//! Whether clients may be sent to this node, and if not, what it waits for.
+
+use rivermark_config::{Config, Role};
+use rivermark_raft::{RaftRole, ReplicaStatus};
+use rivermark_types::{NodeId, ShardId};
+
+use crate::cluster::handle::{ClusterView, position};
+use crate::health::LAG_READY_MAX;
+use crate::health::status::role_name;
+use crate::process::shutdown_signals::Lifetime;
+
+/// Why clients should not be sent to this node yet; `None` if they may be.
+pub fn unready(config: &Config, lifetime: &Lifetime, cluster: &ClusterView) -> Option<String> {
+    if lifetime.closing.is_cancelled() {
+        return Some("shutting down".to_owned());
+    }
+    let topology = cluster.topology();
+    if topology.cluster_id().is_none() {
+        let obstacles = cluster.raft.founding_waits_for();
+        let why = if obstacles.is_empty() { String::new() } else { format!(": {}", obstacles.join("; ")) };
+        let mut lines = vec![format!("the cluster is not known yet{why}")];
+        lines.extend(lifetime.unreached.lock().iter().map(|reason| format!("- {reason}")));
+        return Some(lines.join("\n"));
+    }
+    if config.role == Role::Replica && topology.node(cluster.id()).is_none() {
+        return Some(not_a_member(
+            cluster.id(),
+            topology.is_removed(cluster.id()),
+            &config.advertised().http_address,
+        ));
+    }
+    if let Some(problem) = cluster.raft.address_problem() {
+        return Some(problem);
+    }
+    if !cluster.raft.has_caught_up() {
+        let why = cluster.raft.why_leaderless(ShardId::METADATA);
+        return Some(format!("what changed in the cluster while the node was away is not known yet: {why}"));
+    }
+    let observation = cluster.observation();
+    if let Some(shard) = topology.shards().values().find(|shard| observation.leader_of(shard).is_none()) {
+        return Some(format!("shard {} has no leader: {}", shard.id, cluster.raft.why_leaderless(shard.id)));
+    }
+    let replicas = cluster.raft.statuses();
+    let hosted = |shard: ShardId| replicas.iter().find(|replica| replica.shard == shard);
+    topology.shards_on(cluster.id()).find_map(|shard| unready_replica(shard.id, hosted(shard.id)))
+}
+
+fn not_a_member(node: NodeId, is_removed: bool, http_address: &str) -> String {
+    let command = format!("`rivermark cluster add-node {http_address} --address MEMBER`");
+    if is_removed {
+        format!(
+            "node {node} was removed from the cluster, and ids are never reused: start it with a new node-id and an empty \
+             data-dir, then run {command}"
+        )
+    } else {
+        format!("node {node} has not been added to the cluster: run {command}")
+    }
+}
+
+/// Why clients should not rely on this node's replica of a shard; `None` if they may.
+pub fn unready_replica(shard: ShardId, replica: Option<&ReplicaStatus>) -> Option<String> {
+    let Some(replica) = replica else { return Some(format!("the replica of shard {shard} does not run")) };
+    if replica.role == RaftRole::Stopped {
+        return Some(format!("the replica of shard {shard} has stopped"));
+    }
+    if !matches!(replica.role, RaftRole::Leader | RaftRole::Follower) {
+        return Some(format!("the replica of shard {shard} is a {}", role_name(replica.role)));
+    }
+    let behind = position(replica.committed).saturating_sub(position(replica.applied));
+    (replica.lags || behind > LAG_READY_MAX).then(|| format!("the replica of shard {shard} is catching up"))
+}

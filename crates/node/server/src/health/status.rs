@@ -1,0 +1,211 @@
+//! The status of a cluster, its nodes and their replicas, as JSON.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use rivermark_config::{InitialNode, Role};
+use rivermark_raft::RaftRole;
+use serde::{Deserialize, Serialize};
+
+use crate::health::pressure::Vitals;
+use crate::health::{Finding, Health};
+
+/// What `GET /v1/status` and `rivermark cluster status` show.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterStatus {
+    /// 32 hexadecimal digits. Empty before the cluster is founded.
+    pub cluster_id: String,
+    /// The version of the topology.
+    pub epoch: u64,
+    /// Whether there are no findings.
+    pub healthy: bool,
+    /// Like `healthy`, and also tells whether the cluster still serves.
+    #[serde(default)]
+    pub health: Health,
+    /// How long the cluster has been in this state, as seen by the node that was asked.
+    #[serde(default)]
+    pub for_ms: u64,
+    #[serde(default)]
+    pub findings: Vec<Finding>,
+    /// Ordered by id.
+    pub nodes: Vec<NodeStatus>,
+    /// Ordered by id. Shard 0 holds the cluster's metadata.
+    pub shards: Vec<ShardStatus>,
+    /// The routers that were heard lately, ordered by id.
+    #[serde(default)]
+    pub routers: Vec<RouterStatus>,
+    /// When the latest complete backup began, in Unix milliseconds.
+    #[serde(default)]
+    pub last_backup_ms: Option<u64>,
+    /// Whether a restore is running or was interrupted.
+    #[serde(default)]
+    pub has_unfinished_restore: bool,
+}
+
+/// A router holds no replicas and serves clients. The cluster does not depend on it, and forgets it when it is silent.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct RouterStatus {
+    pub id: u64,
+    pub resp_address: String,
+    pub http_address: String,
+    pub version: String,
+}
+
+/// What `GET /v1/node` shows of a node, whether it belongs to a cluster or not.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeSelf {
+    pub role: Role,
+    pub node: InitialNode,
+    /// The configuration file on the node's machine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub config_file: Option<PathBuf>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeStatus {
+    pub id: u64,
+    /// The address for clients. Empty if plain connections are off.
+    pub resp_address: String,
+    /// The address for clients that use TLS. Empty if TLS is off.
+    #[serde(default)]
+    pub resp_tls_address: String,
+    /// The address for other nodes.
+    pub rpc_address: String,
+    /// The address for operators.
+    pub http_address: String,
+    /// Whether the node answered when it was asked for this status.
+    pub reachable: bool,
+    /// Empty if the node did not answer.
+    pub version: String,
+    /// The time since the process started.
+    pub uptime_ms: u64,
+    /// The number of client connections.
+    pub clients: u64,
+    /// The shards that the node leads.
+    pub leads: Vec<u32>,
+    /// Whether the node is being emptied.
+    #[serde(default)]
+    pub is_draining: bool,
+    /// How far the node's clock is ahead of those of most nodes.
+    #[serde(default)]
+    pub clock_ahead_ms: i64,
+    /// The nodes that it reaches only through another one.
+    #[serde(default)]
+    pub detours: Vec<u64>,
+    /// Whether other machines may reach the node's RPC port without proof that they belong to the cluster.
+    #[serde(default)]
+    pub open_to_all: bool,
+    /// Absent if the node did not answer, or runs an earlier release.
+    #[serde(default)]
+    pub vitals: Option<Vitals>,
+    /// Whether the node stores more than its `maxmemory`. Earlier releases do not report it.
+    #[serde(default)]
+    pub exceeds_maxmemory: bool,
+    /// The other members that the node has no connection to.
+    #[serde(default)]
+    pub disconnected_from: Vec<u64>,
+    /// Whether the node has begun to shut down.
+    #[serde(default)]
+    pub is_stopping: bool,
+    #[serde(default)]
+    pub lost_files: Vec<LostFile>,
+    #[serde(default)]
+    pub other_clusters: Vec<OtherCluster>,
+}
+
+/// Another cluster that has a node of this one as a member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OtherCluster {
+    pub id: String,
+    /// The RPC addresses of its nodes that answer.
+    pub addresses: Vec<String>,
+}
+
+/// A file on a node with acknowledged writes that its shard has lost.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostFile {
+    pub shard: u32,
+    pub path: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShardStatus {
+    pub id: u32,
+    /// In the notation of CLUSTER NODES.
+    pub slots: String,
+    /// The leader with the greatest term that any node reported.
+    pub leader: Option<u64>,
+    /// The term of that leader.
+    pub term: u64,
+    /// The preferred leader comes first.
+    pub replicas: Vec<ReplicaLine>,
+    /// Whether the shard refuses writes because of its leader's `maxmemory`.
+    #[serde(default)]
+    pub is_full: bool,
+}
+
+/// One replica. The numbers are absent if its node did not answer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaLine {
+    pub node: u64,
+    /// leader, follower, candidate, learner, stopped, missing or unreachable.
+    pub role: String,
+    /// The last index of the log.
+    pub last_log: Option<u64>,
+    /// The last index that the replica knows to be on a quorum.
+    pub committed: Option<u64>,
+    /// The last index that was applied.
+    pub applied: Option<u64>,
+    /// The last index that the snapshot covers.
+    pub snapshot: Option<u64>,
+    /// The size of the log on disk.
+    pub log_bytes: Option<u64>,
+    /// How many log entries the leader has and this replica has not applied.
+    pub lag: Option<u64>,
+    /// Whether the replica has not yet applied what was committed two seconds ago.
+    #[serde(default)]
+    pub lags: bool,
+    /// About how many bytes the replica still has to get, as its leader sees it.
+    #[serde(default)]
+    pub missing_bytes: Option<u64>,
+    /// How fast `missing_bytes` shrinks. Absent until it was measured twice.
+    #[serde(default)]
+    pub bytes_per_second: Option<u64>,
+    /// What is wrong with the replica. Empty if nothing is.
+    #[serde(default)]
+    pub failure: String,
+    /// What an operator can do about it.
+    #[serde(default)]
+    pub advice: String,
+    /// The greatest term that the replica knows.
+    #[serde(default)]
+    pub term: Option<u64>,
+    /// The last index that the leader knows the replica to have. Absent for the leader itself.
+    #[serde(default)]
+    pub matched: Option<u64>,
+    /// Absent if the node runs an earlier release.
+    #[serde(default)]
+    pub membership: Option<Membership>,
+}
+
+/// The latest membership in a replica's log. Replica ids are strings, because JSON numbers are too short for them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Membership {
+    /// The replica that reports it.
+    pub replica: String,
+    pub voters: BTreeSet<String>,
+    pub learners: BTreeSet<String>,
+    /// Whether the replica knows that it is committed, and it has one set of voters.
+    pub is_committed: bool,
+}
+
+/// The name of a role in statuses and metrics.
+pub fn role_name(role: RaftRole) -> &'static str {
+    match role {
+        RaftRole::Leader => "leader",
+        RaftRole::Follower => "follower",
+        RaftRole::Candidate => "candidate",
+        RaftRole::Learner => "learner",
+        RaftRole::Stopped => "stopped",
+    }
+}

@@ -1,0 +1,135 @@
+//! Logins, and the view of the cluster that needs none.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use rivermark_config::ConsoleMode;
+use rivermark_console::Console;
+use rivermark_console::backend::{self as page, Backend, Cluster, Policy, User};
+use rivermark_inspect::Failure;
+
+use super::user::ConsoleUser;
+use crate::clients::access::{Account, Reason};
+use crate::health::status::{NodeStatus, ShardStatus};
+use crate::node::Node;
+use crate::process::clock::unix_ms;
+use crate::security::secret::ClusterSecret;
+
+/// `None` if the console is turned off.
+pub fn open(node: &Arc<Node>, secret: Option<&ClusterSecret>) -> Option<Console> {
+    let config = &node.config;
+    let policy = Policy {
+        node: config.node_id,
+        is_read_only: config.console == ConsoleMode::ReadOnly,
+        is_open: config.console_open,
+        needs_tls: config.port == 0,
+    };
+    let key = secret.map_or_else(|| rand::random::<[u8; 32]>().to_vec(), ClusterSecret::console_key);
+    (config.console != ConsoleMode::No)
+        .then(|| Console::new(Box::new(NodeBackend(Arc::clone(node))), policy, &key))
+}
+
+struct NodeBackend(Arc<Node>);
+
+impl NodeBackend {
+    fn account(&self, name: &[u8]) -> Result<Option<Arc<Account>>, Failure> {
+        let (topology, users) = self.0.access.judged_by();
+        users.check().map_err(|_| {
+            let message = "this node has not reached its cluster since it started, so it cannot check logins: \
+                           wait, or use another node";
+            Failure::Unavailable(message.to_owned())
+        })?;
+        Ok(self.0.access.accounts_of(&topology).get(name).cloned())
+    }
+
+    fn describe(&self, node: NodeStatus) -> page::Node {
+        page::Node {
+            id: node.id,
+            is_up: node.reachable,
+            is_draining: node.is_draining,
+            seen_at: self.0.lookout.events.seen_at(node.id),
+            resp_address: if node.resp_address.is_empty() {
+                node.resp_tls_address
+            } else {
+                node.resp_address
+            },
+            version: node.version,
+            clients: node.clients,
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl Backend for NodeBackend {
+    fn now(&self) -> u64 {
+        unix_ms()
+    }
+
+    fn advertises(&self, host: &str) -> bool {
+        let (topology, own) = (self.0.cluster.topology(), self.0.config.advertised());
+        let addresses = topology.nodes().values().flat_map(|node| [&node.http_address, &node.resp_address]);
+        let mut names = addresses.chain([&own.http_address]).filter_map(|address| address.rsplit_once(':'));
+        names.any(|(name, _)| name.eq_ignore_ascii_case(host))
+    }
+
+    fn peers(&self) -> Vec<page::Peer> {
+        let (topology, seen) = (self.0.cluster.topology(), self.0.cluster.observation());
+        let others = topology.nodes().values().filter(|node| node.id != seen.local);
+        let peers = others.map(|node| page::Peer {
+            id: node.id.get(),
+            is_up: !seen.unreachable.contains(&node.id),
+            http_address: node.http_address.clone(),
+        });
+        peers.collect()
+    }
+
+    fn redis_cli(&self) -> String {
+        let own = self.0.config.advertised();
+        let (address, tls) = if own.resp_address.is_empty() {
+            (own.resp_tls_address, " --tls")
+        } else {
+            (own.resp_address, "")
+        };
+        let (host, port) = address.rsplit_once(':').unwrap_or_default();
+        format!("redis-cli -h {} -p {port}{tls}", host.trim_matches(['[', ']']))
+    }
+
+    fn user(&self, name: &[u8], address: SocketAddr) -> Result<Option<Box<dyn User>>, Failure> {
+        let account = self.account(name)?.filter(|account| account.is_enabled());
+        Ok(account.map(|account| ConsoleUser::boxed(&self.0, account, address)))
+    }
+
+    fn log_in(&self, name: &[u8], password: &[u8], address: SocketAddr) -> Result<Box<dyn User>, Failure> {
+        let Some(account) = self.account(name)?.filter(|account| account.accepts(password)) else {
+            self.0.access.note_from_console(address, name, Reason::Auth, b"AUTH");
+            return Err(Failure::NotLoggedIn(
+                "wrong user name or password, or the user is disabled".to_owned(),
+            ));
+        };
+        Ok(ConsoleUser::boxed(&self.0, account, address))
+    }
+
+    async fn cluster(&self) -> Cluster {
+        let status = self.0.lookout.gather().await;
+        let findings = status.findings.into_iter();
+        let findings = findings.filter(|finding| !matches!(&*finding.kind, "node-unreachable" | "no-leader"));
+        Cluster {
+            health: status.health.name(),
+            since: unix_ms().saturating_sub(status.for_ms),
+            findings: findings.map(|finding| (finding.what, finding.advice)).collect(),
+            nodes: status.nodes.into_iter().map(|node| self.describe(node)).collect(),
+            shards: status.shards.into_iter().map(describe_shard).collect(),
+            events: self.0.lookout.events.latest(),
+        }
+    }
+}
+
+fn describe_shard(shard: ShardStatus) -> page::Shard {
+    let replicas = shard.replicas.into_iter().map(|replica| page::Replica {
+        node: replica.node,
+        role: replica.role,
+        lag: replica.lag,
+        is_behind: replica.lags,
+    });
+    page::Shard { id: shard.id, leader: shard.leader, replicas: replicas.collect() }
+}

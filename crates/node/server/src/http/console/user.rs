@@ -1,0 +1,165 @@
+//! What a user of the console reads and changes, under the rights that a connection of that user would have.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use rivermark_acl::describe;
+use rivermark_cluster::users::{DEFAULT_USER, Login, Passwords};
+use rivermark_commands::Outcome;
+use rivermark_console::backend::{NodeLogs, Operation, Reply, User, UserRow};
+use rivermark_inspect::peek::{Detail, DetailRequest};
+use rivermark_inspect::{
+    Entries, EntriesRequest, Failure, GroupColumn, GroupRow, Id, ListRequest, Listing, StreamColumn,
+    StreamRow, Text,
+};
+use rivermark_protocol::commands::{CommandFlags, CommandSpec, resolve};
+use rivermark_protocol::{Parsed, ReplyError, Request};
+use rivermark_types::DatabaseIndex;
+
+use super::operations;
+use crate::clients::access::{Account, log_subject};
+use crate::inspect::Inquiry;
+use crate::node::Node;
+
+pub(super) struct ConsoleUser {
+    node: Arc<Node>,
+    inquiry: Inquiry,
+    address: SocketAddr,
+}
+
+impl ConsoleUser {
+    pub fn boxed(node: &Arc<Node>, account: Arc<Account>, address: SocketAddr) -> Box<dyn User> {
+        let inquiry = Inquiry { responder: Arc::clone(&node.responder), account };
+        Box::new(Self { node: Arc::clone(node), inquiry, address })
+    }
+
+    fn admit(&self, spec: &CommandSpec, request: &Request, database: DatabaseIndex) -> Result<(), Failure> {
+        if let Err(denial) = self.inquiry.account.permissions().check(spec, request, database) {
+            let (reason, object) = log_subject(denial, spec, request);
+            self.node.access.note_from_console(self.address, &self.name().0, reason, object);
+            return Err(Failure::may_not_run(spec.name));
+        }
+        if spec.flags.contains(CommandFlags::DENYOOM) {
+            self.node
+                .memory
+                .check(&self.node.cluster)
+                .map_err(|error| Failure::Unavailable(error.to_string()))?;
+        }
+        if self.node.clients.pauses.holds(true).is_some() {
+            return Err(Failure::Unavailable(
+                "writes are paused on this node: wait, or run CLIENT UNPAUSE".to_owned(),
+            ));
+        }
+        Ok(())
+    }
+}
+
+#[tonic::async_trait]
+impl User for ConsoleUser {
+    fn name(&self) -> Text {
+        Text(self.inquiry.account.name().clone())
+    }
+
+    fn fingerprint(&self) -> Vec<u8> {
+        let cluster = self.node.cluster.topology().cluster_id().unwrap_or_default();
+        [&cluster.to_be_bytes()[..], &self.inquiry.account.fingerprint()].concat()
+    }
+
+    fn needs_password(&self) -> bool {
+        !self.inquiry.account.asks_no_password()
+    }
+
+    fn is_unrestricted(&self) -> bool {
+        self.inquiry.account.permissions().is_unrestricted()
+    }
+
+    fn may(&self, command: &str, db: u8, stream: &[u8]) -> bool {
+        DatabaseIndex::new(db).is_some_and(|database| self.inquiry.account.may(command, database, stream))
+    }
+
+    async fn streams(&self, request: ListRequest<StreamColumn>) -> Result<Listing<StreamRow>, Failure> {
+        self.inquiry.streams(request).await
+    }
+
+    async fn groups(&self, request: ListRequest<GroupColumn>) -> Result<Listing<GroupRow>, Failure> {
+        self.inquiry.groups(request).await
+    }
+
+    async fn detail(&self, request: DetailRequest) -> Result<Detail, Failure> {
+        self.inquiry.detail(request).await
+    }
+
+    async fn entries(&self, request: EntriesRequest) -> Result<Entries, Failure> {
+        self.inquiry.entries(request).await
+    }
+
+    async fn logs(&self) -> Vec<(u64, Option<NodeLogs>)> {
+        self.inquiry.logs().await
+    }
+
+    fn users(&self) -> Result<Vec<UserRow>, Failure> {
+        if !self.may("acl|list", 0, b"") {
+            return Err(Failure::may_not_run("acl|list"));
+        }
+        let topology = self.node.cluster.topology();
+        let mut users = BTreeMap::from([(DEFAULT_USER, self.node.access.initial_default())]);
+        users.extend(topology.users().iter().map(|(name, record)| (&name[..], &record.user)));
+        let rows = users.into_iter().map(|(name, user)| {
+            let line = describe::line(user);
+            let rules = line
+                .split(|byte| *byte == b' ')
+                .skip(describe::flags(user).len() + describe::hashes(user).len());
+            UserRow {
+                name: Text::of(name),
+                is_enabled: user.login == Login::Enabled,
+                needs_password: user.passwords != Passwords::NotAsked,
+                rules: Text::of(rules.collect::<Vec<_>>().join(&b' ')),
+            }
+        });
+        Ok(rows.collect())
+    }
+
+    async fn run(&self, db: u8, words: &[Text]) -> Result<Reply, Failure> {
+        let invalid = |error: ReplyError| Failure::Invalid(error.to_string());
+        let request = Request::from_arguments(words);
+        let spec = resolve(&request).map_err(invalid)?;
+        let database = DatabaseIndex::new(db).ok_or_else(|| format!("there is no database {db}"))?;
+        self.admit(spec, &request, database)?;
+        let Parsed::Command(command) = spec.parse(&request, database).map_err(invalid)? else {
+            return Err(Failure::Invalid(format!("the console cannot run {}", spec.name)));
+        };
+        let key = &words[spec.name_words()];
+        tracing::info!(user = %self.name(), address = %self.address, command = spec.name, db, %key, "change from the console");
+        match self
+            .node
+            .shards
+            .propose(command)
+            .await
+            .map_err(|error| Failure::Unavailable(error.to_string()))?
+        {
+            Outcome::Rejected(rejection) => Err(invalid(ReplyError::from(&rejection))),
+            Outcome::EntryId(id) => Ok(Reply::Added(Id(id))),
+            Outcome::Integer(count) => Ok(Reply::Count(count.unsigned_abs())),
+            Outcome::EntryIds(ids) => Ok(Reply::Count(ids.len() as u64)),
+            _ => Ok(Reply::Count(0)),
+        }
+    }
+
+    fn plan(&self, operation: Operation) -> Result<Vec<(u32, Vec<u64>)>, Failure> {
+        if !self.is_unrestricted() {
+            let message = "only users who may run all commands on all keys can change the cluster";
+            return Err(Failure::Forbidden(message.to_owned()));
+        }
+        let moves = operations::plan(&self.node.cluster, operation)?.into_iter();
+        Ok(moves
+            .map(|step| (step.shard.get(), step.replicas.iter().map(|node| node.get()).collect()))
+            .collect())
+    }
+
+    async fn operate(&self, operation: Operation) -> Result<(), Failure> {
+        self.plan(operation)?;
+        tracing::info!(user = %self.name(), address = %self.address, ?operation, "change from the console");
+        operations::start(&self.node, operation).await
+    }
+}

@@ -1,0 +1,143 @@
+//! The series of streams and groups, from the survey's last walk. Only a shard's leader reports them, so sums over nodes
+//! count everything once.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use rivermark_config::Config;
+use rivermark_inspect::{GroupRow, GroupState, StreamRow, Table, Totals};
+use rivermark_output::printable;
+use rivermark_types::ShardId;
+use rivermark_types::glob::glob_matches;
+
+use super::exposition::{Exposition, timestamp};
+
+/// Every sample repeats its names, so the number of rows alone would not bound a scrape.
+const NAME_BYTES_MAX: usize = 1024;
+
+pub fn add(
+    tables: &BTreeMap<ShardId, Arc<Table>>,
+    led: &BTreeSet<ShardId>,
+    config: &Config,
+    told: &mut Exposition,
+) {
+    let patterns: Vec<&[u8]> = config.metrics_streams.0.iter().map(String::as_bytes).collect();
+    let mut rows = Rows { room: config.metrics_rows_max, left_out: 0 };
+    for (shard, table) in tables {
+        let is_led = led.contains(shard);
+        if is_led {
+            totals(*shard, table.totals(), told);
+        }
+        if patterns.is_empty() {
+            continue;
+        }
+        for surveyed in table.streams() {
+            let name = surveyed.key().name();
+            if !patterns.iter().any(|pattern| glob_matches(pattern, name)) {
+                continue;
+            }
+            if rows.admit(name.len(), is_led) {
+                stream(&surveyed.row(), told);
+            }
+            let admitted =
+                surveyed.groups().filter(|row| rows.admit(name.len().max(row.group.0.len()), is_led));
+            admitted.for_each(|row| group(row, told));
+        }
+    }
+    told.add("rivermark_metrics_rows_left_out", &[], rows.left_out);
+}
+
+struct Rows {
+    room: usize,
+    left_out: usize,
+}
+
+impl Rows {
+    /// Rows of shards that this node follows take room too. Otherwise the choice would change with every election.
+    fn admit(&mut self, name_bytes: usize, is_led: bool) -> bool {
+        let fits = self.room > 0 && name_bytes <= NAME_BYTES_MAX;
+        self.room -= usize::from(fits);
+        self.left_out += usize::from(is_led && !fits);
+        is_led && fits
+    }
+}
+
+fn totals(shard: ShardId, totals: &Totals, told: &mut Exposition) {
+    let number = shard.to_string();
+    let shard = ("shard", number.as_str());
+    told.add("rivermark_undelivered_entries", &[shard], totals.undelivered);
+    told.add("rivermark_pending_entries", &[shard], totals.pending);
+    told.add("rivermark_failed_entries", &[shard], totals.failed);
+    told.add("rivermark_invalid_time_entries", &[shard], totals.invalid_times);
+    told.add(
+        "rivermark_oldest_undelivered_timestamp_seconds",
+        &[shard],
+        timestamp(totals.oldest_undelivered_at),
+    );
+    told.add("rivermark_oldest_pending_timestamp_seconds", &[shard], timestamp(totals.oldest_pending_at));
+    for state in GroupState::ALL {
+        told.add("rivermark_groups", &[shard, ("state", state.name())], totals.groups_in(state));
+    }
+}
+
+fn stream(row: &StreamRow, told: &mut Exposition) {
+    let (db, stream) = (format!("db{}", row.db), label(&row.stream.0));
+    let labels = [("db", &*db), ("stream", &*stream)];
+    told.add("redis_stream_length", &labels, row.entries);
+    told.add("redis_stream_groups", &labels, row.groups);
+    told.add("redis_stream_entries_added_total", &labels, row.added);
+    told.add("redis_stream_last_generated_id", &labels, row.last_id.0.ms);
+    told.add("rivermark_stream_bytes", &labels, row.bytes);
+    told.add("rivermark_stream_invalid_time_entries", &labels, row.invalid_times.unwrap_or(0));
+}
+
+fn group(row: &GroupRow, told: &mut Exposition) {
+    let (db, stream, group) = (format!("db{}", row.db), label(&row.stream.0), label(&row.group.0));
+    let labels = [("db", &*db), ("stream", &*stream), ("group", &*group)];
+    told.add("redis_stream_group_lag", &labels, row.undelivered);
+    told.add("redis_stream_group_messages_pending", &labels, row.pending);
+    told.add("redis_stream_group_consumers", &labels, row.consumers);
+    told.add("redis_stream_group_last_delivered_id", &labels, row.last_delivered_id.0.ms);
+    told.add("rivermark_group_failed_entries", &labels, row.failed);
+    told.add(
+        "rivermark_group_oldest_undelivered_timestamp_seconds",
+        &labels,
+        timestamp(row.oldest_undelivered_at),
+    );
+    told.add("rivermark_group_oldest_pending_timestamp_seconds", &labels, timestamp(row.oldest_pending_at));
+}
+
+/// A label must be UTF-8, and two names must never share one. So a name that only looks escaped is escaped too.
+fn label(name: &[u8]) -> String {
+    let text = printable(name);
+    if text.as_bytes() == name && !text.contains("\\x") {
+        return text;
+    }
+    let escape = |byte: &u8| match byte {
+        b' '..=b'~' if *byte != b'\\' => char::from(*byte).to_string(),
+        _ => format!("\\x{byte:02x}"),
+    };
+    name.iter().map(escape).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn different_names_get_different_labels() {
+        assert_eq!(label(r"App\Größe 1".as_bytes()), r"App\Größe 1");
+        assert_eq!(label(b"a\xff\n"), r"a\xff\x0a");
+        assert_eq!(label(br"a\xff\x0a"), r"a\x5cxff\x5cx0a");
+    }
+
+    #[test]
+    fn the_choice_of_rows_does_not_depend_on_who_leads() {
+        for leads_first in [false, true] {
+            let mut rows = Rows { room: 2, left_out: 0 };
+            assert_eq!(rows.admit(1, leads_first), leads_first);
+            let admitted = [NAME_BYTES_MAX + 1, NAME_BYTES_MAX, 1].map(|bytes| rows.admit(bytes, true));
+            assert_eq!((admitted, rows.left_out), ([false, true, false], 2));
+        }
+    }
+}

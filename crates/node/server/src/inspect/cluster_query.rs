@@ -1,0 +1,164 @@
+//! Asks the cluster on behalf of one user. Each shard's leader answers, or else its most current replica. A shard
+//! without any answer leaves a gap in a list instead of failing it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use rivermark_console::backend::NodeLogs;
+use rivermark_inspect::peek::{Detail, DetailRequest};
+use rivermark_inspect::{
+    Entries, EntriesRequest, Failure, Gap, GroupColumn, GroupRow, ListRequest, Listing, StreamColumn,
+    StreamRow, Text, select,
+};
+use rivermark_types::limits::RANGE_BYTES_MAX;
+use rivermark_types::{NodeId, ShardId, Slot};
+use rivermark_wire::peer::survey_client::SurveyClient;
+use rivermark_wire::peer::{Hello, SurveyRequest};
+use serde::de::DeserializeOwned;
+use tokio::time::{sleep, timeout};
+use tonic::{Code, Status};
+
+use super::responder::{Question, Responder, Standing, Topic, encode};
+use crate::clients::access::Account;
+use crate::process::clock::unix_ms;
+
+const ANSWER_MAX: Duration = Duration::from_secs(10);
+/// A change of a user reaches all nodes within a heartbeat or two.
+const USER_SPREADS_IN: Duration = Duration::from_millis(250);
+
+pub struct Inquiry {
+    pub responder: Arc<Responder>,
+    pub account: Arc<Account>,
+}
+
+struct Answer<T> {
+    result: Result<T, Failure>,
+    leader: Option<u64>,
+    gap: Option<Gap>,
+}
+
+impl Inquiry {
+    pub async fn streams(&self, request: ListRequest<StreamColumn>) -> Result<Listing<StreamRow>, Failure> {
+        self.list(&request, Topic::Streams(request.clone())).await
+    }
+
+    pub async fn groups(&self, request: ListRequest<GroupColumn>) -> Result<Listing<GroupRow>, Failure> {
+        self.list(&request, Topic::Groups(request.clone())).await
+    }
+
+    pub async fn detail(&self, request: DetailRequest) -> Result<Detail, Failure> {
+        let Answer { result, leader, gap } =
+            self.ask_shard(self.shard_of(&request.stream)?, Topic::Detail(request)).await;
+        Ok(Detail { leader, gaps: Vec::from_iter(gap), ..result? })
+    }
+
+    pub async fn entries(&self, request: EntriesRequest) -> Result<Entries, Failure> {
+        let Answer { result, gap, .. } =
+            self.ask_shard(self.shard_of(&request.stream)?, Topic::Entries(request)).await;
+        Ok(Entries { gaps: Vec::from_iter(gap), ..result? })
+    }
+
+    pub async fn logs(&self) -> Vec<(u64, Option<NodeLogs>)> {
+        let cluster = &self.responder.cluster;
+        let mut nodes: Vec<NodeId> = cluster.topology().nodes().keys().copied().collect();
+        // A router is not part of the topology.
+        if !nodes.contains(&cluster.id()) {
+            nodes.push(cluster.id());
+        }
+        join_all(
+            nodes
+                .into_iter()
+                .map(|node| async move { (node.get(), self.ask(node, &Question::Logs).await.ok()) }),
+        )
+        .await
+    }
+
+    async fn list<C, Row: DeserializeOwned>(
+        &self,
+        request: &ListRequest<C>,
+        topic: Topic,
+    ) -> Result<Listing<Row>, Failure> {
+        let shards = match &request.stream {
+            Some(stream) => vec![self.shard_of(stream)?],
+            None => self.responder.cluster.topology().stream_shards().map(|shard| shard.id).collect(),
+        };
+        let (mut parts, mut gaps) = (Vec::new(), Vec::new());
+        for answer in join_all(shards.into_iter().map(|shard| self.ask_shard(shard, topic.clone()))).await {
+            gaps.extend(answer.gap);
+            if answer.result.is_ok() || request.stream.is_some() {
+                parts.push(answer.result?);
+            }
+        }
+        Ok(select::merge(request, parts, gaps, unix_ms()))
+    }
+
+    fn shard_of(&self, stream: &Text) -> Result<ShardId, Failure> {
+        let shard = self.responder.cluster.topology().shard_of(Slot::of(&stream.0));
+        shard.ok_or_else(|| Failure::Unavailable("this node has not joined its cluster yet".to_owned()))
+    }
+
+    async fn ask_shard<T: DeserializeOwned>(&self, shard: ShardId, topic: Topic) -> Answer<T> {
+        let (cluster, question) = (&self.responder.cluster, Question::Shard(shard.get(), Box::new(topic)));
+        let leader = cluster.raft.leader_of(shard);
+        let mut answers: Vec<Result<(Standing, _), String>> = Vec::new();
+        if let Some(leader) = leader {
+            answers.push(self.ask(leader, &question).await);
+        }
+        if !answers.iter().flatten().any(|(standing, _)| standing.leads) {
+            let mut others = cluster.topology().replicas(shard).to_vec();
+            others.retain(|node| Some(*node) != leader);
+            answers.extend(join_all(others.into_iter().map(|node| self.ask(node, &question))).await);
+        }
+        let errors: Vec<String> =
+            answers.iter().filter_map(|answer| answer.as_ref().err().cloned()).collect();
+        let reason = if errors.is_empty() { "it has no leader".to_owned() } else { errors.join("; ") };
+        let failure = Failure::Unavailable(format!("shard {shard} has no figures: {reason}"));
+        let gap = |as_of| Some(Gap { shard: shard.get(), as_of, reason });
+        match answers.into_iter().flatten().max_by_key(|(standing, _)| *standing) {
+            Some((standing, result)) if standing.leads => {
+                Answer { result, leader: Some(standing.node), gap: None }
+            }
+            Some((standing, result)) => Answer { result, leader: None, gap: gap(Some(standing.applied_at)) },
+            None => Answer { result: Err(failure), leader: None, gap: gap(None) },
+        }
+    }
+
+    async fn ask<T: DeserializeOwned>(&self, node: NodeId, question: &Question) -> Result<T, String> {
+        let mut answer = self.call(node, question).await;
+        if answer.as_ref().is_err_and(|status| status.code() == Code::Aborted) {
+            sleep(USER_SPREADS_IN).await;
+            answer = self.call(node, question).await;
+        }
+        let other_release = || format!("node {node} runs another release");
+        let answer = answer.map_err(|status| match status.code() {
+            Code::Unimplemented => other_release(),
+            Code::FailedPrecondition | Code::Aborted => format!("node {node} {}", status.message()),
+            _ => format!("node {node} does not answer"),
+        })?;
+        serde_json::from_slice(&answer).map_err(|_| other_release())
+    }
+
+    async fn call(&self, node: NodeId, question: &Question) -> Result<Bytes, Status> {
+        let cluster = &self.responder.cluster;
+        if node == cluster.id() {
+            return self.responder.answer(&self.account, question).await;
+        }
+        let silent = || Status::unavailable("no answer");
+        let cluster_id = cluster.topology().cluster_id().iter().flat_map(|id| id.to_be_bytes()).collect();
+        let request = SurveyRequest {
+            hello: Some(Hello { from_node: cluster.id().get(), to_node: node.get(), cluster_id }),
+            user: self.account.name().clone(),
+            user_revision: self.account.revision(),
+            question: encode(question),
+        };
+        let channel = cluster.raft.peers().channel(node).ok_or_else(silent)?;
+        let mut client = SurveyClient::new(channel).max_decoding_message_size(RANGE_BYTES_MAX);
+        let mut up = cluster.raft.peers_up();
+        tokio::select! {
+            answer = timeout(ANSWER_MAX, client.ask(request)) => Ok(answer.map_err(|_| silent())??.into_inner().answer),
+            _ = up.wait_for(|up| !up.contains(&node)) => Err(silent()),
+        }
+    }
+}

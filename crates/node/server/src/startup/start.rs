@@ -1,0 +1,225 @@
+//! Puts the parts of a node together, and runs it until it must stop.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use futures_util::future::{BoxFuture, LocalBoxFuture};
+use rivermark_cluster as cluster;
+use rivermark_config::{Config, InitialNode, Role};
+use rivermark_raft::{InitialCluster, NodeOptions, RaftNode, Timing};
+use rivermark_shards::{ClientOptions, Counters, ShardClients, ShardHost};
+use rivermark_types::NodeId;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::clients::access::retire_connections_of_deleted_users;
+use crate::cluster::{outbox, settings};
+use crate::connection::listener::{accept, accept_tls};
+use crate::http::{self, console};
+use crate::node::Node;
+use crate::process::data_lock::DataLock;
+use crate::security::secret::ClusterSecret;
+use crate::security::tls::Certificates;
+use crate::startup::initial_nodes;
+use crate::startup::platform::{Listeners, Platform};
+use crate::startup::rpc::{self, PeerPort};
+use crate::startup::running::Running;
+use crate::startup::sampling::{Sampler, sample_processor, sample_vitals};
+use crate::startup::shutdown::{self, Ended};
+
+/// Starts a node on this machine.
+///
+/// # Errors
+/// An address is in use, or the data folder cannot be used.
+pub async fn start(config: Config) -> anyhow::Result<Running> {
+    tracing::info!(version = crate::process::version::VERSION, config = %config.redacted(), "starting");
+    for variable in Config::unknown_variables() {
+        tracing::warn!(variable, "this environment variable names no configuration key");
+    }
+    for port in config.unreachable_ports() {
+        tracing::warn!("{port}");
+    }
+    // With TLS, SIGHUP reloads the certificates. Without TLS it does nothing.
+    drop(signal(SignalKind::hangup()).context("receiving signals")?);
+    let certificates = Certificates::load(&config)?;
+    let listeners = Listeners::open(&config)?;
+    let data_lock = DataLock::take(&config.data_dir)?;
+    let secret = ClusterSecret::of(&config)?;
+    if config.is_open_to_all() {
+        tracing::warn!(
+            rpc = %config.rpc_address,
+            "whoever reaches this port can speak as a node: set cluster-secret, the same on every node"
+        );
+    }
+    let platform = Platform::of_machine(&config, certificates.as_ref(), secret);
+    let dialer = Arc::clone(&platform.dialer);
+    let running = start_on(platform, listeners, certificates, config).await?;
+    running.services.spawn(initial_nodes::examine(Arc::clone(&running.node), dialer));
+    running.services.spawn(sample_vitals(Arc::clone(&running.node)));
+    running
+        .services
+        .spawn(sample_processor(Arc::clone(&running.node.cluster), running.node.lifetime.stopping.clone()));
+    Ok(Running { data_lock: Some(data_lock), ..running })
+}
+
+/// Starts a node on any platform. No other process may use its data folder. The future is boxed so that the
+/// calling crate does not compile this one again.
+///
+/// # Errors
+/// The data folder cannot be used.
+pub fn start_on(
+    platform: Platform,
+    listeners: Listeners,
+    certificates: Option<Arc<Certificates>>,
+    config: Config,
+) -> BoxFuture<'static, anyhow::Result<Running>> {
+    Box::pin(async move {
+        let Listeners { resp, resp_tls, rpc: rpc_listener, http } = listeners;
+        let counters = Arc::new(Counters::default());
+        let secret = platform.secret.clone();
+        let host = ShardHost::new(Arc::clone(&counters));
+        let raft =
+            RaftNode::start(raft_options(&config, &host, platform)).await.context("starting the replicas")?;
+        host.attach(&raft);
+        let clients = shard_clients(&config, &raft, &host, counters);
+        let node = Node::new(config, Arc::clone(&raft), Arc::clone(&host), clients, certificates.clone());
+        let console = console::open(&node, secret.as_deref());
+
+        let services = TaskTracker::new();
+        let connections = TaskTracker::new();
+        let rpc_closing = CancellationToken::new();
+        let port = PeerPort {
+            cluster: Arc::clone(&node.cluster),
+            shards: Arc::clone(&node.shards),
+            lookout: Arc::clone(&node.lookout),
+            responder: Arc::clone(&node.responder),
+            telemetry: Arc::clone(&node.telemetry),
+            certificates: certificates.clone(),
+            secret,
+        };
+        services.spawn(rpc::serve(port, rpc_listener, rpc_closing.clone()));
+        services.spawn(http::serve(Arc::clone(&node), http, console));
+        spawn_loops(&node, &services);
+        if let Some(listener) = resp {
+            services.spawn(accept(Arc::clone(&node), listener, connections.clone()));
+        }
+        if let Some(certificates) = certificates {
+            if let Some(listener) = resp_tls {
+                let tls = Arc::clone(&certificates);
+                services.spawn(accept_tls(Arc::clone(&node), listener, connections.clone(), tls));
+            }
+            services.spawn(certificates.follow(node.lifetime.stopping.clone()));
+        }
+        tracing::info!(
+            node = %node.cluster.id(),
+            resp = node.config.resp_listen().map(tracing::field::display),
+            resp_tls = node.config.resp_tls_listen().map(tracing::field::display),
+            rpc = %node.config.rpc_address,
+            http = %node.config.http_address,
+            "listening"
+        );
+        Ok(Running { node, connections, services, rpc_closing, data_lock: None })
+    })
+}
+
+/// Starts the loops that run until the node stops.
+fn spawn_loops(node: &Node, services: &TaskTracker) {
+    let Node { cluster, shards, access, clients, telemetry, memory, lookout, lifetime, .. } = node;
+    let stopping = &lifetime.stopping;
+    services.spawn(settings::follow(Arc::clone(cluster), Arc::clone(shards), stopping.clone()));
+    services.spawn(retire_connections_of_deleted_users(
+        Arc::clone(cluster),
+        Arc::clone(access),
+        Arc::clone(clients),
+        stopping.clone(),
+    ));
+    services.spawn(outbox::run(Arc::clone(cluster), Arc::clone(shards), stopping.clone()));
+    let sampler = Sampler { cluster: Arc::clone(cluster), telemetry: Arc::clone(telemetry) };
+    services.spawn(Arc::clone(memory).run(
+        Arc::clone(cluster),
+        Arc::clone(shards),
+        Arc::clone(clients),
+        Arc::clone(telemetry),
+        stopping.clone(),
+    ));
+    services.spawn(sampler.run(stopping.clone()));
+    services.spawn(Arc::clone(&node.walks).run(stopping.clone()));
+    services.spawn(Arc::clone(&node.sentinel).run(stopping.clone()));
+    services.spawn(Arc::clone(lookout).run(stopping.clone()));
+}
+
+/// Runs a node until a signal, SHUTDOWN or a fatal error ends it.
+///
+/// # Errors
+/// The node could not start, or had to stop because it can no longer trust its disk or its machine.
+pub fn run(config: Config) -> LocalBoxFuture<'static, anyhow::Result<()>> {
+    // An async function is compiled where it is polled, so the binary would compile most of this crate a second time.
+    Box::pin(run_until_stopped(config))
+}
+
+async fn run_until_stopped(config: Config) -> anyhow::Result<()> {
+    let running = start(config).await?;
+    match shutdown::wait(&running).await {
+        Ended::Asked(by, hand_over) => {
+            tracing::info!(by, "stopping");
+            shutdown::stop(running, hand_over).await;
+            Ok(())
+        }
+        Ended::Fatal(error) => Err(error).context("the node stopped to protect its data"),
+    }
+}
+
+fn raft_options(config: &Config, host: &Arc<ShardHost>, platform: Platform) -> NodeOptions {
+    let Platform { fs, clock, dialer, log, snapshot_log_bytes, scrub, compare_every, cache, secret: _ } =
+        platform;
+    let as_member = |node: InitialNode| cluster::Node {
+        id: NodeId::new(node.id),
+        rpc_address: node.rpc_address,
+        resp_address: node.resp_address,
+        resp_tls_address: node.resp_tls_address,
+        http_address: node.http_address,
+        state: cluster::NodeState::Active,
+    };
+    NodeOptions {
+        node_id: NodeId::new(config.node_id),
+        role: match config.role {
+            Role::Replica => rivermark_raft::Role::Replica,
+            Role::Router => rivermark_raft::Role::Router,
+        },
+        fs,
+        data_dir: config.data_dir.clone(),
+        clock,
+        dialer,
+        initial: InitialCluster {
+            nodes: config.founders().into_iter().map(as_member).collect(),
+            shards: config.shards,
+            replication: config.founding_replication(),
+        },
+        advertised: as_member(config.advertised()),
+        bootstrap_delay: Duration::from_millis(config.bootstrap_delay_ms),
+        timing: Timing {
+            heartbeat_ms: config.heartbeat_ms,
+            election_min_ms: config.election_min_ms,
+            election_max_ms: config.election_max_ms,
+            lease_reads: config.lease_reads,
+        },
+        log,
+        snapshot_log_bytes,
+        scrub,
+        compare_every,
+        streams: rivermark_stream::STREAMS,
+        effect_sink: Arc::clone(host) as _,
+        cache,
+    }
+}
+
+fn shard_clients(
+    config: &Config,
+    raft: &Arc<RaftNode>,
+    host: &Arc<ShardHost>,
+    counters: Arc<Counters>,
+) -> Arc<ShardClients> {
+    ShardClients::of_node(raft, host, ClientOptions::new(config.retry_ms_max), counters)
+}

@@ -1,0 +1,93 @@
+//! What the node measures of its clients' commands, and shows of them to operators.
+
+pub mod durations;
+pub mod latency;
+pub mod rates;
+pub mod slow_log;
+pub mod stats;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rivermark_config::Config;
+use rivermark_protocol::commands::{CommandFlags, CommandSpec};
+
+use crate::clients::Client;
+use crate::clients::monitors::Monitors;
+use crate::process::clock::unix_time;
+use crate::telemetry::latency::{LatencyEvent, LatencyMonitor};
+use crate::telemetry::rates::Rates;
+use crate::telemetry::slow_log::{SlowLog, Told};
+use crate::telemetry::stats::Stats;
+
+pub struct Telemetry {
+    config: Arc<Config>,
+    pub stats: Stats,
+    pub rates: Rates,
+    pub slow_log: SlowLog,
+    pub latency: LatencyMonitor,
+    /// The connections that ran MONITOR.
+    pub monitors: Arc<Monitors>,
+}
+
+impl Telemetry {
+    pub fn new(config: Arc<Config>) -> Self {
+        Self {
+            config,
+            stats: Stats::default(),
+            rates: Rates::default(),
+            slow_log: SlowLog::default(),
+            latency: LatencyMonitor::default(),
+            monitors: Arc::default(),
+        }
+    }
+
+    /// Whether requests must be kept until they are answered, in case that they are slow.
+    pub fn logs_slow_commands(&self) -> bool {
+        self.config.logs_slow_commands()
+    }
+
+    /// Whether a request that took this long belongs in the slow log.
+    pub fn is_slow(&self, elapsed: Duration) -> bool {
+        self.config.slow_log_threshold().is_some_and(|threshold| elapsed >= threshold)
+    }
+
+    /// Enters requests of one connection, which took equally long, in the slow log.
+    pub fn note_slow(&self, slow: Vec<Told>, elapsed: Duration, client: &Client) {
+        self.slow_log.note(slow, elapsed, client, self.config.slowlog_max_len.get());
+    }
+
+    /// Shortens the slow log after `slowlog-max-len` may have changed.
+    pub fn shorten_slow_log(&self) {
+        self.slow_log.shorten(self.config.slowlog_max_len.get());
+    }
+
+    /// Whether the latency monitor is on.
+    pub fn watches_latency(&self) -> bool {
+        self.config.latency_threshold().is_some()
+    }
+
+    /// Gives the latency monitor an event, which it notes if it is on and the event was long.
+    pub fn note_event(&self, event: LatencyEvent, took: Duration) {
+        if self.config.latency_threshold().is_some_and(|threshold| took >= threshold) {
+            self.latency.note(event, unix_time().0, took);
+        }
+    }
+
+    /// Gives the latency monitor commands that took equally long.
+    pub fn note_commands(&self, elapsed: Duration, specs: impl IntoIterator<Item = &'static CommandSpec>) {
+        if self.config.latency_threshold().is_none_or(|threshold| elapsed < threshold) {
+            return;
+        }
+        let (mut fast, mut other) = (false, false);
+        for spec in specs {
+            let is_fast = spec.flags.contains(CommandFlags::FAST);
+            (fast, other) = (fast || is_fast, other || !is_fast);
+        }
+        for (noted, event) in [(fast, LatencyEvent::FastCommand), (other, LatencyEvent::Command)] {
+            if noted {
+                self.note_event(event, elapsed);
+            }
+        }
+    }
+}

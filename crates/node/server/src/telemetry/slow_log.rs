@@ -1,0 +1,226 @@
+//! SLOWLOG: the requests that took longer than `slowlog-log-slower-than`.
+//!
+//! The time of a request needs no clock of its own. It is the time of the run in which the request went to the
+//! shards, from submission to answer, which includes the disks and the quorum. What the log would show of a
+//! request is kept until the request is answered. It is bounded, because a large request is clipped before it
+//! runs.
+
+use std::borrow::Cow;
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use rivermark_console::backend::SlowCommand;
+use rivermark_inspect::Text;
+use rivermark_protocol::commands::CommandSpec;
+use rivermark_protocol::{Frame, Request};
+use rivermark_types::limits::{
+    SLOW_LOG_ARGUMENT_BYTES_MAX, SLOW_LOG_ARGUMENTS_MAX, SLOW_LOG_REQUEST_BYTES_KEPT,
+};
+
+use crate::clients::Client;
+use crate::process::clock::unix_time;
+
+/// What is kept of a request until it is answered, in case that it is slow.
+#[derive(Debug)]
+pub enum Told {
+    /// The request itself, which is clipped only if it turns out to be slow.
+    Request(&'static CommandSpec, Request),
+    /// The arguments of a large request, clipped.
+    Clipped(Request),
+}
+
+impl Told {
+    pub fn keep(spec: &'static CommandSpec, request: Request) -> Self {
+        if request.bytes_held() > SLOW_LOG_REQUEST_BYTES_KEPT {
+            Self::Clipped(clipped(spec, request))
+        } else {
+            Self::Request(spec, request)
+        }
+    }
+
+    fn into_arguments(self) -> Request {
+        match self {
+            Self::Request(spec, request) => clipped(spec, request),
+            Self::Clipped(arguments) => arguments,
+        }
+    }
+}
+
+/// The request as the slow log shows it. Words replace secrets, long arguments, and the end of long lists.
+fn clipped(spec: &CommandSpec, request: Request) -> Request {
+    let is_shown_whole = |(index, argument): (usize, &[u8])| {
+        argument.len() <= SLOW_LOG_ARGUMENT_BYTES_MAX && !spec.is_secret(&request, index)
+    };
+    let is_long = request.len() > SLOW_LOG_ARGUMENTS_MAX;
+    // Every command of a busy node may be slow, so the usual one costs a single copy.
+    if !is_long && request.iter().enumerate().all(is_shown_whole) {
+        return request.detached();
+    }
+    let shown = if is_long { SLOW_LOG_ARGUMENTS_MAX - 1 } else { request.len() };
+    let arguments = request.iter().take(shown).enumerate().map(|(index, argument)| {
+        match argument.split_at_checked(SLOW_LOG_ARGUMENT_BYTES_MAX) {
+            _ if spec.is_secret(&request, index) => Cow::Borrowed(&b"(redacted)"[..]),
+            None | Some((_, [])) => Cow::Borrowed(argument),
+            Some((kept, left)) => {
+                [kept, format!("... ({} more bytes)", left.len()).as_bytes()].concat().into()
+            }
+        }
+    });
+    let more = is_long.then(|| format!("... ({} more arguments)", request.len() - shown));
+    Request::from_arguments(arguments.chain(more.map(|more| more.into_bytes().into())))
+}
+
+#[derive(Debug)]
+struct Entry {
+    id: u64,
+    unix_s: u64,
+    micros: u64,
+    arguments: Request,
+    client: Arc<Sender>,
+}
+
+#[derive(Debug)]
+struct Sender {
+    address: SocketAddr,
+    name: Bytes,
+}
+
+#[derive(Debug, Default)]
+pub struct SlowLog {
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The id of the next entry. It counts all slow requests, including those that are not kept.
+    next_id: u64,
+    /// Latest first.
+    entries: VecDeque<Entry>,
+}
+
+impl SlowLog {
+    /// Adds requests of one connection that took equally long, in their order. If there are more than
+    /// `length_max`, the others are only counted.
+    pub fn note(&self, slow: Vec<Told>, elapsed: Duration, client: &Client, length_max: usize) {
+        let passed_over = slow.len().saturating_sub(length_max);
+        let (unix_s, _) = unix_time();
+        let sender = Arc::new(Sender { address: client.peer(), name: client.shown().name });
+        let entries: Vec<_> = slow
+            .into_iter()
+            .skip(passed_over)
+            .map(|told| Entry {
+                id: 0,
+                unix_s,
+                micros: u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX),
+                arguments: told.into_arguments(),
+                client: Arc::clone(&sender),
+            })
+            .collect();
+        let mut state = self.state.lock();
+        state.next_id += passed_over as u64;
+        for entry in entries {
+            let id = state.next_id;
+            state.next_id += 1;
+            state.entries.push_front(Entry { id, ..entry });
+        }
+        state.entries.truncate(length_max);
+    }
+
+    /// SLOWLOG GET: the latest entries, at most `count`.
+    pub fn latest(&self, count: usize) -> Frame {
+        let state = self.state.lock();
+        Frame::Array(state.entries.iter().take(count).map(Entry::frame).collect())
+    }
+
+    /// Like [`Self::latest`], for the console.
+    pub fn commands(&self, count: usize) -> Vec<SlowCommand> {
+        let command = |entry: &Entry| SlowCommand {
+            at: entry.unix_s * 1000,
+            micros: entry.micros,
+            words: entry.words().map(Text).collect(),
+            client: format!("{} {}", entry.client.address, Text(entry.client.name.clone())),
+        };
+        self.state.lock().entries.iter().take(count).map(command).collect()
+    }
+
+    /// SLOWLOG LEN.
+    pub fn length(&self) -> usize {
+        self.state.lock().entries.len()
+    }
+
+    /// SLOWLOG RESET. The ids go on.
+    pub fn reset(&self) {
+        self.state.lock().entries.clear();
+    }
+
+    /// Deletes the oldest entries after `slowlog-max-len` has changed.
+    pub fn shorten(&self, length_max: usize) {
+        self.state.lock().entries.truncate(length_max);
+    }
+}
+
+impl Entry {
+    fn words(&self) -> impl Iterator<Item = Bytes> {
+        (0..).map_while(|index| self.arguments.bytes(index))
+    }
+
+    fn frame(&self) -> Frame {
+        Frame::Array(vec![
+            Frame::Integer(self.id.cast_signed()),
+            Frame::Integer(self.unix_s.cast_signed()),
+            Frame::Integer(self.micros.cast_signed()),
+            Frame::Array(self.words().map(Frame::Bulk).collect()),
+            Frame::text(self.client.address.to_string()),
+            Frame::Bulk(self.client.name.clone()),
+        ])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rivermark_protocol::commands::table;
+
+    use super::*;
+
+    fn shown(words: &[&str]) -> Vec<String> {
+        let request = Request::from_arguments(words);
+        let name = words[0].to_lowercase();
+        let spec = table::find_full(name.as_bytes()).expect("a command");
+        clipped(spec, request).iter().map(|text| String::from_utf8_lossy(text).into_owned()).collect()
+    }
+
+    #[test]
+    fn arguments_are_shown_up_to_their_bounds() {
+        let longest = "x".repeat(SLOW_LOG_ARGUMENT_BYTES_MAX);
+        let longer = format!("{longest}yz");
+        assert_eq!(shown(&["XDEL", &longest, "1-1"])[1], longest);
+        assert_eq!(shown(&["XDEL", &longer, "1-1"])[1], format!("{longest}... (2 more bytes)"));
+        let mut many = vec!["DEL"; SLOW_LOG_ARGUMENTS_MAX];
+        assert_eq!(shown(&many), many);
+        many.push("last");
+        let clipped = shown(&many);
+        assert_eq!(clipped.len(), SLOW_LOG_ARGUMENTS_MAX);
+        assert_eq!(clipped.last().map(String::as_str), Some("... (2 more arguments)"));
+    }
+
+    #[test]
+    fn a_large_request_is_clipped_before_it_runs() {
+        let spec = table::find(b"xdel").expect("a command");
+        let of =
+            |bytes: usize| Told::keep(spec, Request::from_arguments(["XDEL", &"k".repeat(bytes), "1-1"]));
+        let overhead = "XDEL1-1".len();
+        assert!(matches!(of(SLOW_LOG_REQUEST_BYTES_KEPT - overhead), Told::Request(..)));
+        assert!(matches!(of(SLOW_LOG_REQUEST_BYTES_KEPT - overhead + 1), Told::Clipped(_)));
+    }
+
+    #[test]
+    fn secrets_are_not_shown() {
+        assert_eq!(shown(&["AUTH", "me", "hunter2"]), ["AUTH", "(redacted)", "(redacted)"]);
+        let hello = shown(&["HELLO", "3", "AUTH", "me", "hunter2", "SETNAME", "n"]);
+        assert_eq!(hello, ["HELLO", "3", "AUTH", "(redacted)", "(redacted)", "SETNAME", "n"]);
+    }
+}

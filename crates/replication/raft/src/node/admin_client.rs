@@ -1,0 +1,186 @@
+//! Access to a cluster for a program that is not one of its nodes: it reads the topology and proposes changes to it.
+//!
+//! The program uses the listener that nodes have for each other, and is trusted like a node. If nodes use TLS between them, it
+//! needs one of their certificates.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::time::Duration;
+
+use rivermark_cluster::{Command, Node, Outcome, Rejection, Topology};
+use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
+use rivermark_types::{NodeId, ShardId};
+use rivermark_wire::raft as wire;
+use rivermark_wire::raft::raft_client::RaftClient;
+use tonic::transport::Channel;
+
+use crate::error::ProposeError;
+use crate::node::metadata::{propose_in_turn, propose_over};
+use crate::node::peers::node_info::NodeNews;
+use crate::replica::convert::low_half;
+use crate::transport::Peers;
+use crate::transport::dialer::Dialer;
+
+const RETRY_MAX: Duration = Duration::from_secs(15);
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+
+pub struct Operator {
+    dialer: Arc<dyn Dialer>,
+    peers: Peers,
+    addresses: BTreeMap<NodeId, String>,
+    /// The low half of the cluster's id.
+    cluster: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum OperatorError {
+    #[error(transparent)]
+    Rejected(#[from] Rejection),
+    /// No node accepted the change in time. It may still take effect.
+    #[error("no node could do it for {RETRY_MAX:?}: {0}")]
+    Unreachable(ProposeError),
+    #[error("the nodes that answer have not heard of the latest change yet")]
+    Outdated,
+    /// Has the cause for each node.
+    #[error(
+        "this command needs a node's RPC port, and this machine reaches none at the addresses that the nodes advertise. Run it \
+         where they can be reached, such as on a node's machine or in its container (`docker exec`, `kubectl exec`):{0}"
+    )]
+    NoConnection(String),
+    /// Has an address that accepts connections.
+    #[error(
+        "{0} accepts connections, but no node answered on its RPC port. This command needs the `cluster-secret` or the \
+         certificate of a node: name a configuration that has it with --config"
+    )]
+    NotAdmitted(String),
+}
+
+impl Operator {
+    /// `nodes` has the address at which each node listens for other nodes.
+    pub fn new(dialer: Arc<dyn Dialer>, cluster_id: u128, nodes: &BTreeMap<NodeId, String>) -> Self {
+        let cluster = low_half(cluster_id);
+        // The program is not a node, so it has no id.
+        let peers = Peers::new(NodeId::default(), Arc::clone(&dialer), Arc::new(AtomicU64::new(cluster)));
+        peers.update(nodes.iter().map(|(node, address)| (*node, address.as_str())));
+        Self { dialer, peers, addresses: nodes.clone(), cluster }
+    }
+
+    /// Checks that the cluster's nodes will be able to talk to a node that has not joined yet. Returns the version that it
+    /// speaks, and the other cluster that its data directory belongs to, if there is one.
+    ///
+    /// # Errors
+    /// Says why it does not answer, for people.
+    pub async fn greet(&self, node: &Node) -> Result<(u32, Option<u128>), String> {
+        let cluster = Arc::new(AtomicU64::new(self.cluster));
+        let newcomer = Peers::new(NodeId::default(), Arc::clone(&self.dialer), cluster);
+        newcomer.update([(node.id, node.rpc_address.as_str())].into_iter());
+        let channel = newcomer.control(node.id).ok_or("that is no address")?;
+        let mut client = RaftClient::new(channel);
+        let answer = async {
+            client.watch_topology(wire::WatchTopologyRequest::default()).await?.get_mut().message().await
+        };
+        match tokio::time::timeout(ANSWER_MAX, answer).await {
+            Ok(Ok(update)) => {
+                let news = NodeNews::from_wire(&update.ok_or("it is stopping")?);
+                Ok((news.speaks, news.cluster.filter(|cluster| low_half(*cluster) != self.cluster)))
+            }
+            Ok(Err(status)) => Err(root_cause(&status)),
+            Err(_) => Err(format!("no answer within {ANSWER_MAX:?}")),
+        }
+    }
+
+    /// Returns the newest topology that any node knows.
+    ///
+    /// # Errors
+    /// No node returned one.
+    pub async fn topology(&self) -> Result<Topology, OperatorError> {
+        let told = self.peers.nodes().into_iter().map(|node| async move {
+            let mut client =
+                RaftClient::new(self.peers.control(node)?).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
+            let asked = async {
+                let mut updates = client.watch_topology(wire::WatchTopologyRequest::default()).await.ok()?;
+                updates.get_mut().message().await.ok().flatten()
+            };
+            let update = tokio::time::timeout(ANSWER_MAX, asked).await.ok().flatten()?;
+            Topology::decode(&update.topology).ok()
+        });
+        let told = futures_util::future::join_all(told).await;
+        let of_cluster = told.into_iter().flatten().filter(|topology| {
+            topology.cluster_id().is_some_and(|cluster_id| low_half(cluster_id) == self.cluster)
+        });
+        match of_cluster.max_by_key(Topology::epoch) {
+            Some(topology) => Ok(topology),
+            None => Err(self.diagnose().await),
+        }
+    }
+
+    /// Finds out why no node answers. The errors of gRPC do not tell a failed connection from refused credentials.
+    async fn diagnose(&self) -> OperatorError {
+        let attempts = self
+            .addresses
+            .values()
+            .map(|address| tokio::time::timeout(ANSWER_MAX, self.dialer.connect(address.clone())));
+        let attempts = futures_util::future::join_all(attempts).await;
+        let mut causes = String::new();
+        for ((node, address), attempt) in self.addresses.iter().zip(attempts) {
+            let cause = match attempt {
+                Ok(Ok(_)) => return OperatorError::NotAdmitted(address.clone()),
+                Ok(Err(error)) => error.to_string(),
+                Err(_) => format!("no connection within {ANSWER_MAX:?}"),
+            };
+            causes += &format!("\n  node {node} at {address}: {cause}");
+        }
+        OperatorError::NoConnection(causes)
+    }
+
+    /// Returns a topology that has every change that was acknowledged before the call.
+    ///
+    /// # Errors
+    /// The metadata has no leader, or has just lost it.
+    pub async fn current_topology(&self) -> Result<Topology, OperatorError> {
+        let epoch = self.decide(&Command::nothing()).await?.into_result()?;
+        Some(self.topology().await?)
+            .filter(|topology| topology.epoch() >= epoch)
+            .ok_or(OperatorError::Outdated)
+    }
+
+    /// Returns a channel to a node for large messages, or `None` if the node is unknown.
+    pub fn channel(&self, node: NodeId) -> Option<Channel> {
+        self.peers.channel(node)
+    }
+
+    /// Proposes a change until a leader of the metadata has decided on it. Returns whether there was anything to change.
+    ///
+    /// # Errors
+    /// See [`OperatorError`].
+    pub async fn propose(&self, command: &Command) -> Result<bool, OperatorError> {
+        match self.decide(command).await? {
+            Outcome::Changed { .. } => Ok(true),
+            Outcome::Unchanged { .. } => Ok(false),
+            Outcome::Rejected(rejection) => Err(OperatorError::Rejected(rejection)),
+        }
+    }
+
+    async fn decide(&self, command: &Command) -> Result<Outcome, OperatorError> {
+        let nodes = || self.peers.nodes();
+        let outcome = propose_in_turn(RETRY_MAX, || None, nodes, |node| self.propose_at(node, command)).await;
+        outcome.map_err(OperatorError::Unreachable)
+    }
+
+    async fn propose_at(&self, node: NodeId, command: &Command) -> Result<Outcome, ProposeError> {
+        let channel = self.peers.control(node).ok_or(ProposeError::NotLeader { leader: None })?;
+        let target = wire::Target {
+            shard: ShardId::METADATA.get(),
+            to_node: node.get(),
+            cluster: self.cluster,
+            ..Default::default()
+        };
+        propose_over(channel, target, command).await
+    }
+}
+
+/// Returns the message of the innermost error. The errors around it only say that something failed.
+fn root_cause(error: &dyn std::error::Error) -> String {
+    std::iter::successors(Some(error), |error| error.source()).last().unwrap_or(error).to_string()
+}

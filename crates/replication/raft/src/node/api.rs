@@ -1,0 +1,283 @@
+//! What the server asks of a node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::Future;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use rivermark_cluster::{Command, Outcome, Topology};
+use rivermark_raft_log::RaftLog;
+use rivermark_store::LostFile;
+use rivermark_types::{NodeId, ShardId};
+use tokio::sync::watch;
+use tokio::time::{Instant, Interval};
+
+use crate::error::{FatalError, ProposeError, ReplicaError};
+use crate::node::bootstrap::discovery::rules::ClusterConflict;
+use crate::node::leadership::quorum_loss::why_leaderless;
+use crate::node::leadership::transfer::hand_over_all;
+use crate::node::repair::comparison::Comparison;
+use crate::node::repair::damage::ScrubCounters;
+use crate::node::rpc::heartbeat_handler::HeartbeatAnswers;
+use crate::node::rpc::replica_lookup::Addressees;
+use crate::node::rpc::service::Service;
+use crate::node::session_seed::session_seed;
+use crate::node::{RaftNode, version};
+use crate::replica::Replica;
+use crate::replica::status::ReplicaStatus;
+use crate::transport::Peers;
+
+impl RaftNode {
+    pub fn node_id(&self) -> NodeId {
+        self.options.node_id
+    }
+
+    /// Returns a number that differs between all starts of all nodes, with its lowest [`crate::SESSION_SEED_FREE_BITS`] bits
+    /// zero. Session ids made by adding to it are unique in the cluster.
+    pub fn session_seed(&self) -> u64 {
+        session_seed(self.options.node_id, self.folder.incarnation())
+    }
+
+    /// Follows the cluster's topology. Until one is known, it is empty and has epoch zero.
+    pub fn topology(&self) -> watch::Receiver<Arc<Topology>> {
+        self.view.follow_topology()
+    }
+
+    /// Whether the topology, if it is read after this call, holds every change that was acknowledged before the node started.
+    /// Once it does, it always will. Finding out takes a quorum of the metadata shard.
+    pub fn has_caught_up(&self) -> bool {
+        self.view.has_caught_up()
+    }
+
+    /// Waits until [`Self::has_caught_up`].
+    pub fn caught_up(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.view.caught_up())
+    }
+
+    /// Returns the replica of a stream shard if this node hosts it.
+    pub fn replica(&self, shard: ShardId) -> Option<Arc<Replica>> {
+        if shard == ShardId::METADATA { None } else { self.hosted.get(shard) }
+    }
+
+    /// Returns the replicas of all stream shards that this node hosts.
+    pub fn replicas(&self) -> Vec<Arc<Replica>> {
+        let mut replicas = self.hosted.all();
+        replicas.retain(|replica| replica.shard() != ShardId::METADATA);
+        replicas
+    }
+
+    /// Returns what the server's listener for other nodes must serve for this crate.
+    pub fn grpc_routes(&self) -> tonic::service::Routes {
+        let addressees = Addressees {
+            node: self.options.node_id,
+            cluster: self.view.id(),
+            view: Arc::clone(&self.view),
+            folder: Arc::clone(&self.folder),
+            hosted: Arc::clone(&self.hosted),
+        };
+        let heartbeats = HeartbeatAnswers {
+            addressees: addressees.clone(),
+            memory: Arc::clone(&self.folder.memory),
+            clocks: Arc::clone(&self.clocks),
+            patience: self.options.timing.election_max(),
+        };
+        let service = Service {
+            addressees,
+            heartbeats,
+            memory: Arc::clone(&self.folder.memory),
+            snapshots: self.folder.snapshots.clone(),
+            metadata: Arc::clone(&self.metadata),
+            view: Arc::clone(&self.view),
+            discovery: Arc::clone(&self.discovery),
+            dialer: Arc::clone(&self.options.dialer),
+        };
+        service.routes()
+    }
+
+    /// Returns the leader of a shard, whether or not this node hosts it. This is only a hint: the leader may have changed.
+    pub fn leader_of(&self, shard: ShardId) -> Option<NodeId> {
+        self.view.leaders.leader_of(shard)
+    }
+
+    /// Follows the known leaders of all shards.
+    pub fn leaders(&self) -> watch::Receiver<BTreeMap<ShardId, NodeId>> {
+        self.view.leaders.latest()
+    }
+
+    /// Says why a shard does not answer, as far as this node knows, for people.
+    pub fn why_leaderless(&self, shard: ShardId) -> String {
+        why_leaderless(self.options.node_id, &self.view, &self.hosted, shard)
+    }
+
+    /// Follows which peers answer this node.
+    pub fn peers_up(&self) -> watch::Receiver<BTreeSet<NodeId>> {
+        self.view.peers.up()
+    }
+
+    /// Waits until every peer that answers this node has told it that it knows the topology of this epoch or a later one.
+    pub fn peers_know(&self, epoch: u64) -> BoxFuture<'_, ()> {
+        Box::pin(self.view.peers.know_epoch(epoch))
+    }
+
+    /// Proposes a change of the metadata, wherever its leader is, and retries for some seconds while leadership changes. The
+    /// command may be proposed more than once, which must not make a difference.
+    ///
+    /// # Errors
+    /// Returns the last error when time has run out.
+    pub fn propose_metadata(&self, command: Command) -> BoxFuture<'_, Result<Outcome, ProposeError>> {
+        Box::pin(async move { self.metadata.propose(&command).await })
+    }
+
+    /// Makes sure that the cluster has this [version](Topology::version), and that this node's topology shows it.
+    ///
+    /// # Errors
+    /// Says what stands in the way, for people.
+    pub fn require_version(&self, version: u32) -> BoxFuture<'_, Result<(), String>> {
+        Box::pin(version::require(&self.view, &self.metadata, version))
+    }
+
+    /// Whether all nodes answer and support this version, so that [`Self::require_version`] would not have to wait.
+    pub fn all_support(&self, version: u32) -> bool {
+        version::check_nodes(&self.view, self.metadata.caller.node, version).is_ok()
+    }
+
+    pub fn scrub_counters(&self) -> Arc<ScrubCounters> {
+        Arc::clone(&self.scrub_counters)
+    }
+
+    /// Says what stands in the way of founding a cluster while this node belongs to none, for people.
+    pub fn founding_waits_for(&self) -> Vec<String> {
+        let mut obstacles = self.founding_waits_for.lock().clone();
+        obstacles.extend(self.discovery.contacts.refusals());
+        obstacles
+    }
+
+    /// Returns the cause and the cure if nobody can reach this node at the address that it advertises.
+    pub fn address_problem(&self) -> Option<String> {
+        self.discovery.address_problem()
+    }
+
+    /// Whether the process at a peer's address has said that it belongs to another cluster.
+    pub fn is_foreign(&self, peer: NodeId) -> bool {
+        self.view
+            .peers
+            .news()
+            .get(&peer)
+            .is_some_and(|news| self.view.check_cluster_of_peer(news.cluster).is_err())
+    }
+
+    /// Returns the other clusters that have this node as a member.
+    pub fn cluster_conflicts(&self) -> Vec<ClusterConflict> {
+        self.discovery.contacts.conflicts()
+    }
+
+    /// Compares the replicas of a shard at one log index while the shard serves.
+    pub fn compare_replicas(&self, shard: ShardId) -> BoxFuture<'_, Comparison> {
+        Box::pin(self.comparer.compare(shard))
+    }
+
+    /// Returns the status of each replica, beginning with that of the metadata shard.
+    pub fn statuses(&self) -> Vec<ReplicaStatus> {
+        self.hosted.statuses()
+    }
+
+    /// Returns this node's files of acknowledged writes that their shards have lost.
+    pub fn lost_files(&self) -> Vec<LostFile> {
+        self.folder.histories.dropped.lost()
+    }
+
+    /// Whether the node has begun to shut down.
+    pub fn is_stopping(&self) -> bool {
+        self.lifetime.is_handing_over()
+    }
+
+    /// Returns the nodes that this one can only reach through others at present.
+    pub fn detours(&self) -> Vec<NodeId> {
+        self.peers.roads().detours()
+    }
+
+    /// Returns how far this machine's clock is ahead of those of most nodes.
+    pub fn clock_ahead_ms(&self) -> i64 {
+        self.clocks.ahead_ms()
+    }
+
+    /// Returns the channels to the other nodes, for the server's own calls.
+    pub fn peers(&self) -> Arc<Peers> {
+        Arc::clone(&self.peers)
+    }
+
+    /// Returns how long the log's current write has lasted, or zero if it is idle.
+    pub fn log_busy_for(&self) -> Duration {
+        self.folder.log.as_ref().map_or(Duration::ZERO, RaftLog::busy_for)
+    }
+
+    /// Returns how often the log has been synced.
+    pub fn log_syncs(&self) -> u64 {
+        self.folder.log.as_ref().map_or(0, |log| log.counters().syncs)
+    }
+
+    /// While this is set, the leaders on this node wait a moment for fuller batches.
+    pub fn set_lacks_processor(&self, lacks_processor: bool) {
+        self.lacks_processor.store(lacks_processor, Ordering::Relaxed);
+    }
+
+    /// Ticks in step with the heartbeats, so that an idle node wakes once for both.
+    pub fn ticks(&self, every: Duration) -> Interval {
+        self.beat.ticks(every)
+    }
+
+    /// Leaves leading to other nodes for the next minute, if they can. Returns whether that is new.
+    pub fn stand_back(&self) -> bool {
+        self.lifetime.stand_back()
+    }
+
+    /// Returns the longest sync of the log since the last call, or zero if there was none.
+    pub fn take_longest_sync(&self) -> Duration {
+        self.folder.log.as_ref().map_or(Duration::ZERO, RaftLog::take_longest_sync)
+    }
+
+    /// Returns how long the syncs of the log took. A router has no log.
+    pub fn sync_times(&self) -> Option<rivermark_raft_log::SyncTimes> {
+        self.folder.log.as_ref().map(|log| log.counters().sync_times)
+    }
+
+    /// Takes a snapshot of each replica of this node, including that of the metadata shard. Returns the number of replicas once
+    /// each snapshot covers what its machine had applied when this was called.
+    ///
+    /// # Errors
+    /// A replica is damaged, or has not finished its snapshot within `patience`.
+    pub fn save(&self, patience: Duration) -> BoxFuture<'_, Result<usize, ReplicaError>> {
+        Box::pin(async move {
+            if let Some((_, damaged)) = self.hosted.damaged().first_key_value() {
+                return Err(damaged.error());
+            }
+            let replicas = self.hosted.all();
+            let saves = replicas.iter().map(|replica| replica.save(patience));
+            futures_util::future::try_join_all(saves).await.map(|saved| saved.len())
+        })
+    }
+
+    /// Ends when the node must stop at once, because what it holds or would apply is no longer certain. The process must exit,
+    /// and recovers from its disk when it starts again.
+    pub fn fatal(&self) -> impl Future<Output = FatalError> + Send + 'static {
+        let mut fatal = self.lifetime.fatal();
+        async move {
+            match fatal.wait_for(Option::is_some).await.map(|found| (*found).clone()) {
+                Ok(Some(error)) => error,
+                // The node was dropped.
+                Ok(None) | Err(_) => std::future::pending().await,
+            }
+        }
+    }
+
+    /// Gives every shard that is led here to a follower that has caught up, and does not take any back. Returns whether all of
+    /// them were given away in time.
+    pub fn hand_over_leadership(&self, deadline: Duration) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            self.lifetime.begin_handing_over();
+            hand_over_all(&self.hosted, &self.view.peers, Instant::now() + deadline).await
+        })
+    }
+}

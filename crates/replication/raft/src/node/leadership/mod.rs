@@ -1,0 +1,8 @@
+//! Which node leads each shard: tracking, balancing, transfer and failover.
+
+pub(crate) mod balance;
+pub(crate) mod election_monitor;
+pub(crate) mod fast_failover;
+pub(crate) mod leaders;
+pub(crate) mod quorum_loss;
+pub(crate) mod transfer;

@@ -1,0 +1,110 @@
+//! Finds out why a shard has no leader: some of its nodes are away for a while, or a majority of its replicas is lost for good.
+//!
+//! In both cases nobody is elected, and nobody deletes anything. But in the second one waiting does not help, and people have to
+//! know.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::raft::VoteRequest;
+use rivermark_types::{NodeId, ReplicaId, ShardId};
+use rivermark_wire::raft::raft_client::RaftClient;
+use tonic::Code;
+
+use crate::node::cluster_view::ClusterView;
+use crate::node::hosted::HostedReplicas;
+use crate::replica::membership::members::is_majority;
+use crate::replica::{Replica, convert};
+
+/// How long a node may take to say whether it still has a replica.
+const ANSWER_MAX: Duration = Duration::from_secs(1);
+
+/// Describes the situation if the replicas in `gone` are gone for good. Returns `None` if the others can still elect a leader.
+fn loss(voters: &[BTreeSet<ReplicaId>], gone: &BTreeSet<ReplicaId>) -> Option<String> {
+    let left = voters.iter().flatten().filter(|voter| !gone.contains(voter)).copied().collect();
+    if is_majority(voters, &left) {
+        return None;
+    }
+    let nodes: Vec<String> = gone.iter().map(|replica| replica.node().to_string()).collect();
+    let nodes = nodes.join(", ");
+    Some(format!(
+        "a majority of its replicas is lost for good, those on nodes {nodes}: it refuses every command"
+    ))
+}
+
+/// Says why a shard placed on these nodes does not answer, as far as node `own` knows, to which the nodes in `up` answer.
+fn silence(own: NodeId, placed: &[NodeId], up: &BTreeSet<NodeId>) -> String {
+    let away = placed.iter().filter(|node| **node != own && !up.contains(node));
+    let away: Vec<String> = away.map(NodeId::to_string).collect();
+    match &away[..] {
+        [] => "no leader answered in time".to_owned(),
+        [node] => format!("node {node} does not answer node {own}"),
+        _ => format!("nodes {} do not answer node {own}", away.join(", ")),
+    }
+}
+
+/// Says why a shard does not answer, as far as node `own` knows, for people.
+pub(crate) fn why_leaderless(
+    own: NodeId,
+    view: &ClusterView,
+    hosted: &HostedReplicas,
+    shard: ShardId,
+) -> String {
+    match hosted.get(shard).and_then(|replica| replica.loss()) {
+        Some(loss) => format!("{loss}; {}", loss.advice()),
+        None => silence(own, &view.placement(shard), &view.peers.up().borrow()),
+    }
+}
+
+/// Asks the nodes of all voters whether they still have these replicas.
+pub(crate) async fn examine(replica: Arc<Replica>) {
+    let (members, _) = replica.members();
+    let voters: BTreeSet<ReplicaId> = members.voters.iter().flatten().copied().collect();
+    let others = voters.into_iter().filter(|voter| *voter != replica.id);
+    let asked = others.map(|voter| {
+        let replica = &replica;
+        async move { is_gone(replica, voter).await.then_some(voter) }
+    });
+    let gone = join_all(asked).await.into_iter().flatten().collect();
+    let found = loss(&members.voters, &gone);
+    let mut known = replica.lost_majority.lock();
+    if let Some(loss) = found.as_ref().filter(|found| known.as_ref() != Some(found)) {
+        tracing::error!(shard = %replica.shard(), loss);
+    }
+    *known = found;
+}
+
+async fn is_gone(replica: &Replica, voter: ReplicaId) -> bool {
+    // This question changes nothing, whatever the answer is.
+    let question = VoteRequest::new(replica.raft.metrics().borrow_watched().vote, None);
+    let question = convert::vote_request_to_wire(question, replica.speaker.target(voter));
+    let Some(channel) = replica.speaker.peers.control(voter.node()) else { return false };
+    let answer = tokio::time::timeout(ANSWER_MAX, RaftClient::new(channel).pre_vote(question)).await;
+    matches!(answer, Ok(Err(status)) if status.code() == Code::DataLoss)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_is_away_is_named() {
+        let nodes = |ids: &[u64]| ids.iter().copied().map(NodeId::new).collect::<Vec<_>>();
+        let told = |up: &[u64]| silence(NodeId::new(1), &nodes(&[1, 2, 3]), &nodes(up).into_iter().collect());
+        assert_eq!(told(&[]), "nodes 2, 3 do not answer node 1");
+        assert_eq!(told(&[3]), "node 2 does not answer node 1");
+        assert_eq!(told(&[2, 3]), "no leader answered in time");
+    }
+
+    #[test]
+    fn a_shard_is_lost_only_with_a_majority() {
+        let ids = |ids: &[u64]| ids.iter().copied().map(ReplicaId::from).collect::<BTreeSet<_>>();
+        assert_eq!(loss(&[ids(&[1, 2, 3])], &ids(&[2])), None);
+        let lost = loss(&[ids(&[1, 2, 3])], &ids(&[2, 3])).expect("two of three");
+        assert!(lost.contains("on nodes 2, 3:"), "{lost}");
+        assert!(loss(&[ids(&[1, 2, 3]), ids(&[1, 4, 5])], &ids(&[4, 5])).is_some(), "it takes both");
+    }
+}

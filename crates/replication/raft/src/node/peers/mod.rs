@@ -1,0 +1,6 @@
+//! What nodes report to each other outside Raft: topology, leaders and node info.
+
+pub(crate) mod node_info;
+pub(crate) mod states;
+pub(crate) mod updates;
+pub(crate) mod watch;

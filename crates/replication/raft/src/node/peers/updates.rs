@@ -1,0 +1,82 @@
+//! What this node tells the nodes that follow it: the topology, the leaders of the shards hosted here, and news of itself.
+
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt, stream};
+use rivermark_cluster::Topology;
+use rivermark_types::ShardId;
+use rivermark_wire::raft as wire;
+use tokio::sync::watch;
+
+use crate::node::bootstrap::discovery::Discovery;
+use crate::node::cluster_view::ClusterView;
+use crate::node::leadership::leaders::KnownLeader;
+use crate::node::peers::node_info::NodeNews;
+
+/// Answers a process that begins to follow this one. It counts as a caller until the stream is dropped.
+pub(crate) async fn updates(
+    discovery: &Discovery,
+    request: wire::WatchTopologyRequest,
+) -> impl Stream<Item = wire::TopologyUpdate> + Send + use<> {
+    let is_earlier_release = request.from_node != 0 && request.process == 0;
+    let (guard, mut duplicate_at) = discovery.accept(request).await;
+    let own = discovery.own.clone();
+    let stopping = discovery.lifetime.stopping();
+    changes(&discovery.view, &discovery.folder.news, stopping, is_earlier_release).map(move |update| {
+        let _registered = &guard;
+        wire::TopologyUpdate {
+            node: own.node.get(),
+            process: own.process,
+            rpc_address: own.address.clone(),
+            duplicate_at: duplicate_at.take().unwrap_or_default(),
+            ..update
+        }
+    })
+}
+
+/// Returns a stream that begins with everything there is to tell, and continues with every change until the node stops.
+fn changes(
+    view: &ClusterView,
+    news: &watch::Sender<NodeNews>,
+    stopping: watch::Receiver<bool>,
+    is_earlier_release: bool,
+) -> impl Stream<Item = wire::TopologyUpdate> + Send + use<> {
+    let mut topology = view.follow_topology();
+    let mut leaders = view.leaders.first_hand();
+    topology.mark_changed();
+    leaders.mark_changed();
+    let state = (topology, leaders, news.subscribe(), stopping);
+    stream::unfold(state, move |(mut topology, mut leaders, mut news, mut stopping)| async move {
+        tokio::select! {
+            biased;
+            _ = stopping.wait_for(|stopping| *stopping) => return None,
+            changed = topology.changed() => changed.ok()?,
+            changed = leaders.changed() => changed.ok()?,
+            changed = news.changed() => changed.ok()?,
+        }
+        // Each message has all three parts, because they are small.
+        let encoded = encode(&topology.borrow_and_update(), is_earlier_release);
+        let known = leaders.borrow_and_update().iter().map(leader_to_wire).collect();
+        let latest = news.borrow_and_update().clone();
+        let update = wire::TopologyUpdate { topology: encoded, leaders: known, ..latest.into_wire() };
+        Some((update, (topology, leaders, news, stopping)))
+    })
+    .boxed()
+}
+
+/// Empty if no topology is known.
+fn encode(topology: &Topology, is_for_earlier_release: bool) -> Bytes {
+    match topology.cluster_id() {
+        None => Bytes::new(),
+        Some(_) if is_for_earlier_release => topology.for_earlier_releases().encode(),
+        Some(_) => topology.encode(),
+    }
+}
+
+fn leader_to_wire((shard, known): (&ShardId, &KnownLeader)) -> wire::ShardLeader {
+    wire::ShardLeader {
+        shard: shard.get(),
+        term: known.term.get(),
+        leader: known.leader.get(),
+        members: known.members.iter().map(|replica| replica.get()).collect(),
+    }
+}

@@ -1,0 +1,176 @@
+//! Follows the other nodes. Each of them streams the topology that it knows, who leads its shards, and news of itself.
+//!
+//! Every node follows every other one. That is how routers, and nodes without a replica of the metadata shard, learn the
+//! topology, how every node finds the leaders of shards that it does not host, and how it knows which nodes are up.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rivermark_cluster::Topology;
+use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
+use rivermark_types::{NodeId, ReplicaId, ShardId, Term};
+use rivermark_wire::raft as wire;
+use rivermark_wire::raft::raft_client::RaftClient;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+use tonic::Status;
+
+use crate::node::bootstrap::discovery::Discovery;
+use crate::node::bootstrap::discovery::probe::identity_from_wire;
+use crate::node::cluster_view::ClusterView;
+use crate::node::leadership::fast_failover::{Succession, is_refusal};
+use crate::node::leadership::leaders::KnownLeader;
+use crate::node::peers::node_info::NodeNews;
+use crate::runtime::spawn;
+use crate::transport::Peers;
+
+/// A node that has just stopped answering is tried again at once and often, to find out whether it has ended or only the
+/// connection broke.
+const LOOK_INTERVAL: Duration = Duration::from_millis(5);
+const LOOK_FOR: Duration = Duration::from_millis(300);
+const RETRY_MIN: Duration = Duration::from_millis(100);
+const RETRY_MAX: Duration = Duration::from_secs(1);
+
+pub(crate) struct Follower {
+    pub(crate) node: NodeId,
+    pub(crate) discovery: Arc<Discovery>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) view: Arc<ClusterView>,
+    pub(crate) succession: Succession,
+}
+
+/// The tasks that follow peers, one for each. They end when this is dropped.
+pub(crate) struct Followed {
+    follower: Arc<Follower>,
+    tasks: BTreeMap<NodeId, JoinHandle<()>>,
+}
+
+impl Followed {
+    pub(crate) fn new(follower: Arc<Follower>) -> Self {
+        Self { follower, tasks: BTreeMap::new() }
+    }
+
+    /// Follows exactly the nodes that are known at present.
+    pub(crate) fn update(&mut self) {
+        let follower = &self.follower;
+        follower.discovery.update_addresses();
+        let mut peers = follower.peers.nodes();
+        peers.retain(|node| *node != follower.node);
+        self.tasks.retain(|node, task| {
+            let stays = peers.contains(node);
+            if !stays {
+                task.abort();
+                follower.view.peers.set_up(*node, false);
+            }
+            stays
+        });
+        for peer in peers {
+            self.tasks.entry(peer).or_insert_with(|| spawn(Arc::clone(follower).follow(peer)));
+        }
+    }
+}
+
+impl Drop for Followed {
+    fn drop(&mut self) {
+        self.tasks.values().for_each(JoinHandle::abort);
+    }
+}
+
+impl Follower {
+    async fn follow(self: Arc<Self>, peer: NodeId) {
+        let mut retry = RETRY_MIN;
+        let mut lost_at: Option<Instant> = None;
+        loop {
+            let ended = self.listen(peer).await;
+            if let Err(status) = &ended {
+                tracing::debug!(%peer, %status, "not following");
+            }
+            if self.view.peers.set_up(peer, false) {
+                tracing::info!(%peer, "lost sight of the node");
+                self.peers.give_up_bulk(peer);
+                lost_at = Some(Instant::now());
+                retry = RETRY_MIN;
+            } else if lost_at.is_some() && ended.is_err_and(|status| is_refusal(&status)) {
+                lost_at = None;
+                self.succession.succeed(peer);
+            }
+            if lost_at.is_some_and(|at| at.elapsed() < LOOK_FOR) {
+                tokio::time::sleep(LOOK_INTERVAL).await;
+                continue;
+            }
+            lost_at = None;
+            tokio::time::sleep(retry).await;
+            // Without a cluster, every node waits for the others.
+            let has_cluster = self.view.topology().cluster_id().is_some();
+            retry = if has_cluster { (retry * 2).min(RETRY_MAX) } else { RETRY_MIN };
+        }
+    }
+
+    async fn listen(&self, peer: NodeId) -> Result<(), Status> {
+        let Some(channel) = self.peers.control(peer) else { return Ok(()) };
+        let mut client = RaftClient::new(channel).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
+        let opened = client.watch_topology(self.discovery.request_to(peer)).await;
+        let mut updates = opened.inspect_err(|_| self.discovery.forget_offer(peer))?.into_inner();
+        let mut is_refused = false;
+        while let Some(update) = updates.message().await? {
+            let topology = decode_topology(peer, &update.topology);
+            let identity = identity_from_wire(&update, topology.as_ref());
+            if let Some(other) = identity.node.filter(|node| *node != peer) {
+                // Nobody calls a router, so this may be its only way to learn that the nodes have swapped addresses.
+                let own = self.view.topology().cluster_id();
+                let of_own_cluster = topology.filter(|topology| topology.cluster_id() == own);
+                of_own_cluster.into_iter().for_each(|topology| self.view.publish(Arc::new(topology)));
+                self.peers.disconnect(peer);
+                return Err(Status::failed_precondition(format!("node {other} answers at its address")));
+            }
+            // The news come before the topology, because a node that hears of its cluster must not found another one.
+            let news = NodeNews::from_wire(&update);
+            let belongs = self.view.check_cluster_of_peer(news.cluster);
+            self.view.peers.hear_news(peer, news);
+            if let Err(reason) = belongs.and_then(|()| self.view.admit(peer)) {
+                if !std::mem::replace(&mut is_refused, true) {
+                    tracing::error!(%peer, "refused the node: {reason}");
+                }
+                self.view.peers.set_up(peer, false);
+                continue;
+            }
+            // The next attempt decides again.
+            if !self.view.has_cluster() && topology.is_some() && !self.discovery.may_join(peer, &identity) {
+                return Err(Status::failed_precondition("not joining its cluster yet"));
+            }
+            if !update.duplicate_at.is_empty() {
+                self.discovery.lifetime.fail(self.discovery.duplicate(&update.duplicate_at));
+                return Ok(());
+            }
+            // The epoch is recorded before the peer counts as up. Otherwise somebody could rely on what the peer knew before it
+            // restarted.
+            let epoch = topology.as_ref().map_or(0, Topology::epoch);
+            topology.into_iter().for_each(|topology| self.view.publish(Arc::new(topology)));
+            self.view.peers.hear_epoch(peer, epoch);
+            self.view.peers.hear_process(peer, identity.process);
+            if self.view.peers.set_up(peer, true) {
+                tracing::info!(%peer, "following the node");
+            }
+            // Terms mean nothing until it is known which cluster they are from.
+            if self.view.has_cluster() {
+                self.view.leaders.heard(update.leaders.into_iter().map(leader_from_wire));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn leader_from_wire(known: wire::ShardLeader) -> (ShardId, KnownLeader) {
+    let members = known.members.into_iter().map(ReplicaId::from).collect();
+    let (term, leader) = (Term::new(known.term), NodeId::new(known.leader));
+    (ShardId::new(known.shard), KnownLeader { term, leader, members })
+}
+
+/// Returns `None` if the peer knows no topology.
+fn decode_topology(peer: NodeId, encoded: &[u8]) -> Option<Topology> {
+    let encoded = Some(encoded).filter(|encoded| !encoded.is_empty())?;
+    Topology::decode(encoded)
+        .inspect_err(|error| tracing::warn!(%peer, %error, "topology not understood"))
+        .ok()
+}

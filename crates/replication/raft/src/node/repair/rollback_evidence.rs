@@ -1,0 +1,115 @@
+//! Keeps the evidence against a data directory that was restored from a copy: what other replicas have acknowledged
+//! ([`crate::replica::watermarks`]), and which leaders wrote this node's logs ([`crate::replica::divergence::histories`]).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::async_runtime::watch::WatchReceiver;
+use rivermark_commands::PartBuilder;
+use rivermark_raft_log::LeaderId;
+use rivermark_types::{LogIndex, ReplicaId, SessionId, ShardId};
+use tokio::sync::watch;
+
+use crate::node::cluster_view::ClusterView;
+use crate::node::data_directory::DataFolder;
+use crate::node::hosted::HostedReplicas;
+use crate::offload::file_work;
+use crate::replica::Replica;
+use crate::replica::convert::leader_to_log;
+use crate::replica::divergence::histories::Histories;
+use crate::replica::propose::queue::EncodedPart;
+use crate::replica::watermarks::Acknowledged;
+use crate::ticker::Beat;
+use crate::type_config::LogId;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Records how far the members of the shards led here are, and saves the evidence, until the node stops.
+pub(crate) async fn run(
+    hosted: Arc<HostedReplicas>,
+    folder: Arc<DataFolder>,
+    view: Arc<ClusterView>,
+    beat: Beat,
+    mut stopping: watch::Receiver<bool>,
+) {
+    let mut interval = beat.ticks(INTERVAL);
+    let memory = &folder.memory;
+    let mut saved = memory.encode();
+    let mut log_ends = BTreeMap::new();
+    loop {
+        tokio::select! {
+            _ = stopping.wait_for(|stopping| *stopping) => return,
+            _ = interval.tick() => {}
+        }
+        let replicas = hosted.all();
+        for replica in &replicas {
+            if let Some((leader, matched)) = replica.acknowledged() {
+                memory.learn(replica.shard(), leader, matched);
+                mark_time(replica, &view, &mut log_ends);
+            }
+        }
+        let now = memory.encode();
+        if now != saved && folder.save_memory(now.clone()).await {
+            saved = now;
+        }
+        update_histories(&folder.histories, &replicas).await;
+    }
+}
+
+/// Has an idle leader commit an empty entry while one of its voters is down.
+///
+/// A write can then be lost with a single directory, and if the power fails right after it, no replica may know that it was
+/// committed. These entries ensure that a copy which is more than a moment old also lacks something that is known to be.
+fn mark_time(leader: &Replica, view: &ClusterView, log_ends: &mut BTreeMap<ShardId, Option<LogIndex>>) {
+    let is_down = |voter: &ReplicaId| *voter != leader.id && !view.peers.is_up(voter.node());
+    if leader.shard == ShardId::METADATA || !leader.voter_ids().iter().any(is_down) {
+        log_ends.remove(&leader.shard);
+        return;
+    }
+    let status = leader.status();
+    let is_idle = log_ends.get(&leader.shard).is_none_or(|end| status.last_log <= *end);
+    let mut end = status.last_log;
+    if is_idle && status.committed == end && leader.hears_majority() {
+        drop(leader.submit(EncodedPart::new(&PartBuilder::new(SessionId::NONE, 0, 0).finish())));
+        end = end.map(|index| LogIndex::new(index.get() + 1));
+    }
+    log_ends.insert(leader.shard, end);
+}
+
+async fn update_histories(histories: &Arc<Histories>, replicas: &[Arc<Replica>]) {
+    let logs = replicas.iter().map(|replica| (replica.id, replica.log.shard(replica.shard)));
+    let outdated: Vec<_> = logs.filter(|(replica, log)| histories.is_behind(*replica, log)).collect();
+    let has_losses = !histories.dropped.lost().is_empty();
+    // An idle node should not wake a thread.
+    if outdated.is_empty() && !has_losses {
+        return;
+    }
+    let histories = Arc::clone(histories);
+    let update = move || {
+        if has_losses && let Err(error) = histories.dropped.rescan() {
+            tracing::warn!(%error, "cannot check for files of lost writes");
+        }
+        histories.update(&outdated)
+    };
+    if let Ok(Err(error)) = file_work(update).await {
+        tracing::warn!(%error, "cannot save the history of the logs");
+    }
+}
+
+impl Replica {
+    /// Returns how much of this leader's log each member has on its disk, or `None` if this replica does not lead.
+    fn acknowledged(&self) -> Option<(LeaderId, Acknowledged)> {
+        if !self.is_leader() {
+            return None;
+        }
+        let own = self.log.shard(self.shard).last_durable().ok().flatten().map(|id| id.index);
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let matched = |(id, matched): (&ReplicaId, &Option<LogId>)| {
+            (*id, if *id == self.id { own } else { matched.map(|id| LogIndex::new(id.index)) })
+        };
+        let matched = metrics.replication.as_ref()?.iter().map(matched).collect();
+        Some((leader_to_log(metrics.vote.leader_id), matched))
+    }
+}

@@ -1,0 +1,186 @@
+//! Reads all durable data again, slowly, to find what has decayed while the peers still have intact copies.
+//!
+//! The log and the snapshots are verified as they would be when the node starts, and read from the disk rather than from the
+//! system's memory. What happens then depends on where the damage is:
+//! * in a shard's log: the replica is rebuilt from its peers ([`crate::node::repair::rebuild`]);
+//! * in a snapshot: the machine in memory is intact, so a new snapshot replaces the damaged one. If that fails, the replica is
+//!   rebuilt;
+//! * in one copy of the node's identity: the copy is rewritten from what the node knows;
+//! * in the cache: it is wiped at the next start, and nothing depends on it.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use rivermark_raft_log::Scrubbed;
+use rivermark_store::{SnapshotStore, StoreError};
+use rivermark_types::ShardId;
+use tokio::sync::watch;
+
+use crate::node::data_directory::DataFolder;
+use crate::node::hosted::HostedReplicas;
+use crate::node::options::Scrub;
+use crate::node::repair::damage::ScrubCounters;
+use crate::offload::file_work;
+
+/// How long it may take to replace a damaged snapshot.
+const RENEW_MAX: Duration = Duration::from_secs(120);
+const RENEW_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a read that is ahead of its rate sleeps before it checks whether the node stops.
+const SLEEP_MAX: Duration = Duration::from_millis(100);
+
+/// Limits the rate of reads.
+struct Pace<'a> {
+    bytes_per_second: u64,
+    started: Instant,
+    bytes: u64,
+    counters: &'a ScrubCounters,
+    stopping: watch::Receiver<bool>,
+}
+
+impl Pace<'_> {
+    /// Waits as long as reading these bytes may take. Returns false once the node stops.
+    fn take(&mut self, bytes: u64) -> bool {
+        self.bytes += bytes;
+        self.counters.bytes.fetch_add(bytes, Ordering::Relaxed);
+        let due = Duration::from_secs_f64(self.bytes as f64 / self.bytes_per_second as f64);
+        while !*self.stopping.borrow() {
+            let ahead = due.saturating_sub(self.started.elapsed());
+            if ahead.is_zero() {
+                return true;
+            }
+            std::thread::sleep(ahead.min(SLEEP_MAX));
+        }
+        false
+    }
+}
+
+struct DamagedSnapshot {
+    shard: ShardId,
+    what: String,
+    /// `None` if not even the snapshot's sequence can be read.
+    sequence: Option<u64>,
+}
+
+pub(crate) struct Scrubber {
+    pub(crate) settings: Scrub,
+    pub(crate) folder: Arc<DataFolder>,
+    pub(crate) hosted: Arc<HostedReplicas>,
+    pub(crate) counters: Arc<ScrubCounters>,
+    pub(crate) stopping: watch::Receiver<bool>,
+}
+
+impl Scrubber {
+    /// Runs until the node stops.
+    pub(crate) async fn run(self: Arc<Self>) {
+        if self.settings.bytes_per_second == 0 {
+            return;
+        }
+        let mut stopping = self.stopping.clone();
+        loop {
+            tokio::select! {
+                _ = stopping.wait_for(|stopping| *stopping) => return,
+                _ = tokio::time::sleep(self.settings.interval) => {}
+            }
+            let reading = Arc::clone(&self);
+            let Ok(damaged) = file_work(move || reading.pass()).await else { return };
+            futures_util::future::join_all(damaged.into_iter().map(|damaged| self.renew(damaged))).await;
+        }
+    }
+
+    /// Reads everything once. Returns the snapshots that must be replaced.
+    fn pass(&self) -> Vec<DamagedSnapshot> {
+        let counters = &*self.counters;
+        let mut pace = Pace {
+            bytes_per_second: self.settings.bytes_per_second,
+            started: Instant::now(),
+            bytes: 0,
+            counters,
+            stopping: self.stopping.clone(),
+        };
+        match self.folder.mend() {
+            Ok(false) => {}
+            Ok(true) => drop(counters.identity_damage.fetch_add(1, Ordering::Relaxed)),
+            Err(error) => tracing::warn!(%error, "the node's identity could not be examined"),
+        }
+        if let Some(cache) = &self.folder.cache
+            && let Some(Err(error)) = cache.scan(b"").find(Result::is_err)
+        {
+            counters.cache_damage.fetch_add(1, Ordering::Relaxed);
+            tracing::warn!(%error, "the cache is damaged; it is wiped at the next start");
+        }
+        if let Some(log) = &self.folder.log {
+            match log.scrub(&mut |bytes| pace.take(bytes)) {
+                Ok(scrubbed) => self.note(scrubbed),
+                Err(error) => tracing::warn!(%error, "the log could not be examined"),
+            }
+        }
+        let snapshots = &self.folder.snapshots;
+        let shards = snapshots.shards().into_iter();
+        let damaged: Vec<_> = shards.filter_map(|shard| examine(snapshots, shard, &mut pace)).collect();
+        counters.snapshot_damage.fetch_add(damaged.len() as u64, Ordering::Relaxed);
+        counters.passes.fetch_add(1, Ordering::Relaxed);
+        damaged
+    }
+
+    fn note(&self, scrubbed: Scrubbed) {
+        let places = scrubbed.damaged_places + scrubbed.mended_headers;
+        self.counters.log_damage.fetch_add(places, Ordering::Relaxed);
+        for corruption in scrubbed.corruptions {
+            if let Some(shard) = corruption.shard {
+                self.hosted.quarantine(shard, corruption.to_string());
+            }
+        }
+    }
+
+    /// Replaces a damaged snapshot by one of the machine in memory, or has the replica rebuilt.
+    async fn renew(&self, damaged: DamagedSnapshot) {
+        let DamagedSnapshot { shard, what, sequence } = damaged;
+        let renewing = async {
+            while let Some(replica) = self.hosted.get(shard) {
+                // The engine ignores this while it builds another snapshot.
+                if replica.raft.trigger().snapshot().await.is_err() {
+                    return false;
+                }
+                tokio::time::sleep(RENEW_POLL_INTERVAL).await;
+                match self.folder.snapshots.latest(shard) {
+                    Ok(Some(latest)) if Some(latest.sequence()) != sequence => return true,
+                    _ => {}
+                }
+            }
+            false
+        };
+        if tokio::time::timeout(RENEW_MAX, renewing).await.unwrap_or(false) {
+            tracing::info!(%shard, "a new snapshot replaced the damaged one");
+        } else if !*self.stopping.borrow() {
+            self.hosted.quarantine(shard, what);
+        }
+    }
+}
+
+/// Verifies a shard's latest snapshot.
+fn examine(snapshots: &SnapshotStore, shard: ShardId, pace: &mut Pace<'_>) -> Option<DamagedSnapshot> {
+    let mut sequence = None;
+    let mut verify = || -> Result<(), StoreError> {
+        let Some(snapshot) = snapshots.latest(shard)? else { return Ok(()) };
+        sequence = Some(snapshot.sequence());
+        snapshot.drop_cached()?;
+        for chunk in snapshot.chunks() {
+            if !pace.take(chunk?.len() as u64) {
+                break;
+            }
+        }
+        Ok(())
+    };
+    match verify() {
+        Ok(()) => None,
+        Err(StoreError::Corruption(corruption)) => {
+            tracing::error!(%shard, %corruption, "a snapshot is damaged");
+            Some(DamagedSnapshot { shard, what: corruption.to_string(), sequence })
+        }
+        Err(error) => {
+            tracing::warn!(%shard, %error, "a snapshot could not be examined");
+            None
+        }
+    }
+}

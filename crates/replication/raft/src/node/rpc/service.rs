@@ -1,0 +1,286 @@
+//! Answers the calls of other nodes: finds out which replica or part of the node a call is for, and passes it on.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use openraft::raft::TransferLeaderRequest;
+use rivermark_cluster::{Command, Topology};
+use rivermark_store::SnapshotStore;
+use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
+use rivermark_types::{NodeId, ReplicaId};
+use rivermark_wire::raft as wire;
+use rivermark_wire::raft::raft_server::{Raft as RaftCalls, RaftServer};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status, Streaming};
+
+use crate::codec::decode_snapshot_meta;
+use crate::error::ProposeError;
+use crate::node::bootstrap::discovery::Discovery;
+use crate::node::bootstrap::join::{Joining, take_in};
+use crate::node::cluster_view::ClusterView;
+use crate::node::metadata::MetadataProposer;
+use crate::node::peers::updates::updates;
+use crate::node::repair::comparison::take_step;
+use crate::node::rpc::heartbeat_handler::HeartbeatAnswers;
+use crate::node::rpc::replica_lookup::Addressees;
+use crate::replica::divergence::history::History;
+use crate::replica::snapshot::SnapshotData;
+use crate::replica::snapshot::receiving::{contradiction, next_part, receive};
+use crate::replica::watermarks::Memory;
+use crate::replica::{Replica, convert};
+use crate::runtime::spawn;
+use crate::transport::dialer::Dialer;
+use crate::transport::relay::pump;
+use crate::type_config::{AppendRequest, TypeConfig};
+
+type Reply<T> = Result<Response<T>, Status>;
+type BoxedStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type EngineSnapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotData>;
+
+/// How many messages of a stream may wait for the connection.
+const RESPONSES_AHEAD: usize = 16;
+
+#[derive(Clone)]
+pub(crate) struct Service {
+    pub(crate) addressees: Addressees,
+    pub(crate) heartbeats: HeartbeatAnswers,
+    pub(crate) memory: Arc<Memory>,
+    pub(crate) snapshots: SnapshotStore,
+    pub(crate) metadata: Arc<MetadataProposer>,
+    pub(crate) view: Arc<ClusterView>,
+    pub(crate) discovery: Arc<Discovery>,
+    pub(crate) dialer: Arc<dyn Dialer>,
+}
+
+impl Service {
+    pub(crate) fn routes(self) -> tonic::service::Routes {
+        let server = RaftServer::new(self)
+            .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX);
+        tonic::service::Routes::new(server)
+    }
+}
+
+#[tonic::async_trait]
+impl RaftCalls for Service {
+    type AppendStream = BoxedStream<wire::AppendResponse>;
+    type HeartbeatStream = BoxedStream<wire::HeartbeatResponse>;
+    type WatchTopologyStream = BoxedStream<wire::TopologyUpdate>;
+    type RelayStream = BoxedStream<wire::RelayPart>;
+
+    async fn append(&self, request: Request<Streaming<wire::AppendRequest>>) -> Reply<Self::AppendStream> {
+        // The call is answered before the first request has arrived completely, which may take long over a slow connection.
+        let responses = stream::once(take_appends(self.addressees.clone(), request.into_inner()));
+        Ok(Response::new(Box::pin(responses.try_flatten())))
+    }
+
+    async fn heartbeat(
+        &self,
+        request: Request<Streaming<wire::HeartbeatRequest>>,
+    ) -> Reply<Self::HeartbeatStream> {
+        let (answers, outgoing) = mpsc::channel(RESPONSES_AHEAD);
+        spawn(self.heartbeats.clone().run(request.into_inner(), answers));
+        Ok(Response::new(Box::pin(ReceiverStream::new(outgoing).map(Ok))))
+    }
+
+    async fn vote(&self, request: Request<wire::VoteRequest>) -> Reply<wire::VoteResponse> {
+        let request = request.into_inner();
+        let candidate = sender(request.target.as_ref());
+        let replica = self.addressees.replica(request.target)?;
+        let remembered = self.memory.of(replica.shard, candidate);
+        let request = convert::vote_request_from_wire(request, replica.vote())?;
+        if request.leadership_transfer_from.is_none() {
+            replica.may_vote().await;
+        }
+        let response = replica.raft.vote(request).await.map_err(engine_gone)?;
+        Ok(Response::new(convert::vote_response_to_wire(response, remembered)))
+    }
+
+    async fn pre_vote(&self, request: Request<wire::VoteRequest>) -> Reply<wire::VoteResponse> {
+        let request = request.into_inner();
+        let candidate = sender(request.target.as_ref());
+        let replica = self.addressees.replica(request.target)?;
+        let remembered = self.memory.of(replica.shard, candidate);
+        let request = convert::vote_request_from_wire(request, replica.vote())?;
+        let response = replica.raft.pre_vote(request).await.map_err(engine_gone)?;
+        Ok(Response::new(convert::vote_response_to_wire(response, remembered)))
+    }
+
+    async fn install_snapshot(
+        &self,
+        request: Request<Streaming<wire::SnapshotPart>>,
+    ) -> Reply<wire::SnapshotResponse> {
+        let mut parts = request.into_inner();
+        let Some(wire::snapshot_part::Part::Header(header)) = next_part(&mut parts).await? else {
+            return Err(Status::invalid_argument("a snapshot without header"));
+        };
+        let replica = self.addressees.replica(header.target)?;
+        let vote = convert::vote_from_wire(header.vote)?;
+        let meta = decode_snapshot_meta(header.meta.clone());
+        let meta = meta.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let history = History::from_wire(header.history);
+        replica.compare_history(convert::leader_to_log(vote.leader_id), &history).await?;
+        let committed_history = history.before(meta.last_log_id.map_or(0, |id| id.index + 1));
+        tracing::info!(shard = %replica.shard(), last = ?meta.last_log_id, "receiving snapshot");
+        let writer = receive(self.snapshots.clone(), &replica, &meta, header.meta, parts).await?;
+        if let Some(what) = contradiction(&replica, &meta) {
+            self.addressees.hosted.keep_out(replica.shard(), what.clone()).await;
+            return Err(Status::failed_precondition(what));
+        }
+        let snapshot = EngineSnapshot { meta, snapshot: SnapshotData::Received(Box::new(writer)) };
+        let response = replica.raft.install_full_snapshot(vote, snapshot).await.map_err(engine_gone)?;
+        if response.vote == vote {
+            replica.speaker.histories.learn(replica.shard, replica.id, committed_history);
+        }
+        Ok(Response::new(wire::SnapshotResponse { vote: Some(convert::vote_to_wire(&response.vote)) }))
+    }
+
+    async fn transfer_leader(
+        &self,
+        request: Request<wire::TransferLeaderRequest>,
+    ) -> Reply<wire::TransferLeaderResponse> {
+        let request = request.into_inner();
+        let replica = self.addressees.replica(request.target)?;
+        let response = take_transfer(&replica, request).await?;
+        Ok(Response::new(response))
+    }
+
+    async fn propose_metadata(
+        &self,
+        request: Request<wire::ProposeMetadataRequest>,
+    ) -> Reply<wire::ProposeMetadataResponse> {
+        use wire::propose_metadata_response::{NotLeader, OutcomeUnknown, Overloaded, Result as R};
+        let request = request.into_inner();
+        self.addressees.shard(request.target)?;
+        let command = Command::decode(&request.command);
+        let command = command.map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let result = match self.metadata.propose_here(&command).await {
+            Ok(outcome) => R::Outcome(outcome.encode()),
+            Err(ProposeError::NotLeader { leader }) => {
+                R::NotLeader(NotLeader { leader: leader.map_or(0, NodeId::get) })
+            }
+            Err(ProposeError::OutcomeUnknown) => R::OutcomeUnknown(OutcomeUnknown {}),
+            Err(ProposeError::Overloaded) => R::Overloaded(Overloaded {}),
+            Err(ProposeError::ShuttingDown) => return Err(Status::unavailable("the node is shutting down")),
+        };
+        Ok(Response::new(wire::ProposeMetadataResponse { result: Some(result) }))
+    }
+
+    /// Only the first release makes this call. Its replica would come back under the id that it had, and vote as if it
+    /// remembered.
+    async fn release(&self, request: Request<wire::ReleaseRequest>) -> Reply<wire::ReleaseResponse> {
+        self.addressees.shard(request.into_inner().target)?;
+        let reason = "a damaged replica is rebuilt once its node runs the release of the others: upgrade it";
+        let result = wire::release_response::Result::Refused(reason.to_owned());
+        Ok(Response::new(wire::ReleaseResponse { result: Some(result) }))
+    }
+
+    async fn join(&self, request: Request<wire::JoinRequest>) -> Reply<wire::JoinResponse> {
+        use wire::join_response::{Joined, Result as R};
+        let wire::JoinRequest { target, successor, gives_up, abandoned } = request.into_inner();
+        let from = NodeId::new(target.as_ref().map_or(0, |target| target.from_node));
+        let shard = self.addressees.shard(target)?;
+        let (hosted, placed) = (&self.addressees.hosted, self.view.placement(shard));
+        let joining = Joining { successor, gives_up, abandoned };
+        let result = match take_in(hosted, shard, &placed, from, joining).await {
+            Ok(()) => R::Joined(Joined {}),
+            Err(reason) => R::Refused(reason),
+        };
+        Ok(Response::new(wire::JoinResponse { result: Some(result) }))
+    }
+
+    async fn checkpoint(&self, request: Request<wire::CheckpointRequest>) -> Reply<wire::CheckpointResponse> {
+        let request = request.into_inner();
+        let shard = self.addressees.shard(request.target)?;
+        let step = request.step.ok_or_else(|| Status::invalid_argument("the step is missing"))?;
+        let result = match take_step(&self.addressees.hosted, shard, step).await {
+            Ok(result) => result,
+            Err(reason) => wire::checkpoint_response::Result::Refused(reason),
+        };
+        Ok(Response::new(wire::CheckpointResponse { result: Some(result) }))
+    }
+
+    async fn relay(&self, request: Request<Streaming<wire::RelayPart>>) -> Reply<Self::RelayStream> {
+        let mut parts = request.into_inner();
+        let first = parts.message().await?.ok_or_else(|| Status::invalid_argument("nothing to carry"))?;
+        self.addressees.shard(first.target)?;
+        let address = address_of(&self.view.topology(), NodeId::new(first.to_node))?;
+        let connecting = self.dialer.connect(address);
+        let connection = connecting.await.map_err(|error| Status::unavailable(error.to_string()))?;
+        let (outgoing, responses) = mpsc::channel(RESPONSES_AHEAD);
+        spawn(pump(connection, outgoing, parts));
+        Ok(Response::new(Box::pin(ReceiverStream::new(responses).map(Ok))))
+    }
+
+    async fn watch_topology(
+        &self,
+        request: Request<wire::WatchTopologyRequest>,
+    ) -> Reply<Self::WatchTopologyStream> {
+        let updates = updates(&self.discovery, request.into_inner()).await;
+        Ok(Response::new(Box::pin(updates.map(Ok))))
+    }
+}
+
+/// Returns the answers to a stream of appends for one replica.
+async fn take_appends(
+    addressees: Addressees,
+    mut requests: Streaming<wire::AppendRequest>,
+) -> Result<BoxedStream<wire::AppendResponse>, Status> {
+    let Some(mut first) = requests.message().await? else { return Ok(Box::pin(stream::empty())) };
+    let replica = addressees.replica(first.target)?;
+    let leader = convert::leader_to_log(convert::vote_from_wire(first.vote)?.leader_id);
+    let log_end =
+        replica.compare_history(leader, &History::from_wire(std::mem::take(&mut first.history))).await?;
+    let receiver = Arc::clone(&replica);
+    let compare = move |request: AppendRequest| match request.entries.first() {
+        Some(entry) if entry.log_id.index < log_end => receiver.compare_entries(&request).map(|()| request),
+        _ => Ok(request),
+    };
+    // If the input breaks off, it ends here, and what arrived before is answered.
+    let requests = stream::once(std::future::ready(Ok(first)))
+        .chain(requests)
+        .map(move |request| request.and_then(convert::append_from_wire).and_then(&compare))
+        .take_while(|request| {
+            if let Err(status) = request {
+                tracing::debug!(%status, "an append stream ended");
+            }
+            std::future::ready(request.is_ok())
+        })
+        .filter_map(|request| std::future::ready(request.ok()));
+    let results = replica.raft.stream_append(requests);
+    let responses = results.map(|result| result.map(convert::append_result_to_wire).map_err(engine_gone));
+    Ok(Box::pin(responses))
+}
+
+async fn take_transfer(
+    replica: &Replica,
+    request: wire::TransferLeaderRequest,
+) -> Result<wire::TransferLeaderResponse, Status> {
+    let from = convert::vote_from_wire(request.from_leader)?;
+    let last = request.last.map(convert::log_id_from_wire);
+    if request.successor != replica.id.get() {
+        // The engine would drop this replica's lease, and its own election timeout would expire at once. It would then compete
+        // with the successor, and win whenever its id is greater. The successor does not need that lease to be dropped, because
+        // its vote request says that it is a transfer.
+        return Ok(convert::transfer_response_to_wire(Ok(())));
+    }
+    let request = TransferLeaderRequest::new(from, replica.id, last);
+    let response = replica.raft.handle_transfer_leader(request).await.map_err(engine_gone)?;
+    Ok(convert::transfer_response_to_wire(response))
+}
+
+fn address_of(topology: &Topology, node: NodeId) -> Result<String, Status> {
+    let known = topology.node(node).map(|node| node.rpc_address.clone());
+    known.ok_or_else(|| Status::not_found(format!("node {node} is not of this cluster")))
+}
+
+/// Returns the replica that a message comes from.
+fn sender(target: Option<&wire::Target>) -> ReplicaId {
+    target.map_or(ReplicaId::default(), |from| ReplicaId::new(NodeId::new(from.from_node), from.from_replica))
+}
+
+fn engine_gone(error: impl std::fmt::Display) -> Status {
+    Status::unavailable(error.to_string())
+}

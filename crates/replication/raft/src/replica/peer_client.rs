@@ -1,0 +1,355 @@
+//! The engine's calls to other replicas. There is one client for each shard, peer and use, over the channels that all shards
+//! share.
+//!
+//! Every call ends at its deadline, whatever the peer does, because a peer that hangs must not hold up the engine. A long stream
+//! of appends has no deadline. It ends when its connection does.
+//!
+//! If a follower reports a conflict at a log entry that it had acknowledged, it has forgotten something. The engine must not see
+//! that, because it would give up. So the peer counts as unreachable until it begins anew ([`crate::replica::watermarks`]).
+
+use std::future::Future;
+use std::time::Duration;
+
+use futures_util::{Stream, StreamExt, stream};
+use openraft::base::{BoxFuture, BoxStream, OptionalSend};
+use openraft::errors::{
+    ErrorSource, NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable,
+};
+use openraft::impls::BoxedErrorSource;
+use openraft::network::{RPCOption, RPCTypes};
+use openraft::raft::{
+    AppendEntriesRequest, AppendError, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
+    VoteRequest, VoteResponse,
+};
+use openraft::{RaftNetworkFactory, RaftNetworkV2, StorageError, alias};
+use rivermark_types::ReplicaId;
+use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
+use rivermark_wire::raft as wire;
+use rivermark_wire::raft::raft_client::RaftClient;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+use crate::codec::encode_snapshot_meta;
+use crate::mutants::{self, Mutant};
+use crate::replica::commit_coalescer::CommitNews;
+use crate::replica::network::Speaker;
+use crate::replica::snapshot::SnapshotData;
+use crate::replica::snapshot::sending::{SNAPSHOT_CHUNKS_AHEAD, SNAPSHOT_STALL_MAX, send_parts, stalled};
+use crate::replica::{convert, mutant_faults};
+use crate::runtime::spawn;
+use crate::type_config::{AppendRequest, AppendResult, LogId, RpcError, TypeConfig, Vote};
+
+/// How long a stream may take to open. It may have to connect first, and the connection may be busy with other shards' log
+/// entries. If the peer hangs, the connection's pings find that out.
+const STREAM_OPEN_MAX: Duration = Duration::from_secs(10);
+/// The least time to wait for the answer to a heartbeat. A peer that is far away is not dead.
+const HEARTBEAT_ANSWER_MIN: Duration = Duration::from_secs(1);
+/// How often a peer is told how much of the log all members have.
+const MEMORY_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Use {
+    Replication,
+    Heartbeat,
+}
+
+/// A client for a shard's replica on one peer.
+pub(crate) struct PeerClient {
+    speaker: Speaker,
+    peer: ReplicaId,
+    usage: Use,
+    /// The greatest log id that the peer has acknowledged to this client.
+    matched: Option<LogId>,
+    reversion_reported: bool,
+    /// When the peer was last told how much of the log all members have.
+    told_at: Option<Instant>,
+}
+
+impl PeerClient {
+    fn new(speaker: &Speaker, peer: ReplicaId, usage: Use) -> Self {
+        Self {
+            speaker: speaker.clone(),
+            peer,
+            usage,
+            matched: None,
+            reversion_reported: false,
+            told_at: None,
+        }
+    }
+}
+
+impl RaftNetworkFactory<TypeConfig> for Speaker {
+    type Network = PeerClient;
+
+    async fn new_client(&mut self, target: ReplicaId, _node: &openraft::EmptyNode) -> PeerClient {
+        PeerClient::new(self, target, Use::Replication)
+    }
+
+    async fn new_heartbeat_client(&mut self, target: ReplicaId, _node: &openraft::EmptyNode) -> PeerClient {
+        PeerClient::new(self, target, Use::Heartbeat)
+    }
+}
+
+impl PeerClient {
+    fn target(&self) -> wire::Target {
+        self.speaker.reminding_target(self.peer)
+    }
+
+    fn control(&self) -> Result<RaftClient<Channel>, RpcError> {
+        self.over(self.speaker.peers.control(self.peer.node()))
+    }
+
+    fn bulk(&self) -> Result<RaftClient<Channel>, RpcError> {
+        self.over(self.speaker.peers.channel(self.peer.node()))
+    }
+
+    fn over(&self, channel: Option<Channel>) -> Result<RaftClient<Channel>, RpcError> {
+        self.speaker.check_memory(None).map_err(|status| rpc_error(&status))?;
+        let channel = channel.ok_or_else(|| {
+            RPCError::Unreachable(Unreachable::from_string(format!(
+                "node {} has no address",
+                self.peer.node()
+            )))
+        })?;
+        Ok(RaftClient::new(channel)
+            .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX))
+    }
+
+    /// Waits for a call until its deadline.
+    async fn within<T>(
+        &self,
+        action: RPCTypes,
+        deadline: Duration,
+        call: impl Future<Output = Result<tonic::Response<T>, Status>>,
+    ) -> Result<T, RpcError> {
+        match tokio::time::timeout(deadline, call).await {
+            Ok(Ok(response)) => Ok(response.into_inner()),
+            Ok(Err(status)) => Err(rpc_error(&status)),
+            Err(_) => Err(RPCError::Timeout(Timeout {
+                action,
+                id: self.speaker.replica,
+                target: self.peer,
+                timeout: deadline,
+            })),
+        }
+    }
+
+    async fn heartbeat(&mut self, request: AppendRequest, ttl: Duration) -> Result<AppendResult, RpcError> {
+        self.matched = self.matched.max(request.prev_log_id);
+        self.speaker.check_memory(None).map_err(|status| rpc_error(&status))?;
+        let leader = convert::leader_to_log(request.vote.leader_id);
+        let mut request = convert::append_to_wire(request, Some(self.target()));
+        if self.told_at.is_none_or(|told| told.elapsed() >= MEMORY_INTERVAL) {
+            self.told_at = Some(Instant::now());
+            let told = self.speaker.memory.told_by(self.speaker.shard, leader);
+            request.acknowledged = convert::acknowledged_to_wire(told);
+        }
+        let patience = ttl.max(HEARTBEAT_ANSWER_MIN);
+        let response = self.speaker.heartbeats.send(self.peer.node(), request, patience).await;
+        let result =
+            response.and_then(convert::append_result_from_wire).map_err(|status| rpc_error(&status))?;
+        self.check_reversion(result)
+    }
+
+    /// Passes a result on unless it shows that the peer has lost log entries.
+    fn check_reversion(&mut self, result: AppendResult) -> Result<AppendResult, RpcError> {
+        match &result {
+            Ok(matched) => {
+                self.matched = self.matched.max(*matched);
+                self.reversion_reported = false;
+            }
+            Err(AppendError::Conflict { log_id, .. })
+                if self.matched.is_some_and(|had| log_id.index <= had.index) =>
+            {
+                return Err(self.lost_log(*log_id));
+            }
+            Err(_) => {}
+        }
+        Ok(result)
+    }
+
+    fn lost_log(&mut self, at: LogId) -> RpcError {
+        if !std::mem::replace(&mut self.reversion_reported, true) {
+            tracing::error!(shard = %self.speaker.shard, peer = %self.peer, %at,
+                "the peer lost log entries it had acknowledged");
+        }
+        RPCError::Unreachable(Unreachable::from_string(format!("node {} lost its log", self.peer.node())))
+    }
+
+    async fn open_append_stream(
+        &mut self,
+        requests: impl Stream<Item = wire::AppendRequest> + Send + 'static,
+    ) -> Result<tonic::Streaming<wire::AppendResponse>, RpcError> {
+        let mut client = self.bulk()?;
+        self.within(RPCTypes::AppendEntries, STREAM_OPEN_MAX, client.append(requests)).await
+    }
+}
+
+/// Tells the engine whether it may retry at once or should back off first.
+fn rpc_error(status: &Status) -> RpcError {
+    match status.code() {
+        Code::Cancelled | Code::Aborted | Code::DeadlineExceeded => {
+            RPCError::Network(NetworkError::new(status))
+        }
+        _ => RPCError::Unreachable(Unreachable::new(status)),
+    }
+}
+
+impl RaftNetworkV2<TypeConfig> for PeerClient {
+    type SnapshotData = SnapshotData;
+
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<AppendResult, RpcError> {
+        self.heartbeat(request, option.soft_ttl()).await
+    }
+
+    fn stream_append<'s, S>(
+        &'s mut self,
+        mut input: S,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult, RpcError>>, RpcError>>
+    where
+        S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
+    {
+        let ttl = option.soft_ttl();
+        if self.usage == Use::Heartbeat {
+            return Box::pin(async move {
+                let Some(request) = input.next().await else {
+                    return Ok(Box::pin(stream::empty()) as BoxStream<'s, _>);
+                };
+                let result = self.heartbeat(request, ttl).await;
+                Ok(Box::pin(stream::once(std::future::ready(result))) as BoxStream<'s, _>)
+            });
+        }
+        Box::pin(async move {
+            // The first request is taken before the stream is opened. The engine waits here after a failure, and would try again
+            // without a pause if opening failed before that.
+            let Some(first) = input.next().await else {
+                return Ok(Box::pin(stream::empty()) as BoxStream<'s, _>);
+            };
+            if mutants::is_on(Mutant::AnswerBeforeCommit) {
+                let requests = stream::once(std::future::ready(first)).chain(input);
+                return Ok(mutant_faults::believe(requests, self.bulk()?, self.target()));
+            }
+            let history = self.speaker.history().map_err(|status| rpc_error(&status))?;
+            let first =
+                wire::AppendRequest { history, ..convert::append_to_wire(first, Some(self.target())) };
+            // The engine only opens another stream once the input has been dropped. So the input ends when the responses are
+            // dropped, and not only when the connection notices that.
+            let (ended_with_responses, ended) = oneshot::channel::<std::convert::Infallible>();
+            let rest = CommitNews::new(input)
+                .map(|request| convert::append_to_wire(request, None))
+                .take_until(ended);
+            let requests = stream::once(std::future::ready(first)).chain(rest);
+            let responses = self.open_append_stream(requests).await?;
+            let state = (responses, self, ended_with_responses);
+            let results = stream::unfold(Some(state), |state| async move {
+                let (mut responses, client, ended) = state?;
+                let result = match responses.message().await {
+                    Ok(None) => return None,
+                    Ok(Some(response)) => convert::append_result_from_wire(response)
+                        .map_err(|status| rpc_error(&status))
+                        .and_then(|result| client.check_reversion(result)),
+                    Err(status) => Err(rpc_error(&status)),
+                };
+                let goes_on = matches!(result, Ok(Ok(_)));
+                Some((result, goes_on.then_some((responses, client, ended))))
+            });
+            Ok(Box::pin(results) as BoxStream<'s, _>)
+        })
+    }
+
+    async fn vote(
+        &mut self,
+        request: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        let request = convert::vote_request_to_wire(request, self.target());
+        let mut client = self.control()?;
+        let response = self.within(RPCTypes::Vote, option.soft_ttl(), client.vote(request)).await?;
+        self.speaker.check_memory(response.remembered).map_err(|status| rpc_error(&status))?;
+        convert::vote_response_from_wire(response).map_err(|status| rpc_error(&status))
+    }
+
+    async fn pre_vote(
+        &mut self,
+        request: VoteRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        let request = convert::vote_request_to_wire(request, self.target());
+        let mut client = self.control()?;
+        let response = self.within(RPCTypes::Vote, option.soft_ttl(), client.pre_vote(request)).await?;
+        // This comes before the replica votes for itself in a later term, because after that it could not tell any more.
+        self.speaker.check_memory(response.remembered).map_err(|status| rpc_error(&status))?;
+        convert::vote_response_from_wire(response).map_err(|status| rpc_error(&status))
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: alias::SnapshotOf<TypeConfig, SnapshotData>,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
+        _option: RPCOption,
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        let SnapshotData::Stored(data) = snapshot.snapshot else {
+            unreachable!("only finished snapshots are sent")
+        };
+        let header = wire::SnapshotHeader {
+            target: Some(self.target()),
+            vote: Some(convert::vote_to_wire(&vote)),
+            meta: encode_snapshot_meta(&snapshot.meta),
+            history: self.speaker.history().map_err(|status| rpc_error(&status))?,
+        };
+        let (parts, received) = mpsc::channel(SNAPSHOT_CHUNKS_AHEAD);
+        let passage = self.speaker.passages.begin(self.peer, data.bytes());
+        let mut client = self.bulk()?;
+        tracing::info!(shard = %self.speaker.shard, peer = %self.peer, bytes = data.bytes(), "sending snapshot");
+        let reading = spawn(send_parts(header, data, parts, passage.sent()));
+        let sending = client.install_snapshot(tokio_stream::wrappers::ReceiverStream::new(received));
+        let sent = passage.sent();
+        let stalled = stalled(&sent);
+        tokio::pin!(cancel, stalled);
+        let response = tokio::select! {
+            response = sending => response,
+            closed = &mut cancel => return Err(closed.into()),
+            () = &mut stalled => return Err(StreamingError::Timeout(Timeout {
+                action: RPCTypes::InstallSnapshot,
+                id: self.speaker.replica,
+                target: self.peer,
+                timeout: SNAPSHOT_STALL_MAX,
+            })),
+        };
+        // If the snapshot cannot be read here, that must not look like a failure of the peer.
+        if let Ok(Err(error)) = reading.await {
+            let error = StorageError::read_snapshot(None, BoxedErrorSource::from_error(&error));
+            return Err(StreamingError::StorageError(error));
+        }
+        let response = response.map_err(|status| StreamingError::from(rpc_error(&status)))?.into_inner();
+        let vote = convert::vote_from_wire(response.vote)
+            .map_err(|status| StreamingError::from(rpc_error(&status)))?;
+        Ok(SnapshotResponse::new(vote))
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<TypeConfig>,
+        option: RPCOption,
+    ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
+        let request = wire::TransferLeaderRequest {
+            target: Some(self.target()),
+            from_leader: Some(convert::vote_to_wire(request.from_leader())),
+            last: request.last_log_id().copied().map(convert::log_id_to_wire),
+            successor: request.to_node_id().get(),
+        };
+        let mut client = self.control()?;
+        let call = client.transfer_leader(request);
+        let response = self.within(RPCTypes::TransferLeader, option.soft_ttl(), call).await?;
+        convert::transfer_response_from_wire(response).map_err(|status| rpc_error(&status))
+    }
+}

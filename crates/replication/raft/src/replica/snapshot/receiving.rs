@@ -1,0 +1,92 @@
+//! Receives snapshots that a leader sends.
+
+use openraft::async_runtime::watch::WatchReceiver;
+use rivermark_store::{SnapshotStore, SnapshotWriter, StoreError};
+use rivermark_types::LogIndex;
+use rivermark_wire::raft as wire;
+use tonic::{Status, Streaming};
+
+use crate::offload::file_work;
+use crate::replica::Replica;
+use crate::replica::snapshot::make_room;
+use crate::type_config::{LogId, SnapshotMeta};
+
+/// Returns the next part, or `None` if the stream has ended or the part is empty.
+pub(crate) async fn next_part(
+    parts: &mut Streaming<wire::SnapshotPart>,
+) -> Result<Option<wire::snapshot_part::Part>, Status> {
+    Ok(parts.message().await?.and_then(|part| part.part))
+}
+
+/// Runs work that writes a part of a snapshot.
+async fn write<T: Send + 'static>(
+    replica: &Replica,
+    work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
+) -> Result<T, Status> {
+    let written = file_work(work).await.map_err(|error| Status::internal(error.to_string()))?;
+    if written.as_ref().is_err_and(StoreError::is_disk_full) {
+        make_room(replica.shard, &replica.log).await;
+    }
+    written.map_err(|error| Status::internal(error.to_string()))
+}
+
+/// Writes the chunks of a snapshot as they arrive. Returns once the snapshot is complete, but has no name yet.
+pub(crate) async fn receive(
+    snapshots: SnapshotStore,
+    replica: &Replica,
+    meta: &SnapshotMeta,
+    encoded_meta: bytes::Bytes,
+    mut parts: Streaming<wire::SnapshotPart>,
+) -> Result<SnapshotWriter, Status> {
+    use wire::snapshot_part::Part;
+    let covered = LogIndex::new(meta.last_log_id.map_or(0, |id| id.index));
+    let shard = replica.shard;
+    let mut writer = write(replica, move || snapshots.writer(shard, covered, &encoded_meta)).await?;
+    let mut chunk_count = 0;
+    let announced = loop {
+        match next_part(&mut parts).await? {
+            Some(Part::Chunk(chunk)) => {
+                chunk_count += 1;
+                writer = write(replica, move || writer.push_chunk(&chunk).map(|()| writer)).await?;
+            }
+            Some(Part::End(end)) => break end.chunk_count,
+            Some(Part::Header(_)) | None => {
+                return Err(Status::invalid_argument("a snapshot broke off"));
+            }
+        }
+    };
+    if announced != chunk_count {
+        return Err(Status::data_loss("chunks of a snapshot are missing"));
+    }
+    Ok(writer)
+}
+
+/// Says how a snapshot contradicts what a replica has committed, if it does. The engine would end the whole node for that.
+pub(crate) fn contradiction(replica: &Replica, meta: &SnapshotMeta) -> Option<String> {
+    let committed = replica.raft.metrics().borrow_watched().local_committed?;
+    is_other_history(meta.last_log_id?, committed).then(|| {
+        format!(
+            "log entry {} is committed here, but the leader's snapshot has another history",
+            committed.index
+        )
+    })
+}
+
+/// The entries of a later leader come after everything that was committed before it.
+fn is_other_history(snapshot_end: LogId, committed: LogId) -> bool {
+    snapshot_end > committed && snapshot_end.index <= committed.index
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::type_config::LeaderId;
+
+    #[test]
+    fn a_later_leader_has_no_entry_below_what_is_committed() {
+        let at = |(term, index)| LogId { leader_id: LeaderId { term, node_id: 1.into() }, index };
+        let judged =
+            [(1, 5), (2, 9), (3, 10), (3, 9), (3, 5)].map(|end| is_other_history(at(end), at((2, 9))));
+        assert_eq!(judged, [false, false, false, true, true]);
+    }
+}

@@ -1,0 +1,100 @@
+//! Sends a snapshot to a peer. The disk is read ahead of the network, and sending ends if the peer takes nothing more.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use rivermark_store::{Snapshot, StoreError};
+use rivermark_types::ReplicaId;
+use rivermark_wire::raft as wire;
+use tokio::sync::mpsc;
+
+use crate::offload::file_work;
+
+/// How long a peer may take for a chunk, or to install the snapshot, before sending is given up.
+pub(crate) const SNAPSHOT_STALL_MAX: Duration = Duration::from_secs(60);
+/// How many chunks are read ahead of the network.
+pub(crate) const SNAPSHOT_CHUNKS_AHEAD: usize = 4;
+
+/// The snapshots that one replica is sending. For each receiver, there is the snapshot's size and how much of it was sent.
+#[derive(Default)]
+pub(crate) struct Passages(Mutex<BTreeMap<ReplicaId, (u64, Arc<AtomicU64>)>>);
+
+/// A snapshot that is being sent, until this is dropped.
+pub(crate) struct Passage {
+    passages: Arc<Passages>,
+    to: ReplicaId,
+    sent: Arc<AtomicU64>,
+}
+
+impl Passages {
+    pub(crate) fn begin(self: &Arc<Self>, to: ReplicaId, bytes: u64) -> Passage {
+        let sent = Arc::default();
+        self.0.lock().insert(to, (bytes, Arc::clone(&sent)));
+        Passage { passages: Arc::clone(self), to, sent }
+    }
+
+    /// Returns zero if no snapshot is being sent there.
+    pub(crate) fn bytes_left(&self, to: ReplicaId) -> u64 {
+        let passages = self.0.lock();
+        passages.get(&to).map_or(0, |(bytes, sent)| bytes.saturating_sub(sent.load(Ordering::Relaxed)))
+    }
+}
+
+impl Passage {
+    /// Counts roughly how many bytes were passed to the connection.
+    pub(crate) fn sent(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.sent)
+    }
+}
+
+impl Drop for Passage {
+    fn drop(&mut self) {
+        self.passages.0.lock().remove(&self.to);
+    }
+}
+
+/// Passes a snapshot to the connection as fast as that accepts it. Ends early if the call has ended.
+pub(crate) async fn send_parts(
+    header: wire::SnapshotHeader,
+    snapshot: Snapshot,
+    parts: mpsc::Sender<wire::SnapshotPart>,
+    sent: Arc<AtomicU64>,
+) -> Result<(), StoreError> {
+    use wire::snapshot_part::Part;
+    let send = async |part| {
+        // A part without bytes counts as progress too.
+        let bytes = if let Part::Chunk(chunk) = &part { chunk.len() as u64 } else { 1 };
+        sent.fetch_add(bytes, Ordering::Relaxed);
+        parts.send(wire::SnapshotPart { part: Some(part) }).await.is_ok()
+    };
+    if !send(Part::Header(header)).await {
+        return Ok(());
+    }
+    let (mut chunks, mut chunk_count) = (snapshot.chunks(), 0);
+    loop {
+        let Ok((next, rest)) = file_work(move || (chunks.next(), chunks)).await else { return Ok(()) };
+        let Some(chunk) = next else { break };
+        if !send(Part::Chunk(chunk?)).await {
+            return Ok(());
+        }
+        (chunks, chunk_count) = (rest, chunk_count + 1);
+    }
+    send(Part::End(wire::SnapshotEnd { chunk_count })).await;
+    Ok(())
+}
+
+/// Returns when there has been no progress for too long.
+pub(crate) async fn stalled(sent: &AtomicU64) {
+    let mut seen = None;
+    loop {
+        let now = sent.load(Ordering::Relaxed);
+        if seen == Some(now) {
+            return;
+        }
+        seen = Some(now);
+        tokio::time::sleep(SNAPSHOT_STALL_MAX).await;
+    }
+}

@@ -1,0 +1,225 @@
+//! Reads one stream from the machine, without leaving a consumer, a cursor or a pending entry behind.
+
+use std::cmp::Reverse;
+
+use rivermark_stream::Machine;
+use rivermark_stream::inspect::{EntryView, GroupView, PendingView, StreamView};
+use rivermark_types::{DatabaseIndex, EntryId, GroupName, StreamKey, UnixMillis};
+use serde::{Deserialize, Serialize};
+
+use crate::entry::{Delivery, Entries, Entry};
+use crate::permissions::{Failure, Rights, Sight};
+use crate::request::{EntriesRequest, GroupColumn, ListRequest, StreamColumn};
+use crate::row::{ConsumerRow, Gap, GroupRow, StreamRow};
+use crate::select::{self, Selection};
+use crate::table::Table;
+use crate::text::{Id, Text};
+
+/// An answer takes no further entry once it has this size.
+const ANSWER_BYTES_TARGET: usize = 4 << 20;
+const CONSUMER_ROWS_MAX: usize = 1_000;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct DetailRequest {
+    pub stream: Text,
+    pub db: u8,
+    /// Asks how many entries lie above this id.
+    pub cut: Option<Id>,
+}
+
+/// One stream and its groups, all read at the same moment.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Detail {
+    pub row: StreamRow,
+    pub first_id: Option<Id>,
+    pub expires_at: Option<u64>,
+    /// The oldest entry among the row's `invalid_times`, and its field.
+    #[serde(default)]
+    pub first_invalid_time: Option<(Id, Text)>,
+    pub entries_above_cut: Option<u64>,
+    /// How many groups have pending entries that are not above the cut.
+    pub groups_pending_below_cut: u64,
+    /// The most urgent first. Empty if the user may not see groups.
+    pub groups: Vec<GroupRow>,
+    pub gaps: Vec<Gap>,
+    pub leader: Option<u64>,
+}
+
+/// A replica as one user sees it.
+pub struct Peek<'a> {
+    pub machine: &'a Machine,
+    /// The last walk over the machine.
+    pub table: &'a Table,
+    pub now: UnixMillis,
+    pub may: Rights<'a>,
+}
+
+impl Peek<'_> {
+    fn read<T>(
+        &self,
+        (stream, db): (&Text, u8),
+        sight: Sight,
+        read: impl FnOnce(StreamView<'_>) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let missing = || Failure::no_stream(stream, db);
+        if !(self.may)(sight, db, &stream.0) {
+            let sees_any = Sight::ALL.iter().any(|sight| (self.may)(*sight, db, &stream.0));
+            return Err(if sees_any { Failure::may_not_run(sight.command()) } else { missing() });
+        }
+        let key = StreamKey::new(DatabaseIndex::new(db).ok_or_else(missing)?, stream.0.clone());
+        read(self.machine.view_of(&key, self.now).ok_or_else(missing)?)
+    }
+
+    pub fn stream(
+        &self,
+        stream: &Text,
+        request: &ListRequest<StreamColumn>,
+    ) -> Result<Selection<StreamRow>, Failure> {
+        self.read((stream, request.db.unwrap_or(0)), Sight::Stream, |view| {
+            Ok(select::streams(&Table::of_one(self.table, view, self.now), request, self.may))
+        })
+    }
+
+    pub fn groups(
+        &self,
+        stream: &Text,
+        request: &ListRequest<GroupColumn>,
+    ) -> Result<Selection<GroupRow>, Failure> {
+        self.read((stream, request.db.unwrap_or(0)), Sight::Groups, |view| {
+            if let Some(group) = &request.group {
+                view.group(&GroupName::new(group.0.clone()))
+                    .ok_or_else(|| Failure::no_group(stream, group))?;
+            }
+            let mut selection = select::groups(&Table::of_one(self.table, view, self.now), request, self.may);
+            if (self.may)(Sight::Consumers, view.key.database().get(), &stream.0) {
+                for (_, row) in &mut selection.rows {
+                    let name = GroupName::new(row.group.0.clone());
+                    row.consumer_rows = view.group(&name).map(consumer_rows).unwrap_or_default();
+                }
+            }
+            Ok(selection)
+        })
+    }
+
+    pub fn detail(&self, request: &DetailRequest) -> Result<Detail, Failure> {
+        self.read((&request.stream, request.db), Sight::Stream, |view| {
+            let table = Table::of_one(self.table, view, self.now);
+            let stream = table.streams().next().expect("the table has this one stream");
+            let sees_groups = (self.may)(Sight::Groups, request.db, &request.stream.0);
+            let mut groups: Vec<GroupRow> = stream.groups().filter(|_| sees_groups).cloned().collect();
+            groups.sort_by_key(|row| Reverse(row.state));
+            let holds_below_cut = |group: &GroupView<'_>| {
+                sees_groups
+                    && request
+                        .cut
+                        .is_some_and(|cut| group.pending_between(&view.first_id, &cut.0).next().is_some())
+            };
+            Ok(Detail {
+                row: select::visible_row(stream, self.may),
+                first_id: (view.length > 0).then_some(Id(view.first_id)),
+                expires_at: view.deadline.map(UnixMillis::get),
+                first_invalid_time: view
+                    .invalid_times()
+                    .and_then(|all| all.first)
+                    .map(|(id, field)| (Id(id), Text(field))),
+                entries_above_cut: request.cut.map(|cut| view.count_after(cut.0)),
+                groups_pending_below_cut: view.groups().filter(holds_below_cut).count() as u64,
+                groups,
+                ..Detail::default()
+            })
+        })
+    }
+
+    pub fn entries(&self, request: &EntriesRequest) -> Result<Entries, Failure> {
+        let sight = if request.group.is_some() { Sight::Pending } else { Sight::Entries };
+        let from = request.from.map_or(EntryId::MIN, |id| id.0);
+        let to = request.to.map_or(EntryId::MAX, |id| id.0);
+        self.read((&request.stream, request.db), sight, |view| {
+            let Some(group) = &request.group else {
+                let found: &mut dyn Iterator<Item = EntryView<'_>> = match request.from {
+                    _ if !request.ids.is_empty() => &mut request.ids.iter().filter_map(|id| view.entry(id.0)),
+                    Some(_) => &mut view.oldest_first(&from, &to),
+                    None => &mut view.newest_first(&to),
+                };
+                return Ok(self.fill(request, found, |entry| clipped(entry.id(), Some(entry), request)));
+            };
+            let name = GroupName::new(group.0.clone());
+            let group = view.group(&name).ok_or_else(|| Failure::no_group(&request.stream, group))?;
+            let found: &mut dyn Iterator<Item = PendingView<'_>> = match request.from.or(request.to) {
+                _ if !request.ids.is_empty() => {
+                    &mut request.ids.iter().filter_map(|id| group.pending_entry(id.0))
+                }
+                _ if request.failed => &mut group.failed_between(&from, &to),
+                Some(_) => &mut group.pending_between(&from, &to),
+                None => &mut group.longest_idle_first(),
+            };
+            let may_read = (self.may)(Sight::Entries, request.db, &request.stream.0);
+            Ok(self.fill(request, found, |pending| Entry {
+                delivery: Some(delivery(&pending)),
+                ..clipped(pending.id, view.entry(pending.id).filter(|_| may_read), request)
+            }))
+        })
+    }
+
+    fn fill<T>(
+        &self,
+        request: &EntriesRequest,
+        found: &mut dyn Iterator<Item = T>,
+        copy: impl Fn(T) -> Entry,
+    ) -> Entries {
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        while entries.len() < request.limit
+            && bytes < ANSWER_BYTES_TARGET
+            && let Some(entry) = found.next().map(&copy)
+        {
+            bytes += entry
+                .fields
+                .iter()
+                .map(|pair| size_of_val(pair) + pair.0.0.len() + pair.1.0.len())
+                .sum::<usize>();
+            entries.push(entry);
+        }
+        Entries { now: self.now.get(), gaps: Vec::new(), more: found.next().is_some(), entries }
+    }
+}
+
+fn consumer_rows(group: GroupView<'_>) -> Vec<ConsumerRow> {
+    let mut consumers: Vec<_> = group.consumers().collect();
+    consumers.sort_by_key(|consumer| Reverse(consumer.pending));
+    let rows = consumers.into_iter().take(CONSUMER_ROWS_MAX).map(|consumer| ConsumerRow {
+        consumer: Text(consumer.name.as_bytes().clone()),
+        pending: consumer.pending,
+        seen_at: consumer.seen.get(),
+        active_at: consumer.active.map(UnixMillis::get),
+    });
+    rows.collect()
+}
+
+fn delivery(pending: &PendingView<'_>) -> Delivery {
+    Delivery {
+        consumer: pending.holder.map(|(name, _)| Text(name.as_bytes().clone())),
+        delivered_at: pending.holder.map(|(_, time)| time.get()),
+        deliveries: pending.deliveries,
+    }
+}
+
+fn clipped(id: EntryId, view: Option<EntryView<'_>>, request: &EntriesRequest) -> Entry {
+    let mut entry = Entry { id: Id(id), added_at: Id(id).time(), ..Entry::default() };
+    let bytes_max = request.bytes_max.unwrap_or(usize::MAX);
+    let mut fields = view.iter().flat_map(EntryView::fields);
+    for (name, value) in fields.by_ref().take(request.fields_max.unwrap_or(usize::MAX)) {
+        entry.fields.push((clip(name, bytes_max), clip(value, bytes_max)));
+        entry.value_bytes.push(value.len() as u64);
+    }
+    entry.fields_left_out = fields.count() as u64;
+    entry
+}
+
+/// Cuts before a character rather than through it, so that text stays text.
+fn clip(bytes: &[u8], bytes_max: usize) -> Text {
+    if bytes.len() <= bytes_max {
+        return Text::of(bytes);
+    }
+    let unfinished = str::from_utf8(&bytes[..bytes_max]).err().filter(|error| error.error_len().is_none());
+    Text::of(&bytes[..unfinished.map_or(bytes_max, |error| error.valid_up_to())])
+}

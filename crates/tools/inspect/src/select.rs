@@ -1,0 +1,175 @@
+//! Filters, sorts and pages rows. Each shard selects its own top rows, and the node that was asked merges them.
+//!
+//! Rights are applied before anything is counted or cut, so neither totals nor positions reveal a hidden stream.
+
+use std::cmp::Ordering;
+
+use rivermark_types::glob::glob_matches;
+use serde::{Deserialize, Serialize};
+
+use crate::permissions::{Rights, Sight};
+use crate::request::{GroupColumn, ListRequest, StreamColumn};
+use crate::row::{Gap, GroupRow, GroupState, Listing, StreamRow, Totals};
+use crate::table::{Surveyed, Table};
+use crate::text::{Id, Text};
+
+/// The top rows of one shard, each with its place in the order.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Selection<Row> {
+    matched: u64,
+    totals: Totals,
+    pub(crate) rows: Vec<(Place<Text>, Row)>,
+}
+
+/// Orders rows by two figures, the greatest first, then by two names and the database.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Place<Name>((u64, u64), Name, Name, u8);
+
+impl<Name: Ord> Place<Name> {
+    fn compare(&self, other: &Self, reverse: bool) -> Ordering {
+        let order = (other.0, &self.1, &self.2, self.3).cmp(&(self.0, &other.1, &other.2, other.3));
+        if reverse { order.reverse() } else { order }
+    }
+}
+
+impl<C> ListRequest<C> {
+    fn matches(&self, db: u8, names: &[&[u8]], state: Option<GroupState>) -> bool {
+        self.db.is_none_or(|wanted| wanted == db)
+            && (self.states.is_empty() || state.is_some_and(|state| self.states.contains(&state)))
+            && self
+                .pattern
+                .as_ref()
+                .is_none_or(|pattern| names.iter().any(|name| glob_matches(&pattern.0, name)))
+    }
+}
+
+/// Keeps the first rows of an order. Most rows cost one comparison and no memory.
+struct Top<'a, T> {
+    wanted: usize,
+    reverse: bool,
+    matched: u64,
+    found: Vec<(Place<&'a [u8]>, T)>,
+    /// Enough rows come before this place.
+    bound: Option<Place<&'a [u8]>>,
+}
+
+impl<'a, T> Top<'a, T> {
+    fn of<C>(request: &ListRequest<C>) -> Self {
+        Self {
+            wanted: request.offset.saturating_add(request.limit),
+            reverse: request.reverse,
+            matched: 0,
+            found: Vec::new(),
+            bound: None,
+        }
+    }
+
+    fn offer(&mut self, place: Place<&'a [u8]>, item: T) {
+        self.matched += 1;
+        if self.bound.as_ref().is_none_or(|bound| place.compare(bound, self.reverse).is_lt()) {
+            self.found.push((place, item));
+            if self.found.len() / 2 > self.wanted {
+                self.cut();
+            }
+        }
+    }
+
+    fn cut(&mut self) {
+        if self.found.len() > self.wanted {
+            self.found
+                .select_nth_unstable_by(self.wanted, |one, other| one.0.compare(&other.0, self.reverse));
+            self.bound = Some(self.found[self.wanted].0);
+            self.found.truncate(self.wanted);
+        }
+    }
+
+    fn finish<Row>(mut self, totals: Totals, row: impl Fn(T) -> Row) -> Selection<Row> {
+        self.cut();
+        let Self { found, matched, .. } = self;
+        let rows = found.into_iter().map(|(Place(figures, first, second, db), item)| {
+            (Place(figures, Text::of(first), Text::of(second), db), row(item))
+        });
+        Selection { matched, totals, rows: rows.collect() }
+    }
+}
+
+pub fn streams(table: &Table, request: &ListRequest<StreamColumn>, may: Rights<'_>) -> Selection<StreamRow> {
+    let (mut top, mut totals) = (Top::of(request), Totals::default());
+    for stream in table.streams().filter(|stream| may(Sight::Stream, stream.key().db, stream.key().name())) {
+        let (name, db) = (stream.key().name(), stream.key().db);
+        let worst = stream.worst_group().filter(|_| may(Sight::Groups, db, name));
+        if !request.matches(db, &[name], worst.map(|group| group.state)) {
+            continue;
+        }
+        let figures = match request.sort {
+            StreamColumn::Stream => (0, 0),
+            StreamColumn::Db => (u64::from(!db), 0),
+            StreamColumn::Shard => (u64::from(!table.shard().get()), 0),
+            StreamColumn::Entries => (stream.figures.entries, 0),
+            StreamColumn::Bytes => (stream.figures.bytes, 0),
+            // Floats that are not negative have the order of their bits.
+            StreamColumn::Rate => (stream.added_per_second().map_or(0, f64::to_bits), 0),
+            StreamColumn::LastAdded => (Id(stream.figures.last_id).time().unwrap_or(0), 0),
+            StreamColumn::Groups => (stream.groups().len() as u64, 0),
+            StreamColumn::State => worst.map_or((0, 0), |group| (group.state as u64 + 1, group.backlog())),
+            StreamColumn::Backlog => worst.map_or((0, 0), |group| (group.backlog(), 1)),
+        };
+        stream.add_to(&mut totals);
+        top.offer(Place(figures, name, &[][..], db), stream);
+    }
+    top.finish(totals, |stream| visible_row(stream, may))
+}
+
+pub(crate) fn visible_row(stream: Surveyed<'_>, may: Rights<'_>) -> StreamRow {
+    let row = stream.row();
+    StreamRow {
+        worst_group: row.worst_group.filter(|_| may(Sight::Groups, stream.key().db, stream.key().name())),
+        ..row
+    }
+}
+
+pub fn groups(table: &Table, request: &ListRequest<GroupColumn>, may: Rights<'_>) -> Selection<GroupRow> {
+    let (mut top, mut totals) = (Top::of(request), Totals::default());
+    for row in table.groups().filter(|row| may(Sight::Groups, row.db, &row.stream.0)) {
+        let (stream, group) = (row.stream.as_ref(), row.group.as_ref());
+        let is_named = request.group.as_ref().is_none_or(|wanted| *wanted == row.group);
+        if !is_named || !request.matches(row.db, &[stream, group], Some(row.state)) {
+            continue;
+        }
+        let wait = row.wait_ms.unwrap_or(0);
+        let figures = match request.sort {
+            GroupColumn::Stream | GroupColumn::Group => (0, 0),
+            GroupColumn::State => (row.state as u64, wait),
+            GroupColumn::Undelivered => (row.undelivered, 0),
+            GroupColumn::Pending => (row.pending, 0),
+            GroupColumn::Backlog => (row.backlog(), 0),
+            GroupColumn::Failed => (row.failed, 0),
+            GroupColumn::LastLost => (row.last_lost_at.unwrap_or(0), 0),
+            GroupColumn::Wait => (wait, 0),
+            GroupColumn::Consumers => (row.consumers_alive, row.consumers),
+            GroupColumn::DoneIn => (row.done_in_ms.unwrap_or(0), 0),
+        };
+        let (first, second) =
+            if request.sort == GroupColumn::Group { (group, stream) } else { (stream, group) };
+        totals.add_group(row);
+        top.offer(Place(figures, first, second, row.db), row);
+    }
+    top.finish(totals, GroupRow::clone)
+}
+
+pub fn merge<C, Row>(
+    request: &ListRequest<C>,
+    parts: Vec<Selection<Row>>,
+    gaps: Vec<Gap>,
+    now: u64,
+) -> Listing<Row> {
+    let (mut matched, mut totals, mut rows) = (0, Totals::default(), Vec::new());
+    for part in parts {
+        matched += part.matched;
+        totals.add(&part.totals);
+        rows.extend(part.rows);
+    }
+    rows.sort_by(|one, other| one.0.compare(&other.0, request.reverse));
+    let rows = rows.into_iter().skip(request.offset).take(request.limit).map(|(_, row)| row).collect();
+    Listing { now, matched, totals, gaps, rows }
+}

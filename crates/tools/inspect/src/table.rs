@@ -1,0 +1,315 @@
+//! A row for each stream and group of a replica, and the walk that makes them.
+//!
+//! A table never changes. Each walk builds the next one beside the last, which has the same order of keys, so
+//! finding a stream's earlier figures needs no lookup.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use rivermark_stream::Machine;
+use rivermark_stream::inspect::StreamView;
+use rivermark_types::{EntryId, KeyPosition, ShardId, StreamKey, UnixMillis};
+
+use crate::row::{GroupRow, StreamRow, Totals, WorstGroup};
+use crate::text::{Id, Text};
+use crate::trend::{Marks, Moment, Tracked};
+
+/// Commands wait while the machine is read, so a walk releases it after this many rows.
+const ROWS_PER_STEP: usize = 256;
+/// How many streams of a shard have a history, and how many groups.
+const HISTORIES_MAX: usize = 1_000;
+const HISTORY_MINUTES: usize = 60;
+/// Reading a group takes about as long as reading this many streams.
+const GROUP_WEIGHT: usize = 4;
+
+#[derive(Debug)]
+pub struct Table {
+    shard: ShardId,
+    moment: Moment,
+    minute_began_at: u64,
+    streams: Vec<Figures>,
+    /// The names of the streams, one after the other. Those in the machine lie all over memory, and fetching them would
+    /// take most of the time of a list.
+    names: Vec<u8>,
+    groups: Vec<Tracked>,
+    totals: Totals,
+}
+
+/// What is kept of a stream. It is half the size of a [`StreamRow`].
+#[derive(Debug)]
+pub(crate) struct Figures {
+    position: KeyPosition,
+    db: u8,
+    name: Range<usize>,
+    pub entries: u64,
+    pub bytes: u64,
+    pub last_id: EntryId,
+    added: u64,
+    added_before: Marks,
+    added_last_minute: u64,
+    invalid_times: Option<u32>,
+    groups: Range<u32>,
+    history: Option<Arc<Vec<f64>>>,
+}
+
+/// A borrowed [`StreamKey`], with the same order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Key<'a> {
+    position: KeyPosition,
+    pub(crate) db: u8,
+    name: &'a [u8],
+}
+
+impl<'a> Key<'a> {
+    fn of(key: &'a StreamKey) -> Self {
+        Self { position: key.position(), db: key.database().get(), name: key.name() }
+    }
+
+    pub fn name(self) -> &'a [u8] {
+        self.name
+    }
+}
+
+/// A stream of a table.
+#[derive(Clone, Copy)]
+pub struct Surveyed<'a> {
+    pub(crate) figures: &'a Figures,
+    table: &'a Table,
+}
+
+impl<'a> Surveyed<'a> {
+    pub fn key(self) -> Key<'a> {
+        self.table.key(self.figures)
+    }
+
+    pub fn groups(self) -> impl ExactSizeIterator<Item = &'a GroupRow> {
+        self.tracked().iter().map(|tracked| &tracked.row)
+    }
+
+    pub fn row(self) -> StreamRow {
+        let figures = self.figures;
+        let worst = |row: &GroupRow| WorstGroup {
+            group: row.group.clone(),
+            state: row.state,
+            backlog: row.backlog(),
+        };
+        StreamRow {
+            stream: Text::of(self.key().name),
+            db: figures.db,
+            shard: self.table.shard.get(),
+            entries: figures.entries,
+            bytes: figures.bytes,
+            added: figures.added,
+            added_per_second: self.added_per_second(),
+            last_id: Id(figures.last_id),
+            last_added_at: Id(figures.last_id).time(),
+            groups: figures.groups.len() as u64,
+            worst_group: self.worst_group().map(worst),
+            invalid_times: figures.invalid_times.map(u64::from),
+            history: figures.history.as_deref().cloned().unwrap_or_default(),
+        }
+    }
+
+    pub(crate) fn worst_group(self) -> Option<&'a GroupRow> {
+        self.groups().max_by_key(|row| (row.state, row.backlog()))
+    }
+
+    pub(crate) fn added_per_second(self) -> Option<f64> {
+        self.table.moment.per_second(self.figures.added.saturating_sub(self.figures.added_before.older))
+    }
+
+    pub(crate) fn add_to(self, totals: &mut Totals) {
+        totals.add_streams(1, self.figures.entries, self.figures.bytes, self.added_per_second());
+        totals.invalid_times += u64::from(self.figures.invalid_times.unwrap_or(0));
+    }
+
+    fn tracked(self) -> &'a [Tracked] {
+        &self.table.groups[self.figures.groups.start as usize..self.figures.groups.end as usize]
+    }
+}
+
+impl Table {
+    fn after(before: Option<&Self>, shard: ShardId, now: UnixMillis) -> Self {
+        Self {
+            shard,
+            moment: Moment::after(before.map(|before| before.moment), now.get()),
+            minute_began_at: before.map_or(now.get(), |before| before.minute_began_at),
+            streams: Vec::new(),
+            names: Vec::new(),
+            groups: Vec::new(),
+            totals: Totals::default(),
+        }
+    }
+
+    /// A table of one stream as it is now, with the trends of the last walk.
+    pub(crate) fn of_one(before: &Self, view: StreamView<'_>, now: UnixMillis) -> Self {
+        let mut table = Self::after(Some(before), before.shard, now);
+        let place = before.streams.partition_point(|figures| before.key(figures) < Key::of(view.key));
+        table.extend(&[view], Some(before), place);
+        table
+    }
+
+    pub(crate) fn shard(&self) -> ShardId {
+        self.shard
+    }
+
+    pub fn totals(&self) -> &Totals {
+        &self.totals
+    }
+
+    /// In the order of keys, which is the same on all replicas.
+    pub fn streams(&self) -> impl Iterator<Item = Surveyed<'_>> {
+        self.streams.iter().map(|figures| Surveyed { figures, table: self })
+    }
+
+    pub(crate) fn groups(&self) -> impl Iterator<Item = &GroupRow> {
+        self.groups.iter().map(|tracked| &tracked.row)
+    }
+
+    /// The work of a walk, in units of one stream without groups.
+    pub fn weight(&self) -> usize {
+        self.streams.len() + GROUP_WEIGHT * self.groups.len()
+    }
+
+    fn key(&self, figures: &Figures) -> Key<'_> {
+        Key { position: figures.position, db: figures.db, name: &self.names[figures.name.clone()] }
+    }
+
+    /// Looks for the streams in the table before from `place` on, and returns how far it got there.
+    fn extend(&mut self, views: &[StreamView<'_>], before: Option<&Self>, mut place: usize) -> usize {
+        // In a loop that does nothing else, the processor waits for several names at once.
+        views.iter().for_each(|view| self.names.extend_from_slice(view.key.name()));
+        for view in views {
+            if let Some(before) = before {
+                place += before.streams[place..]
+                    .iter()
+                    .take_while(|known| before.key(known) < Key::of(view.key))
+                    .count();
+            }
+            self.push(*view, before, place);
+        }
+        place
+    }
+
+    /// `place` is where the table before has the stream, if it has it at all.
+    fn push(&mut self, view: StreamView<'_>, before: Option<&Self>, place: usize) {
+        let known = before.and_then(|table| Some(Surveyed { figures: table.streams.get(place)?, table }));
+        // Fewer entries ever added mean that the stream was deleted and made again.
+        let known =
+            known.filter(|known| known.key() == Key::of(view.key) && known.figures.added <= view.added);
+        let known_groups = known.map_or(&[][..], Surveyed::tracked);
+        let first_group = self.groups.len() as u32;
+        for group in view.groups() {
+            let found = known_groups.binary_search_by(|known| known.row.group.0.cmp(group.name.as_bytes()));
+            let known = found.ok().map(|place| &known_groups[place]);
+            self.groups.push(Tracked::observe(self.shard.get(), &view, group, known, self.moment));
+        }
+        // A stream that appears with old entries was renamed or restored, which is no burst of traffic.
+        let is_young = before.is_some_and(|before| view.first_id.ms >= before.moment.now);
+        let start = if is_young { 0 } else { view.added };
+        let known = known.map(|known| known.figures);
+        let name_start = self.streams.last().map_or(0, |last| last.name.end);
+        self.streams.push(Figures {
+            position: view.key.position(),
+            db: view.key.database().get(),
+            name: name_start..name_start + view.key.name().len(),
+            entries: view.length,
+            bytes: view.bytes(),
+            last_id: view.last_id,
+            added: view.added,
+            added_before: known
+                .map_or(Marks::at(start), |known| known.added_before)
+                .next(view.added, self.moment),
+            added_last_minute: known.map_or(start, |known| known.added_last_minute),
+            invalid_times: view
+                .invalid_times()
+                .map(|invalid| u32::try_from(invalid.count).unwrap_or(u32::MAX)),
+            groups: first_group..self.groups.len() as u32,
+            history: known.and_then(|known| known.history.clone()),
+        });
+    }
+
+    /// Adds a point to the histories. The caller's timer decides when a minute is over.
+    pub fn close_minute(&mut self) {
+        let began_at = std::mem::replace(&mut self.minute_began_at, self.moment.now);
+        let seconds = self.moment.now.saturating_sub(began_at).max(1000) as f64 / 1000.0;
+        let rates = self.streams.iter_mut().map(|figures| {
+            let added = figures.added - std::mem::replace(&mut figures.added_last_minute, figures.added);
+            (figures.history.take().map(Arc::unwrap_or_clone).unwrap_or_default(), added as f64 / seconds)
+        });
+        for (place, history) in largest_histories(rates) {
+            self.streams[place].history = Some(Arc::new(history));
+        }
+        let backlogs = self.groups.iter_mut().map(|tracked| {
+            tracked.close_minute(self.moment);
+            (std::mem::take(&mut tracked.row.history), tracked.row.backlog() as f64)
+        });
+        for (place, history) in largest_histories(backlogs) {
+            self.groups[place].row.history = history;
+        }
+        self.sum_up();
+    }
+
+    fn sum_up(&mut self) {
+        let mut totals = Totals::default();
+        self.streams().for_each(|stream| stream.add_to(&mut totals));
+        self.groups().for_each(|group| totals.add_group(group));
+        self.totals = totals;
+    }
+}
+
+/// Takes each row's history and its next point. Returns the histories worth keeping, with the places of their rows.
+fn largest_histories(rows: impl Iterator<Item = (Vec<f64>, f64)>) -> Vec<(usize, Vec<f64>)> {
+    let mut found = Vec::new();
+    for (place, (mut history, point)) in rows.enumerate() {
+        history.drain(..history.len().saturating_sub(HISTORY_MINUTES - 1));
+        let peak = history.iter().copied().fold(point, f64::max);
+        if peak > 0.0 {
+            history.push(point);
+            found.push((peak, place, history));
+        }
+    }
+    found.sort_by(|one, other| other.0.total_cmp(&one.0));
+    found.into_iter().take(HISTORIES_MAX).map(|(_, place, history)| (place, history)).collect()
+}
+
+/// A table in the making. The machine may change between steps.
+pub struct Walk<'a> {
+    before: Option<&'a Table>,
+    place_before: usize,
+    next: StreamKey,
+    table: Table,
+}
+
+impl<'a> Walk<'a> {
+    pub fn begin(shard: ShardId, before: Option<&'a Table>, now: UnixMillis) -> Self {
+        let mut table = Table::after(before, shard, now);
+        table.streams.reserve(before.map_or(0, |before| before.streams.len()));
+        table.names.reserve(before.map_or(0, |before| before.names.len()));
+        table.groups.reserve(before.map_or(0, |before| before.groups.len()));
+        Self { before, place_before: 0, next: StreamKey::lower_bound(KeyPosition::START), table }
+    }
+
+    /// Reads the next streams, and returns whether any are left.
+    pub fn step(&mut self, machine: &Machine) -> bool {
+        let (from, now) = (self.next.clone(), UnixMillis::new(self.table.moment.now));
+        let (mut rest, mut views, mut rows) =
+            (machine.views_from(&from), Vec::with_capacity(ROWS_PER_STEP), 0);
+        while rows < ROWS_PER_STEP
+            && let Some(view) = rest.next()
+        {
+            rows += 1 + view.groups().len();
+            views.push(view);
+        }
+        views.retain(|view| view.exists_at(now));
+        self.place_before = self.table.extend(&views, self.before, self.place_before);
+        let Some(next) = rest.next() else { return false };
+        self.next = next.key.clone();
+        true
+    }
+
+    pub fn finish(mut self) -> Table {
+        self.table.sum_up();
+        self.table
+    }
+}

@@ -1,0 +1,80 @@
+//! Rates, and lists that are merged from several shards.
+
+use rivermark_inspect::{ListRequest, Parameters, Sight, select};
+
+use crate::{MINUTE, Replica};
+
+#[test]
+fn rates_do_not_depend_on_how_often_somebody_asks() {
+    let mut replica = Replica::with("XADD old * f v; XADD brief * f v; PEXPIRE brief 50");
+    assert_eq!(replica.walk().totals().added_per_second, None);
+    for step in 1..200 {
+        let totals = replica.after(100).run("XADD s * f v").walk().totals();
+        assert_eq!((totals.streams, totals.added_per_second), (2, (step >= 10).then_some(10.0)));
+    }
+    assert_eq!(replica.after(MINUTE).run("RENAME s t").walk().totals().added_per_second, Some(0.0));
+}
+
+#[test]
+fn only_the_thousand_busiest_streams_have_a_history() {
+    let mut replica = Replica::with("XADD idle * f v");
+    replica.walk();
+    let busy: String = (0..2000).map(|number| format!("XADD s{} * f v;", number / 2)).collect();
+    let table = replica.after(MINUTE).run(&busy).run("XADD slow * f v").walk();
+    table.close_minute();
+    let rows = table.streams().map(|stream| stream.row());
+    let mut without: Vec<String> =
+        rows.filter(|row| row.history.is_empty()).map(|row| row.stream.to_string()).collect();
+    without.sort();
+    assert_eq!(without, ["idle", "slow"]);
+}
+
+#[test]
+fn pages_of_several_shards_are_slices_of_one_order_of_what_the_user_may_see() {
+    let commands = |shard: usize| -> String {
+        (shard..900)
+            .step_by(3)
+            .map(|number| format!("XADD s{number} * f v;").repeat(1 + number % 4))
+            .collect()
+    };
+    let mut replicas = [0, 1, 2].map(|shard| Replica::with(&commands(shard)));
+    let may = |_: Sight, _: u8, name: &[u8]| !name.ends_with(b"7");
+    let visible = (0..900u64).filter(|number| number % 10 != 7);
+    let mut expected: Vec<(u64, String)> =
+        visible.map(|number| (1 + number % 4, format!("s{number}"))).collect();
+    expected.sort_by(|one, other| (other.0, &one.1).cmp(&(one.0, &other.1)));
+    for reverse in [false, true] {
+        for (page, slice) in expected.chunks(200).enumerate() {
+            let query = format!("sort=entries&limit=200&offset={}&reverse={reverse}", page * 200);
+            let request = ListRequest::parse(&Parameters::parse(query.as_bytes())).expect("valid");
+            let parts = replicas.iter_mut().map(|replica| select::streams(replica.walk(), &request, &may));
+            let listing = select::merge(&request, parts.collect(), Vec::new(), 0);
+            assert_eq!(
+                (listing.matched, listing.totals.entries),
+                (810, expected.iter().map(|row| row.0).sum())
+            );
+            assert_eq!(
+                listing.rows.iter().map(|row| (row.entries, row.stream.to_string())).collect::<Vec<_>>(),
+                slice
+            );
+        }
+        expected.reverse();
+    }
+}
+
+#[test]
+fn values_that_are_no_times_are_counted_once_a_worker_asks_for_their_field() {
+    let mut replica = Replica::with("XADD jobs 1 run_at soon; XADD jobs 2 run_at 5; XADD jobs 3 other x");
+    let counts = |replica: &mut Replica| {
+        let table = replica.walk();
+        (table.streams().next().expect("a stream").row().invalid_times, table.totals().invalid_times)
+    };
+    assert_eq!(counts(&mut replica), (None, 0));
+    let request = crate::Request::from_arguments(["XRANGEBYSCORE", "jobs", "-", "+"]);
+    let parsed = crate::resolve(&request).and_then(|spec| spec.parse(&request, Default::default()));
+    let Ok(crate::Parsed::Query(query)) = parsed else { panic!("not a query") };
+    replica.machine.query(crate::UnixMillis::new(replica.now), &query);
+    assert_eq!(counts(&mut replica), (Some(1), 1));
+    assert_eq!(counts(replica.run("XADD jobs 4 run_at 02/09/2026")), (Some(2), 2));
+    assert_eq!(counts(replica.run("XDEL jobs 4; XTRIM jobs MAXLEN 2")), (Some(0), 0));
+}

@@ -1,0 +1,66 @@
+//! The survey of a real machine, on a clock that the tests move.
+
+mod lists;
+mod peeking;
+mod requests;
+mod states;
+
+use rivermark_commands::command::Settings;
+use rivermark_commands::{Batch, Command, PartBuilder};
+use rivermark_inspect::{GroupRow, Table, Walk};
+use rivermark_protocol::commands::resolve;
+use rivermark_protocol::{Parsed, Request};
+use rivermark_stream::Machine;
+use rivermark_types::{DatabaseIndex, SessionId, ShardId, UnixMillis};
+
+const MINUTE: u64 = 60_000;
+
+struct Replica {
+    machine: Machine,
+    table: Option<Table>,
+    now: u64,
+}
+
+impl Replica {
+    fn with(commands: &str) -> Self {
+        let mut replica =
+            Self { machine: Machine::new(Settings::default()), table: None, now: 1_770_000_000_000 };
+        replica.run(commands);
+        replica
+    }
+
+    /// Applies commands that are separated by semicolons.
+    fn run(&mut self, commands: &str) -> &mut Self {
+        let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
+        for line in commands.split_terminator(';') {
+            let request = Request::from_arguments(line.split_whitespace());
+            match resolve(&request)
+                .and_then(|spec| spec.parse(&request, DatabaseIndex::default()))
+                .expect(line)
+            {
+                Parsed::Command(command) => part.push(&command),
+                Parsed::ReadGroup(read) => part.push(&Command::XReadGroup(read.read)),
+                _ => panic!("{line} changes nothing"),
+            }
+        }
+        self.machine.apply(&Batch { stamp: UnixMillis::new(self.now), parts: vec![part.finish()] });
+        self
+    }
+
+    fn after(&mut self, ms: u64) -> &mut Self {
+        self.now += ms;
+        self
+    }
+
+    fn walk(&mut self) -> &mut Table {
+        let mut walk = Walk::begin(ShardId::new(1), self.table.as_ref(), UnixMillis::new(self.now));
+        while walk.step(&self.machine) {}
+        let table = walk.finish();
+        self.table.insert(table)
+    }
+
+    /// The only group, after a walk.
+    fn group(&mut self) -> GroupRow {
+        self.walk().streams().flat_map(|stream| stream.groups()).next().expect("a group").clone()
+    }
+}
