@@ -1,5 +1,4 @@
-//! Exports the simulation's stand-ins for functions of the C library, so that code which looks those up at
-//! run time finds them.
+//! Exports the simulation's replacements for libc functions, so that code which looks them up at run time finds them.
 
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");

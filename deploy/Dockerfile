@@ -6,7 +6,7 @@ WORKDIR /source
 COPY . .
 # The C library is linked into the binary, because the image contains nothing else.
 ENV RUSTFLAGS="-C target-feature=+crt-static"
-# With an explicit target, that flag spares procedural macros. The Rust image has only its own architecture's target.
+# With an explicit target, that flag does not apply to procedural macros. The Rust image has only its own architecture's target.
 RUN target="$(rustc --print host-tuple)" \
     && cargo build --profile shipped --locked --target "$target" --bin rivermark \
     && mkdir -p /root-of-image/data /root-of-image/secret /root-of-image/etc/rivermark \

@@ -1,7 +1,7 @@
-//! A client of the cluster that records what it does.
+//! A cluster client that records its operations in the history.
 //!
-//! It prefers its home node and uses the others while that one is away. After an operation of unknown
-//! outcome, it continues as a new process in the history, on a new connection.
+//! It prefers its home node and uses the others while that node is down. After an operation with an unknown outcome, it
+//! continues as a new process in the history, on a new connection.
 
 use std::sync::Arc;
 use std::thread::sleep;
@@ -20,11 +20,11 @@ pub const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum CallResult {
     Reply(Reply),
-    /// It was not done; holds the error's text.
+    /// The command was not applied. Holds the error text.
     Refused(String),
-    /// It may have been done.
+    /// The command may have been applied.
     Unknown,
     /// No node could be reached; nothing was sent.
     Unsent,
@@ -46,16 +46,16 @@ impl Client {
         Self { recorder, home: home % ports.len(), ports, connection: None, process, unsent: 0 }
     }
 
-    /// Sends an operation, and records its beginning and its end.
+    /// Sends an operation, and records its invocation and completion.
     ///
     /// # Panics
     /// If it is not an operation that workloads send.
-    pub fn call(&mut self, operation: Operation) -> Answer {
+    pub fn call(&mut self, operation: Operation) -> CallResult {
         let words = commands::words(&operation).expect("workloads send only what commands.rs knows");
         let Some(mut connection) = self.connection.take().or_else(|| self.connect()) else {
             self.unsent += 1;
             sleep(RECONNECT_PAUSE);
-            return Answer::Unsent;
+            return CallResult::Unsent;
         };
         self.recorder.record(self.process, EventKind::Invoke { operation: operation.clone() });
         let wire = match connection.command(&words) {
@@ -68,14 +68,14 @@ impl Client {
             }
             self.recorder.record(self.process, EventKind::Fail { error: error.clone() });
             self.connection = Some(connection);
-            return Answer::Refused(error);
+            return CallResult::Refused(error);
         }
-        let Some(reply) = commands::understand(&operation, &wire) else {
-            return self.give_up(format!("not understood: {wire:?}"));
+        let Some(reply) = commands::parse_reply(&operation, &wire) else {
+            return self.give_up(format!("unexpected reply: {wire:?}"));
         };
         self.recorder.record(self.process, EventKind::Ok { reply: reply.clone() });
         self.connection = Some(connection);
-        Answer::Reply(reply)
+        CallResult::Reply(reply)
     }
 
     /// Adds an entry to each stream in one transaction, and records it. Without a connection, it does nothing.
@@ -95,7 +95,7 @@ impl Client {
     }
 
     /// Drops the connection, so that the next operation uses the home node if that is back.
-    pub fn go_home(&mut self) {
+    pub fn drop_connection(&mut self) {
         self.connection = None;
     }
 
@@ -104,10 +104,10 @@ impl Client {
         self.unsent
     }
 
-    fn give_up(&mut self, reason: String) -> Answer {
+    fn give_up(&mut self, reason: String) -> CallResult {
         self.recorder.record(self.process, EventKind::Unknown { reason });
         self.process = self.recorder.new_process();
-        Answer::Unknown
+        CallResult::Unknown
     }
 
     fn connect(&self) -> Option<Connection> {

@@ -1,4 +1,4 @@
-//! Translates operations of the history into commands, and replies of the server into those of the history.
+//! Translates history operations into commands, and server replies into history replies.
 
 use rivermark_oracle::Operation;
 use rivermark_oracle::observation::FinalPending;
@@ -10,15 +10,15 @@ use rivermark_types::EntryId;
 
 /// The entry field that holds the payload token.
 const FIELD: &str = "payload";
-/// How long a blocking read waits; short, so that clients go on.
+/// How long a blocking read waits. It is short, so that clients keep making progress.
 const BLOCK_MS: &str = "300";
-/// Error codes by which the server says that it did nothing. Any other code means an unknown outcome.
+/// Error codes which guarantee that the command was not applied. Any other code means an unknown outcome.
 const REFUSALS: &[&str] =
     &["ERR", "NOGROUP", "BUSYGROUP", "WRONGTYPE", "CLUSTERDOWN", "TRYAGAIN", "MOVED", "ASK", "LOADING"];
-/// An internal error says nothing about what was done, despite its code.
+/// An internal error has an unknown outcome, despite its code.
 const INTERNAL: &str = "ERR internal error";
 
-/// The words of the command; none for an operation that this workload does not send.
+/// The command's arguments, or `None` for an operation that this workload does not send.
 pub fn words(operation: &Operation) -> Option<Vec<String>> {
     let mut words = Words::default();
     match operation {
@@ -95,8 +95,8 @@ impl Words {
     }
 }
 
-/// Interprets a reply; none if it is not of the kind that the command gets.
-pub fn understand(operation: &Operation, wire: &Wire) -> Option<Reply> {
+/// Parses a reply. Returns `None` if it has the wrong type for the command.
+pub fn parse_reply(operation: &Operation, wire: &Wire) -> Option<Reply> {
     match operation {
         Operation::Xadd { .. } => id(wire).map(|id| Reply::Added { id }),
         Operation::Xlen { .. } | Operation::Xack { .. } => match wire {
@@ -106,12 +106,12 @@ pub fn understand(operation: &Operation, wire: &Wire) -> Option<Reply> {
         Operation::Xrange { .. } | Operation::Xrevrange { .. } => {
             entries(wire).map(|entries| Reply::Entries { entries })
         }
-        Operation::Xread { key, .. } => match of_one_stream(wire, key)? {
+        Operation::Xread { key, .. } => match single_stream_entries(wire, key)? {
             Some(list) => entries(list).map(|entries| Reply::Entries { entries }),
             None => Some(Reply::Entries { entries: Vec::new() }),
         },
         Operation::XgroupCreate { .. } => (wire.text()? == "OK").then_some(Reply::Done),
-        Operation::Xreadgroup { key, .. } => match of_one_stream(wire, key)? {
+        Operation::Xreadgroup { key, .. } => match single_stream_entries(wire, key)? {
             Some(list) => deliveries(list).map(|entries| Reply::Deliveries { entries }),
             None => Some(Reply::Deliveries { entries: Vec::new() }),
         },
@@ -125,7 +125,7 @@ pub fn understand(operation: &Operation, wire: &Wire) -> Option<Reply> {
 }
 
 /// The list for the one stream of an XREAD; `Some(None)` for a null reply.
-fn of_one_stream<'a>(wire: &'a Wire, key: &str) -> Option<Option<&'a Wire>> {
+fn single_stream_entries<'a>(wire: &'a Wire, key: &str) -> Option<Option<&'a Wire>> {
     if matches!(wire, Wire::NilArray | Wire::NilBulk | Wire::Null) {
         return Some(None);
     }
@@ -182,7 +182,7 @@ fn array(wire: &Wire) -> Option<&[Wire]> {
     }
 }
 
-/// Whether an error means that nothing was done.
+/// Whether an error guarantees that the command was not applied.
 pub fn is_refusal(error: &str) -> bool {
     let code = error.split(' ').next().unwrap_or_default();
     REFUSALS.contains(&code) && !error.starts_with(INTERNAL)

@@ -1,5 +1,5 @@
-//! The composition of `deploy/compose`. Faults are injected through the container engine, and from the host
-//! through its side of the network and the disks.
+//! The Compose cluster in `deploy/compose`. Faults are injected through the container engine, and through the host's
+//! side of the network and the disks.
 //!
 //! Each node keeps its data on a small file system of its own, so that its disk can be filled.
 
@@ -12,49 +12,49 @@ use std::thread::sleep;
 use anyhow::{Context, Result, ensure};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use rivermark_tests::compose::{Changes, SERVICES};
+use rivermark_tests::compose::{Overrides, SERVICES};
 use rivermark_tests::corruption::damage;
 use rivermark_tests::{Compose, Connection};
 
 use crate::directories;
-use crate::test_cluster::{COPY_AGE, Kind, Rig, wait_until_whole};
+use crate::test_cluster::{COPY_AGE, FaultKind, TestCluster, wait_until_rebuilt};
 
 const NODES: u16 = 3;
 const ROUTER: u16 = 3;
-/// Room for log files in use and kept for reuse, two snapshots per shard, and what a fault writes.
+/// Enough for active and recycled log segments, two snapshots per shard, and the data that a fault writes.
 const DISK_MIB: u64 = 1024;
 const SKEW_MS: i64 = 30_000;
-/// Values written while a disk is full: more than the log file in use has room for.
+/// Values written while a disk is full: more than fit into the active log segment.
 const PRESSURE_VALUES: usize = 160;
 const PRESSURE_VALUE_BYTES: usize = 512 * 1024;
 const STOP_SECONDS: &str = "20";
 /// Delays everything that a slow node sends.
-const LATE: &str = "netem delay 150ms 50ms";
-/// For kernels that cannot delay packets: a line so narrow that packets wait as long.
-const NARROW: &str = "tbf rate 1mbit burst 8kb latency 200ms";
+const DELAY_QDISC: &str = "netem delay 150ms 50ms";
+/// For kernels without netem: a rate limit so low that packets queue for about as long.
+const RATE_LIMIT_QDISC: &str = "tbf rate 1mbit burst 8kb latency 200ms";
 
-const KINDS: &[(Kind, u32)] = &[
-    (Kind::Kill, 6),
-    (Kind::Pause, 4),
-    (Kind::Terminate, 3),
-    (Kind::KillAll, 2),
-    (Kind::RollingRestart, 2),
-    (Kind::Disconnect, 3),
-    (Kind::OneWay, 4),
-    (Kind::Lossy, 3),
-    (Kind::Slow, 3),
-    (Kind::Decay, 3),
-    (Kind::DiskLost, 3),
-    (Kind::FillingInterrupted, 3),
-    (Kind::FolderPutBack, 3),
-    (Kind::DiskFull, 2),
-    (Kind::ClockSkew, 3),
-    (Kind::Newcomer, 2),
+const KINDS: &[(FaultKind, u32)] = &[
+    (FaultKind::Kill, 6),
+    (FaultKind::Pause, 4),
+    (FaultKind::Terminate, 3),
+    (FaultKind::KillAll, 2),
+    (FaultKind::RollingRestart, 2),
+    (FaultKind::Disconnect, 3),
+    (FaultKind::OneWay, 4),
+    (FaultKind::Lossy, 3),
+    (FaultKind::Slow, 3),
+    (FaultKind::Corruption, 3),
+    (FaultKind::DiskLost, 3),
+    (FaultKind::RebuildInterrupted, 3),
+    (FaultKind::DirectoryRestored, 3),
+    (FaultKind::DiskFull, 2),
+    (FaultKind::ClockSkew, 3),
+    (FaultKind::AddNode, 2),
 ];
 
 pub struct Containers {
     // Dropped before the disks, which cannot be taken away from running containers.
-    composition: Compose,
+    compose: Compose,
     disks: Vec<Disk>,
     image: String,
     next_id: u16,
@@ -75,12 +75,12 @@ impl Disk {
         run(Command::new("mkfs.ext4").args(["-q", "-m", "0"]).arg(&image))?;
         run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(&folder))?;
         let disk = Self { folder };
-        disk.give_to_node()?;
+        disk.chown_to_node()?;
         Ok(disk)
     }
 
     /// Makes the image's user the owner of everything on the disk.
-    fn give_to_node(&self) -> Result<()> {
+    fn chown_to_node(&self) -> Result<()> {
         run(Command::new("chown").args(["--recursive", "10001:10001"]).arg(&self.folder)).map(drop)
     }
 
@@ -111,7 +111,7 @@ impl Drop for Disk {
 }
 
 impl Containers {
-    /// Starts the composition with this image, and with disks in `folder`.
+    /// Starts the Compose cluster with this image, and with disks in `folder`.
     ///
     /// # Errors
     /// If this process may not mount file systems.
@@ -121,16 +121,16 @@ impl Containers {
         let folder = folder.canonicalize()?;
         let disks =
             (0..NODES).map(|node| Disk::make(folder.join(node.to_string()))).collect::<Result<_>>()?;
-        let changes = Changes {
+        let changes = Overrides {
             file: Path::new(env!("CARGO_MANIFEST_DIR")).join("cluster/compose.yml"),
             variables: vec![("CHAOS_DISKS".to_owned(), folder.display().to_string())],
         };
-        let composition = Compose::start_changed(image, Some(changes));
-        Ok(Self { composition, disks, image: image.to_owned(), next_id: 4, random: StdRng::seed_from_u64(0) })
+        let compose = Compose::start_with_overrides(image, Some(changes));
+        Ok(Self { compose, disks, image: image.to_owned(), next_id: 4, random: StdRng::seed_from_u64(0) })
     }
 
     fn docker(&self, arguments: &[&str], node: u16) -> Result<String> {
-        let container = self.composition.container(SERVICES[usize::from(node)]);
+        let container = self.compose.container(SERVICES[usize::from(node)]);
         run(Command::new("docker").args(arguments).arg(container))
     }
 
@@ -140,11 +140,11 @@ impl Containers {
     }
 
     /// Starts nodes that are down, and waits until all are healthy.
-    fn bring_back(&self) -> Result<()> {
+    fn start_all(&self) -> Result<()> {
         for node in 0..NODES {
             self.docker(&["start"], node)?;
         }
-        self.composition.wait_until_healthy(&SERVICES);
+        self.compose.wait_until_healthy(&SERVICES);
         Ok(())
     }
 
@@ -153,39 +153,39 @@ impl Containers {
         Ok(self.docker(&["inspect", "--format", format], node)?.trim().to_owned())
     }
 
-    /// A command to which a program of the host can be appended, to run in a node's own network.
-    fn in_network(&self, node: u16) -> Result<Command> {
+    /// Builds a command that runs a host program, appended by the caller, in a node's network namespace.
+    fn in_network_namespace(&self, node: u16) -> Result<Command> {
         let pid = self.docker(&["inspect", "--format", "{{.State.Pid}}"], node)?;
         let mut command = Command::new("nsenter");
         command.args(["--net", "--target", pid.trim()]);
         Ok(command)
     }
 
-    /// Loads these rules into the packet filter of a node's own network.
+    /// Loads nftables rules into a node's network namespace.
     fn filter(&self, node: u16, rules: &str) -> Result<()> {
         let mut nft = self
-            .in_network(node)?
+            .in_network_namespace(node)?
             .args(["nft", "-f", "-"])
             .stdin(Stdio::piped())
             .spawn()
             .context("nsenter")?;
         nft.stdin.take().context("stdin is piped")?.write_all(rules.as_bytes())?;
-        ensure!(nft.wait()?.success(), "nft refused:\n{rules}");
+        ensure!(nft.wait()?.success(), "nft rejected these rules:\n{rules}");
         Ok(())
     }
 
-    /// Changes the queue of packets that the node sends, with arguments for `tc qdisc`.
+    /// Changes the node's egress queue, with arguments for `tc qdisc`.
     fn slow_down(&self, node: u16, change: &str) -> Result<()> {
-        run(self.in_network(node)?.args(["tc", "qdisc"]).args(change.split(' '))).map(drop)
+        run(self.in_network_namespace(node)?.args(["tc", "qdisc"]).args(change.split(' '))).map(drop)
     }
 
-    fn drop_packets(&self, node: u16, kind: Kind) -> Result<()> {
+    fn drop_packets(&self, node: u16, kind: FaultKind) -> Result<()> {
         let others = (0..NODES).filter(|other| *other != node);
         let addresses = others.map(|other| self.address(other)).collect::<Result<Vec<_>>>()?;
         let chain = |hook, rule: &str| {
             format!("chain {hook} {{ type filter hook {hook} priority 0; {rule} drop; }}\n")
         };
-        let chains = if kind == Kind::OneWay {
+        let chains = if kind == FaultKind::OneWay {
             chain("input", &format!("ip saddr {}", addresses[0]))
         } else {
             let (all, some) = (addresses.join(", "), "numgen random mod 100 < 20");
@@ -196,7 +196,7 @@ impl Containers {
     }
 
     fn skew(&self, node: u16, skew_ms: i64) -> Result<()> {
-        let skewed = Connection::open(self.composition.port(node))?.command(&[
+        let skewed = Connection::open(self.compose.port(node))?.command(&[
             "DEBUG",
             "SET-CLOCK-SKEW",
             &skew_ms.to_string(),
@@ -205,10 +205,9 @@ impl Containers {
         Ok(())
     }
 
-    /// Writes more than the log on a full disk can take. Replies do not matter here, since other clients
-    /// check theirs.
-    fn press(&self, node: u16) -> Result<()> {
-        let mut connection = Connection::open(self.composition.port((node + 1) % NODES))?;
+    /// Writes more than the log on a full disk can hold. The replies are ignored, since the other clients check theirs.
+    fn write_ballast(&self, node: u16) -> Result<()> {
+        let mut connection = Connection::open(self.compose.port((node + 1) % NODES))?;
         let value = "x".repeat(PRESSURE_VALUE_BYTES);
         for number in 0..PRESSURE_VALUES {
             let key = format!("ballast:{}", number % 8);
@@ -217,29 +216,29 @@ impl Containers {
         Ok(())
     }
 
-    fn newcomer(&self) -> String {
-        format!("{}-{}", self.composition.container("newcomer"), self.next_id)
+    fn extra_node_name(&self) -> String {
+        format!("{}-{}", self.compose.container("newcomer"), self.next_id)
     }
 
     fn operate(&self, arguments: &[&str]) -> Result<()> {
-        let node = self.composition.container(SERVICES[0]);
+        let node = self.compose.container(SERVICES[0]);
         run(Command::new("docker").args(["exec", &node, "/rivermark", "cluster"]).args(arguments)).map(drop)
     }
 
-    fn add_newcomer(&self) -> Result<()> {
-        let (name, id) = (self.newcomer(), self.next_id);
+    fn add_extra_node(&self) -> Result<()> {
+        let (name, id) = (self.extra_node_name(), self.next_id);
         let host = format!("newcomer-{id}");
         let settings = [("RESP", 6379), ("RPC", 16379), ("HTTP", 8379)]
             .map(|(what, port)| format!("RIVERMARK_ADVERTISE_{what}_ADDRESS={host}:{port}"));
         let configuration = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/compose/rivermark.toml");
         let mut start = Command::new("docker");
-        start.args(["run", "--detach", "--name", &name, "--network", &self.composition.network()]);
+        start.args(["run", "--detach", "--name", &name, "--network", &self.compose.network()]);
         start.args(["--network-alias", &host, "--env", &format!("RIVERMARK_NODE_ID={id}")]);
         for setting in &settings {
             start.args(["--env", setting]);
         }
         start.args(["--env", "RIVERMARK_CLUSTER_SECRET_FILE=/secret/cluster-secret"]);
-        start.args(["--volume", &format!("{}:/secret:ro", self.composition.secret())]);
+        start.args(["--volume", &format!("{}:/secret:ro", self.compose.secret())]);
         start
             .arg("--volume")
             .arg(format!("{}:/etc/rivermark.toml:ro", configuration.canonicalize()?.display()));
@@ -256,114 +255,116 @@ impl Containers {
 
 impl Drop for Containers {
     fn drop(&mut self) {
-        // The new node does not belong to the composition, which could not remove the network while the node
-        // uses it.
-        let _ = Command::new("docker").args(["rm", "--force", "--volumes", &self.newcomer()]).output();
+        // The new node is not part of the Compose project, whose network cannot be removed while the node uses it.
+        let _ = Command::new("docker").args(["rm", "--force", "--volumes", &self.extra_node_name()]).output();
     }
 }
 
-impl Rig for Containers {
+impl TestCluster for Containers {
     fn ports(&self) -> Vec<u16> {
-        (0..=ROUTER).map(|service| self.composition.port(service)).collect()
+        (0..=ROUTER).map(|service| self.compose.port(service)).collect()
     }
 
     fn http_ports(&self) -> Vec<u16> {
-        (0..=ROUTER).map(|service| self.composition.http_port(service)).collect()
+        (0..=ROUTER).map(|service| self.compose.http_port(service)).collect()
     }
 
-    fn kinds(&self) -> &'static [(Kind, u32)] {
+    fn kinds(&self) -> &'static [(FaultKind, u32)] {
         KINDS
     }
 
-    fn inject(&mut self, kind: Kind, node: u16) -> Result<()> {
+    fn inject(&mut self, kind: FaultKind, node: u16) -> Result<()> {
         match kind {
-            Kind::Kill => self.docker(&["kill"], node).map(drop),
-            Kind::KillAll => (0..NODES).try_for_each(|node| self.docker(&["kill"], node).map(drop)),
-            Kind::Pause => self.docker(&["pause"], node).map(drop),
-            Kind::Terminate => self.docker(&["stop", "--time", STOP_SECONDS], node).map(drop),
-            Kind::RollingRestart => (0..NODES).try_for_each(|node| {
+            FaultKind::Kill => self.docker(&["kill"], node).map(drop),
+            FaultKind::KillAll => (0..NODES).try_for_each(|node| self.docker(&["kill"], node).map(drop)),
+            FaultKind::Pause => self.docker(&["pause"], node).map(drop),
+            FaultKind::Terminate => self.docker(&["stop", "--time", STOP_SECONDS], node).map(drop),
+            FaultKind::RollingRestart => (0..NODES).try_for_each(|node| {
                 self.docker(&["restart", "--time", STOP_SECONDS], node)?;
-                self.composition.wait_until_healthy(&SERVICES);
+                self.compose.wait_until_healthy(&SERVICES);
                 Ok(())
             }),
-            Kind::Disconnect => {
-                self.docker(&["network", "disconnect", &self.composition.network()], node).map(drop)
+            FaultKind::Disconnect => {
+                self.docker(&["network", "disconnect", &self.compose.network()], node).map(drop)
             }
-            Kind::OneWay | Kind::Lossy => self.drop_packets(node, kind),
-            Kind::Slow => self
-                .slow_down(node, &format!("add dev eth0 root {LATE}"))
-                .or_else(|_| self.slow_down(node, &format!("add dev eth0 root {NARROW}"))),
-            Kind::Decay => {
+            FaultKind::OneWay | FaultKind::Lossy => self.drop_packets(node, kind),
+            FaultKind::Slow => self
+                .slow_down(node, &format!("add dev eth0 root {DELAY_QDISC}"))
+                .or_else(|_| self.slow_down(node, &format!("add dev eth0 root {RATE_LIMIT_QDISC}"))),
+            FaultKind::Corruption => {
                 self.docker(&["stop", "--time", STOP_SECONDS], node)?;
                 println!("{}", damage(&self.disks[usize::from(node)].folder, &mut self.random));
                 Ok(())
             }
-            Kind::DiskLost => self.lose_disk(node),
-            Kind::FillingInterrupted => {
+            FaultKind::DiskLost => self.lose_disk(node),
+            FaultKind::RebuildInterrupted => {
                 self.lose_disk(node)?;
                 self.docker(&["start"], node)?;
                 self.docker(&["kill"], (node + 1) % NODES).map(drop)
             }
-            Kind::FolderPutBack => {
+            FaultKind::DirectoryRestored => {
                 let folder = self.disks[usize::from(node)].folder.clone();
                 let copy = folder.with_extension("copy");
                 self.docker(&["stop", "--time", STOP_SECONDS], node)?;
                 directories::replace(&copy, &folder)?;
-                self.bring_back()?;
-                wait_until_whole(self.composition.http_port(node))?;
+                self.start_all()?;
+                wait_until_rebuilt(self.compose.http_port(node))?;
                 sleep(COPY_AGE);
                 self.docker(&["kill"], node)?;
                 directories::replace(&folder, &copy)?;
-                self.disks[usize::from(node)].give_to_node()
+                self.disks[usize::from(node)].chown_to_node()
             }
-            Kind::DiskFull => {
+            FaultKind::DiskFull => {
                 self.disks[usize::from(node)].fill()?;
-                self.press(node)
+                self.write_ballast(node)
             }
-            Kind::ClockSkew => self.skew(node, if node.is_multiple_of(2) { SKEW_MS } else { -SKEW_MS }),
-            Kind::Newcomer => self.add_newcomer(),
+            FaultKind::ClockSkew => self.skew(node, if node.is_multiple_of(2) { SKEW_MS } else { -SKEW_MS }),
+            FaultKind::AddNode => self.add_extra_node(),
         }
     }
 
-    fn heal(&mut self, kind: Kind, node: u16) -> Result<()> {
+    fn heal(&mut self, kind: FaultKind, node: u16) -> Result<()> {
         match kind {
-            Kind::Pause => drop(self.docker(&["unpause"], node)?),
-            Kind::Disconnect => {
-                let (alias, network) = (SERVICES[usize::from(node)], self.composition.network());
+            FaultKind::Pause => drop(self.docker(&["unpause"], node)?),
+            FaultKind::Disconnect => {
+                let (alias, network) = (SERVICES[usize::from(node)], self.compose.network());
                 self.docker(&["network", "connect", "--alias", alias, &network], node)?;
                 // The published port is lost with the network, and comes back with a restart.
                 self.docker(&["restart", "--time", STOP_SECONDS], node)?;
             }
-            Kind::OneWay | Kind::Lossy => self.filter(node, "delete table ip chaos\n")?,
-            Kind::Slow => self.slow_down(node, "del dev eth0 root")?,
-            Kind::Decay | Kind::DiskLost | Kind::FillingInterrupted | Kind::FolderPutBack => {
-                self.bring_back()?;
-                wait_until_whole(self.composition.http_port((node + 1) % NODES))?;
+            FaultKind::OneWay | FaultKind::Lossy => self.filter(node, "delete table ip chaos\n")?,
+            FaultKind::Slow => self.slow_down(node, "del dev eth0 root")?,
+            FaultKind::Corruption
+            | FaultKind::DiskLost
+            | FaultKind::RebuildInterrupted
+            | FaultKind::DirectoryRestored => {
+                self.start_all()?;
+                wait_until_rebuilt(self.compose.http_port((node + 1) % NODES))?;
             }
-            Kind::DiskFull => fs::remove_file(self.disks[usize::from(node)].filler())?,
-            Kind::ClockSkew => self.skew(node, 0)?,
-            Kind::Newcomer => {
+            FaultKind::DiskFull => fs::remove_file(self.disks[usize::from(node)].filler())?,
+            FaultKind::ClockSkew => self.skew(node, 0)?,
+            FaultKind::AddNode => {
                 self.operate(&["remove-node", &self.next_id.to_string()])?;
-                run(Command::new("docker").args(["rm", "--force", "--volumes", &self.newcomer()]))?;
+                run(Command::new("docker").args(["rm", "--force", "--volumes", &self.extra_node_name()]))?;
                 self.next_id += 1;
             }
-            Kind::Kill | Kind::KillAll | Kind::Terminate | Kind::RollingRestart => {}
+            FaultKind::Kill | FaultKind::KillAll | FaultKind::Terminate | FaultKind::RollingRestart => {}
         }
-        self.bring_back()
+        self.start_all()
     }
 
     fn doctor(&self) -> Option<serde_json::Value> {
-        let node = self.composition.container(SERVICES[0]);
+        let node = self.compose.container(SERVICES[0]);
         let output =
             Command::new("docker").args(["exec", &node, "/rivermark", "doctor", "--format", "json"]).output();
         serde_json::from_slice(&output.ok()?.stdout).ok()
     }
 
-    fn keep_logs(&self, folder: &Path) -> Result<()> {
+    fn save_logs(&self, folder: &Path) -> Result<()> {
         for service in SERVICES {
             let log = File::create(folder.join(format!("{service}.log")))?;
             let mut logs = Command::new("docker");
-            logs.arg("logs").arg(self.composition.container(service)).stdout(log.try_clone()?).stderr(log);
+            logs.arg("logs").arg(self.compose.container(service)).stdout(log.try_clone()?).stderr(log);
             logs.status()?;
         }
         Ok(())

@@ -1,5 +1,5 @@
-//! What operators and failing disks do to data folders. The folder itself stays, because it may be a mounted
-//! disk.
+//! Empties and replaces data directories, as operators and failing disks do. The directory itself stays, because it may
+//! be a mount point.
 
 use std::fs;
 use std::io;
@@ -18,7 +18,7 @@ pub fn empty(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Makes a folder contain exactly what another one contains.
+/// Replaces the contents of a directory with a copy of another one's.
 pub fn replace(folder: &Path, by: &Path) -> io::Result<()> {
     fs::create_dir_all(folder)?;
     empty(folder)?;
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_becomes_the_copy() {
+    fn replace_restores_an_exact_copy() {
         let base = std::env::temp_dir().join(format!("rivermark-folders-{}", std::process::id()));
         let (folder, copy) = (base.join("folder"), base.join("copy"));
         fs::create_dir_all(folder.join("log")).expect("made");
@@ -47,7 +47,7 @@ mod tests {
         replace(&copy, &folder).expect("copied");
         fs::write(folder.join("log/1"), "new").expect("written");
         fs::write(folder.join("more"), "new").expect("written");
-        replace(&folder, &copy).expect("put back");
+        replace(&folder, &copy).expect("restored");
         assert_eq!(fs::read(folder.join("log/1")).expect("there"), b"old");
         assert!(!folder.join("more").exists());
         fs::remove_dir_all(base).expect("removed");

@@ -14,7 +14,7 @@ use serde::Serialize;
 use crate::recorder::Recorder;
 
 const INTERVAL: Duration = Duration::from_millis(250);
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The leaders at one moment: node ids by shard, none for a shard without a known leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -25,18 +25,18 @@ pub struct Leaders {
     pub of: BTreeMap<u64, Option<u64>>,
 }
 
-/// Asks for the leaders at intervals.
+/// Polls the nodes for the current leaders.
 pub struct Observer {
     stop: Arc<AtomicBool>,
-    looking: JoinHandle<Vec<Leaders>>,
+    poller: JoinHandle<Vec<Leaders>>,
 }
 
 impl Observer {
-    /// Starts to ask, each time through the first node that answers.
+    /// Starts polling. Each poll uses the first node that responds.
     pub fn start(recorder: &Arc<Recorder>, http_ports: Vec<u16>) -> Self {
         let (stop, recorder) = (Arc::new(AtomicBool::new(false)), Arc::clone(recorder));
         let stopped = Arc::clone(&stop);
-        let looking = std::thread::spawn(move || {
+        let poller = std::thread::spawn(move || {
             let mut seen: Vec<Leaders> = Vec::new();
             while !stopped.load(Ordering::Relaxed) {
                 if let Some(of) = http_ports.iter().find_map(|port| leaders(*port).ok())
@@ -48,30 +48,30 @@ impl Observer {
             }
             seen
         });
-        Self { stop, looking }
+        Self { stop, poller }
     }
 
     /// Every change that was observed.
     pub fn finish(self) -> Vec<Leaders> {
         self.stop.store(true, Ordering::Relaxed);
-        self.looking.join().unwrap_or_default()
+        self.poller.join().unwrap_or_default()
     }
 }
 
 /// The status of the cluster, according to one node.
 pub fn status(port: u16) -> Result<serde_json::Value> {
-    let mut stream = TcpStream::connect_timeout(&SocketAddr::from(([127, 0, 0, 1], port)), ANSWER_MAX)?;
-    stream.set_read_timeout(Some(ANSWER_MAX))?;
+    let mut stream = TcpStream::connect_timeout(&SocketAddr::from(([127, 0, 0, 1], port)), REQUEST_TIMEOUT)?;
+    stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
     stream.write_all(b"GET /v1/status HTTP/1.0\r\nHost: chaos\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    let (_, body) = answer.split_once("\r\n\r\n").context("an answer has a body")?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    let (_, body) = response.split_once("\r\n\r\n").context("the HTTP response has no body")?;
     Ok(serde_json::from_str(body)?)
 }
 
 fn leaders(port: u16) -> Result<BTreeMap<u64, Option<u64>>> {
     let status = status(port)?;
-    let shards = status["shards"].as_array().context("a status has shards")?.iter();
-    let of_streams = shards.filter_map(|shard| Some((shard["id"].as_u64()?, shard["leader"].as_u64())));
-    Ok(of_streams.filter(|(id, _)| *id != 0).collect())
+    let shards = status["shards"].as_array().context("the status has no list of shards")?.iter();
+    let leaders = shards.filter_map(|shard| Some((shard["id"].as_u64()?, shard["leader"].as_u64())));
+    Ok(leaders.filter(|(id, _)| *id != 0).collect())
 }

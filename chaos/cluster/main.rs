@@ -1,6 +1,7 @@
-//! Chaos: a real cluster, real clients, real faults, and the oracle's verdict.
+//! The chaos test: injects real faults into a real cluster under load, and checks the clients' history with the oracle.
 //!
-//! `cargo xtask chaos` builds the server and runs this; docs/consistency.md says what it covers.
+//! `cargo xtask chaos` builds the server and runs this; docs/consistency.md says what it covers. Start reading at
+//! [`run`].
 
 mod client;
 mod commands;
@@ -39,17 +40,17 @@ use crate::nemesis::Nemesis;
 use crate::processes::Processes;
 use crate::recorder::Recorder;
 use crate::report::RunReport;
-use crate::test_cluster::Rig;
+use crate::test_cluster::TestCluster;
 use crate::workload::{STREAMS, Workload};
 
 const NODES: u16 = 3;
 const SHARDS: u16 = 3;
-/// How long clients go on after the last repair, to show that everything is answered again.
-const CALM: Duration = Duration::from_secs(5);
+/// How long clients keep running after the last repair, to show that every command gets a reply again.
+const RECOVERY_PERIOD: Duration = Duration::from_secs(5);
 /// Commands may still arrive this long after their client has given up.
-const SETTLE: Duration = Duration::from_secs(2);
+const SETTLE_TIME: Duration = Duration::from_secs(2);
 
-/// Injects faults into a cluster under load, and judges what its clients saw.
+/// Injects faults into a cluster under load, and checks what its clients saw.
 #[derive(Parser)]
 struct Arguments {
     /// Minutes during which faults are injected.
@@ -58,10 +59,10 @@ struct Arguments {
     /// Determines the faults and operations; random by default.
     #[arg(long)]
     seed: Option<u64>,
-    /// Parent of a folder, named after the seed, for the history, the report and the nodes' logs.
+    /// Output directory. The history, the report and the nodes' logs go to a subdirectory named after the seed.
     #[arg(long)]
     out: PathBuf,
-    /// Test the composition with this image instead of local processes: it allows more faults.
+    /// Test the Compose cluster with this image instead of local processes, which allows more kinds of faults.
     #[arg(long)]
     image: Option<String>,
 }
@@ -83,7 +84,7 @@ fn main() -> Result<ExitCode> {
     Ok(if report.judgement.passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn start(image: Option<&str>, folder: &Path) -> Result<Box<dyn Rig>> {
+fn start(image: Option<&str>, folder: &Path) -> Result<Box<dyn TestCluster>> {
     Ok(match image {
         Some(image) => Box::new(Containers::start(image, folder)?),
         None => Box::new(Processes::start(NODES, SHARDS)),
@@ -91,24 +92,24 @@ fn start(image: Option<&str>, folder: &Path) -> Result<Box<dyn Rig>> {
 }
 
 fn run(seed: u64, faults_for: Duration, image: Option<&str>, folder: &Path) -> Result<RunReport> {
-    let mut rig = start(image, folder)?;
+    let mut cluster = start(image, folder)?;
     let recorder = Arc::new(Recorder::create(&folder.join("history.jsonl"))?);
-    let ports: Arc<[u16]> = rig.ports().into();
+    let ports: Arc<[u16]> = cluster.ports().into();
     let mut operator = Client::new(Arc::clone(&recorder), Arc::clone(&ports), 0);
     workload::prepare(ports[0], &mut operator)?;
-    let observer = Observer::start(&recorder, rig.http_ports());
+    let observer = Observer::start(&recorder, cluster.http_ports());
     let clients = Workload::start(&recorder, &ports, seed);
-    let mut nemesis = Nemesis::new(seed, NODES, rig.kinds());
+    let mut nemesis = Nemesis::new(seed, NODES, cluster.kinds());
     let mut findings = Vec::new();
     let deadline = Instant::now() + faults_for;
-    // The harness panics if a node does not come back. That is a finding, and the history still counts.
-    let ended = catch_unwind(AssertUnwindSafe(|| nemesis.run(&mut *rig, &recorder, deadline)));
-    let came_back = matches!(ended, Ok(Ok(())));
+    // The harness panics if a node does not recover. That is a finding, and the history is still checked.
+    let ended = catch_unwind(AssertUnwindSafe(|| nemesis.run(&mut *cluster, &recorder, deadline)));
+    let has_recovered = matches!(ended, Ok(Ok(())));
     let healed_ns = nemesis.faults().last().map_or(0, |fault| fault.healed_ns);
     match ended {
-        Ok(Ok(())) => sleep(CALM),
+        Ok(Ok(())) => sleep(RECOVERY_PERIOD),
         Ok(Err(error)) => findings.push(format!("a fault could not be injected or healed: {error:#}")),
-        Err(_) => findings.push("a node or the cluster did not come back after a fault".to_owned()),
+        Err(_) => findings.push("a node or the cluster did not recover after a fault".to_owned()),
     }
     let (unsent, panicked) = clients.finish();
     if panicked > 0 {
@@ -116,14 +117,14 @@ fn run(seed: u64, faults_for: Duration, image: Option<&str>, folder: &Path) -> R
     }
     let leaders = observer.finish();
     let mut observation = None;
-    if came_back {
-        let (end, found) = end(&ports, &mut operator, healed_ns);
+    if has_recovered {
+        let (end, found) = read_final_state(&ports, &mut operator, healed_ns);
         observation = end;
         findings.extend(found);
-        findings.extend(differing_replicas(&*rig));
+        findings.extend(differing_replicas(&*cluster));
     }
-    rig.keep_logs(folder)?;
-    drop(rig);
+    cluster.save_logs(folder)?;
+    drop(cluster);
     let history = recorder.take()?;
     if let Some(observation) = &observation {
         serde_json::to_writer(
@@ -131,8 +132,8 @@ fn run(seed: u64, faults_for: Duration, image: Option<&str>, folder: &Path) -> R
             observation,
         )?;
     }
-    println!("judging {} events", history.events.len());
-    let judgement = verdict::judge(&history, observation.as_ref(), findings)?;
+    println!("checking {} events", history.events.len());
+    let judgement = verdict::evaluate(&history, observation.as_ref(), findings)?;
     let report = RunReport::new(seed, &history, nemesis.faults(), unsent, judgement)?;
     fs::write(
         folder.join("report.html"),
@@ -142,19 +143,19 @@ fn run(seed: u64, faults_for: Duration, image: Option<&str>, folder: &Path) -> R
 }
 
 /// Replicas that applied the same log must hold the same state. Returns a finding if they do not.
-fn differing_replicas(rig: &dyn Rig) -> Option<String> {
-    match rig.doctor() {
+fn differing_replicas(cluster: &dyn TestCluster) -> Option<String> {
+    match cluster.doctor() {
         Some(report) if report["replicas_differ"] == false => None,
         Some(report) => Some(format!("replicas differ: {report}")),
         None => Some("no node could compare the replicas".to_owned()),
     }
 }
 
-/// Drains the groups and reads the state at the end. Also returns what went wrong.
-fn end(ports: &[u16], operator: &mut Client, at_ns: u64) -> (Option<Observation>, Vec<String>) {
-    sleep(SETTLE);
+/// Drains the groups and reads the final state. Also returns any findings.
+fn read_final_state(ports: &[u16], operator: &mut Client, at_ns: u64) -> (Option<Observation>, Vec<String>) {
+    sleep(SETTLE_TIME);
     // Its connection is from before the faults.
-    operator.go_home();
+    operator.drop_connection();
     let mut findings = Vec::new();
     for key in STREAMS {
         match workload::drain(operator, key) {
@@ -171,6 +172,6 @@ fn end(ports: &[u16], operator: &mut Client, at_ns: u64) -> (Option<Observation>
             observation.healed = Some(Healed { at_ns, budget_ns });
             (Some(observation), differences)
         }
-        Err(error) => (None, vec![format!("reading the end: {error:#}")]),
+        Err(error) => (None, vec![format!("cannot read the final state: {error:#}")]),
     }
 }

@@ -1,7 +1,7 @@
 //! Injects faults one at a time, each followed by its repair and a quiet period.
 //!
-//! The seed determines the faults, the nodes that they hit and how long they last, but not what the cluster
-//! is doing at that moment. In the end, every node runs.
+//! The seed determines the faults, the nodes that they hit and how long they last, but not what the cluster is doing at
+//! that moment. All nodes are running at the end.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -12,12 +12,12 @@ use rand::{Rng, SeedableRng};
 use serde::Serialize;
 
 use crate::recorder::Recorder;
-use crate::test_cluster::{Kind, Rig};
+use crate::test_cluster::{FaultKind, TestCluster};
 
 /// A fault that was injected and repaired.
 #[derive(Clone, Debug, Serialize)]
 pub struct Fault {
-    pub kind: Kind,
+    pub kind: FaultKind,
     /// Counted from 0; none if the fault hit all nodes.
     pub node: Option<u16>,
     /// When it began, on the history's clock.
@@ -30,7 +30,7 @@ pub struct Fault {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Plan {
     quiet: Duration,
-    kind: Kind,
+    kind: FaultKind,
     node: u16,
     held: Duration,
 }
@@ -40,29 +40,34 @@ pub struct Nemesis {
     nodes: u16,
     /// Kinds that have not been injected yet, in the order of the list. They come first, so that a short run
     /// covers them all.
-    fresh: Vec<Kind>,
+    untried: Vec<FaultKind>,
     faults: Vec<Fault>,
 }
 
 impl Nemesis {
-    pub fn new(seed: u64, nodes: u16, kinds: &[(Kind, u32)]) -> Self {
-        let fresh = kinds.iter().rev().map(|(kind, _)| *kind).collect();
-        Self { random: StdRng::seed_from_u64(seed), nodes, fresh, faults: Vec::new() }
+    pub fn new(seed: u64, nodes: u16, kinds: &[(FaultKind, u32)]) -> Self {
+        let untried = kinds.iter().rev().map(|(kind, _)| *kind).collect();
+        Self { random: StdRng::seed_from_u64(seed), nodes, untried, faults: Vec::new() }
     }
 
     /// Injects faults until the deadline. The repair of the last one may end after it.
     ///
     /// # Errors
-    /// If a fault cannot be injected, or a node does not come back.
-    pub fn run(&mut self, rig: &mut dyn Rig, recorder: &Recorder, deadline: Instant) -> Result<()> {
+    /// If a fault cannot be injected, or a node does not recover.
+    pub fn run(
+        &mut self,
+        cluster: &mut dyn TestCluster,
+        recorder: &Recorder,
+        deadline: Instant,
+    ) -> Result<()> {
         loop {
-            let plan = self.plan(rig.kinds());
+            let plan = self.plan(cluster.kinds());
             if Instant::now() + plan.quiet >= deadline {
                 sleep(deadline.saturating_duration_since(Instant::now()));
                 return Ok(());
             }
             sleep(plan.quiet);
-            self.inject(plan, rig, recorder)?;
+            self.inject(plan, cluster, recorder)?;
         }
     }
 
@@ -70,10 +75,10 @@ impl Nemesis {
         &self.faults
     }
 
-    fn plan(&mut self, kinds: &[(Kind, u32)]) -> Plan {
+    fn plan(&mut self, kinds: &[(FaultKind, u32)]) -> Plan {
         let quiet = self.millis(1500, 5000);
         let node = self.random.random_range(0..self.nodes);
-        let kind = self.fresh.pop().unwrap_or_else(|| {
+        let kind = self.untried.pop().unwrap_or_else(|| {
             let mut at = self.random.random_range(0..kinds.iter().map(|(_, weight)| weight).sum());
             let hit = kinds.iter().find(|(_, weight)| {
                 let is_hit = at < *weight;
@@ -83,33 +88,37 @@ impl Nemesis {
             hit.expect("weights cover the range").0
         });
         let held = match kind {
-            Kind::Kill | Kind::Disconnect => self.millis(200, 6000),
-            Kind::Pause | Kind::OneWay | Kind::Lossy | Kind::Slow => self.millis(500, 6000),
-            Kind::Terminate | Kind::Decay | Kind::DiskFull | Kind::DiskLost | Kind::FolderPutBack => {
-                self.millis(0, 4000)
+            FaultKind::Kill | FaultKind::Disconnect => self.millis(200, 6000),
+            FaultKind::Pause | FaultKind::OneWay | FaultKind::Lossy | FaultKind::Slow => {
+                self.millis(500, 6000)
             }
-            Kind::FillingInterrupted => self.millis(200, 2000),
-            Kind::ClockSkew => self.millis(2000, 8000),
-            Kind::KillAll => self.millis(0, 2000),
-            Kind::RollingRestart | Kind::Newcomer => Duration::ZERO,
+            FaultKind::Terminate
+            | FaultKind::Corruption
+            | FaultKind::DiskFull
+            | FaultKind::DiskLost
+            | FaultKind::DirectoryRestored => self.millis(0, 4000),
+            FaultKind::RebuildInterrupted => self.millis(200, 2000),
+            FaultKind::ClockSkew => self.millis(2000, 8000),
+            FaultKind::KillAll => self.millis(0, 2000),
+            FaultKind::RollingRestart | FaultKind::AddNode => Duration::ZERO,
         };
         Plan { quiet, kind, node, held }
     }
 
-    fn millis(&mut self, least: u64, most: u64) -> Duration {
-        Duration::from_millis(self.random.random_range(least..=most))
+    fn millis(&mut self, min: u64, max: u64) -> Duration {
+        Duration::from_millis(self.random.random_range(min..=max))
     }
 
-    fn inject(&mut self, plan: Plan, rig: &mut dyn Rig, recorder: &Recorder) -> Result<()> {
+    fn inject(&mut self, plan: Plan, cluster: &mut dyn TestCluster, recorder: &Recorder) -> Result<()> {
         let Plan { kind, node, held, .. } = plan;
         let injected_ns = recorder.now_ns();
-        let injected = rig.inject(kind, node);
+        let injected = cluster.inject(kind, node);
         if injected.is_ok() {
             sleep(held);
         }
-        let healed = injected.and_then(|()| rig.heal(kind, node));
+        let healed = injected.and_then(|()| cluster.heal(kind, node));
         let healed_ns = recorder.now_ns();
-        let node = (!kind.is_of_all()).then_some(node);
+        let node = (!kind.is_cluster_wide()).then_some(node);
         println!(
             "{:>7.1} s  {kind:?} {node:?} for {:.1} s",
             seconds(injected_ns),
@@ -130,16 +139,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_gives_the_same_faults_again_and_another_seed_others() {
-        let kinds = [(Kind::Kill, 3), (Kind::Pause, 1), (Kind::KillAll, 1)];
+    fn the_seed_determines_the_faults() {
+        let kinds = [(FaultKind::Kill, 3), (FaultKind::Pause, 1), (FaultKind::KillAll, 1)];
         let plans = |seed| {
             let mut nemesis = Nemesis::new(seed, 3, &kinds);
             (0..100).map(|_| nemesis.plan(&kinds)).collect::<Vec<_>>()
         };
         assert_eq!(plans(7), plans(7));
         assert_ne!(plans(7), plans(8));
-        let first: Vec<Kind> = plans(7).iter().take(3).map(|plan| plan.kind).collect();
-        assert_eq!(first, kinds.map(|(kind, _)| kind), "each kind has its turn first");
+        let first: Vec<FaultKind> = plans(7).iter().take(3).map(|plan| plan.kind).collect();
+        assert_eq!(first, kinds.map(|(kind, _)| kind), "every kind is injected once first");
         for (kind, _) in kinds {
             assert!(plans(7)[3..].iter().any(|plan| plan.kind == kind), "{kind:?}");
         }

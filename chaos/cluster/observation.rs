@@ -1,4 +1,4 @@
-//! Reads the state at the end through every node, once faults are healed and groups are drained.
+//! Reads the final state through every node, once faults are healed and groups are drained.
 //!
 //! The first node's replies are the observation, and those of the others must be the same. Reads go through
 //! leaders, so this compares the routes to them, and shows nothing about the state of followers.
@@ -20,14 +20,16 @@ const PAGE: &str = "1000";
 /// The state that the first node shows, and how other nodes differ from it.
 ///
 /// # Errors
-/// If a node does not reply as it should, or a group is missing.
+/// If a node's reply is unexpected, or a group is missing.
 pub fn observe(ports: &[u16]) -> Result<(Observation, Vec<String>)> {
     let first = streams(&mut Connection::open(ports[0])?).context("node 0")?;
     let mut differences = Vec::new();
     for (node, port) in ports.iter().enumerate().skip(1) {
         let other = streams(&mut Connection::open(*port)?).with_context(|| format!("node {node}"))?;
         let differing = STREAMS.iter().filter(|key| first.get(**key) != other.get(**key));
-        differences.extend(differing.map(|key| format!("nodes 0 and {node} show different ends of {key}")));
+        differences.extend(
+            differing.map(|key| format!("nodes 0 and {node} return different final states for {key}")),
+        );
     }
     Ok((Observation { streams: first, ..Observation::default() }, differences))
 }

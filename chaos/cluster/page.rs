@@ -16,7 +16,7 @@ const GAP: f64 = 26.0;
 const LANE: f64 = 16.0;
 const NODE_COLOURS: [&str; 6] = ["#4c78a8", "#f58518", "#54a24b", "#b279a2", "#9d755d", "#72b7b2"];
 
-/// How operations ended within one second.
+/// The operations that completed within one second.
 #[derive(Clone, Debug, Default)]
 struct Second {
     answered: usize,
@@ -26,11 +26,11 @@ struct Second {
 
 /// `calls` are those of the history, and `leaders` has every change that was observed.
 pub fn render(report: &RunReport, calls: &[Call], faults: &[Fault], leaders: &[Leaders]) -> String {
-    let seconds_of_run = by_second(calls);
-    let timeline = Timeline { length_s: seconds_of_run.len().max(1) as f64 };
+    let per_second = by_second(calls);
+    let timeline = Timeline { length_s: per_second.len().max(1) as f64 };
     let verdict = if report.judgement.passed { "passed" } else { "FAILED" };
     let colour = if report.judgement.passed { "#2a7" } else { "#c22" };
-    let chart = timeline.chart(&seconds_of_run, faults, leaders);
+    let chart = timeline.chart(&per_second, faults, leaders);
     let text = escaped(&report.to_string());
     format!(
         "<!doctype html><html lang=en><meta charset=utf-8><title>chaos run {seed}</title>\
@@ -82,9 +82,9 @@ impl Timeline {
             run.iter().map(|second| quantile(&second.latencies_ms, share)).collect()
         };
         let panels = [
-            ("answers / s", vec![("#4c78a8", answered)]),
+            ("replies / s", vec![("#4c78a8", answered)]),
             ("ms, p50, p99", vec![("#bbb", latency(0.99)), ("#333", latency(0.5))]),
-            ("not answered / s", vec![("#c22", failed)]),
+            ("failures / s", vec![("#c22", failed)]),
         ];
         let shards: Vec<u64> = leaders.iter().flat_map(|seen| seen.of.keys().copied()).collect();
         let lanes = shards.iter().max().map_or(0, |last| usize::try_from(*last).unwrap_or(0));
@@ -103,11 +103,11 @@ impl Timeline {
     fn bands(&self, svg: &mut String, faults: &[Fault], height: f64) {
         for (index, fault) in faults.iter().enumerate() {
             let (from, to) = (self.x(seconds(fault.injected_ns)), self.x(seconds(fault.healed_ns)));
-            let whom = fault.node.map_or_else(|| "all".to_owned(), |node| format!("node {}", node + 1));
+            let target = fault.node.map_or_else(|| "all".to_owned(), |node| format!("node {}", node + 1));
             let (width, y) = ((to - from).max(1.0), 10.0 + (index % 2) as f64 * 10.0);
             let _ = write!(
                 svg,
-                "<rect x={from:.1} y=0 width={width:.1} height={height} fill='#fd8' opacity=.35><title>{kind:?} {whom} \
+                "<rect x={from:.1} y=0 width={width:.1} height={height} fill='#fd8' opacity=.35><title>{kind:?} {target} \
                  at {at:.1} s</title></rect><text x={from:.1} y={y}>{kind:?}</text>",
                 kind = fault.kind,
                 at = seconds(fault.injected_ns),

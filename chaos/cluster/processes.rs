@@ -8,32 +8,32 @@ use anyhow::{Result, ensure};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rivermark_tests::Cluster;
-use rivermark_tests::cluster::Outsider;
+use rivermark_tests::cluster::ExtraNode;
 use rivermark_tests::corruption::damage;
 use rustix::process::Signal;
 
 use crate::directories;
-use crate::test_cluster::{COPY_AGE, Kind, Rig, wait_until_whole};
+use crate::test_cluster::{COPY_AGE, FaultKind, TestCluster, wait_until_rebuilt};
 
-const KINDS: &[(Kind, u32)] = &[
-    (Kind::Kill, 8),
-    (Kind::Pause, 6),
-    (Kind::Terminate, 4),
-    (Kind::Decay, 2),
-    (Kind::DiskLost, 2),
-    (Kind::FillingInterrupted, 2),
-    (Kind::FolderPutBack, 2),
-    (Kind::KillAll, 2),
-    (Kind::RollingRestart, 1),
-    (Kind::Newcomer, 1),
+const KINDS: &[(FaultKind, u32)] = &[
+    (FaultKind::Kill, 8),
+    (FaultKind::Pause, 6),
+    (FaultKind::Terminate, 4),
+    (FaultKind::Corruption, 2),
+    (FaultKind::DiskLost, 2),
+    (FaultKind::RebuildInterrupted, 2),
+    (FaultKind::DirectoryRestored, 2),
+    (FaultKind::KillAll, 2),
+    (FaultKind::RollingRestart, 1),
+    (FaultKind::AddNode, 1),
 ];
 
-/// A cluster of `rivermark dev`, and the node that has joined it, if any.
+/// A `rivermark dev` cluster, and the extra node that has joined it, if any.
 pub struct Processes {
     cluster: Cluster,
     nodes: u16,
     shards: u16,
-    newcomer: Option<Outsider>,
+    extra_node: Option<ExtraNode>,
     /// Ids are never reused.
     next_id: u16,
     /// Chooses the bits that flip.
@@ -43,7 +43,7 @@ pub struct Processes {
 impl Processes {
     pub fn start(nodes: u16, shards: u16) -> Self {
         let (cluster, random) = (Cluster::start(nodes, shards), StdRng::seed_from_u64(0));
-        Self { cluster, nodes, shards, newcomer: None, next_id: nodes + 1, random }
+        Self { cluster, nodes, shards, extra_node: None, next_id: nodes + 1, random }
     }
 
     fn folder(&self, node: u16) -> PathBuf {
@@ -52,19 +52,19 @@ impl Processes {
 
     fn lose_disk(&mut self, node: u16) -> Result<()> {
         self.cluster.signal(node, Signal::KILL);
-        self.cluster.wait_for_end(node);
+        self.cluster.wait_for_exit(node);
         Ok(directories::empty(&self.folder(node))?)
     }
 
     fn operate(&self, arguments: &[&str]) -> Result<()> {
         let output = self.cluster.operate(arguments);
-        let told = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "{arguments:?}: {told}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "{arguments:?}: {stderr}");
         Ok(())
     }
 }
 
-impl Rig for Processes {
+impl TestCluster for Processes {
     fn ports(&self) -> Vec<u16> {
         (0..self.nodes).map(|node| self.cluster.port(node)).collect()
     }
@@ -73,49 +73,49 @@ impl Rig for Processes {
         (0..self.nodes).map(|node| self.cluster.http_port(node)).collect()
     }
 
-    fn kinds(&self) -> &'static [(Kind, u32)] {
+    fn kinds(&self) -> &'static [(FaultKind, u32)] {
         KINDS
     }
 
-    fn inject(&mut self, kind: Kind, node: u16) -> Result<()> {
+    fn inject(&mut self, kind: FaultKind, node: u16) -> Result<()> {
         match kind {
-            Kind::Kill => self.cluster.signal(node, Signal::KILL),
-            Kind::Terminate => self.cluster.signal(node, Signal::TERM),
-            Kind::Pause => self.cluster.signal(node, Signal::STOP),
-            Kind::KillAll => self.cluster.kill_all(),
-            Kind::RollingRestart => {
+            FaultKind::Kill => self.cluster.signal(node, Signal::KILL),
+            FaultKind::Terminate => self.cluster.signal(node, Signal::TERM),
+            FaultKind::Pause => self.cluster.signal(node, Signal::STOP),
+            FaultKind::KillAll => self.cluster.kill_all(),
+            FaultKind::RollingRestart => {
                 for node in 0..self.nodes {
                     self.cluster.signal(node, Signal::TERM);
                     self.cluster.restart(node);
                 }
             }
-            Kind::Decay => {
+            FaultKind::Corruption => {
                 self.cluster.signal(node, Signal::TERM);
-                self.cluster.wait_for_end(node);
+                self.cluster.wait_for_exit(node);
                 println!("{}", damage(&self.folder(node), &mut self.random));
             }
-            Kind::DiskLost => self.lose_disk(node)?,
-            Kind::FillingInterrupted => {
+            FaultKind::DiskLost => self.lose_disk(node)?,
+            FaultKind::RebuildInterrupted => {
                 self.lose_disk(node)?;
                 self.cluster.restart(node);
                 self.cluster.signal((node + 1) % self.nodes, Signal::KILL);
             }
-            Kind::FolderPutBack => {
+            FaultKind::DirectoryRestored => {
                 let copy = self.cluster.data().join("copy");
                 self.cluster.signal(node, Signal::TERM);
-                self.cluster.wait_for_end(node);
+                self.cluster.wait_for_exit(node);
                 directories::replace(&copy, &self.folder(node))?;
                 self.cluster.restart(node);
-                wait_until_whole(self.cluster.http_port(node))?;
+                wait_until_rebuilt(self.cluster.http_port(node))?;
                 sleep(COPY_AGE);
                 self.cluster.signal(node, Signal::KILL);
-                self.cluster.wait_for_end(node);
+                self.cluster.wait_for_exit(node);
                 directories::replace(&self.folder(node), &copy)?;
             }
-            Kind::Newcomer => {
-                let newcomer = self.cluster.start_node(self.next_id);
-                self.newcomer = Some(newcomer);
-                self.operate(&["add-node", &format!("127.0.0.1:{}", newcomer.http_port)])?;
+            FaultKind::AddNode => {
+                let extra_node = self.cluster.start_node(self.next_id);
+                self.extra_node = Some(extra_node);
+                self.operate(&["add-node", &format!("127.0.0.1:{}", extra_node.http_port)])?;
                 self.operate(&["rebalance"])?;
             }
             other => unreachable!("{other:?} is not among the kinds"),
@@ -123,24 +123,24 @@ impl Rig for Processes {
         Ok(())
     }
 
-    fn heal(&mut self, kind: Kind, node: u16) -> Result<()> {
+    fn heal(&mut self, kind: FaultKind, node: u16) -> Result<()> {
         match kind {
-            Kind::Kill | Kind::Terminate => self.cluster.restart(node),
-            Kind::Pause => self.cluster.signal(node, Signal::CONT),
-            Kind::FillingInterrupted => {
+            FaultKind::Kill | FaultKind::Terminate => self.cluster.restart(node),
+            FaultKind::Pause => self.cluster.signal(node, Signal::CONT),
+            FaultKind::RebuildInterrupted => {
                 self.cluster.restart((node + 1) % self.nodes);
-                wait_until_whole(self.cluster.http_port(node))?;
+                wait_until_rebuilt(self.cluster.http_port(node))?;
             }
-            Kind::Decay | Kind::DiskLost | Kind::FolderPutBack => {
+            FaultKind::Corruption | FaultKind::DiskLost | FaultKind::DirectoryRestored => {
                 self.cluster.restart(node);
-                wait_until_whole(self.cluster.http_port((node + 1) % self.nodes))?;
+                wait_until_rebuilt(self.cluster.http_port((node + 1) % self.nodes))?;
             }
-            Kind::KillAll => self.cluster.run_dev(self.shards),
-            Kind::Newcomer => {
+            FaultKind::KillAll => self.cluster.run_dev(self.shards),
+            FaultKind::AddNode => {
                 self.operate(&["remove-node", &self.next_id.to_string()])?;
                 self.next_id += 1;
-                if let Some(newcomer) = self.newcomer.take() {
-                    self.cluster.end(newcomer);
+                if let Some(extra_node) = self.extra_node.take() {
+                    self.cluster.end(extra_node);
                 }
             }
             _ => {}
@@ -152,7 +152,7 @@ impl Rig for Processes {
         (0..self.nodes).find_map(|node| self.cluster.doctor(node))
     }
 
-    fn keep_logs(&self, folder: &Path) -> Result<()> {
+    fn save_logs(&self, folder: &Path) -> Result<()> {
         for entry in fs::read_dir(self.cluster.data())? {
             let path = entry?.path();
             if let (Some("log"), Some(name)) = (path.extension().and_then(|e| e.to_str()), path.file_name()) {

@@ -1,7 +1,7 @@
 //! One clock and one history for all clients.
 //!
-//! An event gets its time under the same lock that puts it in its place, so times in the history never go
-//! back. Events are written to the file as they come, so a run that is cut short leaves most of what it saw.
+//! An event is timestamped and appended under one lock, so timestamps in the history never decrease. Events are written
+//! to the file as they happen, so an interrupted run leaves most of its history behind.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};

@@ -1,4 +1,4 @@
-//! A summary of the run, for people and for programs.
+//! A summary of the run, as text and as JSON.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,12 +7,12 @@ use rivermark_oracle::{Call, End, EventKind, History, HistoryError, Operation};
 use serde::Serialize;
 
 use crate::nemesis::{Fault, seconds};
-use crate::verdict::Judgement;
+use crate::verdict::RunVerdict;
 
-/// Errors count as the same if their texts begin with the same characters, up to this many.
+/// Errors are grouped by a prefix of this many characters.
 const ERROR_CHARS_MAX: usize = 100;
 
-/// How the operations of one command ended.
+/// The outcomes of the operations of one command.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct Tally {
     pub ok: u64,
@@ -20,20 +20,19 @@ pub struct Tally {
     pub unknown: u64,
 }
 
-/// A fault, and what clients noticed of it.
+/// A fault and its impact on clients.
 #[derive(Debug, Serialize)]
-pub struct Felt {
+pub struct FaultImpact {
     #[serde(flatten)]
     pub fault: Fault,
-    /// The longest time in which no XADD to one of the streams was acknowledged, among those that began
-    /// before the repair and ended after the injection.
+    /// The longest gap between acknowledged XADDs to one stream, among the gaps that overlap the fault.
     pub longest_pause_ns: u64,
 }
 
 #[derive(Debug, Serialize)]
 pub struct RunReport {
     pub seed: u64,
-    pub judgement: Judgement,
+    pub judgement: RunVerdict,
     /// By command.
     pub operations: BTreeMap<String, Tally>,
     /// How often each refusal, and each reason for an unknown outcome, occurred.
@@ -41,7 +40,7 @@ pub struct RunReport {
     /// How often a client could not reach any node.
     pub unsent: u64,
     /// In order.
-    pub faults: Vec<Felt>,
+    pub faults: Vec<FaultImpact>,
 }
 
 impl RunReport {
@@ -54,12 +53,12 @@ impl RunReport {
         history: &History,
         faults: &[Fault],
         unsent: u64,
-        judgement: Judgement,
+        judgement: RunVerdict,
     ) -> Result<Self, HistoryError> {
         let calls = history.calls()?;
         let faults = faults
             .iter()
-            .map(|fault| Felt { fault: fault.clone(), longest_pause_ns: longest_pause(&calls, fault) })
+            .map(|fault| FaultImpact { fault: fault.clone(), longest_pause_ns: longest_pause(&calls, fault) })
             .collect();
         Ok(Self { seed, judgement, operations: tallies(&calls), errors: errors(history), unsent, faults })
     }
@@ -102,8 +101,9 @@ fn longest_pause(calls: &[Call], fault: &Fault) -> u64 {
     let mut longest = 0;
     for times in acknowledged.values_mut() {
         times.sort_unstable();
-        let felt = times.windows(2).filter(|gap| gap[0] <= fault.healed_ns && gap[1] >= fault.injected_ns);
-        longest = felt.map(|gap| gap[1] - gap[0]).fold(longest, u64::max);
+        let overlapping =
+            times.windows(2).filter(|gap| gap[0] <= fault.healed_ns && gap[1] >= fault.injected_ns);
+        longest = overlapping.map(|gap| gap[1] - gap[0]).fold(longest, u64::max);
     }
     longest
 }
@@ -118,15 +118,12 @@ impl fmt::Display for RunReport {
             writeln!(f, "{count:>8} × {error}")?;
         }
         writeln!(f, "{:>8} × no node reached, nothing sent", self.unsent)?;
-        for Felt { fault, longest_pause_ns } in &self.faults {
+        for FaultImpact { fault, longest_pause_ns } in &self.faults {
             let Fault { kind, node, injected_ns, healed_ns } = fault;
             let (at, held) = (seconds(*injected_ns), seconds(healed_ns - injected_ns));
-            let whom = node.map_or("all nodes".to_owned(), |node| format!("node {node}"));
+            let target = node.map_or("all nodes".to_owned(), |node| format!("node {node}"));
             let pause = seconds(*longest_pause_ns);
-            writeln!(
-                f,
-                "{at:>7.1} s  {kind:?} {whom} for {held:.1} s: longest pause of writes {pause:.2} s"
-            )?;
+            writeln!(f, "{at:>7.1} s  {kind:?} {target} for {held:.1} s: longest write pause {pause:.2} s")?;
         }
         for finding in &self.judgement.findings {
             writeln!(f, "finding: {finding}")?;
@@ -140,7 +137,7 @@ mod tests {
     use rivermark_oracle::builder::{HistoryBuilder, added, xadd};
 
     use super::*;
-    use crate::test_cluster::Kind;
+    use crate::test_cluster::FaultKind;
 
     #[test]
     fn the_pause_of_a_fault_is_the_longest_gap_it_touches() {
@@ -149,7 +146,7 @@ mod tests {
             builder.advance(gap).run(1, xadd("s", &number.to_string()), added(number));
         }
         let calls = builder.build().calls().expect("valid");
-        let fault = Fault { kind: Kind::Pause, node: Some(0), injected_ns: 600, healed_ns: 610 };
+        let fault = Fault { kind: FaultKind::Pause, node: Some(0), injected_ns: 600, healed_ns: 610 };
         // The operations end at 12, 514, 616 and 1518.
         assert_eq!(longest_pause(&calls, &fault), 102);
         let long = Fault { injected_ns: 20, ..fault };

@@ -8,20 +8,20 @@ use rivermark_tests::Reply as Wire;
 
 use crate::commands;
 
-/// One turn of a writer in this many is a transaction.
-pub const TURNS_A_TRANSACTION: u64 = 5;
+/// One in this many of a writer's operations is a transaction.
+pub const TRANSACTION_EVERY: u64 = 5;
 
 /// The XADDs, each with its process.
 pub struct Transaction(Vec<(u64, Operation)>);
 
 impl Transaction {
-    /// Adds to `first`, whose shard therefore decides, and then to the other streams.
+    /// Adds to `first`, whose shard therefore decides the outcome, and then to the other streams.
     pub fn new(first: &str, streams: &[&str], payload: &str, new_process: impl Fn() -> u64) -> Self {
         let keys = [first].into_iter().chain(streams.iter().copied().filter(|key| *key != first));
         Self(keys.map(|key| (new_process(), xadd(key, payload))).collect())
     }
 
-    /// What is sent before EXEC.
+    /// The commands that precede EXEC.
     pub fn queued(&self) -> Vec<Vec<String>> {
         let adds = self.0.iter().filter_map(|(_, add)| commands::words(add));
         [vec!["MULTI".to_owned()]].into_iter().chain(adds).collect()
@@ -38,7 +38,7 @@ impl Transaction {
     pub fn end(&self, reply: &io::Result<Wire>, record: impl Fn(u64, EventKind)) {
         for (place, (process, add)) in self.0.iter().enumerate() {
             let own =
-                reply.as_ref().ok().and_then(|wire| commands::understand(add, wire.items().get(place)?));
+                reply.as_ref().ok().and_then(|wire| commands::parse_reply(add, wire.items().get(place)?));
             let event = match (own, reply) {
                 (Some(reply), _) => EventKind::Ok { reply },
                 (_, Ok(Wire::Error(error))) if commands::is_refusal(error) => {

@@ -1,30 +1,30 @@
-//! Decides whether the run shows a fault of the product.
+//! Decides whether the run passed.
 
 use rivermark_oracle::{History, HistoryError, Observation, Report, Verdict, check};
 use serde::Serialize;
 
-/// The oracle's report on the history, and problems that the run itself met.
+/// The oracle's report on the history, and the run's own findings.
 #[derive(Debug, Serialize)]
-pub struct Judgement {
+pub struct RunVerdict {
     /// Whether there is nothing to investigate.
     pub passed: bool,
     pub oracle: Report,
-    /// What no history shows, such as a node that did not come back or a group that is gone.
+    /// Problems that a history cannot show, such as a node that did not recover or a missing group.
     pub findings: Vec<String>,
 }
 
-/// Judges a run. An undecided check fails it, as a violation does.
+/// Checks a run. An undecided check fails it, just like a violation.
 ///
 /// # Errors
-/// If no set of clients can have produced the history, which is a fault of the workload.
-pub fn judge(
+/// If no set of clients can have produced the history, which is a bug in the workload.
+pub fn evaluate(
     history: &History,
     observation: Option<&Observation>,
     findings: Vec<String>,
-) -> Result<Judgement, HistoryError> {
+) -> Result<RunVerdict, HistoryError> {
     let oracle = check(history, observation)?;
     let passed = oracle.verdict == Verdict::Sound && findings.is_empty();
-    Ok(Judgement { passed, oracle, findings })
+    Ok(RunVerdict { passed, oracle, findings })
 }
 
 #[cfg(test)]
@@ -40,9 +40,10 @@ mod tests {
             .run(1, xadd("s", "a"), added(5))
             .run(2, xrange_all("s"), entries(&[]))
             .build();
-        let judge = |history, findings: Vec<String>| judge(history, None, findings).expect("valid").passed;
-        assert!(judge(&kept, Vec::new()));
-        assert!(!judge(&kept, vec!["a node did not come back".to_owned()]));
-        assert!(!judge(&lost, Vec::new()));
+        let evaluate =
+            |history, findings: Vec<String>| evaluate(history, None, findings).expect("valid").passed;
+        assert!(evaluate(&kept, Vec::new()));
+        assert!(!evaluate(&kept, vec!["a node did not come back".to_owned()]));
+        assert!(!evaluate(&lost, Vec::new()));
     }
 }

@@ -1,7 +1,8 @@
 //! Measures how long clients of the surviving nodes wait, and what they lose, when a leader dies, leaves or
 //! loses its disk.
 //!
-//! `cargo xtask failover` builds the server and runs this; docs/watching.md has the figures.
+//! `cargo xtask failover` builds the server and runs this; docs/watching.md has the results. Start reading at
+//! `TestCluster::run` in `trial.rs`.
 
 mod load;
 mod report;
@@ -13,46 +14,46 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::Parser;
 
-use crate::load::Shape;
+use crate::load::LoadShape;
 use crate::report::Summary;
-use crate::trial::{Kind, Rig};
+use crate::trial::{FailoverKind, TestCluster};
 
 /// Measures failovers of a cluster under load.
 #[derive(Parser)]
 struct Arguments {
-    /// Trials of each kind.
+    /// Number of trials of each kind.
     #[arg(long, default_value_t = 20)]
     trials: usize,
-    /// What happens to a leader.
+    /// The kind of failover.
     #[arg(long = "kind", value_enum, default_values = ["kill", "restart", "transfer", "remove", "lose-disk"])]
-    kinds: Vec<Kind>,
+    kinds: Vec<FailoverKind>,
     /// Connections through the surviving nodes, each with one XADD in flight.
     #[arg(long, default_value_t = 50)]
     connections: usize,
-    /// Most XADDs per second on each connection; 0 means as fast as replies come.
+    /// Maximum XADDs per second on each connection; 0 means no limit.
     #[arg(long, default_value_t = 50)]
     rate: u32,
-    /// Nodes of the cluster.
+    /// Number of nodes in the cluster.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(3..=9))]
     nodes: u16,
     /// MiB of entries to write before the trials.
     #[arg(long, default_value_t = 0)]
     mib: usize,
-    /// File for the figures of every trial, in JSON.
+    /// Write the results of every trial to this file, as JSON.
     #[arg(long)]
     out: Option<PathBuf>,
 }
 
 fn main() -> Result<ExitCode> {
     let arguments = Arguments::parse();
-    let shape = Shape { connections: arguments.connections.max(1), rate: arguments.rate };
+    let shape = LoadShape { connections: arguments.connections.max(1), rate: arguments.rate };
     println!("{} connections, {}; load average {}", shape.connections, shape.pace(), load_average());
     let mut summaries = Vec::new();
     for kind in &arguments.kinds {
-        let mut rig = Rig::start(*kind, arguments.nodes, arguments.mib)?;
+        let mut cluster = TestCluster::start(*kind, arguments.nodes, arguments.mib)?;
         let mut summary = Summary::new(*kind);
         for number in 0..arguments.trials {
-            let trial = rig.run(number, shape)?;
+            let trial = cluster.run(number, shape)?;
             println!("{:>3}  {kind:<9} {trial}", number + 1);
             summary.add(trial);
         }

@@ -4,16 +4,16 @@ use std::fmt;
 
 use serde::Serialize;
 
-use crate::trial::{Kind, Trial};
+use crate::trial::{FailoverKind, Trial};
 
 #[derive(Debug, Serialize)]
 pub struct Summary {
-    kind: Kind,
+    kind: FailoverKind,
     trials: Vec<Trial>,
 }
 
 impl Summary {
-    pub fn new(kind: Kind) -> Self {
+    pub fn new(kind: FailoverKind) -> Self {
         Self { kind, trials: Vec::new() }
     }
 
@@ -31,7 +31,7 @@ impl Summary {
     }
 }
 
-/// The value at or below which this share of all values lies, by the nearest rank.
+/// The nearest-rank quantile.
 fn quantile(values: impl Iterator<Item = f64>, share: f64) -> f64 {
     let mut values: Vec<f64> = values.collect();
     values.sort_by(f64::total_cmp);
@@ -63,7 +63,7 @@ impl fmt::Display for Summary {
 /// One line per kind, under a header.
 pub fn table(summaries: &[Summary]) -> String {
     let header = format!(
-        "longest wait of any client for one reply, ms a trial\n{:<9} {:>6} {:>8} {:>8} {:>8} {:>10} {:>9} {:>6} {:>5} {:>7}",
+        "longest wait of any client for one reply, in ms per trial\n{:<9} {:>6} {:>8} {:>8} {:>8} {:>10} {:>9} {:>6} {:>5} {:>7}",
         "kind", "trials", "p50", "p90", "p99", "p99 before", "entries", "errors", "lost", "doubled"
     );
     let lines = summaries.iter().map(Summary::to_string);
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_quantile_of_few_is_the_greatest() {
+    fn p99_of_a_small_sample_is_its_maximum() {
         let values = || (1..=20).map(f64::from);
         assert_eq!(quantile(values(), 0.5), 10.0);
         assert_eq!(quantile(values(), 0.99), 20.0);

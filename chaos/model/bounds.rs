@@ -27,15 +27,15 @@ pub struct Bounds {
     pub ballots: u8,
     pub writes: u8,
     pub faults: Faults,
-    /// Nodes without data may found a cluster.
-    pub founding: bool,
-    /// Folders are put back even where no other node can notice it.
-    pub unseen_restores: bool,
+    /// Empty nodes may bootstrap a cluster.
+    pub bootstrap: bool,
+    /// Directories are restored even where no other node can detect it.
+    pub undetectable_restores: bool,
     /// Every state must be able to heal: see `healing.rs`. Disks are lost only while a majority of the voters remains.
     pub heals: bool,
     /// With `heals`: any minority may also die before the shard has healed.
     pub survives: bool,
-    /// Looks for new leaders that lack something, but not for old ones that still commit something.
+    /// Checks that new leaders lack no committed entry, but not that deposed leaders stop committing.
     pub only_new_leaders: bool,
 }
 
@@ -49,8 +49,8 @@ impl Bounds {
             ballots: 3,
             writes: 1,
             faults: Faults { lost: 0, damaged: 0, restored: 0, swapped: 0, moved: 0 },
-            founding: false,
-            unseen_restores: false,
+            bootstrap: false,
+            undetectable_restores: false,
             heals: false,
             survives: false,
             only_new_leaders: false,
@@ -86,12 +86,12 @@ impl Bounds {
         self
     }
 
-    pub const fn founding(self) -> Self {
-        Self { founding: true, ..self }
+    pub const fn bootstrap(self) -> Self {
+        Self { bootstrap: true, ..self }
     }
 
-    pub const fn unseen_restores(self) -> Self {
-        Self { unseen_restores: true, ..self }
+    pub const fn undetectable_restores(self) -> Self {
+        Self { undetectable_restores: true, ..self }
     }
 
     pub const fn only_new_leaders(self) -> Self {

@@ -1,20 +1,20 @@
 //! Elections, vote by vote. A candidate may campaign long before any other node hears of it.
 
-use crate::invariants::Broken;
+use crate::invariants::Violation;
 use crate::log::{Content, LogEntry};
 use crate::members::{Members, ReplicaId, Replicas};
 use crate::node::{Health, Role};
 use crate::rules::Rule;
 use crate::state::State;
-use crate::steps::{Protocol, Step, Take};
+use crate::steps::{Protocol, Step, StepSink};
 
 impl Protocol {
-    pub fn campaign(&self, state: &State, node: usize, take: &mut Take<'_>) {
-        let found = &state[node];
-        if found.health == Health::Out || !self.is_electable(state, node) {
+    pub fn campaign(&self, state: &State, node: usize, emit: &mut StepSink<'_>) {
+        let own = &state[node];
+        if own.health == Health::Fenced || !self.is_electable(state, node) {
             return;
         }
-        for ballot in found.disk.vote + 1..=self.bounds.ballots {
+        for ballot in own.disk.vote + 1..=self.bounds.ballots {
             if state.ballots_used & 1 << ballot != 0 {
                 continue;
             }
@@ -23,10 +23,10 @@ impl Protocol {
             let candidate = &mut next[node];
             candidate.follow(ballot);
             candidate.role = Role::Candidate;
-            candidate.vote_before = found.disk.vote;
+            candidate.vote_before = own.disk.vote;
             candidate.votes = state.replica(node).into();
             if let Some(result) = self.count_votes(&mut next, node) {
-                take(Step::Campaign { node, ballot }, next, result);
+                emit(Step::Campaign { node, ballot }, next, result);
             }
         }
     }
@@ -45,43 +45,46 @@ impl Protocol {
         members(latest).is_voter(replica) || members(before).is_voter(replica)
     }
 
-    pub fn vote(&self, state: &State, voter: usize, candidate: usize, take: &mut Take<'_>) {
-        let (asked, asking) = (&state[voter], &state[candidate]);
-        let is_asked = asking.role == Role::Candidate && asked.health != Health::Out;
-        if !is_asked || asked.disk.vote >= asking.disk.vote || asking.disk.log.end() < asked.disk.log.end() {
+    pub fn vote(&self, state: &State, voter: usize, candidate: usize, emit: &mut StepSink<'_>) {
+        let (receiver, sender) = (&state[voter], &state[candidate]);
+        let is_delivered = sender.role == Role::Candidate && receiver.health != Health::Fenced;
+        if !is_delivered
+            || receiver.disk.vote >= sender.disk.vote
+            || sender.disk.log.end() < receiver.disk.log.end()
+        {
             return;
         }
         let step = Step::Vote { voter, candidate };
         let members = state.members_of(candidate);
-        for counted in self.reached(state, voter, members.voters | members.next) {
+        for counted in self.credited_replicas(state, voter, members.voters | members.next) {
             let mut next = *state;
-            if self.rules.has(Rule::TellVoters) && self.forgot(state, voter, candidate) {
-                next[voter].stand_aside();
-                take(step, next, self.check_alarm(state));
+            if self.rules.has(Rule::WatermarksToVoters) && self.is_rolled_back(state, voter, candidate) {
+                next[voter].fence();
+                emit(step, next, self.check_alarm(state));
                 continue;
             }
-            if self.rules.has(Rule::TellCandidates) && self.forgot(state, candidate, voter) {
-                next[candidate].stand_aside();
-                take(step, next, self.check_alarm(state));
+            if self.rules.has(Rule::WatermarksToCandidates) && self.is_rolled_back(state, candidate, voter) {
+                next[candidate].fence();
+                emit(step, next, self.check_alarm(state));
                 continue;
             }
-            next[voter].follow(asking.disk.vote);
-            next[candidate].votes = asking.votes | counted.into();
+            next[voter].follow(sender.disk.vote);
+            next[candidate].votes = sender.votes | counted.into();
             if let Some(result) = self.count_votes(&mut next, candidate) {
-                take(step, next, result);
+                emit(step, next, result);
             }
         }
     }
 
-    /// Makes the candidate the leader if it has a quorum. `None` if its log has no room for that.
-    fn count_votes(&self, next: &mut State, candidate: usize) -> Option<Result<(), Broken>> {
+    /// Makes the candidate the leader if it has a quorum. `None` if its log is full.
+    fn count_votes(&self, next: &mut State, candidate: usize) -> Option<Result<(), Violation>> {
         if !next.members_of(candidate).is_quorum(next[candidate].votes) {
             return Some(Ok(()));
         }
         next[candidate].role = Role::Leader;
         (next[candidate].vote_before, next[candidate].votes) = (0, Replicas::NONE);
-        if let Err(broken) = next.check_new_leader(candidate) {
-            return Some(Err(broken));
+        if let Err(violation) = next.check_new_leader(candidate) {
+            return Some(Err(violation));
         }
         if self.is_log_full(next, candidate) {
             return None;
@@ -91,9 +94,9 @@ impl Protocol {
         Some(next.commit(candidate))
     }
 
-    /// Which of the wanted replicas the node's reply counts for. Without addresses, the replicas of one node
-    /// cannot be told apart.
-    pub fn reached(
+    /// Which of the wanted replicas the node's reply counts for. Without replica ids in messages, the replicas of one
+    /// node are indistinguishable.
+    pub fn credited_replicas(
         &self,
         state: &State,
         node: usize,

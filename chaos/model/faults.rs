@@ -1,63 +1,63 @@
-//! What goes wrong with a node's disk, and what the topology does in the meantime.
+//! Disk faults, and concurrent topology changes.
 
 use crate::log::{Content, LogEntry};
 use crate::members::{Members, NODES_MAX, Replicas};
-use crate::node::{Health, Progress};
+use crate::node::{Health, Watermark};
 use crate::rules::Rule;
 use crate::state::State;
-use crate::steps::{Protocol, Step, Take};
+use crate::steps::{Protocol, Step, StepSink};
 
 /// The last log entry of another cluster, which looks newer than any log here.
 const FOREIGN: LogEntry = LogEntry { ballot: 15, content: Content::Blank };
 
 impl Protocol {
-    pub fn faults(&self, state: &State, node: usize, take: &mut Take<'_>) {
-        self.lose_disk(state, node, take);
-        self.damage(state, node, take);
-        self.copy(state, node, take);
-        self.restore(state, node, take);
-        self.swap(state, node, take);
-        self.move_away(state, node, take);
-        self.found(state, node, take);
+    pub fn faults(&self, state: &State, node: usize, emit: &mut StepSink<'_>) {
+        self.lose_disk(state, node, emit);
+        self.damage(state, node, emit);
+        self.copy(state, node, emit);
+        self.restore(state, node, emit);
+        self.swap(state, node, emit);
+        self.move_away(state, node, emit);
+        self.bootstrap_cluster(state, node, emit);
     }
 
-    fn lose_disk(&self, state: &State, node: usize, take: &mut Take<'_>) {
+    fn lose_disk(&self, state: &State, node: usize, emit: &mut StepSink<'_>) {
         let may_lose = !self.bounds.heals || self.majority_remains(state, Replicas::on(node));
-        if state.faults_left.lost == 0 || !state[node].may_draw() || !may_lose {
+        if state.faults_left.lost == 0 || !state[node].has_free_number() || !may_lose {
             return;
         }
         let mut next = *state;
         next.faults_left.lost -= 1;
-        self.begin_with_nothing(&mut next[node]);
-        next[node].disk.remembers = [Progress { ballot: 0, len: 0 }; NODES_MAX];
-        take(Step::LoseDisk { node }, next, Ok(()));
+        self.start_empty(&mut next[node]);
+        next[node].disk.watermarks = [Watermark { ballot: 0, len: 0 }; NODES_MAX];
+        emit(Step::LoseDisk { node }, next, Ok(()));
     }
 
-    fn damage(&self, state: &State, node: usize, take: &mut Take<'_>) {
-        let found = &state[node];
-        let is_sound_voter = found.health == Health::Sound && state.members.is_voter(state.replica(node));
-        if state.faults_left.damaged == 0 || !found.may_draw() || !is_sound_voter {
+    fn damage(&self, state: &State, node: usize, emit: &mut StepSink<'_>) {
+        let own = &state[node];
+        let is_healthy_voter = own.health == Health::Healthy && state.members.is_voter(state.replica(node));
+        if state.faults_left.damaged == 0 || !own.has_free_number() || !is_healthy_voter {
             return;
         }
         let mut next = *state;
         next.faults_left.damaged -= 1;
         next[node].health = Health::Damaged;
         if !self.rules.keep_one_id() {
-            next[node].successor = Some(next[node].draw());
+            next[node].successor = Some(next[node].allocate_number());
         }
-        take(Step::Damage { node }, next, Ok(()));
+        emit(Step::Damage { node }, next, Ok(()));
     }
 
-    fn copy(&self, state: &State, node: usize, take: &mut Take<'_>) {
-        let found = &state[node];
-        if state.faults_left.restored > 0 && found.copy.is_none() && found.health == Health::Sound {
+    fn copy(&self, state: &State, node: usize, emit: &mut StepSink<'_>) {
+        let own = &state[node];
+        if state.faults_left.restored > 0 && own.copy.is_none() && own.health == Health::Healthy {
             let mut next = *state;
-            next[node].copy = Some(found.disk);
-            take(Step::Copy { node }, next, Ok(()));
+            next[node].copy = Some(own.disk);
+            emit(Step::Copy { node }, next, Ok(()));
         }
     }
 
-    fn restore(&self, state: &State, node: usize, take: &mut Take<'_>) {
+    fn restore(&self, state: &State, node: usize, emit: &mut StepSink<'_>) {
         let Some(copy) = state[node].copy.filter(|copy| *copy != state[node].disk) else { return };
         if state.faults_left.restored == 0 {
             return;
@@ -67,15 +67,15 @@ impl Protocol {
         let restored = &mut next[node];
         restored.follow(copy.vote);
         (restored.disk, restored.copy) = (copy, None);
-        (restored.health, restored.successor) = (Health::Sound, None);
+        (restored.health, restored.successor) = (Health::Healthy, None);
         let may_lose = !self.bounds.heals || self.majority_remains(state, Replicas::on(node));
-        if may_lose && (self.bounds.unseen_restores || next.can_be_noticed(node)) {
-            take(Step::Restore { node }, next, Ok(()));
+        if may_lose && (self.bounds.undetectable_restores || next.is_rollback_detectable(node)) {
+            emit(Step::Restore { node }, next, Ok(()));
         }
     }
 
-    fn swap(&self, state: &State, node: usize, take: &mut Take<'_>) {
-        if state.faults_left.swapped == 0 || !state[node].may_draw() {
+    fn swap(&self, state: &State, node: usize, emit: &mut StepSink<'_>) {
+        if state.faults_left.swapped == 0 || !state[node].has_free_number() {
             return;
         }
         let mut next = *state;
@@ -84,12 +84,12 @@ impl Protocol {
         next[node].disk.vote = 2;
         next[node].disk.log.push(FOREIGN);
         if self.rules.has(Rule::KnowCluster) {
-            next[node].stand_aside();
+            next[node].fence();
         }
-        take(Step::Swap { node }, next, Ok(()));
+        emit(Step::Swap { node }, next, Ok(()));
     }
 
-    fn move_away(&self, state: &State, from: usize, take: &mut Take<'_>) {
+    fn move_away(&self, state: &State, from: usize, emit: &mut StepSink<'_>) {
         if state.faults_left.moved == 0 || !state.is_placed(from) {
             return;
         }
@@ -97,30 +97,30 @@ impl Protocol {
             let mut next = *state;
             next.faults_left.moved -= 1;
             next.placed = (state.placed - Replicas::on(from)) | Replicas::on(to);
-            take(Step::Move { from, to }, next, Ok(()));
+            emit(Step::Move { from, to }, next, Ok(()));
         }
     }
 
-    /// A node without data takes itself for a member of a cluster that is yet to be founded.
-    fn found(&self, state: &State, node: usize, take: &mut Take<'_>) {
-        let holds_nothing = |node: usize| state[node].disk.number > 0 && state[node].disk.log.len() == 0;
-        if !self.bounds.founding || !holds_nothing(node) {
+    /// An empty node assumes that it is an initial node of a new cluster, and bootstraps it.
+    fn bootstrap_cluster(&self, state: &State, node: usize, emit: &mut StepSink<'_>) {
+        let is_empty = |node: usize| state[node].disk.number > 0 && state[node].disk.log.len() == 0;
+        if !self.bounds.bootstrap || !is_empty(node) {
             return;
         }
-        let (all, empty) = (state.nodes().len(), state.nodes().filter(|node| holds_nothing(*node)).count());
-        if if self.rules.has(Rule::AllFound) { empty == all } else { empty * 2 > all } {
+        let (all, empty) = (state.nodes().len(), state.nodes().filter(|node| is_empty(*node)).count());
+        if if self.rules.has(Rule::BootstrapAllEmpty) { empty == all } else { empty * 2 > all } {
             let mut next = *state;
             let voters = state.nodes().map(|node| state.replica(node)).collect();
             let content = Content::Change(Members::of_voters(voters));
             next[node].disk.log.push(LogEntry { ballot: 0, content });
-            take(Step::Found { node }, next, Ok(()));
+            emit(Step::Bootstrap { node }, next, Ok(()));
         }
     }
 
-    /// Whether a majority of the voters remains without these nodes, and has forgotten nothing.
+    /// Whether a majority of the voters remains without these nodes, and none of that majority is rolled back.
     pub fn majority_remains(&self, state: &State, without: Replicas) -> bool {
-        let forgot = |node: usize| state.nodes().any(|other| self.forgot(state, node, other));
-        let left = (state.taking_part() - without).iter().filter(|replica| !forgot(replica.node()));
+        let is_rolled_back = |node: usize| state.nodes().any(|other| self.is_rolled_back(state, node, other));
+        let left = (state.participants() - without).iter().filter(|replica| !is_rolled_back(replica.node()));
         state.members.is_quorum(left.collect())
     }
 }

@@ -1,7 +1,7 @@
-//! States are remembered by fingerprints of 64 bits. A search of 40 million states misses one with a probability of
+//! Visited states are stored as 64-bit fingerprints. A search of 40 million states misses one with a probability of
 //! about 1 in 20,000.
 
-/// Changes with every number that is added.
+/// An incremental hash.
 pub struct Fingerprint(u64);
 
 impl Fingerprint {
@@ -20,13 +20,13 @@ impl Fingerprint {
 }
 
 /// A set of fingerprints. The standard library's set would take more memory and time.
-pub struct Seen {
+pub struct FingerprintSet {
     /// Zero marks a free slot.
     slots: Vec<u64>,
     len: usize,
 }
 
-impl Seen {
+impl FingerprintSet {
     pub fn new() -> Self {
         Self { slots: vec![0; 1 << 20], len: 0 }
     }

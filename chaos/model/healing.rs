@@ -1,9 +1,8 @@
-//! Checks whether the shard can go on without any minority of its nodes: now, and again once it has healed.
+//! Checks whether the shard tolerates the loss of any minority of its nodes: now, and again once it has healed.
 //!
-//! To find out, everything runs without further faults, in one fixed order. If that ends badly, so can a real
-//! run.
+//! The check runs the protocol without further faults, in one fixed order. If that order fails, so can a real run.
 
-use crate::invariants::Broken;
+use crate::invariants::Violation;
 use crate::log::{Content, LOG_ENTRIES_MAX, Log, LogEntry};
 use crate::members::Replicas;
 use crate::node::{Health, Role};
@@ -17,8 +16,8 @@ const STEPS_MAX: usize = 60;
 const BALLOT: u8 = 16;
 
 impl Protocol {
-    /// Checks `Promise::Heals` and, if the search asks for it, `Promise::Survives`.
-    pub fn check_healing(&self, state: &State) -> Result<(), Broken> {
+    /// Checks `Invariant::Heals` and, if the search asks for it, `Invariant::Survives`.
+    pub fn check_healing(&self, state: &State) -> Result<(), Violation> {
         if self.bounds.survives {
             self.survive(state)?;
         }
@@ -26,8 +25,8 @@ impl Protocol {
         let leader = self.heal(&mut state)?;
         let members = state.members_of(leader);
         for dead in state.sets_of_nodes().filter(|dead| state.count(*dead) <= state.minority()) {
-            if !members.is_quorum(state.taking_part() - dead) {
-                return Err(Broken::NoQuorumWithout(members, dead));
+            if !members.is_quorum(state.participants() - dead) {
+                return Err(Violation::NoQuorumWithout(members, dead));
             }
         }
         Ok(())
@@ -35,7 +34,7 @@ impl Protocol {
 
     /// Any minority may die now, and the others must be able to elect a leader. Lost replicas count towards
     /// the minority.
-    fn survive(&self, state: &State) -> Result<(), Broken> {
+    fn survive(&self, state: &State) -> Result<(), Violation> {
         let lost = state.nodes().filter(|node| state.is_lost(*node));
         let lost = lost.fold(Replicas::NONE, |all, node| all | Replicas::on(node));
         for dead in state.sets_of_nodes().filter(|dead| !dead.is_empty()) {
@@ -43,39 +42,39 @@ impl Protocol {
                 continue;
             }
             let mut left = *state;
-            let of_dead = state.nodes().filter(|node| dead.has_one_on(*node));
-            of_dead.for_each(|node| left[node].health = Health::Out);
+            let dead_nodes = state.nodes().filter(|node| dead.has_one_on(*node));
+            dead_nodes.for_each(|node| left[node].health = Health::Fenced);
             if self.elect(&mut left, BALLOT).is_none() {
-                return Err(Broken::NoLeaderWithout(dead));
+                return Err(Violation::NoLeaderWithout(dead));
             }
         }
         Ok(())
     }
 
     /// Runs until there is nothing left to do. Returns the last leader.
-    fn heal(&self, state: &mut State) -> Result<usize, Broken> {
-        let mut with_room = *self;
-        with_room.bounds.log_entries = LOG_ENTRIES_MAX as u8;
+    fn heal(&self, state: &mut State) -> Result<usize, Violation> {
+        let mut unbounded = *self;
+        unbounded.bounds.log_entries = LOG_ENTRIES_MAX as u8;
         for node in state.nodes() {
-            let is_told = state.nodes().any(|other| self.forgot(state, node, other));
-            if self.rules.has(Rule::TellVoters) && is_told {
-                state[node].stand_aside();
+            let is_detected = state.nodes().any(|other| self.is_rolled_back(state, node, other));
+            if self.rules.has(Rule::WatermarksToVoters) && is_detected {
+                state[node].fence();
             }
         }
         let mut ballot = BALLOT;
         let mut elect = |state: &mut State| {
             ballot += 1;
-            self.elect(state, ballot).ok_or(Broken::NoLeader)
+            self.elect(state, ballot).ok_or(Violation::NoLeader)
         };
         let mut leader = elect(state)?;
         for _ in 0..STEPS_MAX {
             state.replicate_all(leader);
-            match with_room.first_change(state, leader) {
+            match unbounded.first_change(state, leader) {
                 Some(next) => *state = next,
                 None if state.is_placed(leader) => break,
                 None => state[leader].role = Role::Follower,
             }
-            // It began anew, left the shard, or handed over to a replica that stays.
+            // The leader was rebuilt, left the shard, or transferred leadership to a replica that stays.
             if state[leader].role != Role::Leader {
                 leader = elect(state)?;
             }
@@ -85,20 +84,20 @@ impl Protocol {
 
     fn first_change(&self, state: &State, leader: usize) -> Option<State> {
         let mut first = None;
-        let mut take = |_, next, result: Result<(), Broken>| {
+        let mut emit = |_, next, result: Result<(), Violation>| {
             if first.is_none() && result.is_ok() {
                 first = Some(next);
             }
         };
-        state.nodes().for_each(|node| self.begin_anew(state, node, &mut take));
-        self.change_members(state, leader, &mut take);
+        state.nodes().for_each(|node| self.rebuild(state, node, &mut emit));
+        self.change_members(state, leader, &mut emit);
         first
     }
 
     /// Elects the node with the newest log among those that can win.
     fn elect(&self, state: &mut State, ballot: u8) -> Option<usize> {
         let end = |node: usize| state[node].disk.log.end();
-        let voters = state.taking_part();
+        let voters = state.participants();
         let mut candidates: Vec<usize> = voters.iter().map(|replica| replica.node()).collect();
         candidates.sort_by_key(|node| std::cmp::Reverse((end(*node), state.is_placed(*node))));
         let wins = |node: &usize| {
@@ -119,15 +118,14 @@ impl State {
         self.nodes().filter(|node| set.has_one_on(*node)).count()
     }
 
-    /// Whether the node began anew and has no vote yet, or takes part in nothing.
+    /// Whether the node's replica is being rebuilt and is not a voter yet, or is fenced.
     fn is_lost(&self, node: usize) -> bool {
         let (own, members) = (self.replica(node), self.members);
         let votes = members.voters.contains(own) && (!members.is_joint() || members.next.contains(own));
-        self[node].health == Health::Out || self[node].disk.number > 0 && self.is_placed(node) && !votes
+        self[node].health == Health::Fenced || self[node].disk.number > 0 && self.is_placed(node) && !votes
     }
 
-    /// Brings all members up to date with a snapshot that holds only the membership, so that their logs have
-    /// room.
+    /// Brings all members up to date with a snapshot that holds only the membership, which frees space in their logs.
     fn replicate_all(&mut self, leader: usize) {
         let ballot = self[leader].disk.vote;
         let members = self.members_of(leader);
@@ -136,14 +134,15 @@ impl State {
         log.push(LogEntry { ballot: changed_by, content: Content::Change(members) });
         log.push(LogEntry { ballot, content: Content::Blank });
         self[leader].disk.log = log;
-        for follower in (self.taking_part() & members.all()).iter().filter(|replica| replica.node() != leader)
+        for follower in
+            (self.participants() & members.all()).iter().filter(|replica| replica.node() != leader)
         {
             self[follower.node()].follow(ballot);
             self[follower.node()].disk.log = log;
             self[leader].acknowledged.set(follower, log.len());
         }
         self.committed = [0; LOG_ENTRIES_MAX];
-        // No other log entry is committed any more that this could contradict.
+        // No committed log entry is left that this commit could contradict.
         let _ = self.commit(leader);
     }
 }

@@ -1,7 +1,7 @@
 //! A model of the rules by which a node knows its cluster and its id (decision 0026). It is separate from the model of a shard,
 //! because these rules act before any replica does.
 //!
-//! The rules rely on answers, so they promise nothing about a process that cannot be reached. A search for each part shows
+//! The rules rely on responses, so they guarantee nothing about an unreachable process. One search for each part shows
 //! that limit.
 
 mod bootstrap;
@@ -11,14 +11,15 @@ use std::collections::{HashMap, VecDeque};
 use std::hash::Hash;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Promise {
+pub enum Invariant {
     /// No second cluster is bootstrapped while a member of the first one is running.
     OneCluster,
     /// A node with an empty directory does not join the cluster of a misplaced directory.
     OwnCluster,
     /// A new cluster that does not list a node never makes that node stop.
     KeepsRunning,
-    /// While a process runs as a node, no other one takes its address, is heard in its name, or makes it stop.
+    /// While a process runs as a node, no other process takes its address, has messages accepted under its id, or makes
+    /// it stop.
     KeepsId,
 }
 
@@ -51,12 +52,12 @@ impl Setup {
     }
 }
 
-/// A description, the next state, and the promise that the step breaks.
-type Step<S> = (String, S, Option<Promise>);
+/// A description, the next state, and the invariant that the step violates.
+type Step<S> = (String, S, Option<Invariant>);
 
 struct Outcome {
     states: usize,
-    broken: Option<(Promise, Vec<String>)>,
+    violation: Option<(Invariant, Vec<String>)>,
 }
 
 /// Searches breadth first, so that a trace is a shortest one.
@@ -64,14 +65,14 @@ fn search<S: Copy + Eq + Hash>(starts: &[S], steps: impl Fn(&S) -> Vec<Step<S>>)
     let mut parents: HashMap<S, Option<(S, String)>> = starts.iter().map(|start| (*start, None)).collect();
     let mut queue: VecDeque<S> = starts.iter().copied().collect();
     while let Some(state) = queue.pop_front() {
-        for (step, next, broken) in steps(&state) {
-            if let Some(promise) = broken {
+        for (step, next, violation) in steps(&state) {
+            if let Some(invariant) = violation {
                 let earlier =
                     std::iter::successors(parents[&state].as_ref(), |(parent, _)| parents[parent].as_ref());
                 let mut trace: Vec<String> =
                     [step].into_iter().chain(earlier.map(|(_, step)| step.clone())).collect();
                 trace.reverse();
-                return Outcome { states: parents.len(), broken: Some((promise, trace)) };
+                return Outcome { states: parents.len(), violation: Some((invariant, trace)) };
             }
             parents.entry(next).or_insert_with(|| {
                 queue.push_back(next);
@@ -79,13 +80,13 @@ fn search<S: Copy + Eq + Hash>(starts: &[S], steps: impl Fn(&S) -> Vec<Step<S>>)
             });
         }
     }
-    Outcome { states: parents.len(), broken: None }
+    Outcome { states: parents.len(), violation: None }
 }
 
 pub struct Search {
     part: (&'static str, fn(Setup) -> Outcome),
     setup: Setup,
-    breaks: Option<Promise>,
+    breaks: Option<Invariant>,
 }
 
 /// All of them are quick.
@@ -99,15 +100,15 @@ pub fn searches() -> Vec<Search> {
     };
     vec![
         search(bootstrap, None, false, None),
-        search(bootstrap, Some(Rule::Listen), false, Some(Promise::OneCluster)),
-        search(bootstrap, Some(Rule::HeedCallers), false, Some(Promise::OneCluster)),
-        search(bootstrap, Some(Rule::DistrustDisplaced), false, Some(Promise::OwnCluster)),
-        search(bootstrap, Some(Rule::StopOnlyIfListed), false, Some(Promise::KeepsRunning)),
-        search(bootstrap, None, true, Some(Promise::OneCluster)),
+        search(bootstrap, Some(Rule::Listen), false, Some(Invariant::OneCluster)),
+        search(bootstrap, Some(Rule::HeedCallers), false, Some(Invariant::OneCluster)),
+        search(bootstrap, Some(Rule::DistrustDisplaced), false, Some(Invariant::OwnCluster)),
+        search(bootstrap, Some(Rule::StopOnlyIfListed), false, Some(Invariant::KeepsRunning)),
+        search(bootstrap, None, true, Some(Invariant::OneCluster)),
         search(duplicates, None, false, None),
-        search(duplicates, Some(Rule::Probe), false, Some(Promise::KeepsId)),
-        search(duplicates, Some(Rule::RefuseDuplicates), false, Some(Promise::KeepsId)),
-        search(duplicates, None, true, Some(Promise::KeepsId)),
+        search(duplicates, Some(Rule::Probe), false, Some(Invariant::KeepsId)),
+        search(duplicates, Some(Rule::RefuseDuplicates), false, Some(Invariant::KeepsId)),
+        search(duplicates, None, true, Some(Invariant::KeepsId)),
     ]
 }
 
@@ -120,15 +121,15 @@ impl Search {
 
     /// Prints the result, and returns whether it was the expected one.
     pub fn run(&self) -> bool {
-        let Outcome { states, broken } = (self.part.1)(self.setup);
-        let (found, trace) = broken.unzip();
-        let verdict = found.map_or("holds".to_owned(), |promise| format!("breaks {promise:?}"));
+        let Outcome { states, violation } = (self.part.1)(self.setup);
+        let (found, trace) = violation.unzip();
+        let verdict = found.map_or("holds".to_owned(), |invariant| format!("violates {invariant:?}"));
         println!("{}: {verdict}; {states} states", self.name());
         for (number, step) in (1..).zip(trace.unwrap_or_default()) {
             println!("{number:4}. {step}");
         }
         if found != self.breaks {
-            println!("   UNEXPECTED: the promise that it should break is {:?}", self.breaks);
+            println!("   UNEXPECTED: the expected violation is {:?}", self.breaks);
         }
         found == self.breaks
     }

@@ -2,7 +2,8 @@
 
 use crate::members::Members;
 
-/// Logs in a search are shorter by one: a leader elected while a state heals needs room for its first entry.
+/// Logs in a search are shorter by one: a leader that is elected during the healing check needs space for its first
+/// entry.
 pub const LOG_ENTRIES_MAX: usize = 9;
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -63,18 +64,17 @@ impl Log {
         self.len = len;
     }
 
-    /// What elections compare: the log with the greater end is newer.
+    /// The last log id, which elections compare: the log with the greater one is more up to date.
     pub fn end(&self) -> (u8, u8) {
         (self.entries().last().map_or(0, |entry| entry.ballot), self.len)
     }
 
-    /// How many log entries the two logs share at their beginning.
+    /// The length of the two logs' common prefix.
     pub fn matching(&self, other: &Self) -> u8 {
         self.entries().iter().zip(other.entries()).take_while(|(a, b)| a == b).count() as u8
     }
 
-    /// The changes of the membership, latest first: the index of each, the ballot that wrote it, and the
-    /// members from then on.
+    /// The membership changes, latest first: the index of each, the ballot that wrote it, and the new members.
     pub fn changes(&self) -> impl Iterator<Item = (usize, u8, Members)> + '_ {
         self.entries().iter().enumerate().rev().filter_map(|(at, entry)| match entry.content {
             Content::Change(members) => Some((at, entry.ballot, members)),

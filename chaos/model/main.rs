@@ -1,42 +1,41 @@
-//! A model of the rules by which a shard keeps its promises when disks are lost, damaged, put back from a
-//! copy or swapped. It tries every order of steps, within bounds. It specifies what nodes should do, and does
-//! not look at their code.
+//! A model checker for the rules that keep a shard safe when disks are lost, damaged, restored from a copy or swapped.
+//! It explores every order of steps, within bounds. It specifies what nodes should do, and does not use their code.
+//! Start reading at `Protocol::steps` in `steps.rs`.
 //!
-//! `cargo xtask model` runs the searches listed in `searches.rs`. Each one shows that all promises are kept,
-//! or the shortest way to break one. The run fails if a search has an unexpected result.
+//! `cargo xtask model` runs the searches listed in `searches.rs`. Each one shows that all invariants hold, or prints
+//! the shortest counterexample. The run fails if a search has an unexpected result.
 //!
 //! `identity.rs` is a second, smaller model: of the rules by which a node knows its cluster and its id.
 //!
 //! # Reading a trace
 //!
 //! ```text
-//! 1. 2 loses its disk and starts with an empty folder
+//! 1. 2 loses its disk and starts with an empty directory
 //! 2. 1 adds a learner on node 2: {1 2 3}, learners {2'}
 //! 3. 1 sends 3 its log up to entry 1
 //! 4. 1 sends 2' its log up to entry 1
-//! 5. 1 begins to change the voters: {1 2 3} and {1 2' 3}
+//! 5. 1 enters joint consensus: {1 2 3} and {1 2' 3}
 //!    if nothing else goes wrong, this ends at {1 2 3} and {1 2' 3}: if node 1 dies then, nobody can lead
 //! ```
 //!
-//! Node 1 leads at the start. `2'` is the second replica that node 2 has begun. While there are two sets of
-//! voters, both have to agree to everything. The last line says what is broken. Lost and late messages do not
-//! appear, nor do nodes that hang: a candidate may campaign in the first step, and reach the others in the
-//! last.
+//! Node 1 leads at the start. `2'` is the second replica that node 2 has created. While there are two sets of voters
+//! (joint consensus), everything needs a majority of both. The last line names the violation. Lost and delayed messages
+//! do not appear, nor do nodes that hang: a candidate may campaign in the first step, and reach the others in the last.
 //!
 //! # Changing the model
 //!
 //! * A rule is a line in `rules.rs`, an `if` where it acts, and a search `without` it in `searches.rs`.
 //! * A fault is a field of `Faults` in `bounds.rs`, a function in `faults.rs`, and a `Step` in `steps.rs`.
-//! * A promise is checked in `promises.rs` or `healing.rs`.
+//! * An invariant is checked in `invariants.rs` or `healing.rs`.
 //!
 //! Then run all searches again, finally with `--long`.
 //!
 //! # What it leaves out
 //!
-//! There are few elections, log entries and faults. A vote is one step, and so is a log entry with its
-//! acknowledgement, but a candidate counts votes one by one, however late. A node begins at most two more
-//! replicas. A snapshot is equivalent to the log entries that it replaces. Leases and pre-votes are missing:
-//! they only forbid things, so they cannot lose a write, but they might keep a shard from healing.
+//! There are few elections, log entries and faults. A vote is one step, and so is a log entry with its acknowledgement,
+//! but a candidate counts votes one by one, however late. A node creates at most two more replicas. A snapshot is
+//! equivalent to the log entries that it replaces. Leases and pre-votes are missing: they only forbid things, so they
+//! cannot lose a write, but they might keep a shard from healing.
 //!
 //! # Why it uses the standard library only
 //!
@@ -77,53 +76,53 @@ use crate::steps::Protocol;
 const USAGE: &str = "usage: rivermark-model [--quick | --long] [--states NUMBER] [WORDS]...";
 
 /// Which searches to run, and how many states each may visit.
-struct Wanted {
+struct Options {
     up_to: Length,
     words: Vec<String>,
     states_max: usize,
 }
 
-impl Wanted {
-    fn read(mut arguments: impl Iterator<Item = String>) -> Option<Self> {
-        let mut wanted = Self { up_to: Length::Usual, words: Vec::new(), states_max: usize::MAX };
+impl Options {
+    fn parse(mut arguments: impl Iterator<Item = String>) -> Option<Self> {
+        let mut options = Self { up_to: Length::Usual, words: Vec::new(), states_max: usize::MAX };
         while let Some(argument) = arguments.next() {
             match argument.as_str() {
-                "--quick" => wanted.up_to = Length::Quick,
-                "--long" => wanted.up_to = Length::Long,
-                "--states" => wanted.states_max = arguments.next()?.parse().ok()?,
+                "--quick" => options.up_to = Length::Quick,
+                "--long" => options.up_to = Length::Long,
+                "--states" => options.states_max = arguments.next()?.parse().ok()?,
                 _ if argument.starts_with('-') => return None,
-                _ => wanted.words.push(argument),
+                _ => options.words.push(argument),
             }
         }
-        Some(wanted)
+        Some(options)
     }
 
     fn includes(&self, search: &Search) -> bool {
-        search.length <= self.up_to && self.names(&search.to_string())
+        search.length <= self.up_to && self.matches_name(&search.to_string())
     }
 
-    fn names(&self, name: &str) -> bool {
+    fn matches_name(&self, name: &str) -> bool {
         self.words.is_empty() || self.words.iter().any(|word| name.contains(word.as_str()))
     }
 }
 
 fn main() -> ExitCode {
-    let Some(wanted) = Wanted::read(std::env::args().skip(1)) else {
+    let Some(options) = Options::parse(std::env::args().skip(1)) else {
         eprintln!("{USAGE}");
         return ExitCode::from(2);
     };
-    let searches = chosen(|search| wanted.includes(search));
-    let mut of_identity = identity::searches();
-    of_identity.retain(|search| wanted.names(&search.name()));
-    if searches.is_empty() && of_identity.is_empty() {
-        eprintln!("no search has such a name; some are run only with --long");
+    let searches = chosen(|search| options.includes(search));
+    let mut identity_searches = identity::searches();
+    identity_searches.retain(|search| options.matches_name(&search.name()));
+    if searches.is_empty() && identity_searches.is_empty() {
+        eprintln!("no search matches these words; some searches run only with --long");
         return ExitCode::from(2);
     }
-    let unexpected = searches.iter().filter(|search| !run(search, wanted.states_max)).count()
-        + of_identity.iter().filter(|search| !search.run()).count();
+    let unexpected = searches.iter().filter(|search| !run(search, options.states_max)).count()
+        + identity_searches.iter().filter(|search| !search.run()).count();
     println!(
         "{} searches, {unexpected} of them with an unexpected result",
-        searches.len() + of_identity.len()
+        searches.len() + identity_searches.len()
     );
     if unexpected == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
@@ -132,22 +131,22 @@ fn main() -> ExitCode {
 fn run(expected: &Search, states_max: usize) -> bool {
     let Search { rules, bounds, breaks, .. } = *expected;
     let started = Instant::now();
-    let order = if breaks.is_some() { Order::NearestFirst } else { Order::FurthestFirst };
-    let Outcome { states, depth, is_complete, broken } =
+    let order = if breaks.is_some() { Order::BreadthFirst } else { Order::DepthFirst };
+    let Outcome { states, depth, is_complete, violation } =
         search(Protocol { rules, bounds }, order, states_max);
-    let found = broken.as_ref().map(|(promise, _)| *promise);
+    let found = violation.as_ref().map(|(invariant, _)| *invariant);
     let verdict = match found {
-        Some(promise) => format!("breaks {promise:?}"),
+        Some(invariant) => format!("violates {invariant:?}"),
         None if is_complete => "holds".to_owned(),
         None => "holds so far".to_owned(),
     };
     let seconds = started.elapsed().as_secs_f64();
     println!("{expected}: {verdict}; {states} states, up to {depth} steps, {seconds:.1} s");
-    if let Some((_, trace)) = broken {
+    if let Some((_, trace)) = violation {
         print!("{trace}");
     }
     if found != breaks {
-        let expected = breaks.map_or("hold".to_owned(), |promise| format!("break {promise:?}"));
+        let expected = breaks.map_or("hold".to_owned(), |invariant| format!("violate {invariant:?}"));
         println!("   UNEXPECTED: it should {expected}");
     }
     found == breaks

@@ -4,7 +4,7 @@ use std::ops::{BitAnd, BitOr, Sub};
 
 /// The most nodes that a search can have.
 pub const NODES_MAX: usize = 5;
-/// How many replicas a node can begin, one after another.
+/// How many replicas a node can create, one after another.
 pub const REPLICAS_PER_NODE: usize = 3;
 
 /// A replica: the node it is on, and its number there. A node's first replica has number 0.
@@ -119,7 +119,7 @@ impl Sub for Replicas {
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Members {
     pub voters: Replicas,
-    /// The voters after the change that is under way. Empty if there is none.
+    /// The voters after the change in progress. Empty if there is none.
     pub next: Replicas,
     pub learners: Replicas,
 }
@@ -129,7 +129,7 @@ impl Members {
         Self { voters, ..Self::default() }
     }
 
-    /// Whether the voters are changing, so that both sets have to agree to everything.
+    /// Whether the membership is joint, so that everything needs a majority of both sets of voters.
     pub fn is_joint(self) -> bool {
         !self.next.is_empty()
     }

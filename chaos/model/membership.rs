@@ -1,24 +1,24 @@
-//! What a leader does about the membership: it follows the topology, and replaces lost and damaged replicas
-//! with their successors.
+//! The leader's membership changes: it follows the topology, and replaces lost and damaged replicas with their
+//! successors.
 
 use crate::log::Content;
 use crate::members::{Members, ReplicaId, Replicas};
 use crate::node::Health;
 use crate::rules::Rule;
 use crate::state::State;
-use crate::steps::{Protocol, Step, Take};
+use crate::steps::{Protocol, Step, StepSink};
 
 impl Protocol {
     /// A leader starts no change before the last one is committed.
-    pub fn change_members(&self, state: &State, leader: usize, take: &mut Take<'_>) {
-        if !state.is_settled(leader) || self.is_log_full(state, leader) {
+    pub fn change_members(&self, state: &State, leader: usize, emit: &mut StepSink<'_>) {
+        if !state.is_membership_committed(leader) || self.is_log_full(state, leader) {
             return;
         }
         let members = state.members_of(leader);
         let mut change = |step, members| {
             let mut next = *state;
             let result = next.propose(leader, Content::Change(members));
-            take(step, next, result);
+            emit(step, next, result);
         };
         if members.is_joint() {
             let began = state[leader].disk.log.changes().next().map(|(_, ballot, _)| ballot);
@@ -34,11 +34,11 @@ impl Protocol {
         for node in state.nodes().filter(|node| state.is_placed(*node)) {
             let offered =
                 state[node].successor.map_or(state.replica(node), |number| ReplicaId::new(node, number));
-            if !members.all().contains(offered) && self.may_give_up(state, node, members) {
+            if !members.all().contains(offered) && self.may_discard(state, node, members) {
                 let learners = (members.learners - Replicas::on(node)) | offered.into();
                 change(Step::AddLearner { leader, node }, Members { learners, ..members });
             }
-            // A node has a learner removed that it neither runs nor offers.
+            // The leader removes a learner that its node neither runs nor offers.
             let abandoned =
                 (members.learners & Replicas::on(node)) - offered.into() - state.replica(node).into();
             if !abandoned.is_empty() {
@@ -53,13 +53,13 @@ impl Protocol {
         }
     }
 
-    /// For each node on which the shard is placed: its learner if that is filled, otherwise the voter that it
-    /// has. Voters on other nodes stay as long as one of those nodes has neither.
+    /// For each node on which the shard is placed: its learner if that has caught up, otherwise its current voter.
+    /// Voters on other nodes stay as long as one of those nodes has neither.
     fn wanted_voters(&self, state: &State, leader: usize, members: Members) -> Replicas {
         let of = |node: usize| {
             let replica = state.replica(node);
-            let is_filled = members.learners.contains(replica) && state.has_filled(leader, replica);
-            if is_filled { replica.into() } else { members.voters & Replicas::on(node) }
+            let is_ready = members.learners.contains(replica) && state.has_caught_up(leader, replica);
+            if is_ready { replica.into() } else { members.voters & Replicas::on(node) }
         };
         let each = state.nodes().filter(|node| state.is_placed(*node)).map(of);
         let (all, are_complete) = each.fold((Replicas::NONE, true), |(all, complete), voter| {
@@ -68,11 +68,11 @@ impl Protocol {
         if are_complete { all } else { all | (members.voters - state.placed) }
     }
 
-    /// Whether the node may give up its replica. One that takes part in nothing is no loss.
-    pub fn may_give_up(&self, state: &State, node: usize, members: Members) -> bool {
+    /// Whether the node may discard its replica. A fenced replica is no loss.
+    pub fn may_discard(&self, state: &State, node: usize, members: Members) -> bool {
         let is_replaced = |replica: &ReplicaId| members.learners.has_one_on(replica.node());
         let staying =
-            state.taking_part().iter().filter(|replica| replica.node() != node && !is_replaced(replica));
+            state.participants().iter().filter(|replica| replica.node() != node && !is_replaced(replica));
         state[node].health != Health::Damaged
             || !self.rules.has(Rule::SpareMajority)
             || members.is_quorum(staying.collect())
@@ -81,13 +81,13 @@ impl Protocol {
 
 impl State {
     /// Whether the leader's latest membership is committed, so that it may propose another.
-    fn is_settled(&self, leader: usize) -> bool {
+    fn is_membership_committed(&self, leader: usize) -> bool {
         let latest = self[leader].disk.log.changes().next();
         latest.is_none_or(|(at, ballot, _)| self.committed[at] == ballot)
     }
 
     /// Whether the replica holds every committed log entry.
-    pub fn has_filled(&self, leader: usize, replica: ReplicaId) -> bool {
+    pub fn has_caught_up(&self, leader: usize, replica: ReplicaId) -> bool {
         self[leader].acknowledged.by(replica) >= self.committed_of(leader)
     }
 }

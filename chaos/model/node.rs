@@ -1,4 +1,4 @@
-//! A node and its replica: what is on its disk, and what it knows only while it runs.
+//! A node and its replica: the persistent and the volatile state.
 
 use crate::log::Log;
 use crate::members::{NODES_MAX, REPLICAS_PER_NODE, ReplicaId, Replicas};
@@ -12,17 +12,16 @@ pub enum Role {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Health {
-    Sound,
-    /// Its disk is damaged, but it still runs and still knows everything.
+    Healthy,
+    /// Its disk is damaged, but it still runs and has lost no state.
     Damaged,
-    /// It found out that it has forgotten something, and takes part in nothing.
-    Out,
+    /// It has learned that it is rolled back, and no longer participates.
+    Fenced,
 }
 
-/// How far a replica had got: the ballot of the leader that it followed, and how much of that leader's log it
-/// held.
+/// An ack watermark: the ballot of the leader that a replica followed, and how much of that leader's log it held.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Progress {
+pub struct Watermark {
     pub ballot: u8,
     pub len: u8,
 }
@@ -34,21 +33,21 @@ pub struct Disk {
     /// The latest ballot in which it voted, or whose winner it followed.
     pub vote: u8,
     pub log: Log,
-    /// How far the other nodes had got, as far as this one knows. To keep states small, only the first
-    /// replica of each node is remembered, so no other replica's folder is put back from a copy.
-    pub remembers: [Progress; NODES_MAX],
+    /// This node's watermarks for the other nodes. To keep states small, only the first replica of each node has one,
+    /// so no other replica's directory is restored from a copy.
+    pub watermarks: [Watermark; NODES_MAX],
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Node {
     pub disk: Disk,
-    /// A copy of the folder, which may be put back later.
+    /// A copy of the directory, which may be restored later.
     pub copy: Option<Disk>,
     pub health: Health,
-    /// The number of the replica that it wants to begin in place of its present one.
+    /// The number of the replica that is to replace its current one.
     pub successor: Option<u8>,
-    /// The last number that it drew. No number is drawn twice, whatever happens to the disk.
-    pub drawn: u8,
+    /// The last replica number that it allocated. No number is allocated twice, whatever happens to the disk.
+    pub last_number: u8,
     pub role: Role,
     /// As a candidate: its vote from before it campaigned.
     pub vote_before: u8,
@@ -59,13 +58,13 @@ pub struct Node {
 }
 
 impl Node {
-    pub fn may_draw(&self) -> bool {
-        (self.drawn as usize) < REPLICAS_PER_NODE - 1
+    pub fn has_free_number(&self) -> bool {
+        (self.last_number as usize) < REPLICAS_PER_NODE - 1
     }
 
-    pub fn draw(&mut self) -> u8 {
-        self.drawn += 1;
-        self.drawn
+    pub fn allocate_number(&mut self) -> u8 {
+        self.last_number += 1;
+        self.last_number
     }
 
     /// Takes part in the election of this ballot, or follows its winner.
@@ -81,25 +80,25 @@ impl Node {
         self.disk.log = Log::default();
     }
 
-    /// Takes part in nothing from now on, and asks to begin another replica.
-    pub fn stand_aside(&mut self) {
+    /// Stops participating, and requests a successor replica.
+    pub fn fence(&mut self) {
         self.follow(self.disk.vote);
-        self.health = Health::Out;
-        if self.successor.is_none() && self.may_draw() {
-            self.successor = Some(self.draw());
+        self.health = Health::Fenced;
+        if self.successor.is_none() && self.has_free_number() {
+            self.successor = Some(self.allocate_number());
         }
     }
 
     /// Everything but the log, the copy, and the fields that refer to other nodes.
     pub fn packed(&self) -> u64 {
-        let Self { disk, copy, health, successor, drawn, role, vote_before, votes: _, acknowledged: _ } =
+        let Self { disk, copy, health, successor, last_number, role, vote_before, votes: _, acknowledged: _ } =
             self;
-        let Disk { number, vote, log, remembers: _ } = disk;
+        let Disk { number, vote, log, watermarks: _ } = disk;
         let parts = [
             *health as u8,
             *role as u8,
             successor.unwrap_or(0),
-            *drawn,
+            *last_number,
             *vote_before,
             *number,
             *vote,

@@ -1,11 +1,10 @@
-//! What a shard does without the rules: a node keeps one replica id for ever. The leader removes a damaged
-//! replica from the membership, and takes it back under the same id once it is empty. Searches show what that
-//! breaks.
+//! The protocol without the rules: a node keeps one replica id forever. The leader removes a damaged replica from the
+//! membership, and adds it again under the same id once it is empty. Searches show which invariants that violates.
 
 use crate::members::{Members, ReplicaId, Replicas};
 use crate::node::Health;
 use crate::state::State;
-use crate::steps::{Protocol, Step, Take};
+use crate::steps::{Protocol, Step, StepSink};
 
 fn only_replica(node: usize) -> ReplicaId {
     ReplicaId::new(node, 0)
@@ -21,8 +20,8 @@ impl Protocol {
     ) {
         let placed = || state.nodes().filter(|node| state.is_placed(*node)).map(only_replica);
         let all: Replicas = placed().collect();
-        let are_filled =
-            (all - members.all()).is_empty() && placed().all(|replica| state.has_filled(leader, replica));
+        let all_caught_up =
+            (all - members.all()).is_empty() && placed().all(|replica| state.has_caught_up(leader, replica));
         for node in state.nodes() {
             let own = only_replica(node);
             let is_member = members.all().contains(own);
@@ -41,7 +40,7 @@ impl Protocol {
                 let learners = members.learners | own.into();
                 change(Step::AddLearner { leader, node }, Members { learners, ..members });
             }
-            if is_learner && are_filled && all.contains(only_replica(leader)) {
+            if is_learner && all_caught_up && all.contains(only_replica(leader)) {
                 let learners = Replicas::NONE;
                 change(Step::ChangeVoters { leader }, Members { next: all, learners, ..members });
             }
@@ -49,13 +48,13 @@ impl Protocol {
     }
 
     /// A damaged replica removes its data once it has left the membership.
-    pub fn begin_anew_with_one_id(&self, state: &State, node: usize, take: &mut Take<'_>) {
+    pub fn rebuild_with_one_id(&self, state: &State, node: usize, emit: &mut StepSink<'_>) {
         let is_released = !state.members.all().contains(only_replica(node)) && !state.members.is_joint();
         if state[node].health == Health::Damaged && is_released {
             let mut next = *state;
             next[node].remove_log();
-            next[node].health = Health::Sound;
-            take(Step::BeginAnew { node }, next, Ok(()));
+            next[node].health = Health::Healthy;
+            emit(Step::Rebuild { node }, next, Ok(()));
         }
     }
 }

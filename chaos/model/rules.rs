@@ -1,9 +1,9 @@
-//! The rules that keep a shard's promises when replicas lose their disks. Each can be left out, to see what
+//! The rules that preserve a shard's invariants when replicas lose their disks. Each can be left out, to see what
 //! breaks.
 //!
-//! Raft lets a minority of the voters stop for good, but no voter may come back having forgotten something.
-//! So a replica that begins with an empty log is a new voter, under an id that was never used before. A
-//! replica whose disk was lost is then a voter that died, and its node offers a successor.
+//! Raft lets a minority of the voters stop for good, but no voter may come back with state missing. So a replica that
+//! starts with an empty log is a new voter, under an id that was never used before. A replica whose disk was lost is
+//! then a voter that died, and its node offers a successor.
 
 use std::fmt;
 
@@ -20,30 +20,30 @@ macro_rules! rules {
 }
 
 rules! {
-    /// 1. A replica that begins with an empty log draws an id that was never used before.
+    /// 1. A replica that starts with an empty log gets an id that was never used before.
     FreshIds,
     /// 2. Messages name the replica that they are for, and other replicas refuse them.
     Addresses,
     /// 3. The new number is on the disk before the old log is removed.
     NumberFirst,
-    /// 4. A replica gives up its data only once a leader has committed its successor as a learner.
+    /// 4. A replica discards its data only once a leader has committed its successor as a learner.
     AskFirst,
-    /// 4. A running replica gives up its data only if a majority remains without it, and without others that are about
+    /// 4. A running replica discards its data only if a majority remains without it, and without others that are about
     /// to do the same.
     SpareMajority,
     /// 5. A leader finishes a change of voters that another one left unfinished.
     FinishChanges,
     /// 6. Learners may campaign. That is needed only where no voter can win, but here they may at any time.
     LearnersCampaign,
-    /// 7. Replicas remember how far others had got, and tell them when they ask for their votes or send them
-    ///    log entries. A replica that finds out in this way that it forgot something stands aside.
-    TellVoters,
-    /// 7. Voters tell a candidate what they remember of it.
-    TellCandidates,
-    /// 8. A node with a folder of another cluster takes part in nothing.
+    /// 7. Replicas keep ack watermarks for each other, and send them with vote requests and with
+    ///    log entries. A replica that finds out in this way that it is rolled back is fenced.
+    WatermarksToVoters,
+    /// 7. Voters send a candidate their watermark for it.
+    WatermarksToCandidates,
+    /// 8. A node with another cluster's directory is fenced.
     KnowCluster,
-    /// 9. A cluster is founded only if none of its nodes has any data.
-    AllFound,
+    /// 9. A cluster is bootstrapped only if all of its nodes are empty.
+    BootstrapAllEmpty,
 }
 
 /// The rules that are in force.
@@ -51,7 +51,7 @@ rules! {
 pub enum Rules {
     All,
     AllBut(Rule),
-    /// A node keeps one replica id for ever: see `one_id.rs`.
+    /// A node keeps one replica id forever: see `one_id.rs`.
     None,
     Only(Rule),
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::bounds::Bounds;
-use crate::invariants::Promise::{self, Heals, NothingLost, OneHistory, Survives};
+use crate::invariants::Invariant::{self, Heals, NothingLost, OneHistory, Survives};
 use crate::rules::{Rule, Rules};
 
 /// When to run a search.
@@ -24,8 +24,8 @@ pub struct Search {
     pub length: Length,
     pub rules: Rules,
     pub bounds: Bounds,
-    /// The promise that is expected to break; `None` if all are kept.
-    pub breaks: Option<Promise>,
+    /// The invariant that is expected to be violated; `None` if all hold.
+    pub breaks: Option<Invariant>,
 }
 
 impl fmt::Display for Search {
@@ -34,13 +34,13 @@ impl fmt::Display for Search {
     }
 }
 
-const fn old(what: &'static str, breaks: Promise, bounds: Bounds) -> Search {
+const fn without_rules(what: &'static str, breaks: Invariant, bounds: Bounds) -> Search {
     Search { what, length: Quick, rules: Rules::None, bounds, breaks: Some(breaks) }
 }
 
 /// Shows what a rule is for. With the rule, everything must hold within the same bounds; `chosen` adds that
 /// search.
-const fn without(rule: Rule, what: &'static str, breaks: Promise, bounds: Bounds) -> Search {
+const fn without(rule: Rule, what: &'static str, breaks: Invariant, bounds: Bounds) -> Search {
     Search { what, length: Quick, rules: Rules::AllBut(rule), bounds, breaks: Some(breaks) }
 }
 
@@ -49,16 +49,16 @@ const fn holds(length: Length, what: &'static str, bounds: Bounds) -> Search {
 }
 
 const SEARCHES: &[Search] = &[
-    Search { breaks: None, ..old("no faults", NothingLost, Bounds::of(3, 4)) },
-    old("a disk is lost", NothingLost, Bounds::of(3, 3).lost(1)),
-    old("one is damaged, and the leader dies", Heals, Bounds::of(3, 5).damaged(1).heals()),
-    old("two are damaged", NothingLost, Bounds::of(5, 6).damaged(2).ballots(2).only_new_leaders()),
-    old("one is damaged", OneHistory, Bounds::of(5, 6).damaged(1).ballots(2)),
-    old("a folder is put back", NothingLost, Bounds::of(3, 4).restored(1)),
-    old("a folder of another cluster", NothingLost, Bounds::of(3, 3).swapped(1)),
+    Search { breaks: None, ..without_rules("no faults", NothingLost, Bounds::of(3, 4)) },
+    without_rules("a disk is lost", NothingLost, Bounds::of(3, 3).lost(1)),
+    without_rules("one is damaged, and the leader dies", Heals, Bounds::of(3, 5).damaged(1).heals()),
+    without_rules("two are damaged", NothingLost, Bounds::of(5, 6).damaged(2).ballots(2).only_new_leaders()),
+    without_rules("one is damaged", OneHistory, Bounds::of(5, 6).damaged(1).ballots(2)),
+    without_rules("a directory is restored", NothingLost, Bounds::of(3, 4).restored(1)),
+    without_rules("a directory of another cluster", NothingLost, Bounds::of(3, 3).swapped(1)),
     Search {
         rules: Rules::Only(Rule::FinishChanges),
-        ..old("the shard moves", Survives, Bounds::of(4, 6).moved(1).survives())
+        ..without_rules("the shard moves", Survives, Bounds::of(4, 6).moved(1).survives())
     },
     without(Rule::FreshIds, "a disk is lost", NothingLost, Bounds::of(3, 3).lost(1)),
     without(Rule::FreshIds, "the shard moves twice", NothingLost, Bounds::of(4, 6).moved(2).ballots(2)),
@@ -68,18 +68,23 @@ const SEARCHES: &[Search] = &[
     without(Rule::SpareMajority, "two are damaged", Heals, Bounds::of(3, 6).damaged(2).heals()),
     without(Rule::FinishChanges, "a lost disk is replaced", Heals, Bounds::of(3, 6).lost(1).heals()),
     without(Rule::LearnersCampaign, "the shard moves", Survives, Bounds::of(4, 6).moved(1).survives()),
-    without(Rule::TellVoters, "a folder is put back", NothingLost, Bounds::of(3, 4).restored(1)),
-    without(Rule::TellCandidates, "a folder is put back", NothingLost, Bounds::of(3, 4).restored(1)),
-    without(Rule::KnowCluster, "a folder of another cluster", NothingLost, Bounds::of(3, 3).swapped(1)),
-    without(Rule::AllFound, "two disks are lost", NothingLost, Bounds::of(3, 3).lost(2).founding()),
-    // The limit of the rules: what no node remembers cannot be missed.
+    without(Rule::WatermarksToVoters, "a directory is restored", NothingLost, Bounds::of(3, 4).restored(1)),
+    without(
+        Rule::WatermarksToCandidates,
+        "a directory is restored",
+        NothingLost,
+        Bounds::of(3, 4).restored(1),
+    ),
+    without(Rule::KnowCluster, "a directory of another cluster", NothingLost, Bounds::of(3, 3).swapped(1)),
+    without(Rule::BootstrapAllEmpty, "two disks are lost", NothingLost, Bounds::of(3, 3).lost(2).bootstrap()),
+    // The limit of the rules: a rollback that no watermark covers cannot be detected.
     Search {
         breaks: Some(NothingLost),
-        ..holds(Quick, "an unseen folder is put back", Bounds::of(3, 3).restored(1).unseen_restores())
+        ..holds(Quick, "an undetectable restore", Bounds::of(3, 3).restored(1).undetectable_restores())
     },
-    holds(Quick, "all folders are put back", Bounds::of(3, 3).restored(3).ballots(2)),
-    holds(Quick, "a folder of another cluster, and a lost disk", Bounds::of(3, 5).swapped(1).lost(1)),
-    holds(Quick, "two disks are lost, and clusters founded", Bounds::of(3, 5).lost(2).founding()),
+    holds(Quick, "all directories are restored", Bounds::of(3, 3).restored(3).ballots(2)),
+    holds(Quick, "a directory of another cluster, and a lost disk", Bounds::of(3, 5).swapped(1).lost(1)),
+    holds(Quick, "two disks are lost, with bootstrap", Bounds::of(3, 5).lost(2).bootstrap()),
     holds(Usual, "three disks are lost", Bounds::of(3, 8).lost(3)),
     holds(Usual, "two are damaged, a disk is lost", Bounds::of(3, 8).damaged(2).lost(1)),
     holds(Usual, "everything heals", Bounds::of(3, 8).damaged(3).lost(2).survives()),
@@ -88,7 +93,7 @@ const SEARCHES: &[Search] = &[
     holds(Usual, "two disks are lost", Bounds::of(5, 8).lost(2).ballots(2)),
     holds(Usual, "everything heals", Bounds::of(5, 6).lost(2).survives()),
     holds(Long, "four elections", Bounds::of(3, 6).lost(2).damaged(1).ballots(4)),
-    holds(Long, "a folder is put back, a disk is lost", Bounds::of(3, 5).restored(1).lost(1).survives()),
+    holds(Long, "a directory is restored, a disk is lost", Bounds::of(3, 5).restored(1).lost(1).survives()),
     holds(Long, "the shard moves, one is damaged", Bounds::of(4, 7).moved(1).damaged(1).survives()),
     holds(Long, "three elections", Bounds::of(5, 4).lost(2)),
     holds(Long, "three disks are lost", Bounds::of(5, 6).lost(3).ballots(2)),
@@ -115,12 +120,12 @@ pub fn chosen(is_wanted: impl Fn(&Search) -> bool) -> Vec<Search> {
 const _: () = {
     let mut at = 0;
     while at < Rule::ALL.len() {
-        assert!(is_shown(Rule::ALL[at]), "add a search `without` the new rule");
+        assert!(has_search(Rule::ALL[at]), "add a search `without` the new rule");
         at += 1;
     }
 };
 
-const fn is_shown(rule: Rule) -> bool {
+const fn has_search(rule: Rule) -> bool {
     let mut at = 0;
     while at < SEARCHES.len() {
         if matches!(SEARCHES[at].rules, Rules::AllBut(missing) if missing as u8 == rule as u8) {

@@ -1,11 +1,11 @@
-//! Everything at one moment: the nodes, what is committed, and which faults may still happen.
+//! The global state: the nodes, the committed log, and the faults that may still happen.
 
 use std::ops::{Index, IndexMut, Range};
 
 use crate::bounds::{Bounds, Faults};
 use crate::log::{LOG_ENTRIES_MAX, Log};
 use crate::members::{Members, NODES_MAX, REPLICAS_PER_NODE, ReplicaId, Replicas};
-use crate::node::{Acknowledged, Disk, Health, Node, Progress, Role};
+use crate::node::{Acknowledged, Disk, Health, Node, Role, Watermark};
 
 /// Nodes are found by index: `state[0]` is node 1 in traces.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -15,15 +15,14 @@ pub struct State {
     pub size: u8,
     /// One bit per ballot.
     pub ballots_used: u16,
-    /// The ballots of the committed log entries. No node sees them, but the promises are checked against
-    /// them.
+    /// The ballots of the committed log entries. No node sees them, but the invariants are checked against them.
     pub committed: [u8; LOG_ENTRIES_MAX],
     /// The greatest ballot whose winner committed anything.
     pub committed_by: u8,
     /// The latest committed membership.
     pub members: Members,
-    /// The voters with which the shard was founded. They are the membership as long as a log has no other.
-    pub founders: Replicas,
+    /// The voters with which the shard was bootstrapped. They are the membership as long as a log has no other.
+    pub initial_voters: Replicas,
     /// The nodes on which the topology places the shard.
     pub placed: Replicas,
     /// How many writes clients have sent.
@@ -51,14 +50,14 @@ impl State {
             number: 0,
             vote: 1,
             log: Log::default(),
-            remembers: [Progress { ballot: 1, len: 0 }; NODES_MAX],
+            watermarks: [Watermark { ballot: 1, len: 0 }; NODES_MAX],
         };
         let node = Node {
             disk,
             copy: None,
-            health: Health::Sound,
+            health: Health::Healthy,
             successor: None,
-            drawn: 0,
+            last_number: 0,
             role: Role::Follower,
             vote_before: 0,
             votes: Replicas::NONE,
@@ -68,15 +67,15 @@ impl State {
         nodes[0].role = Role::Leader;
         // A shard can only move to a node that has no replica of it.
         let placed = 0..if bounds.faults.moved > 0 { bounds.nodes - 1 } else { bounds.nodes };
-        let founders = placed.clone().map(|node| ReplicaId::new(node, 0)).collect();
+        let initial_voters = placed.clone().map(|node| ReplicaId::new(node, 0)).collect();
         Self {
             nodes,
             size: bounds.nodes as u8,
             ballots_used: 0b11,
             committed: [0; LOG_ENTRIES_MAX],
             committed_by: 1,
-            members: Members::of_voters(founders),
-            founders,
+            members: Members::of_voters(initial_voters),
+            initial_voters,
             placed: placed.fold(Replicas::NONE, |all, node| all | Replicas::on(node)),
             written: 0,
             faults_left: bounds.faults,
@@ -97,7 +96,7 @@ impl State {
         })
     }
 
-    /// How many nodes may be dead while the shard can still go on.
+    /// How many dead nodes the shard tolerates.
     pub fn minority(&self) -> usize {
         (self.placed.len() / REPLICAS_PER_NODE - 1) / 2
     }
@@ -111,13 +110,16 @@ impl State {
         ReplicaId::new(node, self[node].disk.number)
     }
 
-    /// The replicas of all nodes that still take part.
-    pub fn taking_part(&self) -> Replicas {
-        self.nodes().filter(|node| self[*node].health != Health::Out).map(|node| self.replica(node)).collect()
+    /// The replicas of all nodes that are not fenced.
+    pub fn participants(&self) -> Replicas {
+        self.nodes()
+            .filter(|node| self[*node].health != Health::Fenced)
+            .map(|node| self.replica(node))
+            .collect()
     }
 
     pub fn first_members(&self) -> Members {
-        Members::of_voters(self.founders)
+        Members::of_voters(self.initial_voters)
     }
 
     /// The membership that the node uses: the latest in its log, committed or not.

@@ -1,10 +1,10 @@
-//! What can happen next, in any state.
+//! The transitions of the model.
 //!
-//! A node that is slow, cut off or dead needs no step of its own: it is a node to which nothing happens for a
+//! A node that is slow, partitioned or dead needs no step of its own: it is a node to which nothing happens for a
 //! while.
 
 use crate::bounds::Bounds;
-use crate::invariants::Broken;
+use crate::invariants::Violation;
 use crate::node::Role;
 use crate::rules::Rules;
 use crate::state::State;
@@ -20,7 +20,7 @@ pub enum Step {
     ChangeVoters { leader: usize },
     FinishChange { leader: usize },
     Release { leader: usize, node: usize },
-    BeginAnew { node: usize },
+    Rebuild { node: usize },
     RemoveData { node: usize },
     LoseDisk { node: usize },
     Damage { node: usize },
@@ -28,11 +28,11 @@ pub enum Step {
     Restore { node: usize },
     Swap { node: usize },
     Move { from: usize, to: usize },
-    Found { node: usize },
+    Bootstrap { node: usize },
 }
 
-/// Called with every step that can happen, the state after it, and the promise that it breaks, if any.
-pub type Take<'a> = dyn FnMut(Step, State, Result<(), Broken>) + 'a;
+/// Called with every enabled step, the resulting state, and the violation that it causes, if any.
+pub type StepSink<'a> = dyn FnMut(Step, State, Result<(), Violation>) + 'a;
 
 /// The rules in force, and the limits on what may happen.
 #[derive(Clone, Copy)]
@@ -42,20 +42,19 @@ pub struct Protocol {
 }
 
 impl Protocol {
-    /// Everything that can happen next, always in the same order, because traces refer to steps by their
-    /// position.
-    pub fn steps(&self, state: &State, take: &mut Take<'_>) {
+    /// Enumerates the enabled steps, always in the same order, because traces refer to steps by their position.
+    pub fn steps(&self, state: &State, emit: &mut StepSink<'_>) {
         for node in state.nodes() {
-            self.campaign(state, node, take);
-            self.faults(state, node, take);
-            self.begin_anew(state, node, take);
+            self.campaign(state, node, emit);
+            self.faults(state, node, emit);
+            self.rebuild(state, node, emit);
             for other in state.nodes().filter(|other| *other != node) {
-                self.vote(state, other, node, take);
-                self.append(state, node, other, take);
+                self.vote(state, other, node, emit);
+                self.append(state, node, other, emit);
             }
             if state[node].role == Role::Leader {
-                self.write(state, node, take);
-                self.change_members(state, node, take);
+                self.write(state, node, emit);
+                self.change_members(state, node, emit);
             }
         }
     }

@@ -1,5 +1,5 @@
-//! One state stands for all those that differ only in the nodes' names, or in details that no longer matter.
-//! This leaves about a sixth of the states with three nodes, and a hundredth with five.
+//! Symmetry reduction: one canonical state stands for all those that differ only in the nodes' names, or in details
+//! that no longer matter. This leaves about a sixth of the states with three nodes, and a hundredth with five.
 
 use crate::bounds::Faults;
 use crate::fingerprints::Fingerprint;
@@ -8,14 +8,13 @@ use crate::members::{Members, NODES_MAX};
 use crate::node::{Acknowledged, Disk, Role};
 use crate::state::State;
 
-/// Where nodes came from when they were put in order: `names[0]` is the former index of the node that is
-/// first now.
+/// The permutation that sorted the nodes: `names[0]` is the former index of the node that is now first.
 pub type Names = [usize; NODES_MAX];
 
 impl State {
-    /// Turns the state into the one that stands for it. Returns where its nodes came from.
+    /// Converts the state to its canonical form. Returns the permutation of its nodes.
     pub fn canonicalise(&mut self) -> Names {
-        self.drop_what_is_settled();
+        self.drop_irrelevant_details();
         let mut keys: [(u64, usize); NODES_MAX] = std::array::from_fn(|node| (0, node));
         self.nodes().for_each(|node| keys[node].0 = self.key(node));
         keys[self.nodes()].sort_unstable();
@@ -26,7 +25,7 @@ impl State {
         names
     }
 
-    fn drop_what_is_settled(&mut self) {
+    fn drop_irrelevant_details(&mut self) {
         for leader in self.nodes() {
             if self[leader].role != Role::Leader {
                 continue;
@@ -54,7 +53,7 @@ impl State {
                     *members = members.renamed(from);
                 }
             }
-            disk.remembers = names.map(|node| disk.remembers[node]);
+            disk.watermarks = names.map(|node| disk.watermarks[node]);
             disk
         };
         let before = *self;
@@ -67,36 +66,35 @@ impl State {
             node.acknowledged = node.acknowledged.renamed(from);
         }
         self.members = self.members.renamed(from);
-        self.founders = self.founders.renamed(from);
+        self.initial_voters = self.initial_voters.renamed(from);
         self.placed = self.placed.renamed(from);
     }
 
-    /// A number for everything that can be said about a node without naming the others. Nodes are sorted by
-    /// it.
+    /// A hash of everything about a node that does not name the other nodes. Nodes are sorted by it.
     fn key(&self, node: usize) -> u64 {
-        let found = &self[node];
-        let mut print = Fingerprint::of(found.packed());
+        let subject = &self[node];
+        let mut hash = Fingerprint::of(subject.packed());
         let own = |members: Members| members.packed_on(node);
-        for entry in found.disk.log.entries() {
+        for entry in subject.disk.log.entries() {
             let content =
                 if let Content::Change(members) = entry.content { own(members) } else { entry.packed() };
-            print.add(u64::from(entry.ballot) << 56 | content);
+            hash.add(u64::from(entry.ballot) << 56 | content);
         }
-        print.add(own(self.members));
-        print.add(u64::from(self.founders.has_one_on(node)) << 1 | u64::from(self.is_placed(node)));
+        hash.add(own(self.members));
+        hash.add(u64::from(self.initial_voters.has_one_on(node)) << 1 | u64::from(self.is_placed(node)));
         for at in self.nodes().filter(|at| self[*at].role != Role::Follower) {
             let other = &self[at];
             let (acknowledged, voted) = (other.acknowledged.packed_on(node), other.votes.packed_on(node));
-            print.add(
+            hash.add(
                 u64::from(other.disk.vote) << 32 | acknowledged << 8 | voted << 1 | u64::from(at == node),
             );
         }
-        print.value()
+        hash.value()
     }
 
-    /// A number for the whole state. It takes each field by name, so that a new one cannot be forgotten.
-    /// Otherwise, states that differ only in the new field would count as one, and what follows from the
-    /// others would never be seen.
+    /// A hash of the whole state. It destructures every field, so that a new one cannot be overlooked. Otherwise,
+    /// states that differ only in the new field would count as one, and some of their successors would never be
+    /// visited.
     pub fn fingerprint(&self) -> u64 {
         let Self {
             nodes,
@@ -105,34 +103,34 @@ impl State {
             committed,
             committed_by,
             members,
-            founders,
+            initial_voters,
             placed,
             written,
             faults_left,
         } = self;
         let Faults { lost, damaged, restored, swapped, moved } = faults_left;
-        let mut print = Fingerprint::of(u64::from(*ballots_used));
+        let mut hash = Fingerprint::of(u64::from(*ballots_used));
         let counts = [written, lost, damaged, restored, swapped, moved, committed_by];
-        print.add(counts.into_iter().fold(0, |all, count| all << 8 | u64::from(*count)));
-        print.add(committed.iter().fold(0, |all, ballot| all << 4 | u64::from(*ballot)));
-        print.add(members.packed());
-        print.add(founders.packed() << 16 | placed.packed());
+        hash.add(counts.into_iter().fold(0, |all, count| all << 8 | u64::from(*count)));
+        hash.add(committed.iter().fold(0, |all, ballot| all << 4 | u64::from(*ballot)));
+        hash.add(members.packed());
+        hash.add(initial_voters.packed() << 16 | placed.packed());
         for node in &nodes[..*size as usize] {
-            print.add(node.packed());
-            print.add(node.votes.packed());
-            print.add(node.acknowledged.packed());
-            for Disk { number, vote, log, remembers } in
+            hash.add(node.packed());
+            hash.add(node.votes.packed());
+            hash.add(node.acknowledged.packed());
+            for Disk { number, vote, log, watermarks } in
                 [Some(&node.disk), node.copy.as_ref()].into_iter().flatten()
             {
-                print.add(u64::from(*vote) << 8 | u64::from(*number));
-                print.add(
-                    remembers
+                hash.add(u64::from(*vote) << 8 | u64::from(*number));
+                hash.add(
+                    watermarks
                         .iter()
                         .fold(0, |all, known| all << 8 | u64::from(known.ballot << 4 | known.len)),
                 );
-                log.entries().iter().for_each(|entry| print.add(entry.packed()));
+                log.entries().iter().for_each(|entry| hash.add(entry.packed()));
             }
         }
-        print.value()
+        hash.value()
     }
 }

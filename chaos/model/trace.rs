@@ -1,8 +1,8 @@
-//! Explains step by step how a promise was broken, with the names that the nodes had at the start.
+//! Prints a counterexample step by step, with the names that the nodes had at the start.
 
 use std::fmt;
 
-use crate::invariants::Broken;
+use crate::invariants::Violation;
 use crate::members::{Members, ReplicaId, Replicas};
 use crate::node::{Health, Role};
 use crate::state::State;
@@ -20,7 +20,7 @@ impl Origin {
     pub const START: Self = Self { before: 0, step: 0 };
 }
 
-/// The steps, and finally what is broken.
+/// The steps, followed by the violation.
 pub struct Trace {
     steps: Vec<String>,
     end: String,
@@ -41,17 +41,17 @@ impl Trace {
     }
 
     /// The path to the state that was reached last. States are not kept, so this takes the same steps again.
-    pub fn to_last(protocol: &Protocol, origins: &[Origin], broken: Broken) -> Self {
-        let mut way = Vec::new();
+    pub fn to_last(protocol: &Protocol, origins: &[Origin], violation: Violation) -> Self {
+        let mut path = Vec::new();
         let mut at = origins.len() - 1;
         while at != 0 {
-            way.push(origins[at].step);
+            path.push(origins[at].step);
             at = origins[at].before as usize;
         }
         let mut state = State::start(&protocol.bounds);
         let mut names = state.canonicalise();
         let mut steps = Vec::new();
-        for wanted in way.into_iter().rev() {
+        for wanted in path.into_iter().rev() {
             let (mut count, mut taken) = (0, None);
             protocol.steps(&state, &mut |step, next, _| {
                 if count == wanted {
@@ -60,42 +60,42 @@ impl Trace {
                 count += 1;
             });
             let (step, next) = taken.expect("the search took it");
-            steps.push(Teller { names: &names, before: &state, after: &next }.tell(step));
+            steps.push(StepFormatter { names: &names, before: &state, after: &next }.describe(step));
             state = next;
             names = state.canonicalise().map(|node| names[node]);
         }
-        Self { steps, end: tell_end(broken, &names) }
+        Self { steps, end: describe_violation(violation, &names) }
     }
 }
 
 /// Describes a step, given the states before and after it.
-struct Teller<'a> {
+struct StepFormatter<'a> {
     names: &'a Names,
     before: &'a State,
     after: &'a State,
 }
 
-impl Teller<'_> {
-    fn tell(&self, step: Step) -> String {
+impl StepFormatter<'_> {
+    fn describe(&self, step: Step) -> String {
         let replica = |node: usize| name(self.before.replica(node), self.names);
         let node = |node: usize| self.names[node] + 1;
         let members = |leader: usize| show(self.after.members_of(leader), self.names);
         let leads = |node: usize| if self.after[node].role == Role::Leader { ", and leads" } else { "" };
         let end = |node: usize| self.after[node].disk.log.len();
-        let is_out = |node: usize| self.after[node].health == Health::Out;
+        let is_fenced = |node: usize| self.after[node].health == Health::Fenced;
         let learns = |node: usize, from: usize| {
-            format!("{} learns from {} that it forgot something", replica(node), replica(from))
+            format!("{} learns from {} that it is rolled back", replica(node), replica(from))
         };
         match step {
             Step::Campaign { node, ballot } => {
                 format!("{} campaigns in term {ballot}{}", replica(node), leads(node))
             }
-            Step::Vote { voter, candidate } if is_out(voter) => learns(voter, candidate),
-            Step::Vote { voter, candidate } if is_out(candidate) => learns(candidate, voter),
+            Step::Vote { voter, candidate } if is_fenced(voter) => learns(voter, candidate),
+            Step::Vote { voter, candidate } if is_fenced(candidate) => learns(candidate, voter),
             Step::Vote { voter, candidate } => {
                 format!("{} votes for {}{}", replica(voter), replica(candidate), leads(candidate))
             }
-            Step::Append { leader, follower } if is_out(follower) => learns(follower, leader),
+            Step::Append { leader, follower } if is_fenced(follower) => learns(follower, leader),
             Step::Append { leader, follower } => format!(
                 "{} sends {} its log up to entry {}",
                 replica(leader),
@@ -103,7 +103,7 @@ impl Teller<'_> {
                 end(follower)
             ),
             Step::Write { leader } => {
-                format!("{} takes a client's write as entry {}", replica(leader), end(leader))
+                format!("{} accepts a client's write as entry {}", replica(leader), end(leader))
             }
             Step::AddLearner { leader, node: on } => {
                 format!("{} adds a learner on node {}: {}", replica(leader), node(on), members(leader))
@@ -112,16 +112,16 @@ impl Teller<'_> {
                 format!("{} removes the learner on node {}: {}", replica(leader), node(on), members(leader))
             }
             Step::ChangeVoters { leader } => {
-                format!("{} begins to change the voters: {}", replica(leader), members(leader))
+                format!("{} enters joint consensus: {}", replica(leader), members(leader))
             }
             Step::FinishChange { leader } => {
-                format!("{} finishes the change: {}", replica(leader), members(leader))
+                format!("{} leaves joint consensus: {}", replica(leader), members(leader))
             }
             Step::Release { leader, node } => {
-                format!("{} releases damaged {}: {}", replica(leader), replica(node), members(leader))
+                format!("{} removes damaged replica {}: {}", replica(leader), replica(node), members(leader))
             }
-            Step::BeginAnew { node } => format!(
-                "{} begins anew as {}, with {} log entries",
+            Step::Rebuild { node } => format!(
+                "{} is rebuilt as {}, with {} log entries",
                 replica(node),
                 name(self.after.replica(node), self.names),
                 end(node)
@@ -130,33 +130,33 @@ impl Teller<'_> {
                 format!("{} has left the shard, and its data is removed", replica(node))
             }
             Step::LoseDisk { node } => {
-                format!("{} loses its disk and starts with an empty folder", replica(node))
+                format!("{} loses its disk and starts with an empty directory", replica(node))
             }
             Step::Damage { node } => format!("the disk of {} is damaged while it runs", replica(node)),
-            Step::Copy { node } => format!("the folder of {} is copied", replica(node)),
-            Step::Restore { node } => format!("the folder of {} is put back from the copy", replica(node)),
-            Step::Swap { node } => format!("{} is started with a folder of another cluster", replica(node)),
+            Step::Copy { node } => format!("the directory of {} is copied", replica(node)),
+            Step::Restore { node } => format!("the directory of {} is restored from the copy", replica(node)),
+            Step::Swap { node } => format!("{} is started with another cluster's directory", replica(node)),
             Step::Move { from, to } => {
-                format!("the replica on node {} is to move to node {}", node(from), node(to))
+                format!("the replica on node {} is reassigned to node {}", node(from), node(to))
             }
-            Step::Found { node } => format!("{} founds a cluster anew", replica(node)),
+            Step::Bootstrap { node } => format!("{} bootstraps a new cluster", replica(node)),
         }
     }
 }
 
-fn tell_end(broken: Broken, names: &Names) -> String {
-    match broken {
-        Broken::WriteLost => "the new leader lacks an acknowledged write".to_owned(),
-        Broken::EntryLost => "the new leader lacks a committed log entry".to_owned(),
-        Broken::TwoHistories(index) => {
+fn describe_violation(violation: Violation, names: &Names) -> String {
+    match violation {
+        Violation::WriteLost => "the new leader lacks an acknowledged write".to_owned(),
+        Violation::EntryLost => "the new leader lacks a committed log entry".to_owned(),
+        Violation::TwoHistories(index) => {
             format!("two different log entries are committed at index {}", index + 1)
         }
-        Broken::FalseAlarm => "but it forgot nothing: no folder was put back".to_owned(),
-        Broken::NoLeaderWithout(dead) => {
+        Violation::FalseAlarm => "but that is a false alarm: no directory was restored".to_owned(),
+        Violation::NoLeaderWithout(dead) => {
             format!("if {} now, the others cannot elect a leader", die(dead, names))
         }
-        Broken::NoLeader => "no leader can be elected, though no other node dies".to_owned(),
-        Broken::NoQuorumWithout(members, dead) => {
+        Violation::NoLeader => "no leader can be elected, though no other node dies".to_owned(),
+        Violation::NoQuorumWithout(members, dead) => {
             let members = show(members, names);
             format!(
                 "if nothing else goes wrong, this ends at {members}: if {} then, nobody can lead",
@@ -180,7 +180,7 @@ fn die(dead: Replicas, names: &Names) -> String {
     }
 }
 
-/// `2'` is the second replica that node 2 has begun, `2''` the third.
+/// `2'` is the second replica that node 2 has created, `2''` the third.
 fn name(replica: ReplicaId, names: &Names) -> String {
     format!("{}{}", names[replica.node()] + 1, "'".repeat(replica.number()))
 }

@@ -26,15 +26,16 @@ use crate::history::Recorder;
 use crate::operator::{cluster_id, operator};
 use crate::workload::STREAMS;
 
-/// Backups cost CPU time, so only the multiples of this take them.
+/// Backups cost CPU time, so only seeds that are multiples of this take them.
 const SEEDS_PER_BACKUP_SEED: u64 = 3;
 const PAUSE_MS_MAX: u64 = 1_500;
-/// A backup is given up after this, as if its command were killed. The simulated network loses data without closing connections.
+/// A backup is aborted after this time, as if its command were killed. The simulated network loses data without closing
+/// connections.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(6);
 const RESTORED_PREFIX: &str = "restored:";
 
 /// An entry's key and payload, which identify it.
-type Written = (String, String);
+type EntryKey = (String, String);
 
 pub struct Backups {
     recorder: Rc<Recorder>,
@@ -74,7 +75,7 @@ impl Backups {
         Ok(())
     }
 
-    /// Returns what is wrong with the backups, and with a restore of the last one.
+    /// Returns the findings about the backups, and about a restore of the last one.
     ///
     /// # Errors
     /// If the repaired cluster cannot be backed up or restored into.
@@ -118,7 +119,7 @@ fn key(name: &'static str) -> StreamKey {
     StreamKey::new(DatabaseIndex::new(0).expect("database 0 exists"), Bytes::from_static(name.as_bytes()))
 }
 
-fn entries(contents: &Machine) -> Result<BTreeSet<Written>> {
+fn entries(contents: &Machine) -> Result<BTreeSet<EntryKey>> {
     let mut found = BTreeSet::new();
     for name in STREAMS {
         let (start, end, direction) = (EntryId::MIN, EntryId::MAX, Direction::Forward);
@@ -145,7 +146,7 @@ struct Write {
     transaction: Option<u64>,
 }
 
-fn writes(history: &History) -> BTreeMap<Written, Write> {
+fn writes(history: &History) -> BTreeMap<EntryKey, Write> {
     let (mut writes, mut in_flight) = (BTreeMap::new(), BTreeMap::new());
     for event in &history.events {
         if let EventKind::Invoke { operation } = &event.kind {
@@ -172,7 +173,11 @@ fn writes(history: &History) -> BTreeMap<Written, Write> {
     writes
 }
 
-fn violation(writes: &BTreeMap<Written, Write>, began_ns: u64, saved: &BTreeSet<Written>) -> Option<String> {
+fn violation(
+    writes: &BTreeMap<EntryKey, Write>,
+    began_ns: u64,
+    saved: &BTreeSet<EntryKey>,
+) -> Option<String> {
     let (present, absent): (Vec<_>, Vec<_>) = writes.iter().partition(|(entry, _)| saved.contains(*entry));
     let transactions: BTreeSet<u64> = present.iter().filter_map(|(_, write)| write.transaction).collect();
     // The backup shows no earlier instant than this.
@@ -183,7 +188,7 @@ fn violation(writes: &BTreeMap<Written, Write>, began_ns: u64, saved: &BTreeSet<
         }
         let acknowledged_ns = write.first_acknowledged_ns.filter(|at_ns| *at_ns < instant_ns)?;
         Some(format!(
-            "is of {instant_ns} ns or later, but lacks {payload} in {key}, which was acknowledged at {acknowledged_ns} ns"
+            "shows the state at {instant_ns} ns or later, but lacks {payload} in {key}, which was acknowledged at {acknowledged_ns} ns"
         ))
     })
 }

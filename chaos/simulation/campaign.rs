@@ -14,11 +14,11 @@ use parking_lot::Mutex;
 use rustix::process::Signal;
 
 use crate::mutant::Mutant;
-use crate::outcome::Kind;
+use crate::outcome::FailureKind;
 
 /// This many failures are printed in full; the rest are only named.
-const TOLD_MAX: usize = 5;
-/// A long campaign says how far it is after every so many seeds.
+const PRINTED_FAILURES_MAX: usize = 5;
+/// A long campaign reports its progress after this many seeds.
 const PROGRESS_EVERY: usize = 500;
 
 #[derive(clap::Args)]
@@ -35,21 +35,21 @@ pub struct CampaignArguments {
     /// Start no further seed after this many minutes.
     #[arg(long)]
     minutes: Option<f64>,
-    /// Run each seed twice, and check only that both runs are the same, not that they are sound.
+    /// Run each seed twice, and check only that both runs are identical, not that they pass.
     #[arg(long)]
     twice: bool,
-    /// Break the product on purpose, and stop at the first seed that finds it; one of them must.
+    /// Inject this bug into the product, and stop at the first seed that detects it. Fails if none does.
     #[arg(long)]
     mutant: Option<Mutant>,
-    /// Where each seed that failed gets a folder.
+    /// Output directory, with a subdirectory for each seed that failed.
     #[arg(long)]
     out: PathBuf,
 }
 
-struct Failed {
+struct FailedSeed {
     seed: u64,
-    kind: Kind,
-    told: String,
+    kind: FailureKind,
+    output: String,
 }
 
 pub fn run(arguments: &CampaignArguments) -> Result<ExitCode> {
@@ -57,7 +57,7 @@ pub fn run(arguments: &CampaignArguments) -> Result<ExitCode> {
     let deadline = arguments.minutes.map(|minutes| started + Duration::from_secs_f64(minutes * 60.0));
     let range: Vec<u64> = (arguments.first..arguments.first.saturating_add(arguments.seeds)).collect();
     let seeds = if arguments.only.is_empty() { &range } else { &arguments.only };
-    let (next, failed) = (AtomicU64::new(0), Mutex::new(Vec::<Failed>::new()));
+    let (next, failed) = (AtomicU64::new(0), Mutex::new(Vec::<FailedSeed>::new()));
     let work = || -> Result<()> {
         loop {
             let index = next.load(Ordering::Relaxed) as usize;
@@ -85,37 +85,39 @@ pub fn run(arguments: &CampaignArguments) -> Result<ExitCode> {
     failed.sort_by_key(|failed| failed.seed);
     let took = started.elapsed().as_secs_f64();
     match arguments.mutant {
-        Some(mutant) => Ok(tell_mutant(mutant, &failed, ran, took)),
-        None => Ok(tell(&failed, ran, took)),
+        Some(mutant) => Ok(print_mutant_summary(mutant, &failed, ran, took)),
+        None => Ok(print_summary(&failed, ran, took)),
     }
 }
 
-fn simulate(arguments: &CampaignArguments, seed: u64) -> Result<Option<Failed>> {
+fn simulate(arguments: &CampaignArguments, seed: u64) -> Result<Option<FailedSeed>> {
     let folder = arguments.out.join(seed.to_string());
-    let (code, told) = run_one(arguments, seed, arguments.mutant)?;
+    let (code, output) = run_one(arguments, seed, arguments.mutant)?;
     if arguments.twice && code.is_some() {
         let (_, again) = run_one(arguments, seed, arguments.mutant)?;
-        if again != told {
-            let told = format!("one run: {told}\nanother: {again}");
-            return Ok(Some(Failed { seed, kind: Kind::Chance, told }));
+        if again != output {
+            let output = format!("first run: {output}\nsecond run: {again}");
+            return Ok(Some(FailedSeed { seed, kind: FailureKind::Nondeterminism, output }));
         }
-        println!("the same twice: {}", told.lines().next().unwrap_or_default());
+        println!("deterministic: {}", output.lines().next().unwrap_or_default());
         return Ok(None);
     }
     if code == Some(0) {
         let _ = std::fs::remove_dir_all(folder);
         return Ok(None);
     }
-    let kind = code.map_or(Some(Kind::Liveness), Kind::of_code).unwrap_or(Kind::Crash);
-    // A cluster that stands still, or a node that crashes, is the mutant's doing only if the same seed passes
-    // without it.
-    if arguments.mutant.is_some() && kind != Kind::Safety && run_one(arguments, seed, None)?.0 != Some(0) {
+    let kind = code.map_or(Some(FailureKind::Liveness), FailureKind::of_code).unwrap_or(FailureKind::Crash);
+    // A stall or a crash counts as detecting the mutant only if the same seed passes without it.
+    if arguments.mutant.is_some()
+        && kind != FailureKind::Safety
+        && run_one(arguments, seed, None)?.0 != Some(0)
+    {
         return Ok(None);
     }
-    Ok(Some(Failed { seed, kind, told }))
+    Ok(Some(FailedSeed { seed, kind, output }))
 }
 
-/// Returns the exit code, which is none if the simulation did not end, and what it printed.
+/// Returns the exit code, which is `None` if the simulation hung, and the output.
 fn run_one(
     arguments: &CampaignArguments,
     seed: u64,
@@ -123,25 +125,25 @@ fn run_one(
 ) -> Result<(Option<i32>, String)> {
     let folder = arguments.out.join(seed.to_string());
     std::fs::create_dir_all(&folder)?;
-    let told = folder.join("verdict.txt");
+    let output = folder.join("verdict.txt");
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["one", "--seed", &seed.to_string(), "--out"]).arg(&folder);
     if let Some(mutant) = mutant.and_then(|mutant| mutant.to_possible_value()) {
         command.args(["--mutant", mutant.get_name()]);
     }
-    command.stdout(std::fs::File::create(&told)?);
+    command.stdout(std::fs::File::create(&output)?);
     command.stderr(std::fs::File::create(folder.join("stderr.txt"))?).stdin(Stdio::null());
     let status = command.status().context("starting a simulation")?;
-    let spun = status.signal() == Some(Signal::XCPU.as_raw());
-    let code = (!spun).then(|| status.code().unwrap_or(Kind::Crash as i32));
-    Ok((code, std::fs::read_to_string(told)?))
+    let has_hung = status.signal() == Some(Signal::XCPU.as_raw());
+    let code = (!has_hung).then(|| status.code().unwrap_or(FailureKind::Crash as i32));
+    Ok((code, std::fs::read_to_string(output)?))
 }
 
-fn tell(failed: &[Failed], ran: u64, took: f64) -> ExitCode {
-    for Failed { seed, kind, told } in failed.iter().take(TOLD_MAX) {
-        println!("{}\nreplay: cargo xtask simulate --seed {seed}   ({kind})\n", told.trim_end());
+fn print_summary(failed: &[FailedSeed], ran: u64, took: f64) -> ExitCode {
+    for FailedSeed { seed, kind, output } in failed.iter().take(PRINTED_FAILURES_MAX) {
+        println!("{}\nreplay: cargo xtask simulate --seed {seed}   ({kind})\n", output.trim_end());
     }
-    for Failed { seed, kind, .. } in failed.iter().skip(TOLD_MAX) {
+    for FailedSeed { seed, kind, .. } in failed.iter().skip(PRINTED_FAILURES_MAX) {
         println!("seed {seed}: {kind}");
     }
     println!("{ran} seeds in {took:.0} s: {} failed", failed.len());
@@ -149,12 +151,12 @@ fn tell(failed: &[Failed], ran: u64, took: f64) -> ExitCode {
     worst.map_or(ExitCode::SUCCESS, |kind| ExitCode::from(kind as u8))
 }
 
-fn tell_mutant(mutant: Mutant, failed: &[Failed], ran: u64, took: f64) -> ExitCode {
-    let Some(Failed { seed, kind, told }) = failed.iter().max_by_key(|found| found.kind) else {
+fn print_mutant_summary(mutant: Mutant, failed: &[FailedSeed], ran: u64, took: f64) -> ExitCode {
+    let Some(FailedSeed { seed, kind, output }) = failed.iter().max_by_key(|found| found.kind) else {
         println!("{mutant:?}: not found by {ran} seeds in {took:.0} s");
         return ExitCode::FAILURE;
     };
-    let first = told.lines().find(|line| line.starts_with("violation")).or(told.lines().nth(1));
+    let first = output.lines().find(|line| line.starts_with("violation")).or(output.lines().nth(1));
     println!("{mutant:?}: found by seed {seed} ({kind}), after {ran} seeds and {took:.0} s");
     println!("  {}", first.unwrap_or_default());
     ExitCode::SUCCESS

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use rivermark_config::{Config, InitialNode, Live};
 use rivermark_fs::{CrashOptions, SimulatedFileSystem};
 use rivermark_oracle::keyspace::PipelineOrder;
-use rivermark_raft::{RaftRole, ReplicaStatus, Scrub};
+use rivermark_raft::{RaftRole, ReplicaStatus, ScrubOptions};
 use rivermark_raft_log::{Options, SegmentPreparation, WriterMode};
 use rivermark_server::process::clock::unix_ms;
 use rivermark_server::startup::platform::{Listeners, Platform};
@@ -34,28 +34,28 @@ pub const RETRY_MS_MAX: u64 = 4_000;
 const KIB: u64 = 1024;
 /// The interval between two comparisons of a shard's replicas.
 const COMPARE_EVERY: Duration = Duration::from_secs(2);
-/// The interval between two looks at a node's replicas.
-pub const LOOK: Duration = Duration::from_millis(20);
-/// Simulated time stands still during a search for damage, so its rate must not be limited.
-const SCRUB: Scrub = Scrub { bytes_per_second: u64::MAX, interval: Duration::from_millis(500) };
+/// How often a node's replicas are polled.
+pub const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Simulated time stands still during a scrub, so its rate must not be limited.
+const SCRUB: ScrubOptions = ScrubOptions { bytes_per_second: u64::MAX, interval: Duration::from_millis(500) };
 
 #[derive(Clone, Copy, Debug)]
-pub struct Layout {
-    /// Nodes with which the cluster is founded, numbered from 1.
+pub struct ClusterSpec {
+    /// The number of initial nodes, which are numbered from 1.
     pub nodes: u64,
-    /// Shards of streams.
+    /// The number of stream shards.
     pub shards: u32,
-    /// Replicas of each shard.
+    /// The replication factor.
     pub replication: u32,
     /// Whether leaders serve reads under a lease.
     pub lease_reads: bool,
-    /// Whether nodes search their disks for damage while they run.
+    /// Whether nodes scrub their disks while they run.
     pub scrubs: bool,
     pub pipeline_order: PipelineOrder,
 }
 
-impl Layout {
-    /// How many replicas a shard can do without.
+impl ClusterSpec {
+    /// How many lost replicas a shard tolerates.
     pub fn minority(self) -> usize {
         (self.replication as usize - 1) / 2
     }
@@ -74,53 +74,53 @@ pub fn host(node: u64, port: u16) -> String {
 /// The parts of a node that outlive its process.
 pub struct Machine {
     pub id: u64,
-    layout: Layout,
+    spec: ClusterSpec,
     rpc_port: AtomicU16,
     recorded_addresses: Mutex<Vec<String>>,
     pub disk: Mutex<Disk>,
     skew_ms: Arc<AtomicI64>,
-    /// Why the process ended itself, if it did.
-    ended: Mutex<Option<String>>,
-    /// What one of its replicas has forgotten, although none may.
-    forgotten: Mutex<Option<String>>,
+    /// Why the process exited by itself, if it did.
+    exit_reason: Mutex<Option<String>>,
+    /// A description of durable state that one of its replicas has lost, which is a safety violation.
+    lost_state: Mutex<Option<String>>,
 }
 
-/// Whether every shard could do without the disk of one more machine, because only a minority of its voters
-/// would be lost.
-pub fn can_spare(machines: &[Arc<Machine>], index: usize) -> bool {
+/// Whether every shard tolerates the loss of one more machine's disk, because only a minority of its voters would be
+/// lost.
+pub fn can_lose_disk(machines: &[Arc<Machine>], index: usize) -> bool {
     let seen: Vec<_> = machines.iter().map(|machine| machine.replicas()).collect();
     let mut there: BTreeSet<_> = seen.iter().flatten().map(|replica| (replica.shard, replica.id)).collect();
     for machine in machines {
-        there.retain(|replica| !machine.disk.lock().forgetful.contains(replica));
+        there.retain(|replica| !machine.disk.lock().rolled_back.contains(replica));
     }
     seen[index].iter().for_each(|replica| {
         there.remove(&(replica.shard, replica.id));
     });
     let lost =
         |of: &ReplicaStatus| of.voters.iter().filter(|voter| !there.contains(&(of.shard, **voter))).count();
-    seen.iter().flatten().all(|of| lost(of) <= machines[index].layout.minority())
+    seen.iter().flatten().all(|of| lost(of) <= machines[index].spec.minority())
 }
 
 impl Machine {
     /// A new machine with an empty disk.
-    pub fn new(id: u64, layout: Layout) -> Arc<Self> {
-        let (disk, skew_ms, ended, forgotten, recorded_addresses) = Default::default();
+    pub fn new(id: u64, spec: ClusterSpec) -> Arc<Self> {
+        let (disk, skew_ms, exit_reason, lost_state, recorded_addresses) = Default::default();
         Arc::new(Self {
             id,
-            layout,
+            spec,
             rpc_port: RPC_PORT.into(),
             disk,
             skew_ms,
-            ended,
-            forgotten,
+            exit_reason,
+            lost_state,
             recorded_addresses,
         })
     }
 
     fn config(&self) -> Config {
-        let (layout, rpc_port) = (self.layout, self.rpc_port.load(Ordering::Relaxed));
+        let (spec, rpc_port) = (self.spec, self.rpc_port.load(Ordering::Relaxed));
         let unspecified = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
-        let initial_nodes = (1..=layout.nodes).map(|id| InitialNode {
+        let initial_nodes = (1..=spec.nodes).map(|id| InitialNode {
             id,
             rpc_address: host(id, rpc_port),
             resp_address: host(id, RESP_PORT),
@@ -137,9 +137,9 @@ impl Machine {
             initial_nodes: initial_nodes.collect(),
             // Every node is an initial node, so the delay protects nothing here, and would only shorten the run.
             bootstrap_delay_ms: 0,
-            shards: layout.shards,
-            replication: layout.replication,
-            lease_reads: layout.lease_reads,
+            shards: spec.shards,
+            replication: spec.replication,
+            lease_reads: spec.lease_reads,
             protected_mode: Live::new(false),
             retry_ms_max: RETRY_MS_MAX,
             ..Config::default()
@@ -165,9 +165,9 @@ impl Machine {
     }
 
     /// Must be called when the process ends.
-    pub fn cut_off(&self, unsynced: CrashOptions) {
-        self.disk.lock().cut_off(unsynced);
-        self.ended.lock().take();
+    pub fn crash(&self, unsynced: CrashOptions) {
+        self.disk.lock().crash(unsynced);
+        self.exit_reason.lock().take();
     }
 
     /// Sets how far the clock is ahead of true time.
@@ -175,14 +175,14 @@ impl Machine {
         self.skew_ms.store(skew_ms, Ordering::Relaxed);
     }
 
-    /// Why the process ended itself, if it did.
-    pub fn ended(&self) -> Option<String> {
-        self.ended.lock().clone()
+    /// Why the process exited by itself, if it did.
+    pub fn exit_reason(&self) -> Option<String> {
+        self.exit_reason.lock().clone()
     }
 
-    /// What this node has forgotten, although no node may.
-    pub fn forgotten(&self) -> Option<String> {
-        self.forgotten.lock().clone()
+    /// A description of durable state that this node has lost, which is a safety violation.
+    pub fn lost_state(&self) -> Option<String> {
+        self.lost_state.lock().clone()
     }
 
     /// Its replicas as last seen.
@@ -190,17 +190,16 @@ impl Machine {
         self.disk.lock().replicas.clone()
     }
 
-    fn see(&self, replicas: Vec<ReplicaStatus>) {
-        if let Some(forgotten) = self.disk.lock().see(replicas) {
-            self.forgotten.lock().get_or_insert(forgotten);
+    fn observe(&self, replicas: Vec<ReplicaStatus>) {
+        if let Some(lost_state) = self.disk.lock().observe(replicas) {
+            self.lost_state.lock().get_or_insert(lost_state);
         }
     }
 
-    /// Whether it leads a shard whose members are changing.
-    pub fn leads_a_change(&self) -> bool {
-        let is_changing = |of: &ReplicaStatus| {
-            !of.learners.is_empty() || of.voters.len() > self.layout.replication as usize
-        };
+    /// Whether it leads a shard during a membership change.
+    pub fn leads_membership_change(&self) -> bool {
+        let is_changing =
+            |of: &ReplicaStatus| !of.learners.is_empty() || of.voters.len() > self.spec.replication as usize;
         self.replicas().iter().any(|replica| replica.role == RaftRole::Leader && is_changing(replica))
     }
 
@@ -209,24 +208,24 @@ impl Machine {
         let reason = match self.start().await {
             Ok(running) => {
                 let raft = &running.node.cluster.raft;
-                // Simulated nodes do not measure that, and both ways of batching must be tested.
-                raft.set_lacks_processor(self.id.is_multiple_of(2));
+                // Simulated nodes do not measure CPU pressure, and both batching modes must be tested.
+                raft.set_cpu_starved(self.id.is_multiple_of(2));
                 let error = loop {
-                    match timeout(LOOK, raft.fatal()).await {
+                    match timeout(POLL_INTERVAL, raft.fatal()).await {
                         Ok(error) => break error,
-                        Err(_) => self.see(raft.statuses()),
+                        Err(_) => self.observe(raft.statuses()),
                     }
                     let topology = running.node.cluster.topology();
                     *self.recorded_addresses.lock() =
                         topology.nodes().values().map(|node| node.rpc_address.clone()).collect();
                 };
-                *self.ended.lock() = Some(format!("{:#}", anyhow::Error::from(error)));
-                // Nothing is cleaned up here: the nemesis sees the reason and ends the process.
+                *self.exit_reason.lock() = Some(format!("{:#}", anyhow::Error::from(error)));
+                // Nothing is cleaned up here: the nemesis sees the reason and kills the process.
                 return std::future::pending().await;
             }
             Err(error) => format!("{error:#}"),
         };
-        *self.ended.lock() = Some(reason);
+        *self.exit_reason.lock() = Some(reason);
         std::future::pending().await
     }
 
@@ -252,7 +251,7 @@ impl Machine {
             secret: None,
             log,
             snapshot_log_bytes: 2 * KIB,
-            scrub: if self.layout.scrubs { SCRUB } else { Scrub::OFF },
+            scrub: if self.spec.scrubs { SCRUB } else { ScrubOptions::OFF },
             compare_every: COMPARE_EVERY,
             cache: None,
         };

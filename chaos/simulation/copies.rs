@@ -1,8 +1,8 @@
-//! Data folders that are put back from a copy, where the cluster can notice it.
+//! Restores data directories from a copy, in cases where the cluster can detect it.
 //!
-//! Nodes that answer remember how far this node had got. They learn that from a leader, which looks once a
-//! second and reports it once a second. So nothing else goes wrong between the copy and its return, and the
-//! copy returns only if the other nodes know of more than it holds.
+//! Reachable nodes keep ack watermarks for this node. They learn them from a leader, which samples them once a second
+//! and reports them once a second. So no other fault is injected between the copy and its restore, and the copy is
+//! restored only if the other nodes' watermarks are ahead of it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,68 +13,66 @@ use rivermark_types::{ReplicaId, ShardId};
 
 use crate::cluster::Machine;
 
-/// The time from a copy to its return.
-const KEPT_FOR: Duration = Duration::from_secs(5);
-/// After this time, all nodes know how far each of them had got, and have saved that.
-const HEARD_AFTER: Duration = Duration::from_millis(3_500);
-/// One of the other nodes may be cut off for this long before the return.
-const BEHIND_FOR: Duration = Duration::from_millis(400);
+/// The time from a copy to its restore.
+const RESTORE_DELAY: Duration = Duration::from_secs(5);
+/// After this time, all nodes have received and saved each other's watermarks.
+const WATERMARK_DELAY: Duration = Duration::from_millis(3_500);
+/// One of the other nodes may be partitioned for this long before the restore.
+const PARTITION_TIME: Duration = Duration::from_millis(400);
 
 /// A copy of a machine's disk.
-pub struct Copy {
+pub struct DiskCopy {
     /// The machine's index.
     pub machine: usize,
-    made: Duration,
+    made_at: Duration,
     pub disk: SimulatedFileSystem,
-    /// A machine that misses what happens right before the return.
+    /// A machine that misses the writes right before the restore.
     pub behind: Option<usize>,
     /// The replicas in the copy.
-    held: Vec<ReplicaStatus>,
-    /// The same replicas a while later. All other nodes know about this state when the copy returns.
-    heard: Vec<ReplicaStatus>,
+    copied: Vec<ReplicaStatus>,
+    /// The same replicas a while later. All other nodes have watermarks for this state when the copy is restored.
+    watermarked: Vec<ReplicaStatus>,
 }
 
-impl Copy {
+impl DiskCopy {
     /// Copies the disk of a running machine.
     pub fn make(index: usize, machine: &Machine, now: Duration) -> Self {
-        let (disk, held) = (machine.files().copy(), machine.replicas());
-        Self { machine: index, made: now, disk, behind: None, heard: held.clone(), held }
+        let (disk, copied) = (machine.files().copy(), machine.replicas());
+        Self { machine: index, made_at: now, disk, behind: None, watermarked: copied.clone(), copied }
     }
 
-    /// When the copy is to be put back.
-    pub fn returns_at(&self) -> Duration {
-        self.made + KEPT_FOR
+    /// When the copy is due to be restored.
+    pub fn restore_at(&self) -> Duration {
+        self.made_at + RESTORE_DELAY
     }
 
-    /// From this time on, one of the other nodes may miss what happens, since it knows how far this machine
-    /// had got.
-    pub fn others_have_heard_at(&self) -> Duration {
-        self.returns_at() - BEHIND_FOR
+    /// From this time on, one of the other nodes may be partitioned, since it has a watermark for this machine.
+    pub fn watermarks_saved_at(&self) -> Duration {
+        self.restore_at() - PARTITION_TIME
     }
 
-    /// Must be called again and again while the copy is kept.
-    pub fn look_at(&mut self, machine: &Machine, now: Duration) {
-        if now + HEARD_AFTER <= self.made + KEPT_FOR {
-            self.heard = machine.replicas();
+    /// Must be called repeatedly while the copy is kept.
+    pub fn observe(&mut self, machine: &Machine, now: Duration) {
+        if now + WATERMARK_DELAY <= self.made_at + RESTORE_DELAY {
+            self.watermarked = machine.replicas();
         }
     }
 
-    /// The replicas that would have forgotten something if the copy returned now; `None` if no node could
-    /// tell.
-    pub fn would_forget(&self, now: &[ReplicaStatus]) -> Option<BTreeSet<(ShardId, ReplicaId)>> {
-        let place = |of: &ReplicaStatus| (of.term, of.last_log);
-        let mut forgetful = BTreeSet::new();
+    /// The replicas that would be rolled back if the copy were restored now; `None` if no node could detect that.
+    pub fn rolled_back_replicas(&self, now: &[ReplicaStatus]) -> Option<BTreeSet<(ShardId, ReplicaId)>> {
+        let position = |of: &ReplicaStatus| (of.term, of.last_log);
+        let mut rolled_back = BTreeSet::new();
         for replica in now {
             let same = |other: &&ReplicaStatus| (other.shard, other.id) == (replica.shard, replica.id);
-            let (held, heard) = (self.held.iter().find(same)?, self.heard.iter().find(same)?);
-            if place(replica) == place(held) {
+            let (copied, watermarked) = (self.copied.iter().find(same)?, self.watermarked.iter().find(same)?);
+            if position(replica) == position(copied) {
                 continue;
             }
-            if heard.term != replica.term || place(heard) <= place(held) {
+            if watermarked.term != replica.term || position(watermarked) <= position(copied) {
                 return None;
             }
-            forgetful.insert((replica.shard, replica.id));
+            rolled_back.insert((replica.shard, replica.id));
         }
-        (self.held.len() == now.len()).then_some(forgetful)
+        (self.copied.len() == now.len()).then_some(rolled_back)
     }
 }

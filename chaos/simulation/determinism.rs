@@ -1,9 +1,9 @@
-//! Takes time and chance out of the process, so that a seed decides everything.
+//! Replaces the process's clocks and randomness, so that a seed determines everything.
 //!
-//! The standard library, tokio, openraft and hash maps ask the C library for the time and for random bytes.
-//! This program defines functions of the same names, which the linker prefers. Until [`begin`] they ask the
-//! kernel; from then on they use the simulation's clock and its seed. So no dependency has to be built
-//! differently, and no product code knows about it.
+//! The standard library, tokio, openraft and hash maps get the time and random bytes from libc. This program defines
+//! functions of the same names, which the linker prefers. Until [`begin`] they call the kernel; from then on they use
+//! the simulation's clock and its seed. So no dependency has to be built differently, and no product code knows about
+//! it.
 #![allow(unsafe_code, reason = "functions that stand in for those of the C library")]
 
 use std::ffi::{c_int, c_uint, c_void};
@@ -24,8 +24,8 @@ static SIMULATED: AtomicBool = AtomicBool::new(false);
 static ELAPSED_NS: AtomicU64 = AtomicU64::new(0);
 static RANDOM: AtomicU64 = AtomicU64::new(0);
 
-/// Lets `seed` decide from now on. Must be called once, before the simulating thread starts, because threads
-/// keep random numbers that they have drawn.
+/// Makes the process deterministic under `seed`. Must be called once, before the simulation thread starts, because
+/// threads cache random numbers.
 pub fn begin(seed: u64) {
     RANDOM.store(seed ^ 0x5eed_0000_0000_0000, Ordering::SeqCst);
     SIMULATED.store(true, Ordering::SeqCst);
@@ -55,11 +55,11 @@ pub struct Timespec {
 /// As for the C library's function: `buffer` has room for `length` bytes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn getrandom(buffer: *mut c_void, length: usize, _flags: c_uint) -> isize {
-    // SAFETY: the caller's promise.
+    // SAFETY: guaranteed by the caller.
     let bytes = unsafe { std::slice::from_raw_parts_mut(buffer.cast::<u8>(), length) };
     if SIMULATED.load(Ordering::Relaxed) {
-        for piece in bytes.chunks_mut(8) {
-            piece.copy_from_slice(&next_random().to_le_bytes()[..piece.len()]);
+        for chunk in bytes.chunks_mut(8) {
+            chunk.copy_from_slice(&next_random().to_le_bytes()[..chunk.len()]);
         }
         return length.cast_signed();
     }
@@ -86,7 +86,7 @@ pub unsafe extern "C" fn clock_gettime(clock: c_int, time: *mut Timespec) -> c_i
         let now = rustix::time::clock_gettime(id);
         Timespec { seconds: now.tv_sec, nanoseconds: now.tv_nsec }
     };
-    // SAFETY: the caller's promise.
+    // SAFETY: guaranteed by the caller.
     unsafe { time.write(now) };
     0
 }

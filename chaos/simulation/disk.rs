@@ -1,4 +1,4 @@
-//! A machine's disk, and what has been seen of the replicas on it.
+//! A machine's disk, and the observed state of the replicas on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,8 +12,8 @@ pub struct Disk {
     pub files: SimulatedFileSystem,
     /// Its replicas as last seen.
     pub replicas: Vec<ReplicaStatus>,
-    /// Those replicas that have forgotten what they promised.
-    pub forgetful: BTreeSet<(ShardId, ReplicaId)>,
+    /// The replicas that were rolled back behind what they had acknowledged.
+    pub rolled_back: BTreeSet<(ShardId, ReplicaId)>,
     /// The last term of each replica that has run on the machine.
     terms: BTreeMap<(ShardId, ReplicaId), Term>,
     /// The replicas of the lost disks that this one has replaced.
@@ -21,26 +21,26 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Takes note of the replicas that run. Returns what one of them has forgotten, although none may.
+    /// Records the running replicas. Returns a description if one of them has lost durable state.
     ///
-    /// A replica's term must never go back, whatever happened to its node. Otherwise the replica could vote twice in one
-    /// term (Raft thesis, section 3.4). A replica that begins anew has another id.
-    pub fn see(&mut self, replicas: Vec<ReplicaStatus>) -> Option<String> {
+    /// A replica's term must never decrease, whatever happened to its node. Otherwise the replica could vote twice in
+    /// one term (Raft thesis, section 3.4). A rebuilt replica has a new id.
+    pub fn observe(&mut self, replicas: Vec<ReplicaStatus>) -> Option<String> {
         self.replicas = replicas;
         // A replica that runs again without its log is nearly always stopped by its peers before it votes, so the clients'
         // history would not show it.
         let mut running = self.replicas.iter().filter(|replica| replica.role != RaftRole::Stopped);
         running.find_map(|&ReplicaStatus { shard, id, term, .. }| {
             if self.lost.contains(&(shard, id)) {
-                return Some(format!("replica {id} of shard {shard} runs again without its disk"));
+                return Some(format!("replica {id} of shard {shard} is running again after losing its disk"));
             }
             let last = self.terms.insert((shard, id), term).filter(|last| *last > term)?;
-            Some(format!("replica {id} has been in term {last} of shard {shard} and is in {term}"))
+            Some(format!("the term of replica {id} of shard {shard} went back from {last} to {term}"))
         })
     }
 
-    /// Ends everything that the process could still do to the disk, and leaves the disk as the next start will find it.
-    pub fn cut_off(&mut self, unsynced: CrashOptions) {
+    /// Revokes the process's access to the disk, and leaves the disk as the next start will find it.
+    pub fn crash(&mut self, unsynced: CrashOptions) {
         self.files = self.files.crash(unsynced);
         self.replicas.iter_mut().for_each(|replica| replica.role = RaftRole::Stopped);
     }
@@ -52,10 +52,10 @@ impl Disk {
         self.lost = self.terms.keys().copied().collect();
     }
 
-    /// Replaces the files with an earlier copy, on which these replicas have forgotten something.
-    pub fn put_back(&mut self, files: SimulatedFileSystem, forgetful: BTreeSet<(ShardId, ReplicaId)>) {
+    /// Replaces the files with an earlier copy, which rolls these replicas back.
+    pub fn restore(&mut self, files: SimulatedFileSystem, rolled_back: BTreeSet<(ShardId, ReplicaId)>) {
         self.files = files;
-        self.terms.retain(|replica, _| !forgetful.contains(replica));
-        self.forgetful.extend(forgetful);
+        self.terms.retain(|replica, _| !rolled_back.contains(replica));
+        self.rolled_back.extend(rolled_back);
     }
 }

@@ -1,4 +1,4 @@
-//! The end of a run: what clients see once faults are healed and groups drained, and what the replicas hold.
+//! The final checks of a run: what clients see once faults are healed and groups drained, and what the replicas hold.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,19 +15,18 @@ use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::client::Connection;
-use crate::cluster::{HTTP_PORT, Layout, host};
+use crate::cluster::{ClusterSpec, HTTP_PORT, host};
 use crate::commands::{entries, field, id, pending_entry};
 use crate::network::SimulatedSocket;
 use crate::workload::{GROUP, STREAMS};
 
 const PAGE: &str = "1000";
-/// How long a healed cluster may take until its own examination finds nothing.
-const SOUND_WITHIN: Duration = Duration::from_secs(30);
-const EXAMINATION_MAX: Duration = Duration::from_secs(20);
-const PAUSE: Duration = Duration::from_millis(500);
+/// How long a healed cluster may take until doctor has no findings.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
+const DOCTOR_TIMEOUT: Duration = Duration::from_secs(20);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// Reads the state at the end through every node. Returns what the first node shows, and how others differ
-/// from it.
+/// Reads the final state through every node. Returns the first node's state, and how the others differ from it.
 ///
 /// # Errors
 /// If a node does not reply, or a group is missing.
@@ -38,17 +37,19 @@ pub async fn observe(nodes: u64) -> Result<(Observation, Vec<String>)> {
         let other =
             streams(&mut Connection::open(node).await?).await.with_context(|| format!("node {node}"))?;
         let differing = STREAMS.iter().filter(|key| first.get(**key) != other.get(**key));
-        differences.extend(differing.map(|key| format!("nodes 1 and {node} show different ends of {key}")));
+        differences.extend(
+            differing.map(|key| format!("nodes 1 and {node} return different final states for {key}")),
+        );
     }
     Ok((Observation { streams: first, ..Observation::default() }, differences))
 }
 
-/// The sets of nodes that a healed cluster has to do without: each node by itself or, with five replicas,
-/// with the next one.
-pub fn minorities(layout: &Layout) -> Vec<BTreeSet<u64>> {
-    let minority = layout.minority() as u64;
-    (0..layout.nodes)
-        .map(|first| (first..first + minority).map(|node| node % layout.nodes + 1).collect())
+/// The sets of nodes whose loss a healed cluster must tolerate: each node alone or, with five replicas, together with
+/// the next one.
+pub fn minorities(spec: &ClusterSpec) -> Vec<BTreeSet<u64>> {
+    let minority = spec.minority() as u64;
+    (0..spec.nodes)
+        .map(|first| (first..first + minority).map(|node| node % spec.nodes + 1).collect())
         .collect()
 }
 
@@ -56,23 +57,23 @@ pub fn minorities(layout: &Layout) -> Vec<BTreeSet<u64>> {
 ///
 /// # Errors
 /// If the other nodes do not serve.
-pub async fn go_on_without(
+pub async fn check_without(
     down: &BTreeSet<u64>,
     before: &BTreeMap<String, FinalStream>,
 ) -> Result<Option<String>> {
-    let node = (1..).find(|node| !down.contains(node)).context("a node that is up")?;
-    let deadline = Instant::now() + SOUND_WITHIN;
+    let node = (1..).find(|node| !down.contains(node)).context("no node is up")?;
+    let deadline = Instant::now() + RECOVERY_TIMEOUT;
     let now = loop {
         match write_and_read(node).await {
             Ok(streams) => break streams,
             Err(error) if Instant::now() >= deadline => {
-                return Err(error.context(format!("without nodes {down:?}")));
+                return Err(error.context(format!("with nodes {down:?} down")));
             }
-            Err(_) => sleep(PAUSE).await,
+            Err(_) => sleep(RETRY_PAUSE).await,
         }
     };
     let differing = STREAMS.iter().find(|key| now.get(**key) != before.get(**key));
-    Ok(differing.map(|key| format!("without nodes {down:?} {key} has another end")))
+    Ok(differing.map(|key| format!("with nodes {down:?} down, the final state of {key} differs")))
 }
 
 async fn write_and_read(node: u64) -> Result<BTreeMap<String, FinalStream>> {
@@ -84,28 +85,28 @@ async fn write_and_read(node: u64) -> Result<BTreeMap<String, FinalStream>> {
     streams(&mut connection).await
 }
 
-/// Lets the cluster examine itself until it finds nothing wrong, and returns the digests of its replicas.
+/// Runs doctor until it has no findings, and returns the digests of the replicas.
 ///
 /// # Errors
-/// If it keeps finding something.
-pub async fn examine() -> Result<Vec<ReplicaDigest>> {
-    let deadline = Instant::now() + SOUND_WITHIN;
+/// If findings remain.
+pub async fn run_doctor() -> Result<Vec<ReplicaDigest>> {
+    let deadline = Instant::now() + RECOVERY_TIMEOUT;
     loop {
-        let found = match timeout(EXAMINATION_MAX, ask_http::<DoctorReport>(1, "/v1/doctor")).await {
+        let found = match timeout(DOCTOR_TIMEOUT, get_json::<DoctorReport>(1, "/v1/doctor")).await {
             Ok(Ok(report)) if report.is_sound || report.replicas_differ => return Ok(digests(&report)),
             Ok(Ok(report)) => format!("{:?}", report.findings),
             Ok(Err(error)) => format!("{error:#}"),
-            Err(_) => "no answer".to_owned(),
+            Err(_) => "no response".to_owned(),
         };
         if Instant::now() >= deadline {
-            bail!("the healed cluster finds: {found}");
+            bail!("doctor still has findings after all faults were healed: {found}");
         }
-        sleep(PAUSE).await;
+        sleep(RETRY_PAUSE).await;
     }
 }
 
 /// A node's response to a GET request.
-pub async fn ask_http<T: DeserializeOwned>(node: u64, path: &str) -> Result<T> {
+pub async fn get_json<T: DeserializeOwned>(node: u64, path: &str) -> Result<T> {
     let address = host(node, HTTP_PORT);
     let socket = SimulatedSocket::connect(&address).await?;
     let (status, body) = get_over(socket, &address, path).await?;
@@ -178,7 +179,7 @@ async fn group(connection: &mut Connection, key: &str) -> Result<FinalGroup> {
 
 fn last_delivered(reply: &Wire) -> Option<EntryId> {
     let groups = reply.items().iter();
-    let mut of_name =
+    let mut matching =
         groups.filter(|group| field(group, "name").and_then(Wire::text).as_deref() == Some(GROUP));
-    id(field(of_name.next()?, "last-delivered-id")?)
+    id(field(matching.next()?, "last-delivered-id")?)
 }

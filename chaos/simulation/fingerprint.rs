@@ -1,4 +1,4 @@
-//! One number for everything that a simulation did: if two runs differ anywhere, their numbers differ.
+//! A hash of everything that a simulation did: if two runs differ anywhere, their fingerprints differ.
 
 use std::hash::{DefaultHasher, Hasher};
 

@@ -1,7 +1,7 @@
-//! Simulation: whole nodes and their clients run in one thread, on simulated time, network and disks. A seed
-//! decides the faults and everything else, and the oracle judges the result.
+//! Deterministic simulation: whole nodes and their clients run in one thread, on simulated time, network and disks. A
+//! seed determines the faults and everything else, and the oracle checks the result.
 //!
-//! `cargo xtask simulate` runs many seeds; docs/simulation.md says what it covers.
+//! `cargo xtask simulate` runs many seeds; docs/simulation.md says what it covers. Start reading at [`run::simulate`].
 
 mod backup;
 mod campaign;
@@ -45,18 +45,17 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::campaign::CampaignArguments;
 use crate::mutant::Mutant;
-use crate::outcome::{Failure, Kind};
+use crate::outcome::{Failure, FailureKind};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Processor time after which a simulation counts as hung. Simulations take seconds, however busy the machine
-/// is.
-const PROCESSOR_S_MAX: u64 = 30;
+/// CPU time after which a simulation counts as hung. Simulations take seconds, however busy the machine is.
+const CPU_SECONDS_MAX: u64 = 30;
 /// Deep enough for a debug build's futures.
 const STACK_BYTES: usize = 64 * 1024 * 1024;
 
-/// Simulates a cluster under faults, and judges what its clients saw.
+/// Simulates a cluster under faults, and checks what its clients saw.
 #[derive(Parser)]
 enum Arguments {
     /// Simulate one seed. The exit code says how it failed: 11 crash, 12 liveness, 13 safety.
@@ -67,16 +66,16 @@ enum Arguments {
 
 #[derive(clap::Args)]
 struct OneArguments {
-    /// Decides everything that happens.
+    /// Determines everything that happens.
     #[arg(long)]
     seed: u64,
-    /// Break the product on purpose.
+    /// Inject this bug into the product.
     #[arg(long)]
     mutant: Option<Mutant>,
-    /// Folder for the history, the state at the end and the faults.
+    /// Output directory for the history, the final state and the faults.
     #[arg(long)]
     out: Option<PathBuf>,
-    /// Log messages of the nodes to print to standard error, as a tracing filter.
+    /// Print the nodes' log messages that match this tracing filter to standard error.
     #[arg(long)]
     log: Option<String>,
 }
@@ -92,14 +91,14 @@ static PANIC: Mutex<Option<String>> = Mutex::new(None);
 
 fn one(arguments: OneArguments) -> Result<ExitCode> {
     let OneArguments { seed, mutant, out, log } = arguments;
-    setrlimit(Resource::Cpu, Rlimit { current: Some(PROCESSOR_S_MAX), maximum: None })?;
+    setrlimit(Resource::Cpu, Rlimit { current: Some(CPU_SECONDS_MAX), maximum: None })?;
     // Tasks swallow panics, but this hook still sees them.
     let report = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
         PANIC.lock().get_or_insert_with(|| info.to_string());
         report(info);
     }));
-    rivermark_raft::do_file_work_in_turn();
+    rivermark_raft::run_file_work_inline();
     let log: Option<Targets> = log.map(|filter| filter.parse()).transpose().context("reading --log")?;
     determinism::begin(seed);
     let simulating = std::thread::Builder::new().stack_size(STACK_BYTES).spawn(move || {
@@ -113,18 +112,18 @@ fn one(arguments: OneArguments) -> Result<ExitCode> {
         })
     });
     let ended = simulating.context("starting the simulation's thread")?.join();
-    let panicked = PANIC.lock().take().map(|what| Failure { kind: Kind::Crash, what });
+    let panicked = PANIC.lock().take().map(|what| Failure { kind: FailureKind::Crash, what });
     let Ok(mut outcome) = ended else {
         println!(
             "seed {seed}: {}\n{}",
-            Kind::Crash,
+            FailureKind::Crash,
             panicked.map_or_else(String::new, |failure| failure.what)
         );
-        return Ok(ExitCode::from(Kind::Crash as u8));
+        return Ok(ExitCode::from(FailureKind::Crash as u8));
     };
     outcome.failure = panicked.or(outcome.failure);
     if let Some(folder) = out {
-        outcome.keep(&folder).with_context(|| format!("writing to {}", folder.display()))?;
+        outcome.save(&folder).with_context(|| format!("writing to {}", folder.display()))?;
     }
     println!("{outcome}");
     Ok(outcome.failure.map_or(ExitCode::SUCCESS, |failure| ExitCode::from(failure.kind as u8)))

@@ -1,4 +1,5 @@
-//! Checks that `maxmemory` also holds for what reaches a shard through another one: parts of transactions, and copies.
+//! Checks that `maxmemory` also applies to writes that reach a shard through another one: parts of transactions, and
+//! copies.
 //!
 //! This runs on the repaired cluster, because the limit would make the other clients' writes fail.
 
@@ -9,23 +10,23 @@ use rivermark_tests::Reply as Wire;
 use tokio::time::sleep;
 
 use crate::client::Connection;
-use crate::cluster::Layout;
+use crate::cluster::ClusterSpec;
 use crate::final_checks::ask;
 use crate::trials::hash_tag;
 
 /// Longer than it takes nodes to pass a limit on to their shards.
 const ENFORCED_WITHIN: Duration = Duration::from_millis(300);
 
-/// Limits one node after the other, until one leads some shards but not all. Returns what passed its limit.
+/// Limits one node after the other, until one leads some shards but not all. Returns a finding if a write bypassed the
+/// limit.
 ///
 /// # Errors
 /// If the cluster does not serve.
-pub async fn check(layout: Layout) -> Result<Option<String>> {
-    let keys: Vec<String> =
-        (0..layout.shards).map(|shard| hash_tag(shard, layout.shards) + "memory").collect();
-    for node in 1..=layout.nodes {
+pub async fn check(spec: ClusterSpec) -> Result<Option<String>> {
+    let keys: Vec<String> = (0..spec.shards).map(|shard| hash_tag(shard, spec.shards) + "memory").collect();
+    for node in 1..=spec.nodes {
         // A node that is at its limit refuses its own clients before any shard does.
-        let mut client = Connection::open(node % layout.nodes + 1).await?;
+        let mut client = Connection::open(node % spec.nodes + 1).await?;
         let mut limited = Connection::open(node).await?;
         for key in &keys {
             is_full(&mut client, key).await?;
@@ -65,7 +66,7 @@ async fn write_across(client: &mut Connection, open: &str, full: &str) -> Result
     let (executed, copied) =
         (client.command(&["EXEC"]).await?, client.command(&["COPY", open, &copy]).await?);
     let after = lengths(client, &[open, full, &copy]).await?;
-    // The limit goes with the node, so it ends if the shard gets another leader.
+    // The limit belongs to the node, so it no longer applies if the shard gets another leader.
     if !is_full(client, full).await? {
         return Ok(None);
     }

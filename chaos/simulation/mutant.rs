@@ -1,4 +1,4 @@
-//! Deliberate breakages: a simulation that finds none of them proves nothing.
+//! Deliberate bugs: a simulation that detects none of them proves nothing.
 
 use rivermark_raft::mutants::{self, Mutant as RaftMutant};
 
@@ -8,21 +8,21 @@ use crate::cluster::Machine;
 pub enum Mutant {
     /// Data counts as durable although it was never synced.
     SkipFsync,
-    /// Writes are answered once the leader has them, whatever the other replicas have.
+    /// Writes are acknowledged once the leader has them, without waiting for a quorum.
     AnswerBeforeCommit,
-    /// A node that restarts has forgotten its vote.
+    /// A node loses its vote when it restarts.
     ForgetVote,
-    /// Commands that are sent again because a leader failed are not recognised.
+    /// Commands that are retried after a leader failure are not deduplicated.
     DropSessions,
     /// Installing a snapshot takes over its position, but not its state.
     HalfSnapshot,
-    /// A node that lost its disk votes as if it remembered everything.
+    /// A node that lost its disk keeps its replica ids, and votes as if it had lost nothing.
     ReuseReplicaIds,
     /// A node that lost its disk answers messages that were meant for its former replica.
     AnswerForOthers,
-    /// A change of members stays unfinished when its leader dies.
+    /// A membership change stays unfinished when its leader dies.
     LeaveChangesHalfDone,
-    /// No node is told that it forgot something.
+    /// No node is notified that it is rolled back.
     KeepSilent,
     /// A learner never leads, even if it holds data that no other replica has.
     KeepLearnersOut,
@@ -30,9 +30,9 @@ pub enum Mutant {
     RemoveLogFirst,
     /// A damaged replica removes its data without asking its leader.
     SkipLeave,
-    /// Nodes take part in any cluster, whichever their folder belongs to.
+    /// Nodes join any cluster, whichever one their directory belongs to.
     IgnoreCluster,
-    /// A majority of empty folders founds a cluster.
+    /// A majority of empty nodes bootstraps a cluster.
     FoundByMajority,
     /// A node that lost its disk counts its starts from one again.
     CountStartsFromOne,
@@ -41,7 +41,7 @@ pub enum Mutant {
 }
 
 impl Mutant {
-    /// Breaks the code that all nodes share.
+    /// Injects the bug into the code that all nodes share.
     pub fn switch_on(self) {
         match self {
             Self::SkipFsync => {}
@@ -63,7 +63,7 @@ impl Mutant {
         }
     }
 
-    /// Breaks one node's machine.
+    /// Injects the bug into one node's machine.
     pub fn prepare(self, machine: &Machine) {
         if self == Self::SkipFsync {
             machine.files().ignore_syncs();

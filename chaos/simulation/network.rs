@@ -24,8 +24,8 @@ const READ_BYTES: usize = 16 * 1024;
 pub struct SimulatedSocket {
     stream: TcpStream,
     /// Data that was read ahead, to find out whether there is any.
-    arrived: BytesMut,
-    /// What followed that data: the end, or an error.
+    read_ahead: BytesMut,
+    /// What followed that data: end of file, or an error.
     ended: Option<io::Result<()>>,
 }
 
@@ -36,11 +36,11 @@ impl SimulatedSocket {
     }
 
     fn new(stream: TcpStream) -> Self {
-        Self { stream, arrived: BytesMut::new(), ended: None }
+        Self { stream, read_ahead: BytesMut::new(), ended: None }
     }
 
     fn poll_readable(&mut self, context: &mut Context<'_>) -> Poll<()> {
-        if !self.arrived.is_empty() || self.ended.is_some() {
+        if !self.read_ahead.is_empty() || self.ended.is_some() {
             return Poll::Ready(());
         }
         let mut bytes = [MaybeUninit::uninit(); READ_BYTES];
@@ -48,7 +48,7 @@ impl SimulatedSocket {
         match Pin::new(&mut self.stream).poll_read(context, &mut buffer) {
             Poll::Pending => return Poll::Pending,
             Poll::Ready(Ok(())) if buffer.filled().is_empty() => self.ended = Some(Ok(())),
-            Poll::Ready(Ok(())) => self.arrived.extend_from_slice(buffer.filled()),
+            Poll::Ready(Ok(())) => self.read_ahead.extend_from_slice(buffer.filled()),
             Poll::Ready(Err(error)) => self.ended = Some(Err(error)),
         }
         Poll::Ready(())
@@ -68,20 +68,20 @@ impl Socket for SimulatedSocket {
     }
 
     fn try_read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.arrived.is_empty() {
+        if self.read_ahead.is_empty() {
             return match &self.ended {
                 None => Err(io::ErrorKind::WouldBlock.into()),
                 Some(Ok(())) => Ok(0),
                 Some(Err(error)) => Err(error.kind().into()),
             };
         }
-        let count = buffer.len().min(self.arrived.len());
-        self.arrived.copy_to_slice(&mut buffer[..count]);
+        let count = buffer.len().min(self.read_ahead.len());
+        self.read_ahead.copy_to_slice(&mut buffer[..count]);
         Ok(count)
     }
 
     fn try_read_buf(&mut self, buffer: &mut BytesMut) -> io::Result<usize> {
-        let mut bytes = vec![0; self.arrived.len().max(1)];
+        let mut bytes = vec![0; self.read_ahead.len().max(1)];
         let count = self.try_read(&mut bytes)?;
         buffer.extend_from_slice(&bytes[..count]);
         Ok(count)
@@ -93,9 +93,9 @@ impl Socket for SimulatedSocket {
         Ok(written)
     }
 
-    fn try_write_vectored(&mut self, pieces: &[IoSlice<'_>]) -> io::Result<usize> {
+    fn try_write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         let mut bytes = Vec::new();
-        pieces.iter().for_each(|piece| bytes.extend_from_slice(piece));
+        slices.iter().for_each(|slice| bytes.extend_from_slice(slice));
         self.try_write(&bytes)
     }
 
@@ -121,7 +121,7 @@ impl AsyncRead for SimulatedSocket {
         if self.poll_readable(context).is_pending() {
             return Poll::Pending;
         }
-        let room = buffer.remaining().min(self.arrived.len());
+        let room = buffer.remaining().min(self.read_ahead.len());
         let count = self.try_read(buffer.initialize_unfilled_to(room))?;
         buffer.advance(count);
         Poll::Ready(Ok(()))
@@ -179,7 +179,7 @@ impl Dialer for SimulatedDialer {
     }
 
     /// Data that is lost here is not sent again, and neither side notices.
-    fn notices_silence(&self) -> bool {
+    fn detects_stalls(&self) -> bool {
         false
     }
 }

@@ -1,4 +1,4 @@
-//! An operator who moves replicas and leaders around while everything else goes wrong.
+//! An operator that moves replicas and leaders while faults are injected.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,12 +9,12 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use rivermark_cluster::{Command, Topology};
-use rivermark_raft::Operator;
+use rivermark_raft::AdminClient;
 use rivermark_server::health::status::ClusterStatus;
 use rivermark_types::NodeId;
 
 use crate::cluster::{RPC_PORT, host};
-use crate::final_checks::ask_http;
+use crate::final_checks::get_json;
 use crate::network::SimulatedDialer;
 
 const PAUSE_MS: std::ops::Range<u64> = 500..3_000;
@@ -22,22 +22,22 @@ const PAUSE_MS: std::ops::Range<u64> = 500..3_000;
 /// # Errors
 /// If the first node does not reply, or has not joined a cluster yet.
 pub async fn cluster_id() -> Result<u128> {
-    let status: ClusterStatus = ask_http(1, "/v1/status").await?;
+    let status: ClusterStatus = get_json(1, "/v1/status").await?;
     u128::from_str_radix(&status.cluster_id, 16).context("no cluster yet")
 }
 
-pub fn operator(cluster_id: u128, nodes: u64) -> Operator {
+pub fn operator(cluster_id: u128, nodes: u64) -> AdminClient {
     let addresses: BTreeMap<NodeId, String> =
         (1..=nodes).map(|node| (NodeId::new(node), host(node, RPC_PORT))).collect();
-    Operator::new(Arc::new(SimulatedDialer), cluster_id, &addresses)
+    AdminClient::new(Arc::new(SimulatedDialer), cluster_id, &addresses)
 }
 
-pub struct Mover {
-    operator: Operator,
+pub struct ReplicaMover {
+    operator: AdminClient,
     random: StdRng,
 }
 
-impl Mover {
+impl ReplicaMover {
     /// Gets the cluster's id from its first node.
     ///
     /// # Errors
@@ -47,13 +47,12 @@ impl Mover {
         Ok(Self { operator, random: StdRng::seed_from_u64(seed.rotate_left(41)) })
     }
 
-    /// Waits for a while and moves something. Whatever the cluster refuses, or does not do in time, is
-    /// dropped.
-    pub async fn take_turn(&mut self) {
+    /// Waits for a while, and moves a replica or a leader. Refusals and timeouts are ignored.
+    pub async fn step(&mut self) {
         tokio::time::sleep(Duration::from_millis(self.random.random_range(PAUSE_MS))).await;
         let Ok(topology) = self.operator.topology().await else { return };
         let Some(command) = self.choose(&topology) else { return };
-        // After a refusal or an outage, the next turn tries something else.
+        // After a refusal or an outage, the next step tries something else.
         let _ = self.operator.propose(&command).await;
     }
 
@@ -66,7 +65,7 @@ impl Mover {
             topology.nodes().keys().copied().filter(|node| !replicas.contains(node)).collect();
         let place = self.random.random_range(0..replicas.len());
         match without.choose(&mut self.random) {
-            Some(taker) if self.random.random_bool(0.6) => replicas[place] = *taker,
+            Some(target) if self.random.random_bool(0.6) => replicas[place] = *target,
             _ => replicas.swap(0, place),
         }
         Some(Command::SetReplicas { shard: shard.id, replicas })

@@ -9,62 +9,62 @@ use std::time::Duration;
 use rivermark_oracle::keyspace::{PipelineOrder, Trial};
 use rivermark_oracle::{History, Observation};
 
-use crate::cluster::Layout;
+use crate::cluster::ClusterSpec;
 
 /// The kinds of failure, each with its own exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Kind {
-    /// The simulation itself is at fault: its history makes no sense, or has too little to decide anything.
-    Rig = 10,
+pub enum FailureKind {
+    /// A problem of the simulation itself: its history is invalid, or cannot be decided.
+    Undecided = 10,
     /// A node's code panicked.
     Crash = 11,
-    /// Something was late or never done, although nothing was broken any more.
+    /// An operation was late or never completed, although all faults were healed.
     Liveness = 12,
-    /// A promise to clients was broken, or replicas differ.
+    /// A guarantee to clients was violated, or replicas differ.
     Safety = 13,
     /// The same seed gave two different runs.
-    Chance = 14,
+    Nondeterminism = 14,
 }
 
-impl Kind {
+impl FailureKind {
     /// The kind that an exit code stands for.
     pub fn of_code(code: i32) -> Option<Self> {
-        [Self::Rig, Self::Crash, Self::Liveness, Self::Safety, Self::Chance]
+        [Self::Undecided, Self::Crash, Self::Liveness, Self::Safety, Self::Nondeterminism]
             .into_iter()
             .find(|kind| *kind as i32 == code)
     }
 }
 
-impl fmt::Display for Kind {
+impl fmt::Display for FailureKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Rig => "undecided",
+            Self::Undecided => "undecided",
             Self::Crash => "crash",
             Self::Liveness => "liveness",
             Self::Safety => "safety",
-            Self::Chance => "not repeatable",
+            Self::Nondeterminism => "nondeterminism",
         })
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    pub kind: Kind,
-    /// A description for people.
+    pub kind: FailureKind,
+    /// A human-readable description.
     pub what: String,
 }
 
 pub struct Outcome {
     pub seed: u64,
-    pub layout: Layout,
+    pub spec: ClusterSpec,
     /// How much simulated time the run took.
     pub simulated: Duration,
-    /// What was broken and repaired, and when.
+    /// A timestamped log of the faults and repairs.
     pub faults: Vec<String>,
     /// What clients sent and received.
     pub history: History,
     pub trials: Vec<Trial>,
-    /// The state at the end, if the run got that far.
+    /// The final state, if the run got that far.
     pub observation: Option<Observation>,
     pub failure: Option<Failure>,
     /// A hash of everything that was sent.
@@ -72,8 +72,8 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// Writes the history, the trials, the state at the end and the faults to files in a folder.
-    pub fn keep(&self, folder: &Path) -> io::Result<()> {
+    /// Writes the history, the trials, the final state and the faults to files in a directory.
+    pub fn save(&self, folder: &Path) -> io::Result<()> {
         fs::create_dir_all(folder)?;
         self.history.write(BufWriter::new(fs::File::create(folder.join("history.jsonl"))?))?;
         let observation = BufWriter::new(fs::File::create(folder.join("observation.json"))?);
@@ -89,13 +89,13 @@ impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "seed {}: {} nodes, {} shards of {},{}{} {:.1} s simulated, {} events, {} trials, {} faults and repairs, fingerprint {:016x}",
+            "seed {}: {} nodes, {} shards with {} replicas,{}{} {:.1} s simulated, {} events, {} trials, {} faults and repairs, fingerprint {:016x}",
             self.seed,
-            self.layout.nodes,
-            self.layout.shards,
-            self.layout.replication,
-            if self.layout.lease_reads { " lease reads," } else { "" },
-            if self.layout.pipeline_order == PipelineOrder::Strict { " strict pipelines," } else { "" },
+            self.spec.nodes,
+            self.spec.shards,
+            self.spec.replication,
+            if self.spec.lease_reads { " lease reads," } else { "" },
+            if self.spec.pipeline_order == PipelineOrder::Strict { " strict pipelines," } else { "" },
             self.simulated.as_secs_f64(),
             self.history.events.len(),
             self.trials.len(),
@@ -103,7 +103,7 @@ impl fmt::Display for Outcome {
             self.fingerprint
         )?;
         match &self.failure {
-            None => f.write_str(": sound"),
+            None => f.write_str(": passed"),
             Some(Failure { kind, what }) => write!(f, ": {kind}\n{what}"),
         }
     }

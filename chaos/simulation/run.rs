@@ -1,8 +1,8 @@
 //! One simulation, from its seed to its verdict.
 //!
-//! All nodes and all clients run in this thread, on simulated time. First the cluster is founded, then faults
-//! are injected while clients work: those of a scene, if the seed has one, and random ones. After that
-//! everything is repaired, clients go on for a while, and the state at the end is read.
+//! All nodes and all clients run in this thread, on simulated time. First the cluster is bootstrapped, then faults are
+//! injected while clients work: those of a scenario, if the seed has one, and random ones. After that everything is
+//! repaired, clients keep running for a while, and the final state is read.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -20,41 +20,41 @@ use turmoil::Builder;
 
 use crate::backup::Backups;
 use crate::client::{Client, REPLY_TIMEOUT};
-use crate::cluster::{Layout, Machine, name};
+use crate::cluster::{ClusterSpec, Machine, name};
 use crate::history::Recorder;
 use crate::nemesis::Nemesis;
-use crate::operator::Mover;
-use crate::outcome::{Failure, Kind, Outcome};
-use crate::scenario::Scene;
+use crate::operator::ReplicaMover;
+use crate::outcome::{Failure, FailureKind, Outcome};
+use crate::scenario::Scenario;
 use crate::trials::Trials;
-use crate::workload::{self, STREAMS, Turn};
+use crate::workload::{self, Actor, STREAMS};
 use crate::world::{CLIENTS, World};
 use crate::{determinism, final_checks, fingerprint, memory_limit};
 
-/// The precision of the network, and of the clocks of all programs.
+/// The time resolution of the network, and of the clocks of all programs.
 const TICK: Duration = Duration::from_millis(2);
 /// How long a new cluster may take until it serves.
-const FOUNDED_WITHIN: Duration = Duration::from_secs(30);
-/// How long clients go on after the last repair, to show that everything is answered again.
-const CALM: Duration = Duration::from_secs(3);
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long clients keep running after the last repair, to show that every command gets a reply again.
+const RECOVERY_PERIOD: Duration = Duration::from_secs(3);
 /// Clients notice that a node has died when they next use their connection to it. They use each more often
 /// than this.
-const NOTICED: Duration = Duration::from_millis(500);
+const DETECTION_DELAY: Duration = Duration::from_millis(500);
 /// Commands may still arrive this long after their client has given up.
-const SETTLE: Duration = Duration::from_secs(1);
+const SETTLE_TIME: Duration = Duration::from_secs(1);
 /// A node votes this long after it started.
-const RESTARTED: Duration = Duration::from_secs(1);
-/// How long it may take to stop clients, drain groups and read the state at the end.
-const ENDED_WITHIN: Duration = Duration::from_secs(120);
-/// How many shards of streams a cluster has. Each of these is equally likely.
+const VOTE_DELAY: Duration = Duration::from_secs(1);
+/// How long it may take to stop clients, drain groups and read the final state.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(120);
+/// How many stream shards a cluster has. Each of these is equally likely.
 const SHARDS: [u32; 10] = [1, 2, 2, 2, 2, 2, 2, 2, 3, 3];
 
-/// What the seed decides before the run starts.
+/// The parameters that are drawn from the seed before the run starts.
 #[derive(Clone, Copy, Debug)]
 struct Plan {
     seed: u64,
-    layout: Layout,
-    scene: Option<Scene>,
+    spec: ClusterSpec,
+    scenario: Option<Scenario>,
     /// The greatest latency between any two programs, unless a fault changes it.
     latency_max: Duration,
     /// How long faults are injected.
@@ -77,24 +77,24 @@ impl Plan {
         let pipeline_order =
             if random.random_ratio(1, 4) { PipelineOrder::Strict } else { PipelineOrder::Default };
         let limits_memory = shards > 1 && random.random_ratio(1, 4);
-        let layout = Layout { nodes, shards, replication, lease_reads, scrubs: false, pipeline_order };
-        let scene = Scene::of(seed);
-        let layout = scene.map_or(layout, |scene| scene.fit(layout));
-        Self { seed, layout, scene, latency_max, faults_for, limits_memory }
+        let spec = ClusterSpec { nodes, shards, replication, lease_reads, scrubs: false, pipeline_order };
+        let scenario = Scenario::of(seed);
+        let spec = scenario.map_or(spec, |scenario| scenario.fit(spec));
+        Self { seed, spec, scenario, latency_max, faults_for, limits_memory }
     }
 }
 
-/// The stage of a run. Both the clients and the nemesis move it on.
+/// The stage of a run. Both the clients and the nemesis advance it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    Founding,
-    Scene(Scene),
+    Bootstrap,
+    Scenario(Scenario),
     Faults,
-    Calm,
+    Recovery,
     Ending,
 }
 
-/// What the clients' program shares with the rest.
+/// The state that the clients' program shares with the driver.
 struct Shared {
     plan: Plan,
     stage: Cell<Stage>,
@@ -113,7 +113,7 @@ pub fn simulate(seed: u64, prepare: impl Fn(&Machine)) -> Outcome {
     let plan = Plan::new(seed);
     let shared = Rc::new(Shared {
         plan,
-        stage: Cell::new(Stage::Founding),
+        stage: Cell::new(Stage::Bootstrap),
         healed_ns: Cell::new(0),
         recorder: RefCell::default(),
         trials: RefCell::default(),
@@ -130,36 +130,35 @@ pub fn simulate(seed: u64, prepare: impl Fn(&Machine)) -> Outcome {
         .max_message_latency(plan.latency_max)
         .tcp_capacity(4096)
         .build();
-    let machines: Vec<Arc<Machine>> =
-        (1..=plan.layout.nodes).map(|id| Machine::new(id, plan.layout)).collect();
+    let machines: Vec<Arc<Machine>> = (1..=plan.spec.nodes).map(|id| Machine::new(id, plan.spec)).collect();
     for machine in &machines {
         prepare(machine);
         let machine = Arc::clone(machine);
         sim.host(name(machine.id), move || Arc::clone(&machine).run());
     }
     let mut world = World::new(sim, seed, machines, plan.latency_max);
-    world.sim.client(CLIENTS, clients(Rc::clone(&shared), Rc::clone(&world.visit)));
+    world.sim.client(CLIENTS, clients(Rc::clone(&shared), Rc::clone(&world.probe)));
     let stuck = drive(&mut world, &shared).err();
     let history = shared.recorder.borrow().as_ref().map(|recorder| recorder.take()).unwrap_or_default();
     let trials = shared.trials.take().map(|trials| trials.recorded()).unwrap_or_default();
     let observation = shared.observation.take();
     for text in
-        world.told().iter().chain(&history.events.iter().map(|e| format!("{e:?}")).collect::<Vec<_>>())
+        world.fault_log().iter().chain(&history.events.iter().map(|e| format!("{e:?}")).collect::<Vec<_>>())
     {
         fingerprint::note(text.as_bytes());
     }
     let failure = world
         .machines
         .iter()
-        .find_map(|machine| machine.forgotten())
-        .map(|what| Failure { kind: Kind::Safety, what })
-        .or_else(|| stuck.map(|what| Failure { kind: Kind::Liveness, what }))
-        .or_else(|| judge(&history, &trials, observation.as_ref(), &shared.findings.borrow()).err());
+        .find_map(|machine| machine.lost_state())
+        .map(|what| Failure { kind: FailureKind::Safety, what })
+        .or_else(|| stuck.map(|what| Failure { kind: FailureKind::Liveness, what }))
+        .or_else(|| evaluate(&history, &trials, observation.as_ref(), &shared.findings.borrow()).err());
     Outcome {
         seed,
-        layout: plan.layout,
+        spec: plan.spec,
         simulated: world.now(),
-        faults: world.told().to_vec(),
+        faults: world.fault_log().to_vec(),
         history,
         trials,
         observation,
@@ -181,33 +180,35 @@ fn drive(world: &mut World, shared: &Shared) -> Result<(), String> {
             since = world.now();
         }
         let lasted = world.now() - since;
-        world.tend();
+        world.supervise();
         match shared.stage.get() {
-            Stage::Founding if lasted > FOUNDED_WITHIN => {
-                return Err("the cluster was not founded".to_owned());
+            Stage::Bootstrap if lasted > BOOTSTRAP_TIMEOUT => {
+                return Err("timed out waiting for the cluster to bootstrap".to_owned());
             }
-            Stage::Founding => {}
-            Stage::Scene(scene) => {
-                scene.play(world, shared.plan.layout)?;
+            Stage::Bootstrap => {}
+            Stage::Scenario(scenario) => {
+                scenario.run(world, shared.plan.spec)?;
                 shared.stage.set(Stage::Faults);
                 since = world.now();
             }
-            Stage::Faults if lasted < shared.plan.faults_for => nemesis.harm(world),
+            Stage::Faults if lasted < shared.plan.faults_for => nemesis.inject(world),
             Stage::Faults => {
                 world.heal();
                 let recorder = shared.recorder.borrow();
-                let noticed = world.now() + NOTICED;
+                let noticed = world.now() + DETECTION_DELAY;
                 shared.healed_ns.set(recorder.as_ref().map_or(0, |recorder| recorder.at_ns(noticed)));
-                shared.stage.set(Stage::Calm);
+                shared.stage.set(Stage::Recovery);
                 since = world.now();
             }
-            Stage::Calm if lasted < CALM => {}
-            Stage::Calm => {
+            Stage::Recovery if lasted < RECOVERY_PERIOD => {}
+            Stage::Recovery => {
                 shared.stage.set(Stage::Ending);
                 since = world.now();
             }
-            Stage::Ending if lasted > ENDED_WITHIN => {
-                return Err("clients could not finish after all was repaired".to_owned());
+            Stage::Ending if lasted > FINISH_TIMEOUT => {
+                return Err(
+                    "timed out waiting for clients to finish after all faults were repaired".to_owned()
+                );
             }
             Stage::Ending => world.hold_down(&shared.down.borrow()),
         }
@@ -215,79 +216,79 @@ fn drive(world: &mut World, shared: &Shared) -> Result<(), String> {
 }
 
 /// The program in which all clients run.
-async fn clients(shared: Rc<Shared>, visit: Rc<Cell<Option<usize>>>) -> turmoil::Result {
+async fn clients(shared: Rc<Shared>, probe: Rc<Cell<Option<usize>>>) -> turmoil::Result {
     let recorder = Rc::new(Recorder::new());
     shared.recorder.replace(Some(Rc::clone(&recorder)));
-    let nodes = shared.plan.layout.nodes;
+    let nodes = shared.plan.spec.nodes;
     let mut operator = Client::new(Rc::clone(&recorder), nodes, 0);
     workload::prepare(&mut operator).await?;
-    let mut mover = Mover::new(nodes, shared.plan.seed).await?;
-    let trials = Rc::new(Trials::new(Rc::clone(&recorder), shared.plan.layout, shared.plan.seed).await?);
+    let mut mover = ReplicaMover::new(nodes, shared.plan.seed).await?;
+    let trials = Rc::new(Trials::new(Rc::clone(&recorder), shared.plan.spec, shared.plan.seed).await?);
     shared.trials.replace(Some(Rc::clone(&trials)));
     let backups = Backups::new(Rc::clone(&recorder), nodes, shared.plan.seed).await?;
-    shared.stage.set(shared.plan.scene.map_or(Stage::Faults, Stage::Scene));
-    let mut turns = JoinSet::new();
+    shared.stage.set(shared.plan.scenario.map_or(Stage::Faults, Stage::Scenario));
+    let mut tasks = JoinSet::new();
     for (number, (key, role)) in (0..).zip(workload::clients()) {
-        let mut turn = Turn::new(Rc::clone(&recorder), nodes, number, key, shared.plan.seed);
+        let mut actor = Actor::new(Rc::clone(&recorder), nodes, number, key, shared.plan.seed);
         let shared = Rc::clone(&shared);
-        turns.spawn_local(async move {
+        tasks.spawn_local(async move {
             while shared.stage.get() != Stage::Ending {
-                turn.take(role).await;
+                actor.step(role).await;
             }
         });
     }
-    turns.spawn_local(visitors(Rc::clone(&shared), Rc::clone(&recorder), visit));
+    tasks.spawn_local(run_probes(Rc::clone(&shared), Rc::clone(&recorder), probe));
     let trying = Rc::clone(&shared);
-    turns.spawn_local(
-        Rc::clone(&trials).run(move || matches!(trying.stage.get(), Stage::Calm | Stage::Ending)),
+    tasks.spawn_local(
+        Rc::clone(&trials).run(move || matches!(trying.stage.get(), Stage::Recovery | Stage::Ending)),
     );
     if let Some(backups) = backups.clone() {
         let shared = Rc::clone(&shared);
-        turns.spawn_local(backups.run(move || matches!(shared.stage.get(), Stage::Calm | Stage::Ending)));
+        tasks.spawn_local(backups.run(move || matches!(shared.stage.get(), Stage::Recovery | Stage::Ending)));
     }
     let moving = Rc::clone(&shared);
-    turns.spawn_local(async move {
+    tasks.spawn_local(async move {
         loop {
             match moving.stage.get() {
-                Stage::Scene(scene) if !scene.has_moves() => tokio::time::sleep(SETTLE).await,
-                Stage::Scene(_) | Stage::Faults => mover.take_turn().await,
+                Stage::Scenario(scenario) if !scenario.has_moves() => tokio::time::sleep(SETTLE_TIME).await,
+                Stage::Scenario(_) | Stage::Faults => mover.step().await,
                 _ => break,
             }
         }
     });
-    while let Some(ended) = turns.join_next().await {
+    while let Some(ended) = tasks.join_next().await {
         ended?;
     }
-    tokio::time::sleep(SETTLE).await;
+    tokio::time::sleep(SETTLE_TIME).await;
     // Its connection is from before the faults.
-    operator.go_home();
+    operator.drop_connection();
     for key in STREAMS {
         workload::drain(&mut operator, key).await?;
     }
-    conclude(&shared, &trials, backups.as_deref()).await
+    run_final_checks(&shared, &trials, backups.as_deref()).await
 }
 
 /// Reads the final state, and runs the checks that need a repaired cluster without other clients.
-async fn conclude(shared: &Shared, trials: &Trials, backups: Option<&Backups>) -> turmoil::Result {
-    let (mut observation, differences) = final_checks::observe(shared.plan.layout.nodes).await?;
+async fn run_final_checks(shared: &Shared, trials: &Trials, backups: Option<&Backups>) -> turmoil::Result {
+    let (mut observation, differences) = final_checks::observe(shared.plan.spec.nodes).await?;
     shared.findings.borrow_mut().extend(differences);
-    observation.replicas = final_checks::examine().await?;
+    observation.replicas = final_checks::run_doctor().await?;
     trials.settle().await?;
     if let Some(backups) = backups {
         let found = backups.check().await?;
         shared.findings.borrow_mut().extend(found);
     }
     if shared.plan.limits_memory {
-        let found = memory_limit::check(shared.plan.layout).await?;
+        let found = memory_limit::check(shared.plan.spec).await?;
         shared.findings.borrow_mut().extend(found);
     }
-    for down in final_checks::minorities(&shared.plan.layout) {
+    for down in final_checks::minorities(&shared.plan.spec) {
         shared.down.replace(down.clone());
         tokio::time::sleep(TICK * 2).await;
-        let found = final_checks::go_on_without(&down, &observation.streams).await?;
+        let found = final_checks::check_without(&down, &observation.streams).await?;
         shared.findings.borrow_mut().extend(found);
         shared.down.take();
-        tokio::time::sleep(RESTARTED).await;
+        tokio::time::sleep(VOTE_DELAY).await;
     }
     let found = [trials.check_expiry().await?, trials.flush_all().await?];
     shared.findings.borrow_mut().extend(found.into_iter().flatten());
@@ -297,20 +298,20 @@ async fn conclude(shared: &Shared, trials: &Trials, backups: Option<&Backups>) -
     Ok(())
 }
 
-/// Makes the single writes that a scene asks for, see [`World::visit`].
-async fn visitors(shared: Rc<Shared>, recorder: Rc<Recorder>, visit: Rc<Cell<Option<usize>>>) {
+/// Performs the single writes that a scenario requests, see [`World::probe`].
+async fn run_probes(shared: Rc<Shared>, recorder: Rc<Recorder>, probe: Rc<Cell<Option<usize>>>) {
     let mut number = 0;
-    while matches!(shared.stage.get(), Stage::Scene(_)) {
-        if let Some(index) = visit.get() {
+    while matches!(shared.stage.get(), Stage::Scenario(_)) {
+        if let Some(index) = probe.get() {
             number += 1;
-            workload::visit(Rc::clone(&recorder), shared.plan.layout.nodes, index as u64, number).await;
-            visit.set(None);
+            workload::probe(Rc::clone(&recorder), shared.plan.spec.nodes, index as u64, number).await;
+            probe.set(None);
         }
         tokio::time::sleep(TICK).await;
     }
 }
 
-fn judge(
+fn evaluate(
     history: &History,
     trials: &[Trial],
     observation: Option<&Observation>,
@@ -319,11 +320,11 @@ fn judge(
     let fail = |kind, what| Err(Failure { kind, what });
     let mut report = match check(history, observation) {
         Ok(report) => report,
-        Err(error) => return fail(Kind::Rig, error.to_string()),
+        Err(error) => return fail(FailureKind::Undecided, error.to_string()),
     };
     trials.iter().for_each(|trial| report.add(keyspace::check(trial)));
     if !findings.is_empty() {
-        return fail(Kind::Safety, format!("{}\n{report}", findings.join("\n")));
+        return fail(FailureKind::Safety, format!("{}\n{report}", findings.join("\n")));
     }
     let only_late = |violation: &rivermark_oracle::Violation| {
         violation.invariant == rivermark_oracle::Invariant::Responsive
@@ -331,9 +332,9 @@ fn judge(
     match report.verdict {
         Verdict::Sound => Ok(()),
         Verdict::Violated if report.violations.iter().all(only_late) => {
-            fail(Kind::Liveness, report.to_string())
+            fail(FailureKind::Liveness, report.to_string())
         }
-        Verdict::Violated => fail(Kind::Safety, report.to_string()),
-        Verdict::Undecided => fail(Kind::Rig, report.to_string()),
+        Verdict::Violated => fail(FailureKind::Safety, report.to_string()),
+        Verdict::Undecided => fail(FailureKind::Undecided, report.to_string()),
     }
 }

@@ -1,7 +1,7 @@
-//! Scenes: faults that take several steps, each at the right moment, which chance would hardly ever find.
+//! Scenarios: faults that take several well-timed steps, which random injection would hardly ever produce.
 //!
-//! A scene comes before the random faults, while clients work. It lets time pass by itself, and leaves a cluster that is
-//! whole again, so that the faults after it can tell what a shard can spare.
+//! A scenario runs before the random faults, while clients work. It advances time by itself, and leaves the cluster
+//! healthy again, so that later faults can tell which losses a shard tolerates.
 
 mod addresses;
 mod changes;
@@ -15,26 +15,26 @@ use std::time::Duration;
 use rand::seq::index::sample;
 use rivermark_raft::{RaftRole, ReplicaStatus};
 
-use crate::cluster::Layout;
+use crate::cluster::ClusterSpec;
 use crate::world::World;
 
-/// One seed in this many has a scene.
+/// One seed in this many has a scenario.
 const ONE_IN: u64 = 5;
-/// Lets the shards get entries and snapshots before a scene begins.
+/// Lets the shards get entries and snapshots before a scenario begins.
 const WARM_UP: Duration = Duration::from_millis(1_500);
-/// How long the cluster may take for what a scene expects of it.
-const PATIENCE: Duration = Duration::from_secs(20);
-/// Longer than it takes a node to start, to find its damage and to hear of its peers.
-const SETTLED: Duration = Duration::from_millis(1_200);
+/// How long the cluster may take to reach a state that a scenario expects.
+const TIMEOUT: Duration = Duration::from_secs(20);
+/// Longer than it takes a node to start, to detect its damage and to hear from its peers.
+const SETTLE_TIME: Duration = Duration::from_millis(1_200);
 
 /// The error says what the cluster failed to do.
-type Played<T = ()> = Result<T, String>;
+type ScenarioResult<T = ()> = Result<T, String>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scene {
+pub enum Scenario {
     InterruptedChange,
     LearnerAhead,
-    Decay,
+    Corruption,
     DamagedMajority,
     MissingDisks,
     ForeignDisk,
@@ -44,11 +44,11 @@ pub enum Scene {
     NewAddresses,
 }
 
-impl Scene {
+impl Scenario {
     const ALL: [Self; 10] = [
         Self::InterruptedChange,
         Self::LearnerAhead,
-        Self::Decay,
+        Self::Corruption,
         Self::DamagedMajority,
         Self::MissingDisks,
         Self::ForeignDisk,
@@ -58,74 +58,78 @@ impl Scene {
         Self::NewAddresses,
     ];
 
-    /// Seeds 1, 6, 11 and so on have the scenes in turn, so that any 50 seeds in a row have all of them.
+    /// Seeds 1, 6, 11 and so on have the scenarios in turn, so that any 50 seeds in a row have all of them.
     pub fn of(seed: u64) -> Option<Self> {
         (seed % ONE_IN == 1).then(|| Self::ALL[(seed / ONE_IN) as usize % Self::ALL.len()])
     }
 
-    /// Changes a layout as far as the scene needs it.
-    pub fn fit(self, layout: Layout) -> Layout {
+    /// Adjusts a cluster's parameters to the scenario's needs.
+    pub fn fit(self, spec: ClusterSpec) -> ClusterSpec {
         match self {
-            Self::LearnerAhead => Layout { nodes: 4, replication: 3, ..layout },
-            Self::Decay => Layout { scrubs: true, ..layout },
-            Self::ShardOutage => Layout { nodes: 4, replication: 3, shards: layout.shards.max(2), ..layout },
-            Self::Rollback => Layout { nodes: 3, replication: 3, ..layout },
-            _ => layout,
+            Self::LearnerAhead => ClusterSpec { nodes: 4, replication: 3, ..spec },
+            Self::Corruption => ClusterSpec { scrubs: true, ..spec },
+            Self::ShardOutage => ClusterSpec { nodes: 4, replication: 3, shards: spec.shards.max(2), ..spec },
+            Self::Rollback => ClusterSpec { nodes: 3, replication: 3, ..spec },
+            _ => spec,
         }
     }
 
-    /// Whether the operator moves replicas meanwhile. The other scenes must know which disks a shard depends on.
+    /// Whether the operator moves replicas meanwhile. The other scenarios must know which disks a shard depends on.
     pub fn has_moves(self) -> bool {
         matches!(self, Self::InterruptedChange | Self::LearnerAhead)
     }
 
     /// # Errors
     /// Says what the cluster failed to do.
-    pub fn play(self, world: &mut World, layout: Layout) -> Played {
+    pub fn run(self, world: &mut World, spec: ClusterSpec) -> ScenarioResult {
         wait(world, WARM_UP)?;
-        world.tell(&format!("scene {self:?}"));
+        world.log(&format!("scenario {self:?}"));
         match self {
             Self::InterruptedChange => changes::interrupt_each_step(world),
-            Self::LearnerAhead => changes::leave_a_learner_ahead(world, layout),
-            Self::Decay => damage::decay(world, layout),
-            Self::DamagedMajority => damage::damage_a_majority(world, layout),
-            Self::MissingDisks => disks::start_without_disks(world, layout),
+            Self::LearnerAhead => changes::leave_a_learner_ahead(world, spec),
+            Self::Corruption => damage::corrupt_minority(world, spec),
+            Self::DamagedMajority => damage::damage_a_majority(world, spec),
+            Self::MissingDisks => disks::start_without_disks(world, spec),
             Self::ForeignDisk => disks::start_with_a_foreign_disk(world),
             Self::RepeatedLoss => disks::lose_a_disk_again_and_again(world),
             Self::ShardOutage => outage::stop_one_shard(world),
             Self::NewAddresses => addresses::change_addresses(world),
-            Self::Rollback => rollback::lose_acknowledged_writes(world, layout),
+            Self::Rollback => rollback::lose_acknowledged_writes(world, spec),
         }?;
         world.heal();
-        wait(world, SETTLED)?;
-        expect(world, "every replica is whole again", |world| is_whole(world).then_some(()))
+        wait(world, SETTLE_TIME)?;
+        expect(world, "every replica is healthy again", |world| is_healthy(world).then_some(()))
     }
 }
 
-/// Lets time pass until `look` finds something, or `limit` is over.
-fn wait_for<T>(world: &mut World, limit: Duration, look: impl Fn(&World) -> Option<T>) -> Played<Option<T>> {
+/// Advances time until `poll` returns something, or `limit` has passed.
+fn wait_for<T>(
+    world: &mut World,
+    limit: Duration,
+    poll: impl Fn(&World) -> Option<T>,
+) -> ScenarioResult<Option<T>> {
     let end = world.now() + limit;
     loop {
-        // Looking comes first, because tending clears the reason for which a process has ended.
-        let found = look(world);
+        // Poll first, because the supervisor clears the exit reason of a process.
+        let found = poll(world);
         if found.is_some() || world.now() >= end {
             return Ok(found);
         }
-        world.tend();
+        world.supervise();
         world.step()?;
     }
 }
 
-fn wait(world: &mut World, time: Duration) -> Played {
+fn wait(world: &mut World, time: Duration) -> ScenarioResult {
     wait_for(world, time, |_| None::<()>).map(drop)
 }
 
 /// Like [`wait_for`], for something that must happen.
-fn expect<T>(world: &mut World, what: &str, look: impl Fn(&World) -> Option<T>) -> Played<T> {
-    wait_for(world, PATIENCE, look)?.ok_or_else(|| {
+fn expect<T>(world: &mut World, what: &str, poll: impl Fn(&World) -> Option<T>) -> ScenarioResult<T> {
+    wait_for(world, TIMEOUT, poll)?.ok_or_else(|| {
         let lines: Vec<String> =
             replicas(world).map(|(index, of)| describe(&world.name(index), &of)).collect();
-        format!("not within {PATIENCE:?}: {what}\n{}", lines.join("\n"))
+        format!("timed out after {TIMEOUT:?} waiting until {what}\n{}", lines.join("\n"))
     })
 }
 
@@ -148,7 +152,7 @@ fn leaders(world: &World) -> impl Iterator<Item = (usize, ReplicaStatus)> {
 }
 
 /// Whether nothing is wrong with any replica, and each shard has a leader, all its voters and no learner.
-fn is_whole(world: &World) -> bool {
+fn is_healthy(world: &World) -> bool {
     let all: Vec<ReplicaStatus> = replicas(world).map(|(_, replica)| replica).collect();
     let is_complete = |leader: &ReplicaStatus| {
         let runs = |voter| all.iter().any(|other| (other.shard, other.id) == (leader.shard, voter));
@@ -162,7 +166,7 @@ fn is_whole(world: &World) -> bool {
             .all(|replica| replica.role != RaftRole::Stopped && replica.failure.is_none() && is_led(replica))
 }
 
-/// So many different machines, at random.
-fn some(world: &mut World, count: usize) -> Vec<usize> {
+/// Chooses `count` distinct machines at random.
+fn random_machines(world: &mut World, count: usize) -> Vec<usize> {
     sample(&mut world.random, world.machines.len(), count).into_vec()
 }

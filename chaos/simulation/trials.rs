@@ -23,11 +23,11 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::client::Connection;
-use crate::cluster::Layout;
+use crate::cluster::ClusterSpec;
 use crate::final_checks::ask;
 use crate::history::Recorder;
 use crate::workload::STREAMS;
-use plans::{Kind, Plan, Script};
+use plans::{Plan, Script, TrialKind};
 use session::{Context, Session};
 use wire::Names;
 
@@ -46,11 +46,12 @@ const FINAL_READ_PAUSE: Duration = Duration::from_millis(200);
 /// All trials of a run.
 pub struct Trials {
     recorder: Rc<Recorder>,
-    layout: Layout,
+    spec: ClusterSpec,
     /// The DUMP that RESTORE sends.
     dump: Rc<[u8]>,
     random: RefCell<StdRng>,
-    /// Whether a stream of several chunks is still to be moved. One in a run is enough, since it costs much CPU time.
+    /// Whether a stream of several chunks still has to be moved. One per run is enough, since it costs a lot of CPU
+    /// time.
     wants_large: Cell<bool>,
     /// Databases that are empty, and that no command is in flight to.
     free_databases: RefCell<Vec<u8>>,
@@ -61,7 +62,7 @@ pub struct Trials {
     expiring: RefCell<Vec<Rc<Context>>>,
 }
 
-/// A hash tag whose slot belongs to a shard of streams, counted from 0.
+/// A hash tag whose slot belongs to the given stream shard, counted from 0.
 pub fn hash_tag(shard: u32, shards: u32) -> String {
     let slots = assign_slots(shard, shards);
     let tag = (0u32..).map(|number| number.to_string()).find(|tag| slots.contains(Slot::of(tag.as_bytes())));
@@ -71,13 +72,13 @@ pub fn hash_tag(shard: u32, shards: u32) -> String {
 impl Trials {
     /// # Errors
     /// If the first node does not serve.
-    pub async fn new(recorder: Rc<Recorder>, layout: Layout, seed: u64) -> Result<Self> {
+    pub async fn new(recorder: Rc<Recorder>, spec: ClusterSpec, seed: u64) -> Result<Self> {
         let mut connection = Connection::open(1).await?;
         ask(&mut connection, &["XADD", "template", "0-1", "payload", "0"]).await?;
         let Wire::Bulk(dump) = ask(&mut connection, &["DUMP", "template"]).await? else {
             bail!("DUMP returned no payload");
         };
-        if layout.pipeline_order == PipelineOrder::Strict {
+        if spec.pipeline_order == PipelineOrder::Strict {
             ask(&mut connection, &["CONFIG", "SET", "pipeline-order", "strict"]).await?;
             // The other nodes learn of a setting a moment later.
             sleep(FINAL_READ_PAUSE).await;
@@ -85,7 +86,7 @@ impl Trials {
         let mut random = StdRng::seed_from_u64(seed.rotate_left(29));
         Ok(Self {
             recorder,
-            layout,
+            spec,
             dump: dump.into(),
             wants_large: Cell::new(random.random_ratio(1, 8)),
             random: RefCell::new(random),
@@ -99,8 +100,8 @@ impl Trials {
     /// Starts trials of each kind in turn until `is_over`, and waits for them.
     pub async fn run(self: Rc<Self>, is_over: impl Fn() -> bool) {
         let mut running = JoinSet::new();
-        let first = self.random.borrow_mut().random_range(0..Kind::ALL.len());
-        let mut kinds = Kind::ALL.into_iter().cycle().skip(first);
+        let first = self.random.borrow_mut().random_range(0..TrialKind::ALL.len());
+        let mut kinds = TrialKind::ALL.into_iter().cycle().skip(first);
         while !is_over() {
             while running.try_join_next().is_some() {}
             if running.len() < CONCURRENT_MAX
@@ -114,20 +115,20 @@ impl Trials {
         running.join_all().await;
     }
 
-    async fn run_one(&self, kind: Kind) {
+    async fn run_one(&self, kind: TrialKind) {
         let database = kind.needs_database().then(|| self.free_databases.borrow_mut().pop()).flatten();
         let kind = match kind {
-            _ if kind.needs_database() && database.is_none() => Kind::Move,
-            Kind::Move if self.wants_large.take() => Kind::LargeMove,
+            _ if kind.needs_database() && database.is_none() => TrialKind::Move,
+            TrialKind::Move if self.wants_large.take() => TrialKind::LargeMove,
             _ => kind,
         };
-        let context = self.play(kind, database.unwrap_or(0)).await;
+        let context = self.run_plan(kind, database.unwrap_or(0)).await;
         let is_settled = self.read_keys(&context).await && !context.has_unknown_writes();
         // A large stream that stayed would slow down every snapshot for the rest of the run.
-        if !is_settled && kind != Kind::LargeMove {
+        if !is_settled && kind != TrialKind::LargeMove {
             return self.unsettled.borrow_mut().push(context);
         }
-        if matches!(kind, Kind::Pipeline | Kind::Mixed) {
+        if matches!(kind, TrialKind::Pipeline | TrialKind::Mixed) {
             let will_expire = self.session(&context).expire_keys().await;
             return self.expiring.borrow_mut().extend(will_expire.then_some(context));
         }
@@ -135,8 +136,8 @@ impl Trials {
         self.free_databases.borrow_mut().extend(database.filter(|_| is_deleted));
     }
 
-    async fn play(&self, kind: Kind, database: u8) -> Rc<Context> {
-        let Layout { shards, pipeline_order, .. } = self.layout;
+    async fn run_plan(&self, kind: TrialKind, database: u8) -> Rc<Context> {
+        let ClusterSpec { shards, pipeline_order, .. } = self.spec;
         let Plan { keys, setup, scripts } = plans::plan(kind, shards, &mut self.random.borrow_mut());
         let number = self.started.borrow().len();
         let name = format!("{number} ({kind:?}, database {database})");
@@ -144,13 +145,13 @@ impl Trials {
         let names = Names::new(number, &keys, shards, Rc::clone(&self.dump));
         let context = Rc::new(Context::new(trial, names, database, Rc::clone(&self.recorder)));
         self.started.borrow_mut().push(Rc::clone(&context));
-        join_all(setup.into_iter().map(|script| self.follow(&context, script))).await;
+        join_all(setup.into_iter().map(|script| self.run_script(&context, script))).await;
         self.pause(DELAY_MS_MAX).await;
-        join_all(scripts.into_iter().map(|script| self.follow(&context, script))).await;
+        join_all(scripts.into_iter().map(|script| self.run_script(&context, script))).await;
         context
     }
 
-    async fn follow(&self, context: &Context, script: Script) {
+    async fn run_script(&self, context: &Context, script: Script) {
         let mut session = self.session(context);
         for pipeline in script.pipelines {
             self.pause(script.pause_ms_max).await;
@@ -161,7 +162,7 @@ impl Trials {
         }
     }
 
-    /// Reads all that is checked of each key. Returns whether every read got a reply.
+    /// Reads the checked state of each key. Returns whether every read got a reply.
     async fn read_keys(&self, context: &Context) -> bool {
         let reads = |key: Key| {
             [Action::Xrange, Action::Xpending, Action::Pttl].map(|read| Command::Stream(key, read))
@@ -189,7 +190,8 @@ impl Trials {
         join_all(self.unsettled.take().into_iter().map(settling)).await.into_iter().collect()
     }
 
-    /// Returns a finding if a key outlives its deadline. All clocks must have been right for longer than any was wrong by.
+    /// Returns a finding if a key outlives its deadline. All clocks must have been correct for longer than the greatest
+    /// skew.
     ///
     /// # Errors
     /// If the cluster does not serve.
@@ -214,7 +216,7 @@ impl Trials {
     /// # Errors
     /// If the cluster does not serve.
     pub async fn flush_all(&self) -> Result<Option<String>> {
-        let context = self.play(Kind::FlushAll, 0).await;
+        let context = self.run_plan(TrialKind::FlushAll, 0).await;
         self.read_keys(&context).await;
         let is_flushed = context.trial().requests.iter().any(|request| {
             request.command == Command::Flushall && matches!(request.outcome, Outcome::Reply(_))
@@ -226,14 +228,14 @@ impl Trials {
         Ok((left != Wire::Integer(0)).then(|| format!("after FLUSHALL, EXISTS of {STREAMS:?} is {left:?}")))
     }
 
-    /// What all trials have sent and received so far.
+    /// The requests and outcomes of all trials so far.
     pub fn recorded(&self) -> Vec<Trial> {
         self.started.borrow().iter().map(|context| context.trial()).collect()
     }
 
     fn session<'a>(&self, context: &'a Context) -> Session<'a> {
-        let home = self.random.borrow_mut().random_range(0..self.layout.nodes);
-        Session::new(context, self.layout.nodes, home)
+        let home = self.random.borrow_mut().random_range(0..self.spec.nodes);
+        Session::new(context, self.spec.nodes, home)
     }
 
     async fn pause(&self, ms_max: u64) {

@@ -1,4 +1,4 @@
-//! What clients do: writers, readers and group workers over a few streams.
+//! The workload: writers, readers and group workers on a few streams.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -13,9 +13,9 @@ use rivermark_oracle::operation::{
 use rivermark_types::EntryId;
 use tokio::time::sleep;
 
-use crate::client::{Answer, Client};
+use crate::client::{CallResult, Client};
 use crate::history::Recorder;
-use crate::transaction::TURNS_A_TRANSACTION;
+use crate::transaction::TRANSACTION_EVERY;
 
 /// Enough streams that several shards have some.
 pub const STREAMS: &[&str] = &["orders", "payments", "clicks"];
@@ -25,13 +25,13 @@ const COUNT_MAX: usize = 20;
 /// The longest pause between a client's operations.
 const PACE_MS_MAX: u64 = 200;
 /// After one operation in this many, a client returns to its home node.
-const RETURNS_ONE_IN: u32 = 30;
+const RECONNECT_ONE_IN: u32 = 30;
 /// After this many attempts, the outcome stays unknown.
 const SENDS_MAX: u32 = 20;
-/// Entries that are idle for this long are taken over. A worker that is alive has acked its entries by then.
+/// Entries that are idle for this long are claimed. A live worker has acked its entries by then.
 const IDLE_MS: u64 = 1_000;
 const DRAIN_COUNT: usize = 200;
-/// An operation is given up after this many attempts without a reply.
+/// An operation fails after this many attempts without a reply.
 const FAILURES_MAX: u32 = 60;
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
@@ -41,9 +41,9 @@ pub enum Role {
     /// Appends entries. About half of them are idempotent, and are sent again until their outcome is known.
     /// Some go to all streams in one transaction.
     Writer,
-    /// Reads a stream in bounded pieces.
+    /// Reads a stream with bounded reads.
     Reader,
-    /// Takes entries as a consumer of a group, and acks most of them.
+    /// Reads entries as a group consumer, and acks most of them.
     Worker,
 }
 
@@ -53,41 +53,47 @@ pub fn clients() -> impl Iterator<Item = (&'static str, Role)> {
     STREAMS.iter().flat_map(move |key| roles.map(|role| (*key, role)))
 }
 
-/// A client, with what it needs for its turns.
-pub struct Turn {
+/// A client and its workload state.
+pub struct Actor {
     client: Client,
     random: StdRng,
     key: String,
     number: u64,
-    turns: u64,
+    iterations: u64,
 }
 
-impl Turn {
+impl Actor {
     pub fn new(recorder: Rc<Recorder>, nodes: u64, number: u64, key: &str, seed: u64) -> Self {
         let random = StdRng::seed_from_u64(seed ^ (number + 1).rotate_left(32));
-        Self { client: Client::new(recorder, nodes, number), random, key: key.to_owned(), number, turns: 0 }
+        Self {
+            client: Client::new(recorder, nodes, number),
+            random,
+            key: key.to_owned(),
+            number,
+            iterations: 0,
+        }
     }
 
-    /// Does one thing, then rests for a moment.
-    pub async fn take(&mut self, role: Role) {
+    /// Runs one iteration, then pauses for a moment.
+    pub async fn step(&mut self, role: Role) {
         match role {
             Role::Writer => self.write().await,
             Role::Reader => self.read().await,
             Role::Worker => self.work().await,
         }
-        self.turns += 1;
-        if self.random.random_ratio(1, RETURNS_ONE_IN) {
-            self.client.go_home();
+        self.iterations += 1;
+        if self.random.random_ratio(1, RECONNECT_ONE_IN) {
+            self.client.drop_connection();
         }
         sleep(Duration::from_millis(self.random.random_range(0..PACE_MS_MAX))).await;
     }
 
     async fn write(&mut self) {
-        let number = self.turns.to_string();
+        let number = self.iterations.to_string();
         let payload = format!("{}-{number}", self.number);
         let producer = format!("producer-{}", self.number);
         let idempotence = self.random.random_bool(0.5).then_some(Idempotence { producer, number });
-        if self.turns.is_multiple_of(TURNS_A_TRANSACTION) {
+        if self.iterations.is_multiple_of(TRANSACTION_EVERY) {
             return self.client.transact(&self.key, STREAMS, &payload).await;
         }
         let sends = if idempotence.is_some() { SENDS_MAX } else { 1 };
@@ -99,8 +105,8 @@ impl Turn {
                 max_len: None,
             };
             match self.client.call(add).await {
-                Answer::Unknown | Answer::Unsent => {}
-                Answer::Reply(_) | Answer::Refused(_) => return,
+                CallResult::Unknown | CallResult::Unsent => {}
+                CallResult::Reply(_) | CallResult::Refused(_) => return,
             }
         }
     }
@@ -113,7 +119,7 @@ impl Turn {
             end: EntryId::MAX,
             count: Some(count),
         };
-        let Answer::Reply(Reply::Entries { entries }) = self.client.call(newest).await else { return };
+        let CallResult::Reply(Reply::Entries { entries }) = self.client.call(newest).await else { return };
         let (Some(last), Some(first)) = (entries.first(), entries.last()) else { return };
         let (first, last, count) = (first.id, last.id, Some(COUNT_MAX));
         let next = match self.random.random_range(0..4) {
@@ -140,10 +146,10 @@ impl Turn {
             }
         } else {
             let wait = if self.random.random_bool(0.3) { Wait::Block } else { Wait::No };
-            take_new(&self.key, consumer, count, wait)
+            read_new(&self.key, consumer, count, wait)
         };
         let taken = match self.client.call(take).await {
-            Answer::Reply(Reply::Deliveries { entries } | Reply::Claimed { entries, .. }) => entries,
+            CallResult::Reply(Reply::Deliveries { entries } | Reply::Claimed { entries, .. }) => entries,
             _ => return,
         };
         if !taken.is_empty() && self.random.random_bool(0.9) {
@@ -152,8 +158,7 @@ impl Turn {
     }
 }
 
-/// Creates the streams and groups, and makes the window of idempotent writes longer than any retries in a
-/// run.
+/// Creates the streams and groups, and makes the idempotence window longer than any retries in a run.
 pub async fn prepare(client: &mut Client) -> Result<()> {
     for key in STREAMS {
         let create = Operation::XgroupCreate {
@@ -164,9 +169,9 @@ pub async fn prepare(client: &mut Client) -> Result<()> {
         let mut failures = 0;
         loop {
             match client.call(create.clone()).await {
-                Answer::Reply(_) => break,
+                CallResult::Reply(_) => break,
                 // The reply to the first attempt may have been lost.
-                Answer::Refused(error) if error.starts_with("BUSYGROUP") => break,
+                CallResult::Refused(error) if error.starts_with("BUSYGROUP") => break,
                 other if failures == FAILURES_MAX => bail!("XGROUP CREATE {key}: {other:?}"),
                 _ => failures += 1,
             }
@@ -178,20 +183,20 @@ pub async fn prepare(client: &mut Client) -> Result<()> {
 }
 
 /// Writes a single entry through a node, as a new client. `number` makes the entry unique.
-pub async fn visit(recorder: Rc<Recorder>, nodes: u64, home: u64, number: u64) {
+pub async fn probe(recorder: Rc<Recorder>, nodes: u64, home: u64, number: u64) {
     let (key, payload) = (STREAMS[0].to_owned(), format!("visitor-{number}"));
     Client::new(recorder, nodes, home)
         .call(Operation::Xadd { key, payload, idempotence: None, max_len: None })
         .await;
 }
 
-/// Takes and acks new entries of a stream's group until there are none left.
+/// Reads and acks the group's new entries until there are none left.
 pub async fn drain(client: &mut Client, key: &str) -> Result<()> {
     let mut failures = 0;
     loop {
-        match client.call(take_new(key, "drain".to_owned(), DRAIN_COUNT, Wait::No)).await {
-            Answer::Reply(Reply::Deliveries { entries }) if entries.is_empty() => return Ok(()),
-            Answer::Reply(Reply::Deliveries { entries }) => {
+        match client.call(read_new(key, "drain".to_owned(), DRAIN_COUNT, Wait::No)).await {
+            CallResult::Reply(Reply::Deliveries { entries }) if entries.is_empty() => return Ok(()),
+            CallResult::Reply(Reply::Deliveries { entries }) => {
                 client.call(ack(key, &entries)).await;
             }
             other if failures == FAILURES_MAX => bail!("draining {key}: {other:?}"),
@@ -200,7 +205,7 @@ pub async fn drain(client: &mut Client, key: &str) -> Result<()> {
     }
 }
 
-fn take_new(key: &str, consumer: String, count: usize, wait: Wait) -> Operation {
+fn read_new(key: &str, consumer: String, count: usize, wait: Wait) -> Operation {
     Operation::Xreadgroup {
         key: key.to_owned(),
         group: GROUP.to_owned(),

@@ -1,4 +1,4 @@
-//! The simulated machines and their network: how time passes there, what can be done to them, and how it is repaired.
+//! The simulated machines and their network: advances time, and injects and repairs faults.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -16,15 +16,15 @@ use crate::determinism;
 
 /// The simulated program in which all clients run.
 pub const CLIENTS: &str = "clients";
-/// A process that ended itself is started again after this time, as a supervisor would.
-pub const SUPERVISED: Duration = Duration::from_millis(500);
+/// A process that exited by itself is restarted after this time, as a supervisor would do.
+pub const RESTART_DELAY: Duration = Duration::from_millis(500);
 /// The longest time for which a node that was stopped stays down.
 pub const DOWN_MS_MAX: u64 = 1_500;
 
 /// A link between two programs, by their names.
 pub type Link = (String, String);
 
-/// What has to be undone.
+/// A fault that has to be undone.
 pub enum Repair {
     /// Links that are cut.
     Links(Vec<Link>),
@@ -39,35 +39,35 @@ pub enum Repair {
 pub struct World {
     pub sim: Sim<'static>,
     pub machines: Vec<Arc<Machine>>,
-    /// Decides everything about the faults.
+    /// The source of randomness for all faults.
     pub random: StdRng,
-    /// The machine through which a new client is to write a single entry. The clients clear it when that is done.
-    pub visit: Rc<Cell<Option<usize>>>,
+    /// Requests a single write by a new client through this machine. The clients clear it when the write is done.
+    pub probe: Rc<Cell<Option<usize>>>,
     latency_max: Duration,
     repairs: Vec<(Duration, Repair)>,
     /// Machines that are deliberately kept down.
     held: BTreeSet<u64>,
-    /// A report of what happened, for people.
-    told: Vec<String>,
+    /// A human-readable log of the faults and repairs.
+    fault_log: Vec<String>,
 }
 
 impl World {
     pub fn new(sim: Sim<'static>, seed: u64, machines: Vec<Arc<Machine>>, latency_max: Duration) -> Self {
         let random = StdRng::seed_from_u64(seed.rotate_left(17));
-        let (visit, repairs, held, told) = Default::default();
-        Self { sim, machines, random, visit, latency_max, repairs, held, told }
+        let (probe, repairs, held, fault_log) = Default::default();
+        Self { sim, machines, random, probe, latency_max, repairs, held, fault_log }
     }
 
     pub fn now(&self) -> Duration {
         self.sim.elapsed()
     }
 
-    pub fn told(&self) -> &[String] {
-        &self.told
+    pub fn fault_log(&self) -> &[String] {
+        &self.fault_log
     }
 
-    pub fn tell(&mut self, what: &str) {
-        self.told.push(format!("{:>6} ms  {what}", self.now().as_millis()));
+    pub fn log(&mut self, what: &str) {
+        self.fault_log.push(format!("{:>6} ms  {what}", self.now().as_millis()));
     }
 
     /// The name of a machine in the simulated network.
@@ -75,7 +75,7 @@ impl World {
         name(self.machines[index].id)
     }
 
-    /// Lets one tick pass. Returns whether the clients are done.
+    /// Advances time by one tick. Returns whether the clients are done.
     ///
     /// # Errors
     /// The clients have failed.
@@ -84,14 +84,14 @@ impl World {
         self.sim.step().map_err(|error| error.to_string())
     }
 
-    /// Deals with processes that ended themselves, and repairs faults that have lasted long enough.
-    pub fn tend(&mut self) {
+    /// Schedules the restart of processes that have exited, and repairs faults that have lasted long enough.
+    pub fn supervise(&mut self) {
         let now = self.now();
         for index in 0..self.machines.len() {
-            if let Some(reason) = self.machines[index].ended() {
-                self.tell(&format!("{} ended: {reason}", self.name(index)));
-                self.end_process(index, Unsynced::Kept);
-                self.start_after(index, SUPERVISED);
+            if let Some(reason) = self.machines[index].exit_reason() {
+                self.log(&format!("{} exited: {reason}", self.name(index)));
+                self.kill_process(index, Unsynced::Kept);
+                self.start_after(index, RESTART_DELAY);
             }
         }
         let due: Vec<_> = self.repairs.extract_if(.., |(at, _)| *at <= now).collect();
@@ -107,16 +107,16 @@ impl World {
             machine.files().fail_next_syncs(0);
             machine.files().fail_next_writes(0);
         }
-        self.tell("all is repaired");
+        self.log("all faults are repaired");
     }
 
-    /// A random time of at most so many milliseconds.
-    pub fn ms(&mut self, max: u64) -> Duration {
+    /// A random duration of at most `max` milliseconds.
+    pub fn random_duration(&mut self, max: u64) -> Duration {
         Duration::from_millis(self.random.random_range(1..=max))
     }
 
     /// A random machine.
-    pub fn any(&mut self) -> usize {
+    pub fn random_machine(&mut self) -> usize {
         self.random.random_range(0..self.machines.len())
     }
 
@@ -126,7 +126,7 @@ impl World {
         others.map(|other| (self.name(index), self.name(other))).collect()
     }
 
-    /// Cuts links, and loses what is in transit on them.
+    /// Cuts links, and drops the data in flight on them.
     pub fn cut(&mut self, links: Vec<Link>, until: Duration) {
         for (a, b) in &links {
             self.sim.partition(a.as_str(), b.as_str());
@@ -134,11 +134,11 @@ impl World {
         self.repair_at(until, Repair::Links(links));
     }
 
-    /// Makes everything between a machine and the others take between these two times.
-    pub fn set_latency(&self, index: usize, least: Duration, most: Duration) {
+    /// Sets the latency range between a machine and all others.
+    pub fn set_latency(&self, index: usize, min: Duration, max: Duration) {
         for (a, b) in self.links_of(index) {
-            self.sim.set_link_latency(a.as_str(), b.as_str(), least);
-            self.sim.set_link_max_message_latency(a.as_str(), b.as_str(), most);
+            self.sim.set_link_latency(a.as_str(), b.as_str(), min);
+            self.sim.set_link_max_message_latency(a.as_str(), b.as_str(), max);
         }
     }
 
@@ -146,19 +146,19 @@ impl World {
         self.repairs.iter().any(|(_, repair)| matches!(repair, Repair::Start(down) if *down == index))
     }
 
-    /// Ends a process, and starts it again after a random time.
+    /// Kills a process, and restarts it after a random time.
     pub fn stop(&mut self, index: usize, unsynced: Unsynced) {
         self.go_down(index, unsynced);
-        let down_for = self.ms(DOWN_MS_MAX);
+        let down_for = self.random_duration(DOWN_MS_MAX);
         self.start_after(index, down_for);
     }
 
-    /// Ends a process. The caller decides when it starts again, even if it was about to.
+    /// Kills a process, and cancels any scheduled restart. The caller decides when it starts again.
     pub fn go_down(&mut self, index: usize, unsynced: Unsynced) {
         let how = if unsynced == Unsynced::Kept { "is killed" } else { "loses power" };
-        self.tell(&format!("{} {how}", self.name(index)));
+        self.log(&format!("{} {how}", self.name(index)));
         self.repairs.retain(|(_, repair)| !matches!(repair, Repair::Start(down) if *down == index));
-        self.end_process(index, unsynced);
+        self.kill_process(index, unsynced);
     }
 
     pub fn start_after(&mut self, index: usize, pause: Duration) {
@@ -169,7 +169,7 @@ impl World {
     pub fn lose_disk(&mut self, index: usize) {
         self.stop(index, Unsynced::Lost);
         self.machines[index].disk.lock().lose();
-        self.tell(&format!("{} has lost its disk", self.name(index)));
+        self.log(&format!("{} has lost its disk", self.name(index)));
     }
 
     /// Keeps exactly these nodes down, once everything is repaired.
@@ -177,7 +177,7 @@ impl World {
         for index in 0..self.machines.len() {
             let id = self.machines[index].id;
             match (wanted.contains(&id), self.held.contains(&id)) {
-                (true, false) => self.end_process(index, Unsynced::Kept),
+                (true, false) => self.kill_process(index, Unsynced::Kept),
                 (false, true) => self.sim.bounce(name(id)),
                 _ => {}
             }
@@ -198,16 +198,16 @@ impl World {
             }
             Repair::Latency(index) => self.set_latency(index, Duration::ZERO, self.latency_max),
             Repair::Start(index) => {
-                self.tell(&format!("{} starts", self.name(index)));
+                self.log(&format!("{} starts", self.name(index)));
                 self.sim.bounce(self.name(index));
             }
             Repair::DiskSpace(index) => self.machines[index].files().set_capacity_bytes(None),
         }
     }
 
-    fn end_process(&mut self, index: usize, unsynced: Unsynced) {
+    fn kill_process(&mut self, index: usize, unsynced: Unsynced) {
         // The disk comes first, because dropping the node's parts must not clean anything up.
-        self.machines[index].cut_off(CrashOptions { seed: self.random.random(), unsynced });
+        self.machines[index].crash(CrashOptions { seed: self.random.random(), unsynced });
         self.sim.crash(self.name(index));
     }
 }

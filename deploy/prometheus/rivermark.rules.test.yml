@@ -18,8 +18,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, job: "rivermark", instance: "a" }
             exp_annotations:
-              summary: "Node a does not answer"
-              description: "Clients of the other nodes go on. Start the node. If its machine is lost, use `rivermark cluster replace-node`."
+              summary: "Node a is unreachable"
+              description: "The other nodes keep serving their clients. Start the node. If its machine is lost, use `rivermark cluster replace-node`."
 
   - interval: 1m
     input_series:
@@ -34,7 +34,7 @@ tests:
           - exp_labels: { severity: critical, shard: "1" }
             exp_annotations:
               summary: "Shard 1 has no leader"
-              description: "Its streams take no commands. Bring back a majority of its nodes, which `rivermark cluster status` names."
+              description: "Its streams are unavailable. Bring back a majority of its nodes, which `rivermark cluster status` names."
 
   - interval: 1m
     input_series:
@@ -48,7 +48,7 @@ tests:
           - exp_labels: { severity: warning }
             exp_annotations:
               summary: "The cluster is degraded"
-              description: "The next failure may stop a shard. `rivermark doctor` says what is wrong and what helps."
+              description: "The next failure may stop a shard. `rivermark doctor` reports what is wrong and how to fix it."
 
   - interval: 1m
     input_series:
@@ -78,7 +78,7 @@ tests:
           - exp_labels: { severity: warning, instance: "a", shard: "1" }
             exp_annotations:
               summary: "Shard 1 on a cannot keep up"
-              description: "Look at that node's processor and disk."
+              description: "Check that node's CPU and disk."
 
   - interval: 1m
     input_series:
@@ -184,8 +184,8 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, shard: "1" }
             exp_annotations:
-              summary: "Entries in shard 1 fail again and again"
-              description: "Open the view Failed of the console, or run `rivermark groups --sort failed`."
+              summary: "Entries in shard 1 fail repeatedly"
+              description: "Open the Failed view in the console, or run `rivermark groups --sort failed`."
 
   - interval: 1m
     input_series:
@@ -213,7 +213,7 @@ tests:
           - exp_labels: { severity: critical, instance: "a" }
             exp_annotations:
               summary: "The disk of a has less than 1 GB left"
-              description: "The node stops at 128 MiB. Make room, and it resumes by itself."
+              description: "The node stops at 128 MiB. Free some disk space, and it resumes automatically."
 
   - interval: 1m
     input_series:
@@ -263,7 +263,7 @@ tests:
           - exp_labels: { severity: warning, instance: "a" }
             exp_annotations:
               summary: "Syncs on a take more than half a second"
-              description: "Writes wait for this disk. Look at `LATENCY LATEST`, and at what else uses the disk."
+              description: "Writes wait for this disk. Check `LATENCY LATEST`, and what else uses the disk."
 
   - interval: 1m
     input_series:
@@ -291,4 +291,4 @@ tests:
           - exp_labels: { severity: warning, instance: "a" }
             exp_annotations:
               summary: "The certificate of a expires within two weeks"
-              description: "Renew it. The node loads the new files by itself."
+              description: "Renew it. The node reloads the files automatically."

@@ -1,7 +1,7 @@
 # Alerts for Rivermark: list this file under `rule_files` of Prometheus. See docs/watching.md.
 #
 # The scrape job must be called `rivermark`. With several clusters, give the targets of each a label `cluster`.
-# Alerts about a shard drop the label `instance`, so that they go on when the shard gets another leader.
+# Alerts about a shard drop the label `instance`, so that they keep firing when the shard gets another leader.
 groups:
   - name: rivermark-cluster
     rules:
@@ -10,8 +10,8 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "Node {{ $labels.instance }} does not answer"
-          description: "Clients of the other nodes go on. Start the node. If its machine is lost, use `rivermark cluster replace-node`."
+          summary: "Node {{ $labels.instance }} is unreachable"
+          description: "The other nodes keep serving their clients. Start the node. If its machine is lost, use `rivermark cluster replace-node`."
 
       - alert: RivermarkShardWithoutLeader
         expr: max by (cluster, shard) (rivermark_shard_leader_known) == 0
@@ -19,7 +19,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Shard {{ $labels.shard }} has no leader"
-          description: "Its streams take no commands. Bring back a majority of its nodes, which `rivermark cluster status` names."
+          description: "Its streams are unavailable. Bring back a majority of its nodes, which `rivermark cluster status` names."
 
       - alert: RivermarkOneFailureFromStop
         expr: max by (cluster) (rivermark_cluster_health{health="degraded"}) == 1
@@ -27,7 +27,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The cluster is degraded"
-          description: "The next failure may stop a shard. `rivermark doctor` says what is wrong and what helps."
+          description: "The next failure may stop a shard. `rivermark doctor` reports what is wrong and how to fix it."
 
       - alert: RivermarkWritesRefused
         expr: max by (cluster) (rivermark_cluster_findings{kind="writes-refused"}) > 0
@@ -43,7 +43,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Shard {{ $labels.shard }} on {{ $labels.instance }} cannot keep up"
-          description: "Look at that node's processor and disk."
+          description: "Check that node's CPU and disk."
 
       - alert: RivermarkBackupOld
         expr: time() - max by (cluster) (rivermark_backup_last_success_timestamp_seconds > 0) > 36 * 3600
@@ -98,8 +98,8 @@ groups:
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "Entries in shard {{ $labels.shard }} fail again and again"
-          description: "Open the view Failed of the console, or run `rivermark groups --sort failed`."
+          summary: "Entries in shard {{ $labels.shard }} fail repeatedly"
+          description: "Open the Failed view in the console, or run `rivermark groups --sort failed`."
 
   - name: rivermark-nodes
     rules:
@@ -117,7 +117,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The disk of {{ $labels.instance }} has less than 1 GB left"
-          description: "The node stops at 128 MiB. Make room, and it resumes by itself."
+          description: "The node stops at 128 MiB. Free some disk space, and it resumes automatically."
 
       - alert: RivermarkMemoryShort
         expr: rivermark_resident_memory_bytes > 0.85 * rivermark_memory_limit_bytes or rivermark_stored_bytes > 0.85 * (rivermark_maxmemory_bytes > 0)
@@ -133,7 +133,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "Syncs on {{ $labels.instance }} take more than half a second"
-          description: "Writes wait for this disk. Look at `LATENCY LATEST`, and at what else uses the disk."
+          description: "Writes wait for this disk. Check `LATENCY LATEST`, and what else uses the disk."
 
       - alert: RivermarkDiskDecays
         expr: increase(rivermark_damage_found_total[1h]) > 0
@@ -148,4 +148,4 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires within two weeks"
-          description: "Renew it. The node loads the new files by itself."
+          description: "Renew it. The node reloads the files automatically."

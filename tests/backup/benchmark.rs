@@ -22,7 +22,7 @@ const QUIET: Duration = Duration::from_secs(3);
 
 #[test]
 #[ignore = "a measurement, which needs an optimised binary and 6 GB of memory"]
-fn figures() {
+fn measure_backup_and_restore() {
     let (entries, streams) =
         (environment_number("BACKUP_ENTRIES", 10_000_000), environment_number("BACKUP_STREAMS", 100));
     let (source, operator) = (Cluster::start(3, 3), Operator::new());
@@ -35,7 +35,7 @@ fn figures() {
     };
     send(&source, &(0..GROUPS).map(group).collect::<String>());
     send(&source, &format!("{EVERYTHING} \n CONFIG SET stream-node-max-entries 100"));
-    // Otherwise the snapshots that the filling has made due would be measured too.
+    // Otherwise the snapshots that the preload has triggered would be measured too.
     (0..3).for_each(|node| drop(source.connect(node).command(&["SAVE"])));
     let timed = |cluster: &Cluster, line: &str| {
         let started = Instant::now();
@@ -120,7 +120,7 @@ fn exchange(connection: &mut Connection, requests: &[u8], count: usize) {
     }
 }
 
-struct Measured {
+struct Measurement {
     seconds: f64,
     rate: f64,
     longest: Duration,
@@ -128,7 +128,7 @@ struct Measured {
 }
 
 /// Writes as fast as the cluster answers until `work` ends.
-fn under_load(cluster: &Cluster, work: impl FnOnce() + Send) -> Measured {
+fn under_load(cluster: &Cluster, work: impl FnOnce() + Send) -> Measurement {
     let (is_done, started) = (AtomicBool::new(false), Instant::now());
     let write = |writer: u16| {
         let requests =
@@ -159,7 +159,7 @@ fn under_load(cluster: &Cluster, work: impl FnOnce() + Send) -> Measured {
         writers.into_iter().flat_map(|writer| writer.join().expect("no error reply")).collect()
     });
     let seconds = started.elapsed().as_secs_f64();
-    Measured {
+    Measurement {
         seconds,
         rate: (waits.len() * WRITER_PIPELINE) as f64 / seconds,
         longest: waits.into_iter().max().unwrap_or_default(),

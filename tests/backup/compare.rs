@@ -1,4 +1,4 @@
-//! Compares two clusters that nobody writes to, with the commands of any client.
+//! Compares two idle clusters, using only ordinary client commands.
 
 use std::collections::BTreeSet;
 
@@ -14,24 +14,24 @@ const PAGE: &[u8] = b"1000";
 /// # Errors
 /// Describes the first difference.
 pub fn compare(ports: [u16; 2]) -> anyhow::Result<usize> {
-    let mut both = Both([Connection::open(ports[0])?, Connection::open(ports[1])?]);
-    both.same(&[b"ACL", b"LIST"])?;
-    both.same(&[b"CONFIG", b"GET", b"stream-*", b"cluster-redirects"])?;
+    let mut clusters = ClusterPair([Connection::open(ports[0])?, Connection::open(ports[1])?]);
+    clusters.same(&[b"ACL", b"LIST"])?;
+    clusters.same(&[b"CONFIG", b"GET", b"stream-*", b"cluster-redirects"])?;
     let mut count = 0;
     for database in 0..DATABASES {
-        both.same(&[b"SELECT", database.to_string().as_bytes()])?;
-        let keys = both.ask(&[b"KEYS", b"*"])?;
+        clusters.same(&[b"SELECT", database.to_string().as_bytes()])?;
+        let keys = clusters.ask(&[b"KEYS", b"*"])?;
         for key in keys.iter().flat_map(Reply::items).map(bulk).collect::<BTreeSet<_>>() {
-            both.compare_stream(key).map_err(|error| error.context(format!("in database {database}")))?;
+            clusters.compare_stream(key).map_err(|error| error.context(format!("in database {database}")))?;
             count += 1;
         }
     }
     Ok(count)
 }
 
-struct Both([Connection; 2]);
+struct ClusterPair([Connection; 2]);
 
-impl Both {
+impl ClusterPair {
     fn compare_stream(&mut self, key: &[u8]) -> anyhow::Result<()> {
         self.same(&[b"PEXPIRETIME", key])?;
         let groups = self.same(&[b"XINFO", b"GROUPS", key])?;

@@ -8,7 +8,7 @@ fn main() -> anyhow::Result<()> {
     let ports: Option<Vec<u16>> = std::env::args().skip(1).map(|port| port.parse().ok()).collect();
     let ports = ports
         .and_then(|ports| ports.try_into().ok())
-        .context("name the client port of a node of each cluster")?;
+        .context("expected two arguments: the client port of one node in each cluster")?;
     println!("equal: {} streams, users and settings", compare::compare(ports)?);
     Ok(())
 }

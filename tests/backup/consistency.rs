@@ -53,7 +53,7 @@ fn add_pending_jobs(cluster: &Cluster, key: &str) {
 }
 
 #[test]
-fn live_backups_under_load_have_whole_transactions_and_moves_and_keep_order() {
+fn live_backups_under_load_keep_atomicity_and_order() {
     let (cluster, operator, is_done) = (Cluster::start(3, 16), Operator::new(), AtomicBool::new(false));
     let workers = [("{a}results", "{b}jobs"), ("{b}results", "{a}jobs")];
     workers.iter().for_each(|(_, jobs)| add_pending_jobs(&cluster, jobs));
@@ -110,7 +110,7 @@ fn live_backups_under_load_have_whole_transactions_and_moves_and_keep_order() {
 }
 
 #[test]
-fn the_folder_of_a_node_that_was_killed_under_load_has_whole_transactions_and_moves() -> io::Result<()> {
+fn offline_backups_of_a_killed_node_keep_atomicity() -> io::Result<()> {
     let (mut source, target, operator) = (Cluster::start(1, 3), Cluster::start(1, 1), Operator::new());
     std::os::unix::fs::symlink(source.data(), operator.path("data"))?;
     send(&source, "XADD {a}ring * f v \n XADD {b}ring * f v \n XADD {b}ring * f v");
@@ -125,7 +125,7 @@ fn the_folder_of_a_node_that_was_killed_under_load_has_whole_transactions_and_mo
             source.wait_until("transactions run", |source| integer(source, "XLEN b") > before + 50);
             source.kill(0);
         });
-        source.wait_for_end(0);
+        source.wait_for_exit(0);
         let printed = operator.succeeds(&source, &format!("backup --folder data/node-1 {file}"), "backed up");
         assert!(!printed.contains("only part") && !printed.contains(".moving"), "{printed}");
         let [a, b] = restore(&operator, &target, file);
@@ -140,14 +140,14 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
-fn replicas_of_different_ages_give_whole_transactions_or_a_warning() -> io::Result<()> {
+fn replicas_of_different_ages_give_complete_transactions_or_a_warning() -> io::Result<()> {
     let (mut source, target, operator) = (Cluster::start(1, 2), Cluster::start(1, 1), Operator::new());
     let mut stop_and_copy = |commands: &str, name: &str| {
         send(&source, commands);
-        // The sender settles a part a moment after the reply.
+        // The sender removes a part from its outbox a moment after the reply.
         std::thread::sleep(Duration::from_millis(300));
         source.kill(0);
-        source.wait_for_end(0);
+        source.wait_for_exit(0);
         copy(&source.data().join("node-1"), &operator.path(name));
         source.restart(0);
     };

@@ -4,7 +4,7 @@ use rand::rngs::SmallRng;
 use rand::{RngCore, SeedableRng};
 use rivermark_tests::Cluster;
 
-/// Commands that leave five streams, with some of everything that a cluster remembers.
+/// Commands that leave five streams, with a sample of every kind of state that a cluster stores.
 pub const EVERYTHING: &str = "
     CONFIG SET stream-node-max-entries 2 stream-idmp-maxsize 7
     ACL SETUSER billing on >secret ~orders* +@read

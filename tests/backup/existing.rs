@@ -40,7 +40,7 @@ fn the_streams_of_a_lost_shard_are_filled_in_from_an_earlier_backup() -> anyhow:
         };
         assert_eq!((count(2), count(1)), (rescued, 30 - rescued), "{flags}");
         assert_eq!(send(&target, "ACL LIST"), users);
-        target.wait_until_sound();
+        target.wait_until_healthy();
     }
     Ok(())
 }
@@ -64,7 +64,7 @@ fn an_interrupted_restore_completes_its_own_streams_and_changes_no_other() {
     operator.fails(&target, "restore file --skip-existing", "maxmemory");
     assert!(matches!(send(&target, "XLEN large"), Reply::Integer(1..=11)));
     set_maxmemory(&target, "0");
-    operator.fails(&target, "restore file", "begun with --skip-existing");
+    operator.fails(&target, "restore file", "started with --skip-existing");
     let printed =
         operator.succeeds(&target, "restore file --skip-existing", "continuing an interrupted restore");
     assert!(
@@ -72,5 +72,5 @@ fn an_interrupted_restore_completes_its_own_streams_and_changes_no_other() {
         "{printed}"
     );
     assert_equal(&source, &target, 2);
-    target.wait_until_sound();
+    target.wait_until_healthy();
 }

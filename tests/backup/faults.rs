@@ -1,4 +1,4 @@
-//! Nodes, disks and the commands themselves die.
+//! Backups and restores while nodes, disks and the commands themselves fail.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -36,13 +36,13 @@ fn begin_restore(operator: &Operator, cluster: &Cluster, line: &str, key: &str) 
 }
 
 #[test]
-fn a_node_that_dies_costs_a_backup_and_a_restore_a_pause() -> anyhow::Result<()> {
+fn backup_and_restore_survive_node_failures() -> anyhow::Result<()> {
     let (mut cluster, operator) = (with_large_stream(3), Operator::new());
-    // The backup stands still as long as nobody reads the pipe.
+    // The backup blocks as long as nobody reads the pipe.
     let mut backup = operator.command(&cluster, "backup -").spawn()?;
     let (mut pipe, mut file) = (backup.stdout.take().expect("piped"), File::create(operator.path("file"))?);
     io::copy(&mut (&mut pipe).take(2 << 20), &mut file)?;
-    // Whichever node leads, it dies.
+    // Kill every node, and with it the leader.
     (0..3).for_each(|node| cluster.kill(node));
     (0..3).for_each(|node| cluster.start_again(node));
     io::copy(&mut pipe, &mut file)?;
@@ -129,12 +129,12 @@ fn a_stream_that_moves_between_shards_is_in_every_backup_once() {
 }
 
 #[test]
-fn folders_of_stopped_nodes_give_what_the_furthest_intact_replica_has() -> anyhow::Result<()> {
+fn offline_backups_use_the_most_recent_intact_replica() -> anyhow::Result<()> {
     let (mut source, operator) = (Cluster::start(3, 1), Operator::new());
     std::os::unix::fs::symlink(source.data(), operator.path("data"))?;
     send(&source, EVERYTHING);
     operator.fails(&source, "backup --folder data/node-1 file", "its node is running");
-    operator.fails(&source, "backup --folder data file", "not the data folder of a node");
+    operator.fails(&source, "backup --folder data file", "not a node's data directory");
     source.wait_until("the third node has everything so far", |source| {
         let status = source.status(0);
         (0..3).all(|replica| status["shards"][1]["replicas"][replica]["lag"] == 0)
@@ -159,7 +159,7 @@ fn folders_of_stopped_nodes_give_what_the_furthest_intact_replica_has() -> anyho
     operator.fails(
         &source,
         "backup --folder data/node-1 second",
-        "no folder has an intact replica of shard 1",
+        "no data directory has an intact replica of shard 1",
     );
     operator.succeeds(
         &source,
@@ -177,5 +177,5 @@ fn files(folder: &Path) -> BTreeMap<PathBuf, SystemTime> {
         found if found.is_dir() => files(&path),
         found => BTreeMap::from([(path, found.modified().expect("a time"))]),
     };
-    folder.read_dir().expect("a folder").flatten().map(|entry| entry.path()).flat_map(below).collect()
+    folder.read_dir().expect("a directory").flatten().map(|entry| entry.path()).flat_map(below).collect()
 }

@@ -1,4 +1,4 @@
-//! From one cluster into another.
+//! Migration from one cluster to another.
 
 use std::fs;
 use std::path::Path;
@@ -9,7 +9,7 @@ use crate::compare::compare;
 use crate::contents::{EVERYTHING, add_noise};
 use crate::operator::{Operator, assert_equal, ends, send};
 
-/// The largest value that XADD takes with the key and the field that are used here.
+/// The largest value that XADD accepts with the key and the field that are used here.
 const VALUE_BYTES_MAX: usize = (16 << 20) - 1065;
 
 #[test]
@@ -28,7 +28,7 @@ fn a_chain_moves_everything_to_more_nodes_and_shards() {
     operator.succeeds(&source, "backup --verify full later", "orders (database 5)");
 
     let target = Cluster::start(5, 7);
-    operator.fails(&target, "restore later", "name that file too");
+    operator.fails(&target, "restore later", "specify that file too");
     operator.fails(&target, "backup --since full other", "full is a backup of another cluster");
     operator.succeeds(&target, "restore later full", "restored 4 streams with 9 entries");
     assert_equal(&source, &target, 4);
@@ -42,7 +42,7 @@ fn a_chain_moves_everything_to_more_nodes_and_shards() {
 }
 
 #[test]
-fn a_pipe_carries_a_stream_with_an_entry_of_the_greatest_size() {
+fn a_pipe_carries_an_entry_of_the_maximum_size() {
     let (source, target, operator) = (Cluster::start(1, 1), Cluster::start(1, 2), Operator::new());
     add_noise(&source, "large", 1, VALUE_BYTES_MAX);
     add_noise(&source, "large", 3, 300_000);

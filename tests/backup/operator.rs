@@ -13,7 +13,7 @@ pub struct Operator(TempDir);
 
 impl Operator {
     pub fn new() -> Self {
-        Self(TempDir::new().expect("a temporary folder"))
+        Self(TempDir::new().expect("a temporary directory"))
     }
 
     pub fn path(&self, name: &str) -> PathBuf {

@@ -1,4 +1,4 @@
-//! What the commands refuse, and that they change nothing then.
+//! Backups and restores that are refused, and change nothing.
 
 use std::fs;
 
@@ -8,7 +8,7 @@ use crate::contents::{EVERYTHING, add_noise};
 use crate::operator::{Operator, send};
 
 #[test]
-fn a_cluster_with_data_takes_only_streams_that_it_does_not_have() {
+fn a_restore_into_a_cluster_with_data_accepts_only_new_streams() {
     let (cluster, operator) = (Cluster::start(1, 2), Operator::new());
     send(&cluster, EVERYTHING);
     operator.succeeds(&cluster, "backup file", "");
@@ -41,7 +41,7 @@ fn a_bad_file_changes_nothing() {
     damaged[6_000_000] ^= 1;
     for (bytes, expected) in [
         (&damaged[..], "bad is damaged at byte 524"),
-        (&file[..6_000_000], "bad is cut off after 6000000 bytes"),
+        (&file[..6_000_000], "bad is truncated after 6000000 bytes"),
         (b"text", "bad is not a Rivermark backup"),
     ] {
         fs::write(operator.path("bad"), bytes).expect("writable");
@@ -52,7 +52,7 @@ fn a_bad_file_changes_nothing() {
 }
 
 #[test]
-fn both_commands_need_what_nodes_prove_themselves_with() {
+fn both_commands_need_the_cluster_credentials() {
     for cluster in [Cluster::start, Cluster::start_tls].into_iter().map(|start| start(1, 1)) {
         let operator = Operator::new();
         operator.succeeds(&cluster, "backup file", "0 streams");

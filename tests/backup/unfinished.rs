@@ -1,4 +1,4 @@
-//! What the status, `doctor` and backups say about a restore that has stopped.
+//! How the status, `doctor` and backups report an interrupted restore.
 
 use rivermark_tests::{Cluster, Reply};
 
@@ -31,7 +31,7 @@ fn a_cluster_is_degraded_and_its_backups_do_not_count_until_its_restore_finishes
     assert_eq!(cluster.status(0)["last_backup_ms"], last_backup);
 
     operator.succeeds(&cluster, "restore whole", "continuing an interrupted restore");
-    cluster.wait_until_sound();
+    cluster.wait_until_healthy();
     assert!(!operator.succeeds(&cluster, "backup next", "").contains(INCOMPLETE));
     assert_ne!(cluster.status(0)["last_backup_ms"], last_backup);
     operator.succeeds(&cluster, "restore part --into part:", INCOMPLETE);
@@ -41,8 +41,8 @@ fn a_cluster_is_degraded_and_its_backups_do_not_count_until_its_restore_finishes
 fn an_abandoned_restore_leaves_its_streams_and_no_finding() {
     let (cluster, operator) = half_restored();
     operator.succeeds(&cluster, "restore --abandon", "abandoned");
-    cluster.wait_until_sound();
+    cluster.wait_until_healthy();
     assert!(matches!(send(&cluster, "XLEN large"), Reply::Integer(1..=11)));
-    operator.succeeds(&cluster, "restore --abandon", "no restore is unfinished");
+    operator.succeeds(&cluster, "restore --abandon", "there are no unfinished restores");
     operator.fails(&cluster, "restore whole", "the cluster holds 1 stream");
 }

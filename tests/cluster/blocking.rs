@@ -1,5 +1,4 @@
-//! Blocked readers of groups: what wakes them, whichever nodes they and the leader are on, and what they
-//! take.
+//! Blocked group readers: what wakes them and what they receive, whichever nodes they and the leader are on.
 
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -46,7 +45,7 @@ fn entries(reply: &Reply) -> &[Reply] {
 }
 
 #[test]
-fn a_pending_entry_that_grows_old_wakes_who_claims_on_every_node() {
+fn an_idle_pending_entry_wakes_a_claiming_reader_on_every_node() {
     let cluster = Cluster::start(NODES, 3);
     for node in 0..NODES {
         let key = format!("old:{node}");
@@ -97,7 +96,7 @@ fn a_deadline_that_passes_during_an_election_is_no_error() {
 }
 
 #[test]
-fn an_entry_given_back_wakes_who_claims_at_once() {
+fn xnack_wakes_a_claiming_reader_immediately() {
     let cluster = Cluster::start(NODES, 3);
     let id = deliver(&cluster, "s");
     let mut reader = cluster.connect(1);
@@ -108,7 +107,7 @@ fn an_entry_given_back_wakes_who_claims_at_once() {
 }
 
 #[test]
-fn a_wait_for_what_nobody_has_yet_ends_at_its_deadline() {
+fn a_claiming_reader_times_out_if_no_entry_is_idle() {
     let cluster = Cluster::start(NODES, 3);
     deliver(&cluster, "s");
     let mut reader = cluster.connect(1);
@@ -119,7 +118,7 @@ fn a_wait_for_what_nobody_has_yet_ends_at_its_deadline() {
 }
 
 #[test]
-fn who_claims_is_woken_by_the_next_leader() {
+fn a_claiming_reader_is_woken_by_the_next_leader() {
     let mut cluster = Cluster::start(NODES, 3);
     // Whichever node leads the stream's shard, one of the three kills hits it.
     for victim in 0..NODES {
@@ -146,7 +145,7 @@ fn who_claims_is_woken_by_the_next_leader() {
 }
 
 #[test]
-fn one_entry_grown_old_is_one_readers() {
+fn an_idle_entry_goes_to_one_reader_at_a_time() {
     let cluster = Cluster::start(NODES, 3);
     deliver(&cluster, "s");
     let mut readers: Vec<Connection> = (0..6).map(|number| cluster.connect(number % NODES)).collect();
@@ -232,7 +231,7 @@ fn a_budget_is_spent_over_the_shards_in_the_order_of_the_streams() {
 }
 
 #[test]
-fn a_blocked_reader_with_a_budget_takes_no_more_than_it_says() {
+fn a_blocked_reader_stays_within_its_budget() {
     let cluster = Cluster::start(NODES, 3);
     let keys = fill(&cluster, 0);
     let mut reader = cluster.connect(2);
@@ -278,6 +277,6 @@ fn a_budget_is_spent_once_though_leaders_die() {
         }
         ask(&mut reader, "FLUSHALL");
         cluster.restart(victim);
-        cluster.wait_until_sound();
+        cluster.wait_until_healthy();
     }
 }

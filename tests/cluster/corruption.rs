@@ -1,5 +1,5 @@
-//! Damage on the disk of a stopped node is noticed or harmless, reaches no client or other node, and heals by
-//! itself.
+//! Corruption on the disk of a stopped node is detected or harmless, reaches no client or other node, and is repaired
+//! automatically.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -14,34 +14,34 @@ use rustix::process::Signal;
 const VICTIM: u16 = 2;
 const STREAMS: u64 = 6;
 
-/// `RIVERMARK_FLIPS=200 cargo test --workspace --test cluster decay -- --ignored --nocapture` does it 200 times.
-/// The tests of the `raft` crate heal one replica of each kind.
+/// `RIVERMARK_FLIPS=200 cargo test --workspace --test cluster corruption -- --ignored --nocapture` does it 200 times.
+/// The tests of the `raft` crate rebuild one replica for each kind of damage.
 #[test]
 #[ignore = "restarts a node for each flip: run by hand"]
-fn flipped_bits_are_noticed_or_harmless_and_heal() {
+fn flipped_bits_are_repaired_or_harmless() {
     let from_environment = |name: &str| std::env::var(name).ok().and_then(|text| text.parse().ok());
     let count = from_environment("RIVERMARK_FLIPS").unwrap_or(6);
     let seed = from_environment("RIVERMARK_SEED").unwrap_or(7);
-    let mut test = Decay::start(seed);
+    let mut test = CorruptionTest::start(seed);
     for number in 0..count {
         test.damage_once(number);
     }
-    println!("{count} times, seed {seed}: {} noticed, {} harmless", test.noticed, count - test.noticed);
+    println!("{count} times, seed {seed}: {} detected, {} harmless", test.detected, count - test.detected);
 }
 
-struct Decay {
+struct CorruptionTest {
     cluster: Cluster,
     random: StdRng,
     /// Acknowledged ids, by stream. The `n`-th entry of a stream contains `n`.
     written: Vec<Vec<String>>,
-    noticed: u64,
+    detected: u64,
 }
 
-impl Decay {
+impl CorruptionTest {
     fn start(seed: u64) -> Self {
         let written = vec![Vec::new(); STREAMS as usize];
         let mut test =
-            Self { cluster: Cluster::start(3, 3), random: StdRng::seed_from_u64(seed), written, noticed: 0 };
+            Self { cluster: Cluster::start(3, 3), random: StdRng::seed_from_u64(seed), written, detected: 0 };
         test.write(300);
         test
     }
@@ -65,28 +65,29 @@ impl Decay {
         }
         self.write(20);
         self.cluster.signal(VICTIM, Signal::TERM);
-        self.cluster.wait_for_end(VICTIM);
+        self.cluster.wait_for_exit(VICTIM);
         let folder = self.cluster.data().join(format!("node-{}", VICTIM + 1));
         let what = damage(&folder, &mut self.random);
         self.write(5);
         let log = self.cluster.data().join(format!("node-{}.log", VICTIM + 1));
-        let told_before = fs::read_to_string(&log).expect("the node's log").len();
+        let log_offset = fs::read_to_string(&log).expect("the node's log").len();
         let started = Instant::now();
         self.cluster.restart(VICTIM);
         // Everything that the node serves must be right from the first moment.
         self.check(&what);
-        self.wait_until_healed(&what);
+        self.wait_until_repaired(&what);
         self.check(&what);
-        let told = fs::read_to_string(&log).expect("the node's log").split_off(told_before);
-        let is_noticed =
-            told.contains("damaged") || told.contains("cache wiped") || told.contains("written again");
-        self.noticed += u64::from(is_noticed);
-        let verdict = if is_noticed { "noticed" } else { "harmless" };
-        println!("{number}: {what}: {verdict}, sound after {:.1} s", started.elapsed().as_secs_f64());
+        let logged = fs::read_to_string(&log).expect("the node's log").split_off(log_offset);
+        let is_detected = logged.contains("damaged")
+            || logged.contains("discarded the on-disk cache")
+            || logged.contains("rewriting a damaged copy");
+        self.detected += u64::from(is_detected);
+        let verdict = if is_detected { "detected" } else { "harmless" };
+        println!("{number}: {what}: {verdict}, healthy after {:.1} s", started.elapsed().as_secs_f64());
     }
 
     /// Waits until all replicas vote and hold the same state.
-    fn wait_until_healed(&self, what: &str) {
+    fn wait_until_repaired(&self, what: &str) {
         let deadline = Instant::now() + Duration::from_secs(120);
         loop {
             let report = self.cluster.doctor(0);
@@ -94,7 +95,7 @@ impl Decay {
             if report.as_ref().is_some_and(|report| report["is_sound"] == true) && all_vote(&status) {
                 return;
             }
-            assert!(Instant::now() < deadline, "{what}: not healed: {report:#?} {status:#}");
+            assert!(Instant::now() < deadline, "{what}: not repaired: {report:#?} {status:#}");
             std::thread::sleep(Duration::from_millis(200));
         }
     }

@@ -1,4 +1,4 @@
-//! Transactions and renames over several shards while leaders are killed. `ACROSS_KILLS` says how many.
+//! Cross-shard transactions and renames while leaders are killed. `ACROSS_KILLS` sets the number of kills.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -19,7 +19,7 @@ pub fn transact(connection: &mut Connection, first: usize, token: u64) -> io::Re
     Ok(connection.pipeline(&commands)?.pop().expect("a reply to each command"))
 }
 
-/// Ends the clients, also if the test panics.
+/// Stops the clients, even if the test panics.
 pub struct StopOnDrop<'a>(pub &'a AtomicBool);
 
 impl Drop for StopOnDrop<'_> {
@@ -31,8 +31,8 @@ impl Drop for StopOnDrop<'_> {
 #[derive(Default)]
 struct Clients {
     /// They write only around each kill, which keeps the streams short.
-    is_resting: AtomicBool,
-    is_over: AtomicBool,
+    is_paused: AtomicBool,
+    is_done: AtomicBool,
     sent: AtomicU64,
     answered: AtomicU64,
 }
@@ -41,9 +41,9 @@ impl Clients {
     /// Returns the tokens that were acknowledged.
     fn write(&self, port: u16, first: usize) -> Vec<u64> {
         let mut acknowledged = Vec::new();
-        while !self.is_over.load(Ordering::Relaxed) {
+        while !self.is_done.load(Ordering::Relaxed) {
             std::thread::sleep(Duration::from_millis(10));
-            let connection = (!self.is_resting.load(Ordering::Relaxed)).then(|| Connection::open(port));
+            let connection = (!self.is_paused.load(Ordering::Relaxed)).then(|| Connection::open(port));
             let Some(Ok(mut connection)) = connection else { continue };
             let token = self.sent.fetch_add(1, Ordering::Relaxed);
             if transact(&mut connection, first, token).is_ok_and(|reply| reply.items().len() == STREAMS) {
@@ -63,16 +63,16 @@ impl Clients {
         });
         let node = u16::try_from(found.expect("awaited") - 1).expect("a node");
         let before = self.answered.load(Ordering::Relaxed);
-        self.is_resting.store(false, Ordering::Relaxed);
+        self.is_paused.store(false, Ordering::Relaxed);
         cluster
             .wait_until("transactions are answered", |_| self.answered.load(Ordering::Relaxed) > before + 8);
         cluster.kill(node);
-        self.is_resting.store(true, Ordering::Relaxed);
+        self.is_paused.store(true, Ordering::Relaxed);
         cluster.restart(node);
     }
 }
 
-/// In how many streams each token is.
+/// The number of streams that contain each token.
 fn count_tokens(connection: &mut Connection) -> BTreeMap<u64, usize> {
     let mut counts = BTreeMap::new();
     for stream in 0..STREAMS {
@@ -90,7 +90,7 @@ fn transactions_are_all_or_nothing_whichever_leader_dies() {
     let kills = environment_number("ACROSS_KILLS", 3) as usize;
     let (mut cluster, clients) = (Cluster::start(3, 3), &Clients::default());
     let acknowledged: Vec<u64> = std::thread::scope(|scope| {
-        let stop = StopOnDrop(&clients.is_over);
+        let stop = StopOnDrop(&clients.is_done);
         let ports = (0..CLIENTS).map(|client| cluster.port(client % 3)).enumerate();
         let writers: Vec<_> =
             ports.map(|(first, port)| scope.spawn(move || clients.write(port, first))).collect();

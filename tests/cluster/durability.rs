@@ -17,7 +17,7 @@ fn all_nodes_killed_under_load_lose_nothing_acknowledged() {
     for round in 0..3 {
         let ports: Vec<u16> = (0..3).map(|node| cluster.port(node)).collect();
         let load = Load::start(6, &ports);
-        load.go_on(30);
+        load.wait_for_acks(30);
         cluster.kill_all();
         let written = load.finish();
         cluster.run_dev(3);
@@ -34,7 +34,7 @@ fn all_nodes_killed_under_load_lose_nothing_acknowledged() {
 #[test]
 fn a_quorum_syncs_before_the_reply() {
     let cluster = Cluster::start(3, 3);
-    let folder = TempDir::new().expect("a temporary folder");
+    let folder = TempDir::new().expect("a temporary directory");
     let mut tracers: Vec<Child> = (0..3)
         .map(|node| {
             Command::new("strace")

@@ -15,7 +15,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 const ENTRIES: u64 = 20;
 
 #[test]
-fn killing_a_node_costs_clients_of_the_others_a_pause_and_no_error() {
+fn killing_a_node_only_pauses_clients_of_other_nodes() {
     let mut cluster = Cluster::start(3, 3);
     for victim in [1, 0, 2] {
         let survivors: Vec<u16> = (0..3).filter(|node| *node != victim).collect();
@@ -23,29 +23,29 @@ fn killing_a_node_costs_clients_of_the_others_a_pause_and_no_error() {
         let mut connection = cluster.connect(survivors[0]);
         connection.command(&["FLUSHALL"]).expect("an answer");
         let load = Load::start(6, &ports);
-        load.go_on(ENTRIES);
+        load.wait_for_acks(ENTRIES);
         cluster.kill(victim);
-        read_goes_on(&mut connection);
-        load.go_on(ENTRIES);
+        assert_reads_continue(&mut connection);
+        load.wait_for_acks(ENTRIES);
         for (key, written) in load.finish() {
             assert_eq!(written.errors, Vec::<String>::new(), "{key}");
             assert!(written.longest_pause < PAUSE_MAX, "{key} paused for {:?}", written.longest_pause);
             verify(&mut connection, &key, &written);
         }
         cluster.restart(victim);
-        caught_up(&cluster, victim);
+        wait_until_caught_up(&cluster, victim);
     }
 }
 
-fn read_goes_on(connection: &mut Connection) {
+fn assert_reads_continue(connection: &mut Connection) {
     let start = Instant::now();
     let reply = connection.command(&["XLEN", "load:0"]).expect("an answer");
     assert!(matches!(reply, Reply::Integer(_)), "{reply:?}");
     assert!(start.elapsed() < PAUSE_MAX, "a read took {:?}", start.elapsed());
 }
 
-/// Waits until the restarted node serves, and `cluster status` shows its replicas level with their leaders.
-pub(crate) fn caught_up(cluster: &Cluster, node: u16) {
+/// Waits until the restarted node serves, and `cluster status` shows that its replicas have caught up.
+pub(crate) fn wait_until_caught_up(cluster: &Cluster, node: u16) {
     cluster.wait_until("the restarted node catches up", |cluster| {
         let status = cluster.status((node + 1) % 3);
         let Some(shards) = status["shards"].as_array() else { return false };
@@ -80,25 +80,25 @@ fn a_blocked_reader_survives_the_death_of_the_leader() {
         let entry = &reply.items()[0].items()[1].items()[0];
         assert_eq!(entry.items()[0].text(), Some(id));
         cluster.restart(victim);
-        caught_up(&cluster, victim);
+        wait_until_caught_up(&cluster, victim);
     }
 }
 
 #[test]
-fn nobody_waits_for_an_election_timeout_when_a_leaders_process_ends() {
+fn failover_skips_the_election_timeout_when_the_leader_process_dies() {
     let mut cluster = Cluster::start(3, 3);
-    // One node after another, so that leadership is handed over: with this setting, no election would begin
-    // for a minute.
+    // One node after another, so that leadership is transferred: with this setting, no election would begin for a
+    // minute.
     for node in 0..3 {
         let path = cluster.data().join(format!("node-{}.toml", node + 1));
         let text = std::fs::read_to_string(&path).expect("dev wrote it");
         let mut config: toml::Table = text.parse().expect("dev wrote TOML");
         config.insert("election-min-ms".to_owned(), 60_000.into());
         config.insert("election-max-ms".to_owned(), 120_000.into());
-        std::fs::write(&path, config.to_string()).expect("the folder is ours");
+        std::fs::write(&path, config.to_string()).expect("the directory is ours");
         cluster.signal(node, Signal::TERM);
         cluster.restart(node);
-        caught_up(&cluster, node);
+        wait_until_caught_up(&cluster, node);
     }
     let mut connection = cluster.connect(0);
     let other_leader = |cluster: &Cluster| {
@@ -119,20 +119,20 @@ fn nobody_waits_for_an_election_timeout_when_a_leaders_process_ends() {
 }
 
 #[test]
-fn a_planned_stop_hands_over_without_errors() {
+fn a_graceful_stop_transfers_leadership_without_errors() {
     let mut cluster = Cluster::start(3, 3);
     for node in [2, 1] {
         let load = Load::start(4, &[cluster.port(0)]);
-        load.go_on(ENTRIES);
+        load.wait_for_acks(ENTRIES);
         cluster.signal(node, Signal::TERM);
-        cluster.wait_for_end(node);
-        load.go_on(ENTRIES);
+        cluster.wait_for_exit(node);
+        load.wait_for_acks(ENTRIES);
         for (key, written) in load.finish() {
             assert_eq!(written.errors, Vec::<String>::new(), "{key}");
             verify(&mut cluster.connect(0), &key, &written);
         }
         cluster.restart(node);
-        caught_up(&cluster, node);
+        wait_until_caught_up(&cluster, node);
         cluster.connect(0).command(&["FLUSHALL"]).expect("an answer");
     }
 }

@@ -1,4 +1,4 @@
-//! Disks that fill up: nothing acknowledged is lost, and nodes come back by themselves once there is room.
+//! Disks that fill up: nothing acknowledged is lost, and nodes recover by themselves once space is freed.
 
 use std::fs::{self, File};
 use std::io::Write;
@@ -8,10 +8,10 @@ use std::process::Command;
 use rivermark_tests::{Cluster, Connection, Reply};
 use rustix::process::Signal;
 
-/// Enough for the log and its spare files, and for the room without which `doctor` warns.
+/// Enough for the log and its spare segments, and for the free space below which `doctor` warns.
 const DISK_MIB: u64 = 1024;
 const PADDING_BYTES: usize = 1 << 20;
-/// More than the log files that a node keeps for reuse can hold.
+/// More than a node's recycled log segments can hold.
 const WRITES_MAX: u64 = 600;
 
 /// A node's data folder, on its own disk.
@@ -21,10 +21,10 @@ struct SmallDisk {
 
 impl SmallDisk {
     /// Moves a stopped node's data to its own disk. The error says why this machine cannot do that.
-    fn hold(folder: PathBuf) -> Result<Self, String> {
+    fn mount(folder: PathBuf) -> Result<Self, String> {
         let moved = folder.with_extension("moved");
-        fs::rename(&folder, &moved).expect("the folder is ours");
-        fs::create_dir(&folder).expect("the folder is ours");
+        fs::rename(&folder, &moved).expect("the directory is ours");
+        fs::create_dir(&folder).expect("the directory is ours");
         let size = format!("size={DISK_MIB}m");
         let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(&folder).output();
         let result = match mounted {
@@ -44,7 +44,7 @@ impl SmallDisk {
         while filler.write_all(&block).is_ok() {}
     }
 
-    fn make_room(&self) {
+    fn free_space(&self) {
         fs::remove_file(self.folder.join("filler")).expect("it was filled");
     }
 }
@@ -71,7 +71,7 @@ fn write(connection: &mut Connection, number: u64) -> Result<(), String> {
     Ok(())
 }
 
-fn answers(cluster: &Cluster, node: u16) -> bool {
+fn is_serving(cluster: &Cluster, node: u16) -> bool {
     Connection::open(cluster.port(node))
         .and_then(|mut c| c.command(&["PING"]))
         .is_ok_and(|reply| !reply.is_error())
@@ -79,25 +79,25 @@ fn answers(cluster: &Cluster, node: u16) -> bool {
 
 #[test]
 #[ignore = "mounts file systems and fills them: run by hand, as root"]
-fn full_disks_cost_nothing_acknowledged_and_nodes_return_by_themselves() {
+fn full_disks_lose_no_acknowledged_write_and_nodes_recover() {
     let mut cluster = Cluster::start(3, 1);
     let mut disks = Vec::new();
     for node in [1, 2] {
         cluster.signal(node, Signal::TERM);
-        cluster.wait_for_end(node);
-        match SmallDisk::hold(cluster.data().join(format!("node-{}", node + 1))) {
+        cluster.wait_for_exit(node);
+        match SmallDisk::mount(cluster.data().join(format!("node-{}", node + 1))) {
             Ok(disk) => disks.push(disk),
-            Err(why) => panic!("no file system can be mounted, which takes root: {why}"),
+            Err(why) => panic!("cannot mount a file system (this test needs root): {why}"),
         }
         cluster.restart(node);
-        cluster.wait_until_sound();
+        cluster.wait_until_healthy();
     }
     let mut connection = cluster.connect(0);
     let mut written = 0;
 
     // One full disk: that node stops, and clients of the others notice nothing.
     disks[1].fill();
-    while answers(&cluster, 2) {
+    while is_serving(&cluster, 2) {
         write(&mut connection, written).expect("two nodes are enough");
         written += 1;
         assert!(written < WRITES_MAX, "the full disk goes unnoticed");
@@ -118,9 +118,9 @@ fn full_disks_cost_nothing_acknowledged_and_nodes_return_by_themselves() {
     };
     println!("{written} writes, then: {refusal}");
 
-    disks.iter().for_each(SmallDisk::make_room);
-    cluster.wait_until("both nodes are back", |cluster| answers(cluster, 1) && answers(cluster, 2));
-    cluster.wait_until_sound();
+    disks.iter().for_each(SmallDisk::free_space);
+    cluster.wait_until("both nodes are back", |cluster| is_serving(cluster, 1) && is_serving(cluster, 2));
+    cluster.wait_until_healthy();
     let kept = cluster.connect(2).command(&["XRANGE", "kept", "-", "+"]).expect("an answer");
     let numbers: Vec<String> =
         kept.items().iter().filter_map(|entry| entry.items()[1].items()[1].text()).collect();

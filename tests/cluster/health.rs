@@ -1,4 +1,4 @@
-//! What the status says about lost writes, and what "healthy" promises.
+//! How the status reports lost writes, and what "healthy" guarantees.
 
 use std::fs;
 use std::path::Path;
@@ -27,10 +27,10 @@ fn copy(from: &Path, to: &Path) {
     );
 }
 
-/// Has `write` acknowledged by nodes 0 and 1, and then starts nodes 1 and 2 without it: node 1 is restored from an earlier copy.
-/// Node 0, which alone has the write, stays down.
+/// Runs `write` while only nodes 0 and 1 are up, and then starts nodes 1 and 2 without it: node 1 is restored from an
+/// earlier copy. Node 0, which alone has the write, stays down.
 fn lose_a_write(cluster: &mut Cluster, write: impl FnOnce(&Cluster)) {
-    cluster.wait_until_sound();
+    cluster.wait_until_healthy();
     let (restored, kept) = (cluster.data().join("node-2"), cluster.data().join("copy"));
     cluster.kill(2);
     cluster.signal(1, Signal::STOP);
@@ -121,7 +121,7 @@ fn lost_writes_are_reported_until_their_file_is_removed_and_can_be_sent_again() 
     run(&mut cluster.connect(0), line.trim_end().replace('"', "").as_str());
     assert_eq!(run(&mut cluster.connect(2), "XLEN s"), Reply::Integer(2));
     fs::remove_file(file).expect("removed");
-    cluster.wait_until_sound();
+    cluster.wait_until_healthy();
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn any_node_may_die_as_soon_as_the_status_is_healthy_after_a_lost_disk() {
     let mut cluster = Cluster::start(3, 6);
     for round in 0..4 {
         cluster.kill(0);
-        cluster.wait_for_end(0);
+        cluster.wait_for_exit(0);
         fs::remove_dir_all(cluster.data().join("node-1")).expect("removed");
         cluster.start_again(0);
         // The window is short, so there is no pause between two requests.
@@ -148,14 +148,14 @@ fn any_node_may_die_as_soon_as_the_status_is_healthy_after_a_lost_disk() {
         // This needs a leader of every shard.
         assert_eq!(run(&mut cluster.connect(2), "DBSIZE"), Reply::Integer(0), "round {round}");
         cluster.restart(1);
-        cluster.wait_until_sound();
+        cluster.wait_until_healthy();
     }
 }
 
 #[test]
 fn the_exit_code_of_the_status_is_2_if_no_node_answers() {
     let mut cluster = Cluster::start(1, 1);
-    cluster.wait_until_sound();
+    cluster.wait_until_healthy();
     assert_eq!(cluster.operate(&["status", "--exit-code"]).status.code(), Some(0), "one replica is healthy");
     cluster.kill_all();
     let output = cluster.operate(&["status", "--exit-code"]);

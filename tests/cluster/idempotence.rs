@@ -1,5 +1,5 @@
-//! Producers that repeat commands to which they got no reply: an entry with an idempotent id is added once,
-//! whichever node dies in between.
+//! Producers that retry commands to which they got no reply: an entry with an idempotent id is added once, whichever
+//! node dies in between.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -35,21 +35,21 @@ fn produce(ports: Vec<u16>, key: String, producer: &'static str, stop: Arc<Atomi
     let counter = Arc::clone(&added);
     let thread = spawn(move || {
         let mut ids = Vec::new();
-        let mut turn = 0;
+        let mut attempt = 0;
         while !stop.load(Ordering::Relaxed) {
             let number = ids.len();
             let mut answers = Vec::new();
             let deadline = Instant::now() + Duration::from_secs(30);
             while answers.len() < 2 {
                 assert!(Instant::now() < deadline, "no answer for {key} {number}");
-                turn += 1;
-                let port = ports[turn % ports.len()];
+                attempt += 1;
+                let port = ports[attempt % ports.len()];
                 let sent = Connection::open(port).and_then(|mut c| c.command(&xadd(&key, producer, number)));
                 match sent {
                     Ok(reply) => match reply.text() {
                         Some(id) => answers.push(id),
                         // The entry may have been added; sending it again will show.
-                        None => assert!(is_passing(&reply), "{reply:?}"),
+                        None => assert!(is_transient(&reply), "{reply:?}"),
                     },
                     Err(_) => sleep(Duration::from_millis(20)),
                 }
@@ -69,9 +69,9 @@ struct Producer {
     thread: JoinHandle<Vec<String>>,
 }
 
-fn is_passing(reply: &Reply) -> bool {
-    let passing = ["TIMEOUT", "TRYAGAIN", "CLUSTERDOWN", "LOADING"];
-    matches!(reply, Reply::Error(text) if passing.iter().any(|code| text.starts_with(code)))
+fn is_transient(reply: &Reply) -> bool {
+    let transient = ["TIMEOUT", "TRYAGAIN", "CLUSTERDOWN", "LOADING"];
+    matches!(reply, Reply::Error(text) if transient.iter().any(|code| text.starts_with(code)))
 }
 
 /// The ids in a stream, each with the number in its entry.
@@ -82,7 +82,7 @@ fn stored(connection: &mut Connection, key: &str) -> Vec<(String, String)> {
 }
 
 #[test]
-fn entries_sent_again_over_the_death_of_leaders_are_added_once() {
+fn entries_retried_across_failovers_are_added_once() {
     let mut cluster = Cluster::start(NODES, 3);
     assert_eq!(ask(&mut cluster.connect(0), "CONFIG SET stream-idmp-duration 3600"), ok());
     for victim in 0..NODES {
@@ -113,7 +113,7 @@ fn entries_sent_again_over_the_death_of_leaders_are_added_once() {
 }
 
 #[test]
-fn an_entry_that_got_no_answer_is_told_by_another_node_under_the_same_id() {
+fn a_retry_on_another_node_returns_the_same_id() {
     let mut cluster = Cluster::start(NODES, 3);
     // All entries sent before the node dies may have been added, and by default only a producer's last 100
     // are remembered.
@@ -140,7 +140,7 @@ fn an_entry_that_got_no_answer_is_told_by_another_node_under_the_same_id() {
 }
 
 /// The value of a field in the reply to XINFO STREAM.
-fn told(connection: &mut Connection, key: &str, name: &str) -> i64 {
+fn stream_info_field(connection: &mut Connection, key: &str, name: &str) -> i64 {
     let info = ask(connection, &format!("XINFO STREAM {key}"));
     let at = info.items().iter().position(|item| item.text().as_deref() == Some(name)).expect("a field");
     let Reply::Integer(value) = info.items()[at + 1] else { panic!("{info:?}") };
@@ -151,13 +151,13 @@ fn ok() -> Reply {
     Reply::Simple("OK".to_owned())
 }
 
-/// Entries with idempotent ids in streams of every shard, and the ids that they got.
-struct Kept {
+/// Entries with idempotent ids in streams on every shard, and the entry ids that they got.
+struct IdempotentEntries {
     keys: Vec<String>,
     ids: BTreeMap<(String, usize), Reply>,
 }
 
-impl Kept {
+impl IdempotentEntries {
     fn add(connection: &mut Connection) -> Self {
         let set = "CONFIG SET stream-idmp-duration 3000 stream-idmp-maxsize 3";
         assert_eq!(ask(connection, set), ok());
@@ -180,12 +180,12 @@ impl Kept {
     fn check(&self, connection: &mut Connection) {
         for key in &self.keys {
             let own = format!("own:{key}");
-            assert_eq!(told(connection, key, "idmp-duration"), 3000);
-            assert_eq!(told(connection, key, "idmp-maxsize"), 3);
-            assert_eq!(told(connection, &own, "idmp-duration"), 7700);
-            assert_eq!(told(connection, &own, "idmp-maxsize"), 2);
+            assert_eq!(stream_info_field(connection, key, "idmp-duration"), 3000);
+            assert_eq!(stream_info_field(connection, key, "idmp-maxsize"), 3);
+            assert_eq!(stream_info_field(connection, &own, "idmp-duration"), 7700);
+            assert_eq!(stream_info_field(connection, &own, "idmp-maxsize"), 2);
             // The oldest of the four was forgotten when the fourth was added.
-            assert_eq!(told(connection, key, "iids-tracked"), 3);
+            assert_eq!(stream_info_field(connection, key, "iids-tracked"), 3);
             for number in 1..4 {
                 self.check_again(connection, key, number);
             }
@@ -202,9 +202,9 @@ impl Kept {
 }
 
 #[test]
-fn bounds_and_ids_are_every_replicas_and_outlive_the_cluster() {
+fn limits_and_ids_are_replicated_and_survive_a_full_restart() {
     let mut cluster = Cluster::start(NODES, 3);
-    let kept = Kept::add(&mut cluster.connect(0));
+    let kept = IdempotentEntries::add(&mut cluster.connect(0));
     // Each node in turn is dead, so every shard gets other leaders than before.
     for victim in 0..NODES {
         cluster.kill(victim);
@@ -217,19 +217,19 @@ fn bounds_and_ids_are_every_replicas_and_outlive_the_cluster() {
 }
 
 #[test]
-fn bounds_and_ids_are_in_snapshots() {
+fn limits_and_ids_are_in_snapshots() {
     let mut cluster = Cluster::start(NODES, 3);
     for node in 0..NODES {
         let path = cluster.data().join(format!("node-{}.toml", node + 1));
         let text = fs::read_to_string(&path).expect("dev wrote it");
         let mut config: toml::Table = text.parse().expect("dev wrote TOML");
         config.insert("snapshot-log-mib".to_owned(), 1.into());
-        fs::write(&path, config.to_string()).expect("the folder is ours");
+        fs::write(&path, config.to_string()).expect("the directory is ours");
         cluster.kill(node);
         cluster.restart(node);
     }
     let mut connection = cluster.connect(0);
-    let kept = Kept::add(&mut connection);
+    let kept = IdempotentEntries::add(&mut connection);
     let before: BTreeMap<_, _> = positions(&cluster, "applied");
     let filler = "x".repeat(100_000);
     // Two MiB of log for every shard, since the keys are on all of them.

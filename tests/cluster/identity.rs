@@ -197,7 +197,7 @@ fn a_node_that_advertises_its_old_address_says_so_and_stops_when_another_process
 }
 
 #[test]
-fn a_former_machine_stops_beside_its_successor() {
+fn a_replaced_machine_stops_while_its_replacement_runs() {
     let (mut site, mut former) = (Site::bootstrap(&THREE), Site::new(&THREE));
     site.kill(3);
     fs::rename(site.data(3), former.data(3)).expect("the directories are ours");

@@ -1,4 +1,4 @@
-//! Keys of a given shard, and commands written as lines.
+//! Helpers to find keys on a given shard, and to send commands written as lines.
 
 use rivermark_tests::{Connection, Reply};
 

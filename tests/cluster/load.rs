@@ -51,16 +51,16 @@ impl Load {
         Self { stop, writers }
     }
 
-    /// Returns once each writer has had this many more entries acknowledged.
+    /// Waits until each writer has received this many more acknowledgements.
     ///
     /// # Panics
     /// If that takes longer than half a minute.
-    pub fn go_on(&self, entries: u64) {
+    pub fn wait_for_acks(&self, entries: u64) {
         let deadline = Instant::now() + Duration::from_secs(30);
         for Writer { key, acknowledged, .. } in &self.writers {
             let goal = acknowledged.load(Ordering::Relaxed) + entries;
             while acknowledged.load(Ordering::Relaxed) < goal {
-                assert!(Instant::now() < deadline, "{key} does not go on");
+                assert!(Instant::now() < deadline, "writes to {key} have stalled");
                 sleep(Duration::from_millis(10));
             }
         }
@@ -123,13 +123,13 @@ pub fn verify(connection: &mut Connection, key: &str, written: &Written) {
         let number: u64 = entry.items()[1].items()[1].text().and_then(|t| t.parse().ok()).expect("a number");
         assert!(last_number < Some(number), "{key}: {number} after {last_number:?}");
         last_number = Some(number);
-        assert!(seen.insert(number, id).is_none(), "{key}: {number} is there twice");
+        assert!(seen.insert(number, id).is_none(), "{key}: {number} occurs twice");
     }
     for (number, id) in &written.acknowledged {
         assert_eq!(seen.get(number), Some(id), "{key}: acknowledged entry {number} is lost");
     }
     for number in seen.keys() {
         let known = written.acknowledged.contains_key(number) || written.unknown.contains(number);
-        assert!(known, "{key}: entry {number} was refused and is there");
+        assert!(known, "{key}: entry {number} was refused but exists");
     }
 }

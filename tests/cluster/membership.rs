@@ -1,4 +1,4 @@
-//! Nodes that join and leave while clients go on.
+//! Nodes that join and leave while clients keep writing.
 
 use std::collections::BTreeSet;
 use std::process::Output;
@@ -40,7 +40,7 @@ fn expect_success(output: &Output) -> String {
     printed
 }
 
-fn holders(cluster: &Cluster) -> BTreeSet<u64> {
+fn nodes_with_replicas(cluster: &Cluster) -> BTreeSet<u64> {
     let status = cluster.status(0);
     let shards = status["shards"].as_array().expect("shards").clone();
     let replicas = shards.iter().flat_map(|shard| shard["replicas"].as_array().expect("replicas").clone());
@@ -48,7 +48,7 @@ fn holders(cluster: &Cluster) -> BTreeSet<u64> {
 }
 
 #[test]
-fn a_node_joins_takes_over_from_another_and_nobody_notices() {
+fn replacing_a_node_causes_no_client_errors() {
     let mut cluster = Cluster::start(3, 3);
     let (stop, adding) = load(cluster.port(0));
     let new = cluster.start_node(4);
@@ -58,8 +58,8 @@ fn a_node_joins_takes_over_from_another_and_nobody_notices() {
 
     expect_success(&cluster.operate(&["add-node", &format!("127.0.0.1:{}", new.http_port)]));
     let printed = expect_success(&cluster.operate(&["replace-node", "2", "4"]));
-    assert!(printed.contains("node 4 holds what node 2 held"), "{printed}");
-    assert_eq!(holders(&cluster), BTreeSet::from([1, 3, 4]));
+    assert!(printed.contains("node 4 took over the replicas of node 2"), "{printed}");
+    assert_eq!(nodes_with_replicas(&cluster), BTreeSet::from([1, 3, 4]));
     cluster.kill(1);
 
     let mut through_new = Connection::open(new.port).expect("the new node listens");
@@ -73,23 +73,23 @@ fn a_node_joins_takes_over_from_another_and_nobody_notices() {
         let reply = through_new.command(&["XLEN", &key(number)]).expect("an answer");
         assert_eq!(reply, Reply::Integer(count), "{}", key(number));
     }
-    cluster.wait_until_sound();
+    cluster.wait_until_healthy();
 }
 
 #[test]
-fn replicas_are_evened_out_drained_and_leaders_moved_on_request() {
+fn rebalance_drain_and_transfer_leader_work_under_load() {
     let mut cluster = Cluster::start(3, 4);
     let new = cluster.start_node(4);
     expect_success(&cluster.operate(&["add-node", &format!("127.0.0.1:{}", new.http_port)]));
     let (stop, adding) = load(cluster.port(0));
     expect_success(&cluster.operate(&["rebalance"]));
-    assert!(holders(&cluster).contains(&4));
-    assert!(expect_success(&cluster.operate(&["rebalance"])).contains("even already"));
+    assert!(nodes_with_replicas(&cluster).contains(&4));
+    assert!(expect_success(&cluster.operate(&["rebalance"])).contains("already balanced"));
     expect_success(&cluster.operate(&["drain", "3"]));
-    assert!(!holders(&cluster).contains(&3));
+    assert!(!nodes_with_replicas(&cluster).contains(&3));
     let status = cluster.status(0);
     assert_eq!(status["health"], "degraded", "{status:#}");
-    assert!(status["findings"][0]["what"].as_str().expect("a text").contains("node 3 takes no further work"));
+    assert!(status["findings"][0]["what"].as_str().expect("a text").contains("node 3 is drained"));
 
     let status = cluster.status(0);
     let shard = &status["shards"][1];
@@ -101,10 +101,10 @@ fn replicas_are_evened_out_drained_and_leaders_moved_on_request() {
     assert!(expect_success(&moved).contains(&format!("node {other} leads shard 1")));
     expect_success(&cluster.operate(&["undrain", "3"]));
     expect_success(&cluster.operate(&["rebalance"]));
-    assert!(holders(&cluster).contains(&3));
+    assert!(nodes_with_replicas(&cluster).contains(&3));
     expect_success(&cluster.operate(&["remove-node", "3"]));
     stop.store(true, Ordering::Relaxed);
     adding.join().expect("no error replies");
     let unknown = cluster.operate(&["drain", "9"]);
-    assert!(String::from_utf8_lossy(&unknown.stderr).contains("node 9 is not of this cluster"));
+    assert!(String::from_utf8_lossy(&unknown.stderr).contains("node 9 is not a member of this cluster"));
 }

@@ -1,4 +1,5 @@
-//! The order of a connection's commands and of transactions over shards, what errors promise, and limits on every way in.
+//! The order of a connection's commands and of cross-shard transactions, what errors guarantee, and memory limits on
+//! every write path.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +22,7 @@ fn replicas_of(cluster: &Cluster, shard: usize) -> Vec<u16> {
         .collect()
 }
 
-/// Waits until each of three shards is led by another node, and returns the leaders.
+/// Waits until each of three shards is led by a different node, and returns the leaders.
 fn leaders(cluster: &Cluster) -> [u16; 3] {
     let mut found = [0; 3];
     cluster.wait_until("leaders are balanced", |cluster| {
@@ -50,22 +51,23 @@ fn a_command_does_not_overtake_one_for_a_shard_that_stalls() {
     for (order, second, observed) in
         [("default", "XACK b g 1", "XPENDING b g"), ("strict", "XADD b * n 1", "XLEN b")]
     {
-        let [of_jobs, of_results, _] = leaders(&cluster);
-        let (mut worker, mut observer) = (cluster.connect(of_jobs), cluster.connect(of_jobs));
+        let [jobs_leader, results_leader, _] = leaders(&cluster);
+        let (mut worker, mut observer) = (cluster.connect(jobs_leader), cluster.connect(jobs_leader));
         assert!(!run(&mut worker, &format!("CONFIG SET pipeline-order {order}")).is_error());
         run(&mut worker, "DEL c");
         let (before, deadline) = (run(&mut observer, observed), Instant::now() + Duration::from_secs(30));
-        cluster.signal(of_results, Signal::STOP);
+        cluster.signal(results_leader, Signal::STOP);
         worker.send(format!("XADD c * job 1\r\n{second}\r\n").as_bytes()).expect("sent");
         while run(&mut observer, observed) == before && Instant::now() < deadline {}
-        // The first command takes an election, and its reply is written together with the second one or before it.
+        // The first command has to wait for an election, and its reply is written together with the second one or
+        // before it.
         let has_reply = (0..300).any(|_| {
             worker.has_input() || {
                 std::thread::sleep(Duration::from_millis(1));
                 false
             }
         });
-        cluster.signal(of_results, Signal::CONT);
+        cluster.signal(results_leader, Signal::CONT);
         assert!(has_reply, "{second} took effect long before the XADD in front of it");
         assert!(!worker.reply().expect("a reply").is_error() && !worker.reply().expect("a reply").is_error());
     }
@@ -174,12 +176,12 @@ fn with_a_shard_down_a_refusal_means_that_nothing_was_changed() {
 }
 
 #[test]
-fn a_full_shard_refuses_what_begins_at_another_one() {
+fn a_full_shard_refuses_cross_shard_writes() {
     let cluster = Cluster::start(3, 3);
-    let [of_full, of_roomy, _] = leaders(&cluster);
-    let (mut client, value) = (cluster.connect(of_roomy), "x".repeat(100_000));
+    let [full_leader, other_leader, _] = leaders(&cluster);
+    let (mut client, value) = (cluster.connect(other_leader), "x".repeat(100_000));
     run(&mut client, &format!("XADD c * v {value}"));
-    run(&mut cluster.connect(of_full), "CONFIG SET maxmemory 1mb");
+    run(&mut cluster.connect(full_leader), "CONFIG SET maxmemory 1mb");
     cluster.wait_until("the shard is full", |_| {
         is_error(&run(&mut client, &format!("XADD b * v {value}")), "OOM")
     });
@@ -193,7 +195,7 @@ fn a_full_shard_refuses_what_begins_at_another_one() {
 }
 
 #[test]
-fn moves_at_the_same_time_neither_share_free_memory_nor_count_twice() {
+fn concurrent_moves_neither_share_free_memory_nor_count_twice() {
     let cluster = Cluster::start(1, 8);
     let mut client = cluster.connect(0);
     let keys: Vec<_> = (1..=8).map(|shard| key_in(&mut client, shard, 8)).collect();

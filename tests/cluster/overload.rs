@@ -1,4 +1,4 @@
-//! More load than a cluster can take: clients wait, are refused or are cut off, and memory stays bounded.
+//! Overload: clients wait, are refused or are disconnected, and memory stays bounded.
 
 use std::io::{ErrorKind, Read};
 use std::time::{Duration, Instant};
@@ -7,7 +7,7 @@ use rivermark_tests::resp::encode;
 use rivermark_tests::{Cluster, Connection, Reply};
 use rustix::process::Signal;
 
-use crate::failover::caught_up;
+use crate::failover::wait_until_caught_up;
 
 const MIB: usize = 1024 * 1024;
 /// A connection that queues more is served by another thread.
@@ -25,7 +25,7 @@ fn add(connection: &mut Connection, key: &str, length_max: usize, value_bytes: u
     expect(connection, &["XADD", key, "MAXLEN", &length_max, "*", "value", &value]);
 }
 
-fn cut_off(connection: &mut Connection) -> u64 {
+fn disconnections(connection: &mut Connection) -> u64 {
     let info = expect(connection, &["INFO", "stats"]).text().expect("text");
     let line = info.lines().find_map(|line| line.strip_prefix("client_output_buffer_limit_disconnections:"));
     line.and_then(|count| count.parse().ok()).expect("a count")
@@ -38,7 +38,7 @@ fn resident_mib(pid: u32) -> usize {
 }
 
 #[test]
-fn a_client_that_does_not_take_its_replies_is_cut_off_and_others_are_not() {
+fn only_a_client_that_exceeds_its_output_buffer_limit_is_disconnected() {
     let cluster = Cluster::start(1, 1);
     let mut connection = cluster.connect(0);
     (0..32).for_each(|_| add(&mut connection, "big", 32, MIB));
@@ -47,7 +47,7 @@ fn a_client_that_does_not_take_its_replies_is_cut_off_and_others_are_not() {
         expect(&mut connection, &["CONFIG", "SET", "client-output-buffer-limit", limit]);
         let mut slow = cluster.connect(0);
         slow.send(&encode(&["XRANGE", "big", "-", "+"])).expect("sent");
-        cluster.wait_until("the slow client is cut off", |_| cut_off(&mut connection) == number);
+        cluster.wait_until("the slow client is disconnected", |_| disconnections(&mut connection) == number);
         let mut taken = Vec::new();
         // A reset ends the connection too.
         let _ = slow.stream().read_to_end(&mut taken);
@@ -55,13 +55,13 @@ fn a_client_that_does_not_take_its_replies_is_cut_off_and_others_are_not() {
     }
     let reply = expect(&mut connection, &["XRANGE", "big", "-", "+"]);
     assert_eq!(reply.items().len(), 32);
-    assert_eq!(cut_off(&mut connection), 2);
+    assert_eq!(disconnections(&mut connection), 2);
 }
 
 #[test]
 fn beyond_the_leaders_maxmemory_every_node_refuses_entries_until_some_are_deleted() {
     let cluster = Cluster::start(3, 1);
-    cluster.wait_until_sound();
+    cluster.wait_until_healthy();
     let leader = cluster.status(0)["shards"][1]["leader"].as_u64().expect("a leader");
     let leader = u16::try_from(leader - 1).expect("a node");
     let mut connection = cluster.connect((leader + 1) % 3);
@@ -78,10 +78,10 @@ fn beyond_the_leaders_maxmemory_every_node_refuses_entries_until_some_are_delete
 }
 
 #[test]
-fn a_node_that_goes_quiet_gives_back_the_memory_of_what_was_deleted() {
+fn an_idle_node_releases_the_memory_of_deleted_streams() {
     let cluster = Cluster::start(1, 1);
     let mut connection = cluster.connect(0);
-    // This is too little for a snapshot, whose thread would give memory back as it ends.
+    // This is too little for a snapshot, whose thread would release memory when it exits.
     (0..48).for_each(|_| add(&mut connection, "big", 48, MIB));
     let full = resident_mib(cluster.pid(0));
     expect(&mut connection, &["DEL", "big"]);
@@ -94,7 +94,7 @@ fn a_node_that_goes_quiet_gives_back_the_memory_of_what_was_deleted() {
 }
 
 #[test]
-fn large_reads_are_answered_in_order_and_only_silent_clients_pay_for_a_full_budget() {
+fn large_reads_stay_in_order_and_only_clients_that_do_not_read_are_evicted() {
     let cluster = Cluster::start(3, 3);
     let mut connection = cluster.connect(0);
     for key in ["a", "b", "c"] {
@@ -116,10 +116,10 @@ fn large_reads_are_answered_in_order_and_only_silent_clients_pay_for_a_full_budg
         "KEYS [ab]",
     ];
     let reads = lines.map(|line| line.split(' ').map(Vec::from).collect());
-    cluster.wait_until("a silent client makes room", |_| {
+    cluster.wait_until("a silent client is disconnected", |_| {
         let replies = connection.pipeline(&reads).expect("answers");
         assert_eq!(replies.iter().map(|reply| reply.items().len()).collect::<Vec<_>>(), [2, 1, 3, 4, 2]);
-        cut_off(&mut connection) > 0
+        disconnections(&mut connection) > 0
     });
 }
 
@@ -142,11 +142,11 @@ fn a_paused_follower_does_not_fill_the_memory_of_its_leader() {
         assert!(now < before + GROWTH_MIB_MAX, "the leader grew from {before} to {now} MiB");
     }
     cluster.signal(follower, Signal::CONT);
-    caught_up(&cluster, follower);
+    wait_until_caught_up(&cluster, follower);
 }
 
 #[test]
-fn a_client_that_writes_what_no_quorum_takes_is_held_back() {
+fn a_writer_gets_backpressure_without_a_quorum() {
     const OFFERED_MIB: usize = 512;
     let cluster = Cluster::start(3, 1);
     let mut connection = cluster.connect(0);
@@ -167,7 +167,7 @@ fn a_client_that_writes_what_no_quorum_takes_is_held_back() {
     for node in [1, 2] {
         cluster.signal(node, Signal::CONT);
     }
-    assert!(accepted < OFFERED_MIB * 4, "all of it was taken in");
+    assert!(accepted < OFFERED_MIB * 4, "the node accepted all requests");
     // The last request was cut short, so this connection is useless now. Others are served again.
     drop(connection);
     let mut connection = cluster.connect(0);
@@ -177,7 +177,7 @@ fn a_client_that_writes_what_no_quorum_takes_is_held_back() {
 }
 
 #[test]
-fn a_connection_goes_on_in_order_after_transactions_that_are_served_aside() {
+fn replies_stay_in_order_after_offloaded_transactions() {
     let cluster = Cluster::start(3, 1);
     let add = encode(&["XADD", "s", "*", "f", &"x".repeat(600)]);
     let mut length = 0;

@@ -1,4 +1,4 @@
-//! What the README promises a newcomer.
+//! The README's quick start.
 
 use std::time::{Duration, Instant};
 
@@ -45,7 +45,7 @@ fn leaders(cluster: &Cluster) -> Vec<u64> {
 }
 
 #[test]
-fn the_doctor_compares_replicas_under_load_and_tells_what_is_wrong() {
+fn doctor_compares_replicas_under_load_and_reports_findings() {
     let mut cluster = Cluster::start(3, 3);
     let mut connection = cluster.connect(0);
     for number in 0..300 {
@@ -70,9 +70,9 @@ fn the_doctor_compares_replicas_under_load_and_tells_what_is_wrong() {
     assert_eq!(report["is_sound"], false);
     assert_eq!(report["replicas_differ"], false);
     let findings = report["findings"].to_string();
-    assert!(findings.contains("node 3 does not answer"), "{findings}");
+    assert!(findings.contains("node 3 is unreachable"), "{findings}");
     cluster.restart(2);
-    cluster.wait_until("the cluster is sound again", |cluster| {
+    cluster.wait_until("the cluster is healthy again", |cluster| {
         cluster.doctor(2).is_some_and(|report| report["is_sound"] == true)
     });
 }
@@ -109,7 +109,7 @@ fn a_second_start_on_the_same_data_resumes() {
 }
 
 #[test]
-fn a_command_over_streams_of_several_shards_is_answered_whole() {
+fn a_cross_shard_command_gets_a_complete_reply() {
     let cluster = Cluster::start(3, 3);
     let mut connection = cluster.connect(0);
     let keys: Vec<String> = (0..12).map(|number| format!("many:{number}")).collect();

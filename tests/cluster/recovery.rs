@@ -1,4 +1,4 @@
-//! How soon a node with much data serves again, and how fast a replica is rebuilt.
+//! How soon a node with a lot of data serves again, and how fast a replica is rebuilt.
 
 use std::fs;
 use std::path::Path;
@@ -16,7 +16,7 @@ const VALUE_BYTES: usize = 100;
 /// is what docs/growth/README.md quotes.
 #[test]
 #[ignore = "writes gigabytes: run by hand, with a release build"]
-fn a_large_replica_returns_soon_and_is_copied_fast() {
+fn a_large_replica_restarts_and_is_copied_quickly() {
     let entries =
         std::env::var("RIVERMARK_ENTRIES").ok().and_then(|text| text.parse().ok()).unwrap_or(100_000);
     let mut cluster = Cluster::start(3, 1);
@@ -30,13 +30,13 @@ fn a_large_replica_returns_soon_and_is_copied_fast() {
     println!("{entries} entries written in {:.1} s", began.elapsed().as_secs_f64());
 
     cluster.signal(1, Signal::KILL);
-    cluster.wait_for_end(1);
+    cluster.wait_for_exit(1);
     let began = Instant::now();
     cluster.restart(1);
     let length = cluster.connect(1).command(&["XLEN", &key(0)]).expect("an answer");
     println!("a killed node serves after {:.1} s", began.elapsed().as_secs_f64());
     assert_eq!(length, Reply::Integer((entries / STREAMS).cast_signed()));
-    wait_until_sound(&cluster);
+    wait_until_healthy(&cluster);
     println!("its replica has caught up after {:.1} s", began.elapsed().as_secs_f64());
 
     let new = cluster.start_node(4);
@@ -76,10 +76,10 @@ fn fill(port: u16, stream: u64, entries: u64) {
     }
 }
 
-fn wait_until_sound(cluster: &Cluster) {
+fn wait_until_healthy(cluster: &Cluster) {
     let deadline = Instant::now() + Duration::from_secs(120);
     while !cluster.doctor(0).is_some_and(|report| report["is_sound"] == true) {
-        assert!(Instant::now() < deadline, "the replicas are not sound");
+        assert!(Instant::now() < deadline, "the replicas are not healthy");
         std::thread::sleep(Duration::from_millis(100));
     }
 }

@@ -1,4 +1,4 @@
-//! Nodes that prove to each other that they know the cluster's secret.
+//! Nodes that authenticate each other with the cluster secret.
 
 use std::time::Duration;
 
@@ -7,8 +7,8 @@ use rustix::process::Signal;
 
 const SECRET: &str = "known-to-these-three-nodes";
 
-/// Restarts one node after another with these settings, while a client of another node goes on writing.
-fn roll(cluster: &mut Cluster, settings: &[(&str, Option<toml::Value>)]) {
+/// Restarts one node after another with these settings, while a client of another node keeps writing.
+fn rolling_restart(cluster: &mut Cluster, settings: &[(&str, Option<toml::Value>)]) {
     for node in 0..3 {
         cluster.configure(node, |config| {
             for (key, value) in settings {
@@ -23,20 +23,20 @@ fn roll(cluster: &mut Cluster, settings: &[(&str, Option<toml::Value>)]) {
             cluster.connect((node + 1) % 3).command(&["XADD", "s", "*", "f", "v"]).expect("an answer");
         assert!(!reply.is_error(), "{reply:?}");
         cluster.restart(node);
-        cluster.wait_until_sound();
+        cluster.wait_until_healthy();
     }
 }
 
 #[test]
-fn a_secret_is_brought_in_node_by_node_and_keeps_others_out() {
+fn a_secret_is_rolled_out_node_by_node_and_keeps_others_out() {
     let mut cluster = Cluster::start(3, 1);
     // As in a cluster from before `dev` generated secrets.
     cluster.kill_all();
     std::fs::remove_file(cluster.data().join("cluster-secret")).expect("dev made it");
     cluster.run_dev(1);
     let secret = ("cluster-secret", Some(SECRET.into()));
-    roll(&mut cluster, &[secret.clone(), ("cluster-secret-optional", Some(true.into()))]);
-    roll(&mut cluster, &[("cluster-secret-optional", None)]);
+    rolling_restart(&mut cluster, &[secret.clone(), ("cluster-secret-optional", Some(true.into()))]);
+    rolling_restart(&mut cluster, &[("cluster-secret-optional", None)]);
 
     let mut router = |secret: Option<&str>| {
         cluster.start_router_with(|config| {
@@ -49,22 +49,23 @@ fn a_secret_is_brought_in_node_by_node_and_keeps_others_out() {
     // that.
     let insider = router(Some(SECRET));
     let length = |port: u16| Connection::open(port).and_then(|mut client| client.command(&["XLEN", "s"]));
-    cluster.wait_until("who knows the secret gets in", |_| matches!(length(insider), Ok(Reply::Integer(6))));
+    cluster
+        .wait_until("a router with the secret joins", |_| matches!(length(insider), Ok(Reply::Integer(6))));
     std::thread::sleep(Duration::from_secs(1));
     for port in outsiders {
         assert!(!matches!(length(port), Ok(Reply::Integer(_))), "an outsider got in");
     }
 
     // The other nodes could not talk to it, so it would belong to the cluster and be of no use.
-    let forgetful = cluster.start_router_with(|config| {
+    let without_secret = cluster.start_router_with(|config| {
         config.insert("node-id".to_owned(), 4.into());
         config.insert("role".to_owned(), "replica".into());
         config.remove("cluster-secret");
     });
     let configuration = cluster.data().join("node-1.toml").display().to_string();
-    let address = format!("127.0.0.1:{}", forgetful + 2000);
+    let address = format!("127.0.0.1:{}", without_secret + 2000);
     let added = cluster.operate(&["add-node", &address, "--config", &configuration]);
-    let told = String::from_utf8_lossy(&added.stderr);
-    assert!(!added.status.success() && told.contains("give it the `cluster-secret`"), "{told}");
+    let stderr = String::from_utf8_lossy(&added.stderr);
+    assert!(!added.status.success() && stderr.contains("Give it the same `cluster-secret`"), "{stderr}");
     assert_eq!(cluster.status(0)["nodes"].as_array().map(Vec::len), Some(3));
 }

@@ -1,4 +1,4 @@
-//! A node whose machine falls behind hands its shards over, and says why.
+//! A node with a slow disk or CPU transfers leadership of its shards, and reports why.
 
 use std::process::{Child, Command};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use rivermark_tests::Cluster;
 use rustix::process::{Pid, Signal, kill_process};
 
-const PATIENCE: Duration = Duration::from_secs(40);
+const TIMEOUT: Duration = Duration::from_secs(40);
 
 /// Returns a cluster in which every node leads a shard.
 fn cluster() -> Cluster {
@@ -17,33 +17,35 @@ fn cluster() -> Cluster {
     cluster
 }
 
-/// Repeats `burden` until node 2 has handed over because of `part`.
-fn hands_over(cluster: &Cluster, part: &str, mut burden: impl FnMut() + Send) {
+/// Repeats `stress` until node 2 has transferred leadership because of `resource`.
+fn assert_transfers_leadership(cluster: &Cluster, resource: &str, mut stress: impl FnMut() + Send) {
     let (is_over, began) = (AtomicBool::new(false), Instant::now());
     scope(|threads| {
         threads.spawn(|| {
-            while !is_over.load(Ordering::Relaxed) && began.elapsed() < PATIENCE {
-                burden();
+            while !is_over.load(Ordering::Relaxed) && began.elapsed() < TIMEOUT {
+                stress();
             }
         });
         cluster.wait_until("node 2 leads nothing, and says why", |cluster| {
             let (status, log) =
                 (cluster.status(0), std::fs::read_to_string(cluster.data().join("node-2.log")));
-            let says_why = |line: &str| line.contains("leaves leading to other nodes") && line.contains(part);
-            status["findings"].to_string().contains(&format!("{part}-slow"))
+            let says_why = |line: &str| {
+                line.contains("transferring leadership to other nodes") && line.contains(resource)
+            };
+            status["findings"].to_string().contains(&format!("{resource}-slow"))
                 && status["nodes"][1]["leads"][0].is_null()
                 && log.is_ok_and(|log| log.lines().any(says_why))
         });
         is_over.store(true, Ordering::Relaxed);
     });
-    println!("handed over after {:.1?}", began.elapsed());
+    println!("leadership transferred after {:.1?}", began.elapsed());
 }
 
 #[test]
-fn a_throttled_processor() {
+fn a_throttled_cpu_transfers_leadership() {
     let cluster = cluster();
     let pid = Pid::from_raw(cluster.pid(1).cast_signed()).expect("a process");
-    hands_over(&cluster, "processor", || {
+    assert_transfers_leadership(&cluster, "processor", || {
         for (signal, ms) in [(Signal::STOP, 220), (Signal::CONT, 60)] {
             kill_process(pid, signal).expect("the node runs");
             sleep(Duration::from_millis(ms));
@@ -81,7 +83,7 @@ fn two_followers_are_a_quorum_without_the_leaders_disk() {
         .wait_until("the preferred node leads", |it| shard(it)["leader"] == shard(it)["replicas"][0]["node"]);
     let before = shard(&cluster);
     let leader = u16::try_from(before["leader"].as_u64().expect("a leader") - 1).expect("a node");
-    let strace = delay_syncs(cluster.pid(leader), 2 * PATIENCE);
+    let strace = delay_syncs(cluster.pid(leader), 2 * TIMEOUT);
     cluster.wait_until("its disk hangs", |cluster| is_traced(cluster.pid(leader)));
     let (mut client, began) = (cluster.connect(leader), Instant::now());
     for _ in 0..5 {
@@ -89,17 +91,17 @@ fn two_followers_are_a_quorum_without_the_leaders_disk() {
         assert!(!reply.is_error(), "{reply:?}");
     }
     println!("5 writes in {:.1?}, and no sync of the leader has returned", began.elapsed());
-    assert!(began.elapsed() < PATIENCE);
+    assert!(began.elapsed() < TIMEOUT);
     assert_eq!(shard(&cluster)["term"], before["term"], "the same leader has answered");
     stop(strace);
 }
 
 #[test]
-fn a_slow_disk() {
+fn a_slow_disk_transfers_leadership() {
     let cluster = cluster();
     let strace = delay_syncs(cluster.pid(1), Duration::from_millis(500));
     let mut client = cluster.connect(0);
-    hands_over(&cluster, "disk", || {
+    assert_transfers_leadership(&cluster, "disk", || {
         for stream in ["a", "b", "c"] {
             let reply = client.command(&["XADD", stream, "*", "n", "1"]).expect("an answer");
             assert!(!reply.is_error(), "{reply:?}");

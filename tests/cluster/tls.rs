@@ -9,7 +9,7 @@ use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use rivermark_tests::{Cluster, Connection, Reply};
 
-use crate::failover::caught_up;
+use crate::failover::wait_until_caught_up;
 use crate::load::{Load, verify};
 
 /// The output of `redis-cli --tls`.
@@ -35,24 +35,24 @@ fn nodes_that_trust_certificates_fail_over_like_others() {
     for victim in [0, 1, 2] {
         let survivor = (victim + 1) % 3;
         let load = Load::start(3, &[cluster.port(survivor)]);
-        load.go_on(10);
+        load.wait_for_acks(10);
         cluster.kill(victim);
         let entries = redis_cli(&cluster, survivor, "client", &["XRANGE", "s", "-", "+"]);
         assert!(entries.starts_with(id.trim()), "{entries}");
-        load.go_on(10);
+        load.wait_for_acks(10);
         for (key, written) in load.finish() {
             assert_eq!(written.errors, Vec::<String>::new(), "{key}");
             verify(&mut cluster.connect(survivor), &key, &written);
         }
         cluster.restart(victim);
-        caught_up(&cluster, victim);
+        wait_until_caught_up(&cluster, victim);
         cluster.connect(0).command(&["DEL", "load:0", "load:1", "load:2"]).expect("an answer");
         assert_eq!(redis_cli(&cluster, victim, "client", &["XLEN", "s"]).trim(), "1");
     }
 }
 
 /// Creates a CA that no node trusts, and a node certificate signed by it, in `folder`.
-fn found_foreign_authority(folder: &Path) {
+fn create_foreign_authority(folder: &Path) {
     let mut params = CertificateParams::new(Vec::new()).expect("no names");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key")).expect("a CA");
@@ -67,10 +67,10 @@ fn found_foreign_authority(folder: &Path) {
 }
 
 #[test]
-fn only_nodes_with_a_certificate_of_the_ca_get_in() {
+fn only_nodes_with_a_certificate_from_the_ca_can_join() {
     let mut cluster = Cluster::start_tls(3, 1);
     let folder = cluster.data().join("tls");
-    found_foreign_authority(&folder);
+    create_foreign_authority(&folder);
     let use_files = |certificate: &str, authority: &str| {
         let file = |name: String| toml::Value::from(folder.join(name).to_string_lossy().into_owned());
         let files = [

@@ -1,5 +1,5 @@
-//! Users of a cluster: a change that was acknowledged on one node holds on every other, even on connections
-//! that existed before.
+//! ACL users in a cluster: a change that was acknowledged on one node applies on every other, even to existing
+//! connections.
 
 use rivermark_tests::cluster::text_of;
 use rivermark_tests::{Cluster, Connection, Reply};
@@ -18,7 +18,7 @@ fn refused(reply: &Reply, code: &str) -> bool {
 }
 
 /// Connections that are logged in on every node, in both protocols.
-fn everywhere(cluster: &Cluster, user: &str, password: &str) -> Vec<Connection> {
+fn log_in_everywhere(cluster: &Cluster, user: &str, password: &str) -> Vec<Connection> {
     let mut connections = Vec::new();
     for node in 0..3 {
         let mut resp2 = cluster.connect(node);
@@ -36,7 +36,7 @@ fn an_acknowledged_change_holds_on_every_node() {
     let cluster = Cluster::start(3, 3);
     let mut operators: Vec<Connection> = (0..3).map(|node| cluster.connect(node)).collect();
     assert_eq!(ask(&mut operators[0], "ACL SETUSER bob on >pw +@stream ~k:*"), ok());
-    let mut bobs = everywhere(&cluster, "bob", "pw");
+    let mut bobs = log_in_everywhere(&cluster, "bob", "pw");
     for round in 0..20 {
         let (grant, take) =
             (&format!("ACL SETUSER bob +del ~x:{round}"), "ACL SETUSER bob -del resetkeys ~k:*");
@@ -61,11 +61,11 @@ fn an_acknowledged_change_holds_on_every_node() {
 }
 
 #[test]
-fn a_deleted_user_is_cut_off_on_every_node() {
+fn a_deleted_user_is_disconnected_on_every_node() {
     let cluster = Cluster::start(3, 3);
     let mut operator = cluster.connect(1);
     assert_eq!(ask(&mut operator, "ACL SETUSER bob on >pw +@all ~*"), ok());
-    let bobs = everywhere(&cluster, "bob", "pw");
+    let bobs = log_in_everywhere(&cluster, "bob", "pw");
     assert_eq!(ask(&mut operator, "ACL DELUSER bob"), Reply::Integer(1));
     for node in 0..3 {
         let reply = ask(&mut cluster.connect(node), "AUTH bob pw");
@@ -78,7 +78,7 @@ fn a_deleted_user_is_cut_off_on_every_node() {
 }
 
 #[test]
-fn users_survive_every_node_and_reach_one_that_was_away() {
+fn users_survive_a_full_restart_and_reach_a_node_that_was_down() {
     let mut cluster = Cluster::start(3, 3);
     let mut operator = cluster.connect(0);
     assert_eq!(ask(&mut operator, "ACL SETUSER bob on >pw +@all ~*"), ok());
@@ -109,7 +109,7 @@ fn users_survive_every_node_and_reach_one_that_was_away() {
 }
 
 #[test]
-fn a_node_that_starts_lets_nobody_in_by_what_it_knew() {
+fn a_starting_node_does_not_authenticate_with_stale_users() {
     let mut cluster = Cluster::start(3, 3);
     assert_eq!(ask(&mut cluster.connect(0), "ACL SETUSER bob on >old +@all ~*"), ok());
     cluster.kill(2);
@@ -145,7 +145,7 @@ fn a_node_that_starts_lets_nobody_in_by_what_it_knew() {
 }
 
 #[test]
-fn changes_made_at_once_are_all_made() {
+fn concurrent_changes_are_all_applied() {
     const CHANGES: usize = 10;
     let cluster = Cluster::start(3, 3);
     assert_eq!(ask(&mut cluster.connect(0), "ACL SETUSER bob on"), ok());
@@ -155,7 +155,7 @@ fn changes_made_at_once_are_all_made() {
             scope.spawn(move || {
                 for number in 0..CHANGES {
                     let line = format!("ACL SETUSER bob ~{node}:{number}");
-                    // A change that is overtaken time and again is refused, with nothing applied.
+                    // A change that keeps conflicting with others is refused, with nothing applied.
                     while refused(&ask(&mut operator, &line), "TRYAGAIN") {}
                 }
             });
@@ -175,7 +175,7 @@ fn a_router_follows_the_users() {
     let mut cluster = Cluster::start(3, 3);
     let router = cluster.start_router();
     let mut through = Connection::open(router).expect("the router listens");
-    cluster.wait_until("the router takes users", |_| {
+    cluster.wait_until("the router accepts ACL changes", |_| {
         ask(&mut through, "ACL SETUSER bob on >pw +@stream ~*") == ok()
     });
     let mut bob = cluster.connect(0);

@@ -5,21 +5,21 @@ use std::time::{Duration, Instant};
 
 use rivermark_tests::{Connection, Reply};
 
-/// How long anything that should happen may take on a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+/// How long any expected event may take on a busy machine.
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The pause before looking again.
+/// The polling interval.
 const PAUSE: Duration = Duration::from_micros(200);
 
-/// What happened to a command.
+/// The outcome of a command.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Met {
+pub enum Outcome {
     Reply(Reply),
     /// The server holds the reply back, because the command blocks.
     Waits,
     Closed,
-    /// Nothing came within the client's patience.
-    Silence,
+    /// No reply arrived within the client's timeout.
+    TimedOut,
 }
 
 /// A client of one server.
@@ -29,17 +29,17 @@ pub struct Client {
     id: String,
     /// How many replies to the commands of [`Self::prepare`] are still to come.
     preparing: usize,
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl Client {
-    pub fn open(port: u16, patience: Duration) -> Self {
+    pub fn open(port: u16, timeout: Duration) -> Self {
         let connect = || Connection::open(port).expect("the server listens");
         let (mut connection, watcher) = (connect(), connect());
-        let id = connection.command(&["CLIENT", "ID"]).expect("the server tells an id");
+        let id = connection.command(&["CLIENT", "ID"]).expect("the server returns an id");
         let Reply::Integer(id) = id else { panic!("{id:?} is no id") };
-        connection.stream().set_read_timeout(Some(patience)).expect("a socket takes a timeout");
-        Self { connection, watcher, id: id.to_string(), preparing: 0, patience }
+        connection.stream().set_read_timeout(Some(timeout)).expect("a socket takes a timeout");
+        Self { connection, watcher, id: id.to_string(), preparing: 0, timeout }
     }
 
     /// Its id, according to CLIENT ID.
@@ -64,11 +64,11 @@ impl Client {
 
     /// Whether the server replies quickly, so that a reply that has not come by now never will.
     pub fn is_prompt(&mut self) -> bool {
-        let quick = self.patience / 10;
+        let quick = self.timeout / 10;
         (0..3).all(|_| {
-            let asked = Instant::now();
+            let sent_at = Instant::now();
             let reply = self.watcher.command(&["DEL", "nothing"]);
-            reply.is_ok_and(|reply| !reply.is_error()) && asked.elapsed() < quick
+            reply.is_ok_and(|reply| !reply.is_error()) && sent_at.elapsed() < quick
         })
     }
 
@@ -79,21 +79,22 @@ impl Client {
         let _ = self.connection.send(&bytes);
     }
 
-    /// What happens to the oldest command without a reply. Whether it blocks is checked only if `may_wait` is
-    /// set.
-    pub fn meets(&mut self, may_wait: bool) -> Met {
+    /// The outcome of the oldest command without a reply. Whether it blocks is checked only if `may_wait` is set.
+    pub fn next_outcome(&mut self, may_wait: bool) -> Outcome {
         if may_wait && self.waits() {
-            return Met::Waits;
+            return Outcome::Waits;
         }
         match self.connection.reply() {
-            Ok(reply) => Met::Reply(reply),
-            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => Met::Silence,
-            Err(_) => Met::Closed,
+            Ok(reply) => Outcome::Reply(reply),
+            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
+                Outcome::TimedOut
+            }
+            Err(_) => Outcome::Closed,
         }
     }
 
     fn waits(&mut self) -> bool {
-        let deadline = Instant::now() + self.patience;
+        let deadline = Instant::now() + self.timeout;
         while !self.connection.has_input() && Instant::now() < deadline {
             if self.is_blocked() && !self.connection.has_input() {
                 return true;
@@ -110,7 +111,7 @@ impl Client {
         line.split(' ').any(|field| field.strip_prefix("flags=").is_some_and(|flags| flags.contains('b')))
     }
 
-    /// Ends the client's wait. A reply that came before stays.
+    /// Unblocks the client. A reply that arrived before is kept.
     pub fn unblock(&mut self) {
         while !self.connection.has_input() {
             match self.watcher.command(&["CLIENT", "UNBLOCK", &self.id]) {
@@ -120,7 +121,7 @@ impl Client {
         }
     }
 
-    /// Ends the connection, whatever it is doing.
+    /// Closes the connection, whatever it is doing.
     pub fn abandon(mut self) {
         let _ = self.watcher.command(&["CLIENT", "KILL", "ID", &self.id]);
     }

@@ -9,8 +9,8 @@ use rivermark_tests::{Cluster, Connection, RedisServer, Reply};
 const DIFFERENCES: &[(&str, Part, &str)] = &[
     ("command|getkeys", Part::Arity, "8.x takes commands without arguments"),
     ("command|getkeysandflags", Part::Arity, "8.x takes commands without arguments"),
-    ("config|resetstat", Part::Tips, "7.2 and later tell that it is for all nodes"),
-    ("config|rewrite", Part::Tips, "7.2 and later tell that it is for all nodes"),
+    ("config|resetstat", Part::Tips, "7.2 and later mark it as a command for all nodes"),
+    ("config|rewrite", Part::Tips, "7.2 and later mark it as a command for all nodes"),
     ("dbsize", Part::Tips, ANY_NODE),
     ("flushall", Part::Tips, ANY_NODE),
     ("flushdb", Part::Tips, ANY_NODE),
@@ -18,7 +18,7 @@ const DIFFERENCES: &[(&str, Part, &str)] = &[
     ("randomkey", Part::Tips, ANY_NODE),
     ("scan", Part::Tips, ANY_NODE),
     ("wait", Part::Tips, ANY_NODE),
-    ("xadd", Part::KeySpecifications, "what a person should know of a key is not told"),
+    ("xadd", Part::KeySpecifications, "the notes of key specifications are left out"),
 ];
 
 const ANY_NODE: &str = "any node answers for the whole cluster, so clients must not ask several";

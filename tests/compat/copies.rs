@@ -1,5 +1,5 @@
-//! Streams copied out of a real redis-server, as tools do: by DUMP and RESTORE, or by MIGRATE. What both tell of them must be
-//! equal, and so must where nodes end that are filled afterwards.
+//! Streams copied out of a real redis-server, as tools do: by DUMP and RESTORE, or by MIGRATE. Both servers must report
+//! the same about them, and the same node boundaries after more entries are added.
 //!
 //! `COMPAT_COPIES` (how many, default 200) and `COMPAT_SEED` choose the streams.
 
@@ -12,7 +12,7 @@ use crate::environment_number;
 
 type Words = Vec<Vec<u8>>;
 
-/// What is worked out by whoever is asked: Redis' own tree, and `lag` by rules that changed after 7.0.
+/// Fields that each server computes itself: Redis' own radix tree, and `lag`, whose rules changed after 7.0.
 const NOT_COPIED: &[&str] = &["radix-tree-nodes", "lag"];
 
 fn words(line: &str) -> Words {
@@ -45,7 +45,7 @@ fn value(random: &mut StdRng) -> Vec<u8> {
     }
 }
 
-/// Entries whose nodes have so many at most, some deleted; the ids of those added.
+/// Commands that add entries under a random node size limit and delete some of them, and the ids that are added.
 fn entries(random: &mut StdRng, key: &str, lengths: &[usize]) -> (Vec<Words>, Vec<String>) {
     let count = *lengths.choose(random).expect("there are some");
     let node = [1, 2, 10, 100, 1000].choose(random).expect("there are some");
@@ -71,7 +71,7 @@ fn entries(random: &mut StdRng, key: &str, lengths: &[usize]) -> (Vec<Words>, Ve
     (commands, ids)
 }
 
-/// Groups whose consumers read, acknowledge and claim, or are only there.
+/// Commands that create groups whose consumers read, acknowledge and claim, or stay idle.
 fn groups(random: &mut StdRng, key: &str, ids: &[String], at_least: u32) -> Vec<Words> {
     let mut commands = Vec::new();
     for group in 0..random.random_range(at_least..4) {
@@ -102,32 +102,32 @@ fn groups(random: &mut StdRng, key: &str, ids: &[String], at_least: u32) -> Vec<
     commands
 }
 
-/// What a server tells of a stream.
-fn told(connection: &mut Connection, key: &str) -> Vec<Reply> {
-    let questions = ["XRANGE {} - +", "XINFO STREAM {} FULL COUNT 0", "XINFO STREAM {}", "XINFO GROUPS {}"];
-    let questions = questions.map(|question| words(&question.replace("{}", key)));
-    let mut told = run(connection, &questions);
-    let Reply::Array(groups) = &told[3] else { panic!("{:?}", told[3]) };
+/// Everything that a server reports about a stream.
+fn describe(connection: &mut Connection, key: &str) -> Vec<Reply> {
+    let queries = ["XRANGE {} - +", "XINFO STREAM {} FULL COUNT 0", "XINFO STREAM {}", "XINFO GROUPS {}"];
+    let queries = queries.map(|query| words(&query.replace("{}", key)));
+    let mut replies = run(connection, &queries);
+    let Reply::Array(groups) = &replies[3] else { panic!("{:?}", replies[3]) };
     let name = |group: &Reply| match group {
         Reply::Map(pairs) => pairs[0].1.text().expect("the name comes first"),
         other => panic!("{other:?}"),
     };
     let pending: Vec<Words> =
         groups.iter().map(|group| words(&format!("XPENDING {key} {}", name(group)))).collect();
-    told.extend(run(connection, &pending));
-    told
+    replies.extend(run(connection, &pending));
+    replies
 }
 
-/// Whether all that Redis tells is told here; newer versions tell more.
-fn is_kept(theirs: &Reply, ours: &Reply) -> bool {
+/// Whether our reply contains everything in Redis' reply. Newer versions report more fields.
+fn is_preserved(theirs: &Reply, ours: &Reply) -> bool {
     match (theirs, ours) {
         (Reply::Map(theirs), Reply::Map(ours)) => theirs.iter().all(|(name, value)| {
             name.text().is_some_and(|name| NOT_COPIED.contains(&&*name))
-                || ours.iter().any(|(own, ours)| own == name && is_kept(value, ours))
+                || ours.iter().any(|(own, ours)| own == name && is_preserved(value, ours))
         }),
         (Reply::Array(theirs), Reply::Array(ours)) => {
             theirs.len() == ours.len()
-                && std::iter::zip(theirs, ours).all(|(theirs, ours)| is_kept(theirs, ours))
+                && std::iter::zip(theirs, ours).all(|(theirs, ours)| is_preserved(theirs, ours))
         }
         _ => theirs == ours,
     }
@@ -135,11 +135,11 @@ fn is_kept(theirs: &Reply, ours: &Reply) -> bool {
 
 fn check(key: &str, theirs: &[Reply], ours: &[Reply]) {
     for (theirs, ours) in std::iter::zip(theirs, ours) {
-        assert!(is_kept(theirs, ours), "{key}\n  redis     {theirs:?}\n  rivermark {ours:?}");
+        assert!(is_preserved(theirs, ours), "{key}\n  redis     {theirs:?}\n  rivermark {ours:?}");
     }
 }
 
-/// The RESTORE command for what Redis dumps.
+/// The RESTORE command for Redis' DUMP of a key.
 fn restore(redis: &mut Connection, key: &str) -> Words {
     match run(redis, &[words(&format!("DUMP {key}"))]).remove(0) {
         Reply::Bulk(payload) => [words(&format!("RESTORE {key} 0")), vec![payload]].concat(),
@@ -163,7 +163,7 @@ fn streams_are_copied_out_of_redis() {
         } else {
             run(&mut rivermark, &[restore(&mut redis, &key)]);
         }
-        check(&key, &told(&mut redis, &key), &told(&mut rivermark, &key));
+        check(&key, &describe(&mut redis, &key), &describe(&mut rivermark, &key));
         run(&mut redis, &[words("CONFIG SET stream-node-max-entries 100")]);
         let more = |seq| words(&format!("XADD {key} {}-{seq} a 1 b {seq} c text", 1u64 << 50));
         let mut more: Vec<Words> = (0..150).map(more).collect();
@@ -190,7 +190,7 @@ fn a_whole_server_is_restored_on_three_nodes() {
     }
     assert_eq!(run(&mut reader, &[words("DBSIZE")]), [Reply::Integer(keys.len() as i64)]);
     for key in &keys {
-        check(key, &told(&mut redis, key), &told(&mut reader, key));
+        check(key, &describe(&mut redis, key), &describe(&mut reader, key));
     }
     cluster.assert_replicas_agree();
 }

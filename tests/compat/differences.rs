@@ -7,7 +7,7 @@ use rivermark_tests::Reply;
 /// Why these two replies may differ, or `None` if they may not.
 pub fn reason(command: &[Vec<u8>], redis: &Reply, ours: &Reply) -> Option<&'static str> {
     if !command[0].eq_ignore_ascii_case(b"EXEC") {
-        return of_one(redis, ours);
+        return reason_for_reply(redis, ours);
     }
     if is_refused(ours) {
         return Some(
@@ -19,7 +19,7 @@ pub fn reason(command: &[Vec<u8>], redis: &Reply, ours: &Reply) -> Option<&'stat
         return None;
     }
     let differing = redis.iter().zip(ours).filter(|(redis, ours)| redis != ours);
-    let reasons: Option<Vec<_>> = differing.map(|(redis, ours)| of_one(redis, ours)).collect();
+    let reasons: Option<Vec<_>> = differing.map(|(redis, ours)| reason_for_reply(redis, ours)).collect();
     reasons?.first().copied()
 }
 
@@ -28,7 +28,7 @@ pub fn is_too_busy(ours: &Reply) -> bool {
     matches!(ours, Reply::Error(text) if ["TIMEOUT", "CLUSTERDOWN", "TRYAGAIN"].iter().any(|code| text.starts_with(code)))
 }
 
-/// Whether the command may wake a blocked XREADGROUP that waits on in Redis.
+/// Whether the command may wake a blocked XREADGROUP that stays blocked in Redis.
 pub fn wakes_only_ours(command: &[Vec<u8>]) -> bool {
     matches!(command, [name, subcommand, ..] if name == b"XGROUP" && subcommand == b"SETID")
 }
@@ -66,7 +66,7 @@ pub fn is_refused(ours: &Reply) -> bool {
     matches!(ours, Reply::Error(text) if text.starts_with("CROSSSLOT"))
 }
 
-fn of_one(redis: &Reply, ours: &Reply) -> Option<&'static str> {
+fn reason_for_reply(redis: &Reply, ours: &Reply) -> Option<&'static str> {
     let Reply::Error(ours) = ours else { return None };
     match redis {
         Reply::Integer(0) if ours.starts_with("ERR Invalid stream ID") => Some(ARGUMENTS_FIRST),
@@ -76,10 +76,10 @@ fn of_one(redis: &Reply, ours: &Reply) -> Option<&'static str> {
             ours.starts_with("ERR Invalid stream ID").then_some(ARGUMENTS_FIRST)
         }
         Reply::Error(redis) => {
-            let of_missing = redis == "ERR no such key"
+            let is_missing = redis == "ERR no such key"
                 || redis.starts_with("NOGROUP")
                 || redis.starts_with("ERR The XGROUP");
-            (of_missing && ours.starts_with("ERR ")).then_some(ARGUMENTS_FIRST)
+            (is_missing && ours.starts_with("ERR ")).then_some(ARGUMENTS_FIRST)
         }
         _ => None,
     }

@@ -1,6 +1,6 @@
-//! Holds the same random conversations with the newest redis-server and with a cluster. Replies must be equal,
-//! and reach the same clients in the same order, once ids and times are normalised and documented differences
-//! are set aside.
+//! Sends the same random command sequences to the newest redis-server and to a cluster. Replies must be equal, and
+//! reach the same clients in the same order, once ids and times are normalised and documented differences are set
+//! aside.
 //!
 //! `COMPAT_SEQUENCES` (default 2,000), `COMPAT_SEED` (default 1) and `COMPAT_FIRST` (default 0) choose the
 //! run, and `COMPAT_NODES` and `COMPAT_SHARDS` (default 3 each) the cluster. A difference is printed as a
@@ -13,9 +13,9 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rivermark_tests::{Cluster, Flavor, RedisServer};
 
-use crate::client::{Met, PATIENCE};
+use crate::client::{Outcome, TIMEOUT};
 use crate::environment_number;
-use crate::player::{End, Pair, Played};
+use crate::player::{End, Pair, Playback};
 use crate::report::script;
 use crate::sequence::{Sequence, sequence};
 use crate::shrink::shortest;
@@ -24,15 +24,15 @@ use crate::shrink::shortest;
 const THREADS: usize = 16;
 /// Differences after which the run ends.
 const DIFFERENCES_MAX: usize = 5;
-/// How often a difference may fail to show again before it is given up.
+/// How often a difference is replayed before it counts as not reproducible.
 const REPLAYS: usize = 5;
-/// The pause before a busy cluster is asked again.
+/// The pause before a sequence is retried on a busy cluster.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Sequences between two lines that report progress.
 const PROGRESS_EVERY: u64 = 5000;
 
-/// While a difference is looked for again, it may be a reply that never comes.
-const PATIENCE_WHILE_SHRINKING: Duration = Duration::from_secs(1);
+/// A short timeout, because the difference that is being reproduced may be a reply that never comes.
+const SHRINKING_TIMEOUT: Duration = Duration::from_secs(1);
 
 struct Run {
     sequences: std::ops::Range<u64>,
@@ -44,7 +44,7 @@ struct Run {
     started: Instant,
 }
 
-/// What happened in the sequences, to show that they are effective.
+/// Statistics that show that the sequences are effective.
 #[derive(Default)]
 struct Counts {
     replies: AtomicU64,
@@ -53,12 +53,16 @@ struct Counts {
 }
 
 impl Counts {
-    fn add(&self, played: &Played) {
-        let count = |is: fn(&Met) -> bool| played.said.iter().filter(|said| is(&said.met)).count() as u64;
-        self.replies.fetch_add(played.said.len() as u64, Ordering::Relaxed);
-        self.errors
-            .fetch_add(count(|met| matches!(met, Met::Reply(reply) if reply.is_error())), Ordering::Relaxed);
-        self.waits.fetch_add(count(|met| *met == Met::Waits), Ordering::Relaxed);
+    fn add(&self, playback: &Playback) {
+        let count = |is: fn(&Outcome) -> bool| {
+            playback.transcript.iter().filter(|exchange| is(&exchange.outcome)).count() as u64
+        };
+        self.replies.fetch_add(playback.transcript.len() as u64, Ordering::Relaxed);
+        self.errors.fetch_add(
+            count(|outcome| matches!(outcome, Outcome::Reply(reply) if reply.is_error())),
+            Ordering::Relaxed,
+        );
+        self.waits.fetch_add(count(|outcome| *outcome == Outcome::Waits), Ordering::Relaxed);
     }
 }
 
@@ -73,14 +77,14 @@ impl Run {
             }
             let mut random = StdRng::seed_from_u64(self.seed.wrapping_mul(1_000_003).wrapping_add(number));
             let sequence = sequence(&mut random);
-            let mut played = pair.play(&sequence);
-            while played.end == End::Undecided {
+            let mut playback = pair.play(&sequence);
+            while playback.end == End::Undecided {
                 std::thread::sleep(PAUSE);
-                played = pair.play(&sequence);
+                playback = pair.play(&sequence);
             }
-            self.counts.add(&played);
-            if played.differs() {
-                self.report(&mut pair, number, sequence, played);
+            self.counts.add(&playback);
+            if playback.differs() {
+                self.report(&mut pair, number, sequence, playback);
             }
             let done = number + 1 - self.sequences.start;
             if done.is_multiple_of(PROGRESS_EVERY) {
@@ -89,22 +93,22 @@ impl Run {
         }
     }
 
-    /// Prints a difference in its shortest form. One that does not show again is counted separately, since it
-    /// may be a race or a matter of timing.
-    fn report(&self, pair: &mut Pair, number: u64, found: Sequence, first: Played) {
-        pair.set_patience(PATIENCE_WHILE_SHRINKING);
+    /// Prints a difference in its shortest form. One that is not reproducible is counted separately, since it may be a
+    /// race or a matter of timing.
+    fn report(&self, pair: &mut Pair, number: u64, found: Sequence, first: Playback) {
+        pair.set_timeout(SHRINKING_TIMEOUT);
         let mut differs = |sequence: &_| pair.play(sequence).differs();
         let shown = if (0..REPLAYS).any(|_| differs(&found)) {
             self.differences.fetch_add(1, Ordering::Relaxed);
             let shortest = shortest(found, &mut differs);
-            let again = (0..REPLAYS).map(|_| pair.play(&shortest)).find(Played::differs);
-            let played = again.unwrap_or_else(|| pair.play(&shortest));
-            script("redis-server and Rivermark differ", &shortest, &played)
+            let again = (0..REPLAYS).map(|_| pair.play(&shortest)).find(Playback::differs);
+            let playback = again.unwrap_or_else(|| pair.play(&shortest));
+            script("redis-server and Rivermark differ", &shortest, &playback)
         } else {
             self.seen_once.fetch_add(1, Ordering::Relaxed);
-            script("seen once, not again", &found, &first)
+            script("seen once, not reproducible", &found, &first)
         };
-        pair.set_patience(PATIENCE);
+        pair.set_timeout(TIMEOUT);
         let seed = self.seed;
         eprintln!("# COMPAT_SEED={seed} COMPAT_FIRST={number} COMPAT_SEQUENCES=1 plays it again.\n{shown}\n");
     }

@@ -14,9 +14,9 @@ pub struct Generator<'a> {
     pub random: &'a mut StdRng,
     /// Whether all keys share a slot, as WATCH needs.
     pub tagged: bool,
-    /// The only key whose ids may come from the clock. Two streams may get equal ids within one millisecond
-    /// or not, and replacing ids by their order of appearance does not hide that. The same goes for a stream
-    /// that begins anew, so there is no such key once it may have been removed.
+    /// The only key whose ids may come from the clock. Two streams may get equal ids within one millisecond or not, and
+    /// replacing ids by their order of appearance does not hide that. The same goes for a stream that is recreated, so
+    /// there is no such key once it may have been removed.
     timed: Option<String>,
     /// Milliseconds of the greatest id given to XADD. Other ids are near it.
     newest: u64,
@@ -46,7 +46,7 @@ const REMOVING: &[&str] = &[
     "XSETID",
 ];
 
-/// Makes a read wait for this many milliseconds, or for as long as it takes if 0.
+/// Makes a read block for this many milliseconds, or indefinitely if 0.
 pub fn block(read: &mut Vec<String>, ms: &str) {
     if let Some(place) = read.iter().position(|word| word == "BLOCK") {
         read.drain(place..place + 2);
@@ -138,7 +138,7 @@ impl<'a> Generator<'a> {
 
     /// One command, now and then with a mistake in it. It waits for at most 20 ms.
     pub fn command(&mut self) -> Vec<String> {
-        let mut command = self.sound_command();
+        let mut command = self.valid_command();
         // XADD's key is left alone, because only the timed key may get ids from the clock.
         let first = if command[0] == "XADD" { 2 } else { 1 };
         self.maybe_corrupt(&mut command, first);
@@ -169,7 +169,7 @@ impl<'a> Generator<'a> {
         }
     }
 
-    fn sound_command(&mut self) -> Vec<String> {
+    fn valid_command(&mut self) -> Vec<String> {
         match self.random.random_range(0..112) {
             0..26 => self.xadd(),
             26..34 => self.range(),

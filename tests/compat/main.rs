@@ -1,4 +1,5 @@
-//! Rivermark beside a real redis-server: both must give the same replies to commands that both know.
+//! Differential tests against a real redis-server: both must give the same replies to commands that both know. Start
+//! reading at `differential.rs`.
 
 mod client;
 mod command_table;

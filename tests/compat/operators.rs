@@ -7,7 +7,7 @@ use rivermark_tests::{Cluster, Connection, RedisServer, Reply};
 
 /// How much of a reply is compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Compared {
+enum Comparison {
     /// Everything.
     Whole,
     /// The protocol's types at every level; for a list that of its first item, for a map those of its first
@@ -17,9 +17,9 @@ enum Compared {
     Type,
 }
 
-use Compared::{Shape, Type, Whole};
+use Comparison::{Shape, Type, Whole};
 
-const COMMANDS: &[(&str, Compared)] = &[
+const COMMANDS: &[(&str, Comparison)] = &[
     ("CONFIG SET slowlog-log-slower-than 0 latency-monitor-threshold 1", Whole),
     ("CLIENT SETNAME operator", Whole),
     ("CLIENT GETNAME", Whole),
@@ -146,10 +146,11 @@ fn ask(connection: &mut Connection, line: &str) -> Reply {
     connection.command(&words).expect("the server answers")
 }
 
-fn comparable(reply: &Reply, compared: Compared) -> Reply {
+fn comparable(reply: &Reply, comparison: Comparison) -> Reply {
     let kind = |name: &str| Reply::Simple(format!("<{name}>"));
-    let first = |items: &[Reply]| items.first().map(|item| comparable(item, compared)).into_iter().collect();
-    match (compared, reply) {
+    let first =
+        |items: &[Reply]| items.first().map(|item| comparable(item, comparison)).into_iter().collect();
+    match (comparison, reply) {
         (Whole, reply) => reply.clone(),
         (_, Reply::Error(text)) => Reply::Error(text.split(' ').next().unwrap_or_default().to_owned()),
         (_, Reply::Simple(_)) => kind("simple"),
@@ -176,9 +177,9 @@ fn operators_get_replies_of_the_same_shape() {
     let mut differing = Vec::new();
     for protocol in ["2", "3"] {
         let (mut theirs, mut ours) = (open(redis.port(), protocol), open(cluster.port(0), protocol));
-        for (line, compared) in COMMANDS {
+        for (line, comparison) in COMMANDS {
             let (theirs, ours) = (ask(&mut theirs, line), ask(&mut ours, line));
-            if comparable(&theirs, *compared) != comparable(&ours, *compared) {
+            if comparable(&theirs, *comparison) != comparable(&ours, *comparison) {
                 differing
                     .push(format!("RESP{protocol} {line}\n  redis     {theirs:?}\n  rivermark {ours:?}"));
             }
@@ -198,20 +199,20 @@ fn client_list_has_the_fields_of_redis_in_their_order() {
     let (theirs, ours) = (fields(redis.port()), fields(cluster.port(0)));
     let left_out = |name: &&String| !FIELDS_LEFT_OUT.iter().any(|(known, _)| known == name);
     let expected: Vec<&String> = theirs.iter().filter(left_out).collect();
-    let told: BTreeSet<&String> = theirs.iter().collect();
-    let common: Vec<&String> = ours.iter().filter(|name| told.contains(name)).collect();
+    let known_to_redis: BTreeSet<&String> = theirs.iter().collect();
+    let common: Vec<&String> = ours.iter().filter(|name| known_to_redis.contains(name)).collect();
     assert_eq!(common, expected);
 }
 
 #[test]
-fn info_has_no_section_or_common_field_that_redis_writes_otherwise() {
+fn info_has_the_same_sections_as_redis() {
     let redis = RedisServer::start(&[]);
     let cluster = Cluster::start(1, 1);
-    for asked in ["INFO", "INFO all", "INFO everything", "INFO default", "INFO server cpu keyspace"] {
+    for command in ["INFO", "INFO all", "INFO everything", "INFO default", "INFO server cpu keyspace"] {
         let titles = |port| -> Vec<String> {
-            let text = ask(&mut open(port, "2"), asked).text().expect("a text");
+            let text = ask(&mut open(port, "2"), command).text().expect("a text");
             text.split("\r\n").filter(|line| line.starts_with('#')).map(str::to_owned).collect()
         };
-        assert_eq!(titles(cluster.port(0)), titles(redis.port()), "{asked}");
+        assert_eq!(titles(cluster.port(0)), titles(redis.port()), "{command}");
     }
 }

@@ -1,5 +1,5 @@
-//! Plays a sequence to a redis-server and to Rivermark at the same time. Redis leads: where its clients wait,
-//! Rivermark's must wait too, and Rivermark must wake the same clients as Redis.
+//! Plays a sequence to a redis-server and to Rivermark at the same time. Redis is the reference: where its clients
+//! block, Rivermark's must block too, and Rivermark must wake the same clients as Redis.
 //!
 //! Consecutive commands of a client form one pipeline as long as no client waits. Otherwise each command gets
 //! its reply before the next one is sent, and so do the clients that it wakes, so that both servers see the
@@ -11,17 +11,17 @@ use std::time::Duration;
 use rivermark_tests::notation::variables::Variables;
 use rivermark_tests::notation::words::Word;
 
-use crate::client::{Client, Met, PATIENCE};
+use crate::client::{Client, Outcome, TIMEOUT};
 use crate::differences;
 use crate::normalise::Normaliser;
 use crate::sequence::{CLIENTS, Sequence, Step};
 
 type Command = Vec<Vec<u8>>;
 
-/// A sequence after it was played.
-pub struct Played {
+/// The result of playing a sequence.
+pub struct Playback {
     /// Commands and replies up to the first difference.
-    pub said: Vec<Said>,
+    pub transcript: Vec<Exchange>,
     pub end: End,
 }
 
@@ -31,14 +31,14 @@ pub enum End {
     /// With equal replies.
     Equal,
     /// They differ in a documented way, and later replies would too.
-    PartedWays,
+    KnownDifference,
     /// They differ without a documented reason. Holds what Rivermark replied to the last command.
-    Differs(Met),
+    Differs(Outcome),
     /// The machine is too busy for a cluster to answer in time.
     Undecided,
 }
 
-impl Played {
+impl Playback {
     /// Whether the replies differ without a documented reason.
     pub fn differs(&self) -> bool {
         matches!(self.end, End::Differs(_))
@@ -46,15 +46,15 @@ impl Played {
 }
 
 /// A command, or a reply that was waited for, with what redis-server replied.
-pub struct Said {
+pub struct Exchange {
     pub client: &'static str,
     /// None if the command was sent earlier.
     pub command: Option<Vec<Word>>,
-    pub met: Met,
+    pub outcome: Outcome,
 }
 
-/// The client that releases those that still wait at the end.
-const WARDEN: &str = "warden";
+/// The client that unblocks those that are still blocked at the end.
+const UNBLOCKER: &str = "unblocker";
 
 pub struct Pair {
     redis: Side,
@@ -68,27 +68,27 @@ impl Pair {
         Self { redis: Side::new(vec![redis], database), rivermark: Side::new(rivermark, database) }
     }
 
-    /// How long Rivermark may be silent where redis-server replies.
-    pub fn set_patience(&mut self, patience: Duration) {
+    /// Sets how long to wait for Rivermark where redis-server replies.
+    pub fn set_timeout(&mut self, timeout: Duration) {
         self.rivermark.abandon();
-        self.rivermark.patience = patience;
+        self.rivermark.timeout = timeout;
     }
 
     /// Plays a sequence on emptied databases, up to the first difference.
     ///
     /// # Panics
     /// If redis-server does not answer.
-    pub fn play(&mut self, sequence: &Sequence) -> Played {
+    pub fn play(&mut self, sequence: &Sequence) -> Playback {
         let (theirs, ours) = Default::default();
         let mut play =
-            Play { pair: self, sequence, waiting: BTreeMap::new(), theirs, ours, said: Vec::new() };
+            Player { pair: self, sequence, waiting: BTreeMap::new(), theirs, ours, transcript: Vec::new() };
         let end = play.run().err().unwrap_or(End::Equal);
-        let said = play.said;
+        let transcript = play.transcript;
         if end != End::Equal {
             self.redis.abandon();
             self.rivermark.abandon();
         }
-        Played { said, end }
+        Playback { transcript, end }
     }
 }
 
@@ -100,14 +100,14 @@ struct Side {
     clients: BTreeMap<(usize, u16), Client>,
     spread: bool,
     variables: Variables,
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl Side {
     fn new(ports: Vec<u16>, database: usize) -> Self {
         let (clients, variables) = (BTreeMap::new(), Variables::default());
         let database = database.to_string();
-        Self { ports, database, clients, spread: false, variables, patience: PATIENCE }
+        Self { ports, database, clients, spread: false, variables, timeout: TIMEOUT }
     }
 
     /// Prepares the clients. False if the server is too busy.
@@ -125,7 +125,7 @@ impl Side {
 
     fn client(&mut self, place: usize) -> &mut Client {
         let port = self.ports[if self.spread { place % self.ports.len() } else { 0 }];
-        self.clients.entry((place, port)).or_insert_with(|| Client::open(port, self.patience))
+        self.clients.entry((place, port)).or_insert_with(|| Client::open(port, self.timeout))
     }
 
     fn bytes(&self, command: &[Word]) -> Command {
@@ -139,17 +139,17 @@ impl Side {
     }
 }
 
-struct Play<'a> {
+struct Player<'a> {
     pair: &'a mut Pair,
     sequence: &'a Sequence,
     /// Clients that wait for a reply, each with its command.
     waiting: BTreeMap<usize, Command>,
     theirs: Normaliser,
     ours: Normaliser,
-    said: Vec<Said>,
+    transcript: Vec<Exchange>,
 }
 
-impl Play<'_> {
+impl Player<'_> {
     fn run(&mut self) -> Result<(), End> {
         let steps = &self.sequence.steps;
         let clients = clients(steps);
@@ -164,27 +164,29 @@ impl Play<'_> {
                 at += 1;
                 continue;
             }
-            let turn = if self.waiting.is_empty() { turn(&steps[at..]) } else { 1 };
-            self.exchange(step.client, &steps[at..at + turn])?;
-            self.woken()?;
-            at += turn;
+            let length = if self.waiting.is_empty() { pipeline_length(&steps[at..]) } else { 1 };
+            self.exchange(step.client, &steps[at..at + length])?;
+            self.read_woken()?;
+            at += length;
         }
         self.release()
     }
 
-    fn exchange(&mut self, client: usize, turn: &[Step]) -> Result<(), End> {
-        let commands: Vec<Command> = turn.iter().map(|step| self.pair.redis.bytes(&step.command)).collect();
+    fn exchange(&mut self, client: usize, pipeline: &[Step]) -> Result<(), End> {
+        let commands: Vec<Command> =
+            pipeline.iter().map(|step| self.pair.redis.bytes(&step.command)).collect();
         if commands[0][0] == b"CLIENT" {
-            self.settle();
+            self.wait_until_blocked();
         }
-        let ours: Vec<Command> = turn.iter().map(|step| self.pair.rivermark.bytes(&step.command)).collect();
+        let ours: Vec<Command> =
+            pipeline.iter().map(|step| self.pair.rivermark.bytes(&step.command)).collect();
         self.pair.redis.client(client).send(&commands);
         self.pair.rivermark.client(client).send(&ours);
-        for (step, command) in turn.iter().zip(commands) {
-            let theirs = self.pair.redis.client(client).meets(may_wait(&command));
-            assert!(!matches!(theirs, Met::Silence), "redis-server answers");
-            let ours = self.pair.rivermark.client(client).meets(theirs == Met::Waits);
-            if theirs == Met::Waits {
+        for (step, command) in pipeline.iter().zip(commands) {
+            let theirs = self.pair.redis.client(client).next_outcome(may_wait(&command));
+            assert!(!matches!(theirs, Outcome::TimedOut), "redis-server answers");
+            let ours = self.pair.rivermark.client(client).next_outcome(theirs == Outcome::Waits);
+            if theirs == Outcome::Waits {
                 self.waiting.insert(client, command.clone());
             }
             self.compare(client, Some(step.command.clone()), &command, (theirs, ours))?;
@@ -194,27 +196,27 @@ impl Play<'_> {
 
     /// Waits until Rivermark's clients are really blocked. One that is still looking for entries cannot be
     /// released by CLIENT UNBLOCK.
-    fn settle(&mut self) {
+    fn wait_until_blocked(&mut self) {
         for client in self.waiting.keys() {
-            self.pair.rivermark.client(*client).meets(true);
+            self.pair.rivermark.client(*client).next_outcome(true);
         }
     }
 
     /// Reads the replies of the clients that the last command woke.
-    fn woken(&mut self) -> Result<(), End> {
+    fn read_woken(&mut self) -> Result<(), End> {
         let waiting: Vec<usize> = self.waiting.keys().copied().collect();
         for client in waiting {
             if !self.pair.redis.client(client).is_blocked() {
-                self.answered(client)?;
+                self.read_reply(client)?;
             }
         }
         Ok(())
     }
 
-    fn answered(&mut self, client: usize) -> Result<(), End> {
+    fn read_reply(&mut self, client: usize) -> Result<(), End> {
         let command = self.waiting.remove(&client).expect("it waited");
-        let theirs = self.pair.redis.client(client).meets(false);
-        let ours = self.pair.rivermark.client(client).meets(false);
+        let theirs = self.pair.redis.client(client).next_outcome(false);
+        let ours = self.pair.rivermark.client(client).next_outcome(false);
         self.compare(client, None, &command, (theirs, ours))
     }
 
@@ -225,9 +227,9 @@ impl Play<'_> {
             self.pair.rivermark.client(client).unblock();
             let mut command: Vec<Word> = ["CLIENT", "UNBLOCK"].map(|word| Word::Literal(word.into())).into();
             command.push(Word::Variable(CLIENTS[client].to_owned()));
-            let met = Met::Reply(rivermark_tests::Reply::Integer(1));
-            self.said.push(Said { client: WARDEN, command: Some(command), met });
-            self.answered(client)?;
+            let outcome = Outcome::Reply(rivermark_tests::Reply::Integer(1));
+            self.transcript.push(Exchange { client: UNBLOCKER, command: Some(command), outcome });
+            self.read_reply(client)?;
         }
         Ok(())
     }
@@ -235,16 +237,16 @@ impl Play<'_> {
     fn compare(
         &mut self,
         client: usize,
-        said: Option<Vec<Word>>,
+        sent: Option<Vec<Word>>,
         command: &Command,
-        (theirs, ours): (Met, Met),
+        (theirs, ours): (Outcome, Outcome),
     ) -> Result<(), End> {
-        let said_before = said.is_none();
-        self.said.push(Said { client: CLIENTS[client], command: said, met: theirs.clone() });
-        if ours == Met::Silence && !self.pair.rivermark.client(client).is_prompt() {
+        let was_blocked = sent.is_none();
+        self.transcript.push(Exchange { client: CLIENTS[client], command: sent, outcome: theirs.clone() });
+        if ours == Outcome::TimedOut && !self.pair.rivermark.client(client).is_prompt() {
             return Err(End::Undecided);
         }
-        let (Met::Reply(their_reply), Met::Reply(our_reply)) = (&theirs, &ours) else {
+        let (Outcome::Reply(their_reply), Outcome::Reply(our_reply)) = (&theirs, &ours) else {
             return if theirs == ours { Ok(()) } else { Err(End::Differs(ours)) };
         };
         if differences::is_too_busy(our_reply) {
@@ -252,23 +254,23 @@ impl Play<'_> {
         }
         let their_reply = self.theirs.reply(client, command, their_reply);
         let our_reply = self.ours.reply(client, command, our_reply);
-        if said_before && differences::is_woken_by_one_shard(command, &their_reply, &our_reply) {
-            return Err(End::PartedWays);
+        if was_blocked && differences::is_woken_by_one_shard(command, &their_reply, &our_reply) {
+            return Err(End::KnownDifference);
         }
         let others_wait = !self.waiting.is_empty() && !self.sequence.spread;
-        if said_before
+        if was_blocked
             && others_wait
             && command[0].eq_ignore_ascii_case(b"XREADGROUP")
             && differences::is_share(&their_reply, &our_reply)
         {
-            return Err(End::PartedWays);
+            return Err(End::KnownDifference);
         }
         if their_reply != our_reply && differences::reason(command, &their_reply, &our_reply).is_none() {
             return Err(End::Differs(ours));
         }
         let group_waits = self.waiting.values().any(|read| read[0] == b"XREADGROUP");
         if differences::is_refused(&our_reply) || (group_waits && differences::wakes_only_ours(command)) {
-            Err(End::PartedWays)
+            Err(End::KnownDifference)
         } else {
             Ok(())
         }
@@ -286,7 +288,7 @@ fn clients(steps: &[Step]) -> usize {
 }
 
 /// How many commands may go into one pipeline: those of one client, up to the first that may wait.
-fn turn(steps: &[Step]) -> usize {
+fn pipeline_length(steps: &[Step]) -> usize {
     let same = steps.iter().take_while(|step| step.client == steps[0].client);
     let quick = same.take_while(|step| !step.command.iter().any(is_block)).count();
     let waits = steps.get(quick).is_some_and(|step| step.client == steps[0].client);

@@ -6,22 +6,22 @@ use std::collections::BTreeSet;
 use rivermark_tests::notation::render::shown;
 use rivermark_tests::notation::words::Word;
 
-use crate::client::Met;
-use crate::player::{End, Played, Said};
+use crate::client::Outcome;
+use crate::player::{End, Exchange, Playback};
 use crate::sequence::{CLIENTS, Sequence};
 
 /// The script, which can be kept in tests/scripts once the difference is understood.
-pub fn script(title: &str, sequence: &Sequence, played: &Played) -> String {
+pub fn script(title: &str, sequence: &Sequence, playback: &Playback) -> String {
     let protocol = if sequence.resp3 { 3 } else { 2 };
     let mut lines = vec!["since 8.8".to_owned(), format!("protocol {protocol}\n\n== {title}")];
     let is_named = |name: &str| {
-        let commands = played.said.iter().filter_map(|said| said.command.as_ref());
+        let commands = playback.transcript.iter().filter_map(|exchange| exchange.command.as_ref());
         commands.flatten().any(|word| matches!(word, Word::Variable(variable) if variable == name))
     };
     for name in CLIENTS.into_iter().filter(|name| is_named(name)) {
         lines.push(format!("{name}> CLIENT ID\n<integer {name}>"));
     }
-    for Said { client, command, met } in &played.said {
+    for Exchange { client, command, outcome } in &playback.transcript {
         lines.push(match command {
             Some(command) => {
                 let words: Vec<String> = command.iter().map(Word::show).collect();
@@ -29,24 +29,26 @@ pub fn script(title: &str, sequence: &Sequence, played: &Played) -> String {
             }
             None => format!("{client}<"),
         });
-        lines.push(answer(met));
+        lines.push(show_outcome(outcome));
     }
-    match &played.end {
-        End::Differs(ours) => lines.push(format!("# Rivermark: {}", answer(ours).replace('\n', "\n# "))),
+    match &playback.end {
+        End::Differs(ours) => {
+            lines.push(format!("# Rivermark: {}", show_outcome(ours).replace('\n', "\n# ")))
+        }
         _ => lines.push("# It did not differ when played again.".to_owned()),
     }
     let clients: BTreeSet<_> = sequence.steps.iter().map(|step| step.client).collect();
     if sequence.spread && clients.len() > 1 {
-        lines.push("# Each client talked to another node.".to_owned());
+        lines.push("# Each client talked to a different node.".to_owned());
     }
     lines.join("\n")
 }
 
-fn answer(met: &Met) -> String {
-    match met {
-        Met::Reply(reply) => shown(reply),
-        Met::Waits => "(waits)".to_owned(),
-        Met::Closed => "(closed)".to_owned(),
-        Met::Silence => "(no reply)".to_owned(),
+fn show_outcome(outcome: &Outcome) -> String {
+    match outcome {
+        Outcome::Reply(reply) => shown(reply),
+        Outcome::Waits => "(waits)".to_owned(),
+        Outcome::Closed => "(closed)".to_owned(),
+        Outcome::TimedOut => "(no reply)".to_owned(),
     }
 }

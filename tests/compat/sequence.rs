@@ -1,5 +1,5 @@
-//! Random conversations of up to three clients with a server. The clients wait for each other's entries,
-//! watch each other's keys, and interfere with each other's transactions.
+//! Random command sequences of up to three clients. The clients wait for each other's entries, watch each other's keys,
+//! and interfere with each other's transactions.
 
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -13,7 +13,7 @@ pub const CLIENTS: [&str; 3] = ["alice", "bob", "carol"];
 
 #[derive(Clone)]
 pub struct Sequence {
-    /// Whether the connections speak RESP3.
+    /// Whether the connections use RESP3.
     pub resp3: bool,
     /// Whether each client talks to a different node of Rivermark.
     pub spread: bool,
@@ -32,14 +32,15 @@ pub struct Step {
 pub fn sequence(random: &mut StdRng) -> Sequence {
     let clients = *[1, 2, 2, 3].choose(random).expect("numbers are given");
     let (resp3, spread) = (random.random_bool(0.4), clients > 1 && random.random_bool(0.5));
-    let scenes = random.random_range(4..22);
-    let mut composer = Composer { clients, spread, steps: Vec::new(), generator: Generator::new(random) };
-    composer.groups();
-    (0..scenes).for_each(|_| composer.scene());
-    Sequence { resp3, spread, steps: composer.steps }
+    let scenarios = random.random_range(4..22);
+    let mut builder =
+        SequenceBuilder { clients, spread, steps: Vec::new(), generator: Generator::new(random) };
+    builder.groups();
+    (0..scenarios).for_each(|_| builder.scenario());
+    Sequence { resp3, spread, steps: builder.steps }
 }
 
-struct Composer<'a> {
+struct SequenceBuilder<'a> {
     generator: Generator<'a>,
     clients: usize,
     spread: bool,
@@ -53,9 +54,9 @@ fn streams(read: &[String]) -> &[String] {
     &both[..both.len() / 2]
 }
 
-impl Composer<'_> {
+impl SequenceBuilder<'_> {
     /// Leaves out what EXEC would refuse because of shards, since that would end the comparison.
-    fn say_in_transaction(&mut self, client: usize, command: Vec<String>) {
+    fn send_in_transaction(&mut self, client: usize, command: Vec<String>) {
         let is_refused = match command[0].as_str() {
             "SCAN" | "RANDOMKEY" => true,
             // The client may be watching a key.
@@ -65,11 +66,11 @@ impl Composer<'_> {
             _ => false,
         };
         if !is_refused {
-            self.say(client, command);
+            self.send(client, command);
         }
     }
 
-    fn say(&mut self, client: usize, command: Vec<String>) {
+    fn send(&mut self, client: usize, command: Vec<String>) {
         let word = |word: String| match word.strip_prefix('$') {
             Some(name) if CLIENTS.contains(&name) => Word::Variable(name.to_owned()),
             _ => Word::Literal(word.into_bytes()),
@@ -77,8 +78,8 @@ impl Composer<'_> {
         self.steps.push(Step { client, command: command.into_iter().map(word).collect() });
     }
 
-    fn say_text(&mut self, client: usize, text: &str) {
-        self.say(client, text.split_whitespace().map(str::to_owned).collect());
+    fn send_text(&mut self, client: usize, text: &str) {
+        self.send(client, text.split_whitespace().map(str::to_owned).collect());
     }
 
     /// Most sequences begin by creating groups. Otherwise, half of the later commands would be refused.
@@ -86,7 +87,7 @@ impl Composer<'_> {
         for key in ["a", "b", "c"] {
             if self.generator.chance(0.7) {
                 let tag = if self.generator.tagged { "{t}" } else { "" };
-                self.say_text(0, &format!("XGROUP CREATE {tag}{key} g 0 MKSTREAM"));
+                self.send_text(0, &format!("XGROUP CREATE {tag}{key} g 0 MKSTREAM"));
             }
         }
     }
@@ -96,7 +97,7 @@ impl Composer<'_> {
         if self.generator.chance(0.5) { 0 } else { self.generator.random.random_range(0..self.clients) }
     }
 
-    fn scene(&mut self) {
+    fn scenario(&mut self) {
         let client = self.client();
         match self.generator.random.random_range(0..100) {
             0..8 => self.transaction(client),
@@ -106,7 +107,7 @@ impl Composer<'_> {
             27..31 => self.idempotence(client),
             _ => {
                 let command = self.generator.command();
-                self.say(client, command);
+                self.send(client, command);
             }
         }
     }
@@ -118,56 +119,56 @@ impl Composer<'_> {
             if self.generator.chance(0.5) { self.generator.xreadgroup() } else { self.generator.xread() };
         block(&mut read, "0");
         let key = streams(&read)[0].clone();
-        self.say(reader, read);
+        self.send(reader, read);
         if self.generator.chance(0.7) {
             let entry = self.generator.xadd_to(key);
-            self.say(0, entry);
+            self.send(0, entry);
         }
     }
 
     fn idempotence(&mut self, client: usize) {
         for _ in 0..self.generator.random.random_range(3..9) {
             let command = self.generator.idempotent_command();
-            self.say(client, command);
+            self.send(client, command);
         }
     }
 
     fn unblock(&mut self) {
         let name = CLIENTS[self.generator.random.random_range(1..self.clients)];
         let how = *["", "TIMEOUT", "ERROR"].choose(self.generator.random).expect("words are given");
-        self.say_text(0, &format!("CLIENT UNBLOCK ${name} {how}"));
+        self.send_text(0, &format!("CLIENT UNBLOCK ${name} {how}"));
     }
 
     /// A key expires. The read waits on both servers until it has.
     fn deadline(&mut self, client: usize) {
         let key = self.generator.removable();
-        self.say_text(client, &format!("PEXPIRE {key} 1"));
-        self.say_text(client, "XREAD BLOCK 15 STREAMS {t}never $");
-        self.say_text(client, &format!("EXISTS {key}"));
+        self.send_text(client, &format!("PEXPIRE {key} 1"));
+        self.send_text(client, "XREAD BLOCK 15 STREAMS {t}never $");
+        self.send_text(client, &format!("EXISTS {key}"));
     }
 
     fn transaction(&mut self, client: usize) {
         let watches = self.generator.tagged && self.generator.chance(0.4);
         if watches {
             let key = self.generator.key();
-            self.say_text(client, &format!("WATCH {key}"));
-            self.meanwhile(true);
+            self.send_text(client, &format!("WATCH {key}"));
+            self.interleave(true);
         }
-        self.say_text(client, "MULTI");
+        self.send_text(client, "MULTI");
         for _ in 0..self.generator.random.random_range(1..5) {
             let command = self.generator.command();
-            self.say_in_transaction(client, command);
+            self.send_in_transaction(client, command);
             if self.clients > 1 && self.generator.chance(0.15) {
-                self.meanwhile(watches);
+                self.interleave(watches);
             }
         }
         let end = if self.generator.chance(0.9) { "EXEC" } else { "DISCARD" };
-        self.say_text(client, end);
+        self.send_text(client, end);
     }
 
-    /// A command during a transaction, by another client or by the same one. Rivermark's WATCH misses a key that
-    /// comes and goes, so nothing removes a watched key.
-    fn meanwhile(&mut self, watched: bool) {
+    /// A command during a transaction, by another client or by the same one. Rivermark's WATCH misses a key that is
+    /// created and removed again, so nothing removes a watched key.
+    fn interleave(&mut self, watched: bool) {
         let client = self.client();
         let command = match self.generator.random.random_range(0..6) {
             _ if !watched => self.generator.command(),
@@ -176,6 +177,6 @@ impl Composer<'_> {
             2 | 3 => self.generator.group_change(),
             _ => self.generator.xadd(),
         };
-        self.say_in_transaction(client, command);
+        self.send_in_transaction(client, command);
     }
 }

@@ -40,7 +40,7 @@ impl<F: FnMut(&Sequence) -> bool> Search<F> {
         self.keeps(|sequence| sequence.resp3 = false);
     }
 
-    /// Removes half of the steps at once, then a quarter, and so on. Returns whether any could go.
+    /// Removes half of the steps at once, then a quarter, and so on. Returns whether any were removed.
     fn steps(&mut self) -> bool {
         let before = self.shortest.steps.len();
         let mut length = before.div_ceil(2);
@@ -59,7 +59,7 @@ impl<F: FnMut(&Sequence) -> bool> Search<F> {
         }
     }
 
-    /// Removes options and values, one or two words at a time. Returns whether any could go.
+    /// Removes options and values, one or two words at a time. Returns whether any were removed.
     fn words(&mut self) -> bool {
         let mut found = false;
         for step in 0..self.shortest.steps.len() {
@@ -85,7 +85,7 @@ mod tests {
     use crate::sequence::Step;
 
     #[test]
-    fn what_matters_stays() {
+    fn shrinking_keeps_what_causes_the_difference() {
         let step = |line| Step { client: 0, command: split(line).expect("words") };
         let steps = ["PING", "XADD s MAXLEN 5 1-1 f v", "PING", "PING", "XLEN s", "PING"].map(step).into();
         let differs = |sequence: &Sequence| {

@@ -1,5 +1,5 @@
-//! Gives random rules for users to a real redis-server and to Rivermark. Both must refuse the same rules in
-//! the same words, show users alike, and let them run the same commands on the same keys.
+//! Gives random ACL rules to a real redis-server and to Rivermark. Both must refuse the same rules with the same
+//! errors, show users alike, and let them run the same commands on the same keys.
 //!
 //! `COMPAT_USERS` (default 300) and `COMPAT_SEED` choose the run. 7.0 derives the command rules that it shows
 //! from what the user may run, while 7.2 and later keep the rules as given. So what a user may run is
@@ -254,7 +254,7 @@ fn commands(random: &mut StdRng, number: u64) -> Vec<Command> {
 }
 
 /// Commands that the user itself sends, on its own connection.
-fn tries(number: u64) -> Vec<Command> {
+fn user_commands(number: u64) -> Vec<Command> {
     let login = format!("AUTH user{number} pw");
     [
         &login,
@@ -383,7 +383,7 @@ fn random_rules_make_equal_users() {
         let mut pair = Pair::open(ports, resp3);
         let found = pair
             .difference(&commands)
-            .or_else(|| Pair::open(ports, resp3).difference(&tries(number)))
+            .or_else(|| Pair::open(ports, resp3).difference(&user_commands(number)))
             .or_else(|| pair.difference(&removal(number)));
         if let Some(found) = found {
             let setup = commands.iter().filter(|command| command[1] == b"SETUSER");

@@ -21,28 +21,28 @@ fn length(connection: &mut Connection) -> Reply {
 }
 
 #[test]
-fn the_composition_serves_through_a_killed_node_a_cut_network_and_a_restart() {
-    let composition = Compose::start(&image());
-    let mut router = composition.connect(ROUTER);
+fn the_compose_cluster_survives_a_kill_a_partition_and_a_restart() {
+    let compose = Compose::start(&image());
+    let mut router = compose.connect(ROUTER);
     add(&mut router, 0);
     for node in 0..3 {
-        assert_eq!(length(&mut composition.connect(node)), Reply::Integer(1), "node {node}");
+        assert_eq!(length(&mut compose.connect(node)), Reply::Integer(1), "node {node}");
     }
 
-    composition.docker(&["kill"], SERVICES[1]);
+    compose.docker(&["kill"], SERVICES[1]);
     add(&mut router, 1);
-    assert_eq!(length(&mut composition.connect(0)), Reply::Integer(2));
-    composition.docker(&["start"], SERVICES[1]);
-    composition.wait_until_healthy(&SERVICES);
-    assert_eq!(length(&mut composition.connect(1)), Reply::Integer(2));
+    assert_eq!(length(&mut compose.connect(0)), Reply::Integer(2));
+    compose.docker(&["start"], SERVICES[1]);
+    compose.wait_until_healthy(&SERVICES);
+    assert_eq!(length(&mut compose.connect(1)), Reply::Integer(2));
 
-    let network = composition.network();
-    composition.docker(&["network", "disconnect", &network], SERVICES[2]);
+    let network = compose.network();
+    compose.docker(&["network", "disconnect", &network], SERVICES[2]);
     add(&mut router, 2);
-    composition.docker(&["network", "connect", "--alias", SERVICES[2], &network], SERVICES[2]);
+    compose.docker(&["network", "connect", "--alias", SERVICES[2], &network], SERVICES[2]);
     // The published port is lost with the network, and comes back with a restart.
-    composition.docker(&["restart", "--time", "20"], SERVICES[2]);
-    composition.wait_until_healthy(&SERVICES);
-    assert_eq!(length(&mut composition.connect(2)), Reply::Integer(3));
+    compose.docker(&["restart", "--time", "20"], SERVICES[2]);
+    compose.wait_until_healthy(&SERVICES);
+    assert_eq!(length(&mut compose.connect(2)), Reply::Integer(3));
     assert_eq!(length(&mut router), Reply::Integer(3));
 }

@@ -1,4 +1,4 @@
-//! What a user sees after `up`: the console, the alerts and the board.
+//! What a user sees after `up`: the console, the alerts and the dashboard.
 //!
 //! Tests pull no images. So this machine's Prometheus runs with the files that the compose file mounts, and scrapes the
 //! published ports.
@@ -18,7 +18,7 @@ use serde_json::Value;
 
 use crate::{ROUTER, add, image};
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 struct Prometheus {
     child: Child,
@@ -27,17 +27,15 @@ struct Prometheus {
 }
 
 impl Prometheus {
-    fn start(composition: &Compose) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn start(compose: &Compose) -> Self {
+        let folder = tempfile::tempdir().expect("a directory");
         let mount = Regex::new(r"- (\S+):/etc/prometheus/(\S+):ro").expect("a pattern");
         let interval = Regex::new(r"_interval: \d+s").expect("a pattern");
         for mounted in mount.captures_iter(&deployed("docker-compose.yml")) {
             let mut text = interval.replace_all(&deployed(&mounted[1]), "_interval: 1s").into_owned();
             for (service, index) in SERVICES.iter().zip(0..) {
-                text = text.replace(
-                    &format!("{service}:8379"),
-                    &format!("127.0.0.1:{}", composition.http_port(index)),
-                );
+                text = text
+                    .replace(&format!("{service}:8379"), &format!("127.0.0.1:{}", compose.http_port(index)));
             }
             fs::write(folder.path().join(&mounted[2]), text).expect("written");
         }
@@ -49,15 +47,15 @@ impl Prometheus {
     }
 
     /// Waits until a query has a result.
-    fn finds(&self, query: &str) {
+    fn wait_for_result(&self, query: &str) {
         let encoded: String = query.bytes().map(|byte| format!("%{byte:02x}")).collect();
         let began = Instant::now();
         loop {
-            let answer = get(self.port, &format!("/api/v1/query?query={encoded}")).unwrap_or_default();
-            if answer.contains(r#""result":[{"#) {
+            let response = get(self.port, &format!("/api/v1/query?query={encoded}")).unwrap_or_default();
+            if response.contains(r#""result":[{"#) {
                 return;
             }
-            assert!(began.elapsed() < PATIENCE, "{query}: {answer}");
+            assert!(began.elapsed() < TIMEOUT, "{query}: {response}");
             std::thread::sleep(Duration::from_millis(200));
         }
     }
@@ -75,44 +73,45 @@ fn deployed(name: &str) -> String {
     fs::read_to_string(path).expect(name)
 }
 
-/// The whole answer, with its head.
+/// The whole response, including its headers.
 fn get(port: u16, path: &str) -> std::io::Result<String> {
-    let (mut stream, mut answer) = (TcpStream::connect(("127.0.0.1", port))?, String::new());
-    stream.set_read_timeout(Some(PATIENCE))?;
+    let (mut stream, mut response) = (TcpStream::connect(("127.0.0.1", port))?, String::new());
+    stream.set_read_timeout(Some(TIMEOUT))?;
     write!(stream, "GET {path} HTTP/1.0\r\nHost: localhost:{port}\r\n\r\n")?;
-    stream.read_to_string(&mut answer).map(|_| answer)
+    stream.read_to_string(&mut response).map(|_| response)
 }
 
 #[test]
 fn the_console_opens_alerts_fire_and_every_panel_has_data() {
-    let composition = Compose::start(&image());
-    let prometheus = Prometheus::start(&composition);
-    let mut router = composition.connect(ROUTER);
+    let compose = Compose::start(&image());
+    let prometheus = Prometheus::start(&compose);
+    let mut router = compose.connect(ROUTER);
     (0..5).for_each(|number| add(&mut router, number));
     for line in ["XGROUP CREATE orders billing 0", "XREADGROUP GROUP billing ann COUNT 1 STREAMS orders >"] {
         assert!(!router.command(&line.split(' ').collect::<Vec<_>>()).expect("an answer").is_error());
     }
     for (path, shown) in [("/", " 200 OK"), ("/streams", "orders")] {
-        let page = get(composition.http_port(0), path).expect("an answer");
+        let page = get(compose.http_port(0), path).expect("an answer");
         assert!(page.contains(shown), "{page}");
     }
 
-    prometheus.finds(r#"sum(up{job="rivermark"}) == 4"#);
-    // Boards for redis_exporter ask like this. The sums show that only one of the three replicas reports.
+    prometheus.wait_for_result(r#"sum(up{job="rivermark"}) == 4"#);
+    // Dashboards for redis_exporter use such queries. The sums show that only one of the three replicas reports.
     let length = r#"sum(redis_stream_length{db="db0", stream="orders"})"#;
-    prometheus.finds(&format!("{length} == 5"));
-    prometheus.finds(r#"sum(redis_stream_group_lag{stream="orders", group="billing"}) == 4"#);
-    let board: Value = serde_json::from_str(&deployed("grafana/dashboards/rivermark.json")).expect("JSON");
-    let panels = board["panels"].as_array().expect("panels");
+    prometheus.wait_for_result(&format!("{length} == 5"));
+    prometheus.wait_for_result(r#"sum(redis_stream_group_lag{stream="orders", group="billing"}) == 4"#);
+    let dashboard: Value =
+        serde_json::from_str(&deployed("grafana/dashboards/rivermark.json")).expect("JSON");
+    let panels = dashboard["panels"].as_array().expect("panels");
     for target in panels.iter().filter_map(|panel| panel["targets"].as_array()).flatten() {
-        prometheus.finds(&target["expr"].as_str().expect("a query").replace("$stream", ".*"));
+        prometheus.wait_for_result(&target["expr"].as_str().expect("a query").replace("$stream", ".*"));
     }
 
     router.command(&["XTRIM", "orders", "MAXLEN", "1"]).expect("an answer");
-    prometheus.finds(r#"ALERTS{alertname="RivermarkEntriesLost", alertstate="firing"}"#);
+    prometheus.wait_for_result(r#"ALERTS{alertname="RivermarkEntriesLost", alertstate="firing"}"#);
     let reports =
-        |node: &u16| get(composition.http_port(*node), "/metrics").is_ok_and(|text| text.contains("orders"));
-    composition.docker(&["kill"], SERVICES[usize::from((1..3).find(reports).unwrap_or(0))]);
-    prometheus.finds(r#"ALERTS{alertname="RivermarkNodeDown"}"#);
-    prometheus.finds(&format!("{length} == 1"));
+        |node: &u16| get(compose.http_port(*node), "/metrics").is_ok_and(|text| text.contains("orders"));
+    compose.docker(&["kill"], SERVICES[usize::from((1..3).find(reports).unwrap_or(0))]);
+    prometheus.wait_for_result(r#"ALERTS{alertname="RivermarkNodeDown"}"#);
+    prometheus.wait_for_result(&format!("{length} == 1"));
 }

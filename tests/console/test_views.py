@@ -28,7 +28,7 @@ def test_a_new_user_adds_an_entry_and_another_tab_shows_it(page: Browser, nodes:
     page.inspect("add")
     page.type("Field 6", "größe")
     page.click("Add the entry")
-    page.sees("Name the stream.")
+    page.sees("Enter a stream name.")
     page.submit("Stream", "greetings")
     page.sees("Added the entry")
     page.driver.refresh()
@@ -51,7 +51,7 @@ def test_a_phone_finds_the_stopped_group_and_watches_it_catch_up(page: Browser, 
     page.inspect("groups")
     page.screen(360, "dark")
     page.click("billing")
-    page.sees("Group of orders", "Stopped since", " local)", "12,400 entries wait, none lost")
+    page.sees("Group of orders", "Stopped since", " local)", "12,400 entries waiting, none lost")
 
     def work() -> bool:
         db.xreadgroup("billing", "worker-1", {"orders": ">"}, count=10, noack=True)
@@ -76,7 +76,7 @@ def test_a_failed_entry_is_sent_again_once_despite_two_clicks(page: Browser, nod
     page.inspect("failed")
     page.find("[type=checkbox]").click()
     page.click("Send again")
-    page.submit("Password of operator", PASSWORD)
+    page.submit("Password for operator", PASSWORD)
     page.sees("Every group of the stream gets new entries: group billing", "Send 1 entry again")
     # A browser may drop the first of two quick submissions, so both are sent for certain.
     statuses = page.run("""
@@ -149,7 +149,7 @@ def test_a_group_is_changed_without_the_script(page: Browser, nodes: Nodes, db: 
     page.click("Back")
     page.click("Move the group")
     page.submit("Deliver entries", "0")
-    page.sees("3 entries come again")
+    page.sees("3 entries are redelivered")
     page.submit("Deliver entries", ids[8])
     page.sees("5 entries are skipped")
     page.submit("To confirm", "workers")

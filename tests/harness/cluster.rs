@@ -27,9 +27,9 @@ pub struct Cluster {
     program: PathBuf,
 }
 
-/// A node with which the cluster was not founded.
+/// A node that is not one of the initial nodes.
 #[derive(Clone, Copy, Debug)]
-pub struct Outsider {
+pub struct ExtraNode {
     pub port: u16,
     pub http_port: u16,
     pub pid: u32,
@@ -57,7 +57,7 @@ impl Cluster {
 
     fn prepare(nodes: u16, tls: bool, program: PathBuf) -> Self {
         let offsets: Vec<u16> = (0..nodes).flat_map(|n| [n, n + 1000, n + 2000, n + 10_000]).collect();
-        let folder = TempDir::new().expect("a temporary folder");
+        let folder = TempDir::new().expect("a temporary directory");
         let (base, dev, restarted, pids) = (free_base(&offsets), None, Vec::new(), Vec::new());
         Self { base, nodes, tls, dev, restarted, pids, folder, program }
     }
@@ -101,7 +101,7 @@ impl Cluster {
             .stdout(Stdio::piped())
             .stderr(log)
             .spawn()
-            .expect("the binary is built: cargo xtask test sees to it");
+            .expect("the binary is built: run cargo xtask test");
         let stdout = dev.stdout.take().expect("stdout is piped");
         self.dev = Some(dev);
         let (sender, ready) = mpsc::channel();
@@ -115,7 +115,7 @@ impl Cluster {
             Some(pids) => self.pids = pids,
             None => {
                 let tail = tail(&self.folder.path().join("dev.log"));
-                panic!("the cluster did not get ready within a minute:\n{tail}");
+                panic!("the cluster was not ready within a minute:\n{tail}");
             }
         }
         assert_eq!(self.pids.len(), usize::from(self.nodes), "the report names every node's process");
@@ -153,11 +153,11 @@ impl Cluster {
         let text = fs::read_to_string(&path).expect("dev wrote it");
         let mut config: toml::Table = text.parse().expect("dev wrote TOML");
         change(&mut config);
-        fs::write(&path, config.to_string()).expect("the folder is ours");
+        fs::write(&path, config.to_string()).expect("the directory is ours");
     }
 
-    /// Starts a stopped node again with its data, as an operator would, and waits until it serves. The old
-    /// process has to end first, which after SIGTERM takes as long as its hand-over.
+    /// Starts a stopped node again with its data, as an operator would, and waits until it serves. The old process has
+    /// to exit first, which after SIGTERM takes as long as its leadership transfer.
     pub fn restart(&mut self, node: u16) {
         self.start_again(node);
         self.wait_for_service(node);
@@ -174,7 +174,7 @@ impl Cluster {
 
     /// Like [`restart`](Self::restart), but waits only until the node listens, not until it serves.
     pub fn start_again(&mut self, node: u16) {
-        self.wait_for_end(node);
+        self.wait_for_exit(node);
         let id = node + 1;
         let log = fs::File::options()
             .create(true)
@@ -193,15 +193,15 @@ impl Cluster {
         self.wait_until("the node listens", |cluster| Connection::open(cluster.port(node)).is_ok());
     }
 
-    /// Waits until the process of a node that was told to stop has ended.
+    /// Waits until the process of a node that was signalled to stop has exited.
     ///
     /// # Panics
     /// If that takes longer than half a minute.
-    pub fn wait_for_end(&mut self, node: u16) {
+    pub fn wait_for_exit(&mut self, node: u16) {
         let pid = self.pid(node);
         let deadline = Instant::now() + Duration::from_secs(30);
         while Path::new(&format!("/proc/{pid}")).exists() {
-            assert!(Instant::now() < deadline, "node {node} did not end");
+            assert!(Instant::now() < deadline, "node {node} did not exit");
             // A node started here is a child of this process, and stays a zombie until it is waited for.
             for child in &mut self.restarted {
                 let _ = child.try_wait();
@@ -220,19 +220,19 @@ impl Cluster {
     }
 
     /// Starts a node that could hold replicas, but does not belong to the cluster yet.
-    pub fn start_node(&mut self, id: u16) -> Outsider {
+    pub fn start_node(&mut self, id: u16) -> ExtraNode {
         let port = self.start_router_with(|config| {
             config.insert("node-id".to_owned(), i64::from(id).into());
             config.insert("role".to_owned(), "replica".into());
         });
         self.wait_until("the new node answers", |_| Connection::open(port).is_ok());
         let pid = self.restarted.last().expect("it was started last").id();
-        Outsider { port, http_port: port + 2000, pid }
+        ExtraNode { port, http_port: port + 2000, pid }
     }
 
     /// Kills a node that no longer belongs to the cluster.
-    pub fn end(&mut self, outsider: Outsider) {
-        for child in self.restarted.extract_if(.., |child| child.id() == outsider.pid) {
+    pub fn end(&mut self, extra: ExtraNode) {
+        for child in self.restarted.extract_if(.., |child| child.id() == extra.pid) {
             let mut child = child;
             let _ = child.kill();
             let _ = child.wait();
@@ -271,7 +271,7 @@ impl Cluster {
         }
         change(&mut config);
         let path = self.data().join(format!("router-{port}.toml"));
-        fs::write(&path, config.to_string()).expect("the folder is ours");
+        fs::write(&path, config.to_string()).expect("the directory is ours");
         let log_path = self.data().join(format!("router-{port}.log"));
         let log = fs::File::create(&log_path).expect("a log");
         let child = Command::new(&self.program)
@@ -282,7 +282,7 @@ impl Cluster {
             .spawn()
             .expect("the binary is built");
         self.restarted.push(child);
-        let listens = self.comes_true(|_| Connection::open(port).is_ok());
+        let listens = self.poll_until(|_| Connection::open(port).is_ok());
         assert!(listens, "the node at port {port} does not listen:\n{}", tail(&log_path));
         port
     }
@@ -291,7 +291,7 @@ impl Cluster {
         Connection::open(self.port(node)).unwrap_or_else(|error| panic!("node {node}: {error}"))
     }
 
-    /// The output of `rivermark cluster status --format json`, asked of a node.
+    /// The output of `rivermark cluster status --format json` for a node.
     pub fn status(&self, node: u16) -> serde_json::Value {
         let output = Command::new(binary())
             .args(["cluster", "status", "--format", "json", "--address"])
@@ -302,7 +302,7 @@ impl Cluster {
         serde_json::from_slice(&output.stdout).expect("status is JSON")
     }
 
-    /// The output of `rivermark doctor --format json`, or `None` if this node cannot be asked.
+    /// The output of `rivermark doctor --format json`, or `None` if this node is unreachable.
     pub fn doctor(&self, node: u16) -> Option<serde_json::Value> {
         doctor(self.http_port(node))
     }
@@ -310,9 +310,9 @@ impl Cluster {
     /// Checks that all replicas of every shard hold the same state, and that none is missing.
     ///
     /// # Panics
-    /// If two differ, or if one gives no digest within 30 seconds.
+    /// If two differ, or if one returns no digest within 30 seconds.
     pub fn assert_replicas_agree(&self) {
-        self.wait_until("all replicas give their digest", |cluster| {
+        self.wait_until("all replicas return a digest", |cluster| {
             let Some(report) = cluster.doctor(0) else { return false };
             assert_eq!(report["replicas_differ"], false, "{report:#}");
             let shards = report["shards"].as_array().map(Vec::as_slice).unwrap_or_default();
@@ -329,15 +329,15 @@ impl Cluster {
     ///
     /// # Panics
     /// If that takes longer than half a minute.
-    pub fn wait_until_sound(&self) {
+    pub fn wait_until_healthy(&self) {
         let mut report = None;
-        let is_sound = self.comes_true(|cluster| {
+        let is_sound = self.poll_until(|cluster| {
             report = (0..cluster.nodes).find_map(|node| cluster.doctor(node));
             report.as_ref().is_some_and(|report| report["is_sound"] == true)
         });
         assert!(
             is_sound,
-            "the cluster is not sound: {:?}",
+            "the cluster is not healthy: {:?}",
             report.map(|report| report["findings"].to_string())
         );
     }
@@ -345,12 +345,12 @@ impl Cluster {
     /// Waits for a condition for at most 30 seconds.
     ///
     /// # Panics
-    /// If it does not come true.
+    /// If the condition is not met in time.
     pub fn wait_until(&self, what: &str, condition: impl FnMut(&Self) -> bool) {
-        assert!(self.comes_true(condition), "waited in vain: {what}");
+        assert!(self.poll_until(condition), "timed out waiting until: {what}");
     }
 
-    fn comes_true(&self, mut condition: impl FnMut(&Self) -> bool) -> bool {
+    fn poll_until(&self, mut condition: impl FnMut(&Self) -> bool) -> bool {
         let deadline = Instant::now() + Duration::from_secs(30);
         while !condition(self) {
             if Instant::now() >= deadline {
@@ -363,14 +363,14 @@ impl Cluster {
 
     /// Kills every process and forgets it; the data stays.
     pub fn kill_all(&mut self) {
-        self.end_processes();
+        self.kill_processes();
         // A killed process holds its ports until the kernel has cleaned it up.
         self.wait_until("the nodes are gone", |cluster| {
             cluster.pids.iter().all(|pid| !Path::new(&format!("/proc/{pid}")).exists())
         });
     }
 
-    fn end_processes(&mut self) {
+    fn kill_processes(&mut self) {
         // No process ids are known if `dev` did not get that far; its nodes then end with it.
         for node in 0..u16::try_from(self.pids.len()).expect("as many as nodes") {
             self.kill(node);
@@ -395,7 +395,7 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         if std::thread::panicking() {
             // A second panic would abort the process and hide the message of the first.
-            self.end_processes();
+            self.kill_processes();
             return;
         }
         let report = (0..self.nodes).find_map(|node| self.doctor(node));
@@ -434,7 +434,7 @@ pub fn text_of(reply: &Reply) -> String {
     reply.text().unwrap_or_else(|| panic!("not a string: {reply:?}"))
 }
 
-/// The end of a log.
+/// The last few kilobytes of a log.
 fn tail(path: &Path) -> String {
     let log = fs::read(path).unwrap_or_default();
     String::from_utf8_lossy(&log[log.len().saturating_sub(4000)..]).into_owned()

@@ -8,44 +8,44 @@ use crate::cluster::doctor;
 use crate::ports::free_base;
 use crate::resp::Connection;
 
-/// The names of the composition's services.
+/// The names of the Compose services.
 pub const SERVICES: [&str; 4] = ["node-1", "node-2", "node-3", "router"];
 
 /// How long containers may take to become healthy.
-const HEALTHY_WITHIN: Duration = Duration::from_secs(120);
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Three nodes and a router in containers, under a project name of their own.
 pub struct Compose {
     project: String,
     base: u16,
-    changes: Option<Changes>,
+    changes: Option<Overrides>,
 }
 
-/// Changes to the composition.
+/// Overrides for the Compose file.
 #[derive(Debug)]
-pub struct Changes {
-    /// A file that docker-compose merges into the composition.
+pub struct Overrides {
+    /// A file that docker-compose merges into the base file.
     pub file: PathBuf,
     /// Variables that this file uses.
     pub variables: Vec<(String, String)>,
 }
 
 impl Compose {
-    /// Starts the composition with new volumes, and waits until every service is healthy.
+    /// Starts the project with new volumes, and waits until every service is healthy.
     ///
     /// # Panics
     /// If docker-compose fails, or a service is not healthy within two minutes.
     pub fn start(image: &str) -> Self {
-        Self::start_changed(image, None)
+        Self::start_with_overrides(image, None)
     }
 
-    /// Like [`start`](Self::start), with changes to the composition.
-    pub fn start_changed(image: &str, changes: Option<Changes>) -> Self {
+    /// Like [`start`](Self::start), with overrides.
+    pub fn start_with_overrides(image: &str, changes: Option<Overrides>) -> Self {
         let base = free_base(&[0, 1, 2, 3, 2000, 2001, 2002, 2003]);
-        let composition = Self { project: format!("rivermark-test-{base}"), base, changes };
-        expect_success("docker-compose", &composition.compose(image, &["up", "-d"]));
-        composition.wait_until_healthy(&SERVICES);
-        composition
+        let cluster = Self { project: format!("rivermark-test-{base}"), base, changes };
+        expect_success("docker-compose", &cluster.compose(image, &["up", "-d"]));
+        cluster.wait_until_healthy(&SERVICES);
+        cluster
     }
 
     /// The published RESP port of a service, by its index in [`SERVICES`].
@@ -89,7 +89,7 @@ impl Compose {
     /// # Panics
     /// If one is not healthy within two minutes.
     pub fn wait_until_healthy(&self, services: &[&str]) {
-        let deadline = Instant::now() + HEALTHY_WITHIN;
+        let deadline = Instant::now() + HEALTH_TIMEOUT;
         for service in services {
             while self.health(service) != "healthy" {
                 assert!(
@@ -129,7 +129,7 @@ impl Compose {
     fn compose(&self, image: &str, arguments: &[&str]) -> Output {
         let mut command = Command::new("docker-compose");
         command.arg("--project-name").arg(&self.project).arg("--file").arg(file());
-        if let Some(Changes { file, variables }) = &self.changes {
+        if let Some(Overrides { file, variables }) = &self.changes {
             command.arg("--file").arg(file).envs(variables.iter().cloned());
         }
         // A busy engine may be slow.

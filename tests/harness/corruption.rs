@@ -22,8 +22,8 @@ pub fn all_vote(status: &serde_json::Value) -> bool {
     })
 }
 
-/// Flips a bit in some file or, now and then, cuts a file short. Every kind of file is equally likely.
-/// Returns a description of the damage.
+/// Flips a bit in some file or, now and then, truncates a file. Every kind of file is equally likely. Returns a
+/// description of the damage.
 pub fn damage(folder: &Path, random: &mut StdRng) -> String {
     let mut files = Vec::new();
     collect(folder, &mut files);
@@ -38,16 +38,16 @@ pub fn damage(folder: &Path, random: &mut StdRng) -> String {
     if random.random_bool(0.15) {
         let length = random.random_range(0..bytes.len());
         file.set_len(length as u64).expect("it can be cut");
-        return format!("{name} cut from {} to {length} bytes", bytes.len());
+        return format!("{name} truncated from {} to {length} bytes", bytes.len());
     }
-    let at = place(&bytes, random);
+    let at = choose_offset(&bytes, random);
     let bit = random.random_range(0..8);
     file.write_all_at(&[bytes[at] ^ (1 << bit)], at as u64).expect("it can be written");
     format!("{name} byte {at} bit {bit}")
 }
 
 /// Chooses a position, usually where something is written, because log files are mostly zeros.
-fn place(bytes: &[u8], random: &mut StdRng) -> usize {
+fn choose_offset(bytes: &[u8], random: &mut StdRng) -> usize {
     let used: Vec<usize> = (0..bytes.len())
         .step_by(PAGE_BYTES)
         .filter(|start| bytes[*start..bytes.len().min(start + PAGE_BYTES)].iter().any(|byte| *byte != 0))
@@ -64,7 +64,7 @@ fn place(bytes: &[u8], random: &mut StdRng) -> usize {
 }
 
 fn collect(folder: &Path, files: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(folder).expect("a folder of the node") {
+    for entry in fs::read_dir(folder).expect("a directory of the node") {
         let path = entry.expect("an entry").path();
         if path.is_dir() {
             collect(&path, files);

@@ -1,5 +1,5 @@
-//! What every black-box test needs: real servers on free ports, and a client that shows replies exactly as
-//! they were sent.
+//! The harness for black-box tests: real servers on free ports, and a client that returns replies exactly as they were
+//! sent. Start reading at [`Cluster`] and [`Connection`].
 
 mod clock;
 pub mod cluster;
@@ -11,7 +11,7 @@ pub mod redis_server;
 pub mod resp;
 
 pub use clock::SystemClock;
-pub use cluster::{Cluster, Outsider};
+pub use cluster::{Cluster, ExtraNode};
 pub use compose::Compose;
 pub use redis_server::{Flavor, RedisServer};
 pub use resp::{Connection, Reply};

@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 use rand::Rng;
 
 /// The ports that this process has handed out. Each is held until the process ends, by a listener on the same
-/// port of [`HELD_AT`].
-static HELD: Mutex<Vec<TcpListener>> = Mutex::new(Vec::new());
+/// port of [`RESERVATION_ADDRESS`].
+static RESERVED: Mutex<Vec<TcpListener>> = Mutex::new(Vec::new());
 /// A loopback address on which no node listens. Tests take a port here first, so that no other test can take
 /// it before a node has bound it. `tests/clients/conftest.py` does the same.
-const HELD_AT: &str = "127.0.0.2";
+const RESERVATION_ADDRESS: &str = "127.0.0.2";
 
 /// The ports of the nodes whose data is in `tests/released`, which know each other by them.
-const OF_RELEASED_DATA: std::ops::RangeInclusive<u16> = 16_479..=16_481;
+const RELEASED_DATA_PORTS: std::ops::RangeInclusive<u16> = 16_479..=16_481;
 
 /// Waits until no other test, in any process, uses the ports of the data in `tests/released`. They are
 /// reserved until the result is dropped.
@@ -24,9 +24,11 @@ const OF_RELEASED_DATA: std::ops::RangeInclusive<u16> = 16_479..=16_481;
 pub fn lock_released_ports() -> TcpListener {
     let deadline = Instant::now() + Duration::from_secs(300);
     loop {
-        match TcpListener::bind((HELD_AT, *OF_RELEASED_DATA.start())) {
+        match TcpListener::bind((RESERVATION_ADDRESS, *RELEASED_DATA_PORTS.start())) {
             Ok(lock) => return lock,
-            Err(error) => assert!(Instant::now() < deadline, "cannot reserve {OF_RELEASED_DATA:?}: {error}"),
+            Err(error) => {
+                assert!(Instant::now() < deadline, "cannot reserve {RELEASED_DATA_PORTS:?}: {error}")
+            }
         }
         std::thread::sleep(Duration::from_millis(100));
     }
@@ -39,13 +41,13 @@ pub fn lock_released_ports() -> TcpListener {
 pub fn free_base(offsets: &[u16]) -> u16 {
     for _ in 0..1000 {
         let base = rand::rng().random_range(12_000..22_000u16);
-        if offsets.iter().any(|offset| OF_RELEASED_DATA.contains(&(base + offset))) {
+        if offsets.iter().any(|offset| RELEASED_DATA_PORTS.contains(&(base + offset))) {
             continue;
         }
-        let hold = |offset: &u16| TcpListener::bind((HELD_AT, base + offset)).ok();
+        let hold = |offset: &u16| TcpListener::bind((RESERVATION_ADDRESS, base + offset)).ok();
         let Some(held) = offsets.iter().map(hold).collect::<Option<Vec<_>>>() else { continue };
         if offsets.iter().all(|offset| TcpListener::bind(("127.0.0.1", base + offset)).is_ok()) {
-            HELD.lock().unwrap_or_else(PoisonError::into_inner).extend(held);
+            RESERVED.lock().unwrap_or_else(PoisonError::into_inner).extend(held);
             return base;
         }
     }

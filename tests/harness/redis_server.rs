@@ -80,7 +80,7 @@ impl RedisServer {
 }
 
 fn spawn(command: &mut Command, port: u16) -> Child {
-    let child = command.spawn().expect("the server is installed: cargo xtask test sees to it");
+    let child = command.spawn().expect("the server is installed: run cargo xtask test");
     let deadline = Instant::now() + Duration::from_secs(10);
     while TcpStream::connect(("127.0.0.1", port)).is_err() {
         assert!(Instant::now() < deadline, "{} does not answer", command.get_program().display());

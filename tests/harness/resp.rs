@@ -1,4 +1,4 @@
-//! A client that hides nothing: it sends bytes and returns replies as they are, in both protocols.
+//! A raw RESP client: it sends bytes and returns replies unchanged, in both protocols.
 
 use std::fmt;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -160,7 +160,7 @@ impl Connection {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         if !line.ends_with(b"\r\n") {
-            return Err(invalid("a line without its end"));
+            return Err(invalid("a line without CRLF"));
         }
         line.truncate(line.len() - 2);
         Ok(String::from_utf8_lossy(&line).into_owned())
@@ -171,7 +171,7 @@ impl Connection {
         let mut bytes = vec![0; length + 2];
         self.reader.read_exact(&mut bytes)?;
         if !bytes.ends_with(b"\r\n") {
-            return Err(invalid("a bulk string without its end"));
+            return Err(invalid("a bulk string without CRLF"));
         }
         bytes.truncate(length);
         Ok(Reply::Bulk(bytes))

@@ -17,16 +17,16 @@ impl Client {
     }
 
     /// The reply may be an error.
-    pub fn ask(&mut self, line: &str) -> Reply {
+    pub fn send(&mut self, line: &str) -> Reply {
         self.connection.command(&line.split(' ').collect::<Vec<_>>()).expect("the server answers")
     }
 
     pub fn text(&mut self, line: &str) -> String {
-        self.ask(line).text().unwrap_or_default()
+        self.send(line).text().unwrap_or_default()
     }
 
     pub fn number(&mut self, line: &str) -> i64 {
-        number(&self.ask(line))
+        number(&self.send(line))
     }
 
     /// Runs commands that are separated by semicolons and must succeed.
@@ -56,33 +56,33 @@ impl Client {
         version.split('.').map(|part| part.parse::<u32>().expect("a number")).ge([major, minor])
     }
 
-    /// All that a program can learn about a stream, except for times.
-    fn facts(&mut self, key: &str) -> BTreeMap<String, Reply> {
-        let mut facts = fields(&self.ask(&format!("XINFO STREAM {key}")));
+    /// Everything that a client can read about a stream, except for times.
+    fn properties(&mut self, key: &str) -> BTreeMap<String, Reply> {
+        let mut properties = fields(&self.send(&format!("XINFO STREAM {key}")));
         // The layout in memory and idempotent ids are not copied.
-        facts.retain(|name, _| !name.starts_with("radix") && !name.contains("ids-"));
-        facts.insert("entries".to_owned(), self.ask(&format!("XRANGE {key} - +")));
-        for group in self.ask(&format!("XINFO GROUPS {key}")).items().iter().map(fields) {
+        properties.retain(|name, _| !name.starts_with("radix") && !name.contains("ids-"));
+        properties.insert("entries".to_owned(), self.send(&format!("XRANGE {key} - +")));
+        for group in self.send(&format!("XINFO GROUPS {key}")).items().iter().map(fields) {
             let name = group["name"].text().expect("a name");
-            // The rules for the lag differ by version. What it is computed from is compared.
+            // The rules for the lag differ by version, so compare the values from which it is computed.
             let stored = group.into_iter().filter(|(field, _)| field != "lag");
-            facts.extend(stored.map(|(field, value)| (format!("{name} {field}"), value)));
-            for row in self.ask(&format!("XPENDING {key} {name} - + 1000000")).items() {
+            properties.extend(stored.map(|(field, value)| (format!("{name} {field}"), value)));
+            for row in self.send(&format!("XPENDING {key} {name} - + 1000000")).items() {
                 let [id, owner, _, deliveries] = row.items() else { panic!("{row:?}") };
-                facts.insert(format!("{name} {id:?} of {owner:?}"), deliveries.clone());
+                properties.insert(format!("{name} {id:?} of {owner:?}"), deliveries.clone());
             }
-            for consumer in self.ask(&format!("XINFO CONSUMERS {key} {name}")).items().iter().map(fields) {
-                facts.insert(format!("{name} {:?}", consumer["name"]), consumer["pending"].clone());
+            for consumer in self.send(&format!("XINFO CONSUMERS {key} {name}")).items().iter().map(fields) {
+                properties.insert(format!("{name} {:?}", consumer["name"]), consumer["pending"].clone());
             }
         }
-        facts
+        properties
     }
 
     /// The first fact about a stream that the copy lacks. Newer versions may know more facts.
     pub fn difference(&mut self, copy: &mut Self, key: &str) -> Option<String> {
-        let copied = copy.facts(key);
+        let copied = copy.properties(key);
         let (name, value) =
-            self.facts(key).into_iter().find(|(name, value)| copied.get(name) != Some(value))?;
+            self.properties(key).into_iter().find(|(name, value)| copied.get(name) != Some(value))?;
         Some(format!(
             "{key}, {name}: {:.300} became {:.300}",
             format!("{value:?}"),
@@ -108,7 +108,7 @@ pub fn number(reply: &Reply) -> i64 {
     *number
 }
 
-/// A redis-server and a Rivermark node with a client for each, and what keeps the two running.
+/// A client for a redis-server, a client for a Rivermark node, and the handles that keep both servers running.
 pub fn both_sides() -> (Client, Client, (RedisServer, Cluster)) {
     let (server, cluster) = (RedisServer::start(&[]), Cluster::start(1, 2));
     (Client::open(server.port()), Client::open(cluster.port(0)), (server, cluster))
@@ -118,7 +118,7 @@ pub fn both_sides() -> (Client, Client, (RedisServer, Cluster)) {
 pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(120);
     while !condition() {
-        assert!(Instant::now() < deadline, "waited in vain: {what}");
+        assert!(Instant::now() < deadline, "timed out waiting for: {what}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }

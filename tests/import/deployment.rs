@@ -1,4 +1,4 @@
-//! The ways in which a Redis is run, and what goes wrong with each.
+//! Redis deployment types, and the faults that can be injected into each.
 
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -14,7 +14,7 @@ pub enum Deployment {
     Single(RedisServer),
     /// The import reads the replica, which is the second server.
     Replica([RedisServer; 2], Link),
-    /// The import reads through an address that follows the leader, which is the first server.
+    /// The import reads through an address that follows the primary, which is the first server.
     Failover {
         servers: [RedisServer; 2],
         replication: Link,
@@ -56,7 +56,7 @@ impl Deployment {
         }
     }
 
-    /// Where the import reads.
+    /// The port that the import reads from.
     pub fn port(&self) -> u16 {
         match self {
             Self::Single(server) | Self::Replica([_, server], _) => server.port(),
@@ -65,17 +65,17 @@ impl Deployment {
         }
     }
 
-    /// Asks where programs write.
-    pub fn ask(&self, line: &str) -> Reply {
+    /// Sends a command to the server that applications write to.
+    pub fn send(&self, line: &str) -> Reply {
         match self {
-            Self::Single(leader)
-            | Self::Replica([leader, _], _)
-            | Self::Failover { servers: [leader, _], .. } => Client::open(leader.port()).ask(line),
-            Self::Cluster { cluster, .. } => cluster.ask(line),
+            Self::Single(primary)
+            | Self::Replica([primary, _], _)
+            | Self::Failover { servers: [primary, _], .. } => Client::open(primary.port()).send(line),
+            Self::Cluster { cluster, .. } => cluster.send(line),
         }
     }
 
-    /// Does something that loses no data and must not stop the import.
+    /// Performs a maintenance step that loses no data and must not stop the import.
     pub fn maintain(&mut self, random: &mut StdRng) {
         match self {
             Self::Cluster { cluster, migration, replica } => match *migration {
@@ -90,12 +90,12 @@ impl Deployment {
                     *migration = (cluster.owner(tag) != to).then(|| cluster.begin_migration(tag, to));
                 }
             },
-            _ if random.random_ratio(1, 4) => drop(self.ask("SAVE")),
+            _ if random.random_ratio(1, 4) => drop(self.send("SAVE")),
             _ => {}
         }
     }
 
-    /// Returns what was done.
+    /// Injects a fault, and returns its description.
     pub fn disrupt(&mut self, random: &mut StdRng) -> &'static str {
         match (self, random.random_range(0..3)) {
             (Self::Single(server), 0) => {
@@ -117,7 +117,7 @@ impl Deployment {
                 servers[0].kill();
                 servers.swap(0, 1);
                 Client::open(servers[0].port()).run("REPLICAOF NO ONE");
-                [&address, &replication].into_iter().for_each(|link| link.lead_to(servers[0].port()));
+                [&address, &replication].into_iter().for_each(|link| link.route_to(servers[0].port()));
                 replication.hold(false);
                 servers[1].restart();
                 replicate(&servers[1], replication);
@@ -128,7 +128,7 @@ impl Deployment {
                 cluster.settle();
                 if choice == 0 {
                     let done = restart(&mut cluster.servers[1], random);
-                    cluster.client(1).ask("CONFIG SET cluster-allow-replica-migration no");
+                    cluster.client(1).send("CONFIG SET cluster-allow-replica-migration no");
                     cluster.settle();
                     return done;
                 }
@@ -143,8 +143,8 @@ fn take_over(cluster: &RedisCluster, replica: &mut usize) -> &'static str {
     promoted.run("CLUSTER FAILOVER TAKEOVER");
     *replica = 3 - *replica;
     let mut demoted = cluster.client(*replica);
-    wait_until("the old leader follows", || {
-        !demoted.ask(&format!("CLUSTER REPLICATE {}", promoted.text("CLUSTER MYID"))).is_error()
+    wait_until("the old primary is a replica", || {
+        !demoted.send(&format!("CLUSTER REPLICATE {}", promoted.text("CLUSTER MYID"))).is_error()
     });
     await_link(demoted.port);
     cluster.settle();
@@ -155,18 +155,18 @@ fn restart(server: &mut RedisServer, random: &mut StdRng) -> &'static str {
     let done = ["restart with all data", "restart from the last snapshot", "restart without data"]
         [random.random_range(0..3)];
     if done.contains("all") {
-        Client::open(server.port()).ask("SAVE");
+        Client::open(server.port()).send("SAVE");
     } else if done.contains("without") {
         let _ = std::fs::remove_file(server.directory().join("dump.rdb"));
     }
     server.restart();
-    wait_until("the server has loaded", || !Client::open(server.port()).ask("DBSIZE").is_error());
+    wait_until("the server has loaded", || !Client::open(server.port()).send("DBSIZE").is_error());
     done
 }
 
 fn replicate(replica: &RedisServer, link: &Link) {
     let command = format!("REPLICAOF 127.0.0.1 {}", link.port);
-    wait_until("the server has loaded", || !Client::open(replica.port()).ask(&command).is_error());
+    wait_until("the server has loaded", || !Client::open(replica.port()).send(&command).is_error());
     await_link(replica.port());
 }
 

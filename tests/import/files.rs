@@ -8,7 +8,7 @@ use rivermark_tests::{Cluster, Flavor, RedisServer};
 use crate::client::{Client, number, wait_until};
 use crate::program::Import;
 
-/// Keys of each type and encoding, and records that are no keys. A server refuses what it does not know.
+/// Keys of each type and encoding, and records that are not keys. Errors for unsupported commands are ignored.
 fn add_other_keys(old: &mut Client) -> i64 {
     let long = "x".repeat(9000);
     let script = format!(
@@ -18,7 +18,7 @@ fn add_other_keys(old: &mut Client) -> i64 {
          HEXPIRE large-fields 9999 FIELDS 1 f;ARSET array 7 a 12 1.5 {long};ARINSERT array z;EXPIRE set 9999;\
          CONFIG SET maxmemory-policy allkeys-lfu"
     );
-    script.split(';').for_each(|line| drop(old.ask(line)));
+    script.split(';').for_each(|line| drop(old.send(line)));
     let function = "#!lua name=f\nredis.register_function('f', function() return 1 end)";
     old.connection.command(&["FUNCTION", "LOAD", function]).expect("a reply");
     old.number("DBSIZE")
@@ -34,28 +34,29 @@ fn a_dump_is_imported(flavor: Flavor) {
          XREADGROUP GROUP g alice COUNT 120 STREAMS orders >; XCLAIM orders g bob 0 110-0 IDLE 3600000 RETRYCOUNT 9;
          XDEL orders 200-0 1500-0; XGROUP CREATE empty g $ MKSTREAM; SELECT 3; XADD three 1-1 f v; SELECT 0",
     );
-    old.ask("XNACK orders g FAIL IDS 1 7-0");
+    old.send("XNACK orders g FAIL IDS 1 7-0");
     old.run("XADD brief 1-1 f v; PEXPIRE brief 500; SAVE");
     wait_until("a stream has expired", || old.number("EXISTS brief") == 0);
     let line = format!("{} --to 127.0.0.1:{}", server.directory().join("dump.rdb").display(), new.port);
 
-    Import::start(&format!("{line} --dry-run"), &[]).ends(0, &["Would copy 3 streams, 1,500 entries"]);
-    let printed =
-        Import::start(&line, &[]).ends(0, &["It was saved", "Equal: 3 streams, 1,500 entries, 2 groups"]);
+    Import::start(&format!("{line} --dry-run"), &[]).exits_with(0, &["Would copy 3 streams, 1,500 entries"]);
+    let printed = Import::start(&line, &[])
+        .exits_with(0, &["The file was saved", "Equal: 3 streams, 1,500 entries, 2 groups"]);
     let counts =
         printed.lines().filter(|line| line.contains(" of type ")).map(|line| line.split_whitespace().next());
     assert_eq!(counts.flatten().flat_map(str::parse::<i64>).sum::<i64>(), others);
     old.assert_copied(&mut new, "orders empty");
     assert!((6600..=7202).contains(&new.number("TTL orders")));
-    assert!(number(&new.ask("XPENDING orders g 110 110 1").items()[0].items()[2]) >= 3_598_000);
-    Import::start(&format!("{line} --check=sample"), &[]).ends(0, &["Equal"]);
-    Import::start(&format!("{line} --db 3 --to-db 5"), &[]).ends(0, &["database 0, which was not selected"]);
+    assert!(number(&new.send("XPENDING orders g 110 110 1").items()[0].items()[2]) >= 3_598_000);
+    Import::start(&format!("{line} --check=sample"), &[]).exits_with(0, &["Equal"]);
+    Import::start(&format!("{line} --db 3 --to-db 5"), &[])
+        .exits_with(0, &["database 0, which was not selected"]);
     new.run("SELECT 5");
     assert_eq!(new.number("XLEN three"), 1);
 }
 
 #[test]
-fn a_dump_of_the_distribution_is_imported() {
+fn a_dump_from_the_distributions_redis_is_imported() {
     a_dump_is_imported(Flavor::Distribution);
 }
 
@@ -70,7 +71,7 @@ fn a_dump_of_valkey_is_imported() {
 }
 
 #[test]
-fn files_that_cannot_be_imported_write_nothing_and_name_their_cure() {
+fn invalid_files_write_nothing_and_suggest_a_fix() {
     let (server, cluster) = (RedisServer::start(&[]), Cluster::start(1, 1));
     let (mut old, mut new) = (Client::open(server.port()), Client::open(cluster.port(0)));
     old.run("CONFIG SET rdbcompression no; XADD s 1-0 f precious; SAVE");
@@ -92,9 +93,9 @@ fn files_that_cannot_be_imported_write_nothing_and_name_their_cure() {
     for (arguments, expected) in [
         (&["cut.rdb"][..], "cut.rdb is truncated"),
         (&["flipped.rdb"], "its checksum is invalid"),
-        (&["a.rdb.gz"], "Unpack a compressed file"),
+        (&["a.rdb.gz"], "decompress it first"),
         (&["missing.rdb"], "cannot read missing.rdb"),
-        (&["."], "name the RDB file itself"),
+        (&["."], "specify the RDB file itself"),
         (&["dump.rdb", "--follow"], "remove --follow"),
     ] {
         let (status, error) = run(&[&["import", &to], arguments].concat());

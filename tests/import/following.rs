@@ -12,7 +12,7 @@ use crate::client::{Client, both_sides, wait_until};
 use crate::link::Link;
 use crate::program::{Import, import};
 
-/// Programs at the source: a step every millisecond until they are stopped or dropped.
+/// Simulates applications at the source: a step every millisecond until it is stopped or dropped.
 pub struct Load {
     running: Sender<()>,
     thread: JoinHandle<Instant>,
@@ -63,29 +63,29 @@ fn changes_arrive_while_following_and_claims_at_the_switch() {
     }
     old.run("XCLAIM s g c 0 12-0");
     running.press_enter();
-    running.ends(0, &["Equal: 4 streams", "Start producers and consumers"]);
+    running.exits_with(0, &["Equal: 4 streams", "Start producers and consumers"]);
     old.assert_copied(&mut new, "s again lower renamed");
     assert_eq!([new.number("EXISTS gone"), new.number("TTL s")], [0, -1]);
 }
 
 #[test]
-fn a_forgotten_producer_is_named_and_waited_for() {
+fn a_running_producer_is_reported_and_awaited() {
     let (mut old, mut new, _servers) = both_sides();
     old.run("XADD calm 1-0 f v; XADD busy 1-0 f v");
     let load = Load::start(old.port, |client, _| client.run("XADD busy * f v"));
-    // The rate makes the check last long enough for the producer to get a turn.
+    // The rate makes the check last long enough for the producer to write during it.
     old.fill("calm", 2..=100);
-    import(&old, &new, "--rate 300kB").ends(2, &[r#"still changing ("busy")"#, "--follow"]);
+    import(&old, &new, "--rate 300kB").exits_with(2, &[r#"still changing ("busy")"#, "--follow"]);
     let mut running = import(&old, &new, "--follow");
     running.press_enter();
     running.prints(r#"The source is still changing: "busy"."#);
     load.stop();
     running.press_enter();
-    running.ends(0, &["Equal"]);
+    running.exits_with(0, &["Equal"]);
     old.assert_copied(&mut new, "calm busy");
 }
 
-/// One of the things that programs do, to one of six streams. Many of these commands fail, which is part of it.
+/// A random command for one of six streams. Many of these commands fail, which is intended.
 fn random_command(random: &mut StdRng, step: u64) -> String {
     let (key, group, consumer) =
         (random.random_range(0..6), random.random_range(0..2), random.random_range(0..3));
@@ -117,7 +117,7 @@ fn random_changes_survive_a_broken_link_and_a_dead_node() {
     running.prints("press Enter");
     let mut random = StdRng::seed_from_u64(1);
     let load =
-        Load::start(old.port, move |client, step| drop(client.ask(&random_command(&mut random, step))));
+        Load::start(old.port, move |client, step| drop(client.send(&random_command(&mut random, step))));
     for breaks in 1..=2 {
         link.allow(40_000);
         wait_until("a retry", || {
@@ -128,15 +128,15 @@ fn random_changes_survive_a_broken_link_and_a_dead_node() {
     link.allow(i64::MAX);
     load.stop();
     running.press_enter();
-    running.ends(0, &["Equal"]);
+    running.exits_with(0, &["Equal"]);
 
     new.run("CONFIG SET cluster-redirects no");
-    wait_until("no redirects", || (0..6).all(|key| !new.ask(&format!("XLEN {key}")).is_error()));
+    wait_until("no redirects", || (0..6).all(|key| !new.send(&format!("XLEN {key}")).is_error()));
     for (key, group) in (0..6).flat_map(|key| [(key, 0), (key, 1)]) {
-        // Pending entries whose data is deleted need not come along.
-        for row in old.ask(&format!("XPENDING {key} {group} - + 100000")).items() {
+        // Pending entries whose data is deleted need not be copied.
+        for row in old.send(&format!("XPENDING {key} {group} - + 100000")).items() {
             let id = row.items()[0].text().expect("an id");
-            if old.ask(&format!("XRANGE {key} {id} {id}")).items().is_empty() {
+            if old.send(&format!("XRANGE {key} {id} {id}")).items().is_empty() {
                 old.run(&format!("XACK {key} {group} {id}"));
                 new.run(&format!("XACK {key} {group} {id}"));
             }

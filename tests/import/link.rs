@@ -1,4 +1,4 @@
-//! A link to a server. It can go silent, go down in the middle of a reply, or lead to another server.
+//! A TCP proxy to a server. It can stall, drop in the middle of a reply, or switch to another server.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -27,7 +27,7 @@ impl Link {
     pub fn to(server: u16) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let link = Self { port: listener.local_addr().expect("an address").port(), state: Arc::default() };
-        link.lead_to(server);
+        link.route_to(server);
         link.allow(i64::MAX);
         let state = Arc::clone(&link.state);
         std::thread::spawn(move || {
@@ -59,7 +59,7 @@ impl Link {
     }
 
     /// Applies to new connections.
-    pub fn lead_to(&self, server: u16) {
+    pub fn route_to(&self, server: u16) {
         self.state.server.store(server, SeqCst);
     }
 }

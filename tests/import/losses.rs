@@ -1,4 +1,4 @@
-//! When the source loses data, the copy may be the only one. When it is out of date, it must not pass for idle.
+//! When the source loses data, the copy may be the only one. When it is out of date, it must not be mistaken for idle.
 
 use rivermark_tests::{Cluster, RedisServer};
 
@@ -7,7 +7,7 @@ use crate::link::Link;
 use crate::program::{Import, import};
 
 const STOPPED: [&str; 3] =
-    ["the source seems to have lost data", "has removed none of it", "The choices are"];
+    ["the source seems to have lost data", "has deleted none of that data", "You can:"];
 
 fn follow(old: &Client, new: &Client, options: &str) -> Import {
     let mut running = import(old, new, &format!("--follow {options}"));
@@ -28,9 +28,9 @@ fn a_source_that_restarts_empty_or_is_flushed_stops_the_import() {
             server.restart();
             old = Client::open(server.port());
         }
-        let printed = running.ends(2, &[&STOPPED[..], &[cause, r#"2 streams: "a", "b""#]].concat());
+        let printed = running.exits_with(2, &[&STOPPED[..], &[cause, r#"2 streams: "a", "b""#]].concat());
         assert!(!printed.contains("Start producers"));
-        import(&old, &new, options).ends(2, &["No streams found"]);
+        import(&old, &new, options).exits_with(2, &["No streams found"]);
         assert_eq!([new.number("XLEN a"), new.number("XLEN b")], [5, 5]);
     }
 }
@@ -45,12 +45,12 @@ fn without_info_no_stream_is_deleted() {
     old.run("DEL gone");
     running.prints(r#"Left alone: "gone""#);
     server.restart();
-    running.ends(2, &["withholds INFO", "may have restarted"]);
+    running.exits_with(2, &["does not allow INFO", "may have restarted"]);
     assert_eq!([new.number("XLEN s"), new.number("XLEN gone")], [5, 5]);
 }
 
 #[test]
-fn entries_that_an_older_snapshot_lacks_are_not_taken_for_deleted() {
+fn entries_missing_from_an_older_snapshot_are_not_treated_as_deleted() {
     let (mut old, mut new, (mut server, _cluster)) = both_sides();
     old.run("XADD s 1-0 f v; XADD calm 1-0 f v; SAVE");
     let link = Link::to(old.port);
@@ -58,33 +58,33 @@ fn entries_that_an_older_snapshot_lacks_are_not_taken_for_deleted() {
         Import::start(&format!("127.0.0.1:{} --to 127.0.0.1:{} --follow", link.port, new.port), &[]);
     running.prints("press Enter");
     server.restart();
-    running.prints("has restarted, or was replaced. It still has all that was copied");
+    running.prints("has restarted, or was replaced. No copied data was lost");
     Client::open(old.port).fill("s", 2..=3);
     wait_until("the entries are copied", || new.number("XLEN s") == 3);
 
     // By the time that the import is back, the stream has grown past the copy.
-    link.lead_to(0);
+    link.route_to(0);
     server.restart();
-    wait_until("the snapshot is loaded", || !Client::open(old.port).ask("XLEN s").is_error());
+    wait_until("the snapshot is loaded", || !Client::open(old.port).send("XLEN s").is_error());
     Client::open(old.port).fill("s", 4..=9);
-    link.lead_to(old.port);
-    running.ends(2, &[&STOPPED[..], &[r#"1 stream: "s""#]].concat());
-    import(&old, &new, "").ends(1, &[r#"Left alone: "s""#]);
-    assert_eq!([new.number("XLEN s"), new.ask("XRANGE s 2 3").items().len() as i64], [3, 2]);
+    link.route_to(old.port);
+    running.exits_with(2, &[&STOPPED[..], &[r#"1 stream: "s""#]].concat());
+    import(&old, &new, "").exits_with(1, &[r#"Left alone: "s""#]);
+    assert_eq!([new.number("XLEN s"), new.send("XRANGE s 2 3").items().len() as i64], [3, 2]);
 }
 
 #[test]
-fn a_time_to_live_that_an_older_snapshot_brings_back_is_not_copied() {
+fn a_ttl_restored_by_an_older_snapshot_is_not_copied() {
     let (mut old, mut new, (mut server, _cluster)) = both_sides();
     old.run("XADD s 1-0 f v; EXPIRE s 600; SAVE; PERSIST s");
     let running = follow(&old, &new, "");
     server.restart();
-    running.ends(2, &STOPPED);
+    running.exits_with(2, &STOPPED);
     assert_eq!(new.number("TTL s"), -1);
 }
 
 #[test]
-fn the_verdict_is_about_the_server_that_the_address_leads_to_now() {
+fn the_verdict_is_about_the_server_now_behind_the_address() {
     let (mut old, mut new, _servers) = both_sides();
     let promoted = RedisServer::start(&[]);
     old.run("XADD s 1-0 f v");
@@ -93,24 +93,24 @@ fn the_verdict_is_about_the_server_that_the_address_leads_to_now() {
     let mut running =
         Import::start(&format!("127.0.0.1:{} --to 127.0.0.1:{} --follow", link.port, new.port), &[]);
     running.prints("press Enter");
-    link.lead_to(promoted.port());
+    link.route_to(promoted.port());
     assert_eq!(running.finish(|| {}), 0);
     assert_eq!(new.number("XLEN later"), 1);
 }
 
 #[test]
-fn a_leader_whose_replica_was_promoted_does_not_pass_for_idle() {
-    let (mut leader, new, _servers) = both_sides();
-    leader.run("CONFIG SET repl-diskless-sync-delay 0; XADD s 1-0 f v");
-    let follower = RedisServer::start(&["--replicaof", "127.0.0.1", &leader.port.to_string()]);
-    wait_until("the replica is linked", || leader.text("INFO replication").contains("state=online"));
-    let mut replica = Client::open(follower.port());
+fn a_primary_whose_replica_was_promoted_is_not_mistaken_for_idle() {
+    let (mut primary, new, _servers) = both_sides();
+    primary.run("CONFIG SET repl-diskless-sync-delay 0; XADD s 1-0 f v");
+    let replica_server = RedisServer::start(&["--replicaof", "127.0.0.1", &primary.port.to_string()]);
+    wait_until("the replica is linked", || primary.text("INFO replication").contains("state=online"));
+    let mut replica = Client::open(replica_server.port());
     wait_until("the replica has loaded", || replica.text("INFO replication").contains("link_status:up"));
-    let mut running = follow(&leader, &new, "--retry-for 0");
+    let mut running = follow(&primary, &new, "--retry-for 0");
     replica.run("REPLICAOF NO ONE; XADD s 2-0 f v");
-    wait_until("the leader notices", || leader.text("INFO replication").contains("connected_slaves:0"));
+    wait_until("the primary notices", || primary.text("INFO replication").contains("connected_slaves:0"));
     running.press_enter();
-    running.ends(2, &[&format!("its replica 127.0.0.1:{} was promoted", replica.port)]);
+    running.exits_with(2, &[&format!("its replica 127.0.0.1:{} was promoted", replica.port)]);
 }
 
 #[test]
@@ -121,34 +121,34 @@ fn an_evicted_stream_is_kept() {
     old.run("CONFIG SET maxmemory-policy volatile-random; CONFIG SET maxmemory 1");
     running.prints(r#"Left alone: "evicted": the source may have evicted it"#);
     running.press_enter();
-    running.ends(1, &["Not equal: 1 of 2"]);
+    running.exits_with(1, &["Not equal: 1 of 2"]);
     assert_eq!(new.number("XLEN evicted"), 1);
 }
 
 #[test]
 fn a_replica_must_prove_that_it_is_up_to_date() {
-    let (mut leader, mut new, _servers) = both_sides();
-    leader.run("CONFIG SET repl-diskless-sync-delay 0; CONFIG SET repl-ping-replica-period 1");
-    leader.fill("s", 1..=100);
-    let link = Link::to(leader.port);
-    let follower = RedisServer::start(&["--replicaof", "127.0.0.1", &link.port.to_string()]);
-    let mut replica = Client::open(follower.port());
+    let (mut primary, mut new, _servers) = both_sides();
+    primary.run("CONFIG SET repl-diskless-sync-delay 0; CONFIG SET repl-ping-replica-period 1");
+    primary.fill("s", 1..=100);
+    let link = Link::to(primary.port);
+    let replica_server = RedisServer::start(&["--replicaof", "127.0.0.1", &link.port.to_string()]);
+    let mut replica = Client::open(replica_server.port());
     wait_until("the replica is linked", || replica.text("INFO replication").contains("link_status:up"));
     link.hold(true);
-    leader.fill("s", 101..=150);
-    // The import cannot ask the leader either.
-    link.lead_to(0);
+    primary.fill("s", 101..=150);
+    // The import cannot reach the primary either.
+    link.route_to(0);
     let printed = import(&replica, &new, "--follow --finish-when-idle 1ms --retry-for 0")
-        .ends(2, &["may be out of date", "has had no PING"]);
+        .exits_with(2, &["may be out of date", "has received no PING"]);
     assert!(!printed.contains("Equal"));
     link.hold(false);
-    import(&replica, &new, "").ends(0, &["waiting for its next PING", "Equal: 1 stream, 150 entries"]);
+    import(&replica, &new, "").exits_with(0, &["waiting for its next PING", "Equal: 1 stream, 150 entries"]);
 
     // Now it can, and finds the replica behind.
-    link.lead_to(leader.port);
+    link.route_to(primary.port);
     link.hold_open_connections();
-    leader.fill("s", 151..=151);
-    import(&replica, &new, "--check --retry-for 0").ends(2, &["bytes behind"]);
+    primary.fill("s", 151..=151);
+    import(&replica, &new, "--check --retry-for 0").exits_with(2, &["bytes behind"]);
     assert_eq!(new.number("XLEN s"), 150);
 }
 
@@ -162,9 +162,9 @@ fn the_final_check_finds_a_stream_that_was_rebuilt_with_the_same_ends() {
     old.fill("rebuilt", 1235..=2000);
     old.run("RENAME rebuilt s");
     running.press_enter();
-    running.ends(1, &["entry 1234-0 has other fields or values", "--replace"]);
-    import(&old, &new, "--check").ends(1, &["entry 1234-0"]);
-    import(&old, &new, "--replace").ends(0, &["Equal"]);
+    running.exits_with(1, &["entry 1234-0 has different fields or values", "--replace"]);
+    import(&old, &new, "--check").exits_with(1, &["entry 1234-0"]);
+    import(&old, &new, "--replace").exits_with(0, &["Equal"]);
     old.assert_copied(&mut new, "s");
-    import(&old, &new, "--final-check sample").ends(0, &["only a sample"]);
+    import(&old, &new, "--final-check sample").exits_with(0, &["only a sample"]);
 }

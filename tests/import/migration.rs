@@ -1,7 +1,7 @@
-//! A whole move away from a host that withholds CONFIG: under load, over a link that drops twice.
+//! A complete migration from a hosted service that disables CONFIG: under load, over a link that drops twice.
 //!
-//! `IMPORT_ENTRIES` (default 20,000) sets the size. There is a group for every 2,000 entries, with 100 pending
-//! entries each, and ten groups share a stream. With `--nocapture`, the test prints its figures.
+//! `IMPORT_ENTRIES` (default 20,000) sets the size. There is a group for every 2,000 entries, with 100 pending entries
+//! each, and ten groups share a stream. With `--nocapture`, the test prints its timings.
 
 use std::time::Instant;
 
@@ -13,7 +13,7 @@ use crate::link::Link;
 use crate::program::{Import, import};
 
 const ENTRIES_PER_STREAM: u64 = 20_000;
-/// What an entry takes in the reply to XRANGE.
+/// The size of an entry in the reply to XRANGE.
 const ENTRY_BYTES: u64 = 136;
 
 /// The server does this itself, which is many times quicker than sending the commands.
@@ -32,7 +32,7 @@ fn fill(old: &mut Client, key: &str) {
     assert!(reply.as_ref().is_ok_and(|reply| !reply.is_error()), "{reply:?}");
 }
 
-/// Adds an entry, delivers one and acknowledges an older one, so that the number of pending entries stays.
+/// Adds an entry, delivers one and acknowledges an older one, so that the number of pending entries stays constant.
 fn work(client: &mut Client, step: u64, streams: u64) {
     let (key, group, oldest) = (step % streams, step / streams % 10, step / streams / 10 + 1);
     client.run(&format!(
@@ -41,11 +41,11 @@ fn work(client: &mut Client, step: u64, streams: u64) {
 }
 
 #[test]
-fn the_same_line_goes_on_after_the_link_drops() {
+fn the_same_command_resumes_after_the_link_drops() {
     let streams = environment_number("IMPORT_ENTRIES", ENTRIES_PER_STREAM).div_ceil(ENTRIES_PER_STREAM);
     let keys: Vec<String> = (0..streams).map(|number| format!("s{number}")).collect();
-    let withheld = ["CONFIG", "PSYNC", "SYNC", "DUMP"].map(|command| ["--rename-command", command, ""]);
-    let server = RedisServer::start(withheld.as_flattened());
+    let disabled = ["CONFIG", "PSYNC", "SYNC", "DUMP"].map(|command| ["--rename-command", command, ""]);
+    let server = RedisServer::start(disabled.as_flattened());
     let mut old = Client::open(server.port());
     keys.iter().for_each(|key| fill(&mut old, key));
     let cluster = Cluster::start(3, 3);
@@ -57,7 +57,7 @@ fn the_same_line_goes_on_after_the_link_drops() {
     let (entries, start, mut copied) = (streams * ENTRIES_PER_STREAM, Instant::now(), 0);
     for _ in 0..2 {
         link.allow((entries * ENTRY_BYTES / 3) as i64);
-        Import::start(&line, &[]).ends(2, &["cannot reach the source", "Run the same command again"]);
+        Import::start(&line, &[]).exits_with(2, &["cannot reach the source", "Run the same command again"]);
         let before = copied;
         copied = keys.iter().map(|key| new.number(&format!("XLEN {key}")) as u64).sum();
         assert!(before < copied && copied < entries, "{before}, then {copied} of {entries}");
@@ -70,15 +70,15 @@ fn the_same_line_goes_on_after_the_link_drops() {
     running.prints("press Enter");
     let last_write = load.stop();
     running.press_enter();
-    running.ends(0, &["Resuming", "Equal"]);
+    running.exits_with(0, &["Resuming", "Equal"]);
     new.run("XADD first * f v");
     let pause = last_write.elapsed();
 
-    import(&old, &new, "--check=full").ends(0, &["Equal"]);
+    import(&old, &new, "--check=full").exits_with(0, &["Equal"]);
     old.assert_copied(&mut new, "s0");
     let rate = entries as f64 / copying.as_secs_f64();
     println!(
-        "{entries} entries and their groups in {copying:.1?}, both breaks included: {rate:.0} entries/s"
+        "{entries} entries and their groups in {copying:.1?}, including both interruptions: {rate:.0} entries/s"
     );
     println!("from the last write at the source to the first at the target: {pause:.1?}");
 }

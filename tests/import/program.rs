@@ -48,7 +48,8 @@ impl Import {
         self.child.stdin.as_mut().expect("a pipe").write_all(b"\n").expect("the program reads");
     }
 
-    /// Presses Enter whenever the import goes back to following, and does something meanwhile. Returns the exit status.
+    /// Presses Enter whenever the import goes back to following, and calls `meanwhile` while waiting. Returns the exit
+    /// status.
     pub fn finish(&mut self, mut meanwhile: impl FnMut()) -> i32 {
         let mut presses = 0;
         wait_until("the end of the import", || {
@@ -63,9 +64,9 @@ impl Import {
         self.child.wait().expect("a status").code().expect("no signal")
     }
 
-    /// Waits for the end, and returns all that was printed.
+    /// Waits for the import to exit, checks its status and output, and returns the output.
     #[track_caller]
-    pub fn ends(mut self, status: i32, texts: &[&str]) -> String {
+    pub fn exits_with(mut self, status: i32, texts: &[&str]) -> String {
         wait_until("the end of the import", || self.has_ended());
         assert_eq!(self.child.wait().expect("a status").code(), Some(status));
         for text in texts {

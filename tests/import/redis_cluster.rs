@@ -25,7 +25,7 @@ impl RedisCluster {
         for node in 0..nodes {
             let mut client = cluster.client(node);
             // Otherwise a node that gives away its last slot becomes a replica. Redis 5 lacks the setting.
-            client.ask("CONFIG SET cluster-allow-replica-migration no");
+            client.send("CONFIG SET cluster-allow-replica-migration no");
             client.run(&format!("CLUSTER SET-CONFIG-EPOCH {}", node + 1));
             if node < 2 {
                 let slots = (node * 8192..(node + 1) * 8192).map(|slot| slot.to_string());
@@ -55,7 +55,7 @@ impl RedisCluster {
         let view = |node| {
             let mut client = self.client(node);
             let (info, nodes) = (client.text("CLUSTER INFO"), client.text("CLUSTER NODES"));
-            let owners = client.ask("CLUSTER SLOTS");
+            let owners = client.send("CLUSTER SLOTS");
             let owners = owners.items().iter().map(|range| format!("{:?}", &range.items()[..3]));
             let is_whole = nodes.lines().count() == self.servers.len() && !nodes.contains("handshake");
             (info.contains("cluster_state:ok") && is_whole).then(|| owners.collect::<Vec<_>>())
@@ -67,10 +67,10 @@ impl RedisCluster {
     }
 
     /// Follows redirects, as a client of a cluster does.
-    pub fn ask(&self, line: &str) -> Reply {
+    pub fn send(&self, line: &str) -> Reply {
         let (mut client, mut reply) = (self.client(1), Reply::Null);
         wait_until(line, || {
-            reply = client.ask(line);
+            reply = client.send(line);
             for _ in 0..3 {
                 let Reply::Error(error) = &reply else { break };
                 let Some((kind @ ("MOVED" | "ASK"), to)) = error.split_once(' ') else { break };
@@ -79,7 +79,7 @@ impl RedisCluster {
                 if kind == "ASK" {
                     client.run("ASKING");
                 }
-                reply = client.ask(line);
+                reply = client.send(line);
             }
             let is_temporary =
                 |error: &str| ["MOVED", "CLUSTERDOWN", "LOADING"].iter().any(|code| error.starts_with(code));
@@ -92,7 +92,7 @@ impl RedisCluster {
     pub fn owner(&self, tag: &str) -> usize {
         let mut client = self.client(1);
         let slot = client.number(&format!("CLUSTER KEYSLOT {tag}"));
-        let ranges = client.ask("CLUSTER SLOTS");
+        let ranges = client.send("CLUSTER SLOTS");
         let mut ranges = ranges.items().iter().map(Reply::items);
         let owner = &ranges
             .find(|range| (number(&range[0])..=number(&range[1])).contains(&slot))
@@ -110,7 +110,7 @@ impl RedisCluster {
     /// Returns false if no key is left to move.
     pub fn move_key(&self, Migration { slot, from, to }: Migration) -> bool {
         let mut from = self.client(from);
-        let keys = from.ask(&format!("CLUSTER GETKEYSINSLOT {slot} 1"));
+        let keys = from.send(&format!("CLUSTER GETKEYSINSLOT {slot} 1"));
         let Some(key) = keys.items().first().and_then(Reply::text) else { return false };
         from.run(&format!("MIGRATE 127.0.0.1 {} {key} 0 60000 REPLACE", self.port(to)));
         true
@@ -122,7 +122,7 @@ impl RedisCluster {
         let id = self.id(to);
         for node in [to, from].into_iter().chain(0..self.servers.len()) {
             // Replicas refuse it.
-            self.client(node).ask(&format!("CLUSTER SETSLOT {slot} NODE {id}"));
+            self.client(node).send(&format!("CLUSTER SETSLOT {slot} NODE {id}"));
         }
     }
 

@@ -25,10 +25,10 @@ fn a_cluster_is_read_through_any_node_while_a_slot_migrates() {
     let migration = source.begin_migration("b", 2);
     assert!(source.move_key(migration));
 
-    import(&high, &new, "").ends(0, &["Equal: 3 streams, 15 entries, 3 groups, 6 pending entries"]);
+    import(&high, &new, "").exits_with(0, &["Equal: 3 streams, 15 entries, 3 groups, 6 pending entries"]);
     high.assert_copied(&mut new, "a");
     for key in ["{b}one", "{b}two"] {
-        assert_eq!(new.ask(&format!("XRANGE {key} - +")), high.ask("XRANGE a - +"));
+        assert_eq!(new.send(&format!("XRANGE {key} - +")), high.send("XRANGE a - +"));
     }
     let mut running = import(&high, &new, "--follow");
     running.prints("press Enter");
@@ -37,19 +37,19 @@ fn a_cluster_is_read_through_any_node_while_a_slot_migrates() {
     drop(running);
     assert_eq!(new.number("DBSIZE"), 3);
     for options in ["", "--check"] {
-        import(&high, &new, options).ends(1, &["without owning its slot", "Not equal: 1 of 3"]);
+        import(&high, &new, options).exits_with(1, &["does not own its slot", "Not equal: 1 of 3"]);
     }
-    import(&high, &low, "").ends(2, &["the same server or cluster"]);
+    import(&high, &low, "").exits_with(2, &["the same server or cluster"]);
     if high.is_at_least(6, 0) {
         high.run("ACL SETUSER default -cluster +cluster|slots");
-        import(&high, &new, "").ends(2, &["the user needs +cluster|nodes"]);
+        import(&high, &new, "").exits_with(2, &["the user needs +cluster|nodes"]);
         high.run("ACL SETUSER default -cluster");
-        import(&high, &new, "").ends(2, &["the user needs +cluster|slots"]);
+        import(&high, &new, "").exits_with(2, &["the user needs +cluster|slots"]);
     }
 }
 
 #[test]
-fn databases_that_only_another_node_of_valkey_uses_are_found() {
+fn databases_used_only_on_another_valkey_node_are_found() {
     let source = RedisCluster::start(Flavor::Valkey, 2, &["--cluster-databases", "32"]);
     let cluster = Cluster::start(1, 1);
     let (mut low, high, mut new) = (source.client(0), source.client(1), Client::open(cluster.port(0)));
@@ -59,30 +59,30 @@ fn databases_that_only_another_node_of_valkey_uses_are_found() {
         "--db 20 --to-db",
         "1 key of type string",
     ];
-    import(&high, &new, "--dry-run").ends(1, &named);
-    import(&high, &new, "").ends(1, &named);
+    import(&high, &new, "--dry-run").exits_with(1, &named);
+    import(&high, &new, "").exits_with(1, &named);
     import(&high, &new, "--db 3,20 --to-db 3,4")
-        .ends(0, &["Equal: 2 streams", "database 21, which was not selected"]);
+        .exits_with(0, &["Equal: 2 streams", "database 21, which was not selected"]);
     new.run("SELECT 4");
     assert_eq!(new.number("XLEN {b}twenty"), 1);
 }
 
 #[test]
-fn a_replica_will_do_as_long_as_it_has_its_leader() {
-    let (mut leader, mut new, (server, _cluster)) = both_sides();
-    leader.run("CONFIG SET repl-diskless-sync-delay 0");
-    add_stream(&mut leader, "s");
-    let follower = RedisServer::start(&["--replicaof", "127.0.0.1", &leader.port.to_string()]);
-    let mut replica = Client::open(follower.port());
-    import(&replica, &new, "--follow --finish-when-idle 300ms").ends(0, &["Equal: 1 stream"]);
-    leader.assert_copied(&mut new, "s");
+fn a_replica_works_as_a_source_while_its_link_is_up() {
+    let (mut primary, mut new, (server, _cluster)) = both_sides();
+    primary.run("CONFIG SET repl-diskless-sync-delay 0");
+    add_stream(&mut primary, "s");
+    let replica_server = RedisServer::start(&["--replicaof", "127.0.0.1", &primary.port.to_string()]);
+    let mut replica = Client::open(replica_server.port());
+    import(&replica, &new, "--follow --finish-when-idle 300ms").exits_with(0, &["Equal: 1 stream"]);
+    primary.assert_copied(&mut new, "s");
     drop(server);
     wait_until("the replica notices", || replica.text("INFO replication").contains("link_status:down"));
-    import(&replica, &new, "--retry-for 0").ends(2, &["not connected to its primary"]);
+    import(&replica, &new, "--retry-for 0").exits_with(2, &["not connected to its primary"]);
 }
 
 #[test]
-fn users_need_only_the_rights_that_the_manual_lists() {
+fn users_need_only_the_documented_permissions() {
     let (mut old, mut new, _servers) = both_sides();
     add_stream(&mut old, "orders");
     let has_users = old.is_at_least(6, 0);
@@ -96,26 +96,26 @@ fn users_need_only_the_rights_that_the_manual_lists() {
             format!("redis://{login}127.0.0.1:{} --to writer@127.0.0.1:{} {options}", ports.0, ports.1);
         Import::start(&line, &[("RIVERMARK_SOURCE_PASSWORD", password), ("RIVERMARK_PASSWORD", "PASSWORD")])
     };
-    run("", "", "").ends(2, &["NOAUTH", "RIVERMARK_SOURCE_PASSWORD"]);
-    assert!(!run(":hunter2@", "", "").ends(2, &["RIVERMARK_SOURCE_PASSWORD"]).contains("hunter2"));
-    run("default:p%40ss%2Fwörd@", "", "--dry-run").ends(0, &["2 streams"]);
+    run("", "", "").exits_with(2, &["NOAUTH", "RIVERMARK_SOURCE_PASSWORD"]);
+    assert!(!run(":hunter2@", "", "").exits_with(2, &["RIVERMARK_SOURCE_PASSWORD"]).contains("hunter2"));
+    run("default:p%40ss%2Fwörd@", "", "--dry-run").exits_with(0, &["2 streams"]);
     if has_users {
         old.run(definition("ACL SETUSER reader"));
         old.run("ACL SETUSER bare on nopass ~orders* +@read");
-        run("bare@", "", "").ends(2, &[r#""private""#, "NOPERM", "--match"]);
-        run("bare@", "", "--match orders*").ends(0, &["Only database 0", "Equal: 1 stream"]);
+        run("bare@", "", "").exits_with(2, &[r#""private""#, "NOPERM", "--match"]);
+        run("bare@", "", "--match orders*").exits_with(0, &["Only database 0", "Equal: 1 stream"]);
         old.run("ACL LOG RESET; EXPIRE orders 9999");
-        run("reader@", "PASSWORD", "").ends(0, &["Equal: 2 streams"]);
-        assert_eq!([old.ask("ACL LOG").items(), new.ask("ACL LOG").items()], [[], []]);
+        run("reader@", "PASSWORD", "").exits_with(0, &["Equal: 2 streams"]);
+        assert_eq!([old.send("ACL LOG").items(), new.send("ACL LOG").items()], [[], []]);
     }
-    run("", "p@ss/wörd", "").ends(0, &[]);
+    run("", "p@ss/wörd", "").exits_with(0, &[]);
     old.assert_copied(&mut new, "orders private");
 }
 
 #[test]
 fn certificates_are_verified_on_both_sides() {
     let probe = RedisServer::start(&[]);
-    if Client::open(probe.port()).ask("CONFIG GET tls-port").items().is_empty() {
+    if Client::open(probe.port()).send("CONFIG GET tls-port").items().is_empty() {
         println!("skipped: this redis-server was built without TLS");
         return;
     }
@@ -135,20 +135,21 @@ fn certificates_are_verified_on_both_sides() {
         Import::start(&format!("rediss://127.0.0.1:{port} --to {target} {options}"), &[])
     };
     let identity = format!("--cert {cert} --key {key}");
-    run(identity.clone()).ends(2, &["the source", "invalid peer certificate", "--cacert"]);
-    run(format!("--cacert {authority}")).ends(2, &["the source", "--cert and --key"]);
-    run(format!("{identity} --cacert {authority}")).ends(2, &["the target", "invalid peer certificate"]);
-    run(format!("{identity} --cacert {authority} --to-cacert {authority}")).ends(0, &["Equal"]);
+    run(identity.clone()).exits_with(2, &["the source", "invalid peer certificate", "--cacert"]);
+    run(format!("--cacert {authority}")).exits_with(2, &["the source", "--cert and --key"]);
+    run(format!("{identity} --cacert {authority}"))
+        .exits_with(2, &["the target", "invalid peer certificate"]);
+    run(format!("{identity} --cacert {authority} --to-cacert {authority}")).exits_with(0, &["Equal"]);
     old.assert_copied(&mut Client::open(cluster.port(0)), "s");
 }
 
 #[test]
-fn released_entries_and_settings_of_the_newest_redis_come_along() {
+fn released_entries_and_settings_of_the_newest_redis_are_copied() {
     let (server, cluster) = (RedisServer::start_flavor(Flavor::Newest, &[]), Cluster::start(1, 1));
     let (mut old, mut new) = (Client::open(server.port()), Client::open(cluster.port(0)));
     add_stream(&mut old, "s");
     old.run("XNACK s g FATAL IDS 1 1-0; XCFGSET s IDMP-DURATION 5000 IDMP-MAXSIZE 7; XADD s IDMP p 1 * f v");
-    import(&old, &new, "").ends(0, &[r#""s": 1 idempotent id"#]);
+    import(&old, &new, "").exits_with(0, &[r#""s": 1 idempotent id"#]);
     old.assert_copied(&mut new, "s");
-    assert_eq!(new.ask("XPENDING s g - + 1"), old.ask("XPENDING s g - + 1"));
+    assert_eq!(new.send("XPENDING s g - + 1"), old.send("XPENDING s g - + 1"));
 }

@@ -24,7 +24,7 @@ const CERTIFICATES: &str = "
     issue host Server-only subjectAltName=DNS:localhost";
 
 #[test]
-fn certificates_that_redis_cli_takes_are_verified() {
+fn certificates_that_redis_cli_accepts_are_verified() {
     let directory = TempDir::new().unwrap();
     let made = Command::new("sh").args(["-ec", CERTIFICATES]).current_dir(&directory).output().unwrap();
     assert!(made.status.success(), "{made:?}");
@@ -59,20 +59,20 @@ fn certificates_that_redis_cli_takes_are_verified() {
     ] {
         let (server, port) = start(name, more);
         Client::open(server.port()).run("XADD s 1-0 f v");
-        run("127.0.0.1", port, "CA").ends(2, &[server_name, "--server-name", "--insecure"]);
+        run("127.0.0.1", port, "CA").exits_with(2, &[server_name, "--server-name", "--insecure"]);
         run("127.0.0.1", port, &format!("--cacert OTHER --sni {server_name}"))
-            .ends(2, &["invalid peer certificate"]);
+            .exits_with(2, &["invalid peer certificate"]);
         run("127.0.0.1", port, &format!("--server-name {server_name}"))
-            .ends(2, &["invalid peer certificate"]);
-        run("127.0.0.1", port, &format!("CA --server-name {server_name}")).ends(0, &["Equal"]);
-        run("127.0.0.1", port, "--insecure").ends(0, &["Equal"]);
+            .exits_with(2, &["invalid peer certificate"]);
+        run("127.0.0.1", port, &format!("CA --server-name {server_name}")).exits_with(0, &["Equal"]);
+        run("127.0.0.1", port, "--insecure").exits_with(0, &["Equal"]);
     }
     let (_server, expired) = start("expired", "");
-    run("127.0.0.1", expired, "CA --sni Generic-cert").ends(2, &["Expired"]);
+    run("127.0.0.1", expired, "CA --sni Generic-cert").exits_with(2, &["Expired"]);
 
     // The cluster announces an IP address, and its certificate has only the name.
-    wait_until("the cluster is up", || !Client::open(clustered.port()).ask("XADD s 1-0 f v").is_error());
-    run("localhost", port, "CA").ends(0, &["Equal"]);
-    run("127.0.0.1", port, "CA --sni localhost").ends(0, &["Equal"]);
-    run("127.0.0.1", port, "CA --sni Server-only").ends(2, &["not valid for name"]);
+    wait_until("the cluster is up", || !Client::open(clustered.port()).send("XADD s 1-0 f v").is_error());
+    run("localhost", port, "CA").exits_with(0, &["Equal"]);
+    run("127.0.0.1", port, "CA --sni localhost").exits_with(0, &["Equal"]);
+    run("127.0.0.1", port, "CA --sni Server-only").exits_with(2, &["not valid for name"]);
 }

@@ -25,9 +25,9 @@ fn keys() -> impl Iterator<Item = String> {
 }
 
 /// The entries of all streams, each with its key.
-fn entries(mut ask: impl FnMut(&str) -> Reply) -> BTreeSet<String> {
+fn entries(mut send: impl FnMut(&str) -> Reply) -> BTreeSet<String> {
     let mut of_key = |key: String| {
-        let all = ask(&format!("XRANGE {key} - +"));
+        let all = send(&format!("XRANGE {key} - +"));
         assert!(!all.is_error(), "{all:?}");
         all.items().iter().map(|entry| format!("{key} {}", text(entry))).collect::<Vec<_>>()
     };
@@ -41,30 +41,30 @@ fn text(reply: &Reply) -> String {
     }
 }
 
-/// What programs rely on: entries, last ids, cursors, and the pending entries that still have data.
-fn state(mut ask: impl FnMut(&str) -> Reply) -> BTreeSet<String> {
-    let mut facts = entries(&mut ask);
+/// The state that applications rely on: entries, last ids, cursors, and the pending entries that still have data.
+fn state(mut send: impl FnMut(&str) -> Reply) -> BTreeSet<String> {
+    let mut properties = entries(&mut send);
     for key in keys() {
-        let stream = ask(&format!("XINFO STREAM {key}"));
+        let stream = send(&format!("XINFO STREAM {key}"));
         if stream.is_error() {
             continue;
         }
-        facts.insert(format!("{key} ends at {}", text(&fields(&stream)["last-generated-id"])));
-        for group in ask(&format!("XINFO GROUPS {key}")).items().iter().map(fields) {
+        properties.insert(format!("{key} ends at {}", text(&fields(&stream)["last-generated-id"])));
+        for group in send(&format!("XINFO GROUPS {key}")).items().iter().map(fields) {
             let name = text(&group["name"]);
-            facts.insert(format!("{key} {name} is at {}", text(&group["last-delivered-id"])));
-            for row in ask(&format!("XPENDING {key} {name} - + 10000")).items() {
+            properties.insert(format!("{key} {name} is at {}", text(&group["last-delivered-id"])));
+            for row in send(&format!("XPENDING {key} {name} - + 10000")).items() {
                 let [id, owner, _, deliveries] = [0, 1, 2, 3].map(|column| text(&row.items()[column]));
-                if !ask(&format!("XRANGE {key} {id} {id}")).items().is_empty() {
-                    facts.insert(format!("{key} {name} {id} of {owner}, {deliveries} times"));
+                if !send(&format!("XRANGE {key} {id} {id}")).items().is_empty() {
+                    properties.insert(format!("{key} {name} {id} of {owner}, {deliveries} times"));
                 }
             }
         }
     }
-    facts
+    properties
 }
 
-/// Many of these commands fail, which is part of it.
+/// Many of these commands fail, which is intended.
 fn random_change(random: &mut StdRng, step: u64) -> String {
     let (tag, number) = (TAGS[random.random_range(0..3)], random.random_range(1..3));
     let (key, consumer) = (format!("{{{tag}}}{number}"), random.random_range(0..2));
@@ -88,7 +88,7 @@ fn run_seed(seed: u64, new: &mut Client, database: u64) -> i32 {
     let mut random = StdRng::seed_from_u64(seed);
     let mut old = Deployment::start(seed, if seed % 8 < 4 { Flavor::Distribution } else { Flavor::Newest });
     new.run(&format!("SELECT {database}; FLUSHDB"));
-    keys().for_each(|key| drop(old.ask(&format!("XADD {key} 0-1 step 0"))));
+    keys().for_each(|key| drop(old.send(&format!("XADD {key} 0-1 step 0"))));
     let replace = if random.random() { "--replace" } else { "" };
     let line =
         format!("127.0.0.1:{}/0 --to 127.0.0.1:{}/{database} --follow --retry-for 5s", old.port(), new.port);
@@ -101,10 +101,11 @@ fn run_seed(seed: u64, new: &mut Client, database: u64) -> i32 {
     let (mut copied, mut removed, mut events) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
     for step in 1..=STEPS {
         let change = random_change(&mut random, step);
-        let before = if change.starts_with("XADD") { BTreeSet::new() } else { entries(|line| old.ask(line)) };
-        old.ask(&change);
+        let before =
+            if change.starts_with("XADD") { BTreeSet::new() } else { entries(|line| old.send(line)) };
+        old.send(&change);
         if !before.is_empty() {
-            removed.extend(before.difference(&entries(|line| old.ask(line))).cloned());
+            removed.extend(before.difference(&entries(|line| old.send(line))).cloned());
         }
         events.extend((change.starts_with("EVAL") && replace.is_empty()).then_some("rebuild"));
         // The import keeps a stream that disappears while keys migrate.
@@ -117,22 +118,26 @@ fn run_seed(seed: u64, new: &mut Client, database: u64) -> i32 {
         }
         std::thread::sleep(Duration::from_millis(random.random_range(0..20)));
         if disruptions.contains(&step) {
-            copied.extend(entries(|line| new.ask(line)));
+            copied.extend(entries(|line| new.send(line)));
             events.push(old.disrupt(&mut random));
         }
     }
     let status = running.finish(|| old.maintain(&mut random));
 
-    let story = format!("seed {seed}, status {status} after {events:?}");
-    let kept = entries(|line| new.ask(line));
+    let context = format!("seed {seed}, status {status} after {events:?}");
+    let kept = entries(|line| new.send(line));
     let lost: Vec<_> =
         copied.iter().filter(|entry| !removed.contains(*entry) && !kept.contains(*entry)).collect();
-    assert!(lost.is_empty(), "{story}: the copy has lost {lost:?}");
+    assert!(lost.is_empty(), "{context}: the copy has lost {lost:?}");
     if status == 0 {
-        let (truth, copy) = (state(|line| old.ask(line)), state(|line| new.ask(line)));
-        assert!(truth == copy, "{story}: {:?} differ", truth.symmetric_difference(&copy).collect::<Vec<_>>());
+        let (truth, copy) = (state(|line| old.send(line)), state(|line| new.send(line)));
+        assert!(
+            truth == copy,
+            "{context}: {:?} differ",
+            truth.symmetric_difference(&copy).collect::<Vec<_>>()
+        );
     }
-    assert!(status == 0 || !events.is_empty(), "{story}: nothing stood in the way");
+    assert!(status == 0 || !events.is_empty(), "{context}: the import failed without a disruption");
     status
 }
 

@@ -36,7 +36,7 @@ redis-cli -e -p 6379 XADD orders '*' item 1
 
 # The nodes authenticate with the secret that the package generated, and so do commands that change the
 # cluster.
-rivermark cluster rebalance | grep -q 'even already'
+rivermark cluster rebalance | grep -q 'already balanced'
 rivermark doctor | tee /tmp/doctor
 if grep -q cluster-secret /tmp/doctor; then fail "the nodes have no secret"; fi
 

@@ -1,4 +1,4 @@
-//! What a client must not be able to do to a node, or to its other clients.
+//! Protocol tests: a misbehaving client must not harm a node or its other clients.
 
 mod limits;
 mod monitors;
@@ -17,24 +17,24 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 const MIB: usize = 1024 * 1024;
 /// How long anything may take on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends raw bytes on a new connection. Returns everything that the server sent until it closed or had been
 /// silent for long.
 fn exchange(port: u16, bytes: &[u8]) -> (String, Closed) {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the node listens");
-    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     // The server may close the connection while the client is still sending.
     let _ = stream.write_all(bytes);
-    let (mut said, mut buffer) = (Vec::new(), [0; 4096]);
+    let (mut received, mut buffer) = (Vec::new(), [0; 4096]);
     loop {
         match stream.read(&mut buffer) {
-            Ok(0) => return (String::from_utf8_lossy(&said).into_owned(), Closed::Yes),
-            Ok(count) => said.extend(&buffer[..count]),
+            Ok(0) => return (String::from_utf8_lossy(&received).into_owned(), Closed::Yes),
+            Ok(count) => received.extend(&buffer[..count]),
             Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => {
-                return (String::from_utf8_lossy(&said).into_owned(), Closed::Yes);
+                return (String::from_utf8_lossy(&received).into_owned(), Closed::Yes);
             }
-            Err(_) => return (String::from_utf8_lossy(&said).into_owned(), Closed::No),
+            Err(_) => return (String::from_utf8_lossy(&received).into_owned(), Closed::No),
         }
     }
 }
@@ -65,7 +65,7 @@ fn still_serves(cluster: &Cluster) {
     let start = Instant::now();
     let reply = cluster.connect(0).command(&["XADD", "bystander", "*", "a", "1"]).expect("an answer");
     assert!(reply.text().is_some(), "{reply:?}");
-    assert!(start.elapsed() < PATIENCE, "a bystander waited {:?}", start.elapsed());
+    assert!(start.elapsed() < TIMEOUT, "a bystander waited {:?}", start.elapsed());
 }
 
 fn resident_mib(pid: u32) -> u64 {
@@ -75,7 +75,7 @@ fn resident_mib(pid: u32) -> u64 {
 }
 
 #[test]
-fn broken_requests_get_an_error_and_a_close() {
+fn malformed_requests_get_an_error_and_close_the_connection() {
     let cluster = Cluster::start(3, 3);
     let port = cluster.port(0);
     let long_line = "x".repeat(70 * 1024);
@@ -92,19 +92,19 @@ fn broken_requests_get_an_error_and_a_close() {
         (&unfinished_count, "-ERR Protocol error: too big mbulk count string"),
     ];
     for (request, expected) in cases {
-        let (said, closed) = exchange(port, request.as_bytes());
+        let (received, closed) = exchange(port, request.as_bytes());
         let shown = &request[..request.len().min(40)];
-        assert!(said.starts_with(expected), "{shown:?} was answered {said:?}");
+        assert!(received.starts_with(expected), "{shown:?} was answered {received:?}");
         assert_eq!(closed, Closed::Yes, "{shown:?}");
     }
     // Commands before the broken request are answered.
-    let (said, _) = exchange(port, b"*1\r\n$4\r\nPING\r\n*abc\r\n");
-    assert!(said.starts_with("+PONG\r\n-ERR Protocol error"), "{said:?}");
+    let (received, _) = exchange(port, b"*1\r\n$4\r\nPING\r\n*abc\r\n");
+    assert!(received.starts_with("+PONG\r\n-ERR Protocol error"), "{received:?}");
     still_serves(&cluster);
 }
 
 #[test]
-fn wrong_commands_get_an_error_and_the_connection_lives() {
+fn invalid_commands_get_an_error_and_keep_the_connection() {
     let cluster = Cluster::start(3, 3);
     let mut connection = cluster.connect(0);
     let cases: &[(&[&str], &str)] = &[
@@ -185,7 +185,7 @@ fn announced_bytes_that_never_come_cost_no_memory() {
 }
 
 #[test]
-fn a_reader_that_does_not_read_is_held_back() {
+fn a_reader_that_does_not_read_gets_backpressure() {
     let cluster = Cluster::start(3, 3);
     let mut writer = cluster.connect(0);
     let value = "x".repeat(100_000);
@@ -208,7 +208,7 @@ fn a_reader_that_does_not_read_is_held_back() {
 }
 
 #[test]
-fn ten_thousand_connections_are_served_and_one_more_is_told() {
+fn ten_thousand_connections_are_served_and_one_more_is_refused() {
     let maximum = getrlimit(Resource::Nofile).maximum;
     let is_enough = maximum.is_none_or(|files| files >= 12_000);
     assert!(is_enough, "this process may open {maximum:?} files and needs 12,000: raise `ulimit -Hn`");
@@ -222,8 +222,8 @@ fn ten_thousand_connections_are_served_and_one_more_is_told() {
     for connection in &mut connections {
         assert_eq!(connection.command(&["PING"]).expect("an answer"), Reply::Simple("PONG".to_owned()));
     }
-    let (said, closed) = exchange(cluster.port(0), b"PING\r\n");
-    assert_eq!((said.as_str(), closed), ("-ERR max number of clients reached\r\n", Closed::Yes));
+    let (received, closed) = exchange(cluster.port(0), b"PING\r\n");
+    assert_eq!((received.as_str(), closed), ("-ERR max number of clients reached\r\n", Closed::Yes));
     for connection in connections.iter_mut().step_by(97) {
         let reply = connection.command(&["XADD", "crowd", "*", "a", "1"]).expect("an answer");
         assert!(reply.text().is_some(), "{reply:?}");

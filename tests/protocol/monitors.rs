@@ -14,7 +14,7 @@ const SHOWN_BYTES: usize = 64 * 1024 * 1024;
 const ARGUMENT_BYTES: usize = 4000;
 
 #[test]
-fn a_monitor_that_does_not_read_is_cut_off_and_costs_others_nothing() {
+fn a_monitor_that_does_not_read_is_disconnected_without_harming_others() {
     let cluster = Cluster::start(1, 1);
     let before = resident_mib(cluster.pid(0));
     let mut lazy = TcpStream::connect(("127.0.0.1", cluster.port(0))).expect("the node listens");

@@ -1,4 +1,4 @@
-//! What clients that are set up for Sentinel send, as their sources have it, and what they need to hear.
+//! The commands that Sentinel clients send, according to their source code, and the events that they need.
 
 use std::process::{Child, Command, Stdio};
 
@@ -6,7 +6,7 @@ use rivermark_tests::ports::free_base;
 use rivermark_tests::resp::encode;
 use rivermark_tests::{Cluster, Connection, Flavor, RedisServer, Reply};
 
-use crate::{PATIENCE, ask, router_with};
+use crate::{TIMEOUT, ask, router_with};
 
 /// Each client's master name, and its commands to a sentinel. The last one is its subscription.
 const CONVERSATIONS: &[(&str, &[&str])] = &[
@@ -63,7 +63,7 @@ const CONVERSATIONS: &[(&str, &[&str])] = &[
 
 fn open(port: u16) -> Connection {
     let connection = Connection::open(port).expect("the server listens");
-    connection.stream().set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    connection.stream().set_read_timeout(Some(TIMEOUT)).expect("a timeout");
     connection
 }
 
@@ -109,7 +109,7 @@ fn agreed_master(cluster: &Cluster, sentinels: &[u16]) -> u16 {
 #[test]
 fn the_survivors_announce_a_killed_master_to_every_client() {
     let mut cluster = Cluster::start(3, 1);
-    cluster.wait_until_sound();
+    cluster.wait_until_healthy();
     let router = router_with(&mut cluster, "timeout", 1.into());
     let mut ports = vec![cluster.port(0), cluster.port(1), cluster.port(2), router];
     let old = agreed_master(&cluster, &ports);
@@ -141,7 +141,7 @@ fn the_survivors_announce_a_killed_master_to_every_client() {
             .contains("s_down,sentinel,disconnected")
     );
 
-    // A node that is left alone sends clients on to other sentinels.
+    // A node without a quorum redirects clients to other sentinels.
     let second = ports.iter().find(|port| ![new, router].contains(port)).expect("two nodes are left")
         - cluster.port(0);
     cluster.kill(second);
@@ -171,18 +171,18 @@ fn sentinel_open_opens_nothing_but_sentinel() {
     for command in ["SENTINEL MASTERS", "SUBSCRIBE +switch-master", "HELLO 3", "PING"] {
         assert!(is_refused(cluster.port(0), command), "{command}");
     }
-    let mut stranger = subscriber(router, &["HELLO 3", "SUBSCRIBE +switch-master"]);
+    let mut anonymous = subscriber(router, &["HELLO 3", "SUBSCRIBE +switch-master"]);
     for command in
         ["XLEN s", "INFO", "ROLE", "CLIENT LIST", "CLUSTER NODES", "PUBSUB CHANNELS", "MULTI", "MONITOR"]
     {
         assert!(
-            matches!(ask(&mut stranger, command), Reply::Error(text) if text.starts_with("NOAUTH")),
+            matches!(ask(&mut anonymous, command), Reply::Error(text) if text.starts_with("NOAUTH")),
             "{command}"
         );
     }
-    stranger.send(&encode(&["PING"; 100])).expect("sent");
+    anonymous.send(&encode(&["PING"; 100])).expect("sent");
     assert_eq!(
-        stranger.reply().ok(),
+        anonymous.reply().ok(),
         Some(Reply::Error("ERR Protocol error: unauthenticated multibulk length".to_owned()))
     );
     assert!(!ask(&mut operator, "ACL SETUSER default nopass").is_error());

@@ -34,11 +34,12 @@ fn every_version_of_streams_is_answered_in_both_protocols() {
             connection.command(&["FLUSHALL"]).expect("an answer");
             for step in &steps {
                 let expected = if protocol == "2" { &step.resp2 } else { &step.resp3 };
-                let said = answer(&mut connection, &step.command);
-                if !matches(expected, &said) {
+                let actual = render_reply(&mut connection, &step.command);
+                if !matches(expected, &actual) {
                     let (file, line, command) = (path.display(), step.line, &step.command);
-                    failures
-                        .push(format!("{file}:{line} in RESP{protocol}: {command}\n  {expected}\n  {said}"));
+                    failures.push(format!(
+                        "{file}:{line} in RESP{protocol}: {command}\n  {expected}\n  {actual}"
+                    ));
                 }
             }
         }
@@ -64,11 +65,11 @@ fn steps_of(script: &str) -> Vec<Step> {
     steps
 }
 
-fn answer(connection: &mut Connection, command: &str) -> String {
+fn render_reply(connection: &mut Connection, command: &str) -> String {
     let words: Vec<&str> = command.split(' ').collect();
-    let mut said = String::new();
-    show(&connection.command(&words).expect("an answer"), &mut said);
-    said
+    let mut actual = String::new();
+    show(&connection.command(&words).expect("an answer"), &mut actual);
+    actual
 }
 
 fn show(reply: &Reply, out: &mut String) {
@@ -101,8 +102,8 @@ fn show(reply: &Reply, out: &mut String) {
 }
 
 /// Whether a reply is as expected; `?` matches anything up to the end of a value.
-fn matches(expected: &str, said: &str) -> bool {
-    let mut rest = said;
+fn matches(expected: &str, actual: &str) -> bool {
+    let mut rest = actual;
     let mut parts = expected.split('?');
     let first = parts.next().unwrap_or_default();
     let Some(after) = rest.strip_prefix(first) else { return false };
@@ -117,7 +118,7 @@ fn matches(expected: &str, said: &str) -> bool {
 
 #[test]
 fn a_question_mark_is_one_value() {
-    for (expected, said, is_match) in [
+    for (expected, actual, is_match) in [
         ("[a ? b]", "[a 17 b]", true),
         ("[a :?]", "[a :17]", true),
         ("?", "17-1", true),
@@ -126,6 +127,6 @@ fn a_question_mark_is_one_value() {
         ("[a 1]", "[a 12]", false),
         ("{a: ?, b: :?}", "{a: 1, b: :2}", true),
     ] {
-        assert_eq!(matches(expected, said), is_match, "{expected} {said}");
+        assert_eq!(matches(expected, actual), is_match, "{expected} {actual}");
     }
 }

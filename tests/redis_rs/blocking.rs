@@ -32,7 +32,7 @@ fn a_log_is_written_and_read_by_range() {
         let mut ids = Vec::new();
         for number in 0..200_u32 {
             if number == 100 {
-                disturbance.strike(&cluster);
+                disturbance.inject(&cluster);
             }
             let id: Option<String> = client.xadd(&key, "*", &[("n", number)]).expect("an id");
             ids.extend(id);
@@ -43,7 +43,7 @@ fn a_log_is_written_and_read_by_range() {
         assert_eq!(all.ids.iter().map(|entry| entry.id.clone()).collect::<Vec<_>>(), ids);
         let part = other.xrange_count(&key, format!("({}", ids[49]), "+", 10).expect("a range");
         assert_eq!(numbers_of(&part), (50..60).collect::<Vec<_>>());
-        disturbance.mend(&mut cluster);
+        disturbance.repair(&mut cluster);
     }
 }
 
@@ -66,7 +66,7 @@ fn workers_share_a_group_and_claim_what_a_dead_one_held() {
                     die_with_five_jobs(&cluster, &key);
                 }
                 if number == JOBS / 2 {
-                    disturbance.strike(&cluster);
+                    disturbance.inject(&cluster);
                 }
                 let _: Option<String> = producer.xadd(&key, "*", &[("n", number)]).expect("an id");
             }
@@ -76,7 +76,7 @@ fn workers_share_a_group_and_claim_what_a_dead_one_held() {
         assert!(done.values().all(|times| *times == 1), "no worker lost its connection: {done:?}");
         let pending: StreamPendingReply = producer.xpending(&key, "workers").expect("a summary");
         assert_eq!(pending.count(), 0);
-        disturbance.mend(&mut cluster);
+        disturbance.repair(&mut cluster);
     }
 }
 

@@ -54,14 +54,14 @@ fn client_of(cluster: &Cluster, retries: u32) -> ClusterClient {
         .expect("valid addresses")
 }
 
-/// What programs need around the blocking client, which learns of a new leader from MOVED only. If a leader's
-/// machine refuses connections, only a new connection to the cluster asks for the slots again.
-struct Persistent {
+/// The retry loop that programs need around the blocking client, which learns of a new leader from MOVED only. If a
+/// leader's machine refuses connections, only a new connection to the cluster fetches the slots again.
+struct ReconnectingClient {
     client: ClusterClient,
     connection: ClusterConnection,
 }
 
-impl Persistent {
+impl ReconnectingClient {
     fn connect(cluster: &Cluster) -> Self {
         let client = client_of(cluster, 3);
         let connection = client.get_connection().expect("the cluster answers");
@@ -90,11 +90,11 @@ fn the_blocking_cluster_client_follows_a_failover() {
     let mut cluster = Cluster::start(3, 3);
     for (redirects, disturbance) in CASES {
         prepare(&cluster, redirects);
-        let mut client = Persistent::connect(&cluster);
+        let mut client = ReconnectingClient::connect(&cluster);
         let keys: Vec<String> = (0..KEYS).map(|n| format!("sync:{redirects}:{disturbance:?}:{n}")).collect();
         for number in 0..ROUNDS {
             if number == ROUNDS / 2 {
-                disturbance.strike(&cluster);
+                disturbance.inject(&cluster);
             }
             for key in &keys {
                 let _: Option<String> =
@@ -109,7 +109,7 @@ fn the_blocking_cluster_client_follows_a_failover() {
                 "{key} {redirects} {disturbance:?}"
             );
         }
-        disturbance.mend(&mut cluster);
+        disturbance.repair(&mut cluster);
     }
 }
 
@@ -134,12 +134,12 @@ async fn the_async_cluster_client_follows_a_failover() {
             })
             .collect();
         tokio::time::sleep(Duration::from_millis(100)).await;
-        disturbance.strike(&cluster);
+        disturbance.inject(&cluster);
         for writer in writers {
             let read = writer.await.expect("no panic").expect("the client repeats what got no reply");
             assert_eq!(read, (0..ROUNDS).collect::<Vec<_>>(), "{redirects} {disturbance:?}");
         }
-        disturbance.mend(&mut cluster);
+        disturbance.repair(&mut cluster);
     }
 }
 
@@ -151,13 +151,13 @@ fn a_consumer_follows_a_failover() {
     for (redirects, disturbance) in CASES {
         prepare(&cluster, redirects);
         let key = format!("jobs:{redirects}:{disturbance:?}");
-        let mut producer = Persistent::connect(&cluster);
+        let mut producer = ReconnectingClient::connect(&cluster);
         let () = producer.call(|client| client.xgroup_create_mkstream(&key, "workers", "0"));
         let seen = std::thread::scope(|scope| {
-            let consuming = scope.spawn(|| consume(Persistent::connect(&cluster), &key, 100));
+            let consuming = scope.spawn(|| consume(ReconnectingClient::connect(&cluster), &key, 100));
             for number in 0..100 {
                 if number == 50 {
-                    disturbance.strike(&cluster);
+                    disturbance.inject(&cluster);
                 }
                 let _: Option<String> =
                     producer.call(|client| client.xadd_options(&key, "*", &[("n", number)], &once(number)));
@@ -167,13 +167,13 @@ fn a_consumer_follows_a_failover() {
         assert!(seen.len() <= 100 + 5, "at most one delivery is repeated: {seen:?}");
         let pending: StreamPendingReply = producer.call(|client| client.xpending(&key, "workers"));
         assert_eq!(pending.count(), 0);
-        disturbance.mend(&mut cluster);
+        disturbance.repair(&mut cluster);
     }
 }
 
 /// Reads and acks until every number below `jobs` was seen. Returns all numbers in the order in which they
 /// came.
-fn consume(mut client: Persistent, key: &str, jobs: u32) -> Vec<u32> {
+fn consume(mut client: ReconnectingClient, key: &str, jobs: u32) -> Vec<u32> {
     let options = StreamReadOptions::default().group("workers", "alice").count(5).block(300).claim(2000);
     let (mut seen, deadline) = (Vec::new(), Deadline::start());
     while !(0..jobs).all(|number| seen.contains(&number)) {

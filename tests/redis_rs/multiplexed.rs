@@ -39,7 +39,7 @@ async fn tasks_share_a_connection() {
             })
             .collect();
         sleep(Duration::from_millis(100)).await;
-        disturbance.strike(&cluster);
+        disturbance.inject(&cluster);
         let mut other = connect(&cluster, 1).await;
         for writer in writers {
             let key = writer.await.expect("no panic").expect("clients of other nodes see no error");
@@ -48,19 +48,19 @@ async fn tasks_share_a_connection() {
                 (0..ENTRIES).collect::<Vec<_>>()
             );
         }
-        disturbance.mend(&mut cluster);
+        disturbance.repair(&mut cluster);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pipelines_and_transactions_are_whole() {
+async fn pipelines_and_transactions_complete() {
     let mut cluster = Cluster::start(3, 3);
     for disturbance in [Disturbance::None, Disturbance::Kill(2)] {
         let key = format!("pipelines:{disturbance:?}");
         let mut connection = connect(&cluster, 0).await;
         for round in 0..20_u32 {
             if round == 10 {
-                disturbance.strike(&cluster);
+                disturbance.inject(&cluster);
             }
             let mut pipe = redis::pipe();
             if round % 2 == 0 {
@@ -74,14 +74,14 @@ async fn pipelines_and_transactions_are_whole() {
         }
         let read = connect(&cluster, 1).await.xrange_all(&key).await.expect("a range");
         assert_eq!(numbers_of(&read), (0..200).collect::<Vec<_>>());
-        disturbance.mend(&mut cluster);
+        disturbance.repair(&mut cluster);
     }
 }
 
 /// A manager whose node dies and returns. The program repeats writes until they are answered, and IDMP keeps
 /// them exact; the reader continues after the last id that it saw.
 #[tokio::test(flavor = "multi_thread")]
-async fn managers_connect_again() {
+async fn connection_managers_reconnect() {
     const ENTRIES: u32 = 60;
     let mut cluster = Cluster::start(3, 3);
     for disturbance in [Disturbance::None, Disturbance::Kill(0)] {
@@ -91,9 +91,9 @@ async fn managers_connect_again() {
         let writer = tokio::spawn(write(manager().await.expect("it answers"), key.clone(), ENTRIES));
         let reader = tokio::spawn(read(manager().await.expect("it answers"), key.clone(), ENTRIES));
         sleep(Duration::from_millis(50)).await;
-        disturbance.strike(&cluster);
+        disturbance.inject(&cluster);
         sleep(Duration::from_secs(1)).await;
-        disturbance.mend(&mut cluster);
+        disturbance.repair(&mut cluster);
         writer.await.expect("every entry is written");
         assert_eq!(reader.await.expect("every entry is read"), (0..ENTRIES).collect::<Vec<_>>());
     }
@@ -108,7 +108,7 @@ async fn write(mut manager: ConnectionManager, key: String, entries: u32) {
                 manager.xadd_options(&key, "*", &[("n", number)], &once(number)).await;
             match answer {
                 Ok(_) => break,
-                Err(error) => assert!(is_lost(&error), "{error}"),
+                Err(error) => assert!(is_connection_error(&error), "{error}"),
             }
             sleep(Duration::from_millis(50)).await;
         }
@@ -132,7 +132,7 @@ async fn read(mut manager: ConnectionManager, key: String, entries: u32) -> Vec<
                 }
             }
             Err(error) => {
-                assert!(is_lost(&error), "{error}");
+                assert!(is_connection_error(&error), "{error}");
                 sleep(Duration::from_millis(50)).await;
             }
         }
@@ -141,6 +141,6 @@ async fn read(mut manager: ConnectionManager, key: String, entries: u32) -> Vec<
 }
 
 /// The connection broke, or there is none yet, or the node that returned has not joined again yet.
-fn is_lost(error: &redis::RedisError) -> bool {
+fn is_connection_error(error: &redis::RedisError) -> bool {
     error.is_io_error() || error.is_unrecoverable_error() || error.code() == Some("LOADING")
 }

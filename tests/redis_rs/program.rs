@@ -7,7 +7,7 @@ use redis::streams::{StreamAddOptions, StreamId, StreamRangeReply};
 use rivermark_tests::Cluster;
 
 /// How long a program may take in total.
-const PROGRAM_MAX: Duration = Duration::from_secs(90);
+const PROGRAM_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// What happens halfway through a program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,14 +18,14 @@ pub enum Disturbance {
 }
 
 impl Disturbance {
-    pub fn strike(self, cluster: &Cluster) {
+    pub fn inject(self, cluster: &Cluster) {
         if let Self::Kill(node) = self {
             cluster.kill(node);
         }
     }
 
-    /// Undoes what [`Self::strike`] did.
-    pub fn mend(self, cluster: &mut Cluster) {
+    /// Undoes what [`Self::inject`] did.
+    pub fn repair(self, cluster: &mut Cluster) {
         if let Self::Kill(node) = self {
             cluster.restart(node);
         }
@@ -37,18 +37,17 @@ pub struct Deadline(Instant);
 
 impl Deadline {
     pub fn start() -> Self {
-        Self(Instant::now() + PROGRAM_MAX)
+        Self(Instant::now() + PROGRAM_TIMEOUT)
     }
 
     /// # Panics
     /// If the program takes too long.
     pub fn check(&self) {
-        assert!(Instant::now() < self.0, "the program takes longer than {PROGRAM_MAX:?}");
+        assert!(Instant::now() < self.0, "the program takes longer than {PROGRAM_TIMEOUT:?}");
     }
 }
 
-/// Tells a repetition of this number's entry from a new entry, since redis-rs repeats commands that got no
-/// reply.
+/// Makes the XADD of this number idempotent, since redis-rs retries commands that got no reply.
 pub fn once(number: u32) -> StreamAddOptions {
     StreamAddOptions::default().idmp("producer", number.to_string())
 }

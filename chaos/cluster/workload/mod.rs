@@ -1,4 +1,4 @@
-//! What clients do: writers, readers and group workers over a handful of streams.
+//! The workload: writers, readers and group workers on a handful of streams.
 
 mod reader;
 mod running;

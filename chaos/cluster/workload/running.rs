@@ -15,27 +15,27 @@ use crate::recorder::Recorder;
 
 /// Each stream has a writer at every node, so that a gap in its writes comes from the cluster and not from
 /// one client.
-const WRITERS_A_STREAM: usize = 3;
-const READERS_A_STREAM: usize = 1;
-const WORKERS_A_STREAM: usize = 2;
+const WRITERS_PER_STREAM: usize = 3;
+const READERS_PER_STREAM: usize = 1;
+const WORKERS_PER_STREAM: usize = 2;
 /// The longest pause between a client's operations.
 const PACE_MS_MAX: u64 = 60;
 /// After one operation in this many, a client returns to its home node.
-const RETURNS_ONE_IN: u32 = 50;
+const RECONNECT_ONE_IN: u32 = 50;
 
-/// What a client needs for its turn.
-pub struct Turn {
+/// A client and its workload state.
+pub struct Actor {
     pub client: Client,
     pub random: StdRng,
     /// The stream that the client uses.
     pub key: String,
     /// The client's number within the run.
     pub number: usize,
-    /// How many turns the client has had.
-    pub turns: u64,
+    /// How many iterations the client has completed.
+    pub iterations: u64,
 }
 
-type Act = fn(&mut Turn);
+type Act = fn(&mut Actor);
 
 pub struct Workload {
     stop: Arc<AtomicBool>,
@@ -47,33 +47,33 @@ impl Workload {
     pub fn start(recorder: &Arc<Recorder>, ports: &Arc<[u16]>, seed: u64) -> Self {
         let mut clients: Vec<(&str, Act)> = Vec::new();
         for key in STREAMS {
-            clients.extend([(*key, writer::act as Act); WRITERS_A_STREAM]);
-            clients.extend([(*key, reader::act as Act); READERS_A_STREAM]);
-            clients.extend([(*key, worker::act as Act); WORKERS_A_STREAM]);
+            clients.extend([(*key, writer::act as Act); WRITERS_PER_STREAM]);
+            clients.extend([(*key, reader::act as Act); READERS_PER_STREAM]);
+            clients.extend([(*key, worker::act as Act); WORKERS_PER_STREAM]);
         }
         let (stop, unsent) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
         let mut threads = Vec::new();
         for (number, (key, act)) in clients.into_iter().enumerate() {
-            let mut turn = Turn {
+            let mut actor = Actor {
                 client: Client::new(Arc::clone(recorder), Arc::clone(ports), number),
                 random: StdRng::seed_from_u64(seed.wrapping_add(number as u64 + 1)),
                 key: key.to_owned(),
                 number,
-                turns: 0,
+                iterations: 0,
             };
             let (stop, unsent) = (Arc::clone(&stop), Arc::clone(&unsent));
             threads.push(std::thread::spawn(move || {
                 while !stop.load(Ordering::Relaxed) {
-                    act(&mut turn);
-                    turn.rest();
+                    act(&mut actor);
+                    actor.pause();
                 }
-                unsent.fetch_add(turn.client.unsent(), Ordering::Relaxed);
+                unsent.fetch_add(actor.client.unsent(), Ordering::Relaxed);
             }));
         }
         Self { stop, unsent, threads }
     }
 
-    /// Lets every client finish its turn. Returns how often a client reached no node, and how many clients
+    /// Lets every client finish its iteration. Returns how often a client reached no node, and how many clients
     /// panicked.
     pub fn finish(self) -> (u64, usize) {
         self.stop.store(true, Ordering::Relaxed);
@@ -82,11 +82,11 @@ impl Workload {
     }
 }
 
-impl Turn {
-    fn rest(&mut self) {
-        self.turns += 1;
-        if self.random.random_ratio(1, RETURNS_ONE_IN) {
-            self.client.go_home();
+impl Actor {
+    fn pause(&mut self) {
+        self.iterations += 1;
+        if self.random.random_ratio(1, RECONNECT_ONE_IN) {
+            self.client.drop_connection();
         }
         sleep(Duration::from_millis(self.random.random_range(0..PACE_MS_MAX)));
     }

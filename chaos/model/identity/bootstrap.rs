@@ -1,9 +1,10 @@
 //! Four members of one cluster crash, lose their disks, or start with the directory of a cluster that has other addresses. The
 //! first one, two or three of them are the initial nodes.
 //!
-//! The bootstrap delay is modelled by what it is for: it ends once every member that has been running all along has called.
+//! The bootstrap delay is modelled by its purpose: it ends once every member that has been running all along has
+//! called.
 
-use super::{Outcome, Promise, Rule, Setup, Step, search};
+use super::{Invariant, Outcome, Rule, Setup, Step, search};
 
 const NODES: usize = 4;
 const FAULTS: u8 = 4;
@@ -12,9 +13,9 @@ const FAULTS: u8 = 4;
 enum Directory {
     Empty,
     Original,
-    /// Of a cluster that the initial nodes have bootstrapped since. It lists only them.
+    /// Belongs to a cluster that the initial nodes have bootstrapped since. It lists only them.
     Second,
-    /// Of a cluster that has this node at another address.
+    /// Belongs to a cluster that has this node at another address.
     Misplaced,
 }
 
@@ -76,7 +77,7 @@ pub(super) fn run(setup: Setup) -> Outcome {
         for node in 0..NODES {
             faults(state, node, &mut steps);
             contacts(setup, state, node, &mut steps);
-            steps.extend(give_way(setup, state, node));
+            steps.extend(stop_for_second_cluster(setup, state, node));
         }
         steps
     })
@@ -115,11 +116,11 @@ fn contacts(setup: Setup, state: &State, node: usize, steps: &mut Vec<Step<State
             && other.directory != Directory::Empty
             && !is_distrusted
         {
-            let broken = (other.directory == Directory::Misplaced).then_some(Promise::OwnCluster);
+            let violation = (other.directory == Directory::Misplaced).then_some(Invariant::OwnCluster);
             steps.push((
                 format!("{} joins the cluster of {}", node + 1, peer + 1),
                 state.start(node, other.directory),
-                broken,
+                violation,
             ));
         }
     }
@@ -134,16 +135,16 @@ fn bootstrap(setup: Setup, state: &State) -> Option<Step<State>> {
         return None;
     }
     let next = (0..state.initial).fold(*state, |state, node| state.start(node, Directory::Second));
-    let broken = witnesses.contains(&true).then_some(Promise::OneCluster);
-    Some((format!("the {} initial nodes bootstrap a cluster", state.initial), next, broken))
+    let violation = witnesses.contains(&true).then_some(Invariant::OneCluster);
+    Some((format!("the {} initial nodes bootstrap a cluster", state.initial), next, violation))
 }
 
 /// A member of the original cluster finds that most of its initial nodes belong to the second one.
-fn give_way(setup: Setup, state: &State, node: usize) -> Option<Step<State>> {
+fn stop_for_second_cluster(setup: Setup, state: &State, node: usize) -> Option<Step<State>> {
     let is_outvoted = state.count(state.initial, Directory::Second) * 2 > state.initial;
     let is_listed = node < state.initial;
     let stops = is_outvoted && (is_listed || !setup.has(Rule::StopOnlyIfListed));
-    let broken = (!is_listed).then_some(Promise::KeepsRunning);
+    let violation = (!is_listed).then_some(Invariant::KeepsRunning);
     (stops && state.nodes[node].runs_with(Directory::Original))
-        .then(|| (format!("{} stops because of the second cluster", node + 1), state.stop(node), broken))
+        .then(|| (format!("{} stops because of the second cluster", node + 1), state.stop(node), violation))
 }

@@ -3,7 +3,7 @@
 //!
 //! A process holds the id from the moment at which it runs alone, and it and every peer know its address as the recorded one.
 
-use super::{Outcome, Promise, Rule, Setup, Step, search};
+use super::{Invariant, Outcome, Rule, Setup, Step, search};
 
 const NAMES: [&str; 2] = ["A", "B"];
 
@@ -46,8 +46,8 @@ impl State {
         Self { holder: (is_alone && is_known).then_some(at).or(self.holder), ..self }
     }
 
-    fn breaks_if_held_by(&self, process: usize) -> Option<Promise> {
-        (self.holder == Some(process)).then_some(Promise::KeepsId)
+    fn breaks_if_held_by(&self, process: usize) -> Option<Invariant> {
+        (self.holder == Some(process)).then_some(Invariant::KeepsId)
     }
 }
 
@@ -62,7 +62,7 @@ pub(super) fn run(setup: Setup) -> Outcome {
             peer_steps(state, index, &mut steps);
             (0..2).for_each(|peer| messages(setup, state, index, peer, &mut steps));
         }
-        steps.into_iter().map(|(step, next, broken)| (step, next.with_holder(), broken)).collect()
+        steps.into_iter().map(|(step, next, violation)| (step, next.with_holder(), violation)).collect()
     })
 }
 

@@ -1,4 +1,4 @@
-//! Scenes in which leaders die while the members of their shard change.
+//! Scenarios in which leaders die during a membership change.
 
 use std::time::Duration;
 
@@ -7,17 +7,17 @@ use rivermark_fs::Unsynced;
 use rivermark_raft::{RaftRole, ReplicaStatus};
 use rivermark_types::ShardId;
 
-use super::{Played, expect, leaders, replicas, wait, wait_for};
-use crate::cluster::Layout;
+use super::{ScenarioResult, expect, leaders, replicas, wait, wait_for};
+use crate::cluster::ClusterSpec;
 use crate::world::{Repair, World};
 
 /// Messages take this long, so that each step of a change is seen before the other nodes hear of it.
 const LATENCY_MS: u64 = 30;
 const LATENCY: Duration = Duration::from_millis(LATENCY_MS);
-/// A learner joins, there are two sets of voters, and the older one goes.
+/// A learner is added, joint consensus is entered, and joint consensus is left.
 const STEPS: usize = 3;
-/// How long to wait for something that the scene hopes for. Without it, the scene ends early.
-const HOPED_WITHIN: Duration = Duration::from_secs(8);
+/// How long to wait for a state that may never occur. Without it, the scenario ends early.
+const OPTIONAL_WAIT: Duration = Duration::from_secs(8);
 
 /// Slows all links down until everything is repaired.
 fn slow_down(world: &mut World) {
@@ -33,8 +33,8 @@ fn leader_of(world: &World, shard: ShardId) -> Option<(usize, ReplicaStatus)> {
 
 /// A node loses its disk. At each step of its return to one shard, that shard's leader dies: before the other replicas
 /// have the step's log entry, before it is committed, or just after.
-pub(super) fn interrupt_each_step(world: &mut World) -> Played {
-    let lost = world.any();
+pub(super) fn interrupt_each_step(world: &mut World) -> ScenarioResult {
+    let lost = world.random_machine();
     let held = world.machines[lost].replicas();
     if held.is_empty() {
         return Ok(());
@@ -47,12 +47,10 @@ pub(super) fn interrupt_each_step(world: &mut World) -> Played {
             (&now.voters, &now.learners) != (&last.voters, &last.learners)
         };
         let next = |world: &World| leader_of(world, last.shard).filter(has_changed);
-        let Some((leader, now)) = wait_for(world, HOPED_WITHIN, next)? else { break };
-        world.tell(&format!(
-            "shard {} has voters {:?} and learners {:?}",
-            now.shard, now.voters, now.learners
-        ));
-        let delay = world.ms(3 * LATENCY_MS);
+        let Some((leader, now)) = wait_for(world, OPTIONAL_WAIT, next)? else { break };
+        world
+            .log(&format!("shard {} has voters {:?} and learners {:?}", now.shard, now.voters, now.learners));
+        let delay = world.random_duration(3 * LATENCY_MS);
         wait(world, delay)?;
         world.cut(world.links_of(leader), world.now());
         world.stop(leader, Unsynced::Random);
@@ -61,22 +59,22 @@ pub(super) fn interrupt_each_step(world: &mut World) -> Played {
     Ok(())
 }
 
-/// A leader begins to give a learner a vote, but reaches nobody. Its successor sends its first log entry to the learner
-/// alone, and dies. The first leader then needs the vote of the learner, whose log is longer than its own.
-pub(super) fn leave_a_learner_ahead(world: &mut World, layout: Layout) -> Played {
+/// A leader starts to promote a learner, but reaches no other node. Its successor sends its first log entry to the
+/// learner alone, and dies. The first leader then needs the vote of the learner, whose log is longer than its own.
+pub(super) fn leave_a_learner_ahead(world: &mut World, spec: ClusterSpec) -> ScenarioResult {
     slow_down(world);
-    let is_joint = |(_, leader): &(usize, ReplicaStatus)| leader.voters.len() > layout.replication as usize;
-    let Some((first, joint)) = wait_for(world, HOPED_WITHIN, |world| leaders(world).find(is_joint))? else {
+    let is_joint = |(_, leader): &(usize, ReplicaStatus)| leader.voters.len() > spec.replication as usize;
+    let Some((first, joint)) = wait_for(world, OPTIONAL_WAIT, |world| leaders(world).find(is_joint))? else {
         return Ok(());
     };
     let shard = joint.shard;
-    world.tell(&format!("{} reaches nobody while it changes the voters of shard {shard}", world.name(first)));
+    world.log(&format!("{} is partitioned while it changes the voters of shard {shard}", world.name(first)));
     let mut links = world.links_of(first);
     world.cut(links.clone(), Duration::MAX);
 
     let elected = |world: &World| leader_of(world, shard).filter(|(_, leader)| leader.term > joint.term);
-    let Some((second, successor)) = wait_for(world, HOPED_WITHIN, elected)? else { return Ok(()) };
-    world.tell(&format!("{} is elected, and reaches only learners", world.name(second)));
+    let Some((second, successor)) = wait_for(world, OPTIONAL_WAIT, elected)? else { return Ok(()) };
+    world.log(&format!("{} is elected, and reaches only learners", world.name(second)));
     let voters = replicas(world).filter(|(_, of)| of.shard == shard && of.role != RaftRole::Learner);
     let others = voters.filter(|(index, _)| *index != second);
     let to_voters: Vec<_> = others.map(|(index, _)| (world.name(second), world.name(index))).collect();
@@ -88,7 +86,7 @@ pub(super) fn leave_a_learner_ahead(world: &mut World, layout: Layout) -> Played
     links.extend(to_voters);
     world.repair(Repair::Links(links));
     (0..world.machines.len()).for_each(|index| world.repair(Repair::Latency(index)));
-    expect(world, &format!("shard {shard} goes on without {}", world.name(second)), |world| {
+    expect(world, &format!("shard {shard} elects a leader without {}", world.name(second)), |world| {
         leader_of(world, shard).filter(|(_, leader)| leader.term > successor.term).map(drop)
     })
 }

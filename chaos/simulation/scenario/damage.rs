@@ -1,4 +1,4 @@
-//! Scenes in which files decay.
+//! Scenarios in which files are corrupted.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -7,25 +7,25 @@ use rand::Rng;
 use rivermark_fs::{FileSystem, SimulatedFileSystem, Unsynced};
 use rivermark_raft::{ReplicaError, ReplicaStatus};
 
-use super::{Played, some, wait, wait_for};
-use crate::cluster::{DATA_FOLDER, LOOK, Layout};
+use super::{ScenarioResult, random_machines, wait, wait_for};
+use crate::cluster::{ClusterSpec, DATA_FOLDER, POLL_INTERVAL};
 use crate::world::{Repair, World};
 
-/// How often the power fails while a node heals.
+/// How often the power fails while a node rebuilds its replicas.
 const POWER_CUTS: usize = 4;
-/// Once a node knows of its damage, the power fails within this many operations on its disk: about as many as a replica takes
-/// to begin anew.
+/// Once a node has detected its damage, the power fails within this many disk operations: about as many as it takes to
+/// reset a replica for a rebuild.
 const OPERATIONS_MAX: u64 = 20;
-/// Long enough for a node to start and find its damage, and for a replica to begin anew.
-const STEP_WITHIN: Duration = Duration::from_secs(2);
-/// Long enough for damaged replicas to ask for leave several times.
+/// Long enough for a node to start and detect its damage, and for a replica to start rebuilding.
+const STEP_TIMEOUT: Duration = Duration::from_secs(2);
+/// Long enough for damaged replicas to request their removal several times.
 const MAJORITY_DAMAGED_FOR: Duration = Duration::from_secs(3);
 
-/// The files of as many nodes as the shards can do without are damaged, while they run or while they are down. The power
-/// fails in the middle of what one of them does about it.
-pub(super) fn decay(world: &mut World, layout: Layout) -> Played {
-    let count = world.random.random_range(1..=layout.minority());
-    let damaged = some(world, count);
+/// Corrupts the files of as many nodes as the shards can lose, while they run or while they are down. The power fails
+/// while one of them is repairing the damage.
+pub(super) fn corrupt_minority(world: &mut World, spec: ClusterSpec) -> ScenarioResult {
+    let count = world.random.random_range(1..=spec.minority());
+    let damaged = random_machines(world, count);
     for &index in &damaged {
         if world.random.random_bool(0.5) {
             world.stop(index, Unsynced::Random);
@@ -38,41 +38,42 @@ pub(super) fn decay(world: &mut World, layout: Layout) -> Played {
             damage_snapshots(world, &disk);
             "snapshots are"
         };
-        world.tell(&format!("{}'s {what} damaged", world.name(index)));
+        world.log(&format!("{}'s {what} damaged", world.name(index)));
     }
     let victim = damaged[0];
-    let knows = |world: &World| {
+    let has_detected = |world: &World| {
         let is_damaged = |of: &ReplicaStatus| matches!(of.failure, Some(ReplicaError::Corrupt(_)));
         world.machines[victim].replicas().iter().any(is_damaged).then_some(())
     };
     for _ in 0..POWER_CUTS {
-        if wait_for(world, STEP_WITHIN, knows)?.is_none() {
+        if wait_for(world, STEP_TIMEOUT, has_detected)?.is_none() {
             break;
         }
         let disk = world.machines[victim].files();
         disk.cut_power_at(disk.operations() + world.random.random_range(1..=OPERATIONS_MAX));
-        wait_for(world, STEP_WITHIN, |_| disk.is_powered_off().then_some(()))?;
+        wait_for(world, STEP_TIMEOUT, |_| disk.is_powered_off().then_some(()))?;
         world.go_down(victim, Unsynced::Random);
         world.repair(Repair::Start(victim));
-        // Until then, the node is seen as it was before.
-        wait(world, 2 * LOOK)?;
+        // Until the next poll, the node's status is stale.
+        wait(world, 2 * POLL_INTERVAL)?;
     }
     Ok(())
 }
 
-/// The disks of a majority return wrong bytes for a while. If their replicas gave up their data, their shards would be lost.
-pub(super) fn damage_a_majority(world: &mut World, layout: Layout) -> Played {
+/// The disks of a majority return wrong bytes for a while. If their replicas discarded their data, their shards would
+/// be lost.
+pub(super) fn damage_a_majority(world: &mut World, spec: ClusterSpec) -> ScenarioResult {
     let mut flipped = Vec::new();
-    for index in some(world, layout.minority() + 1) {
+    for index in random_machines(world, spec.minority() + 1) {
         world.stop(index, Unsynced::Kept);
-        world.tell(&format!("{}'s snapshots read wrong", world.name(index)));
+        world.log(&format!("{}'s snapshots are corrupt", world.name(index)));
         let disk = world.machines[index].files();
         flipped.push((index, damage_snapshots(world, &disk)));
     }
     wait(world, MAJORITY_DAMAGED_FOR)?;
     for (index, flips) in flipped {
         world.stop(index, Unsynced::Kept);
-        world.tell(&format!("{}'s snapshots read right again", world.name(index)));
+        world.log(&format!("{}'s snapshots are intact again", world.name(index)));
         let disk = world.machines[index].files();
         // A replica that was the only damaged one of its shard has rightly been replaced.
         for flip in flips.iter().filter(|flip| disk.file_bytes(&flip.path).as_ref() == Some(&flip.damaged)) {
@@ -102,7 +103,7 @@ fn damage_snapshots(world: &mut World, disk: &SimulatedFileSystem) -> Vec<Flip> 
     shards.iter().flat_map(|shard| list(shard)).filter_map(flip).collect()
 }
 
-/// Overwrites a stretch of the oldest segment. Its end is spared, because damage there looks like a torn write.
+/// Overwrites a range of the oldest segment. Its end is spared, because damage there looks like a torn write.
 fn damage_log(world: &mut World, disk: &SimulatedFileSystem) {
     let files = disk.list(&Path::new(DATA_FOLDER).join("log")).expect("the node has a log");
     let oldest = files.iter().find(|path| path.extension().is_some_and(|extension| extension == "log"));

@@ -1,4 +1,4 @@
-//! A scene in which one shard is down for long while another serves.
+//! A scenario in which one shard has a long outage while another serves.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -7,16 +7,16 @@ use rand::seq::IndexedRandom;
 use rivermark_fs::Unsynced;
 use rivermark_types::ShardId;
 
-use super::{Played, replicas, wait};
+use super::{ScenarioResult, replicas, wait};
 use crate::cluster::RETRY_MS_MAX;
 use crate::world::{Repair, World};
 
 /// Long enough for a client to run into the nodes' timeout twice.
 const OUTAGE: Duration = Duration::from_millis(2 * RETRY_MS_MAX + 2_000);
 
-/// Stops two nodes that are a majority of some shards of streams, but not of all. Commands over several shards then fail
+/// Stops two nodes that are a majority of some stream shards, but not of all. Commands over several shards then fail
 /// halfway, and outbox messages pile up.
-pub(super) fn stop_one_shard(world: &mut World) -> Played {
+pub(super) fn stop_one_shard(world: &mut World) -> ScenarioResult {
     let held: Vec<(usize, ShardId)> =
         replicas(world).map(|(index, replica)| (index, replica.shard)).collect();
     let shards: BTreeSet<ShardId> = held.iter().map(|(_, shard)| *shard).collect();

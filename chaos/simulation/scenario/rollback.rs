@@ -1,6 +1,8 @@
-//! A scene in which acknowledged writes are lost, because a data directory is restored from a copy and no node can tell.
+//! A scenario in which acknowledged writes are lost, because a data directory is restored from a copy and no node can
+//! detect it.
 //!
-//! The oracle allows no loss. So the usual clients are cut off meanwhile, and the scene writes to streams of its own.
+//! The oracle allows no loss. So the usual clients are partitioned meanwhile, and the scenario writes to streams of its
+//! own.
 
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
@@ -14,10 +16,10 @@ use rivermark_server::health::status::ClusterStatus;
 use rivermark_tests::Reply;
 use tokio::time::sleep;
 
-use super::{Played, SETTLED, expect, is_whole, leaders, replicas, some, wait};
+use super::{SETTLE_TIME, ScenarioResult, expect, is_healthy, leaders, random_machines, replicas, wait};
 use crate::client::Connection;
-use crate::cluster::{DATA_FOLDER, Layout};
-use crate::final_checks::{ask, ask_http};
+use crate::cluster::{ClusterSpec, DATA_FOLDER};
+use crate::final_checks::{ask, get_json};
 use crate::workload::STREAMS;
 use crate::world::{CLIENTS, Repair, World};
 
@@ -33,13 +35,13 @@ struct Added {
     value: String,
 }
 
-/// One node is down while the other two acknowledge writes and lose power. One of those returns from a copy, and goes on with
-/// the node that was down. Then the node with the writes returns.
-pub(super) fn lose_acknowledged_writes(world: &mut World, layout: Layout) -> Played {
+/// One node is down while the other two acknowledge writes and lose power. One of those is restored from a copy, and
+/// forms a majority with the node that was down. Then the node with the writes returns.
+pub(super) fn lose_acknowledged_writes(world: &mut World, spec: ClusterSpec) -> ScenarioResult {
     let links = (0..world.machines.len()).map(|index| (world.name(index), CLIENTS.to_owned())).collect();
     world.cut(links, Duration::MAX);
-    wait(world, SETTLED * 2)?;
-    let [witness, restored, absent] = some(world, 3)[..] else { unreachable!("three were drawn") };
+    wait(world, SETTLE_TIME * 2)?;
+    let [witness, restored, absent] = random_machines(world, 3)[..] else { unreachable!("three were drawn") };
     let copy = world.machines[restored].files().copy();
     world.go_down(absent, Unsynced::Kept);
     let added = run_client(world, "first-writer", add(world.machines[witness].id, "first"))?;
@@ -50,19 +52,19 @@ pub(super) fn lose_acknowledged_writes(world: &mut World, layout: Layout) -> Pla
 
     [witness, restored].into_iter().for_each(|index| world.go_down(index, Unsynced::Lost));
     let rolled_back = world.machines[restored].replicas().iter().map(|of| (of.shard, of.id)).collect();
-    world.machines[restored].disk.lock().put_back(copy, rolled_back);
-    world.tell(&format!("{} is restored from a copy", world.name(restored)));
+    world.machines[restored].disk.lock().restore(copy, rolled_back);
+    world.log(&format!("{} is restored from a copy", world.name(restored)));
     [restored, absent].into_iter().for_each(|index| world.repair(Repair::Start(index)));
     let later = run_client(world, "second-writer", add(world.machines[absent].id, "second"))?;
     expect(world, "every shard has a leader", |world| {
-        (leaders(world).count() > layout.shards as usize).then_some(())
+        (leaders(world).count() > spec.shards as usize).then_some(())
     })?;
-    wait(world, SETTLED)?;
-    // These replicas are the shards now, so the faults after the scene may count on them.
-    world.machines[restored].disk.lock().forgetful.clear();
+    wait(world, SETTLE_TIME)?;
+    // These replicas are the shards now, so the faults after the scenario may count on them.
+    world.machines[restored].disk.lock().rolled_back.clear();
 
     world.repair(Repair::Start(witness));
-    wait(world, SETTLED * 4)?;
+    wait(world, SETTLE_TIME * 4)?;
     let keeps_its_data = expect(world, "the witness is rebuilt, or keeps its data", |world| {
         let is_kept =
             |failure| matches!(failure, Some(ReplicaError::Diverged(what)) if what.contains("snapshot"));
@@ -72,7 +74,7 @@ pub(super) fn lose_acknowledged_writes(world: &mut World, layout: Layout) -> Pla
             of.failure.is_none() && of.is_membership_committed && of.voters.contains(&of.id)
         };
         let can_spare = replicas(world).all(|(index, of)| index == witness || is_voter(of));
-        (keeps && can_spare || is_whole(world)).then_some(keeps)
+        (keeps && can_spare || is_healthy(world)).then_some(keeps)
     })?;
     let node = world.machines[absent].id;
     if let Some(Added { key, id, .. }) = run_client(world, "second-reader", missing(node, later))?.first() {
@@ -87,9 +89,9 @@ pub(super) fn lose_acknowledged_writes(world: &mut World, layout: Layout) -> Pla
 }
 
 /// Checks that the witness has every lost write in a file, and clears the findings as an operator would.
-fn check_files(world: &mut World, witness: usize, lost: &[Added], must_be_reported: bool) -> Played {
+fn check_files(world: &mut World, witness: usize, lost: &[Added], must_be_reported: bool) -> ScenarioResult {
     let status =
-        run_client(world, "operator", ask_http::<ClusterStatus>(world.machines[witness].id, "/v1/status"))?;
+        run_client(world, "operator", get_json::<ClusterStatus>(world.machines[witness].id, "/v1/status"))?;
     let findings = status.map_err(|error| error.to_string())?.findings;
     let is_reported = |path: &PathBuf| {
         findings
@@ -101,10 +103,12 @@ fn check_files(world: &mut World, witness: usize, lost: &[Added], must_be_report
     for Added { key, id, value } in lost {
         if !files.iter().any(|path| contains(&disk, path, value) && (!must_be_reported || is_reported(path)))
         {
-            return Err(format!("{id} of {key} is lost unnoticed; files: {files:?}, findings: {findings:?}"));
+            return Err(format!(
+                "{id} of {key} was lost without being saved or reported; files: {files:?}, findings: {findings:?}"
+            ));
         }
     }
-    world.tell(&format!("{} writes are lost, and saved in {files:?}", lost.len()));
+    world.log(&format!("{} writes are lost, and saved in {files:?}", lost.len()));
     let remove = |path: &PathBuf| disk.remove(path).and_then(|()| disk.sync_directory(&directory));
     files.iter().try_for_each(remove).map_err(|error| error.to_string())
 }
@@ -122,7 +126,7 @@ fn run_client<T: 'static>(
     world: &mut World,
     name: &str,
     client: impl Future<Output = T> + 'static,
-) -> Played<T> {
+) -> ScenarioResult<T> {
     let result = Rc::new(RefCell::new(None));
     let done = Rc::clone(&result);
     world.sim.client(name, async move {

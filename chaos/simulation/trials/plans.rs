@@ -1,4 +1,5 @@
-//! What the clients of a trial send. A plan is drawn from the seed beforehand, and does not depend on replies.
+//! The commands that the clients of a trial send. A plan is drawn from the seed beforehand, and does not depend on
+//! replies.
 
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -15,7 +16,7 @@ const NAMED_ID_MAX: u64 = 3;
 const SET_ID: u64 = 1_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum TrialKind {
     /// RENAME and COPY between shards, while others write, delete and count both keys.
     Move,
     /// The same with a stream of several chunks.
@@ -35,7 +36,7 @@ pub enum Kind {
     Mixed,
 }
 
-impl Kind {
+impl TrialKind {
     /// The kinds that take turns while faults are injected.
     pub const ALL: [Self; 7] =
         [Self::Move, Self::Pipeline, Self::Transactions, Self::Delete, Self::Watch, Self::Flush, Self::Mixed];
@@ -59,18 +60,20 @@ pub struct Plan {
     pub scripts: Vec<Script>,
 }
 
-pub fn plan(kind: Kind, shards: u32, random: &mut StdRng) -> Plan {
+pub fn plan(kind: TrialKind, shards: u32, random: &mut StdRng) -> Plan {
     // Neighbouring keys are on different shards, if the cluster has more than one.
     let first = random.random_range(0..shards);
     let keys = [0, 1, 2].map(|index| Key { shard: (first + index) % shards, index });
     let mut planner = Planner { random, keys, payloads: 0 };
     let (setup, scripts) = match kind {
-        Kind::Move | Kind::LargeMove | Kind::Flush | Kind::FlushAll => planner.moves(kind),
-        Kind::Delete => planner.deletes(),
-        Kind::Pipeline => planner.pipelines(),
-        Kind::Transactions => planner.transactions(),
-        Kind::Watch => planner.watches(),
-        Kind::Mixed => planner.mixed(),
+        TrialKind::Move | TrialKind::LargeMove | TrialKind::Flush | TrialKind::FlushAll => {
+            planner.moves(kind)
+        }
+        TrialKind::Delete => planner.deletes(),
+        TrialKind::Pipeline => planner.pipelines(),
+        TrialKind::Transactions => planner.transactions(),
+        TrialKind::Watch => planner.watches(),
+        TrialKind::Mixed => planner.mixed(),
     };
     Plan { keys, setup, scripts }
 }
@@ -93,9 +96,9 @@ struct Planner<'a> {
 }
 
 impl Planner<'_> {
-    fn moves(&mut self, kind: Kind) -> Scripts {
+    fn moves(&mut self, kind: TrialKind) -> Scripts {
         let [old, new, third] = self.keys;
-        let padding = if kind == Kind::LargeMove { SNAPSHOT_CHUNK_BYTES_MAX + 1 } else { 0 };
+        let padding = if kind == TrialKind::LargeMove { SNAPSHOT_CHUNK_BYTES_MAX + 1 } else { 0 };
         let padded = Action::Xadd { id: None, payload: 0, max_len: None, padding };
         let mut setup = vec![self.fill(old)];
         setup[0].pipelines.push(vec![Command::Stream(old, padded)]);
@@ -105,14 +108,14 @@ impl Planner<'_> {
         let onward = self.pick([old, third]);
         let mover = one_by_one([self.move_between(old, new), self.move_between(new, onward)]);
         let count = match kind {
-            Kind::Flush => self.pick([Command::Dbsize, Command::Keys]),
+            TrialKind::Flush => self.pick([Command::Dbsize, Command::Keys]),
             _ => Command::Exists(vec![old, new]),
         };
         let counter = one_by_one([count.clone(), count.clone(), count]);
         let (to_new, to_old) = (Command::Stream(new, self.add()), Command::Stream(old, self.add()));
         let write = match kind {
-            Kind::Flush => Command::Flushdb,
-            Kind::FlushAll => Command::Flushall,
+            TrialKind::Flush => Command::Flushdb,
+            TrialKind::FlushAll => Command::Flushall,
             _ => self.pick([
                 to_new.clone(),
                 to_new,
@@ -121,16 +124,16 @@ impl Planner<'_> {
                 Command::Unlink(vec![new, old]),
             ]),
         };
-        let look = Command::Stream(old, Action::Xlen);
+        let read_length = Command::Stream(old, Action::Xlen);
         if self.random.random() {
             // The write aims at the moment when the stream has left one shard and not reached the other.
-            let writer = one_by_one([look.clone(), look, write]);
+            let writer = one_by_one([read_length.clone(), read_length, write]);
             return (
                 setup,
                 [mover, writer].map(|script| Script { pause_ms_max: SHORT_PAUSE_MS_MAX, ..script }).into(),
             );
         }
-        let mut scripts = vec![mover, counter, one_by_one([look, write])];
+        let mut scripts = vec![mover, counter, one_by_one([read_length, write])];
         if self.random.random_ratio(1, 4) {
             scripts.push(one_by_one([self.move_between(new, old)]));
         }
@@ -182,7 +185,7 @@ impl Planner<'_> {
         (Vec::new(), scripts)
     }
 
-    /// The other client mostly sends commands of groups, so that many transactions must not be aborted.
+    /// The other client mostly sends group commands, so that many transactions must not be aborted.
     fn watches(&mut self) -> Scripts {
         let [key, other, _] = self.keys;
         let mut watcher = Vec::new();

@@ -15,7 +15,7 @@ use crate::history::Recorder;
 /// A trial sends no more after this many writes of unknown outcome, because each multiplies the orders to search.
 const UNKNOWN_WRITES_MAX: usize = 3;
 
-/// What the clients of one trial share.
+/// The state that the clients of one trial share.
 pub struct Context {
     pub names: Names,
     database: u8,
@@ -53,7 +53,7 @@ impl Context {
         self.trial.borrow().requests.iter().filter(is_unknown).count()
     }
 
-    /// Never the same twice. Simulated time stands still between a reply and the next request, whose order matters.
+    /// Strictly increasing. Simulated time stands still between a reply and the next request, whose order matters.
     fn now_ns(&self) -> u64 {
         self.last_ns.set(self.recorder.now_ns().max(self.last_ns.get() + 1));
         self.last_ns.get()
@@ -65,7 +65,7 @@ pub struct Session<'a> {
     nodes: u64,
     home: u64,
     connection: Option<Connection>,
-    /// The WATCH that the connection has in force.
+    /// The connection's active WATCH.
     watch: Option<u32>,
 }
 

@@ -1,4 +1,4 @@
-//! Translates the commands of a trial into words, and the server's replies into outcomes.
+//! Translates the commands of a trial into RESP arguments, and the server's replies into outcomes.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -9,7 +9,7 @@ use rivermark_tests::Reply as Wire;
 use super::hash_tag;
 
 const GROUP: &str = "group";
-/// Errors by which the server says that it did nothing, whatever the keys hold.
+/// Errors which guarantee that the command was not applied, whatever the keys hold.
 const REFUSALS: &[&str] = &["CLUSTERDOWN", "TRYAGAIN", "OOM", "LOADING", "EXECABORT"];
 /// Errors that leave the outcome unknown.
 const UNKNOWN: &[&str] = &["TIMEOUT", "ERR internal error"];

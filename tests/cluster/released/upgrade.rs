@@ -99,10 +99,10 @@ fn upgrade_and_downgrade(old: &Path) {
         for node in 0..3 {
             let others: Vec<u16> = (0..3).filter(|other| *other != node).map(|n| cluster.port(n)).collect();
             let load = Load::start(4, &others);
-            load.go_on(ENTRIES);
+            load.wait_for_acks(ENTRIES);
             cluster.signal(node, Signal::TERM);
             cluster.restart(node);
-            load.go_on(ENTRIES);
+            load.wait_for_acks(ENTRIES);
             let mut connection = cluster.connect(node);
             for (key, written) in load.finish() {
                 assert_eq!(written.errors, Vec::<String>::new(), "{name}: node {node}: {key}");
@@ -218,10 +218,10 @@ fn upgrade_with_an_old_router(old: &Path) {
             let stop = StopOnDrop(is_over);
             let worker = scope.spawn(move || work_across_shards(port, is_over));
             let load = Load::start(2, &[router]);
-            load.go_on(ENTRIES);
+            load.wait_for_acks(ENTRIES);
             cluster.signal(node, Signal::TERM);
             cluster.restart(node);
-            load.go_on(10 * ENTRIES);
+            load.wait_for_acks(10 * ENTRIES);
             for (key, written) in load.finish() {
                 assert_eq!(written.errors, Vec::<String>::new(), "node {node}: {key}");
                 verify(&mut cluster.connect(node), &key, &written);
@@ -231,7 +231,7 @@ fn upgrade_with_an_old_router(old: &Path) {
             worker.join().expect("no panic")
         });
     }
-    cluster.wait_until_sound();
+    cluster.wait_until_healthy();
     for key in ["{a}t", "{b}t"] {
         assert_eq!(keys::run(&mut cluster.connect(0), &format!("XLEN {key}")), Reply::Integer(rounds));
     }

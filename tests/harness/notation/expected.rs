@@ -211,7 +211,7 @@ impl Pattern {
     }
 }
 
-/// Puts as many items on each line as there is room for. `None` if an item contains others.
+/// Puts as many items on each line as fit. `None` if an item contains others.
 fn filled(items: &[Expected], indentation: &str) -> Option<String> {
     let (mut filled, mut line) = (String::new(), indentation.to_owned());
     for item in items {

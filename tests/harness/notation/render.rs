@@ -1,4 +1,4 @@
-//! Writes actual replies in the notation.
+//! Renders actual replies in the notation.
 
 use super::expected::{Expected, MapKind, Pattern, Rest, SequenceKind};
 use super::matching::{is_generated_id, is_near};

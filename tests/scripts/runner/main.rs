@@ -1,10 +1,10 @@
-//! Scripts as specification: every folder beside this one holds what a command promises, as commands and
-//! replies. They run against a cluster of three nodes, in RESP2 and RESP3, with all commands on one node and
-//! with each on the next; and against a real redis-server where it is old enough to know. README.md there
-//! explains the notation.
+//! Scripts as specification: every directory next to this one specifies a command, as commands and expected replies.
+//! They run against a three-node cluster, in RESP2 and RESP3, with all commands on one node and with each on the next
+//! node. They also run against a real redis-server whose version has the feature. The README.md there explains the
+//! notation. Start reading at [`check`].
 //!
-//! `cargo test -p rivermark-tests --test scripts -- xadd` runs those whose name holds the word;
-//! `UPDATE_SCRIPTS=1` before it writes the replies that came into the files.
+//! `cargo test -p rivermark-tests --test scripts -- xadd` runs the scripts whose name contains the word. With
+//! `UPDATE_SCRIPTS=1`, the actual replies are written into the files.
 
 mod notation_trials;
 mod run;
@@ -22,7 +22,7 @@ use rivermark_tests::notation::matching::Protocol;
 use rivermark_tests::notation::render::shown;
 use similar::TextDiff;
 
-use crate::run::{Got, expectation};
+use crate::run::{StepResult, expectation};
 use crate::script::{Outcome, Script, Section, Step};
 use crate::target::{Servers, Target};
 
@@ -82,13 +82,13 @@ fn update_of(name: &str, path: PathBuf, servers: &Servers) -> Trial {
     })
 }
 
-/// One trial for each place a script can run in.
+/// One trial for each target and protocol that a script applies to.
 fn trials_of(name: &str, path: &Path, servers: &Servers) -> Result<Vec<Trial>> {
     let script = Script::read(path)?;
     let mut trials = Vec::new();
     for target in [Target::Redis, Target::NewestRedis, Target::OneNode, Target::EveryNode] {
         for protocol in [Protocol::Resp2, Protocol::Resp3] {
-            if !script.sections.iter().any(|section| holds(section, target, protocol)) {
+            if !script.sections.iter().any(|section| applies(section, target, protocol)) {
                 continue;
             }
             let (path, servers) = (path.to_owned(), servers.clone());
@@ -106,23 +106,24 @@ fn failed(error: anyhow::Error) -> Failed {
     format!("{error:#}").into()
 }
 
-fn holds(section: &Section, target: Target, protocol: Protocol) -> bool {
+fn applies(section: &Section, target: Target, protocol: Protocol) -> bool {
     let scope = &section.scope;
-    let in_place = match target {
-        Target::Redis => scope.holds_on_judge(),
-        Target::NewestRedis => scope.holds_on_newest_redis(),
+    let applies_to_target = match target {
+        Target::Redis => scope.applies_to_reference_redis(),
+        Target::NewestRedis => scope.applies_to_newest_redis(),
         Target::OneNode => true,
         Target::EveryNode => !scope.one_node,
     };
-    in_place && scope.protocol.is_none_or(|only| only == protocol)
+    applies_to_target && scope.protocol.is_none_or(|only| only == protocol)
 }
 
-/// Runs a script in one place; the first failure of each section is told.
+/// Runs a script against one target, and reports the first failure of each section.
 fn check(script: &Script, target: Target, protocol: Protocol, servers: &Servers) -> Result<(), Failed> {
     let mut failures = Vec::new();
-    for section in script.sections.iter().filter(|section| holds(section, target, protocol)) {
-        let met = run::run(section, target, servers.ports(target), protocol).map_err(failed)?;
-        let failing = section.steps.iter().zip(&met).find(|(_, got)| !matches!(got, Got::Expected));
+    for section in script.sections.iter().filter(|section| applies(section, target, protocol)) {
+        let results = run::run(section, target, servers.ports(target), protocol).map_err(failed)?;
+        let failing =
+            section.steps.iter().zip(&results).find(|(_, got)| !matches!(got, StepResult::Expected));
         if let Some((step, got)) = failing {
             failures.push(report(script, section, step, got, (target, protocol)));
         }
@@ -130,22 +131,28 @@ fn check(script: &Script, target: Target, protocol: Protocol, servers: &Servers)
     if failures.is_empty() { Ok(()) } else { Err(failures.join("\n\n").into()) }
 }
 
-fn report(script: &Script, section: &Section, step: &Step, got: &Got, place: (Target, Protocol)) -> String {
+fn report(
+    script: &Script,
+    section: &Section,
+    step: &Step,
+    got: &StepResult,
+    place: (Target, Protocol),
+) -> String {
     let path = script.path.strip_prefix(env!("CARGO_MANIFEST_DIR")).unwrap_or(&script.path);
     let line = &script.lines[step.line - 1];
     let expected = match &step.outcome {
-        Outcome::Unwritten => "nothing is written".to_owned(),
+        Outcome::Unwritten => "no expected reply".to_owned(),
         Outcome::Waits => "(waits)".to_owned(),
         Outcome::NoReply => "(no reply)".to_owned(),
         Outcome::Closed => "(closed)".to_owned(),
         Outcome::Reply(alternatives) => expectation(alternatives, place.0, place.1)
-            .map_or_else(|| "nothing is written for this place".to_owned(), Expected::show),
+            .map_or_else(|| "no expected reply for this target and protocol".to_owned(), Expected::show),
     };
     let got = match got {
-        Got::Reply(reply) => shown(reply),
-        Got::Closed => "(closed)".to_owned(),
-        Got::Trouble(text) => text.clone(),
-        Got::Expected => String::new(),
+        StepResult::Reply(reply) => shown(reply),
+        StepResult::Closed => "(closed)".to_owned(),
+        StepResult::Error(text) => text.clone(),
+        StepResult::Expected => String::new(),
     };
     let head = format!("tests/{}:{}: {}\n{line}", path.display(), step.line, section.title);
     if expected.contains('\n') && got.contains('\n') {

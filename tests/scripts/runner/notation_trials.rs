@@ -1,4 +1,4 @@
-//! That the runner itself tells right from wrong: without this a matcher that takes everything would pass.
+//! Tests of the runner itself: without them, a matcher that accepts everything would pass.
 
 use libtest_mimic::{Failed, Trial};
 use rivermark_tests::Reply;

@@ -1,4 +1,4 @@
-//! Runs a section and compares what comes with what is written.
+//! Runs a section and compares the actual replies with the expected ones.
 
 use std::io::ErrorKind;
 use std::time::Instant;
@@ -10,45 +10,52 @@ use rivermark_tests::notation::matching::{Protocol, matches};
 use rivermark_tests::notation::variables::Variables;
 use rivermark_tests::notation::words::Word;
 
-use crate::script::{Action, Alternative, Outcome, Place, Section, Step};
-use crate::target::{Client, Connections, PATIENCE, PAUSE, Target};
+use crate::script::{Action, Alternative, Condition, Outcome, Section, Step};
+use crate::target::{Client, Connections, PAUSE, TIMEOUT, Target};
 
-/// What a step met.
+/// The result of a step.
 #[derive(Clone, Debug)]
-pub enum Got {
-    /// What was written.
+pub enum StepResult {
+    /// The expected outcome.
     Expected,
-    /// A reply that is not the one written, or none was written.
+    /// A reply that differs from the expected one, or for which the script has no expectation.
     Reply(Reply),
     /// The connection was closed.
     Closed,
-    /// Anything else.
-    Trouble(String),
+    /// Any other failure.
+    Error(String),
 }
 
-/// Runs all steps, also past one that got another reply, but not past trouble: what a step met, in order.
+/// Runs all steps and returns their results in order. It continues after an unexpected reply, but not after an error.
 ///
 /// # Errors
 /// A server does not answer at all.
-pub fn run(section: &Section, target: Target, ports: Vec<u16>, protocol: Protocol) -> Result<Vec<Got>> {
+pub fn run(
+    section: &Section,
+    target: Target,
+    ports: Vec<u16>,
+    protocol: Protocol,
+) -> Result<Vec<StepResult>> {
     let connections = Connections::open(ports, protocol)?;
     let mut run = Run { target, connections, variables: Variables::default() };
-    let mut met = Vec::new();
+    let mut results = Vec::new();
     for step in &section.steps {
-        // After trouble nothing can be told from what a connection says.
-        met.push(match met.last() {
-            Some(Got::Trouble(_)) => Got::Trouble("not run, because of the trouble before".to_owned()),
-            _ => run.step(step).unwrap_or_else(|error| Got::Trouble(format!("{error:#}"))),
+        // After an error, the state of the connections is unknown.
+        results.push(match results.last() {
+            Some(StepResult::Error(_)) => {
+                StepResult::Error("not run, because an earlier step failed".to_owned())
+            }
+            _ => run.step(step).unwrap_or_else(|error| StepResult::Error(format!("{error:#}"))),
         });
     }
-    Ok(met)
+    Ok(results)
 }
 
-/// The expectation that holds in a place.
+/// The expectation that applies to a target and protocol.
 pub fn expectation(alternatives: &[Alternative], target: Target, protocol: Protocol) -> Option<&Expected> {
     let of = |only| alternatives.iter().find(|alternative| alternative.only == only);
-    let redis = (target == Target::Redis).then(|| of(Some(Place::Redis))).flatten();
-    let found = redis.or_else(|| of(Some(Place::Protocol(protocol)))).or_else(|| of(None));
+    let redis = (target == Target::Redis).then(|| of(Some(Condition::Redis))).flatten();
+    let found = redis.or_else(|| of(Some(Condition::Protocol(protocol)))).or_else(|| of(None));
     found.map(|alternative| &alternative.expected)
 }
 
@@ -59,7 +66,7 @@ struct Run {
 }
 
 impl Run {
-    fn step(&mut self, step: &Step) -> Result<Got> {
+    fn step(&mut self, step: &Step) -> Result<StepResult> {
         let client = self.connections.named(&step.connection)?;
         match &step.action {
             Action::Send(words) => client.send(&command(words, &self.variables)?)?,
@@ -70,29 +77,29 @@ impl Run {
             Outcome::Waits => self.waits(step),
             Outcome::NoReply => {
                 client.expect_none();
-                Ok(Got::Expected)
+                Ok(StepResult::Expected)
             }
             Outcome::Closed => Ok(match reply(client)? {
-                Got::Closed => Got::Expected,
+                StepResult::Closed => StepResult::Expected,
                 other => other,
             }),
             Outcome::Unwritten => reply(client),
             Outcome::Reply(alternatives) => {
                 let got = reply(client)?;
-                let Got::Reply(reply) = got else { return Ok(got) };
+                let StepResult::Reply(reply) = got else { return Ok(got) };
                 Ok(self.compare(step, alternatives, reply))
             }
         }
     }
 
-    fn compare(&mut self, step: &Step, alternatives: &[Alternative], reply: Reply) -> Got {
+    fn compare(&mut self, step: &Step, alternatives: &[Alternative], reply: Reply) -> StepResult {
         let protocol = self.protocol_after(step, &reply);
         let expected = expectation(alternatives, self.target, protocol);
         let holds = expected.is_some_and(|it| matches(it, &reply, protocol, &mut self.variables));
-        if holds { Got::Expected } else { Got::Reply(reply) }
+        if holds { StepResult::Expected } else { StepResult::Reply(reply) }
     }
 
-    /// HELLO and RESET change what the connection speaks, their own replies included.
+    /// HELLO and RESET change the connection's protocol, starting with their own replies.
     fn protocol_after(&mut self, step: &Step, reply: &Reply) -> Protocol {
         let client = self.connections.named(&step.connection).expect("the step has used it");
         if let Action::Send(words) = &step.action {
@@ -109,32 +116,32 @@ impl Run {
         client.protocol
     }
 
-    fn send_until(&mut self, step: &Step, words: &[Word]) -> Result<Got> {
+    fn send_until(&mut self, step: &Step, words: &[Word]) -> Result<StepResult> {
         let Outcome::Reply(alternatives) = &step.outcome else { bail!("until needs a reply to wait for") };
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let client = self.connections.named(&step.connection)?;
             client.send(&command(words, &self.variables)?)?;
             let got = match reply(client)? {
-                Got::Reply(reply) => self.compare(step, alternatives, reply),
+                StepResult::Reply(reply) => self.compare(step, alternatives, reply),
                 other => other,
             };
-            if matches!(got, Got::Expected | Got::Closed) || Instant::now() > deadline {
+            if matches!(got, StepResult::Expected | StepResult::Closed) || Instant::now() > deadline {
                 return Ok(got);
             }
             std::thread::sleep(PAUSE);
         }
     }
 
-    /// A reply that came instead is read, so that the next step gets its own.
-    fn waits(&mut self, step: &Step) -> Result<Got> {
+    /// If a reply arrives instead, it is consumed, so that the next step gets its own.
+    fn waits(&mut self, step: &Step) -> Result<StepResult> {
         let blocked = self.connections.wait_until_blocked();
         let client = self.connections.named(&step.connection)?;
         if client.has_input() {
             return reply(client);
         }
-        blocked.context("the server does not let the command wait")?;
-        Ok(Got::Expected)
+        blocked.context("the command did not block")?;
+        Ok(StepResult::Expected)
     }
 }
 
@@ -142,12 +149,14 @@ fn command(words: &[Word], variables: &Variables) -> Result<Vec<Vec<u8>>> {
     words.iter().map(|word| word.bytes(variables)).collect()
 }
 
-fn reply(client: &mut Client) -> Result<Got> {
+fn reply(client: &mut Client) -> Result<StepResult> {
     match client.reply() {
-        Ok(reply) => Ok(Got::Reply(reply)),
+        Ok(reply) => Ok(StepResult::Reply(reply)),
         Err(error) => match error.kind() {
-            ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => Ok(Got::Closed),
-            ErrorKind::WouldBlock | ErrorKind::TimedOut => bail!("no reply within {PATIENCE:?}"),
+            ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => {
+                Ok(StepResult::Closed)
+            }
+            ErrorKind::WouldBlock | ErrorKind::TimedOut => bail!("no reply within {TIMEOUT:?}"),
             _ => Err(error.into()),
         },
     }

@@ -12,7 +12,7 @@ use rivermark_tests::notation::words::{Word, split};
 /// One file.
 #[derive(Debug)]
 pub struct Script {
-    /// Where it lies.
+    /// Its path.
     pub path: PathBuf,
     /// Its text, as lines.
     pub lines: Vec<String>,
@@ -20,23 +20,23 @@ pub struct Script {
     pub sections: Vec<Section>,
 }
 
-/// A story of its own.
+/// An independent test case.
 #[derive(Debug)]
 pub struct Section {
     /// What it shows.
     pub title: String,
-    /// Where, and since when, it holds.
+    /// The servers and protocols that it applies to.
     pub scope: Scope,
     /// In order.
     pub steps: Vec<Step>,
 }
 
-/// Where a script or section holds.
+/// The servers and protocols that a script or section applies to.
 #[derive(Clone, Debug)]
 pub struct Scope {
-    /// The first version of Redis of which it is true; `None` if it is true of Rivermark only.
+    /// The first Redis version that it applies to; `None` if it applies to Rivermark only.
     pub since: Option<Version>,
-    /// The protocol its connections speak, if it is about one.
+    /// The protocol that its connections use, if it is specific to one.
     pub protocol: Option<Protocol>,
     /// Whether it is about one node, so that its commands must not go to several.
     pub one_node: bool,
@@ -46,16 +46,16 @@ pub struct Scope {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Version(pub u32, pub u32);
 
-/// Something done, and what comes of it.
+/// An action and its expected outcome.
 #[derive(Debug)]
 pub struct Step {
     /// The line of the command, from 1.
     pub line: usize,
     /// The name of the connection; empty for the one without a name.
     pub connection: String,
-    /// What is done.
+    /// The action.
     pub action: Action,
-    /// What is to come.
+    /// The expected outcome.
     pub outcome: Outcome,
     /// The lines of the reply in the file, from 0.
     pub outcome_lines: Range<usize>,
@@ -72,51 +72,52 @@ pub enum Action {
     Read,
 }
 
-/// What a step is to meet.
+/// The expected outcome of a step.
 #[derive(Debug)]
 pub enum Outcome {
-    /// Nothing is written yet.
+    /// The script has no expectation yet.
     Unwritten,
-    /// `(waits)`: the server holds the connection back.
+    /// `(waits)`: the command blocks.
     Waits,
     /// `(no reply)`: there will be none.
     NoReply,
     /// `(closed)`: the server closes the connection.
     Closed,
-    /// A reply, perhaps with others that hold in some place only.
+    /// A reply, possibly with alternatives for a particular server or protocol.
     Reply(Vec<Alternative>),
 }
 
-/// A reply and where it holds.
+/// An expected reply and its condition.
 #[derive(Debug)]
 pub struct Alternative {
-    /// Where; `None` wherever no other holds.
-    pub only: Option<Place>,
+    /// The condition; `None` for the default, which applies if no other does.
+    pub only: Option<Condition>,
     /// The reply.
     pub expected: Expected,
 }
 
-/// Where an alternative holds: `@7.0`, `@resp2`, `@resp3`.
+/// The condition of an alternative: `@7.0`, `@resp2`, `@resp3`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
-    /// On the redis-server that judges.
+pub enum Condition {
+    /// On the reference redis-server.
     Redis,
     /// In one protocol.
     Protocol(Protocol),
 }
 
-/// The version of redis-server that judges.
-pub const JUDGE: Version = Version(7, 0);
-/// What the newest redis-server that can be installed is asked about. Parts for 8.0 need modules that its build lacks.
+/// The version of the reference redis-server.
+pub const REFERENCE_REDIS: Version = Version(7, 0);
+/// The versions that are checked against the newest installable redis-server. Parts for 8.0 need modules that its build
+/// lacks.
 const NEWEST_REDIS: RangeInclusive<Version> = Version(8, 2)..=Version(8, 8);
 
 impl Scope {
-    /// Whether the redis-server can judge.
-    pub fn holds_on_judge(&self) -> bool {
-        self.since.is_some_and(|since| since <= JUDGE)
+    /// Whether it applies to the reference redis-server.
+    pub fn applies_to_reference_redis(&self) -> bool {
+        self.since.is_some_and(|since| since <= REFERENCE_REDIS)
     }
 
-    pub fn holds_on_newest_redis(&self) -> bool {
+    pub fn applies_to_newest_redis(&self) -> bool {
         self.since.is_some_and(|since| NEWEST_REDIS.contains(&since))
     }
 }
@@ -125,7 +126,7 @@ impl Script {
     /// Reads a file.
     ///
     /// # Errors
-    /// It cannot be read, or a line is not the notation; the error names the line.
+    /// If the file cannot be read, or a line is invalid. The error names the line.
     pub fn read(path: &Path) -> Result<Self> {
         let text = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
         Self::parse(path, &text)
@@ -144,20 +145,21 @@ impl Script {
 }
 
 struct Parser {
-    /// Of the file's head.
+    /// The scope in the file's header.
     scope: Option<Scope>,
     sections: Vec<Section>,
 }
 
 impl Parser {
-    /// Parses what begins at a line; how many lines it takes.
+    /// Parses the item that starts at a line. Returns the number of lines that it takes.
     fn line(&mut self, lines: &[String], at: usize) -> Result<usize> {
         let line = lines[at].trim_end();
         if line.is_empty() || line.starts_with('#') {
             return Ok(1);
         }
         if let Some(title) = line.strip_prefix("== ") {
-            let scope = self.scope.clone().context("the file must say since which Redis it holds")?;
+            let scope =
+                self.scope.clone().context("the file must start with a header such as `since 7.0`")?;
             self.sections.push(Section { title: title.to_owned(), scope, steps: Vec::new() });
             return Ok(1);
         }
@@ -167,7 +169,7 @@ impl Parser {
         };
         let section = self.sections.last_mut().context("a section must begin before the first command")?;
         let first = at + 1;
-        let count = lines[first..].iter().take_while(|line| !begins_anew(line)).count();
+        let count = lines[first..].iter().take_while(|line| !ends_outcome(line)).count();
         let outcome_lines = first..first + count;
         let outcome = outcome(&lines[outcome_lines.clone()])?;
         section.steps.push(Step { line: at + 1, connection, action, outcome, outcome_lines });
@@ -187,7 +189,7 @@ impl Parser {
             "protocol 3" => scope.protocol = Some(Protocol::Resp3),
             _ => {
                 let version =
-                    line.strip_prefix("since ").with_context(|| format!("{line:?} says nothing"))?;
+                    line.strip_prefix("since ").with_context(|| format!("unknown header {line:?}"))?;
                 let (major, minor) = version.split_once('.').context("a version is two numbers")?;
                 scope.since = Some(Version(major.parse()?, minor.parse()?));
             }
@@ -196,14 +198,14 @@ impl Parser {
     }
 }
 
-fn begins_anew(line: &str) -> bool {
+fn ends_outcome(line: &str) -> bool {
     line.trim_end().is_empty()
         || line.starts_with('#')
         || line.starts_with("== ")
         || action(line.trim_end()).is_ok_and(|action| action.is_some())
 }
 
-/// The connection and the action of a line that is one.
+/// The connection and the action, if the line is an action.
 fn action(line: &str) -> Result<Option<(String, Action)>> {
     let is_name = |name: &str| name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit());
     if let Some(name) = line.strip_suffix('<').filter(|name| !name.is_empty() && is_name(name)) {
@@ -241,20 +243,20 @@ fn alternatives(text: &str) -> Result<Vec<Alternative>> {
     let mut found: Vec<Alternative> = Vec::new();
     while let Some(first) = skip_blanks(&mut rest) {
         let only = match first {
-            '@' => Some(place(&word(&mut rest))?),
+            '@' => Some(condition(&word(&mut rest))?),
             _ => None,
         };
-        ensure!(found.iter().all(|other| other.only != only), "two replies for the same place");
+        ensure!(found.iter().all(|other| other.only != only), "two replies have the same condition");
         found.push(Alternative { only, expected: Expected::take(&mut rest)? });
     }
     Ok(found)
 }
 
-fn place(label: &str) -> Result<Place> {
+fn condition(label: &str) -> Result<Condition> {
     Ok(match label {
-        "@7.0" => Place::Redis,
-        "@resp2" => Place::Protocol(Protocol::Resp2),
-        "@resp3" => Place::Protocol(Protocol::Resp3),
-        _ => bail!("{label} is no place"),
+        "@7.0" => Condition::Redis,
+        "@resp2" => Condition::Protocol(Protocol::Resp2),
+        "@resp3" => Condition::Protocol(Protocol::Resp3),
+        _ => bail!("unknown condition {label}: expected @7.0, @resp2 or @resp3"),
     })
 }

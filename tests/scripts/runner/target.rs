@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use rivermark_tests::notation::matching::Protocol;
 use rivermark_tests::{Cluster, Connection, Flavor, RedisServer, Reply};
 
-/// How long anything that is to happen may take.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+/// How long any expected event may take.
+pub const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How often to look again.
+/// The polling interval.
 pub const PAUSE: Duration = Duration::from_millis(5);
 
 const NODES: u16 = 3;
@@ -44,9 +44,9 @@ impl Servers {
 /// Where a script runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
-    /// The redis-server that judges.
+    /// The reference redis-server.
     Redis,
-    /// The newest redis-server, for what the judge is too old for.
+    /// The newest redis-server, for features that the reference server lacks.
     NewestRedis,
     /// One node of a Rivermark cluster.
     OneNode,
@@ -65,7 +65,7 @@ impl fmt::Display for Target {
     }
 }
 
-/// The connections of a section, by name, and those the runner itself needs.
+/// A section's named connections, and the runner's own.
 pub struct Connections {
     ports: Vec<u16>,
     protocol: Protocol,
@@ -74,13 +74,13 @@ pub struct Connections {
 }
 
 impl Connections {
-    /// On an emptied server that no client waits at.
+    /// Empties the server, once no client is blocked on it.
     pub fn open(ports: Vec<u16>, protocol: Protocol) -> Result<Self> {
         let watchers = ports.iter().map(|port| Connection::open(*port)).collect::<Result<_>>()?;
         let mut connections = Self { ports, protocol, named: BTreeMap::new(), watchers };
         connections.wait_for_blocked(0)?;
-        // On a machine with much else to do a shard may be between two leaders; emptying it twice does no harm.
-        let deadline = Instant::now() + PATIENCE;
+        // On a busy machine a shard may be electing a leader. Emptying it twice does no harm.
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let reply = connections.watchers[0].command(&["FLUSHALL"])?;
             if !reply.is_error() {
@@ -91,10 +91,10 @@ impl Connections {
         }
     }
 
-    /// The connection of a name, opened when first named.
+    /// The connection with this name, opened on first use.
     pub fn named(&mut self, name: &str) -> Result<&mut Client> {
         if !self.named.contains_key(name) {
-            // Each begins at another node.
+            // Each starts at a different node.
             let client = Client::open(&self.ports, self.protocol, self.named.len())?;
             self.named.insert(name.to_owned(), client);
         }
@@ -111,14 +111,14 @@ impl Connections {
     }
 
     fn wait_for_blocked(&mut self, count: usize) -> Result<()> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let blocked = self.watchers.iter_mut().map(blocked_clients).sum::<Result<usize>>()?;
             if blocked == count {
                 return Ok(());
             }
             if Instant::now() > deadline {
-                let what = format!("{blocked} blocked clients where {count} should wait");
+                let what = format!("{blocked} clients are blocked, expected {count}");
                 return Err(std::io::Error::new(ErrorKind::TimedOut, what));
             }
             std::thread::sleep(PAUSE);
@@ -130,23 +130,23 @@ fn blocked_clients(connection: &mut Connection) -> Result<usize> {
     let info = connection.command(&["INFO", "clients"])?.text().unwrap_or_default();
     let number = info.lines().find_map(|line| line.strip_prefix("blocked_clients:"));
     let number = number.and_then(|number| number.trim().parse().ok());
-    number.ok_or_else(|| std::io::Error::new(ErrorKind::InvalidData, "INFO tells no blocked_clients"))
+    number.ok_or_else(|| std::io::Error::new(ErrorKind::InvalidData, "INFO has no blocked_clients field"))
 }
 
-/// What a script calls a connection: one to each node, used in turn until a command ties it to one.
+/// A script's logical connection: one to each node, used round-robin until a command pins it to one.
 pub struct Client {
     connections: Vec<Connection>,
     next: usize,
-    tied: bool,
-    /// Where the commands without a reply yet were sent.
-    asked: usize,
+    is_pinned: bool,
+    /// The index of the connection that has the unanswered commands.
+    current: usize,
     unanswered: usize,
-    /// What it speaks.
+    /// Its current protocol.
     pub protocol: Protocol,
 }
 
-/// Commands that change the connection they come on: what follows must come on the same.
-const TYING: &[&str] = &[
+/// Commands that change the connection's state, so that later commands must use the same connection.
+const PINNING_COMMANDS: &[&str] = &[
     "ASKING",
     "AUTH",
     "CLIENT",
@@ -167,44 +167,44 @@ impl Client {
     fn open(ports: &[u16], protocol: Protocol, first: usize) -> Result<Self> {
         let connections = ports.iter().map(|port| connect(*port, protocol)).collect::<Result<Vec<_>>>()?;
         let next = first % connections.len();
-        Ok(Self { connections, next, tied: false, asked: next, unanswered: 0, protocol })
+        Ok(Self { connections, next, is_pinned: false, current: next, unanswered: 0, protocol })
     }
 
     /// Sends a command.
     pub fn send(&mut self, command: &[Vec<u8>]) -> Result<()> {
         let name = command.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default();
-        self.tied |= TYING.iter().any(|tying| tying.as_bytes() == name);
+        self.is_pinned |= PINNING_COMMANDS.iter().any(|pinning| pinning.as_bytes() == name);
         if self.unanswered == 0 {
-            self.asked = self.next;
+            self.current = self.next;
         }
-        if !self.tied {
+        if !self.is_pinned {
             self.next = (self.next + 1) % self.connections.len();
         }
         self.unanswered += 1;
-        self.connections[self.asked].send(&rivermark_tests::resp::encode(command))
+        self.connections[self.current].send(&rivermark_tests::resp::encode(command))
     }
 
     /// Reads the reply of the oldest command without one.
     pub fn reply(&mut self) -> Result<Reply> {
-        let reply = self.connections[self.asked].reply()?;
+        let reply = self.connections[self.current].reply()?;
         self.unanswered = self.unanswered.saturating_sub(1);
         Ok(reply)
     }
 
-    /// Gives up the reply of the newest command.
+    /// Stops expecting a reply to the newest command.
     pub fn expect_none(&mut self) {
         self.unanswered = self.unanswered.saturating_sub(1);
     }
 
-    /// Whether something came from the server that nobody read.
+    /// Whether there is unread input from the server.
     pub fn has_input(&self) -> bool {
-        self.connections[self.asked].has_input()
+        self.connections[self.current].has_input()
     }
 }
 
 fn connect(port: u16, protocol: Protocol) -> Result<Connection> {
     let mut connection = Connection::open(port)?;
-    connection.stream().set_read_timeout(Some(PATIENCE))?;
+    connection.stream().set_read_timeout(Some(TIMEOUT))?;
     if protocol == Protocol::Resp3 {
         let reply = connection.command(&["HELLO", protocol.number()])?;
         assert!(matches!(reply, Reply::Map(_)), "HELLO 3: {reply:?}");

@@ -1,5 +1,5 @@
-//! `UPDATE_SCRIPTS=1`: writes into a script the replies that came, where they are not those written, for
-//! somebody to read before they are kept. The redis-server is asked where it can judge, else the cluster.
+//! `UPDATE_SCRIPTS=1`: writes the actual replies into a script where they differ from the expected ones, to be reviewed
+//! before they are committed. They come from the reference redis-server where it applies, otherwise from the cluster.
 
 use std::fs;
 
@@ -7,7 +7,7 @@ use anyhow::Result;
 use rivermark_tests::notation::matching::Protocol;
 use rivermark_tests::notation::render::{both, shown};
 
-use crate::run::{Got, run};
+use crate::run::{StepResult, run};
 use crate::script::{Outcome, Script, Section, Step};
 use crate::target::{Servers, Target};
 
@@ -18,14 +18,14 @@ use crate::target::{Servers, Target};
 pub fn update(script: &Script, servers: &Servers) -> Result<()> {
     let mut lines = script.lines.clone();
     for section in script.sections.iter().rev() {
-        let target = if section.scope.holds_on_judge() { Target::Redis } else { Target::OneNode };
+        let target = if section.scope.applies_to_reference_redis() { Target::Redis } else { Target::OneNode };
         let protocols = section.scope.protocols();
-        let met: Vec<Vec<Got>> = protocols
+        let results: Vec<Vec<StepResult>> = protocols
             .iter()
             .map(|protocol| run(section, target, servers.ports(target), *protocol))
             .collect::<Result<_>>()?;
         for (index, step) in section.steps.iter().enumerate().rev() {
-            let got: Vec<&Got> = met.iter().map(|met| &met[index]).collect();
+            let got: Vec<&StepResult> = results.iter().map(|results| &results[index]).collect();
             if let Some(text) = rewritten(section, step, &got) {
                 lines.splice(step.outcome_lines.clone(), text.lines().map(str::to_owned));
             }
@@ -35,15 +35,15 @@ pub fn update(script: &Script, servers: &Servers) -> Result<()> {
     Ok(())
 }
 
-/// The reply to write in the place of what is there; `None` if that holds.
-fn rewritten(section: &Section, step: &Step, got: &[&Got]) -> Option<String> {
-    if got.iter().all(|got| matches!(got, Got::Expected)) {
+/// The text that replaces a step's expectation; `None` if the expectation is met.
+fn rewritten(section: &Section, step: &Step, got: &[&StepResult]) -> Option<String> {
+    if got.iter().all(|got| matches!(got, StepResult::Expected)) {
         return None;
     }
     match got {
-        [Got::Closed, ..] => Some("(closed)".to_owned()),
-        [Got::Reply(one)] => both(one, one).map(|expected| expected.show()),
-        [Got::Reply(two), Got::Reply(three)] => Some(match both(two, three) {
+        [StepResult::Closed, ..] => Some("(closed)".to_owned()),
+        [StepResult::Reply(one)] => both(one, one).map(|expected| expected.show()),
+        [StepResult::Reply(two), StepResult::Reply(three)] => Some(match both(two, three) {
             Some(expected) => expected.show(),
             None => format!("@resp2 {}\n@resp3 {}", shown(two), shown(three)),
         }),

@@ -19,7 +19,7 @@ pub fn flags(user: &User) -> Vec<&'static str> {
         PayloadChecks::Skipped => "skip-sanitize-payload",
     };
     match user.passwords {
-        Passwords::NotAsked => vec![login, "nopass", checks],
+        Passwords::NoPass => vec![login, "nopass", checks],
         Passwords::AnyOf(_) => vec![login, checks],
     }
 }
@@ -27,7 +27,7 @@ pub fn flags(user: &User) -> Vec<&'static str> {
 /// The hashes of the user's passwords; empty if none is required.
 pub fn hashes(user: &User) -> &[PasswordHash] {
     match &user.passwords {
-        Passwords::NotAsked => &[],
+        Passwords::NoPass => &[],
         Passwords::AnyOf(hashes) => hashes,
     }
 }

@@ -1,4 +1,4 @@
-//! Access control: the rules of ACL SETUSER, and what a user may do.
+//! Access control: the rules of ACL SETUSER, and permission checks. Start reading at [`Permissions::check`].
 //!
 //! **Pure.** A user is a [`rivermark_cluster::User`], stored by the metadata machine; the commands that its
 //! rules refer to are those of [`rivermark_protocol::commands::table`]. This crate combines the two:

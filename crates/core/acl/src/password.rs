@@ -29,7 +29,7 @@ pub fn hash_text(hash: &PasswordHash) -> String {
 /// Whether the user can log in with this password.
 pub fn is_accepted(passwords: &Passwords, given: &[u8]) -> bool {
     match passwords {
-        Passwords::NotAsked => true,
+        Passwords::NoPass => true,
         Passwords::AnyOf(accepted) => {
             let given = hash(given);
             // The time must not reveal which hash matches, or how much of it.
@@ -50,13 +50,15 @@ fn digit(text: u8) -> Option<u8> {
 mod tests {
     use super::*;
 
-    const OF_PW: &str = "30c952fab122c3f9759f02a6d95c3758b246b4fee239957b2d4fee46e26170c4";
+    const PW_HASH: &str = "30c952fab122c3f9759f02a6d95c3758b246b4fee239957b2d4fee46e26170c4";
 
     #[test]
-    fn hashes_are_those_of_redis() {
-        assert_eq!(hash_text(&hash(b"pw")), OF_PW);
-        assert_eq!(parse_hash(OF_PW.as_bytes()), Some(hash(b"pw")));
-        for bad in [&OF_PW[1..], &OF_PW.to_uppercase(), &OF_PW.replace('3', "g"), "", &format!("{OF_PW}0")] {
+    fn hashes_match_redis() {
+        assert_eq!(hash_text(&hash(b"pw")), PW_HASH);
+        assert_eq!(parse_hash(PW_HASH.as_bytes()), Some(hash(b"pw")));
+        for bad in
+            [&PW_HASH[1..], &PW_HASH.to_uppercase(), &PW_HASH.replace('3', "g"), "", &format!("{PW_HASH}0")]
+        {
             assert_eq!(parse_hash(bad.as_bytes()), None, "{bad}");
         }
     }
@@ -69,6 +71,6 @@ mod tests {
             assert!(!is_accepted(&two, wrong.as_bytes()), "{wrong}");
         }
         assert!(!is_accepted(&Passwords::AnyOf(Vec::new()), b""));
-        assert!(is_accepted(&Passwords::NotAsked, b"whatever"));
+        assert!(is_accepted(&Passwords::NoPass, b"whatever"));
     }
 }

@@ -1,8 +1,7 @@
-//! What a user may do: the user's definition, compiled against the command table.
+//! A user's permissions: the user's definition, compiled against the command table.
 //!
-//! Selectors are independent: a command may run if a single one of them allows the command, its databases and
-//! all its keys.
-//! Rules about commands that only Redis or a later release has, have no effect here.
+//! Selectors are independent: a command may run if a single one of them allows the command, its databases and all its
+//! keys. Rules for commands that exist only in Redis or in a later release have no effect here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,12 +33,12 @@ pub enum Denial {
 #[derive(Debug)]
 pub struct Permissions {
     unrestricted: bool,
-    selectors: Vec<Compiled>,
+    selectors: Vec<CompiledSelector>,
 }
 
 #[derive(Debug)]
-struct Compiled {
-    commands: Commands,
+struct CompiledSelector {
+    commands: AllowedCommands,
     /// First arguments, in lower case, with which a command may run that is not allowed in general.
     first_arguments: BTreeMap<&'static str, Vec<Bytes>>,
     keys: Patterns<KeyPattern>,
@@ -47,10 +46,10 @@ struct Compiled {
 }
 
 #[derive(Debug)]
-enum Commands {
+enum AllowedCommands {
     All,
     /// Full names, sorted.
-    These(Vec<&'static str>),
+    Only(Vec<&'static str>),
 }
 
 /// The keys on which a user may run one command, for checking many keys without a request for each.
@@ -63,7 +62,7 @@ pub struct AllowedKeys<'a> {
 #[derive(Debug, PartialEq)]
 struct AllowedPattern<'a> {
     pattern: &'a [u8],
-    /// The only first arguments for which the pattern holds, if there is such a limit.
+    /// If set, the pattern applies only to these first arguments.
     only: Option<&'a [Bytes]>,
     databases: &'a Databases,
 }
@@ -92,8 +91,8 @@ impl AllowedKeys<'_> {
 impl Permissions {
     pub fn of(user: &User) -> Self {
         let selectors: Vec<_> =
-            std::iter::once(&user.root).chain(&user.selectors).map(Compiled::of).collect();
-        let unrestricted = selectors.iter().any(Compiled::allows_everything);
+            std::iter::once(&user.root).chain(&user.selectors).map(CompiledSelector::of).collect();
+        let unrestricted = selectors.iter().any(CompiledSelector::allows_everything);
         Self { unrestricted, selectors }
     }
 
@@ -143,29 +142,30 @@ impl Permissions {
         if self.unrestricted {
             return Ok(());
         }
-        let mut told = Denial::Database;
+        let mut reported = Denial::Database;
         for selector in &self.selectors {
             match selector.check(spec, request, database) {
                 Ok(()) => return Ok(()),
-                Err(denial) => told = told.max(denial),
+                Err(denial) => reported = reported.max(denial),
             }
         }
-        Err(told)
+        Err(reported)
     }
 }
 
-impl Compiled {
+impl CompiledSelector {
     fn of(selector: &Selector) -> Self {
         let (allowed, first_arguments) = replay(&selector.commands);
         let all = allowed.len() == every_command().count();
-        let commands = if all { Commands::All } else { Commands::These(allowed.into_iter().collect()) };
+        let commands =
+            if all { AllowedCommands::All } else { AllowedCommands::Only(allowed.into_iter().collect()) };
         Self { commands, first_arguments, keys: selector.keys.clone(), databases: selector.databases.clone() }
     }
 
     fn allows_everything(&self) -> bool {
         matches!(
             (&self.commands, &self.keys, &self.databases),
-            (Commands::All, Patterns::All, Databases::All)
+            (AllowedCommands::All, Patterns::All, Databases::All)
         )
     }
 
@@ -195,7 +195,7 @@ impl Compiled {
     }
 
     fn allows_always(&self, spec: &CommandSpec) -> bool {
-        let Commands::These(names) = &self.commands else { return true };
+        let AllowedCommands::Only(names) = &self.commands else { return true };
         names.binary_search(&spec.name).is_ok()
     }
 

@@ -58,7 +58,7 @@ pub enum RuleError {
     Refused(Bytes, RuleFault),
 }
 
-/// Whether this is a valid user name. Names are listed separated by blanks, so they can't contain white space or NUL.
+/// Whether this is a valid user name. Listings separate names with spaces, so a name can't contain whitespace or NUL.
 pub fn is_user_name(name: &[u8]) -> bool {
     !has_blanks(name)
 }
@@ -107,15 +107,17 @@ fn apply_one(user: &mut User, word: &[u8]) -> Result<(), RuleFault> {
         b"off" => user.login = Login::Disabled,
         b"sanitize-payload" => user.payload_checks = PayloadChecks::Full,
         b"skip-sanitize-payload" => user.payload_checks = PayloadChecks::Skipped,
-        b"nopass" => user.passwords = Passwords::NotAsked,
+        b"nopass" => user.passwords = Passwords::NoPass,
         b"resetpass" => user.passwords = Passwords::default(),
         b"clearselectors" => user.selectors.clear(),
         b"reset" => *user = User::default(),
         _ => match word {
-            [b'>', clear @ ..] => accept(user, password::hash(clear)),
-            [b'#', hash @ ..] => accept(user, password::parse_hash(hash).ok_or(RuleFault::BadHash)?),
-            [b'<', clear @ ..] => forget(user, password::hash(clear))?,
-            [b'!', hash @ ..] => forget(user, password::parse_hash(hash).ok_or(RuleFault::BadHash)?)?,
+            [b'>', cleartext @ ..] => add_password(user, password::hash(cleartext)),
+            [b'#', hash @ ..] => add_password(user, password::parse_hash(hash).ok_or(RuleFault::BadHash)?),
+            [b'<', cleartext @ ..] => remove_password(user, password::hash(cleartext))?,
+            [b'!', hash @ ..] => {
+                remove_password(user, password::parse_hash(hash).ok_or(RuleFault::BadHash)?)?
+            }
             [b'(', rules @ .., b')'] => user.selectors.push(selector(rules)?),
             _ => selector_rules::apply(&mut user.root, word)?,
         },
@@ -123,15 +125,15 @@ fn apply_one(user: &mut User, word: &[u8]) -> Result<(), RuleFault> {
     Ok(())
 }
 
-fn accept(user: &mut User, hash: PasswordHash) {
+fn add_password(user: &mut User, hash: PasswordHash) {
     match &mut user.passwords {
         Passwords::AnyOf(hashes) if hashes.contains(&hash) => {}
         Passwords::AnyOf(hashes) => hashes.push(hash),
-        Passwords::NotAsked => user.passwords = Passwords::AnyOf(vec![hash]),
+        Passwords::NoPass => user.passwords = Passwords::AnyOf(vec![hash]),
     }
 }
 
-fn forget(user: &mut User, hash: PasswordHash) -> Result<(), RuleFault> {
+fn remove_password(user: &mut User, hash: PasswordHash) -> Result<(), RuleFault> {
     let Passwords::AnyOf(hashes) = &mut user.passwords else { return Err(RuleFault::NoSuchPassword) };
     let at = hashes.iter().position(|known| *known == hash).ok_or(RuleFault::NoSuchPassword)?;
     hashes.remove(at);

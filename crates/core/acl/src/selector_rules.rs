@@ -35,8 +35,8 @@ pub(crate) fn apply(selector: &mut Selector, word: &[u8]) -> Result<(), RuleFaul
         b"resetkeys" => selector.keys = Patterns::default(),
         b"allchannels" | b"&*" => selector.channels = Patterns::All,
         b"resetchannels" => selector.channels = Patterns::default(),
-        b"allcommands" | b"+@all" => begin_with(selector, Grant::Allow),
-        b"nocommands" | b"-@all" => begin_with(selector, Grant::Deny),
+        b"allcommands" | b"+@all" => reset_commands(selector, Grant::Allow),
+        b"nocommands" | b"-@all" => reset_commands(selector, Grant::Deny),
         b"alldbs" => selector.databases = Databases::All,
         b"resetdbs" => selector.databases = Databases::Only(BTreeSet::new()),
         [b'd', b'b', b'=', numbers @ ..] => selector.databases = Databases::Only(databases(numbers)?),
@@ -68,7 +68,7 @@ fn databases(numbers: &[u8]) -> Result<BTreeSet<u32>, RuleFault> {
     numbers.split(|byte| *byte == b',').map(database).collect()
 }
 
-fn begin_with(selector: &mut Selector, base: Grant) {
+fn reset_commands(selector: &mut Selector, base: Grant) {
     selector.commands = CommandRules { base, rules: Vec::new() };
 }
 
@@ -124,7 +124,7 @@ fn is_part_of(part: &[u8], whole: &[u8]) -> bool {
 fn check_subject(grant: Grant, subject: &[u8]) -> Result<(), RuleFault> {
     match resolve(subject) {
         Ok(Subject::FirstArgument(..)) if grant == Grant::Deny => Err(RuleFault::Unknown),
-        // Rules are listed separated by blanks, and such a list must parse again, so an argument can't contain any.
+        // Listings separate rules with spaces and must parse again, so an argument can't contain whitespace.
         Ok(Subject::FirstArgument(_, argument)) if has_blanks(argument) => Err(RuleFault::Syntax),
         Ok(_) => Ok(()),
         // Only `+` rules can have a first argument, so these errors don't apply to `-` rules.
@@ -138,25 +138,25 @@ pub(crate) enum Subject<'a> {
     /// `@category`.
     Category(AclCategories),
     /// A command with all its subcommands, or a single subcommand.
-    Command(Named),
+    Command(KnownCommand),
     /// A command without subcommands, if this is its first argument.
-    FirstArgument(Named, &'a [u8]),
+    FirstArgument(KnownCommand, &'a [u8]),
 }
 
 /// A command that a rule names. `None` stands for a command of Redis that is not supported: rules written for
 /// Redis name such commands too, and have no effect on them.
-type Named = Option<&'static CommandSpec>;
+type KnownCommand = Option<&'static CommandSpec>;
 
 pub(crate) fn resolve(subject: &[u8]) -> Result<Subject<'_>, RuleFault> {
     if let [b'@', category @ ..] = subject {
         return AclCategories::from_name(category).map(Subject::Category).ok_or(RuleFault::Unknown);
     }
-    if let Some(command) = named(subject) {
+    if let Some(command) = find_command(subject) {
         return Ok(Subject::Command(command));
     }
     let bar = subject.iter().rposition(|byte| *byte == b'|').ok_or(RuleFault::Unknown)?;
     let (name, argument) = (&subject[..bar], &subject[bar + 1..]);
-    let command = named(name).ok_or(RuleFault::Unknown)?;
+    let command = find_command(name).ok_or(RuleFault::Unknown)?;
     if name.contains(&b'|') {
         return Err(RuleFault::FirstArgumentOfSubcommand);
     }
@@ -171,15 +171,16 @@ pub(crate) fn resolve(subject: &[u8]) -> Result<Subject<'_>, RuleFault> {
 }
 
 /// Finds a command or subcommand by its full name. Returns `None` if Redis, Valkey and their modules don't have it either.
-fn named(name: &[u8]) -> Option<Named> {
-    let is_of_valkey = || VALKEY_COMMANDS.iter().any(|known| known.as_bytes().eq_ignore_ascii_case(name));
-    table::find_full(name)
-        .map(Some)
-        .or_else(|| (table::is_absent(name) || is_of_valkey() || is_of_module(name)).then_some(None))
+fn find_command(name: &[u8]) -> Option<KnownCommand> {
+    let is_valkey_command =
+        || VALKEY_COMMANDS.iter().any(|known| known.as_bytes().eq_ignore_ascii_case(name));
+    table::find_full(name).map(Some).or_else(|| {
+        (table::is_absent(name) || is_valkey_command() || is_module_command(name)).then_some(None)
+    })
 }
 
 /// Modules name their commands `module.command`. No list can have them all, and no command here has a dot.
-fn is_of_module(name: &[u8]) -> bool {
+fn is_module_command(name: &[u8]) -> bool {
     let is_word = |word: &[u8]| {
         !word.is_empty() && word.iter().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(byte))
     };

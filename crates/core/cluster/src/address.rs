@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn host_and_port_or_nothing() {
+    fn accepts_only_host_and_port() {
         let check = |text: &str, expected: Option<(&str, u16)>| assert_eq!(split(text), expected, "{text:?}");
         check("127.0.0.1:6379", Some(("127.0.0.1", 6379)));
         check("node-1.rivermark.svc:65535", Some(("node-1.rivermark.svc", 65535)));

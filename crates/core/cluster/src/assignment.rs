@@ -1,4 +1,4 @@
-//! The initial layout of a new cluster: which nodes hold a shard's replicas, and which shard owns a slot.
+//! The initial topology of a new cluster: which nodes hold a shard's replicas, and which shard owns a slot.
 //!
 //! These are pure functions of sorted input. Every initial node computes the same assignment from the same
 //! list, so shards can start before the first metadata command is applied.
@@ -30,7 +30,7 @@ pub fn assign_slots(index: u32, shard_count: u32) -> SlotRange {
     assert!(index < shard_count && shard_count <= u32::from(SLOT_COUNT), "shard {index} of {shard_count}");
     let boundary = |i: u32| i * u32::from(SLOT_COUNT) / shard_count;
     let number = |raw: u32| u16::try_from(raw).expect("at most the slot count");
-    SlotRange::of_numbers(number(boundary(index)), number(boundary(index + 1) - 1))
+    SlotRange::from_numbers(number(boundary(index)), number(boundary(index + 1) - 1))
         .expect("boundaries ascend as there are no more shards than slots")
 }
 
@@ -46,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_go_round_from_the_shards_own_node() {
+    fn replicas_are_assigned_round_robin() {
         let nodes: BTreeSet<NodeId> = [10, 20, 30, 40].map(NodeId::new).into();
         let check = |shard: u32, expected: [u64; 3]| {
             assert_eq!(assign_replicas(&nodes, ShardId::new(shard), 3), expected.map(NodeId::new));

@@ -1,10 +1,10 @@
 //! The encoding of the machine's values: a format version, then tagged fields.
 //!
-//! A field consists of its tag, the length of its content, and the content. A number's content is LEB128, and
-//! a message's content consists of fields again. Tags are never reused, so a later release can add fields. A
-//! reader that finds an unknown field must stop if skipping it could make replicas differ
-//! (`UnknownFields::Refuse`, for commands and snapshots). It may continue if it only needs the information
-//! (`UnknownFields::Skip`, for topologies sent to routers).
+//! A field consists of its tag, the length of its content, and the content. A number's content is LEB128, and a
+//! message's content consists of nested fields. Tags are never reused, so a later release can add fields. A reader that
+//! finds an unknown field must stop if skipping it could make replicas diverge (`UnknownFields::Refuse`, for commands
+//! and snapshots). It may continue if it only needs the information (`UnknownFields::Skip`, for topologies sent to
+//! routers).
 
 use crate::invariants::Violation;
 
@@ -36,7 +36,7 @@ pub enum DecodeError {
     #[error("invalid {0}")]
     Invalid(&'static str),
     /// The encoding is well-formed but describes a state that no machine can reach.
-    #[error("inconsistent: {0}")]
+    #[error("topology violates an invariant: {0}")]
     Inconsistent(#[from] Violation),
 }
 

@@ -35,8 +35,8 @@ pub enum Command {
         /// Distinct known nodes, at least one. The first is the preferred leader.
         replicas: Vec<NodeId>,
     },
-    /// Records that these shards have had a leader: see [`crate::topology::Shard::is_founded`].
-    MarkFounded(BTreeSet<ShardId>),
+    /// Records that these shards have had a leader: see [`crate::topology::Shard::is_bootstrapped`].
+    MarkBootstrapped(BTreeSet<ShardId>),
     /// Applies all of these settings, or none.
     SetSettings(BTreeMap<Setting, u64>),
     /// Creates a user or replaces its definition.
@@ -46,25 +46,26 @@ pub enum Command {
     /// Raises the cluster's [version](crate::Topology::version).
     RaiseVersion {
         version: u32,
-        /// The nodes that have said that they speak it. The command is rejected if the cluster has any other.
-        speakers: BTreeSet<NodeId>,
+        /// The nodes that have reported support for this version. The command is rejected if the cluster has any other.
+        supported_by: BTreeSet<NodeId>,
     },
     /// Records that a backup of the state at this time is complete. Needs version 2.
     RecordBackup(UnixMillis),
-    /// Notes that the restore with this id has found room, so that it may continue after an interruption. Needs version 2.
+    /// Records that the restore with this id has passed its capacity check, so that it can resume after an
+    /// interruption. Needs version 2.
     BeginRestore(u64),
     /// Needs version 2.
     EndRestore(u64),
 }
 
 impl Command {
-    /// A command that changes nothing, whatever the state. Its outcome tells the present epoch, and its log entry is a
-    /// place at which replicas can be compared. Every release knows it.
-    pub fn nothing() -> Self {
+    /// A command that changes nothing, whatever the state. Its outcome has the current epoch, and its log entry is a
+    /// checkpoint at which replicas can be compared. Every release supports it.
+    pub fn noop() -> Self {
         Self::SetSettings(BTreeMap::new())
     }
 
-    pub fn is_nothing(&self) -> bool {
+    pub fn is_noop(&self) -> bool {
         matches!(self, Self::SetSettings(values) if values.is_empty())
     }
 }

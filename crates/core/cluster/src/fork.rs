@@ -12,7 +12,7 @@ const LOW_HALF: u128 = u64::MAX as u128;
 const MARK: u64 = 0xf0_f0f0;
 const MARK_BITS: u32 = 24;
 
-/// Returns the same id for each copy, however often it is applied, so that nodes can be forked without contact.
+/// Deterministic and idempotent, so that each node can be forked without contacting the others.
 pub fn fork_id(parent: u128, name: &str) -> u128 {
     let high = parent & !LOW_HALF;
     let low = Crc::<u64>::new(&CRC_64_XZ).checksum(&[&high.to_be_bytes(), name.as_bytes()].concat());

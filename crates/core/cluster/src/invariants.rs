@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use rivermark_types::limits::{NODES_MAX, SHARD_REPLICAS_MAX, SHARDS_MAX};
 use rivermark_types::{SLOT_COUNT, ShardId, Slot};
 
-use crate::machine::has_good_addresses;
+use crate::machine::has_valid_addresses;
 use crate::topology::{Shard, Topology};
 
 /// The first invariant that does not hold.
@@ -28,7 +28,7 @@ pub fn check(topology: &Topology) -> Result<(), Violation> {
     require(topology.shards.contains_key(&ShardId::METADATA), "the metadata shard exists")?;
     require((2..=SHARDS_MAX + 1).contains(&topology.shards.len()), "the number of shards is within bounds")?;
     for (id, shard) in &topology.shards {
-        require(*id == shard.id, "a shard stands under its id")?;
+        require(*id == shard.id, "a shard is stored under its own id")?;
         check_shard(topology, shard)?;
     }
     let mut slots = (0..SLOT_COUNT).filter_map(Slot::new);
@@ -41,10 +41,10 @@ pub fn check(topology: &Topology) -> Result<(), Violation> {
 fn check_nodes(topology: &Topology) -> Result<(), Violation> {
     require((1..=NODES_MAX).contains(&topology.nodes.len()), "the number of nodes is within bounds")?;
     for (id, node) in &topology.nodes {
-        require(*id == node.id, "a node stands under its id")?;
+        require(*id == node.id, "a node is stored under its own id")?;
         require(id.get() != 0, "0 is not a valid node id")?;
         require(!topology.removed_nodes.contains(id), "a removed node's id is not reused")?;
-        require(has_good_addresses(node), "a node's addresses are host:port")?;
+        require(has_valid_addresses(node), "a node's addresses are host:port")?;
     }
     Ok(())
 }
@@ -56,7 +56,7 @@ fn check_users(topology: &Topology) -> Result<(), Violation> {
         let in_order = 0 < record.created && record.created <= record.revision;
         require(in_order && record.revision <= users.version, "a user's epochs are in order")?;
     }
-    require(users.fit(), "the users are within bounds")
+    require(users.fit(), "user definitions are within the size limits")
 }
 
 fn check_shard(topology: &Topology, shard: &Shard) -> Result<(), Violation> {

@@ -1,9 +1,9 @@
 //! Decides which node should lead which shard.
 //!
-//! A leader does most of a shard's work, so the leaders of stream shards are spread as evenly as the placement
-//! of the replicas allows. Among the even distributions, it chooses one with the most preferred leaders (first
-//! replicas). The search starts from the current leaders and takes only steps that improve the distribution,
-//! so it never moves a shard without a gain, and asks for nothing more once its advice has been followed.
+//! A leader does most of a shard's work, so the leaders of stream shards are spread as evenly as the placement of the
+//! replicas allows. Among the even distributions, it chooses one with the most preferred leaders (first replicas). The
+//! search starts from the current leaders and takes only steps that improve the distribution, so it never moves a shard
+//! without a gain, and returns no more moves once its targets have been reached.
 //!
 //! The algorithm works on the residual network of a minimum-cost flow. Nodes are vertices, and moving a shard
 //! from its leader to another replica is an edge. An extra vertex, the pool, lets one node lead one more

@@ -1,12 +1,12 @@
-//! The pure replicated machine of the metadata shard: nodes, slots, shards, settings, users, epoch.
+//! The replicated state machine of the metadata shard: nodes, slots, shards, settings, users and the epoch.
 //!
-//! **Pure** means no clock, no randomness, no I/O, no async, and no map with a random order. Two replicas
-//! that apply the same commands hold the same state, byte for byte. Anything that needs chance (the cluster's
-//! id) or judgement (which nodes are healthy) is decided by the proposer and passed as an argument.
+//! It is **pure**: no clock, no randomness, no I/O, no async, and no map with a random order. Two replicas that apply
+//! the same commands hold the same state, byte for byte. Anything that needs randomness (the cluster's id) or
+//! observation (which nodes are healthy) is decided by the proposer and passed as an argument.
 //!
-//! Start at [`machine`]. The possible changes are in [`command`], and the state that everything else reads is
-//! in [`topology`]. The machine only describes how the cluster should look. Other crates make Raft
-//! memberships, leaders and data match it.
+//! Start at [`Machine::apply`]. The possible changes are in [`command`], and the state that everything else reads is in
+//! [`topology`]. The machine only describes the desired state of the cluster. Other crates reconcile Raft memberships,
+//! leaders and data with it.
 
 pub mod address;
 pub mod assignment;

@@ -102,11 +102,11 @@ impl Machine {
             Command::SetNodeState { node, state } => self.set_node_state(*node, *state),
             Command::RemoveNode(node) => self.remove_node(*node),
             Command::SetReplicas { shard, replicas } => self.set_replicas(*shard, replicas),
-            Command::MarkFounded(shards) => self.mark_founded(shards),
+            Command::MarkBootstrapped(shards) => self.mark_bootstrapped(shards),
             Command::SetSettings(values) => self.set_settings(values),
             Command::SetUser(set) => self.set_user(set),
             Command::RemoveUsers(names) => self.remove_users(names),
-            Command::RaiseVersion { version, speakers } => self.raise_version(*version, speakers),
+            Command::RaiseVersion { version, supported_by } => self.raise_version(*version, supported_by),
             Command::RecordBackup(time) => Ok(self.record_backup(*time)),
             Command::BeginRestore(id) => Ok(Change::made_if(self.change().restores.insert(*id))),
             Command::EndRestore(id) => Ok(Change::made_if(self.change().restores.remove(id))),
@@ -195,11 +195,11 @@ impl Machine {
         Ok(Change::Made)
     }
 
-    fn mark_founded(&mut self, shards: &BTreeSet<ShardId>) -> Result<Change, Rejection> {
+    fn mark_bootstrapped(&mut self, shards: &BTreeSet<ShardId>) -> Result<Change, Rejection> {
         if let Some(&shard) = shards.iter().find(|shard| self.topology.shard(**shard).is_none()) {
             return Err(Rejection::ShardUnknown { shard });
         }
-        if shards.iter().all(|shard| self.topology.shard(*shard).is_some_and(|shard| shard.is_founded)) {
+        if shards.iter().all(|shard| self.topology.shard(*shard).is_some_and(|shard| shard.is_bootstrapped)) {
             return Ok(Change::None);
         }
         let topology = self.change();
@@ -207,7 +207,7 @@ impl Machine {
             .shards
             .values_mut()
             .filter(|shard| shards.contains(&shard.id))
-            .for_each(|shard| shard.is_founded = true);
+            .for_each(|shard| shard.is_bootstrapped = true);
         Ok(Change::Made)
     }
 
@@ -255,7 +255,7 @@ impl Machine {
 
     fn remove_users(&mut self, names: &BTreeSet<Bytes>) -> Result<Change, Rejection> {
         if names.contains(DEFAULT_USER) {
-            return Err(Rejection::DefaultUserStays);
+            return Err(Rejection::CannotRemoveDefaultUser);
         }
         let mut users = (*self.topology.users).clone();
         users.records.retain(|name, _| !names.contains(name));
@@ -267,11 +267,11 @@ impl Machine {
         Ok(Change::Made)
     }
 
-    fn raise_version(&mut self, version: u32, speakers: &BTreeSet<NodeId>) -> Result<Change, Rejection> {
+    fn raise_version(&mut self, version: u32, supported_by: &BTreeSet<NodeId>) -> Result<Change, Rejection> {
         if version <= self.topology.version {
             return Ok(Change::None);
         }
-        if let Some(&node) = self.topology.nodes.keys().find(|node| !speakers.contains(node)) {
+        if let Some(&node) = self.topology.nodes.keys().find(|node| !supported_by.contains(node)) {
             return Err(Rejection::VersionUnknown { node });
         }
         self.change().version = version;
@@ -336,10 +336,10 @@ fn initial_topology(bootstrap: &Bootstrap) -> Result<Topology, Rejection> {
             Some(index) => assign_slots(index, *shards).into(),
         };
         topology.owners.set(&slots, id);
-        // This command is in the metadata shard's own log, so that shard has already been founded.
-        let is_founded = id == ShardId::METADATA;
+        // This command is in the metadata shard's own log, so that shard has already been bootstrapped.
+        let is_bootstrapped = id == ShardId::METADATA;
         let replicas = assign_replicas(&ids, id, replication);
-        topology.shards.insert(id, Shard { id, replicas, slots, is_founded });
+        topology.shards.insert(id, Shard { id, replicas, slots, is_bootstrapped });
     }
     Ok(topology)
 }
@@ -348,14 +348,14 @@ fn check_node(node: &Node) -> Result<(), Rejection> {
     if node.id.get() == 0 {
         return Err(Rejection::NodeIdZero);
     }
-    if has_good_addresses(node) { Ok(()) } else { Err(Rejection::BadAddress { node: node.id }) }
+    if has_valid_addresses(node) { Ok(()) } else { Err(Rejection::BadAddress { node: node.id }) }
 }
 
-pub(crate) fn has_good_addresses(node: &Node) -> bool {
-    let none_or_good = |text: &str| text.is_empty() || address::split(text).is_some();
+pub(crate) fn has_valid_addresses(node: &Node) -> bool {
+    let is_empty_or_valid = |text: &str| text.is_empty() || address::split(text).is_some();
     address::split(&node.rpc_address).is_some()
         && !(node.resp_address.is_empty() && node.resp_tls_address.is_empty())
         && [&node.resp_address, &node.resp_tls_address, &node.http_address]
             .into_iter()
-            .all(|a| none_or_good(a))
+            .all(|a| is_empty_or_valid(a))
 }

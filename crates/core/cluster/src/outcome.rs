@@ -32,28 +32,28 @@ pub enum Rejection {
         cluster_id: u128,
     },
     /// Bootstrap without nodes or with more than allowed, or adding a node to a cluster that has the maximum.
-    #[error("a cluster has 1 to {NODES_MAX} nodes")]
+    #[error("a cluster must have 1 to {NODES_MAX} nodes")]
     NodeCount,
     /// Bootstrap without stream shards or with more than allowed.
-    #[error("a cluster has 1 to {SHARDS_MAX} shards")]
+    #[error("a cluster must have 1 to {SHARDS_MAX} shards")]
     ShardCount,
     /// No replicas, more than allowed, or more than there are nodes.
-    #[error("a shard has 1 to {SHARD_REPLICAS_MAX} replicas, each on a node of its own")]
+    #[error("a shard must have 1 to {SHARD_REPLICAS_MAX} replicas, each on a different node")]
     ReplicaCount,
     /// Node ids start at 1.
     #[error("0 is not a valid node id")]
     NodeIdZero,
-    #[error("node {node} has an address that is not host:port")]
+    #[error("node {node} has an invalid address: expected host:port")]
     BadAddress { node: NodeId },
     /// Bootstrap lists a node twice, or AddNode has the id of a known node that differs from it.
     #[error("node {node} already exists")]
     NodeExists { node: NodeId },
-    #[error("node {node} was removed and its id is never reused")]
+    #[error("node {node} was removed from the cluster, and its id cannot be reused")]
     NodeRemoved { node: NodeId },
     #[error("node {node} is unknown")]
     NodeUnknown { node: NodeId },
     /// A node with replicas cannot be removed.
-    #[error("node {node} holds a replica of shard {shard}")]
+    #[error("node {node} still holds a replica of shard {shard}")]
     NodeHoldsReplica {
         node: NodeId,
         /// The first shard of which the node holds a replica.
@@ -74,15 +74,15 @@ pub enum Rejection {
         value: u64,
     },
     /// The user has changed since the proposer read its definition.
-    #[error("the user has been changed in the meantime")]
+    #[error("the user was modified concurrently")]
     UserChanged,
-    #[error("a user's definition takes at most {USER_BYTES_MAX} bytes")]
+    #[error("the user definition exceeds the limit of {USER_BYTES_MAX} bytes")]
     UserTooLarge,
-    #[error("the definitions of all users take at most {USERS_BYTES_MAX} bytes")]
+    #[error("the total size of all user definitions exceeds the limit of {USERS_BYTES_MAX} bytes")]
     UsersTooLarge,
     #[error("the default user cannot be removed")]
-    DefaultUserStays,
-    /// The node was added after the proposer had asked the nodes which version they speak.
+    CannotRemoveDefaultUser,
+    /// The node was added after the proposer had collected the versions that the nodes support.
     #[error("node {node} has not said yet which release it runs: try again")]
     VersionUnknown { node: NodeId },
 }

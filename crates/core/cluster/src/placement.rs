@@ -20,15 +20,15 @@ pub struct Move {
 /// Why there is no plan.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlacementError {
-    #[error("node {0} is not of this cluster")]
+    #[error("node {0} is not a member of this cluster")]
     NodeUnknown(NodeId),
-    #[error("shard {0} is not of this cluster")]
+    #[error("shard {0} does not exist in this cluster")]
     ShardUnknown(ShardId),
     /// There is no node to which the replica could move.
     #[error(
         "no other active node can take over the replica of shard {shard} on node {node}; add a node first"
     )]
-    NobodyLeft {
+    NoEligibleNode {
         shard: ShardId,
         /// The node that holds the replica.
         node: NodeId,
@@ -51,18 +51,18 @@ pub enum PlacementError {
 /// The node is unknown, or a shard already has a replica on every other active node.
 pub fn moves_off(topology: &Topology, node: NodeId) -> Result<Vec<Move>, PlacementError> {
     topology.node(node).ok_or(PlacementError::NodeUnknown(node))?;
-    let mut held = held(topology);
-    held.remove(&node);
+    let mut replica_counts = replica_counts(topology);
+    replica_counts.remove(&node);
     let mut moves = Vec::new();
     for shard in topology.shards_on(node) {
-        let taker = held
+        let target = replica_counts
             .iter()
-            .filter(|(taker, _)| !shard.replicas.contains(taker))
-            .min_by_key(|(taker, count)| (**count, **taker))
-            .map(|(taker, _)| *taker)
-            .ok_or(PlacementError::NobodyLeft { shard: shard.id, node })?;
-        *held.get_mut(&taker).expect("chosen among these") += 1;
-        moves.push(Move { shard: shard.id, replicas: replaced(&shard.replicas, node, taker) });
+            .filter(|(target, _)| !shard.replicas.contains(target))
+            .min_by_key(|(target, count)| (**count, **target))
+            .map(|(target, _)| *target)
+            .ok_or(PlacementError::NoEligibleNode { shard: shard.id, node })?;
+        *replica_counts.get_mut(&target).expect("chosen among these") += 1;
+        moves.push(Move { shard: shard.id, replicas: replaced(&shard.replicas, node, target) });
     }
     Ok(moves)
 }
@@ -73,8 +73,8 @@ pub fn moves_off(topology: &Topology, node: NodeId) -> Result<Vec<Move>, Placeme
 /// A node is unknown, or the second one is draining.
 pub fn moves_between(topology: &Topology, from: NodeId, to: NodeId) -> Result<Vec<Move>, PlacementError> {
     topology.node(from).ok_or(PlacementError::NodeUnknown(from))?;
-    let taker = topology.node(to).ok_or(PlacementError::NodeUnknown(to))?;
-    if taker.state == NodeState::Draining {
+    let target = topology.node(to).ok_or(PlacementError::NodeUnknown(to))?;
+    if target.state == NodeState::Draining {
         return Err(PlacementError::Draining(to));
     }
     let moves = topology.shards_on(from).map(|shard| {
@@ -92,13 +92,13 @@ pub fn moves_between(topology: &Topology, from: NodeId, to: NodeId) -> Result<Ve
 /// Balances the replicas over the active nodes, with the fewest moves after which the numbers of any two
 /// nodes differ by at most one.
 pub fn moves_to_balance(topology: &Topology) -> Vec<Move> {
-    let mut held = held(topology);
+    let mut replica_counts = replica_counts(topology);
     let mut placed: BTreeMap<ShardId, Vec<NodeId>> =
         topology.shards().values().map(|shard| (shard.id, shard.replicas.clone())).collect();
     let mut moves = Vec::new();
     loop {
-        let fullest = held.iter().max_by_key(|(node, count)| (**count, std::cmp::Reverse(**node)));
-        let emptiest = held.iter().min_by_key(|(node, count)| (**count, **node));
+        let fullest = replica_counts.iter().max_by_key(|(node, count)| (**count, std::cmp::Reverse(**node)));
+        let emptiest = replica_counts.iter().min_by_key(|(node, count)| (**count, **node));
         let (Some((&from, &most)), Some((&to, &least))) = (fullest, emptiest) else { return moves };
         let movable = |replicas: &Vec<NodeId>| replicas.contains(&from) && !replicas.contains(&to);
         // Take the last shard first, so that the metadata shard, which every node follows, stays in place if possible.
@@ -106,8 +106,8 @@ pub fn moves_to_balance(topology: &Topology) -> Vec<Move> {
         let Some((&shard, replicas)) = found.filter(|_| most > least + 1) else { return moves };
         *replicas = replaced(replicas, from, to);
         moves.push(Move { shard, replicas: replicas.clone() });
-        *held.get_mut(&from).expect("counted") -= 1;
-        *held.get_mut(&to).expect("counted") += 1;
+        *replica_counts.get_mut(&from).expect("counted") -= 1;
+        *replica_counts.get_mut(&to).expect("counted") += 1;
     }
 }
 
@@ -126,22 +126,22 @@ pub fn moves_to_lead(topology: &Topology, shard: ShardId, node: NodeId) -> Resul
     if !wanted.replicas.contains(&node) {
         return Err(PlacementError::NotAReplica { shard, node });
     }
-    let relieved = wanted.replicas[0];
-    if relieved == node {
+    let previous = wanted.replicas[0];
+    if previous == node {
         return Ok(Vec::new());
     }
     let mut moves = vec![Move { shard, replicas: led_by(&wanted.replicas, node) }];
     let exchange = topology
         .stream_shards()
-        .find(|other| other.id != shard && other.replicas[0] == node && other.replicas.contains(&relieved));
+        .find(|other| other.id != shard && other.replicas[0] == node && other.replicas.contains(&previous));
     if let Some(other) = exchange.filter(|_| shard != ShardId::METADATA) {
-        moves.push(Move { shard: other.id, replicas: led_by(&other.replicas, relieved) });
+        moves.push(Move { shard: other.id, replicas: led_by(&other.replicas, previous) });
     }
     Ok(moves)
 }
 
 /// The number of replicas on each active node.
-fn held(topology: &Topology) -> BTreeMap<NodeId, usize> {
+fn replica_counts(topology: &Topology) -> BTreeMap<NodeId, usize> {
     let active = topology.nodes().values().filter(|node| node.state == NodeState::Active);
     active.map(|node| (node.id, topology.shards_on(node.id).count())).collect()
 }
@@ -176,8 +176,8 @@ mod tests {
 
     fn cluster(nodes: u64, shards: u32, joined: u64) -> Machine {
         let mut machine = Machine::new();
-        let founders = (1..=nodes).map(node).collect();
-        let bootstrap = Bootstrap { cluster_id: 1, nodes: founders, shards, replication: 3 };
+        let initial_nodes = (1..=nodes).map(node).collect();
+        let bootstrap = Bootstrap { cluster_id: 1, nodes: initial_nodes, shards, replication: 3 };
         apply(&mut machine, Command::Bootstrap(bootstrap));
         for id in nodes + 1..=nodes + joined {
             apply(&mut machine, Command::AddNode(node(id)));
@@ -190,22 +190,22 @@ mod tests {
         assert!(!matches!(outcome, Outcome::Rejected(_)), "{command:?}: {outcome:?}");
     }
 
-    fn carry_out(machine: &mut Machine, moves: Vec<Move>) {
+    fn execute(machine: &mut Machine, moves: Vec<Move>) {
         for Move { shard, replicas } in moves {
             apply(machine, Command::SetReplicas { shard, replicas });
         }
     }
 
     fn spread(machine: &Machine) -> (usize, usize) {
-        let held = held(&machine.topology());
-        (*held.values().min().expect("nodes"), *held.values().max().expect("nodes"))
+        let replica_counts = replica_counts(&machine.topology());
+        (*replica_counts.values().min().expect("nodes"), *replica_counts.values().max().expect("nodes"))
     }
 
     #[test]
-    fn three_nodes_cannot_spare_one() {
+    fn a_node_of_three_cannot_be_drained() {
         let machine = cluster(3, 3, 0);
         let refused = moves_off(&machine.topology(), NodeId::new(2));
-        assert!(matches!(refused, Err(PlacementError::NobodyLeft { .. })), "{refused:?}");
+        assert!(matches!(refused, Err(PlacementError::NoEligibleNode { .. })), "{refused:?}");
         assert_eq!(
             moves_off(&machine.topology(), NodeId::new(9)),
             Err(PlacementError::NodeUnknown(NodeId::new(9)))
@@ -213,11 +213,11 @@ mod tests {
     }
 
     #[test]
-    fn a_new_node_replaces_a_lost_one_in_its_places() {
+    fn a_new_node_takes_over_the_replicas_of_a_lost_one() {
         let mut machine = cluster(3, 3, 1);
         let moves = moves_between(&machine.topology(), NodeId::new(2), NodeId::new(4)).expect("a plan");
         assert_eq!(moves.len(), 4);
-        carry_out(&mut machine, moves);
+        execute(&mut machine, moves);
         apply(&mut machine, Command::RemoveNode(NodeId::new(2)));
         assert_eq!(spread(&machine), (4, 4));
     }
@@ -229,7 +229,7 @@ mod tests {
         let old = machine.topology().replicas(first)[0];
         let new = machine.topology().replicas(second)[0];
         let moves = moves_to_lead(&machine.topology(), first, new).expect("a plan");
-        carry_out(&mut machine, moves);
+        execute(&mut machine, moves);
         assert_eq!(machine.topology().replicas(first)[0], new);
         assert_eq!(machine.topology().replicas(second)[0], old);
         assert_eq!(moves_to_lead(&machine.topology(), first, new), Ok(Vec::new()));
@@ -237,17 +237,17 @@ mod tests {
 
     proptest! {
         #[test]
-        fn plans_can_be_carried_out(nodes in 3u64..7, shards in 1u32..40, joined in 0u64..5, gone in 1u64..12) {
+        fn plans_can_be_executed(nodes in 3u64..7, shards in 1u32..40, joined in 0u64..5, gone in 1u64..12) {
             let mut machine = cluster(nodes, shards, joined);
             let moves = moves_to_balance(&machine.topology());
-            carry_out(&mut machine, moves);
+            execute(&mut machine, moves);
             let (least, most) = spread(&machine);
             prop_assert!(most <= least + 1, "{least} to {most}");
             prop_assert!(moves_to_balance(&machine.topology()).is_empty());
             let gone = NodeId::new(1 + gone % (nodes + joined));
             match moves_off(&machine.topology(), gone) {
                 Ok(moves) => {
-                    carry_out(&mut machine, moves);
+                    execute(&mut machine, moves);
                     apply(&mut machine, Command::RemoveNode(gone));
                 }
                 Err(error) => prop_assert!(nodes + joined == 3, "{error}"),

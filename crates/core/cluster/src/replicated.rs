@@ -1,4 +1,4 @@
-//! The machine of the metadata shard as replication sees it.
+//! Implements [`StateMachine`] for the metadata shard.
 
 use std::io;
 
@@ -18,7 +18,7 @@ impl StateMachine for Machine {
         let command = Command::decode(payload).map_err(undecodable)?;
         let answer = Answer::Encoded(self.apply(&command).encode());
         let (effects, tally) = (Vec::new(), Tally::default());
-        Ok(Applied { answer, effects, tally, is_checkpoint: command.is_nothing() })
+        Ok(Applied { answer, effects, tally, is_checkpoint: command.is_noop() })
     }
 
     fn image(&self) -> Box<dyn Image> {

@@ -138,7 +138,7 @@ impl Setting {
                 default: BLOCK_ENTRIES_DEFAULT as u64,
                 min: 0,
                 max: u32::MAX as u64,
-                summary: "Entries of one storage block of a stream; 0 means no limit.",
+                summary: "Maximum number of entries in a stream's storage block; 0 means no limit.",
             },
             Self::StreamNodeMaxBytes => SettingSpec {
                 name: "stream-node-max-bytes",
@@ -146,7 +146,7 @@ impl Setting {
                 default: BLOCK_BYTES_DEFAULT as u64,
                 min: 0,
                 max: u32::MAX as u64,
-                summary: "Bytes of one storage block of a stream; 0 means no limit.",
+                summary: "Maximum size in bytes of a stream's storage block; 0 means no limit.",
             },
             Self::ClusterRedirects => SettingSpec {
                 name: "cluster-redirects",
@@ -191,7 +191,7 @@ impl Setting {
         let parsed = match self.spec().unit {
             Unit::Entries | Unit::Seconds => parse_digits(text),
             Unit::Bytes => parse_bytes(text),
-            Unit::YesNo => parse_truth(text),
+            Unit::YesNo => parse_bool(text),
             Unit::DefaultOrStrict => {
                 (0..).zip(ORDERS).find(|(_, name)| name.eq_ignore_ascii_case(text)).map(|(value, _)| value)
             }
@@ -227,8 +227,8 @@ fn parse_digits(text: &str) -> Option<u64> {
     Some(text.parse().unwrap_or(u64::MAX))
 }
 
-/// As in the file of a node, `true` and `false` mean the same as Redis's own words.
-fn parse_truth(text: &str) -> Option<u64> {
+/// As in a node's configuration file, `true` and `false` are synonyms of Redis's `yes` and `no`.
+fn parse_bool(text: &str) -> Option<u64> {
     match text.to_ascii_lowercase().as_str() {
         "yes" | "true" => Some(1),
         "no" | "false" => Some(0),
@@ -236,7 +236,7 @@ fn parse_truth(text: &str) -> Option<u64> {
     }
 }
 
-/// A size beyond 64 bits counts as the greatest, so that the error is about the setting's bounds.
+/// A size beyond 64 bits saturates, so that the error is about the setting's bounds.
 fn parse_bytes(text: &str) -> Option<u64> {
     match size::parse(text, Units::Redis) {
         Ok(bytes) => Some(bytes),
@@ -335,7 +335,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_default_is_allowed_and_written_back() {
+    fn defaults_are_valid_and_values_round_trip() {
         for setting in Setting::ALL {
             let spec = setting.spec();
             assert_eq!(setting.check(spec.default), Ok(()));
@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_differs_from_the_default_is_kept() {
+    fn default_values_are_not_stored() {
         let mut settings = ClusterSettings::default();
         settings.set(Setting::StreamNodeMaxEntries, 10);
         assert_eq!(settings.stream_node_max_entries(), 10);

@@ -18,7 +18,7 @@ impl SlotRange {
     }
 
     /// Creates a range from slot numbers; `None` if one is not a slot or they are in the wrong order.
-    pub fn of_numbers(first: u16, last: u16) -> Option<Self> {
+    pub fn from_numbers(first: u16, last: u16) -> Option<Self> {
         Self::new(Slot::new(first)?, Slot::new(last)?)
     }
 
@@ -133,7 +133,7 @@ mod tests {
     fn ranges_join_when_they_touch() {
         let check = |ranges: &[(u16, u16)], text: &str| {
             let set: SlotRanges =
-                ranges.iter().map(|(a, b)| SlotRange::of_numbers(*a, *b).expect("a range")).collect();
+                ranges.iter().map(|(a, b)| SlotRange::from_numbers(*a, *b).expect("a range")).collect();
             assert_eq!(set.to_string(), text);
         };
         check(&[], "");
@@ -141,8 +141,8 @@ mod tests {
         check(&[(6, 10), (0, 5)], "0-10");
         check(&[(7, 10), (0, 5)], "0-5 7-10");
         check(&[(0, 100), (5, 6), (100, 101)], "0-101");
-        assert_eq!(SlotRange::of_numbers(1, 0), None);
-        assert_eq!(SlotRange::of_numbers(0, SLOT_COUNT), None);
+        assert_eq!(SlotRange::from_numbers(1, 0), None);
+        assert_eq!(SlotRange::from_numbers(0, SLOT_COUNT), None);
     }
 
     proptest! {
@@ -153,7 +153,7 @@ mod tests {
         ) {
             let ranges: Vec<SlotRange> = raw
                 .iter()
-                .map(|(first, more)| SlotRange::of_numbers(base + first, base + first + more).expect("a range"))
+                .map(|(first, more)| SlotRange::from_numbers(base + first, base + first + more).expect("a range"))
                 .collect();
             let model: BTreeSet<Slot> = ranges.iter().flat_map(|range| range.iter()).collect();
             let set: SlotRanges = ranges.into_iter().collect();

@@ -1,4 +1,4 @@
-//! The topology: the description of the cluster by which every node routes requests and to which it adapts itself.
+//! The topology: the description of the cluster that every node uses to route requests and to reconcile its replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -48,9 +48,9 @@ pub struct Shard {
     pub replicas: Vec<NodeId>,
     /// Empty for the metadata shard.
     pub slots: SlotRanges,
-    /// Whether the shard has ever had a leader. From then on, a new replica must get all its data from the
-    /// others. If it founded the shard again instead, there would be an empty shard beside the full one.
-    pub is_founded: bool,
+    /// Whether the shard has ever had a leader. From then on, a new replica must get all its data from the others. If
+    /// it bootstrapped the shard again instead, there would be an empty shard beside the full one.
+    pub is_bootstrapped: bool,
 }
 
 /// The cluster at one epoch.
@@ -104,18 +104,19 @@ impl Topology {
         self.cluster_id
     }
 
-    /// The version that every node speaks, including those that are down. A command of a later version must not enter
-    /// any log. It never decreases.
+    /// The protocol version that every node supports, including those that are down. A command of a later version must
+    /// not enter any log. It never decreases.
     pub fn version(&self) -> u32 {
         self.version
     }
 
-    /// Whether a node that speaks this version can be a member. Nodes of the first release do not say, which counts as zero.
-    pub fn admits(&self, speaks: u32) -> bool {
-        speaks.max(FIRST_VERSION) >= self.version
+    /// Whether a node that supports this version can be a member. Nodes of the first release report none, which counts
+    /// as zero.
+    pub fn admits(&self, supported: u32) -> bool {
+        supported.max(FIRST_VERSION) >= self.version
     }
 
-    /// The moment that the latest complete backup shows.
+    /// The point in time that the latest complete backup captured.
     pub fn last_backup(&self) -> Option<UnixMillis> {
         self.last_backup
     }
@@ -180,8 +181,8 @@ impl Topology {
         &self.users
     }
 
-    /// A form that every release can decode. A router that could not would keep its old users for good, instead of learning from
-    /// the version that it must stop.
+    /// A form that every release can decode. A router that failed to decode the topology would keep its old users
+    /// forever, instead of learning from the version that it must stop.
     pub fn for_earlier_releases(&self) -> Self {
         Self { users: Arc::new(self.users.without_newer_rules()), ..self.clone() }
     }
@@ -193,14 +194,14 @@ pub(crate) struct SlotOwners(Arc<[ShardId]>);
 
 impl SlotOwners {
     /// Marks slots without an owner. The metadata shard never owns slots, so its id is free for this.
-    const NOBODY: ShardId = ShardId::METADATA;
+    const UNASSIGNED: ShardId = ShardId::METADATA;
 
     pub(crate) fn none() -> Self {
-        Self(vec![Self::NOBODY; usize::from(SLOT_COUNT)].into())
+        Self(vec![Self::UNASSIGNED; usize::from(SLOT_COUNT)].into())
     }
 
     pub(crate) fn get(&self, slot: Slot) -> Option<ShardId> {
-        Some(self.0[usize::from(slot.get())]).filter(|owner| *owner != Self::NOBODY)
+        Some(self.0[usize::from(slot.get())]).filter(|owner| *owner != Self::UNASSIGNED)
     }
 
     pub(crate) fn set(&mut self, slots: &SlotRanges, owner: ShardId) {

@@ -13,8 +13,8 @@ use bytes::Bytes;
 use rivermark_types::limits::{USER_BYTES_MAX, USERS_BYTES_MAX};
 use rivermark_types::{DatabaseIndex, versions};
 
-/// The name of the user as which connections begin. This user always exists. As long as the cluster stores no
-/// definition of it, it may do everything and has the password from each node's configuration.
+/// The user that a new connection is logged in as. It always exists. As long as the cluster stores no definition of it,
+/// it has all permissions and the password from each node's configuration.
 pub const DEFAULT_USER: &[u8] = b"default";
 
 /// SHA-256 of a password. `Debug` does not show it.
@@ -40,7 +40,7 @@ pub enum Login {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Passwords {
     /// `nopass`: any password is accepted.
-    NotAsked,
+    NoPass,
     /// One of these, kept in the order they were given. If there are none, the user cannot log in.
     AnyOf(Vec<PasswordHash>),
 }
@@ -177,7 +177,7 @@ impl User {
         let commands = CommandRules { base: Grant::Allow, rules: Vec::new() };
         let root =
             Selector { commands, keys: Patterns::All, channels: Patterns::All, databases: Databases::All };
-        Self { login: Login::Enabled, passwords: Passwords::NotAsked, root, ..Self::default() }
+        Self { login: Login::Enabled, passwords: Passwords::NoPass, root, ..Self::default() }
     }
 
     /// The version that the cluster must have before it stores this definition.
@@ -202,7 +202,7 @@ impl User {
     /// Approximate size in memory and in messages.
     fn bytes(&self) -> usize {
         let hashes = match &self.passwords {
-            Passwords::NotAsked => 0,
+            Passwords::NoPass => 0,
             Passwords::AnyOf(hashes) => hashes.len(),
         };
         let selectors = std::iter::once(&self.root).chain(&self.selectors);
@@ -268,7 +268,7 @@ impl Users {
         self.records.iter().map(|(name, record)| (name, &**record))
     }
 
-    /// Disables the users that the first release cannot decode, and takes all their rights.
+    /// Disables the users that the first release cannot decode, and revokes all their permissions.
     pub(crate) fn without_newer_rules(&self) -> Self {
         let mut users = self.clone();
         for record in users.records.values_mut().filter(|record| record.user.version() > versions::FIRST) {

@@ -1,5 +1,4 @@
-//! What a read may still return. MAXCOUNT, MAXSIZE and the limit on every read are counted down across all
-//! its streams.
+//! The remaining budget of a read. MAXCOUNT, MAXSIZE and [`READ_BYTES_MAX`] are counted down across all its streams.
 //!
 //! The first entry that does not fit ends the reply. Nothing after it is returned, so a reader never misses
 //! an entry in between.
@@ -12,13 +11,13 @@ use crate::command::{FirstEntry, ReadBudget};
 /// Bytes of a reply's header, which gives the number of streams.
 const REPLY_HEAD_BYTES: u64 = 4;
 
-/// What remains of a reply's budget.
+/// The remaining budget of a reply.
 #[derive(Debug)]
 pub struct Allowance {
     entries: u64,
-    /// What remains of MAXSIZE, in bytes of the reply.
+    /// The remainder of MAXSIZE, in bytes of the reply.
     reply_bytes: Option<u64>,
-    /// What remains of the limit on every read, in bytes of memory.
+    /// The remainder of [`READ_BYTES_MAX`], in bytes of memory.
     kept_bytes: u64,
     /// The next entry is returned regardless of its size.
     always: bool,
@@ -38,7 +37,7 @@ impl Allowance {
         Self::resume(budget, READ_BYTES_MAX as u64)
     }
 
-    /// Goes on from an earlier one's [`Self::budget`], with what remains of the limit on every read.
+    /// Continues from an earlier allowance's [`Self::budget`], with `kept_bytes` left of [`READ_BYTES_MAX`].
     pub fn resume(budget: &ReadBudget, kept_bytes: u64) -> Self {
         Self {
             entries: budget.entries.unwrap_or(u64::MAX),
@@ -75,7 +74,7 @@ impl Allowance {
         true
     }
 
-    /// What remains for the streams of another shard, or for another slice.
+    /// The remaining budget, for the streams of another shard or for another slice.
     pub fn budget(&self) -> ReadBudget {
         ReadBudget {
             entries: (self.entries < u64::MAX / 2).then_some(self.entries),

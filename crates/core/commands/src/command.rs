@@ -32,10 +32,10 @@ pub use deletion::{References, XAckDel, XDelEx};
 pub use entries::{MissingKey, NewEntryId, Trim, TrimKeep, TrimPrecision, XAdd, XDel, XSetId, XTrim};
 pub use groups::{ConsumerRef, GroupRef, GroupStart, XAck, XGroupCreate, XGroupSetId};
 pub use idempotence::{IdempotentId, XCfgSet, XIdmpRecord};
-pub use keyspace::{CopyKey, Deadline, ExistingOnly, Expire, ExpireCondition, Occupied, Rename, Restore};
+pub use keyspace::{CopyKey, Deadline, ExistingOnly, Expire, ExpireCondition, IfExists, Rename, Restore};
 pub use load::{Load, StreamCounters, StreamTotals};
 pub use moves::{MemoryCheck, Move, MoveKind, MoveTarget, MoveWatermarks, Reservation, Scope};
-pub use outbox::{Carrier, Lane, Message, ParcelId, Transfer};
+pub use outbox::{DeliveryPath, InboxMessage, MessageId, OutboxCommand, ShardPair};
 pub use reading::{Acknowledgement, FirstEntry, GroupReadFrom, ReadBudget, XReadGroup};
 pub use settings::Settings;
 pub use slice::{ReadProgress, Slice};
@@ -83,21 +83,21 @@ pub enum Command {
     FlushAll,
     /// CONFIG SET of replicated parameters: replaces the shard's settings.
     Configure(Settings),
-    /// Changes what the shard refuses.
+    /// Changes the shard's slots or its memory limit.
     Bound(Bound),
-    /// Tells the shard the version of the cluster, which never goes down.
+    /// Records the cluster version in the shard. It never decreases.
     Version(u32),
     /// A slice of a command that reads or removes many entries or keys.
     Slice(Box<Slice>),
     /// EXEC: applies all steps, or none if a watched key has changed.
     Transaction(Transaction),
-    /// A step in work that involves two shards.
-    Transfer(Box<Transfer>),
+    /// A step of a cross-shard operation.
+    Outbox(Box<OutboxCommand>),
 }
 
-impl From<Transfer> for Command {
-    fn from(transfer: Transfer) -> Self {
-        Self::Transfer(Box::new(transfer))
+impl From<OutboxCommand> for Command {
+    fn from(command: OutboxCommand) -> Self {
+        Self::Outbox(Box::new(command))
     }
 }
 
@@ -135,8 +135,8 @@ wire_enum! {
         17 => XCfgSet(arguments),
         18 => XIdmpRecord(arguments),
         64 => Transaction(transaction),
-        65 => Transfer(transfer),
-        ; formerly 37 => crate::codec::former_configure,
+        65 => Outbox(command),
+        ; formerly 37 => crate::codec::legacy_configure,
     }
 }
 
@@ -145,9 +145,9 @@ wire_enum! {
 pub enum CommandSpread {
     /// The shard that owns the command's only key.
     OneKey(Command),
-    /// One shard, which must own all keys of the command: it concerns them at one moment.
+    /// One shard, which must own all keys of the command, because it accesses them atomically.
     Together(Command),
-    /// One shard, which must own whatever the steps concern.
+    /// One shard, which must own all keys of the steps.
     Transaction(Transaction),
     /// Each shard, for the keys that it owns.
     Delete(Vec<StreamKey>),
@@ -160,7 +160,7 @@ pub enum CommandSpread {
 }
 
 impl Command {
-    /// Includes watched keys, but not those inside of parcels.
+    /// Includes watched keys, but not those inside outbox messages.
     pub fn keys(&self) -> RequestKeys<'_> {
         RequestKeys::new(match self {
             Self::XAdd(command) => Keys::One(Some(&command.key)),
@@ -201,11 +201,12 @@ impl Command {
             | Self::Bound(_)
             | Self::Version(_) => Keys::One(None),
             Self::Transaction(transaction) => transaction.keys(),
-            Self::Transfer(transfer) => transfer.keys(),
+            Self::Outbox(command) => command.keys(),
         })
     }
 
-    /// The commands that Redis flags as `denyoom`. A parcel that has been posted is never refused, because its sender has decided.
+    /// The commands that Redis flags as `denyoom`. An outbox message is never refused once it is posted, because its
+    /// sender has already committed to it.
     pub fn needs_memory(&self) -> bool {
         match self {
             Self::XAdd(_)
@@ -216,12 +217,12 @@ impl Command {
             | Self::Restore(_)
             | Self::Load(_) => true,
             Self::Transaction(transaction) => transaction.needs_memory(),
-            Self::Transfer(transfer) => match &**transfer {
-                Transfer::Post { own, others, .. } => {
+            Self::Outbox(command) => match &**command {
+                OutboxCommand::Post { own, others, .. } => {
                     let mut others = others.iter().flat_map(|(_, part)| Transaction::unpack(part));
                     own.needs_memory() || others.any(|part| part.needs_memory())
                 }
-                Transfer::PostStream(_, moved) | Transfer::BeginMove { moved, .. } => {
+                OutboxCommand::PostStream(_, moved) | OutboxCommand::BeginMove { moved, .. } => {
                     moved.kind == MoveKind::Copy
                 }
                 _ => false,
@@ -235,7 +236,7 @@ impl Command {
             Self::Delete(keys) => CommandSpread::Delete(keys),
             Self::XReadGroup(read) => CommandSpread::ReadGroup(read),
             Self::Transaction(transaction) => CommandSpread::Transaction(transaction),
-            Self::Transfer(ref transfer) => CommandSpread::Shard(transfer.shard(), self),
+            Self::Outbox(ref command) => CommandSpread::Shard(command.shard(), self),
             Self::Slice(ref slice) if matches!(**slice, Slice::Flush { .. }) => {
                 CommandSpread::Everywhere(self)
             }

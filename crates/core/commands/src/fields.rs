@@ -124,7 +124,7 @@ impl Entries {
         EntriesIter { rest: &self.packed, left: self.count }
     }
 
-    /// The entries that an iterator of these has not returned yet.
+    /// The entries that `iter`, an iterator over this list, has not returned yet.
     pub fn rest(&self, iter: &EntriesIter<'_>) -> Self {
         Self { packed: self.packed.slice_ref(iter.rest), count: iter.left }
     }
@@ -186,7 +186,7 @@ impl EntriesBuilder {
     }
 
     pub fn append(&mut self, entries: &Entries) {
-        // Growing copies everything in one go, while others wait. Room that stays untouched takes no memory.
+        // Growing copies the whole buffer and stalls other work. Capacity that is never written takes no memory.
         if self.packed.len() > LIGHT_ANSWERS_BYTES_MAX {
             self.packed.reserve_exact(READ_BYTES_MAX.saturating_sub(self.packed.len()));
         }
@@ -257,7 +257,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn pairs_come_back_in_order(pairs: Vec<(Vec<u8>, Vec<u8>)>) {
+        fn pairs_round_trip_in_order(pairs: Vec<(Vec<u8>, Vec<u8>)>) {
             let fields = Fields::from_pairs(pairs.iter().map(|(f, v)| (&f[..], &v[..])));
             let read: Vec<_> = fields.iter().map(|(f, v)| (f.to_vec(), v.to_vec())).collect();
             prop_assert_eq!(read, pairs);
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_come_back_with_deleted_ones() {
+    fn entries_round_trip_including_deleted_ones() {
         let mut builder = EntriesBuilder::default();
         builder.begin(EntryId::new(1, 2), 2);
         builder.pair(b"a", b"1");

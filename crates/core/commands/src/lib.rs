@@ -1,8 +1,8 @@
-//! What a shard is asked and what it answers: commands, queries, their outcomes and effects, and the encoding
-//! of all of them.
+//! The interface of a shard: commands, queries, their outcomes and effects, and the encoding of all of them. Start at
+//! [`Command`] and [`Query`].
 //!
-//! **Pure**, and without the machine that applies them, which is in the crate `stream`. So most of the server does not
-//! have to be built again when the machine changes.
+//! The crate is **pure**. The state machine that applies the commands is in the crate `stream`, so most of the server
+//! need not be rebuilt when the machine changes.
 
 pub mod allowance;
 pub mod batch;
@@ -26,5 +26,5 @@ pub use fields::{Entries, Fields};
 pub use outcome::{Outcome, Rejection};
 pub use query::Query;
 pub use request_keys::RequestKeys;
-pub use state_machine::{Answer, Applied, Attempt, Discarded, Image, MachineKind, Pieces, StateMachine};
+pub use state_machine::{Answer, Applied, Attempt, DeferredDrop, Image, MachineKind, Pieces, StateMachine};
 pub use tally::Tally;

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use rivermark_types::{ConsumerName, EntryId, GroupName, KeyPosition, ShardId, StreamKey};
 
-use crate::command::{MoveWatermarks, ParcelId, Slice};
+use crate::command::{MessageId, MoveWatermarks, Slice};
 use crate::fields::Entries;
 
 /// The result of one command or query.
@@ -46,18 +46,18 @@ pub enum Outcome {
     /// EXEC was refused because a watched key changed. The reply is the null array.
     WatchFailed,
     Rejected(Rejection),
-    /// What a slice has removed or read, and the slice that must follow it.
+    /// The partial result of a slice, and the slice that must follow it.
     Unfinished {
         removed: i64,
         read: Vec<StreamClaims>,
         next: Box<Slice>,
     },
-    /// The shard owes parcels with these numbers. `own` are the outcomes of what it did itself.
+    /// The shard added messages with these numbers to its outbox. `own` are the outcomes of its own part.
     Posted {
         numbers: Vec<u64>,
         own: Vec<Outcome>,
     },
-    /// There is no outcome yet. The number changes while a stream that is waited for makes progress.
+    /// There is no outcome yet. The number changes while the awaited stream makes progress.
     Waiting {
         progress: u64,
     },
@@ -110,27 +110,27 @@ pub enum Rejection {
     RangeTooLarge,
     IdleTimeNotTracked,
     AccessFrequencyNotTracked,
-    /// Too much waits in the outbox for this shard.
+    /// Too many bytes are pending in the outbox for this shard.
     OutboxFull(ShardId),
-    /// RENAMENX over shards: both keys were created while the stream was on its way, so it got this key.
+    /// Cross-shard RENAMENX: both keys were created while the stream was in transit, so it got this key.
     Displaced(StreamKey),
     /// The shard does not own the slot of a key.
     ForeignSlot,
     /// The shard stores more than `maxmemory` allows.
     OutOfMemory,
-    /// The machine of a replica is short of memory.
+    /// A replica's host is low on memory.
     MemoryShort,
-    /// This move has reserved a key that the request concerns. The router tries again when the stream has arrived.
-    Reserved(ParcelId),
+    /// This move has reserved a key that the request accesses. The router retries when the stream has arrived.
+    Reserved(MessageId),
     /// The command would have overtaken an earlier one that has not been applied.
     Skipped,
-    /// A move has met another move or a lease, and was cancelled. Its router begins again.
+    /// A move conflicted with another move or a lease, and was cancelled. Its router starts over.
     MoveContended,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamEntries {
-    /// The stream's place in the request, from 0.
+    /// The stream's index in the request, from 0.
     pub index: u32,
     pub key: StreamKey,
     /// When a consumer reads its own pending entries, some may be deleted, and there may be none.
@@ -194,9 +194,9 @@ pub struct PendingSummary {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingEntry {
     pub id: EntryId,
-    /// Empty if the entry was given back.
+    /// Empty if the entry was released by XNACK.
     pub consumer: ConsumerName,
-    /// Time since the last delivery; `None` if the entry was given back.
+    /// Time since the last delivery; `None` if the entry was released by XNACK.
     pub idle_ms: Option<u64>,
     pub delivery_count: u64,
 }
@@ -268,7 +268,7 @@ pub struct GroupFull {
     pub lag: Option<u64>,
     /// The number of all pending entries; `pending` may hold fewer.
     pub pending_count: u64,
-    /// The number of entries given back by XNACK and not delivered since.
+    /// The number of entries released by XNACK and not delivered since.
     pub nacked_count: u64,
     /// The first pending entries, up to COUNT.
     pub pending: Vec<PendingRecord>,
@@ -280,9 +280,9 @@ pub struct GroupFull {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingRecord {
     pub id: EntryId,
-    /// Empty if the entry was given back.
+    /// Empty if the entry was released by XNACK.
     pub consumer: ConsumerName,
-    /// When the entry was last delivered, in Unix milliseconds; 0 if it was given back.
+    /// When the entry was last delivered, in Unix milliseconds; 0 if it was released by XNACK.
     pub delivery_time_ms: u64,
     pub delivery_count: u64,
 }

@@ -11,7 +11,7 @@ mod reading;
 use rivermark_types::{DatabaseIndex, ShardId, Slot, StreamKey};
 
 use crate::codec::wire_enum;
-use crate::command::{FirstEntry, MemoryCheck, ParcelId};
+use crate::command::{FirstEntry, MemoryCheck, MessageId};
 use crate::request_keys::{Keys as KeysOf, RequestKeys};
 
 pub use inspecting::{PendingRange, PendingSummary, XInfoConsumers, XInfoStreamFull};
@@ -59,20 +59,22 @@ pub enum Query {
     KeyProperty(KeyProperty),
     /// WATCH: for each key a number that changes whenever the key does; 0 while the key does not exist.
     KeyVersions(Vec<StreamKey>),
-    /// What became of a stream that this shard posted: `Nil` while it is owed, then `Done` or a rejection.
-    Receipt(ParcelId),
-    /// After other queries: the leader may stop answering them once the answers are large. In that case the last outcome is
-    /// the weight of the next query. The argument says whether the first query is answered whatever it weighs.
-    Portion(FirstEntry),
-    /// Whether the shard would take a command for these keys now: `Done`, or the rejection.
+    /// The outcome of a stream that this shard posted: `Nil` while it is pending in the outbox, then `Done` or a
+    /// rejection.
+    Receipt(MessageId),
+    /// Ends a read batch: the leader may stop answering the queries before it once their responses are large. In that
+    /// case the last outcome is the estimated size of the next query. The argument says whether the first query is
+    /// answered regardless of its size.
+    ReadBatch(FirstEntry),
+    /// Whether the shard would accept a command for these keys now: `Done`, or the rejection.
     Admission {
         shard: ShardId,
         keys: Vec<StreamKey>,
         memory: MemoryCheck,
     },
     /// For the receiver of a move: `Waiting` while it has a reservation, and `Done` after that.
-    Reservation(ParcelId),
-    /// After all other queries: how far the shard had come with its moves while it answered them.
+    Reservation(MessageId),
+    /// After all other queries: the progress of the shard's moves while it answered them.
     MoveWatermarks,
 }
 
@@ -101,10 +103,10 @@ wire_enum! {
         41 => KeyVersions(keys),
         42 => Dump(key),
         43 => KeyProperty(arguments),
-        64 => Receipt(parcel),
-        65 => Portion(first),
+        64 => Receipt(message_id),
+        65 => ReadBatch(first),
         66 => Admission { shard, keys, memory },
-        67 => Reservation(parcel),
+        67 => Reservation(message_id),
         68 => MoveWatermarks,
     }
 }
@@ -130,13 +132,13 @@ pub enum QuerySpread {
     Everywhere(Query, Total),
 }
 
-/// How the answers of all shards become one.
+/// How the outcomes of all shards are combined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Total {
     Sum,
-    /// All keys, one shard's after the other's.
+    /// The keys of all shards, concatenated.
     Keys,
-    /// For each database the sum.
+    /// The sum for each database.
     Counts,
 }
 
@@ -166,7 +168,7 @@ impl Query {
             | Self::KeyspaceCounts
             | Self::CountKeysInSlot(_)
             | Self::Receipt(_)
-            | Self::Portion(_)
+            | Self::ReadBatch(_)
             | Self::Reservation(_)
             | Self::MoveWatermarks
             | Self::KeysInSlot(_) => KeysOf::One(None),
@@ -194,12 +196,12 @@ impl Query {
             Self::Exists(keys) => QuerySpread::Exists(keys),
             Self::KeyVersions(keys) => QuerySpread::KeyVersions(keys),
             Self::Keys(_) => QuerySpread::Everywhere(self, Total::Keys),
-            Self::KeyCount(_) | Self::Portion(_) | Self::MoveWatermarks => {
+            Self::KeyCount(_) | Self::ReadBatch(_) | Self::MoveWatermarks => {
                 QuerySpread::Everywhere(self, Total::Sum)
             }
             Self::KeyspaceCounts => QuerySpread::Everywhere(self, Total::Counts),
-            Self::Receipt(parcel) => QuerySpread::Shard(parcel.lane.from, self),
-            Self::Reservation(parcel) => QuerySpread::Shard(parcel.lane.to, self),
+            Self::Receipt(message_id) => QuerySpread::Shard(message_id.shard_pair.from, self),
+            Self::Reservation(message_id) => QuerySpread::Shard(message_id.shard_pair.to, self),
             Self::Admission { shard, .. } => QuerySpread::Shard(shard, self),
             Self::Scan(Scan { from, .. }) => QuerySpread::Slot(from.slot(), self),
             Self::CountKeysInSlot(slot) | Self::KeysInSlot(KeysInSlot { slot, .. }) => {

@@ -1,5 +1,5 @@
-//! What replication needs from a shard's machine. The machine of streams and that of the cluster's metadata implement
-//! it, and replication knows neither.
+//! The interface between replication and a shard's state machine. The stream machine and the metadata machine implement
+//! it, and replication depends on neither.
 
 use std::any::Any;
 use std::io;
@@ -19,10 +19,10 @@ pub trait StateMachine: Any + Send + Sync {
     ///
     /// # Errors
     /// This build does not know the payload. The replica must stop, because applying anything else would make it
-    /// differ from the others.
+    /// diverge.
     fn apply_payload(&mut self, payload: &Bytes) -> Result<Applied, DecodeError>;
 
-    /// Applies a payload, unless that would hold up the thread and the machine's readers for long.
+    /// Applies a payload, unless that would block the thread and the machine's readers for long.
     ///
     /// # Errors
     /// Those of [`Self::apply_payload`].
@@ -30,12 +30,12 @@ pub trait StateMachine: Any + Send + Sync {
         self.apply_payload(payload).map(|applied| Attempt::Applied { applied, steps: 1 })
     }
 
-    /// What the last payload removed and would take long to free.
-    fn take_discarded(&mut self) -> Vec<Discarded> {
+    /// Values that the last payload removed and that are expensive to drop.
+    fn take_discarded(&mut self) -> Vec<DeferredDrop> {
         Vec::new()
     }
 
-    /// The present state. Later changes of the machine do not affect the image.
+    /// The current state. Later changes of the machine do not affect the image.
     fn image(&self) -> Box<dyn Image>;
 
     /// The greatest stamp applied; zero if payloads have none.
@@ -43,12 +43,12 @@ pub trait StateMachine: Any + Send + Sync {
         UnixMillis::default()
     }
 
-    /// When the machine next changes without a command. A batch with a stamp from then on makes it happen.
+    /// When the machine next changes without a command. A batch stamped at or after that time triggers the change.
     fn next_change_at(&self) -> Option<UnixMillis> {
         None
     }
 
-    /// Rises whenever a key is changed or removed. Only differences mean something.
+    /// Increases whenever a key is changed or removed. Only differences are meaningful.
     fn changes(&self) -> u64 {
         0
     }
@@ -61,12 +61,12 @@ pub trait StateMachine: Any + Send + Sync {
 pub enum Attempt {
     /// It took about this many steps.
     Applied { applied: Applied, steps: u64 },
-    /// Nothing was applied. The payload can be applied to this copy at leisure, which then replaces the machine.
+    /// Nothing was applied. The payload can be applied to this copy in the background, which then replaces the machine.
     Heavy(Box<dyn StateMachine>),
 }
 
-/// Something that only remains to be dropped.
-pub type Discarded = Arc<dyn Any + Send + Sync>;
+/// A removed value that the host should drop off the apply path.
+pub type DeferredDrop = Arc<dyn Any + Send + Sync>;
 
 /// A machine's state at one moment.
 pub trait Image: Send + Sync {
@@ -85,7 +85,7 @@ pub struct Applied {
     pub effects: Vec<Effect>,
     /// For the host of the replica that proposed the entry.
     pub tally: Tally,
-    /// Whether the entry asked for nothing. It then marks a place in the log at which replicas can be compared.
+    /// Whether the entry is a no-op. It then marks a position in the log at which replicas can be compared.
     pub is_checkpoint: bool,
 }
 
@@ -100,11 +100,11 @@ pub enum Answer {
 /// The pieces of an [`Image`], as they are read from a snapshot.
 pub type Pieces<'a> = dyn Iterator<Item = io::Result<Bytes>> + 'a;
 
-/// How to make the machines of a kind of shard.
+/// The constructors of one kind of state machine.
 #[derive(Clone, Copy)]
 pub struct MachineKind {
-    /// The machine that a shard begins with.
+    /// Creates the machine of a new shard.
     pub empty: fn() -> Box<dyn StateMachine>,
-    /// The machine whose image this was; fails if a piece cannot be read, or if the pieces describe no machine.
+    /// Restores a machine from its image; fails if a piece cannot be read, or if the pieces are not a valid image.
     pub restore: fn(&mut Pieces<'_>) -> io::Result<Box<dyn StateMachine>>,
 }

@@ -1,11 +1,11 @@
-//! What was done to keys, in numbers for people. They are no part of the replicated state.
+//! Keyspace statistics for monitoring. They are not part of the replicated state.
 
-/// Counts as in INFO of Redis.
+/// Counters as in Redis's INFO.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
     /// Keys that reading commands looked up and found.
     pub hits: u64,
-    /// Keys that reading commands looked up in vain.
+    /// Keys that reading commands looked up and did not find.
     pub misses: u64,
     /// Keys that were removed because their deadline had passed.
     pub expired: u64,

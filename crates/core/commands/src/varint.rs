@@ -50,7 +50,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_number_comes_back(value: u64) {
+        fn every_number_round_trips(value: u64) {
             let mut out = Vec::new();
             put_varint(&mut out, value);
             prop_assert_eq!(out.len(), varint_len(value));

@@ -1,4 +1,4 @@
-//! RESP input and output, the command table, and the grammar of every command.
+//! RESP input and output, the command table, and the grammar of every command. Start reading at [`CommandSpec`].
 //!
 //! **Pure.** It only converts between bytes and values, without sockets, clocks or randomness. A request
 //! passes through this crate as follows:

@@ -5,8 +5,8 @@
 pub enum RedisVersion {
     /// For clients that fail on fields which they do not know.
     V7_2,
-    /// The newest version whose stream commands and options are all served (MAXCOUNT and MAXSIZE came with 8.10). Clients switch
-    /// features on by this number, so it must not promise too much.
+    /// The newest version whose stream commands and options are all supported (MAXCOUNT and MAXSIZE came with 8.10).
+    /// Clients enable features based on this number, so it must not be higher.
     #[default]
     V8_10,
 }

@@ -107,7 +107,7 @@ fn write_claims(streams: Vec<StreamClaims>, writer: &mut ReplyWriter<'_>) {
 
 fn write_each_claim(entries: &Entries, mut deliveries: IntoIter<Delivery>, writer: &mut ReplyWriter<'_>) {
     let mut iter = entries.iter();
-    while !writer.has_enough() {
+    while !writer.is_chunk_full() {
         let Some((entry, delivery)) = iter.next().zip(deliveries.next()) else { return };
         writer.array(4);
         write_id_and_fields(entry.id, entry.fields, writer);
@@ -117,7 +117,7 @@ fn write_each_claim(entries: &Entries, mut deliveries: IntoIter<Delivery>, write
     let rest = entries.rest(&iter);
     if !rest.is_empty() {
         let bytes = rest.packed().len() + size_of_val(deliveries.as_slice());
-        writer.put_off(bytes, move |writer| write_each_claim(&rest, deliveries, writer));
+        writer.defer(bytes, move |writer| write_each_claim(&rest, deliveries, writer));
     }
 }
 
@@ -142,13 +142,13 @@ fn write_entries(entries: &Entries, writer: &mut ReplyWriter<'_>) {
 
 fn write_each_entry(entries: &Entries, writer: &mut ReplyWriter<'_>) {
     let mut iter = entries.iter();
-    while !writer.has_enough() {
+    while !writer.is_chunk_full() {
         let Some(entry) = iter.next() else { return };
         write_entry(entry.id, entry.fields, writer);
     }
     let rest = entries.rest(&iter);
     if !rest.is_empty() {
-        writer.put_off(rest.packed().len(), move |writer| write_each_entry(&rest, writer));
+        writer.defer(rest.packed().len(), move |writer| write_each_entry(&rest, writer));
     }
 }
 
@@ -172,14 +172,14 @@ fn write_ids(ids: Vec<EntryId>, writer: &mut ReplyWriter<'_>) {
     writer.list(ids, |id, writer| writer.entry_id(id));
 }
 
-fn auto_claimed(answer: AutoClaimed, writer: &mut ReplyWriter<'_>) {
+fn auto_claimed(outcome: AutoClaimed, writer: &mut ReplyWriter<'_>) {
     writer.array(3);
-    writer.entry_id(answer.cursor);
-    match answer.claimed {
+    writer.entry_id(outcome.cursor);
+    match outcome.claimed {
         Claimed::Entries(entries) => write_entries(&entries, writer),
         Claimed::Ids(ids) => write_ids(ids, writer),
     }
-    write_ids(answer.deleted, writer);
+    write_ids(outcome.deleted, writer);
 }
 
 fn pending_summary(summary: &PendingSummary, writer: &mut ReplyWriter<'_>) {

@@ -164,7 +164,7 @@ reply_errors! {
     UserTooLarge => "ERR The user's definition is larger than the server accepts",
     UsersTooLarge => "ERR The definitions of all users are larger than the server accepts",
     UserContended => "TRYAGAIN The user is being changed by others at the same time, this change was not applied",
-    DefaultUserStays => "ERR The 'default' user cannot be removed",
+    CannotRemoveDefaultUser => "ERR The 'default' user cannot be removed",
     UnknownUser(name) => "ERR User '{}' not found",
     CommandNotFound(name) => "ERR Command '{}' not found",
     UnknownCategory(name) => "ERR Unknown category '{}'",
@@ -247,8 +247,8 @@ reply_errors! {
     GetKeysInvalid => "ERR Invalid arguments specified for command",
     Moved(slot, address) => "MOVED {} {}",
     CrossSlot => "CROSSSLOT Keys in request don't hash to the same slot",
-    /// Work over several shards needs commands that some node does not know.
-    CrossShardTooEarly(reason) => "CROSSSLOT Keys of this request must belong to the same shard until all nodes are upgraded: {}",
+    /// Cross-shard operations need commands that some node does not support yet.
+    CrossShardUnsupported(reason) => "CROSSSLOT Keys of this request must belong to the same shard until all nodes are upgraded: {}",
     OutboxFull(shard) => "TRYAGAIN Too many transactions are waiting for shard {}, none of this one was applied",
     Displaced(key) => "ERR Both keys were created while the stream was being renamed. It is kept as '{}'",
     KeyReserved(shard) => "TRYAGAIN A stream that RENAME or COPY is moving from shard {} has not arrived in time, this command was not applied",
@@ -264,7 +264,7 @@ reply_errors! {
     ShuttingDown => "CLUSTERDOWN The node is shutting down, none of this command was applied",
     /// Proposed but not confirmed in time, so it may or may not have been applied.
     OutcomeUnknown => "TIMEOUT The command was not confirmed in time, it may or may not be applied",
-    /// The same for a command over several shards, with what is known of each.
+    /// The same for a cross-shard command, with the status of each shard.
     PartlyApplied(shards) => "TIMEOUT The command was not confirmed in time, it may or may not be applied: {}",
     /// A bug or a damaged disk. The details are in the log.
     Internal(what) => "ERR internal error: {}",
@@ -350,7 +350,7 @@ impl From<&Rejection> for ReplyError {
             Rejection::ForeignSlot => Self::SlotNotServed,
             Rejection::MemoryShort => Self::MemoryShort,
             Rejection::OutOfMemory => Self::OutOfMemory,
-            Rejection::Reserved(parcel) => Self::KeyReserved(parcel.lane.from.to_string().into()),
+            Rejection::Reserved(message) => Self::KeyReserved(message.shard_pair.from.to_string().into()),
             Rejection::Skipped => Self::Skipped,
             Rejection::MoveContended => Self::MoveContended,
             Rejection::Displaced(key) => Self::Displaced(key.name().clone()),

@@ -1,6 +1,6 @@
 #!/bin/sh -e
-# Has the server on a port make a payload: `./make.sh 6379 > redis-7.0`, or `./make.sh 6379 small > redis-8.6-small`, which is
-# not compressed and has idempotent ids. `../src/tests/made.rs` knows what is in them.
+# Creates a payload with the server on a port: `./make.sh 6379 > redis-7.0`, or `./make.sh 6379 small > redis-8.6-small`, which is
+# not compressed and has idempotent ids. `../src/tests/fixtures.rs` checks their contents.
 port=$1
 
 entries() {

@@ -1,16 +1,16 @@
-//! LZF, with which Redis compresses strings: runs of bytes, and references to bytes before.
+//! LZF, with which Redis compresses strings: literal runs and back references.
 //!
-//! A control byte below 32 announces that many bytes and one more. Any other holds a length in its upper three bits, the
-//! greatest of which continues in the next byte, and with the byte after it how far back to look.
+//! A control byte `n` below 32 is followed by `n + 1` literal bytes. Any other has a length in its upper three bits,
+//! which continues in the next byte if it is 7. Its other bits and the byte after that are the distance.
 
-/// What a reference of three bytes stands for at most.
+/// The maximum length of a three-byte back reference.
 const REFERENCE_MAX: usize = 7 + 255 + 2;
-/// So much longer than its compressed form a text can be.
-const GROWTH_MAX: usize = REFERENCE_MAX / 3;
+/// The maximum compression ratio.
+const RATIO_MAX: usize = REFERENCE_MAX / 3;
 
-/// The text of this length; `None` if the bytes are not its compressed form.
+/// Returns `None` unless the input decompresses to exactly `length` bytes.
 pub(crate) fn decompress(mut compressed: &[u8], length: usize) -> Option<Vec<u8>> {
-    if length / GROWTH_MAX > compressed.len() {
+    if length / RATIO_MAX > compressed.len() {
         return None;
     }
     let mut text = Vec::with_capacity(length);
@@ -35,7 +35,7 @@ fn take_byte(bytes: &mut &[u8]) -> Option<u8> {
     bytes.split_off_first().copied()
 }
 
-/// Appends what stands `back` bytes before the end; if that is shorter than wanted, it goes on with what is being appended.
+/// Appends `count` bytes, starting `back` bytes before the end. The range may overlap the bytes being appended.
 fn repeat(text: &mut Vec<u8>, back: usize, mut count: usize) -> Option<()> {
     let start = text.len().checked_sub(back)?;
     while count > 0 {
@@ -51,13 +51,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn references_may_reach_into_themselves() {
+    fn back_references_may_overlap_their_output() {
         assert_eq!(decompress(b"\x01ab\x60\x01", 7).as_deref(), Some(&b"abababa"[..]));
         assert_eq!(decompress(b"\x00a\xe0\x02\x00", 12).as_deref(), Some(&b"aaaaaaaaaaaa"[..]));
     }
 
     #[test]
-    fn what_is_no_compressed_text_is_refused() {
+    fn invalid_input_is_rejected() {
         for (compressed, length) in [
             (&b"\x01a"[..], 2),
             (b"\x00a", 2),

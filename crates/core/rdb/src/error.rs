@@ -1,16 +1,16 @@
-//! Why a payload is refused.
+//! Errors for DUMP payloads.
 
 /// Why a payload is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// Redis' DUMP did not make it, or it was damaged since.
+    /// The payload was not created by Redis's DUMP, or is corrupt.
     #[error("the payload's version or checksum is wrong")]
-    Seal,
-    /// It holds something else than a stream: what, with an article.
+    InvalidFooter,
+    /// The payload holds another type than a stream. Contains the type's name, with an article.
     #[error("the payload holds {0}, not a stream")]
     OtherType(&'static str),
-    /// The seal is right, but there is no stream of a known form before it.
-    #[error("the payload's stream cannot be read: {0}")]
+    /// The footer is valid, but the value before it is not a stream in a known encoding.
+    #[error("the stream in the payload is malformed: {0}")]
     Malformed(&'static str),
     /// The stream is larger than the caller allows.
     #[error("the payload's stream is too large")]

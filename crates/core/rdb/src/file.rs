@@ -1,6 +1,6 @@
 //! An RDB file: a header, the keys with opcodes between them, and a checksum.
 //!
-//! A file may be larger than memory. So [`scan`] only verifies the entries of a stream, and notes where they are.
+//! A file may be larger than memory. So [`scan`] only verifies the entries of a stream, and records their locations.
 
 use std::io::{self, BufRead};
 
@@ -8,9 +8,9 @@ use rivermark_types::{EntryId, UnixMillis};
 
 use crate::error::Error;
 use crate::file_reader::{FileReader, STRING_BYTES_MAX};
-use crate::footer::{Form, VALKEY_VERSION_MIN, form};
+use crate::footer::{Encoding, VALKEY_VERSION_MIN, encoding};
 use crate::node::LiveEntry;
-use crate::reader::{ENDS_EARLY, Reader, SliceReader};
+use crate::reader::{Reader, SliceReader, UNEXPECTED_END};
 use crate::skip::{Part, Templates, layout, skip};
 use crate::stream::{Stream, read_after_nodes, read_node};
 
@@ -20,25 +20,25 @@ const CHECKSUM_VERSION_MIN: u16 = 5;
 /// Why a file is refused. Each text continues a sentence that begins with the file's name.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
-    /// It has another header.
+    /// The header is not that of an RDB file.
     #[error("is not an RDB file: it begins with neither REDIS nor VALKEY")]
-    Foreign,
+    NotRdb,
     /// Reading failed.
     #[error("cannot be read: {0}")]
     Unreadable(io::Error),
     /// It ends before its checksum.
     #[error("is truncated or damaged: it ends in the middle of the data")]
     Truncated,
-    /// It contradicts the format.
+    /// It violates the format.
     #[error("is damaged before byte {offset}: {what} is invalid")]
     Damaged {
-        /// How far it was read.
+        /// The number of bytes read so far.
         offset: u64,
-        /// What was found there.
+        /// The invalid item.
         what: &'static str,
     },
-    /// It has a record whose length is unknown, so nothing behind it can be read.
-    #[error("has a record of type {kind} at byte {offset}, which this release does not know")]
+    /// It has a record whose length is unknown, so nothing after it can be read.
+    #[error("has a record of type {kind} at byte {offset}, which this release does not support")]
     UnknownType {
         /// Where the record begins.
         offset: u64,
@@ -46,20 +46,20 @@ pub enum FileError {
         kind: u8,
     },
     /// Valkey saved it while it held only some keys of a slot.
-    #[error("was saved during a slot migration, and holds only a part of those slots")]
+    #[error("was saved during a slot migration, and has only some keys of the migrating slots")]
     SlotImport,
     /// Later writes follow as commands, in the same file or in another one.
-    #[error("is the beginning of an append-only file, and lacks the writes that followed")]
+    #[error("is the RDB base of an append-only file, and does not contain the writes that followed")]
     AppendOnly,
 }
 
-/// What a file says about itself.
+/// A file's metadata.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FileInfo {
     /// When it was saved.
     pub saved: Option<UnixMillis>,
-    /// Whether a node of a cluster saved it. Redis before 7.4 does not say.
-    pub is_of_cluster: bool,
+    /// Whether a cluster node saved it. Redis before 7.4 does not record that.
+    pub is_from_cluster: bool,
 }
 
 /// A key of a file.
@@ -71,11 +71,11 @@ pub struct Record {
     pub key: Vec<u8>,
     /// When it expires.
     pub deadline: Option<UnixMillis>,
-    /// What it holds.
+    /// Its value.
     pub value: Value,
 }
 
-/// What a key of a file holds.
+/// The value of a key in a file.
 #[derive(Debug)]
 pub enum Value {
     /// Nodes without a live entry are left out.
@@ -84,10 +84,10 @@ pub enum Value {
     Other(&'static str),
 }
 
-/// Where a node is in its file, and what it holds.
+/// The position of a stream node in its file, and a summary of its entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeLocation {
-    /// Of its first byte.
+    /// The offset of its first byte.
     pub offset: u64,
     /// How many bytes it takes in the file.
     pub bytes: u32,
@@ -107,7 +107,7 @@ impl NodeLocation {
     pub fn entries(&self, bytes: &[u8]) -> Result<Vec<LiveEntry>, Error> {
         let entries = read_node(&mut SliceReader::new(bytes, STRING_BYTES_MAX))?.live_entries()?;
         let is_same = entries.len() == self.live as usize && entries[0].0 == self.first;
-        if is_same { Ok(entries) } else { Err(Error::Malformed("a node")) }
+        if is_same { Ok(entries) } else { Err(Error::Malformed("a stream node")) }
     }
 }
 
@@ -126,9 +126,9 @@ pub fn scan(input: impl BufRead, length: u64, mut visit: impl FnMut(Record)) -> 
     };
     scanner.run(&mut visit).map_err(|error| match (scanner.reader.failure.take(), error) {
         (Some(failure), _) => FileError::Unreadable(failure),
-        (None, Stop::Refused(error)) => error,
-        (None, Stop::Malformed(ENDS_EARLY)) => FileError::Truncated,
-        (None, Stop::Malformed(error)) => {
+        (None, ScanError::Refused(error)) => error,
+        (None, ScanError::Malformed(UNEXPECTED_END)) => FileError::Truncated,
+        (None, ScanError::Malformed(error)) => {
             let what = if let Error::Malformed(what) = error { what } else { "the length of a string" };
             FileError::Damaged { offset: scanner.reader.offset(), what }
         }
@@ -136,12 +136,12 @@ pub fn scan(input: impl BufRead, length: u64, mut visit: impl FnMut(Record)) -> 
     Ok(scanner.info)
 }
 
-enum Stop {
+enum ScanError {
     Refused(FileError),
     Malformed(Error),
 }
 
-impl From<Error> for Stop {
+impl From<Error> for ScanError {
     fn from(error: Error) -> Self {
         Self::Malformed(error)
     }
@@ -153,14 +153,15 @@ struct Scanner<R> {
     info: FileInfo,
     templates: Templates,
     database: u64,
-    /// Of the next key.
+    /// The expiry time of the next key.
     deadline: Option<UnixMillis>,
 }
 
 impl<R: BufRead> Scanner<R> {
-    fn run(&mut self, visit: &mut impl FnMut(Record)) -> Result<(), Stop> {
+    fn run(&mut self, visit: &mut impl FnMut(Record)) -> Result<(), ScanError> {
         use Part::{Bytes, Each, Length, ModuleData, String};
-        self.version = self.reader.array().ok().and_then(version).ok_or(Stop::Refused(FileError::Foreign))?;
+        self.version =
+            self.reader.array().ok().and_then(version).ok_or(ScanError::Refused(FileError::NotRdb))?;
         let is_valkey = self.version >= VALKEY_VERSION_MIN;
         loop {
             match self.reader.array()? {
@@ -179,10 +180,10 @@ impl<R: BufRead> Scanner<R> {
                 [247] => self.skip(&[Length, ModuleData])?,
                 [245] => self.skip(&[String])?,
                 [244] => {
-                    self.info.is_of_cluster = true;
+                    self.info.is_from_cluster = true;
                     self.skip(&[Length, Length, Length])?;
                 }
-                [243] if is_valkey => return Err(Stop::Refused(FileError::SlotImport)),
+                [243] if is_valkey => return Err(ScanError::Refused(FileError::SlotImport)),
                 [243] => self.skip(&[Each(&[Bytes(4), ModuleData])])?,
                 [242] if !is_valkey => {
                     let (id, fields) = (self.reader.length()?, self.reader.length()?);
@@ -198,36 +199,36 @@ impl<R: BufRead> Scanner<R> {
         skip(&mut self.reader, parts, &self.templates)
     }
 
-    fn auxiliary_field(&mut self) -> Result<(), Stop> {
+    fn auxiliary_field(&mut self) -> Result<(), ScanError> {
         let (name, value) = (self.reader.string()?, self.reader.string()?);
         match &name[..] {
             b"ctime" => {
                 let seconds = str::from_utf8(&value).ok().and_then(|text| text.parse::<u64>().ok());
                 self.info.saved = seconds.map(|seconds| UnixMillis::new(seconds.saturating_mul(1000)));
             }
-            b"slot-info" => self.info.is_of_cluster = true,
+            b"slot-info" => self.info.is_from_cluster = true,
             b"aof-base" | b"aof-preamble" if *value == *b"1" => {
-                return Err(Stop::Refused(FileError::AppendOnly));
+                return Err(ScanError::Refused(FileError::AppendOnly));
             }
             _ => {}
         }
         Ok(())
     }
 
-    fn record(&mut self, kind: u8) -> Result<Record, Stop> {
+    fn record(&mut self, kind: u8) -> Result<Record, ScanError> {
         let offset = self.reader.offset() - 1;
-        let (key, value) = match (layout(kind, self.version >= VALKEY_VERSION_MIN), form(kind, self.version))
-        {
-            (Some((name, parts)), _) => {
-                (self.reader.string()?, self.skip(parts).map(|()| Value::Other(name))?)
-            }
-            (None, Ok(form)) => (self.reader.string()?, Value::Stream(self.stream(form)?)),
-            (None, Err(_)) => return Err(Stop::Refused(FileError::UnknownType { offset, kind })),
-        };
+        let (key, value) =
+            match (layout(kind, self.version >= VALKEY_VERSION_MIN), encoding(kind, self.version)) {
+                (Some((name, parts)), _) => {
+                    (self.reader.string()?, self.skip(parts).map(|()| Value::Other(name))?)
+                }
+                (None, Ok(encoding)) => (self.reader.string()?, Value::Stream(self.stream(encoding)?)),
+                (None, Err(_)) => return Err(ScanError::Refused(FileError::UnknownType { offset, kind })),
+            };
         Ok(Record { database: self.database, key: key.into_owned(), deadline: self.deadline.take(), value })
     }
 
-    fn stream(&mut self, form: Form) -> Result<Stream<'static, NodeLocation>, Error> {
+    fn stream(&mut self, encoding: Encoding) -> Result<Stream<'static, NodeLocation>, Error> {
         let (mut nodes, mut last) = (Vec::new(), EntryId::MIN);
         for _ in 0..self.reader.count(2)? {
             let offset = self.reader.offset();
@@ -247,10 +248,10 @@ impl<R: BufRead> Scanner<R> {
             nodes.extend(first.map(|first| NodeLocation { offset, bytes, live, first, last }));
         }
         let first_id = nodes.first().map_or(EntryId::MIN, |node| node.first);
-        read_after_nodes(&mut self.reader, form, nodes, first_id)
+        read_after_nodes(&mut self.reader, encoding, nodes, first_id)
     }
 
-    fn end(&mut self) -> Result<(), Stop> {
+    fn end(&mut self) -> Result<(), ScanError> {
         if self.version >= CHECKSUM_VERSION_MIN {
             let computed = self.reader.checksum();
             // With `rdbchecksum no`, it is 0.
@@ -260,7 +261,7 @@ impl<R: BufRead> Scanner<R> {
         }
         // Redis ignores what follows, such as the marker of a diskless transfer. Commands would be lost, though.
         match self.reader.array() {
-            Ok([b'*']) => Err(Stop::Refused(FileError::AppendOnly)),
+            Ok([b'*']) => Err(ScanError::Refused(FileError::AppendOnly)),
             _ => Ok(()),
         }
     }

@@ -1,4 +1,4 @@
-//! Reads a file from its first byte on, and computes its checksum meanwhile.
+//! Reads a file sequentially, and computes its checksum along the way.
 
 use std::borrow::Cow;
 use std::io::{self, BufRead};
@@ -7,9 +7,9 @@ use crc::{Digest, Table};
 
 use crate::error::Error;
 use crate::footer::CHECKSUM;
-use crate::reader::{ENDS_EARLY, Prefix, Reader};
+use crate::reader::{Prefix, Reader, UNEXPECTED_END};
 
-/// The most that Redis puts into a node. No other string that is read, rather than skipped, can be longer.
+/// The maximum size of a stream node in Redis. No other string that is read, rather than skipped, can be longer.
 pub(crate) const STRING_BYTES_MAX: usize = (1 << 30) + (1 << 20);
 
 pub(crate) struct FileReader<R> {
@@ -30,7 +30,7 @@ impl<R: BufRead> FileReader<R> {
         self.offset
     }
 
-    /// Of the bytes that were read.
+    /// The checksum of the bytes read so far.
     pub fn checksum(&self) -> u64 {
         self.checksum.clone().finalize()
     }
@@ -50,15 +50,15 @@ impl<R: BufRead> FileReader<R> {
     }
 
     fn consume(&mut self, bytes: u64, mut take: impl FnMut(&[u8])) -> Result<(), Error> {
-        let end = self.offset.checked_add(bytes).filter(|end| *end <= self.length).ok_or(ENDS_EARLY)?;
+        let end = self.offset.checked_add(bytes).filter(|end| *end <= self.length).ok_or(UNEXPECTED_END)?;
         while self.offset < end {
             let buffered = match self.input.fill_buf() {
-                Ok([]) => return Err(ENDS_EARLY),
+                Ok([]) => return Err(UNEXPECTED_END),
                 Ok(buffered) => buffered,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) => {
                     self.failure = Some(error);
-                    return Err(ENDS_EARLY);
+                    return Err(UNEXPECTED_END);
                 }
             };
             let count = (buffered.len() as u64).min(end - self.offset) as usize;
@@ -79,15 +79,15 @@ impl<R: BufRead> Reader<'static> for FileReader<R> {
     fn take(&mut self, bytes: u64) -> Result<Cow<'static, [u8]>, Error> {
         self.reserve(usize::try_from(bytes.min(self.left())).map_err(|_| Error::TooLarge)?)?;
         let mut taken = Vec::new();
-        self.consume(bytes, |piece| taken.extend_from_slice(piece))?;
+        self.consume(bytes, |chunk| taken.extend_from_slice(chunk))?;
         Ok(Cow::Owned(taken))
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], Error> {
         let (mut array, mut filled) = ([0; N], 0);
-        self.consume(N as u64, |piece| {
-            array[filled..filled + piece.len()].copy_from_slice(piece);
-            filled += piece.len();
+        self.consume(N as u64, |chunk| {
+            array[filled..filled + chunk.len()].copy_from_slice(chunk);
+            filled += chunk.len();
         })?;
         Ok(array)
     }

@@ -1,14 +1,14 @@
 //! The consumer groups of a stream.
 //!
-//! Redis writes what a group has pending once, and with each consumer the ids of what it has. Here each pending entry names
-//! its consumer.
+//! Redis writes a group's pending entries list (PEL) once, and then for each consumer the ids that it owns. Here each
+//! pending entry refers to its consumer instead.
 
 use std::borrow::Cow;
 
 use rivermark_types::{EntryId, UnixMillis};
 
 use crate::error::Error;
-use crate::footer::Form;
+use crate::footer::Encoding;
 use crate::reader::Reader;
 
 const ID_BYTES: usize = size_of::<EntryId>();
@@ -21,24 +21,24 @@ pub struct Group<'a> {
     pub name: Cow<'a, [u8]>,
     /// The last id delivered.
     pub last_id: EntryId,
-    /// How many entries it has read since the stream's first ever.
+    /// How many entries it has read since the stream was created.
     pub entries_read: EntriesRead,
     /// Its consumers.
     pub consumers: Vec<Consumer<'a>>,
-    /// What consumers have pending, by id.
+    /// The pending entries that have an owner, sorted by id.
     pub pending: Vec<Pending>,
-    /// What nobody has, in the order in which it was given back.
+    /// The pending entries without an owner, in the order in which XNACK released them.
     pub released: Vec<Released>,
 }
 
 /// How many entries a group has read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EntriesRead {
-    /// So many.
+    /// The count is known.
     Count(u64),
     /// Redis does not know.
     Unknown,
-    /// Redis before 7.0 did not count.
+    /// Redis before 7.0 has no such counter.
     NotCounted,
 }
 
@@ -47,18 +47,18 @@ pub enum EntriesRead {
 pub struct Consumer<'a> {
     /// Its name.
     pub name: Cow<'a, [u8]>,
-    /// Its last attempt to get something.
+    /// The time of its last attempted read or claim.
     pub seen_time: UnixMillis,
-    /// The last time it got something; `None` is never. Redis before 7.2 tells the last attempt.
+    /// The time of its last successful read or claim; `None` is never. Before Redis 7.2, the time of the last attempt.
     pub active_time: Option<UnixMillis>,
 }
 
-/// An entry that a consumer has.
+/// A pending entry that a consumer owns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pending {
     /// Its id.
     pub id: EntryId,
-    /// The consumer's place in the group's list.
+    /// The owner's index in the group's list of consumers.
     pub consumer: usize,
     /// When it was last delivered.
     pub delivery_time: UnixMillis,
@@ -66,7 +66,7 @@ pub struct Pending {
     pub delivery_count: u64,
 }
 
-/// An entry that was given back.
+/// A pending entry that XNACK has released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Released {
     /// Its id.
@@ -75,92 +75,89 @@ pub struct Released {
     pub delivery_count: u64,
 }
 
-/// A pending entry as the group has it.
-struct Delivered {
+/// An entry of the group's PEL.
+struct PelEntry {
     id: EntryId,
     time: UnixMillis,
     count: u64,
-    holder: Option<Holder>,
+    owner: Option<Owner>,
 }
 
-/// Who has a pending entry.
+/// The owner of a pending entry.
 #[derive(Clone, Copy)]
-enum Holder {
+enum Owner {
     Consumer(usize),
     Nobody,
 }
 
-pub(crate) fn read_group<'a>(reader: &mut impl Reader<'a>, form: Form) -> Result<Group<'a>, Error> {
+pub(crate) fn read_group<'a>(reader: &mut impl Reader<'a>, encoding: Encoding) -> Result<Group<'a>, Error> {
     let (name, last_id) = (reader.string()?, reader.id()?);
-    let entries_read = match form {
-        Form::Plain => EntriesRead::NotCounted,
+    let entries_read = match encoding {
+        Encoding::Plain => EntriesRead::NotCounted,
         _ => match reader.length()? {
             u64::MAX => EntriesRead::Unknown,
             count => EntriesRead::Count(count),
         },
     };
-    let mut delivered = read_delivered(reader)?;
+    let mut pel = read_pel(reader)?;
     let consumers = (0..reader.count(1 + TIME_BYTES + 1)?)
-        .map(|number| read_consumer(reader, form, number, &mut delivered))
+        .map(|number| read_consumer(reader, encoding, number, &mut pel))
         .collect::<Result<_, _>>()?;
-    let released = if form >= Form::Released { read_released(reader, &mut delivered)? } else { Vec::new() };
+    let released = if encoding >= Encoding::Released { read_released(reader, &mut pel)? } else { Vec::new() };
     let mut pending = Vec::new();
-    for Delivered { id, time, count, holder } in delivered {
-        match holder {
-            Some(Holder::Consumer(consumer)) => {
+    for PelEntry { id, time, count, owner } in pel {
+        match owner {
+            Some(Owner::Consumer(consumer)) => {
                 pending.push(Pending { id, consumer, delivery_time: time, delivery_count: count });
             }
-            Some(Holder::Nobody) => {}
-            None => return Err(Error::Malformed("a pending entry of no consumer")),
+            Some(Owner::Nobody) => {}
+            None => return Err(Error::Malformed("a pending entry without a consumer")),
         }
     }
     Ok(Group { name, last_id, entries_read, consumers, pending, released })
 }
 
-fn read_delivered<'a>(reader: &mut impl Reader<'a>) -> Result<Vec<Delivered>, Error> {
+fn read_pel<'a>(reader: &mut impl Reader<'a>) -> Result<Vec<PelEntry>, Error> {
     let count = reader.count(ID_BYTES + TIME_BYTES + 1)?;
-    let mut delivered: Vec<Delivered> = Vec::with_capacity(count);
+    let mut pel: Vec<PelEntry> = Vec::with_capacity(count);
     for _ in 0..count {
         let (id, time) = (reader.raw_id()?, reader.time()?.unwrap_or_default());
-        if delivered.last().is_some_and(|last| last.id >= id) {
-            return Err(Error::Malformed("pending entries out of order"));
+        if pel.last().is_some_and(|last| last.id >= id) {
+            return Err(Error::Malformed("the order of a group's pending entries"));
         }
-        delivered.push(Delivered { id, time, count: reader.length()?, holder: None });
+        pel.push(PelEntry { id, time, count: reader.length()?, owner: None });
     }
-    Ok(delivered)
+    Ok(pel)
 }
 
 fn read_consumer<'a>(
     reader: &mut impl Reader<'a>,
-    form: Form,
+    encoding: Encoding,
     number: usize,
-    delivered: &mut [Delivered],
+    pel: &mut [PelEntry],
 ) -> Result<Consumer<'a>, Error> {
     let (name, seen_time) = (reader.string()?, reader.time()?);
-    let active_time = if form >= Form::ActiveTimes { reader.time()? } else { seen_time };
+    let active_time = if encoding >= Encoding::ActiveTimes { reader.time()? } else { seen_time };
     for _ in 0..reader.count(ID_BYTES)? {
-        hold(delivered, reader.raw_id()?, Holder::Consumer(number))?;
+        assign_owner(pel, reader.raw_id()?, Owner::Consumer(number))?;
     }
     Ok(Consumer { name, seen_time: seen_time.unwrap_or_default(), active_time })
 }
 
-fn read_released<'a>(
-    reader: &mut impl Reader<'a>,
-    delivered: &mut [Delivered],
-) -> Result<Vec<Released>, Error> {
+fn read_released<'a>(reader: &mut impl Reader<'a>, pel: &mut [PelEntry]) -> Result<Vec<Released>, Error> {
     (0..reader.count(ID_BYTES)?)
         .map(|_| {
             let id = reader.raw_id()?;
-            Ok(Released { id, delivery_count: hold(delivered, id, Holder::Nobody)? })
+            Ok(Released { id, delivery_count: assign_owner(pel, id, Owner::Nobody)? })
         })
         .collect()
 }
 
-/// Notes who has a pending entry, which only one can; how often it was delivered.
-fn hold(delivered: &mut [Delivered], id: EntryId, holder: Holder) -> Result<u64, Error> {
-    let found = delivered.binary_search_by_key(&id, |entry| entry.id).ok();
-    let entry = found.map(|at| &mut delivered[at]).filter(|entry| entry.holder.is_none());
-    let entry = entry.ok_or(Error::Malformed("a consumer's pending entry that its group does not have"))?;
-    entry.holder = Some(holder);
+/// Sets the owner of a pending entry, which must not have one yet. Returns its delivery count.
+fn assign_owner(pel: &mut [PelEntry], id: EntryId, owner: Owner) -> Result<u64, Error> {
+    let found = pel.binary_search_by_key(&id, |entry| entry.id).ok();
+    let entry = found.map(|at| &mut pel[at]).filter(|entry| entry.owner.is_none());
+    let entry = entry.ok_or(Error::Malformed("a consumer's reference to its group's pending entry"))?;
+    entry.owner = Some(owner);
     Ok(entry.count)
 }

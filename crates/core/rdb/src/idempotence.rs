@@ -1,4 +1,4 @@
-//! What a stream remembers of its producers' idempotent ids.
+//! The idempotent ids that a stream tracks for its producers.
 
 use std::borrow::Cow;
 
@@ -10,15 +10,15 @@ use crate::reader::Reader;
 /// Idempotent ids, and how long and how many are remembered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Idempotence<'a> {
-    /// For how many seconds.
+    /// How long an id is kept, in seconds.
     pub duration_s: u64,
-    /// How many of each producer.
+    /// The maximum number of ids per producer.
     pub ids_max: u64,
-    /// Who added entries with such ids.
+    /// The producers that have tracked ids.
     pub producers: Vec<Producer<'a>>,
-    /// Entries ever added with an idempotent id.
+    /// The total number of entries added with an idempotent id.
     pub added: u64,
-    /// Entries ever not added because they had been.
+    /// The total number of entries skipped as duplicates.
     pub duplicates: u64,
 }
 

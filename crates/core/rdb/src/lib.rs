@@ -1,10 +1,11 @@
-//! Streams out of what Redis' DUMP returns, and out of RDB files ([`scan`]).
+//! Reads streams from Redis's DUMP payloads and from RDB files. Start reading at [`read`] for payloads and [`scan`] for
+//! files.
 //!
-//! A payload is a byte for the type of the value, the value as in an RDB file, and a seal: the version of such files and a
-//! checksum. [`read`] checks the seal and reads the stream; entries stay packed until [`Node::entries`] walks over them.
+//! A payload is a type byte, the value as in an RDB file, and a footer with the RDB version and a checksum. [`read`]
+//! verifies the footer and reads the stream; entries stay packed until [`Node::entries`] iterates over them.
 //!
-//! Payloads come from anybody. No number in one is believed before the bytes for it are there, and what is compressed takes
-//! no more memory than the caller allows.
+//! Payloads are untrusted input. No length is used before its bytes are known to exist, and decompression takes no more
+//! memory than the caller allows.
 
 mod compression;
 mod error;
@@ -26,5 +27,5 @@ pub use file::{FileError, FileInfo, NodeLocation, Record, Value, scan};
 pub use group::{Consumer, EntriesRead, Group, Pending, Released};
 pub use idempotence::{Idempotence, Producer};
 pub use listpack::Element;
-pub use node::{Entry, LiveEntry, Node, NodeEntries, Texts};
+pub use node::{Entry, EntryStrings, LiveEntry, Node, NodeEntries};
 pub use stream::{Stream, read};

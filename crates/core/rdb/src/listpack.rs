@@ -1,6 +1,7 @@
-//! Listpacks: the list in which Redis packs the entries of a node.
+//! Listpacks, in which Redis packs the entries of a stream node.
 //!
-//! Six bytes of header, the elements, an end mark. Behind each element stands its length, for those who read backwards.
+//! A listpack is a six-byte header, the elements and a terminator. Each element is followed by its length, for reading
+//! backwards.
 
 use crate::error::Error;
 use crate::reader::little_endian;
@@ -11,15 +12,15 @@ const END: u8 = 0xff;
 /// An element of a listpack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Element<'a> {
-    /// A text as it is.
+    /// A string.
     Text(&'a [u8]),
-    /// A text that is the decimal form of a number.
+    /// A string that is a decimal integer, stored as that integer.
     Number(i64),
 }
 
 impl Element<'_> {
-    /// Shows the text, which of a number is nowhere but for that moment.
-    pub fn show<T>(&self, to: impl FnOnce(&[u8]) -> T) -> T {
+    /// Calls `to` with the element's bytes. An integer is formatted into a temporary buffer.
+    pub fn with_bytes<T>(&self, to: impl FnOnce(&[u8]) -> T) -> T {
         match self {
             Self::Text(text) => to(text),
             Self::Number(number) => to(itoa::Buffer::new().format(*number).as_bytes()),
@@ -27,7 +28,7 @@ impl Element<'_> {
     }
 }
 
-/// Elements that are known to be there.
+/// A sequence of elements that has been validated.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Elements<'a> {
     bytes: &'a [u8],
@@ -35,7 +36,7 @@ pub(crate) struct Elements<'a> {
 }
 
 impl<'a> Elements<'a> {
-    /// Takes so many off the front.
+    /// Takes `count` elements from the front of `rest`.
     pub fn take(rest: &mut &'a [u8], count: usize) -> Result<Self, Error> {
         let bytes = *rest;
         for _ in 0..count {
@@ -57,23 +58,23 @@ impl<'a> Iterator for Elements<'a> {
     }
 }
 
-/// What is between header and end mark.
+/// The bytes between the header and the terminator.
 pub(crate) fn contents(listpack: &[u8]) -> Result<&[u8], Error> {
     match listpack.split_at_checked(HEADER_BYTES) {
         Some((_, [contents @ .., END])) => Ok(contents),
-        _ => Err(Error::Malformed("a node without an end")),
+        _ => Err(Error::Malformed("a listpack's terminator")),
     }
 }
 
 pub(crate) fn take_number(rest: &mut &[u8]) -> Result<i64, Error> {
     match take_element(rest)? {
         Element::Number(number) => Ok(number),
-        Element::Text(_) => Err(Error::Malformed("a text in the place of a number")),
+        Element::Text(_) => Err(Error::Malformed("a listpack element that must be an integer")),
     }
 }
 
 fn take_element<'a>(rest: &mut &'a [u8]) -> Result<Element<'a>, Error> {
-    split_element(rest).ok_or(Error::Malformed("a node that ends early"))
+    split_element(rest).ok_or(Error::Malformed("a listpack element"))
 }
 
 fn split_element<'a>(rest: &mut &'a [u8]) -> Option<Element<'a>> {
@@ -106,8 +107,8 @@ fn split_element<'a>(rest: &mut &'a [u8]) -> Option<Element<'a>> {
     Some(element)
 }
 
-/// How many bytes the length of an element takes, seven bits each, the greatest first. Of lengths that just fit, most versions
-/// of Redis write a byte 0 before; those from 8.8 to 8.10 do not.
+/// The size of an element's trailing length, which has seven bits per byte, most significant first. For a length that
+/// just fits, most versions of Redis write a leading zero byte; 8.8 to 8.10 do not.
 fn length_bytes(element_bytes: usize, first: u8) -> usize {
     let needed = match element_bytes {
         0..0x80 => 1,
@@ -137,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_have_signs() {
+    fn integers_are_signed() {
         for (bytes, number) in [
             (&b"\x7f\x01"[..], 127),
             (b"\xdf\xff\x02", -1),

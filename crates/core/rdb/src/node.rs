@@ -1,8 +1,8 @@
-//! A node: some hundred entries in a listpack.
+//! A stream node: a listpack with some hundred entries.
 //!
-//! It begins with how many entries are live and how many deleted, and with the fields of the first entry. Each entry is its
-//! flags, its id relative to the node's, its fields and values, and how many elements that took. An entry with the same
-//! fields as the first has its values alone.
+//! It begins with the counts of live and deleted entries, and the fields of the first entry. Each entry consists of its
+//! flags, its id relative to the node's, its fields and values, and its element count. An entry with the same fields as
+//! the first stores only its values.
 
 use std::borrow::Cow;
 
@@ -14,13 +14,13 @@ use crate::listpack::{Element, Elements, contents, take_number};
 const DELETED: i64 = 1;
 const SAME_FIELDS: i64 = 2;
 
-/// An entry that is not deleted: its id, and its fields and values in turn.
+/// An entry that is not deleted: its id, and alternating fields and values.
 pub type LiveEntry = (EntryId, Vec<Vec<u8>>);
 
 /// Entries that Redis packed together.
 #[derive(Clone, Debug)]
 pub struct Node<'a> {
-    /// What the entries' ids are relative to.
+    /// The base id, to which the entries' ids are relative.
     pub(crate) id: EntryId,
     pub(crate) listpack: Cow<'a, [u8]>,
 }
@@ -40,25 +40,25 @@ pub struct NodeEntries<'a> {
 pub struct Entry<'a> {
     /// Its id.
     pub id: EntryId,
-    /// Whether it only keeps its place.
+    /// Whether the entry is a tombstone.
     pub is_deleted: bool,
-    /// How many fields [`Self::texts`] names; `None` if they are those of the node's first entry.
+    /// The number of fields that [`Self::strings`] yields; `None` if the fields are those of the node's first entry.
     pub own_fields: Option<u32>,
     fields: Option<Elements<'a>>,
     elements: Elements<'a>,
 }
 
-/// The texts of an entry in order.
+/// An iterator over the strings of an entry.
 #[derive(Clone, Debug)]
-pub struct Texts<'a> {
-    /// Fields that stand apart, each to go before its value.
+pub struct EntryStrings<'a> {
+    /// Fields that are stored separately. Each is yielded before its value.
     fields: Option<Elements<'a>>,
     elements: Elements<'a>,
     is_field_next: bool,
 }
 
 impl Node<'_> {
-    /// How many bytes the node has in Redis.
+    /// The node's size in Redis, in bytes.
     pub fn bytes(&self) -> usize {
         self.listpack.len()
     }
@@ -66,7 +66,7 @@ impl Node<'_> {
     /// The entries, oldest first.
     ///
     /// # Errors
-    /// [`Error::Malformed`], as from each entry.
+    /// [`Error::Malformed`], which the iterator can also yield for each entry.
     pub fn entries(&self) -> Result<NodeEntries<'_>, Error> {
         let mut rest = contents(&self.listpack)?;
         let (live, deleted) = (take_count(&mut rest)?, take_count(&mut rest)?);
@@ -81,8 +81,8 @@ impl Node<'_> {
         let shared = entries.fields;
         let unpack = |entry: Entry<'_>| {
             let fields = if entry.own_fields.is_none() { Some(shared) } else { entry.fields };
-            let texts = Entry { fields, ..entry }.texts();
-            (entry.id, texts.map(|text| text.show(<[u8]>::to_vec)).collect())
+            let strings = Entry { fields, ..entry }.strings();
+            (entry.id, strings.map(|text| text.with_bytes(<[u8]>::to_vec)).collect())
         };
         let live = entries.filter(|entry| !entry.is_ok_and(|entry| entry.is_deleted));
         live.map(|entry| entry.map(unpack)).collect()
@@ -99,12 +99,12 @@ impl<'a> NodeEntries<'a> {
         let is_first = std::mem::take(&mut self.is_first);
         let has_same_fields = flags & SAME_FIELDS != 0;
         if is_first && !has_same_fields {
-            return Err(Error::Malformed("a first entry with other fields than the node"));
+            return Err(Error::Malformed("the SAMEFIELDS flag of a stream node's first entry"));
         }
         let count = if has_same_fields { self.fields.len() } else { take_count(rest)? };
         let elements = Elements::take(rest, if has_same_fields { count } else { 2 * count })?;
         take_number(rest)?;
-        let own_fields = u32::try_from(count).map_err(|_| Error::Malformed("a number of fields"))?;
+        let own_fields = u32::try_from(count).map_err(|_| Error::Malformed("an entry's field count"))?;
         Ok(Entry {
             id,
             is_deleted: flags & DELETED != 0,
@@ -121,7 +121,7 @@ impl<'a> Iterator for NodeEntries<'a> {
     fn next(&mut self) -> Option<Self::Item> {
         if self.left == 0 {
             let excess = !std::mem::take(&mut self.rest).is_empty();
-            return excess.then_some(Err(Error::Malformed("more entries than a node counts")));
+            return excess.then_some(Err(Error::Malformed("a stream node's entry count")));
         }
         let entry = self.take();
         self.left = if entry.is_ok() { self.left - 1 } else { 0 };
@@ -133,13 +133,13 @@ impl<'a> Iterator for NodeEntries<'a> {
 }
 
 impl<'a> Entry<'a> {
-    /// Field, value, field, value …; the values alone if the entry names no fields.
-    pub fn texts(&self) -> Texts<'a> {
-        Texts { fields: self.fields, elements: self.elements, is_field_next: true }
+    /// Alternating fields and values; only the values if the entry has no fields of its own.
+    pub fn strings(&self) -> EntryStrings<'a> {
+        EntryStrings { fields: self.fields, elements: self.elements, is_field_next: true }
     }
 }
 
-impl<'a> Iterator for Texts<'a> {
+impl<'a> Iterator for EntryStrings<'a> {
     type Item = Element<'a>;
 
     fn next(&mut self) -> Option<Element<'a>> {
@@ -152,9 +152,9 @@ impl<'a> Iterator for Texts<'a> {
 
 fn take_count(rest: &mut &[u8]) -> Result<usize, Error> {
     let count = take_number(rest)?;
-    // More than there are bytes is told from what ends early without being multiplied first.
+    // Reject a count above the remaining bytes here, so that multiplying it cannot overflow.
     usize::try_from(count)
         .ok()
         .filter(|count| *count <= rest.len())
-        .ok_or(Error::Malformed("a number of entries or fields"))
+        .ok_or(Error::Malformed("an entry count or field count"))
 }

@@ -7,18 +7,18 @@ use rivermark_types::{EntryId, UnixMillis};
 use crate::compression::decompress;
 use crate::error::Error;
 
-pub(crate) const ENDS_EARLY: Error = Error::Malformed("it ends early");
-const NO_LENGTH: Error = Error::Malformed("a length");
+pub(crate) const UNEXPECTED_END: Error = Error::Malformed("unexpected end of input");
+const INVALID_LENGTH: Error = Error::Malformed("a length");
 
-/// A length, or how a string is written instead of one.
+/// A length, or the special encoding of a string.
 pub(crate) enum Prefix {
     Length(u64),
-    /// As a number of so many bytes.
+    /// An integer of this many bytes.
     Number(usize),
     Compressed,
 }
 
-/// Reads values off the front of a payload or a file.
+/// Reads values sequentially from a payload or a file.
 pub(crate) trait Reader<'a> {
     /// How many bytes are left.
     fn left(&self) -> u64;
@@ -27,21 +27,22 @@ pub(crate) trait Reader<'a> {
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], Error>;
 
-    /// Asks for the memory of a string that is about to be decompressed.
+    /// Checks that the memory limit allows a string that is about to be decompressed.
     fn reserve(&mut self, bytes: usize) -> Result<(), Error>;
 
     fn length(&mut self) -> Result<u64, Error> {
         match self.prefix()? {
             Prefix::Length(length) => Ok(length),
-            Prefix::Number(_) | Prefix::Compressed => Err(NO_LENGTH),
+            Prefix::Number(_) | Prefix::Compressed => Err(INVALID_LENGTH),
         }
     }
 
-    /// How many items follow that take so many bytes at least: never more than there is room for.
+    /// Reads the number of items that follow, each of at least `item_bytes_min` bytes. Fails if they cannot fit in the
+    /// input.
     fn count(&mut self, item_bytes_min: usize) -> Result<usize, Error> {
         let count = self.length()?;
         let fits = count <= self.left() / item_bytes_min as u64;
-        usize::try_from(count).ok().filter(|_| fits).ok_or(ENDS_EARLY)
+        usize::try_from(count).ok().filter(|_| fits).ok_or(UNEXPECTED_END)
     }
 
     fn string(&mut self) -> Result<Cow<'a, [u8]>, Error> {
@@ -66,7 +67,7 @@ pub(crate) trait Reader<'a> {
         Ok(EntryId::new(self.length()?, self.length()?))
     }
 
-    /// An id as the key of a radix tree: two numbers, so that ids sort as bytes do.
+    /// An id as a radix tree key: two big-endian numbers, so that ids sort bytewise.
     fn raw_id(&mut self) -> Result<EntryId, Error> {
         self.array().map(id_of_key)
     }
@@ -89,7 +90,7 @@ pub(crate) trait Reader<'a> {
             (2, 1) => Prefix::Length(u64::from_be_bytes(self.array()?)),
             (3, power @ 0..=2) => Prefix::Number(1 << power),
             (3, 3) => Prefix::Compressed,
-            _ => return Err(NO_LENGTH),
+            _ => return Err(INVALID_LENGTH),
         })
     }
 }
@@ -98,7 +99,7 @@ pub(crate) trait Reader<'a> {
 #[derive(Debug)]
 pub(crate) struct SliceReader<'a> {
     rest: &'a [u8],
-    /// What compressed strings may still take.
+    /// The remaining budget for decompressed strings, in bytes.
     decompressed_max: usize,
 }
 
@@ -107,9 +108,9 @@ impl<'a> SliceReader<'a> {
         Self { rest: bytes, decompressed_max }
     }
 
-    /// Ends the reading: nothing may be left.
+    /// Fails if any bytes are left.
     pub fn finish(self) -> Result<(), Error> {
-        if self.rest.is_empty() { Ok(()) } else { Err(Error::Malformed("bytes behind its end")) }
+        if self.rest.is_empty() { Ok(()) } else { Err(Error::Malformed("trailing bytes")) }
     }
 }
 
@@ -119,12 +120,12 @@ impl<'a> Reader<'a> for SliceReader<'a> {
     }
 
     fn take(&mut self, bytes: u64) -> Result<Cow<'a, [u8]>, Error> {
-        let bytes = usize::try_from(bytes).map_err(|_| ENDS_EARLY)?;
-        self.rest.split_off(..bytes).map(Cow::Borrowed).ok_or(ENDS_EARLY)
+        let bytes = usize::try_from(bytes).map_err(|_| UNEXPECTED_END)?;
+        self.rest.split_off(..bytes).map(Cow::Borrowed).ok_or(UNEXPECTED_END)
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], Error> {
-        let (array, rest) = self.rest.split_first_chunk().ok_or(ENDS_EARLY)?;
+        let (array, rest) = self.rest.split_first_chunk().ok_or(UNEXPECTED_END)?;
         self.rest = rest;
         Ok(*array)
     }
@@ -135,13 +136,13 @@ impl<'a> Reader<'a> for SliceReader<'a> {
     }
 }
 
-/// The id that a key of a radix tree stands for.
+/// Decodes a radix tree key as an id.
 pub(crate) fn id_of_key(key: [u8; 16]) -> EntryId {
     let both = u128::from_be_bytes(key);
     EntryId::new((both >> 64) as u64, both as u64)
 }
 
-/// The signed number in at most eight bytes, the least significant first.
+/// Decodes a signed little-endian integer of at most eight bytes.
 pub(crate) fn little_endian(bytes: &[u8]) -> i64 {
     let negative = bytes.last().is_some_and(|byte| byte >> 7 == 1);
     let mut all = if negative { [0xff; 8] } else { [0; 8] };

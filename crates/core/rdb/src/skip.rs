@@ -1,4 +1,4 @@
-//! Skips the values of a file that are not streams. A value does not say how long it is, so each type's layout must be known.
+//! Skips the values of a file that are not streams. Values have no length prefix, so each type's layout must be known.
 
 use std::collections::BTreeMap;
 use std::io::BufRead;
@@ -12,9 +12,9 @@ pub(crate) enum Part {
     Bytes(u64),
     Length,
     String,
-    /// A number as text, behind one byte for its length.
+    /// A number as text, after a length byte.
     Score,
-    /// A length, and so many items with these parts.
+    /// A count, and that many items with these parts.
     Each(&'static [Part]),
     /// Values that a module has written, each with its kind.
     ModuleData,

@@ -1,10 +1,10 @@
-//! What CLUSTER SLOTS, SHARDS, NODES and INFO say, before it is put into RESP.
+//! The contents of CLUSTER SLOTS, SHARDS, NODES and INFO, before they are encoded as RESP.
 //!
-//! In Redis Cluster, a node either owns slots or copies a node that does. Here, a node usually leads some
-//! shards and follows in others. Clients remember one role for each node, often the first they read, so every
-//! reply gives it only one: a node that leads any shard is a leader, and is not listed among the followers of
-//! other shards. NODES has one line for each node: a leader owns the slots of all shards it leads, and a node
-//! that leads none is shown as copying the leader of the first shard it follows.
+//! In Redis Cluster, a node either owns slots or replicates a node that does. Here, a node usually leads some shards
+//! and follows in others. Clients remember one role for each node, often the first they read, so every reply gives it
+//! only one: a node that leads any shard is a leader, and is not listed among the followers of other shards. NODES has
+//! one line for each node: a leader owns the slots of all shards it leads, and a node that leads none is shown as a
+//! replica of the leader of the first shard it follows.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -23,7 +23,7 @@ pub struct Endpoint {
     pub name: NodeName,
     /// Host name or address; IPv6 without brackets.
     pub host: String,
-    /// The port for clients that connect in the same way as the one that asked; 0 if the node has none.
+    /// The port for the requesting client's transport; 0 if the node has none.
     pub port: u16,
     pub plain_port: Option<u16>,
     pub tls_port: Option<u16>,
@@ -33,11 +33,11 @@ pub struct Endpoint {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SlotsRow {
     pub range: SlotRange,
-    /// The leader first, then the followers that answer.
+    /// The leader first, then the reachable followers.
     pub endpoints: Vec<Endpoint>,
 }
 
-/// A map of CLUSTER SHARDS.
+/// A shard in CLUSTER SHARDS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShardRow {
     /// As in CLUSTER MYSHARDID.
@@ -47,7 +47,7 @@ pub struct ShardRow {
     pub replicas: Vec<ReplicaRow>,
 }
 
-/// A node of a map of CLUSTER SHARDS.
+/// A shard's node in CLUSTER SHARDS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaRow {
     pub endpoint: Endpoint,
@@ -55,14 +55,14 @@ pub struct ReplicaRow {
     pub health: Health,
 }
 
-/// Displayed in the words of CLUSTER SHARDS.
+/// Displayed as in CLUSTER SHARDS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     Leader,
     Follower,
 }
 
-/// Whether a node answers. Displayed in the words of CLUSTER SHARDS.
+/// Whether a node is reachable. Displayed as in CLUSTER SHARDS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Health {
     Online,
@@ -73,13 +73,13 @@ pub enum Health {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodesRow {
     pub endpoint: Endpoint,
-    /// The port for other nodes, which Redis calls the port of the cluster bus.
+    /// The RPC port, which Redis calls the cluster bus port.
     pub rpc_port: u16,
-    /// Whether this is the node that was asked.
+    /// Whether this is the node that replies (`myself`).
     pub is_local: bool,
     pub role: Role,
     pub health: Health,
-    /// The leader that a follower is shown to copy.
+    /// The leader that a follower is shown to replicate.
     pub follows: Option<NodeName>,
     /// The topology's epoch.
     pub epoch: u64,
@@ -184,7 +184,7 @@ pub fn info(topology: &Topology, observation: &Observation) -> Info {
 }
 
 fn nodes_row(topology: &Topology, observation: &Observation, transport: Transport, node: &Node) -> NodesRow {
-    let contact = |shard: &Shard| observation.contact_of(topology, shard);
+    let contact = |shard: &Shard| observation.advertised_node(topology, shard);
     let is_led = |shard: &&Shard| contact(shard) == Some(node.id);
     let led: SlotRanges =
         topology.stream_shards().filter(is_led).flat_map(|shard| shard.slots.as_slice()).copied().collect();
@@ -207,9 +207,9 @@ fn nodes_row(topology: &Topology, observation: &Observation, transport: Transpor
     }
 }
 
-/// The nodes that clients are pointed to for at least one shard.
+/// The nodes that are advertised as the leader of at least one shard.
 fn leaders(topology: &Topology, observation: &Observation) -> BTreeSet<NodeId> {
-    topology.stream_shards().filter_map(|shard| observation.contact_of(topology, shard)).collect()
+    topology.stream_shards().filter_map(|shard| observation.advertised_node(topology, shard)).collect()
 }
 
 /// The nodes of a shard that clients are shown: its leader, then the followers that lead no other shard.
@@ -219,7 +219,7 @@ fn leader_first<'t>(
     leaders: &BTreeSet<NodeId>,
     shard: &Shard,
 ) -> Vec<(&'t Node, Role)> {
-    let contact = observation.contact_of(topology, shard);
+    let contact = observation.advertised_node(topology, shard);
     let others = shard.replicas.iter().copied().filter(|node| !leaders.contains(node));
     let leader = contact.into_iter().map(|node| (node, Role::Leader));
     let all = leader.chain(others.map(|node| (node, Role::Follower)));
@@ -228,16 +228,16 @@ fn leader_first<'t>(
 
 pub(crate) fn endpoint(topology: &Topology, node: &Node, transport: Transport) -> Endpoint {
     let (plain, tls) = (address::split(&node.resp_address), address::split(&node.resp_tls_address));
-    let (asked, other) = match transport {
+    let (preferred, other) = match transport {
         Transport::Plain => (plain, tls),
         Transport::Tls => (tls, plain),
     };
-    let (host, _) = asked.or(other).expect("a node of a topology serves clients");
+    let (host, _) = preferred.or(other).expect("a node of a topology serves clients");
     Endpoint {
         node: node.id,
         name: NodeName::of_node(topology, node.id),
         host: host.to_owned(),
-        port: asked.map_or(0, |(_, port)| port),
+        port: preferred.map_or(0, |(_, port)| port),
         plain_port: plain.map(|(_, port)| port),
         tls_port: tls.map(|(_, port)| port),
     }
@@ -276,7 +276,7 @@ impl fmt::Display for NodesRow {
         if self.is_local {
             f.write_str("myself,")?;
         }
-        // Of all replies, only this one still has the older word for a follower.
+        // CLUSTER NODES is the only reply that still uses the older word for a replica.
         f.write_str(if self.role == Role::Leader { "master" } else { "slave" })?;
         let (flag, link) = match self.health {
             Health::Online => ("", "connected"),
@@ -338,21 +338,21 @@ mod tests {
     }
 
     #[test]
-    fn slots_list_the_leader_then_followers_that_answer_and_lead_nothing() {
+    fn slots_list_the_leader_then_reachable_followers_that_lead_nothing() {
         let check = |leaders: &[(u32, u64)], unreachable: &[u64], expected: [&str; 3]| {
-            let told = nodes_by_slots(&cluster(3, 3), &observe(1, leaders, unreachable));
-            assert_eq!(told, expected, "{leaders:?} {unreachable:?}");
+            let actual = nodes_by_slots(&cluster(3, 3), &observe(1, leaders, unreachable));
+            assert_eq!(actual, expected, "{leaders:?} {unreachable:?}");
         };
         check(&[(1, 2), (2, 3), (3, 1)], &[], ["0-5460 2", "5461-10921 3", "10922-16383 1"]);
         check(&[(1, 2), (2, 1), (3, 1)], &[], ["0-5460 2 3", "5461-10921 1 3", "10922-16383 1 3"]);
         check(&[(1, 1), (2, 1), (3, 1)], &[], ["0-5460 1 2 3", "5461-10921 1 3 2", "10922-16383 1 2 3"]);
         check(&[(1, 1), (2, 1), (3, 1)], &[2], ["0-5460 1 3", "5461-10921 1 3", "10922-16383 1 3"]);
-        // Somebody has to be named for each slot, even if nobody answers.
+        // Each slot must list a node, even if none is reachable.
         check(&[], &[1, 2, 3], ["0-5460 2", "5461-10921 3", "10922-16383 1"]);
     }
 
     #[test]
-    fn slots_tell_how_to_reach_a_node() {
+    fn slots_include_each_nodes_endpoint() {
         let topology = cluster(3, 3);
         let rows = slots(&topology, &observe(1, &[(1, 2), (2, 1)], &[]), Transport::Plain);
         let first = &rows[0].endpoints[0];
@@ -361,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_are_those_of_the_connection_that_asks() {
+    fn ports_match_the_clients_transport() {
         let topology = cluster_with_tls_at(2, 3, 1);
         let check = |transport, expected: &[u16]| {
             let rows = slots(&topology, &observe(1, &[(1, 1)], &[]), transport);
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn shards_have_one_leader_and_tell_who_fails() {
+    fn shards_have_one_leader_and_show_failed_nodes() {
         let topology = cluster(3, 2);
         let rows = shards(&topology, &observe(1, &[(1, 3), (2, 3)], &[2]), Transport::Plain);
         assert_eq!(rows.len(), 2);
@@ -401,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_own_what_they_lead() {
+    fn nodes_own_the_slots_of_the_shards_they_lead() {
         let topology = cluster(4, 3);
         let rows = nodes(&topology, &observe(2, &[(1, 2), (2, 3), (3, 2)], &[4]), Transport::Plain);
         let text: Vec<String> = rows.iter().map(ToString::to_string).collect();
@@ -456,7 +456,7 @@ mod tests {
     }
 
     #[test]
-    fn info_tells_an_election_from_a_loss() {
+    fn info_distinguishes_an_election_from_a_lost_quorum() {
         let topology = cluster(3, 2);
         let check =
             |leaders: &[(u32, u64)], unreachable: &[u64], expected: (bool, usize, usize, usize, usize)| {
@@ -472,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn info_is_written_as_redis_writes_it() {
+    fn info_is_formatted_as_in_redis() {
         let text = info(&cluster(3, 1), &observe(1, &[(1, 2)], &[])).to_string();
         assert_eq!(
             text,
@@ -485,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn before_bootstrap_there_is_nothing_and_the_state_is_fail() {
+    fn before_bootstrap_views_are_empty_and_the_state_is_fail() {
         let (topology, observation) = (Topology::default(), observe(1, &[], &[]));
         assert_eq!(slots(&topology, &observation, Transport::Plain), []);
         assert_eq!(shards(&topology, &observation, Transport::Plain), []);

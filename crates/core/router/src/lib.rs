@@ -1,12 +1,11 @@
-//! Pure routing: from a request and the topology to a plan, or to another node.
+//! Routing: turns a request and the topology into a plan or a redirect. Start reading at [`plan_command`].
 //!
-//! **Pure.** Which shard leads where and which nodes answer is observed elsewhere and arrives as an
-//! argument ([`Observation`]); nothing here remembers anything.
+//! **Pure.** Shard leaders and node reachability are observed elsewhere and passed in as an [`Observation`]; this crate
+//! keeps no state.
 //!
-//! [`plan`] says which shards execute a request, [`redirect`] whether a client should go elsewhere (only
-//! if the setting `cluster-redirects` says so: by default any node answers for any key),
-//! [`cluster_view`] what CLUSTER SLOTS, SHARDS, NODES and INFO tell clients that find leaders themselves, and
-//! [`sentinel`] which node is named to clients that are set up for Sentinel.
+//! [`plan`] decides which shards execute a request, and [`redirect`] whether a client is redirected (only if
+//! `cluster-redirects` is set: by default any node serves any key). [`cluster_view`] computes CLUSTER SLOTS, SHARDS,
+//! NODES and INFO for cluster-aware clients, and [`sentinel`] chooses the master for Sentinel clients.
 
 pub mod cluster_view;
 pub mod node_name;
@@ -20,8 +19,8 @@ pub mod transport;
 pub use node_name::NodeName;
 pub use observation::Observation;
 pub use plan::{
-    GroupReadSequence, Incomplete, Join, PartEnd, Plan, Reached, TransactionPlan, Unroutable, by_shard,
-    plan_command, plan_move, plan_query, plan_transaction,
+    ApplyReport, GroupReadSequence, IncompleteWrite, Join, PartResult, Plan, TransactionPlan, Unroutable,
+    by_shard, plan_command, plan_move, plan_query, plan_transaction,
 };
 pub use redirect::Redirect;
 pub use transport::Transport;

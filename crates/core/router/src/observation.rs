@@ -1,4 +1,4 @@
-//! What a node knows of the cluster's present state, beside the topology. Hints: they may be stale.
+//! A node's view of the cluster's current state, in addition to the topology. These are hints, and may be stale.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,35 +8,35 @@ use rivermark_types::{NodeId, ShardId};
 /// Leaders and reachability as one node sees them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observation {
-    /// The node that looks.
+    /// The observing node.
     pub local: NodeId,
     /// Leaders by shard, as far as known.
     pub leaders: BTreeMap<ShardId, NodeId>,
-    /// Nodes that do not answer.
+    /// Nodes that do not respond.
     pub unreachable: BTreeSet<NodeId>,
 }
 
 impl Observation {
-    /// A shard's leader, if it is known, one of its replicas and not unreachable.
+    /// A shard's leader, if it is known, is one of the shard's replicas and is reachable.
     pub fn leader_of(&self, shard: &Shard) -> Option<NodeId> {
         let leader = self.leaders.get(&shard.id).copied()?;
         (shard.replicas.contains(&leader) && self.is_reachable(leader)).then_some(leader)
     }
 
-    /// Whether nothing speaks against the node.
+    /// Whether the node is not known to be unreachable.
     pub fn is_reachable(&self, node: NodeId) -> bool {
         !self.unreachable.contains(&node)
     }
 
-    /// Whether so many of the shard's replicas are reachable that they have or can elect a leader.
+    /// Whether enough of the shard's replicas are reachable to have or elect a leader.
     pub fn has_quorum(&self, shard: &Shard) -> bool {
         let reachable = shard.replicas.iter().filter(|node| self.is_reachable(**node)).count();
         reachable > shard.replicas.len() / 2
     }
 
-    /// The node that clients are pointed to for a shard: its leader; while none is known a replica that
-    /// can be reached, since any node forwards.
-    pub fn contact_of(&self, topology: &Topology, shard: &Shard) -> Option<NodeId> {
+    /// The node that is advertised to clients for a shard: its leader or, while none is known, a reachable replica,
+    /// since any node forwards requests.
+    pub fn advertised_node(&self, topology: &Topology, shard: &Shard) -> Option<NodeId> {
         let known = |node: &NodeId| topology.node(*node).is_some();
         let reachable =
             || shard.replicas.iter().copied().find(|node| self.is_reachable(*node) && known(node));
@@ -49,7 +49,7 @@ impl Observation {
 
 #[cfg(test)]
 pub(crate) mod fixtures {
-    //! A cluster of nodes 1.. at 10.0.0.n:6379, and who leads what in it.
+    //! A cluster of nodes 1.. at 10.0.0.n:6379, and its leaders.
 
     use super::*;
     use rivermark_cluster::command::Bootstrap;
@@ -69,19 +69,19 @@ pub(crate) mod fixtures {
     }
 
     pub(crate) fn cluster(nodes: u64, shards: u32) -> Topology {
-        found((1..=nodes).map(node).collect(), shards)
+        bootstrapped((1..=nodes).map(node).collect(), shards)
     }
 
-    /// The same, one node with a TLS port, 6380, too.
+    /// The same, but node `tls` also has the TLS port 6380.
     pub(crate) fn cluster_with_tls_at(tls: u64, nodes: u64, shards: u32) -> Topology {
         let mut nodes: Vec<Node> = (1..=nodes).map(node).collect();
         for node in nodes.iter_mut().filter(|node| node.id.get() == tls) {
             node.resp_tls_address = format!("10.0.0.{tls}:6380");
         }
-        found(nodes, shards)
+        bootstrapped(nodes, shards)
     }
 
-    fn found(nodes: Vec<Node>, shards: u32) -> Topology {
+    fn bootstrapped(nodes: Vec<Node>, shards: u32) -> Topology {
         let replication = nodes.len().min(3) as u32;
         let mut machine = Machine::new();
         let bootstrap = Bootstrap { cluster_id: CLUSTER_ID, nodes, shards, replication };
@@ -104,12 +104,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_contact_is_the_leader_or_someone_who_answers() {
+    fn the_advertised_node_is_the_leader_or_a_reachable_replica() {
         let topology = cluster(4, 2);
         let shard = topology.shard(ShardId::new(1)).expect("shard 1");
         assert_eq!(shard.replicas, [2, 3, 4].map(NodeId::new));
         let check = |leaders: &[(u32, u64)], unreachable: &[u64], expected: u64| {
-            let contact = observe(1, leaders, unreachable).contact_of(&topology, shard);
+            let contact = observe(1, leaders, unreachable).advertised_node(&topology, shard);
             assert_eq!(contact, Some(NodeId::new(expected)), "{leaders:?} {unreachable:?}");
         };
         check(&[(1, 3)], &[], 3);

@@ -1,4 +1,4 @@
-//! Which shards execute a request, and how their outcomes become one.
+//! Decides which shards execute a request, and how their outcomes are joined.
 //!
 //! Every command and query declares how it relates to shards ([`CommandSpread`], [`QuerySpread`]); the topology says
 //! which shard owns which slot. A shard executes its part as if that were the whole request, and the plan's [`Join`]
@@ -21,7 +21,7 @@ use join::Rule;
 pub use join::Join;
 pub use outbox::{StepsJoin, TransactionPlan, plan_move, plan_transaction};
 pub use sequence::GroupReadSequence;
-pub use writes::{Incomplete, PartEnd, Reached};
+pub use writes::{ApplyReport, IncompleteWrite, PartResult};
 
 /// A request, split by shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub struct Plan<R> {
 pub enum Unroutable {
     #[error("the request must run on one shard, but concerns several")]
     CrossShard,
-    /// As far as this node knows, the cluster has not been founded yet.
+    /// As far as this node knows, the cluster has not been bootstrapped yet.
     #[error("the cluster has no shards yet")]
     NoShards,
 }
@@ -51,14 +51,14 @@ pub fn plan_command(command: Command, topology: &Topology) -> Result<Plan<Comman
     match command.spread() {
         CommandSpread::OneKey(command) | CommandSpread::Together(command) => {
             let shard = only_shard(command.keys().map(StreamKey::slot), topology)?;
-            Ok(whole(shard, command))
+            Ok(single_shard(shard, command))
         }
         CommandSpread::Transaction(transaction) => {
             let parts = plan_transaction(transaction, topology)?.parts;
             let [(shard, only)] = parts.try_into().map_err(|_| Unroutable::CrossShard)?;
-            Ok(whole(shard, Command::Transaction(only)))
+            Ok(single_shard(shard, Command::Transaction(only)))
         }
-        CommandSpread::Shard(shard, command) => Ok(whole(shard, command)),
+        CommandSpread::Shard(shard, command) => Ok(single_shard(shard, command)),
         CommandSpread::Delete(keys) => Ok(join(by_shard(keys, topology)?, Command::Delete, |_| Rule::Sum)),
         CommandSpread::ReadGroup(read) => plan_group_read(read, topology),
         CommandSpread::Everywhere(command) => to_all(&command, topology, Rule::AllDone { keys: Vec::new() }),
@@ -85,10 +85,10 @@ fn plan_group_read(read: XReadGroup, topology: &Topology) -> Result<Plan<Command
             streams,
         })
     };
-    Ok(join(shares, part, |places| Rule::Streams { places, keys, budget }))
+    Ok(join(shares, part, |positions| Rule::Streams { positions, keys, budget }))
 }
 
-/// Plans a query. A SCAN goes to the shard of the slot where it continues; the caller walks through all shards.
+/// Plans a query. A SCAN goes to the shard of its cursor's slot; the caller iterates over the shards.
 ///
 /// # Errors
 /// [`Unroutable::NoShards`].
@@ -96,15 +96,19 @@ pub fn plan_query(query: Query, topology: &Topology) -> Result<Plan<Query>, Unro
     match query.spread() {
         QuerySpread::OneKey(query) => {
             let shard = only_shard(query.keys().map(StreamKey::slot), topology)?;
-            Ok(whole(shard, query))
+            Ok(single_shard(shard, query))
         }
-        QuerySpread::Slot(slot, query) => Ok(whole(owner(slot, topology)?, query)),
-        QuerySpread::Shard(shard, query) => Ok(whole(shard, query)),
-        // Every shard reads as if it were alone; what is too much is cut off when the parts are joined.
+        QuerySpread::Slot(slot, query) => Ok(single_shard(owner(slot, topology)?, query)),
+        QuerySpread::Shard(shard, query) => Ok(single_shard(shard, query)),
+        // Each shard reads with the full budget; the excess is dropped when the parts are joined.
         QuerySpread::Read(XRead { count, budget, streams }) => {
             let keys = streams.iter().map(|(key, _)| key.clone()).collect();
             let part = |streams| Query::XRead(XRead { count, budget, streams });
-            Ok(join(by_shard(streams, topology)?, part, |places| Rule::Streams { places, keys, budget }))
+            Ok(join(by_shard(streams, topology)?, part, |positions| Rule::Streams {
+                positions,
+                keys,
+                budget,
+            }))
         }
         QuerySpread::GroupsExist(GroupsExist { group, keys }) => {
             let all = keys.clone();
@@ -113,7 +117,7 @@ pub fn plan_query(query: Query, topology: &Topology) -> Result<Plan<Query>, Unro
         }
         QuerySpread::Exists(keys) => Ok(join(by_shard(keys, topology)?, Query::Exists, |_| Rule::Sum)),
         QuerySpread::KeyVersions(keys) => {
-            let versions = |places| Rule::Versions { places };
+            let versions = |positions| Rule::Versions { positions };
             Ok(join(by_shard(keys, topology)?, Query::KeyVersions, versions))
         }
         QuerySpread::Everywhere(query, total) => to_all(
@@ -145,14 +149,14 @@ impl<T> Keyed for (StreamKey, T) {
     }
 }
 
-/// One shard's items, and the places they had in the request.
+/// One shard's items, and their positions in the request.
 pub struct Share<T> {
     pub shard: ShardId,
     pub items: Vec<T>,
-    places: Vec<u32>,
+    positions: Vec<u32>,
 }
 
-/// Gives each item to the shard that owns its key. Shards come in the order in which the request first needs them.
+/// Groups items by the shard that owns their key. Shards are ordered by their first item in the request.
 ///
 /// # Errors
 /// [`Unroutable::NoShards`].
@@ -161,15 +165,15 @@ pub fn by_shard<T: Keyed>(
     topology: &Topology,
 ) -> Result<Vec<Share<T>>, Unroutable> {
     let mut shares: Vec<Share<T>> = Vec::new();
-    for (place, item) in (0u32..).zip(items) {
+    for (position, item) in (0u32..).zip(items) {
         let shard = owner(item.key().slot(), topology)?;
         let known = shares.iter().position(|share| share.shard == shard);
         let at = known.unwrap_or_else(|| {
-            shares.push(Share { shard, items: Vec::new(), places: Vec::new() });
+            shares.push(Share { shard, items: Vec::new(), positions: Vec::new() });
             shares.len() - 1
         });
         shares[at].items.push(item);
-        shares[at].places.push(place);
+        shares[at].positions.push(position);
     }
     Ok(shares)
 }
@@ -195,13 +199,13 @@ fn join<T, R>(
     part: impl Fn(Vec<T>) -> R,
     rule: impl FnOnce(Vec<Vec<u32>>) -> Rule,
 ) -> Plan<R> {
-    let mut places = Vec::with_capacity(shares.len());
+    let mut positions = Vec::with_capacity(shares.len());
     let mut parts = Vec::with_capacity(shares.len());
     for share in shares {
         parts.push((share.shard, part(share.items)));
-        places.push(share.places);
+        positions.push(share.positions);
     }
-    let rule = if parts.len() == 1 { Rule::Whole } else { rule(places) };
+    let rule = if parts.len() == 1 { Rule::Whole } else { rule(positions) };
     Plan { parts, join: Join(rule) }
 }
 
@@ -215,7 +219,7 @@ fn to_all<R: Clone>(request: &R, topology: &Topology, rule: Rule) -> Result<Plan
     Ok(Plan { parts, join: Join(rule) })
 }
 
-fn whole<R>(shard: ShardId, request: R) -> Plan<R> {
+fn single_shard<R>(shard: ShardId, request: R) -> Plan<R> {
     Plan { parts: vec![(shard, request)], join: Join(Rule::Whole) }
 }
 

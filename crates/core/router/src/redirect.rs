@@ -1,5 +1,5 @@
-//! Answers that send a client elsewhere or make it wait, worded as Redis Cluster words them
-//! (`clusterRedirectClient` of redis-server), since clients act on the words.
+//! Errors that redirect a client or make it retry. Clients parse them, so they are worded as in Redis Cluster
+//! (`clusterRedirectClient` in redis-server).
 
 use std::fmt;
 
@@ -9,12 +9,12 @@ use rivermark_types::Slot;
 use crate::observation::Observation;
 use crate::transport::Transport;
 
-/// What a client is told instead of an answer. Displayed without the leading `-`.
+/// The error that a client gets instead of a reply. Displayed without the leading `-`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Redirect {
-    /// The slot is served at another node: go there, and remember it.
+    /// Another node serves the slot. The client should go there and update its slot map.
     Moved(Target),
-    /// The keys are of several slots, and this node answers only for one at a time.
+    /// The keys are in several slots, and this node serves only one slot per request.
     CrossSlot,
     /// The slot has no owner.
     SlotNotServed,
@@ -50,10 +50,9 @@ impl fmt::Display for Target {
     }
 }
 
-/// What to tell a client whose request has keys of `slots`, if nodes answer only for shards they lead.
-/// `None`: serve it here, because this node leads the shard, because there are no keys, because the shard elects a
-/// leader and to wait here spares the client an error, or because the leader cannot be reached the way the client
-/// is connected.
+/// The redirect for a request with keys in `slots`, if nodes serve only the shards that they lead. `None` means to
+/// serve it here: this node leads the shard, there are no keys, the shard is electing a leader and waiting here spares
+/// the client an error, or the leader has no port for the client's transport.
 pub fn redirect(
     topology: &Topology,
     observation: &Observation,
@@ -89,7 +88,7 @@ mod tests {
     use rivermark_cluster::Topology;
 
     #[test]
-    fn wording_is_that_of_redis() {
+    fn wording_matches_redis() {
         let target = |host: &str| Target { slot: Slot::of(b"foo"), host: host.to_owned(), port: 6381 };
         let check = |redirect: Redirect, text: &str| assert_eq!(redirect.to_string(), text);
         check(Redirect::Moved(target("127.0.0.1")), "MOVED 12182 127.0.0.1:6381");
@@ -104,8 +103,12 @@ mod tests {
         let topology = cluster(3, 3);
         let slots = |keys: &[&str]| keys.iter().map(|key| Slot::of(key.as_bytes())).collect::<Vec<_>>();
         let check = |local: u64, leaders: &[(u32, u64)], keys: &[&str], expected: Option<&str>| {
-            let told = redirect(&topology, &observe(local, leaders, &[]), Transport::Plain, slots(keys));
-            assert_eq!(told.map(|redirect| redirect.to_string()).as_deref(), expected, "{keys:?} at {local}");
+            let actual = redirect(&topology, &observe(local, leaders, &[]), Transport::Plain, slots(keys));
+            assert_eq!(
+                actual.map(|redirect| redirect.to_string()).as_deref(),
+                expected,
+                "{keys:?} at {local}"
+            );
         };
         let leaders = &[(1, 2), (2, 3), (3, 1)];
         check(1, leaders, &[], None);
@@ -117,11 +120,11 @@ mod tests {
     }
 
     #[test]
-    fn an_election_is_waited_for_and_a_lost_quorum_is_told() {
+    fn an_election_is_awaited_and_a_lost_quorum_is_reported() {
         let check = |leaders: &[(u32, u64)], unreachable: &[u64], expected: Option<Redirect>| {
             let observation = observe(2, leaders, unreachable);
-            let told = redirect(&cluster(3, 1), &observation, Transport::Plain, [Slot::of(b"foo")]);
-            assert_eq!(told, expected, "{leaders:?} {unreachable:?}");
+            let actual = redirect(&cluster(3, 1), &observation, Transport::Plain, [Slot::of(b"foo")]);
+            assert_eq!(actual, expected, "{leaders:?} {unreachable:?}");
         };
         check(&[], &[], None);
         check(&[(1, 1)], &[1], None);
@@ -130,11 +133,11 @@ mod tests {
     }
 
     #[test]
-    fn clients_are_sent_where_they_can_connect_as_they_did() {
+    fn redirects_keep_the_clients_transport() {
         let topology = cluster_with_tls_at(1, 3, 1);
         let check = |leader: u64, transport: Transport, expected: Option<&str>| {
-            let told = redirect(&topology, &observe(3, &[(1, leader)], &[]), transport, [Slot::of(b"foo")]);
-            assert_eq!(told.map(|redirect| redirect.to_string()).as_deref(), expected);
+            let actual = redirect(&topology, &observe(3, &[(1, leader)], &[]), transport, [Slot::of(b"foo")]);
+            assert_eq!(actual.map(|redirect| redirect.to_string()).as_deref(), expected);
         };
         check(1, Transport::Plain, Some("MOVED 12182 10.0.0.1:6379"));
         check(1, Transport::Tls, Some("MOVED 12182 10.0.0.1:6380"));
@@ -143,8 +146,8 @@ mod tests {
 
     #[test]
     fn nothing_is_served_before_bootstrap() {
-        let told =
+        let actual =
             redirect(&Topology::default(), &observe(1, &[], &[]), Transport::Plain, [Slot::of(b"foo")]);
-        assert_eq!(told, Some(Redirect::SlotNotServed));
+        assert_eq!(actual, Some(Redirect::SlotNotServed));
     }
 }

@@ -1,8 +1,8 @@
-//! Which node is the master for clients that are set up for Sentinel.
+//! Chooses the node that Sentinel clients see as the master.
 //!
-//! Any node can serve them, but clients listen to several sentinels and close their connections whenever one names another
-//! master. So all nodes name the leader of the metadata shard: they agree on it, it belongs to the majority, and it hands over
-//! before it stops.
+//! Any node can serve them, but clients listen to several sentinels and close their connections whenever one names
+//! another master. So all nodes name the leader of the metadata shard: they agree on it, it belongs to the majority,
+//! and it transfers leadership before it stops.
 
 use rivermark_cluster::Topology;
 use rivermark_types::{NodeId, ShardId};
@@ -27,8 +27,8 @@ pub fn has_quorum(topology: &Topology, observation: &Observation) -> bool {
         || topology.shard(ShardId::METADATA).is_some_and(|shard| observation.has_quorum(shard))
 }
 
-/// The master that follows `previous`. A node without a quorum keeps the previous one, because it would draw clients away from
-/// the majority.
+/// The current master, given the `previous` one. A node without a quorum keeps the previous one, so that it does not
+/// draw clients away from the majority.
 pub fn master(
     topology: &Topology,
     observation: &Observation,

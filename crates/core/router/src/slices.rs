@@ -1,7 +1,9 @@
-//! Carries out a command that may handle very many entries as a series of small ones, so that others run in between.
+//! Executes a command that may touch very many entries as a series of small ones, so that other commands run in
+//! between.
 //!
-//! Each slice is a command that goes on where the one before it stopped, and their outcomes are joined to that of the
-//! whole. So shards keep nothing about unfinished work, and nothing is left to clean up if the client or its node dies.
+//! Each slice is a command that continues where the previous one stopped, and their outcomes are joined into that of
+//! the whole command. So shards keep no state for unfinished work, and nothing is left to clean up if the client or its
+//! node dies.
 
 mod ordinary;
 
@@ -19,15 +21,15 @@ use rivermark_types::{EntryId, KeyPosition};
 
 use crate::plan::streams::{joined, unclaimed};
 
-/// What is being removed may grow as fast as slices remove it. After so many, the command itself does the rest.
+/// New data may arrive as fast as slices remove it. After this many slices, the unsliced command does the rest.
 const REMOVAL_SLICES_MAX: u32 = 16 * 1024;
 
-/// Whether a command is carried out by [`in_slices`].
+/// Whether [`in_slices`] splits this command.
 pub fn needs_slices(command: &Command) -> bool {
     match command {
         Command::XAutoClaim(claim) => claim.count > SLICE_ENTRIES,
         Command::XReadGroup(read) => read_needs_slices(read),
-        // A repeated entry does not trim, and its outcome does not tell that it was one.
+        // A duplicate entry does not trim, and its outcome does not show that it was a duplicate.
         Command::XAdd(XAdd { id: NewEntryId::Idempotent(_), .. }) => false,
         Command::XAdd(XAdd { trim: Some(trim), .. }) | Command::XTrim(XTrim { trim, .. }) => {
             trim.references != References::Keep
@@ -46,44 +48,44 @@ fn read_needs_slices(read: &XReadGroup) -> bool {
 
 /// Why a command has no outcome.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Interrupted<E> {
+pub enum SliceError<E> {
     /// The first slice failed.
-    AtOnce(E),
+    FirstSlice(E),
     /// Some slices were applied.
-    Midway,
+    PartlyApplied,
 }
 
-/// Lets `propose` carry out a command at one shard, slice by slice if it needs that. If a later slice of a read or a claim fails, the outcome
-/// is that of the earlier ones: their entries belong to the consumer, and it can ask for more.
+/// Executes a command on one shard through `propose`, in slices if necessary. If a later slice of a read or a claim
+/// fails, the outcome is that of the earlier ones: their entries belong to the consumer, which can request more.
 ///
 /// # Errors
-/// [`Interrupted`].
+/// [`SliceError`].
 pub async fn in_slices<E, F>(
     command: Command,
     cluster_version: u32,
     propose: impl Fn(Command) -> F,
-) -> Result<Outcome, Interrupted<E>>
+) -> Result<Outcome, SliceError<E>>
 where
     F: Future<Output = Result<Outcome, E>>,
 {
     if !needs_slices(&command) {
-        return propose(command).await.map_err(Interrupted::AtOnce);
+        return propose(command).await.map_err(SliceError::FirstSlice);
     }
-    let knows_slices = cluster_version >= versions::SLICES;
-    let ended = match command {
+    let supports_slices = cluster_version >= versions::SLICES;
+    let result = match command {
         Command::XAutoClaim(whole) => ordinary::claim(whole, propose).await,
-        Command::XReadGroup(whole) if knows_slices => read(whole, propose).await,
+        Command::XReadGroup(whole) if supports_slices => read(whole, propose).await,
         Command::XReadGroup(
             whole @ XReadGroup { budget: ReadBudget::UNLIMITED, claim_min_idle_ms: None, .. },
         ) => ordinary::read(whole, propose).await,
-        Command::XAdd(whole) if knows_slices => add(whole, propose).await,
-        whole if knows_slices => return remove(whole, propose).await,
+        Command::XAdd(whole) if supports_slices => add(whole, propose).await,
+        whole if supports_slices => return remove(whole, propose).await,
         Command::XTrim(whole) if drops_without_limit(&whole.trim) => {
             return ordinary::trim(whole, propose).await;
         }
         whole => propose(whole).await,
     };
-    ended.map_err(Interrupted::AtOnce)
+    result.map_err(SliceError::FirstSlice)
 }
 
 fn drops_without_limit(trim: &Trim) -> bool {
@@ -98,7 +100,7 @@ where
     let trim = whole.trim.take().map(|trim| XTrim { key: whole.key.clone(), trim });
     let added = propose(Command::XAdd(whole)).await?;
     if let (Outcome::EntryId(_), Some(trim)) = (&added, trim) {
-        // The entry is stored, and an error would make the client add it again. The next trim removes what this one leaves.
+        // The entry is stored, and an error would make the client add it again. The next trim removes any leftovers.
         let _ = remove(Command::XTrim(trim), propose).await;
     }
     Ok(added)
@@ -113,7 +115,7 @@ where
     if !matches!(outcome, Ok(Outcome::Unfinished { .. })) {
         return outcome;
     }
-    let mut all = ReadSoFar::default();
+    let mut all = ReadAccumulator::default();
     while let Ok(Outcome::Unfinished { read, next, .. }) = outcome {
         all.extend(read);
         outcome = propose(Command::Slice(next)).await;
@@ -126,11 +128,11 @@ where
     Ok(all.finish())
 }
 
-/// Each stream with its entries. They are copied as they arrive, since all at once would hold up the node.
+/// Each stream with its entries. They are copied as they arrive, since copying all at once would stall the node.
 #[derive(Default)]
-struct ReadSoFar(Vec<(StreamClaims, EntriesBuilder)>);
+struct ReadAccumulator(Vec<(StreamClaims, EntriesBuilder)>);
 
-impl ReadSoFar {
+impl ReadAccumulator {
     fn extend(&mut self, slice: Vec<StreamClaims>) {
         for StreamClaims { mut read, deliveries } in slice {
             let entries = std::mem::take(&mut read.entries);
@@ -153,7 +155,7 @@ impl ReadSoFar {
     }
 }
 
-async fn remove<E, F>(whole: Command, propose: impl Fn(Command) -> F) -> Result<Outcome, Interrupted<E>>
+async fn remove<E, F>(whole: Command, propose: impl Fn(Command) -> F) -> Result<Outcome, SliceError<E>>
 where
     F: Future<Output = Result<Outcome, E>>,
 {
@@ -166,10 +168,10 @@ where
                     if slices < REMOVAL_SLICES_MAX { Command::Slice(next) } else { last_removal(*next) };
             }
             Ok(Outcome::Integer(removed)) => return Ok(Outcome::Integer(total + removed)),
-            Ok(outcome) if slices > 0 && outcome.is_deferred() => return Err(Interrupted::Midway),
-            Err(_) if slices > 0 => return Err(Interrupted::Midway),
-            // A refusal midway means that the group is gone, and with it all that was removed.
-            ended => return ended.map_err(Interrupted::AtOnce),
+            Ok(outcome) if slices > 0 && outcome.is_deferred() => return Err(SliceError::PartlyApplied),
+            Err(_) if slices > 0 => return Err(SliceError::PartlyApplied),
+            // A refusal after the first slice means that the group is gone, and with it everything that was removed.
+            result => return result.map_err(SliceError::FirstSlice),
         }
     }
 }
@@ -183,7 +185,7 @@ fn first_removal(whole: Command) -> Command {
     }))
 }
 
-/// The command that does all that remains, if slices might never end.
+/// The unsliced command that removes the rest, in case the slices never finish.
 fn last_removal(next: Slice) -> Command {
     match next {
         Slice::DeleteConsumer(target) => Command::XGroupDelConsumer(target),

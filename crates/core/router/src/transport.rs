@@ -1,9 +1,9 @@
-//! How a client is connected: where it is sent must be reachable the same way.
+//! How a client is connected. It must be redirected only to ports with the same transport.
 
-/// What a client's connection is made of.
+/// The transport of a client connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Transport {
-    /// TCP as it is.
+    /// Plain TCP.
     Plain,
     /// TLS over TCP.
     Tls,

@@ -1,4 +1,4 @@
-//! What a shard refuses whatever its streams hold: keys of other shards, and growth beyond its memory.
+//! A shard's slots and memory limit. It refuses keys of other shards, and growth beyond the limit.
 
 use rivermark_commands::Rejection;
 use rivermark_commands::codec::wire_struct;
@@ -7,7 +7,7 @@ use rivermark_types::{Slot, StreamKey, UnixMillis};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Bounds {
-    /// Empty until the shard is told. It then takes any key.
+    /// Empty until the slots are set through the log. Until then the shard accepts any key.
     pub slots: Vec<(Slot, Slot)>,
     pub bytes_max: Option<u64>,
     /// Nothing may grow before this stamp.
@@ -41,7 +41,7 @@ impl Bounds {
         self.bytes_max.is_some() || stamp < self.held_until
     }
 
-    /// Why a shard that stores `bytes` refuses what needs memory, if it does.
+    /// The rejection, if any, for commands that need memory while the shard stores `bytes`.
     pub(crate) fn shortage(&self, bytes: u64, stamp: UnixMillis) -> Option<Rejection> {
         let full = self.bytes_max.filter(|max| bytes > *max).map(|_| Rejection::OutOfMemory);
         full.or((stamp < self.held_until).then_some(Rejection::MemoryShort))

@@ -136,10 +136,10 @@ impl<K: Ord + Clone, V: Clone> ChunkMap<K, V> {
         let at = find(run, key).ok()?;
         let (_, value) = Arc::make_mut(run).remove(at);
         self.len -= 1;
-        // Once is enough: a neighbour that becomes short later looks for itself.
+        // Once is enough: a neighbour that becomes short later triggers its own check.
         if run.len() == RUN_SHORT - 1 || run.is_empty() {
             let outer = outer.clone();
-            self.tidy(&outer);
+            self.rebalance(&outer);
         }
         Some(value)
     }
@@ -210,7 +210,7 @@ impl<K: Ord + Clone, V: Clone> ChunkMap<K, V> {
     }
 
     /// Drops an empty run, or joins a short one with a neighbour.
-    fn tidy(&mut self, outer: &K) {
+    fn rebalance(&mut self, outer: &K) {
         if self.runs[outer].is_empty() {
             self.runs.remove(outer);
             return;
@@ -237,7 +237,7 @@ impl<K: Ord + Clone, V: Clone> ChunkMap<K, V> {
     }
 
     /// Whether the invariants hold; for tests and [`crate::invariants`].
-    pub fn is_sound(&self) -> bool {
+    pub fn is_valid(&self) -> bool {
         let ascending = self.iter().map(|(key, _)| key).is_sorted_by(|a, b| a < b);
         let outer_fits =
             self.runs.iter().all(|(outer, run)| run.first().is_some_and(|(key, _)| outer <= key));
@@ -282,7 +282,7 @@ mod tests {
     }
 
     fn same(map: &ChunkMap<u16, u32>, model: &BTreeMap<u16, u32>) {
-        assert!(map.is_sound());
+        assert!(map.is_valid());
         assert!(map.iter().map(|(k, v)| (k, v)).eq(model.iter()));
         assert!(map.iter().rev().map(|(k, v)| (k, v)).eq(model.iter().rev()));
         assert_eq!(map.first().map(|(k, _)| k), model.keys().next());
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn appended_runs_are_full_and_removal_in_any_order_does_not_leave_crumbs() {
+    fn appended_runs_are_full_and_removals_leave_few_short_runs() {
         for stride in [1, 6399, 2477] {
             let mut map = ChunkMap::default();
             for key in 0..6400u32 {
@@ -340,7 +340,7 @@ mod tests {
             for key in (0..6400).map(|step| step * stride % 6400).filter(|key| key % 16 != 0) {
                 map.remove(&key);
             }
-            assert!(map.is_sound());
+            assert!(map.is_valid());
             assert!(map.runs.len() <= 40, "{} runs for 400 items", map.runs.len());
         }
     }
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn searching_costs_a_logarithm_and_changing_no_more() {
+    fn searches_and_changes_take_logarithmic_time() {
         let compared = |act: &mut dyn FnMut()| {
             let before = COMPARISONS.get();
             act();

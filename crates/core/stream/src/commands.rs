@@ -27,13 +27,13 @@ use rivermark_types::{StreamKey, UnixMillis, versions};
 use crate::bounds::Bounds;
 use crate::effect::Effects;
 use crate::keyspace::{Keyspace, StreamMut, Watchers};
-use crate::outbox::Transfers;
+use crate::outbox::CrossShardState;
 use crate::version::Version;
 
 /// The state that a transition may change, and the current stamp.
 pub(crate) struct Change<'a> {
     pub keyspace: &'a mut Keyspace,
-    pub transfers: &'a mut Transfers,
+    pub cross_shard: &'a mut CrossShardState,
     pub bounds: &'a mut Bounds,
     pub version: &'a mut Version,
     pub settings: &'a mut Settings,
@@ -52,14 +52,15 @@ impl Change<'_> {
         if self.version.0 >= versions::WATCH_IGNORES_METADATA { Watchers::Ignore } else { Watchers::Notify }
     }
 
-    /// What counts against the shard's bound.
+    /// The bytes that count against the shard's memory limit.
     pub fn memory_bytes(&self) -> usize {
         let in_transit =
-            if self.version.0 >= versions::ORDERED_OUTBOX { self.transfers.memory_bytes() } else { 0 };
+            if self.version.0 >= versions::ORDERED_OUTBOX { self.cross_shard.memory_bytes() } else { 0 };
         self.keyspace.memory_bytes().saturating_add(in_transit)
     }
 
-    /// Why the shard does not apply a command now, whatever its streams hold. A transaction is judged as a whole.
+    /// The rejection, if the shard cannot apply a command now regardless of its streams. A transaction is checked as a
+    /// whole.
     pub fn refusal(&self, command: &Command) -> Option<Rejection> {
         if !self.bounds.own(command.keys()) {
             return Some(Rejection::ForeignSlot);
@@ -70,7 +71,7 @@ impl Change<'_> {
         {
             return Some(shortage);
         }
-        self.transfers.reservations.blocking_command(command).map(Rejection::Reserved)
+        self.cross_shard.reservations.blocking_command(command).map(Rejection::Reserved)
     }
 
     /// The stream of a key that counts as a hit or a miss. As in Redis, commands about pending entries count their key,
@@ -153,11 +154,11 @@ pub(crate) fn apply(change: &mut Change<'_>, command: &Command) -> Outcome {
             Outcome::Done
         }
         Command::Transaction(transaction) => transaction::apply(change, transaction),
-        Command::Transfer(transfer) => outbox::apply(change, transfer),
+        Command::Outbox(arguments) => outbox::apply(change, arguments),
     }
 }
 
-/// An integer outcome, capped at the greatest one there is.
+/// An integer outcome, saturating at `i64::MAX`.
 pub(crate) fn integer(count: u64) -> Outcome {
     Outcome::Integer(i64::try_from(count).unwrap_or(i64::MAX))
 }

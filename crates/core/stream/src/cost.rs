@@ -1,11 +1,12 @@
-//! Estimates what a command or query will cost, in much less time than it takes.
+//! Cheap estimates of the cost of commands and queries.
 //!
 //! The estimates only decide on which thread work is done and how many reads are answered at once, never what the result is.
 //! A step is the work for one entry, pending entry, group or key: about a microsecond.
 
 use bytes::Bytes;
 use rivermark_commands::command::{
-    GroupReadFrom, Message, References, Slice, Step, Transaction, Transfer, Trim, TrimKeep, XAdd, XReadGroup,
+    GroupReadFrom, InboxMessage, OutboxCommand, References, Slice, Step, Transaction, Trim, TrimKeep, XAdd,
+    XReadGroup,
 };
 use rivermark_commands::query::{Direction, ReadFrom, XRangeByScore, XRead};
 use rivermark_commands::{Batch, Command, Query};
@@ -20,12 +21,12 @@ use crate::stream::trim::{lowest_cursor, removed_max};
 
 /// How many bytes are decoded or copied in a step.
 const STEP_BYTES: usize = 256;
-/// A command whose count is not above this is taken at its word, without a look at its stream.
-const FEW: u64 = 128;
-/// What an entry takes in an answer besides its bytes in a block.
+/// A count up to this is used as the estimate, without looking at the stream.
+const SMALL_COUNT_MAX: u64 = 128;
+/// The overhead of an entry in a response, besides its bytes in a block.
 const ENTRY_FRAME_BYTES: usize = 32;
 /// About as many streams as a batch usually adds to.
-const TRIMS_REMEMBERED: usize = 32;
+const TRIM_CACHE_SIZE: usize = 32;
 const QUEUED_EXAMINED_MAX: usize = 4;
 const QUEUED_BYTES_EXAMINED_MAX: usize = 64 * 1024;
 
@@ -35,13 +36,13 @@ pub(crate) fn of_decoding(batch: &Batch) -> u64 {
 
 /// [`of_command`] for each command of a batch. Producers repeat a trim with every XADD, so its cost is remembered.
 pub(crate) fn of_each(view: &View<'_>, commands: &[Command]) -> impl Iterator<Item = u64> {
-    let mut known: [Option<(&XAdd, u64)>; TRIMS_REMEMBERED] = [None; TRIMS_REMEMBERED];
+    let mut known: [Option<(&XAdd, u64)>; TRIM_CACHE_SIZE] = [None; TRIM_CACHE_SIZE];
     commands.iter().map(move |command| {
         let Command::XAdd(add @ XAdd { trim: Some(_), .. }) = command else {
             return of_command(view, command);
         };
         let position = add.key.position();
-        match &mut known[position.get() as usize % TRIMS_REMEMBERED] {
+        match &mut known[position.get() as usize % TRIM_CACHE_SIZE] {
             Some((earlier, steps)) if earlier.key.position() == position && earlier.trim == add.trim => {
                 *steps
             }
@@ -80,12 +81,13 @@ pub(crate) fn of_command(view: &View<'_>, command: &Command) -> u64 {
         Command::Delete(keys) => keys.len() as u64,
         Command::FlushDatabase(database) if !view.keyspace.has_only(*database) => view.keyspace.len() as u64,
         Command::Transaction(transaction) => of_transaction(view, transaction),
-        Command::Transfer(transfer) => match &**transfer {
-            Transfer::Post { own, .. } => of_transaction(view, own),
-            Transfer::Receive { part, .. } | Transfer::Deliver { message: Message::Part(part), .. } => {
+        Command::Outbox(outbox_command) => match &**outbox_command {
+            OutboxCommand::Post { own, .. } => of_transaction(view, own),
+            OutboxCommand::Receive { part, .. }
+            | OutboxCommand::Deliver { message: InboxMessage::Part(part), .. } => {
                 of_part(view, part).saturating_add(of_queued(view))
             }
-            Transfer::Deliver { .. } | Transfer::ReceivePiece { .. } => of_queued(view),
+            OutboxCommand::Deliver { .. } | OutboxCommand::ReceivePiece { .. } => of_queued(view),
             _ => 0,
         },
         _ => 0,
@@ -97,11 +99,12 @@ fn of_part(view: &View<'_>, part: &Bytes) -> u64 {
     Transaction::unpack(part).map_or(0, |part| of_transaction(view, &part))
 }
 
-/// Whatever arrives may let the inbox apply all that it has queued. Queues are short, or else their size must do as a guess.
+/// Any delivery may unblock all messages queued in the inbox. Only a short queue is examined; otherwise its size is the
+/// estimate.
 fn of_queued(view: &View<'_>) -> u64 {
-    let inbox = &view.transfers.inbox;
-    let of_message = |(_, message): (_, &Message)| match message {
-        Message::Part(part) if inbox.queued_bytes() <= QUEUED_BYTES_EXAMINED_MAX => of_part(view, part),
+    let inbox = &view.cross_shard.inbox;
+    let of_message = |(_, message): (_, &InboxMessage)| match message {
+        InboxMessage::Part(part) if inbox.queued_bytes() <= QUEUED_BYTES_EXAMINED_MAX => of_part(view, part),
         _ => 0,
     };
     let examined = inbox.queued().take(QUEUED_EXAMINED_MAX).map(of_message);
@@ -142,7 +145,7 @@ fn of_trim(view: &View<'_>, key: &StreamKey, trim: &Trim) -> u64 {
 
 fn of_group_read(view: &View<'_>, read: &XReadGroup) -> u64 {
     let wanted = [read.count, read.budget.entries].into_iter().flatten().fold(LIGHT_STEPS_MAX + 1, u64::min);
-    if wanted <= FEW && read.streams.len() == 1 {
+    if wanted <= SMALL_COUNT_MAX && read.streams.len() == 1 {
         return wanted;
     }
     let available = |(key, from): &(StreamKey, GroupReadFrom)| {
@@ -162,8 +165,8 @@ fn of_group_read(view: &View<'_>, read: &XReadGroup) -> u64 {
 
 /// In bytes.
 pub(crate) fn of_query(view: &View<'_>, query: &Query) -> usize {
-    let of = |key, weigh: &dyn Fn(&Stream) -> usize| view.get(key).map_or(0, weigh);
-    let at_most = |count: u64, there: usize| usize::try_from(count).unwrap_or(usize::MAX).min(there);
+    let of = |key, estimate: &dyn Fn(&Stream) -> usize| view.get(key).map_or(0, estimate);
+    let at_most = |count: u64, available: usize| usize::try_from(count).unwrap_or(usize::MAX).min(available);
     match query {
         Query::XRange(range) => of(&range.key, &|stream| {
             let blocks = stream.entries.blocks_of(&range.start, &range.end);
@@ -191,16 +194,16 @@ pub(crate) fn of_query(view: &View<'_>, query: &Query) -> usize {
     }
 }
 
-/// The first read walks over the whole stream to build an index.
+/// The first read scans the whole stream to build an index.
 fn of_scores(stream: &Stream, range: &XRangeByScore) -> usize {
-    let weigh = |count| of_entries(stream, stream.entries.blocks(), count);
-    let Some(index) = stream.entries.index(&range.field) else { return weigh(None) };
+    let estimate = |count| of_entries(stream, stream.entries.blocks(), count);
+    let Some(index) = stream.entries.index(&range.field) else { return estimate(None) };
     let (mut found, enough) = (0, range.count.unwrap_or(u64::MAX).min(LIGHT_STEPS_MAX));
     index.visit(range.start, range.end, |_| {
         found += 1;
         found < enough
     });
-    weigh(if found < enough { Some(found) } else { range.count })
+    estimate(if found < enough { Some(found) } else { range.count })
 }
 
 fn of_read(view: &View<'_>, read: &XRead) -> usize {
@@ -214,7 +217,7 @@ fn of_read(view: &View<'_>, read: &XRead) -> usize {
     read.budget.bytes.and_then(|max| usize::try_from(max).ok()).map_or(bytes, |max| bytes.min(max))
 }
 
-/// Once it is clear that the answer is heavy, the rest is taken to be like the average of the stream.
+/// Once the response is known to be heavy, the rest is extrapolated from the stream's average entry size.
 fn of_entries<'a>(stream: &Stream, blocks: impl Iterator<Item = &'a Block>, count: Option<u64>) -> usize {
     let each = |bytes: usize, entries: usize| bytes / entries.max(1) + ENTRY_FRAME_BYTES;
     let (mut bytes, mut left) = (0, count.unwrap_or(u64::MAX).min(stream.length()) as usize);

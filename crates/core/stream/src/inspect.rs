@@ -1,4 +1,4 @@
-//! What the machine tells the survey about its streams and groups: views that borrow from it and change nothing.
+//! Read-only views of the machine's streams and groups, for the crate `inspect`.
 
 use rivermark_types::{ConsumerName, EntryId, GroupName, StreamKey, UnixMillis};
 
@@ -42,9 +42,9 @@ pub struct ConsumerView<'a> {
 
 pub struct PendingView<'a> {
     pub id: EntryId,
-    /// Who has the entry, and since when; `None` if it was given back.
+    /// The entry's consumer and delivery time; `None` if XNACK released it.
     pub holder: Option<(&'a ConsumerName, UnixMillis)>,
-    /// `None` if the entry was given up.
+    /// `None` if the count is at its maximum, as after XNACK FATAL.
     pub deliveries: Option<u64>,
 }
 
@@ -157,7 +157,7 @@ impl<'a> GroupView<'a> {
     }
 
     pub fn longest_idle_first(self) -> impl Iterator<Item = PendingView<'a>> {
-        self.group.pending.by_turn().map(move |(id, record)| self.describe(id, record))
+        self.group.pending.by_claim_order().map(move |(id, record)| self.describe(id, record))
     }
 
     pub fn pending_between(

@@ -1,4 +1,4 @@
-//! What must hold for a machine between batches. All kinds of tests check it, and apply relies on it.
+//! The invariants of a machine between batches. All kinds of tests check them, and apply relies on them.
 
 use rivermark_types::{EntryId, StreamKey, versions};
 
@@ -22,14 +22,14 @@ pub struct Violation {
 pub fn check(machine: &Machine) -> Result<(), Violation> {
     let shard = |holds: bool, claim| holds.then_some(()).ok_or(Violation { claim, key: None });
     let keyspace = &machine.keyspace;
-    shard(keyspace.streams().is_sound(), "the keyspace is ordered")?;
+    shard(keyspace.streams().is_valid(), "the keyspace is ordered")?;
     let indexed = keyspace
         .deadlines()
         .all(|(deadline, key)| keyspace.get(key).is_some_and(|stream| stream.deadline == Some(*deadline)));
     shard(indexed, "the deadline index holds deadlines of keys")?;
     let expiring = keyspace.iter().filter(|(_, stream)| stream.deadline.is_some()).count();
     shard(expiring == keyspace.deadlines().count(), "the deadline index holds every deadline")?;
-    shard(keyspace.counts_are_right(), "keys are counted right")?;
+    shard(keyspace.counts_are_valid(), "key counts are correct")?;
     let due = keyspace.next_deadline().is_some_and(|deadline| deadline <= machine.last_stamp);
     shard(!due || machine.version() >= versions::BOUNDS, "no key outlives its deadline")?;
     for (_, session) in machine.sessions.iter() {
@@ -40,7 +40,10 @@ pub fn check(machine: &Machine) -> Result<(), Violation> {
         let holds = |holds: bool, claim| {
             holds.then_some(()).ok_or_else(|| Violation { claim, key: Some(key.clone()) })
         };
-        holds(stream.version != 0 && stream.version <= keyspace.version(), "a version was given out")?;
+        holds(
+            stream.version != 0 && stream.version <= keyspace.version(),
+            "a key's version has been issued",
+        )?;
         check_stream(stream, &holds)?;
         for group in stream.groups.values() {
             check_group(group, &holds)?;
@@ -52,19 +55,19 @@ pub fn check(machine: &Machine) -> Result<(), Violation> {
 type Holds<'a> = &'a dyn Fn(bool, &'static str) -> Result<(), Violation>;
 
 fn check_stream(stream: &Stream, holds: Holds<'_>) -> Result<(), Violation> {
-    holds(stream.entries.is_sound(), "blocks are in order and counted")?;
+    holds(stream.entries.is_valid(), "blocks are in order and counted")?;
     let first = stream.entries.first().map_or(EntryId::MIN, |entry| entry.id);
     holds(stream.first_id == first, "the first id is the first entry's")?;
     let top = stream.entries.blocks().last().map_or(EntryId::MIN, |block| block.last());
-    let sound = stream.idempotence.as_ref().is_none_or(|idempotence| idempotence.is_sound());
-    holds(sound, "idempotent ids and their entries agree")?;
+    let is_consistent = stream.idempotence.as_ref().is_none_or(|idempotence| idempotence.is_valid());
+    holds(is_consistent, "idempotent ids and their entries agree")?;
     let bytes: usize = stream.groups.values().map(|group| group.memory_bytes()).sum();
-    holds(bytes == stream.groups.memory_bytes(), "groups are counted right")?;
+    holds(bytes == stream.groups.memory_bytes(), "the size of the groups is correct")?;
     holds(stream.last_id >= top, "no entry is above the last id")
 }
 
 fn check_group(group: &Group, holds: Holds<'_>) -> Result<(), Violation> {
-    holds(group.pending.is_sound() && group.consumers.is_sound(), "pending lists are in order")?;
+    holds(group.pending.is_valid() && group.consumers.is_valid(), "pending lists are in order")?;
     let owned = group.pending.iter().all(|(id, record)| {
         record.consumer().is_none_or(|consumer| {
             group.consumers.contains(consumer) && group.consumers.get(consumer).pending.contains_key(id)

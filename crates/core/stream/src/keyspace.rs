@@ -6,7 +6,7 @@
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 
-use rivermark_commands::Discarded;
+use rivermark_commands::DeferredDrop;
 use rivermark_commands::command::MissingKey;
 use rivermark_types::limits::{DATABASES, SLICE_ENTRIES};
 use rivermark_types::{DatabaseIndex, KeyPosition, StreamKey, UnixMillis};
@@ -17,7 +17,7 @@ use crate::stream::Stream;
 
 /// Anything smaller is freed at once.
 const DISCARDED_BYTES_MIN: usize = 256 * 1024;
-/// How many keys a slice of FLUSHDB looks at. Passing a key costs much less than removing it.
+/// How many keys a slice of FLUSHDB looks at. Skipping a key costs much less than removing it.
 const FLUSH_SEEN_MAX: u64 = 16 * SLICE_ENTRIES;
 
 /// Key counts of one database.
@@ -37,8 +37,8 @@ pub(crate) struct Keyspace {
     bytes: usize,
     /// How many keys this replica has removed. Not part of the replicated state.
     removed: u64,
-    /// What the last batch removed, if it takes long to free.
-    pub discarded: Vec<Discarded>,
+    /// Values that the last batch removed and that are expensive to drop.
+    pub discarded: Vec<DeferredDrop>,
 }
 
 /// Whether a change aborts the transactions that watch its key.
@@ -48,7 +48,7 @@ pub(crate) enum Watchers {
     Ignore,
 }
 
-/// Mutable access to a stream of the keyspace, which is counted again when this is dropped.
+/// Mutable access to a stream of the keyspace. Its size is recounted when this is dropped.
 pub(crate) struct StreamMut<'a> {
     stream: &'a mut Stream,
     version: &'a mut u64,
@@ -153,8 +153,8 @@ impl Keyspace {
         self.detach(key).map(|stream| self.discard(stream.memory_bytes(), stream)).is_some()
     }
 
-    /// Frees something of this size, or leaves that to the host.
-    pub fn discard(&mut self, bytes: usize, removed: Discarded) {
+    /// Drops a removed value of this size, or leaves that to the host if it is large.
+    pub fn discard(&mut self, bytes: usize, removed: DeferredDrop) {
         if bytes >= DISCARDED_BYTES_MIN {
             self.discarded.push(removed);
         }
@@ -227,25 +227,26 @@ impl Keyspace {
         }
     }
 
-    /// Removes about [`SLICE_ENTRIES`] keys of a database from a position on. Returns where to go on if there may be more.
+    /// Removes about [`SLICE_ENTRIES`] keys of a database from a position on. Returns where to continue if there may be
+    /// more.
     pub fn flush_slice(&mut self, database: DatabaseIndex, from: KeyPosition) -> Option<KeyPosition> {
         if self.has_only(database) {
             self.flush_all();
             return None;
         }
-        let there = self.counts[usize::from(database.get())].keys;
-        let (mut going, mut seen, mut next) = (Vec::new(), 0, None);
+        let total = self.counts[usize::from(database.get())].keys;
+        let (mut to_remove, mut seen, mut next) = (Vec::new(), 0, None);
         self.visit_from(from, |key, _| {
-            let is_full = going.len() as u64 >= SLICE_ENTRIES || seen >= FLUSH_SEEN_MAX;
+            let is_full = to_remove.len() as u64 >= SLICE_ENTRIES || seen >= FLUSH_SEEN_MAX;
             // Keys may share a position, and the next slice must begin at a later one.
             next = Some(key.position()).filter(|position| is_full && *position != from);
             seen += 1;
             if next.is_none() && key.database() == database {
-                going.push(key.clone());
+                to_remove.push(key.clone());
             }
-            next.is_none() && (going.len() as u64) < there
+            next.is_none() && (to_remove.len() as u64) < total
         });
-        for key in going {
+        for key in to_remove {
             self.remove(&key);
         }
         next
@@ -318,7 +319,7 @@ impl Keyspace {
     }
 
     /// Whether `counts` agree with the streams; for [`crate::invariants`].
-    pub fn counts_are_right(&self) -> bool {
+    pub fn counts_are_valid(&self) -> bool {
         let mut counts = [Counts::default(); DATABASES as usize];
         for (key, stream) in self.iter() {
             let one = &mut counts[usize::from(key.database().get())];

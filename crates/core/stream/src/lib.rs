@@ -1,10 +1,10 @@
-//! The replicated state machine of one shard, and nothing else.
+//! The replicated state machine of one shard: its streams, groups, sessions and outbox.
 //!
 //! **Pure.** There is no clock, no randomness, no I/O, no async and no map with a random order here, so two
 //! replicas that apply the same batches hold the same state, byte for byte. Time arrives in the batch,
 //! stamped by the leader; XADD's `*` is resolved here from that stamp and the stream's last id.
 //!
-//! Start at [`machine`]. What a command, a query and their outcomes are is in the crate `rivermark_commands`; the
+//! Start at [`Machine::apply`]. Commands, queries and their outcomes are defined in the crate `rivermark_commands`. The
 //! code that applies a command is in the file of `commands/` named after it, and reads are in `queries/`.
 
 pub mod backup;
@@ -30,6 +30,6 @@ mod version;
 
 pub use bounds::Bounds;
 pub use machine::{Applied, Machine, Readiness, WaitCondition};
-pub use outbox::outgoing::{LeavingStream, Parcel, PendingMove};
+pub use outbox::outgoing::{LeavingStream, OutboxMessage, PendingMove};
 pub use replicated::STREAMS;
-pub use snapshot::{Chunks, ForeignError, RestoreError, Snapshot, SnapshotRestore, restorable};
+pub use snapshot::{Chunks, RdbError, RestoreError, Snapshot, SnapshotRestore, convert_dump};

@@ -9,15 +9,15 @@
 //! first command. If they are many, some are left to later batches, or to the first command that names them. So no command
 //! sees an expired key. Queries run between batches and treat such keys as missing.
 //!
-//! The machine does not know which node leads, which readers are waiting or which client sent a command.
-//! Effects say what waiting readers may want to check with [`Machine::readiness`]; the host decides.
+//! The machine does not know which node leads, which readers are waiting or which client sent a command. Effects name
+//! the changes after which the host may check blocked readers with [`Machine::readiness`].
 
 use rivermark_commands::batch::{Batch, Part, PartOutcome};
-use rivermark_commands::command::{MemoryCheck, MoveWatermarks, ParcelId, Settings};
+use rivermark_commands::command::{MemoryCheck, MessageId, MoveWatermarks, Settings};
 use rivermark_commands::outcome::Outcome;
 use rivermark_commands::query::Query;
 use rivermark_commands::{Command, Effect, Rejection, Tally};
-use rivermark_types::limits::{CLAIM_LOOK_MS_MIN, EXPIRED_PER_BATCH, LIGHT_STEPS_MAX};
+use rivermark_types::limits::{CLAIM_RECHECK_MS_MIN, EXPIRED_PER_BATCH, LIGHT_STEPS_MAX};
 use rivermark_types::{EntryId, GroupName, SessionId, StreamKey, UnixMillis, versions};
 
 use crate::bounds::Bounds;
@@ -25,9 +25,9 @@ use crate::commands::{self, Change};
 use crate::cost;
 use crate::effect::Effects;
 use crate::keyspace::Keyspace;
-use crate::outbox::Transfers;
-use crate::outbox::outgoing::Parcel;
-use crate::queries::{self, AskedBy, View};
+use crate::outbox::CrossShardState;
+use crate::outbox::outgoing::OutboxMessage;
+use crate::queries::{self, QuerySource, View};
 use crate::session::{Admission, Sessions};
 use crate::stream::Stream;
 use crate::stream::group::Group;
@@ -45,7 +45,7 @@ const CLAIMABLE_COUNTED_MAX: usize = 1024;
 pub struct Machine {
     pub(crate) keyspace: Keyspace,
     pub(crate) sessions: Sessions,
-    pub(crate) transfers: Transfers,
+    pub(crate) cross_shard: CrossShardState,
     pub(crate) bounds: Bounds,
     pub(crate) version: Version,
     pub(crate) settings: Settings,
@@ -91,7 +91,7 @@ impl Machine {
         Self {
             keyspace: Keyspace::default(),
             sessions: Sessions::default(),
-            transfers: Transfers::default(),
+            cross_shard: CrossShardState::default(),
             bounds: Bounds::default(),
             version: Version::default(),
             settings,
@@ -131,14 +131,14 @@ impl Machine {
 
     fn apply_decoded(&mut self, batch: &Batch, mut commands: &[Command]) -> Applied {
         let (stamp, expired_max) = (batch.stamp.max(self.last_stamp), self.expired_max(commands));
-        let Self { keyspace, sessions, transfers, bounds, version, settings, last_stamp } = self;
-        transfers.pass_time(std::mem::replace(last_stamp, stamp), stamp);
+        let Self { keyspace, sessions, cross_shard, bounds, version, settings, last_stamp } = self;
+        cross_shard.advance_time(std::mem::replace(last_stamp, stamp), stamp);
         sessions.forget_idle(stamp);
         keyspace.discarded.clear();
         let (mut effects, mut tally) = (Effects::default(), Tally::default());
         let mut change = Change {
             keyspace,
-            transfers,
+            cross_shard,
             bounds,
             version,
             settings,
@@ -160,7 +160,7 @@ impl Machine {
     }
 
     /// About how many bytes it takes to answer a query: those of the outcome, or those that must be searched for it.
-    pub fn weigh(&self, now: UnixMillis, query: &Query) -> usize {
+    pub fn estimate_bytes(&self, now: UnixMillis, query: &Query) -> usize {
         cost::of_query(&self.view(now), query)
     }
 
@@ -175,8 +175,8 @@ impl Machine {
         {
             return Outcome::Rejected(shortage);
         }
-        match self.transfers.reservations.blocking_query(query) {
-            Some(parcel) => Outcome::Rejected(Rejection::Reserved(parcel)),
+        match self.cross_shard.reservations.blocking_query(query) {
+            Some(message_id) => Outcome::Rejected(Rejection::Reserved(message_id)),
             None => queries::answer(&self.view(now), query),
         }
     }
@@ -226,14 +226,14 @@ impl Machine {
     /// When to call [`Self::readiness`] again even though no effect asks for it: time alone can make pending
     /// entries claimable. `None` if time changes nothing. Until that instant, a later batch can end the wait
     /// only with an effect. If nothing is ready then, call this again.
-    pub fn look_again_at(&self, now: UnixMillis, condition: &WaitCondition) -> Option<UnixMillis> {
+    pub fn recheck_at(&self, now: UnixMillis, condition: &WaitCondition) -> Option<UnixMillis> {
         let WaitCondition::Claim { key, group, min_idle_ms } = condition else { return None };
         let view = self.view(now);
         let stream = view.get(key)?;
         let group = stream.group(group)?;
-        let oldest = group.pending.by_turn().find(|(id, _)| stream.entries.contains(*id));
+        let oldest = group.pending.by_claim_order().find(|(id, _)| stream.entries.contains(*id));
         let from = oldest.map_or(view.now, |(_, record)| record.delivery_time.min(view.now));
-        let soonest = view.now.get().saturating_add(CLAIM_LOOK_MS_MIN);
+        let soonest = view.now.get().saturating_add(CLAIM_RECHECK_MS_MIN);
         Some(UnixMillis::new(from.get().saturating_add(*min_idle_ms).max(soonest)))
     }
 
@@ -248,21 +248,21 @@ impl Machine {
         self.keyspace.next_deadline()
     }
 
-    /// The oldest parcels that the shard owes, at most `count` for each receiver.
-    pub fn owed(&self, count: usize) -> Vec<(ParcelId, Parcel)> {
-        self.transfers.outbox.oldest(count).map(|(id, parcel)| (id, parcel.clone())).collect()
+    /// The oldest unacknowledged outbox messages, at most `count` for each receiver.
+    pub fn pending_messages(&self, count: usize) -> Vec<(MessageId, OutboxMessage)> {
+        self.cross_shard.outbox.oldest(count).map(|(id, message)| (id, message.clone())).collect()
     }
 
-    /// A parcel that the shard owes, as it is now.
-    pub fn parcel(&self, id: ParcelId) -> Option<Parcel> {
-        self.transfers.outbox.get(id).cloned()
+    /// The current state of an unacknowledged outbox message.
+    pub fn outbox_message(&self, id: MessageId) -> Option<OutboxMessage> {
+        self.cross_shard.outbox.get(id).cloned()
     }
 
     pub fn move_watermarks(&self) -> Vec<MoveWatermarks> {
-        self.transfers.watermarks()
+        self.cross_shard.watermarks()
     }
 
-    /// The version of the cluster, as far as the shard's log has told it.
+    /// The cluster version, as far as the shard's log has recorded it.
     pub fn version(&self) -> u32 {
         self.version.get(&self.bounds)
     }
@@ -276,10 +276,10 @@ impl Machine {
         self.keyspace.len()
     }
 
-    /// What users store: keys, entries, groups, pending entries and idempotent ids, and what is in transit between
-    /// shards. All replicas have the same number.
+    /// The size of user data: keys, entries, groups, pending entries and idempotent ids, and data in transit between
+    /// shards. It is the same on all replicas.
     pub fn memory_bytes(&self) -> usize {
-        self.keyspace.memory_bytes().saturating_add(self.transfers.memory_bytes())
+        self.keyspace.memory_bytes().saturating_add(self.cross_shard.memory_bytes())
     }
 
     pub fn bounds(&self) -> &Bounds {
@@ -289,17 +289,17 @@ impl Machine {
     fn view(&self, now: UnixMillis) -> View<'_> {
         View {
             keyspace: &self.keyspace,
-            transfers: &self.transfers,
+            cross_shard: &self.cross_shard,
             settings: &self.settings,
             now: now.max(self.last_stamp),
-            asked_by: AskedBy::Client,
+            source: QuerySource::Client,
         }
     }
 }
 
 /// The commands of all parts.
 fn decode(batch: &Batch) -> Vec<Command> {
-    // Every command takes at least one byte, so a wrong count cannot reserve room for more than the part has bytes.
+    // Every command takes at least one byte, so a wrong count cannot reserve more items than the part has bytes.
     let count = batch.parts.iter().map(|part| part.commands.len().min(part.count as usize)).sum();
     let mut commands = Vec::with_capacity(count);
     for command in batch.parts.iter().flat_map(Part::iter) {
@@ -343,7 +343,7 @@ fn apply_part(
 
 /// The number of entries that could be claimed, counted only up to a limit.
 fn claimable(stream: &Stream, group: &Group, min_idle_ms: u64, now: UnixMillis) -> u64 {
-    let idle = group.pending.by_turn().take_while(|(_, record)| record.is_idle_for(min_idle_ms, now));
-    let there = idle.filter(|(id, _)| stream.entries.contains(*id));
-    there.take(CLAIMABLE_COUNTED_MAX).count() as u64
+    let idle = group.pending.by_claim_order().take_while(|(_, record)| record.is_idle_for(min_idle_ms, now));
+    let existing = idle.filter(|(id, _)| stream.entries.contains(*id));
+    existing.take(CLAIMABLE_COUNTED_MAX).count() as u64
 }

@@ -1,4 +1,4 @@
-//! What a shard owes to other shards, and what it has received from them.
+//! A shard's cross-shard state: its outbox, its inbox, and the reservations and leases of moves.
 
 pub(crate) mod inbox;
 pub(crate) mod leases;
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use rivermark_commands::Outcome;
 use rivermark_commands::codec::WireValue;
-use rivermark_commands::command::{Lane, MoveWatermarks, ParcelId};
+use rivermark_commands::command::{MessageId, MoveWatermarks, ShardPair};
 use rivermark_types::UnixMillis;
 use rivermark_types::limits::RECEIPT_MS_MAX;
 
@@ -21,19 +21,19 @@ use self::reservations::Reservations;
 use crate::digest::Digest;
 use crate::outbox::outgoing::Outbox;
 
-/// Receipts are searched for old ones whenever the stamp passes a multiple of this.
+/// Expired receipts are removed whenever the stamp passes a multiple of this.
 const SWEEP_MS: u64 = 60_000;
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Transfers {
+pub(crate) struct CrossShardState {
     pub outbox: Outbox,
     pub inbox: Inbox,
     pub reservations: Reservations,
     pub leases: Leases,
-    /// Outcomes that somebody may still ask for. A part that took the usual way leaves none.
-    pub receipts: BTreeMap<ParcelId, Receipt>,
-    /// For each lane, the number after the last move whose stream this shard has taken or stored.
-    pub moved_below: BTreeMap<Lane, u64>,
+    /// Outcomes that a router may still collect. A part that its router delivered in order leaves none.
+    pub receipts: BTreeMap<MessageId, Receipt>,
+    /// For each shard pair, the number after the last move whose stream this shard has taken or stored.
+    pub moved_below: BTreeMap<ShardPair, u64>,
     /// See [`crate::Machine::move_balance`].
     pub move_balance: u64,
 }
@@ -41,71 +41,75 @@ pub(crate) struct Transfers {
 #[derive(Clone, Debug)]
 pub(crate) struct Receipt {
     pub outcome: Outcome,
-    /// `None` for the rejection of a stream, which is kept for good: without it, the stream would count as delivered.
+    /// `None` for the rejection of a stream, which is kept forever: without it, the stream would count as delivered.
     pub until: Option<UnixMillis>,
 }
 
-impl Transfers {
-    /// What waits in the outbox and in the inbox, and what is reserved for streams in transit.
+impl CrossShardState {
+    /// The bytes queued in the outbox and the inbox, and those reserved for streams in transit.
     pub fn memory_bytes(&self) -> usize {
         let waiting = self.outbox.memory_bytes() + self.inbox.queued_bytes();
         waiting.saturating_add(self.reservations.memory_bytes())
     }
 
     /// Keeps an outcome for the router that will collect it.
-    pub fn keep_receipt(&mut self, parcel: ParcelId, outcome: Outcome, now: UnixMillis) {
+    pub fn keep_receipt(&mut self, message_id: MessageId, outcome: Outcome, now: UnixMillis) {
         let until = Some(UnixMillis::new(now.get().saturating_add(RECEIPT_MS_MAX)));
-        self.receipts.insert(parcel, Receipt { outcome, until });
+        self.receipts.insert(message_id, Receipt { outcome, until });
     }
 
-    /// Notes that clients of this shard can see the effect of a move from now on.
-    pub fn note_moved(&mut self, parcel: ParcelId) {
-        let below = self.moved_below.entry(parcel.lane).or_default();
-        *below = parcel.number.saturating_add(1).max(*below);
+    /// Records that clients of this shard can see the effect of a move from now on.
+    pub fn record_move(&mut self, message_id: MessageId) {
+        let below = self.moved_below.entry(message_id.shard_pair).or_default();
+        *below = message_id.number.saturating_add(1).max(*below);
     }
 
-    /// Lanes on which nothing has ever moved are left out.
+    /// Shard pairs without any move so far are left out.
     pub fn watermarks(&self) -> Vec<MoveWatermarks> {
-        let high = |lane| self.moved_below.get(lane).copied().unwrap_or(0);
+        let high = |shard_pair| self.moved_below.get(shard_pair).copied().unwrap_or(0);
         let reserved = &self.reservations.reserved_below;
-        let received =
-            reserved.iter().map(|(lane, low)| MoveWatermarks { lane: *lane, low: *low, high: high(lane) });
-        let sent =
-            self.moved_below.iter().filter(|(lane, _)| !reserved.contains_key(lane)).map(|(&lane, &high)| {
-                MoveWatermarks {
-                    lane,
-                    low: self.outbox.first_undecided(lane).map_or(high, |first| first.min(high)),
-                    high,
-                }
-            });
+        let received = reserved.iter().map(|(shard_pair, low)| MoveWatermarks {
+            shard_pair: *shard_pair,
+            low: *low,
+            high: high(shard_pair),
+        });
+        let sent = self.moved_below.iter().filter(|(shard_pair, _)| !reserved.contains_key(shard_pair)).map(
+            |(&shard_pair, &high)| MoveWatermarks {
+                shard_pair,
+                low: self.outbox.first_undecided(shard_pair).map_or(high, |first| first.min(high)),
+                high,
+            },
+        );
         received.chain(sent).collect()
     }
 
-    /// The outcome of whatever waits for a stream. Its number rises while the stream makes progress.
-    pub fn waiting_for(&self, parcel: ParcelId) -> Outcome {
-        Outcome::Waiting { progress: self.inbox.arriving.get(&parcel).map_or(0, |arriving| arriving.pieces) }
+    /// The outcome for a request that waits for a stream. Its number increases while the stream makes progress.
+    pub fn waiting_for(&self, message_id: MessageId) -> Outcome {
+        Outcome::Waiting {
+            progress: self.inbox.arriving.get(&message_id).map_or(0, |arriving| arriving.pieces),
+        }
     }
 
-    /// Notes that this shard, as the sender or as the receiver, is done with a stream.
-    pub fn end_move(&mut self, parcel: ParcelId, outcome: Outcome) {
+    /// Records that this shard, as the sender or as the receiver, is done with a stream.
+    pub fn end_move(&mut self, message_id: MessageId, outcome: Outcome) {
         let (mut encoded, mut digest) = (Vec::new(), Digest::default());
-        parcel.encode(&mut encoded);
+        message_id.encode(&mut encoded);
         digest.update(&encoded);
         self.move_balance ^= digest.value();
         if outcome != Outcome::Done {
-            self.receipts.insert(parcel, Receipt { outcome, until: None });
+            self.receipts.insert(message_id, Receipt { outcome, until: None });
         }
     }
 
-    /// What became of a stream: `Nil` while this shard owes it.
-    pub fn outcome_of_move(&self, parcel: ParcelId) -> Outcome {
-        if self.outbox.get(parcel).is_some() {
+    /// The outcome of a move: `Nil` while its stream is in this shard's outbox.
+    pub fn outcome_of_move(&self, message_id: MessageId) -> Outcome {
+        if self.outbox.get(message_id).is_some() {
             return Outcome::Nil;
         }
-        self.receipts.get(&parcel).map_or(Outcome::Done, |receipt| receipt.outcome.clone())
+        self.receipts.get(&message_id).map_or(Outcome::Done, |receipt| receipt.outcome.clone())
     }
 
-    pub fn pass_time(&mut self, before: UnixMillis, now: UnixMillis) {
+    pub fn advance_time(&mut self, before: UnixMillis, now: UnixMillis) {
         if before.get() / SWEEP_MS != now.get() / SWEEP_MS {
             self.receipts.retain(|_, receipt| receipt.until.is_none_or(|until| now < until));
             self.leases.forget_abandoned(now);

@@ -1,11 +1,11 @@
-//! The machine of streams as replication sees it.
+//! Implements [`StateMachine`] for stream shards.
 
 use std::io;
 
 use bytes::Bytes;
 use rivermark_commands::command::Settings;
 use rivermark_commands::{
-    Answer, Applied, Attempt, Batch, DecodeError, Discarded, Image, MachineKind, Pieces, StateMachine,
+    Answer, Applied, Attempt, Batch, DecodeError, DeferredDrop, Image, MachineKind, Pieces, StateMachine,
 };
 use rivermark_types::UnixMillis;
 
@@ -30,7 +30,7 @@ impl StateMachine for Machine {
         })
     }
 
-    fn take_discarded(&mut self) -> Vec<Discarded> {
+    fn take_discarded(&mut self) -> Vec<DeferredDrop> {
         std::mem::take(&mut self.keyspace.discarded)
     }
 

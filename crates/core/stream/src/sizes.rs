@@ -1,6 +1,6 @@
-//! How many bytes each thing counts for, besides its names and contents.
+//! The accounted size of each structure in bytes, besides its names and contents.
 //!
-//! They are about what it takes in memory. They must be the same on every replica, whatever its build, because they decide
+//! They approximate its size in memory. They must be the same on every replica, whatever its build, because they decide
 //! which commands are refused for lack of memory, and a transaction may contain MEMORY USAGE.
 
 pub const KEY: usize = 48;

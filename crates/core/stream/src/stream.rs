@@ -82,7 +82,7 @@ impl Stream {
         deleted
     }
 
-    /// What COPY makes of the stream in a cluster of this version.
+    /// The copy that COPY creates in a cluster of this version.
     pub fn copied(&self, version: u32) -> Self {
         if version >= versions::COPY_IDEMPOTENT_IDS {
             return self.clone();

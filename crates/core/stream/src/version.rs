@@ -5,17 +5,17 @@ use rivermark_types::versions;
 
 use crate::bounds::Bounds;
 
-/// What the last `Command::Version` said; zero before the first.
+/// The version from the last `Command::Version`; zero before the first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Version(pub u32);
 
 impl Version {
-    /// Version 2 has no such command. Its shards know it by having bounds.
+    /// Version 2 has no such command. Its shards infer it from having bounds.
     pub fn get(self, bounds: &Bounds) -> u32 {
         match self.0 {
             0 if bounds.are_set() => versions::BOUNDS,
             0 => versions::FIRST,
-            told => told,
+            recorded => recorded,
         }
     }
 

@@ -21,7 +21,7 @@ fn resident_bytes() -> usize {
 }
 
 /// How long this thread has run on a core.
-fn busy() -> Duration {
+fn cpu_time() -> Duration {
     let schedstat = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     let nanos = schedstat.split(' ').next().and_then(|nanos| nanos.parse().ok()).unwrap_or(0);
     Duration::from_nanos(nanos)
@@ -56,13 +56,13 @@ fn measure(streams: u64) {
     let encoded: Vec<Bytes> = batches(streams).collect();
     let count = encoded.len() as u64 * BATCH_COMMANDS;
     let before = resident_bytes();
-    let (start, start_busy) = (Instant::now(), busy());
+    let (start, start_busy) = (Instant::now(), cpu_time());
     for batch in &encoded {
         let batch = Batch::decode(batch).expect("what was encoded decodes");
         machine.apply(&batch);
     }
     let rate = |spent: Duration| count as f64 / spent.as_secs_f64() / 1e6;
-    let (elapsed, spent) = (start.elapsed(), busy().saturating_sub(start_busy));
+    let (elapsed, spent) = (start.elapsed(), cpu_time().saturating_sub(start_busy));
     let resident = resident_bytes().saturating_sub(before);
     println!(
         "{streams} streams: {:.2} M XADD/s of one core, {:.2} by the clock; {:.1} bytes an entry resident, \
@@ -79,7 +79,7 @@ fn measure(streams: u64) {
     println!("  snapshot taken in {taken:?}, {} MiB written in {:?}", bytes >> 20, start.elapsed());
 }
 
-fn asked(count: u64) -> Query {
+fn range_query(count: u64) -> Query {
     let key = StreamKey::new(DatabaseIndex::new(0).expect("database 0 exists"), Bytes::from("jobs"));
     let (field, start, end) = (Bytes::from("run_at"), Score::MIN, Score::MAX);
     Query::XRangeByScore(XRangeByScore { key, field, start, end, count: Some(count) })
@@ -87,7 +87,9 @@ fn asked(count: u64) -> Query {
 
 /// Adds jobs whose times are in a different order from their ids.
 fn add_jobs(machine: &mut Machine, time: &dyn Fn(u64) -> String) -> Duration {
-    let Query::XRangeByScore(XRangeByScore { key, .. }) = asked(1) else { unreachable!("it makes one") };
+    let Query::XRangeByScore(XRangeByScore { key, .. }) = range_query(1) else {
+        unreachable!("it makes one")
+    };
     let mut spent = Duration::ZERO;
     for batch in 0..ENTRIES / BATCH_COMMANDS {
         let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
@@ -122,11 +124,11 @@ fn xrangebyscore_of_a_million_jobs() {
         let plain = add_jobs(&mut machine, time);
         let before = resident_bytes();
         let start = Instant::now();
-        machine.query(now, &asked(10));
+        machine.query(now, &range_query(10));
         let first = start.elapsed();
         let resident = resident_bytes().saturating_sub(before);
         let start = Instant::now();
-        (0..1000).for_each(|_| drop(machine.query(now, &asked(10))));
+        (0..1000).for_each(|_| drop(machine.query(now, &range_query(10))));
         println!(
             "{name}: first read {first:?}, then {:?} each; {} MiB more",
             start.elapsed() / 1000,

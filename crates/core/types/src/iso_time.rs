@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_no_time() {
+    fn rejects_invalid_times() {
         for text in [
             "",
             "2026",
@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn scores_hold_what_is_finer_than_a_millisecond() {
+    fn scores_keep_sub_millisecond_precision() {
         let time = |text: &str| IsoTime::parse(text.as_bytes()).expect("a time");
         let score = |ms: f64| Score::new(ms).expect("a number");
         let half = time("2026-02-09T00:00:00.0005Z");
@@ -337,7 +337,7 @@ mod tests {
         }
 
         #[test]
-        fn what_looks_like_a_time_never_panics(text in "[0-9]{4}-[0-9]{2}-[0-9]{2}([Tt ][0-9:.,]{0,14}([Zz]|[+-][0-9:]{0,6})?)?(-[0-9*]{0,3})?") {
+        fn time_like_text_never_panics(text in "[0-9]{4}-[0-9]{2}-[0-9]{2}([Tt ][0-9:.,]{0,14}([Zz]|[+-][0-9:]{0,6})?)?(-[0-9*]{0,3})?") {
             let mut rest = text.as_bytes();
             if let Some(time) = IsoTime::take(&mut rest) {
                 prop_assert!(time.first_ms() <= time.last_ms());

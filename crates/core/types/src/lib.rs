@@ -1,4 +1,4 @@
-//! The vocabulary that all crates share: ids, keys, names, time, limits.
+//! The basic types that all crates share: ids, keys, names, time, limits. Start at [`StreamKey`] and [`EntryId`].
 //!
 //! Nothing here reads a clock, a socket or a file. Values of these types have been validated, so code that
 //! receives them need not check them again.

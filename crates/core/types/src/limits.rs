@@ -36,15 +36,15 @@ pub const BATCHES_IN_FLIGHT_MAX: usize = 8;
 
 /// A log entry that takes more steps than this is applied on a thread of its own. A step is the work for one entry or key.
 pub const LIGHT_STEPS_MAX: u64 = 16 * 1024;
-/// A command that may handle more entries than this is carried out in slices of this size, with a log entry for each.
+/// A command that may handle more entries than this is executed in slices of this size, with a log entry for each.
 pub const SLICE_ENTRIES: u64 = 1024;
 /// A connection that has queued more commands than this is served by another thread until its transaction is over.
 pub const LIGHT_TRANSACTION_COMMANDS_MAX: usize = 4096;
 /// How many expired keys a batch removes, besides those that its commands name. Each command adds one, so that removing
 /// keeps up with clients that create such keys.
 pub const EXPIRED_PER_BATCH: usize = 96;
-/// How many bytes of answers a leader gives to a run of reads at once. A read that is heavier by itself waits for room in
-/// `maxmemory-clients`, and is answered on a thread of its own.
+/// How many bytes of responses a leader returns for a run of reads at once. A single read that is larger waits for
+/// capacity in `maxmemory-clients`, and is answered on a thread of its own.
 pub const LIGHT_ANSWERS_BYTES_MAX: usize = MIB;
 
 /// How many bytes of encoded parts may wait for a shard's proposer. More are refused as overload.
@@ -54,19 +54,19 @@ pub const PROPOSE_QUEUE_COMMANDS_MAX: usize = 256 * 1024;
 /// How much log to keep behind a snapshot, per shard, for followers that were briefly away.
 pub const LOG_TAIL_BYTES: u64 = 16 * MIB as u64;
 
-/// How many bytes of answers to another node's reads may wait for the link to it. Beyond that, its reads are
-/// refused as overload, and it asks again.
+/// How many bytes of responses to another node's reads may be queued for the link to it. Beyond that, its reads are
+/// refused as overload, and it retries.
 pub const LINK_ANSWERS_BYTES_MAX: usize = 64 * MIB;
 
 /// The free disk space that a node needs to start again after it has stopped: two files of its log.
-pub const DISK_ROOM_BYTES_MIN: u64 = 128 * MIB as u64;
+pub const DISK_FREE_BYTES_MIN: u64 = 128 * MIB as u64;
 
 /// The largest message between nodes.
 pub const PEER_MESSAGE_BYTES_MAX: usize = 64 * MIB;
-/// A message on a link between nodes takes no more requests or answers once it has reached this size.
+/// A message on a link between nodes takes no more requests or responses once it has reached this size.
 pub const LINK_MESSAGE_BYTES_TARGET: usize = 4 * MIB;
-/// Larger answers are sent over a link in pieces of this size.
-pub const LINK_PIECE_BYTES_MAX: usize = MIB;
+/// Larger responses are sent over a link in chunks of this size.
+pub const LINK_CHUNK_BYTES_MAX: usize = MIB;
 
 /// How long a group's entries are reserved for the blocked reader that they woke, unless it finishes earlier.
 pub const GRANT_MS_MAX: u64 = 1000;
@@ -93,10 +93,10 @@ pub const READ_BYTES_MAX: usize = 64 * MIB;
 /// it would be mistaken for the whole.
 pub const RANGE_BYTES_MAX: usize = 256 * MIB;
 /// A blocked XREADGROUP with CLAIM checks idle times no more often than this.
-pub const CLAIM_LOOK_MS_MIN: u64 = 10;
+pub const CLAIM_RECHECK_MS_MIN: u64 = 10;
 
-/// How many field indexes a stream may have (for XRANGEBYSCORE). A read of one more field drops the index
-/// that was read least recently. Building it again takes a walk over the stream.
+/// How many field indexes a stream may have (for XRANGEBYSCORE). A read of one more field drops the index that was read
+/// least recently. Building it again takes a scan of the stream.
 pub const FIELD_INDEXES_MAX: usize = 8;
 /// A field index that is not read is dropped after this many changes of the stream, or after as many as it
 /// has entries if that is more.
@@ -119,7 +119,7 @@ pub const TLS_HANDSHAKE_MS_MAX: u64 = 5_000;
 pub const HTTP_CONNECTIONS_MAX: usize = 1024;
 /// How long a client may take to send an HTTP request: its headers and its body, and before the first one the TLS handshake.
 pub const HTTP_REQUEST_MS_MAX: u64 = 30_000;
-/// How long an HTTP client may send no further request, or take nothing of a response. Load balancers commonly reuse a
+/// How long an HTTP client may send no further request, or read nothing of a response. Load balancers commonly reuse a
 /// connection for 60 s.
 pub const HTTP_IDLE_MS_MAX: u64 = 75_000;
 /// How long an HTTP connection must have waited for its client before a new one may evict it.
@@ -143,19 +143,19 @@ pub const OUTPUT_SOFT_S_DEFAULT: u64 = 60;
 pub const ACL_LOG_ENTRIES_DEFAULT: usize = 128;
 /// The greatest value of `acllog-max-len`.
 pub const ACL_LOG_ENTRIES_MAX: usize = 65_536;
-/// How much of a key or a name an entry of ACL LOG holds. The rest is cut off.
+/// How much of a key or a name an entry of ACL LOG holds. The rest is truncated.
 pub const ACL_LOG_TEXT_BYTES_MAX: usize = KIB;
 /// The most bytes that the commands of a transaction may take. This holds for their arguments between MULTI and
 /// EXEC, and for their encoding at EXEC, because a transaction is one command of a log entry.
 pub const TRANSACTION_BYTES_MAX: usize = COMMAND_BYTES_MAX;
 
-/// The largest part of a transaction that one shard may owe to another. It must fit into a command together with its address.
-pub const PARCEL_BYTES_MAX: usize = COMMAND_BYTES_MAX - 64;
-/// A shard that owes this many bytes of transactions to another one refuses further transactions with it.
-pub const LANE_BYTES_MAX: usize = 256 * MIB;
-/// How long a shard keeps the outcome of a parcel for a router that is late (in stamped time).
+/// The largest part of a transaction in an outbox message. It must fit into a command together with the message's id.
+pub const OUTBOX_MESSAGE_BYTES_MAX: usize = COMMAND_BYTES_MAX - 64;
+/// A shard with this many bytes of transactions in its outbox for another one refuses further transactions with it.
+pub const SHARD_PAIR_BYTES_MAX: usize = 256 * MIB;
+/// How long a shard keeps the outcome of an outbox message for a router that is late (in stamped time).
 pub const RECEIPT_MS_MAX: u64 = 10 * 60 * 1000;
-/// How long a deletion or a read over several shards keeps RENAME and COPY away from its keys (in stamped time).
+/// How long a cross-shard deletion or read blocks RENAME and COPY of its keys (in stamped time).
 pub const MOVE_LEASE_MS: u64 = 3_000;
 
 /// How many arguments an entry of the slow log has, as in Redis. The last one says how many more there were.
@@ -188,8 +188,8 @@ pub const MONITOR_ARGUMENT_BYTES_MAX: usize = 4 * KIB;
 pub const MONITOR_ARGUMENTS_MAX: usize = 256;
 /// The greatest number of seconds that DEBUG SLEEP accepts.
 pub const DEBUG_SLEEP_S_MAX: u64 = 60;
-/// How far DEBUG SET-CLOCK-SKEW may set a clock off, in either direction. Stamps never go back, so a shard
-/// whose leader was ahead stands still in time until the other clocks have caught up.
+/// How far DEBUG SET-CLOCK-SKEW may offset a clock, in either direction. Stamps never go back, so the time of a shard
+/// whose leader was ahead stands still until the other clocks have caught up.
 pub const DEBUG_CLOCK_SKEW_MS_MAX: u64 = 60 * 60 * 1000;
 
 /// The largest chunk of a snapshot, both in its file and on its way to another node.

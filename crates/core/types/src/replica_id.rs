@@ -4,11 +4,11 @@ use std::fmt;
 
 use crate::NodeId;
 
-/// One life of a shard's replica on a node: the node's id and a number.
+/// One instance of a shard's replica on a node: the node's id and a number.
 ///
-/// A replica that starts with an empty log does not know what earlier replicas on its node have promised, so
-/// it gets a number that none of the node's replicas of the shard has had. The replicas that founded their
-/// shard have the number 0, which makes their id equal to the node's.
+/// A replica that starts with an empty log does not know the votes and acknowledgements of earlier replicas on its
+/// node, so it gets a number that none of the node's replicas of the shard has had. The replicas that bootstrapped
+/// their shard have the number 0, which makes their id equal to the node's.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplicaId(u64);
 
@@ -23,7 +23,7 @@ impl ReplicaId {
         NodeId::new(self.0 & ((1 << NodeId::BITS) - 1))
     }
 
-    /// 0 for a replica that founded its shard.
+    /// 0 for a replica that bootstrapped its shard.
     pub const fn number(self) -> u64 {
         self.0 >> NodeId::BITS
     }
@@ -46,7 +46,7 @@ impl From<ReplicaId> for u64 {
     }
 }
 
-/// `2` for the replica that founded its shard on node 2, `2/b07` for a later one.
+/// `2` for the replica that bootstrapped its shard on node 2, `2/b07` for a later one.
 impl fmt::Display for ReplicaId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.number() {
@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn node_and_number_come_back_and_founders_are_their_nodes() {
+    fn node_and_number_round_trip_and_initial_replicas_have_the_node_id() {
         let node = NodeId::new((1 << NodeId::BITS) - 1);
         for number in [0, 1, 0xb07, ReplicaId::NUMBER_MAX] {
             let id = ReplicaId::from(u64::from(ReplicaId::new(node, number)));

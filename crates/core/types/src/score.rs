@@ -1,11 +1,11 @@
-//! Scores, by which entries are ordered when a field decides: numbers, or times as milliseconds since 1970.
+//! Scores, which order entries by the value of a field: numbers, or times as milliseconds since 1970.
 
 use std::cmp::Ordering;
 
 use crate::iso_time::IsoTime;
 use crate::limits::SCORE_BYTES_MAX;
 
-/// A double that is a number. Infinities are allowed, and zero has only one sign.
+/// A double that is not NaN. Infinities are allowed, and zero has only one sign.
 #[derive(Clone, Copy, Debug)]
 pub struct Score(f64);
 
@@ -131,7 +131,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn neighbours_are_neighbours(value in any::<f64>()) {
+        fn predecessor_undoes_successor(value in any::<f64>()) {
             let Some(score) = Score::new(value) else { return Ok(()) };
             if let Some(next) = score.successor() {
                 prop_assert!(next > score);
@@ -145,7 +145,7 @@ mod tests {
         }
 
         #[test]
-        fn numbers_come_back(value in any::<f64>()) {
+        fn numbers_round_trip(value in any::<f64>()) {
             prop_assert_eq!(Score::parse(value.to_string().as_bytes()), score_of(value));
         }
     }

@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_unclear_is_refused() {
+    fn ambiguous_sizes_are_rejected() {
         for text in [
             "", "gb", ".", "-1", "1.5", "1,5gb", "1,500", "1.000", "0.0001k", "1 gbit", "1 2", "1e", "50%",
             "inf", "1é",

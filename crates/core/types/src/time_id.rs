@@ -48,7 +48,7 @@ impl TimeId {
         }
     }
 
-    /// Reads what a person gave a flag or a form: a time, an id, `-` or `+`.
+    /// Parses the value of a flag or a form field: a time, an id, `-` or `+`.
     ///
     /// # Errors
     /// The text is none of these. The message says what to write instead.
@@ -66,9 +66,9 @@ impl TimeId {
             let mut words =
                 text.split(' ').filter(|word| word.starts_with(char::is_alphabetic) && *word != "UTC");
             match words.find(is_zone) {
-                Some(zone) => format!(
-                    "the zone `{zone}` has no certain offset: write the offset instead, such as +01:00"
-                ),
+                Some(zone) => {
+                    format!("the zone `{zone}` is ambiguous: write its UTC offset instead, such as +01:00")
+                }
                 None => format!(
                     "`{text}` is neither an id such as 1770631200000-0 nor a time such as 2026-02-09T10:00"
                 ),
@@ -79,7 +79,7 @@ impl TimeId {
     /// Checks that a bare number makes sense as a time. Seconds or a date without dashes would select everything.
     ///
     /// # Errors
-    /// A question for the person who gave the number.
+    /// The number is implausibly small. The message suggests the time that was probably meant.
     pub fn check_plausible(text: &str) -> Result<(), String> {
         let Some(number) = text.trim().parse().ok().filter(|number| (1..PLAUSIBLE_MS_MIN).contains(number))
         else {
@@ -91,7 +91,7 @@ impl TimeId {
             None => "Did you mean a time, such as 2026-02-09T10:00?".to_owned(),
         };
         Err(format!(
-            "a number counts milliseconds, so {number} would mean {day}. {question} For the id, write {number}-0"
+            "a number is read as milliseconds, so {number} would mean {day}. {question} For the id, write {number}-0"
         ))
     }
 
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_no_id() {
+    fn rejects_invalid_ids() {
         for text in [
             "",
             "-",
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_argument_names_its_fault() {
+    fn an_invalid_argument_gets_a_specific_error() {
         let refusal = |text| TimeId::parse_argument(text).expect_err(text);
         assert!(refusal("Mon Feb  9 10:00:00 CST 2026").starts_with("the zone `CST`"));
         assert!(refusal("2026-02-09 10:00 Europe/Rome").starts_with("the zone `Europe/Rome`"));
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_that_would_mean_1970_gets_a_question() {
+    fn an_implausible_number_gets_a_suggestion() {
         for (text, meant) in [
             ("1770631200", "would mean 1970-01-21. Did you mean 2026-02-09T10:00:00Z?"),
             ("20260210", "Did you mean 2026-02-10?"),

@@ -1,19 +1,23 @@
-//! The version of the cluster from which on all nodes understand a feature.
+//! The first cluster version in which all nodes support each feature.
 //!
-//! The metadata records the version, and the leader of each shard then copies it to the shard's log. Routers go by the
-//! metadata. Machines go by their log, so that all replicas change their behaviour at the same entry.
+//! The metadata records the version, and the leader of each shard then copies it to the shard's log. Routers use the
+//! metadata. Machines use their log, so that all replicas change their behaviour at the same entry.
 
-/// The first release.
+/// The protocol version of this release, which nodes report to each other. Raise it with every new message, command or setting
+/// that earlier releases do not understand, and with every change to the digests of machines.
+pub const PROTOCOL_VERSION: u32 = 4;
+
+/// The first release, which added replica numbers.
 pub const FIRST: u32 = 1;
 /// Backups, and the commands that restore them.
 pub const BACKUPS: u32 = 2;
-/// The bounds of shards, and reads that are answered in portions.
+/// The bounds of shards, and read batches.
 pub const BOUNDS: u32 = 2;
 /// Transactions, RENAME and COPY over several shards.
 pub const OUTBOX: u32 = 2;
 /// Slices that name the next one.
 pub const SLICES: u32 = 2;
-/// Machines are told the version.
+/// The version is recorded in each shard's log.
 pub const MACHINE_VERSION: u32 = 3;
 /// Outbox messages are applied in order and count as memory, and a move reserves its target key.
 pub const ORDERED_OUTBOX: u32 = 3;

@@ -1,11 +1,11 @@
-//! Damages valid encodings.
+//! Mutates valid encodings.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 
 #[derive(Clone, Debug)]
-enum Change {
+enum Mutation {
     Set(Index, u8),
     FlipBit(Index, u8),
     Insert(Index, Vec<u8>),
@@ -13,13 +13,12 @@ enum Change {
     Number(Index, Vec<u8>),
     Remove(Index, Index),
     Repeat(Index, Index),
-    CutOff(Index),
+    Truncate(Index),
 }
 
-/// Numbers at the limits of what fits somewhere, as LEB128 and as eight, four and two bytes in either byte
-/// order.
+/// Boundary values of integer types, as LEB128 and as eight, four and two bytes in either byte order.
 fn numbers() -> impl Strategy<Value = Vec<u8>> {
-    let ends = [
+    let boundaries = [
         0,
         1,
         0x7f,
@@ -33,7 +32,7 @@ fn numbers() -> impl Strategy<Value = Vec<u8>> {
         i64::MAX as u64,
         u64::MAX,
     ];
-    (select(ends.to_vec()), 0..7).prop_map(|(number, form)| match form {
+    (select(boundaries.to_vec()), 0..7).prop_map(|(number, form)| match form {
         0 | 1 => leb128(number),
         2 => number.to_le_bytes().to_vec(),
         3 => number.to_be_bytes().to_vec(),
@@ -53,21 +52,21 @@ fn leb128(mut number: u64) -> Vec<u8> {
     bytes
 }
 
-fn change() -> impl Strategy<Value = Change> {
+fn mutation() -> impl Strategy<Value = Mutation> {
     let at = any::<Index>;
     prop_oneof![
         // Tags and lengths are small numbers.
-        3 => (at(), prop_oneof![0..80u8, any::<u8>()]).prop_map(|(at, byte)| Change::Set(at, byte)),
-        1 => (at(), 0..8u8).prop_map(|(at, bit)| Change::FlipBit(at, bit)),
-        1 => (at(), vec(0..80u8, 1..4)).prop_map(|(at, bytes)| Change::Insert(at, bytes)),
-        2 => (at(), numbers()).prop_map(|(at, bytes)| Change::Number(at, bytes)),
-        1 => (at(), at()).prop_map(|(from, to)| Change::Remove(from, to)),
-        1 => (at(), at()).prop_map(|(from, to)| Change::Repeat(from, to)),
-        1 => at().prop_map(Change::CutOff),
+        3 => (at(), prop_oneof![0..80u8, any::<u8>()]).prop_map(|(at, byte)| Mutation::Set(at, byte)),
+        1 => (at(), 0..8u8).prop_map(|(at, bit)| Mutation::FlipBit(at, bit)),
+        1 => (at(), vec(0..80u8, 1..4)).prop_map(|(at, bytes)| Mutation::Insert(at, bytes)),
+        2 => (at(), numbers()).prop_map(|(at, bytes)| Mutation::Number(at, bytes)),
+        1 => (at(), at()).prop_map(|(from, to)| Mutation::Remove(from, to)),
+        1 => (at(), at()).prop_map(|(from, to)| Mutation::Repeat(from, to)),
+        1 => at().prop_map(Mutation::Truncate),
     ]
 }
 
-impl Change {
+impl Mutation {
     fn apply(&self, bytes: &mut Vec<u8>) {
         if bytes.is_empty() {
             return;
@@ -97,21 +96,21 @@ impl Change {
                 let part = bytes[range.clone()].to_vec();
                 bytes.splice(range.end..range.end, part);
             }
-            Self::CutOff(at) => bytes.truncate(place(at)),
+            Self::Truncate(at) => bytes.truncate(place(at)),
         }
     }
 }
 
-/// Valid encodings, some of them whole, some continued as another one, most of them changed in a few places.
+/// Valid encodings: some unchanged, some spliced with another one, most mutated in a few places.
 pub fn damage(valid: impl Strategy<Value = Vec<u8>> + 'static) -> impl Strategy<Value = Vec<u8>> {
     let valid = valid.boxed();
-    let crossed =
+    let spliced =
         (valid.clone(), valid.clone(), any::<Index>(), any::<Index>()).prop_map(|(a, b, end, start)| {
             let (end, start) = (end.index(a.len() + 1), start.index(b.len() + 1));
             [&a[..end], &b[start..]].concat()
         });
-    (prop_oneof![4 => valid, 1 => crossed], vec(change(), 0..5)).prop_map(|(mut bytes, changes)| {
-        changes.iter().for_each(|change| change.apply(&mut bytes));
+    (prop_oneof![4 => valid, 1 => spliced], vec(mutation(), 0..5)).prop_map(|(mut bytes, mutations)| {
+        mutations.iter().for_each(|mutation| mutation.apply(&mut bytes));
         bytes
     })
 }
@@ -123,24 +122,24 @@ mod tests {
     use super::*;
 
     /// Reads a count and then that many bytes, and trusts the count.
-    fn gullible(bytes: &[u8]) {
+    fn unchecked_decoder(bytes: &[u8]) {
         let Some((count, rest)) = bytes.split_first() else { return };
-        assert!(rest.len() >= usize::from(*count), "a count that is too great");
+        assert!(rest.len() >= usize::from(*count), "the count is too large");
     }
 
     #[test]
-    fn finds_what_is_wrong_and_keeps_it() {
+    fn failing_inputs_are_found_and_saved() {
         let folder = std::env::temp_dir().join(format!("rivermark-fuzz-{}", std::process::id()));
         let corpus = folder.to_str().expect("a name in UTF-8");
         let valid = || vec(any::<u8>(), 0..20).prop_map(|bytes| [vec![bytes.len() as u8], bytes].concat());
         let decode = |decode: fn(&[u8])| catch_unwind(|| crate::decoder(corpus, valid(), decode)).is_ok();
         assert!(decode(|bytes| drop(bytes.to_vec())));
         assert!(!folder.exists());
-        assert!(!decode(gullible));
-        let kept: Vec<_> = std::fs::read_dir(&folder).expect("a find").collect();
+        assert!(!decode(unchecked_decoder));
+        let kept: Vec<_> = std::fs::read_dir(&folder).expect("a saved input").collect();
         assert_eq!(kept.len(), 1);
         let greedy = |_: &[u8]| drop(std::hint::black_box(vec![0u8; 64 << 20]));
         assert!(!decode(greedy), "out of proportion");
-        std::fs::remove_dir_all(&folder).expect("the folder is there");
+        std::fs::remove_dir_all(&folder).expect("the directory exists");
     }
 }

@@ -1,10 +1,9 @@
-//! Tests decoders: whatever the bytes, a decoder must neither panic nor use memory out of proportion to its
-//! input.
+//! A mutation fuzzer for decoders: whatever the bytes, a decoder must neither panic nor use memory out of proportion to
+//! its input. Start reading at [`decoder`].
 //!
-//! Random bytes hardly ever get past a decoder's first check. So a test supplies valid encodings, and
-//! [`decoder`] damages them in the ways that matter: numbers become huge, lists end early, parts are
-//! repeated, one encoding continues as another. Where there is a checksum, the test recomputes it over the
-//! damaged bytes before they are decoded.
+//! Random bytes hardly ever get past a decoder's first check. So a test supplies valid encodings, and [`decoder`]
+//! mutates them in the ways that matter: numbers become huge, lists end early, parts are repeated, two encodings are
+//! spliced. Where there is a checksum, the test recomputes it over the mutated bytes before they are decoded.
 //!
 //! Every input that ever broke a decoder stays in the `corpus` folder of its crate and is tried first.
 //! docs/testing.md explains how to look for more.
@@ -24,22 +23,22 @@ use damage::damage;
 /// Memory that a decoder may hold for each byte of its input: a tag of one byte may become a command.
 const MEMORY_PER_BYTE_MAX: u64 = 1024;
 /// Memory that a decoder may hold for any input.
-const MEMORY_ALWAYS: u64 = 256 * 1024;
-/// Inputs between two looks at the clock.
+const MEMORY_BASE: u64 = 256 * 1024;
+/// The number of inputs between two checks of the deadline.
 const ROUND_INPUTS: u32 = 512;
 
-/// Lets `decode` read the inputs kept in the folder, then valid encodings and damaged ones. `FUZZ_SEED`
-/// chooses them, and there is one round, or as many as fit into `FUZZ_SECONDS`. `decode` should panic if it
-/// reads something that it would then write differently.
+/// Runs `decode` on the inputs in the corpus directory, then on valid and mutated encodings. `FUZZ_SEED` chooses them,
+/// and there is one round, or as many as fit into `FUZZ_SECONDS`. `decode` should panic if a decoded value does not
+/// round-trip.
 ///
 /// # Panics
-/// If `decode` panics or uses too much memory. The input, made as short as possible, is then in the folder.
+/// If `decode` panics or uses too much memory. The minimised input is then saved in the corpus directory.
 pub fn decoder(corpus: &str, valid: impl Strategy<Value = Vec<u8>> + 'static, decode: impl Fn(&[u8])) {
     let corpus = Path::new(corpus);
-    for path in kept(corpus) {
+    for path in corpus_files(corpus) {
         let bytes = fs::read(&path).expect("a listed file is readable");
         eprintln!("{}", path.display());
-        bounded(&bytes, &decode);
+        decode_with_memory_limit(&bytes, &decode);
     }
     let inputs = damage(valid);
     let seed = number("FUZZ_SEED", 1);
@@ -47,7 +46,7 @@ pub fn decoder(corpus: &str, valid: impl Strategy<Value = Vec<u8>> + 'static, de
     let mut rounds = 0;
     while rounds == 0 || Instant::now() < until {
         if let Err(error) = runner(seed, rounds).run(&inputs, |bytes| {
-            bounded(&bytes, &decode);
+            decode_with_memory_limit(&bytes, &decode);
             Ok(())
         }) {
             fail(corpus, error);
@@ -57,9 +56,9 @@ pub fn decoder(corpus: &str, valid: impl Strategy<Value = Vec<u8>> + 'static, de
     println!("{}: {} inputs", corpus.display(), rounds * u64::from(ROUND_INPUTS));
 }
 
-fn kept(corpus: &Path) -> Vec<PathBuf> {
+fn corpus_files(corpus: &Path) -> Vec<PathBuf> {
     let files = fs::read_dir(corpus).into_iter().flatten();
-    let mut paths: Vec<PathBuf> = files.map(|file| file.expect("a readable folder").path()).collect();
+    let mut paths: Vec<PathBuf> = files.map(|file| file.expect("a readable directory").path()).collect();
     paths.sort();
     paths
 }
@@ -76,16 +75,16 @@ fn runner(seed: u64, round: u64) -> TestRunner {
     TestRunner::new_with_rng(config, TestRng::from_seed(RngAlgorithm::ChaCha, &bytes))
 }
 
-fn bounded(bytes: &[u8], decode: impl Fn(&[u8])) {
+fn decode_with_memory_limit(bytes: &[u8], decode: impl Fn(&[u8])) {
     let mut outcome = Ok(());
     let attempt = || outcome = catch_unwind(AssertUnwindSafe(|| decode(bytes)));
     // The measurement has to finish even if the decoder panics.
-    let held = allocation_counter::measure(attempt).bytes_max;
+    let peak = allocation_counter::measure(attempt).bytes_max;
     if let Err(panic) = outcome {
         resume_unwind(panic);
     }
-    let allowed = MEMORY_ALWAYS + MEMORY_PER_BYTE_MAX * bytes.len() as u64;
-    assert!(held <= allowed, "{} bytes of input take {held} bytes of memory", bytes.len());
+    let allowed = MEMORY_BASE + MEMORY_PER_BYTE_MAX * bytes.len() as u64;
+    assert!(peak <= allowed, "{} bytes of input take {peak} bytes of memory", bytes.len());
 }
 
 fn fail(corpus: &Path, error: TestError<Vec<u8>>) -> ! {
@@ -95,5 +94,5 @@ fn fail(corpus: &Path, error: TestError<Vec<u8>>) -> ! {
     });
     let path = corpus.join(format!("{name:016x}"));
     let written = fs::create_dir_all(corpus).and_then(|()| fs::write(&path, &bytes));
-    panic!("{reason}\ninput \"{}\"\nkept as {}: {written:?}", bytes.escape_ascii(), path.display());
+    panic!("{reason}\ninput \"{}\"\nsaved as {}: {written:?}", bytes.escape_ascii(), path.display());
 }

@@ -1,4 +1,4 @@
-//! An operation with its beginning and its end.
+//! An operation with its invocation and its completion.
 
 use std::fmt;
 
@@ -52,7 +52,7 @@ impl Call {
         }
     }
 
-    /// The time by which it has taken effect: that of its reply, or the end of time if it has none.
+    /// The time by which it has taken effect: that of its reply, or `u64::MAX` if it has none.
     pub fn effective_by_ns(&self) -> u64 {
         match &self.end {
             End::Ok { ended_ns, .. } | End::Fail { ended_ns, .. } => *ended_ns,

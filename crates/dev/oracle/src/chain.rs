@@ -15,7 +15,7 @@ use crate::evidence::StreamEvidence;
 pub(crate) struct Link<'a> {
     pub(crate) id: EntryId,
     pub(crate) payload: &'a str,
-    /// The calls that may have added it. There are several only if it was retried under one idempotence.
+    /// The calls that may have added it. There are several only if it was retried under one idempotence key.
     pub(crate) writers: Vec<&'a Call>,
 }
 

@@ -87,7 +87,7 @@ pub fn check(history: &History, observation: Option<&Observation>) -> Result<Rep
     }
     for stream in evidence.streams() {
         for group in stream.groups().1 {
-            let why = "all its promises, because it may have been destroyed";
+            let why = "not checked, because it may have been destroyed";
             found.undecided.push(format!("group {group:?} of stream {:?}: {why}", stream.key));
         }
     }
@@ -127,7 +127,7 @@ impl Counts {
             counts.acknowledged += stream.adds().filter(|(call, _)| call.reply().is_some()).count();
             for group in stream.groups().0 {
                 counts.groups += 1;
-                counts.delivered += group.handed().len();
+                counts.delivered += group.delivered().len();
                 counts.acks += group.acks().count();
             }
         }

@@ -1,4 +1,4 @@
-//! A history and the observation at its end, arranged by stream and by group.
+//! A history and the final observation, arranged by stream and by group.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ pub struct StreamEvidence<'a> {
 
 #[derive(Clone, Debug)]
 pub struct GroupEvidence<'a> {
-    /// With all calls.
+    /// The group's stream, with all its calls.
     pub stream: &'a StreamEvidence<'a>,
     pub group: &'a str,
     /// The calls that name the group and were not refused, in the order in which they began.
@@ -41,13 +41,13 @@ pub struct GroupEvidence<'a> {
 pub struct Sighting<'a> {
     pub id: EntryId,
     pub payload: &'a str,
-    /// The call whose reply showed them; none for the observation at the end.
+    /// The call whose reply showed them; none for the final observation.
     pub call: Option<&'a Call>,
 }
 
 /// How an entry reached a consumer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Handing {
+pub enum DeliveryKind {
     /// XREADGROUP with `>`.
     New(Acknowledgement),
     /// XREADGROUP of the consumer's own pending entries.
@@ -58,13 +58,13 @@ pub enum Handing {
 
 /// An entry delivered to a consumer in a reply.
 #[derive(Clone, Copy, Debug)]
-pub struct Handed<'a> {
+pub struct DeliveryRecord<'a> {
     /// The call that got the reply.
     pub call: &'a Call,
     /// The entry's id, and its payload if the reply had it.
     pub delivery: &'a Delivery,
     pub consumer: &'a str,
-    pub handing: Handing,
+    pub kind: DeliveryKind,
 }
 
 impl<'a> Evidence<'a> {
@@ -166,24 +166,29 @@ impl<'a> StreamEvidence<'a> {
 
 impl<'a> GroupEvidence<'a> {
     /// Every entry delivered to a consumer, in the order in which the calls began.
-    pub fn handed(&self) -> Vec<Handed<'a>> {
-        let mut handed = Vec::new();
+    pub fn delivered(&self) -> Vec<DeliveryRecord<'a>> {
+        let mut delivered = Vec::new();
         for call in &self.calls {
-            let (consumer, handing) = match &call.operation {
+            let (consumer, kind) = match &call.operation {
                 Operation::Xreadgroup { consumer, from: GroupFrom::New, acknowledgement, .. } => {
-                    (consumer, Handing::New(*acknowledgement))
+                    (consumer, DeliveryKind::New(*acknowledgement))
                 }
-                Operation::Xreadgroup { consumer, .. } => (consumer, Handing::History),
+                Operation::Xreadgroup { consumer, .. } => (consumer, DeliveryKind::History),
                 Operation::Xclaim { consumer, form, .. } | Operation::Xautoclaim { consumer, form, .. } => {
-                    (consumer, Handing::Claim(*form))
+                    (consumer, DeliveryKind::Claim(*form))
                 }
                 _ => continue,
             };
             if let Some(Reply::Deliveries { entries } | Reply::Claimed { entries, .. }) = call.reply() {
-                handed.extend(entries.iter().map(|delivery| Handed { call, delivery, consumer, handing }));
+                delivered.extend(entries.iter().map(|delivery| DeliveryRecord {
+                    call,
+                    delivery,
+                    consumer,
+                    kind,
+                }));
             }
         }
-        handed
+        delivered
     }
 
     /// The calls of XGROUP SETID.

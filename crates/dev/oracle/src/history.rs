@@ -1,4 +1,4 @@
-//! What clients did and saw, as JSON lines: one event per line, in the order of a single clock.
+//! The clients' operations and their results, as JSON lines: one event per line, ordered by a single clock.
 //!
 //! ```text
 //! {"time_ns":10,"process":1,"event":"invoke","operation":{"command":"xadd","key":"s","payload":"a"}}
@@ -64,7 +64,7 @@ pub enum HistoryError {
     Idle { event: usize, process: u64 },
     #[error("event {event}: process {process} acts after an unknown outcome")]
     Retired { event: usize, process: u64 },
-    #[error("event {event}: the reply does not fit the operation")]
+    #[error("event {event}: the reply does not match the operation")]
     ReplyMismatch { event: usize },
     #[error("event {event}: payload {payload:?} of stream {key:?} was already used")]
     PayloadReused { event: usize, key: String, payload: String },
@@ -127,7 +127,7 @@ pub fn write_event(mut writer: impl Write, event: &Event) -> std::io::Result<()>
 
 /// What a process is doing.
 #[derive(Clone, Copy)]
-enum Standing {
+enum ProcessState {
     Idle,
     /// The index of its outstanding operation among the calls.
     Busy(usize),
@@ -137,29 +137,29 @@ enum Standing {
 #[derive(Default)]
 struct Pairing {
     calls: Vec<Call>,
-    processes: BTreeMap<u64, Standing>,
+    processes: BTreeMap<u64, ProcessState>,
     payloads: BTreeMap<(String, String), Option<Idempotence>>,
 }
 
 impl Pairing {
     fn take(&mut self, index: usize, event: &Event) -> Result<(), HistoryError> {
         let process = event.process;
-        let standing = self.processes.get(&process).copied().unwrap_or(Standing::Idle);
-        let call = match (standing, &event.kind) {
-            (Standing::Retired, _) => return Err(HistoryError::Retired { event: index, process }),
-            (Standing::Busy(_), EventKind::Invoke { .. }) => {
+        let state = self.processes.get(&process).copied().unwrap_or(ProcessState::Idle);
+        let call = match (state, &event.kind) {
+            (ProcessState::Retired, _) => return Err(HistoryError::Retired { event: index, process }),
+            (ProcessState::Busy(_), EventKind::Invoke { .. }) => {
                 return Err(HistoryError::Busy { event: index, process });
             }
-            (Standing::Idle, EventKind::Invoke { operation }) => {
+            (ProcessState::Idle, EventKind::Invoke { operation }) => {
                 self.note_payload(index, operation)?;
-                self.processes.insert(process, Standing::Busy(self.calls.len()));
+                self.processes.insert(process, ProcessState::Busy(self.calls.len()));
                 self.calls.push(Call::open(index, process, event.time_ns, operation.clone()));
                 return Ok(());
             }
-            (Standing::Idle, _) => return Err(HistoryError::Idle { event: index, process }),
-            (Standing::Busy(call), _) => &mut self.calls[call],
+            (ProcessState::Idle, _) => return Err(HistoryError::Idle { event: index, process }),
+            (ProcessState::Busy(call), _) => &mut self.calls[call],
         };
-        let mut next = Standing::Idle;
+        let mut next = ProcessState::Idle;
         match &event.kind {
             EventKind::Ok { reply } if !call.operation.accepts(reply) => {
                 return Err(HistoryError::ReplyMismatch { event: index });
@@ -172,7 +172,7 @@ impl Pairing {
             }
             EventKind::Unknown { .. } => {
                 call.end = End::Unknown { noticed_ns: event.time_ns };
-                next = Standing::Retired;
+                next = ProcessState::Retired;
             }
             EventKind::Joined { transaction } => {
                 call.transaction = Some(*transaction);
@@ -188,7 +188,7 @@ impl Pairing {
         Ok(())
     }
 
-    /// A payload belongs to one entry, so it may be sent twice only under the same idempotence.
+    /// A payload belongs to one entry, so it may be sent twice only under the same idempotence key.
     fn note_payload(&mut self, index: usize, operation: &Operation) -> Result<(), HistoryError> {
         let Operation::Xadd { key, payload, idempotence, .. } = operation else { return Ok(()) };
         let name = (key.clone(), payload.clone());

@@ -1,4 +1,5 @@
-//! Histories, a naive model of the broker, and one checker per promise.
+//! The consistency checker: histories, a reference model of the broker, and one check per invariant. Start reading at
+//! [`checker::check`].
 //!
 //! A test drives a cluster, records what each client sent and received ([`history`]), reads the state at the
 //! end ([`observation`]), and asks [`checker::check`] whether the promises were kept. Simulation and chaos
@@ -28,7 +29,7 @@ mod violation;
 
 pub use call::{Call, End};
 pub use checker::{Report, Verdict, check};
-pub use evidence::{Evidence, GroupEvidence, Handed, Handing, Sighting, StreamEvidence};
+pub use evidence::{DeliveryKind, DeliveryRecord, Evidence, GroupEvidence, Sighting, StreamEvidence};
 pub use history::{Event, EventKind, History, HistoryError};
 pub use observation::Observation;
 pub use operation::{Operation, Reply};

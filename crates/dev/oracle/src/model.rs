@@ -1,4 +1,4 @@
-//! A broker so plain that it can be checked by reading: one thread, no storage, no cluster.
+//! A reference model of the broker, simple enough to verify by reading: one thread, no storage, no cluster.
 //!
 //! It gives the replies to a sequence of operations. Checkers that search for an order of concurrent
 //! operations, and tests that generate correct histories, use it as their reference. It covers what

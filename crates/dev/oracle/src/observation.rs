@@ -8,10 +8,10 @@ use serde::{Deserialize, Serialize};
 use crate::id_text;
 use crate::operation::Entry;
 
-/// The state at the end, read through the product after the history's last event.
+/// The final state, read through the product after the history's last event.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Observation {
-    /// Streams that were read as a whole. The end of a stream that is missing here is not checked.
+    /// Streams that were read in full. The final state of a stream that is missing here is not checked.
     pub streams: BTreeMap<String, FinalStream>,
     /// The digests of replicas, all taken after the last write was applied everywhere.
     #[serde(default)]

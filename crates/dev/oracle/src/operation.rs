@@ -15,10 +15,10 @@ use crate::id_text;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Entry {
-    /// Given by the server.
+    /// Assigned by the server.
     #[serde(with = "id_text")]
     pub id: EntryId,
-    /// The token, given by the producer.
+    /// The token, chosen by the producer.
     pub payload: String,
 }
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::call::Call;
 
-/// The promises. Each has its own file in `invariants/`, except the last five, which `keyspace/` decides together.
+/// The invariants. Each has its own file in `invariants/`, except the last five, which `keyspace/` decides together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Invariant {
@@ -28,12 +28,12 @@ pub enum Invariant {
     WholeTransactions,
     LinearizableKeys,
     PipelineOrder,
-    RefusedMeansUntouched,
+    RefusedHasNoEffect,
     TransactionOrder,
     WatchExact,
 }
 
-/// A broken promise.
+/// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Violation {
     pub invariant: Invariant,
@@ -60,7 +60,7 @@ impl fmt::Display for Violation {
 /// The result of one check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Findings {
-    /// Broken promises. Each is certain: no order of the recorded operations explains what was seen.
+    /// Each violation is certain: no order of the recorded operations explains what was seen.
     pub violations: Vec<Violation>,
     /// What could not be decided, and why.
     pub undecided: Vec<String>,

@@ -1,4 +1,4 @@
-//! `cargo xtask bench` measures Rivermark beside its peers, in one run and on new data.
+//! `cargo xtask bench` measures Rivermark against comparable servers (peers), in one run and on fresh data.
 //!
 //! The Redis peers are a server that syncs every write (`redis-1-disk`), and one with two replicas that do so
 //! too, where each pipeline ends with WAIT 1 (`redis-2-disks`). The NATS peers are JetStream on one node that
@@ -66,14 +66,14 @@ struct Peers {
 
 /// Builds Rivermark, starts all servers, measures them and stops them.
 pub fn run(arguments: &BenchArguments) -> Result<()> {
-    // Builds differ in speed by up to a third, so a figure is worth little unless its build is known.
-    let (binary, which) = match &arguments.binary {
+    // Builds differ in speed by up to a third, so a result means little unless its build is known.
+    let (binary, build_kind) = match &arguments.binary {
         Some(binary) => (binary.clone(), "as given"),
         None => (build(Profile::Release, "rivermark")?, "a release build; shipped builds are faster"),
     };
-    let speak_resp = arguments.against.iter().all(|peer| matches!(peer, Peer::Redis | Peer::Skeleton));
-    let generator = if speak_resp { binary.clone() } else { build_example("peers", &["--all-features"])? };
-    println!("measuring {}, {which}", binary.display());
+    let all_use_resp = arguments.against.iter().all(|peer| matches!(peer, Peer::Redis | Peer::Skeleton));
+    let generator = if all_use_resp { binary.clone() } else { build_example("peers", &["--all-features"])? };
+    println!("measuring {}, {build_kind}", binary.display());
     let data = target_directory().join("bench-data");
     remove_folder(&data)?;
     let mut peers = Peers::default();
@@ -101,7 +101,7 @@ pub fn run(arguments: &BenchArguments) -> Result<()> {
     let output =
         load.stdout(if arguments.chart.is_some() { Stdio::piped() } else { Stdio::inherit() }).output()?;
     if !output.status.success() {
-        bail!("the measurement failed");
+        bail!("`rivermark bench` failed");
     }
     let table = String::from_utf8(output.stdout)?;
     print!("{table}");
@@ -112,7 +112,7 @@ fn build_example(name: &str, flags: &[&str]) -> Result<PathBuf> {
     let mut command = cargo(&root());
     command.args(["build", "--release", "-p", "rivermark-bench", "--example", name]).args(flags);
     if !command.status()?.success() {
-        bail!("the example {name} cannot be built");
+        bail!("cannot build the example {name}");
     }
     Ok(built(Profile::Release, &format!("examples/{name}")))
 }

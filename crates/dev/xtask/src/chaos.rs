@@ -1,15 +1,15 @@
-//! `cargo xtask chaos` injects faults into real processes under load, and the oracle judges the result.
+//! `cargo xtask chaos` injects faults into real processes under load, and checks the history with the oracle.
 
 use std::process::Command;
 
 use anyhow::{Result, bail};
 use clap::Args;
 
-use crate::image::{self, ImageArguments, ImageProfile, compose_is_there, engine_is_there};
+use crate::image::{self, ImageArguments, ImageProfile, has_compose, has_container_engine};
 use crate::prerequisites::{ensure_debian_package, ensure_debian_program, succeeds};
 use crate::workspace::{Profile, build, built, target_directory};
 
-/// Named apart from any image that the user may have built.
+/// Differs from the name of any image that the user may have built.
 const IMAGE: &str = "rivermark-chaos";
 
 #[derive(Args)]
@@ -25,27 +25,28 @@ pub struct ChaosArguments {
     processes: bool,
 }
 
-/// Builds what is to be tested and runs the rig: on containers if there is an engine and this process may
+/// Builds the server and runs the chaos test: on containers if there is an engine and this process may
 /// mount file systems, otherwise on local processes.
 ///
 /// # Errors
 /// If a build fails, or the run found a violation or was inconclusive.
 pub fn run(arguments: &ChaosArguments) -> Result<()> {
-    let mut rig = Command::new(build(Profile::Dev, "rivermark-chaos")?);
-    rig.arg("--out")
+    let mut runner = Command::new(build(Profile::Dev, "rivermark-chaos")?);
+    runner
+        .arg("--out")
         .arg(target_directory().join("chaos"))
         .args(["--minutes", &arguments.minutes.to_string()]);
     if let Some(seed) = arguments.seed {
-        rig.args(["--seed", &seed.to_string()]);
+        runner.args(["--seed", &seed.to_string()]);
     }
     if arguments.processes || !containers_can_be_tested() {
-        rig.env("RIVERMARK_BIN", built(Profile::Dev, "rivermark"));
+        runner.env("RIVERMARK_BIN", built(Profile::Dev, "rivermark"));
     } else {
         image::run(&ImageArguments { tag: IMAGE.to_owned(), profile: ImageProfile::Dev, binary: None })?;
-        rig.args(["--image", IMAGE]);
+        runner.args(["--image", IMAGE]);
     }
-    if !rig.status()?.success() {
-        bail!("the run did not pass");
+    if !runner.status()?.success() {
+        bail!("the chaos run failed");
     }
     Ok(())
 }
@@ -57,13 +58,13 @@ fn containers_can_be_tested() -> bool {
     let missing = match tools {
         Err(reason) => Some(reason),
         Ok(()) if !is_root => Some("mounting file systems and filtering packets need root".to_owned()),
-        Ok(()) if !engine_is_there() || !compose_is_there() => {
+        Ok(()) if !has_container_engine() || !has_compose() => {
             Some("there is no container engine with docker-compose".to_owned())
         }
         Ok(()) => None,
     };
     if let Some(reason) = &missing {
-        println!("testing local processes, as {reason}");
+        println!("testing local processes instead of containers: {reason}");
     }
     missing.is_none()
 }

@@ -23,7 +23,7 @@ const COMPILER_VARIABLE: &str = "RIVERMARK_XTASK_COMPILER";
 
 /// If cargo called this program in place of the compiler, becomes the compiler. Returns only if it was not
 /// called that way, or if that fails.
-pub fn stand_in_for_compiler() -> Result<()> {
+pub fn wrap_compiler() -> Result<()> {
     let Some(compiler) = std::env::var_os(COMPILER_VARIABLE) else { return Ok(()) };
     let arguments = arguments_for(std::env::args_os().skip(1).collect());
     Err(Command::new(&compiler).args(arguments).exec())
@@ -51,16 +51,16 @@ pub struct TestProgram {
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Built {
-    /// In the order of their names.
+pub struct BuildOutput {
+    /// Sorted by name.
     pub tests: Vec<TestProgram>,
-    /// Of the compiler and of its lints.
+    /// The number of compiler and lint warnings.
     pub warnings: usize,
     /// The warnings and errors, as the compiler printed them.
     pub diagnostics: String,
 }
 
-impl Built {
+impl BuildOutput {
     pub fn extend(&mut self, other: Self) {
         self.tests.extend(other.tests);
         self.warnings += other.warnings;
@@ -71,8 +71,8 @@ impl Built {
         self.tests.iter().find(|test| test.name == name)
     }
 
-    /// Takes in a message from cargo, and returns the text in it that is meant for people, if any.
-    fn take(&mut self, message: &Value) -> Option<String> {
+    /// Records a message from cargo, and returns its human-readable diagnostic, if any.
+    fn record(&mut self, message: &Value) -> Option<String> {
         if message["reason"] == "compiler-message" {
             self.warnings += usize::from(message["message"]["level"] == "warning");
             let text = message["message"]["rendered"].as_str()?;
@@ -98,11 +98,11 @@ impl Built {
 ///
 /// # Errors
 /// If something does not compile. The error has the messages of the compiler and of cargo.
-pub fn build_and_lint(folder: &Path, targets: &[&str]) -> Result<Built> {
+pub fn build_and_lint(folder: &Path, targets: &[&str]) -> Result<BuildOutput> {
     let mut command = cargo(folder);
     command.args(["build", "--message-format", "json-diagnostic-rendered-ansi"]).args(targets);
     command.env("RUSTC_WORKSPACE_WRAPPER", std::env::current_exe()?);
-    command.env(COMPILER_VARIABLE, linting_compiler(folder)?);
+    command.env(COMPILER_VARIABLE, clippy_driver(folder)?);
     if std::env::var_os("CI").is_some() {
         // CI never builds on top of this.
         command.env("CARGO_INCREMENTAL", "0");
@@ -111,10 +111,10 @@ pub fn build_and_lint(folder: &Path, targets: &[&str]) -> Result<Built> {
         command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().context("starting cargo")?;
     let stderr = child.stderr.take().expect("stderr is piped");
     let cargo_errors = std::thread::spawn(|| echo_and_keep_errors(stderr));
-    let mut built = Built::default();
+    let mut built = BuildOutput::default();
     for line in BufReader::new(child.stdout.take().expect("stdout is piped")).lines() {
         let message: Value = serde_json::from_str(&line?).context("reading cargo's messages")?;
-        if let Some(text) = built.take(&message) {
+        if let Some(text) = built.record(&message) {
             eprint!("{text}");
         }
     }
@@ -144,7 +144,7 @@ pub fn run_tests(program: &TestProgram) -> Command {
     command
 }
 
-fn linting_compiler(folder: &Path) -> Result<PathBuf> {
+fn clippy_driver(folder: &Path) -> Result<PathBuf> {
     let found = Command::new("rustc").args(["--print", "sysroot"]).current_dir(folder).output()?;
     let compiler = Path::new(String::from_utf8(found.stdout)?.trim()).join("bin/clippy-driver");
     if !compiler.is_file() {
@@ -170,14 +170,14 @@ mod tests {
     }
 
     #[test]
-    fn errors_of_cargo_are_kept_without_its_progress() {
+    fn cargo_errors_are_kept_without_progress_lines() {
         let error = "error: failed to run custom build command\n\nCaused by:\n  no linker\n";
         let stderr = format!("   Compiling thiserror v2.0.0\n{error}");
         assert_eq!(echo_and_keep_errors(stderr.as_bytes()), error);
     }
 
     #[test]
-    fn programs_of_tests_and_warnings_are_found_among_messages() {
+    fn test_programs_and_warnings_are_collected_from_cargo_messages() {
         let artifact = |package: &str, kind: &str, target: &str, is_test: bool| {
             json!({
                 "reason": "compiler-artifact",
@@ -187,17 +187,17 @@ mod tests {
                 "executable": format!("/t/{target}"),
             })
         };
-        let mut built = Built::default();
+        let mut built = BuildOutput::default();
         for message in [
             artifact("stream", "lib", "rivermark_stream", true),
             artifact("stream", "test", "model", true),
             artifact("server", "bin", "rivermark", false),
         ] {
-            assert_eq!(built.take(&message), None);
+            assert_eq!(built.record(&message), None);
         }
         let warning =
             json!({ "reason": "compiler-message", "message": { "level": "warning", "rendered": "unused" } });
-        assert_eq!(built.take(&warning).as_deref(), Some("unused"));
+        assert_eq!(built.record(&warning).as_deref(), Some("unused"));
         assert_eq!((built.warnings, built.diagnostics.as_str()), (1, "unused"));
         let names: Vec<&str> = built.tests.iter().map(|test| test.name.as_str()).collect();
         assert_eq!(names, ["stream", "stream model"]);

@@ -1,5 +1,5 @@
-//! `cargo xtask footprint` measures what a cluster uses: processor time when idle, memory for the entries it
-//! holds, and disk writes for the entries it takes.
+//! `cargo xtask footprint` measures what a cluster uses: CPU time when idle, memory for the entries it
+//! holds, and disk writes for the entries it receives.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -30,9 +30,9 @@ pub struct FootprintArguments {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Footprint {
-    /// Processor time of three idle nodes, with 3 and with 64 shards.
+    /// CPU time of three idle nodes, with 3 and with 64 shards.
     Idle,
-    /// Memory of a node whose entries have one field of 100 bytes, beside redis-server's.
+    /// Memory of a node whose entries have one field of 100 bytes, compared with redis-server.
     Memory,
     /// Bytes written to disk for each byte of payload, with XADD at 50x32.
     Disk,
@@ -41,8 +41,8 @@ enum Footprint {
 const NODES: u16 = 3;
 const PAYLOAD_BYTES: u64 = 100;
 /// Time for leadership to settle.
-const SETTLING: Duration = Duration::from_secs(20);
-const IDLE_FOR: Duration = Duration::from_secs(60);
+const SETTLE_TIME: Duration = Duration::from_secs(20);
+const IDLE_DURATION: Duration = Duration::from_secs(60);
 /// Time until the log reuses segments rather than creating them.
 const DISK_WARM_UP_SECONDS: u32 = 180;
 /// About as long as the interval between two purges of the log.
@@ -66,7 +66,7 @@ pub fn run(arguments: &FootprintArguments) -> Result<()> {
         let (rivermark, redis) = memory(&binary, &data, arguments.entries)?;
         let mib = |bytes: u64| bytes / (1024 * 1024);
         println!(
-            "memory, {} entries of {PAYLOAD_BYTES} bytes: {} MiB a node, {} MiB redis-server: {:.2} times",
+            "memory, {} entries of {PAYLOAD_BYTES} bytes: {} MiB per node, {} MiB redis-server: {:.2} times",
             arguments.entries,
             mib(rivermark),
             mib(redis),
@@ -83,17 +83,17 @@ pub fn run(arguments: &FootprintArguments) -> Result<()> {
 fn idle(binary: &Path, data: &Path, shards: u16) -> Result<f64> {
     remove_folder(data)?;
     let _cluster = start_rivermark(binary, data, NODES, shards)?;
-    std::thread::sleep(SETTLING);
+    std::thread::sleep(SETTLE_TIME);
     let used = || -> Result<f64> {
         let mut seconds = 0.0;
         for port in node_ports() {
-            let told = info(port, "cpu")?;
-            seconds += number::<f64>(&told, "used_cpu_sys")? + number::<f64>(&told, "used_cpu_user")?;
+            let reply = info(port, "cpu")?;
+            seconds += number::<f64>(&reply, "used_cpu_sys")? + number::<f64>(&reply, "used_cpu_user")?;
         }
         Ok(seconds)
     };
     let (before, start) = (used()?, Instant::now());
-    std::thread::sleep(IDLE_FOR);
+    std::thread::sleep(IDLE_DURATION);
     Ok((used()? - before) / start.elapsed().as_secs_f64())
 }
 
@@ -121,14 +121,14 @@ fn disk(binary: &Path, data: &Path) -> Result<f64> {
     remove_folder(data)?;
     let _cluster = start_rivermark(binary, data, NODES, 3)?;
     load(binary, &rivermark_target(NODES), "50x32", DISK_WARM_UP_SECONDS, &[])?;
-    let counted = || -> Result<(u64, u64)> {
+    let counters = || -> Result<(u64, u64)> {
         rustix::fs::sync();
         let entries = node_ports().map(xadds).sum::<Result<u64>>()?;
         Ok((sectors_written(data)? * SECTOR_BYTES, entries * PAYLOAD_BYTES))
     };
-    let (written_before, payload_before) = counted()?;
+    let (written_before, payload_before) = counters()?;
     load(binary, &rivermark_target(NODES), "50x32", DISK_SECONDS, &[])?;
-    let (written, payload) = counted()?;
+    let (written, payload) = counters()?;
     let payload = (payload - payload_before) * u64::from(NODES);
     Ok((written - written_before) as f64 / payload as f64)
 }
@@ -149,17 +149,17 @@ fn node_ports() -> impl Iterator<Item = u16> {
 }
 
 /// The value of a field in the text of an INFO reply.
-fn number<T: std::str::FromStr>(told: &str, name: &str) -> Result<T> {
-    let line = told.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+fn number<T: std::str::FromStr>(reply: &str, name: &str) -> Result<T> {
+    let line = reply.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
     line.and_then(|value| value.trim().parse().ok()).with_context(|| format!("INFO has no {name}"))
 }
 
-/// The seventh figure of the disk's statistics (Documentation/block/stat.rst).
+/// The seventh field of the disk's statistics (Documentation/block/stat.rst).
 fn sectors_written(folder: &Path) -> Result<u64> {
     let device = std::fs::metadata(folder)?.dev();
     let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
     let file = format!("/sys/dev/block/{major}:{minor}/stat");
-    let figures =
-        std::fs::read_to_string(&file).with_context(|| format!("{file}: is the data on a disk?"))?;
-    Ok(figures.split_whitespace().nth(6).context("a disk's statistics have seven figures")?.parse()?)
+    let statistics = std::fs::read_to_string(&file)
+        .with_context(|| format!("cannot read {file}: is the data on a disk?"))?;
+    Ok(statistics.split_whitespace().nth(6).context("a disk's statistics have seven fields")?.parse()?)
 }

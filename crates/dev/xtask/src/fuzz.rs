@@ -38,7 +38,7 @@ pub fn run(arguments: &FuzzArguments) -> Result<()> {
         for program in found.tests.iter().filter(|program| !program.name.starts_with("tests ")) {
             let mut tests = run_tests(program);
             tests.args(["damage", "--nocapture"]);
-            passes(tests.env("FUZZ_SECONDS", seconds.to_string()).env("FUZZ_SEED", &seed))?;
+            run_checked(tests.env("FUZZ_SECONDS", seconds.to_string()).env("FUZZ_SEED", &seed))?;
         }
         return Ok(());
     }
@@ -47,27 +47,27 @@ pub fn run(arguments: &FuzzArguments) -> Result<()> {
     // With a debug build, each conversation takes three times as long.
     let binary = build(Profile::Release, "rivermark")?;
     let found = build_and_lint(&root, &["--workspace", "--test", "compat"])?;
-    let program = found.test("tests compat").context("the test of conversations was not built")?;
+    let program = found.test("tests compat").context("the differential test was not built")?;
     let mut test = run_tests(program);
     test.args(["random_sequences", "--nocapture"])
         .env("RIVERMARK_BIN", binary)
         .env("RIVERMARK_TEST_REDIS", redis);
     test.env("COMPAT_SEQUENCES", arguments.sequences.to_string());
     test.env("COMPAT_FIRST", arguments.first.to_string()).env("COMPAT_SEED", seed);
-    passes(in_memory(&mut test))
+    run_checked(in_memory(&mut test))
 }
 
-fn passes(tests: &mut Command) -> Result<()> {
+fn run_checked(tests: &mut Command) -> Result<()> {
     if !tests.status()?.success() {
         bail!("a test failed");
     }
     Ok(())
 }
 
-/// Room that the logs of a three-node cluster may need, in bytes.
+/// Space that the logs of a three-node cluster may need, in bytes.
 const CLUSTER_BYTES_MAX: u64 = 4 << 30;
 
-/// Lets tests that compare replies keep their clusters' data in memory, if there is room. Otherwise they
+/// Lets tests that compare replies keep their clusters' data in memory, if it fits. Otherwise they
 /// would spend most of their time waiting for the disk, which is not what they test.
 pub fn in_memory(tests: &mut Command) -> &mut Command {
     let folder = Path::new("/dev/shm");

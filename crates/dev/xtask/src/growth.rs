@@ -25,52 +25,52 @@ pub struct GrowthArguments {
     most: u64,
 }
 
-struct Growth {
+struct Dimension {
     name: &'static str,
-    /// What the figures count.
-    of: &'static str,
+    /// What the rates count.
+    unit: &'static str,
     steps: &'static [u64],
     /// Arguments of `rivermark bench`, with `N` for the step. The number of shards is set on the cluster
     /// instead.
     bench: &'static str,
 }
 
-const GROWTHS: &[Growth] = &[
-    Growth { name: "shards", of: "XADD", steps: &[1, 4, 16, 64], bench: "--shape 50x1" },
-    Growth {
+const DIMENSIONS: &[Dimension] = &[
+    Dimension { name: "shards", unit: "XADD", steps: &[1, 4, 16, 64], bench: "--shape 50x1" },
+    Dimension {
         name: "streams",
-        of: "XADD",
+        unit: "XADD",
         steps: &[1, 100, 10_000, 100_000],
         bench: "--shape 50x32 --fill 1 --streams N",
     },
-    Growth { name: "connections", of: "XADD", steps: &[50, 500, 5_000, 10_000], bench: "--shape Nx1" },
-    Growth {
+    Dimension { name: "connections", unit: "XADD", steps: &[50, 500, 5_000, 10_000], bench: "--shape Nx1" },
+    Dimension {
         name: "entries",
-        of: "XADD to one stream",
+        unit: "XADD to one stream",
         steps: &[10_000, 100_000, 1_000_000, 10_000_000],
         bench: "--shape 50x1 --streams 1 --maxlen 100000000 --fill N",
     },
-    Growth {
+    Dimension {
         name: "entries-read",
-        of: "entries read from one stream",
+        unit: "entries read from one stream",
         steps: &[10_000, 100_000, 1_000_000],
         bench: "--shape 16x4 --workload range --streams 1 --maxlen 100000000 --fill N",
     },
-    Growth {
+    Dimension {
         name: "payload-bytes",
-        of: "XADD",
+        unit: "XADD",
         steps: &[1 << 10, 1 << 14, 1 << 17, 1 << 20],
         bench: "--shape 8x1 --maxlen 100 --payload-bytes N",
     },
-    Growth {
+    Dimension {
         name: "groups",
-        of: "XADD to streams with so many groups",
+        unit: "XADD to streams with so many groups",
         steps: &[1, 10, 100, 1_000],
         bench: "--shape 50x1 --groups N",
     },
-    Growth {
+    Dimension {
         name: "pending",
-        of: "entries acked with so many pending",
+        unit: "entries acked with so many pending",
         steps: &[1_000, 10_000, 100_000, 1_000_000],
         bench: "--shape 4x16 --workload group --streams 1 --maxlen 100000000 --pending N",
     },
@@ -82,26 +82,27 @@ pub fn run(arguments: &GrowthArguments) -> Result<()> {
     let folder = root().join("docs/growth");
     std::fs::create_dir_all(&folder)?;
     let mut table =
-        "| what grows | figures are | at size: a second (of the first) |\n|---|---|---|\n".to_owned();
+        "| what grows | measured | size: rate per second (relative to the first) |\n|---|---|---|\n"
+            .to_owned();
     let wanted =
         |name: &str| arguments.only.is_empty() || arguments.only.iter().any(|word| name.contains(word));
-    for growth in GROWTHS.iter().filter(|growth| wanted(growth.name)) {
+    for growth in DIMENSIONS.iter().filter(|growth| wanted(growth.name)) {
         let mut rates = Vec::new();
         for step in growth.steps.iter().filter(|step| **step <= arguments.most) {
             let rate = measure(&binary, growth, *step).with_context(|| format!("{} {step}", growth.name))?;
-            println!("{} {step}: {rate:.0} a second", growth.name);
+            println!("{} {step}: {rate:.0} per second", growth.name);
             rates.push((*step as f64, rate));
         }
         let first = rates.first().map_or(1.0, |(_, rate)| *rate);
         let cells = rates.iter().map(|(step, rate)| format!("{step}: {rate:.0} ({:.2})", rate / first));
-        writeln!(table, "| {} | {} | {} |", growth.name, growth.of, cells.collect::<Vec<_>>().join(", "))?;
+        writeln!(table, "| {} | {} | {} |", growth.name, growth.unit, cells.collect::<Vec<_>>().join(", "))?;
         draw(&folder.join(format!("{}.svg", growth.name)), growth, &rates)?;
     }
     println!("\n{table}");
     Ok(())
 }
 
-fn measure(binary: &Path, growth: &Growth, step: u64) -> Result<f64> {
+fn measure(binary: &Path, growth: &Dimension, step: u64) -> Result<f64> {
     let data = target_directory().join("growth-data");
     remove_folder(&data)?;
     let shards = if growth.name == "shards" { u16::try_from(step)? } else { 3 };
@@ -125,18 +126,21 @@ fn measure(binary: &Path, growth: &Growth, step: u64) -> Result<f64> {
 }
 
 /// Both axes are logarithmic, so that a cost that grows with the logarithm of the size looks nearly flat.
-fn draw(file: &Path, growth: &Growth, rates: &[(f64, f64)]) -> Result<()> {
+fn draw(file: &Path, growth: &Dimension, rates: &[(f64, f64)]) -> Result<()> {
     let (Some(first), Some(last)) = (rates.first(), rates.last()) else { return Ok(()) };
-    let most = rates.iter().map(|(_, rate)| *rate).fold(0.0, f64::max);
-    let least = rates.iter().map(|(_, rate)| *rate).fold(most, f64::min);
+    let rate_max = rates.iter().map(|(_, rate)| *rate).fold(0.0, f64::max);
+    let rate_min = rates.iter().map(|(_, rate)| *rate).fold(rate_max, f64::min);
     let area = SVGBackend::new(file, (640, 360)).into_drawing_area();
     area.fill(&WHITE)?;
     let mut chart = ChartBuilder::on(&area)
-        .caption(format!("{} a second", growth.of), ("sans-serif", 16))
+        .caption(format!("{} a second", growth.unit), ("sans-serif", 16))
         .margin(12)
         .x_label_area_size(40)
         .y_label_area_size(80)
-        .build_cartesian_2d((first.0..last.0 * 1.1).log_scale(), (least / 10.0..most * 2.0).log_scale())?;
+        .build_cartesian_2d(
+            (first.0..last.0 * 1.1).log_scale(),
+            (rate_min / 10.0..rate_max * 2.0).log_scale(),
+        )?;
     chart.configure_mesh().x_desc(growth.name).draw()?;
     chart.draw_series(LineSeries::new(rates.iter().copied(), &BLUE))?;
     chart.draw_series(rates.iter().map(|point| Circle::new(*point, 3, BLUE.filled())))?;

@@ -1,6 +1,6 @@
-//! `cargo xtask build-guided` compiles the program twice, the second time with what was counted while the
-//! first build served a load (profile-guided optimisation). Most of the code that a small command runs is not
-//! in the processor's caches. Once the compiler knows which code that is, it lays it out together.
+//! `cargo xtask build-guided` compiles the program twice, the second time with a profile that the first build recorded
+//! under load (profile-guided optimisation). Most of the code that a small command runs is not in the CPU caches. Once
+//! the compiler knows which code that is, it lays it out contiguously.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -18,7 +18,7 @@ const LOADS: [&str; 3] = [
     "--workload range --shape 16x4 --seconds 2",
 ];
 
-/// Sets aside the code that the load never reached, so that the rest takes fewer pages. By default LLVM would also set aside code
+/// Splits off the code that the load never reached, so that the rest takes fewer pages. By default LLVM would also split off code
 /// that seldom ran, and that is what an idle node runs.
 const SPLIT_FUNCTIONS: &[&str] = if cfg!(target_arch = "x86_64") {
     &["-Cllvm-args=-enable-split-machine-functions", "-Cllvm-args=-mfs-psi-cutoff=0"]
@@ -38,25 +38,25 @@ pub fn run() -> Result<()> {
 /// If a build or the load fails, or the tools that merge profiles are missing and cannot be installed.
 pub fn build() -> Result<PathBuf> {
     let folder = target_directory().join("guided");
-    guide(
+    build_with_profile(
         &folder,
         |flag| build_shipped(&folder, &[&[flag], SPLIT_FUNCTIONS].concat()),
-        |counting| serve_loads(counting, &folder.join("data")),
+        |instrumented| serve_loads(instrumented, &folder.join("data")),
     )
 }
 
-/// Has `compile` build a program that counts, `train` run it, and `compile` build it again with the counts.
-pub fn guide(
+/// Builds an instrumented program with `compile`, runs it with `train`, and builds it again with the recorded profile.
+pub fn build_with_profile(
     folder: &Path,
     compile: impl Fn(&str) -> Result<PathBuf>,
     train: impl Fn(&Path) -> Result<()>,
 ) -> Result<PathBuf> {
     let merger = profile_merger()?;
-    let (counts, profile) = (folder.join("counts"), folder.join("profile"));
-    remove_folder(&counts)?;
-    train(&compile(&format!("-Cprofile-generate={}", counts.display()))?)?;
-    if !Command::new(merger).arg("merge").arg("-o").arg(&profile).arg(&counts).status()?.success() {
-        bail!("the counts cannot be merged");
+    let (raw_profiles, profile) = (folder.join("counts"), folder.join("profile"));
+    remove_folder(&raw_profiles)?;
+    train(&compile(&format!("-Cprofile-generate={}", raw_profiles.display()))?)?;
+    if !Command::new(merger).arg("merge").arg("-o").arg(&profile).arg(&raw_profiles).status()?.success() {
+        bail!("llvm-profdata could not merge the profiles");
     }
     compile(&format!("-Cprofile-use={}", profile.display()))
 }
@@ -72,14 +72,14 @@ pub fn build_as_shipped(package: &str, program: &str, folder: &Path, flags: &[&s
     let mut command = cargo_with_flags(&root(), flags);
     command.args(["build", "--profile", "shipped", "--package", package, "--bin", program]);
     if !command.arg("--target-dir").arg(folder).status()?.success() {
-        bail!("{program} cannot be built with {flags:?}");
+        bail!("cannot build {program} with {flags:?}");
     }
     let mut path = folder.to_owned();
     path.extend(static_target());
     Ok(path.join("shipped").join(program))
 }
 
-/// Runs the loads on a cluster. Its nodes write their counts as they exit.
+/// Runs the loads on a cluster. Its nodes write their profiles as they exit.
 fn serve_loads(program: &Path, data: &Path) -> Result<()> {
     remove_folder(data)?;
     let _cluster = start_rivermark(program, data, 3, 3)?;

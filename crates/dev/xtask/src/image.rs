@@ -36,8 +36,8 @@ pub enum ImageProfile {
 }
 
 pub fn run(arguments: &ImageArguments) -> Result<()> {
-    if !engine_is_there() {
-        bail!("no container engine answers `docker info`");
+    if !has_container_engine() {
+        bail!("no container engine is available: `docker info` failed");
     }
     if static_target().is_none() && arguments.binary.is_none() {
         bail!("the image has no C library, and none can be linked in here: build deploy/Dockerfile instead");
@@ -53,15 +53,15 @@ pub fn run(arguments: &ImageArguments) -> Result<()> {
     Ok(())
 }
 
-pub fn engine_is_there() -> bool {
+pub fn has_container_engine() -> bool {
     succeeds("docker", &["info"])
 }
 
-pub fn compose_is_there() -> bool {
+pub fn has_compose() -> bool {
     has_program("docker-compose")
 }
 
-/// Lays out the image's root folder with the binary in it, and has the engine build the image.
+/// Lays out the image's root folder with the binary in it, and builds the image.
 pub fn build_image(binary: &Path, tag: &str) -> Result<()> {
     let context = target_directory().join("image");
     remove_folder(&context)?;

@@ -16,7 +16,7 @@ use crate::servers::{RIVERMARK_PORT, start_cluster, xadds};
 use crate::workspace::{Profile, build, remove_folder, root, target_directory};
 
 /// Time for leadership to settle.
-const SETTLING: Duration = Duration::from_secs(10);
+const SETTLE_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Args)]
 pub struct InstructionsArguments {
@@ -29,7 +29,7 @@ pub struct InstructionsArguments {
     /// Measure this binary instead of building one.
     #[arg(long)]
     binary: Option<PathBuf>,
-    /// List the files that each XADD passes on the leader instead. This uses the build for tests, and the shape 1x1.
+    /// List the files that each XADD passes through on the leader instead. This uses the build for tests, and the shape 1x1.
     #[arg(long, conflicts_with = "shape")]
     files: bool,
 }
@@ -50,7 +50,7 @@ pub fn run(arguments: &InstructionsArguments) -> Result<()> {
     dev.args(["--tool=callgrind", "--trace-children=yes", "--instr-atstart=no", "--quiet"]);
     dev.arg(format!("--callgrind-out-file={}/%p", folder.display())).arg(&binary).arg("dev");
     let cluster = start_cluster(dev, &folder.join("data"), 3, 1)?;
-    std::thread::sleep(SETTLING);
+    std::thread::sleep(SETTLE_TIME);
     let leader = leader(&binary)?;
     let port = RIVERMARK_PORT + u16::try_from(leader)?;
     let control = |option: &str| -> Result<()> {
@@ -74,17 +74,18 @@ pub fn run(arguments: &InstructionsArguments) -> Result<()> {
     ensure!(load.status.success(), "{}", String::from_utf8_lossy(&load.stderr));
     let commands = xadds(port)? - before;
     control("--dump=load")?;
-    let counted =
+    let profiles =
         cluster.node_pids.iter().map(|pid| std::fs::read_to_string(folder.join(format!("{pid}.1"))));
-    let counted: Vec<String> = counted.collect::<Result<_, _>>().context("reading what callgrind counted")?;
+    let profiles: Vec<String> =
+        profiles.collect::<Result<_, _>>().context("reading what callgrind counted")?;
     if arguments.files {
-        return print_files(&files_called(&counted[leader], commands));
+        return print_files(&files_called(&profiles[leader], commands));
     }
-    print(&counted.iter().map(|profile| costs_by_library(profile)).collect::<Vec<_>>(), leader, commands);
+    print(&profiles.iter().map(|profile| costs_by_library(profile)).collect::<Vec<_>>(), leader, commands);
     Ok(())
 }
 
-/// The files with a function that one place calls at least so often. Functions that were inlined are not seen. A call names its
+/// The files with a function that one call site calls at least `calls_min` times. Functions that were inlined are not seen. A call names its
 /// file only if that differs from the caller's.
 fn files_called(profile: &str, calls_min: u64) -> BTreeSet<&str> {
     let (mut names, mut files) = (BTreeMap::new(), BTreeSet::new());
@@ -112,7 +113,7 @@ fn print_files(files: &BTreeSet<&str>) -> Result<()> {
         println!("{lines:4} {}", name.display());
         (count, total) = (count + 1, total + lines);
     }
-    println!("each XADD passes {count} files, which have {total} lines without their tests");
+    println!("each XADD passes through {count} files, which have {total} lines without their tests");
     Ok(())
 }
 
@@ -125,29 +126,29 @@ fn leader(binary: &Path) -> Result<usize> {
     let status = Command::new(binary)
         .args(["cluster", "status", "--format", "json", "--address", &address])
         .output()
-        .context("asking for the cluster's status")?;
+        .context("fetching the cluster status")?;
     let status: serde_json::Value = serde_json::from_slice(&status.stdout)?;
     let shards = status["shards"].as_array().context("a status has shards")?;
     let leader = shards.iter().find(|shard| shard["id"] != 0).and_then(|shard| shard["leader"].as_u64());
     Ok(usize::try_from(leader.context("no node leads the streams")?)? - 1)
 }
 
-/// Sums up what each function cost by itself. In the Callgrind Format Specification, a name is given once,
+/// Sums the self cost of each function. In the Callgrind Format Specification, a name is given once,
 /// with a number that stands for it from then on, and the line after `calls=` holds the cost of the callee.
 fn costs_by_library(profile: &str) -> Costs {
     let mut names = BTreeMap::new();
     let mut costs = Costs::new();
-    let (mut library, mut is_callees) = (String::new(), false);
+    let (mut library, mut is_callee_cost) = (String::new(), false);
     for line in profile.lines() {
         if let Some(name) = line.strip_prefix("fn=") {
             library = library_of(resolve(&mut names, name));
         } else if let Some(name) = line.strip_prefix("cfn=") {
             resolve(&mut names, name);
         } else if line.starts_with("calls=") {
-            is_callees = true;
+            is_callee_cost = true;
         } else if line.starts_with(|first: char| first.is_ascii_digit() || "+-*".contains(first)) {
             let cost = line.split(' ').nth(1).and_then(|cost| cost.parse::<u64>().ok());
-            if !std::mem::take(&mut is_callees) {
+            if !std::mem::take(&mut is_callee_cost) {
                 *costs.entry(library.clone()).or_default() += cost.unwrap_or(0);
             }
         }
@@ -193,15 +194,15 @@ fn print(costs: &[Costs], leader: usize, commands: u64) {
     let mut rows: Vec<(&String, u64, u64)> = costs[leader]
         .keys()
         .map(|library| {
-            let of_followers: u64 = followers.iter().map(|node| of(*node, library)).sum();
-            (library, of(leader, library), of_followers / followers.len().max(1) as u64)
+            let followers_total: u64 = followers.iter().map(|node| of(*node, library)).sum();
+            (library, of(leader, library), followers_total / followers.len().max(1) as u64)
         })
         .collect();
     rows.sort_by_key(|(_, leader, follower)| std::cmp::Reverse(leader + 2 * follower));
     let total = |node: usize| costs[node].values().sum::<u64>() / commands;
-    println!("instructions an XADD, {commands} counted\n\n| | leader | a follower |\n|---|---|---|");
-    let of_followers: u64 = followers.iter().map(|node| total(*node)).sum();
-    println!("| all | {} | {} |", total(leader), of_followers / followers.len().max(1) as u64);
+    println!("instructions per XADD, {commands} counted\n\n| | leader | a follower |\n|---|---|---|");
+    let followers_total: u64 = followers.iter().map(|node| total(*node)).sum();
+    println!("| all | {} | {} |", total(leader), followers_total / followers.len().max(1) as u64);
     for (library, leader, follower) in rows.iter().filter(|(_, leader, follower)| leader + follower >= 50) {
         println!("| {library} | {leader} | {follower} |");
     }
@@ -212,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn costs_are_those_of_the_functions_themselves() {
+    fn only_self_cost_is_counted() {
         let profile = "fn=(1) rivermark_stream::machine::Machine::apply\n16 20\ncfn=(2) _mi_malloc\n\
                        calls=3 0\n16 900\n+1 5\nfn=(2)\n7 300\n* 4\nfn=(1)\n-2 1\n";
         let expected = [("mimalloc".to_owned(), 304), ("rivermark_stream".to_owned(), 26)];

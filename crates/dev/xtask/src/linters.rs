@@ -1,4 +1,4 @@
-//! The checks of what is not Rust.
+//! Linters for Python files and Prometheus alert rules.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

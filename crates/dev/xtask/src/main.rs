@@ -77,7 +77,7 @@ enum Command {
 }
 
 fn main() -> anyhow::Result<()> {
-    compile::stand_in_for_compiler()?;
+    compile::wrap_compiler()?;
     match Arguments::parse().command {
         Command::Test(arguments) => test::run(&arguments),
         Command::Clients(arguments) => suites::run(&arguments),

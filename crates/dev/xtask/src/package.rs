@@ -14,7 +14,7 @@ use anyhow::{Context, Result, bail};
 use clap::{Args, ValueEnum};
 
 use crate::guided;
-use crate::image::engine_is_there;
+use crate::image::has_container_engine;
 use crate::prerequisites::succeeds;
 use crate::workspace::{remove_folder, root, target_directory};
 
@@ -28,10 +28,10 @@ pub struct PackageArguments {
     /// Use this binary instead of making a guided build; it must be statically linked
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
-    /// Only try the packages: keep none, and leave target/package and the image of this version alone
+    /// Only test the packages: keep none, and leave target/package and the image of this version alone
     #[arg(long)]
     trial: bool,
-    /// Try the Debian package in this root filesystem, made by debootstrap or mmdebstrap with systemd and
+    /// Test the Debian package in this root filesystem, made by debootstrap or mmdebstrap with systemd and
     /// redis-tools. By default, one is made from this machine's own Debian packages
     #[arg(long, value_name = "TAR")]
     debian_root: Option<PathBuf>,
@@ -47,9 +47,9 @@ enum Package {
     Image,
 }
 
-/// What the packages of one run have in common.
-struct Shipment {
-    /// Stripped.
+/// The inputs and directories that all packages of one run share.
+struct Packaging {
+    /// The stripped binary.
     program: PathBuf,
     /// Where packages are laid out before packing.
     staging: PathBuf,
@@ -67,39 +67,38 @@ struct Shipment {
 /// The version of everything in the workspace.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Makes the packages and tries them.
+/// Makes the packages and tests them.
 ///
 /// # Errors
 /// If one cannot be made, or does not work once installed.
 pub fn run(arguments: &PackageArguments) -> Result<()> {
-    if !engine_is_there() {
-        bail!("packages are tried in containers, and no container engine answers `docker info`");
+    if !has_container_engine() {
+        bail!("testing the packages needs a container engine, but `docker info` failed");
     }
     let binary = arguments.binary.clone().map_or_else(guided::build, Ok)?;
-    check_holds_its_libraries(&binary)?;
-    let shipment = Shipment::begin(&binary, arguments.trial)?;
-    let debian = DebianImage::make(arguments.debian_root.as_deref(), &shipment.staging)?;
+    ensure_statically_linked(&binary)?;
+    let packaging = Packaging::begin(&binary, arguments.trial)?;
+    let debian = DebianImage::make(arguments.debian_root.as_deref(), &packaging.staging)?;
     for package in Package::value_variants() {
         if !arguments.only.is_empty() && !arguments.only.contains(package) {
             continue;
         }
         let file = match package {
-            Package::Debian => debian::build(&shipment).and_then(|file| trial::debian(&file, &debian)),
-            Package::Tarball => tarball::build(&shipment).and_then(|file| trial::tarball(&file, &debian)),
-            Package::Image => {
-                image_archive::build(&shipment).and_then(|file| trial::image(&file, &shipment.image, &debian))
-            }
+            Package::Debian => debian::build(&packaging).and_then(|file| trial::debian(&file, &debian)),
+            Package::Tarball => tarball::build(&packaging).and_then(|file| trial::tarball(&file, &debian)),
+            Package::Image => image_archive::build(&packaging)
+                .and_then(|file| trial::image(&file, &packaging.image, &debian)),
         };
-        println!("{}: installed and tried", file.with_context(|| format!("{package:?}"))?.display());
+        println!("{}: installed and tested", file.with_context(|| format!("{package:?}"))?.display());
     }
-    shipment.write_checksums()?;
+    packaging.write_checksums()?;
     if arguments.trial {
-        succeeds("docker", &["rmi", "--force", &shipment.image]);
+        succeeds("docker", &["rmi", "--force", &packaging.image]);
     }
-    remove_folder(&shipment.staging)
+    remove_folder(&packaging.staging)
 }
 
-impl Shipment {
+impl Packaging {
     fn begin(binary: &Path, is_trial: bool) -> Result<Self> {
         let staging = target_directory().join("packaging");
         let (folder, image, effort) = if is_trial {
@@ -129,7 +128,7 @@ impl Shipment {
 }
 
 /// A dynamically linked binary would not start with an older C library, nor in an empty image.
-fn check_holds_its_libraries(binary: &Path) -> Result<()> {
+fn ensure_statically_linked(binary: &Path) -> Result<()> {
     let needed = output_of(Command::new("ldd").arg(binary)).unwrap_or_default();
     if needed.contains("=>") {
         bail!("{} is dynamically linked; `cargo xtask` builds static binaries", binary.display());

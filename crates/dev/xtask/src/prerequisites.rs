@@ -12,7 +12,7 @@ use crate::timeout::succeeds_within;
 /// A download that stalls must not block the run.
 pub const INSTALL_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Whether a program answers `--version`.
+/// Whether a program succeeds with `--version`.
 pub fn has_program(name: &str) -> bool {
     succeeds(name, &["--version"])
 }
@@ -45,12 +45,16 @@ pub fn ensure_debian_program(program: &str, package: &str) -> Result<(), String>
     ensure_debian_package(program, package, || has_program(program))
 }
 
-/// Like [`ensure_debian_program`], for packages that contain no program: `is_there` checks for them.
+/// Like [`ensure_debian_program`], for packages that contain no program: `is_installed` checks for them.
 ///
 /// # Errors
 /// Why the package is missing, as a sentence for the report.
-pub fn ensure_debian_package(name: &str, package: &str, is_there: impl Fn() -> bool) -> Result<(), String> {
-    if is_there() {
+pub fn ensure_debian_package(
+    name: &str,
+    package: &str,
+    is_installed: impl Fn() -> bool,
+) -> Result<(), String> {
+    if is_installed() {
         return Ok(());
     }
     println!("{name} is missing; installing Debian's {package}");
@@ -66,11 +70,11 @@ pub fn ensure_debian_package(name: &str, package: &str, is_there: impl Fn() -> b
     let install = ["install", "-y", "--no-install-recommends", package];
     let installed = apt(&install) || (apt(&["update"]) && apt(&install));
     if !installed {
-        return Err(format!("{name} is not installed and `apt-get install {package}` did not work"));
+        return Err(format!("{name} is not installed and `apt-get install {package}` failed"));
     }
     // Debian starts the service on its default port, but tests start their own servers.
     succeeds("service", &[package, "stop"]);
-    is_there().then_some(()).ok_or_else(|| format!("{package} did not contain {name}"))
+    is_installed().then_some(()).ok_or_else(|| format!("{package} did not contain {name}"))
 }
 
 /// Installs the newest version of a package from conda-forge below `directory`, and returns the program that has its name.
@@ -100,7 +104,7 @@ pub fn ensure_python(environment: &Path, requirements: &Path) -> Result<PathBuf,
     if !python.exists() {
         let made = Command::new("python3").args(["-m", "venv"]).arg(environment).status();
         if !made.is_ok_and(|status| status.success()) {
-            return Err("python3 -m venv did not work".to_owned());
+            return Err("`python3 -m venv` failed".to_owned());
         }
     }
     let mut pip = Command::new(&python);

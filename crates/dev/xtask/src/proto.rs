@@ -9,7 +9,7 @@ pub fn run() -> Result<()> {
     let mut command = cargo(&root());
     command.args(["run", "--quiet", "--manifest-path", "proto/generator/Cargo.toml", "--target-dir"]);
     if !command.arg(target_directory().join("proto")).status()?.success() {
-        bail!("the code was not generated");
+        bail!("the protobuf code generator failed");
     }
     Ok(())
 }

@@ -61,8 +61,8 @@ pub fn start_replicated_redis(folder: &Path, port: u16) -> Result<Vec<Server>> {
         let follow = ["--replicaof", "127.0.0.1", &primary];
         servers.push(start_redis_with(&folder.join(format!("replica-{number}")), port + number, &follow)?);
     }
-    await_true("the replicas of redis-server do not follow", || {
-        info(port, "replication").is_ok_and(|told| told.matches("state=online").count() == 2)
+    wait_until("timed out waiting for the replicas of redis-server", || {
+        info(port, "replication").is_ok_and(|reply| reply.matches("state=online").count() == 2)
     })?;
     Ok(servers)
 }
@@ -79,7 +79,7 @@ fn start_redis_with(folder: &Path, port: u16, more: &[&str]) -> Result<Server> {
         .spawn()
         .context("starting redis-server")?;
     let server = Server { child, node_pids: Vec::new() };
-    await_true("redis-server does not answer", || TcpStream::connect(("127.0.0.1", port)).is_ok())?;
+    wait_until("timed out waiting for redis-server", || TcpStream::connect(("127.0.0.1", port)).is_ok())?;
     Ok(server)
 }
 
@@ -89,7 +89,7 @@ pub fn start_skeleton(program: &Path, folder: &Path, port: u16, flags: &str) -> 
     command.args(["--port", &port.to_string(), "--data-dir"]).arg(folder).args(flags.split(' '));
     let server = Server { child: command.spawn().context("starting a skeleton")?, node_pids: Vec::new() };
     let addresses = [0, 1, 2].map(|node| format!("127.0.0.1:{}", port + node));
-    await_true("a skeleton does not answer", || {
+    wait_until("timed out waiting for a skeleton", || {
         addresses.iter().all(|address| TcpStream::connect(address).is_ok())
     })?;
     Ok((server, addresses.join(",")))
@@ -126,7 +126,7 @@ pub fn start_nats(
         std::fs::write(&file, configuration)?;
         let child = Command::new(program).arg("--config").arg(&file).stderr(Stdio::null()).spawn();
         servers.push(Server { child: child.context("starting nats-server")?, node_pids: Vec::new() });
-        await_true("nats-server does not answer", || {
+        wait_until("timed out waiting for nats-server", || {
             TcpStream::connect(("127.0.0.1", client(node))).is_ok()
         })?;
     }
@@ -143,7 +143,7 @@ pub fn start_rabbitmq(folder: &Path) -> Result<(Vec<Server>, String)> {
         anyhow::Ok(Server { child, node_pids: Vec::new() })
     };
     std::fs::create_dir_all(folder)?;
-    // Left to the nodes, it would become a daemon and outlive them.
+    // If the nodes started epmd, it would become a daemon and outlive them.
     let (mut servers, mut addresses) = (vec![spawn(&mut Command::new("epmd"))?], Vec::new());
     for node in 1..=3 {
         let (port, file) = (RABBITMQ_PORT + 2 * node, folder.join(format!("{node}.conf")));
@@ -162,7 +162,9 @@ pub fn start_rabbitmq(folder: &Path) -> Result<(Vec<Server>, String)> {
             .env("RABBITMQ_ENABLED_PLUGINS_FILE", folder.join("plugins"))
             .envs([("RABBITMQ_MNESIA_BASE", folder), ("RABBITMQ_LOG_BASE", folder)]);
         servers.insert(0, spawn(&mut command)?);
-        await_true("rabbitmq-server does not answer", || TcpStream::connect(("127.0.0.1", port)).is_ok())?;
+        wait_until("timed out waiting for rabbitmq-server", || {
+            TcpStream::connect(("127.0.0.1", port)).is_ok()
+        })?;
         addresses.push(format!("127.0.0.1:{port}"));
     }
     Ok((servers, addresses.join(",")))
@@ -181,23 +183,23 @@ pub enum NatsSync {
 pub fn info(port: u16, section: &str) -> Result<String> {
     let mut connection = TcpStream::connect(("127.0.0.1", port))?;
     connection.write_all(format!("INFO {section}\r\nQUIT\r\n").as_bytes())?;
-    let mut told = String::new();
-    connection.read_to_string(&mut told)?;
-    Ok(told)
+    let mut reply = String::new();
+    connection.read_to_string(&mut reply)?;
+    Ok(reply)
 }
 
 /// How many XADDs a node has answered since it started.
 pub fn xadds(port: u16) -> Result<u64> {
-    let told = info(port, "commandstats")?;
-    let calls = told.split("cmdstat_xadd:calls=").nth(1).and_then(|rest| rest.split(',').next());
+    let reply = info(port, "commandstats")?;
+    let calls = reply.split("cmdstat_xadd:calls=").nth(1).and_then(|rest| rest.split(',').next());
     Ok(calls.map_or(Ok(0), str::parse)?)
 }
 
-fn await_true(otherwise: &'static str, mut is_so: impl FnMut() -> bool) -> Result<()> {
+fn wait_until(timeout_message: &'static str, mut condition: impl FnMut() -> bool) -> Result<()> {
     let deadline = Instant::now() + Duration::from_secs(60);
-    while !is_so() {
+    while !condition() {
         if Instant::now() > deadline {
-            bail!(otherwise);
+            bail!(timeout_message);
         }
         std::thread::sleep(Duration::from_millis(20));
     }
@@ -230,7 +232,7 @@ pub fn start_cluster(mut dev: Command, folder: &Path, nodes: u16, shards: u16) -
     let mut server = Server { child, node_pids: Vec::new() };
     let mut report = String::new();
     BufReader::new(stdout).read_line(&mut report)?;
-    server.node_pids = pids_of(&report).context("the cluster did not get ready")?;
+    server.node_pids = pids_of(&report).context("the cluster did not become ready")?;
     Ok(server)
 }
 

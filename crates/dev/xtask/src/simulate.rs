@@ -6,12 +6,12 @@ use std::process::Command;
 use anyhow::Result;
 use clap::Args;
 
-use crate::guided::{build_as_shipped, guide};
+use crate::guided::{build_as_shipped, build_with_profile};
 use crate::plan::Step;
 use crate::workspace::{Profile, build, built, root, target_directory};
 
 const PROGRAM: &str = "rivermark-simulation";
-/// How many seeds a change must pass: enough for every scene.
+/// How many seeds a change must pass: enough for every scenario.
 const SEEDS: &str = "46";
 /// Each mutant must be found within this many seeds. The search ends at the first seed that finds it.
 const MUTANT_SEEDS: &str = "1000";
@@ -68,12 +68,12 @@ pub fn run(arguments: &SimulateArguments) -> Result<()> {
     match arguments.seed {
         Some(seed) => {
             command.args(["one", "--seed", &seed.to_string()]);
-            command.arg("--out").arg(kept().join(seed.to_string()));
+            command.arg("--out").arg(output_directory().join(seed.to_string()));
             command.args(arguments.log.iter().flat_map(|filter| ["--log", filter]));
         }
         None => {
             command.args(["many", "--seeds", &arguments.seeds.to_string()]);
-            command.args(["--first", &arguments.first.to_string()]).arg("--out").arg(kept());
+            command.args(["--first", &arguments.first.to_string()]).arg("--out").arg(output_directory());
             if let Some(minutes) = arguments.minutes {
                 command.args(["--minutes", &minutes.to_string()]);
             }
@@ -83,7 +83,7 @@ pub fn run(arguments: &SimulateArguments) -> Result<()> {
     std::process::exit(command.status()?.code().unwrap_or(1))
 }
 
-/// The counts of an earlier build are used again: they only fit worse where the code has changed.
+/// Reuses the profile of an earlier build, which is less accurate only where the code has changed.
 fn build_guided() -> Result<PathBuf> {
     let folder = target_directory().join("guided-simulation");
     let compile = |flag: &str| {
@@ -93,9 +93,12 @@ fn build_guided() -> Result<PathBuf> {
     if profile.exists() {
         return compile(&format!("-Cprofile-use={}", profile.display()));
     }
-    guide(&folder, compile, |counting| {
-        // A seed that fails counts as well as any other.
-        Command::new(counting).args(["many", "--seeds", SEEDS, "--out"]).arg(kept()).status()?;
+    build_with_profile(&folder, compile, |instrumented| {
+        // A failing seed is as good for profiling as any other.
+        Command::new(instrumented)
+            .args(["many", "--seeds", SEEDS, "--out"])
+            .arg(output_directory())
+            .status()?;
         Ok(())
     })
 }
@@ -107,13 +110,13 @@ pub fn steps() -> Vec<Step> {
     let step = |name: &str, arguments: &[&str]| {
         let mut command = Command::new("nice");
         command.args(["-n", "19"]).arg(built(Profile::Dev, PROGRAM)).arg("many");
-        command.args(arguments).arg("--out").arg(kept());
+        command.args(arguments).arg("--out").arg(output_directory());
         Step { name: name.to_owned(), command }
     };
     let mut steps = vec![
         step("simulation repeats", &["--twice", "--seeds", "1"]),
         step("simulation", &["--seeds", SEEDS]),
-        step("simulation of found bugs", &["--only", &seeds_that_found_something().join(",")]),
+        step("simulation of found bugs", &["--only", &regression_seeds().join(",")]),
     ];
     steps.extend(MUTANTS.map(|(mutant, first)| {
         let search = ["--mutant", mutant, "--first", first, "--seeds", MUTANT_SEEDS];
@@ -123,12 +126,12 @@ pub fn steps() -> Vec<Step> {
 }
 
 /// Seeds that once found a bug: the names of the files in chaos/seeds.
-fn seeds_that_found_something() -> Vec<String> {
+fn regression_seeds() -> Vec<String> {
     let files = std::fs::read_dir(root().join("chaos/seeds")).into_iter().flatten().flatten();
     let names = files.filter_map(|file| Some(file.path().file_stem()?.to_str()?.to_owned()));
     names.filter(|name| name.parse::<u64>().is_ok()).collect()
 }
 
-fn kept() -> PathBuf {
+fn output_directory() -> PathBuf {
     target_directory().join("simulation")
 }

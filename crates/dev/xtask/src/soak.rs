@@ -46,7 +46,7 @@ pub fn run(arguments: &SoakArguments) -> Result<()> {
     let start = Instant::now();
     while written < arguments.entries {
         let count = PIPELINE.min(arguments.entries - written);
-        write_some(&mut connection, written, count, arguments)?;
+        write_pipeline(&mut connection, written, count, arguments)?;
         written += count;
         if written - reported >= arguments.entries / 20 || written == arguments.entries {
             reported = written;
@@ -61,13 +61,13 @@ pub fn run(arguments: &SoakArguments) -> Result<()> {
             disk_max = disk_max.max(disk.into_iter().max().unwrap_or_default());
         }
     }
-    ensure!(resident_max <= RESIDENT_MIB_MAX, "a node took {resident_max} MiB of memory");
-    ensure!(disk_max <= DISK_MIB_MAX, "a node took {disk_max} MiB of disk");
-    println!("bounded: at most {resident_max} MiB of memory and {disk_max} MiB of disk a node");
+    ensure!(resident_max <= RESIDENT_MIB_MAX, "a node used {resident_max} MiB of memory");
+    ensure!(disk_max <= DISK_MIB_MAX, "a node used {disk_max} MiB of disk");
+    println!("bounded: at most {resident_max} MiB of memory and {disk_max} MiB of disk per node");
     Ok(())
 }
 
-fn write_some(
+fn write_pipeline(
     connection: &mut BufReader<TcpStream>,
     first: u64,
     count: u64,
@@ -91,7 +91,7 @@ fn write_some(
         connection.read_line(&mut line)?;
         let length: usize = match line.strip_prefix('$').map(|text| text.trim().parse()) {
             Some(Ok(length)) => length,
-            _ => bail!("an XADD was answered {line:?}"),
+            _ => bail!("unexpected reply to XADD: {line:?}"),
         };
         let mut id = vec![0; length + 2];
         connection.read_exact(&mut id)?;

@@ -44,7 +44,7 @@ pub fn run(arguments: &ClientsArguments) -> Result<()> {
             .map_err(|reason| anyhow!(reason))?;
         command.args(arguments.libraries.iter().map(|library| format!("--library={library}")));
     }
-    ensure!(command.status()?.success(), "tests of client libraries did not end as expected");
+    ensure!(command.status()?.success(), "the test suites of the client libraries had unexpected results");
     Ok(())
 }
 
@@ -62,7 +62,7 @@ pub fn prepare(binary: &Path) -> Result<Command, String> {
     let python = ensure_python(&target_directory().join("python"), &clients.join("requirements.txt"))?;
     let downloads = downloads();
     let (packages, sources) = (downloads.join("packages"), downloads.join("sources"));
-    // A folder of their own keeps plugins of pytest away from our own tests.
+    // A folder of their own keeps their pytest plugins away from our own tests.
     let install = ["install", "--no-deps", "--target"];
     download(&python, &suites.join("requirements.txt"), &packages, |pip| pip.args(install).arg(&packages))?;
     let fetch = ["download", "--no-deps", "--no-binary", ":all:", "--no-build-isolation", "--dest"];
@@ -82,9 +82,9 @@ fn download(
     folder: &Path,
     task: impl FnOnce(&mut Command) -> &mut Command,
 ) -> Result<(), String> {
-    let failed = |error: std::io::Error| format!("{} cannot be filled: {error}", folder.display());
+    let failed = |error: std::io::Error| format!("cannot download into {}: {error}", folder.display());
     let wanted = std::fs::read(list).map_err(failed)?;
-    // Written last, so that an interrupted download begins anew.
+    // Written last, so that an interrupted download starts over.
     let done = folder.join("list.txt");
     if std::fs::read(&done).is_ok_and(|present| present == wanted) {
         return Ok(());

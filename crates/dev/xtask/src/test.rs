@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use clap::Args;
 
-use crate::compile::{Built, TestProgram, build_and_lint, run_tests};
+use crate::compile::{BuildOutput, TestProgram, build_and_lint, run_tests};
 use crate::fuzz::in_memory;
 use crate::linters::{check_alerts, lint_python, python};
 use crate::plan::{Plan, Step};
@@ -127,7 +127,7 @@ pub fn run(arguments: &TestArguments) -> Result<()> {
     if !builds.is_empty() {
         println!("\n=== build");
         let start = Instant::now();
-        let found = builds.iter().try_fold(Built::default(), |mut all, (folder, targets)| {
+        let found = builds.iter().try_fold(BuildOutput::default(), |mut all, (folder, targets)| {
             all.extend(build_and_lint(folder, targets)?);
             anyhow::Ok(all)
         });
@@ -184,7 +184,7 @@ fn builds(arguments: &TestArguments, root: &Path) -> Vec<(PathBuf, Vec<&'static 
     builds
 }
 
-fn run_programs(arguments: &TestArguments, root: &Path, found: &Built, plan: &Plan) {
+fn run_programs(arguments: &TestArguments, root: &Path, found: &BuildOutput, plan: &Plan) {
     if arguments.wants("clippy") {
         println!("\n=== clippy: {} warnings", found.warnings);
         plan.note("clippy", found.warnings == 0, Duration::ZERO, found.diagnostics.clone());
@@ -217,7 +217,7 @@ fn unit(arguments: &TestArguments, program: &TestProgram) -> Option<Step> {
     arguments.wants(&name).then(|| Step { name, command: run_tests(program) })
 }
 
-fn black_box(arguments: &TestArguments, found: &Built, plan: &Plan) -> Vec<Step> {
+fn black_box(arguments: &TestArguments, found: &BuildOutput, plan: &Plan) -> Vec<Step> {
     let mut steps = Vec::new();
     for BlackBox { step, target, needs_redis } in BLACK_BOX.iter().filter(|tests| arguments.wants(tests.step))
     {
@@ -357,12 +357,12 @@ fn browser(root: &Path) -> Result<Step, String> {
 }
 
 /// Tests the packages and the Compose file with the debug binary.
-fn run_packages(arguments: &TestArguments, found: &Built, plan: &Plan) {
+fn run_packages(arguments: &TestArguments, found: &BuildOutput, plan: &Plan) {
     let compose = found.test("tests compose").filter(|_| arguments.wants("compose"));
     if compose.is_none() && !arguments.wants("packages") {
         return;
     }
-    if !image::engine_is_there() || !image::compose_is_there() {
+    if !image::has_container_engine() || !image::has_compose() {
         plan.skip("packages and compose", "there is no container engine with docker-compose here");
         return;
     }

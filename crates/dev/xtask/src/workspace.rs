@@ -59,11 +59,11 @@ pub fn cargo_with_flags(root: &Path, more: &[&str]) -> Command {
     command.current_dir(root);
     // Cargo describes this package to this program in variables. Build scripts that watch the same variables
     // would run again.
-    let of_this_package = |name: &OsString| {
+    let is_package_variable = |name: &OsString| {
         name.to_str()
             .is_some_and(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_"))
     };
-    std::env::vars_os().map(|(name, _)| name).filter(of_this_package).for_each(|name| {
+    std::env::vars_os().map(|(name, _)| name).filter(is_package_variable).for_each(|name| {
         command.env_remove(name);
     });
     let mut flags = Vec::new();
@@ -91,7 +91,7 @@ pub fn build(profile: Profile, program: &str) -> Result<PathBuf> {
     match profile {
         Profile::Release => {
             if !cargo(&root()).args(["build", "--release", "--bin", "rivermark"]).status()?.success() {
-                bail!("{program} cannot be built");
+                bail!("cannot build {program}");
             }
         }
         // As `cargo xtask test` does: naming a test gives dependencies the same features as there.

@@ -1,4 +1,4 @@
-//! `rivermark cluster status`, `doctor` and `health`: ask a node over HTTP, and print the answer.
+//! `rivermark cluster status`, `doctor` and `health`: query a node over HTTP and print the response.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -9,31 +9,31 @@ use rivermark_config::Config;
 use rivermark_input::{ConnectionArguments, HttpAddress, TlsFiles};
 use rivermark_inspect::words::{duration, utc};
 use rivermark_output::say;
-use rivermark_server::health::checks::judge;
+use rivermark_server::health::checks::check_health;
 use rivermark_server::health::doctor::DoctorReport;
-use rivermark_server::health::status::{ClusterStatus, NodeSelf, RouterStatus};
+use rivermark_server::health::status::{ClusterStatus, LocalNodeInfo, RouterStatus};
 use rivermark_server::health::{Finding, Health};
 use serde::de::DeserializeOwned;
 
 use crate::args::{HealthArguments, ReportFormat, StatusArguments};
 use crate::client::{Client, Endpoint};
 
-/// How long a node may take to answer, unless it examines something.
-pub const ANSWER_MAX: Duration = Duration::from_secs(5);
+/// The timeout for every request except `doctor`.
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Replicas of many gigabytes take a while to read all their data.
-const EXAMINATION_MAX: Duration = Duration::from_secs(300);
+const DOCTOR_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Prints the status of the cluster, and returns its health.
 ///
 /// # Errors
-/// The node cannot be reached, or its answer is invalid.
+/// The node cannot be reached, or its response is invalid.
 pub async fn status(arguments: &StatusArguments) -> anyhow::Result<Health> {
     let client = Client::open(&arguments.connection, endpoint).await?;
-    let (mut status, text): (ClusterStatus, _) = ask(&client, "/v1/status", ANSWER_MAX).await?;
+    let (mut status, text): (ClusterStatus, _) = ask(&client, "/v1/status", RESPONSE_TIMEOUT).await?;
     if status.health == Health::Down && status.findings.is_empty() {
-        // A node of an earlier release does not judge its status.
-        (status.health, status.findings) = judge(&status);
+        // Nodes of earlier releases do not run health checks on their status.
+        (status.health, status.findings) = check_health(&status);
     }
     match arguments.format {
         ReportFormat::Json => say!("{text}"),
@@ -42,16 +42,16 @@ pub async fn status(arguments: &StatusArguments) -> anyhow::Result<Health> {
     Ok(status.health)
 }
 
-/// Lets a node examine the cluster, and returns whether nothing is wrong.
+/// Runs `doctor` on a node, and returns whether the cluster is healthy.
 ///
 /// # Errors
-/// The node cannot be reached, or its answer is invalid.
+/// The node cannot be reached, or its response is invalid.
 pub async fn doctor(arguments: &StatusArguments) -> anyhow::Result<bool> {
     let client = Client::open(&arguments.connection, endpoint).await?;
-    let (report, text): (DoctorReport, _) = ask(&client, "/v1/doctor", EXAMINATION_MAX).await?;
+    let (report, text): (DoctorReport, _) = ask(&client, "/v1/doctor", DOCTOR_TIMEOUT).await?;
     match arguments.format {
         ReportFormat::Json => say!("{text}"),
-        ReportFormat::Table => say!("{}", examination(&report)),
+        ReportFormat::Table => say!("{}", format_doctor_report(&report)),
     }
     Ok(report.is_sound)
 }
@@ -59,20 +59,20 @@ pub async fn doctor(arguments: &StatusArguments) -> anyhow::Result<bool> {
 /// The URL that a node advertises for Redis clients.
 ///
 /// # Errors
-/// The node cannot be reached, or its answer is invalid.
+/// The node cannot be reached, or its response is invalid.
 pub async fn client_url(connection: &ConnectionArguments) -> anyhow::Result<String> {
     let client = Client::open(connection, endpoint).await?;
-    let (NodeSelf { node, .. }, _) = ask(&client, "/v1/node", ANSWER_MAX).await?;
+    let (LocalNodeInfo { node, .. }, _) = ask(&client, "/v1/node", RESPONSE_TIMEOUT).await?;
     Ok(match node.resp_address.as_str() {
         "" => format!("rediss://{}", node.resp_tls_address),
         plain => format!("redis://{plain}"),
     })
 }
 
-/// Asks a node over HTTP for JSON. Returns the value and its text.
+/// Fetches JSON from a node over HTTP. Returns the value and its text.
 ///
 /// # Errors
-/// The node cannot be reached, refuses, or sends an invalid answer.
+/// The node cannot be reached, refuses, or sends an invalid response.
 pub async fn ask<T: DeserializeOwned>(
     client: &Client,
     path: &str,
@@ -80,9 +80,9 @@ pub async fn ask<T: DeserializeOwned>(
 ) -> anyhow::Result<(T, String)> {
     let (code, body) = client.request(path, deadline).await?;
     if !code.is_success() {
-        bail!("{} answered {code}: {}", client.address(), String::from_utf8_lossy(&body));
+        bail!("{} responded with {code}: {}", client.address(), String::from_utf8_lossy(&body));
     }
-    let value = serde_json::from_slice(&body).context("reading the node's answer")?;
+    let value = serde_json::from_slice(&body).context("cannot parse the node's response")?;
     Ok((value, String::from_utf8_lossy(&body).into_owned()))
 }
 
@@ -97,14 +97,14 @@ pub fn endpoint(file: &Path) -> anyhow::Result<Endpoint> {
     if !config.uses_tls() {
         return Ok(Endpoint { address, tls: None });
     }
-    // The certificate is made for the name that the node advertises.
+    // The certificate is issued for the name that the node advertises.
     let advertised = parse(config.advertised().http_address)?;
     let cacert = Some(config.tls_ca_cert_file).filter(|file| !file.as_os_str().is_empty());
     let (cert, key) = (config.port == 0).then_some((config.tls_cert_file, config.tls_key_file)).unzip();
     Ok(Endpoint { address, tls: Some((advertised, TlsFiles { cacert, cert, key })) })
 }
 
-fn examination(report: &DoctorReport) -> String {
+fn format_doctor_report(report: &DoctorReport) -> String {
     let mut replicas = table(["shard", "compared at", "node", "digest"]);
     for shard in &report.shards {
         for (index, replica) in shard.replicas.iter().enumerate() {
@@ -119,19 +119,19 @@ fn examination(report: &DoctorReport) -> String {
     }
     let verdict = if report.is_sound { "sound" } else { "not sound" };
     let mut lines = vec![replicas.to_string()];
-    lines.extend(report.findings.iter().chain(&report.hints).map(told));
+    lines.extend(report.findings.iter().chain(&report.hints).map(format_finding));
     lines.push(verdict.to_owned());
     lines.join("\n")
 }
 
-/// Asks a node whether it is ready, until it is or the time is over.
+/// Polls a node until it is ready or the timeout expires.
 ///
 /// # Errors
 /// The node cannot be reached, or is not ready. The error has its reason.
 pub async fn health(arguments: &HealthArguments) -> anyhow::Result<()> {
     let client = Client::open(&arguments.connection, endpoint).await?;
     let deadline = Instant::now() + Duration::from_secs(arguments.wait_seconds);
-    while let Err(error) = ask_whether_ready(&client).await {
+    while let Err(error) = check_ready(&client).await {
         if Instant::now() >= deadline {
             return Err(error);
         }
@@ -141,8 +141,8 @@ pub async fn health(arguments: &HealthArguments) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn ask_whether_ready(client: &Client) -> anyhow::Result<()> {
-    let (code, body) = client.request("/readyz", ANSWER_MAX).await?;
+async fn check_ready(client: &Client) -> anyhow::Result<()> {
+    let (code, body) = client.request("/readyz", RESPONSE_TIMEOUT).await?;
     if !code.is_success() {
         let reason = String::from_utf8_lossy(&body);
         bail!("{} is not ready: {}", client.address(), reason.trim_start_matches("not ready: ").trim_end());
@@ -157,7 +157,7 @@ fn tables(status: &ClusterStatus) -> String {
             status.cluster_id,
             status.epoch,
             status.health.name(),
-            lasting(status.for_ms)
+            format_age(status.for_ms)
         ),
         nodes(status).to_string(),
         shards(status).to_string(),
@@ -168,16 +168,16 @@ fn tables(status: &ClusterStatus) -> String {
     }));
     let last_backup = status.last_backup_ms.map(|at| format!("{} UTC", utc(at)));
     lines.push(format!("last backup: {}", last_backup.as_deref().unwrap_or("never")));
-    lines.extend(status.findings.iter().map(told));
+    lines.extend(status.findings.iter().map(format_finding));
     lines.join("\n")
 }
 
-fn told(finding: &Finding) -> String {
-    format!("- {}{}: {}", finding.what, lasting(finding.for_ms), finding.advice)
+fn format_finding(finding: &Finding) -> String {
+    format!("- {}{}: {}", finding.what, format_age(finding.for_ms), finding.advice)
 }
 
-/// Empty if the state has just begun, or was not watched.
-fn lasting(for_ms: u64) -> String {
+/// Empty if the state has only just begun, or was not monitored.
+fn format_age(for_ms: u64) -> String {
     if for_ms < 1000 { String::new() } else { format!(", for {}", duration(for_ms)) }
 }
 

@@ -10,7 +10,7 @@ use clap_complete::Shell;
 use rivermark_bench::BenchArguments;
 use rivermark_input::{CONFIG_VARIABLE, ConnectionArguments, duration, path};
 
-use crate::inspect::Look;
+use crate::inspect::Inspect;
 pub use crate::inspect::ReportFormat;
 
 use rivermark_config::logs;
@@ -20,7 +20,7 @@ use self::examples::{
     FORK_EXAMPLES, HEALTH_EXAMPLES, LOST_WRITES_EXAMPLES, MAN_PAGES_EXAMPLES, SECRET_EXAMPLES,
     SERVER_EXAMPLES, STATUS_EXAMPLES,
 };
-use self::settings::GivenSettings;
+use self::settings::SettingFlags;
 
 /// A clustered, replicated stream broker that speaks Redis Streams.
 #[derive(Debug, Parser)]
@@ -33,7 +33,7 @@ pub struct Arguments {
 
 impl Arguments {
     /// Parses the command line of this process, or exits with a message.
-    pub fn of_process() -> Self {
+    pub fn from_env() -> Self {
         let matches = path::expand_arguments(Self::command()).get_matches();
         Self::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
     }
@@ -50,11 +50,11 @@ pub enum Action {
     Server(Box<ServerArguments>),
     /// The commands that show streams and groups.
     #[command(flatten)]
-    Look(Box<Look>),
+    Inspect(Box<Inspect>),
     /// Measure XADD on one or more servers that speak RESP
     #[command(after_help = BENCH_EXAMPLES)]
     Bench(BenchArguments),
-    /// Check a cluster: its nodes, leaders and lags, and whether all replicas have the same data
+    /// Check a cluster: its nodes, leaders and replication lag, and whether all replicas have the same data
     #[command(after_help = DOCTOR_EXAMPLES)]
     Doctor(StatusArguments),
     /// Exit 0 if a node is ready to serve (for container health checks)
@@ -66,9 +66,9 @@ pub enum Action {
         #[command(subcommand)]
         action: ClusterAction,
     },
-    /// Write a backup of a cluster or of a stopped node's folder, or verify one
+    /// Write a backup of a cluster or of a stopped node's data directory, or verify one
     Backup(rivermark_backup::BackupArguments),
-    /// Fill a cluster from a backup
+    /// Restore a backup into a cluster
     Restore(rivermark_backup::RestoreArguments),
     /// Print the XADD commands in a file of dropped log entries, for redis-cli
     #[command(after_help = LOST_WRITES_EXAMPLES)]
@@ -99,13 +99,13 @@ pub enum Action {
     /// Print the completion script for a shell
     #[command(after_help = COMPLETIONS_EXAMPLES)]
     Completions {
-        /// Which shell
+        /// Shell to generate the script for
         shell: Shell,
     },
     /// Write a manual page for each command
     #[command(after_help = MAN_PAGES_EXAMPLES)]
     ManPages {
-        /// Folder to write to; created if it does not exist
+        /// Directory to write to; created if it does not exist
         #[arg(value_name = "DIR")]
         folder: PathBuf,
     },
@@ -114,18 +114,18 @@ pub enum Action {
 /// `rivermark cluster …`.
 #[derive(Debug, Subcommand)]
 pub enum ClusterAction {
-    /// Show nodes, shards, leaders, positions and health
+    /// Show nodes, shards, leaders, log positions and health
     #[command(after_help = STATUS_EXAMPLES)]
     Status(StatusArguments),
-    /// Changes to what each node holds.
+    /// Changes to membership and replica placement.
     #[command(flatten)]
     Operate(OperateArguments),
 }
 
-/// What the subcommands that change a cluster have in common.
+/// Options shared by the subcommands that change a cluster.
 #[derive(Clone, Debug, Args)]
 pub struct OperateTarget {
-    /// How long to wait for the end; the cluster finishes the work in any case
+    /// How long to wait for completion; the cluster finishes the operation in any case
     #[arg(long, value_name = "SECONDS", default_value_t = 3600, value_parser = duration::parse_seconds)]
     pub wait_seconds: u64,
     #[command(flatten)]
@@ -141,71 +141,71 @@ pub enum OperateArguments {
         /// HTTP address or URL of the new node
         #[arg(value_name = "HOST:PORT")]
         node: String,
-        /// Where the cluster is.
+        /// How to connect to the cluster.
         #[command(flatten)]
         target: OperateTarget,
     },
-    /// Move everything off a node, so that it can be stopped or removed
+    /// Move all replicas off a node, so that it can be stopped or removed
     Drain {
-        /// Number of the node
+        /// Id of the node
         #[arg(value_name = "NODE")]
         node: u64,
-        /// Where the cluster is.
+        /// How to connect to the cluster.
         #[command(flatten)]
         target: OperateTarget,
     },
-    /// Let a drained node take work again
+    /// Put a drained node back into service
     Undrain {
-        /// Number of the node
+        /// Id of the node
         #[arg(value_name = "NODE")]
         node: u64,
-        /// Where the cluster is.
+        /// How to connect to the cluster.
         #[command(flatten)]
         target: OperateTarget,
     },
     /// Drain and remove a node; its id is never used again
     RemoveNode {
-        /// Number of the node
+        /// Id of the node
         #[arg(value_name = "NODE")]
         node: u64,
-        /// Where the cluster is.
+        /// How to connect to the cluster.
         #[command(flatten)]
         target: OperateTarget,
     },
-    /// Give everything that a node holds to another, and remove the first; for example after a disk was lost
+    /// Move all replicas of a node to another node and remove the old one, for example after a disk failure
     ReplaceNode {
-        /// Number of the node to remove, which need not run
+        /// Id of the node to remove, which does not have to be running
         #[arg(value_name = "OLD")]
         old: u64,
-        /// Number of the node that takes over; add it to the cluster first
+        /// Id of the node that takes over; add it to the cluster first
         #[arg(value_name = "NEW")]
         new: u64,
-        /// Where the cluster is.
+        /// How to connect to the cluster.
         #[command(flatten)]
         target: OperateTarget,
     },
     /// Spread the replicas evenly over the nodes
     Rebalance {
-        /// Where the cluster is.
+        /// How to connect to the cluster.
         #[command(flatten)]
         target: OperateTarget,
     },
-    /// Make a node lead a shard, now and whenever it can
+    /// Transfer a shard's leadership to a node, and make that node its preferred leader
     TransferLeader {
-        /// Number of the shard
+        /// Id of the shard
         #[arg(value_name = "SHARD")]
         shard: u32,
-        /// Number of the new leader
+        /// Id of the new leader
         #[arg(value_name = "NODE")]
         node: u64,
-        /// Where the cluster is.
+        /// How to connect to the cluster.
         #[command(flatten)]
         target: OperateTarget,
     },
 }
 
 impl OperateArguments {
-    /// Where the cluster is.
+    /// How to connect to the cluster.
     pub fn target(&self) -> &OperateTarget {
         match self {
             Self::AddNode { target, .. }
@@ -231,7 +231,7 @@ pub struct DevArguments {
     /// Number of stream shards in a new cluster
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub shards: u32,
-    /// Folder for the data, with a folder inside for each node
+    /// Data directory, with a subdirectory for each node
     #[arg(long, value_name = "DIR", default_value = "rivermark-data")]
     pub data_dir: PathBuf,
     /// Use TLS between the nodes, and offer it to clients on port+1000; the certificates are written to DIR/tls
@@ -254,15 +254,15 @@ pub struct ServerArguments {
     /// Configuration file in TOML, with any of the settings
     #[arg(long, value_name = "FILE", env = CONFIG_VARIABLE)]
     pub config: Option<PathBuf>,
-    /// End when this process ends (set by `rivermark dev`)
+    /// Exit when this process exits (set by `rivermark dev`)
     #[arg(long, hide = true)]
     pub parent_pid: Option<i32>,
-    /// Wait for room on the disk first (set by a node that stopped because the disk was full)
+    /// Wait for free disk space before starting (set by a node that stopped because the disk was full)
     #[arg(long, hide = true)]
     pub await_disk_room: bool,
     /// Settings that take precedence over the file.
     #[command(flatten)]
-    pub settings: GivenSettings,
+    pub settings: SettingFlags,
 }
 
 /// `rivermark health`.
@@ -281,7 +281,7 @@ pub struct StatusArguments {
     /// How to print the report
     #[arg(long, value_enum, default_value = "table")]
     pub format: ReportFormat,
-    /// For `cluster status`: exit with 1 if the cluster is degraded, and with 2 if it is down or the node does not answer.
+    /// For `cluster status`: exit with 1 if the cluster is degraded, and with 2 if it is down or the node is unreachable.
     /// `doctor` always exits with 1 if it finds a problem
     #[arg(long)]
     pub exit_code: bool,
@@ -299,7 +299,7 @@ mod tests {
     }
 
     /// Returns the settings that these flags give, or the error.
-    fn given(flags: &[&str]) -> Result<Vec<(&'static str, String)>, String> {
+    fn parse_flags(flags: &[&str]) -> Result<Vec<(&'static str, String)>, String> {
         let line = ["rivermark", "server"].iter().chain(flags);
         match Arguments::try_parse_from(line).map_err(|error| error.to_string())?.action {
             Action::Server(arguments) => Ok(arguments.settings.0),
@@ -309,23 +309,23 @@ mod tests {
 
     #[test]
     fn only_given_flags_are_passed_on() {
-        assert_eq!(given(&["--port", "7000"]), Ok(vec![("port", "7000".to_owned())]));
+        assert_eq!(parse_flags(&["--port", "7000"]), Ok(vec![("port", "7000".to_owned())]));
     }
 
     #[test]
-    fn flags_take_what_the_file_takes() {
+    fn flags_accept_the_same_values_as_the_file() {
         for flags in
             [["--protected-mode", "no"], ["--tls-cluster", "true"], ["--bind", "[::1]"], ["--role", "Router"]]
         {
-            assert!(given(&flags).is_ok(), "{flags:?}");
+            assert!(parse_flags(&flags).is_ok(), "{flags:?}");
         }
         for (flags, reason) in [
-            (["--port", "many"], "`many` is no whole number from 0 to 65535"),
+            (["--port", "many"], "`many` is not an integer from 0 to 65535"),
             (["--node-id", "0"], "must be at least 1"),
             (["--role", "boss"], "expected `replica` or `router`"),
         ] {
-            let told = given(&flags).expect_err("refused");
-            assert!(told.contains(flags[0]) && told.contains(reason), "{told}");
+            let message = parse_flags(&flags).expect_err("refused");
+            assert!(message.contains(flags[0]) && message.contains(reason), "{message}");
         }
     }
 }

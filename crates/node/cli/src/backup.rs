@@ -1,6 +1,6 @@
 //! `rivermark backup` and `rivermark restore`: connects the crate `backup` to a cluster.
 
-use rivermark_backup::{BackupArguments, ClusterArguments, Connecting, RestoreArguments};
+use rivermark_backup::{BackupArguments, ClusterArguments, ConnectFuture, RestoreArguments};
 
 use crate::admin::endpoint;
 use crate::client::Client;
@@ -13,12 +13,12 @@ pub async fn backup(arguments: &BackupArguments) -> anyhow::Result<()> {
 }
 
 /// # Errors
-/// The restore was refused, or broke off.
+/// The restore was refused or interrupted.
 pub async fn restore(arguments: &RestoreArguments) -> anyhow::Result<()> {
     rivermark_backup::restore(arguments, connecting(&arguments.cluster)).await
 }
 
-fn connecting(cluster: &ClusterArguments) -> Connecting<'_> {
+fn connecting(cluster: &ClusterArguments) -> ConnectFuture<'_> {
     Box::pin(async {
         operator(&Client::open(&cluster.connection, endpoint).await?, &cluster.connection).await
     })

@@ -1,4 +1,4 @@
-//! Asks a node's HTTP port as a user, with or without TLS.
+//! An HTTP client for a node, with optional login and TLS.
 
 use std::io::{IsTerminal, stdin, stdout};
 use std::os::unix::ffi::OsStringExt;
@@ -14,22 +14,23 @@ use hyper::StatusCode;
 use rivermark_dial::Destination;
 use rivermark_dial::http::get_as;
 use rivermark_input::{ConnectionArguments, HttpAddress, TlsFiles, pem, text_file};
-use rivermark_inspect::{GroupColumn, ListRequest, Refusal};
-use rivermark_output::{printable, remark};
+use rivermark_inspect::{ErrorBody, GroupColumn, ListRequest};
+use rivermark_output::{printable, say_err};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-const NO_NODE: &str = "no node answers there; --address takes a node's HTTP address, by default port 8379";
-const ANSWER_MAX: Duration = Duration::from_secs(30);
+const NO_NODE: &str =
+    "no node responds at that address; --address takes a node's HTTP address, by default port 8379";
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Where a node listens, according to its configuration file.
 #[derive(Default)]
 pub struct Endpoint {
     pub address: HttpAddress,
-    /// If the node has TLS: the address that its certificate is made for, and the files.
+    /// If the node has TLS: the address that its certificate is issued for, and the files.
     pub tls: Option<(HttpAddress, TlsFiles)>,
 }
 
@@ -42,12 +43,12 @@ pub(crate) enum Failure {
     #[error("{0}")]
     Missing(String),
     #[error(
-        "{0}. Name the user with --user, and give the password in RIVERMARK_PASSWORD or with --password-file"
+        "{0}. Specify the user with --user, and the password in RIVERMARK_PASSWORD or with --password-file"
     )]
     Login(String),
     #[error("{0}")]
     Refused(String),
-    /// Asking again may help.
+    /// A retry may succeed.
     #[error("{0}")]
     Unavailable(String),
 }
@@ -56,7 +57,7 @@ pub struct Client {
     address: HttpAddress,
     tls: Option<TlsConnector>,
     authorization: Option<String>,
-    /// What is odd about the password. It is shown if the login fails.
+    /// A hint about a suspicious password. It is shown if the login fails.
     password_hint: &'static str,
 }
 
@@ -71,7 +72,7 @@ impl Client {
     }
 
     /// For the routes that need no login. Uses TLS or a login only if the arguments ask for it, as a proxy may require:
-    /// nodes always take plain text too, and their certificates need not name the address of a tunnel.
+    /// nodes always accept plain text too, and their certificates need not name the address of a tunnel.
     ///
     /// # Errors
     /// An argument is invalid, or a file cannot be used.
@@ -86,7 +87,7 @@ impl Client {
         let endpoint = match file.as_deref().map(read).transpose() {
             // In a container, the variable names a file that the node's own flags may complete. Health checks must work there.
             Err(error) if arguments.config.is_none() => {
-                remark!("rivermark: ignoring RIVERMARK_CONFIG: {error:#}");
+                say_err!("rivermark: ignoring RIVERMARK_CONFIG: {error:#}");
                 None
             }
             endpoint => endpoint?,
@@ -114,7 +115,7 @@ impl Client {
         let mut password = given_password(arguments)?;
         let may_prompt = password.is_none() && stdin().is_terminal() && stdout().is_terminal();
         if may_prompt && (arguments.user.is_some() || self.needs_login().await?) {
-            password = Some(rpassword::prompt_password(format!("Password of {user}: "))?.into_bytes());
+            password = Some(rpassword::prompt_password(format!("Password for {user}: "))?.into_bytes());
         }
         self.password_hint = match password.as_deref() {
             Some([]) => " (the given password is empty)",
@@ -144,11 +145,11 @@ impl Client {
     pub(crate) async fn ask<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
         let body = self.get(path).await?;
         serde_json::from_slice(&body)
-            .with_context(|| format!("{} does not answer like a Rivermark node", self.address))
+            .with_context(|| format!("{} does not respond like a Rivermark node", self.address))
     }
 
     pub(crate) async fn get(&self, path: &str) -> Result<Bytes, Failure> {
-        match self.request(path, ANSWER_MAX).await {
+        match self.request(path, RESPONSE_TIMEOUT).await {
             Ok((StatusCode::OK, body)) => Ok(body),
             Ok((status, body)) => Err(match failure(status, &body) {
                 Failure::Login(reason) => Failure::Login(reason + self.password_hint),
@@ -164,8 +165,8 @@ impl Client {
     /// No response arrived. The message names the address and the cause.
     pub async fn request(&self, path: &str, limit: Duration) -> anyhow::Result<(StatusCode, Bytes)> {
         let destination = rivermark_dial::resolve(&self.address.to_string()).await?;
-        let silence = |_| Err(anyhow!("no answer within {} s", limit.as_secs()));
-        let response = timeout(limit, self.exchange(&destination, path)).await.unwrap_or_else(silence);
+        let timed_out = |_| Err(anyhow!("no response within {} s", limit.as_secs()));
+        let response = timeout(limit, self.exchange(&destination, path)).await.unwrap_or_else(timed_out);
         response.with_context(|| self.address.to_string())
     }
 
@@ -177,25 +178,24 @@ impl Client {
             return get_as(login, stream, &address, &path).await.context(NO_NODE);
         };
         let name = ServerName::try_from(self.address.host.clone())?;
-        let advice =
-            "TLS failed; the node needs a certificate for this host, signed by the authority in --cacert";
+        let advice = "TLS failed; the node needs a certificate for this host, signed by the CA in --cacert";
         let stream = tls.connect(name, stream).await.context(advice)?;
         get_as(login, stream, &address, &path)
             .await
-            .context("the node broke off; it may want --cert and --key")
+            .context("the node closed the connection; it may require --cert and --key")
     }
 }
 
 fn failure(status: StatusCode, body: &[u8]) -> Failure {
-    let reason = serde_json::from_slice(body).map(|Refusal { error }| printable(error.as_bytes()));
+    let reason = serde_json::from_slice(body).map(|ErrorBody { error }| printable(error.as_bytes()));
     match (status, reason) {
         (StatusCode::NOT_FOUND, Ok(reason)) => Failure::Missing(reason),
         (StatusCode::NOT_FOUND, Err(_)) => Failure::Refused(
-            "nothing shows streams at this address: check it, or upgrade the node".to_owned(),
+            "this address does not serve the streams API: check the address, or upgrade the node".to_owned(),
         ),
         (StatusCode::UNAUTHORIZED, Ok(reason)) => Failure::Login(reason.trim_end_matches('.').to_owned()),
         (_, reason) => {
-            let reason = reason.unwrap_or_else(|_| format!("the node answered {status}"));
+            let reason = reason.unwrap_or_else(|_| format!("the node responded with {status}"));
             if status.is_server_error() { Failure::Unavailable(reason) } else { Failure::Refused(reason) }
         }
     }
@@ -208,12 +208,12 @@ fn given_password(arguments: &ConnectionArguments) -> anyhow::Result<Option<Vec<
             .map(OsStringExt::into_vec));
     };
     let password = text_file::read_first_line(file);
-    Ok(Some(password.with_context(|| format!("reading --password-file {}", file.display()))?.into()))
+    Ok(Some(password.with_context(|| format!("cannot read --password-file {}", file.display()))?.into()))
 }
 
 fn read_pem<T>(file: &Path, parse: fn(&[u8]) -> std::io::Result<T>) -> anyhow::Result<T> {
     let parsed = std::fs::read(file).and_then(|contents| parse(&contents));
-    parsed.with_context(|| format!("reading the PEM file {}", file.display()))
+    parsed.with_context(|| format!("cannot read the PEM file {}", file.display()))
 }
 
 fn connector(files: &TlsFiles) -> anyhow::Result<TlsConnector> {
@@ -224,7 +224,7 @@ fn connector(files: &TlsFiles) -> anyhow::Result<TlsConnector> {
     };
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(trusted);
-    ensure!(!roots.is_empty(), "found no certificate authority: name its PEM file with --cacert");
+    ensure!(!roots.is_empty(), "no CA certificates found: specify a PEM file with --cacert");
     #[expect(deprecated, reason = "nodes use the same provider")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = ClientConfig::builder_with_provider(provider)
@@ -233,7 +233,9 @@ fn connector(files: &TlsFiles) -> anyhow::Result<TlsConnector> {
     let config = match (&files.cert, &files.key) {
         (Some(cert), Some(key)) => {
             let key = read_pem(key, pem::private_key)?;
-            builder.with_client_auth_cert(certificates(cert)?, key).context("--cert and --key do not fit")?
+            builder
+                .with_client_auth_cert(certificates(cert)?, key)
+                .context("--cert and --key do not match")?
         }
         _ => builder.with_no_client_auth(),
     };
@@ -245,7 +247,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_without_the_route_does_not_pass_for_a_missing_stream() {
+    fn a_missing_route_is_not_reported_as_a_missing_stream() {
         assert!(matches!(failure(StatusCode::NOT_FOUND, b""), Failure::Refused(_)));
         assert!(matches!(
             failure(StatusCode::NOT_FOUND, br#"{"error":"no such stream"}"#),

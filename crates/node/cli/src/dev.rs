@@ -17,7 +17,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use rivermark_config::{Config, InitialNode, List, SETTINGS};
 use rivermark_dial::http::http_get;
-use rivermark_output::{remark, say};
+use rivermark_output::{say, say_err};
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 use tokio::process::{Child, Command};
@@ -34,15 +34,15 @@ const TLS_PORT_OFFSET: u16 = 1_000;
 const SHUTDOWN_MS_MAX: u64 = 2_000;
 const KILL_AFTER: Duration = Duration::from_secs(5);
 const READY_POLL: Duration = Duration::from_millis(50);
-const STILL_WAITING_EVERY: Duration = Duration::from_secs(10);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 const REPLICATION_MAX: u32 = 3;
 /// The file with the secret of the cluster.
 const SECRET: &str = "cluster-secret";
 
-/// The layout with which a data folder was created. Later starts must have the same one.
+/// The options with which a data directory was created. Later starts must use the same ones.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-struct Layout {
+struct ClusterOptions {
     nodes: u16,
     port: u16,
     shards: u32,
@@ -66,7 +66,7 @@ type Exits = FuturesUnordered<std::pin::Pin<Box<dyn Future<Output = (usize, Exit
 /// Runs the cluster until a signal, or until its last node has died.
 ///
 /// # Errors
-/// Ports are in use, the data folder has another layout, or a node cannot be started.
+/// Ports are in use, the data directory was created with other options, or a node cannot be started.
 pub async fn run(arguments: DevArguments) -> anyhow::Result<ExitCode> {
     let data_dir = prepare_data_dir(&arguments)?;
     // Nodes with certificates need no secret.
@@ -79,7 +79,7 @@ pub async fn run(arguments: DevArguments) -> anyhow::Result<ExitCode> {
         let config = configure(node, &nodes, &arguments, certificates.as_ref());
         let config = Config { cluster_secret_file: secret.clone().unwrap_or_default(), ..config };
         std::fs::write(&node.config, toml_edit::ser::to_string_pretty(&config)?)
-            .with_context(|| format!("writing {}", node.config.display()))?;
+            .with_context(|| format!("cannot write {}", node.config.display()))?;
     }
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
@@ -124,18 +124,19 @@ impl Cluster {
             Some((index, status)) = self.exits.next() => {
                 let node = &self.running[index].node;
                 let tail = last_lines(&node.log, 15);
-                bail!("node {} ended before it was ready ({status}). The end of {}:\n{tail}", node.id, node.log.display());
+                let (id, log) = (node.id, node.log.display());
+                bail!("node {id} exited before it was ready ({status}). Last lines of {log}:\n{tail}");
             }
         }
         say!("{}", self.report().render(self.format)?);
         while let Some((index, status)) = self.exits.next().await {
             let Running { node, pid } = &self.running[index];
-            remark!("node {} (pid {pid}) ended: {status}. {} left.", node.id, self.exits.len());
+            say_err!("node {} (pid {pid}) exited: {status}. {} still running.", node.id, self.exits.len());
             // Shows the program as it was called, because it may not be on the PATH.
             let program = std::env::args().next().unwrap_or_else(|| "rivermark".to_owned());
-            remark!("start it again with: {program} server --config {}", node.config.display());
+            say_err!("restart it with: {program} server --config {}", node.config.display());
         }
-        remark!("no node is left; their logs are beside {}", self.running[0].node.log.display());
+        say_err!("all nodes have exited; their logs are next to {}", self.running[0].node.log.display());
         Ok(ExitCode::FAILURE)
     }
 
@@ -193,17 +194,18 @@ fn is_own_child(pid: u32) -> bool {
 fn prepare_data_dir(arguments: &DevArguments) -> anyhow::Result<PathBuf> {
     let path = &arguments.data_dir;
     rivermark_fs::create_durably(&rivermark_fs::OsFileSystem, path)
-        .with_context(|| format!("creating {}", path.display()))?;
+        .with_context(|| format!("cannot create {}", path.display()))?;
     let path = path.canonicalize()?;
-    let layout = Layout { nodes: arguments.nodes, port: arguments.port, shards: arguments.shards };
+    let options = ClusterOptions { nodes: arguments.nodes, port: arguments.port, shards: arguments.shards };
     let file = path.join("dev.toml");
     match std::fs::read_to_string(&file) {
         Ok(text) => {
-            let found: Layout =
-                toml_edit::de::from_str(&text).with_context(|| format!("reading {}", file.display()))?;
-            if found != layout {
+            let found: ClusterOptions =
+                toml_edit::de::from_str(&text).with_context(|| format!("cannot read {}", file.display()))?;
+            if found != options {
                 bail!(
-                    "{} holds a cluster made with --nodes {} --port {} --shards {}: repeat these, or choose another --data-dir",
+                    "{} contains a cluster created with --nodes {} --port {} --shards {}: use the same options, or \
+                     choose another --data-dir",
                     path.display(),
                     found.nodes,
                     found.port,
@@ -214,9 +216,9 @@ fn prepare_data_dir(arguments: &DevArguments) -> anyhow::Result<PathBuf> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
             // A cluster that began without a secret stays without one, because nodes that were added since do not know any.
             secret::make(&path.join(SECRET))?;
-            std::fs::write(&file, toml_edit::ser::to_string(&layout)?)?;
+            std::fs::write(&file, toml_edit::ser::to_string(&options)?)?;
         }
-        Err(error) => return Err(error).with_context(|| format!("reading {}", file.display())),
+        Err(error) => return Err(error).with_context(|| format!("cannot read {}", file.display())),
     }
     Ok(path)
 }
@@ -245,14 +247,14 @@ fn check_ports(nodes: &[Node], tls: bool) -> anyhow::Result<()> {
         for (offset, purpose) in &ports {
             let port = node.port + *offset;
             TcpListener::bind((Ipv4Addr::LOCALHOST, port)).with_context(|| {
-                format!("port {port} ({purpose} of node {}) is not free; try another --port", node.id)
+                format!("port {port} ({purpose} of node {}) is not available; try another --port", node.id)
             })?;
         }
     }
     Ok(())
 }
 
-fn threads_a_node(nodes: u16) -> usize {
+fn threads_per_node(nodes: u16) -> usize {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     (cores / usize::from(nodes)).max(1)
 }
@@ -287,7 +289,7 @@ fn configure(
         replication: REPLICATION_MAX.min(u32::from(arguments.nodes)),
         lease_reads: arguments.lease_reads,
         shutdown_ms_max: SHUTDOWN_MS_MAX,
-        io_threads: threads_a_node(arguments.nodes),
+        io_threads: threads_per_node(arguments.nodes),
         metrics_streams: List(vec!["*".to_owned()]),
         log_level: arguments.log_level.clone(),
         ..Config::default()
@@ -324,24 +326,24 @@ fn spawn(node: &Node) -> anyhow::Result<Child> {
     for setting in SETTINGS {
         command.env_remove(setting.variable());
     }
-    command.spawn().with_context(|| format!("starting node {}", node.id))
+    command.spawn().with_context(|| format!("cannot start node {}", node.id))
 }
 
 async fn all_ready(addresses: &[String]) {
     let started = Instant::now();
     let mut reported = Duration::ZERO;
     for address in addresses {
-        while let Some(reason) = why_unready(address).await {
-            if started.elapsed() > reported + STILL_WAITING_EVERY {
+        while let Some(reason) = not_ready_reason(address).await {
+            if started.elapsed() > reported + PROGRESS_INTERVAL {
                 reported = started.elapsed();
-                remark!("still waiting for {address} ({} s): {reason}", reported.as_secs());
+                say_err!("still waiting for {address} ({} s): {reason}", reported.as_secs());
             }
             tokio::time::sleep(READY_POLL).await;
         }
     }
 }
 
-async fn why_unready(address: &str) -> Option<String> {
+async fn not_ready_reason(address: &str) -> Option<String> {
     match http_get(address, "/readyz", Duration::from_secs(1)).await {
         Ok((status, _)) if status.is_success() => None,
         Ok((_, body)) => Some(String::from_utf8_lossy(&body).trim().to_owned()),

@@ -43,7 +43,7 @@ pub fn run(name: &str, directories: &[PathBuf]) -> anyhow::Result<()> {
 fn open(directory: &Path) -> anyhow::Result<(DataLock, NodeIdentity, ClusterId)> {
     let read = || {
         let identity = NodeIdentity::read(&OsFileSystem, directory)?;
-        identity.context("it is not a node's data directory: name the copy of a data-dir")
+        identity.context("it is not a node's data directory: specify a copy of a data-dir")
     };
     // Taking the lock would create a directory that does not exist.
     read()?;

@@ -10,16 +10,16 @@ mod top;
 
 use std::process::ExitCode;
 
-use rivermark_output::remark;
+use rivermark_output::say_err;
 
 use crate::client::{Client, Failure, ReadEndpoint};
-pub use crate::inspect::arguments::{Look, ReportFormat};
+pub use crate::inspect::arguments::{Inspect, ReportFormat};
 use crate::inspect::repeat::Verdict;
 
-/// Runs a command. `configured` reads where a node listens from its configuration file.
-pub fn run(look: &Look, configured: ReadEndpoint) -> ExitCode {
-    let verdict = perform(look, configured).unwrap_or_else(|error| {
-        remark!("rivermark: {error:#}");
+/// Runs a command. `read_endpoint` reads where a node listens from its configuration file.
+pub fn run(command: &Inspect, read_endpoint: ReadEndpoint) -> ExitCode {
+    let verdict = perform(command, read_endpoint).unwrap_or_else(|error| {
+        say_err!("rivermark: {error:#}");
         if matches!(error.downcast_ref(), Some(Failure::Missing(_))) {
             Verdict::Failed
         } else {
@@ -29,18 +29,18 @@ pub fn run(look: &Look, configured: ReadEndpoint) -> ExitCode {
     ExitCode::from(verdict as u8)
 }
 
-fn perform(look: &Look, configured: ReadEndpoint) -> anyhow::Result<Verdict> {
+fn perform(command: &Inspect, read_endpoint: ReadEndpoint) -> anyhow::Result<Verdict> {
     let verdict = tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-        let client = Client::log_in(look.source(), configured).await?;
-        match look {
-            Look::Top(arguments) => top::run(&client, arguments).await,
-            Look::Streams(arguments) => lists::streams(&client, arguments).await,
-            Look::Groups(arguments) => lists::groups(&client, arguments).await,
-            Look::Peek(arguments) => peek::run(&client, arguments).await,
+        let client = Client::log_in(command.source(), read_endpoint).await?;
+        match command {
+            Inspect::Top(arguments) => top::run(&client, arguments).await,
+            Inspect::Streams(arguments) => lists::streams(&client, arguments).await,
+            Inspect::Groups(arguments) => lists::groups(&client, arguments).await,
+            Inspect::Peek(arguments) => peek::run(&client, arguments).await,
         }
     })?;
     match rivermark_output::failure() {
-        Some(error) => anyhow::bail!("the output could not be written: {error}"),
+        Some(error) => anyhow::bail!("cannot write the output: {error}"),
         None => Ok(verdict),
     }
 }

@@ -6,14 +6,16 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::Context;
-use rivermark_commands::command::{Message, MissingKey, NewEntryId, Step, Transaction, Transfer, XAdd};
+use rivermark_commands::command::{
+    InboxMessage, MissingKey, NewEntryId, OutboxCommand, Step, Transaction, XAdd,
+};
 use rivermark_commands::{Batch, Command, DecodeError};
 use rivermark_inspect::words::utc;
-use rivermark_output::{printable, remark, say};
+use rivermark_output::{printable, say, say_err};
 use rivermark_store::DroppedEntries;
 use rivermark_types::{DatabaseIndex, SessionId, ShardId};
 
-/// A moved stream is an argument too.
+/// A command can carry a whole moved stream as an argument.
 const DESCRIPTION_CHARS_MAX: usize = 400;
 
 /// # Errors
@@ -26,7 +28,7 @@ pub(crate) fn print(file: &Path) -> anyhow::Result<()> {
         let unknown = || format!("cannot decode log entry {index}; use the release that wrote the file");
         if shard == ShardId::METADATA {
             let command = rivermark_cluster::Command::decode(&payload).with_context(unknown)?;
-            remark!(
+            say_err!(
                 "log entry {index}, not printed: {} in the cluster's metadata",
                 describe_metadata(&command)
             );
@@ -35,7 +37,7 @@ pub(crate) fn print(file: &Path) -> anyhow::Result<()> {
         let batch = Batch::decode(&payload).with_context(unknown)?;
         for part in &batch.parts {
             for (sequence, command) in (part.first_sequence..).zip(part.iter()) {
-                // A router sends a command again after a change of leader, and the shard applies it once.
+                // A router resends a command after a leader change, and the shard applies it once.
                 if part.session == SessionId::NONE || seen.insert((part.session, sequence)) {
                     command.and_then(|command| script.push(command)).with_context(unknown)?;
                 }
@@ -43,7 +45,7 @@ pub(crate) fn print(file: &Path) -> anyhow::Result<()> {
         }
         script.lines.drain(..).for_each(|line| say!("{line}"));
         for other in script.others.drain(..) {
-            remark!("log entry {index} of {} UTC, not printed: {other}", utc(batch.stamp.get()));
+            say_err!("log entry {index} of {} UTC, not printed: {other}", utc(batch.stamp.get()));
         }
     }
     Ok(())
@@ -66,13 +68,12 @@ impl Script {
                 return Ok(());
             }
             Command::Transaction(transaction) => transaction,
-            Command::Transfer(transfer) => match *transfer {
-                Transfer::Post { own, .. } => own,
-                Transfer::Deliver { message: Message::Part(part), .. } | Transfer::Receive { part, .. } => {
-                    Transaction::unpack(&part)?
-                }
+            Command::Outbox(transfer) => match *transfer {
+                OutboxCommand::Post { own, .. } => own,
+                OutboxCommand::Deliver { message: InboxMessage::Part(part), .. }
+                | OutboxCommand::Receive { part, .. } => Transaction::unpack(&part)?,
                 other => {
-                    self.others.push(format!("between shards: {}", describe(&other)));
+                    self.others.push(format!("cross-shard: {}", describe(&other)));
                     return Ok(());
                 }
             },
@@ -149,7 +150,7 @@ mod tests {
         for command in [
             add(0, NewEntryId::Auto, b"a \"b\"\n\xff"),
             Command::Delete(vec![key(0)]),
-            Transfer::Post { from: ShardId::new(1), own, others: Vec::new() }.into(),
+            OutboxCommand::Post { from: ShardId::new(1), own, others: Vec::new() }.into(),
             add(2, NewEntryId::AutoSequence(5), b""),
         ] {
             script.push(command).expect("valid");

@@ -23,7 +23,7 @@ mod server;
 use std::process::ExitCode;
 
 use rivermark_import::ImportArguments;
-use rivermark_output::remark;
+use rivermark_output::say_err;
 use rivermark_server::health::Health;
 use rivermark_server::process::sighup;
 
@@ -42,16 +42,16 @@ fn main() -> ExitCode {
         sighup::ignore();
     }
     let performed =
-        perform(Arguments::of_process().action).and_then(|code| match rivermark_output::failure() {
+        perform(Arguments::from_env().action).and_then(|code| match rivermark_output::failure() {
             Some(error) if code == ExitCode::SUCCESS => {
-                anyhow::bail!("the output could not be written: {error}")
+                anyhow::bail!("cannot write the output: {error}")
             }
             _ => Ok(code),
         });
     match performed {
         Ok(code) => code,
         Err(error) => {
-            remark!("rivermark: {error:#}");
+            say_err!("rivermark: {error:#}");
             ExitCode::FAILURE
         }
     }
@@ -67,9 +67,9 @@ fn perform(action: Action) -> anyhow::Result<ExitCode> {
             on_one_thread(dev::run(arguments))?
         }
         Action::Server(arguments) => server::run(&arguments),
-        Action::Look(look) => Ok(inspect::run(&look, admin::endpoint)),
+        Action::Inspect(look) => Ok(inspect::run(&look, admin::endpoint)),
         Action::Bench(arguments) => {
-            // The load generator should take as little processor time as possible from the servers that it measures.
+            // The load generator should take as little CPU time as possible from the servers that it measures.
             runtime(1)?.block_on(rivermark_bench::run(&arguments))?;
             Ok(ExitCode::SUCCESS)
         }
@@ -87,9 +87,10 @@ fn perform(action: Action) -> anyhow::Result<ExitCode> {
         }
         Action::Cluster { action: ClusterAction::Status(arguments) } => {
             let health = match on_one_thread(admin::status(&arguments))? {
-                // For a script, a cluster that cannot be asked is down. The usual code for errors would mean "degraded".
+                // For a script, a cluster that cannot be queried is down. The usual code for errors would mean
+                // "degraded".
                 Err(error) if arguments.exit_code => {
-                    remark!("rivermark: {error:#}");
+                    say_err!("rivermark: {error:#}");
                     Health::Down
                 }
                 health => health?,
@@ -124,12 +125,12 @@ fn perform(action: Action) -> anyhow::Result<ExitCode> {
 }
 
 fn import(mut arguments: ImportArguments) -> anyhow::Result<ExitCode> {
-    if let Some(node) = arguments.node_to_ask() {
+    if let Some(node) = arguments.target_node() {
         match on_one_thread(admin::client_url(&node))? {
             Ok(url) => arguments.to = Some(url),
             // The usual code for errors would mean that both sides differ.
             Err(error) => {
-                remark!("rivermark: {error:#}");
+                say_err!("rivermark: {error:#}");
                 return Ok(ExitCode::from(2));
             }
         }

@@ -24,10 +24,10 @@ pub fn print_completions(shell: Shell) {
 /// # Errors
 /// The folder cannot be written.
 pub fn write_pages(folder: &Path) -> anyhow::Result<()> {
-    std::fs::create_dir_all(folder).with_context(|| format!("creating {}", folder.display()))?;
+    std::fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
     for (name, page) in pages()? {
         let path = folder.join(name);
-        std::fs::write(&path, page).with_context(|| format!("writing {}", path.display()))?;
+        std::fs::write(&path, page).with_context(|| format!("cannot write {}", path.display()))?;
     }
     Ok(())
 }
@@ -61,13 +61,15 @@ fn page(command: Command) -> io::Result<(String, Vec<u8>)> {
         man.render_subcommands_section(&mut text)?;
     }
     if let Some(examples) = examples {
-        text.extend(as_typed("EXAMPLES", examples.trim_start_matches("Examples:\n")).to_roff().into_bytes());
+        text.extend(
+            preformatted("EXAMPLES", examples.trim_start_matches("Examples:\n")).to_roff().into_bytes(),
+        );
     }
     Ok((man.get_filename(), text))
 }
 
 /// A section that keeps its line breaks, because the examples are aligned in columns.
-fn as_typed(heading: &str, lines: &str) -> Roff {
+fn preformatted(heading: &str, lines: &str) -> Roff {
     let mut roff = Roff::new();
     roff.control("SH", [heading]).control("nf", []);
     for line in lines.lines() {

@@ -1,8 +1,7 @@
 //! `rivermark cluster add-node | remove-node | replace-node | drain | rebalance | transfer-leader`: moves
 //! replicas and leaders while the cluster runs, one shard after the other, and shows the progress.
 //!
-//! The changes are proposed to the metadata shard. The leaders of the shards carry them out, even if this
-//! program no longer watches.
+//! The changes are proposed to the metadata shard. The shard leaders carry them out, even if this program has exited.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -15,17 +14,17 @@ use rivermark_cluster::placement::{self, Move};
 use rivermark_cluster::{Command, Node, NodeState};
 use rivermark_config::{Config, InitialNode, Role};
 use rivermark_input::{ConnectionArguments, HttpAddress};
-use rivermark_output::{remark, say};
-use rivermark_raft::{Dialer, Operator, TcpDialer};
+use rivermark_output::{say, say_err};
+use rivermark_raft::{AdminClient, Dialer, TcpDialer};
 use rivermark_server::health::checks::is_membership_settled;
-use rivermark_server::health::status::{ClusterStatus, NodeSelf, ShardStatus};
+use rivermark_server::health::status::{ClusterStatus, LocalNodeInfo, ShardStatus};
 use rivermark_server::security::secret::ClusterSecret;
 use rivermark_server::security::tls::Certificates;
 use rivermark_server::startup::platform;
 use rivermark_types::{NodeId, ShardId};
 use tokio::time::Instant;
 
-use crate::admin::{ANSWER_MAX, ask, endpoint};
+use crate::admin::{RESPONSE_TIMEOUT, ask, endpoint};
 use crate::args::{OperateArguments, OperateTarget};
 use crate::client::Client;
 
@@ -38,7 +37,7 @@ pub async fn run(arguments: &OperateArguments) -> anyhow::Result<()> {
 }
 
 struct Operation {
-    operator: Operator,
+    operator: AdminClient,
     client: Client,
     wait_max: Duration,
 }
@@ -72,17 +71,18 @@ impl Operation {
         address.parse::<HttpAddress>().map_err(anyhow::Error::msg)?;
         let connection = ConnectionArguments { address: Some(address.to_owned()), ..connection.clone() };
         let client = Client::open(&connection, endpoint).await?;
-        let (NodeSelf { role, node, .. }, _) = ask(&client, "/v1/node", ANSWER_MAX).await?;
+        let (LocalNodeInfo { role, node, .. }, _) = ask(&client, "/v1/node", RESPONSE_TIMEOUT).await?;
         if role != Role::Replica {
-            bail!("{address} is a router: routers need not be added");
+            bail!("{address} is a router; routers do not need to be added to the cluster");
         }
         let (id, node) = (NodeId::new(node.id), as_member(node));
-        // A slow lookup must not use up the timeout of the greeting, which reuses its result.
+        // A slow lookup must not use up the timeout of the handshake, which reuses its result.
         rivermark_dial::resolve(&node.rpc_address).await?;
-        let (speaks, other_cluster) = self.operator.greet(&node).await.map_err(|reason| {
+        let (speaks, other_cluster) = self.operator.probe_node(&node).await.map_err(|reason| {
             anyhow!(
-                "node {id} cannot be spoken to as a node, at {}: {reason}. It was not added: give it the `cluster-secret`, or \
-                 `tls-cluster` and a certificate, that the other nodes have, and name a configuration with them by `--config`",
+                "node {id} was not added: the handshake with its RPC address {} failed: {reason}. Give it the same \
+                 `cluster-secret`, or `tls-cluster` and a certificate, as the other nodes, and pass a configuration \
+                 file with these settings in `--config`",
                 node.rpc_address
             )
         })?;
@@ -94,82 +94,86 @@ impl Operation {
         }
         if !self.operator.topology().await?.admits(speaks) {
             bail!(
-                "node {id} was not added: the cluster uses features of a later release. Upgrade the node first"
+                "node {id} was not added: the cluster uses features of a newer release. Upgrade the node first"
             );
         }
         if self.operator.propose(&Command::AddNode(node)).await? {
-            say!("node {id} is of the cluster now");
+            say!("node {id} joined the cluster");
         } else {
-            say!("node {id} was of the cluster already");
+            say!("node {id} is already a member of the cluster");
         }
-        self.until("the node does not answer the others", |status| {
+        self.wait_until("the other nodes cannot reach the new node", |status| {
             status.nodes.iter().any(|node| node.id == id.get() && node.reachable)
         })
         .await?;
-        say!("it holds nothing yet: `rivermark cluster rebalance` or `replace-node` gives it replicas");
+        say!("it has no replicas yet: assign some with `rivermark cluster rebalance` or `replace-node`");
         Ok(())
     }
 
     async fn drain(&self, node: NodeId) -> anyhow::Result<()> {
-        // The plan comes first, because a node that cannot be emptied should not stop taking work.
+        // Plan first, because a node that cannot be emptied should not be marked as draining.
         placement::moves_off(&self.operator.topology().await?, node)?;
         self.set_state(node, NodeState::Draining).await?;
-        say!("node {node} takes no further work");
+        say!("draining node {node}: it accepts no new replicas");
         let plan = placement::moves_off(&self.operator.topology().await?, node);
         if plan.is_err() {
             // Other nodes were drained in the meantime.
             self.set_state(node, NodeState::Active).await?;
         }
-        self.carry_out(plan?).await?;
-        self.until("it still leads", |status| {
+        self.execute(plan?).await?;
+        self.wait_until("the node still leads shards", |status| {
             status.nodes.iter().all(|known| known.id != node.get() || known.leads.is_empty())
         })
         .await?;
-        say!("node {node} holds nothing");
+        say!("node {node} is drained and holds no replicas");
         Ok(())
     }
 
     async fn undrain(&self, node: NodeId) -> anyhow::Result<()> {
         self.set_state(node, NodeState::Active).await?;
-        say!("node {node} takes work again: `rivermark cluster rebalance` gives it replicas");
+        say!("node {node} is back in service: assign replicas to it with `rivermark cluster rebalance`");
         Ok(())
     }
 
     async fn remove_node(&self, node: NodeId) -> anyhow::Result<()> {
         self.drain(node).await?;
         self.operator.propose(&Command::RemoveNode(node)).await?;
-        say!("node {node} is no longer of the cluster: stop its process, never use its id again");
+        say!("node {node} was removed from the cluster: stop its process, and never reuse its id");
         Ok(())
     }
 
     async fn replace_node(&self, old: NodeId, new: NodeId) -> anyhow::Result<()> {
         let plan = placement::moves_between(&self.operator.topology().await?, old, new)?;
         self.set_state(old, NodeState::Draining).await?;
-        self.carry_out(plan).await?;
+        self.execute(plan).await?;
         self.operator.propose(&Command::RemoveNode(old)).await?;
-        say!("node {new} holds what node {old} held; {old} is no longer of the cluster");
+        say!("node {new} took over the replicas of node {old}; node {old} was removed from the cluster");
         Ok(())
     }
 
     async fn rebalance(&self) -> anyhow::Result<()> {
         let plan = placement::moves_to_balance(&self.operator.topology().await?);
         if plan.is_empty() {
-            say!("replicas are even already");
+            say!("replicas are already balanced");
             return Ok(());
         }
-        self.carry_out(plan).await
+        self.execute(plan).await
     }
 
     async fn transfer_leader(&self, shard: ShardId, node: NodeId) -> anyhow::Result<()> {
         let plan = placement::moves_to_lead(&self.operator.topology().await?, shard, node)?;
         for Move { shard, replicas } in plan {
-            say!("shard {shard} prefers node {}", replicas[0]);
+            say!("setting the preferred leader of shard {shard} to node {}", replicas[0]);
             self.operator.propose(&Command::SetReplicas { shard, replicas }).await?;
         }
         let leads = |status: &ClusterStatus| {
             status.shards.iter().any(|line| line.id == shard.get() && line.leader == Some(node.get()))
         };
-        self.until("another node leads: leaders are kept even over the nodes", leads).await?;
+        self.wait_until(
+            "another node still leads the shard (leaders are kept balanced across the nodes)",
+            leads,
+        )
+        .await?;
         say!("node {node} leads shard {shard}");
         Ok(())
     }
@@ -180,12 +184,12 @@ impl Operation {
     }
 
     /// Handles one shard after the other, and waits until its new replicas vote.
-    async fn carry_out(&self, plan: Vec<Move>) -> anyhow::Result<()> {
+    async fn execute(&self, plan: Vec<Move>) -> anyhow::Result<()> {
         let count = plan.len();
         for (index, Move { shard, replicas }) in plan.into_iter().enumerate() {
             let started = Instant::now();
             let names: Vec<String> = replicas.iter().map(NodeId::to_string).collect();
-            say!("{} of {count}: shard {shard} to nodes {}", index + 1, names.join(", "));
+            say!("{} of {count}: moving shard {shard} to nodes {}", index + 1, names.join(", "));
             let wanted: BTreeSet<u64> = replicas.iter().map(|node| node.get()).collect();
             self.operator.propose(&Command::SetReplicas { shard, replicas }).await?;
             let mut shown = String::new();
@@ -200,20 +204,20 @@ impl Operation {
                 }
                 line.leader.is_some_and(|leader| wanted.contains(&leader)) && is_placed(line, &wanted)
             };
-            self.until("replicas are still being copied", placed).await?;
+            self.wait_until("replicas are still being copied", placed).await?;
             say!("  done in {:.1} s", started.elapsed().as_secs_f64());
         }
         Ok(())
     }
 
-    async fn until(
+    async fn wait_until(
         &self,
-        what_is_missing: &str,
+        pending: &str,
         mut holds: impl FnMut(&ClusterStatus) -> bool,
     ) -> anyhow::Result<()> {
         let deadline = Instant::now() + self.wait_max;
         loop {
-            // The node that is asked may be the one that restarts.
+            // The queried node may be the one that is restarting.
             if let Ok(status) = status(&self.client).await
                 && holds(&status)
             {
@@ -221,7 +225,7 @@ impl Operation {
             }
             if Instant::now() >= deadline {
                 bail!(
-                    "{what_is_missing}; not waited for longer than {} s. The cluster goes on with it: see \
+                    "timed out after {} s: {pending}. The operation continues in the background: see \
                      `rivermark cluster status`",
                     self.wait_max.as_secs()
                 );
@@ -232,7 +236,7 @@ impl Operation {
 }
 
 /// Finds the cluster of the client's node.
-pub async fn operator(client: &Client, connection: &ConnectionArguments) -> anyhow::Result<Operator> {
+pub async fn operator(client: &Client, connection: &ConnectionArguments) -> anyhow::Result<AdminClient> {
     let config = connection.config_file().map_err(anyhow::Error::msg)?;
     let status = status(client).await?;
     let cluster_id = u128::from_str_radix(&status.cluster_id, 16)
@@ -240,7 +244,7 @@ pub async fn operator(client: &Client, connection: &ConnectionArguments) -> anyh
     let nodes: BTreeMap<NodeId, String> =
         status.nodes.iter().map(|node| (NodeId::new(node.id), node.rpc_address.clone())).collect();
     resolve_ahead(&status).await;
-    Ok(Operator::new(dialer(client, config.as_deref()).await?, cluster_id, &nodes))
+    Ok(AdminClient::new(dialer(client, config.as_deref()).await?, cluster_id, &nodes))
 }
 
 /// Calls to nodes have short timeouts, which a slow name lookup would use up. They reuse the results of these lookups.
@@ -248,21 +252,21 @@ async fn resolve_ahead(status: &ClusterStatus) {
     let reachable = status.nodes.iter().filter(|node| node.reachable);
     let lookups = reachable.map(|node| rivermark_dial::resolve(&node.rpc_address));
     for error in futures_util::future::join_all(lookups).await.into_iter().filter_map(Result::err) {
-        remark!("{error}");
+        say_err!("{error}");
     }
 }
 
-/// Connects to nodes with the secret or the certificates by which nodes recognise each other.
+/// Connects to nodes with the secret or the certificates that nodes authenticate with.
 async fn dialer(client: &Client, config: Option<&Path>) -> anyhow::Result<Arc<dyn Dialer>> {
     let found = match config {
         Some(_) => None,
-        None => configuration_here(client).await,
+        None => local_config_file(client).await,
     };
     let Some(path) = config.or(found.as_deref()) else { return Ok(Arc::new(TcpDialer)) };
     if found.is_some()
         && std::fs::File::open(path).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied)
     {
-        remark!("{} may hold what nodes prove themselves with, and this user cannot read it", path.display());
+        say_err!("cannot read {}, which may contain the cluster secret: permission denied", path.display());
         return Ok(Arc::new(TcpDialer));
     }
     let config = Config::load(Some(path), &[])?;
@@ -271,17 +275,17 @@ async fn dialer(client: &Client, config: Option<&Path>) -> anyhow::Result<Arc<dy
 }
 
 /// Returns the configuration file of a node on this machine, as the node reports it.
-async fn configuration_here(client: &Client) -> Option<PathBuf> {
+async fn local_config_file(client: &Client) -> Option<PathBuf> {
     if !client.address().is_local() {
         return None;
     }
-    let (NodeSelf { config_file, .. }, _) = ask(client, "/v1/node", ANSWER_MAX).await.ok()?;
+    let (LocalNodeInfo { config_file, .. }, _) = ask(client, "/v1/node", RESPONSE_TIMEOUT).await.ok()?;
     // The node may run in a container with files of its own.
     config_file.filter(|file| file.exists())
 }
 
 async fn status(client: &Client) -> anyhow::Result<ClusterStatus> {
-    Ok(ask(client, "/v1/status", ANSWER_MAX).await?.0)
+    Ok(ask(client, "/v1/status", RESPONSE_TIMEOUT).await?.0)
 }
 
 fn as_member(node: InitialNode) -> Node {

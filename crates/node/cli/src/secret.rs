@@ -14,11 +14,15 @@ use rivermark_output::say;
 /// The file cannot be written.
 pub fn run(file: Option<&Path>) -> anyhow::Result<()> {
     let Some(path) = file else {
-        say!("{}", draw());
+        say!("{}", generate());
         return Ok(());
     };
     let is_new = make(path)?;
-    say!("{} {}", path.display(), if is_new { "holds a new secret" } else { "is there already, and stays" });
+    say!(
+        "{} {}",
+        path.display(),
+        if is_new { "now contains a new secret" } else { "already exists and was left unchanged" }
+    );
     Ok(())
 }
 
@@ -27,16 +31,16 @@ pub fn run(file: Option<&Path>) -> anyhow::Result<()> {
 /// # Errors
 /// The file cannot be written.
 pub fn make(path: &Path) -> anyhow::Result<bool> {
-    keep(path, &draw()).with_context(|| format!("writing {}", path.display()))
+    write_if_absent(path, &generate()).with_context(|| format!("cannot write {}", path.display()))
 }
 
-fn draw() -> String {
+fn generate() -> String {
     rand::random::<[u8; 32]>().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Returns whether the file is new. The file appears with its whole content, because an empty one would keep
 /// every node from starting.
-fn keep(path: &Path, secret: &str) -> std::io::Result<bool> {
+fn write_if_absent(path: &Path, secret: &str) -> std::io::Result<bool> {
     let mut name = path.file_name().ok_or(ErrorKind::IsADirectory)?.to_owned();
     name.push(format!(".{}", std::process::id()));
     let draft = path.with_file_name(name);
@@ -62,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_is_made_once_and_for_its_owner() {
+    fn a_secret_is_created_once_and_readable_only_by_its_owner() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("cluster-secret");
         run(Some(&path)).expect("it can be written");

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use rivermark_config::{Config, logs};
-use rivermark_server::process::disk::{self, Waited};
+use rivermark_server::process::disk::{self, WaitOutcome};
 use rivermark_server::process::open_files;
 use rivermark_server::startup::start;
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
@@ -18,38 +18,38 @@ const LOG_TARGET: &str = "rivermark_server::program";
 
 pub fn run(arguments: &ServerArguments) -> anyhow::Result<ExitCode> {
     if let Some(parent) = arguments.parent_pid {
-        end_with(parent)?;
+        exit_with_parent(parent)?;
     }
     let config = Config::load(arguments.config.as_deref(), &arguments.settings.0)?;
     logs::install(&config);
     redis_directory::refuse(&config.data_dir)?;
-    open_files::make_room(&config)?;
+    open_files::raise_limit(&config)?;
     let data_dir = config.data_dir.clone();
-    if arguments.await_disk_room && disk::is_missing(&data_dir) {
-        tracing::error!(target: LOG_TARGET, folder = %data_dir.display(), "the disk is full: the node waits for room");
-        if on_one_thread(disk::wait(&data_dir))?? == Waited::Stopped {
+    if arguments.await_disk_room && disk::is_full(&data_dir) {
+        tracing::error!(target: LOG_TARGET, folder = %data_dir.display(), "the disk is full: waiting for free space before starting the node");
+        if on_one_thread(disk::wait(&data_dir))?? == WaitOutcome::Stopped {
             return Ok(ExitCode::SUCCESS);
         }
     }
-    freed_memory::keep_returning().context("starting a thread")?;
+    freed_memory::spawn_release_thread().context("cannot start the memory release thread")?;
     let runtime = runtime(config.io_threads)?;
     let ended = runtime.block_on(start::run(config));
-    // Tasks of connections that were cut off must not keep the process alive.
+    // Tasks of connections that outlasted the shutdown timeout must not keep the process alive.
     runtime.shutdown_background();
     match ended {
-        Err(error) if disk::is_missing(&data_dir) => {
-            tracing::error!(target: LOG_TARGET, reason = format!("{error:#}"), "the node stopped");
-            Err(disk::start_anew())
+        Err(error) if disk::is_full(&data_dir) => {
+            tracing::error!(target: LOG_TARGET, reason = format!("{error:#}"), "the node stopped with a full disk; restarting");
+            Err(disk::reexec_and_wait())
         }
         ended => ended.map(|()| ExitCode::SUCCESS),
     }
 }
 
 /// Ends this process when its parent ends, for whatever reason.
-fn end_with(parent: i32) -> anyhow::Result<()> {
-    set_parent_process_death_signal(Some(Signal::TERM)).context("asking to end with the parent")?;
+fn exit_with_parent(parent: i32) -> anyhow::Result<()> {
+    set_parent_process_death_signal(Some(Signal::TERM)).context("cannot set the parent death signal")?;
     if getppid().map(Pid::as_raw_nonzero).is_none_or(|actual| actual.get() != parent) {
-        anyhow::bail!("the process that started this one is gone");
+        anyhow::bail!("the parent process has already exited");
     }
     Ok(())
 }

@@ -1,13 +1,13 @@
-//! The addresses where this node listens, those that it advertises, and the founding nodes of a cluster.
+//! This node's listen addresses and advertised addresses, and the initial nodes of a cluster.
 
 use std::net::SocketAddr;
 
 use rivermark_cluster::address;
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::{Config, Contradiction};
+use super::{Config, Conflict};
 
-/// A founding node of the cluster.
+/// One of the nodes that bootstrap the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct InitialNode {
@@ -15,10 +15,10 @@ pub struct InitialNode {
     pub id: u64,
     /// The address for other nodes, `host:port`.
     pub rpc_address: String,
-    /// The address for clients without TLS, `host:port`. Empty if the node takes none.
+    /// The address for clients without TLS, `host:port`. Empty if the node accepts none.
     #[serde(default)]
     pub resp_address: String,
-    /// The address for clients that use TLS, `host:port`. Empty if the node takes none.
+    /// The address for clients that use TLS, `host:port`. Empty if the node accepts none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub resp_tls_address: String,
     /// The address of the HTTP port, `host:port`.
@@ -31,16 +31,16 @@ fn whole_number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Er
         serde_json::Value::String(text) => text.trim().parse().ok(),
         value => value.as_u64(),
     };
-    number.ok_or_else(|| serde::de::Error::custom("id is no whole number from 1"))
+    number.ok_or_else(|| serde::de::Error::custom("id must be a positive integer"))
 }
 
 impl Config {
-    /// `None` if the node takes no clients without TLS.
+    /// `None` if the node accepts no clients without TLS.
     pub fn resp_listen(&self) -> Option<SocketAddr> {
         (self.port != 0).then(|| SocketAddr::new(self.bind, self.port))
     }
 
-    /// `None` if the node takes no clients that use TLS.
+    /// `None` if the node accepts no clients that use TLS.
     pub fn resp_tls_listen(&self) -> Option<SocketAddr> {
         (self.tls_port != 0).then(|| SocketAddr::new(self.bind, self.tls_port))
     }
@@ -81,7 +81,7 @@ impl Config {
     }
 
     /// The initial nodes, with this node as it advertises itself. Without a list, this node alone.
-    pub fn founders(&self) -> Vec<InitialNode> {
+    pub fn bootstrap_nodes(&self) -> Vec<InitialNode> {
         if self.initial_nodes.is_empty() {
             return vec![self.advertised()];
         }
@@ -92,11 +92,11 @@ impl Config {
     }
 
     /// The number of replicas of each shard in a new cluster. A single node can only hold one.
-    pub fn founding_replication(&self) -> u32 {
+    pub fn bootstrap_replication(&self) -> u32 {
         if self.initial_nodes.is_empty() { 1 } else { self.replication }
     }
 
-    pub(super) fn check_addresses(&self) -> Result<(), Contradiction> {
+    pub(super) fn check_addresses(&self) -> Result<(), Conflict> {
         let advertised = self.advertised();
         for (key, address) in [
             ("advertise-rpc-address", &advertised.rpc_address),
@@ -110,19 +110,19 @@ impl Config {
             check_address(key, address)?;
             let alone = self.initial_nodes.is_empty();
             if !alone && address.parse().is_ok_and(|a: SocketAddr| a.ip().is_unspecified()) {
-                let reason = format!("{address} reaches no one: name an address others can connect to");
+                let reason = format!("{address} is a wildcard address: use one that others can connect to");
                 return Err((key, reason));
             }
         }
         Ok(())
     }
 
-    pub(super) fn check_founders(&self) -> Result<(), Contradiction> {
+    pub(super) fn check_initial_nodes(&self) -> Result<(), Conflict> {
         let fail = |key, reason| Err((key, reason));
         let nodes = &self.initial_nodes;
         for node in nodes {
             if node.id == 0 || nodes.iter().filter(|other| other.id == node.id).count() > 1 {
-                return fail("initial-nodes", format!("id {} is zero or given twice", node.id));
+                return fail("initial-nodes", format!("node id {} is zero or listed twice", node.id));
             }
             if node.resp_address.is_empty() && node.resp_tls_address.is_empty() {
                 let reason = format!("node {} has neither resp-address nor resp-tls-address", node.id);
@@ -136,7 +136,8 @@ impl Config {
         let count = nodes.len() as u32;
         if count > 0 && self.replication > count {
             let reason = format!(
-                "each shard has {} replicas on as many nodes, and initial-nodes lists {count}: list more, or set {count} here",
+                "{} replicas per shard need as many nodes, but initial-nodes lists {count}: add nodes, or set \
+                 replication to {count}",
                 self.replication
             );
             return fail("replication", reason);
@@ -146,24 +147,25 @@ impl Config {
 
     /// Explains which advertised ports other machines cannot reach, because this node listens only on loopback.
     pub fn unreachable_ports(&self) -> Vec<String> {
-        let told = self.advertised();
+        let own = self.advertised();
         let listeners = [
-            ("rpc-address", Some(self.rpc_address), told.rpc_address),
-            ("http-address", Some(self.http_address), told.http_address),
-            ("bind", self.resp_listen(), told.resp_address),
+            ("rpc-address", Some(self.rpc_address), own.rpc_address),
+            ("http-address", Some(self.http_address), own.http_address),
+            ("bind", self.resp_listen(), own.resp_address),
         ];
-        let reaches_nobody = |(key, listens, told): (&str, Option<SocketAddr>, String)| {
+        let warning = |(key, listens, advertised): (&str, Option<SocketAddr>, String)| {
             let listens = listens.filter(|listens| listens.ip().is_loopback())?;
             // A name may well belong to this machine.
-            let elsewhere = told.parse::<SocketAddr>().is_ok_and(|told| !told.ip().is_loopback());
+            let elsewhere =
+                advertised.parse::<SocketAddr>().is_ok_and(|advertised| !advertised.ip().is_loopback());
             elsewhere
-                .then(|| format!("{key}: others are told {told}, but this node listens on {listens} only"))
+                .then(|| format!("{key}: this node advertises {advertised}, but only listens on {listens}"))
         };
-        listeners.into_iter().filter_map(reaches_nobody).collect()
+        listeners.into_iter().filter_map(warning).collect()
     }
 }
 
-fn check_address(key: &'static str, address: &str) -> Result<(), Contradiction> {
+fn check_address(key: &'static str, address: &str) -> Result<(), Conflict> {
     if address::split(address).is_some() {
         return Ok(());
     }

@@ -1,4 +1,4 @@
-//! Makes `deploy/rivermark.toml` and `docs/settings.md` from the settings: run `UPDATE_DOCS=1 cargo test -p
+//! Generates `deploy/rivermark.toml` and `docs/settings.md` from the settings: run `UPDATE_DOCS=1 cargo test -p
 //! rivermark --lib config`.
 
 use std::fmt::Write;
@@ -27,13 +27,13 @@ such as `\"1gb\"`. [The sample file](../deploy/rivermark.toml) says more about e
 
 | kind | examples | |
 |---|---|---|
-| sizes | `100mb`, `1.5gb`, `2 GB`, `2GiB`, `512Mi` | As in Redis, `k`, `m` and `g` are powers of 1000, and `kb`, `mb` and `gb` powers of 1024, in any case. A number alone has the setting's unit |
-| durations | `250ms`, `1.5s`, `1h30m`, `2 days` | A number alone has the setting's unit |
-| lists | `\"a b\"`, `\"a, b\"`, `[\"a\", \"b\"]` | Use the last form for items with a comma or a blank |
+| sizes | `100mb`, `1.5gb`, `2 GB`, `2GiB`, `512Mi` | As in Redis, `k`, `m` and `g` are powers of 1000, and `kb`, `mb` and `gb` powers of 1024, in any case. A bare number is in the setting's unit |
+| durations | `250ms`, `1.5s`, `1h30m`, `2 days` | A bare number is in the setting's unit |
+| lists | `\"a b\"`, `\"a, b\"`, `[\"a\", \"b\"]` | Use the last form for items with a comma or a space |
 | paths | `/var/lib/rivermark`, `~/data` | `~` is `$HOME`, unless the path exists below a directory that is really named `~` |
 
 The configuration, secrets, passwords, certificates and keys may be saved as UTF-8 with or without a byte order mark, or as UTF-16
-with one, and with any line ends.
+with one, and with any line endings.
 
 The variables that Kubernetes and Docker links set for a service named `rivermark`, such as `RIVERMARK_PORT=tcp://10.96.0.5:6379`,
 are ignored.
@@ -133,7 +133,7 @@ fn values(setting: &NodeSetting) -> String {
 }
 
 #[test]
-fn the_sample_file_and_the_docs_are_as_new_as_the_settings() {
+fn the_sample_file_and_the_docs_are_up_to_date() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
     for (file, text) in [("deploy/rivermark.toml", sample()), ("docs/settings.md", page())] {
         let path = root.join(file);

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::Place;
+use super::Location;
 
 /// No message shows a secret.
 #[derive(Debug, thiserror::Error)]
@@ -13,48 +13,48 @@ pub enum ConfigError {
     #[error("{}: {reason}", file.display())]
     Unreadable {
         file: PathBuf,
-        /// The reason, and what would help.
+        /// The cause, and how to fix it.
         reason: String,
     },
-    #[error("{place}: {reason}; a line reads `key = value`, texts in quotes, as in deploy/rivermark.toml")]
+    #[error("{place}: {reason}; expected `key = value` with strings in quotes, as in deploy/rivermark.toml")]
     Syntax {
         /// Where the parser stopped.
-        place: Place,
+        place: Location,
         reason: String,
     },
     /// The file has an unknown key.
-    #[error("{place}: there is no key `{key}`{}", meant.as_ref().map_or_else(String::new, |meant| format!("; did you mean `{meant}`?")))]
+    #[error("{place}: unknown setting `{key}`{}", meant.as_ref().map_or_else(String::new, |meant| format!("; did you mean `{meant}`?")))]
     Unknown {
-        place: Place,
+        place: Location,
         key: String,
         /// A known key that is similar.
         meant: Option<&'static str>,
     },
-    #[error("{place}: the key `{key}` is given a second time: keep one of the two")]
+    #[error("{place}: duplicate key `{key}`: remove one of the two")]
     Repeated {
         /// Where the key is given again.
-        place: Place,
+        place: Location,
         key: String,
     },
     /// The file has a section.
-    #[error("{place}: there is no section [{name}]: keys stand in the file without sections")]
-    Section { place: Place, name: String },
+    #[error("{place}: unexpected section [{name}]: put all keys at the top level of the file")]
+    Section { place: Location, name: String },
     /// A value is invalid, or values contradict each other.
     #[error("{}{reason}", named(place.as_ref(), key))]
     Invalid {
         /// Where the key was given. `None` if it has its default.
-        place: Option<Place>,
+        place: Option<Location>,
         /// The key to change.
         key: &'static str,
-        /// What is wrong, and what would be right.
+        /// The problem, and the expected value.
         reason: String,
     },
 }
 
 /// Names the place and the key. A flag is both.
-fn named(place: Option<&Place>, key: &str) -> String {
+fn named(place: Option<&Location>, key: &str) -> String {
     match place {
-        Some(flag @ Place::Flag(_)) => format!("{flag}: "),
+        Some(flag @ Location::Flag(_)) => format!("{flag}: "),
         Some(place) => format!("{place}: {key}: "),
         None => format!("{key}: "),
     }

@@ -1,4 +1,4 @@
-//! The kinds of values that settings have, and how each is read from text.
+//! The value types of settings, and how each is parsed.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -11,13 +11,13 @@ use rivermark_types::size::{self, Units};
 use serde::{Deserialize, Serialize, Serializer};
 
 use super::AuthClients;
-use super::node_setting::{Kind, NodeSetting, Refusal, Unit};
+use super::node_setting::{InvalidValue, NodeSetting, SettingType, Unit};
 use crate::output_limits::OutputLimits;
 
 macro_rules! whole_numbers {
     ($($type:ty),+) => {$(
-        impl Kind for $type {
-            fn read(&mut self, text: &str, setting: &NodeSetting) -> Result<(), Refusal> {
+        impl SettingType for $type {
+            fn read(&mut self, text: &str, setting: &NodeSetting) -> Result<(), InvalidValue> {
                 let number = whole_number(text, setting, (<$type>::MIN as i128, <$type>::MAX as i128))?;
                 *self = number.try_into().expect("the number is within the type's bounds");
                 Ok(())
@@ -27,27 +27,35 @@ macro_rules! whole_numbers {
 }
 whole_numbers!(u16, u32, u64, usize, i64);
 
-fn whole_number(text: &str, setting: &NodeSetting, (least, most): (i128, i128)) -> Result<i128, Refusal> {
+fn whole_number(
+    text: &str,
+    setting: &NodeSetting,
+    (least, most): (i128, i128),
+) -> Result<i128, InvalidValue> {
     let low = setting.min.map_or(least, i128::from);
     let high = setting.max.map_or(most, i128::from);
     // TOML has more notations for numbers, such as 7_000 and 0x1F.
     let of_toml = || Some(text.parse::<toml_edit::Value>().ok()?.as_integer()?.into());
-    let number: Option<i128> = text.parse().ok().or_else(of_toml).or_else(|| converted(text, setting.unit));
+    let number: Option<i128> =
+        text.parse().ok().or_else(of_toml).or_else(|| convert_unit(text, setting.unit));
     match number.filter(|number| (least..=most).contains(number)) {
         None => {
             let alternative = match setting.unit {
                 Unit::None => "",
-                Unit::Bytes => ", nor a size such as 100mb, 1.5gb or 2GiB",
-                Unit::Mebibytes => ", nor a size in whole MiB such as 512MiB or 2GiB",
-                Unit::Microseconds => ", nor a duration such as 500us or 10ms",
-                Unit::Milliseconds => ", nor a duration in whole milliseconds such as 250ms or 2s",
-                Unit::Seconds => ", nor a duration in whole seconds such as 90s or 1h30m",
+                Unit::Bytes => ", or a size such as 100mb, 1.5gb or 2GiB",
+                Unit::Mebibytes => ", or a size in whole MiB such as 512MiB or 2GiB",
+                Unit::Microseconds => ", or a duration such as 500us or 10ms",
+                Unit::Milliseconds => ", or a duration in whole milliseconds such as 250ms or 2s",
+                Unit::Seconds => ", or a duration in whole seconds such as 90s or 1h30m",
             };
             let reply = match setting.unit {
                 Unit::Bytes => "argument must be a memory value",
                 _ => "argument couldn't be parsed into an integer",
             };
-            Err(Refusal::new(format!("`{text}` is no whole number{}{alternative}", span(low, high)), reply))
+            Err(InvalidValue::new(
+                format!("`{text}` is not an integer{}{alternative}", describe_bounds(low, high)),
+                reply,
+            ))
         }
         Some(number) if (low..=high).contains(&number) => Ok(number),
         Some(number) => {
@@ -56,14 +64,14 @@ fn whole_number(text: &str, setting: &NodeSetting, (least, most): (i128, i128)) 
             } else {
                 format!("must be at most {high}")
             };
-            Err(Refusal::new(reason, &format!("argument must be between {low} and {high} inclusive")))
+            Err(InvalidValue::new(reason, &format!("argument must be between {low} and {high} inclusive")))
         }
     }
 }
 
 /// Converts a size or a duration to a whole number of the setting's unit.
-fn converted(text: &str, unit: Unit) -> Option<i128> {
-    // The parsers would take a number without a unit for bytes or seconds.
+fn convert_unit(text: &str, unit: Unit) -> Option<i128> {
+    // The parsers would treat a bare number as bytes or seconds.
     let with_unit = Some(text).filter(|text| text.ends_with(char::is_alphabetic));
     let bytes = |text: &str| size::parse(text, Units::Redis).ok().map(u128::from);
     let micros = |text: &str| duration::parse(text).ok().map(|duration| duration.as_micros());
@@ -78,8 +86,8 @@ fn converted(text: &str, unit: Unit) -> Option<i128> {
     amount.is_multiple_of(per_unit).then(|| i128::try_from(amount / per_unit).ok())?
 }
 
-/// The bounds as part of a sentence. Those of 64 bits are not mentioned.
-fn span(low: i128, high: i128) -> String {
+/// The bounds as part of a sentence. The limits of 64-bit integers are omitted.
+fn describe_bounds(low: i128, high: i128) -> String {
     if high < i64::MAX.into() {
         format!(" from {low} to {high}")
     } else if low > i64::MIN.into() {
@@ -89,14 +97,14 @@ fn span(low: i128, high: i128) -> String {
     }
 }
 
-impl Kind for bool {
-    fn read(&mut self, text: &str, _: &NodeSetting) -> Result<(), Refusal> {
+impl SettingType for bool {
+    fn read(&mut self, text: &str, _: &NodeSetting) -> Result<(), InvalidValue> {
         *self = match text.to_ascii_lowercase().as_str() {
             "true" | "yes" => true,
             "false" | "no" => false,
             _ => {
                 let reason = format!("`{text}` is neither true nor false");
-                return Err(Refusal::new(reason, "argument must be 'yes' or 'no'"));
+                return Err(InvalidValue::new(reason, "argument must be 'yes' or 'no'"));
             }
         };
         Ok(())
@@ -107,15 +115,15 @@ impl Kind for bool {
     }
 }
 
-impl Kind for String {
-    fn read(&mut self, text: &str, _: &NodeSetting) -> Result<(), Refusal> {
+impl SettingType for String {
+    fn read(&mut self, text: &str, _: &NodeSetting) -> Result<(), InvalidValue> {
         *self = text.into();
         Ok(())
     }
 }
 
-impl Kind for PathBuf {
-    fn read(&mut self, text: &str, _: &NodeSetting) -> Result<(), Refusal> {
+impl SettingType for PathBuf {
+    fn read(&mut self, text: &str, _: &NodeSetting) -> Result<(), InvalidValue> {
         *self = path::expand(text.into())?;
         Ok(())
     }
@@ -125,10 +133,10 @@ impl Kind for PathBuf {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct List(pub Vec<String>);
 
-impl Kind for List {
+impl SettingType for List {
     const IS_LIST: bool = true;
 
-    fn read(&mut self, text: &str, _: &NodeSetting) -> Result<(), Refusal> {
+    fn read(&mut self, text: &str, _: &NodeSetting) -> Result<(), InvalidValue> {
         let of_toml = || -> Option<Vec<String>> {
             let value: toml_edit::Value = text.parse().ok()?;
             value.as_array()?.iter().map(|item| item.as_str().map(str::to_owned)).collect()
@@ -138,7 +146,7 @@ impl Kind for List {
     }
 }
 
-/// Earlier releases read only a text with spaces, and `rivermark dev` writes files for them too.
+/// Earlier releases only read a space-separated string, and `rivermark dev` writes files for them too.
 impl Serialize for List {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let joined = self.0.join(" ");
@@ -150,28 +158,31 @@ impl Serialize for List {
     }
 }
 
-impl Kind for IpAddr {
-    fn read(&mut self, text: &str, _: &NodeSetting) -> Result<(), Refusal> {
+impl SettingType for IpAddr {
+    fn read(&mut self, text: &str, _: &NodeSetting) -> Result<(), InvalidValue> {
         let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
         *self = bare.parse().map_err(|_| {
-            format!("`{text}` is no IP address: 0.0.0.0 is all of this machine's. A name goes into advertise-resp-address")
+            format!(
+                "`{text}` is not an IP address; use 0.0.0.0 for all interfaces. Put a host name in \
+                advertise-resp-address"
+            )
         })?;
         Ok(())
     }
 }
 
-impl Kind for SocketAddr {
-    fn read(&mut self, text: &str, setting: &NodeSetting) -> Result<(), Refusal> {
+impl SettingType for SocketAddr {
+    fn read(&mut self, text: &str, setting: &NodeSetting) -> Result<(), InvalidValue> {
         *self = text.parse().map_err(|_| {
             let name = setting.name;
-            format!("`{text}` is not IP:port, such as 0.0.0.0:16379 or [::]:16379. A name goes into advertise-{name}")
+            format!("`{text}` is not IP:port, such as 0.0.0.0:16379 or [::]:16379. Put a host name in advertise-{name}")
         })?;
         Ok(())
     }
 }
 
-impl Kind for OutputLimits {
-    fn read(&mut self, text: &str, _: &NodeSetting) -> Result<(), Refusal> {
+impl SettingType for OutputLimits {
+    fn read(&mut self, text: &str, _: &NodeSetting) -> Result<(), InvalidValue> {
         *self = self.with(text)?;
         Ok(())
     }
@@ -206,16 +217,16 @@ impl fmt::Debug for Secret {
     }
 }
 
-impl Kind for Secret {
+impl SettingType for Secret {
     const IS_SECRET: bool = true;
 
-    fn read(&mut self, text: &str, _: &NodeSetting) -> Result<(), Refusal> {
+    fn read(&mut self, text: &str, _: &NodeSetting) -> Result<(), InvalidValue> {
         *self = Self::new(text);
         Ok(())
     }
 }
 
-/// What a node does for the cluster.
+/// A node's role in the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
@@ -230,9 +241,9 @@ pub enum Role {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable.
     Text,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
@@ -242,13 +253,13 @@ pub enum LogFormat {
 pub enum DebugAccess {
     /// Nobody.
     No,
-    /// Clients of this machine.
+    /// Clients on this machine.
     Local,
     /// Every client that may use the command.
     Yes,
 }
 
-/// What the page on the HTTP port offers.
+/// The mode of the console on the HTTP port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum ConsoleMode {
@@ -262,8 +273,8 @@ pub enum ConsoleMode {
 
 macro_rules! words {
     ($($type:ty),+) => {$(
-        impl Kind for $type {
-            fn read(&mut self, text: &str, _: &NodeSetting) -> Result<(), Refusal> {
+        impl SettingType for $type {
+            fn read(&mut self, text: &str, _: &NodeSetting) -> Result<(), InvalidValue> {
                 // If yes and no are among the words, TOML's true and false mean the same.
                 let word = match text.to_ascii_lowercase().as_str() {
                     "true" => "yes",
@@ -291,27 +302,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_says_what_the_setting_takes() {
+    fn errors_describe_the_valid_values() {
         for (name, text, part) in [
-            ("port", "99999", "`99999` is no whole number from 0 to 65535"),
-            ("port", "many", "`many` is no whole number from 0 to 65535"),
-            ("port", "1.0", "`1.0` is no whole number from 0 to 65535"),
+            ("port", "99999", "`99999` is not an integer from 0 to 65535"),
+            ("port", "many", "`many` is not an integer from 0 to 65535"),
+            ("port", "1.0", "`1.0` is not an integer from 0 to 65535"),
             ("node-id", "0", "must be at least 1"),
             ("slowlog-max-len", "100001", "must be at most 100000"),
-            ("maxmemory", "much", "`much` is no whole number from 0"),
-            ("maxmemory", "99999999999gb", "`99999999999gb` is no whole number from 0"),
-            ("timeout", "1k", "`1k` is no whole number from 0"),
-            ("timeout", "1500ms", "nor a duration in whole seconds"),
-            ("heartbeat-ms", "1.0", "nor a duration"),
-            ("snapshot-log-mib", "1g", "nor a size in whole MiB"),
-            ("maxmemory", "1,5gb", "nor a size such as 100mb, 1.5gb"),
+            ("maxmemory", "much", "`much` is not an integer from 0"),
+            ("maxmemory", "99999999999gb", "`99999999999gb` is not an integer from 0"),
+            ("timeout", "1k", "`1k` is not an integer from 0"),
+            ("timeout", "1500ms", "or a duration in whole seconds"),
+            ("heartbeat-ms", "1.0", "or a duration"),
+            ("snapshot-log-mib", "1g", "or a size in whole MiB"),
+            ("maxmemory", "1,5gb", "or a size such as 100mb, 1.5gb"),
             ("data-dir", "~ann/data", "write the full path"),
             ("lease-reads", "maybe", "`maybe` is neither true nor false"),
-            ("bind", "localhost", "A name goes into advertise-resp-address"),
-            ("rpc-address", "node-1:16379", "A name goes into advertise-rpc-address"),
+            ("bind", "localhost", "Put a host name in advertise-resp-address"),
+            ("rpc-address", "node-1:16379", "Put a host name in advertise-rpc-address"),
             ("http-address", "8379", "`8379` is not IP:port"),
-            ("initial-nodes", "[\"10.0.0.1\"]", "Each node is { id = 1, rpc-address ="),
-            ("initial-nodes", "[{ id = -1 }]", "id is no whole number from 1"),
+            ("initial-nodes", "[\"10.0.0.1\"]", "Write each node as { id = 1, rpc-address ="),
+            ("initial-nodes", "[{ id = -1 }]", "id must be a positive integer"),
             ("log-format", "xml", "expected `text` or `json`"),
         ] {
             let setting = NodeSetting::find(name).expect(name);

@@ -1,4 +1,4 @@
-//! The configuration of a node at its start, and the settings that CONFIG SET may change later.
+//! A node's startup configuration, and the settings that CONFIG SET may change later.
 //!
 //! `settings.rs` has a row for each setting, and everything else is derived from the rows. The sources are the
 //! defaults, the TOML file, `RIVERMARK_…` variables and flags; later ones win. Unknown keys in the file are
@@ -25,7 +25,7 @@ mod values;
 
 use std::path::Path;
 
-use self::sources::Given;
+use self::sources::RawSettings;
 
 pub use self::addresses::InitialNode;
 pub use self::error::ConfigError;
@@ -33,11 +33,11 @@ pub use self::kinds::{ConsoleMode, DebugAccess, List, LogFormat, Role, Secret};
 pub use self::live::Live;
 pub use self::node_setting::{NodeSetting, plain};
 pub use self::settings::{Config, SETTINGS};
-pub use self::sources::Place;
+pub use self::sources::Location;
 pub use self::tls::AuthClients;
 
 /// A key to change, and the reason.
-type Contradiction = (&'static str, String);
+type Conflict = (&'static str, String);
 
 impl Config {
     /// Reads all sources and checks the result. `flags` holds only the flags that were given.
@@ -45,7 +45,7 @@ impl Config {
     /// # Errors
     /// [`ConfigError`] names the key, and where it was given.
     pub fn load(file: Option<&Path>, flags: &[(&'static str, String)]) -> Result<Self, ConfigError> {
-        let mut given = Given::default();
+        let mut given = RawSettings::default();
         if let Some(path) = file {
             given.read_file(path)?;
         }
@@ -66,13 +66,13 @@ impl Config {
     }
 
     /// Finds values that contradict each other, although each is valid by itself.
-    fn check(&self) -> Result<(), Contradiction> {
+    fn check(&self) -> Result<(), Conflict> {
         let fail = |key, reason: String| Err((key, reason));
         let heartbeat = self.heartbeat_ms;
         if self.election_min_ms.saturating_mul(2) <= heartbeat.saturating_mul(5) {
             let bound = heartbeat.saturating_mul(5) / 2;
             let reason =
-                format!("must be more than {bound}, two and a half times heartbeat-ms ({heartbeat})");
+                format!("must be greater than {bound}, which is 2.5 times heartbeat-ms ({heartbeat})");
             return fail("election-min-ms", reason);
         }
         if self.election_max_ms <= self.election_min_ms {
@@ -84,7 +84,7 @@ impl Config {
         self.check_tls()?;
         self.check_secret()?;
         self.check_addresses()?;
-        self.check_founders()
+        self.check_initial_nodes()
     }
 }
 
@@ -111,7 +111,7 @@ mod tests {
         assert_eq!(loaded, Config::default());
     }
 
-    /// Lines of the sample that are settings but for the `#` before them.
+    /// The sample's lines that are commented-out settings.
     fn commented_settings(sample: &str) -> Vec<usize> {
         let is_setting = |line: &str| {
             let text = line.trim_start().strip_prefix('#').map(str::trim_start).unwrap_or_default();
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn commented_settings_of_the_sample_work_where_they_stand() {
+    fn commented_out_sample_settings_work_when_uncommented() {
         let sample = documents::sample();
         let settings = commented_settings(&sample);
         assert_eq!(settings.len(), 3, "a line for each of three nodes");
@@ -146,7 +146,7 @@ mod tests {
         }
     }
 
-    /// The error a file is refused with; the file is called FILE in it.
+    /// The error for an invalid file, with its path replaced by FILE.
     fn refusal(toml: &str) -> String {
         let file = tempfile::NamedTempFile::new().expect("a file");
         std::fs::write(file.path(), toml).expect("written");
@@ -155,25 +155,25 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_the_line_the_cause_and_the_cure_and_no_secret() {
+    fn errors_name_the_line_cause_and_fix_but_no_secret() {
         for (toml, error) in [
             (
                 "port = 1\nsnapshot-log-mb = 3",
-                "FILE:2: there is no key `snapshot-log-mb`; did you mean `snapshot-log-mib`?",
+                "FILE:2: unknown setting `snapshot-log-mb`; did you mean `snapshot-log-mib`?",
             ),
-            ("node_id = 3", "FILE:1: there is no key `node_id`; did you mean `node-id`?"),
-            ("# a node\nport = \"many\"", "FILE:2: port: `many` is no whole number from 0 to 65535"),
+            ("node_id = 3", "FILE:1: unknown setting `node_id`; did you mean `node-id`?"),
+            ("# a node\nport = \"many\"", "FILE:2: port: `many` is not an integer from 0 to 65535"),
             ("node-id = 0", "FILE:1: node-id: must be at least 1"),
-            ("port = 1\nport = 2", "FILE:2: the key `port` is given a second time"),
-            ("[server]\nport = 1", "FILE:1: there is no section [server]: keys stand in the file without"),
+            ("port = 1\nport = 2", "FILE:2: duplicate key `port`"),
+            ("[server]\nport = 1", "FILE:1: unexpected section [server]: put all keys at the top level"),
             ("replication = 0", "FILE:1: replication: must be at least 1"),
             (
                 "heartbeat-ms = 1000",
-                "election-min-ms: must be more than 2500, two and a half times heartbeat-ms",
+                "election-min-ms: must be greater than 2500, which is 2.5 times heartbeat-ms",
             ),
             (
                 "log-level = \"loud\"",
-                "FILE:1: log-level: `loud` is no level: a level is off, error, warn, info, debug or trace",
+                "FILE:1: log-level: `loud` is not a log level: use off, error, warn, info, debug or trace",
             ),
             ("requirepass = [\"hunter2\"]", "FILE:1: requirepass: invalid type: sequence, expected a string"),
             (
@@ -181,19 +181,21 @@ mod tests {
                 "FILE:1: initial-nodes: unknown field `port`, expected one of `id`, `rpc-address`",
             ),
         ] {
-            let told = refusal(toml);
-            assert!(told.starts_with(error), "{told}");
+            let message = refusal(toml);
+            assert!(message.starts_with(error), "{message}");
         }
-        let told = refusal("port = 1\nrequirepass = hunter2");
+        let message = refusal("port = 1\nrequirepass = hunter2");
         assert!(
-            told.starts_with("FILE:2: ") && told.contains("texts in quotes") && !told.contains("hunter2"),
-            "{told}"
+            message.starts_with("FILE:2: ")
+                && message.contains("strings in quotes")
+                && !message.contains("hunter2"),
+            "{message}"
         );
         assert!(refusal("port 6379\n").starts_with("FILE:1: "));
     }
 
     /// The values that a setting gets if a text is given in each of the possible places.
-    fn wherever_given(name: &str, text: &str) -> Vec<String> {
+    fn values_from_each_source(name: &str, text: &str) -> Vec<String> {
         let setting = NodeSetting::find(name).expect(name);
         let shown = |config: Config| config.parameters().find(|(known, _)| *known == name).expect(name).1;
         let file = |value: &str| {
@@ -201,14 +203,14 @@ mod tests {
             // As an editor on Windows saves it.
             let toml = format!("\u{feff}# a node\r\n{name} = {value} # so\r\n");
             std::fs::write(file.path(), toml).expect("written");
-            let mut given = Given::default();
+            let mut given = RawSettings::default();
             given.read_file(file.path()).map(|()| given)
         };
         let quoted = file(&toml_edit::Value::from(text).to_string()).expect("a text in quotes is TOML");
-        let mut variable = Given::default();
+        let mut variable = RawSettings::default();
         let pair = (setting.variable().into(), text.into());
         variable.read_variables(std::iter::once(pair)).expect("a text");
-        let mut flag = Given::default();
+        let mut flag = RawSettings::default();
         flag.read_flags(&[(setting.name, text.to_owned())]);
         let mut live = Config::default();
         setting.read_live(&mut live, text).expect(text);
@@ -219,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_means_the_same_however_it_is_typed_and_wherever() {
+    fn a_value_means_the_same_in_every_notation_and_source() {
         let wanted: &[(&str, &str, &[&str])] = &[
             ("port", "7000", &["7000", "\"7000\"", "'7000'", " 7000 ", "7000\r\n", "7_000", "0x1B58"]),
             ("maxclients", "5", &["5", "\"5\"", "5\t"]),
@@ -253,7 +255,7 @@ mod tests {
         ];
         for (name, value, texts) in wanted {
             for text in *texts {
-                let read = wherever_given(name, text);
+                let read = values_from_each_source(name, text);
                 assert!(
                     read.len() >= 4 && read.iter().all(|read| read == value),
                     "{name} = {text:?}: {read:?}"
@@ -263,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_in_another_encoding_is_refused_with_the_cure() {
+    fn a_file_in_another_encoding_is_refused_with_advice() {
         let file = tempfile::NamedTempFile::new().expect("a file");
         let utf_16: Vec<u8> = "\u{feff}port = 1".encode_utf16().flat_map(u16::to_le_bytes).collect();
         std::fs::write(file.path(), utf_16).expect("written");
@@ -307,33 +309,36 @@ mod tests {
     }
 
     #[test]
-    fn a_node_tells_the_ports_it_has() {
-        let told = |toml: &str| {
+    fn a_node_advertises_its_enabled_ports() {
+        let advertised = |toml: &str| {
             let files = "tls-cert-file = \"c\"\ntls-key-file = \"k\"\ntls-auth-clients = \"no\"";
             let config = load(&format!("{files}\n{toml}")).expect("valid");
-            let InitialNode { resp_address, resp_tls_address, .. } = config.founders().remove(0);
+            let InitialNode { resp_address, resp_tls_address, .. } = config.bootstrap_nodes().remove(0);
             format!("{resp_address} {resp_tls_address}")
         };
-        assert_eq!(told(""), "127.0.0.1:6379 ");
-        assert_eq!(told("tls-port = 7000"), "127.0.0.1:6379 127.0.0.1:7000");
-        assert_eq!(told("tls-port = 7000\nport = 0"), " 127.0.0.1:7000");
-        assert_eq!(told("tls-port = 7000\nadvertise-resp-address = \"h:1\""), "h:1 h:7000");
-        assert_eq!(told("tls-port = 7000\nadvertise-resp-tls-address = \"h:1\""), "127.0.0.1:6379 h:1");
+        assert_eq!(advertised(""), "127.0.0.1:6379 ");
+        assert_eq!(advertised("tls-port = 7000"), "127.0.0.1:6379 127.0.0.1:7000");
+        assert_eq!(advertised("tls-port = 7000\nport = 0"), " 127.0.0.1:7000");
+        assert_eq!(advertised("tls-port = 7000\nadvertise-resp-address = \"h:1\""), "h:1 h:7000");
+        assert_eq!(advertised("tls-port = 7000\nadvertise-resp-tls-address = \"h:1\""), "127.0.0.1:6379 h:1");
         let node =
             "replication = 1\n[[initial-nodes]]\nid = 1\nrpc-address = \"a:1\"\nhttp-address = \"a:3\"";
-        assert_eq!(told(&format!("tls-port = 7000\n{node}\nresp-address = \"a:2\"")), "a:2 a:7000");
-        assert_eq!(told(&format!("tls-port = 7000\nport = 0\n{node}\nresp-tls-address = \"b:9\"")), " b:9");
+        assert_eq!(advertised(&format!("tls-port = 7000\n{node}\nresp-address = \"a:2\"")), "a:2 a:7000");
+        assert_eq!(
+            advertised(&format!("tls-port = 7000\nport = 0\n{node}\nresp-tls-address = \"b:9\"")),
+            " b:9"
+        );
     }
 
     #[test]
-    fn ports_that_others_cannot_reach_are_told() {
+    fn unreachable_ports_are_reported() {
         let node = "{ id = 1, rpc-address = \"10.0.0.1:1\", resp-address = \"node-1:2\", http-address = \"127.0.0.1:3\" }";
-        let told = |more: &str| {
+        let warnings = |more: &str| {
             let toml = format!("replication = 1\ninitial-nodes = [{node}]\n{more}");
             load(&toml).expect("valid").unreachable_ports()
         };
-        let rpc = "rpc-address: others are told 10.0.0.1:1, but this node listens on 127.0.0.1:16379 only";
-        assert_eq!(told(""), [rpc]);
-        assert!(told("rpc-address = \"0.0.0.0:16379\"").is_empty());
+        let rpc = "rpc-address: this node advertises 10.0.0.1:1, but only listens on 127.0.0.1:16379";
+        assert_eq!(warnings(""), [rpc]);
+        assert!(warnings("rpc-address = \"0.0.0.0:16379\"").is_empty());
     }
 }

@@ -8,14 +8,14 @@ use parking_lot::RwLock;
 use serde::{Serialize, Serializer};
 
 use super::kinds::Secret;
-use super::node_setting::{Kind, NodeSetting, Refusal};
+use super::node_setting::{InvalidValue, NodeSetting, SettingType};
 use crate::output_limits::OutputLimits;
 
-/// A value that CONFIG SET may change while others read it. A clone keeps the present value.
-pub struct Live<T: Changing>(T::Cell);
+/// A value that CONFIG SET may change while others read it. A clone is a snapshot of the current value.
+pub struct Live<T: LiveValue>(T::Cell);
 
-/// A type that [`Live`] can hold. Reading a number or a truth value is one atomic load.
-pub trait Changing: Clone {
+/// A type that [`Live`] can hold. Reading a number or a boolean is one atomic load.
+pub trait LiveValue: Clone {
     type Cell: From<Self>;
 
     fn load(cell: &Self::Cell) -> Self;
@@ -24,7 +24,7 @@ pub trait Changing: Clone {
 
 macro_rules! atomic {
     ($($type:ty: $cell:ty),+) => {$(
-        impl Changing for $type {
+        impl LiveValue for $type {
             type Cell = $cell;
 
             fn load(cell: &$cell) -> Self {
@@ -41,7 +41,7 @@ atomic!(bool: AtomicBool, i64: AtomicI64, u64: AtomicU64, usize: AtomicUsize);
 
 macro_rules! locked {
     ($($type:ty),+) => {$(
-        impl Changing for $type {
+        impl LiveValue for $type {
             type Cell = RwLock<Self>;
 
             fn load(cell: &RwLock<Self>) -> Self {
@@ -56,7 +56,7 @@ macro_rules! locked {
 }
 locked!(OutputLimits, Secret);
 
-impl<T: Changing> Live<T> {
+impl<T: LiveValue> Live<T> {
     pub fn new(value: T) -> Self {
         Self(value.into())
     }
@@ -70,35 +70,35 @@ impl<T: Changing> Live<T> {
     }
 }
 
-impl<T: Changing> Clone for Live<T> {
+impl<T: LiveValue> Clone for Live<T> {
     fn clone(&self) -> Self {
         Self::new(self.get())
     }
 }
 
-impl<T: Changing + PartialEq> PartialEq for Live<T> {
+impl<T: LiveValue + PartialEq> PartialEq for Live<T> {
     fn eq(&self, other: &Self) -> bool {
         self.get() == other.get()
     }
 }
 
-impl<T: Changing + fmt::Debug> fmt::Debug for Live<T> {
+impl<T: LiveValue + fmt::Debug> fmt::Debug for Live<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.get().fmt(f)
     }
 }
 
-impl<T: Changing + Serialize> Serialize for Live<T> {
+impl<T: LiveValue + Serialize> Serialize for Live<T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         self.get().serialize(serializer)
     }
 }
 
-impl<T: Changing + Kind> Kind for Live<T> {
+impl<T: LiveValue + SettingType> SettingType for Live<T> {
     const IS_LIVE: bool = true;
     const IS_SECRET: bool = T::IS_SECRET;
 
-    fn read(&mut self, text: &str, setting: &NodeSetting) -> Result<(), Refusal> {
+    fn read(&mut self, text: &str, setting: &NodeSetting) -> Result<(), InvalidValue> {
         let mut value = self.get();
         value.read(text, setting)?;
         self.set(value);
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clone_keeps_the_value_of_its_moment() {
+    fn a_clone_is_a_snapshot() {
         let live = Live::new(1_u64);
         let before = live.clone();
         live.set(2);

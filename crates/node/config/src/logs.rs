@@ -13,9 +13,9 @@ const LOG_TARGET: &str = "rivermark_server::logs";
 
 /// Installs the subscriber of the process. A second call changes nothing, so tests may start several nodes.
 pub fn install(config: &Config) {
-    let of_variable =
+    let from_env =
         std::env::var("RUST_LOG").ok().filter(|level| !level.is_empty()).map(|level| filter(&level));
-    let filter = match &of_variable {
+    let filter = match &from_env {
         Some(Ok(filter)) => filter.clone(),
         _ => filter(&config.log_level).unwrap_or_default(),
     };
@@ -26,10 +26,10 @@ pub fn install(config: &Config) {
         LogFormat::Json => layer.json().flatten_event(true).boxed(),
     };
     if tracing_subscriber::registry().with(layer.with_filter(filter)).try_init().is_err() {
-        tracing::debug!(target: LOG_TARGET, "a subscriber is installed already");
+        tracing::debug!(target: LOG_TARGET, "a tracing subscriber is already installed");
     }
-    if let Some(Err(reason)) = of_variable {
-        tracing::warn!(target: LOG_TARGET, "RUST_LOG is ignored: {reason}");
+    if let Some(Err(reason)) = from_env {
+        tracing::warn!(target: LOG_TARGET, "ignoring RUST_LOG: {reason}");
     }
 }
 
@@ -38,17 +38,17 @@ pub fn install(config: &Config) {
 /// # Errors
 /// The text is neither a level nor a filter. The error shows valid ones.
 pub fn filter(level: &str) -> Result<Targets, String> {
-    let levels =
-        "a level is off, error, warn, info, debug or trace; for one module write info,rivermark_raft=debug";
+    let levels = "use off, error, warn, info, debug or trace, or a per-module filter such as info,rivermark_raft=debug";
     for directive in level.split(',').map(str::trim).filter(|directive| !directive.is_empty()) {
         // The name of a module alone enables the whole module. Any other word would count as a module that logs nothing.
         let names_module = directive.contains('=')
             || ["rivermark", "openraft"].iter().any(|module| directive.starts_with(module));
         if !names_module && directive.parse::<LevelFilter>().is_err() {
-            return Err(format!("`{directive}` is no level: {levels}"));
+            return Err(format!("`{directive}` is not a log level: {levels}"));
         }
     }
-    let filter: Targets = level.parse().map_err(|_| format!("`{level}` is no filter: {levels}"))?;
+    let filter: Targets =
+        level.parse().map_err(|_| format!("`{level}` is not a valid log filter: {levels}"))?;
     // The consensus engine logs every step of every election, so it must be named explicitly.
     let asks_for_engine = level.contains("openraft");
     Ok(if asks_for_engine { filter } else { filter.with_target("openraft", LevelFilter::ERROR) })
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_that_is_no_level_is_refused_with_those_that_are() {
+    fn an_unknown_level_is_refused_with_the_valid_ones() {
         for level in ["verbose", "info,verbose", "rivermark_raft=loud"] {
             let reason = filter(level).expect_err(level);
             assert!(reason.contains("error, warn, info"), "{reason}");

@@ -7,17 +7,17 @@ use clap::builder::PossibleValue;
 
 use super::{Config, SETTINGS};
 
-/// A type of settings.
-pub trait Kind: Sized {
+/// The value type of a setting.
+pub trait SettingType: Sized {
     const IS_LIVE: bool = false;
     const IS_SECRET: bool = false;
     const IS_LIST: bool = false;
 
     /// # Errors
     /// The text is invalid. The old value stays.
-    fn read(&mut self, text: &str, setting: &NodeSetting) -> Result<(), Refusal>;
+    fn read(&mut self, text: &str, setting: &NodeSetting) -> Result<(), InvalidValue>;
 
-    /// Takes over a value while others read this one. Types that are not live do nothing.
+    /// Stores a new value while others may be reading this one. Types that are not live do nothing.
     fn adopt(&self, _new: &Self) {}
 
     /// The possible values, if there are only a few words.
@@ -26,7 +26,7 @@ pub trait Kind: Sized {
     }
 }
 
-/// What a bare number of a setting counts. A value with another unit of the same kind is converted.
+/// The unit of a bare number. A value in another unit of the same kind is converted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
     None,
@@ -37,28 +37,28 @@ pub enum Unit {
     Seconds,
 }
 
-/// Why a text is no valid value of a setting.
+/// Why a string is not a valid value for a setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
-    /// What is wrong and what would be right, for the author of a file, a variable or a flag.
+pub struct InvalidValue {
+    /// The problem and the expected value, for the author of a file, a variable or a flag.
     pub reason: String,
-    /// The reply to CONFIG SET. It has the words of Redis, which programs know.
+    /// The reply to CONFIG SET. It uses Redis's wording, which clients may match on.
     pub reply: String,
 }
 
-impl Refusal {
+impl InvalidValue {
     pub(super) fn new(reason: String, reply: &str) -> Self {
         Self { reason, reply: reply.to_owned() }
     }
 }
 
-impl From<String> for Refusal {
+impl From<String> for InvalidValue {
     fn from(reason: String) -> Self {
         Self { reply: reason.clone(), reason }
     }
 }
 
-/// Removes blanks, line ends and quotes that a shell, an `env_file` or an editor left around a text.
+/// Trims whitespace and quotes that a shell, an `env_file` or an editor left around a value.
 pub fn plain(text: &str) -> &str {
     let text = text.trim();
     let quoted = |quote: char| text.strip_prefix(quote)?.strip_suffix(quote);
@@ -72,7 +72,7 @@ pub struct NodeSetting {
     pub name: &'static str,
     /// The heading in the sample file and in the docs.
     pub section: &'static str,
-    /// The lines above the row.
+    /// The doc comment of the row.
     help: &'static [&'static str],
     /// The name of the flag's value in the help. `None` if there is no flag.
     pub flag: Option<&'static str>,
@@ -88,14 +88,14 @@ pub struct NodeSetting {
     pub is_list: bool,
     /// The possible values, if there are only a few words.
     pub words: fn() -> Vec<PossibleValue>,
-    read: fn(&mut Config, &str, &Self) -> Result<(), Refusal>,
+    read: fn(&mut Config, &str, &Self) -> Result<(), InvalidValue>,
     adopt: fn(&Config, &Config),
 }
 
 impl NodeSetting {
-    pub(super) const fn new<T: Kind>(
+    pub(super) const fn new<T: SettingType>(
         (section, name, help): (&'static str, &'static str, &'static [&'static str]),
-        read: fn(&mut Config, &str, &Self) -> Result<(), Refusal>,
+        read: fn(&mut Config, &str, &Self) -> Result<(), InvalidValue>,
         adopt: fn(&Config, &Config),
     ) -> Self {
         Self {
@@ -169,8 +169,8 @@ impl NodeSetting {
     ///
     /// # Errors
     /// The text is invalid.
-    pub fn read(&self, config: &mut Config, text: &str) -> Result<(), Refusal> {
-        // Blanks and quotes at the ends of a password may belong to it.
+    pub fn read(&self, config: &mut Config, text: &str) -> Result<(), InvalidValue> {
+        // Leading and trailing spaces and quotes may be part of a password.
         let text = if self.is_secret { text } else { plain(text) };
         (self.read)(config, text, self)
     }
@@ -179,17 +179,17 @@ impl NodeSetting {
     ///
     /// # Errors
     /// The text is invalid, or CONFIG SET does not accept the value.
-    pub fn read_live(&self, config: &mut Config, text: &str) -> Result<(), Refusal> {
+    pub fn read_live(&self, config: &mut Config, text: &str) -> Result<(), InvalidValue> {
         Self { max: self.live_max.or(self.max), ..*self }.read(config, text)
     }
 
-    /// Gives a live setting of a running node its value in `new`.
+    /// Copies a live setting's value from `new` to a running node.
     pub fn adopt(&self, running: &Config, new: &Config) {
         (self.adopt)(running, new);
     }
 }
 
-/// Makes [`Config`] with its defaults, and the list of settings, from the rows of `settings.rs`.
+/// Generates [`Config`] with its defaults, and the list of settings, from the rows of `settings.rs`.
 macro_rules! settings {
     ($([$section:literal] $(
         $(#[doc = $help:literal])+

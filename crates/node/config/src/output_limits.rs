@@ -1,6 +1,5 @@
-//! `client-output-buffer-limit`: how many bytes of replies a client may leave untaken, and for how long. The
-//! notation is that of Redis. All connections here belong to the class `normal`; the other classes are only
-//! kept and shown.
+//! `client-output-buffer-limit`: how many bytes of replies a client may leave unread, and for how long. The notation is
+//! that of Redis. All connections here belong to the class `normal`; the other classes are only stored and shown.
 
 use std::fmt::{self, Write as _};
 use std::str::FromStr;
@@ -14,15 +13,15 @@ const CLASSES: [&[&str]; 3] = [&["normal"], &["slave", "replica"], &["pubsub"]];
 /// The limit of one class. Zero means that there is none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OutputLimit {
-    /// A client with more than this is cut off at once.
+    /// A client with more than this is disconnected at once.
     pub hard_bytes: u64,
-    /// A client that stays above this for `soft_s` seconds is cut off.
+    /// A client that stays above this for `soft_s` seconds is disconnected.
     pub soft_bytes: u64,
     pub soft_s: u64,
 }
 
 impl OutputLimit {
-    /// Whether the client must be cut off. `above_soft` is how long it has been above the soft limit.
+    /// Whether the client must be disconnected. `above_soft` is how long it has been above the soft limit.
     pub fn is_exceeded(&self, bytes: u64, above_soft: Option<Duration>) -> bool {
         let too_long = above_soft.is_some_and(|time| time >= Duration::from_secs(self.soft_s));
         self.hard_bytes > 0 && bytes > self.hard_bytes || too_long
@@ -102,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn limits_are_read_and_shown_as_the_reference_does() {
+    fn limits_are_parsed_and_shown_as_in_redis() {
         let limits: OutputLimits = "normal 1mb 512kb 5".parse().expect("valid");
         assert_eq!(limits.to_string(), "normal 1048576 524288 5 slave 0 0 0 pubsub 0 0 0");
         let limits = limits.with("replica 2k 1 1 pubsub 3 2 1").expect("valid");
@@ -114,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn both_limits_end_exactly_where_they_say() {
+    fn both_limits_are_exact() {
         let limit = OutputLimit { hard_bytes: 100, soft_bytes: 10, soft_s: 2 };
         assert!(!limit.is_exceeded(100, None) && limit.is_exceeded(101, None));
         assert!(!limit.is_above_soft(10) && limit.is_above_soft(11));

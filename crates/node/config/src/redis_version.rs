@@ -4,13 +4,13 @@ use clap::builder::PossibleValue;
 use rivermark_protocol::RedisVersion;
 use serde::{Serialize, Serializer};
 
-use super::node_setting::{Kind, NodeSetting, Refusal};
+use super::node_setting::{InvalidValue, NodeSetting, SettingType};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReportedVersion(pub RedisVersion);
 
-impl Kind for ReportedVersion {
-    fn read(&mut self, text: &str, _: &NodeSetting) -> Result<(), Refusal> {
+impl SettingType for ReportedVersion {
+    fn read(&mut self, text: &str, _: &NodeSetting) -> Result<(), InvalidValue> {
         // People copy the version of the server that they replace, such as 7.2.5.
         let is_patch = |rest: &str| rest.strip_prefix('.').is_some_and(|patch| patch.parse::<u16>().is_ok());
         let is_meant = |version: &RedisVersion| {

@@ -14,7 +14,7 @@ use crate::{Config, SETTINGS};
 /// not the default.
 ///
 /// # Errors
-/// The file cannot be read, is no TOML any more, or cannot be written. In that case it is unchanged.
+/// The file cannot be read, is no longer valid TOML, or cannot be written. In that case it is unchanged.
 pub fn rewrite(file: &Path, config: &Config) -> anyhow::Result<()> {
     let text = text_file::read_with_mark(file)?;
     replace(file, rewritten(&text, config)?.as_bytes())?;
@@ -30,7 +30,7 @@ fn rewritten(text: &str, config: &Config) -> anyhow::Result<String> {
         let Some(mut new) = values.remove(setting.name) else { continue };
         match document.get_mut(setting.name) {
             Some(item) => {
-                // Keeps the blanks around the value, and the comment after it.
+                // Keeps the whitespace around the value, and the comment after it.
                 if let Some(old) = item.as_value() {
                     *new.decor_mut() = old.decor().clone();
                 }
@@ -42,17 +42,18 @@ fn rewritten(text: &str, config: &Config) -> anyhow::Result<String> {
             }
         }
     }
-    Ok(as_saved_before(text, &document.to_string()))
+    Ok(restore_encoding(text, &document.to_string()))
 }
 
-/// Some editors on Windows end lines with two characters, and put a mark at the beginning. The parsed document has neither.
-fn as_saved_before(old: &str, new: &str) -> String {
+/// Restores the CRLF line endings and the byte order mark that some Windows editors write. The parsed document has
+/// neither.
+fn restore_encoding(old: &str, new: &str) -> String {
     let mark = String::from_iter(old.starts_with(BYTE_ORDER_MARK).then_some(BYTE_ORDER_MARK));
     let line_end = if old.contains("\r\n") { "\r\n" } else { "\n" };
     format!("{mark}{}", new.replace("\r\n", "\n").replace('\n', line_end))
 }
 
-/// After a crash there is either the old file or the new one.
+/// Replaces the file atomically: after a crash there is either the old file or the new one.
 fn replace(file: &Path, bytes: &[u8]) -> std::io::Result<()> {
     let mut name = file.file_name().unwrap_or_default().to_owned();
     name.push(".rewritten");
@@ -89,19 +90,19 @@ mod tests {
     }
 
     #[test]
-    fn a_file_saved_on_windows_stays_one() {
+    fn crlf_and_byte_order_mark_are_kept() {
         let text = "\u{feff}# a node\r\nmaxclients = 5 # few\r\n";
         assert_eq!(after(text, &[("maxclients", "6")]), text.replace('5', "6"));
     }
 
     #[test]
-    fn a_file_that_was_damaged_meanwhile_is_not_shown() {
+    fn a_parse_error_does_not_reveal_the_file() {
         let error = rewritten("requirepass = hunter2\n", &Config::default()).expect_err("no TOML");
         assert!(!format!("{error:#}").contains("hunter2"), "{error:#}");
     }
 
     #[test]
-    fn defaults_are_not_added_but_take_the_place_of_what_stands_there() {
+    fn defaults_replace_existing_values_but_are_not_added() {
         let default = Config::default().slowlog_max_len.get().to_string();
         assert_eq!(after("port = 1\n", &[("slowlog-max-len", &default)]), "port = 1\n");
         let text = "slowlog-max-len = 7\n";

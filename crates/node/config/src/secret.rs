@@ -2,7 +2,7 @@
 
 use rivermark_input::text_file::BYTE_ORDER_MARK;
 
-/// There are two while the secret is being changed.
+/// There are two during a rotation.
 pub const SECRETS_MAX: usize = 4;
 const SECRET_LENGTH_MIN: usize = 16;
 
@@ -11,11 +11,13 @@ const SECRET_LENGTH_MIN: usize = 16;
 pub fn check(text: &str) -> Result<(), String> {
     if secrets(text).any(|secret| secret.len() < SECRET_LENGTH_MIN) {
         return Err(format!(
-            "must have at least {SECRET_LENGTH_MIN} characters without blanks: `rivermark secret` makes one"
+            "must have at least {SECRET_LENGTH_MIN} characters without spaces: generate one with `rivermark secret`"
         ));
     }
     if secrets(text).count() > SECRETS_MAX {
-        return Err(format!("must not be more than {SECRETS_MAX}: the old one and the new will do"));
+        return Err(format!(
+            "must not list more than {SECRETS_MAX} secrets: a rotation only needs the old and the new one"
+        ));
     }
     Ok(())
 }

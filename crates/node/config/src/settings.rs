@@ -4,15 +4,15 @@
 //! parameters of CONFIG, `deploy/rivermark.toml` and `docs/settings.md`. A row reads:
 //!
 //! ```text
-//! /// A summary in one line: the flag's help, and what the docs say.
-//! /// More that the sample file and `--help` say.
+//! /// A summary in one line: the flag's help, and the text in the docs.
+//! /// Details, for the sample file and `--help`.
 //! "the-name" the_name: Type = default, min(1), max(9), flag("N");
 //! ```
 //!
 //! - The type determines the possible values, and whether they are secret ([`Secret`]).
 //! - `Live<…>` may change while the node runs. Code that needs the value calls `config.the_name.get()` each time.
 //! - The calls after the default are methods of [`NodeSetting`].
-//! - After a change of a row, `UPDATE_DOCS=1 cargo test -p rivermark --lib config` writes the sample file and the docs.
+//! - After changing a row, `UPDATE_DOCS=1 cargo test -p rivermark --lib config` writes the sample file and the docs.
 //!
 //! No setting here may influence what replicas apply. The settings of the cluster may, because they are replicated.
 
@@ -25,7 +25,7 @@ use serde::Serialize;
 
 use super::kinds::{ConsoleMode, DebugAccess, LogFormat, Role, Secret};
 use super::live::Live;
-use super::node_setting::{Kind, NodeSetting, Unit, settings};
+use super::node_setting::{NodeSetting, SettingType, Unit, settings};
 use super::redis_version::ReportedVersion;
 use super::{AuthClients, InitialNode, List};
 use crate::output_limits::OutputLimits;
@@ -34,20 +34,20 @@ const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 settings! {
     ["This node"]
-    /// The number of this node, unique in the cluster.
-    /// Numbers begin at 1. A node keeps its number when it moves or loses its disk. The number of a removed node is never reused.
+    /// The id of this node, unique in the cluster.
+    /// Ids start at 1. A node keeps its id when it moves or loses its disk. The id of a removed node is never reused.
     "node-id" node_id: u64 = 1, min(1), flag("N");
     /// Whether this node holds data or only serves clients.
     /// A "replica" holds shards and serves clients. A "router" only serves clients.
     "role" role: Role = Role::Replica, flag("ROLE");
-    /// The folder where this node keeps its data.
-    /// Each node needs a folder of its own.
+    /// The directory where this node keeps its data.
+    /// Each node needs its own directory.
     "data-dir" data_dir: PathBuf = PathBuf::from("rivermark-data"), flag("DIR");
     /// The number of threads that serve clients and other nodes; 0: one for each core.
-    /// The writer of the log has a thread of its own.
+    /// The log writer has its own thread.
     "io-threads" io_threads: usize = 0;
     /// How long this node may take to stop, in milliseconds.
-    /// In this time, it hands its leadership over and answers the requests in flight.
+    /// During this time, it transfers its leadership and completes the requests in flight.
     "shutdown-ms-max" shutdown_ms_max: u64 = 10_000, unit(Unit::Milliseconds);
 
     ["Where clients connect"]
@@ -60,9 +60,9 @@ settings! {
     /// Clients can use TLS 1.2 or 1.3.
     "tls-port" tls_port: u16 = 0, flag("PORT");
     /// The certificate of this node, followed by any intermediate certificates (PEM).
-    /// Certificates and keys are read again on SIGHUP and when their files change.
+    /// Certificates and keys are reloaded on SIGHUP and when their files change.
     "tls-cert-file" tls_cert_file: PathBuf = PathBuf::new(), flag("FILE");
-    /// The key of the certificate (PEM).
+    /// The private key of the certificate (PEM).
     "tls-key-file" tls_key_file: PathBuf = PathBuf::new(), flag("FILE");
     /// The CAs that sign the certificates of clients and nodes (PEM).
     "tls-ca-cert-file" tls_ca_cert_file: PathBuf = PathBuf::new(), flag("FILE");
@@ -89,20 +89,20 @@ settings! {
     /// The address for the console, health checks, metrics and status.
     "http-address" http_address: SocketAddr = SocketAddr::new(LOOPBACK, 8379), flag("IP:PORT");
 
-    ["The addresses to give to others, if they differ: behind NAT, in containers, or with 0.0.0.0"]
+    ["Advertised addresses, if they differ: behind NAT, in containers, or with 0.0.0.0"]
     /// The address for clients, if it differs from `bind` and `port`.
     "advertise-resp-address" advertise_resp_address: String = String::new(), flag("HOST:PORT");
     /// The address for clients that use TLS.
     "advertise-resp-tls-address" advertise_resp_tls_address: String = String::new(), flag("HOST:PORT");
     /// The address for other nodes.
     "advertise-rpc-address" advertise_rpc_address: String = String::new(), flag("HOST:PORT");
-    /// The address for the tools of operators.
+    /// The address for operator tools.
     "advertise-http-address" advertise_http_address: String = String::new(), flag("HOST:PORT");
 
     ["A new cluster"]
-    /// The nodes that found the cluster; empty: this node founds one alone.
+    /// The nodes that bootstrap the cluster; empty: this node bootstraps a single-node cluster.
     /// For a new cluster, the list must be the same on every node, and needs at least as many nodes as `replication` says.
-    /// Later it only supplies addresses to try when a node does not answer at its recorded one.
+    /// Later it only supplies addresses to try when a node is unreachable at its recorded one.
     /// The other nodes must be able to connect to this one, so set `bind`, `rpc-address` and
     /// `http-address` to its own address or 0.0.0.0. If you use `tls-port`, add a `resp-tls-address` to each node.
     "initial-nodes" initial_nodes: Vec<InitialNode> = Vec::new(), examples(&[
@@ -111,10 +111,10 @@ settings! {
         r#"{ id = 3, rpc-address = "10.0.0.3:16379", resp-address = "10.0.0.3:6379", http-address = "10.0.0.3:8379" }"#,
     ]);
     /// How long a node with an empty data directory waits before it bootstraps a new cluster, in milliseconds.
-    /// If the node has lost its disk, the members of its cluster call it within that time, and it joins them instead.
+    /// If the node has lost its disk, the members of its cluster contact it within that time, and it joins them instead.
     "bootstrap-delay-ms" bootstrap_delay_ms: u64 = 2000, unit(Unit::Milliseconds);
     /// The number of stream shards in a new cluster.
-    /// About one for each core is right.
+    /// Use about one per core.
     "shards" shards: u32 = 3, min(1), flag("N");
     /// The number of replicas of each shard in a new cluster.
     /// Three replicas survive the loss of one node, and five the loss of two.
@@ -124,13 +124,13 @@ settings! {
     /// The time between a leader's heartbeats, in milliseconds.
     "heartbeat-ms" heartbeat_ms: u64 = 100, min(1), unit(Unit::Milliseconds);
     /// The shortest time without a heartbeat after which a follower starts an election, in milliseconds.
-    /// Each time is chosen at random between this and `election-max-ms`.
+    /// Each timeout is chosen at random between this and `election-max-ms`.
     "election-min-ms" election_min_ms: u64 = 300, unit(Unit::Milliseconds);
     /// The longest time without a heartbeat after which a follower starts an election, in milliseconds.
     "election-max-ms" election_max_ms: u64 = 600, unit(Unit::Milliseconds);
     /// Whether a leader that its followers have just confirmed may answer reads without asking them again.
-    /// A confirmation lasts for seven tenths of `election-min-ms`. Reads then depend on clocks: a read may miss the latest
-    /// writes if the monotonic clock of one machine stands still while others go on, as when a virtual machine is
+    /// A lease lasts for 70% of `election-min-ms`. Reads then depend on clocks: a read may miss the latest
+    /// writes if the monotonic clock of one machine stops while the others keep running, as when a virtual machine is
     /// suspended. If the process of a leader dies, it is replaced about 0.6 s later than without leases. The value must be
     /// the same on all nodes, so stop all of them to change it.
     "lease-reads" lease_reads: bool = false;
@@ -138,16 +138,16 @@ settings! {
     ["The disk"]
     /// A shard takes a snapshot and purges its log once the log has grown by this many MiB.
     "snapshot-log-mib" snapshot_log_mib: u64 = 64, min(1), unit(Unit::Mebibytes);
-    /// The most MiB of purged log files that are kept for reuse, which is faster than creating new ones.
+    /// The maximum MiB of purged log files that are kept for reuse, which is faster than creating new ones.
     "log-spare-mib" log_spare_mib: u64 = 256, unit(Unit::Mebibytes);
     /// How fast the log and snapshots are checked for damage, in MiB per second; 0: no checks.
     /// Damaged data is rebuilt from the other nodes. Every start checks the data as well.
     "scrub-mib-per-second" scrub_mib_per_second: u64 = 16, unit(Unit::Mebibytes);
-    /// The time from the start or from one check for damage to the next check, in seconds.
+    /// The time between checks for damage, and from startup to the first check, in seconds.
     "scrub-interval-seconds" scrub_interval_seconds: u64 = 86_400, min(1), unit(Unit::Seconds);
 
     ["Clients"]
-    /// The maximum number of client connections at the same time.
+    /// The maximum number of simultaneous client connections.
     "maxclients" maxclients: Live<usize> = Live::new(limits::CLIENTS_DEFAULT), min(1), live_max(1 << 20), flag("N");
     /// Whether clients on other machines are refused as long as there is no password.
     "protected-mode" protected_mode: Live<bool> = Live::new(true), flag("BOOL");
@@ -165,9 +165,9 @@ settings! {
     /// The longest bulk string in a request, in bytes.
     "proto-max-bulk-len" proto_max_bulk_len: Live<usize> = Live::new(limits::REQUEST_BULK_BYTES_MAX), unit(Unit::Bytes),
         min(1024), max(limits::REQUEST_BULK_BYTES_MAX as u64);
-    /// How long a command waits for its shard to get a leader, in milliseconds.
+    /// How long a command waits for its shard to have a leader, in milliseconds.
     "retry-ms-max" retry_ms_max: u64 = 10_000, unit(Unit::Milliseconds);
-    /// After how many idle seconds a connection is closed; 0: never.
+    /// The number of idle seconds after which a connection is closed; 0: never.
     "timeout" timeout: Live<u64> = Live::new(0), live_max(i32::MAX as u64), unit(Unit::Seconds);
     /// The time between TCP keepalive probes to clients, in seconds; 0: no probes.
     "tcp-keepalive" tcp_keepalive: u64 = 300, unit(Unit::Seconds);
@@ -175,11 +175,11 @@ settings! {
     /// "7.2" is for clients that fail on the newer fields of XINFO STREAM, such as go-redis before 9.19. All commands work with
     /// either version.
     "redis-version" redis_version: ReportedVersion = ReportedVersion(RedisVersion::V8_10), flag("VERSION");
-    /// The master names that programs for Sentinel ask for, separated by spaces or commas.
+    /// The master names that Sentinel clients ask for, separated by spaces or commas.
     /// SENTINEL MASTERS lists them, which is where redis-py looks. The other SENTINEL commands accept any name.
     "sentinel-names" sentinel_names: List = List(vec!["mymaster".to_owned()]), flag("NAMES");
     /// Whether clients may use SENTINEL and subscribe to its events without logging in.
-    /// It is for programs that send their password only to the master. Anybody who can connect learns the nodes' addresses.
+    /// It is for clients that send their password only to the master. Anybody who can connect learns the nodes' addresses.
     "sentinel-open" sentinel_open: bool = false, flag("BOOL");
 
     ["The console and the metrics"]
@@ -190,15 +190,15 @@ settings! {
     /// Whether other machines may use the console as the user "default" while that user needs no password.
     /// Set it only if something else guards the HTTP port, such as a container that publishes it on loopback.
     "console-open" console_open: bool = false, flag("BOOL");
-    /// The streams that get metrics of their own, as a list of patterns; empty: none.
+    /// The streams that get their own metrics, as a list of patterns; empty: none.
     /// `/metrics` needs no login, so anybody who reaches it can read the names of these streams and their groups.
     "metrics-streams" metrics_streams: List = List::default(), flag("PATTERNS");
-    /// The maximum number of streams and groups with metrics of their own on this node.
+    /// The maximum number of streams and groups with their own metrics on this node.
     "metrics-rows-max" metrics_rows_max: usize = 2_000, min(1);
 
     ["Logs and diagnosis"]
     /// The slow log (SLOWLOG) records commands that took at least this many microseconds.
-    /// The time runs from submission to reply, including disk and quorum. 0: every command; negative: none.
+    /// The time is measured from submission to reply, including disk and quorum. 0: every command; negative: none.
     "slowlog-log-slower-than" slowlog_log_slower_than: Live<i64> = Live::new(100_000), unit(Unit::Microseconds);
     /// The maximum number of entries in the slow log.
     "slowlog-max-len" slowlog_max_len: Live<usize> = Live::new(128), max(limits::SLOW_LOG_ENTRIES_MAX);
@@ -212,9 +212,9 @@ settings! {
     /// "no": none; "local": those on this machine; "yes": all.
     "enable-debug-command" enable_debug_command: DebugAccess = DebugAccess::No;
     /// The format of log lines.
-    /// "text" is for people, "json" for programs.
+    /// "text" is human-readable, "json" is machine-readable.
     "log-format" log_format: LogFormat = LogFormat::Text, flag("FORMAT");
-    /// What is logged: error, warn, info, debug, trace, or a filter.
-    /// A filter sets levels for single modules, as in "info,rivermark_raft=debug".
+    /// The log level: error, warn, info, debug, trace, or a filter.
+    /// A filter sets levels for individual modules, as in "info,rivermark_raft=debug".
     "log-level" log_level: String = "info".to_owned(), flag("LEVEL");
 }

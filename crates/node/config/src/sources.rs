@@ -1,4 +1,4 @@
-//! The texts that the file, the environment and the flags give for each setting, and where they give them.
+//! The raw value of each setting from the file, the environment or the flags, and where it came from.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -12,19 +12,19 @@ use super::node_setting::NodeSetting;
 use super::{Config, ConfigError, SETTINGS};
 
 const VARIABLE_PREFIX: &str = "RIVERMARK_";
-/// Variables that name no setting, but mean something to the program.
+/// Variables that the program uses although they are not settings.
 const OTHER_VARIABLES: [&str; 4] =
     [CONFIG_VARIABLE, ADDRESS_VARIABLE, "RIVERMARK_PASSWORD", "RIVERMARK_SOURCE_PASSWORD"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum Location {
     /// A line of the file, counted from 1.
     Line(PathBuf, usize),
     Variable(String),
     Flag(&'static str),
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Location {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Line(file, line) => write!(f, "{}:{line}", file.display()),
@@ -34,17 +34,17 @@ impl fmt::Display for Place {
     }
 }
 
-/// The last text that was given for each setting.
+/// The last raw value given for each setting.
 #[derive(Debug, Default)]
-pub struct Given(BTreeMap<&'static str, (String, Place)>);
+pub struct RawSettings(BTreeMap<&'static str, (String, Location)>);
 
-impl Given {
+impl RawSettings {
     /// # Errors
-    /// The file cannot be read, is no TOML, or has an unknown key.
+    /// The file cannot be read, is not valid TOML, or has an unknown key.
     pub fn read_file(&mut self, path: &Path) -> Result<(), ConfigError> {
         let text = read_text(path)?;
         let place = |at: usize| {
-            Place::Line(path.to_owned(), 1 + text.bytes().take(at).filter(|byte| *byte == b'\n').count())
+            Location::Line(path.to_owned(), 1 + text.bytes().take(at).filter(|byte| *byte == b'\n').count())
         };
         // The parser's own message would show the line, which may contain a password.
         let document = Document::parse(text.as_str()).map_err(|error| {
@@ -59,7 +59,7 @@ impl Given {
             let at = document.key(key).and_then(|key| key.span()).or_else(|| item.span());
             let place = place(at.map_or(0, |span| span.start));
             let setting = NodeSetting::find(key).ok_or_else(|| unknown(key, item, place.clone()))?;
-            let Some(written) = written(&document, item, setting) else {
+            let Some(raw_value) = raw_value(&document, item, setting) else {
                 let reason =
                     "invalid type: sequence, expected a string or a number: write one value without brackets";
                 return Err(ConfigError::Invalid {
@@ -68,7 +68,7 @@ impl Given {
                     reason: reason.into(),
                 });
             };
-            self.0.insert(setting.name, (written, place));
+            self.0.insert(setting.name, (raw_value, place));
         }
         Ok(())
     }
@@ -86,11 +86,11 @@ impl Given {
             let Some(setting) = key_of_variable(name).and_then(|key| NodeSetting::find(&key)) else {
                 continue;
             };
-            let place = Place::Variable(name.to_owned());
+            let place = Location::Variable(name.to_owned());
             let text = value.into_string().map_err(|_| ConfigError::Invalid {
                 place: Some(place.clone()),
                 key: setting.name,
-                reason: "is not UTF-8 text".to_owned(),
+                reason: "is not valid UTF-8".to_owned(),
             })?;
             if !is_service_link(name, &text) {
                 self.0.insert(setting.name, (text, place));
@@ -100,14 +100,15 @@ impl Given {
     }
 
     pub fn read_flags(&mut self, flags: &[(&'static str, String)]) {
-        self.0.extend(flags.iter().map(|(name, text)| (*name, (text.clone(), Place::Flag(name)))));
+        self.0.extend(flags.iter().map(|(name, text)| (*name, (text.clone(), Location::Flag(name)))));
     }
 
-    /// Makes a configuration of the texts, and returns where each was given. Every value is checked by itself.
+    /// Builds a configuration from the raw values, and returns where each came from. Every value is validated on its
+    /// own.
     ///
     /// # Errors
-    /// A text is no valid value of its setting.
-    pub fn into_config(self) -> Result<(Config, BTreeMap<&'static str, Place>), ConfigError> {
+    /// A value is invalid for its setting.
+    pub fn into_config(self) -> Result<(Config, BTreeMap<&'static str, Location>), ConfigError> {
         let (mut config, mut places) = (Config::default(), BTreeMap::new());
         for setting in SETTINGS {
             let Some((text, place)) = self.0.get(setting.name) else { continue };
@@ -132,10 +133,10 @@ fn read_text(path: &Path) -> Result<String, ConfigError> {
 
 /// The text of a value in the file, without quotes. `None` if it is a list or a section, and the setting takes
 /// a single value.
-fn written(document: &Document<&str>, item: &Item, setting: &NodeSetting) -> Option<String> {
+fn raw_value(document: &Document<&str>, item: &Item, setting: &NodeSetting) -> Option<String> {
     match item {
         Item::Value(Value::String(text)) => Some(text.value().clone()),
-        // A number keeps its notation, because it may be meant as a text, such as 1.50.
+        // A number keeps its notation, because it may be meant as a string, such as 1.50.
         Item::Value(value) if !value.is_array() && !value.is_inline_table() => {
             Some(document.raw()[value.span()?].to_owned())
         }
@@ -147,7 +148,7 @@ fn written(document: &Document<&str>, item: &Item, setting: &NodeSetting) -> Opt
     }
 }
 
-fn unknown(key: &str, item: &Item, place: Place) -> ConfigError {
+fn unknown(key: &str, item: &Item, place: Location) -> ConfigError {
     if item.is_table() {
         return ConfigError::Section { place, name: key.to_owned() };
     }
@@ -193,12 +194,12 @@ fn key_at(text: &str, at: usize) -> String {
 
 fn nearest(key: &str) -> Option<&'static str> {
     let key = key.to_ascii_lowercase().replace('_', "-");
-    let likeness = |known: &&str| strsim::jaro_winkler(known, &key);
+    let similarity = |known: &&str| strsim::jaro_winkler(known, &key);
     SETTINGS
         .iter()
         .map(|setting| setting.name)
-        .max_by(|a, b| likeness(a).total_cmp(&likeness(b)))
-        .filter(|known| likeness(known) > 0.85)
+        .max_by(|a, b| similarity(a).total_cmp(&similarity(b)))
+        .filter(|known| similarity(known) > 0.85)
 }
 
 #[cfg(test)]
@@ -206,13 +207,13 @@ mod tests {
     use super::*;
 
     fn of_variables(variables: &[(&str, &str)]) -> Result<Config, ConfigError> {
-        let mut given = Given::default();
+        let mut given = RawSettings::default();
         given.read_variables(variables.iter().map(|(name, text)| (name.into(), text.into())))?;
         given.into_config().map(|(config, _)| config)
     }
 
     #[test]
-    fn variables_are_read_as_their_keys_want_them() {
+    fn variables_are_parsed_by_the_type_of_their_setting() {
         let config = of_variables(&[
             ("RIVERMARK_PORT", " 7000 "),
             ("RIVERMARK_MAXCLIENTS", "\"5\""),
@@ -230,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn passwords_are_taken_as_they_stand() {
+    fn passwords_are_taken_verbatim() {
         for password in ["123456", "true", "\"abc\"", " a b ", "[x]", "1e3"] {
             let config = of_variables(&[("RIVERMARK_REQUIREPASS", password)]).expect("a password");
             assert_eq!(config.requirepass.get().reveal(), Some(password));
@@ -238,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_may_stand_without_quotes() {
+    fn lists_may_omit_quotes() {
         for (text, rpc_address) in [
             (r#"[{id=1, rpc-address="a:1", resp-address="a:2", http-address="a:3"}]"#, "a:1"),
             (r#"'[{id="1", rpc-address="a:1", resp-address="a:2", http-address="a:3"}]'"#, "a:1"),
@@ -262,13 +263,13 @@ mod tests {
     }
 
     #[test]
-    fn variables_that_name_nothing_are_told() {
+    fn unknown_variables_are_reported() {
         let names = ["RIVERMARK_PROT", "RIVERMARK_PORT", "RIVERMARK_CONFIG", "RIVERMARK_ADDRESS", "PORT"];
         assert_eq!(unknown_among(&names.map(|name| (name, "1"))), ["RIVERMARK_PROT"]);
     }
 
     #[test]
-    fn what_kubernetes_and_docker_set_for_a_service_is_ignored() {
+    fn kubernetes_and_docker_service_variables_are_ignored() {
         let variables = [
             ("RIVERMARK_PORT", "tcp://10.96.0.5:6379"),
             ("RIVERMARK_TLS_PORT", "tcp://[fd00::5]:6380"),

@@ -16,7 +16,7 @@ impl Config {
         (self.slowlog_max_len.get() > 0).then_some(Duration::from_micros(us))
     }
 
-    /// The latency monitor notes events that take this long. `None` if it is off.
+    /// The latency monitor records events that take this long. `None` if it is off.
     pub fn latency_threshold(&self) -> Option<Duration> {
         let ms = self.latency_monitor_threshold.get();
         (ms > 0).then_some(Duration::from_millis(ms))
@@ -28,7 +28,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_slow_log_is_off_below_zero_and_without_room() {
+    fn the_slow_log_is_off_with_a_negative_threshold_or_zero_length() {
         let config = Config::default();
         assert!(config.logs_slow_commands());
         config.slowlog_log_slower_than.set(-1);

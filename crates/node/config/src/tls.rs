@@ -5,9 +5,9 @@ use std::path::Path;
 use rivermark_input::text_file::BYTE_ORDER_MARK;
 use serde::Serialize;
 
-use super::{Config, Contradiction};
+use super::{Config, Conflict};
 
-/// Whether clients on the TLS port must show a certificate (`tls-auth-clients`).
+/// Whether clients on the TLS port must present a certificate (`tls-auth-clients`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum AuthClients {
@@ -15,7 +15,7 @@ pub enum AuthClients {
     Yes,
     /// They are not asked for one.
     No,
-    /// They may; one that is shown must be signed by the CA.
+    /// They may; one that is presented must be signed by the CA.
     Optional,
 }
 
@@ -29,7 +29,7 @@ impl Config {
         self.tls_cluster || (self.tls_port != 0 && self.tls_auth_clients != AuthClients::No)
     }
 
-    /// Whether other machines can reach the port for nodes without proof that they belong to the cluster.
+    /// Whether other machines can reach the RPC port without authenticating as cluster members.
     pub fn is_open_to_all(&self) -> bool {
         !self.has_secret() && !self.tls_cluster && !self.rpc_address.ip().is_loopback()
     }
@@ -39,7 +39,7 @@ impl Config {
             || !self.cluster_secret_file.as_os_str().is_empty()
     }
 
-    pub(super) fn check_secret(&self) -> Result<(), Contradiction> {
+    pub(super) fn check_secret(&self) -> Result<(), Conflict> {
         let secret = self.cluster_secret.reveal().unwrap_or_default();
         let has_file = !self.cluster_secret_file.as_os_str().is_empty();
         if !secret.is_empty() && has_file {
@@ -48,7 +48,7 @@ impl Config {
         if self.cluster_secret_optional && !self.has_secret() {
             return Err((
                 "cluster-secret-optional",
-                "needs a cluster-secret, or cluster-secret-file".to_owned(),
+                "requires cluster-secret or cluster-secret-file".to_owned(),
             ));
         }
         if !secret.trim().is_empty()
@@ -56,13 +56,13 @@ impl Config {
         {
             return Err((
                 "cluster-secret",
-                "is only a byte order mark: `rivermark secret` makes a secret".to_owned(),
+                "contains only a byte order mark: generate a secret with `rivermark secret`".to_owned(),
             ));
         }
         crate::secret::check(secret).map_err(|reason| ("cluster-secret", reason))
     }
 
-    pub(super) fn check_tls(&self) -> Result<(), Contradiction> {
+    pub(super) fn check_tls(&self) -> Result<(), Conflict> {
         let fail = |key, reason: &str| Err((key, reason.to_owned()));
         if self.port == 0 && self.tls_port == 0 {
             return fail("port", "must not be 0 unless tls-port is set: clients could not connect");
@@ -73,16 +73,16 @@ impl Config {
         let missing = |path: &Path| path.as_os_str().is_empty();
         if self.uses_tls() {
             if missing(&self.tls_cert_file) {
-                return fail("tls-cert-file", "must be set for tls-port and tls-cluster");
+                return fail("tls-cert-file", "must be set if tls-port or tls-cluster is enabled");
             }
             if missing(&self.tls_key_file) {
-                return fail("tls-key-file", "must be set for tls-port and tls-cluster");
+                return fail("tls-key-file", "must be set if tls-port or tls-cluster is enabled");
             }
         }
         if self.checks_certificates() && missing(&self.tls_ca_cert_file) {
             return fail(
                 "tls-ca-cert-file",
-                "must be set for tls-cluster, and unless tls-auth-clients is no",
+                "must be set for tls-cluster, and for tls-port unless tls-auth-clients is no",
             );
         }
         Ok(())

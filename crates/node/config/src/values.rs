@@ -15,11 +15,11 @@ impl Config {
         SETTINGS.iter().map(|setting| (setting.name, in_toml(&fields[setting.name]))).collect()
     }
 
-    /// Returns what CONFIG GET shows.
+    /// Returns the names and values for CONFIG GET.
     pub fn parameters(&self) -> impl Iterator<Item = (&'static str, String)> {
         let mut values = self.values();
         let shown = SETTINGS.iter().filter(|setting| setting.is_in_config_command());
-        shown.filter_map(move |setting| Some((setting.name, as_redis_writes(values.remove(setting.name)?))))
+        shown.filter_map(move |setting| Some((setting.name, in_redis_format(values.remove(setting.name)?))))
     }
 
     /// Returns all settings for the log, without the passwords.
@@ -39,12 +39,12 @@ impl Config {
     }
 }
 
-/// TOML has no unsigned numbers of 64 bits. With quotes they can be read all the same.
+/// TOML has no unsigned 64-bit integers. They can still be read from a quoted string.
 fn in_toml(value: &serde_json::Value) -> Value {
     value.serialize(ValueSerializer::new()).unwrap_or_else(|_| value.to_string().into())
 }
 
-fn as_redis_writes(value: Value) -> String {
+fn in_redis_format(value: Value) -> String {
     match value {
         Value::String(text) => text.into_value(),
         Value::Boolean(truth) => if truth.into_value() { "yes" } else { "no" }.to_owned(),
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn every_value_is_read_back_as_it_is_written() {
+    fn every_value_round_trips() {
         let node = r#"[{ id = 7, rpc-address = "[::1]:1", resp-address = "a:2", http-address = "a:3" }]"#;
         let mut config = Config::default();
         for (name, value) in

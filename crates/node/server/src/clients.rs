@@ -1,7 +1,7 @@
 //! The connections of this node, for CLIENT LIST, KILL, UNBLOCK and PAUSE.
 //!
-//! A [`Client`] is the part of a connection that others see, and through which they can end the connection or
-//! its wait. Everything else belongs to the connection's own task ([`crate::clients::connection_state`]).
+//! A [`Client`] is the part of a connection that other tasks can see, and through which they can close or unblock it.
+//! Everything else belongs to the connection's own task (`ConnectionState`).
 
 pub mod access;
 pub mod connection_state;
@@ -13,7 +13,7 @@ pub mod reply_budget;
 pub mod sentinel;
 mod subscriptions;
 
-pub use io_stats::{Fill, Levels};
+pub use io_stats::{BufferUsage, IoStats};
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -23,7 +23,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
-use rivermark_protocol::commands::parsed::{ClientKill, ClientKind, Myself, OptInTracking, UnblockReason};
+use rivermark_protocol::commands::parsed::{
+    CallerPolicy, ClientKill, ClientKind, OptInTracking, UnblockReason,
+};
 use rivermark_protocol::{Protocol, RedisVersion};
 use rivermark_router::Transport;
 use rivermark_types::ConnectionId;
@@ -45,24 +47,24 @@ pub struct Client {
     peer: SocketAddr,
     local: SocketAddr,
     connected: Instant,
-    /// How full the buffers are, and how much the socket has carried.
-    pub levels: Levels,
-    shown: Mutex<Shown>,
+    /// Buffer usage and bytes transferred.
+    pub io_stats: IoStats,
+    info: Mutex<ClientInfo>,
     killed: CancellationToken,
-    /// Set if the connection may answer the requests under way before it ends.
+    /// Set if the connection may answer its in-flight requests before it closes.
     retired: AtomicBool,
-    /// Set when the client has closed its sending side. From then on, nothing may wait for data on its behalf.
+    /// Set when the client has closed its sending side. From then on, nothing may block on its behalf.
     gone: AtomicBool,
     blocked: AtomicBool,
     unblock: Mutex<Option<UnblockReason>>,
     unblocked: Notify,
-    /// How long the present command has waited for data, in microseconds.
+    /// How long the current command has been blocked, in microseconds.
     waited_us: AtomicU64,
 }
 
 /// What CLIENT LIST shows of a connection, as of its last command.
 #[derive(Clone, Debug)]
-pub struct Shown {
+pub struct ClientInfo {
     /// CLIENT SETNAME.
     pub name: Bytes,
     /// CLIENT SETINFO LIB-NAME.
@@ -94,7 +96,7 @@ pub struct Shown {
     pub subscriptions: Subscriptions,
 }
 
-impl Shown {
+impl ClientInfo {
     /// The client that would get invalidation messages, as Redis numbers it: 0 for the connection itself, and -1 for none.
     pub fn tracking_redirect(&self) -> i64 {
         if self.tracking.is_some() { 0 } else { -1 }
@@ -102,13 +104,13 @@ impl Shown {
 }
 
 impl Client {
-    /// Changes what CLIENT LIST shows.
-    pub fn show<T>(&self, change: impl FnOnce(&mut Shown) -> T) -> T {
-        change(&mut self.shown.lock())
+    /// Updates the fields that CLIENT LIST shows.
+    pub fn update_info<T>(&self, change: impl FnOnce(&mut ClientInfo) -> T) -> T {
+        change(&mut self.info.lock())
     }
 
-    pub fn shown(&self) -> Shown {
-        self.shown.lock().clone()
+    pub fn info(&self) -> ClientInfo {
+        self.info.lock().clone()
     }
 
     pub fn peer(&self) -> SocketAddr {
@@ -120,35 +122,35 @@ impl Client {
     }
 
     pub fn kind(&self) -> ClientKind {
-        if self.shown.lock().subscriptions.is_empty() { ClientKind::Normal } else { ClientKind::PubSub }
+        if self.info.lock().subscriptions.is_empty() { ClientKind::Normal } else { ClientKind::PubSub }
     }
 
     pub fn age(&self) -> Duration {
         self.connected.elapsed()
     }
 
-    /// Records that bytes came from the client or went to it.
+    /// Records that bytes were received or sent.
     pub fn touch(&self, now: Instant) {
-        self.levels.touch(now.saturating_duration_since(self.connected));
+        self.io_stats.touch(now.saturating_duration_since(self.connected));
     }
 
-    /// The time since bytes last came or went.
+    /// The time since bytes were last received or sent.
     pub fn idle(&self) -> Duration {
-        self.age().saturating_sub(self.levels.last_active())
+        self.age().saturating_sub(self.io_stats.last_active())
     }
 
-    /// How long the finished command waited for data. The next command begins at zero.
+    /// How long the finished command was blocked. Resets the time for the next command.
     pub fn take_waited(&self) -> Duration {
         Duration::from_micros(self.waited_us.swap(0, Ordering::Relaxed))
     }
 
-    /// Ends the connection at once.
+    /// Closes the connection immediately.
     pub fn kill(&self) {
         self.retired.store(false, Ordering::Release);
         self.killed.cancel();
     }
 
-    /// Ends the connection once the requests under way are answered.
+    /// Closes the connection once its in-flight requests are answered.
     pub fn retire(&self) {
         if !self.killed.is_cancelled() {
             self.retired.store(true, Ordering::Release);
@@ -156,18 +158,18 @@ impl Client {
         }
     }
 
-    /// Resolves when the connection must end.
+    /// Resolves when the connection must close.
     pub async fn killed(&self) {
         self.killed.cancelled().await;
     }
 
-    /// Whether the connection must end without answering the requests under way.
+    /// Whether the connection must close without answering its in-flight requests.
     pub fn is_killed(&self) -> bool {
         self.killed.is_cancelled() && !self.retired.load(Ordering::Acquire)
     }
 
     pub fn account(&self) -> Arc<Account> {
-        Arc::clone(&self.shown.lock().account)
+        Arc::clone(&self.info.lock().account)
     }
 
     /// Records that the client will send nothing more.
@@ -180,19 +182,19 @@ impl Client {
         self.gone.load(Ordering::Relaxed)
     }
 
-    /// Marks the connection as waiting until the guard is dropped.
-    pub fn block(&self) -> Blocked<'_> {
+    /// Marks the connection as blocked until the guard is dropped.
+    pub fn block(&self) -> BlockedGuard<'_> {
         *self.unblock.lock() = None;
         self.blocked.store(true, Ordering::Release);
-        Blocked { client: self, since: Instant::now() }
+        BlockedGuard { client: self, since: Instant::now() }
     }
 
-    /// Whether the connection waits for data.
+    /// Whether the connection is blocked waiting for data.
     pub fn is_blocked(&self) -> bool {
         self.blocked.load(Ordering::Acquire)
     }
 
-    /// CLIENT UNBLOCK. Returns false if the connection does not wait.
+    /// CLIENT UNBLOCK. Returns false if the connection is not blocked.
     pub fn unblock(&self, reason: UnblockReason) -> bool {
         if !self.is_blocked() {
             return false;
@@ -216,12 +218,12 @@ impl Client {
 }
 
 /// While this guard lives, the connection counts as blocked and can be unblocked.
-pub struct Blocked<'a> {
+pub struct BlockedGuard<'a> {
     client: &'a Client,
     since: Instant,
 }
 
-impl Blocked<'_> {
+impl BlockedGuard<'_> {
     /// Resolves when CLIENT UNBLOCK names this connection.
     pub async fn unblocked(&self) -> UnblockReason {
         loop {
@@ -233,7 +235,7 @@ impl Blocked<'_> {
     }
 }
 
-impl Drop for Blocked<'_> {
+impl Drop for BlockedGuard<'_> {
     fn drop(&mut self) {
         self.client.blocked.store(false, Ordering::Release);
         let waited = u64::try_from(self.since.elapsed().as_micros()).unwrap_or(u64::MAX);
@@ -258,7 +260,8 @@ impl Clients {
         Self { redis_version, ..Self::default() }
     }
 
-    /// Registers a new connection, which begins as the user `account`. Returns `None` if there are `max` already.
+    /// Registers a new connection, which starts as the user `account`. Returns `None` if there are already `max`
+    /// connections.
     pub fn enter(
         self: &Arc<Self>,
         max: usize,
@@ -266,7 +269,7 @@ impl Clients {
         peer: SocketAddr,
         local: SocketAddr,
         account: Arc<Account>,
-    ) -> Option<Registered> {
+    ) -> Option<ClientRegistration> {
         let mut connected = self.connected.write();
         if connected.len() >= max {
             return None;
@@ -279,8 +282,8 @@ impl Clients {
             peer,
             local,
             connected: Instant::now(),
-            levels: Levels::default(),
-            shown: Mutex::new(Shown {
+            io_stats: IoStats::default(),
+            info: Mutex::new(ClientInfo {
                 name: Bytes::new(),
                 library_name: Bytes::new(),
                 library_version: Bytes::new(),
@@ -307,7 +310,7 @@ impl Clients {
             waited_us: AtomicU64::new(0),
         });
         connected.insert(id, Arc::clone(&client));
-        Some(Registered { client, clients: Arc::clone(self) })
+        Some(ClientRegistration { client, clients: Arc::clone(self) })
     }
 
     pub fn get(&self, id: ConnectionId) -> Option<Arc<Client>> {
@@ -338,34 +341,34 @@ impl Clients {
         self.counted_from.store(self.total(), Ordering::Relaxed);
     }
 
-    /// The number of connections that wait for data.
+    /// The number of blocked connections.
     pub fn blocked(&self) -> usize {
         self.connected.read().values().filter(|client| client.is_blocked()).count()
     }
 
-    /// Disconnects the clients whose unread replies are in the way of others. Returns how many.
+    /// Evicts clients whose unread replies use memory that other clients need. Returns how many were evicted.
     pub fn enforce_reply_budget(&self, max: u64) -> u64 {
         self.reply_budget.set_max(usize::try_from(max).unwrap_or(usize::MAX));
-        let cut_off = self.reply_budget.to_cut_off(|| {
-            let evictable = self.all().into_iter().filter(|client| !client.shown.lock().no_evict);
+        let evicted = self.reply_budget.select_evictions(|| {
+            let evictable = self.all().into_iter().filter(|client| !client.info.lock().no_evict);
             evictable
-                .map(|client| (Arc::clone(&client), client.levels.output().capacity, client.idle()))
+                .map(|client| (Arc::clone(&client), client.io_stats.output().capacity, client.idle()))
                 .collect()
         });
-        for client in &cut_off {
-            tracing::warn!(client = %client.peer, details = client.line(), "cut off: it does not take its replies, and maxmemory-clients is used up");
+        for client in &evicted {
+            tracing::warn!(client = %client.peer, details = client.line(), "closing client: it is not reading its replies and maxmemory-clients is exceeded");
             client.kill();
         }
-        cut_off.len() as u64
+        evicted.len() as u64
     }
 
-    /// CLIENT KILL with filters. Returns how many connections it ended.
-    pub fn kill(&self, filter: &ClientKill, myself: ConnectionId) -> i64 {
-        let spared = |client: &Client| filter.myself == Myself::Skip && client.id == myself;
-        let hit: Vec<_> =
+    /// CLIENT KILL with filters. Returns how many connections it closed.
+    pub fn kill(&self, filter: &ClientKill, caller: ConnectionId) -> i64 {
+        let spared = |client: &Client| filter.caller == CallerPolicy::Skip && client.id == caller;
+        let matched: Vec<_> =
             self.all().into_iter().filter(|client| !spared(client) && client.matches(filter)).collect();
-        hit.iter().for_each(|client| client.kill());
-        hit.len() as i64
+        matched.iter().for_each(|client| client.kill());
+        matched.len() as i64
     }
 
     /// CLIENT KILL with an address. Returns false if no connection has it.
@@ -375,13 +378,13 @@ impl Clients {
     }
 }
 
-/// A connection's place in the registry, given up when dropped.
-pub struct Registered {
+/// A connection's entry in the registry, which is removed on drop.
+pub struct ClientRegistration {
     client: Arc<Client>,
     clients: Arc<Clients>,
 }
 
-impl std::ops::Deref for Registered {
+impl std::ops::Deref for ClientRegistration {
     type Target = Arc<Client>;
 
     fn deref(&self) -> &Arc<Client> {
@@ -389,7 +392,7 @@ impl std::ops::Deref for Registered {
     }
 }
 
-impl Drop for Registered {
+impl Drop for ClientRegistration {
     fn drop(&mut self) {
         self.clients.connected.write().remove(&self.client.id);
     }

@@ -1,7 +1,7 @@
-//! A client's connection: it carries out what its [`Pipeline`] decides.
+//! A client connection, which performs the actions that its [`Pipeline`] decides on.
 //!
-//! `requests` takes requests from the input to the shards and back, `transfer` moves bytes between buffers and socket, and
-//! `orders` tells when others want the connection to end. An idle connection holds no buffer.
+//! `requests` takes requests from the input to the shards and back, `transfer` moves bytes between the buffers and the
+//! socket, and [`CloseSignals`] reports when another task wants the connection closed. An idle connection holds no buffer.
 
 mod close_signals;
 mod io;
@@ -33,82 +33,82 @@ use tokio::io::Interest;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until};
 
-use crate::clients::Registered;
-use crate::clients::connection_state::Session;
-use crate::clients::monitors::Watching;
+use crate::clients::ClientRegistration;
+use crate::clients::connection_state::ConnectionState;
+use crate::clients::monitors::MonitorHandle;
 use crate::clients::reply_budget::Share;
 use crate::clients::sentinel::Subscriber;
-use crate::connection::close_signals::Orders;
-use crate::connection::offload::aside;
-use crate::connection::pipeline::{Action, Ending, Event, Pipeline};
-use crate::connection::run::{Finished, Run};
+use crate::connection::close_signals::CloseSignals;
+use crate::connection::offload::offload;
+use crate::connection::pipeline::{Action, CloseMode, Event, Pipeline};
+use crate::connection::run::{FinishedRun, Run};
 use crate::connection::stream::ClientStream;
 use crate::execute::connection;
-use crate::execute::exclusive::Done;
-use crate::execute::task::Dispatched;
+use crate::execute::exclusive::FinishedTask;
+use crate::execute::task::DispatchedRequest;
 use crate::node::Node;
 use crate::process::linger::linger;
 
-/// A connection lets others run after it has decoded this many requests, or done as much work for replies.
-const TURN: usize = 1024;
+/// A connection yields to other tasks after it has decoded this many requests, or done equivalent work on replies.
+const YIELD_BUDGET: usize = 1024;
 
-enum Answered {
-    /// With the room that was reserved for its replies.
-    Run(Finished, Option<Share>),
-    Alone(Box<Done>),
+enum Completion {
+    /// Includes the share of the reply budget that was reserved for its replies.
+    Run(FinishedRun, Option<Share>),
+    Exclusive(Box<FinishedTask>),
 }
 
 pub struct Connection {
     node: Arc<Node>,
-    client: Registered,
-    orders: Orders,
+    client: ClientRegistration,
+    close_signals: CloseSignals,
     stream: ClientStream,
-    session: Session,
-    /// Whether the session may have changed since CLIENT LIST was last told about it.
-    is_session_new: bool,
+    state: ConnectionState,
+    /// Whether the connection state may have changed since it was last published for CLIENT LIST.
+    is_state_dirty: bool,
     decoder: RequestDecoder,
     input: BytesMut,
-    /// How much the last read brought.
+    /// The size of the last read.
     last_read_bytes: usize,
     output: Output,
-    /// What the output takes of `maxmemory-clients`.
+    /// The output's share of `maxmemory-clients`.
     share: Option<Share>,
-    /// Dropped when the output is empty, which lets the first run ask for its next portion.
+    /// Dropped when the output is empty, which lets the first run fetch its next read batch.
     until_drained: Option<oneshot::Sender<()>>,
-    /// How much of its [`TURN`] the connection has used.
+    /// How much of its [`YIELD_BUDGET`] the connection has used.
     work: usize,
     pipeline: Pipeline,
     /// The requests that were collected and have not started.
     run: Run,
-    /// Of the writes since the last one that failed.
+    /// The origin of the writes since the last one that failed.
     origin: Origin,
     /// The request that was dispatched and must wait.
-    held: Option<Dispatched>,
-    /// Resolves when the shards have room, or when a CLIENT PAUSE ends.
+    held: Option<DispatchedRequest>,
+    /// Resolves when the shards have capacity, or when a CLIENT PAUSE ends.
     gate: Option<BoxFuture<'static, ()>>,
-    under_way: FuturesOrdered<BoxFuture<'static, Answered>>,
+    in_flight: FuturesOrdered<BoxFuture<'static, Completion>>,
     last_active: Instant,
-    /// Since when the client has left more replies untaken than the soft limit of its output allows.
+    /// Since when the client's unread replies have exceeded the soft output buffer limit.
     above_soft_since: Option<Instant>,
 }
 
 impl Connection {
-    /// `input` is what was read from the client already.
-    pub fn new(node: Arc<Node>, client: Registered, stream: ClientStream, input: BytesMut) -> Self {
-        let session = connection::new_session(&node.access);
-        let needed = if session.is_let_in() { Authentication::Done } else { Authentication::Required };
+    /// `input` holds the bytes that were already read from the client.
+    pub fn new(node: Arc<Node>, client: ClientRegistration, stream: ClientStream, input: BytesMut) -> Self {
+        let state = connection::new_state(&node.access);
+        let needed = if state.may_run_commands() { Authentication::Done } else { Authentication::Required };
         let mut decoder = RequestDecoder::new(needed);
         decoder.set_bulk_bytes_max(node.config.proto_max_bulk_len.get());
         if node.config.sentinel_open {
             decoder.set_unauthenticated_arguments_max(SENTINEL_ARGUMENTS_MAX);
         }
         Self {
-            orders: Orders::new(&client, &node.lifetime.stopping),
+            close_signals: CloseSignals::new(&client, &node.lifetime.stopping),
             node,
             client,
             stream,
-            session,
-            is_session_new: true,
+            state,
+            is_state_dirty: true,
             decoder,
             pipeline: Pipeline::new(!input.is_empty()),
             input,
@@ -121,7 +121,7 @@ impl Connection {
             origin: Origin::default(),
             held: None,
             gate: None,
-            under_way: FuturesOrdered::new(),
+            in_flight: FuturesOrdered::new(),
             last_active: Instant::now(),
             above_soft_since: None,
         }
@@ -134,21 +134,21 @@ impl Connection {
                 let is_over = |it: &Self| !it.has_long_transaction() && !it.pipeline.has_task();
                 (self.serve_until(is_over).await, self)
             });
-            let Some((flow, connection)) = aside(transaction).await else { return };
+            let Some((flow, connection)) = offload(transaction).await else { return };
             self = connection;
             if flow.is_break() {
                 break;
             }
         }
         let socket = self.stream.finish();
-        if self.pipeline.ending() == Ending::Linger {
+        if self.pipeline.close_mode() == CloseMode::Linger {
             linger(socket).await;
         }
     }
 
     /// EXEC parses, plans and encodes all commands in one go, and later writes all replies.
     fn has_long_transaction(&self) -> bool {
-        self.session
+        self.state
             .transaction
             .as_ref()
             .is_some_and(|queue| queue.commands.len() > LIGHT_TRANSACTION_COMMANDS_MAX)
@@ -157,7 +157,7 @@ impl Connection {
     /// Breaks if the connection ends first.
     async fn serve_until(&mut self, is_reached: fn(&Self) -> bool) -> ControlFlow<()> {
         while !is_reached(self) {
-            if self.work >= TURN {
+            if self.work >= YIELD_BUDGET {
                 self.work = 0;
                 tokio::task::yield_now().await;
             }
@@ -167,13 +167,13 @@ impl Connection {
                 Action::Answer => self.answer(),
                 Action::Start => self.start(),
                 Action::Write => {
-                    // Whoever has seen a reply must find its effect in CLIENT LIST.
-                    self.publish_session();
+                    // A client that has seen a reply must find its effect in CLIENT LIST.
+                    self.publish_state();
                     self.write();
                 }
                 Action::Wait => {
-                    self.publish_session();
-                    self.publish_levels();
+                    self.publish_state();
+                    self.publish_io_stats();
                     if self.is_too_slow() {
                         return ControlFlow::Break(());
                     }
@@ -185,20 +185,20 @@ impl Connection {
         ControlFlow::Continue(())
     }
 
-    /// Waits until something happens, and tells the pipeline.
+    /// Waits for the next event, and reports it to the pipeline.
     async fn wait(&mut self) {
         let wanted = self.interest();
-        let patient_until = self.idle_deadline().into_iter().chain(self.slow_deadline()).min();
-        let takes_lines = self.session.monitor.is_some() && self.takes_messages();
-        let takes_events = self.session.subscriber.is_some() && self.takes_messages();
-        let ending = self.pipeline.ending();
-        let Self { stream, under_way, gate, client, orders, session, .. } = self;
+        let wake_at = self.idle_deadline().into_iter().chain(self.slow_deadline()).min();
+        let takes_lines = self.state.monitor.is_some() && self.takes_messages();
+        let takes_events = self.state.subscriber.is_some() && self.takes_messages();
+        let close_mode = self.pipeline.close_mode();
+        let Self { stream, in_flight, gate, client, close_signals, state, .. } = self;
         tokio::select! {
             biased;
-            order = orders.next(client, ending) => self.pipeline.observe(Event::End(order)),
-            Some(answered) = under_way.next() => {
+            signal = close_signals.next(client, close_mode) => self.pipeline.observe(Event::End(signal)),
+            Some(answered) = in_flight.next() => {
                 self.finish(answered);
-                while let Some(Some(answered)) = self.under_way.next().now_or_never() {
+                while let Some(Some(answered)) = self.in_flight.next().now_or_never() {
                     self.finish(answered);
                 }
             }
@@ -209,36 +209,36 @@ impl Connection {
             ready = stream.ready(wanted.unwrap_or(Interest::READABLE)), if wanted.is_some() => {
                 self.transfer(ready);
             }
-            () = master_changed(&mut session.subscriber), if takes_events => self.write_events(),
-            () = monitored(session.monitor.as_ref()), if takes_lines => {
-                let lines = self.session.monitor.as_ref().map(Watching::take).unwrap_or_default();
+            () = master_changed(&mut state.subscriber), if takes_events => self.write_events(),
+            () = monitored(state.monitor.as_ref()), if takes_lines => {
+                let lines = self.state.monitor.as_ref().map(MonitorHandle::take).unwrap_or_default();
                 self.output.push_encoded(&lines);
             }
-            () = async { sleep_until(patient_until.unwrap_or_else(Instant::now)).await }, if patient_until.is_some() => {
+            () = async { sleep_until(wake_at.unwrap_or_else(Instant::now)).await }, if wake_at.is_some() => {
                 if self.idle_deadline().is_some_and(|deadline| Instant::now() >= deadline) {
-                    self.pipeline.observe(Event::End(Ending::Now));
+                    self.pipeline.observe(Event::End(CloseMode::Now));
                 }
             }
         }
     }
 
     fn write_events(&mut self) {
-        let Some(subscriber) = &mut self.session.subscriber else { return };
+        let Some(subscriber) = &mut self.state.subscriber else { return };
         for message in self.node.sentinel.take_messages(subscriber, &self.client) {
-            self.output.writer(self.session.protocol).frame(&message);
+            self.output.writer(self.state.protocol).frame(&message);
         }
     }
 
-    /// Lines of MONITOR and Sentinel's events come between replies, and only when every request is answered.
+    /// MONITOR lines and Sentinel events are written between replies, and only when every request is answered.
     fn takes_messages(&self) -> bool {
-        self.pipeline.ending() == Ending::No
+        self.pipeline.close_mode() == CloseMode::No
             && self.pipeline.is_idle()
             && self.output.len() < CONNECTION_OUTPUT_BYTES_MAX
     }
 
     fn idle_deadline(&self) -> Option<Instant> {
         let max = Duration::from_secs(self.node.config.timeout.get());
-        let is_waiting = !self.under_way.is_empty() || self.session.subscriber.is_some();
+        let is_waiting = !self.in_flight.is_empty() || self.state.subscriber.is_some();
         (!max.is_zero() && !is_waiting).then(|| self.last_active + max)
     }
 
@@ -249,7 +249,7 @@ impl Connection {
         Some(since + Duration::from_secs(limit.soft_s))
     }
 
-    /// Whether the client takes its replies too slowly for `client-output-buffer-limit`.
+    /// Whether the client reads its replies too slowly for `client-output-buffer-limit`.
     fn is_too_slow(&mut self) -> bool {
         if self.output.is_empty() {
             self.above_soft_since = None;
@@ -261,15 +261,15 @@ impl Connection {
             limit.is_above_soft(waiting).then(|| self.above_soft_since.unwrap_or_else(Instant::now));
         let is_too_slow = limit.is_exceeded(waiting, self.above_soft_since.map(|since| since.elapsed()));
         if is_too_slow {
-            self.node.telemetry.stats.slow_readers_cut_off.increase();
-            tracing::warn!(client = %self.client.peer(), waiting, "cut off: it does not take its replies");
+            self.node.telemetry.stats.slow_client_disconnects.increase();
+            tracing::warn!(client = %self.client.peer(), waiting, "closing client: output buffer limit exceeded");
         }
         is_too_slow
     }
 }
 
-/// Resolves when there are lines of MONITOR.
-async fn monitored(monitor: Option<&Watching>) {
+/// Resolves when there are MONITOR lines.
+async fn monitored(monitor: Option<&MonitorHandle>) {
     match monitor {
         Some(watching) => watching.ready().await,
         None => std::future::pending().await,

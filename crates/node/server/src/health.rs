@@ -40,11 +40,11 @@ impl Health {
     }
 }
 
-/// One thing that is wrong.
+/// A problem found by a health check.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
     pub what: String,
-    /// What an operator can do about it.
+    /// How an operator can fix it.
     pub advice: String,
     /// The kind of the finding for programs, such as `node-unreachable`.
     #[serde(default)]
@@ -55,7 +55,7 @@ pub struct Finding {
     /// `None` if the finding is not about one shard.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shard: Option<u32>,
-    /// How long the node that was asked has seen the finding.
+    /// How long the queried node has seen the finding.
     #[serde(default)]
     pub for_ms: u64,
 }

@@ -29,7 +29,7 @@ use rivermark_inspect::Failure;
 
 use self::connection::Service;
 use crate::health::doctor::{self, DoctorReport};
-use crate::health::readiness::unready;
+use crate::health::readiness::not_ready_reason;
 use crate::node::Node;
 use crate::process::open_files;
 use crate::process::socket::AnyListener;
@@ -40,13 +40,15 @@ pub async fn serve(node: Arc<Node>, listener: AnyListener, console: Option<Conso
     let console = console.map(Arc::new);
     let page = move |ConnectInfo(remote): ConnectInfo<Remote>, request: Request| async move {
         match console {
-            // A change runs to its end even if the browser leaves.
+            // A change runs to completion even if the browser disconnects.
             Some(console) if request.method() == Method::POST => {
                 let answered = tokio::spawn(async move { console.answer(remote, request).await }).await;
                 answered.unwrap_or_else(|_| StatusCode::SERVICE_UNAVAILABLE.into_response())
             }
             Some(console) => console.answer(remote, request).await,
-            None => refuse(&Failure::Forbidden("the setting `console` is \"no\" on this node".to_owned())),
+            None => refuse(&Failure::Forbidden(
+                "the console is disabled on this node: the setting `console` is \"no\"".to_owned(),
+            )),
         }
     };
     let routes = Router::new()
@@ -54,9 +56,15 @@ pub async fn serve(node: Arc<Node>, listener: AnyListener, console: Option<Conso
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(readyz))
         .route("/metrics", get(metrics_text))
-        .route("/v1/status", get(async |State(node): State<Arc<Node>>| Json(node.lookout.gather().await)))
-        .route("/v1/node", get(async |State(node): State<Arc<Node>>| Json(node.lookout.of_itself())))
-        .route("/v1/doctor", get(examined))
+        .route(
+            "/v1/status",
+            get(async |State(node): State<Arc<Node>>| Json(node.health_monitor.cluster_status().await)),
+        )
+        .route(
+            "/v1/node",
+            get(async |State(node): State<Arc<Node>>| Json(node.health_monitor.local_node_info())),
+        )
+        .route("/v1/doctor", get(doctor_report))
         .fallback(page)
         .with_state(Arc::clone(&node));
     let service = Service {
@@ -68,18 +76,18 @@ pub async fn serve(node: Arc<Node>, listener: AnyListener, console: Option<Conso
     incoming::accept(listener, service, || open_files::http_connections(node.config.maxclients.get())).await;
 }
 
-async fn examined(State(node): State<Arc<Node>>) -> Json<DoctorReport> {
-    Json(doctor::examine(&node.cluster, &node.lookout).await)
+async fn doctor_report(State(node): State<Arc<Node>>) -> Json<DoctorReport> {
+    Json(doctor::diagnose(&node.cluster, &node.health_monitor).await)
 }
 
 async fn readyz(State(node): State<Arc<Node>>) -> impl IntoResponse {
-    match unready(&node.config, &node.lifetime, &node.cluster) {
+    match not_ready_reason(&node.config, &node.lifetime, &node.cluster) {
         None => (StatusCode::OK, "ready\n".to_owned()),
         Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n")),
     }
 }
 
 async fn metrics_text(State(node): State<Arc<Node>>) -> impl IntoResponse {
-    node.walks.refresh(Duration::ZERO).await;
+    node.scanner.refresh(Duration::ZERO).await;
     ([(CONTENT_TYPE, "text/plain; version=0.0.4")], metrics::render(&node))
 }

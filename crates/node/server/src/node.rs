@@ -1,7 +1,7 @@
-//! The services of a running node, put together.
+//! The services of a running node.
 //!
-//! Each service has one job, and a handler takes the services that it needs. The whole [`Node`] belongs to the code that
-//! hands them out: the start of the node, its listeners, and the dispatcher of a connection.
+//! Each service has one job, and a handler takes the services that it needs. Only the code that hands them out takes
+//! the whole [`Node`]: node startup, the listeners, and a connection's dispatcher.
 
 pub mod backup;
 pub mod memory_limit;
@@ -18,32 +18,32 @@ use self::memory_limit::MemoryLimit;
 use crate::clients::Clients;
 use crate::clients::access::Access;
 use crate::clients::sentinel::Sentinel;
-use crate::cluster::handle::ClusterView;
+use crate::cluster::handle::ClusterHandle;
 use crate::cluster::shards::Shards;
-use crate::health::monitor::Lookout;
-use crate::inspect::{Responder, Walks};
+use crate::health::monitor::HealthMonitor;
+use crate::inspect::{Responder, StatsScanner};
 use crate::node::saves::Saves;
 use crate::process::clock::unix_time;
-use crate::process::shutdown_signals::Lifetime;
+use crate::process::shutdown_signals::ShutdownSignals;
 use crate::security::tls::Certificates;
 use crate::telemetry::Telemetry;
 
 pub struct Node {
-    /// What the node was told at its start, and by CONFIG SET since.
+    /// The startup configuration, including later changes by CONFIG SET.
     pub config: Arc<Config>,
-    pub cluster: Arc<ClusterView>,
+    pub cluster: Arc<ClusterHandle>,
     pub shards: Arc<Shards>,
     pub access: Arc<Access>,
     pub clients: Arc<Clients>,
     pub telemetry: Arc<Telemetry>,
-    pub lifetime: Arc<Lifetime>,
+    pub lifetime: Arc<ShutdownSignals>,
     pub memory: Arc<MemoryLimit>,
     pub saves: Arc<Saves>,
     pub sentinel: Arc<Sentinel>,
-    pub walks: Arc<Walks>,
+    pub scanner: Arc<StatsScanner>,
     pub responder: Arc<Responder>,
     pub certificates: Option<Arc<Certificates>>,
-    pub lookout: Arc<Lookout>,
+    pub health_monitor: Arc<HealthMonitor>,
 }
 
 impl Node {
@@ -55,10 +55,10 @@ impl Node {
         certificates: Option<Arc<Certificates>>,
     ) -> Arc<Self> {
         let config = Arc::new(config);
-        let cluster = Arc::new(ClusterView::new(raft, config.retry_ms_max));
+        let cluster = Arc::new(ClusterHandle::new(raft, config.retry_ms_max));
         let clients = Arc::new(Clients::new(config.redis_version.0));
-        let lifetime: Arc<Lifetime> = Arc::default();
-        let lookout = Arc::new(Lookout::new(
+        let lifetime: Arc<ShutdownSignals> = Arc::default();
+        let health_monitor = Arc::new(HealthMonitor::new(
             Arc::clone(&config),
             Arc::clone(&cluster),
             Arc::clone(&clients),
@@ -66,12 +66,12 @@ impl Node {
         ));
         let access = Arc::new(Access::new(Arc::clone(&config), Arc::clone(&cluster)));
         let telemetry = Arc::new(Telemetry::new(Arc::clone(&config)));
-        let walks = Arc::new(Walks::new(Arc::clone(&cluster)));
+        let scanner = Arc::new(StatsScanner::new(Arc::clone(&cluster)));
         let responder = Arc::new(Responder {
             cluster: Arc::clone(&cluster),
             access: Arc::clone(&access),
             telemetry: Arc::clone(&telemetry),
-            walks: Arc::clone(&walks),
+            scanner: Arc::clone(&scanner),
         });
         Arc::new(Self {
             shards: Arc::new(Shards::new(shard_clients, host, cluster.watch_topology())),
@@ -80,10 +80,10 @@ impl Node {
             sentinel: Arc::new(Sentinel::new(Arc::clone(&cluster), &config.sentinel_names.0)),
             access,
             telemetry,
-            walks,
+            scanner,
             responder,
             certificates,
-            lookout,
+            health_monitor,
             config,
             cluster,
             clients,

@@ -1,4 +1,4 @@
-//! What the node measures of its clients' commands, and shows of them to operators.
+//! The node's measurements of client commands, which operators can inspect.
 
 pub mod durations;
 pub mod latency;
@@ -17,7 +17,7 @@ use crate::clients::monitors::Monitors;
 use crate::process::clock::unix_time;
 use crate::telemetry::latency::{LatencyEvent, LatencyMonitor};
 use crate::telemetry::rates::Rates;
-use crate::telemetry::slow_log::{SlowLog, Told};
+use crate::telemetry::slow_log::{SlowLog, SlowLogArgs};
 use crate::telemetry::stats::Stats;
 
 pub struct Telemetry {
@@ -42,7 +42,7 @@ impl Telemetry {
         }
     }
 
-    /// Whether requests must be kept until they are answered, in case that they are slow.
+    /// Whether requests must be kept until they are answered, in case they turn out to be slow.
     pub fn logs_slow_commands(&self) -> bool {
         self.config.logs_slow_commands()
     }
@@ -52,9 +52,9 @@ impl Telemetry {
         self.config.slow_log_threshold().is_some_and(|threshold| elapsed >= threshold)
     }
 
-    /// Enters requests of one connection, which took equally long, in the slow log.
-    pub fn note_slow(&self, slow: Vec<Told>, elapsed: Duration, client: &Client) {
-        self.slow_log.note(slow, elapsed, client, self.config.slowlog_max_len.get());
+    /// Adds requests of one connection that had the same duration to the slow log.
+    pub fn record_slow(&self, slow: Vec<SlowLogArgs>, elapsed: Duration, client: &Client) {
+        self.slow_log.record(slow, elapsed, client, self.config.slowlog_max_len.get());
     }
 
     /// Shortens the slow log after `slowlog-max-len` may have changed.
@@ -62,20 +62,20 @@ impl Telemetry {
         self.slow_log.shorten(self.config.slowlog_max_len.get());
     }
 
-    /// Whether the latency monitor is on.
+    /// Whether the latency monitor is enabled.
     pub fn watches_latency(&self) -> bool {
         self.config.latency_threshold().is_some()
     }
 
-    /// Gives the latency monitor an event, which it notes if it is on and the event was long.
-    pub fn note_event(&self, event: LatencyEvent, took: Duration) {
+    /// Records an event in the latency monitor, if it is enabled and the event reached the threshold.
+    pub fn record_event(&self, event: LatencyEvent, took: Duration) {
         if self.config.latency_threshold().is_some_and(|threshold| took >= threshold) {
-            self.latency.note(event, unix_time().0, took);
+            self.latency.record(event, unix_time().0, took);
         }
     }
 
-    /// Gives the latency monitor commands that took equally long.
-    pub fn note_commands(&self, elapsed: Duration, specs: impl IntoIterator<Item = &'static CommandSpec>) {
+    /// Records commands with the same duration in the latency monitor.
+    pub fn record_commands(&self, elapsed: Duration, specs: impl IntoIterator<Item = &'static CommandSpec>) {
         if self.config.latency_threshold().is_none_or(|threshold| elapsed < threshold) {
             return;
         }
@@ -84,9 +84,9 @@ impl Telemetry {
             let is_fast = spec.flags.contains(CommandFlags::FAST);
             (fast, other) = (fast || is_fast, other || !is_fast);
         }
-        for (noted, event) in [(fast, LatencyEvent::FastCommand), (other, LatencyEvent::Command)] {
-            if noted {
-                self.note_event(event, elapsed);
+        for (occurred, event) in [(fast, LatencyEvent::FastCommand), (other, LatencyEvent::Command)] {
+            if occurred {
+                self.record_event(event, elapsed);
             }
         }
     }

@@ -15,8 +15,8 @@ use crate::throttle::LogThrottle;
 
 /// The minimum that RFC 8305 recommends. Nodes are close to each other, and their attempts are short.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(100);
-/// A caller that gives up sooner may just have found another route, so that is not logged.
-const LOGGED_SILENCE_MIN: Duration = Duration::from_millis(500);
+/// A caller that gives up sooner may simply have found another route, so shorter waits are not logged.
+const LOGGED_WAIT_MIN: Duration = Duration::from_millis(500);
 
 static LOG: LazyLock<LogThrottle<(String, ErrorKind)>> = LazyLock::new(LogThrottle::default);
 
@@ -31,8 +31,8 @@ pub struct Destination {
     unanswered: Unanswered,
 }
 
-/// Logs a connection that its caller has stopped waiting for.
-struct SilenceGuard<'a> {
+/// Logs a connection attempt that its caller abandons.
+struct TimeoutLogGuard<'a> {
     destination: &'a Destination,
     /// `None` once there is a result.
     waiting_since: Option<Instant>,
@@ -55,7 +55,7 @@ impl Destination {
     /// # Errors
     /// Every address failed. The kind is `ConnectionRefused` only if the host is up and nothing listens there.
     pub async fn connect(&self) -> io::Result<TcpStream> {
-        let mut guard = SilenceGuard { destination: self, waiting_since: Some(Instant::now()) };
+        let mut guard = TimeoutLogGuard { destination: self, waiting_since: Some(Instant::now()) };
         let connected = self.race(TcpStream::connect).await;
         guard.waiting_since = None;
         connected.inspect_err(|error| self.log(error))
@@ -107,9 +107,9 @@ impl Destination {
     }
 }
 
-impl Drop for SilenceGuard<'_> {
+impl Drop for TimeoutLogGuard<'_> {
     fn drop(&mut self) {
-        if self.waiting_since.is_some_and(|since| since.elapsed() >= LOGGED_SILENCE_MIN) {
+        if self.waiting_since.is_some_and(|since| since.elapsed() >= LOGGED_WAIT_MIN) {
             let cause = format!("timed out, with the addresses {:?}", self.destination.addresses);
             self.destination.log(&io::Error::new(ErrorKind::TimedOut, cause));
         }
@@ -128,7 +128,8 @@ fn attempt_order(addresses: &[SocketAddr], unanswered: &[SocketAddr]) -> Vec<Soc
     ranked.into_iter().map(|(.., address)| address).collect()
 }
 
-/// A refusal tells nodes that a peer's process has ended. It counts unless the peer might listen on an address that is cut off.
+/// Nodes treat a refused connection as proof that a peer's process has exited. So the combined error is
+/// `ConnectionRefused` only if the peer cannot be listening on an unreachable address.
 fn combine(failures: Vec<(SocketAddr, io::Error)>) -> io::Error {
     let failures = match <[_; 1]>::try_from(failures) {
         Ok([(_, only)]) => return only,
@@ -159,7 +160,7 @@ mod tests {
         SocketAddr::from((Ipv6Addr::LOCALHOST, port))
     }
 
-    /// Ports below 100 are silent, those below 200 refuse, and the others accept after as many milliseconds.
+    /// Ports below 100 never respond, those below 200 refuse, and the others accept after as many milliseconds.
     async fn network(address: SocketAddr) -> io::Result<u16> {
         match address.port() {
             ..100 => std::future::pending().await,
@@ -190,7 +191,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_impatient_caller_reaches_the_last_address_and_begins_there_next_time() {
+    async fn a_caller_with_a_short_timeout_reaches_the_last_address_and_starts_there_next_time() {
         let (addresses, unanswered) = ([1, 2, 3, 4, 5, 6, 200].map(v4), Unanswered::default());
         let destination = || Destination::new("node:1", &addresses, Arc::clone(&unanswered));
         let limit = Duration::from_millis(550);

@@ -22,7 +22,7 @@ pub async fn http_get(address: &str, path: &str, deadline: Duration) -> anyhow::
     let get = async { get_over(destination.connect().await?, address, path).await };
     tokio::time::timeout(deadline, get)
         .await
-        .with_context(|| format!("http://{address}{path}: no answer within {} ms", deadline.as_millis()))?
+        .with_context(|| format!("http://{address}{path}: no response within {} ms", deadline.as_millis()))?
         .with_context(|| format!("http://{address}{path}"))
 }
 
@@ -55,8 +55,8 @@ pub async fn get_as(
         let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
         Ok((status, body.map_err(|error| anyhow::anyhow!(error))?.to_bytes()))
     };
-    // The connection only makes progress while it is polled. If it ends in order, as after `Connection: close`, the
-    // answer is still to be collected.
+    // The connection only makes progress while it is polled. If it closes cleanly, as after `Connection: close`, the
+    // response still has to be collected.
     tokio::select! {
         answer = exchange => answer,
         Err(error) = connection => Err(error.into()),

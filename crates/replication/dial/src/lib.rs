@@ -1,4 +1,4 @@
-//! Outgoing TCP connections, for nodes and for the command line.
+//! Outgoing TCP connections, for nodes and for the command line. Start reading at [`connect`].
 //!
 //! Callers choose how long they wait for a connection, and may give up long before a slow name server responds or all
 //! addresses of a name were tried. So both kinds of progress outlive the call: the next one joins the lookup in flight,
@@ -23,7 +23,7 @@ pub use crate::throttle::LogThrottle;
 /// Finds the IP addresses of `host:port`.
 ///
 /// # Errors
-/// The lookup failed or timed out. The error names the cause and the cure.
+/// The lookup failed or timed out. The error names the cause and how to fix it.
 pub async fn resolve(address: &str) -> io::Result<Destination> {
     static RESOLVER: LazyLock<Resolver> = LazyLock::new(Resolver::of_system);
     RESOLVER.resolve(address).await

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use crate::attempts::{Destination, Unanswered};
 use crate::throttle::LogThrottle;
 
-/// Each silent name server costs 5 s, and resolv.conf may list three.
+/// Each unresponsive name server costs 5 s, and resolv.conf may list three.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(20);
 /// A lookup that takes longer is logged.
 const SLOW_LOOKUP: Duration = Duration::from_secs(1);
@@ -80,7 +80,7 @@ impl Resolver {
     fn start(&self, address: &str) -> io::Result<SharedLookup> {
         let (sender, receiver) = watch::channel(None);
         let (look_up, log, address) = (Arc::clone(&self.look_up), Arc::clone(&self.log), address.to_owned());
-        // Not a blocking task: a runtime waits for those when it ends, and a lookup cannot be cancelled.
+        // Not a blocking task: a runtime waits for those at shutdown, and a lookup cannot be cancelled.
         std::thread::Builder::new().name("name-lookup".to_owned()).spawn(move || {
             let started = Instant::now();
             let addresses = look_up(&address).map_err(|cause| Arc::new(explain(&address, &cause)));
@@ -112,14 +112,14 @@ fn reuse_period(succeeded: bool, elapsed: Duration) -> Duration {
 
 fn explain(address: &str, cause: &io::Error) -> io::Error {
     let own_name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    let cure = match address.rsplit_once(':') {
+    let hint = match address.rsplit_once(':') {
         Some((host, _)) if host.eq_ignore_ascii_case(own_name.trim()) => {
             "That is this machine's own host name: add it to /etc/hosts or DNS, or use an IP address"
         }
         _ if cause.kind() == io::ErrorKind::InvalidInput => "Write it as host:port",
         _ => "Check that the name is in /etc/hosts or DNS, and that the name servers respond",
     };
-    io::Error::other(format!("cannot resolve {address}: {cause}. {cure}"))
+    io::Error::other(format!("cannot resolve {address}: {cause}. {hint}"))
 }
 
 #[cfg(test)]

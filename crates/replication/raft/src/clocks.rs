@@ -1,8 +1,8 @@
-//! Tells the time by the clocks of most nodes.
+//! Cluster time: the median of the nodes' clocks.
 //!
-//! A leader's stamps decide when keys expire and when a consumer counts as idle, but a single machine's clock may jump, stand
-//! still or run too fast. So nodes send each other their time with heartbeats and use the median. Between two readings, time
-//! passes as on the machine's monotonic clock, which nobody sets.
+//! A leader's timestamps decide when keys expire and when a consumer counts as idle, but a single machine's clock may
+//! jump, stall or run fast. So nodes exchange their time in heartbeats and use the median. Between two readings, time
+//! advances with the machine's monotonic clock, which cannot be set.
 //!
 //! The median is always a little late, because readings are rounded down and arrive after a network delay. So it only checks
 //! the machine's own clock, and replaces it when the two disagree. Otherwise a client that shares the leader's clock would get
@@ -16,14 +16,14 @@ use parking_lot::Mutex;
 use rivermark_types::{Clock, NodeId, UnixMillis};
 use tokio::time::Instant;
 
-const LOOK_INTERVAL: Duration = Duration::from_millis(100);
-/// How long another node's clock counts after that node last sent its time. The monotonic clock is accurate enough for that long.
-const COUNTS_FOR: Duration = Duration::from_secs(600);
-/// An older reading may be of a clock that has been corrected since. A follower only hears its leaders, so it may never find out.
+const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a peer's last clock reading stays valid. The monotonic clock is accurate enough over that period.
+const READING_TTL: Duration = Duration::from_secs(600);
+/// An older reading may come from a clock that has since been corrected. A follower hears only from its leaders, so it
+/// may never find out.
 const RECENT_FOR: Duration = Duration::from_secs(5);
 
-/// By how much clocks may seem to differ before one of them counts as wrong. Messages take time, so small differences mean
-/// nothing.
+/// The greatest apparent skew that is tolerated. Messages take time, so small differences mean nothing.
 pub const CLOCK_DIFFERENCE_MAX_MS: u64 = 1_000;
 
 /// How far the machine's own clock may be from the median and still be used. It exceeds the usual delay of a heartbeat, and
@@ -35,7 +35,7 @@ fn own_unless_wrong(own: u64, median: u64) -> UnixMillis {
 }
 
 /// Returns the median of these times. If there are two in the middle, it returns the one nearer to the expected time.
-fn middle(mut times: Vec<u64>, expected: u64) -> u64 {
+fn median_of(mut times: Vec<u64>, expected: u64) -> u64 {
     times.sort_unstable();
     let (low, high) = (times[(times.len() - 1) / 2], times[times.len() / 2]);
     if high.abs_diff(expected) < low.abs_diff(expected) { high } else { low }
@@ -49,41 +49,44 @@ struct Reading {
 }
 
 impl Reading {
-    fn by(self, now: Instant) -> u64 {
+    fn extrapolate_to(self, now: Instant) -> u64 {
         self.ms + u64::try_from((now - self.at).as_millis()).unwrap_or(u64::MAX / 2)
     }
 }
 
-/// This machine's clock, and what other nodes have told about theirs.
+/// This machine's clock, and the readings that other nodes have reported.
 pub(crate) struct Clocks {
     own: Arc<dyn Clock>,
-    known: Mutex<Known>,
+    state: Mutex<State>,
 }
 
 #[derive(Default)]
-struct Known {
-    told: BTreeMap<NodeId, Reading>,
+struct State {
+    peers: BTreeMap<NodeId, Reading>,
     agreed: Option<Reading>,
-    /// How far this machine's clock is ahead of `agreed`; zero without a recent reading, since nobody can tell then.
+    /// How far this machine's clock is ahead of `agreed`. Zero without a recent reading, because the skew is then
+    /// unknown.
     ahead_ms: i64,
 }
 
-impl Known {
+impl State {
     /// Forgets readings that are too old, and earlier ones that this machine's clock and all recent ones contradict. Returns
     /// whether any is recent.
     fn forget_outdated(&mut self, own: u64, now: Instant) -> bool {
-        let agrees = |told: &Reading| told.by(now.max(told.at)).abs_diff(own) <= CLOCK_DIFFERENCE_MAX_MS;
-        let mut recent = self.told.values().filter(|told| now < told.at + RECENT_FOR).peekable();
+        let agrees = |reading: &Reading| {
+            reading.extrapolate_to(now.max(reading.at)).abs_diff(own) <= CLOCK_DIFFERENCE_MAX_MS
+        };
+        let mut recent = self.peers.values().filter(|reading| now < reading.at + RECENT_FOR).peekable();
         let has_recent = recent.peek().is_some();
         let is_confirmed = has_recent && recent.all(agrees);
-        self.told.retain(|_, told| now < told.at + COUNTS_FOR && (!is_confirmed || agrees(told)));
+        self.peers.retain(|_, reading| now < reading.at + READING_TTL && (!is_confirmed || agrees(reading)));
         has_recent
     }
 }
 
 impl Clocks {
     pub(crate) fn new(own: Arc<dyn Clock>) -> Self {
-        Self { own, known: Mutex::default() }
+        Self { own, state: Mutex::default() }
     }
 
     /// The time of this machine's own clock, to be sent to other nodes. It arrives late by the time that the message takes, which
@@ -92,10 +95,10 @@ impl Clocks {
         self.own.now().get()
     }
 
-    /// Takes note of another node's time. Nodes of earlier releases send zero.
-    pub(crate) fn hear(&self, node: NodeId, ms: u64) {
+    /// Records another node's time. Nodes of earlier releases send zero.
+    pub(crate) fn record_peer_time(&self, node: NodeId, ms: u64) {
         if ms > 0 {
-            self.known.lock().told.insert(node, Reading { at: Instant::now(), ms });
+            self.state.lock().peers.insert(node, Reading { at: Instant::now(), ms });
         }
     }
 
@@ -104,33 +107,34 @@ impl Clocks {
     }
 
     fn at(&self, now: Instant) -> UnixMillis {
-        let mut known = self.known.lock();
+        let mut state = self.state.lock();
         let own = self.own_ms();
-        if let Some(agreed) = known.agreed.filter(|agreed| now < agreed.at + LOOK_INTERVAL) {
-            return own_unless_wrong(own, agreed.by(now.max(agreed.at)));
+        if let Some(agreed) = state.agreed.filter(|agreed| now < agreed.at + REFRESH_INTERVAL) {
+            return own_unless_wrong(own, agreed.extrapolate_to(now.max(agreed.at)));
         }
-        let has_recent = known.forget_outdated(own, now);
-        let mut times: Vec<u64> = known.told.values().map(|told| told.by(now.max(told.at))).collect();
+        let has_recent = state.forget_outdated(own, now);
+        let mut times: Vec<u64> =
+            state.peers.values().map(|reading| reading.extrapolate_to(now.max(reading.at))).collect();
         times.push(own);
-        let ms = middle(times, known.agreed.map_or(own, |agreed| agreed.by(now)));
-        known.agreed = Some(Reading { at: now, ms });
+        let ms = median_of(times, state.agreed.map_or(own, |agreed| agreed.extrapolate_to(now)));
+        state.agreed = Some(Reading { at: now, ms });
         let ahead_ms = if has_recent { own.cast_signed().saturating_sub(ms.cast_signed()) } else { 0 };
         let is_wrong = |ahead_ms: i64| ahead_ms.unsigned_abs() > CLOCK_DIFFERENCE_MAX_MS;
-        match (is_wrong(known.ahead_ms), is_wrong(ahead_ms)) {
+        match (is_wrong(state.ahead_ms), is_wrong(ahead_ms)) {
             (false, true) => {
                 tracing::warn!(ahead_ms, "clock skew detected: sync this machine's clock with NTP");
             }
             (true, false) => tracing::info!(ahead_ms, "clock skew resolved"),
             _ => {}
         }
-        known.ahead_ms = ahead_ms;
+        state.ahead_ms = ahead_ms;
         own_unless_wrong(own, ms)
     }
 
     /// Returns how far this machine's clock is ahead of the median.
     pub(crate) fn ahead_ms(&self) -> i64 {
         self.now();
-        self.known.lock().ahead_ms
+        self.state.lock().ahead_ms
     }
 }
 
@@ -140,60 +144,60 @@ mod tests {
 
     use super::*;
 
-    struct Wound(Arc<AtomicU64>);
+    struct ManualClock(Arc<AtomicU64>);
 
-    impl Clock for Wound {
+    impl Clock for ManualClock {
         fn now(&self) -> UnixMillis {
             UnixMillis::new(self.0.load(Ordering::Relaxed))
         }
     }
 
-    /// Returns a clock that can be set, and the clocks of a node that has heard 10,000 from two others.
-    fn wound() -> (Arc<AtomicU64>, Clocks, Instant) {
+    /// Returns a settable clock, and the clocks of a node to which two peers have reported 10,000.
+    fn manual_clocks() -> (Arc<AtomicU64>, Clocks, Instant) {
         let own = Arc::new(AtomicU64::new(10_000));
-        let clocks = Clocks::new(Arc::new(Wound(Arc::clone(&own))));
-        [2, 3].into_iter().for_each(|node| clocks.hear(NodeId::new(node), 10_000));
-        let told_at = clocks.known.lock().told[&NodeId::new(3)].at;
-        (own, clocks, told_at)
+        let clocks = Clocks::new(Arc::new(ManualClock(Arc::clone(&own))));
+        [2, 3].into_iter().for_each(|node| clocks.record_peer_time(NodeId::new(node), 10_000));
+        let reported_at = clocks.state.lock().peers[&NodeId::new(3)].at;
+        (own, clocks, reported_at)
     }
 
     #[test]
     fn no_single_clock_makes_time_jump_or_stand_still() {
-        let (own, clocks, start) = wound();
+        let (own, clocks, start) = manual_clocks();
         let after = |seconds| clocks.at(start + Duration::from_secs(seconds)).get() / 100;
         assert_eq!(after(0), 100);
         own.store(700_000, Ordering::Relaxed);
         assert_eq!(after(1), 110);
-        assert_eq!(clocks.known.lock().ahead_ms / 100, 6_890);
+        assert_eq!(clocks.state.lock().ahead_ms / 100, 6_890);
         own.store(0, Ordering::Relaxed);
         assert_eq!(after(5), 150);
     }
 
     #[test]
-    fn a_node_alone_goes_by_its_clock_and_two_by_what_time_it_was() {
-        let (own, clocks, start) = wound();
+    fn one_node_uses_its_own_clock_and_two_use_the_one_nearer_the_expected_time() {
+        let (own, clocks, start) = manual_clocks();
         let after = |seconds| clocks.at(start + Duration::from_secs(seconds)).get() / 100;
         assert_eq!(after(0), 100);
-        clocks.known.lock().told.remove(&NodeId::new(2));
+        clocks.state.lock().peers.remove(&NodeId::new(2));
         for wrong in [0, 700_000] {
             own.store(wrong, Ordering::Relaxed);
             assert_eq!(after(1 + wrong / 700_000), 110 + wrong / 70_000, "the other one goes on as expected");
         }
         own.store(20_000, Ordering::Relaxed);
-        assert_eq!(after(COUNTS_FOR.as_secs() + 1), 200);
+        assert_eq!(after(READING_TTL.as_secs() + 1), 200);
     }
 
     #[test]
-    fn clocks_that_may_have_been_set_since_accuse_nobody() {
-        let (own, clocks, start) = wound();
+    fn stale_readings_do_not_report_skew() {
+        let (own, clocks, start) = manual_clocks();
         let after = |seconds| {
             own.store(50_000 + seconds * 1000, Ordering::Relaxed);
             let now = clocks.at(start + Duration::from_secs(seconds)).get() / 1000;
-            (now, clocks.known.lock().ahead_ms > 0)
+            (now, clocks.state.lock().ahead_ms > 0)
         };
         assert_eq!([after(0), after(10)], [(10, true), (20, false)]);
         let leaders = Reading { at: start + Duration::from_secs(11), ms: 61_000 };
-        clocks.known.lock().told.insert(NodeId::new(4), leaders);
+        clocks.state.lock().peers.insert(NodeId::new(4), leaders);
         assert_eq!(after(11), (61, false));
     }
 
@@ -208,8 +212,8 @@ mod tests {
             ("further behind", 200_000, 9_949, 10_200),
             ("a jump between two readings", 50_000, 700_000, 10_050),
         ] {
-            let (own, clocks, start) = wound();
-            clocks.known.lock().told.values_mut().for_each(|reading| reading.at = start);
+            let (own, clocks, start) = manual_clocks();
+            clocks.state.lock().peers.values_mut().for_each(|reading| reading.at = start);
             assert_eq!(clocks.at(start).get(), 10_000);
             own.store(own_ms, Ordering::Relaxed);
             assert_eq!(clocks.at(start + Duration::from_micros(elapsed_us)).get(), expected, "{case}");
@@ -217,10 +221,10 @@ mod tests {
     }
 
     #[test]
-    fn the_middle_is_that_of_most() {
-        assert_eq!(middle(vec![7], 0), 7);
-        assert_eq!(middle(vec![900, 10, 11], 0), 11);
-        assert_eq!((middle(vec![900, 10], 12), middle(vec![900, 10], 899)), (10, 900));
-        assert_eq!(middle(vec![1, 10, 11, 900], 0), 10);
+    fn an_even_median_is_the_one_nearer_the_expected_time() {
+        assert_eq!(median_of(vec![7], 0), 7);
+        assert_eq!(median_of(vec![900, 10, 11], 0), 11);
+        assert_eq!((median_of(vec![900, 10], 12), median_of(vec![900, 10], 899)), (10, 900));
+        assert_eq!(median_of(vec![1, 10, 11, 900], 0), 10);
     }
 }

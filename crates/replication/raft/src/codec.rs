@@ -41,13 +41,13 @@ impl EntryCodec<TypeConfig> for Codec {
     }
 
     fn decode(log_id: LogId, mut payload: EncodedPayload) -> io::Result<Entry> {
-        let tag = payload.try_get_u8().map_err(|_| malformed("an entry without a tag"))?;
+        let tag = payload.try_get_u8().map_err(|_| malformed("malformed log entry: missing tag"))?;
         let content = payload.into_bytes();
         let payload = match tag {
             TAG_BLANK if content.is_empty() => EntryPayload::Blank,
             TAG_NORMAL => EntryPayload::Normal(Payload(content)),
             TAG_MEMBERSHIP => EntryPayload::Membership(decode_membership(content)?),
-            _ => return Err(malformed("an entry of an unknown kind")),
+            _ => return Err(malformed("malformed log entry: unknown kind")),
         };
         Ok(Entry { log_id, payload })
     }
@@ -69,15 +69,20 @@ pub(crate) fn encode_membership(membership: &Membership) -> Bytes {
 }
 
 pub(crate) fn decode_membership(mut bytes: Bytes) -> io::Result<Membership> {
-    let membership = take_membership(&mut bytes).map_err(|_| malformed("a membership cut short"))??;
-    if bytes.has_remaining() { Err(malformed("a membership with bytes behind it")) } else { Ok(membership) }
+    let membership =
+        take_membership(&mut bytes).map_err(|_| malformed("malformed membership: truncated"))??;
+    if bytes.has_remaining() {
+        Err(malformed("malformed membership: trailing bytes"))
+    } else {
+        Ok(membership)
+    }
 }
 
-type Cut = bytes::TryGetError;
+type Truncated = bytes::TryGetError;
 
-fn take_membership(bytes: &mut Bytes) -> Result<io::Result<Membership>, Cut> {
+fn take_membership(bytes: &mut Bytes) -> Result<io::Result<Membership>, Truncated> {
     if bytes.try_get_u8()? != MEMBERSHIP_VERSION {
-        return Ok(Err(malformed("a membership of an unknown version")));
+        return Ok(Err(malformed("unsupported membership version")));
     }
     let mut configs: Vec<BTreeSet<ReplicaId>> = Vec::new();
     for _ in 0..bytes.try_get_u32_le()? {
@@ -109,12 +114,12 @@ pub(crate) fn encode_snapshot_meta(meta: &SnapshotMeta) -> Bytes {
 }
 
 pub(crate) fn decode_snapshot_meta(mut bytes: Bytes) -> io::Result<SnapshotMeta> {
-    let cut = |_| malformed("a snapshot's meta cut short");
-    if bytes.try_get_u8().map_err(cut)? != META_VERSION {
-        return Err(malformed("a snapshot's meta of an unknown version"));
+    let truncated = |_| malformed("malformed snapshot metadata: truncated");
+    if bytes.try_get_u8().map_err(truncated)? != META_VERSION {
+        return Err(malformed("unsupported snapshot metadata version"));
     }
-    let last_log_id = take_log_id(&mut bytes).map_err(cut)?;
-    let membership_log_id = take_log_id(&mut bytes).map_err(cut)?;
+    let last_log_id = take_log_id(&mut bytes).map_err(truncated)?;
+    let membership_log_id = take_log_id(&mut bytes).map_err(truncated)?;
     let membership = decode_membership(bytes)?;
     Ok(SnapshotMeta { last_log_id, last_membership: StoredMembership::new(membership_log_id, membership) })
 }
@@ -128,7 +133,7 @@ fn put_log_id(out: &mut Vec<u8>, id: Option<&LogId>) {
     }
 }
 
-fn take_log_id(bytes: &mut Bytes) -> Result<Option<LogId>, Cut> {
+fn take_log_id(bytes: &mut Bytes) -> Result<Option<LogId>, Truncated> {
     if bytes.try_get_u8()? == 0 {
         return Ok(None);
     }
@@ -159,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_come_back_and_payloads_are_shared() {
+    fn entries_round_trip_and_payloads_are_shared() {
         let body = Bytes::from(vec![7; 100]);
         let payloads = [
             EntryPayload::Blank,
@@ -194,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn snapshot_metas_come_back() {
+    fn snapshot_metadata_round_trips() {
         let stored = StoredMembership::new(Some(log_id(4)), membership());
         for meta in
             [SnapshotMeta::default(), SnapshotMeta { last_log_id: Some(log_id(9)), last_membership: stored }]

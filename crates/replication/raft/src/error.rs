@@ -1,4 +1,4 @@
-//! The errors that callers of a replica or a node get.
+//! The errors that a replica or a node returns.
 
 use rivermark_raft_log::{LogError, LogFailed, OpenError};
 use rivermark_store::{IdentityError, StorageError, StoreError};
@@ -28,7 +28,7 @@ pub enum ReadError {
     /// Only the leader serves linearizable reads.
     #[error("not the leader; the leader is {leader:?}")]
     NotLeader { leader: Option<NodeId> },
-    /// No quorum answered in time, or the machine is too far behind.
+    /// No quorum responded in time, or the state machine is too far behind.
     #[error("no quorum confirmed the read in time")]
     Timeout,
     #[error("the node is shutting down")]
@@ -41,7 +41,7 @@ pub enum MembershipError {
     /// Only the leader changes the membership.
     #[error("not the leader; the leader is {leader:?}")]
     NotLeader { leader: Option<NodeId> },
-    #[error("another membership change is under way")]
+    #[error("another membership change is in progress")]
     InProgress,
     #[error("node {node} is not ready: {reason}")]
     NotReady { node: NodeId, reason: &'static str },
@@ -55,7 +55,7 @@ pub enum StartError {
     /// The options cannot work, or contradict each other.
     #[error("{0}")]
     Options(String),
-    /// Another process answers for this node's id.
+    /// Another process is running with this node's id.
     #[error(transparent)]
     Duplicate(FatalError),
     /// The data folder belongs to another node, or is damaged.
@@ -70,27 +70,28 @@ pub enum StartError {
     Replica { shard: ShardId, source: ReplicaError },
 }
 
-/// What is wrong with a replica. With some of these problems it still runs.
+/// A replica's failure. Some failures leave the replica running.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ReplicaError {
     /// Its data is damaged, and it must be rebuilt from its peers.
     #[error("corrupt: {0}")]
     Corrupt(String),
-    /// It contradicts other replicas, and nobody knows which of them are right. It has stopped, and its data is kept.
+    /// It is inconsistent with other replicas, and it is unknown which are correct. It has stopped, and its data is
+    /// kept.
     #[error("stopped, with its data kept: {0}")]
-    Contradicts(String),
+    Inconsistent(String),
     /// Its shard's leader lacks entries that are committed here. It refuses that leader, and its data is kept.
     #[error("diverged: {0}")]
     Diverged(String),
-    /// A majority of its shard's replicas is lost for good.
+    /// A majority of its shard's replicas is permanently lost.
     #[error("{0}")]
     MajorityLost(String),
-    /// A change of its shard's members takes too long.
+    /// A membership change of its shard is taking too long.
     #[error("{0}")]
-    Changing(String),
+    MembershipChangeStuck(String),
     /// It is not a member of its shard yet.
-    #[error("waits to be taken into its shard: {0}")]
-    Outside(String),
+    #[error("waiting to join its shard: {0}")]
+    NotJoined(String),
     /// Storage failed, a log entry cannot be decoded, or the engine has stopped.
     #[error("{0}")]
     Failed(String),
@@ -101,36 +102,39 @@ impl ReplicaError {
     pub fn name(&self) -> &'static str {
         match self {
             Self::Corrupt(_) => "damaged",
-            Self::Contradicts(_) => "contradicts",
+            Self::Inconsistent(_) => "contradicts",
             Self::Diverged(_) => "diverged",
             Self::MajorityLost(_) => "majority-lost",
-            Self::Changing(_) => "changing",
-            Self::Outside(_) => "outside",
+            Self::MembershipChangeStuck(_) => "changing",
+            Self::NotJoined(_) => "outside",
             Self::Failed(_) => "failed",
         }
     }
 
-    /// Says what people can do about it.
+    /// Returns advice for the operator.
     pub fn advice(&self) -> &'static str {
         match self {
-            Self::Corrupt(_) => "its peers fill it again by themselves; examine that node's disk",
-            Self::Contradicts(_) => "keep the data folders of all its nodes, and report this as a defect",
+            Self::Corrupt(_) => "it is rebuilt from its peers automatically; check that node's disk",
+            Self::Inconsistent(_) => {
+                "keep the data directories of all nodes that host the shard, and report this as a bug"
+            }
             Self::Diverged(_) => {
                 "a data directory was probably restored from a copy. Once a majority follows that leader, the replica saves its \
                  entries to a file and is rebuilt. If that does not happen, see \"Lost writes\" in docs/repair.md"
             }
             Self::MajorityLost(_) => {
-                "put the old data folder of one of them back, if there is one; nothing is deleted meanwhile. Otherwise \
-                 save the remaining folders with `rivermark backup --folder`, and restore into a new cluster"
+                "put back the old data directory of one of these nodes, if it exists; nothing is deleted meanwhile. Otherwise \
+                 back up the remaining directories with `rivermark backup --folder`, and restore into a new cluster"
             }
-            Self::Changing(_) => "start the nodes that are away",
-            Self::Outside(_) => "it joins by itself once its shard has a leader",
-            Self::Failed(_) => "look at that node's log",
+            Self::MembershipChangeStuck(_) => "start the nodes that are down",
+            Self::NotJoined(_) => "it joins automatically once its shard has a leader",
+            Self::Failed(_) => "check that node's log",
         }
     }
 }
 
-/// Why the node must stop at once. What its disk holds, or what it would apply, is no longer certain.
+/// An error that stops the node immediately, because its disk contents or the entries that it would apply can no longer
+/// be trusted.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum FatalError {
     /// A write or sync of the log failed, and the log has stopped.
@@ -139,7 +143,7 @@ pub enum FatalError {
     /// The data folder belongs to another cluster than the peers, or its identity cannot be written.
     #[error("{0}")]
     Identity(String),
-    /// The cluster has a version that this node does not speak.
+    /// This node does not support the cluster's version.
     #[error("{0}")]
     Outdated(String),
     #[error("replica of shard {shard}: {source}")]
@@ -165,7 +169,7 @@ impl From<LogError> for ReplicaError {
     fn from(error: LogError) -> Self {
         match &error {
             LogError::Corrupt(_) => Self::Corrupt(error.to_string()),
-            LogError::Contradicted(_) => Self::Contradicts(error.to_string()),
+            LogError::Contradicted(_) => Self::Inconsistent(error.to_string()),
             LogError::Failed(_) | LogError::Append(_) | LogError::Read(_) => Self::Failed(error.to_string()),
         }
     }

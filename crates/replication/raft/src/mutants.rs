@@ -1,28 +1,28 @@
 //! Deliberate defects. The simulation must find each of them, otherwise it proves nothing.
 //!
-//! They cannot be switched on in builds without debug assertions, which includes every release. The compiler removes the code
-//! that asks for them.
+//! They cannot be enabled in builds without debug assertions, which includes every release. The compiler removes the
+//! checks for them.
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Mutant {
-    /// A leader counts a follower's silence as agreement.
+    /// A leader counts a missing response from a follower as an acknowledgement.
     AnswerBeforeCommit = 1,
-    /// After a restart, a node remembers the terms in its log, but not the vote that it gave later.
+    /// After a restart, a node remembers the terms in its log, but not a vote that it cast later.
     ForgetVote,
     /// Repeated commands are not recognised, and take effect again.
     DropSessions,
-    /// A replica of streams takes over the position of an installed snapshot, but not its state.
+    /// A stream replica adopts the log position of an installed snapshot, but not its state.
     HalfSnapshot,
-    /// A replica that begins with an empty log has the same id as the one before it.
+    /// A replica that starts with an empty log reuses its predecessor's id.
     ReuseReplicaIds,
-    /// A replica answers messages that were meant for the one before it.
+    /// A replica responds to messages addressed to its predecessor.
     AnswerForOthers,
-    /// A leader does not finish a change of members that an earlier leader began.
+    /// A leader does not finish a membership change that an earlier leader began.
     LeaveChangesHalfDone,
-    /// A replica ignores what others remember about it.
+    /// A replica ignores the ack watermarks that its peers have for it.
     KeepSilent,
     /// Learners never campaign.
     KeepLearnersOut,
@@ -32,9 +32,9 @@ pub enum Mutant {
     SkipLeave,
     /// A node neither refuses messages of another cluster, nor stops if its folder belongs to one.
     IgnoreCluster,
-    /// Nodes that have not answered are not waited for when a cluster is founded, if they are a minority.
+    /// A cluster bootstraps without waiting for a minority of initial nodes that have not responded.
     FoundByMajority,
-    /// The number of a start does not follow the clock, so an empty folder counts from one again.
+    /// The incarnation is not derived from the clock, so an empty directory counts from one again.
     CountStartsFromOne,
     /// A backup leaves out the parts of transactions that are still in an outbox.
     SkipCompletion,
@@ -42,7 +42,7 @@ pub enum Mutant {
 
 static ON: AtomicU8 = AtomicU8::new(0);
 
-/// Switches one on in all nodes of this process, for good. Does nothing in builds without debug assertions.
+/// Permanently enables a mutant for all nodes in this process. Does nothing in builds without debug assertions.
 pub fn switch_on(mutant: Mutant) {
     ON.store(mutant as u8, Ordering::Relaxed);
 }

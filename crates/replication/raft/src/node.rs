@@ -1,10 +1,8 @@
-//! A node of the cluster: everything that it does for all its replicas.
+//! A cluster node. This file assembles and owns its components, and gives each task only the ones that it needs.
 //!
-//! Once all founding nodes have said that they hold nothing, they found the metadata shard together ([`founding`]), and its
-//! leader then proposes Bootstrap. From then on, the topology says which shards a node hosts. Every later start resumes from the
-//! disk, and a shard with data is never founded again.
-//!
-//! This file puts the parts of a node together and owns them. Everything that runs gets only the parts that it needs.
+//! Once all initial nodes have reported that they are empty, they bootstrap the metadata shard together ([`bootstrapper`]),
+//! and its leader proposes Bootstrap. From then on, the topology determines which shards a node hosts. Every later start
+//! resumes from disk, and a shard with data is never bootstrapped again.
 
 pub(crate) mod admin_client;
 pub(crate) mod api;
@@ -43,7 +41,7 @@ use tokio::time::Instant;
 use crate::clocks::Clocks;
 use crate::error::StartError;
 use crate::node::bootstrap::announce::Announcer;
-use crate::node::bootstrap::bootstrapper::Founding;
+use crate::node::bootstrap::bootstrapper::Bootstrapper;
 use crate::node::bootstrap::catch_up;
 use crate::node::bootstrap::discovery::Discovery;
 use crate::node::bootstrap::discovery::rules::LocalIdentity;
@@ -51,40 +49,40 @@ use crate::node::bootstrap::join::Joiner;
 use crate::node::cluster_view::ClusterView;
 use crate::node::data_directory::DataFolder;
 use crate::node::hosted::HostedReplicas;
-use crate::node::hosting::Hosting;
-use crate::node::leadership::balance::Balance;
-use crate::node::leadership::election_monitor::ElectionWatch;
-use crate::node::leadership::fast_failover::Succession;
+use crate::node::hosting::HostingController;
+use crate::node::leadership::balance::LeaderBalancer;
+use crate::node::leadership::election_monitor::ElectionMonitor;
+use crate::node::leadership::fast_failover::FastFailover;
 use crate::node::lifetime::Lifetime;
 use crate::node::metadata::MetadataProposer;
 use crate::node::options::{InitialCluster, NodeOptions, Role};
-use crate::node::peers::watch::{Followed, Follower};
+use crate::node::peers::watch::{PeerWatchTasks, PeerWatcher};
 use crate::node::reconcile::Reconciler;
 use crate::node::repair::comparison::Comparer;
 use crate::node::repair::damage::ScrubCounters;
-use crate::node::repair::rebuild::Healer;
+use crate::node::repair::rebuild::ReplicaRebuilder;
 use crate::node::repair::scrub::Scrubber;
 use crate::node::repair::{audit, failures, rollback_evidence};
-use crate::node::rpc::caller::Caller;
-use crate::node::starter::Starter;
+use crate::node::rpc::caller::RpcCaller;
+use crate::node::starter::ReplicaStarter;
 use crate::offload::file_work;
 use crate::replica::ReplicaContext;
-use crate::replica::apply::Audience;
-use crate::replica::network::Speaker;
+use crate::replica::apply::Observers;
+use crate::replica::network::ReplicaNetwork;
 use crate::runtime::spawn;
-use crate::ticker::Beat;
+use crate::ticker::Ticker;
 use crate::transport::Peers;
 use crate::transport::heartbeats::Heartbeats;
 
-/// A node's share of the cluster's replication.
+/// The replication layer of one node.
 ///
 /// Its futures are boxed here. An async function is compiled where it is polled, so without boxes each crate above this one would
 /// compile the engine and everything in this crate once more.
 pub struct RaftNode {
     options: NodeOptions,
     initial: Arc<InitialCluster>,
-    beat: Beat,
-    lacks_processor: Arc<AtomicBool>,
+    ticker: Ticker,
+    is_cpu_starved: Arc<AtomicBool>,
     clocks: Arc<Clocks>,
     peers: Arc<Peers>,
     view: Arc<ClusterView>,
@@ -95,8 +93,8 @@ pub struct RaftNode {
     comparer: Arc<Comparer>,
     discovery: Arc<Discovery>,
     scrub_counters: Arc<ScrubCounters>,
-    /// What stands in the way of founding a cluster, for people.
-    founding_waits_for: Arc<Mutex<Vec<String>>>,
+    /// Human-readable reasons why the cluster cannot be bootstrapped yet.
+    bootstrap_blockers: Arc<Mutex<Vec<String>>>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
 }
 
@@ -111,7 +109,7 @@ impl RaftNode {
             options.check()?;
             let (folder, topology) = DataFolder::open(&options).await?;
             let node = Self::new(options, folder, topology);
-            let follower = Arc::new(node.follower());
+            let watcher = Arc::new(node.watcher());
             node.discovery.update_addresses();
             // A copy of a running node must stop before its replicas vote.
             node.discovery.check_id_is_free(&node.view.topology()).await.map_err(StartError::Duplicate)?;
@@ -120,7 +118,7 @@ impl RaftNode {
                 hosting.resume().await?;
             }
             node.discovery.begin_listening();
-            *node.tasks.lock() = node.start_loops(follower, hosting);
+            *node.tasks.lock() = node.start_loops(watcher, hosting);
             Ok(Arc::new(node))
         })
     }
@@ -131,7 +129,7 @@ impl RaftNode {
         let hosted = Arc::new(HostedReplicas::new(Arc::clone(&view.leaders)));
         let lifetime = Arc::new(Lifetime::default());
         let peers = Arc::new(Peers::new(node, Arc::clone(&options.dialer), view.id()));
-        let caller = Caller { node, cluster: view.id(), peers: Arc::clone(&peers) };
+        let caller = RpcCaller { node, cluster: view.id(), peers: Arc::clone(&peers) };
         let metadata = MetadataProposer {
             caller: caller.clone(),
             leaders: Arc::clone(&view.leaders),
@@ -161,7 +159,7 @@ impl RaftNode {
         Self {
             initial,
             discovery: Arc::new(discovery),
-            beat: Beat::new(timing.heartbeat_ms, Instant::now(), options.clock.now()),
+            ticker: Ticker::new(timing.heartbeat_ms, Instant::now(), options.clock.now()),
             clocks: Arc::new(Clocks::new(Arc::clone(&options.clock))),
             peers,
             view,
@@ -170,21 +168,21 @@ impl RaftNode {
             lifetime,
             metadata: Arc::new(metadata),
             comparer: Arc::new(comparer),
-            lacks_processor: Arc::default(),
+            is_cpu_starved: Arc::default(),
             scrub_counters: Arc::default(),
-            founding_waits_for: Arc::default(),
+            bootstrap_blockers: Arc::default(),
             tasks: Mutex::default(),
             options,
         }
     }
 
-    fn follower(&self) -> Follower {
-        Follower {
+    fn watcher(&self) -> PeerWatcher {
+        PeerWatcher {
             node: self.options.node_id,
             discovery: Arc::clone(&self.discovery),
             peers: Arc::clone(&self.peers),
             view: Arc::clone(&self.view),
-            succession: Succession {
+            fast_failover: FastFailover {
                 lease_reads: self.options.timing.lease_reads,
                 hosted: Arc::clone(&self.hosted),
                 lifetime: Arc::clone(&self.lifetime),
@@ -193,28 +191,28 @@ impl RaftNode {
     }
 
     /// Returns `None` on a router, which hosts nothing.
-    fn hosting(&self) -> Option<Hosting> {
+    fn hosting(&self) -> Option<HostingController> {
         let (node, log) = (self.options.node_id, self.folder.log.as_ref()?);
-        let starter = Starter {
+        let starter = ReplicaStarter {
             context: self.replica_context(log),
             initial: Arc::clone(&self.initial),
             view: Arc::clone(&self.view),
             folder: Arc::clone(&self.folder),
             hosted: Arc::clone(&self.hosted),
         };
-        let founding = Founding {
+        let bootstrapper = Bootstrapper {
             node,
             initial: Arc::clone(&self.initial),
             folder: Arc::clone(&self.folder),
             starter,
-            waits_for: Arc::clone(&self.founding_waits_for),
+            blockers: Arc::clone(&self.bootstrap_blockers),
         };
-        Some(Hosting {
+        Some(HostingController {
             node,
             view: Arc::clone(&self.view),
             folder: Arc::clone(&self.folder),
             hosted: Arc::clone(&self.hosted),
-            founding,
+            bootstrapper,
         })
     }
 
@@ -225,14 +223,14 @@ impl RaftNode {
             node: options.node_id,
             clocks: Arc::clone(&self.clocks),
             timing: options.timing,
-            beat: self.beat,
-            lacks_processor: Arc::clone(&self.lacks_processor),
+            ticker: self.ticker,
+            is_cpu_starved: Arc::clone(&self.is_cpu_starved),
             log: log.clone(),
             snapshots: snapshots.clone(),
             snapshot_log_bytes: options.snapshot_log_bytes,
             metadata: METADATA,
             streams: options.streams,
-            audience: Audience {
+            observers: Observers {
                 effects: Arc::clone(&options.effect_sink),
                 metadata: Arc::new(move |machine| {
                     let machine: &dyn Any = machine;
@@ -241,52 +239,56 @@ impl RaftNode {
                     view.publish_local(machine.topology());
                 }),
                 leadership: Arc::new(move |shard, leadership, members| {
-                    leaders.observed(shard, leadership, members);
+                    leaders.record_local(shard, leadership, members);
                 }),
             },
-            speaker: Speaker {
+            network: ReplicaNetwork {
                 shard: ShardId::METADATA,
                 replica: ReplicaId::new(options.node_id, 0),
                 log: log.clone(),
                 peers: Arc::clone(&self.peers),
                 heartbeats: Arc::new(Heartbeats::new(Arc::clone(&self.peers), Arc::clone(&self.clocks))),
                 cluster: self.view.id(),
-                memory: Arc::clone(&self.folder.memory),
+                watermarks: Arc::clone(&self.folder.watermarks),
                 histories: Arc::clone(&self.folder.histories),
-                since_start: Arc::default(),
-                passages: Arc::default(),
-                has_forgotten: Arc::default(),
-                on_forgotten: failures::on_forgotten(&self.hosted),
+                quorum_evidence: Arc::default(),
+                snapshot_transfers: Arc::default(),
+                was_rolled_back: Arc::default(),
+                on_rollback: failures::on_rollback(&self.hosted),
             },
             on_fatal: failures::on_fatal(&self.hosted, &self.lifetime, log, snapshots),
         }
     }
 
-    fn start_loops(&self, follower: Arc<Follower>, hosting: Option<Hosting>) -> Vec<JoinHandle<()>> {
+    fn start_loops(
+        &self,
+        watcher: Arc<PeerWatcher>,
+        hosting: Option<HostingController>,
+    ) -> Vec<JoinHandle<()>> {
         let stopping = || self.lifetime.stopping();
         let mut loops = vec![
-            spawn(self.reconciler(follower, hosting).run(self.beat)),
-            spawn(Arc::clone(&self.discovery).run(self.beat)),
-            spawn(self.balance().run(self.beat)),
+            spawn(self.reconciler(watcher, hosting).run(self.ticker)),
+            spawn(Arc::clone(&self.discovery).run(self.ticker)),
+            spawn(self.balancer().run(self.ticker)),
             spawn(catch_up::run(Arc::clone(&self.view), Arc::clone(&self.metadata), stopping())),
-            spawn(Arc::new(self.healer()).run(self.beat, stopping())),
+            spawn(Arc::new(self.rebuilder()).run(self.ticker, stopping())),
             spawn(rollback_evidence::run(
                 Arc::clone(&self.hosted),
                 Arc::clone(&self.folder),
                 Arc::clone(&self.view),
-                self.beat,
+                self.ticker,
                 stopping(),
             )),
             spawn(Arc::new(self.scrubber()).run()),
             spawn(audit::run(Arc::clone(&self.comparer), self.options.compare_every, stopping())),
         ];
         if self.options.role == Role::Replica {
-            loops.push(spawn(self.election_watch().run()));
+            loops.push(spawn(self.election_monitor().run()));
         }
         loops
     }
 
-    fn reconciler(&self, follower: Arc<Follower>, hosting: Option<Hosting>) -> Reconciler {
+    fn reconciler(&self, watcher: Arc<PeerWatcher>, hosting: Option<HostingController>) -> Reconciler {
         let announcer = Announcer {
             node: self.options.node_id,
             advertised: hosting.as_ref().map(|_| self.options.advertised.clone()),
@@ -300,28 +302,28 @@ impl RaftNode {
             view: Arc::clone(&self.view),
             folder: Arc::clone(&self.folder),
             discovery: Arc::clone(&self.discovery),
-            followed: Followed::new(follower),
+            watch_tasks: PeerWatchTasks::new(watcher),
             hosting,
             announcer,
             lifetime: Arc::clone(&self.lifetime),
         }
     }
 
-    fn balance(&self) -> Balance {
-        Balance {
+    fn balancer(&self) -> LeaderBalancer {
+        LeaderBalancer {
             node: self.options.node_id,
             view: Arc::clone(&self.view),
             hosted: Arc::clone(&self.hosted),
-            news: self.folder.news.clone(),
+            info: self.folder.info.clone(),
             clocks: Arc::clone(&self.clocks),
             peers: Arc::clone(&self.peers),
             lifetime: Arc::clone(&self.lifetime),
         }
     }
 
-    fn election_watch(&self) -> ElectionWatch {
-        ElectionWatch {
-            beat: self.beat,
+    fn election_monitor(&self) -> ElectionMonitor {
+        ElectionMonitor {
+            ticker: self.ticker,
             timing: self.options.timing,
             clocks: Arc::clone(&self.clocks),
             hosted: Arc::clone(&self.hosted),
@@ -340,14 +342,14 @@ impl RaftNode {
         }
     }
 
-    fn healer(&self) -> Healer {
+    fn rebuilder(&self) -> ReplicaRebuilder {
         let joiner = Joiner {
             caller: self.comparer.caller.clone(),
             view: Arc::clone(&self.view),
             folder: Arc::clone(&self.folder),
             hosted: Arc::clone(&self.hosted),
         };
-        Healer {
+        ReplicaRebuilder {
             node: self.options.node_id,
             view: Arc::clone(&self.view),
             folder: Arc::clone(&self.folder),
@@ -357,21 +359,21 @@ impl RaftNode {
         }
     }
 
-    /// Ends all tasks, all replicas and the log. Proposals that have not been answered yet are answered now.
+    /// Stops all tasks, all replicas and the log. Pending proposals are answered now.
     pub fn shutdown(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.lifetime.stop();
             let tasks = std::mem::take(&mut *self.tasks.lock());
             for task in tasks {
                 if let Err(error) = task.await {
-                    tracing::error!(%error, "a task of the node panicked");
+                    tracing::error!(%error, "node task panicked");
                 }
             }
             self.hosted.stop_all().await;
             if let Some(log) = self.folder.log.clone()
                 && let Err(error) = file_work(move || log.close()).await
             {
-                tracing::error!(%error, "the log did not close");
+                tracing::error!(%error, "cannot close the Raft log");
             }
         })
     }

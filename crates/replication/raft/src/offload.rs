@@ -1,4 +1,4 @@
-//! Runs work on files, and other long work, on threads that may block, so that tasks do not have to wait for it.
+//! Runs file I/O and other long work on blocking threads, so that it does not stall async tasks.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,35 +7,35 @@ use rivermark_fs::spawn_in_background;
 use tokio::sync::oneshot;
 use tokio::task::{JoinError, spawn_blocking};
 
-static IN_TURN: AtomicBool = AtomicBool::new(false);
+static INLINE: AtomicBool = AtomicBool::new(false);
 
-/// Makes all nodes of this process do work on files on the calling task, from now on. In a simulation nothing may run in
-/// parallel, so that the seed determines the order of everything.
-pub fn do_file_work_in_turn() {
-    IN_TURN.store(true, Ordering::Relaxed);
+/// From now on, all nodes in this process run file I/O inline on the calling task. A simulation must run nothing in
+/// parallel, so that the seed determines the order of all events.
+pub fn run_file_work_inline() {
+    INLINE.store(true, Ordering::Relaxed);
 }
 
-/// See [`do_file_work_in_turn`].
-pub fn is_file_work_in_turn() -> bool {
-    IN_TURN.load(Ordering::Relaxed)
+/// See [`run_file_work_inline`].
+pub fn is_file_work_inline() -> bool {
+    INLINE.load(Ordering::Relaxed)
 }
 
 /// Runs work that may block.
 ///
 /// # Errors
-/// The work panicked, or the runtime is going down.
+/// The work panicked, or the runtime is shutting down.
 pub async fn file_work<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
-    if IN_TURN.load(Ordering::Relaxed) { Ok(work()) } else { spawn_blocking(work).await }
+    if INLINE.load(Ordering::Relaxed) { Ok(work()) } else { spawn_blocking(work).await }
 }
 
-/// Drops something large without making the caller wait.
-pub(crate) fn free_elsewhere(large: impl Send + 'static) {
-    if !IN_TURN.load(Ordering::Relaxed) {
+/// Drops a large value on a blocking thread.
+pub(crate) fn drop_in_background(large: impl Send + 'static) {
+    if !INLINE.load(Ordering::Relaxed) {
         spawn_blocking(move || drop(large));
     }
 }
 
-/// Like [`file_work`], but for long work that nobody waits for. It runs at a low priority.
+/// Like [`file_work`], but for long background work. It runs at a low priority.
 ///
 /// # Errors
 /// No thread could be started, or the work panicked.
@@ -43,11 +43,11 @@ pub(crate) async fn background_work<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
-    if IN_TURN.load(Ordering::Relaxed) {
+    if INLINE.load(Ordering::Relaxed) {
         return Ok(work());
     }
     let (sender, done) = oneshot::channel();
-    // Sending fails if the caller does not wait any more.
+    // Sending fails if the caller has stopped waiting.
     spawn_in_background(name, move || drop(sender.send(work())))?;
     done.await.map_err(|_| io::Error::other(format!("the thread {name} panicked")))
 }

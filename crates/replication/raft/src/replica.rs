@@ -1,6 +1,7 @@
 //! One shard's replica on this node: the consensus engine, the machine, and the tasks between them.
 //!
-//! A replica starts from what is on its node's disk, and never begins anew where data is present. Its tasks end with it.
+//! A replica starts from the state on its node's disk, and never starts over where data is present. Its tasks stop with
+//! it.
 
 pub(crate) mod apply;
 pub(crate) mod checkpoints;
@@ -50,37 +51,37 @@ use crate::codec::Codec;
 use crate::error::{FatalError, ProposeError, ReadError, ReplicaError};
 use crate::mutants::{self, Mutant};
 use crate::offload::file_work;
-use crate::replica::apply::{Applier, Audience, MachineCell, Raft};
+use crate::replica::apply::{Applier, MachineCell, Observers, Raft};
 use crate::replica::data::{check_history, find_damage};
 use crate::replica::divergence::history::Divergence;
 use crate::replica::election_clock::ElectionClock;
 use crate::replica::engine_config::engine_config;
 use crate::replica::leadership::Leadership;
 use crate::replica::leadership_task::LeadershipTask;
-use crate::replica::membership::lag_tracker::PastEnds;
-use crate::replica::network::Speaker;
+use crate::replica::membership::lag_tracker::LagTracker;
+use crate::replica::network::ReplicaNetwork;
 use crate::replica::propose::plan::Plan;
 use crate::replica::propose::queue::{EncodedPart, ProposeQueue};
 use crate::replica::propose::run::Proposer;
 use crate::replica::read::{ReadQueue, Reader, Round};
-use crate::replica::snapshot::scheduler::SnapshotKeeper;
+use crate::replica::snapshot::scheduler::SnapshotScheduler;
 use crate::replica::stamps::Stamps;
 use crate::runtime::spawn;
-use crate::ticker::Beat;
+use crate::ticker::Ticker;
 use crate::timing::Timing;
 use crate::type_config::{LogId, TypeConfig};
 
 /// If a leader has not heard from a majority for longer than this, another leader may have been elected.
-const MAJORITY_HEARD_WITHIN: Duration = Duration::from_secs(2);
+const QUORUM_CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What a node provides to each of its replicas.
+/// The node's resources that each of its replicas uses.
 #[derive(Clone)]
 pub(crate) struct ReplicaContext {
     pub(crate) node: NodeId,
     pub(crate) clocks: Arc<Clocks>,
     pub(crate) timing: Timing,
-    pub(crate) beat: Beat,
-    pub(crate) lacks_processor: Arc<AtomicBool>,
+    pub(crate) ticker: Ticker,
+    pub(crate) is_cpu_starved: Arc<AtomicBool>,
     pub(crate) log: RaftLog,
     pub(crate) snapshots: SnapshotStore,
     pub(crate) snapshot_log_bytes: u64,
@@ -88,8 +89,8 @@ pub(crate) struct ReplicaContext {
     pub(crate) metadata: MachineKind,
     /// The machine of every other shard.
     pub(crate) streams: MachineKind,
-    pub(crate) audience: Audience,
-    pub(crate) speaker: Speaker,
+    pub(crate) observers: Observers,
+    pub(crate) network: ReplicaNetwork,
     pub(crate) on_fatal: Arc<dyn Fn(FatalError) + Send + Sync>,
 }
 
@@ -98,13 +99,13 @@ pub struct Replica {
     pub(crate) shard: ShardId,
     pub(crate) id: ReplicaId,
     pub(crate) raft: Raft,
-    pub(crate) speaker: Speaker,
+    pub(crate) network: ReplicaNetwork,
     pub(crate) log: RaftLog,
-    /// Locked while the members are being changed.
+    /// Locked during a membership change.
     pub(crate) changing: tokio::sync::Mutex<()>,
-    /// Describes the loss if a majority of the replicas is lost for good. Cleared once a leader is heard again.
+    /// Describes the loss if a majority of the replicas is permanently lost. Cleared once there is a leader again.
     pub(crate) lost_majority: Mutex<Option<String>>,
-    /// Since when there have been two sets of voters; `None` if there is one.
+    /// When the current joint configuration began; `None` if there is a single set of voters.
     pub(crate) changing_since: Mutex<Option<Instant>>,
     /// The last leader whose log was found to lack entries that are committed here.
     divergence: Mutex<Option<Divergence>>,
@@ -116,10 +117,10 @@ pub struct Replica {
     stopping: watch::Sender<bool>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
     pub(crate) election_clock: ElectionClock,
-    pub(crate) past_ends: Mutex<PastEnds>,
-    /// The last committed log index that the leader has told.
-    heard_committed: AtomicU64,
-    /// Before this time, the replica only votes for candidates that a leader has handed over to.
+    pub(crate) lag_tracker: Mutex<LagTracker>,
+    /// The last commit index that a leader has reported.
+    leader_committed: AtomicU64,
+    /// Before this time, the replica votes only for the targets of leadership transfers.
     votes_from: Instant,
 }
 
@@ -140,12 +141,12 @@ impl Replica {
         if id.number() == 0 {
             legacy_promise::check(&context.log, shard)?;
         }
-        let (snapshots, audience) = (context.snapshots.clone(), context.audience.clone());
-        let machine = Applier::new(shard, Arc::clone(&cell), snapshots, context.log.clone(), audience);
+        let (snapshots, observers) = (context.snapshots.clone(), context.observers.clone());
+        let machine = Applier::new(shard, Arc::clone(&cell), snapshots, context.log.clone(), observers);
         let storage = LogStorage::<TypeConfig, Codec>::new(shard_log.clone());
-        let speaker = context.speaker.for_replica(shard, id)?;
+        let network = context.network.for_replica(shard, id)?;
         let config = Arc::new(engine_config(shard, &context.timing));
-        let raft = match Raft::new(id, config, speaker.clone(), storage, machine).await {
+        let raft = match Raft::new(id, config, network.clone(), storage, machine).await {
             Ok(raft) => raft,
             Err(fatal) => {
                 let (log, snapshots) = (shard_log, context.snapshots);
@@ -163,7 +164,7 @@ impl Replica {
             shard,
             id,
             raft,
-            speaker,
+            network,
             log: context.log.clone(),
             changing: tokio::sync::Mutex::default(),
             lost_majority: Mutex::default(),
@@ -177,8 +178,8 @@ impl Replica {
             stopping: watch::Sender::new(false),
             tasks: Mutex::default(),
             election_clock: ElectionClock::default(),
-            past_ends: Mutex::default(),
-            heard_committed: AtomicU64::new(0),
+            lag_tracker: Mutex::default(),
+            leader_committed: AtomicU64::new(0),
             votes_from: started + context.timing.vote_pause().unwrap_or_default(),
         });
         replica.start_tasks(context, shard_log, leadership);
@@ -197,7 +198,7 @@ impl Replica {
             shard,
             raft: raft.clone(),
             cell: Arc::clone(&self.cell),
-            audience: context.audience,
+            observers: context.observers,
             leadership,
             on_fatal: context.on_fatal,
             stopping: stopping(),
@@ -208,9 +209,9 @@ impl Replica {
             queue: Arc::clone(&self.proposals),
             stamps: Arc::clone(&self.stamps),
             leadership: self.leadership.clone(),
-            beat: context.beat,
+            ticker: context.ticker,
             plan: Plan::new(context.timing.election_max() * 2),
-            lacks_processor: context.lacks_processor,
+            is_cpu_starved: context.is_cpu_starved,
             stopping: stopping(),
         };
         let reader = Reader {
@@ -218,13 +219,13 @@ impl Replica {
             round: Arc::new(Round {
                 raft: raft.clone(),
                 cell: Arc::clone(&self.cell),
-                speaker: self.speaker.clone(),
+                network: self.network.clone(),
                 timing: context.timing,
                 lease: Mutex::default(),
             }),
             stopping: stopping(),
         };
-        let keeper = SnapshotKeeper {
+        let scheduler = SnapshotScheduler {
             shard,
             raft: raft.clone(),
             log: context.log,
@@ -238,7 +239,7 @@ impl Replica {
             spawn(leadership.run()),
             spawn(proposer.run()),
             spawn(reader.run()),
-            spawn(keeper.run(context.beat)),
+            spawn(scheduler.run(context.ticker)),
         ]);
     }
 
@@ -271,7 +272,7 @@ impl Replica {
         })
     }
 
-    /// Returns the present time for queries and waiters. It never goes back, and is never before a stamp that was applied.
+    /// Returns the current time for queries and waiters. It is monotonic, and never before an applied timestamp.
     pub fn now(&self) -> UnixMillis {
         self.stamps.next()
     }
@@ -287,23 +288,23 @@ impl Replica {
         self.cell.changes_since_snapshot()
     }
 
-    /// Whether a majority has answered this leader recently.
-    pub(crate) fn hears_majority(&self) -> bool {
+    /// Whether a majority has responded to this leader recently.
+    pub(crate) fn has_quorum_contact(&self) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let is_alone = metrics.membership_config.membership().voter_ids().all(|voter| voter == self.id);
         let answered = metrics.last_quorum_acked.map(|answered| answered.elapsed());
-        is_alone || answered.is_some_and(|ago| ago < MAJORITY_HEARD_WITHIN)
+        is_alone || answered.is_some_and(|ago| ago < QUORUM_CONTACT_TIMEOUT)
     }
 
-    /// Follows who leads the shard.
+    /// Subscribes to the shard's leadership.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.clone()
     }
 
-    /// Takes note of the last committed log entry that a leader has told.
-    pub(crate) fn hear_committed(&self, committed: Option<LogId>) {
-        self.heard_committed.fetch_max(committed.map_or(0, |id| id.index), Ordering::Relaxed);
+    /// Records the last committed log entry that a leader has reported.
+    pub(crate) fn observe_committed(&self, committed: Option<LogId>) {
+        self.leader_committed.fetch_max(committed.map_or(0, |id| id.index), Ordering::Relaxed);
     }
 
     /// The last log index that this replica knows of: the end of its own log if it leads, otherwise what is committed.
@@ -311,21 +312,21 @@ impl Replica {
         if self.is_leader() {
             self.raft.metrics().borrow_watched().last_log_index.unwrap_or_default()
         } else {
-            self.heard_committed.load(Ordering::Relaxed)
+            self.leader_committed.load(Ordering::Relaxed)
         }
     }
 
-    /// Must be called every [`crate::replica::membership::lag_tracker::NOTED_EVERY`].
-    pub(crate) fn note_end(&self) {
+    /// Must be called every [`crate::replica::membership::lag_tracker::LAG_SAMPLE_INTERVAL`].
+    pub(crate) fn sample_log_end(&self) {
         self.cell.checkpoints.release_unwanted();
         if self.is_leader() {
             // If it loses its leadership, it may not hear from the next leader at once.
             let committed = self.raft.metrics().borrow_watched().local_committed;
-            self.hear_committed(committed);
+            self.observe_committed(committed);
         }
         let end = self.known_end();
         if end > 0 {
-            self.past_ends.lock().note(end, self.is_leader());
+            self.lag_tracker.lock().sample(end, self.is_leader());
         }
     }
 
@@ -334,10 +335,10 @@ impl Replica {
     pub(crate) fn lags(&self, applied: Option<LogIndex>) -> bool {
         let applied = applied.map_or(0, LogIndex::get);
         let end = self.known_end();
-        !self.is_leader() && (end == 0 || self.past_ends.lock().is_missed(applied, end))
+        !self.is_leader() && (end == 0 || self.lag_tracker.lock().is_lagging(applied, end))
     }
 
-    /// Founds the shard with these members, unless it exists. All founding members may do so, with the same list.
+    /// Bootstraps the shard with these members, unless it exists. All initial members may do so, with the same list.
     pub(crate) async fn initialize(&self, members: &[NodeId]) {
         match self.raft.is_initialized().await {
             Ok(false) => {}
@@ -346,28 +347,29 @@ impl Replica {
         let members: BTreeMap<ReplicaId, EmptyNode> =
             members.iter().map(|node| (ReplicaId::new(*node, 0), EmptyNode::new())).collect();
         match self.raft.initialize(members).await {
-            // This is refused if another founding member was faster.
+            // This is refused if another initial member was faster.
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
-            Err(error) => tracing::error!(shard = %self.shard, %error, "shard not founded"),
+            Err(error) => tracing::error!(shard = %self.shard, %error, "cannot bootstrap the shard"),
         }
     }
 
-    /// Returns once the replica may vote for candidates that no leader has handed over to, see [`Timing::read_lease`].
+    /// Returns once the replica may vote for candidates that are not the target of a leadership transfer, see
+    /// [`Timing::read_lease`].
     pub(crate) async fn may_vote(&self) {
         tokio::time::sleep_until(self.votes_from).await;
     }
 
-    /// Ends the tasks and the engine. Proposals that have not been answered yet are answered now.
+    /// Stops the tasks and the engine. Pending proposals are answered now.
     pub(crate) async fn stop(&self) {
         self.stopping.send_replace(true);
         let tasks = std::mem::take(&mut *self.tasks.lock());
         for task in tasks {
             if let Err(error) = task.await {
-                tracing::error!(shard = %self.shard, %error, "a task of the replica panicked");
+                tracing::error!(shard = %self.shard, %error, "replica task panicked");
             }
         }
         if let Err(error) = self.raft.shutdown().await {
-            tracing::error!(shard = %self.shard, %error, "the consensus engine panicked");
+            tracing::error!(shard = %self.shard, %error, "the Raft engine panicked");
         }
     }
 }

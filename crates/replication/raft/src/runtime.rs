@@ -1,7 +1,8 @@
 //! The runtime of the consensus engine: tokio, except for sleeps that are too short for tokio.
 //!
-//! When the engine learns that something has reached the disk, it waits a microsecond for more such news before it acts. Tokio's
-//! timers count in milliseconds, so under load that would delay log entries by one to two milliseconds on leaders and followers.
+//! When the engine learns that a write is durable, it waits a microsecond for more such notifications before it acts.
+//! Tokio's timers count in milliseconds, so under load that would delay log entries by one to two milliseconds on
+//! leaders and followers.
 
 use std::cell::Cell;
 use std::future::{Future, Ready, ready};
@@ -70,7 +71,7 @@ impl AsyncRuntime for Runtime {
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
-        // Very long durations cannot be added to the present.
+        // Adding a very long duration to the current time would overflow.
         if duration < SLEEP_MIN {
             return Self::sleep_until(Self::Instant::now() + duration);
         }
@@ -123,7 +124,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn only_sleeps_that_the_timers_can_tell_take_time() {
+    async fn sleeps_below_the_timer_resolution_take_no_time() {
         let start = tokio::time::Instant::now();
         Runtime::sleep(Duration::from_micros(1)).await;
         Runtime::sleep_until(<Runtime as AsyncRuntime>::Instant::now() + Duration::from_micros(1)).await;
@@ -134,13 +135,13 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn whoever_waits_for_a_clock_that_stands_still_gets_there() {
+    async fn repeated_short_sleeps_advance_a_paused_clock() {
         let due = <Runtime as AsyncRuntime>::Instant::now() + SLEEP_MIN / 2;
-        let mut asked = 0;
+        let mut sleeps = 0;
         while <Runtime as AsyncRuntime>::Instant::now() < due {
             Runtime::sleep_until(due).await;
-            asked += 1;
+            sleeps += 1;
         }
-        assert_eq!(asked, SKIPPED_AT_ONE_INSTANT_MAX + 1);
+        assert_eq!(sleeps, SKIPPED_AT_ONE_INSTANT_MAX + 1);
     }
 }

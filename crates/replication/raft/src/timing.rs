@@ -6,9 +6,9 @@ use std::time::Duration;
 pub struct Timing {
     /// The time between two heartbeats of a leader.
     pub heartbeat_ms: u64,
-    /// The least time without a leader before a follower campaigns. Each follower waits for a random time.
+    /// The minimum election timeout. Each follower chooses its timeout at random.
     pub election_min_ms: u64,
-    /// The greatest such time, and the length of a leader's lease.
+    /// The maximum election timeout, and the length of a leader's lease.
     pub election_max_ms: u64,
     /// Whether a leader that a majority has confirmed answers reads for a while without asking again. Must be the same on all
     /// nodes.
@@ -26,13 +26,13 @@ impl Timing {
         Duration::from_millis(self.election_max_ms)
     }
 
-    /// Returns for how long no other leader can be elected after a majority was asked whether it follows the present one and said
-    /// so. Returns `None` without lease reads.
+    /// Returns how long no other leader can be elected after the start of a successful leadership confirmation. Returns
+    /// `None` without lease reads.
     ///
-    /// A follower does not vote until the greatest election timeout has passed since it last heard from its leader. If it has
-    /// restarted and forgotten when that was, it neither votes nor campaigns for [`Self::vote_pause`]. Three tenths of that time
-    /// are kept in reserve for clocks that run at different speeds. The promise is broken if a machine's monotonic clock stands
-    /// still while others go on, for example because a virtual machine is suspended.
+    /// A follower does not vote until the maximum election timeout has passed since it last heard from its leader. If
+    /// it has restarted and lost that time, it neither votes nor campaigns for [`Self::vote_pause`]. Three tenths of
+    /// that pause are a margin for clock drift. The guarantee breaks if a machine's monotonic clock stops while others
+    /// go on, for example because a virtual machine is suspended.
     pub(crate) fn read_lease(&self) -> Option<Duration> {
         self.vote_pause().map(|pause| pause * 7 / 10)
     }

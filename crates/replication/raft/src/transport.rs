@@ -5,9 +5,9 @@
 //! first used, and again after a failure, directly or through another node ([`crate::transport::relay`]). Both send HTTP/2 pings
 //! even when idle. Without them, a connection that is half-open after a network failure would stay dead for good.
 //!
-//! On a slow line, a ping waits behind the megabytes that were sent before it. So the bulk channel is patient with pings. It ends
-//! when the node no longer answers on the control channel, or when the dialer notices that nothing gets through
-//! ([`Dialer::notices_silence`]).
+//! On a slow link, a ping waits behind the megabytes that were sent before it. So the bulk channel has a long ping
+//! timeout. It is closed when the node stops responding on the control channel, or when the dialer detects a stall
+//! ([`Dialer::detects_stalls`]).
 
 pub(crate) mod dialer;
 pub(crate) mod heartbeats;
@@ -27,10 +27,10 @@ use tokio::sync::watch;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::transport::dialer::Dialer;
-use crate::transport::relay::Roads;
+use crate::transport::relay::RelayDialer;
 use crate::transport::severable::severable;
 
-/// Covers all ways to reach a node. The direct one is tried first.
+/// Covers both the direct connection, which is tried first, and relays.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -45,7 +45,7 @@ const CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
 pub struct Peers {
     /// Random, and never zero. It tells two processes with one node id apart.
     process: u64,
-    roads: Arc<Roads>,
+    relay: Arc<RelayDialer>,
     links: RwLock<BTreeMap<NodeId, Link>>,
 }
 
@@ -53,17 +53,17 @@ struct Link {
     address: String,
     bulk: Channel,
     control: Channel,
-    /// A change here ends the connections of `bulk`.
-    ends: watch::Sender<()>,
-    /// A change here ends the connections of `control`.
-    ends_control: watch::Sender<()>,
+    /// A change here resets the connections of `bulk`.
+    reset: watch::Sender<()>,
+    /// A change here resets the connections of `control`.
+    reset_control: watch::Sender<()>,
 }
 
 impl Link {
     /// A stream stays on its connection for as long as that is open, even if another node answers on it.
     fn disconnect(&self) {
-        self.ends.send_replace(());
-        self.ends_control.send_replace(());
+        self.reset.send_replace(());
+        self.reset_control.send_replace(());
     }
 }
 
@@ -71,7 +71,7 @@ impl Peers {
     /// `own` is this node. `cluster` is the low half of the cluster's id, and zero until the cluster is known.
     pub(crate) fn new(own: NodeId, dialer: Arc<dyn Dialer>, cluster: Arc<AtomicU64>) -> Self {
         let process = rivermark_store::ReplicaNumbers::draw();
-        Self { process, roads: Arc::new(Roads::new(own, dialer, cluster)), links: RwLock::default() }
+        Self { process, relay: Arc::new(RelayDialer::new(own, dialer, cluster)), links: RwLock::default() }
     }
 
     pub(crate) fn process(&self) -> u64 {
@@ -93,33 +93,34 @@ impl Peers {
         self.links.read().get(&node).map(|link| link.address.clone())
     }
 
-    /// Returns a new channel to an address that does not go through other nodes.
+    /// Returns a new channel to an address that never uses a relay.
     pub(crate) fn direct_channel(&self, address: &str) -> Option<Channel> {
         Some(self.direct(&Endpoint::from_shared(format!("http://{address}")).ok()?, address))
     }
 
     fn direct(&self, endpoint: &Endpoint, address: &str) -> Channel {
-        let (roads, address) = (Arc::clone(&self.roads), address.to_owned());
+        let (relay, address) = (Arc::clone(&self.relay), address.to_owned());
         endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
-            let (roads, address) = (Arc::clone(&roads), address.clone());
-            async move { roads.reach_straight(address).await.map(TokioIo::new) }
+            let (relay, address) = (Arc::clone(&relay), address.clone());
+            async move { relay.connect_direct(address).await.map(TokioIo::new) }
         }))
     }
 
-    /// Ends the connections to a node's address, at which another node has answered. A name may have been reassigned since.
+    /// Closes the connections to a node's address, at which another node has responded. A name may have been reassigned
+    /// since.
     pub(crate) fn disconnect(&self, node: NodeId) {
         self.links.read().get(&node).into_iter().for_each(Link::disconnect);
     }
 
-    /// Ends the bulk connection to a node that no longer answers.
-    pub(crate) fn give_up_bulk(&self, node: NodeId) {
+    /// Closes the bulk connection to a node that no longer responds.
+    pub(crate) fn disconnect_bulk(&self, node: NodeId) {
         if let Some(link) = self.links.read().get(&node) {
-            link.ends.send_replace(());
+            link.reset.send_replace(());
         }
     }
 
-    pub(crate) fn roads(&self) -> &Roads {
-        &self.roads
+    pub(crate) fn relay(&self) -> &RelayDialer {
+        &self.relay
     }
 
     /// Returns the nodes whose addresses are known.
@@ -127,7 +128,7 @@ impl Peers {
         self.links.read().keys().copied().collect()
     }
 
-    /// Takes over the addresses of these nodes and forgets all other nodes.
+    /// Sets the addresses of these nodes and forgets all other nodes.
     pub(crate) fn update<'a>(&self, nodes: impl Iterator<Item = (NodeId, &'a str)>) {
         let mut links = self.links.write();
         let mut known = std::mem::take(&mut *links);
@@ -141,14 +142,14 @@ impl Peers {
             };
             links.extend(link.map(|link| (node, link)));
         }
-        known.into_keys().filter(|node| !links.contains_key(node)).for_each(|node| self.roads.forget(node));
+        known.into_keys().filter(|node| !links.contains_key(node)).for_each(|node| self.relay.forget(node));
     }
 
     fn link(&self, node: NodeId, address: &str) -> Option<Link> {
         let endpoint = match Endpoint::from_shared(format!("http://{address}")) {
             Ok(endpoint) => endpoint,
             Err(error) => {
-                tracing::error!(address, %error, "a node's address cannot be dialled");
+                tracing::error!(address, %error, "invalid peer address");
                 return None;
             }
         };
@@ -156,37 +157,37 @@ impl Peers {
             .connect_timeout(CONNECT_TIMEOUT)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
-        if self.roads.dialer().sends_pings() {
+        if self.relay.dialer().sends_pings() {
             endpoint = endpoint
                 .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
                 .keep_alive_timeout(KEEPALIVE_TIMEOUT)
                 .keep_alive_while_idle(true);
         }
-        let [ends, ends_control] = [(); 2].map(watch::Sender::new);
-        let by_any_way = |endpoint: &Endpoint, ends: &watch::Sender<()>| {
-            let (roads, address, ends) = (Arc::clone(&self.roads), address.to_owned(), ends.clone());
+        let [reset, reset_control] = [(); 2].map(watch::Sender::new);
+        let open_channel = |endpoint: &Endpoint, reset: &watch::Sender<()>| {
+            let (relay, address, reset) = (Arc::clone(&self.relay), address.to_owned(), reset.clone());
             endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
-                let (roads, address) = (Arc::clone(&roads), address.clone());
-                let ends = ends.subscribe();
+                let (relay, address) = (Arc::clone(&relay), address.clone());
+                let reset = reset.subscribe();
                 async move {
-                    let connection = roads.reach(node, address).await?;
-                    io::Result::Ok(TokioIo::new(severable(connection, ends)))
+                    let connection = relay.connect(node, address).await?;
+                    io::Result::Ok(TokioIo::new(severable(connection, reset)))
                 }
             }))
         };
-        self.roads.know(node, self.direct(&endpoint, address));
-        let mut patient = endpoint.clone();
-        if self.roads.dialer().sends_pings() && self.roads.dialer().notices_silence() {
-            patient = patient
+        self.relay.register(node, self.direct(&endpoint, address));
+        let mut bulk_endpoint = endpoint.clone();
+        if self.relay.dialer().sends_pings() && self.relay.dialer().detects_stalls() {
+            bulk_endpoint = bulk_endpoint
                 .http2_keep_alive_interval(BULK_KEEPALIVE_INTERVAL)
                 .keep_alive_timeout(BULK_KEEPALIVE_TIMEOUT);
         }
         Some(Link {
             address: address.to_owned(),
-            bulk: by_any_way(&patient, &ends),
-            control: by_any_way(&endpoint, &ends_control),
-            ends,
-            ends_control,
+            bulk: open_channel(&bulk_endpoint, &reset),
+            control: open_channel(&endpoint, &reset_control),
+            reset,
+            reset_control,
         })
     }
 }

@@ -71,7 +71,7 @@ impl fmt::Display for Payload {
     }
 }
 
-/// A function that the engine calls with the result, on the task that has it. So no other task has to be woken for that.
+/// A callback that the engine calls with the result on its own task, so that no other task has to be woken.
 pub(crate) struct Completion<T>(Box<dyn FnOnce(T) + Send>);
 
 impl<T> Completion<T> {

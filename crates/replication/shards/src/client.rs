@@ -1,4 +1,4 @@
-//! The router half: one client for each shard, made when it is first needed.
+//! The router half: one client per shard, created on first use.
 
 pub(crate) mod backlog;
 pub(crate) mod encoded;
@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use rivermark_commands::command::ParcelId;
+use rivermark_commands::command::MessageId;
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_types::ShardId;
 use tokio::time::Instant;
@@ -27,15 +27,15 @@ use super::counters::Counters;
 use super::endpoint::WaitCondition;
 use crate::blocking::waits::Wait;
 use crate::client::encoded::EncodedCommands;
-use crate::client::leader_tracker::{Directory, LeaderTracker};
+use crate::client::leader_tracker::{LeaderTracker, ShardDirectory};
 use crate::client::origin::Origin;
 use crate::client::session::Session;
 use crate::client::session_ids::SessionIds;
-use crate::client::submitted::{ClientOptions, Submitted, Unavailable};
+use crate::client::submitted::{ClientOptions, SubmitFuture, Unavailable};
 
 /// The clients of all shards. A node has one of these.
 pub struct ShardClients {
-    directory: Arc<Directory>,
+    directory: Arc<ShardDirectory>,
     session_seed: u64,
     options: ClientOptions,
     counters: Arc<Counters>,
@@ -52,7 +52,7 @@ impl ShardClients {
     /// before, and the numbers after it belong to this node too. The sessions of each shard are numbered from
     /// there.
     pub fn new(
-        directory: Directory,
+        directory: ShardDirectory,
         session_seed: u64,
         options: ClientOptions,
         counters: Arc<Counters>,
@@ -66,31 +66,31 @@ impl ShardClients {
         })
     }
 
-    /// Waits until the shard's queue has room, which it normally has. Callers await this before each
+    /// Waits until the shard's queue has capacity, which it normally has. Callers await this before each
     /// [`Self::submit`]. Each caller may exceed the bounds by one submission.
     pub async fn room(&self, shard: ShardId) {
         self.client(shard).session.intake.room().await;
     }
 
-    /// Whether [`Self::room`] would return at once.
+    /// Whether [`Self::room`] would return immediately.
     pub fn has_room(&self, shard: ShardId) -> bool {
         self.client(shard).session.intake.has_room()
     }
 
     /// Submits commands to a shard. Each is applied exactly once, in this order, and after everything that was
-    /// submitted to the shard before, except what waits for a reserved key. The call itself queues the commands. The future only awaits their
-    /// outcomes, one for each command, and dropping it does not take the commands back. The commands are not
-    /// atomic: others may be applied between them.
-    pub fn submit(&self, shard: ShardId, commands: impl Into<EncodedCommands>) -> Submitted {
+    /// submitted to the shard before, except for commands that wait for a reserved key. The call itself queues the
+    /// commands. The future only awaits their outcomes, one per command, and dropping it does not cancel the commands.
+    /// The commands are not atomic: others may be applied between them.
+    pub fn submit(&self, shard: ShardId, commands: impl Into<EncodedCommands>) -> SubmitFuture {
         self.submit_from(&Origin::default(), shard, commands.into())
     }
 
     /// Like [`Self::submit`], and the commands never overtake earlier ones of the same origin.
-    pub fn submit_from(&self, origin: &Origin, shard: ShardId, commands: EncodedCommands) -> Submitted {
+    pub fn submit_from(&self, origin: &Origin, shard: ShardId, commands: EncodedCommands) -> SubmitFuture {
         self.client(shard).session.intake.submit(origin, commands)
     }
 
-    /// Submits one command when there is room, and waits for its outcome.
+    /// Submits one command when there is capacity, and waits for its outcome.
     ///
     /// # Errors
     /// The shard could not be reached in time.
@@ -104,14 +104,14 @@ impl ShardClients {
     }
 
     /// Waits until a move has no reservation any more. False if the move makes no progress.
-    pub async fn reservation_ends(&self, parcel: ParcelId) -> bool {
-        let tracker = Arc::clone(&self.client(parcel.lane.to).tracker);
-        queries::reservation_ends(tracker, parcel, self.options, Arc::clone(&self.counters)).await
+    pub async fn reservation_ends(&self, message_id: MessageId) -> bool {
+        let tracker = Arc::clone(&self.client(message_id.shard_pair.to).tracker);
+        queries::reservation_ends(tracker, message_id, self.options, Arc::clone(&self.counters)).await
     }
 
     /// How long a request may wait without progress.
     pub fn timeout(&self) -> Duration {
-        self.options.patience()
+        self.options.retry_timeout()
     }
 
     /// Answers all queries from one linearizable state of the shard, which includes every command that was
@@ -125,8 +125,8 @@ impl ShardClients {
         queries::query(Arc::clone(&client.tracker), queries.into(), self.options, Arc::clone(&self.counters))
     }
 
-    /// Begins to wait until one of the conditions holds. Several may concern the same shard. Dropping the
-    /// [`Wait`] ends it at every leader. Without a deadline it waits for ever.
+    /// Starts waiting until one of the conditions holds. Several may refer to the same shard. Dropping the [`Wait`]
+    /// cancels it at every leader. Without a deadline it waits forever.
     pub fn wait(&self, conditions: Vec<(ShardId, WaitCondition)>, deadline: Option<Instant>) -> Wait {
         let parked = conditions
             .into_iter()

@@ -1,4 +1,4 @@
-//! Counters for the metrics. They are plain atomics, so several counters read together may be of different moments.
+//! Counters for the metrics. They are plain atomics, so reading several of them does not give a consistent snapshot.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -60,7 +60,7 @@ impl InfoCounter {
     }
 }
 
-/// What this node's half of the path has done since the start, for all shards together.
+/// Totals for all shards since the node started.
 #[derive(Debug, Default)]
 pub struct Counters {
     /// Commands that callers submitted.

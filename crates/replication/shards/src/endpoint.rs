@@ -1,4 +1,4 @@
-//! What the router half asks of the node that leads a shard, wherever that node is.
+//! The interface between the router half and the node that leads a shard, whether local or remote.
 //!
 //! Refusals say whether a request was certainly not applied, or may have been. Only in the first case may a
 //! client be told that nothing was done.
@@ -20,7 +20,8 @@ pub trait LeaderEndpoint: Send + Sync + 'static {
     /// the answer, not the proposal.
     fn propose(&self, shard: ShardId, part: Bytes, count: u32) -> BoxFuture<'static, ProposeAnswer>;
 
-    /// Answers all queries from one linearizable state of the shard. `arrived` rises with each piece of a long answer.
+    /// Answers all queries from one linearizable state of the shard. `arrived` is incremented for each chunk of a long
+    /// answer.
     fn query(
         &self,
         shard: ShardId,
@@ -28,17 +29,17 @@ pub trait LeaderEndpoint: Send + Sync + 'static {
         arrived: Arc<AtomicU64>,
     ) -> BoxFuture<'static, QueryAnswer>;
 
-    /// Lets a blocked reader wait at the shard's leader. Everything that happens to it is sent to `events` with
-    /// `tag`, including a refusal.
+    /// Registers a blocked reader at the shard's leader. All of its events, including a refusal, are sent to `events`
+    /// with `tag`.
     fn park(
         &self,
         shard: ShardId,
         condition: WaitCondition,
         tag: u64,
-        events: mpsc::UnboundedSender<Notice>,
-    ) -> Place;
+        events: mpsc::UnboundedSender<TaggedWaitEvent>,
+    ) -> WaitGuard;
 
-    /// The leader of the shard as far as the node knows. `None` also if the node cannot be asked.
+    /// The shard's leader as far as the node knows. Also `None` if the node is unreachable.
     fn find_leader(&self, shard: ShardId) -> BoxFuture<'static, Option<NodeId>>;
 }
 
@@ -47,7 +48,7 @@ pub type ProposeAnswer = Result<PartOutcome, Refusal>;
 /// One outcome for each query.
 pub type QueryAnswer = Result<Vec<Outcome>, Refusal>;
 
-/// Why an endpoint did not do what it was asked.
+/// Why an endpoint did not serve a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
     /// The node does not lead the shard, or not yet. Certainly not applied.
@@ -55,23 +56,23 @@ pub enum Refusal {
         /// The leader, if the node knows it. A new leader that no quorum has answered yet sends `None` too.
         leader: Option<NodeId>,
     },
-    /// The node has too much to do. Certainly not applied.
+    /// The node is overloaded. Certainly not applied.
     Overloaded,
     /// The node does not understand the request. Certainly not applied, and useless to send again.
     Malformed,
     /// The node is stopping. Certainly not applied.
     ShuttingDown,
-    /// The request never left, because the node could not be reached. Certainly not applied.
+    /// The request was never sent, because the node could not be reached. Certainly not applied.
     Unreachable,
     /// The node took the request and does not know the outcome. It may have been applied, or may be applied later.
     OutcomeUnknown,
-    /// The link broke after the request had left. It may have been applied, or may be applied later.
+    /// The link broke after the request was sent. It may have been applied, or may be applied later.
     LinkBroken,
 }
 
 impl Refusal {
     /// Whether the request may be applied in spite of the refusal.
-    pub fn leaves_doubt(self) -> bool {
+    pub fn is_in_doubt(self) -> bool {
         match self {
             Self::OutcomeUnknown | Self::LinkBroken => true,
             Self::NotLeader { .. }
@@ -106,8 +107,8 @@ pub struct GroupWait {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitEvent {
-    /// The condition holds. The reader keeps its place until it is rearmed or dropped. The entries of a group
-    /// are kept for it during that time, but not for long.
+    /// The condition holds. The reader keeps its queue position until it is rearmed or dropped. A group's entries are
+    /// reserved for it during that time, but only briefly.
     Woken,
     /// The wait has ended, because the node no longer leads the shard.
     Moved {
@@ -121,13 +122,13 @@ pub enum WaitEvent {
 }
 
 /// An event, and the tag with which its reader was parked.
-pub type Notice = (u64, WaitEvent);
+pub type TaggedWaitEvent = (u64, WaitEvent);
 
 /// Controls the waits at a leader. The two implementations belong to those of [`LeaderEndpoint`].
 pub trait WaitControl: Send + Sync + 'static {
-    /// The woken reader found nothing, and waits on in its old place.
+    /// The woken reader found nothing, and resumes waiting at its old position.
     fn rearm(&self, waiter: WaiterId);
-    /// The reader was served, or is gone. Entries that were kept for it become free.
+    /// The reader was served, or is gone. Entries that were reserved for it are released.
     fn cancel(&self, waiter: WaiterId);
 }
 
@@ -135,20 +136,20 @@ pub trait WaitControl: Send + Sync + 'static {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WaiterId(pub u64);
 
-/// A place in a leader's queues, which is given up when this is dropped.
-pub struct Place(Option<(Arc<dyn WaitControl>, WaiterId)>);
+/// A position in a leader's wait queues. Dropping it cancels the wait.
+pub struct WaitGuard(Option<(Arc<dyn WaitControl>, WaiterId)>);
 
-impl Place {
+impl WaitGuard {
     pub fn new(control: Arc<dyn WaitControl>, waiter: WaiterId) -> Self {
         Self(Some((control, waiter)))
     }
 
-    /// The reader was refused and has no place.
+    /// The guard of a reader that was refused and is not queued.
     pub fn none() -> Self {
         Self(None)
     }
 
-    /// Waits on after the reader was woken and found nothing.
+    /// Resumes waiting after the reader was woken and found nothing.
     pub fn rearm(&self) {
         if let Some((control, waiter)) = &self.0 {
             control.rearm(*waiter);
@@ -156,7 +157,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for WaitGuard {
     fn drop(&mut self) {
         if let Some((control, waiter)) = &self.0 {
             control.cancel(*waiter);
@@ -166,14 +167,14 @@ impl Drop for Place {
 
 /// A reader that waits at one leader and has a channel of its own.
 pub struct Registration {
-    place: Place,
-    events: mpsc::UnboundedReceiver<Notice>,
+    guard: WaitGuard,
+    events: mpsc::UnboundedReceiver<TaggedWaitEvent>,
 }
 
 impl Registration {
     pub fn new(endpoint: &dyn LeaderEndpoint, shard: ShardId, condition: WaitCondition) -> Self {
         let (sender, events) = mpsc::unbounded_channel();
-        Self { place: endpoint.park(shard, condition, 0, sender), events }
+        Self { guard: endpoint.park(shard, condition, 0, sender), events }
     }
 
     /// Returns the next event. Only [`WaitEvent::Woken`] is followed by others.
@@ -181,8 +182,8 @@ impl Registration {
         self.events.recv().await.map_or(WaitEvent::Unreachable, |(_, event)| event)
     }
 
-    /// Waits on after the reader was woken and found nothing.
+    /// Resumes waiting after the reader was woken and found nothing.
     pub fn rearm(&self) {
-        self.place.rearm();
+        self.guard.rearm();
     }
 }

@@ -1,6 +1,6 @@
-//! The leader half: serves what routers ask of the replicas on this node.
+//! The leader half: serves routers' requests from the replicas on this node.
 //!
-//! While this node leads a shard, blocked readers wait in its [`WaitingRoom`].
+//! While this node leads a shard, blocked readers wait in its [`LeaderWaiters`].
 
 pub(crate) mod queries;
 
@@ -20,19 +20,19 @@ use tokio::sync::{Notify, mpsc};
 
 use super::counters::Counters;
 use super::endpoint::{
-    LeaderEndpoint, Notice, Place, ProposeAnswer, QueryAnswer, Refusal, WaitCondition, WaitEvent,
+    LeaderEndpoint, ProposeAnswer, QueryAnswer, Refusal, TaggedWaitEvent, WaitCondition, WaitEvent, WaitGuard,
 };
-use crate::blocking::leader_waiters::WaitingRoom;
+use crate::blocking::leader_waiters::LeaderWaiters;
 use crate::leader::queries::answer;
 
 pub struct ShardHost {
     /// Set when the node has started. The node needs the host before that, to send it the effects.
     node: OnceLock<Weak<RaftNode>>,
-    rooms: RwLock<BTreeMap<ShardId, Arc<WaitingRoom>>>,
+    waiters_by_shard: RwLock<BTreeMap<ShardId, Arc<LeaderWaiters>>>,
     counters: Arc<Counters>,
-    /// Wakes the courier.
+    /// Wakes the outbox relay.
     pub stream_posted: Notify,
-    /// Tells the courier not to wait for routers.
+    /// Tells the outbox relay not to wait for routers.
     pub parts_overdue: Notify,
     /// The setting `maxmemory` as of a moment ago.
     pub memory_max: AtomicU64,
@@ -43,7 +43,7 @@ impl ShardHost {
     pub fn new(counters: Arc<Counters>) -> Arc<Self> {
         Arc::new(Self {
             node: OnceLock::new(),
-            rooms: RwLock::default(),
+            waiters_by_shard: RwLock::default(),
             counters,
             stream_posted: Notify::new(),
             parts_overdue: Notify::new(),
@@ -61,22 +61,22 @@ impl ShardHost {
 
     /// The number of keys with blocked readers at this node's leaders, and how many of them have readers of a group.
     pub fn blocking_keys(&self) -> (u64, u64) {
-        self.rooms.read().values().fold((0, 0), |(all, groups), room| {
-            let (room_all, room_groups) = room.blocking_keys();
-            (all + room_all, groups + room_groups)
+        self.waiters_by_shard.read().values().fold((0, 0), |(all, groups), waiters| {
+            let (shard_all, shard_groups) = waiters.blocking_keys();
+            (all + shard_all, groups + shard_groups)
         })
     }
 
-    /// The replicas with which this node leads shards of streams.
-    pub fn led(&self) -> Vec<Arc<Replica>> {
+    /// This node's replicas that currently lead a stream shard.
+    pub fn led_replicas(&self) -> Vec<Arc<Replica>> {
         let mut replicas =
             self.node.get().and_then(Weak::upgrade).map(|node| node.replicas()).unwrap_or_default();
         replicas.retain(|replica| replica.leadership().borrow().is_local_leader);
         replicas
     }
 
-    /// A shard learns only every 100 ms what the others of its node store, and moves can reserve any amount in that time. So
-    /// the node counts again before it admits work from another shard.
+    /// A shard learns the usage of the other shards on its node only every 100 ms, and moves can reserve any amount in
+    /// that time. So the node recounts before it admits work from another shard.
     fn lacks_memory_for(&self, queries: &[Query]) -> bool {
         let max = self.memory_max.load(Ordering::Relaxed);
         if max == 0 || !matches!(queries, [Query::Admission { memory: MemoryCheck::Enforce, .. }]) {
@@ -93,23 +93,23 @@ impl ShardHost {
         node.replica(shard).ok_or_else(|| Refusal::NotLeader { leader: node.leader_of(shard) })
     }
 
-    /// The waiting room of a replica. A replica that was removed and came back gets another one.
-    fn room(&self, replica: &Arc<Replica>) -> Arc<WaitingRoom> {
-        let of_replica = |room: &&Arc<WaitingRoom>| room.is_of(replica);
-        if let Some(room) = self.rooms.read().get(&replica.shard()).filter(of_replica) {
-            return Arc::clone(room);
+    /// The waiters of a replica. A replica that was removed and added again gets a new set.
+    fn waiters(&self, replica: &Arc<Replica>) -> Arc<LeaderWaiters> {
+        let of_replica = |waiters: &&Arc<LeaderWaiters>| waiters.is_of(replica);
+        if let Some(waiters) = self.waiters_by_shard.read().get(&replica.shard()).filter(of_replica) {
+            return Arc::clone(waiters);
         }
-        let mut rooms = self.rooms.write();
-        if let Some(room) = rooms.get(&replica.shard()).filter(of_replica) {
-            return Arc::clone(room);
+        let mut waiters_by_shard = self.waiters_by_shard.write();
+        if let Some(waiters) = waiters_by_shard.get(&replica.shard()).filter(of_replica) {
+            return Arc::clone(waiters);
         }
-        let room = WaitingRoom::open(replica, Arc::clone(&self.counters));
-        rooms.insert(replica.shard(), Arc::clone(&room));
-        room
+        let waiters = LeaderWaiters::open(replica, Arc::clone(&self.counters));
+        waiters_by_shard.insert(replica.shard(), Arc::clone(&waiters));
+        waiters
     }
 }
 
-/// What counts against `maxmemory`, in bytes.
+/// The bytes that count against `maxmemory`.
 pub fn stored_by(replicas: &[Arc<Replica>]) -> u64 {
     replicas.iter().map(|replica| replica.with_machine(Machine::memory_bytes) as u64).sum()
 }
@@ -150,17 +150,17 @@ impl LeaderEndpoint for ShardHost {
         shard: ShardId,
         condition: WaitCondition,
         tag: u64,
-        events: mpsc::UnboundedSender<Notice>,
-    ) -> Place {
+        events: mpsc::UnboundedSender<TaggedWaitEvent>,
+    ) -> WaitGuard {
         match self.replica(shard) {
-            Ok(replica) => self.room(&replica).enter(&replica, condition, tag, events),
+            Ok(replica) => self.waiters(&replica).enter(&replica, condition, tag, events),
             Err(refusal) => {
                 let leader = match refusal {
                     Refusal::NotLeader { leader } => leader,
                     _ => None,
                 };
                 let _ = events.send((tag, WaitEvent::Moved { leader }));
-                Place::none()
+                WaitGuard::none()
             }
         }
     }
@@ -180,8 +180,8 @@ impl EffectSink for ShardHost {
                 _ => {}
             }
         }
-        if let Some(room) = self.rooms.read().get(&shard) {
-            room.affected_by(&effects);
+        if let Some(waiters) = self.waiters_by_shard.read().get(&shard) {
+            waiters.affected_by(&effects);
         }
     }
 
@@ -193,8 +193,8 @@ impl EffectSink for ShardHost {
     }
 
     fn leadership_lost(&self, shard: ShardId) {
-        if let Some(room) = self.rooms.read().get(&shard) {
-            room.send_away();
+        if let Some(waiters) = self.waiters_by_shard.read().get(&shard) {
+            waiters.redirect_all();
         }
     }
 }

@@ -1,9 +1,9 @@
 //! The path from the dispatch of a command to the leader of its shard.
 //!
-//! The **router half** ([`ShardClients`]) runs on every node. It numbers commands in one session per shard and
-//! keeps several parts in flight. When the leader changes it sends parts again, until each command is applied
-//! once and its caller is answered. Queries may always be repeated, and waits of blocked readers move with the
-//! leader. Newcomers to a group let the node's blocked readers go first ([`turns`]).
+//! The **router half** ([`ShardClients`]) runs on every node. It numbers commands in one session per shard and keeps
+//! several parts in flight. When the leader changes it resends parts, until each command is applied once and its caller
+//! is answered. Queries may always be retried, and the waits of blocked readers follow the leader. New readers of a
+//! group yield to the node's blocked readers ([`LocalWaiters`]).
 //!
 //! The **leader half** ([`ShardHost`]) runs on nodes with replicas. It proposes commands, answers queries
 //! behind the read barrier, and keeps blocked readers in queues, first come, first served ([`waiters`]).
@@ -12,7 +12,7 @@
 //! leads, and [`PeerLink`] for those of other nodes. At the other end of a link, [`PeerService`] calls the host
 //! there.
 //!
-//! Nothing here parses RESP or finds the shard of a key. Callers bring the shard and typed commands.
+//! Nothing here parses RESP or finds the shard of a key. Callers supply the shard and typed commands.
 
 pub(crate) mod blocking;
 pub mod client;
@@ -22,14 +22,14 @@ pub mod leader;
 pub mod link;
 mod wiring;
 
-pub use blocking::local_waiters::{Turn, Turns};
+pub use blocking::local_waiters::{LocalWaiter, LocalWaiters};
 pub use blocking::waits::{Wait, Wake};
 pub use client::ShardClients;
 pub use client::encoded::EncodedCommands;
-pub use client::leader_tracker::Directory;
+pub use client::leader_tracker::ShardDirectory;
 pub use client::origin::Origin;
 pub use client::polling::{pause_after, poll};
-pub use client::submitted::{ClientOptions, Submitted, Unavailable};
+pub use client::submitted::{ClientOptions, SubmitFuture, Unavailable};
 pub use counters::Counters;
 pub use endpoint::{GroupWait, LeaderEndpoint, WaitCondition};
 pub use leader::{ShardHost, stored_by};

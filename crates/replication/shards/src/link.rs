@@ -1,5 +1,5 @@
-//! The way to the shards of another node: one multiplexed stream to each peer, which opens when it is first
-//! needed, and again after it broke.
+//! Links to the shards of other nodes: one multiplexed stream per peer, which opens on first use and reopens after it
+//! breaks.
 //!
 //! Requests queue here in the order in which they were made. Whenever the stream can carry a message, it takes
 //! all of them. If the link breaks, a request that was not taken certainly did not arrive
@@ -30,9 +30,10 @@ use tonic::{Status, Streaming};
 
 use super::counters::Counters;
 use super::endpoint::{
-    LeaderEndpoint, Notice, Place, ProposeAnswer, QueryAnswer, Refusal, WaitCondition, WaitControl, WaiterId,
+    LeaderEndpoint, ProposeAnswer, QueryAnswer, Refusal, TaggedWaitEvent, WaitCondition, WaitControl,
+    WaitGuard, WaiterId,
 };
-use crate::link::exchange::{Awaits, Exchange, Requests};
+use crate::link::exchange::{Exchange, ReplyTarget, Requests};
 
 /// Operators select the lines of a node with the filter `rivermark_server`.
 const LOG_TARGET: &str = "rivermark_server::shards::link";
@@ -40,7 +41,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
-/// What links must know of the node that they start from.
+/// Information about the local node that links need.
 pub struct LinkOptions {
     pub node: NodeId,
     /// `None` until the cluster is known.
@@ -62,7 +63,7 @@ impl Links {
         Self { options: Arc::new(options), counters, links: RwLock::default() }
     }
 
-    /// Returns the link to a node, and makes it the first time.
+    /// Returns the link to a node, creating it on first use.
     pub fn to(&self, node: NodeId) -> Arc<PeerLink> {
         if let Some(link) = self.links.read().get(&node) {
             return Arc::clone(link);
@@ -99,7 +100,7 @@ impl LeaderEndpoint for PeerLink {
     fn propose(&self, shard: ShardId, part: Bytes, count: u32) -> BoxFuture<'static, ProposeAnswer> {
         let (reply, answer) = oneshot::channel();
         let verb = wire::request::Verb::Propose(wire::Propose { part, count });
-        self.exchange.send(shard, verb, Awaits::Propose { reply, pieces: Vec::new() });
+        self.exchange.send(shard, verb, ReplyTarget::Propose { reply, pieces: Vec::new() });
         Box::pin(async move { answer.await.unwrap_or(Err(Refusal::LinkBroken)) })
     }
 
@@ -113,7 +114,7 @@ impl LeaderEndpoint for PeerLink {
         let count = u32::try_from(queries.len()).unwrap_or(u32::MAX);
         let queries = messages::encode_queries(&queries);
         let verb = wire::request::Verb::Query(wire::QueryAll { queries, count });
-        self.exchange.send(shard, verb, Awaits::Query { reply, pieces: Vec::new(), arrived });
+        self.exchange.send(shard, verb, ReplyTarget::Query { reply, pieces: Vec::new(), arrived });
         Box::pin(async move { answer.await.unwrap_or(Err(Refusal::LinkBroken)) })
     }
 
@@ -122,17 +123,17 @@ impl LeaderEndpoint for PeerLink {
         shard: ShardId,
         condition: WaitCondition,
         tag: u64,
-        events: mpsc::UnboundedSender<Notice>,
-    ) -> Place {
+        events: mpsc::UnboundedSender<TaggedWaitEvent>,
+    ) -> WaitGuard {
         let verb = wire::request::Verb::Wait(messages::condition_to_wire(&condition));
-        let waiter = WaiterId(self.exchange.send(shard, verb, Awaits::Wait { tag, events }));
-        Place::new(Arc::new(LinkControl { exchange: Arc::clone(&self.exchange), shard }), waiter)
+        let waiter = WaiterId(self.exchange.send(shard, verb, ReplyTarget::Wait { tag, events }));
+        WaitGuard::new(Arc::new(LinkControl { exchange: Arc::clone(&self.exchange), shard }), waiter)
     }
 
     fn find_leader(&self, shard: ShardId) -> BoxFuture<'static, Option<NodeId>> {
         let (reply, answer) = oneshot::channel();
         let verb = wire::request::Verb::FindLeader(wire::FindLeader {});
-        self.exchange.send(shard, verb, Awaits::Leader { reply });
+        self.exchange.send(shard, verb, ReplyTarget::Leader { reply });
         Box::pin(async move { answer.await.ok().flatten() })
     }
 }
@@ -152,7 +153,7 @@ impl WaitControl for LinkControl {
     }
 }
 
-/// Connects and reads answers for as long as the link is held.
+/// Connects and reads answers until the link is dropped.
 struct LinkTask {
     node: NodeId,
     options: Arc<LinkOptions>,
@@ -174,12 +175,14 @@ impl LinkTask {
                     self.backoff = BACKOFF_MIN;
                     let reason = self.read(answers).await;
                     self.counters.link_breaks.increase();
-                    tracing::info!(target: LOG_TARGET, peer = %self.node, reason, "link broke");
+                    tracing::info!(target: LOG_TARGET, peer = %self.node, reason, "forwarding link to peer closed");
                 }
                 Ok(Err(status)) => {
-                    tracing::debug!(target: LOG_TARGET, peer = %self.node, %status, "link refused")
+                    tracing::debug!(target: LOG_TARGET, peer = %self.node, %status, "could not open forwarding link to peer")
                 }
-                Err(_) => tracing::debug!(target: LOG_TARGET, peer = %self.node, "link not made in time"),
+                Err(_) => {
+                    tracing::debug!(target: LOG_TARGET, peer = %self.node, "timed out opening forwarding link to peer")
+                }
             }
             self.exchange.disconnect(self.backoff);
             self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
@@ -188,7 +191,7 @@ impl LinkTask {
     }
 
     async fn connect(&self) -> Result<Streaming<wire::LinkResponse>, Status> {
-        let unknown = || Status::unavailable("the topology does not know the node");
+        let unknown = || Status::unavailable("the node is not in the cluster topology");
         let channel = (self.options.channel)(self.node).ok_or_else(unknown)?;
         let mut client = PeerClient::new(channel)
             .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
@@ -213,7 +216,7 @@ impl LinkTask {
                 Ok(Some(response)) => {
                     response.answers.into_iter().for_each(|answer| self.exchange.answered(answer))
                 }
-                Ok(None) => return "the peer ended it".to_owned(),
+                Ok(None) => return "closed by peer".to_owned(),
                 Err(status) => return status.to_string(),
             }
         }

@@ -11,7 +11,7 @@ use super::client::ShardClients;
 use super::counters::Counters;
 use super::endpoint::LeaderEndpoint;
 use super::link::{LinkOptions, Links};
-use crate::client::leader_tracker::Directory;
+use crate::client::leader_tracker::ShardDirectory;
 use crate::client::submitted::ClientOptions;
 use crate::leader::ShardHost;
 
@@ -24,7 +24,7 @@ impl ShardClients {
         counters: Arc<Counters>,
     ) -> Arc<Self> {
         let links = Links::new(LinkOptions::of_node(raft), Arc::clone(&counters));
-        Self::new(Directory::of_node(raft, host, links), raft.session_seed(), options, counters)
+        Self::new(ShardDirectory::of_node(raft, host, links), raft.session_seed(), options, counters)
     }
 }
 
@@ -39,11 +39,11 @@ impl LinkOptions {
     }
 }
 
-impl Directory {
+impl ShardDirectory {
     fn of_node(raft: &Arc<RaftNode>, host: &Arc<ShardHost>, links: Links) -> Self {
         let local = raft.node_id();
         let (topology, known) = (raft.topology(), raft.topology());
-        let (hinting, asked, leaders) = (Arc::clone(raft), Arc::clone(raft), raft.leaders());
+        let (hinting, diagnosing, leaders) = (Arc::clone(raft), Arc::clone(raft), raft.leaders());
         let host = Arc::clone(host);
         Self {
             replicas: Box::new(move |shard| topology.borrow().replicas(shard).to_vec()),
@@ -52,7 +52,7 @@ impl Directory {
                 let of_shard = WatchStream::new(leaders.clone()).map(move |all| all.get(&shard).copied());
                 Some(of_shard.boxed())
             }),
-            obstacle: Box::new(move |shard| asked.why_leaderless(shard)),
+            no_leader_reason: Box::new(move |shard| diagnosing.why_leaderless(shard)),
             endpoint: Box::new(move |node| {
                 if node == local {
                     return Some(Arc::clone(&host) as Arc<dyn LeaderEndpoint>);

@@ -1,4 +1,5 @@
-//! Generated code for the messages between processes, and their conversions.
+//! The gRPC messages and services between processes, generated from `proto/`. Start reading at [`raft`] for
+//! replication, [`peer`] for forwarded requests, or [`backup`].
 //!
 //! The only user of prost. Payload bytes are already encoded by the machines' own versioned encodings and
 //! pass through as shared slices.

@@ -3,12 +3,12 @@
 use std::io;
 use std::thread::{Builder, JoinHandle};
 
-/// How far such a thread steps back. If others want the processor too, it gets about a tenth of it.
+/// The nice value of a background thread. Under contention, it gets about a tenth of the CPU.
 #[cfg(target_os = "linux")]
 const NICENESS: i32 = 10;
 
-/// Runs work on a thread of its own that steps back for all others, because writing out a snapshot must not
-/// hold up clients on a busy machine.
+/// Runs work on a low-priority thread of its own, because writing out a snapshot must not delay clients on a busy
+/// machine.
 ///
 /// # Errors
 /// The system has no more threads.
@@ -17,14 +17,14 @@ pub fn spawn_in_background<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<JoinHandle<T>> {
     Builder::new().name(name.to_owned()).spawn(move || {
-        step_back();
+        lower_priority();
         work()
     })
 }
 
 /// On Linux, each thread has its own priority. Elsewhere the priority belongs to the process, which has to
 /// serve clients.
-fn step_back() {
+fn lower_priority() {
     #[cfg(target_os = "linux")]
     {
         // The work can be done without this, so a missing permission does not matter.
@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_new_thread_steps_back() {
+    fn only_the_new_thread_has_a_lower_priority() {
         let own = || rustix::process::getpriority_process(None).expect("readable");
         let before = own();
         let there = spawn_in_background("test", own).expect("a thread").join().expect("it ends");

@@ -1,4 +1,4 @@
-//! Creates folders that are still there after a power cut.
+//! Creates directories that survive a power cut.
 
 use std::io;
 use std::path::Path;
@@ -40,11 +40,11 @@ mod tests {
 
     /// The real file system. It also records which folders are synced, and cannot sync those named `unreadable`.
     #[derive(Debug, Default)]
-    struct Noting(Mutex<Vec<PathBuf>>);
+    struct RecordingFileSystem(Mutex<Vec<PathBuf>>);
 
     const WHOLE_FILE_SYSTEM: &str = "*";
 
-    impl FileSystem for Noting {
+    impl FileSystem for RecordingFileSystem {
         fn create_directory(&self, path: &Path) -> io::Result<()> {
             OsFileSystem.create_directory(path)
         }
@@ -84,7 +84,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let root = root.path();
         let synced = |path: &Path| {
-            let fs = Noting::default();
+            let fs = RecordingFileSystem::default();
             create_durably(&fs, path).unwrap();
             assert!(path.is_dir());
             fs.0.into_inner().unwrap()
@@ -99,7 +99,7 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let parent = root.path().join("unreadable");
         std::fs::create_dir(&parent).unwrap();
-        let fs = Noting::default();
+        let fs = RecordingFileSystem::default();
         create_durably(&fs, &parent.join("a/b")).unwrap();
         assert_eq!(fs.0.into_inner().unwrap(), [parent.join("a"), WHOLE_FILE_SYSTEM.into()]);
     }

@@ -1,4 +1,4 @@
-//! Large files are written steadily, not synced all at once.
+//! Syncs large files incrementally while they are written, instead of all at once.
 //!
 //! A sync waits for everything that the device has accepted before, whichever file it belongs to. A hundred
 //! megabytes synced at once hold up the log, and with it every client, for as long as the disk needs to write
@@ -11,18 +11,18 @@ use crate::File;
 /// Syncs of other files wait for no more than this, and for one flush.
 const SYNCED_TOGETHER_BYTES: u64 = 2 * 1024 * 1024;
 
-/// Syncs a large file bit by bit while it is being written.
+/// Syncs a large file in small steps while it is being written.
 #[derive(Debug, Default)]
-pub struct SteadySync {
+pub struct IncrementalSync {
     unsynced_bytes: u64,
 }
 
-impl SteadySync {
+impl IncrementalSync {
     /// Must be called after each write. The last writes need a sync of their own at the end.
     ///
     /// # Errors
     /// A sync failed. It is then unknown what the file holds, and a later sync may succeed all the same.
-    pub fn wrote(&mut self, file: &dyn File, bytes: u64) -> io::Result<()> {
+    pub fn record_write(&mut self, file: &dyn File, bytes: u64) -> io::Result<()> {
         self.unsynced_bytes += bytes;
         if self.unsynced_bytes < SYNCED_TOGETHER_BYTES {
             return Ok(());
@@ -40,17 +40,17 @@ mod tests {
     use crate::{CrashOptions, FileSystem, SimulatedFileSystem, Unsynced};
 
     #[test]
-    fn little_is_ever_unsynced() {
+    fn unsynced_bytes_stay_bounded() {
         let fs = SimulatedFileSystem::new();
         let (folder, path) = (Path::new("/data"), Path::new("/data/large"));
         fs.create_directory(folder).expect("a new folder");
         let file = fs.create(path).expect("a new file");
         fs.sync_directory(folder).expect("its names are durable");
-        let mut steady = SteadySync::default();
+        let mut syncer = IncrementalSync::default();
         let chunk = vec![7; 700 * 1024];
         for number in 0..10 {
             file.write_all_at(&chunk, number * chunk.len() as u64).expect("room");
-            steady.wrote(&*file, chunk.len() as u64).expect("synced");
+            syncer.record_write(&*file, chunk.len() as u64).expect("synced");
         }
         let fs = fs.crash(CrashOptions { seed: 0, unsynced: Unsynced::Lost });
         let kept = fs.open(path).expect("its name is durable").length().expect("a length");

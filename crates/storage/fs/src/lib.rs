@@ -1,4 +1,4 @@
-//! File access for the crates that store data durably.
+//! File access for the crates that store data durably. Start reading at [`FileSystem`].
 //!
 //! There are two implementations: [`OsFileSystem`], and [`SimulatedFileSystem`], a disk in memory. The
 //! simulated disk can crash, which loses or tears writes that were not synced; it can also fail syncs and run
@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 pub use background::spawn_in_background;
 pub use folders::create_durably;
-pub use incremental_sync::SteadySync;
+pub use incremental_sync::IncrementalSync;
 pub use os::OsFileSystem;
 pub use simulated::{CrashOptions, SimulatedFileSystem, Unsynced};
 
@@ -64,8 +64,8 @@ pub trait File: Debug + Send + Sync + 'static {
     fn length(&self) -> io::Result<u64>;
     /// Truncates the file, or extends it with zeros.
     fn set_length(&self, length: u64) -> io::Result<()>;
-    /// Extends the file with zeros, and sets room aside for them without writing them. Fails with `Unsupported` where the file
-    /// system cannot do that.
+    /// Extends the file with zeros, and allocates space for them without writing them (fallocate). Fails with
+    /// `Unsupported` where the file system cannot do that.
     fn reserve(&self, _length: u64) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }

@@ -68,9 +68,9 @@ impl SimulatedFileSystem {
         Self { disk: Arc::new(Mutex::new(disk.after_power_cut(options))) }
     }
 
-    /// Ends the process that uses the disk: from now on, every handle fails. Writes that were not synced are
-    /// still in the system's memory. The next start, on the disk returned, can read them, and a later power
-    /// cut may lose them.
+    /// Simulates the death of the process that uses the disk: from now on, every handle fails. Writes that were not
+    /// synced are still in the page cache. The next start, on the disk returned, can read them, and a later power cut
+    /// may lose them.
     pub fn end_process(&self) -> Self {
         let mut disk = self.disk.lock();
         let left = std::mem::take(&mut *disk);
@@ -81,7 +81,7 @@ impl SimulatedFileSystem {
     /// An independent copy of the disk as the running system sees it, with everything synced and without
     /// faults.
     pub fn copy(&self) -> Self {
-        Self { disk: Arc::new(Mutex::new(self.disk.lock().settled())) }
+        Self { disk: Arc::new(Mutex::new(self.disk.lock().synced_copy())) }
     }
 
     /// How many operations have changed or synced the disk so far.
@@ -139,7 +139,7 @@ impl SimulatedFileSystem {
         self.disk.lock().edit(path, |bytes| bytes[(bit / 8) as usize] ^= 1 << (bit % 8));
     }
 
-    /// Overwrites bytes of a file, durably, as decay or a misdirected write would.
+    /// Overwrites bytes of a file, durably, as bit rot or a misdirected write would.
     ///
     /// # Panics
     /// If the file does not exist or is shorter.

@@ -7,7 +7,7 @@ use rivermark_types::ShardId;
 
 pub const SYNC_BUCKETS: usize = 24;
 
-/// How long it took to make something durable.
+/// Sync latencies.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct SyncTimes {
     /// `buckets[n]` counts the syncs that took at least 2^(n-1) and less than 2^n microseconds. The last one
@@ -44,7 +44,7 @@ pub struct Counters {
     /// Frames that hold a log entry.
     pub entries: u64,
     pub sync_times: SyncTimes,
-    /// When the group commit that is under way began.
+    /// When the group commit in progress began.
     pub(crate) busy_since: Option<Instant>,
     /// Entries read from memory.
     pub cache_hits: u64,

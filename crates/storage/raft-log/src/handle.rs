@@ -18,7 +18,7 @@ pub(crate) struct Handle {
     pub(crate) writer: Mutex<Option<Writer>>,
     pub(crate) threads: Mutex<Vec<JoinHandle<()>>>,
     /// Set if recovery lost frames that may belong to shards of which the log holds no other trace.
-    pub(crate) suspicion: Option<Corruption>,
+    pub(crate) unattributed_damage: Option<Corruption>,
 }
 
 impl Handle {

@@ -73,7 +73,7 @@ pub(crate) struct HardState {
     pub(crate) vote: Option<Vote>,
     pub(crate) committed: Option<LogId>,
     pub(crate) range: LogRange,
-    /// Durable frames of the shard were lost. Only forgetting the shard clears this.
+    /// Durable frames of the shard were lost. Only `Record::Forget` clears this.
     pub(crate) corrupt: bool,
 }
 
@@ -94,7 +94,7 @@ impl HardState {
 
 /// A shard's state as of its last frame.
 #[derive(Debug, Default, Clone, Copy)]
-pub(crate) struct Written {
+pub(crate) struct WrittenState {
     pub(crate) hard: HardState,
     /// Shard sequence number of that frame.
     pub(crate) sequence: u64,

@@ -16,7 +16,7 @@ use crate::record::Record;
 
 /// Where an entry's frame lies on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct EntryLocation {
     /// Segment id. 32 bits are enough for 256 PiB of log.
     pub(crate) segment: u32,
     pub(crate) offset: u32,
@@ -24,14 +24,14 @@ pub(crate) struct Place {
     pub(crate) length: u32,
 }
 
-impl Place {
+impl EntryLocation {
     const UNWRITTEN: Self = Self { segment: u32::MAX, offset: 0, length: 0 };
 }
 
 #[derive(Debug)]
-pub(crate) enum Located {
+pub(crate) enum EntrySource {
     Cached(EncodedPayload),
-    OnDisk(Place),
+    OnDisk(EntryLocation),
 }
 
 #[derive(Debug)]
@@ -50,7 +50,7 @@ pub(crate) struct ShardIndex {
     pub(crate) corruption: Option<Corruption>,
     /// A committed entry that a leader asked to replace.
     pub(crate) contradicted: Option<LogId>,
-    places: VecDeque<Place>,
+    places: VecDeque<EntryLocation>,
     leaders: VecDeque<(u64, LeaderId)>,
     cached: VecDeque<Cached>,
     next_ticket: u64,
@@ -75,7 +75,7 @@ impl ShardIndex {
 
     /// Adds an entry that is not written yet. Returns its ticket.
     pub(crate) fn append(&mut self, id: LogId, payload: EncodedPayload) -> u64 {
-        self.push(id, Place::UNWRITTEN);
+        self.push(id, EntryLocation::UNWRITTEN);
         let ticket = self.next_ticket;
         self.next_ticket += 1;
         self.cached.push_back(Cached { ticket, payload });
@@ -83,11 +83,11 @@ impl ShardIndex {
     }
 
     /// Adds an entry found on disk.
-    pub(crate) fn append_stored(&mut self, id: LogId, place: Place) {
+    pub(crate) fn append_stored(&mut self, id: LogId, place: EntryLocation) {
         self.push(id, place);
     }
 
-    fn push(&mut self, id: LogId, place: Place) {
+    fn push(&mut self, id: LogId, place: EntryLocation) {
         self.hard.apply(Record::Entry(id));
         self.places.push_back(place);
         if self.leaders.back().is_none_or(|(_, leader)| *leader != id.leader) {
@@ -134,7 +134,7 @@ impl ShardIndex {
     }
 
     /// Completes recovery by dropping the places of purged entries. Returns false if places of live entries are missing.
-    pub(crate) fn settle(&mut self) -> bool {
+    pub(crate) fn finish_recovery(&mut self) -> bool {
         let live = self.range().len() as usize;
         if self.places.len() < live {
             return false;
@@ -145,7 +145,7 @@ impl ShardIndex {
     }
 
     /// Records where an entry was written, unless the entry has been dropped since it was queued.
-    pub(crate) fn publish(&mut self, index: LogIndex, ticket: u64, place: Place) {
+    pub(crate) fn publish(&mut self, index: LogIndex, ticket: u64, place: EntryLocation) {
         let Some(at) = index.get().checked_sub(self.cached_start()) else { return };
         if self.cached.get(at as usize).is_some_and(|cached| cached.ticket == ticket) {
             let at = index.get() - self.places_start();
@@ -161,15 +161,15 @@ impl ShardIndex {
     }
 
     /// `None` if the log does not hold the entry.
-    pub(crate) fn locate(&self, index: LogIndex) -> Option<(LogId, Located)> {
+    pub(crate) fn locate(&self, index: LogIndex) -> Option<(LogId, EntrySource)> {
         let index = index.get();
         if index < self.range().first || index >= self.next() {
             return None;
         }
         let id = LogId { leader: self.leader_at(index), index: LogIndex::new(index) };
         let located = match index.checked_sub(self.cached_start()) {
-            Some(at) => Located::Cached(self.cached[at as usize].payload.clone()),
-            None => Located::OnDisk(self.places[(index - self.places_start()) as usize]),
+            Some(at) => EntrySource::Cached(self.cached[at as usize].payload.clone()),
+            None => EntrySource::OnDisk(self.places[(index - self.places_start()) as usize]),
         };
         Some((id, located))
     }
@@ -192,7 +192,8 @@ impl ShardIndex {
 
     /// The last synced entry or, if there is none, the last purged one.
     pub(crate) fn last_durable(&self) -> Option<LogId> {
-        let unwritten = self.places.iter().rev().take_while(|place| **place == Place::UNWRITTEN).count();
+        let unwritten =
+            self.places.iter().rev().take_while(|place| **place == EntryLocation::UNWRITTEN).count();
         let next = self.next() - unwritten as u64;
         next.checked_sub(1).and_then(|last| self.id_at(last)).or(self.range().purged)
     }
@@ -222,7 +223,7 @@ impl ShardIndex {
     }
 
     /// The places of all entries with their indexes. Used by recovery.
-    pub(crate) fn places(&self) -> impl Iterator<Item = (u64, Place)> {
+    pub(crate) fn places(&self) -> impl Iterator<Item = (u64, EntryLocation)> {
         (self.places_start()..).zip(self.places.iter().copied())
     }
 }

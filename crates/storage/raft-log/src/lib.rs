@@ -40,7 +40,7 @@ pub use error::{AppendError, Corruption, LogError, LogFailed, OpenError, Storage
 pub use on_durable::OnDurable;
 pub use openraft_storage::{CommittedLeader, EntryCodec, LogStorage};
 pub use options::{Options, SegmentPreparation, WriterMode};
-pub use recovery::{Recovered, RecoveredShard};
-pub use scrub::Scrubbed;
+pub use recovery::{RecoveredShard, RecoveryReport};
+pub use scrub::ScrubReport;
 pub use shard_log::ShardLog;
 pub use store::RaftLog;

@@ -1,4 +1,4 @@
-//! Decides which segments can go: all those before the oldest one that still holds a live entry of any shard.
+//! Decides which segments can be removed: all those before the oldest one that still holds a live entry of any shard.
 //!
 //! Segments are removed strictly from the oldest on, so the rest is always an unbroken end of the history and
 //! replays to the same state. No segment is ever rewritten to free space. A lagging shard therefore pins its
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn the_laggard_decides() {
+    fn the_slowest_shard_determines_retention() {
         let mut retention = Retention::default();
         for index in 1..=30 {
             retention.entry(A, LogIndex::new(index), index / 10, 100);

@@ -22,14 +22,14 @@ pub(crate) enum Operation {
     /// Entries with their tickets.
     Append(Vec<(LogId, EncodedPayload, u64)>),
     Record(Record),
-    /// Marks the shard's durable state as no longer trustworthy.
-    Distrust,
-    /// Writes the states of all shards again.
-    Restate,
+    /// Marks the shard's durable state as corrupt.
+    MarkCorrupt,
+    /// Rewrites the hard states of all shards.
+    RewriteHardStates,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Waiting {
+pub(crate) struct PendingWork {
     pub(crate) jobs: Vec<Job>,
     /// The latest commit hint of each shard. They are written at the end of the next group.
     pub(crate) committed: BTreeMap<ShardId, Option<LogId>>,
@@ -49,7 +49,7 @@ pub(crate) struct Queue {
 
 #[derive(Debug, Default)]
 struct QueueState {
-    waiting: Waiting,
+    waiting: PendingWork,
     closing: bool,
     failed: Option<LogFailed>,
 }
@@ -83,7 +83,7 @@ impl Queue {
         Ok(())
     }
 
-    pub(crate) fn take(&self) -> Waiting {
+    pub(crate) fn take(&self) -> PendingWork {
         std::mem::take(&mut self.state.lock().waiting)
     }
 

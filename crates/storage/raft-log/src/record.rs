@@ -56,7 +56,7 @@ const FLAG_COMMITTED: u8 = 2;
 pub(crate) struct SegmentHeader {
     pub(crate) id: u64,
     pub(crate) salt: u64,
-    /// Length of the file. If the file is shorter, it was cut.
+    /// Length of the file. If the file is shorter, it was truncated.
     pub(crate) length: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Recovery: reads what a crash left behind and decides what it means.
+//! Recovery: replays the segments after a crash, and distinguishes a torn tail from damage.
 //!
 //! Segments are scanned in order of their ids, frame by frame. Frames are numbered without gaps, so the scan
 //! always knows which number must come next, and each frame contains the number with which its group commit
@@ -36,15 +36,15 @@ use rivermark_types::{LogIndex, ShardId};
 
 use crate::entry::ShardLogState;
 use crate::error::{Corruption, OpenError, StorageError};
-use crate::hard_state::Written;
+use crate::hard_state::WrittenState;
 use crate::index::ShardIndex;
 use crate::purge::Retention;
 use crate::record::{self, Frame, Record, SEGMENT_HEADER_BYTES};
-use crate::segment::{self, FileKind, Opened, Segment};
+use crate::segment::{self, FileKind, OpenOutcome, Segment};
 use crate::segment_pool::SegmentPool;
 use shard::{FoundFrame, ReplayedShard};
 
-pub(crate) use examine::hit_shards;
+pub(crate) use examine::affected_shards;
 
 /// The sequence number of a log's first frame.
 const FIRST_SEQUENCE: u64 = 1;
@@ -62,10 +62,10 @@ pub struct RecoveredShard {
 
 /// The result of opening a log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Recovered {
+pub struct RecoveryReport {
     /// Every shard the log knows, in order of id.
     pub shards: Vec<RecoveredShard>,
-    /// Damaged places, followed by the corruption of each damaged shard.
+    /// Damaged locations, followed by the corruption of each damaged shard.
     pub corruptions: Vec<Corruption>,
     /// Number of frames read.
     pub records: u64,
@@ -73,7 +73,7 @@ pub struct Recovered {
     pub torn_records: u64,
 }
 
-impl Recovered {
+impl RecoveryReport {
     /// Damage that may affect shards of which the log has no trace.
     pub(crate) fn unattributed(&self) -> Option<&Corruption> {
         self.corruptions.iter().find(|corruption| corruption.shard.is_none())
@@ -81,10 +81,10 @@ impl Recovered {
 }
 
 /// The initial state of an open log.
-pub(crate) struct Found {
-    pub(crate) recovered: Recovered,
+pub(crate) struct LogInit {
+    pub(crate) recovered: RecoveryReport,
     pub(crate) shards: BTreeMap<ShardId, Arc<Mutex<ShardIndex>>>,
-    pub(crate) written: BTreeMap<ShardId, Written>,
+    pub(crate) written: BTreeMap<ShardId, WrittenState>,
     pub(crate) retention: Retention,
     pub(crate) segments: BTreeMap<u64, Arc<Segment>>,
     pub(crate) active: Arc<Segment>,
@@ -99,28 +99,28 @@ pub(crate) fn recover(
     fs: &SharedFileSystem,
     directory: &Path,
     pool: &SegmentPool,
-) -> Result<Found, OpenError> {
+) -> Result<LogInit, OpenError> {
     let paths = segment_paths(fs, directory, pool)?;
     let mut replay = Replay::new(paths.keys().next().copied());
     let mut segments = BTreeMap::new();
     let mut unreadable = Vec::new();
     for (id, path) in &paths {
         match segment::open(fs, path, *id)? {
-            Opened::Sound(segment, bytes) => {
+            OpenOutcome::Intact(segment, bytes) => {
                 replay.scan(&segment, &bytes);
                 segments.insert(*id, Arc::new(segment));
             }
-            Opened::Cut(segment, bytes) => {
+            OpenOutcome::Truncated(segment, bytes) => {
                 replay.scan(&segment, &bytes);
-                replay.lose_here(*id, bytes.len() as u64, "a segment was cut short");
+                replay.record_loss_at(*id, bytes.len() as u64, "a segment is truncated");
                 segments.insert(*id, Arc::new(segment));
             }
-            Opened::Damaged(path) => {
+            OpenOutcome::Damaged(path) => {
                 // The header was synced before the file got its name, so this cannot be a torn write.
-                replay.lose_here(*id, 0, "a segment's header is damaged");
+                replay.record_loss_at(*id, 0, "a segment's header is damaged");
                 unreadable.push(path);
             }
-            Opened::Version(version) => {
+            OpenOutcome::Version(version) => {
                 let path = path.clone();
                 return Err(OpenError::UnsupportedVersion { path, version, supported: record::VERSION });
             }
@@ -129,7 +129,7 @@ pub(crate) fn recover(
     replay.end();
     let last_id = paths.keys().next_back().copied().unwrap_or(0);
     let (active, offset) = replay.resume(&mut segments, pool, last_id)?;
-    Ok(Found { unreadable, ..replay.finish(segments, active, offset) })
+    Ok(LogInit { unreadable, ..replay.finish(segments, active, offset) })
 }
 
 /// Returns the segments by id and passes spare files to the pool.
@@ -145,13 +145,13 @@ fn segment_paths(
                 segments.insert(id, path);
             }
             FileKind::Spare(number) => pool.adopt_spare(path, number)?,
-            FileKind::Other => tracing::warn!(path = %path.display(), "not a raft log file; left alone"),
+            FileKind::Other => tracing::warn!(path = %path.display(), "not a raft log file; ignoring it"),
         }
     }
     Ok(segments)
 }
 
-/// The place where the expected frame could not be read.
+/// The position at which the expected frame could not be read.
 #[derive(Debug, Clone, Copy)]
 struct Cut {
     segment: u64,
@@ -219,9 +219,9 @@ impl Replay {
     }
 
     /// Records that durable frames may have been lost here, whatever follows.
-    fn lose_here(&mut self, segment: u64, offset: u64, reason: &'static str) {
+    fn record_loss_at(&mut self, segment: u64, offset: u64, reason: &'static str) {
         self.stop_at(segment, offset);
-        self.lose(reason);
+        self.record_loss(reason);
         self.end_is_unusable = true;
     }
 
@@ -242,7 +242,7 @@ impl Replay {
             if sequence == expected && starts_segment && self.tentative.is_empty() {
                 self.cut = None;
             } else if found.frame.group_start > cut.sequence {
-                self.lose("durable records are unreadable");
+                self.record_loss("durable records are unreadable");
             } else {
                 self.tentative.push(found);
                 return;
@@ -250,7 +250,7 @@ impl Replay {
         } else if sequence > expected {
             self.stop_at(found.segment, found.offset);
             if found.frame.group_start > expected {
-                self.lose("durable records are missing");
+                self.record_loss("durable records are missing");
             } else {
                 self.tentative.push(found);
                 return;
@@ -261,7 +261,7 @@ impl Replay {
 
     /// Records that the frames at the cut are lost for good. The frames after them were durable too, so they
     /// are replayed.
-    fn lose(&mut self, reason: &'static str) {
+    fn record_loss(&mut self, reason: &'static str) {
         let Some(cut) = self.cut.take() else { return };
         let corruption = Corruption { shard: None, segment: cut.segment, offset: cut.offset, reason };
         tracing::error!(%corruption, "the raft log is damaged");
@@ -273,7 +273,7 @@ impl Replay {
 
     fn end(&mut self) {
         if self.cut.is_some_and(|cut| cut.sequence == 0) {
-            self.lose("the oldest segment does not start with the shards' states");
+            self.record_loss("the oldest segment does not start with the shards' hard states");
         }
     }
 
@@ -290,7 +290,7 @@ impl Replay {
         let lost = shard.follow(&found);
         shard.losses_seen = losses;
         if let Some(reason) = lost {
-            shard.distrust(found.frame.shard, found.segment, found.offset, reason);
+            shard.mark_corrupt(found.frame.shard, found.segment, found.offset, reason);
         }
     }
 
@@ -343,7 +343,7 @@ impl Replay {
         Ok(())
     }
 
-    fn finish(mut self, segments: BTreeMap<u64, Arc<Segment>>, active: Arc<Segment>, offset: u64) -> Found {
+    fn finish(mut self, segments: BTreeMap<u64, Arc<Segment>>, active: Arc<Segment>, offset: u64) -> LogInit {
         let losses = self.losses.len();
         for (id, end) in &self.ends {
             if let Some(segment) = segments.get(id) {
@@ -354,10 +354,10 @@ impl Replay {
         for (id, shard) in &mut self.shards {
             if shard.losses_seen < losses {
                 let last = &self.losses[losses - 1];
-                shard.distrust(*id, last.segment, last.offset, "records that may be this shard's were lost");
+                shard.mark_corrupt(*id, last.segment, last.offset, "this shard may have lost records");
             }
-            if !shard.index.settle() {
-                shard.distrust(*id, active.id, offset, "log entries are missing");
+            if !shard.index.finish_recovery() {
+                shard.mark_corrupt(*id, active.id, offset, "log entries are missing");
             }
             if shard.index.corruption.is_none() {
                 for (index, place) in shard.index.places() {
@@ -370,13 +370,13 @@ impl Replay {
         let corruptions = self.losses.iter().cloned().chain(attributed).collect();
         let shards = self.shards.iter().map(|(id, shard)| shard.report(*id)).collect();
         let recovered =
-            Recovered { shards, corruptions, records: self.records, torn_records: self.torn_records };
+            RecoveryReport { shards, corruptions, records: self.records, torn_records: self.torn_records };
         let written = self
             .shards
             .iter()
-            .map(|(id, shard)| (*id, Written { hard: shard.index.hard, sequence: shard.sequence }))
+            .map(|(id, shard)| (*id, WrittenState { hard: shard.index.hard, sequence: shard.sequence }))
             .collect();
-        Found {
+        LogInit {
             recovered,
             shards: self
                 .shards

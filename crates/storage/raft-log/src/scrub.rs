@@ -1,4 +1,4 @@
-//! Reads the log again while it is in use, to find data that has decayed on disk since it was written.
+//! Rereads the log while it is in use, to find data that was corrupted on disk after it was written (bit rot).
 //!
 //! Up to its synced end, a segment consists of frames without gaps, so anything unreadable there is damage. Scrubbing
 //! finds it before a restart or a lagging follower needs the bytes, and while the shard's peers still have them.
@@ -28,13 +28,13 @@ const READ_BYTES: u64 = 1024 * 1024;
 
 /// The result of scrubbing a log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Scrubbed {
-    /// Places where frames cannot be read, whether or not they were still needed.
-    pub damaged_places: u64,
+pub struct ScrubReport {
+    /// Locations where frames cannot be read, whether or not they were still needed.
+    pub damaged_locations: u64,
     /// Segment headers that were damaged and have been rewritten.
-    pub mended_headers: u64,
+    pub repaired_headers: u64,
     /// The shards that lost records and are not out of service yet. The caller must take them out of service,
-    /// see [`crate::ShardLog::distrust`].
+    /// see [`crate::ShardLog::mark_corrupt`].
     pub corruptions: Vec<Corruption>,
 }
 
@@ -44,23 +44,23 @@ impl RaftLog {
     ///
     /// # Errors
     /// The log failed, a file cannot be read, or a header cannot be written.
-    pub fn scrub(&self, pace: &mut dyn FnMut(u64) -> bool) -> Result<Scrubbed, LogError> {
+    pub fn scrub(&self, pace: &mut dyn FnMut(u64) -> bool) -> Result<ScrubReport, LogError> {
         let segments: Vec<Arc<Segment>> = self.handle.shared.segments.read().values().cloned().collect();
-        let mut scrubbed = Scrubbed::default();
+        let mut scrubbed = ScrubReport::default();
         let mut first_damaged = None;
         for segment in segments {
-            if self.mend_header(&segment).map_err(read_failed)? {
-                scrubbed.mended_headers += 1;
+            if self.repair_header(&segment).map_err(read_failed)? {
+                scrubbed.repaired_headers += 1;
             }
-            let Some(damaged) = segment.damaged_places(pace).map_err(read_failed)? else { break };
+            let Some(damaged) = segment.damaged_locations(pace).map_err(read_failed)? else { break };
             if !damaged.is_empty() && self.holds(&segment) {
                 tracing::error!(%segment, offsets = ?damaged, "a raft log segment is damaged");
-                scrubbed.damaged_places += damaged.len() as u64;
+                scrubbed.damaged_locations += damaged.len() as u64;
                 first_damaged.get_or_insert(segment.id);
             }
         }
         if let Some(first) = first_damaged {
-            scrubbed.corruptions = self.hit_shards(first)?;
+            scrubbed.corruptions = self.affected_shards(first)?;
         }
         Ok(scrubbed)
     }
@@ -71,7 +71,7 @@ impl RaftLog {
     }
 
     /// Rewrites the header if it differs from what it should be. Returns whether it did.
-    fn mend_header(&self, segment: &Arc<Segment>) -> Result<bool, StorageError> {
+    fn repair_header(&self, segment: &Arc<Segment>) -> Result<bool, StorageError> {
         let expected = segment.header.encode();
         let mut found = vec![0; expected.len()];
         let is_short = match segment.file.read_exact_at(&mut found, 0) {
@@ -93,12 +93,12 @@ impl RaftLog {
         Ok(true)
     }
 
-    fn hit_shards(&self, first: u64) -> Result<Vec<Corruption>, LogError> {
+    fn affected_shards(&self, first: u64) -> Result<Vec<Corruption>, LogError> {
         let shared = &self.handle.shared;
         let (sender, receiver) = std::sync::mpsc::channel();
         let on_durable = OnDurable::call(move |result| drop(sender.send(result)));
         let shard = Default::default();
-        shared.queue.push(|| Job { shard, operation: Operation::Restate, on_durable })?;
+        shared.queue.push(|| Job { shard, operation: Operation::RewriteHardStates, on_durable })?;
         self.handle.commit_inline();
         receiver.recv().map_err(|_| LogFailed::Closed)??;
         let segments: Vec<Arc<Segment>> = {
@@ -109,11 +109,11 @@ impl RaftLog {
         };
         let first = segments.first().map_or(first, |segment| segment.id);
         let read = segments.into_iter().map(|segment| segment.read_synced().map(|bytes| (segment, bytes)));
-        let hit = recovery::hit_shards(first, read).map_err(read_failed)?;
+        let affected = recovery::affected_shards(first, read).map_err(read_failed)?;
         let is_new = |corruption: &Corruption| {
             corruption.shard.is_some_and(|shard| shared.cell(shard).lock().corruption.is_none())
         };
-        Ok(hit.into_iter().filter(is_new).collect())
+        Ok(affected.into_iter().filter(is_new).collect())
     }
 }
 
@@ -123,7 +123,7 @@ fn read_failed(error: StorageError) -> LogError {
 
 impl Segment {
     /// Returns the offsets at which a frame was written but none can be read; `None` if `pace` ended the pass.
-    fn damaged_places(&self, pace: &mut dyn FnMut(u64) -> bool) -> Result<Option<Vec<u64>>, StorageError> {
+    fn damaged_locations(&self, pace: &mut dyn FnMut(u64) -> bool) -> Result<Option<Vec<u64>>, StorageError> {
         self.file.drop_cached().map_err(StorageError::at("read", &self.path))?;
         let end = self.synced_end.load(Ordering::Acquire);
         let mut damaged = Vec::new();
@@ -142,7 +142,7 @@ impl Segment {
             if !pace(length) {
                 return Ok(None);
             }
-            let used = self.sound_bytes(&bytes);
+            let used = self.valid_bytes(&bytes);
             if used > 0 {
                 (at, length) = (at + used, READ_BYTES);
             } else if at + length < end {
@@ -158,7 +158,7 @@ impl Segment {
     }
 
     /// Size of the whole frames at the start of `bytes`.
-    fn sound_bytes(&self, bytes: &[u8]) -> u64 {
+    fn valid_bytes(&self, bytes: &[u8]) -> u64 {
         let mut used = 0;
         while let Some((frame, _)) = bytes.get(used..).and_then(|rest| Frame::decode(rest, self.seed)) {
             used += frame.size();
@@ -168,7 +168,7 @@ impl Segment {
 
     /// Reads everything up to the synced end, or as much of it as the file still has.
     fn read_synced(&self) -> Result<Vec<u8>, StorageError> {
-        let length = self.file.length().map_err(StorageError::at("measure", &self.path))?;
+        let length = self.file.length().map_err(StorageError::at("stat", &self.path))?;
         let mut bytes = vec![0; self.synced_end.load(Ordering::Acquire).min(length) as usize];
         self.file.read_exact_at(&mut bytes, 0).map_err(StorageError::at("read", &self.path))?;
         Ok(bytes)

@@ -8,17 +8,18 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use bytes::Bytes;
-use rivermark_fs::{File, SharedFileSystem, SteadySync};
+use rivermark_fs::{File, IncrementalSync, SharedFileSystem};
 use rivermark_types::ShardId;
 
 use crate::entry::LogId;
 use crate::error::StorageError;
-use crate::index::Place;
+use crate::index::EntryLocation;
 use crate::record::{self, FRAME_BYTES, Frame, Record, SEGMENT_HEADER_BYTES, SegmentHeader};
 
 const SUFFIX: &str = "log";
 const SPARE_SUFFIX: &str = "spare";
-/// Linux may cache a file in pieces as large as the writes that made it, and walks a whole piece for each later write and sync.
+/// Linux may cache a file in folios as large as the writes that made it, and scans a whole folio for each later write
+/// and sync.
 const ZERO_CHUNK_BYTES: usize = 64 * 1024;
 
 #[derive(Debug)]
@@ -52,7 +53,7 @@ impl Segment {
         &self,
         shard: ShardId,
         id: LogId,
-        place: Place,
+        place: EntryLocation,
     ) -> Result<Bytes, EntryReadError> {
         let mut bytes = vec![0; FRAME_BYTES + place.length as usize];
         match self.file.read_exact_at(&mut bytes, u64::from(place.offset)) {
@@ -71,7 +72,7 @@ impl Segment {
     }
 }
 
-/// The kind of a file in the log's folder, judged by its name.
+/// The kind of a file in the log's directory, determined by its name.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum FileKind {
     Segment(u64),
@@ -110,22 +111,22 @@ pub(crate) fn create_zeroed(
 ) -> Result<(), StorageError> {
     let file = fs.create(path).map_err(StorageError::at("create", path))?;
     let zeros = vec![0; ZERO_CHUNK_BYTES.min(length as usize)];
-    let (mut offset, mut steady) = (0, SteadySync::default());
+    let (mut offset, mut syncer) = (0, IncrementalSync::default());
     while offset < length {
-        // If that fails, writing the zeros either works or tells why not.
+        // If that fails, writing the zeros either works or reports the cause.
         if is_awaited() && file.reserve(length).is_ok() {
             break;
         }
         let chunk = zeros.len().min((length - offset) as usize);
         file.write_all_at(&zeros[..chunk], offset).map_err(StorageError::at("write zeros to", path))?;
-        steady.wrote(&*file, chunk as u64).map_err(StorageError::at("sync", path))?;
+        syncer.record_write(&*file, chunk as u64).map_err(StorageError::at("sync", path))?;
         offset += chunk as u64;
     }
     file.sync_data().map_err(StorageError::at("sync", path))
 }
 
-/// Turns a spare file into the segment `id`. It writes the header, syncs it and renames the file, in this
-/// order, so that a file named as a segment always has a valid header.
+/// Converts a spare file into the segment `id`. It writes the header, syncs it and renames the file, in this order, so
+/// that a file named as a segment always has a valid header.
 pub(crate) fn activate(
     fs: &SharedFileSystem,
     directory: &Path,
@@ -135,7 +136,7 @@ pub(crate) fn activate(
     // The salt differs between uses of a file even if ids were to repeat, and clients can't guess it.
     let salt = std::hash::RandomState::new().hash_one(id);
     let file = fs.open(spare).map_err(StorageError::at("open", spare))?;
-    let capacity = file.length().map_err(StorageError::at("measure", spare))?;
+    let capacity = file.length().map_err(StorageError::at("stat", spare))?;
     let header = SegmentHeader { id, salt, length: capacity };
     file.write_all_at(&header.encode(), 0).map_err(StorageError::at("write", spare))?;
     file.sync_data().map_err(StorageError::at("sync", spare))?;
@@ -146,30 +147,34 @@ pub(crate) fn activate(
 }
 
 /// The result of opening a segment file.
-pub(crate) enum Opened {
-    Sound(Segment, Vec<u8>),
+pub(crate) enum OpenOutcome {
+    Intact(Segment, Vec<u8>),
     /// The file is shorter than when it was created.
-    Cut(Segment, Vec<u8>),
+    Truncated(Segment, Vec<u8>),
     /// The header cannot be read, so nothing in the file can be trusted.
     Damaged(PathBuf),
     Version(u32),
 }
 
 /// Opens a segment and reads all of it.
-pub(crate) fn open(fs: &SharedFileSystem, path: &Path, id: u64) -> Result<Opened, StorageError> {
+pub(crate) fn open(fs: &SharedFileSystem, path: &Path, id: u64) -> Result<OpenOutcome, StorageError> {
     let file = fs.open(path).map_err(StorageError::at("open", path))?;
     // After a failed sync, the page cache may count pages as clean that never reached the disk.
     file.drop_cached().map_err(StorageError::at("read", path))?;
-    let capacity = file.length().map_err(StorageError::at("measure", path))?.min(u64::from(u32::MAX));
+    let capacity = file.length().map_err(StorageError::at("stat", path))?.min(u64::from(u32::MAX));
     let mut bytes = vec![0; capacity as usize];
     file.read_exact_at(&mut bytes, 0).map_err(StorageError::at("read", path))?;
     Ok(match SegmentHeader::decode(&bytes) {
         Ok(header) if header.id == id => {
             let segment = Segment::new(path.to_path_buf(), file, header, capacity);
-            if capacity < header.length { Opened::Cut(segment, bytes) } else { Opened::Sound(segment, bytes) }
+            if capacity < header.length {
+                OpenOutcome::Truncated(segment, bytes)
+            } else {
+                OpenOutcome::Intact(segment, bytes)
+            }
         }
-        Ok(_) | Err(record::HeaderError::Damaged) => Opened::Damaged(path.to_path_buf()),
-        Err(record::HeaderError::Version(version)) => Opened::Version(version),
+        Ok(_) | Err(record::HeaderError::Damaged) => OpenOutcome::Damaged(path.to_path_buf()),
+        Err(record::HeaderError::Version(version)) => OpenOutcome::Version(version),
     })
 }
 

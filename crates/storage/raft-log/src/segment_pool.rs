@@ -1,4 +1,4 @@
-//! Segments before and after their use: written out with zeros in advance, and recycled once purged.
+//! The pool of segment files: zero-filled in advance, and recycled once purged.
 //!
 //! One segment is kept ready behind the active one, already under its final name; recovery reads it as an
 //! empty end of the log. Segments are retired from the oldest on, and each removal is made durable before the
@@ -65,7 +65,7 @@ impl SegmentPool {
     /// Takes over a spare file that an earlier run left behind. `number` is the one in its name.
     pub(crate) fn adopt_spare(&self, path: PathBuf, number: u64) -> Result<(), StorageError> {
         let length = self.fs.open(&path).and_then(|file| file.length());
-        let length = length.map_err(StorageError::at("measure", &path))?;
+        let length = length.map_err(StorageError::at("stat", &path))?;
         let mut state = self.state.lock();
         state.next_spare_number = state.next_spare_number.max(number + 1);
         // A crash may have interrupted writing the file, leaving it too short.
@@ -108,9 +108,9 @@ impl SegmentPool {
         self.prepare(id)
     }
 
-    /// Like [`Self::take`], for a writer that has entries waiting. If it is faster than the background thread, the segment is not
-    /// written out to its end.
-    pub(crate) fn take_at_once(&self, id: u64) -> Result<Segment, StorageError> {
+    /// Like [`Self::take`], for a writer that has entries waiting. If it is faster than the background thread, the rest
+    /// of the segment is only allocated, not zero-filled.
+    pub(crate) fn take_urgently(&self, id: u64) -> Result<Segment, StorageError> {
         self.state.lock().is_awaited = self.preparation == SegmentPreparation::Background;
         let taken = self.take(id);
         self.state.lock().is_awaited = false;
@@ -188,7 +188,7 @@ impl SegmentPool {
                 }
                 Err(error) => {
                     state.failures += 1;
-                    tracing::warn!(%error, "a purged raft log segment could not be retired; will retry");
+                    tracing::warn!(%error, "could not recycle or remove a purged raft log segment; will retry");
                     return;
                 }
             }
@@ -197,7 +197,7 @@ impl SegmentPool {
 
     fn retire_one(&self, path: &PathBuf, spare: Option<PathBuf>) -> Result<Option<PathBuf>, StorageError> {
         let usable = match self.fs.open(path) {
-            Ok(file) => file.length().map_err(StorageError::at("measure", path))? == self.segment_bytes,
+            Ok(file) => file.length().map_err(StorageError::at("stat", path))? == self.segment_bytes,
             // An earlier attempt got this far; only the folder still has to be synced.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                 self.fs.sync_directory(&self.directory).map_err(StorageError::at("sync", &self.directory))?;
@@ -234,7 +234,7 @@ impl SegmentPool {
                     // The writer tries again when it needs the segment. If that fails too, the log stops for good.
                     Err(error) => {
                         state.failures += 1;
-                        tracing::warn!(%error, "the next raft log segment could not be made ready");
+                        tracing::warn!(%error, "could not preallocate the next raft log segment");
                     }
                 }
                 self.changed.notify_all();
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_segment_that_the_writer_waits_for_is_not_written_out() {
+    fn only_an_awaited_segment_skips_zero_filling() {
         let fs = SimulatedFileSystem::new();
         let pool = pool(Arc::new(fs.clone()), "/log".into());
         let operations = |take: &dyn Fn() -> Result<Segment, StorageError>| {
@@ -280,18 +280,18 @@ mod tests {
             assert_eq!(take().unwrap().capacity, SEGMENT_BYTES);
             fs.operations() - before
         };
-        assert!(operations(&|| pool.take_at_once(1)) < 10);
+        assert!(operations(&|| pool.take_urgently(1)) < 10);
         assert!(operations(&|| pool.take(2)) > 64);
 
         fs.set_capacity_bytes(Some(fs.used_bytes() + SEGMENT_BYTES / 2));
-        assert!(pool.take_at_once(3).is_err(), "nothing may be accepted that has no room");
+        assert!(pool.take_urgently(3).is_err(), "nothing may be accepted that has no room");
         assert_eq!(fs.list("/log".as_ref()).unwrap().len(), 2);
     }
 
     #[test]
-    fn such_a_segment_has_its_room_on_a_real_disk() {
+    fn an_awaited_segment_is_fully_allocated_on_a_real_disk() {
         let folder = tempfile::tempdir().unwrap();
-        let segment = pool(Arc::new(OsFileSystem), folder.path().to_owned()).take_at_once(1).unwrap();
+        let segment = pool(Arc::new(OsFileSystem), folder.path().to_owned()).take_urgently(1).unwrap();
         assert!(std::fs::metadata(&segment.path).unwrap().blocks() * 512 >= SEGMENT_BYTES);
     }
 }

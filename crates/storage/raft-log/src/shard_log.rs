@@ -9,7 +9,7 @@ use rivermark_types::{LogIndex, ShardId};
 use crate::entry::{EncodedPayload, LogEntry, LogId, Outline, ShardLogState, StoredEntry, Vote};
 use crate::error::{AppendError, Corruption, LogError, LogFailed};
 use crate::handle::Handle;
-use crate::index::{Located, Place, ShardIndex};
+use crate::index::{EntryLocation, EntrySource, ShardIndex};
 use crate::on_durable::OnDurable;
 use crate::queue::{Job, Operation};
 use crate::record::Record;
@@ -111,9 +111,9 @@ impl ShardLog {
     ///
     /// # Errors
     /// Only if the log has failed.
-    pub fn distrust(&self, corruption: Corruption, on_durable: OnDurable) -> Result<(), LogFailed> {
+    pub fn mark_corrupt(&self, corruption: Corruption, on_durable: OnDurable) -> Result<(), LogFailed> {
         let mut index = self.cell.lock();
-        let job = || Job { shard: self.shard, operation: Operation::Distrust, on_durable };
+        let job = || Job { shard: self.shard, operation: Operation::MarkCorrupt, on_durable };
         self.handle.shared.queue.push(job)?;
         index.hard.corrupt = true;
         index.corruption.get_or_insert(corruption);
@@ -123,7 +123,7 @@ impl ShardLog {
     }
 
     fn queue(&self, record: Record, on_durable: OnDurable) -> Result<(), LogError> {
-        self.queue_on(self.sound()?, record, on_durable)
+        self.queue_on(self.healthy()?, record, on_durable)
     }
 
     fn queue_on(
@@ -142,7 +142,7 @@ impl ShardLog {
     }
 
     /// Locks the index. Fails if the shard is corrupt.
-    fn sound(&self) -> Result<MutexGuard<'_, ShardIndex>, LogError> {
+    fn healthy(&self) -> Result<MutexGuard<'_, ShardIndex>, LogError> {
         let index = self.cell.lock();
         match &index.corruption {
             Some(corruption) => Err(corruption.clone().into()),
@@ -150,11 +150,11 @@ impl ShardLog {
         }
     }
 
-    /// Same as [`Self::sound`], but also fails if the log has failed.
+    /// Same as [`Self::healthy`], but also fails if the log has failed.
     fn readable(&self) -> Result<MutexGuard<'_, ShardIndex>, LogError> {
         match self.handle.shared.queue.failed() {
             Some(failed) => Err(failed.into()),
-            None => self.sound(),
+            None => self.healthy(),
         }
     }
 
@@ -271,12 +271,12 @@ impl ShardLog {
             let mut entries = Vec::with_capacity(located.len());
             for (id, located) in located {
                 let payload = match located {
-                    Located::Cached(payload) => payload,
-                    Located::OnDisk(place) => match self.read_from_disk(id, place) {
+                    EntrySource::Cached(payload) => payload,
+                    EntrySource::OnDisk(place) => match self.read_from_disk(id, place) {
                         Ok(payload) => payload,
                         Err(error) if self.is_still_at(id, place)? => {
                             if let LogError::Corrupt(corruption) = &error {
-                                self.distrust(corruption.clone(), OnDurable::ignore())?;
+                                self.mark_corrupt(corruption.clone(), OnDurable::ignore())?;
                             }
                             return Err(error);
                         }
@@ -290,19 +290,19 @@ impl ShardLog {
         }
     }
 
-    fn is_still_at(&self, id: LogId, place: Place) -> Result<bool, LogError> {
+    fn is_still_at(&self, id: LogId, place: EntryLocation) -> Result<bool, LogError> {
         let now = self.readable()?.locate(id.index);
-        Ok(matches!(now, Some((now_id, Located::OnDisk(now))) if (now_id, now) == (id, place)))
+        Ok(matches!(now, Some((now_id, EntrySource::OnDisk(now))) if (now_id, now) == (id, place)))
     }
 
-    fn count_reads(&self, located: &[(LogId, Located)]) {
-        let cached = located.iter().filter(|(_, located)| matches!(located, Located::Cached(_))).count();
+    fn count_reads(&self, located: &[(LogId, EntrySource)]) {
+        let cached = located.iter().filter(|(_, located)| matches!(located, EntrySource::Cached(_))).count();
         let mut counters = self.handle.shared.counters.lock();
         counters.cache_hits += cached as u64;
         counters.cache_misses += (located.len() - cached) as u64;
     }
 
-    fn read_from_disk(&self, id: LogId, place: Place) -> Result<EncodedPayload, LogError> {
+    fn read_from_disk(&self, id: LogId, place: EntryLocation) -> Result<EncodedPayload, LogError> {
         let corrupt = || Corruption {
             shard: Some(self.shard),
             segment: u64::from(place.segment),
@@ -320,7 +320,7 @@ impl ShardLog {
 }
 
 /// Locates the entries of a range, all at the same moment.
-fn locate(index: &ShardIndex, range: &Range<LogIndex>, bytes_max: usize) -> Vec<(LogId, Located)> {
+fn locate(index: &ShardIndex, range: &Range<LogIndex>, bytes_max: usize) -> Vec<(LogId, EntrySource)> {
     let first = index.hard.range.first.max(range.start.get());
     let mut bytes = 0;
     (first..range.end.get())
@@ -328,8 +328,8 @@ fn locate(index: &ShardIndex, range: &Range<LogIndex>, bytes_max: usize) -> Vec<
         .take_while(|(_, located)| {
             let fits = bytes < bytes_max || bytes == 0;
             bytes += match located {
-                Located::Cached(payload) => payload.len(),
-                Located::OnDisk(place) => place.length as usize,
+                EntrySource::Cached(payload) => payload.len(),
+                EntrySource::OnDisk(place) => place.length as usize,
             };
             fits
         })

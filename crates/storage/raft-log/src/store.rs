@@ -15,7 +15,7 @@ use crate::handle::Handle;
 use crate::on_durable::OnDurable;
 use crate::options::{Options, SegmentPreparation, WriterMode};
 use crate::queue::{Job, Operation, Queue};
-use crate::recovery::{self, Recovered};
+use crate::recovery::{self, RecoveryReport};
 use crate::segment_pool::SegmentPool;
 use crate::shard_log::ShardLog;
 use crate::shared::Shared;
@@ -31,7 +31,7 @@ pub struct RaftLog {
 impl RaftLog {
     /// Opens the log in `directory`, creating it if necessary, and recovers what a crash left behind.
     ///
-    /// Damage does not prevent opening. The affected shards are listed in [`Recovered`], and every call on
+    /// Damage does not prevent opening. The affected shards are listed in [`RecoveryReport`], and every call on
     /// them returns [`crate::LogError::Corrupt`] until they are forgotten.
     ///
     /// # Errors
@@ -40,7 +40,7 @@ impl RaftLog {
         fs: SharedFileSystem,
         directory: impl Into<PathBuf>,
         options: Options,
-    ) -> Result<(Self, Recovered), OpenError> {
+    ) -> Result<(Self, RecoveryReport), OpenError> {
         options.check()?;
         let directory: PathBuf = directory.into();
         // The folder's name must survive a power cut just as its content does.
@@ -64,7 +64,7 @@ impl RaftLog {
             shared,
             writer: Mutex::new(None),
             threads: Mutex::default(),
-            suspicion: found.recovered.unattributed().cloned(),
+            unattributed_damage: found.recovered.unattributed().cloned(),
         };
         start(&handle, writer).map_err(StorageError::at("start a thread for", &directory))?;
         Ok((Self { handle: Arc::new(handle) }, found.recovered))
@@ -76,12 +76,12 @@ impl RaftLog {
         let shared = &self.handle.shared;
         let known = shared.shards.read().contains_key(&shard);
         let cell = shared.cell(shard);
-        if let Some(suspicion) = self.handle.suspicion.as_ref().filter(|_| !known) {
+        if let Some(unattributed_damage) = self.handle.unattributed_damage.as_ref().filter(|_| !known) {
             let mut index = cell.lock();
-            // Store it durably; otherwise the suspicion would end when the damaged segment is recycled.
-            let job = || Job { shard, operation: Operation::Distrust, on_durable: OnDurable::ignore() };
+            // Store it durably; otherwise the shard would count as healthy once the damaged segment is recycled.
+            let job = || Job { shard, operation: Operation::MarkCorrupt, on_durable: OnDurable::ignore() };
             index.hard.corrupt = true;
-            index.corruption = Some(Corruption { shard: Some(shard), ..suspicion.clone() });
+            index.corruption = Some(Corruption { shard: Some(shard), ..unattributed_damage.clone() });
             // If this fails, the log has failed, and then it rejects everything anyway.
             let _ = shared.queue.push(job);
             drop(index);
@@ -121,7 +121,7 @@ impl RaftLog {
         }
     }
 
-    /// How long the group commit that is under way has lasted. Unlike the times of syncs, this shows a disk that hangs.
+    /// How long the group commit in progress has lasted. Unlike the sync latencies, this reveals a disk that hangs.
     pub fn busy_for(&self) -> Duration {
         self.handle.shared.counters.lock().busy_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
@@ -160,7 +160,7 @@ impl RaftLog {
 /// it is durable which shards they affected.
 fn set_aside(fs: &SharedFileSystem, directory: &Path, paths: &[PathBuf]) -> Result<(), StorageError> {
     for path in paths {
-        tracing::error!(path = %path.display(), "a raft log segment is unreadable and will be set aside");
+        tracing::error!(path = %path.display(), "a raft log segment is unreadable; renaming it to *.damaged");
         fs.rename(path, &path.with_extension("damaged")).map_err(StorageError::at("rename", path))?;
         fs.sync_directory(directory).map_err(StorageError::at("sync", directory))?;
     }

@@ -3,7 +3,7 @@
 //! The order of the queue is the order on disk and the order of callbacks. A group commit never spans
 //! segments: a full segment is synced before the next one is written, so a frame in a later segment proves
 //! that everything before that segment is durable. The writer has its own copy of the shards' states
-//! (`Written::hard`), as of the last frame encoded, and writes all of them at the start of each new segment.
+//! (`WrittenState::hard`), as of the last frame encoded, and writes all of them at the start of each new segment.
 //!
 //! Nothing is retried after a failed write or sync: the kernel may have dropped the dirty pages, and a second
 //! sync would report success (fsyncgate). Instead, the log latches the failure and fails every waiting operation.
@@ -21,10 +21,10 @@ use rivermark_types::{LogIndex, ShardId};
 use crate::cache::CacheLedger;
 use crate::entry::EncodedPayload;
 use crate::error::{LogFailed, StorageError};
-use crate::hard_state::Written;
-use crate::index::Place;
+use crate::hard_state::WrittenState;
+use crate::index::EntryLocation;
 use crate::on_durable::OnDurable;
-use crate::queue::{Job, Operation, Waiting, Wake};
+use crate::queue::{Job, Operation, PendingWork, Wake};
 use crate::record::{self, FRAME_BYTES, Frame, Record, SEGMENT_HEADER_BYTES};
 use crate::segment::Segment;
 use crate::shared::Shared;
@@ -43,7 +43,7 @@ enum Piece {
 /// A change to apply once the group is synced.
 #[derive(Debug)]
 enum Effect {
-    Entry { shard: ShardId, index: LogIndex, ticket: u64, place: Place, bytes: u64 },
+    Entry { shard: ShardId, index: LogIndex, ticket: u64, place: EntryLocation, bytes: u64 },
     Record { shard: ShardId, record: Record },
 }
 
@@ -87,13 +87,13 @@ pub(crate) struct Writer {
     /// Offset of the next frame.
     offset: u64,
     next_sequence: u64,
-    shards: BTreeMap<ShardId, Written>,
+    shards: BTreeMap<ShardId, WrittenState>,
     group: Group,
     ledger: CacheLedger,
     /// The last frame on disk is a mark.
     marked: bool,
     /// The active segment may end with frames that an earlier process wrote and never synced, because it died.
-    has_inherited: bool,
+    has_inherited_frames: bool,
 }
 
 impl Writer {
@@ -102,22 +102,22 @@ impl Writer {
         active: Arc<Segment>,
         offset: u64,
         next_sequence: u64,
-        shards: BTreeMap<ShardId, Written>,
+        shards: BTreeMap<ShardId, WrittenState>,
     ) -> Self {
         let ledger = CacheLedger::default();
         let group = Group::default();
         shared.pool.request(active.id + 1);
-        let (marked, has_inherited) = (false, true);
-        Self { shared, active, offset, next_sequence, shards, group, ledger, marked, has_inherited }
+        let (marked, has_inherited_frames) = (false, true);
+        Self { shared, active, offset, next_sequence, shards, group, ledger, marked, has_inherited_frames }
     }
 
-    /// Writes every shard's state again, so that what recovery cut off or kept is settled durably.
+    /// Rewrites every shard's hard state, so that the outcome of recovery is durable.
     pub(crate) fn begin_session(&mut self) -> Result<(), StorageError> {
-        self.restate()?;
+        self.rewrite_hard_states()?;
         self.flush()
     }
 
-    fn restate(&mut self) -> Result<(), StorageError> {
+    fn rewrite_hard_states(&mut self) -> Result<(), StorageError> {
         let shards: Vec<ShardId> = self.shards.keys().copied().collect();
         shards.into_iter().try_for_each(|shard| self.put_hard_state(shard))
     }
@@ -142,7 +142,7 @@ impl Writer {
         if self.shared.queue.failed().is_some() {
             return;
         }
-        let Waiting { jobs, committed } = self.shared.queue.take();
+        let PendingWork { jobs, committed } = self.shared.queue.take();
         let mut jobs = jobs.into_iter();
         let result = jobs
             .by_ref()
@@ -186,11 +186,11 @@ impl Writer {
                 self.put(job.shard, Record::Entry(id), Some((payload, ticket)))
             }),
             Operation::Record(record) => self.put(job.shard, record, None),
-            Operation::Distrust => {
+            Operation::MarkCorrupt => {
                 self.shards.entry(job.shard).or_default().hard.corrupt = true;
                 self.put_hard_state(job.shard)
             }
-            Operation::Restate => self.restate(),
+            Operation::RewriteHardStates => self.rewrite_hard_states(),
         };
         self.group.callbacks.push(job.on_durable);
         result
@@ -203,7 +203,7 @@ impl Writer {
         payload: Option<(EncodedPayload, u64)>,
     ) -> Result<(), StorageError> {
         let length = payload.as_ref().map_or(0, |(payload, _)| payload.len());
-        self.make_room(record::size_with_payload(length))?;
+        self.ensure_space(record::size_with_payload(length))?;
         let offset = self.offset + self.group.length;
         match payload {
             Some((payload, ticket)) => {
@@ -223,7 +223,7 @@ impl Writer {
 
     fn put_hard_state(&mut self, shard: ShardId) -> Result<(), StorageError> {
         let payload = record::encode_hard_state(&self.shards[&shard].hard);
-        self.make_room(record::size_with_payload(payload.len()))?;
+        self.ensure_space(record::size_with_payload(payload.len()))?;
         self.encode(shard, Record::HardState, std::iter::once(&payload));
         Ok(())
     }
@@ -257,7 +257,7 @@ impl Writer {
         frame.size() as u64
     }
 
-    fn make_room(&mut self, size: usize) -> Result<(), StorageError> {
+    fn ensure_space(&mut self, size: usize) -> Result<(), StorageError> {
         let fits =
             |writer: &Self| writer.offset + writer.group.length + size as u64 <= writer.active.capacity;
         if fits(self) {
@@ -265,21 +265,21 @@ impl Writer {
         }
         self.flush()?;
         self.rotate()?;
-        if fits(self) { Ok(()) } else { Err(self.no_room()) }
+        if fits(self) { Ok(()) } else { Err(self.no_space()) }
     }
 
-    fn no_room(&self) -> StorageError {
-        let full = std::io::Error::other("the shards' states leave no room in a segment");
+    fn no_space(&self) -> StorageError {
+        let full = std::io::Error::other("the shards' hard states leave no free space in a segment");
         StorageError::at("write", &self.active.path)(full)
     }
 
     /// Moves on to the next segment and writes all hard states there. The previous segment must already be
     /// written, and is synced if it may contain an earlier process's unsynced frames.
     fn rotate(&mut self) -> Result<(), StorageError> {
-        if std::mem::take(&mut self.has_inherited) {
+        if std::mem::take(&mut self.has_inherited_frames) {
             self.active.file.sync_data().map_err(StorageError::at("sync", &self.active.path))?;
         }
-        let next = Arc::new(self.shared.pool.take_at_once(self.active.id + 1)?);
+        let next = Arc::new(self.shared.pool.take_urgently(self.active.id + 1)?);
         self.shared.segments.write().insert(next.id, Arc::clone(&next));
         self.shared.pool.request(next.id + 1);
         self.active = next;
@@ -288,7 +288,7 @@ impl Writer {
             let payload = record::encode_hard_state(&self.shards[&shard].hard);
             let size = record::size_with_payload(payload.len()) as u64;
             if self.offset + self.group.length + size > self.active.capacity {
-                return Err(self.no_room());
+                return Err(self.no_space());
             }
             self.encode(shard, Record::HardState, std::iter::once(&payload));
         }
@@ -317,7 +317,7 @@ impl Writer {
         written.map_err(StorageError::at("write", path))?;
         let start = Instant::now();
         self.active.file.sync_data().map_err(StorageError::at("sync", path))?;
-        self.has_inherited = false;
+        self.has_inherited_frames = false;
         self.count(start.elapsed());
         self.offset += self.group.length;
         self.active.synced_end.store(self.offset, Ordering::Release);
@@ -343,7 +343,7 @@ impl Writer {
         counters.busy_since = None;
     }
 
-    /// Makes the places of the group's entries readable, updates the retention, and evicts from the cache.
+    /// Publishes the locations of the group's entries, updates the retention, and evicts from the cache.
     fn publish(&mut self) {
         let effects = std::mem::take(&mut self.group.effects);
         let mut retention = self.shared.retention.lock();
@@ -389,7 +389,7 @@ impl Writer {
     }
 }
 
-fn place(segment: u64, offset: u64, length: usize) -> Place {
+fn place(segment: u64, offset: u64, length: usize) -> EntryLocation {
     let small = |value: u64| u32::try_from(value).expect("segment ids and offsets stay below 2^32");
-    Place { segment: small(segment), offset: small(offset), length: small(length as u64) }
+    EntryLocation { segment: small(segment), offset: small(offset), length: small(length as u64) }
 }

@@ -1,7 +1,8 @@
-//! The files in which a node keeps how much other replicas have acknowledged, and which leaders wrote its own logs.
+//! The files that hold a node's ack watermarks (how much other replicas have acknowledged), and which leaders wrote its
+//! own logs.
 //!
-//! They are the only evidence against a folder that was put back from a copy, so they must outlast a power cut at any moment.
-//! The cache does not: it is wiped if one interrupts a write.
+//! They are the only way to detect a data directory that was restored from a copy, so they must survive a power cut at
+//! any moment. The cache does not: it is wiped if one interrupts a write.
 
 use std::path::Path;
 
@@ -17,18 +18,22 @@ const HEAD: &[u8] = b"RVMKACKD\x01\0\0\0";
 const HISTORY_FILE_NAME: &str = "history";
 const HISTORY_HEAD: &[u8] = b"RVMKHIST\x01\0\0\0";
 const CHECKSUM_BYTES: usize = 4;
-/// Far above what the greatest number of shards needs.
+/// Far above the size needed for the maximum number of shards.
 const LENGTH_MAX: usize = 16 << 20;
 
 /// Replaces the file's content durably.
 ///
 /// # Errors
 /// The file cannot be written. It then has the old content or the new one.
-pub fn save_acknowledged(fs: &dyn FileSystem, directory: &Path, content: &[u8]) -> Result<(), StorageError> {
+pub fn save_ack_watermarks(
+    fs: &dyn FileSystem,
+    directory: &Path,
+    content: &[u8],
+) -> Result<(), StorageError> {
     save(fs, &directory.join(FILE_NAME), HEAD, content)
 }
 
-/// Like [`save_acknowledged`], for the history of the logs.
+/// Like [`save_ack_watermarks`], for the history of the logs.
 ///
 /// # Errors
 /// The file cannot be written.
@@ -42,15 +47,15 @@ fn save(fs: &dyn FileSystem, path: &Path, head: &[u8], content: &[u8]) -> Result
     replace_file(fs, path, &bytes)
 }
 
-/// Returns what was saved last, or nothing if there is no file.
+/// Returns the content saved last, or empty bytes if there is no file.
 ///
 /// # Errors
 /// The file is damaged or cannot be read.
-pub fn load_acknowledged(fs: &dyn FileSystem, directory: &Path) -> Result<Bytes, StoreError> {
+pub fn load_ack_watermarks(fs: &dyn FileSystem, directory: &Path) -> Result<Bytes, StoreError> {
     load(fs, &directory.join(FILE_NAME), HEAD)
 }
 
-/// Like [`load_acknowledged`], for the history of the logs.
+/// Like [`load_ack_watermarks`], for the history of the logs.
 ///
 /// # Errors
 /// The file is damaged or cannot be read.
@@ -76,16 +81,16 @@ mod tests {
     use crate::replace::create_directory;
 
     #[test]
-    fn it_outlasts_an_interrupted_write_and_damage_is_noticed() {
+    fn the_file_survives_an_interrupted_write_and_damage_is_detected() {
         let (fs, directory) = (SimulatedFileSystem::new(), Path::new("/data"));
         create_directory(&fs, directory).unwrap();
-        assert_eq!(load_acknowledged(&fs, directory).unwrap(), "");
-        save_acknowledged(&fs, directory, b"old").unwrap();
+        assert_eq!(load_ack_watermarks(&fs, directory).unwrap(), "");
+        save_ack_watermarks(&fs, directory, b"old").unwrap();
         fs.fail_next_syncs(1);
-        save_acknowledged(&fs, directory, b"new").unwrap_err();
+        save_ack_watermarks(&fs, directory, b"new").unwrap_err();
         let fs = fs.crash(CrashOptions { seed: 1, unsynced: Unsynced::Random });
-        assert_eq!(load_acknowledged(&fs, directory).unwrap(), "old");
+        assert_eq!(load_ack_watermarks(&fs, directory).unwrap(), "old");
         fs.open(&directory.join(FILE_NAME)).unwrap().write_all_at(b"x", HEAD.len() as u64).unwrap();
-        assert!(matches!(load_acknowledged(&fs, directory), Err(StoreError::Corruption(_))));
+        assert!(matches!(load_ack_watermarks(&fs, directory), Err(StoreError::Corruption(_))));
     }
 }

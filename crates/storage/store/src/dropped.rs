@@ -28,7 +28,7 @@ pub enum DropReason {
     Unconfirmed,
 }
 
-/// What the name of a file says. Saving the same entries again replaces their file.
+/// The fields of a file name. Saving the same entries again replaces their file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct DroppedRange {
     pub shard: ShardId,
@@ -106,7 +106,7 @@ impl DroppedStore {
     /// # Errors
     /// The directory cannot be listed.
     pub fn rescan(&self) -> Result<(), StorageError> {
-        let _turn = self.writing.lock();
+        let _guard = self.writing.lock();
         self.scan().map(drop)
     }
 
@@ -123,7 +123,7 @@ impl DroppedStore {
         if entries.peek().is_none() {
             return Ok(None);
         }
-        let _turn = self.writing.lock();
+        let _guard = self.writing.lock();
         let (fs, path) = (&*self.fs, self.directory.join(range.file_name()));
         let temporary = temporary_name(&path);
         create_directory(fs, &self.directory)?;

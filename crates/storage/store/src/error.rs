@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 /// An operation on a file failed. After a failed sync, the state of the file's new bytes is unknown.
 #[derive(Debug, thiserror::Error)]
-#[error("{operation} {}: {source}", path.display())]
+#[error("cannot {operation} {}: {source}", path.display())]
 pub struct StorageError {
     /// A verb, such as "open".
     pub operation: &'static str,
@@ -34,7 +34,7 @@ pub enum StoreError {
     #[error(transparent)]
     Corruption(#[from] Corruption),
     /// The data is larger than the format allows.
-    #[error("{what} of {bytes} bytes exceeds {bytes_max}")]
+    #[error("{what} of {bytes} bytes exceeds the limit of {bytes_max}")]
     TooLarge {
         /// A name for the data, such as "a snapshot chunk".
         what: &'static str,
@@ -74,7 +74,7 @@ impl StorageError {
     pub(crate) fn unknown_version(path: &Path) -> Self {
         let source = io::Error::new(
             io::ErrorKind::Unsupported,
-            "written in a newer format, which this version of the software does not know",
+            "written in a newer format, which this version of Rivermark does not support",
         );
         Self { operation: "read", path: path.to_owned(), source }
     }

@@ -22,7 +22,7 @@ use rivermark_fs::FileSystem;
 use rivermark_types::{NodeId, UnixMillis};
 
 use crate::error::{Corruption, StorageError, StoreError};
-use crate::replace::{create_directory, mend_copies, read_file};
+use crate::replace::{create_directory, read_file, repair_copies};
 
 const FILE_NAMES: [&str; 2] = ["identity", "identity-copy"];
 const MAGIC: [u8; 8] = *b"RVMKIDEN";
@@ -31,7 +31,7 @@ const VERSIONS: [u32; 2] = [1, 2];
 /// Magic, version, cluster, node, incarnation, CRC32C.
 const LENGTH: usize = 8 + 4 + 16 + 8 + 8 + 4;
 
-/// The id of a cluster, drawn when it is founded. On disk, zero stands for none.
+/// The id of a cluster, chosen at bootstrap. On disk, zero stands for none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(u128);
 
@@ -45,7 +45,7 @@ pub struct NodeIdentity {
     pub incarnation: u64,
     /// Whether the folder stores the numbers of the replicas it has held ([`crate::ReplicaNumbers`]). The
     /// first release does not know these numbers and rejects such a folder.
-    pub numbers_replicas: bool,
+    pub has_replica_numbers: bool,
 }
 
 /// Why a node cannot use a data folder.
@@ -62,14 +62,14 @@ pub enum IdentityError {
         configured: NodeId,
     },
     /// The folder belongs to another cluster.
-    #[error("{} belongs to cluster {found}, not to cluster {met}", path.display())]
+    #[error("{} belongs to cluster {found}, not to cluster {peer_cluster}", path.display())]
     OtherCluster {
         /// The identity file.
         path: PathBuf,
         /// The cluster named in the file.
         found: ClusterId,
         /// The cluster that the peers belong to.
-        met: ClusterId,
+        peer_cluster: ClusterId,
     },
     /// A file could not be read or written, or both copies are damaged.
     #[error(transparent)]
@@ -106,7 +106,7 @@ impl NodeIdentity {
     ) -> Result<Self, IdentityError> {
         let path = directory.join(FILE_NAMES[0]);
         let last = Self::read(fs, directory)?;
-        let first = Self { cluster: None, node, incarnation: 0, numbers_replicas: false };
+        let first = Self { cluster: None, node, incarnation: 0, has_replica_numbers: false };
         let last = last.unwrap_or(first);
         if last.node != node {
             return Err(IdentityError::OtherNode { path, found: last.node, configured: node });
@@ -116,12 +116,12 @@ impl NodeIdentity {
         let identity = Self { incarnation, ..last };
         create_directory(fs, directory).map_err(StoreError::from)?;
         // It must be durable before it is returned: a crash may then skip a number, but never repeat one.
-        identity.mend(fs, directory)?;
+        identity.repair(fs, directory)?;
         Ok(identity)
     }
 
-    /// Stores durably which cluster the node belongs to, unless that is known already. A node that has been
-    /// in a cluster never founds another one.
+    /// Stores durably which cluster the node belongs to, unless that is known already. A node that has been in a
+    /// cluster never bootstraps another one.
     ///
     /// # Errors
     /// [`IdentityError::OtherCluster`] if the node belongs to another cluster. Also fails if a file cannot be written.
@@ -136,7 +136,7 @@ impl NodeIdentity {
             Some(found) if found == cluster => return Ok(()),
             Some(found) => {
                 let path = directory.join(FILE_NAMES[0]);
-                return Err(IdentityError::OtherCluster { path, found, met: cluster });
+                return Err(IdentityError::OtherCluster { path, found, peer_cluster: cluster });
             }
         }
         self.change(fs, directory, Self { cluster: Some(cluster), ..*self })
@@ -164,16 +164,16 @@ impl NodeIdentity {
     ///
     /// # Errors
     /// A file cannot be written.
-    pub(crate) fn begin_to_number_replicas(
+    pub(crate) fn enable_replica_numbers(
         &mut self,
         fs: &dyn FileSystem,
         directory: &Path,
     ) -> Result<(), IdentityError> {
-        self.change(fs, directory, Self { numbers_replicas: true, ..*self })
+        self.change(fs, directory, Self { has_replica_numbers: true, ..*self })
     }
 
     fn change(&mut self, fs: &dyn FileSystem, directory: &Path, to: Self) -> Result<(), IdentityError> {
-        to.mend(fs, directory)?;
+        to.repair(fs, directory)?;
         *self = to;
         Ok(())
     }
@@ -182,9 +182,9 @@ impl NodeIdentity {
     ///
     /// # Errors
     /// A file cannot be read or written.
-    pub fn mend(&self, fs: &dyn FileSystem, directory: &Path) -> Result<bool, StoreError> {
+    pub fn repair(&self, fs: &dyn FileSystem, directory: &Path) -> Result<bool, StoreError> {
         let copies = FILE_NAMES.iter().map(|name| directory.join(name));
-        mend_copies(fs, copies, (self, &self.encode()), |path| Self::read_copy(fs, path))
+        repair_copies(fs, copies, (self, &self.encode()), |path| Self::read_copy(fs, path))
     }
 
     /// Reads a folder's identity without starting the node; `None` before the first start.
@@ -196,8 +196,9 @@ impl NodeIdentity {
         for name in FILE_NAMES {
             match Self::read_copy(fs, &directory.join(name)) {
                 Ok(Some(found)) => {
-                    let order =
-                        |identity: Self| (identity.incarnation, identity.cluster, identity.numbers_replicas);
+                    let order = |identity: Self| {
+                        (identity.incarnation, identity.cluster, identity.has_replica_numbers)
+                    };
                     if latest.is_none_or(|latest| order(latest) < order(found)) {
                         latest = Some(found);
                     }
@@ -223,7 +224,7 @@ impl NodeIdentity {
     fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(LENGTH);
         bytes.extend_from_slice(&MAGIC);
-        bytes.extend_from_slice(&VERSIONS[usize::from(self.numbers_replicas)].to_le_bytes());
+        bytes.extend_from_slice(&VERSIONS[usize::from(self.has_replica_numbers)].to_le_bytes());
         bytes.extend_from_slice(&self.cluster.map_or(0, ClusterId::get).to_le_bytes());
         bytes.extend_from_slice(&self.node.get().to_le_bytes());
         bytes.extend_from_slice(&self.incarnation.to_le_bytes());
@@ -244,11 +245,11 @@ impl NodeIdentity {
             return Err(corrupt(0, "not an identity file").into());
         }
         if crc != crc32c::crc32c(&bytes[..LENGTH - 4]) {
-            return Err(corrupt(LENGTH - 4, "checksum of the identity").into());
+            return Err(corrupt(LENGTH - 4, "identity checksum mismatch").into());
         }
         let version = VERSIONS.iter().position(|known| *known == version);
         let version = version.ok_or_else(|| StorageError::unknown_version(path))?;
-        Ok(Self { cluster, node, incarnation, numbers_replicas: version > 0 })
+        Ok(Self { cluster, node, incarnation, has_replica_numbers: version > 0 })
     }
 }
 
@@ -272,7 +273,10 @@ mod tests {
         assert_eq!(NodeIdentity::read(&OsFileSystem, &folder).unwrap(), None);
         for (incarnation, cluster) in [(1, None), (2, None), (3, Some(CLUSTER))] {
             let mut identity = NodeIdentity::open(&OsFileSystem, &folder, NODE, UnixMillis::new(0)).unwrap();
-            assert_eq!(identity, NodeIdentity { cluster, node: NODE, incarnation, numbers_replicas: false });
+            assert_eq!(
+                identity,
+                NodeIdentity { cluster, node: NODE, incarnation, has_replica_numbers: false }
+            );
             if incarnation > 1 {
                 identity.join(&OsFileSystem, &folder, CLUSTER).unwrap();
                 let refused = identity.join(&OsFileSystem, &folder, ClusterId::new(1));
@@ -305,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_to_one_copy_is_mended_and_to_both_refused() {
+    fn one_damaged_copy_is_repaired_and_two_are_rejected() {
         let fs = SimulatedFileSystem::new();
         start(&fs).unwrap().join(&fs, Path::new("/node"), CLUSTER).unwrap();
         let paths = FILE_NAMES.map(|name| Path::new("/node").join(name));
@@ -320,14 +324,14 @@ mod tests {
                         cluster: Some(CLUSTER),
                         node: NODE,
                         incarnation: 2,
-                        numbers_replicas: false
+                        has_replica_numbers: false
                     },
                     "{context}"
                 );
                 assert_eq!(damaged.file_bytes(&paths[0]), damaged.file_bytes(&paths[1]), "{context}");
                 damage(&damaged, path);
-                assert!(identity.mend(&damaged, Path::new("/node")).unwrap(), "{context}");
-                assert!(!identity.mend(&damaged, Path::new("/node")).unwrap(), "{context}");
+                assert!(identity.repair(&damaged, Path::new("/node")).unwrap(), "{context}");
+                assert!(!identity.repair(&damaged, Path::new("/node")).unwrap(), "{context}");
             }
             let damaged = fs.copy();
             paths.iter().for_each(|path| damage(&damaged, path));
@@ -344,10 +348,10 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_identity_with_its_checksum_is_refused_or_whole() {
+    fn a_damaged_identity_with_a_valid_checksum_is_rejected_or_round_trips() {
         let valid = (1..9u64).prop_map(|incarnation| {
-            let numbers_replicas = incarnation % 2 == 0;
-            NodeIdentity { cluster: Some(CLUSTER), node: NODE, incarnation, numbers_replicas }.encode()
+            let has_replica_numbers = incarnation % 2 == 0;
+            NodeIdentity { cluster: Some(CLUSTER), node: NODE, incarnation, has_replica_numbers }.encode()
         });
         let corpus = concat!(env!("CARGO_MANIFEST_DIR"), "/corpus/identity");
         rivermark_fuzz::decoder(corpus, valid, |bytes| {

@@ -1,4 +1,5 @@
-//! Immutable checksummed files (snapshots and node identity), and a rebuildable cache beside them.
+//! Immutable checksummed files (snapshots and node identity), and a rebuildable cache beside them. Start reading at
+//! [`SnapshotStore`] and [`NodeIdentity`].
 //!
 //! Each file is written in full and made durable under a temporary name before it gets its final name, and it
 //! is never changed afterwards. So a crash leaves either the old file or the new one. Every byte is covered
@@ -16,7 +17,7 @@ mod replace;
 mod replicas;
 mod snapshot;
 
-pub use acknowledged::{load_acknowledged, load_history, save_acknowledged, save_history};
+pub use acknowledged::{load_ack_watermarks, load_history, save_ack_watermarks, save_history};
 pub use cache::{Cache, CacheError, CacheOrigin, CacheScan, Change};
 pub use dropped::{DropReason, DroppedEntries, DroppedRange, DroppedStore, LostFile};
 pub use error::{Corruption, StorageError, StoreError};

@@ -23,7 +23,7 @@ pub(crate) fn replace_file(fs: &dyn FileSystem, path: &Path, bytes: &[u8]) -> Re
     file.sync_data().map_err(StorageError::at("sync", &temporary))?;
     fs.rename(&temporary, path).map_err(StorageError::at("rename", path))?;
     let folder = path.parent().unwrap_or(Path::new("."));
-    fs.sync_directory(folder).map_err(StorageError::at("sync folder", folder))
+    fs.sync_directory(folder).map_err(StorageError::at("sync directory", folder))
 }
 
 /// Reads a whole file, which is corrupt unless its length is in `lengths`. Returns `None` if there is no such file.
@@ -37,7 +37,7 @@ pub(crate) fn read_file(
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(StorageError::at("open", path)(error).into()),
     };
-    let found = file.length().map_err(StorageError::at("measure", path))?;
+    let found = file.length().map_err(StorageError::at("stat", path))?;
     let length = usize::try_from(found).ok().filter(|length| lengths.contains(length));
     let length = length.ok_or_else(|| Corruption::new(path, found, "unexpected length"))?;
     let mut bytes = vec![0; length];
@@ -46,30 +46,32 @@ pub(crate) fn read_file(
 }
 
 /// Rewrites the copies of a file that don't contain `wanted`. Returns whether there were any.
-pub(crate) fn mend_copies<T: PartialEq>(
+pub(crate) fn repair_copies<T: PartialEq>(
     fs: &dyn FileSystem,
     copies: impl Iterator<Item = PathBuf>,
     wanted: (&T, &[u8]),
     read: impl Fn(&Path) -> Result<Option<T>, StoreError>,
 ) -> Result<bool, StoreError> {
     let (value, encoded) = wanted;
-    let mut is_mended = false;
+    let mut is_repaired = false;
     for path in copies {
         match read(&path) {
             Ok(Some(found)) if found == *value => continue,
-            Err(StoreError::Corruption(damage)) => tracing::warn!(%damage, "written again"),
+            Err(StoreError::Corruption(damage)) => {
+                tracing::warn!(%damage, "rewriting a damaged copy of a file")
+            }
             Ok(_) => {}
             Err(error) => return Err(error),
         }
         replace_file(fs, &path, encoded)?;
-        is_mended = true;
+        is_repaired = true;
     }
-    Ok(is_mended)
+    Ok(is_repaired)
 }
 
 /// Creates a folder and its missing parents durably.
 pub(crate) fn create_directory(fs: &dyn FileSystem, path: &Path) -> Result<(), StorageError> {
-    rivermark_fs::create_durably(fs, path).map_err(StorageError::at("create folder", path))
+    rivermark_fs::create_durably(fs, path).map_err(StorageError::at("create directory", path))
 }
 
 /// Removes a file. It is not an error if there is none.

@@ -1,13 +1,14 @@
-//! The numbers of the replicas that a data folder has held, and whether the cluster was founded with this folder.
+//! The numbers of the replicas that a data directory has held, and whether the cluster was bootstrapped with this
+//! directory.
 //!
-//! A replica that starts with an empty log does not know what its node promised before, so it needs an id
-//! that has never been used. Its number is made durable here before its predecessor's log is removed.
-//! Replicas without a number are those that founded their shards, so only a folder that the cluster was
-//! founded with may hold them.
+//! A replica that starts with an empty log does not know its node's earlier votes and acknowledgements, so it needs an
+//! id that has never been used. Its number is made durable here before its predecessor's log is removed. Replicas
+//! without a number are the initial replicas of their shards, so only a directory that the cluster was bootstrapped
+//! with may hold them.
 //!
-//! As with the identity, there are two copies of the file. Both are written, always in the same order, before
-//! anything relies on them, so the first intact one is the latest. A folder made by the first release has no
-//! such file until one of its replicas starts anew.
+//! As with the identity, there are two copies of the file. Both are written, always in the same order, before anything
+//! relies on them, so the first intact one is the latest. A directory made by the first release has no such file until
+//! one of its replicas is rebuilt.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -18,7 +19,7 @@ use rivermark_types::{ReplicaId, ShardId};
 
 use crate::error::{Corruption, StorageError, StoreError};
 use crate::identity::{ClusterId, IdentityError, NodeIdentity};
-use crate::replace::{mend_copies, read_file};
+use crate::replace::{read_file, repair_copies};
 
 const FILE_NAMES: [&str; 2] = ["replicas", "replicas-copy"];
 const MAGIC: [u8; 8] = *b"RVMKREPL";
@@ -32,9 +33,9 @@ pub struct ReplicaNumbers {
     /// Identifies the folder among all folders that the cluster's nodes have ever had. Zero if the first
     /// release made it.
     pub folder: u64,
-    /// The folders of all founding nodes if the cluster was founded with this one, otherwise empty.
-    pub founders: Vec<u64>,
-    /// The numbers of the replicas that started anew or were added after their shard was founded.
+    /// The directory numbers of all initial nodes if the cluster was bootstrapped with this directory, otherwise empty.
+    pub initial_folders: Vec<u64>,
+    /// The numbers of the replicas that were rebuilt, or added after their shard was bootstrapped.
     pub numbers: BTreeMap<ShardId, u64>,
 }
 
@@ -56,10 +57,11 @@ impl ReplicaNumbers {
     ) -> Result<Self, IdentityError> {
         let empty = || Self { folder: Self::draw(), ..Self::default() };
         let numbers = match Self::read(fs, directory)? {
-            // Only the log was lost. The promises of its replicas are lost with it, so the folder counts as a new one.
-            Some(found) if is_log_empty && identity.cluster.is_some() && found.is_founder() => empty(),
+            // Only the log was lost. The votes and acknowledgements of its replicas are lost with it, so the directory
+            // counts as a new one.
+            Some(found) if is_log_empty && identity.cluster.is_some() && found.is_initial() => empty(),
             Some(found) => found,
-            None if identity.numbers_replicas => {
+            None if identity.has_replica_numbers => {
                 let path = directory.join(FILE_NAMES[0]);
                 return Err(StoreError::from(Corruption::new(&path, 0, "both copies are missing")).into());
             }
@@ -70,28 +72,29 @@ impl ReplicaNumbers {
         Ok(numbers)
     }
 
-    /// Whether the cluster was founded with this folder.
-    pub fn is_founder(&self) -> bool {
-        self.founders.contains(&self.folder)
+    /// Whether the cluster was bootstrapped with this directory.
+    pub fn is_initial(&self) -> bool {
+        self.initial_folders.contains(&self.folder)
     }
 
-    /// The id of the cluster that was founded with this folder. It follows from the founders, so that the folder knows its
-    /// cluster before it promises anything, and is not taken for a founder of another one if the founding never ends.
-    pub fn founded_cluster(&self) -> Option<ClusterId> {
+    /// The id of the cluster that was bootstrapped with this directory. It is derived from the initial nodes'
+    /// directories, so that the directory knows its cluster before it votes or acknowledges anything, and is not
+    /// mistaken for an initial directory of another cluster if the bootstrap never completes.
+    pub fn bootstrapped_cluster(&self) -> Option<ClusterId> {
         // This is FNV-1a. The standard hasher may differ between builds.
-        let bytes = self.founders.iter().flat_map(|folder| folder.to_le_bytes());
+        let bytes = self.initial_folders.iter().flat_map(|folder| folder.to_le_bytes());
         let hash = bytes.fold(0x6c62_272e_07bb_0142_62b8_2175_6295_c58d_u128, |hash, byte| {
             (hash ^ u128::from(byte)).wrapping_mul(0x0100_0000_0000_0000_0000_013b)
         });
         // Messages carry the low half, in which zero stands for an unknown id.
-        self.is_founder().then_some(ClusterId::new(hash | 1))
+        self.is_initial().then_some(ClusterId::new(hash | 1))
     }
 
-    /// The number of the folder's replica of a shard; `None` if it has yet to be drawn. `began_here` tells whether the shard
-    /// was on this node when the cluster was founded. One that moves here later needs a number even in a founder's folder,
-    /// because a copy of the folder would not know that its replica has existed.
-    pub fn of(&self, shard: ShardId, holds_data: bool, began_here: bool) -> Option<u64> {
-        let is_first = holds_data || (began_here && self.is_founder());
+    /// The number of the directory's replica of a shard; `None` if it has yet to be drawn. `is_initial_host` tells whether
+    /// the shard was on this node at bootstrap. One that moves here later needs a number even in an initial node's
+    /// directory, because a copy of the directory would not know that its replica has existed.
+    pub fn of(&self, shard: ShardId, holds_data: bool, is_initial_host: bool) -> Option<u64> {
+        let is_first = holds_data || (is_initial_host && self.is_initial());
         self.numbers.get(&shard).copied().or(is_first.then_some(0))
     }
 
@@ -110,8 +113,8 @@ impl ReplicaNumbers {
         directory: &Path,
         identity: &mut NodeIdentity,
     ) -> Result<(), IdentityError> {
-        self.mend(fs, directory)?;
-        identity.begin_to_number_replicas(fs, directory)
+        self.repair(fs, directory)?;
+        identity.enable_replica_numbers(fs, directory)
     }
 
     /// Rewrites the copies that differ from these numbers. Returns whether there were any. If there are no
@@ -119,12 +122,12 @@ impl ReplicaNumbers {
     ///
     /// # Errors
     /// A file cannot be read or written.
-    pub fn mend(&self, fs: &dyn FileSystem, directory: &Path) -> Result<bool, StoreError> {
+    pub fn repair(&self, fs: &dyn FileSystem, directory: &Path) -> Result<bool, StoreError> {
         if *self == Self::default() {
             return Ok(false);
         }
         let copies = FILE_NAMES.iter().map(|name| directory.join(name));
-        mend_copies(fs, copies, (self, &self.encode()), |path| Self::read_copy(fs, path))
+        repair_copies(fs, copies, (self, &self.encode()), |path| Self::read_copy(fs, path))
     }
 
     fn read(fs: &dyn FileSystem, directory: &Path) -> Result<Option<Self>, StoreError> {
@@ -149,8 +152,8 @@ impl ReplicaNumbers {
         let mut bytes = MAGIC.to_vec();
         bytes.put_u32_le(VERSION);
         bytes.put_u64_le(self.folder);
-        bytes.put_u32_le(count(self.founders.len()));
-        self.founders.iter().for_each(|folder| bytes.put_u64_le(*folder));
+        bytes.put_u32_le(count(self.initial_folders.len()));
+        self.initial_folders.iter().for_each(|folder| bytes.put_u64_le(*folder));
         bytes.put_u32_le(count(self.numbers.len()));
         for (shard, number) in &self.numbers {
             bytes.put_u32_le(shard.get());
@@ -168,7 +171,7 @@ impl ReplicaNumbers {
             return Err(corrupt(0, "not a file of replica numbers").into());
         }
         if crc != crc32c::crc32c(content).to_le_bytes() {
-            return Err(corrupt(content.len(), "checksum of the replica numbers").into());
+            return Err(corrupt(content.len(), "replica numbers checksum mismatch").into());
         }
         let mut fields = &content[MAGIC.len()..];
         if fields.get_u32_le() != VERSION {
@@ -176,14 +179,14 @@ impl ReplicaNumbers {
         }
         match Self::take(&mut fields) {
             Ok(numbers) if fields.is_empty() => Ok(numbers),
-            _ => Err(corrupt(MAGIC.len(), "the replica numbers do not fill their file").into()),
+            _ => Err(corrupt(MAGIC.len(), "the replica numbers do not match the file length").into()),
         }
     }
 
     fn take(fields: &mut &[u8]) -> Result<Self, TryGetError> {
         let mut numbers = Self { folder: fields.try_get_u64_le()?, ..Self::default() };
         for _ in 0..fields.try_get_u32_le()? {
-            numbers.founders.push(fields.try_get_u64_le()?);
+            numbers.initial_folders.push(fields.try_get_u64_le()?);
         }
         for _ in 0..fields.try_get_u32_le()? {
             numbers.numbers.insert(ShardId::new(fields.try_get_u32_le()?), fields.try_get_u64_le()?);
@@ -207,45 +210,45 @@ mod tests {
     fn start(fs: &SimulatedFileSystem, is_log_empty: bool) -> (NodeIdentity, ReplicaNumbers) {
         let folder = Path::new(FOLDER);
         let mut identity =
-            NodeIdentity::open(fs, folder, NodeId::new(7), UnixMillis::new(0)).expect("a sound identity");
-        let numbers = ReplicaNumbers::open(fs, folder, &mut identity, is_log_empty).expect("sound numbers");
+            NodeIdentity::open(fs, folder, NodeId::new(7), UnixMillis::new(0)).expect("a valid identity");
+        let numbers = ReplicaNumbers::open(fs, folder, &mut identity, is_log_empty).expect("valid numbers");
         (identity, numbers)
     }
 
-    fn found(fs: &SimulatedFileSystem) -> ReplicaNumbers {
+    fn bootstrap(fs: &SimulatedFileSystem) -> ReplicaNumbers {
         let (mut identity, mut numbers) = start(fs, true);
-        numbers.founders = vec![numbers.folder, 5];
+        numbers.initial_folders = vec![numbers.folder, 5];
         numbers.save(fs, Path::new(FOLDER), &mut identity).expect("written");
         identity.join(fs, Path::new(FOLDER), ClusterId::new(9)).expect("written");
         numbers
     }
 
     #[test]
-    fn an_empty_folder_has_one_name_and_another_than_its_successor() {
+    fn an_empty_folder_gets_a_stable_and_unique_number() {
         let fs = SimulatedFileSystem::new();
         let (identity, first) = start(&fs, true);
-        assert!(identity.numbers_replicas && first.folder != 0 && !first.is_founder());
+        assert!(identity.has_replica_numbers && first.folder != 0 && !first.is_initial());
         assert_eq!(start(&fs, true).1, first);
         assert_ne!(start(&SimulatedFileSystem::new(), true).1.folder, first.folder);
     }
 
     #[test]
-    fn only_founders_and_replicas_with_data_do_without_a_number() {
+    fn only_initial_replicas_and_replicas_with_data_need_no_number() {
         let fs = SimulatedFileSystem::new();
         let (_, empty) = start(&fs, true);
         assert_eq!((empty.of(SHARD, false, true), empty.of(SHARD, true, false)), (None, Some(0)));
-        let founder = found(&fs);
-        assert_eq!(founder.of(SHARD, false, true), Some(0));
-        assert_eq!(founder.of(SHARD, false, false), None, "the shard has moved here");
-        let begun = ReplicaNumbers { numbers: [(SHARD, 17)].into(), ..founder };
-        assert_eq!((begun.of(SHARD, false, true), begun.of(SHARD, true, false)), (Some(17), Some(17)));
+        let initial = bootstrap(&fs);
+        assert_eq!(initial.of(SHARD, false, true), Some(0));
+        assert_eq!(initial.of(SHARD, false, false), None, "the shard has moved here");
+        let rebuilt = ReplicaNumbers { numbers: [(SHARD, 17)].into(), ..initial };
+        assert_eq!((rebuilt.of(SHARD, false, true), rebuilt.of(SHARD, true, false)), (Some(17), Some(17)));
     }
 
     #[test]
-    fn founders_and_no_other_folders_know_the_id_of_their_cluster() {
-        let cluster = |folder, founders: &[u64]| {
-            ReplicaNumbers { folder, founders: founders.to_vec(), ..ReplicaNumbers::default() }
-                .founded_cluster()
+    fn only_initial_folders_know_the_cluster_id() {
+        let cluster = |folder, initial_folders: &[u64]| {
+            ReplicaNumbers { folder, initial_folders: initial_folders.to_vec(), ..ReplicaNumbers::default() }
+                .bootstrapped_cluster()
         };
         assert!(cluster(5, &[5, 7]).is_some());
         assert_eq!(cluster(5, &[5, 7]), cluster(7, &[5, 7]));
@@ -254,35 +257,35 @@ mod tests {
     }
 
     #[test]
-    fn a_founder_whose_log_was_lost_is_none_any_more() {
+    fn a_folder_that_lost_its_log_is_no_longer_initial() {
         let fs = SimulatedFileSystem::new();
-        let founder = found(&fs);
-        assert_eq!(start(&fs, false).1, founder);
+        let initial = bootstrap(&fs);
+        assert_eq!(start(&fs, false).1, initial);
         let (_, numbers) = start(&fs, true);
         assert_eq!(numbers.of(SHARD, false, true), None);
     }
 
     #[test]
-    fn a_folder_of_the_first_release_stays_as_it_was_until_a_replica_begins_anew() {
+    fn a_folder_of_the_first_release_is_unchanged_until_a_replica_is_rebuilt() {
         let fs = SimulatedFileSystem::new();
         let folder = Path::new(FOLDER);
         let mut identity =
-            NodeIdentity::open(&fs, folder, NodeId::new(7), UnixMillis::new(0)).expect("a sound identity");
+            NodeIdentity::open(&fs, folder, NodeId::new(7), UnixMillis::new(0)).expect("a valid identity");
         identity.join(&fs, folder, ClusterId::new(9)).expect("written");
         let (mut identity, mut numbers) = start(&fs, false);
-        assert_eq!((identity.numbers_replicas, &numbers), (false, &ReplicaNumbers::default()));
-        assert!(!numbers.mend(&fs, folder).expect("nothing to write"));
+        assert_eq!((identity.has_replica_numbers, &numbers), (false, &ReplicaNumbers::default()));
+        assert!(!numbers.repair(&fs, folder).expect("nothing to write"));
         numbers.numbers.insert(SHARD, 17);
         numbers.save(&fs, folder, &mut identity).expect("written");
         let (identity, again) = start(&fs, false);
-        assert_eq!((identity.numbers_replicas, again), (true, numbers));
+        assert_eq!((identity.has_replica_numbers, again), (true, numbers));
     }
 
     #[test]
-    fn damage_to_one_copy_is_mended_and_to_both_refused() {
+    fn one_damaged_copy_is_repaired_and_two_are_rejected() {
         let fs = SimulatedFileSystem::new();
-        let numbers = ReplicaNumbers { numbers: [(SHARD, 17)].into(), ..found(&fs) };
-        numbers.mend(&fs, Path::new(FOLDER)).expect("written");
+        let numbers = ReplicaNumbers { numbers: [(SHARD, 17)].into(), ..bootstrap(&fs) };
+        numbers.repair(&fs, Path::new(FOLDER)).expect("written");
         let paths = FILE_NAMES.map(|name| Path::new(FOLDER).join(name));
         for bit in 0..numbers.encode().len() as u64 * 8 {
             let damaged = fs.copy();
@@ -299,14 +302,14 @@ mod tests {
     #[test]
     fn a_crash_leaves_the_old_numbers_or_the_new() {
         let rehearsal = SimulatedFileSystem::new();
-        let before = found(&rehearsal);
+        let before = bootstrap(&rehearsal);
         let after = ReplicaNumbers { numbers: [(SHARD, 17)].into(), ..before.clone() };
         let first = rehearsal.operations();
         for cut in 1..=30 {
             for seed in 0..10 {
                 let fs = rehearsal.copy();
                 fs.cut_power_at(first + cut);
-                let is_saved = after.mend(&fs, Path::new(FOLDER)).is_ok();
+                let is_saved = after.repair(&fs, Path::new(FOLDER)).is_ok();
                 let found = start(&fs.crash(CrashOptions::random(seed)), false).1;
                 assert!(found == after || !is_saved && found == before, "cut at {cut}, seed {seed}");
             }
@@ -314,10 +317,10 @@ mod tests {
     }
 
     #[test]
-    fn damaged_numbers_with_their_checksum_are_refused_or_whole() {
+    fn damaged_numbers_with_a_valid_checksum_are_rejected_or_round_trip() {
         let valid = (0..4u64).prop_map(|count| {
             let numbers = (0..count).map(|at| (ShardId::new(at as u32), at + 1)).collect();
-            ReplicaNumbers { folder: count, founders: (0..count).collect(), numbers }.encode()
+            ReplicaNumbers { folder: count, initial_folders: (0..count).collect(), numbers }.encode()
         });
         let corpus = concat!(env!("CARGO_MANIFEST_DIR"), "/corpus/replicas");
         rivermark_fuzz::decoder(corpus, valid, |bytes| {

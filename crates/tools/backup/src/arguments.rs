@@ -33,13 +33,13 @@ pub struct BackupArguments {
     /// Replace the file if it exists, once the new backup is complete
     #[arg(long)]
     pub(crate) replace: bool,
-    /// How fast the nodes are read, before compression, so that their clients hardly notice; 0: as fast as they can
+    /// Limit on the read rate, before compression, so that clients are barely affected; 0: unlimited
     #[arg(long, value_name = "MIB", default_value_t = 110)]
     pub(crate) mib_per_second: u32,
-    /// Read the data folder of a stopped node instead of a running cluster. Repeat it for every folder that is left
+    /// Read the data directory of a stopped node instead of a running cluster. Repeat it for every surviving directory
     #[arg(long = "folder", value_name = "DIR", conflicts_with = "since")]
     pub(crate) folders: Vec<PathBuf>,
-    /// Leave out shards that are missing or damaged in all folders
+    /// Leave out shards that are missing or damaged in all data directories
     #[arg(long, requires = "folders")]
     pub(crate) partial: bool,
     /// Check a backup or a chain of them without a cluster, and list its streams
@@ -55,7 +55,7 @@ pub struct RestoreArguments {
     /// A full backup and the incremental ones that build on it, in any order; - for standard input
     #[arg(value_name = "FILE", required_unless_present = "abandon")]
     pub(crate) files: Vec<PathBuf>,
-    /// Put this before the name of every stream. The cluster may then hold other streams, and keeps its users and settings
+    /// Prefix the name of every stream. The cluster may then hold other streams, and keeps its users and settings
     #[arg(long, value_name = "PREFIX")]
     pub(crate) into: Option<OsString>,
     /// Restore only the streams whose names match, as in KEYS, and no users or settings. May be repeated
@@ -64,7 +64,8 @@ pub struct RestoreArguments {
     /// Restore only the streams that the cluster does not have, and no users or settings. Streams that exist stay unchanged
     #[arg(long)]
     pub(crate) skip_existing: bool,
-    /// Give up all unfinished restores, so that the cluster stops reporting them. Their streams stay, even incomplete ones
+    /// Abandon all unfinished restores, so that the cluster stops reporting them. Their streams stay, even incomplete
+    /// ones
     #[arg(long, conflicts_with_all = ["files", "into", "patterns", "skip_existing"])]
     pub(crate) abandon: bool,
     #[command(flatten)]
@@ -73,7 +74,7 @@ pub struct RestoreArguments {
 
 #[derive(Clone, Debug, Args)]
 pub struct ClusterArguments {
-    /// How long to wait for a shard that does not answer
+    /// How long to wait for a shard that does not respond
     #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = duration::parse_seconds)]
     pub(crate) wait_seconds: u64,
     #[command(flatten)]

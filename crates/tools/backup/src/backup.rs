@@ -9,17 +9,17 @@ use futures_util::future::LocalBoxFuture;
 use parking_lot::Mutex;
 use rivermark_cluster::Command;
 use rivermark_inspect::words;
-use rivermark_output::{remark, say};
+use rivermark_output::{say, say_err};
 
 use crate::arguments::BackupArguments;
 use crate::destination::Destination;
 use crate::folders::Folders;
 use crate::live::read_cluster;
 use crate::reader::BackupFile;
-use crate::remote::{Connecting, Remote};
+use crate::remote::{ConnectFuture, RemoteCluster};
 use crate::report::{totals, users_and_settings, warn_of_missing, warn_of_unfinished_restore};
 use crate::verify::verify;
-use crate::writer::{Origin, Writer};
+use crate::writer::{BackupSource, Writer};
 
 /// The most files in a chain. A restore has all of them open.
 pub(crate) const CHAIN_FILES_MAX: usize = 750;
@@ -28,68 +28,68 @@ pub(crate) const CHAIN_FILES_MAX: usize = 750;
 /// No backup was written, or the one to verify is not intact.
 pub fn backup<'a>(
     arguments: &'a BackupArguments,
-    connecting: Connecting<'a>,
+    connecting: ConnectFuture<'a>,
 ) -> LocalBoxFuture<'a, anyhow::Result<()>> {
     Box::pin(async move {
         match &arguments.files[..] {
             files if arguments.verify => verify(files),
-            [path] if arguments.folders.is_empty() => of_cluster(path, arguments, connecting).await,
-            [path] => of_folders(path, arguments),
-            _ => bail!("name one file to write. Only --verify takes several"),
+            [path] if arguments.folders.is_empty() => back_up_cluster(path, arguments, connecting).await,
+            [path] => back_up_folders(path, arguments),
+            _ => bail!("specify exactly one output file; only --verify accepts several"),
         }
     })
 }
 
-async fn of_cluster(
+async fn back_up_cluster(
     path: &Path,
     arguments: &BackupArguments,
-    connecting: Connecting<'_>,
+    connecting: ConnectFuture<'_>,
 ) -> anyhow::Result<()> {
     let started = Instant::now();
     let base = arguments.since.as_deref().map(|since| open_base(since, path)).transpose()?;
     let known = base.as_ref().map(BackupFile::catalog).transpose()?.unwrap_or_default();
     let destination = Destination::open(path, arguments.replace)?;
-    let remote = Remote::connect(connecting, &arguments.cluster).await?;
+    let remote = RemoteCluster::connect(connecting, &arguments.cluster).await?;
     if let Some(base) =
         base.as_ref().filter(|base| base.topology.cluster_id() != remote.topology.cluster_id())
     {
-        bail!("{} is a backup of another cluster: begin with a full backup, without --since", base.name);
+        bail!("{} is a backup of another cluster: take a full backup first, without --since", base.name);
     }
     let name = destination.name.clone();
     let writer = Arc::new(Mutex::new(begin(destination, base.as_ref())?));
-    let mut origin = read_cluster(&remote, known, &writer, &name, arguments.mib_per_second).await?;
+    let mut source = read_cluster(&remote, known, &writer, &name, arguments.mib_per_second).await?;
     // The shards were read later than the topology, so a restore may have begun in between.
     if let Ok(latest) = remote.operator.topology().await
-        && latest.epoch() > origin.topology.epoch()
+        && latest.epoch() > source.topology.epoch()
         && !latest.unfinished_restores().is_empty()
     {
-        origin.topology = latest;
+        source.topology = latest;
     }
-    finish(&mut writer.lock(), &origin, started)?;
-    if !origin.topology.unfinished_restores().is_empty() {
-        remark!(
-            "it does not count as the cluster's last backup. Finish the restore, or give it up with `rivermark restore \
-             --abandon`, and back up again"
+    finish(&mut writer.lock(), &source, started)?;
+    if !source.topology.unfinished_restores().is_empty() {
+        say_err!(
+            "this backup does not count as the cluster's last backup. Finish the restore, or abandon it with \
+             `rivermark restore --abandon`, and back up again"
         );
         return Ok(());
     }
     let recorded = async {
         remote.enable().await?;
-        remote.propose(&Command::RecordBackup(origin.moment)).await
+        remote.propose(&Command::RecordBackup(source.moment)).await
     };
     if let Err(error) = recorded.await {
-        remark!("the backup is complete, but the cluster has not recorded its time: {error:#}");
+        say_err!("the backup is complete, but its time could not be recorded in the cluster: {error:#}");
     }
     Ok(())
 }
 
-fn of_folders(path: &Path, arguments: &BackupArguments) -> anyhow::Result<()> {
+fn back_up_folders(path: &Path, arguments: &BackupArguments) -> anyhow::Result<()> {
     let started = Instant::now();
     let destination = Destination::open(path, arguments.replace)?;
     let folders = Folders::open(&arguments.folders, arguments.partial)?;
     let mut writer = begin(destination, None)?;
-    let origin = folders.read(&mut writer)?;
-    finish(&mut writer, &origin, started)
+    let source = folders.read(&mut writer)?;
+    finish(&mut writer, &source, started)
 }
 
 /// Opens the backup that the one at `path` is to build on.
@@ -113,23 +113,23 @@ fn begin(destination: Destination, base: Option<&BackupFile>) -> anyhow::Result<
         .context(failed)
 }
 
-fn finish(writer: &mut Writer<Destination>, origin: &Origin, started: Instant) -> anyhow::Result<()> {
+fn finish(writer: &mut Writer<Destination>, source: &BackupSource, started: Instant) -> anyhow::Result<()> {
     let is_named = writer.out.is_named();
-    let published = writer.finish(origin).and_then(|bytes| writer.out.publish().map(|()| bytes));
+    let published = writer.finish(source).and_then(|bytes| writer.out.publish().map(|()| bytes));
     let size = words::bytes(published.with_context(|| format!("cannot write {}", writer.out.name))?);
     let report = format!(
         "backed up {}; {}\nwrote {size} to {} in {:.1} s",
         totals(writer.catalog.streams()),
-        users_and_settings(&origin.topology),
+        users_and_settings(&source.topology),
         writer.out.name,
         started.elapsed().as_secs_f64()
     );
     if is_named {
         say!("{report}")
     } else {
-        remark!("{report}")
+        say_err!("{report}")
     }
-    warn_of_missing(&origin.missing_shards);
-    warn_of_unfinished_restore(&origin.topology);
+    warn_of_missing(&source.missing_shards);
+    warn_of_unfinished_restore(&source.topology);
     Ok(())
 }

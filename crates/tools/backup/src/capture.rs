@@ -1,4 +1,4 @@
-//! Has the leaders of all shards keep their state as of one instant. `export.rs` is their side.
+//! Captures the state of all shards at one instant. `export.rs` is the leaders' side.
 //!
 //! Every image is taken before any is confirmed, and a leader confirms only if its shard has not changed. So all images are the
 //! cluster's state between these two steps. Pausing writes only makes that likely.
@@ -17,27 +17,28 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Code, Status, Streaming};
 
 use crate::export::WRITE_PAUSE_MAX;
-use crate::loads::in_calls;
-use crate::remote::{Remote, is_final, of_node};
+use crate::loads::split_into_calls;
+use crate::remote::{RemoteCluster, is_permanent, node_error};
 
-/// A failed step has held up moves or writes. They get this many times as long to catch up, counting at most one full pause.
+/// A failed step has blocked moves or writes. They get this many times as long to catch up, counting at most one full
+/// pause.
 const RECOVERY_FACTOR: u32 = 4;
 
 /// A shard's state at one moment, which its leader keeps until this is dropped.
 pub(crate) struct Image {
     pub shard: ShardId,
     pub node: NodeId,
-    pub facts: wire::Image,
+    pub info: wire::Image,
     /// A leader of version 2 takes its image at once, and neither confirms it nor exchanges parts.
     pub is_legacy: bool,
-    /// The parts of transactions that other shards have for this one.
+    /// The parts of transactions that are pending for this shard in the outboxes of other shards.
     incoming: Vec<wire::TransactionPart>,
     requests: mpsc::UnboundedSender<wire::ExportRequest>,
     responses: Streaming<wire::ExportResponse>,
 }
 
-pub(crate) async fn take_images(remote: &Remote) -> anyhow::Result<Vec<Image>> {
-    let (mut patience, mut topology) = (remote.patience(), remote.topology.clone());
+pub(crate) async fn take_images(remote: &RemoteCluster) -> anyhow::Result<Vec<Image>> {
+    let (mut retry_timeout, mut topology) = (remote.retry_timeout(), remote.topology.clone());
     loop {
         let mut began = Instant::now();
         let attempt = async {
@@ -50,7 +51,7 @@ pub(crate) async fn take_images(remote: &Remote) -> anyhow::Result<Vec<Image>> {
             Err(status) => status,
         };
         sleep(began.elapsed().min(WRITE_PAUSE_MAX) * RECOVERY_FACTOR).await;
-        patience.pause(&failure).await?;
+        retry_timeout.pause(&failure).await?;
         // Replicas may have moved.
         topology = remote.operator.topology().await.unwrap_or(topology);
     }
@@ -58,7 +59,7 @@ pub(crate) async fn take_images(remote: &Remote) -> anyhow::Result<Vec<Image>> {
 
 async fn capture(mut images: Vec<Image>) -> Result<Vec<Image>, Status> {
     try_join_all(images.iter_mut().filter(|image| !image.is_legacy).map(Image::take)).await?;
-    if !fit_together(images.iter().map(|image| image.facts.move_balance)) {
+    if !moves_are_balanced(images.iter().map(|image| image.info.move_balance)) {
         return Err(Status::unavailable(
             "RENAME or COPY was moving a stream between shards at every attempt",
         ));
@@ -75,47 +76,51 @@ async fn capture(mut images: Vec<Image>) -> Result<Vec<Image>, Status> {
     Ok(images)
 }
 
-fn fit_together(mut balances: impl Iterator<Item = Option<u64>>) -> bool {
+fn moves_are_balanced(mut balances: impl Iterator<Item = Option<u64>>) -> bool {
     balances.try_fold(0, |all, balance| Some(all ^ balance?)) == Some(0)
 }
 
-/// Asks all replicas at once, so that a silent one delays nothing. Only the leader agrees.
-async fn prepare(remote: &Remote, shard: &Shard) -> Result<Image, Status> {
-    let mut answers: stream::FuturesUnordered<_> =
+/// Asks all replicas at once, so that an unresponsive one delays nothing. Only the leader accepts.
+async fn prepare(remote: &RemoteCluster, shard: &Shard) -> Result<Image, Status> {
+    let mut attempts: stream::FuturesUnordered<_> =
         shard.replicas.iter().map(|node| prepare_at(remote, shard.id, *node)).collect();
-    let mut refusals = Vec::new();
-    while let Some(answer) = answers.next().await {
-        match answer {
+    let mut errors = Vec::new();
+    while let Some(attempt) = attempts.next().await {
+        match attempt {
             Ok(image) => return Ok(image),
-            Err(status) => refusals.push(status),
+            Err(status) => errors.push(status),
         }
     }
-    let telling = refusals.iter().max_by_key(|status| (is_final(status), status.code() == Code::Unavailable));
-    let telling = telling.expect("a shard has replicas");
-    Err(Status::new(telling.code(), format!("cannot read shard {}: {}", shard.id, telling.message())))
+    let most_relevant =
+        errors.iter().max_by_key(|status| (is_permanent(status), status.code() == Code::Unavailable));
+    let most_relevant = most_relevant.expect("a shard has replicas");
+    Err(Status::new(
+        most_relevant.code(),
+        format!("cannot read shard {}: {}", shard.id, most_relevant.message()),
+    ))
 }
 
-async fn prepare_at(remote: &Remote, shard: ShardId, node: NodeId) -> Result<Image, Status> {
+async fn prepare_at(remote: &RemoteCluster, shard: ShardId, node: NodeId) -> Result<Image, Status> {
     let first =
         wire::ExportRequest { cluster: remote.cluster(), shard: shard.get(), ..request(Step::Prepare) };
     let (requests, later) = mpsc::unbounded_channel();
     let outgoing = stream::iter([first]).chain(UnboundedReceiverStream::new(later));
     let mut responses = remote.call(node, async |mut client| client.export(outgoing).await).await?;
-    let (facts, is_legacy) = match next_part(node, &mut responses).await? {
+    let (info, is_legacy) = match next_part(node, &mut responses).await? {
         Part::Prepared(_) => (wire::Image::default(), false),
-        Part::Image(facts) => (facts, true),
-        _ => return Err(garbled(node)),
+        Part::Image(info) => (info, true),
+        _ => return Err(bad_response(node)),
     };
-    Ok(Image { shard, node, facts, is_legacy, incoming: Vec::new(), requests, responses })
+    Ok(Image { shard, node, info, is_legacy, incoming: Vec::new(), requests, responses })
 }
 
 impl Image {
     async fn take(&mut self) -> Result<(), Status> {
         self.send(request(Step::Capture));
-        let Part::Image(facts) = next_part(self.node, &mut self.responses).await? else {
-            return Err(garbled(self.node));
+        let Part::Image(info) = next_part(self.node, &mut self.responses).await? else {
+            return Err(bad_response(self.node));
         };
-        self.facts = facts;
+        self.info = info;
         Ok(())
     }
 
@@ -127,14 +132,16 @@ impl Image {
             match next_part(self.node, &mut self.responses).await? {
                 Part::Outbox(outbox) => parts.extend(outbox.parts),
                 Part::Confirmed(_) => return Ok(parts),
-                _ => return Err(garbled(self.node)),
+                _ => return Err(bad_response(self.node)),
             }
         }
     }
 
-    /// Asks for the pieces that are not in these listings.
+    /// Requests the pieces that are not in these listings.
     pub fn read(mut self, listings: Vec<bytes::Bytes>) -> Streaming<wire::ExportResponse> {
-        for parts in in_calls(std::mem::take(&mut self.incoming).into_iter(), |part| part.packed.len()) {
+        for parts in
+            split_into_calls(std::mem::take(&mut self.incoming).into_iter(), |part| part.packed.len())
+        {
             self.send(wire::ExportRequest { parts, ..Default::default() });
         }
         for known in listings {
@@ -157,12 +164,12 @@ pub(crate) async fn next_part(
     node: NodeId,
     responses: &mut Streaming<wire::ExportResponse>,
 ) -> Result<Part, Status> {
-    let response = responses.message().await.map_err(|status| of_node(node, &status))?;
-    response.and_then(|response| response.part).ok_or_else(|| garbled(node))
+    let response = responses.message().await.map_err(|status| node_error(node, &status))?;
+    response.and_then(|response| response.part).ok_or_else(|| bad_response(node))
 }
 
-pub(crate) fn garbled(node: NodeId) -> Status {
-    Status::data_loss(format!("the answer of node {node} arrived damaged or incomplete"))
+pub(crate) fn bad_response(node: NodeId) -> Status {
+    Status::data_loss(format!("received a corrupt or incomplete response from node {node}"))
 }
 
 #[cfg(test)]
@@ -172,9 +179,12 @@ mod tests {
     #[test]
     fn images_fit_if_every_move_is_seen_at_both_ends_or_at_neither() {
         assert!(
-            fit_together([Some(0), Some(0)].into_iter())
-                && fit_together([Some(5), Some(6), Some(3)].into_iter())
+            moves_are_balanced([Some(0), Some(0)].into_iter())
+                && moves_are_balanced([Some(5), Some(6), Some(3)].into_iter())
         );
-        assert!(!fit_together([Some(5), Some(0)].into_iter()) && !fit_together([Some(0), None].into_iter()));
+        assert!(
+            !moves_are_balanced([Some(5), Some(0)].into_iter())
+                && !moves_are_balanced([Some(0), None].into_iter())
+        );
     }
 }

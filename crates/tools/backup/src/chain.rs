@@ -8,9 +8,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rivermark_inspect::words;
 use rivermark_output::printable;
-use rivermark_stream::backup::Rehearsal;
+use rivermark_stream::backup::StreamValidator;
 
-use crate::catalog::{Listed, PiecePlace, Span};
+use crate::catalog::{ListedStream, PieceLocation, Span};
 use crate::progress::Progress;
 use crate::reader::BackupFile;
 
@@ -20,7 +20,7 @@ const RECENT_BYTES_MAX: usize = 256 << 20;
 pub(crate) struct Chain {
     /// By their position in the chain; never empty.
     files: BTreeMap<usize, BackupFile>,
-    recent: Mutex<VecDeque<(PiecePlace, Bytes)>>,
+    recent: Mutex<VecDeque<(PieceLocation, Bytes)>>,
 }
 
 impl Chain {
@@ -30,13 +30,15 @@ impl Chain {
 
     /// The files may come in any order, and some may be missing.
     pub fn of(files: Vec<BackupFile>) -> anyhow::Result<Self> {
-        let latest = files.iter().max_by_key(|file| file.summary.earlier.len()).context("name a backup")?;
+        let latest =
+            files.iter().max_by_key(|file| file.summary.earlier.len()).context("specify a backup file")?;
         let lineage = latest.lineage();
-        if let Some(stranger) = files.iter().find(|file| !lineage.starts_with(&file.lineage())) {
+        if let Some(unrelated) = files.iter().find(|file| !lineage.starts_with(&file.lineage())) {
             bail!(
-                "{} does not build on {}: name one full backup, and the incremental ones that follow from it one after the other",
+                "{} does not build on {}: specify one full backup and a single chain of incremental backups based on \
+                 it",
                 latest.name,
-                stranger.name
+                unrelated.name
             );
         }
         Ok(Self {
@@ -53,7 +55,7 @@ impl Chain {
         self.files.values().next_back().expect("a chain has a file")
     }
 
-    /// Describes the first backup of the chain that was not named.
+    /// Describes the first backup of the chain whose file was not given.
     pub fn missing(&self) -> Option<String> {
         let mut earlier = self.latest().summary.earlier.iter().enumerate();
         let (position, (id, moment)) = earlier.find(|(position, _)| !self.files.contains_key(position))?;
@@ -66,19 +68,19 @@ impl Chain {
         let records = piece.get(span.start as usize..).and_then(|rest| rest.get(..span.bytes as usize));
         records
             .map(|records| piece.slice_ref(records))
-            .ok_or_else(|| self.latest().blame_catalog("a span lies outside its piece"))
+            .ok_or_else(|| self.latest().catalog_error("a span lies outside its chunk"))
     }
 
-    fn piece(&self, place: PiecePlace) -> anyhow::Result<Bytes> {
+    fn piece(&self, place: PieceLocation) -> anyhow::Result<Bytes> {
         let mut recent = self.recent.lock();
         if let Some((_, piece)) = recent.iter().find(|(known, _)| *known == place) {
             return Ok(piece.clone());
         }
         let file = self.files.get(&(place.file as usize));
         let piece = file
-            .ok_or_else(|| self.latest().blame_catalog("a span lies outside the chain"))?
+            .ok_or_else(|| self.latest().catalog_error("a span lies outside the chain"))?
             .piece(place.offset)?;
-        // Each file is read in order, so its previous piece is done with.
+        // Each file is read in order, so its previous piece is no longer needed.
         recent.retain(|(known, _)| known.file != place.file);
         recent.push_front((place, piece.clone()));
         while recent.iter().map(|(_, piece)| piece.len()).sum::<usize>() > RECENT_BYTES_MAX {
@@ -88,20 +90,20 @@ impl Chain {
     }
 
     /// Checks every byte of the files, and that a shard would accept these streams.
-    pub fn check<'a>(&self, streams: impl Iterator<Item = &'a Listed> + Clone) -> anyhow::Result<()> {
-        let total = self.files().map(BackupFile::bytes).chain(streams.clone().map(Listed::bytes)).sum();
+    pub fn check<'a>(&self, streams: impl Iterator<Item = &'a ListedStream> + Clone) -> anyhow::Result<()> {
+        let total = self.files().map(BackupFile::bytes).chain(streams.clone().map(ListedStream::bytes)).sum();
         let progress = Progress::new("checking", total);
         self.files().try_for_each(|file| file.check_frames(|bytes| progress.advance(bytes)))?;
         for listed in streams {
-            let blame = |error| {
-                self.latest().blame_catalog(format!("stream {}: {error}", printable(listed.key.name())))
+            let to_error = |error| {
+                self.latest().catalog_error(format!("stream {}: {error}", printable(listed.key.name())))
             };
-            let mut rehearsal = Rehearsal::new(listed.outline);
+            let mut rehearsal = StreamValidator::new(listed.outline);
             for span in &listed.spans {
-                rehearsal = rehearsal.take(&self.records(span)?, span.records).map_err(blame)?;
+                rehearsal = rehearsal.take(&self.records(span)?, span.records).map_err(to_error)?;
                 progress.advance(span.bytes.into());
             }
-            rehearsal.finish().map_err(blame)?;
+            rehearsal.finish().map_err(to_error)?;
         }
         Ok(())
     }

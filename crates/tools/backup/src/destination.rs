@@ -1,4 +1,4 @@
-//! Where a backup goes. A file gets its name only when it is complete and durable, and only its owner can read it.
+//! The output of a backup. A file gets its name only when it is complete and durable, and only its owner can read it.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
@@ -18,10 +18,10 @@ pub(crate) struct Destination {
     file: File,
     /// `None` for a pipe or a device, which cannot be synced.
     unsynced: Option<usize>,
-    naming: Option<Naming>,
+    pending_name: Option<PendingName>,
 }
 
-struct Naming {
+struct PendingName {
     path: PathBuf,
     replace: bool,
     /// `None` if the file has no name at all, so that a killed process leaves nothing behind.
@@ -34,7 +34,7 @@ impl Destination {
         if path == Path::new("-") {
             ensure!(
                 !io::stdout().is_terminal(),
-                "standard output is a terminal: pipe it into a program, or name a file"
+                "standard output is a terminal: pipe it into a program, or specify a file"
             );
             return Self::new(
                 "standard output".to_owned(),
@@ -45,42 +45,42 @@ impl Destination {
         let name = path.display().to_string();
         let failed = || format!("cannot write {}", path.display());
         let existing = path.metadata().ok();
-        ensure!(!path.is_dir() && !name.ends_with('/'), "{name} is a folder: name a file in it");
+        ensure!(!path.is_dir() && !name.ends_with('/'), "{name} is a directory: specify a file in it");
         if existing.as_ref().is_some_and(|existing| !existing.is_file()) {
             return Self::new(name, File::options().write(true).open(path).with_context(failed)?, None);
         }
         ensure!(replace || existing.is_none(), "{name} exists: choose another name, or add --replace");
         // A symbolic link stays, and the file behind it is replaced.
         let path = path.canonicalize().or_else(|_| std::path::absolute(path)).with_context(failed)?;
-        let (file, temporary) = match nameless_file(folder_of(&path)) {
+        let (file, temporary) = match anonymous_file(folder_of(&path)) {
             Ok(file) => (file, None),
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(error).with_context(failed),
             Err(_) => {
                 let (file, temporary) =
-                    hidden().tempfile_in(folder_of(&path)).with_context(failed)?.into_parts();
+                    hidden_temporary().tempfile_in(folder_of(&path)).with_context(failed)?.into_parts();
                 (file, Some(temporary))
             }
         };
-        Self::new(name, file, Some(Naming { path, replace, temporary }))
+        Self::new(name, file, Some(PendingName { path, replace, temporary }))
     }
 
-    fn new(name: String, file: File, naming: Option<Naming>) -> anyhow::Result<Self> {
-        Ok(Self { name, unsynced: file.metadata()?.is_file().then_some(0), file, naming })
+    fn new(name: String, file: File, pending_name: Option<PendingName>) -> anyhow::Result<Self> {
+        Ok(Self { name, unsynced: file.metadata()?.is_file().then_some(0), file, pending_name })
     }
 
     /// Whether the backup goes to a file of its own, and so certainly not to standard output.
     pub fn is_named(&self) -> bool {
-        self.naming.is_some()
+        self.pending_name.is_some()
     }
 
     pub fn publish(&mut self) -> io::Result<()> {
         self.flush()?;
-        let Some(Naming { path, replace, temporary }) = self.naming.take() else { return Ok(()) };
+        let Some(PendingName { path, replace, temporary }) = self.pending_name.take() else { return Ok(()) };
         let open_file = format!("{OPEN_FILES}/{}", self.file.as_raw_fd());
         let link = |name: &Path| Ok(linkat(CWD, &open_file, CWD, name, AtFlags::SYMLINK_FOLLOW)?);
         match (temporary, replace) {
             (None, false) => link(&path)?,
-            (None, true) => hidden().make_in(folder_of(&path), link)?.persist(&path)?,
+            (None, true) => hidden_temporary().make_in(folder_of(&path), link)?.persist(&path)?,
             (Some(temporary), false) => temporary.persist_noclobber(&path)?,
             (Some(temporary), true) => temporary.persist(&path)?,
         }
@@ -109,13 +109,13 @@ fn folder_of(path: &Path) -> &Path {
     path.parent().unwrap_or(path)
 }
 
-fn hidden() -> Builder<'static, 'static> {
+fn hidden_temporary() -> Builder<'static, 'static> {
     let mut builder = Builder::new();
     builder.prefix(".unfinished-");
     builder
 }
 
-fn nameless_file(folder: &Path) -> io::Result<File> {
+fn anonymous_file(folder: &Path) -> io::Result<File> {
     #[cfg(target_os = "linux")]
     if Path::new(OPEN_FILES).exists() {
         use rustix::fs::{Mode, OFlags, open};

@@ -8,10 +8,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use rivermark_cluster::versions;
 use rivermark_commands::Outcome;
-use rivermark_commands::command::{Lane, ParcelId, Scope, Transfer};
+use rivermark_commands::command::{MessageId, OutboxCommand, Scope, ShardPair};
 use rivermark_raft::mutants::{self, Mutant};
-use rivermark_raft::{RaftNode, Replica, is_file_work_in_turn};
-use rivermark_stream::{Machine, Parcel};
+use rivermark_raft::{RaftNode, Replica, is_file_work_inline};
+use rivermark_stream::{Machine, OutboxMessage};
 use rivermark_types::limits::MOVE_LEASE_MS;
 use rivermark_types::{ShardId, UnixMillis};
 use rivermark_wire::backup::export_response::{Confirmed, End, Outbox, Part, Prepared};
@@ -23,23 +23,23 @@ use tonic::{Status, Streaming};
 
 use crate::access::ShardAccess;
 use crate::catalog::decode_listing;
-use crate::loads::in_calls;
+use crate::loads::split_into_calls;
 use crate::packing::cut;
 
-/// The longest that one attempt holds up a write, even if the caller stops or dies.
+/// The longest that one attempt blocks a write, even if the caller stops or dies.
 pub(crate) const WRITE_PAUSE_MAX: Duration = Duration::from_millis(500);
 /// Leaves the other shards' leases time for the remaining steps.
 const MOVES_TIMEOUT: Duration = Duration::from_millis(MOVE_LEASE_MS * 2 / 3);
 const MOVES_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-pub(crate) type Exported = Result<wire::ExportResponse, Status>;
+pub(crate) type ExportResult = Result<wire::ExportResponse, Status>;
 
 pub(crate) struct Export {
     pub raft: Arc<RaftNode>,
     pub shards: Arc<dyn ShardAccess>,
     pub replica: Arc<Replica>,
     pub requests: Streaming<wire::ExportRequest>,
-    pub out: mpsc::Sender<Exported>,
+    pub out: mpsc::Sender<ExportResult>,
 }
 
 /// A copy of the machine, and when it was made.
@@ -48,7 +48,7 @@ struct Image {
     moment: UnixMillis,
 }
 
-/// Keeps moves away from a shard until it is dropped, or runs out.
+/// Blocks moves from and to a shard until it is dropped or expires.
 struct MoveLease {
     shards: Arc<dyn ShardAccess>,
     shard: ShardId,
@@ -57,7 +57,9 @@ struct MoveLease {
 
 impl Drop for MoveLease {
     fn drop(&mut self) {
-        drop(self.shards.submit(self.shard, Transfer::Release { shard: self.shard, id: self.id }.into()));
+        drop(
+            self.shards.submit(self.shard, OutboxCommand::Release { shard: self.shard, id: self.id }.into()),
+        );
     }
 }
 
@@ -79,8 +81,8 @@ impl Export {
         if mutants::is_on(Mutant::SkipCompletion) {
             incoming.clear();
         }
-        if is_file_work_in_turn() {
-            return self.send_in_turn(image, incoming, known).await;
+        if is_file_work_inline() {
+            return self.send_inline(image, incoming, known).await;
         }
         let (runtime, Self { mut requests, out, .. }) = (Handle::current(), self);
         rivermark_fs::spawn_in_background("backup", move || {
@@ -112,8 +114,8 @@ impl Export {
                 WRITE_PAUSE_MAX.as_millis()
             )));
         }
-        let parts = image.machine.owed(usize::MAX).into_iter().filter_map(to_wire);
-        let chunks: Vec<_> = in_calls(parts, |part| part.packed.len()).collect();
+        let parts = image.machine.pending_messages(usize::MAX).into_iter().filter_map(to_wire);
+        let chunks: Vec<_> = split_into_calls(parts, |part| part.packed.len()).collect();
         for parts in chunks {
             self.send(Part::Outbox(Outbox { parts })).await?;
         }
@@ -129,10 +131,10 @@ impl Export {
     }
 
     /// A simulation has no threads, so all pieces are made before the first is sent.
-    async fn send_in_turn(
+    async fn send_inline(
         mut self,
         image: Image,
-        incoming: BTreeMap<ParcelId, Parcel>,
+        incoming: BTreeMap<MessageId, OutboxMessage>,
         first_known: Bytes,
     ) -> Result<(), Status> {
         let (mut known, mut parts) = (vec![first_known], Vec::new());
@@ -150,14 +152,17 @@ impl Export {
     }
 
     async fn send(&mut self, part: Part) -> Result<(), Status> {
-        self.out.send(Ok(response(part))).await.map_err(|_| Status::cancelled("the caller has left"))
+        self.out
+            .send(Ok(response(part)))
+            .await
+            .map_err(|_| Status::cancelled("the backup client disconnected"))
     }
 
     async fn expect(&mut self, step: Step) -> Result<(), Status> {
         match self.requests.message().await? {
             Some(request) if request.step() == step => Ok(()),
-            Some(_) => Err(Status::invalid_argument(format!("the next step of an export is {step:?}"))),
-            None => Err(Status::cancelled("the caller has left")),
+            Some(_) => Err(Status::invalid_argument(format!("unexpected export step: expected {step:?}"))),
+            None => Err(Status::cancelled("the backup client disconnected")),
         }
     }
 
@@ -175,7 +180,7 @@ async fn stop_moves(shards: &Arc<dyn ShardAccess>, replica: &Replica) -> Result<
     let (shard, id) = (replica.shard(), rand::random());
     let lease = MoveLease { shards: Arc::clone(shards), shard, id };
     let drained = async {
-        while shards.submit(shard, Transfer::Lease { shard, id, scope: Scope::All }.into()).await?
+        while shards.submit(shard, OutboxCommand::Lease { shard, id, scope: Scope::All }.into()).await?
             != Outcome::Done
         {
             sleep(MOVES_POLL_INTERVAL).await;
@@ -185,14 +190,14 @@ async fn stop_moves(shards: &Arc<dyn ShardAccess>, replica: &Replica) -> Result<
         }
         Ok::<(), String>(())
     };
-    let moving = |_| Status::unavailable("RENAME or COPY is still moving a stream from or to it");
+    let moving = |_| Status::unavailable("RENAME or COPY is still moving a stream into or out of the shard");
     timeout(MOVES_TIMEOUT, drained).await.map_err(moving)?.map_err(Status::unavailable)?;
     Ok(Some(lease))
 }
 
 fn send_pieces(
     image: Image,
-    incoming: BTreeMap<ParcelId, Parcel>,
+    incoming: BTreeMap<MessageId, OutboxMessage>,
     known: impl Iterator<Item = Bytes>,
     send: &mut dyn FnMut(Part) -> io::Result<()>,
 ) -> io::Result<()> {
@@ -213,13 +218,18 @@ fn response(part: Part) -> wire::ExportResponse {
     wire::ExportResponse { part: Some(part) }
 }
 
-fn to_wire((id, message): (ParcelId, Parcel)) -> Option<wire::TransactionPart> {
-    let Parcel::Part(packed) = message else { return None };
-    let ParcelId { lane, number } = id;
-    Some(wire::TransactionPart { from_shard: lane.from.get(), to_shard: lane.to.get(), number, packed })
+fn to_wire((id, message): (MessageId, OutboxMessage)) -> Option<wire::TransactionPart> {
+    let OutboxMessage::Part(packed) = message else { return None };
+    let MessageId { shard_pair, number } = id;
+    Some(wire::TransactionPart {
+        from_shard: shard_pair.from.get(),
+        to_shard: shard_pair.to.get(),
+        number,
+        packed,
+    })
 }
 
-fn from_wire(part: wire::TransactionPart) -> (ParcelId, Parcel) {
-    let lane = Lane { from: ShardId::new(part.from_shard), to: ShardId::new(part.to_shard) };
-    (ParcelId { lane, number: part.number }, Parcel::Part(part.packed))
+fn from_wire(part: wire::TransactionPart) -> (MessageId, OutboxMessage) {
+    let shard_pair = ShardPair { from: ShardId::new(part.from_shard), to: ShardId::new(part.to_shard) };
+    (MessageId { shard_pair, number: part.number }, OutboxMessage::Part(part.packed))
 }

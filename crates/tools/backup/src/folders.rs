@@ -1,7 +1,8 @@
-//! Reads the shards in the data folders of stopped nodes. Each comes from the intact replica that reaches furthest.
+//! Reads the shards in the data directories of stopped nodes. Each comes from the most up-to-date intact replica.
 //!
-//! Only one shard is in memory at a time, so its log is replayed more than once: first to learn what it has sent and received,
-//! again if it has settled messages that a receiver lacks, and finally to save it with the messages of the others.
+//! Only one shard is in memory at a time, so its log is replayed more than once: first to learn which outbox messages
+//! it has sent and received, again if a receiver lacks messages that were acknowledged, and finally to save it with the
+//! messages of the others.
 
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,27 +13,27 @@ use std::sync::Arc;
 
 use anyhow::{Context, bail, ensure};
 use rivermark_cluster::{METADATA, Topology};
-use rivermark_commands::command::Lane;
+use rivermark_commands::command::ShardPair;
 use rivermark_commands::{Batch, MachineKind, StateMachine};
-use rivermark_output::{printable, remark};
-use rivermark_raft::StoppedFolder;
-use rivermark_stream::backup::{Ledger, Pruned, Pruner, StreamImage};
-use rivermark_stream::{LeavingStream, Machine, Parcel, STREAMS};
+use rivermark_output::{printable, say_err};
+use rivermark_raft::OfflineReader;
+use rivermark_stream::backup::{Ledger, PrunedShard, Pruner, StreamImage};
+use rivermark_stream::{LeavingStream, Machine, OutboxMessage, STREAMS};
 use rivermark_types::{ShardId, StreamKey, UnixMillis};
 
 use crate::destination::Destination;
 use crate::packing::cut;
 use crate::progress::Progress;
-use crate::writer::{Origin, Writer};
+use crate::writer::{BackupSource, Writer};
 
 /// The file that a running node keeps locked.
 const LOCK_FILE: &str = "lock";
-/// Follows the name of a stream that was moving between shards, if another stream has that name and no reservation.
+/// Appended to the name of a stream that was moving between shards, if another stream has that name and no reservation.
 const MOVING_SUFFIX: &[u8] = b".moving";
 
 struct Folder {
     name: String,
-    data: StoppedFolder,
+    data: OfflineReader,
     /// Keeps a node from starting on the folder meanwhile.
     _lock: Option<File>,
 }
@@ -58,7 +59,7 @@ impl Folders {
     }
 
     /// Adds all streams to `writer`. The moment is that of the latest change in any shard.
-    pub fn read(mut self, writer: &mut Writer<Destination>) -> anyhow::Result<Origin> {
+    pub fn read(mut self, writer: &mut Writer<Destination>) -> anyhow::Result<BackupSource> {
         let metadata = self.machine::<rivermark_cluster::Machine>(ShardId::METADATA, METADATA)?;
         let topology = metadata.map_or_else(Topology::default, |machine| (*machine.topology()).clone());
         let topology = topology.forked_as(self.folders[0].data.cluster()).unwrap_or(topology);
@@ -73,20 +74,22 @@ impl Folders {
             ledger.add(shard, &machine);
             present.push(shard);
         }
-        for sender in ledger.lanes_with_gaps().iter().map(|lane| lane.from).collect::<BTreeSet<_>>() {
+        for sender in
+            ledger.pairs_with_gaps().iter().map(|shard_pair| shard_pair.from).collect::<BTreeSet<_>>()
+        {
             self.replay_again(sender, |machine, batch| {
                 ledger.recover(machine, batch);
                 machine.apply(batch);
             })?;
         }
-        let (mut torn, mut displaced) = (ledger.lanes_with_gaps(), Vec::new());
+        let (mut torn, mut displaced) = (ledger.pairs_with_gaps(), Vec::new());
         for shard in present {
             let mut pruner = Pruner::new(&ledger, shard);
             let machine = self.replay_again(shard, |machine, batch| pruner.apply(machine, batch))?;
-            let Pruned { machine, removed, kept } = pruner.finish(machine);
-            for Lane { from, to } in removed {
-                remark!(
-                    "shard {to}: left out the transactions and moves that the replica of shard {from} lacks"
+            let PrunedShard { machine, removed, kept } = pruner.finish(machine);
+            for ShardPair { from, to } in removed {
+                say_err!(
+                    "shard {to}: omitted the transactions and moves that are missing from the replica of shard {from}"
                 );
             }
             torn.extend(kept);
@@ -97,13 +100,16 @@ impl Folders {
         }
         let to_missing = self.missing_shards.iter().flat_map(|shard| ledger.incoming(ShardId::new(*shard)));
         displaced.extend(to_missing.filter_map(|(_, message)| match message {
-            Parcel::Stream(stream) => Some(stream),
+            OutboxMessage::Stream(stream) => Some(stream),
             _ => None,
         }));
         add_displaced(writer, &displaced)?;
-        warn_of_torn(&torn, "their replicas stopped too far apart. Add a more recent folder if there is one");
-        warn_of_torn(&ledger.lanes_of_missing_shards(), "one of them is missing");
-        Ok(Origin { moment, topology, missing_shards: self.missing_shards })
+        warn_of_torn(
+            &torn,
+            "their replicas stopped too far apart. Add a more recent data directory if there is one",
+        );
+        warn_of_torn(&ledger.pairs_of_missing_shards(), "one of them is missing");
+        Ok(BackupSource { moment, topology, missing_shards: self.missing_shards })
     }
 
     fn replay_again(
@@ -122,29 +128,30 @@ impl Folders {
 
     /// Returns `None` if the shard is left out.
     fn machine<M: Any>(&mut self, shard: ShardId, kind: MachineKind) -> anyhow::Result<Option<Box<M>>> {
-        let pass_over = |folder: &Folder, error: &io::Error| {
-            remark!("shard {shard}: cannot use {}: {error}", folder.name)
+        let report_unusable = |folder: &Folder, error: &io::Error| {
+            say_err!("shard {shard}: cannot use {}: {error}", folder.name)
         };
-        let reach =
-            |folder: &Folder| folder.data.reach(shard).inspect_err(|error| pass_over(folder, error)).ok()?;
+        let log_end = |folder: &Folder| {
+            folder.data.log_end(shard).inspect_err(|error| report_unusable(folder, error)).ok()?
+        };
         let mut replicas: Vec<_> = self
             .folders
             .iter()
             .enumerate()
-            .filter_map(|(index, folder)| Some((reach(folder)?, index, folder)))
+            .filter_map(|(index, folder)| Some((log_end(folder)?, index, folder)))
             .collect();
-        replicas.sort_by_key(|(reach, ..)| std::cmp::Reverse(*reach));
-        for (reach, index, folder) in replicas {
+        replicas.sort_by_key(|(log_end, ..)| std::cmp::Reverse(*log_end));
+        for (log_end, index, folder) in replicas {
             match folder
                 .data
                 .replay(shard, kind, &mut |machine, payload| machine.apply_payload(payload).map(drop))
             {
                 Ok(machine) => {
-                    remark!("shard {shard}: read from {} up to log entry {}", folder.name, reach.index());
+                    say_err!("shard {shard}: read from {} up to log entry {}", folder.name, log_end.index());
                     for other in
                         self.folders.iter().filter(|other| folder.data.lacks_commit_of(&other.data, shard))
                     {
-                        remark!(
+                        say_err!(
                             "warning: shard {shard}: {} has committed writes that {} lacks. Back it up separately to save them",
                             other.name,
                             folder.name
@@ -153,13 +160,13 @@ impl Folders {
                     self.sources.insert(shard, index);
                     return Ok(Some(downcast(machine)));
                 }
-                Err(error) => pass_over(folder, &error),
+                Err(error) => report_unusable(folder, &error),
             }
         }
         ensure!(
             self.may_be_partial,
-            "no folder has an intact replica of shard {shard}: name another node's folder with one more --folder, or add \
-             --partial to go without the shard"
+            "no data directory has an intact replica of shard {shard}: add another node's directory with --folder, \
+             or add --partial to skip the shard"
         );
         self.missing_shards.push(shard.get());
         Ok(None)
@@ -179,7 +186,7 @@ impl Folder {
             }
             locked => locked?,
         }
-        Ok(Self { name: path.display().to_string(), data: StoppedFolder::open(path)?, _lock: lock })
+        Ok(Self { name: path.display().to_string(), data: OfflineReader::open(path)?, _lock: lock })
     }
 }
 
@@ -188,11 +195,13 @@ fn downcast<M: Any>(machine: Box<dyn StateMachine>) -> Box<M> {
     machine.downcast().expect("the kind makes this machine")
 }
 
-fn warn_of_torn(lanes: &BTreeSet<Lane>, reason: &str) {
-    let pairs: BTreeSet<_> =
-        lanes.iter().map(|lane| (lane.from.min(lane.to), lane.from.max(lane.to))).collect();
+fn warn_of_torn(lanes: &BTreeSet<ShardPair>, reason: &str) {
+    let pairs: BTreeSet<_> = lanes
+        .iter()
+        .map(|shard_pair| (shard_pair.from.min(shard_pair.to), shard_pair.from.max(shard_pair.to)))
+        .collect();
     for (first, second) in pairs {
-        remark!(
+        say_err!(
             "the backup may hold only part of a transaction or a move between shards {first} and {second}, because {reason}"
         );
     }
@@ -205,7 +214,7 @@ fn add_displaced(writer: &mut Writer<Destination>, streams: &[Arc<LeavingStream>
             stream.key =
                 StreamKey::new(stream.key.database(), [stream.key.name(), MOVING_SUFFIX].concat().into());
         }
-        remark!(
+        say_err!(
             "a stream that RENAME or COPY was moving between shards is kept as {}",
             printable(stream.key.name())
         );

@@ -1,4 +1,4 @@
-//! The bytes around a backup's contents: a preamble, then frames with checksums. See "Backups" in docs/formats.md.
+//! The framing of a backup file: a preamble, then frames with checksums. See "Backups" in docs/formats.md.
 
 use std::io;
 
@@ -12,9 +12,9 @@ pub(crate) const PREAMBLE_BYTES: usize = 24;
 pub(crate) const HEADER_BYTES: usize = 13;
 /// The last frame, whose contents are the offset of the summary.
 pub(crate) const END_BYTES: usize = HEADER_BYTES + 8;
-/// The most that a frame holds, compressed or not.
+/// The maximum size of a frame's contents, compressed or not.
 const CONTENT_BYTES_MAX: usize = PEER_MESSAGE_BYTES_MAX;
-/// Nodes compress while they serve, so speed counts for more than size.
+/// Nodes compress while they serve clients, so speed matters more than size.
 const COMPRESSION_LEVEL: i32 = 1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,26 +25,26 @@ pub(crate) enum Kind {
     End = 4,
 }
 
-/// What is wrong with a file. Each text continues a sentence that begins with the file's name.
+/// Why a file cannot be used. Each text continues a sentence that begins with the file's name.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Flaw {
+pub(crate) enum FileError {
     #[error("is not a Rivermark backup: it does not begin with RVMKBACK")]
-    Foreign,
+    NotABackup,
     #[error(
         "is an RDB file of Redis or Valkey, not a Rivermark backup: copy its streams with `rivermark import FILE`"
     )]
     Rdb,
     #[error("has format version {0}, and this release reads up to version {VERSION}: use a later release")]
-    Newer(u32),
-    #[error("is cut off after {0} bytes: the backup, or a copy of it, did not finish")]
-    CutOff(u64),
+    UnsupportedVersion(u32),
+    #[error("is truncated after {0} bytes: the backup, or a copy of it, did not finish")]
+    Truncated(u64),
     #[error("is damaged at byte {offset}: {what}. Use another copy or another backup")]
     Damaged { offset: u64, what: String },
     #[error("cannot be read at byte {offset}: {error}")]
     Unreadable { offset: u64, error: io::Error },
 }
 
-impl Flaw {
+impl FileError {
     pub fn at(offset: u64, what: impl ToString) -> Self {
         Self::Damaged { offset, what: what.to_string() }
     }
@@ -56,20 +56,21 @@ pub(crate) fn preamble(id: u64) -> Vec<u8> {
     bytes
 }
 
-/// Returns the backup's id. `bytes` are fewer than a preamble has only if the file is that short.
-pub(crate) fn read_preamble(bytes: &[u8]) -> Result<u64, Flaw> {
+/// Returns the backup's id. `bytes` is shorter than a preamble only if the file is.
+pub(crate) fn read_preamble(bytes: &[u8]) -> Result<u64, FileError> {
     if bytes.starts_with(b"REDIS") || bytes.starts_with(b"VALKEY") {
-        return Err(Flaw::Rdb);
+        return Err(FileError::Rdb);
     }
     if !MAGIC.starts_with(&bytes[..bytes.len().min(MAGIC.len())]) {
-        return Err(Flaw::Foreign);
+        return Err(FileError::NotABackup);
     }
-    let mut fields = bytes.get(MAGIC.len()..PREAMBLE_BYTES).ok_or(Flaw::CutOff(bytes.len() as u64))?;
+    let mut fields =
+        bytes.get(MAGIC.len()..PREAMBLE_BYTES).ok_or(FileError::Truncated(bytes.len() as u64))?;
     let (version, id) = (fields.get_u32_le(), fields.get_u64_le());
     if fields.get_u32_le() != crc32c(&bytes[..PREAMBLE_BYTES - 4]) {
-        return Err(Flaw::at(0, "the preamble does not match its checksum"));
+        return Err(FileError::at(0, "the preamble does not match its checksum"));
     }
-    if version > VERSION { Err(Flaw::Newer(version)) } else { Ok(id) }
+    if version > VERSION { Err(FileError::UnsupportedVersion(version)) } else { Ok(id) }
 }
 
 pub(crate) struct Header {
@@ -87,23 +88,23 @@ impl Header {
         bytes
     }
 
-    pub fn decode(id: u64, offset: u64, bytes: &[u8]) -> Result<Self, Flaw> {
+    pub fn decode(id: u64, offset: u64, bytes: &[u8]) -> Result<Self, FileError> {
         let mut fields = bytes;
         let (kind, length, checksum) = (fields.get_u8(), fields.get_u32_le() as usize, fields.get_u32_le());
         if fields.get_u32_le() != header_checksum(id, offset, &bytes[..HEADER_BYTES - 4]) {
-            return Err(Flaw::at(offset, "the header of a frame does not match its checksum"));
+            return Err(FileError::at(offset, "the header of a frame does not match its checksum"));
         }
         match [Kind::Piece, Kind::Summary, Kind::Listing, Kind::End]
             .into_iter()
             .find(|known| *known as u8 == kind)
         {
             Some(kind) if length <= CONTENT_BYTES_MAX => Ok(Self { kind, length, checksum }),
-            _ => Err(Flaw::at(offset, "a frame has an impossible kind or length")),
+            _ => Err(FileError::at(offset, "a frame has an invalid kind or length")),
         }
     }
 }
 
-/// With the id and the offset in it, a frame verifies neither in another file nor in another place.
+/// Covers the id and the offset, so that a frame verifies neither in another file nor at another offset.
 fn header_checksum(id: u64, offset: u64, fields: &[u8]) -> u32 {
     [&id.to_le_bytes()[..], &offset.to_le_bytes(), fields].into_iter().fold(0, crc32c_append)
 }
@@ -127,6 +128,6 @@ pub(crate) fn decompress(bytes: &[u8]) -> io::Result<Bytes> {
         Ok(Some(size)) if size <= CONTENT_BYTES_MAX as u64 => {
             zstd::bulk::decompress(bytes, size as usize).map(Bytes::from)
         }
-        _ => Err(io::Error::other("compressed contents have an impossible size")),
+        _ => Err(io::Error::other("compressed contents have an invalid size")),
     }
 }

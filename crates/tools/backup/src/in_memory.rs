@@ -6,7 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use rivermark_commands::command::Settings;
 use rivermark_commands::{Batch, Command, PartBuilder};
-use rivermark_raft::Operator;
+use rivermark_raft::AdminClient;
 use rivermark_stream::Machine;
 use rivermark_types::{SessionId, StreamKey};
 
@@ -16,7 +16,7 @@ use crate::chain::Chain;
 use crate::live::read_cluster;
 use crate::loads::{LOAD_BYTES_TARGET, Target};
 use crate::reader::BackupFile;
-use crate::remote::Remote;
+use crate::remote::RemoteCluster;
 use crate::restore::existing::Mode;
 use crate::restore::loader::Loader;
 use crate::writer::Writer;
@@ -30,12 +30,12 @@ pub struct InMemoryBackup(Vec<u8>);
 impl InMemoryBackup {
     /// # Errors
     /// The cluster could not be read in time.
-    pub async fn take(operator: Operator) -> anyhow::Result<Self> {
+    pub async fn take(operator: AdminClient) -> anyhow::Result<Self> {
         let remote = connect(operator).await?;
         let writer = Arc::new(Mutex::new(Writer::new(Vec::new(), rand::random(), Vec::new())?));
-        let origin = read_cluster(&remote, Catalog::default(), &writer, NAME, 0).await?;
+        let source = read_cluster(&remote, Catalog::default(), &writer, NAME, 0).await?;
         let mut writer = writer.lock();
-        writer.finish(&origin)?;
+        writer.finish(&source)?;
         Ok(Self(std::mem::take(&mut writer.out)))
     }
 
@@ -59,7 +59,12 @@ impl InMemoryBackup {
     ///
     /// # Errors
     /// The backup is damaged, or the cluster did not take it in time.
-    pub async fn restore(&self, operator: Operator, keys: &[StreamKey], prefix: &[u8]) -> anyhow::Result<()> {
+    pub async fn restore(
+        &self,
+        operator: AdminClient,
+        keys: &[StreamKey],
+        prefix: &[u8],
+    ) -> anyhow::Result<()> {
         let ((chain, catalog), remote) = (self.open()?, connect(operator).await?);
         let chosen = catalog.streams().filter(|listed| keys.contains(&listed.key));
         let targets: Vec<_> = chosen.map(|listed| Target::new(listed, prefix)).collect();
@@ -77,7 +82,7 @@ impl InMemoryBackup {
     }
 }
 
-async fn connect(operator: Operator) -> anyhow::Result<Remote> {
+async fn connect(operator: AdminClient) -> anyhow::Result<RemoteCluster> {
     let arguments = ClusterArguments { connection: Default::default(), wait_seconds: WAIT_SECONDS };
-    Remote::connect(Box::pin(async { Ok(operator) }), &arguments).await
+    RemoteCluster::connect(Box::pin(async { Ok(operator) }), &arguments).await
 }

@@ -39,6 +39,6 @@ pub use access::ShardAccess;
 pub use arguments::{BackupArguments, ClusterArguments, RestoreArguments};
 pub use backup::backup;
 pub use in_memory::InMemoryBackup;
-pub use remote::Connecting;
+pub use remote::ConnectFuture;
 pub use restore::restore;
 pub use service::service;

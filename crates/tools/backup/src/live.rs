@@ -1,7 +1,8 @@
 //! Reads the shards of a running cluster.
 //!
-//! The images of all shards are taken first, at one instant (`capture.rs`), and read afterwards. If a node dies, all images are
-//! taken again, so that they still fit together. What is in the file by then counts as known, and is not sent twice.
+//! The images of all shards are taken first, at one instant (`capture.rs`), and read afterwards. If a node dies, all
+//! images are taken again, so that they stay consistent with each other. Spans that are already in the file count as
+//! known, and are not sent twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -11,7 +12,7 @@ use std::time::Duration;
 use futures_util::future::join;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
-use rivermark_output::remark;
+use rivermark_output::say_err;
 use rivermark_raft::file_work;
 use rivermark_types::UnixMillis;
 use rivermark_wire::backup as wire;
@@ -20,48 +21,52 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 use tonic::Status;
 
-use crate::capture::{Image, garbled, next_part, take_images};
-use crate::catalog::{Catalog, Listed, listings};
+use crate::capture::{Image, bad_response, next_part, take_images};
+use crate::catalog::{Catalog, ListedStream, listings};
 use crate::packing::Piece;
 use crate::progress::Progress;
-use crate::remote::{Remote, is_final};
-use crate::writer::{Origin, Writer};
+use crate::remote::{RemoteCluster, is_permanent};
+use crate::writer::{BackupSource, Writer};
 
-/// How often the reading may break off before the backup fails.
+/// How often reading may be interrupted before the backup fails.
 const INTERRUPTIONS_MAX: u32 = 20;
 /// How many shards are read at a time. Each takes a thread on its leader.
 const SHARDS_AT_ONCE: usize = 3;
 
 /// Adds all streams to `writer`, whose file has this `name`. `known` has the spans that earlier files hold.
 pub(crate) async fn read_cluster<W: Write + Send + 'static>(
-    remote: &Remote,
+    remote: &RemoteCluster,
     mut known: Catalog,
     writer: &Arc<Mutex<Writer<W>>>,
     name: &str,
     mib_per_second: u32,
-) -> anyhow::Result<Origin> {
+) -> anyhow::Result<BackupSource> {
     let mut interruptions = 0;
     loop {
         let images = take_images(remote).await?;
         let moment =
-            UnixMillis::new(images.iter().map(|image| image.facts.moment_ms).min().unwrap_or_default());
+            UnixMillis::new(images.iter().map(|image| image.info.moment_ms).min().unwrap_or_default());
         let legacy: BTreeSet<_> =
             images.iter().filter(|image| image.is_legacy).map(|image| image.node).collect();
         match read_images(remote, images, &known, writer, name, mib_per_second).await? {
             Ok(()) => {
                 for node in legacy {
-                    remark!(
+                    say_err!(
                         "node {node} runs an earlier release, so the backup may hold only part of a transaction over several \
                          shards: upgrade all nodes, and back up again"
                     );
                 }
-                return Ok(Origin { moment, topology: remote.topology.clone(), missing_shards: Vec::new() });
+                return Ok(BackupSource {
+                    moment,
+                    topology: remote.topology.clone(),
+                    missing_shards: Vec::new(),
+                });
             }
-            Err(status) if is_final(&status) || interruptions == INTERRUPTIONS_MAX => {
+            Err(status) if is_permanent(&status) || interruptions == INTERRUPTIONS_MAX => {
                 anyhow::bail!("{}", status.message())
             }
             Err(status) => {
-                remark!("{}: the backup continues once every shard has a leader", status.message())
+                say_err!("{}: the backup continues once every shard has a leader", status.message())
             }
         }
         interruptions += 1;
@@ -71,18 +76,18 @@ pub(crate) async fn read_cluster<W: Write + Send + 'static>(
 
 /// The outer error comes from the file, and the inner one from a node.
 async fn read_images<W: Write + Send + 'static>(
-    remote: &Remote,
+    remote: &RemoteCluster,
     images: Vec<Image>,
     known: &Catalog,
     writer: &Arc<Mutex<Writer<W>>>,
     name: &str,
     mib_per_second: u32,
 ) -> anyhow::Result<Result<(), Status>> {
-    let mut by_shard: BTreeMap<_, Vec<&Listed>> = BTreeMap::new();
+    let mut by_shard: BTreeMap<_, Vec<&ListedStream>> = BTreeMap::new();
     for listed in known.streams() {
         by_shard.entry(remote.topology.shard_of(listed.key.slot())).or_default().push(listed);
     }
-    let progress = Progress::new("backing up", images.iter().map(|image| image.facts.bytes).sum());
+    let progress = Progress::new("backing up", images.iter().map(|image| image.info.bytes).sum());
     let (pieces, mut arriving) = mpsc::channel::<Piece>(SHARDS_AT_ONCE);
     let writing = async move {
         let (started, mut read) = (Instant::now(), 0);
@@ -115,19 +120,26 @@ fn time_to_read(bytes: u64, mib_per_second: u32) -> Duration {
     Duration::from_secs(bytes).checked_div(mib_per_second).unwrap_or_default() / (1 << 20)
 }
 
-async fn read_image(image: Image, known: Vec<&Listed>, pieces: &mpsc::Sender<Piece>) -> Result<(), Status> {
+async fn read_image(
+    image: Image,
+    known: Vec<&ListedStream>,
+    pieces: &mpsc::Sender<Piece>,
+) -> Result<(), Status> {
     let (node, mut responses) = (image.node, image.read(listings(known)));
     loop {
         match next_part(node, &mut responses).await? {
             Part::Piece(wire::Piece { data, listing, checksum }) => {
                 let piece = Piece { data, listing };
                 if piece.checksum() != checksum {
-                    return Err(garbled(node));
+                    return Err(bad_response(node));
                 }
-                pieces.send(piece).await.map_err(|_| Status::cancelled("the file takes no more"))?;
+                pieces
+                    .send(piece)
+                    .await
+                    .map_err(|_| Status::cancelled("the backup file can no longer be written"))?;
             }
             Part::End(_) => return Ok(()),
-            _ => return Err(garbled(node)),
+            _ => return Err(bad_response(node)),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Turns the streams of a backup into the commands that restore them.
+//! Converts the streams of a backup into the commands that restore them.
 
 use std::iter::Peekable;
 use std::slice::Iter;
@@ -8,24 +8,24 @@ use rivermark_commands::command::Load;
 use rivermark_stream::backup::skip_records;
 use rivermark_types::StreamKey;
 
-use crate::catalog::{Listed, Span};
+use crate::catalog::{ListedStream, Span};
 
 /// A load takes no span that would make it larger than this, because its shard does nothing else while it applies it.
 pub(crate) const LOAD_BYTES_TARGET: usize = 512 * 1024;
-/// A call to a node takes nothing more once it has this many bytes, or this many items.
+/// A call to a node is closed once it has this many bytes, or this many items.
 const CALL_BYTES_TARGET: usize = 4 << 20;
 const CALL_ITEMS_MAX: usize = 2048;
 
-/// A stream of the backup, and where it goes.
+/// A stream of the backup, and the key to restore it to.
 pub(crate) struct Target<'a> {
-    pub listed: &'a Listed,
+    pub listed: &'a ListedStream,
     pub key: StreamKey,
     /// How many of its records the cluster has.
     pub held: u64,
 }
 
 impl<'a> Target<'a> {
-    pub fn new(listed: &'a Listed, prefix: &[u8]) -> Self {
+    pub fn new(listed: &'a ListedStream, prefix: &[u8]) -> Self {
         Self {
             listed,
             key: StreamKey::new(listed.key.database(), [prefix, listed.key.name()].concat().into()),
@@ -33,7 +33,8 @@ impl<'a> Target<'a> {
         }
     }
 
-    /// A load without records. Its outcome tells how many the cluster has. It creates the stream if that is missing.
+    /// A load without records. Its outcome is the number of records that the cluster has. It creates the stream if that
+    /// is missing.
     pub fn probe(&self) -> Load {
         Load {
             key: self.key.clone(),
@@ -87,7 +88,7 @@ impl<'a> Target<'a> {
 }
 
 /// Groups items into calls to a node.
-pub(crate) fn in_calls<T>(
+pub(crate) fn split_into_calls<T>(
     items: impl Iterator<Item = T>,
     bytes: impl Fn(&T) -> usize,
 ) -> impl Iterator<Item = Vec<T>> {

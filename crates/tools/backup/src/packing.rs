@@ -10,7 +10,7 @@ use bytes::Bytes;
 use rivermark_commands::codec::WireValue;
 use rivermark_stream::backup::{StreamImage, StreamRecord, fingerprint};
 
-use crate::catalog::{LISTED_SPANS_MAX, Listed, PIECE_BYTES_TARGET, PiecePlace, Span};
+use crate::catalog::{LISTED_SPANS_MAX, ListedStream, PIECE_BYTES_TARGET, PieceLocation, Span};
 use crate::frame::Compressor;
 
 /// Larger spans make the catalog smaller. Smaller ones make the next backup write less around a deleted entry.
@@ -35,7 +35,7 @@ impl Piece {
 /// Passes the pieces of `streams` to `emit`. Both they and `known` are in the order of keys.
 pub(crate) fn cut<'a>(
     streams: impl Iterator<Item = StreamImage<'a>>,
-    known: impl Iterator<Item = Listed>,
+    known: impl Iterator<Item = ListedStream>,
     emit: &mut dyn FnMut(Piece) -> io::Result<()>,
 ) -> io::Result<()> {
     let mut packer = Packer {
@@ -49,7 +49,7 @@ pub(crate) fn cut<'a>(
     for stream in streams {
         let passed = std::iter::from_fn(|| known.next_if(|listed| listed.key <= stream.key));
         let spans = passed.filter(|listed| listed.key == stream.key).flat_map(|listed| listed.spans);
-        packer.add(&stream, spans.map(|span| (span.opening, span)).collect())?;
+        packer.add(&stream, spans.map(|span| (span.start_hash, span)).collect())?;
     }
     packer.flush()
 }
@@ -64,7 +64,8 @@ struct Packer<'a> {
 
 impl Packer<'_> {
     fn add(&mut self, stream: &StreamImage<'_>, known: BTreeMap<u32, Span>) -> io::Result<()> {
-        let mut listed = Listed { key: stream.key.clone(), outline: stream.outline(), spans: Vec::new() };
+        let mut listed =
+            ListedStream { key: stream.key.clone(), outline: stream.outline(), spans: Vec::new() };
         let mut cursor = Cursor { rest: stream.records().fuse(), ahead: VecDeque::new(), known };
         while let Some(span) = cursor.take_known().or_else(|| self.store(&cursor.take_new())) {
             listed.spans.push(span);
@@ -82,10 +83,10 @@ impl Packer<'_> {
         let start = self.data.len();
         records.iter().for_each(|record| record.write(&mut self.data, &mut self.scratch));
         Some(Span {
-            opening: opening(records.first()?),
+            start_hash: start_hash(records.first()?),
             fingerprint: fingerprint(records),
             records: records.len() as u32,
-            piece: PiecePlace::ENCLOSED,
+            piece: PieceLocation::ENCLOSED,
             start: start as u32,
             bytes: (self.data.len() - start) as u32,
         })
@@ -107,7 +108,7 @@ struct Cursor<'a, I> {
 
 impl<'a, I: Iterator<Item = StreamRecord<'a>>> Cursor<'a, I> {
     fn take_known(&mut self) -> Option<Span> {
-        let first = opening(self.peek(0)?);
+        let first = start_hash(self.peek(0)?);
         let span = *self.known.get(&first)?;
         let (count, mut bytes) = (span.records as usize, 0);
         for index in 0..count {
@@ -123,13 +124,14 @@ impl<'a, I: Iterator<Item = StreamRecord<'a>>> Cursor<'a, I> {
         Some(span)
     }
 
-    /// Takes the records up to the next place where a span should or may begin; none at the end of the stream.
+    /// Takes the records up to the next span boundary; none at the end of the stream.
     fn take_new(&mut self) -> Vec<StreamRecord<'a>> {
         let (mut count, mut bytes) = (0, 0);
         while let Some(record) = self.peek(count) {
             bytes += record.bytes;
-            let (is_boundary, opening) = (record.is_boundary, opening(record));
-            if count > 0 && (is_boundary || bytes > SPAN_BYTES_TARGET || self.known.contains_key(&opening)) {
+            let (is_boundary, start_hash) = (record.is_boundary, start_hash(record));
+            if count > 0 && (is_boundary || bytes > SPAN_BYTES_TARGET || self.known.contains_key(&start_hash))
+            {
                 break;
             }
             count += 1;
@@ -145,6 +147,6 @@ impl<'a, I: Iterator<Item = StreamRecord<'a>>> Cursor<'a, I> {
     }
 }
 
-fn opening(record: &StreamRecord<'_>) -> u32 {
+fn start_hash(record: &StreamRecord<'_>) -> u32 {
     record.fingerprint as u32
 }

@@ -1,11 +1,11 @@
-//! A line of progress on a terminal. Logs of timers and cron get none.
+//! A progress line, shown only on a terminal, so that it stays out of the logs of systemd timers and cron.
 
 use std::io::{IsTerminal, stderr};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use rivermark_inspect::words;
-use rivermark_output::write_remark;
+use rivermark_output::write_stderr;
 
 const SHOWN_EVERY: Duration = Duration::from_millis(100);
 const CLEAR_LINE: &str = "\r\x1b[K";
@@ -35,7 +35,7 @@ impl Progress {
                 .checked_div(self.total)
                 .map_or_else(String::new, |share| format!("{} %, ", share.min(99)));
             let rate = words::bytes((*done as f64 / self.started.elapsed().as_secs_f64()) as u64);
-            write_remark(format_args!(
+            write_stderr(format_args!(
                 "{CLEAR_LINE}{}: {share}{}, {rate}/s",
                 self.activity,
                 words::bytes(*done)
@@ -47,7 +47,7 @@ impl Progress {
 impl Drop for Progress {
     fn drop(&mut self) {
         if self.state.is_some() {
-            write_remark(format_args!("{CLEAR_LINE}"));
+            write_stderr(format_args!("{CLEAR_LINE}"));
         }
     }
 }

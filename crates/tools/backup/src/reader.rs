@@ -1,4 +1,4 @@
-//! Reads one file of a backup. Nothing leaves here before its checksum has been verified.
+//! Reads one file of a backup. No data is returned before its checksum has been verified.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Read};
@@ -12,7 +12,9 @@ use rivermark_cluster::Topology;
 use rivermark_types::UnixMillis;
 
 use crate::catalog::{Catalog, Summary, decode_listing, decoded};
-use crate::frame::{END_BYTES, Flaw, HEADER_BYTES, Header, Kind, PREAMBLE_BYTES, decompress, read_preamble};
+use crate::frame::{
+    END_BYTES, FileError, HEADER_BYTES, Header, Kind, PREAMBLE_BYTES, decompress, read_preamble,
+};
 
 pub(crate) struct BackupFile {
     pub name: String,
@@ -29,7 +31,7 @@ impl BackupFile {
         let (name, file) = if path == Path::new("-") {
             ensure!(
                 !io::stdin().is_terminal(),
-                "standard input is a terminal: pipe a backup into it, or name a file"
+                "standard input is a terminal: pipe a backup into it, or specify a file"
             );
             ("standard input".to_owned(), io::stdin().as_fd().try_clone_to_owned().map(File::from))
         } else {
@@ -42,17 +44,17 @@ impl BackupFile {
 
     pub fn of(name: String, file: File) -> anyhow::Result<Self> {
         let length = file.metadata()?.len();
-        let read = || -> Result<Self, Flaw> {
+        let read = || -> Result<Self, FileError> {
             let mut frames = Frames { file, length, id: 0 };
             frames.id = read_preamble(&frames.bytes(0, length.min(PREAMBLE_BYTES as u64) as usize)?)?;
-            let summary_offset = frames.summary_offset().ok_or_else(|| frames.first_flaw())?;
+            let summary_offset = frames.summary_offset().ok_or_else(|| frames.first_error())?;
             let (summary, listings_offset) = frames.unpack(summary_offset, Kind::Summary)?;
-            let summary: Summary = decoded(&summary).map_err(|error| Flaw::at(summary_offset, error))?;
+            let summary: Summary = decoded(&summary).map_err(|error| FileError::at(summary_offset, error))?;
             let topology =
-                Topology::decode(&summary.topology).map_err(|error| Flaw::at(summary_offset, error))?;
+                Topology::decode(&summary.topology).map_err(|error| FileError::at(summary_offset, error))?;
             Ok(Self { name: name.clone(), summary, topology, frames, summary_offset, listings_offset })
         };
-        read().map_err(|flaw| anyhow!("{name} {flaw}"))
+        read().map_err(|error| anyhow!("{name} {error}"))
     }
 
     pub fn id(&self) -> u64 {
@@ -72,8 +74,9 @@ impl BackupFile {
         let (mut catalog, mut offset) = (Catalog::default(), self.listings_offset);
         while offset < self.frames.length - END_BYTES as u64 {
             let (listing, next) =
-                self.frames.unpack(offset, Kind::Listing).map_err(|flaw| self.blame(&flaw))?;
-            let streams = decode_listing(&listing).map_err(|error| self.blame(&Flaw::at(offset, error)))?;
+                self.frames.unpack(offset, Kind::Listing).map_err(|error| self.file_error(&error))?;
+            let streams =
+                decode_listing(&listing).map_err(|error| self.file_error(&FileError::at(offset, error)))?;
             streams.into_iter().for_each(|listed| catalog.add(listed));
             offset = next;
         }
@@ -82,37 +85,40 @@ impl BackupFile {
 
     /// Returns the decompressed piece at an offset.
     pub fn piece(&self, offset: u64) -> anyhow::Result<Bytes> {
-        Ok(self.frames.unpack(offset, Kind::Piece).map_err(|flaw| self.blame(&flaw))?.0)
+        Ok(self.frames.unpack(offset, Kind::Piece).map_err(|error| self.file_error(&error))?.0)
     }
 
     /// Verifies the checksum of every frame, including those that no stream refers to.
     pub fn check_frames(&self, advance: impl Fn(u64)) -> anyhow::Result<()> {
-        self.frames.walk(advance).map_err(|flaw| self.blame(&flaw))
+        self.frames.scan(advance).map_err(|error| self.file_error(&error))
     }
 
     /// Reports a catalog that contradicts the pieces.
-    pub fn blame_catalog(&self, what: impl ToString) -> anyhow::Error {
-        self.blame(&Flaw::at(self.summary_offset, what))
+    pub fn catalog_error(&self, what: impl ToString) -> anyhow::Error {
+        self.file_error(&FileError::at(self.summary_offset, what))
     }
 
-    fn blame(&self, flaw: &Flaw) -> anyhow::Error {
-        anyhow!("{} {flaw}", self.name)
+    fn file_error(&self, error: &FileError) -> anyhow::Error {
+        anyhow!("{} {error}", self.name)
     }
 }
 
-/// Copies a pipe to a file without a name, because a backup is checked to its end before any of it is used.
+/// Copies a pipe to an anonymous file, because a backup is verified to its end before any of it is used.
 fn seekable(mut file: File) -> anyhow::Result<File> {
     if file.metadata()?.is_file() {
         return Ok(file);
     }
     let mut preamble = Vec::new();
     (&mut file).take(PREAMBLE_BYTES as u64).read_to_end(&mut preamble)?;
-    // The beginning of anything else is enough for the error.
+    // If this is not a backup, its first bytes are enough to report the error.
     let rest = file.take(if read_preamble(&preamble).is_ok() { u64::MAX } else { 0 });
     let copied = tempfile::tempfile()
         .and_then(|mut copy| io::copy(&mut Read::chain(&preamble[..], rest), &mut copy).map(|_| copy));
     copied.with_context(|| {
-        format!("cannot keep a copy in {} (TMPDIR names another folder)", std::env::temp_dir().display())
+        format!(
+            "cannot write a temporary copy in {} (set TMPDIR to use another directory)",
+            std::env::temp_dir().display()
+        )
     })
 }
 
@@ -123,21 +129,23 @@ struct Frames {
 }
 
 impl Frames {
-    fn bytes(&self, offset: u64, count: usize) -> Result<Vec<u8>, Flaw> {
+    fn bytes(&self, offset: u64, count: usize) -> Result<Vec<u8>, FileError> {
         if offset.saturating_add(count as u64) > self.length {
-            return Err(Flaw::CutOff(self.length));
+            return Err(FileError::Truncated(self.length));
         }
         let mut bytes = vec![0; count];
-        self.file.read_exact_at(&mut bytes, offset).map_err(|error| Flaw::Unreadable { offset, error })?;
+        self.file
+            .read_exact_at(&mut bytes, offset)
+            .map_err(|error| FileError::Unreadable { offset, error })?;
         Ok(bytes)
     }
 
     /// Returns the kind and the contents of a frame, and the offset of the next one.
-    fn frame(&self, offset: u64) -> Result<(Kind, Vec<u8>, u64), Flaw> {
+    fn frame(&self, offset: u64) -> Result<(Kind, Vec<u8>, u64), FileError> {
         let header = Header::decode(self.id, offset, &self.bytes(offset, HEADER_BYTES)?)?;
         let contents = self.bytes(offset + HEADER_BYTES as u64, header.length)?;
         if crc32c::crc32c(&contents) != header.checksum {
-            return Err(Flaw::at(
+            return Err(FileError::at(
                 offset,
                 format!("a frame of {} bytes does not match its checksum", header.length),
             ));
@@ -145,12 +153,12 @@ impl Frames {
         Ok((header.kind, contents, offset + (HEADER_BYTES + header.length) as u64))
     }
 
-    fn unpack(&self, offset: u64, expected: Kind) -> Result<(Bytes, u64), Flaw> {
+    fn unpack(&self, offset: u64, expected: Kind) -> Result<(Bytes, u64), FileError> {
         let (kind, contents, next) = self.frame(offset)?;
         if kind != expected {
-            return Err(Flaw::at(offset, "a frame is out of place"));
+            return Err(FileError::at(offset, "unexpected frame kind"));
         }
-        Ok((decompress(&contents).map_err(|error| Flaw::at(offset, error))?, next))
+        Ok((decompress(&contents).map_err(|error| FileError::at(offset, error))?, next))
     }
 
     fn summary_offset(&self) -> Option<u64> {
@@ -159,18 +167,20 @@ impl Frames {
     }
 
     /// Explains why the file does not end as it should.
-    fn first_flaw(&self) -> Flaw {
-        self.walk(|_| {}).err().unwrap_or_else(|| Flaw::at(self.length, "the last frame has the wrong size"))
+    fn first_error(&self) -> FileError {
+        self.scan(|_| {})
+            .err()
+            .unwrap_or_else(|| FileError::at(self.length, "the last frame has the wrong size"))
     }
 
-    fn walk(&self, advance: impl Fn(u64)) -> Result<(), Flaw> {
+    fn scan(&self, advance: impl Fn(u64)) -> Result<(), FileError> {
         let mut offset = PREAMBLE_BYTES as u64;
         loop {
             let (kind, _, next) = self.frame(offset)?;
             advance(next - offset);
             match kind {
                 Kind::End if next == self.length => return Ok(()),
-                Kind::End => return Err(Flaw::at(next, "other bytes follow the end of the backup")),
+                Kind::End => return Err(FileError::at(next, "unexpected data after the end of the backup")),
                 _ => offset = next,
             }
         }

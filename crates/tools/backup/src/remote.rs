@@ -1,4 +1,4 @@
-//! Calls the nodes of a cluster, and waits for those that are away.
+//! Calls the nodes of a cluster, and retries while they are unavailable.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use rivermark_cluster::{Command, Topology, versions};
 use rivermark_commands::command::Load;
-use rivermark_raft::Operator;
+use rivermark_raft::AdminClient;
 use rivermark_types::NodeId;
 use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
 use rivermark_wire::backup as wire;
@@ -21,30 +21,35 @@ use crate::catalog::encoded;
 
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Finds the cluster. It is not awaited if the command needs none.
-pub type Connecting<'a> = LocalBoxFuture<'a, anyhow::Result<Operator>>;
+/// Connects to the cluster. It is not awaited if the command needs no cluster.
+pub type ConnectFuture<'a> = LocalBoxFuture<'a, anyhow::Result<AdminClient>>;
 
-pub(crate) struct Remote {
-    pub operator: Operator,
+pub(crate) struct RemoteCluster {
+    pub operator: AdminClient,
     /// Has every change that was acknowledged before the command began.
     pub topology: Topology,
     wait_max: Duration,
     /// Counts failed calls, and so selects the node for the next one.
-    turn: AtomicUsize,
+    failed_calls: AtomicUsize,
 }
 
-impl Remote {
-    pub async fn connect(connecting: Connecting<'_>, arguments: &ClusterArguments) -> anyhow::Result<Self> {
+impl RemoteCluster {
+    pub async fn connect(
+        connecting: ConnectFuture<'_>,
+        arguments: &ClusterArguments,
+    ) -> anyhow::Result<Self> {
         let operator = connecting.await?;
         operator.topology().await?;
         let wait_max = Duration::from_secs(arguments.wait_seconds);
-        let mut patience = Patience { wait_max, since: Some(Instant::now()) };
+        let mut retry_timeout = RetryTimeout { wait_max, since: Some(Instant::now()) };
         loop {
             match operator.current_topology().await {
-                Ok(topology) => return Ok(Self { operator, topology, wait_max, turn: AtomicUsize::new(0) }),
+                Ok(topology) => {
+                    return Ok(Self { operator, topology, wait_max, failed_calls: AtomicUsize::new(0) });
+                }
                 Err(error) => {
-                    patience
-                        .pause(&Status::unavailable(format!("the cluster's metadata has no leader: {error}")))
+                    retry_timeout
+                        .pause(&Status::unavailable(format!("the metadata shard has no leader: {error}")))
                         .await?
                 }
             }
@@ -55,8 +60,8 @@ impl Remote {
         self.topology.cluster_id().unwrap_or_default().to_be_bytes().to_vec().into()
     }
 
-    pub fn patience(&self) -> Patience {
-        Patience { wait_max: self.wait_max, since: None }
+    pub fn retry_timeout(&self) -> RetryTimeout {
+        RetryTimeout { wait_max: self.wait_max, since: None }
     }
 
     /// Calls one node, and names it in the error.
@@ -70,28 +75,28 @@ impl Remote {
             .channel(node)
             .ok_or_else(|| Status::unavailable(format!("node {node} has no address")))?;
         let client = BackupClient::new(channel).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
-        call(client).await.map(Response::into_inner).map_err(|status| of_node(node, &status))
+        call(client).await.map(Response::into_inner).map_err(|status| node_error(node, &status))
     }
 
     async fn call_any<T>(
         &self,
         call: impl AsyncFn(BackupClient<Channel>) -> Result<Response<T>, Status>,
     ) -> anyhow::Result<T> {
-        let (nodes, mut patience) = (self.topology.nodes(), self.patience());
+        let (nodes, mut retry_timeout) = (self.topology.nodes(), self.retry_timeout());
         loop {
             let node = nodes
                 .keys()
-                .nth(self.turn.load(Ordering::Relaxed) % nodes.len())
+                .nth(self.failed_calls.load(Ordering::Relaxed) % nodes.len())
                 .expect("a cluster has nodes");
             match self.call(*node, &call).await {
-                Ok(answer) => return Ok(answer),
-                Err(status) => patience.pause(&status).await?,
+                Ok(response) => return Ok(response),
+                Err(status) => retry_timeout.pause(&status).await?,
             }
-            self.turn.fetch_add(1, Ordering::Relaxed);
+            self.failed_calls.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// Makes sure that all nodes know the commands of backups and restores.
+    /// Makes sure that all nodes support the backup and restore commands.
     pub async fn enable(&self) -> anyhow::Result<()> {
         if self.topology.version() < versions::BACKUPS {
             self.call_any(async |mut node| {
@@ -119,7 +124,7 @@ impl Remote {
         let held = self.call_any(async |mut node| node.load(request.clone()).await).await?.held;
         anyhow::ensure!(
             held.len() == loads.len(),
-            "a node answered {} of {} commands",
+            "a node returned results for {} of {} restore commands",
             held.len(),
             loads.len()
         );
@@ -127,37 +132,37 @@ impl Remote {
     }
 }
 
-pub(crate) fn of_node(node: NodeId, status: &Status) -> Status {
+pub(crate) fn node_error(node: NodeId, status: &Status) -> Status {
     match status.code() {
         Code::Unimplemented => {
             Status::failed_precondition(format!("node {node} runs an earlier release: upgrade it"))
         }
-        // Only errors of the connection have a source.
+        // Only transport errors have a source.
         _ if std::error::Error::source(status).is_some() => {
-            Status::aborted(format!("node {node} does not answer"))
+            Status::aborted(format!("node {node} is not responding"))
         }
         code => Status::new(code, status.message()),
     }
 }
 
-/// Whether trying again cannot help.
-pub(crate) fn is_final(status: &Status) -> bool {
+/// Whether retrying cannot help.
+pub(crate) fn is_permanent(status: &Status) -> bool {
     matches!(
         status.code(),
         Code::InvalidArgument | Code::FailedPrecondition | Code::ResourceExhausted | Code::OutOfRange
     )
 }
 
-/// Bounds how long failures may follow each other.
-pub(crate) struct Patience {
+/// Limits how long consecutive failures are retried.
+pub(crate) struct RetryTimeout {
     wait_max: Duration,
     since: Option<Instant>,
 }
 
-impl Patience {
-    /// Returns when it is time to try again.
+impl RetryTimeout {
+    /// Waits until the next attempt is due.
     pub async fn pause(&mut self, failure: &Status) -> anyhow::Result<()> {
-        if is_final(failure) {
+        if is_permanent(failure) {
             bail!("{}", failure.message());
         }
         if self.since.get_or_insert_with(Instant::now).elapsed() >= self.wait_max {

@@ -1,19 +1,19 @@
-//! Says what a backup holds.
+//! Describes the contents of a backup.
 
 use rivermark_cluster::{ClusterSettings, Setting, Topology};
 use rivermark_commands::command::StreamTotals;
 use rivermark_inspect::words;
-use rivermark_output::{printable, remark};
+use rivermark_output::{printable, say_err};
 use rivermark_types::StreamKey;
 
-use crate::catalog::Listed;
+use crate::catalog::ListedStream;
 
 pub(crate) fn counted(count: u64, one: &str, many: &str) -> String {
     format!("{} {}", words::count(count), if count == 1 { one } else { many })
 }
 
 /// `2 streams with 1,200 entries, 1 group, 3 consumers and 40 pending entries`.
-pub(crate) fn totals<'a>(streams: impl Iterator<Item = &'a Listed> + Clone) -> String {
+pub(crate) fn totals<'a>(streams: impl Iterator<Item = &'a ListedStream> + Clone) -> String {
     let sum = |part: fn(&StreamTotals) -> u64| {
         streams.clone().map(|listed| part(&listed.outline.totals)).fold(0, u64::saturating_add)
     };
@@ -49,10 +49,11 @@ pub(crate) fn stream_name(key: &StreamKey) -> String {
 pub(crate) fn warn_of_missing(shards: &[u32]) {
     for shard in shards {
         match shard {
-            0 => remark!(
-                "the backup is partial: it lacks users and settings, and any shard that none of its folders had"
+            0 => say_err!(
+                "the backup is partial: it lacks users and settings, and any shard that was in none of the data \
+                 directories"
             ),
-            _ => remark!("the backup is partial: it lacks the streams of shard {shard}"),
+            _ => say_err!("the backup is partial: it lacks the streams of shard {shard}"),
         }
     }
 }
@@ -60,7 +61,7 @@ pub(crate) fn warn_of_missing(shards: &[u32]) {
 /// `topology` is the one that the backup has saved.
 pub(crate) fn warn_of_unfinished_restore(topology: &Topology) {
     if !topology.unfinished_restores().is_empty() {
-        remark!(
+        say_err!(
             "the backup is partial: a restore into its cluster was unfinished, so streams may be missing or incomplete"
         );
     }

@@ -1,7 +1,8 @@
 //! `rivermark restore`.
 //!
-//! The files are checked before the cluster is touched. The cluster notes which restores are unfinished, and each stream shows how
-//! far it has come, so the same command continues from any machine. `existing.rs` decides about streams that are already there.
+//! The files are checked before the cluster is touched. The cluster records which restores are unfinished, and each
+//! stream shows its own progress, so the same command resumes from any machine. `existing.rs` handles streams that
+//! already exist.
 
 pub(crate) mod existing;
 pub(crate) mod loader;
@@ -16,30 +17,31 @@ use futures_util::future::LocalBoxFuture;
 use rivermark_cluster::command::SetUser;
 use rivermark_cluster::{Command, Setting, Topology};
 use rivermark_inspect::words;
-use rivermark_output::{remark, say};
+use rivermark_output::{say, say_err};
 use rivermark_types::StreamKey;
 use rivermark_types::glob::glob_matches;
 
 use crate::arguments::RestoreArguments;
-use crate::catalog::{Catalog, Listed, encoded};
+use crate::catalog::{Catalog, ListedStream, encoded};
 use crate::chain::Chain;
 use crate::loads::Target;
-use crate::remote::{Connecting, Remote};
+use crate::remote::{ConnectFuture, RemoteCluster};
 use crate::report::{
     counted, stream_name, totals, users_and_settings, warn_of_missing, warn_of_unfinished_restore,
 };
 use crate::restore::existing::{Mode, first_existing};
 use crate::restore::loader::{Loader, find_progress};
 
-const UNFINISHED: &str = "the restore is unfinished, and the same command continues it";
+const UNFINISHED: &str = "the restore is unfinished; run the same command again to resume it";
 /// How many of the skipped streams are named.
 const SKIPPED_NAMES_MAX: usize = 20;
 
 /// # Errors
-/// A file is not intact, the cluster holds data in the way, the restore broke off, or it skipped streams without `--skip-existing`.
+/// A file is not intact, the cluster holds conflicting data, the restore was interrupted, or it skipped streams without
+/// `--skip-existing`.
 pub fn restore<'a>(
     arguments: &'a RestoreArguments,
-    connecting: Connecting<'a>,
+    connecting: ConnectFuture<'a>,
 ) -> LocalBoxFuture<'a, anyhow::Result<()>> {
     if arguments.abandon {
         Box::pin(abandon(arguments, connecting))
@@ -48,32 +50,35 @@ pub fn restore<'a>(
     }
 }
 
-async fn run(arguments: &RestoreArguments, connecting: Connecting<'_>) -> anyhow::Result<()> {
+async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> anyhow::Result<()> {
     let started = Instant::now();
     let chain = Chain::open(&arguments.files)?;
     let latest = chain.latest();
     if let Some(missing) = chain.missing() {
-        bail!("{} is incremental and builds on {missing}: name that file too", latest.name);
+        bail!("{} is incremental and builds on {missing}: specify that file too", latest.name);
     }
-    let (catalog, choice) = (latest.catalog()?, Choice::of(arguments));
-    let mut targets = choice.targets(&catalog)?;
+    let (catalog, selection) = (latest.catalog()?, Selection::of(arguments));
+    let mut targets = selection.targets(&catalog)?;
     chain.check(targets.iter().map(|target| target.listed))?;
-    let remote = Remote::connect(connecting, &arguments.cluster).await?;
-    let choice_id = choice.id(latest.id());
-    let is_unfinished = |mode: &Mode| remote.topology.is_restoring(mode.restore_id(choice_id));
+    let remote = RemoteCluster::connect(connecting, &arguments.cluster).await?;
+    let selection_id = selection.id(latest.id());
+    let is_unfinished = |mode: &Mode| remote.topology.is_restoring(mode.restore_id(selection_id));
     let interrupted = [Mode::Exclusive, Mode::SkipExisting].into_iter().find(is_unfinished);
     let mode = match interrupted {
-        Some(Mode::SkipExisting) if !choice.skip_existing && choice.includes_metadata(Mode::Exclusive) => {
+        Some(Mode::SkipExisting)
+            if !selection.skip_existing && selection.includes_metadata(Mode::Exclusive) =>
+        {
             bail!(
-                "the interrupted restore of this backup was begun with --skip-existing, which leaves out users and settings: add \
-             that flag to continue it, or end it with `rivermark restore --abandon` and restore into an empty cluster"
+                "the interrupted restore of this backup was started with --skip-existing, which leaves out users and \
+                 settings: add that flag to resume it, or end it with `rivermark restore --abandon` and restore into \
+                 an empty cluster"
             )
         }
         Some(mode) => {
             say!("continuing an interrupted restore");
             mode
         }
-        None => begin(&remote, &choice, &chain, &targets).await?,
+        None => begin(&remote, &selection, &chain, &targets).await?,
     };
     let mut loader = Loader::new(&remote, &chain, mode);
     match mode {
@@ -84,8 +89,8 @@ async fn run(arguments: &RestoreArguments, connecting: Connecting<'_>) -> anyhow
         Mode::Exclusive => {}
     }
     loader.load(&targets).await.context(UNFINISHED)?;
-    remote.propose(&Command::EndRestore(mode.restore_id(choice_id))).await.context(UNFINISHED)?;
-    let metadata = if choice.includes_metadata(mode) {
+    remote.propose(&Command::EndRestore(mode.restore_id(selection_id))).await.context(UNFINISHED)?;
+    let metadata = if selection.includes_metadata(mode) {
         users_and_settings(&latest.topology)
     } else {
         "no users or settings".to_owned()
@@ -101,21 +106,21 @@ async fn run(arguments: &RestoreArguments, connecting: Connecting<'_>) -> anyhow
     warn_of_missing(&latest.summary.missing_shards);
     warn_of_unfinished_restore(&latest.topology);
     ensure!(
-        choice.skip_existing || loader.skipped.is_empty(),
+        selection.skip_existing || loader.skipped.is_empty(),
         "only the missing streams were restored, because the others exist and may differ from the backup. Add \
          --skip-existing if that is intended; otherwise delete or rename them, and run the command again"
     );
     Ok(())
 }
 
-async fn abandon(arguments: &RestoreArguments, connecting: Connecting<'_>) -> anyhow::Result<()> {
-    let remote = Remote::connect(connecting, &arguments.cluster).await?;
+async fn abandon(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> anyhow::Result<()> {
+    let remote = RemoteCluster::connect(connecting, &arguments.cluster).await?;
     let unfinished = remote.topology.unfinished_restores();
     for id in unfinished {
         remote.propose(&Command::EndRestore(*id)).await?;
     }
     if unfinished.is_empty() {
-        say!("no restore is unfinished");
+        say!("there are no unfinished restores");
     } else {
         say!(
             "abandoned all unfinished restores. Their streams remain and may be incomplete: compare them with `rivermark \
@@ -126,13 +131,13 @@ async fn abandon(arguments: &RestoreArguments, connecting: Connecting<'_>) -> an
 }
 
 /// Which streams are restored, and under which names.
-struct Choice {
+struct Selection {
     prefix: Option<Bytes>,
     patterns: Vec<Bytes>,
     skip_existing: bool,
 }
 
-impl Choice {
+impl Selection {
     fn of(arguments: &RestoreArguments) -> Self {
         let bytes = |text: &std::ffi::OsString| Bytes::copy_from_slice(text.as_bytes());
         let mut patterns: Vec<Bytes> = arguments.patterns.iter().map(bytes).collect();
@@ -144,7 +149,7 @@ impl Choice {
         mode == Mode::Exclusive && self.prefix.is_none() && self.patterns.is_empty()
     }
 
-    /// The same whenever this choice is made from this backup.
+    /// Deterministic for the same selection from the same backup.
     fn id(&self, backup: u64) -> u64 {
         backup
             ^ u64::from(crc32c::crc32c_append(
@@ -154,16 +159,16 @@ impl Choice {
     }
 
     fn targets<'a>(&self, catalog: &'a Catalog) -> anyhow::Result<Vec<Target<'a>>> {
-        let matches = |pattern: &Bytes, listed: &Listed| glob_matches(pattern, listed.key.name());
-        if let Some(idle) =
+        let matches = |pattern: &Bytes, listed: &ListedStream| glob_matches(pattern, listed.key.name());
+        if let Some(unmatched) =
             self.patterns.iter().find(|pattern| !catalog.streams().any(|listed| matches(pattern, listed)))
         {
             bail!(
                 "no stream in the backup matches '{}': `rivermark backup --verify` lists them",
-                rivermark_output::printable(idle)
+                rivermark_output::printable(unmatched)
             );
         }
-        let is_chosen = |listed: &&Listed| {
+        let is_chosen = |listed: &&ListedStream| {
             self.patterns.is_empty() || self.patterns.iter().any(|pattern| matches(pattern, listed))
         };
         let prefix = self.prefix.as_deref().unwrap_or_default();
@@ -173,30 +178,31 @@ impl Choice {
 
 /// Records a new restore in the cluster, unless existing streams are a reason to refuse it.
 async fn begin(
-    remote: &Remote,
-    choice: &Choice,
+    remote: &RemoteCluster,
+    selection: &Selection,
     chain: &Chain,
     targets: &[Target<'_>],
 ) -> anyhow::Result<Mode> {
-    let conflict = if choice.skip_existing { None } else { find_conflict(remote, choice, targets).await? };
-    let mode = Mode::choose(choice.skip_existing, choice.prefix.as_deref(), conflict.is_some())
+    let conflict =
+        if selection.skip_existing { None } else { find_conflict(remote, selection, targets).await? };
+    let mode = Mode::choose(selection.skip_existing, selection.prefix.as_deref(), conflict.is_some())
         .with_context(|| conflict.unwrap_or_default())?;
     remote.enable().await?;
     // Users come first, so that the streams are never open to more people than they were.
-    if choice.includes_metadata(mode) {
+    if selection.includes_metadata(mode) {
         restore_metadata(remote, &chain.latest().topology).await?;
     }
-    remote.propose(&Command::BeginRestore(mode.restore_id(choice.id(chain.latest().id())))).await?;
+    remote.propose(&Command::BeginRestore(mode.restore_id(selection.id(chain.latest().id())))).await?;
     Ok(mode)
 }
 
-/// Returns the message of a refusal, if the cluster has streams that are in the way.
+/// Returns the error message if the cluster has conflicting streams.
 async fn find_conflict(
-    remote: &Remote,
-    choice: &Choice,
+    remote: &RemoteCluster,
+    selection: &Selection,
     targets: &[Target<'_>],
 ) -> anyhow::Result<Option<String>> {
-    if choice.prefix.is_none() {
+    if selection.prefix.is_none() {
         let count = remote.count(Vec::new()).await?;
         return Ok((count > 0).then(|| {
             format!(
@@ -215,7 +221,7 @@ async fn find_conflict(
     }))
 }
 
-async fn restore_metadata(remote: &Remote, saved: &Topology) -> anyhow::Result<()> {
+async fn restore_metadata(remote: &RemoteCluster, saved: &Topology) -> anyhow::Result<()> {
     // A partial backup may lack the metadata.
     if saved.cluster_id().is_none() {
         return Ok(());
@@ -232,7 +238,7 @@ async fn restore_metadata(remote: &Remote, saved: &Topology) -> anyhow::Result<(
         settings.partition(|(setting, _)| setting.version() <= remote.topology.version());
     for (setting, value) in newer.into_iter().filter(|(setting, value)| *value != setting.spec().default) {
         let (name, value) = (setting.spec().name, setting.render(value));
-        remark!(
+        say_err!(
             "The cluster has not completed its upgrade. Once it has, restore one more setting: CONFIG SET {name} {value}"
         );
     }
@@ -263,7 +269,7 @@ fn report_skipped(skipped: &BTreeSet<StreamKey>, was_interrupted: bool) {
 
 fn report(targets: &[Target<'_>], metadata: &str) {
     let now_ms = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
-    let has_expired = |listed: &&Listed| {
+    let has_expired = |listed: &&ListedStream| {
         listed.outline.deadline.is_some_and(|deadline| u128::from(deadline.get()) <= now_ms)
     };
     let (expired, restored): (Vec<_>, Vec<_>) =

@@ -1,4 +1,4 @@
-//! A node's side of backups and restores. It is served on the port for nodes, whose listener has authenticated the caller.
+//! A node's side of backups and restores. It is served on the RPC port, whose listener has authenticated the caller.
 
 use std::sync::Arc;
 
@@ -17,9 +17,9 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::access::ShardAccess;
 use crate::catalog::decoded;
-use crate::export::{Export, Exported};
+use crate::export::{Export, ExportResult};
 
-/// An entry of the greatest size, with room for what a load says about its stream.
+/// An entry of the maximum size, plus space for the stream metadata in a load.
 const LOAD_BYTES_MAX: usize = COMMAND_BYTES_MAX + BATCH_BYTES_TARGET / 2;
 const PIECES_AHEAD: usize = 2;
 
@@ -49,12 +49,14 @@ impl Service {
 
 #[tonic::async_trait]
 impl Backup for Service {
-    type ExportStream = ReceiverStream<Exported>;
+    type ExportStream = ReceiverStream<ExportResult>;
 
     async fn export(&self, request: Request<Streaming<wire::ExportRequest>>) -> Reply<Self::ExportStream> {
         let mut requests = request.into_inner();
-        let first =
-            requests.message().await?.ok_or_else(|| Status::invalid_argument("the shard is missing"))?;
+        let first = requests
+            .message()
+            .await?
+            .ok_or_else(|| Status::invalid_argument("the export request does not specify a shard"))?;
         self.check_cluster(&first.cluster)?;
         let shard = ShardId::new(first.shard);
         let leaderless = || Status::unavailable(self.raft.why_leaderless(shard));
@@ -120,14 +122,14 @@ impl Backup for Service {
 fn held(outcome: &Outcome) -> Result<i64, Status> {
     match outcome {
         Outcome::Integer(held) => Ok(*held),
-        // The caller has checked the records, so they can only be at odds with what a client did to the stream.
+        // The caller has checked the records, so they can only conflict with a client's change to the stream.
         Outcome::Rejected(Rejection::KeyExists | Rejection::PayloadInvalid) => Ok(-1),
         Outcome::Rejected(Rejection::OutOfMemory) => {
             Err(Status::resource_exhausted("a node has reached `maxmemory`: raise it"))
         }
-        Outcome::Rejected(Rejection::MemoryShort) => {
-            Err(Status::resource_exhausted("a node's machine or container is short of memory: give it more"))
-        }
+        Outcome::Rejected(Rejection::MemoryShort) => Err(Status::resource_exhausted(
+            "a node's machine or container is low on memory: give it more memory",
+        )),
         other => Err(unexpected(other)),
     }
 }
@@ -137,5 +139,5 @@ fn invalid(reason: impl ToString) -> Status {
 }
 
 fn unexpected(outcome: &Outcome) -> Status {
-    Status::failed_precondition(format!("a shard answered {outcome:?}"))
+    Status::failed_precondition(format!("unexpected response from a shard: {outcome:?}"))
 }

@@ -23,7 +23,7 @@ use crate::chain::Chain;
 use crate::loads::{LOAD_BYTES_TARGET, Target};
 use crate::packing::cut;
 use crate::reader::BackupFile;
-use crate::writer::{Origin, Writer};
+use crate::writer::{BackupSource, Writer};
 
 const NOW: UnixMillis = UnixMillis::new(100);
 
@@ -60,7 +60,7 @@ fn xadd(stream: usize, value: &[u8]) -> Command {
 
 fn finished(mut writer: Writer<Vec<u8>>) -> Vec<u8> {
     writer
-        .finish(&Origin { moment: NOW, topology: Topology::default(), missing_shards: Vec::new() })
+        .finish(&BackupSource { moment: NOW, topology: Topology::default(), missing_shards: Vec::new() })
         .expect("in memory");
     writer.out
 }

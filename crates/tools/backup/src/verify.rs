@@ -6,7 +6,7 @@ use rivermark_inspect::words;
 use rivermark_output::{printable, say};
 use rivermark_stream::backup::Outline;
 
-use crate::catalog::Listed;
+use crate::catalog::ListedStream;
 use crate::chain::Chain;
 use crate::report::{stream_name, totals, users_and_settings, warn_of_missing, warn_of_unfinished_restore};
 
@@ -33,7 +33,7 @@ pub(crate) fn verify(paths: &[PathBuf]) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn list(mut streams: Vec<&Listed>) {
+fn list(mut streams: Vec<&ListedStream>) {
     streams.sort_by_key(|listed| (listed.key.database(), listed.key.name()));
     say!("{:>13} {:>7} {:>9} {:>9}  {:19}  stream", "entries", "groups", "pending", "size", "expires (UTC)");
     for listed in streams {

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use rivermark_cluster::Topology;
 use rivermark_types::UnixMillis;
 
-use crate::catalog::{Catalog, PiecePlace, Summary, decode_listing, encoded, listings};
+use crate::catalog::{Catalog, PieceLocation, Summary, decode_listing, encoded, listings};
 use crate::frame::{Compressor, Header, Kind, PREAMBLE_BYTES, preamble};
 use crate::packing::Piece;
 
@@ -18,8 +18,8 @@ pub(crate) struct Writer<W> {
     offset: u64,
 }
 
-/// Where the streams of a backup came from.
-pub(crate) struct Origin {
+/// The cluster state that the streams of a backup were read from.
+pub(crate) struct BackupSource {
     pub moment: UnixMillis,
     pub topology: Topology,
     pub missing_shards: Vec<u32>,
@@ -34,7 +34,7 @@ impl<W: Write> Writer<W> {
 
     /// Returns how many bytes of records the piece lists.
     pub fn add(&mut self, piece: &Piece) -> io::Result<u64> {
-        let place = PiecePlace { file: self.earlier.len() as u32, offset: self.offset };
+        let place = PieceLocation { file: self.earlier.len() as u32, offset: self.offset };
         if !piece.data.is_empty() {
             self.write(Kind::Piece, &piece.data)?;
         }
@@ -44,7 +44,7 @@ impl<W: Write> Writer<W> {
             listed
                 .spans
                 .iter_mut()
-                .filter(|span| span.piece == PiecePlace::ENCLOSED)
+                .filter(|span| span.piece == PieceLocation::ENCLOSED)
                 .for_each(|span| span.piece = place);
             bytes += listed.bytes();
             self.catalog.add(listed);
@@ -53,12 +53,12 @@ impl<W: Write> Writer<W> {
     }
 
     /// Returns the size of the file.
-    pub fn finish(&mut self, origin: &Origin) -> io::Result<u64> {
+    pub fn finish(&mut self, source: &BackupSource) -> io::Result<u64> {
         let summary = Summary {
             earlier: self.earlier.clone(),
-            moment: origin.moment,
-            topology: origin.topology.encode(),
-            missing_shards: origin.missing_shards.clone(),
+            moment: source.moment,
+            topology: source.topology.encode(),
+            missing_shards: source.missing_shards.clone(),
         };
         let (summary_offset, mut compressor) = (self.offset, Compressor::new()?);
         self.write(Kind::Summary, &compressor.compress(&encoded(&summary))?)?;

@@ -1,4 +1,4 @@
-//! What to measure, and on which servers.
+//! The command line of `rivermark bench`: workloads and target servers.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -26,10 +26,10 @@ pub struct BenchArguments {
     /// Connections x commands in flight on each.
     #[arg(long = "shape", default_values = ["1x1", "50x1", "50x32"])]
     pub shapes: Vec<Shape>,
-    /// Seconds that each measurement counts.
+    /// Duration of each measurement, in seconds.
     #[arg(long, default_value_t = 5)]
     pub seconds: u64,
-    /// Seconds of load before each measurement that do not count.
+    /// Seconds of unmeasured load before each measurement.
     #[arg(long, default_value_t = 1)]
     pub warm_up_seconds: u64,
     /// Measurements of each target and shape; the median is compared.
@@ -67,7 +67,7 @@ pub struct BenchArguments {
 }
 
 impl BenchArguments {
-    /// How long one measurement counts.
+    /// The duration of one measurement.
     pub fn measured(&self) -> Duration {
         Duration::from_secs(self.seconds.max(1))
     }
@@ -101,7 +101,7 @@ pub enum Workload {
 }
 
 impl Workload {
-    /// What its figures mean.
+    /// Explains the reported numbers.
     pub fn meaning(self) -> &'static str {
         match self {
             Self::Write => "XADD; latency from sending a pipeline to its last reply",
@@ -157,8 +157,9 @@ impl FromStr for Target {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let (name, place) =
-            text.split_once('=').context("a target is name=host:port[,host:port][?wait=REPLICAS]")?;
+        let (name, place) = text
+            .split_once('=')
+            .context("expected a target of the form name=host:port[,host:port][?wait=REPLICAS]")?;
         let (place, option) = place.split_once('?').unwrap_or((place, ""));
         let (protocol, addresses) = match place.split_once("://") {
             Some(("nats", addresses)) => (Protocol::JetStream, addresses),
@@ -168,7 +169,7 @@ impl FromStr for Target {
         };
         let addresses: Vec<String> = addresses.split(',').map(str::to_owned).collect();
         if addresses.iter().any(|address| !address.contains(':')) {
-            bail!("a target's address is host:port");
+            bail!("a target's address must be host:port");
         }
         let mut target = Self { name: name.to_owned(), protocol, addresses, wait_replicas: 0, replicas: 1 };
         match (protocol, option.split_once('=')) {
@@ -198,10 +199,10 @@ impl FromStr for Shape {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let (connections, pipeline) =
-            text.split_once('x').context("a shape is CONNECTIONSxPIPELINE, as 50x32")?;
+            text.split_once('x').context("a shape must be CONNECTIONSxPIPELINE, such as 50x32")?;
         let shape = Self { connections: connections.parse()?, pipeline: pipeline.parse()? };
         if shape.connections == 0 || shape.pipeline == 0 {
-            bail!("a shape has at least one connection and one command");
+            bail!("a shape needs at least one connection and one command");
         }
         Ok(shape)
     }

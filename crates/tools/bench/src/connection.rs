@@ -9,10 +9,10 @@ use crate::reply::{Front, front};
 
 const BUFFER_BYTES: usize = 64 * 1024;
 
-/// A connection, with the bytes that have arrived and were not read yet.
+/// A connection, with a buffer of received bytes that have not been parsed yet.
 pub struct Connection {
     socket: TcpStream,
-    arrived: BytesMut,
+    buffer: BytesMut,
 }
 
 impl Connection {
@@ -21,7 +21,7 @@ impl Connection {
         let socket =
             rivermark_dial::connect(address).await.with_context(|| format!("connecting to {address}"))?;
         socket.set_nodelay(true)?;
-        Ok(Self { socket, arrived: BytesMut::with_capacity(BUFFER_BYTES) })
+        Ok(Self { socket, buffer: BytesMut::with_capacity(BUFFER_BYTES) })
     }
 
     pub async fn send(&mut self, commands: &[u8]) -> Result<()> {
@@ -33,7 +33,7 @@ impl Connection {
         let mut errors = 0;
         for _ in 0..replies {
             let (length, is_error) = self.front().await?;
-            self.arrived.advance(length);
+            self.buffer.advance(length);
             errors += u64::from(is_error);
         }
         Ok(errors)
@@ -43,21 +43,21 @@ impl Connection {
     ///
     /// # Errors
     /// If the reply is an error, or the connection breaks.
-    pub async fn ask(&mut self, words: &[&str]) -> Result<Bytes> {
+    pub async fn call(&mut self, words: &[&str]) -> Result<Bytes> {
         self.send(&command(words)).await?;
         let (length, is_error) = self.front().await?;
-        let reply = self.arrived.split_to(length).freeze();
+        let reply = self.buffer.split_to(length).freeze();
         ensure!(!is_error, "{}: {}", words[0], reply.escape_ascii());
         Ok(reply)
     }
 
     async fn front(&mut self) -> Result<(usize, bool)> {
         loop {
-            match front(&self.arrived) {
+            match front(&self.buffer) {
                 Front::Reply(length) => return Ok((length, false)),
                 Front::Error(length) => return Ok((length, true)),
                 Front::Incomplete => {
-                    if self.socket.read_buf(&mut self.arrived).await? == 0 {
+                    if self.socket.read_buf(&mut self.buffer).await? == 0 {
                         bail!("the server closed the connection");
                     }
                 }

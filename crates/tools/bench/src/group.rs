@@ -23,13 +23,13 @@ const BLOCK_MS: &str = "100";
 /// Writers pause while this many entries, in all streams together, are written and not acked.
 const BACKLOG_MAX: u64 = 20_000;
 const PAUSE: Duration = Duration::from_millis(1);
-/// The digits of a stamp, with which every value begins.
-const STAMP_BYTES: usize = 12;
+/// The digits of the timestamp with which every value begins.
+const TIMESTAMP_BYTES: usize = 12;
 
-/// What writers and workers of one measurement share.
+/// State shared by the writers and workers of one measurement.
 struct Shared {
     window: Window,
-    /// Stamps count from this time.
+    /// Timestamps are relative to this time.
     epoch: Instant,
     written: AtomicU64,
     acked: AtomicU64,
@@ -50,13 +50,13 @@ pub async fn measure(target: &Target, shape: Shape, arguments: &BenchArguments) 
         let key = placement.key(number, 0).to_owned();
         let writer = Writer {
             key: key.clone(),
-            filler: "x".repeat(arguments.payload_bytes.saturating_sub(STAMP_BYTES)),
+            filler: "x".repeat(arguments.payload_bytes.saturating_sub(TIMESTAMP_BYTES)),
             maxlen: arguments.maxlen.to_string(),
             pipeline: shape.pipeline,
             wait: target.wait(),
         };
-        let (address, of_writer) = (target.address(number).to_owned(), Arc::clone(&shared));
-        tasks.spawn(async move { writer.run(&address, &of_writer).await });
+        let (address, writer_shared) = (target.address(number).to_owned(), Arc::clone(&shared));
+        tasks.spawn(async move { writer.run(&address, &writer_shared).await });
         let (target, shared) = (target.clone(), Arc::clone(&shared));
         tasks.spawn(async move { work(number, &key, &target, &shared).await });
     }
@@ -74,7 +74,7 @@ struct Writer {
 impl Writer {
     async fn run(&self, address: &str, shared: &Shared) -> Result<Part> {
         let mut connection = Connection::open(address).await?;
-        let mut found = Part::default();
+        let mut part = Part::default();
         while !shared.window.is_over() {
             let backlog =
                 shared.written.load(Ordering::Relaxed).saturating_sub(shared.acked.load(Ordering::Relaxed));
@@ -82,26 +82,26 @@ impl Writer {
                 tokio::time::sleep(PAUSE).await;
                 continue;
             }
-            let value = format!("{:0STAMP_BYTES$}{}", shared.epoch.elapsed().as_micros(), self.filler);
+            let value = format!("{:0TIMESTAMP_BYTES$}{}", shared.epoch.elapsed().as_micros(), self.filler);
             let entry = command(&["XADD", &self.key, "MAXLEN", "~", &self.maxlen, "*", "f", &value]);
             let mut pipeline = entry.repeat(self.pipeline);
             pipeline.extend(&self.wait);
             connection.send(&pipeline).await?;
-            found.errors += connection.skip(self.pipeline + usize::from(!self.wait.is_empty())).await?;
+            part.errors += connection.skip(self.pipeline + usize::from(!self.wait.is_empty())).await?;
             shared.written.fetch_add(self.pipeline as u64, Ordering::Relaxed);
         }
-        Ok(found)
+        Ok(part)
     }
 }
 
 async fn work(number: usize, key: &str, target: &Target, shared: &Shared) -> Result<Part> {
     let mut connection = Connection::open(target.address(number)).await?;
-    let mut found = Part::default();
+    let mut part = Part::default();
     let (consumer, wait) = (number.to_string(), target.wait());
     let read =
         ["XREADGROUP", "GROUP", GROUP, &consumer, "COUNT", COUNT, "BLOCK", BLOCK_MS, "STREAMS", key, ">"];
     while !shared.window.is_over() {
-        let reply = connection.ask(&read).await?;
+        let reply = connection.call(&read).await?;
         let delivered_us = shared.epoch.elapsed().as_micros() as u64;
         // The key, then the id, the field and the value of each entry.
         let strings_read = strings(&reply);
@@ -110,25 +110,27 @@ async fn work(number: usize, key: &str, target: &Target, shared: &Shared) -> Res
             continue;
         }
         let mut ack = vec!["XACK", key, GROUP];
-        let mut stamps = Vec::new();
+        let mut timestamps = Vec::new();
         for entry in entries.chunks_exact(3) {
             ack.push(std::str::from_utf8(entry[0])?);
-            let stamp = entry[2].get(..STAMP_BYTES).context("a value has a stamp")?;
-            stamps.push(std::str::from_utf8(stamp)?.parse::<u64>()?);
+            let timestamp = entry[2]
+                .get(..TIMESTAMP_BYTES)
+                .context("an entry's value does not start with a timestamp")?;
+            timestamps.push(std::str::from_utf8(timestamp)?.parse::<u64>()?);
         }
         let mut request = command(&ack);
         request.extend(&wait);
         connection.send(&request).await?;
         let errors = connection.skip(1 + usize::from(!wait.is_empty())).await?;
-        shared.acked.fetch_add(stamps.len() as u64, Ordering::Relaxed);
+        shared.acked.fetch_add(timestamps.len() as u64, Ordering::Relaxed);
         let now = Instant::now();
-        if shared.window.holds(now, now) {
-            found.operations += stamps.len() as u64;
-            found.errors += errors;
-            for stamp in stamps {
-                found.latencies_us.push(delivered_us.saturating_sub(stamp));
+        if shared.window.contains(now, now) {
+            part.operations += timestamps.len() as u64;
+            part.errors += errors;
+            for timestamp in timestamps {
+                part.latencies_us.push(delivered_us.saturating_sub(timestamp));
             }
         }
     }
-    Ok(found)
+    Ok(part)
 }

@@ -63,7 +63,9 @@ async fn prepare(
             drop(error);
         }
     };
-    tokio::time::timeout(READY_WITHIN, creation).await.with_context(|| format!("no stream for {key}"))
+    tokio::time::timeout(READY_WITHIN, creation)
+        .await
+        .with_context(|| format!("timed out creating the JetStream stream for {key}"))
 }
 
 async fn publish(
@@ -72,17 +74,17 @@ async fn publish(
     payload: &Bytes,
     window: Window,
 ) -> Result<Part> {
-    let mut found = Part::default();
+    let mut part = Part::default();
     let mut acknowledgements = Vec::with_capacity(subjects.len());
     while !window.is_over() {
-        let asked = std::time::Instant::now();
+        let sent_at = std::time::Instant::now();
         for subject in subjects {
             acknowledgements.push(context.publish(subject.clone(), payload.clone()).await?);
         }
         for acknowledgement in acknowledgements.drain(..) {
             acknowledgement.await?;
         }
-        found.count(window, subjects.len() as u64, 0, asked);
+        part.count(window, subjects.len() as u64, 0, sent_at);
     }
-    Ok(found)
+    Ok(part)
 }

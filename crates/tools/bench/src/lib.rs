@@ -1,5 +1,5 @@
-//! One load generator for Rivermark and its peers: servers that speak RESP and, if built with their features,
-//! NATS JetStream and RabbitMQ.
+//! One load generator for Rivermark and comparable systems: servers that speak RESP and, if built with their features,
+//! NATS JetStream and RabbitMQ. Start reading at [`run()`].
 //!
 //! Measurements are interleaved (each round measures every target once) and compared as ratios of medians,
 //! because the machine's speed drifts. Nothing here asserts a time.

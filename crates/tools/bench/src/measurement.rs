@@ -1,4 +1,4 @@
-//! What a measurement counts, and when.
+//! The measurement window and the results counted within it.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +21,7 @@ impl Window {
     }
 
     /// Whether the time between two instants lies wholly within the window.
-    pub fn holds(&self, from: Instant, to: Instant) -> bool {
+    pub fn contains(&self, from: Instant, to: Instant) -> bool {
         from >= self.start && to <= self.end
     }
 
@@ -37,29 +37,29 @@ pub struct Measurement {
     /// Error replies within the window.
     pub errors: u64,
     /// The window's length.
-    pub took: Duration,
+    pub duration: Duration,
     /// The workload decides what is timed.
     pub latency_us: Histogram<u64>,
 }
 
-/// What one connection contributes to a measurement. It has no histogram, because thousands of them would
-/// take more time than all the rest of the load.
+/// One connection's share of a measurement. It has no histogram, because thousands of them would take more time than
+/// all the rest of the load.
 #[derive(Default)]
 pub struct Part {
     pub operations: u64,
     pub errors: u64,
-    /// The single latencies that make up the histogram in [`Measurement`].
+    /// The individual latencies that make up the histogram in [`Measurement`].
     pub latencies_us: Vec<u64>,
 }
 
 impl Measurement {
-    /// Adds up what all connections found in the same window.
+    /// Adds up the results of all connections for the same window.
     ///
     /// # Errors
     /// If one of them failed, or a latency exceeds what the histogram can hold.
     pub async fn of_all(window: Window, mut connections: JoinSet<Result<Part>>) -> Result<Self> {
         let latency_us = Histogram::new(3)?;
-        let mut total = Self { operations: 0, errors: 0, took: window.end - window.start, latency_us };
+        let mut total = Self { operations: 0, errors: 0, duration: window.end - window.start, latency_us };
         while let Some(part) = connections.join_next().await {
             let part = part??;
             total.operations += part.operations;
@@ -71,19 +71,19 @@ impl Measurement {
 
     /// Operations per second.
     pub fn rate(&self) -> f64 {
-        self.operations as f64 / self.took.as_secs_f64()
+        self.operations as f64 / self.duration.as_secs_f64()
     }
 }
 
 impl Part {
-    /// Counts operations that were sent at `asked` and have just been answered, if that time lies within the
+    /// Counts operations that were sent at `sent_at` and have just been answered, if that time lies within the
     /// window.
-    pub fn count(&mut self, window: Window, operations: u64, errors: u64, asked: Instant) {
+    pub fn count(&mut self, window: Window, operations: u64, errors: u64, sent_at: Instant) {
         let now = Instant::now();
-        if window.holds(asked, now) {
+        if window.contains(sent_at, now) {
             self.operations += operations;
             self.errors += errors;
-            self.latencies_us.push((now - asked).as_micros() as u64);
+            self.latencies_us.push((now - sent_at).as_micros() as u64);
         }
     }
 }

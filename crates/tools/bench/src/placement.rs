@@ -10,7 +10,7 @@ use crate::reply::{number, strings};
 pub struct Placement {
     streams: Vec<Vec<String>>,
     /// This many connections in a row begin with the same stream.
-    alike: usize,
+    connections_per_stream: usize,
 }
 
 impl Placement {
@@ -22,15 +22,15 @@ impl Placement {
     pub async fn of(target: &Target, arguments: &BenchArguments) -> Result<Self> {
         let all: Vec<String> = (0..arguments.streams.max(1)).map(|number| arguments.key(number)).collect();
         if !arguments.cluster || target.addresses.len() == 1 {
-            return Ok(Self { streams: vec![all; target.addresses.len()], alike: 1 });
+            return Ok(Self { streams: vec![all; target.addresses.len()], connections_per_stream: 1 });
         }
         let mut connection = Connection::open(target.address(0)).await?;
-        let reply = connection.ask(&["CLUSTER", "NODES"]).await?;
+        let reply = connection.call(&["CLUSTER", "NODES"]).await?;
         let nodes =
             std::str::from_utf8(strings(&reply).first().context("CLUSTER NODES did not return text")?)?;
         let mut led = vec![Vec::new(); target.addresses.len()];
         for key in &all {
-            let slot = connection.ask(&["CLUSTER", "KEYSLOT", key]).await?;
+            let slot = connection.call(&["CLUSTER", "KEYSLOT", key]).await?;
             let slot = number(&slot).context("CLUSTER KEYSLOT did not return a number")?;
             let leader = leader_of(nodes, slot).with_context(|| format!("no node leads slot {slot}"))?;
             let at = target.addresses.iter().position(|address| address == leader);
@@ -39,14 +39,14 @@ impl Placement {
         }
         // A node that leads none of the streams gets all of them, and forwards.
         led.iter_mut().filter(|streams| streams.is_empty()).for_each(|streams| streams.clone_from(&all));
-        Ok(Self { alike: led.len(), streams: led })
+        Ok(Self { connections_per_stream: led.len(), streams: led })
     }
 
     /// A connection's streams by number, from 0. Numbers past the last stream wrap around. Connections to the
     /// same node begin with different streams.
     pub fn key(&self, connection: usize, number: usize) -> &str {
         let streams = &self.streams[connection % self.streams.len()];
-        &streams[(connection / self.alike + number) % streams.len()]
+        &streams[(connection / self.connections_per_stream + number) % streams.len()]
     }
 }
 
@@ -67,7 +67,7 @@ mod tests {
     #[test]
     fn connections_to_a_node_use_all_of_its_streams() {
         let streams: Vec<Vec<String>> = vec![vec!["a".into(), "b".into(), "c".into()], vec!["d".into()]];
-        let placement = Placement { streams, alike: 2 };
+        let placement = Placement { streams, connections_per_stream: 2 };
         let first: Vec<&str> = (0..6).map(|connection| placement.key(connection, 0)).collect();
         assert_eq!(first, ["a", "d", "b", "d", "c", "d"]);
         assert_eq!((placement.key(2, 1), placement.key(2, 2)), ("c", "a"));

@@ -18,7 +18,7 @@ pub async fn fill(target: &Target, arguments: &BenchArguments, entries: u64) -> 
     for stream in 0..arguments.streams {
         let key = arguments.key(stream);
         let length =
-            number(&connection.ask(&["XLEN", &key]).await?).context("XLEN did not return a number")?;
+            number(&connection.call(&["XLEN", &key]).await?).context("XLEN did not return a number")?;
         let entry = command(&["XADD", &key, "*", "f", &value]);
         let mut missing = entries.saturating_sub(length);
         while missing > 0 {
@@ -46,16 +46,16 @@ pub async fn make_group(target: &Target, arguments: &BenchArguments, group: &str
         let key = arguments.key(stream);
         connection.send(&command(&["XGROUP", "DESTROY", &key, group])).await?;
         connection.skip(1).await?;
-        connection.ask(&["XGROUP", "CREATE", &key, group, "0", "MKSTREAM"]).await?;
+        connection.call(&["XGROUP", "CREATE", &key, group, "0", "MKSTREAM"]).await?;
         let mut taken = 0;
         while taken < pending {
             let count = DELIVERY.min(pending - taken).to_string();
             let read = ["XREADGROUP", "GROUP", group, "absent", "COUNT", &count, "STREAMS", &key, ">"];
-            let reply = connection.ask(&read).await?;
+            let reply = connection.call(&read).await?;
             // The key, then three strings per entry.
             taken += (strings(&reply).len() as u64).saturating_sub(1) / 3;
         }
-        connection.ask(&["XGROUP", "SETID", &key, group, "$"]).await?;
+        connection.call(&["XGROUP", "SETID", &key, group, "$"]).await?;
     }
     Ok(())
 }

@@ -42,7 +42,7 @@ struct Publisher {
 
 impl Publisher {
     async fn open(address: &str) -> Result<Self> {
-        let (host, port) = address.rsplit_once(':').context("an address is host:port")?;
+        let (host, port) = address.rsplit_once(':').context("the address must be host:port")?;
         let connection =
             Connection::open(&OpenConnectionArguments::new(host, port.parse()?, "guest", "guest")).await?;
         let channel = connection.open_channel(None).await?;
@@ -63,9 +63,9 @@ impl Publisher {
     }
 
     async fn publish(mut self, queues: Vec<String>, payload: Vec<u8>, window: Window) -> Result<Part> {
-        let (mut found, mut tag, mut unconfirmed) = (Part::default(), 0, BTreeSet::new());
+        let (mut part, mut tag, mut unconfirmed) = (Part::default(), 0, BTreeSet::new());
         while !window.is_over() {
-            let asked = Instant::now();
+            let sent_at = Instant::now();
             for queue in &queues {
                 let to = BasicPublishArguments::new("", queue).mandatory(true).finish();
                 self.channel.basic_publish(BasicProperties::default(), payload.clone(), to).await?;
@@ -77,11 +77,11 @@ impl Publisher {
                 let first = if ack.mutiple() { 0 } else { ack.delivery_tag() };
                 unconfirmed.retain(|tag| !(first..=ack.delivery_tag()).contains(tag));
             }
-            found.count(window, queues.len() as u64, 0, asked);
+            part.count(window, queues.len() as u64, 0, sent_at);
         }
         self.channel.close().await?;
         self.connection.close().await?;
-        Ok(found)
+        Ok(part)
     }
 }
 

@@ -1,6 +1,6 @@
-//! Measures replies, so that they can be counted without being kept.
+//! Finds the lengths of replies, so that they can be counted without being kept.
 
-/// What the bytes begin with.
+/// The reply at the start of a buffer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Front {
     /// A whole reply of this many bytes.

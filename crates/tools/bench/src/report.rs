@@ -1,4 +1,4 @@
-//! Prints figures as a table or as JSON.
+//! Prints results as a table or as JSON.
 
 use anyhow::Result;
 use comfy_table::{CellAlignment, Table};
@@ -42,7 +42,7 @@ impl Row {
 /// target.
 pub fn print_table(rows: &[Row], arguments: &BenchArguments) {
     let last = arguments.targets.last().map(|target| target.name.as_str()).unwrap_or_default();
-    let ratio = format!("{last} is × of it");
+    let ratio = format!("{last} / target");
     let mut table = Table::new();
     table.load_preset(comfy_table::presets::ASCII_MARKDOWN);
     table.set_header(["shape", "target", "ops/s median", "min", "max", "p50 ms", "p99 ms", "errors", &ratio]);

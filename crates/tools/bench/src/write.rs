@@ -30,7 +30,7 @@ pub async fn measure(target: &Target, shape: Shape, arguments: &BenchArguments) 
     Measurement::of_all(window, connections).await
 }
 
-/// What a connection sends over and over.
+/// The requests that a connection sends repeatedly.
 pub struct Load {
     /// Sent one after the other, then again from the first.
     requests: Vec<Vec<u8>>,
@@ -39,12 +39,17 @@ pub struct Load {
 }
 
 impl Load {
-    /// Each command counts as `worth` operations. WAIT follows them if the target has replicas to wait for.
-    pub fn new(mut requests: Vec<Vec<u8>>, commands: usize, worth: u64, target: &Target) -> Self {
+    /// Each command counts as `operations_per_command` operations. WAIT follows them if the target has replicas to wait for.
+    pub fn new(
+        mut requests: Vec<Vec<u8>>,
+        commands: usize,
+        operations_per_command: u64,
+        target: &Target,
+    ) -> Self {
         let wait = target.wait();
         let replies = commands + usize::from(!wait.is_empty());
         requests.iter_mut().for_each(|request| request.extend(&wait));
-        Self { requests, operations: commands as u64 * worth, replies }
+        Self { requests, operations: commands as u64 * operations_per_command, replies }
     }
 }
 
@@ -69,21 +74,21 @@ fn pipelines(
 /// Sends the load until the window ends.
 pub async fn drive(address: &str, load: &Load, window: Window, every: Option<Duration>) -> Result<Part> {
     let mut connection = Connection::open(address).await?;
-    let mut found = Part::default();
+    let mut part = Part::default();
     let mut due = Instant::now();
     for request in load.requests.iter().cycle() {
         if window.is_over() {
             break;
         }
-        let mut asked = Instant::now();
+        let mut sent_at = Instant::now();
         if let Some(every) = every {
             tokio::time::sleep_until(due.into()).await;
-            asked = due;
+            sent_at = due;
             due += every;
         }
         connection.send(request).await?;
         let errors = connection.skip(load.replies).await?;
-        found.count(window, load.operations, errors, asked);
+        part.count(window, load.operations, errors, sent_at);
     }
-    Ok(found)
+    Ok(part)
 }

@@ -2,7 +2,7 @@
 // selection stay. The server formats all values; this script never reads one.
 
 const FEED_ROWS_MAX = 500;
-const ANSWER_MS_MAX = 15000;
+const RESPONSE_TIMEOUT_MS = 15000;
 
 const byId = (id) => document.getElementById(id);
 const main = byId("main");
@@ -44,7 +44,7 @@ function updateAttributes(shown, fresh) {
   }
 }
 
-// Pairs children by tag and key, and those without a key in their order. Text is inserted anew where it is out of
+// Pairs children by tag and key, and those without a key in their order. Text is reinserted where it is out of
 // place, because moving an element would take the focus from it.
 function updateChildren(shown, fresh) {
   const kind = (node) => `${node.nodeName} ${node.dataset?.key}`;
@@ -76,7 +76,7 @@ function extendFeed(shown, fresh) {
   while (body.rows.length > FEED_ROWS_MAX) body.lastElementChild.remove();
 }
 
-// Only this side knows where the feed ends.
+// Only the browser knows where the feed ends.
 function linkOlderEntries() {
   const older = feed()?.parentElement.querySelector(".more a");
   if (older) older.search = older.search.replace(/&to=.*/, `&to=${feed().tBodies[0].lastElementChild.dataset.key}`);
@@ -91,7 +91,7 @@ async function fetchPage() {
   const url = new URL(location);
   if (feed()) url.search += `&after=${feed().dataset.newest}`;
   try {
-    const response = await fetch(url, { headers: { "Rivermark-Refresh": "1" }, signal: AbortSignal.timeout(ANSWER_MS_MAX) });
+    const response = await fetch(url, { headers: { "Rivermark-Refresh": "1" }, signal: AbortSignal.timeout(RESPONSE_TIMEOUT_MS) });
     // The login has ended.
     if (response.redirected) location.reload();
     const page = new DOMParser().parseFromString(await response.text(), "text/html");
@@ -112,7 +112,7 @@ async function refresh() {
     linkOlderEntries();
     if (document.activeElement !== focused) focused.focus({ preventScroll: true });
   }
-  if (headlines() !== before) byId("spoken").textContent = headlines();
+  if (headlines() !== before) byId("announcement").textContent = headlines();
 }
 
 async function keepRefreshing(ms) {

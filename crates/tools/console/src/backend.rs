@@ -1,6 +1,6 @@
-//! What the console needs from its node.
+//! The interface between the console and its node.
 //!
-//! Everything about streams goes through a [`User`], which applies that user's rights. So a view that forgets a check
+//! All access to streams goes through a [`User`], which applies that user's permissions. So a view that forgets a check
 //! may show a useless button, but cannot show or change anything forbidden.
 
 use std::net::SocketAddr;
@@ -23,7 +23,7 @@ pub trait Backend: Send + Sync {
     /// The other nodes, as far as this one knows without asking them.
     fn peers(&self) -> Vec<Peer>;
 
-    /// How a terminal reaches this node, such as `redis-cli -h 10.0.0.1 -p 6379`.
+    /// The command line that connects to this node, such as `redis-cli -h 10.0.0.1 -p 6379`.
     fn redis_cli(&self) -> String;
 
     /// The enabled user of this name, without any check of a password. Fails while the node does not know its users.
@@ -57,7 +57,7 @@ pub trait User: Send + Sync {
 
     async fn entries(&self, request: EntriesRequest) -> Result<Entries, Failure>;
 
-    /// The logs of each node; `None` for a node that does not answer.
+    /// The logs of each node; `None` for a node that does not respond.
     async fn logs(&self) -> Vec<(u64, Option<NodeLogs>)>;
 
     fn users(&self) -> Result<Vec<UserRow>, Failure>;
@@ -79,7 +79,7 @@ pub struct Policy {
     pub is_read_only: bool,
     /// `console-open`.
     pub is_open: bool,
-    /// Whether clients are banned from plain text.
+    /// Whether clients must use TLS.
     pub needs_tls: bool,
 }
 
@@ -127,7 +127,7 @@ pub struct Node {
     pub id: u64,
     pub is_up: bool,
     pub is_draining: bool,
-    /// When this node last saw it answer.
+    /// When it last responded to this node.
     pub seen_at: Option<u64>,
     pub resp_address: String,
     pub version: String,
@@ -157,12 +157,12 @@ pub struct Event {
     pub what: String,
 }
 
-/// What a node has recorded about commands. Parts that the user may not see are empty.
+/// A node's slow log, command latencies and ACL log. Parts that the user may not see are empty.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct NodeLogs {
     pub slow: Vec<SlowCommand>,
     pub timings: Vec<Timing>,
-    pub refusals: Vec<Refused>,
+    pub refusals: Vec<AclDenial>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -183,7 +183,7 @@ pub struct Timing {
 
 /// An entry of ACL LOG.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Refused {
+pub struct AclDenial {
     pub at: u64,
     pub user: Text,
     pub reason: String,

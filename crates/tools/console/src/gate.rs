@@ -1,4 +1,4 @@
-//! Finds out which user a request acts as.
+//! Authenticates requests.
 
 use axum::http::HeaderMap;
 use base64::Engine;
@@ -7,17 +7,17 @@ use rivermark_inspect::Failure;
 
 use crate::backend::{Backend, Policy, User};
 use crate::origin::{Origin, header};
-use crate::ticket::{Seal, Ticket};
+use crate::ticket::{Signer, Ticket};
 
 const DEFAULT_USER: &[u8] = b"default";
 
 pub struct Gate {
     pub backend: Box<dyn Backend>,
     pub policy: Policy,
-    pub seal: Seal,
+    pub signer: Signer,
 }
 
-pub struct Admitted {
+pub struct Principal {
     pub user: Box<dyn User>,
     /// `None` for a visitor who acts as `default` without having logged in.
     pub ticket: Option<Ticket>,
@@ -28,25 +28,26 @@ impl Gate {
     pub fn log_in(&self, origin: Origin, name: &[u8], password: &[u8]) -> Result<Box<dyn User>, Failure> {
         origin.check_transport(self.policy)?;
         let name = if name.is_empty() { DEFAULT_USER } else { name };
-        self.let_in(origin, self.backend.log_in(name, password, origin.remote.address)?)
+        self.check_origin(origin, self.backend.log_in(name, password, origin.remote.address)?)
     }
 
-    /// Admits a browser by its cookie, or else as `default`.
-    pub fn admit(&self, origin: Origin, headers: &HeaderMap) -> Result<Admitted, Failure> {
+    /// Authenticates a browser by its cookie, or else as `default`.
+    pub fn authenticate(&self, origin: Origin, headers: &HeaderMap) -> Result<Principal, Failure> {
         origin.check_transport(self.policy)?;
         let default = self.backend.user(DEFAULT_USER, origin.remote.address)?;
         let default =
-            default.filter(|user| !user.needs_password()).map(|user| Admitted { user, ticket: None });
-        let Some(Admitted { user, ticket }) = self.by_cookie(origin, headers).or(default) else {
+            default.filter(|user| !user.needs_password()).map(|user| Principal { user, ticket: None });
+        let Some(Principal { user, ticket }) = self.by_cookie(origin, headers).or(default) else {
             return Err(Failure::NotLoggedIn("log in with a user name and a password".to_owned()));
         };
-        Ok(Admitted { user: self.let_in(origin, user)?, ticket })
+        Ok(Principal { user: self.check_origin(origin, user)?, ticket })
     }
 
-    /// Like [`Self::admit`], and also takes HTTP Basic. No answer ever asks for it, so browsers don't send it unbidden.
-    pub fn admit_program(&self, origin: Origin, headers: &HeaderMap) -> Result<Box<dyn User>, Failure> {
+    /// Like [`Self::authenticate`], but also accepts HTTP Basic. No response ever asks for it, so browsers don't send it on
+    /// their own.
+    pub fn authenticate_api(&self, origin: Origin, headers: &HeaderMap) -> Result<Box<dyn User>, Failure> {
         let Some(given) = header(headers, "authorization") else {
-            return Ok(self.admit(origin, headers)?.user);
+            return Ok(self.authenticate(origin, headers)?.user);
         };
         let encoded = given.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("basic"));
         let decoded =
@@ -59,20 +60,20 @@ impl Gate {
         self.log_in(origin, &decoded[..colon], &decoded[colon + 1..])
     }
 
-    fn by_cookie(&self, origin: Origin, headers: &HeaderMap) -> Option<Admitted> {
+    fn by_cookie(&self, origin: Origin, headers: &HeaderMap) -> Option<Principal> {
         // Other programs on the same host may have set cookies that are not ASCII.
         let cookies = String::from_utf8_lossy(headers.get("cookie")?.as_bytes());
-        let prefix = format!("{}=", self.seal.cookie_name(origin.remote.is_tls));
+        let prefix = format!("{}=", self.signer.cookie_name(origin.remote.is_tls));
         let value = cookies.split(';').find_map(|cookie| cookie.trim().strip_prefix(&prefix))?;
         let mut user = None;
-        let ticket = self.seal.open(value, self.backend.now(), |name| {
+        let ticket = self.signer.verify_ticket(value, self.backend.now(), |name| {
             user = self.backend.user(&name.0, origin.remote.address).ok()?;
             user.as_ref().map(|user| user.fingerprint())
         })?;
-        Some(Admitted { user: user?, ticket: Some(ticket) })
+        Some(Principal { user: user?, ticket: Some(ticket) })
     }
 
-    fn let_in(&self, origin: Origin, user: Box<dyn User>) -> Result<Box<dyn User>, Failure> {
+    fn check_origin(&self, origin: Origin, user: Box<dyn User>) -> Result<Box<dyn User>, Failure> {
         if !user.needs_password() {
             origin.check_without_password(self.policy)?;
         }

@@ -3,12 +3,12 @@
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use rivermark_inspect::{EntriesRequest, Failure, ListRequest, Parameters, Refusal};
+use rivermark_inspect::{EntriesRequest, ErrorBody, Failure, ListRequest, Parameters};
 
 use crate::backend::User;
 
 pub async fn answer(route: &str, user: Result<Box<dyn User>, Failure>, query: &Parameters) -> Response {
-    let answered = async {
+    let result = async {
         Ok(match route {
             "streams" => Json(user?.streams(ListRequest::parse(query)?).await?).into_response(),
             "groups" => Json(user?.groups(ListRequest::parse(query)?).await?).into_response(),
@@ -16,11 +16,11 @@ pub async fn answer(route: &str, user: Result<Box<dyn User>, Failure>, query: &P
             _ => return Err(Failure::Missing(format!("there is no route /v1/{route}"))),
         })
     };
-    answered.await.unwrap_or_else(|failure| refuse(&failure))
+    result.await.unwrap_or_else(|failure| refuse(&failure))
 }
 
 pub fn refuse(failure: &Failure) -> Response {
-    (status(failure), Json(Refusal { error: failure.message().to_owned() })).into_response()
+    (status(failure), Json(ErrorBody { error: failure.message().to_owned() })).into_response()
 }
 
 pub fn status(failure: &Failure) -> StatusCode {

@@ -1,7 +1,7 @@
-//! The page that every node serves, and the JSON routes with the same figures.
+//! The web console that every node serves, and the JSON routes with the same statistics. Start reading at [`Console`].
 //!
-//! `routes` lets the `gate` find the user, and calls one of the `views` or `changes`. These describe a page with the
-//! parts in `html`, whose templates escape all text. The node is behind the traits of [`backend`].
+//! `routes` authenticates the user with `gate`, and calls one of the `views` or `changes`. These describe a page with
+//! the parts in `html`, whose templates escape all text. The node is behind the traits of [`backend`].
 
 pub mod backend;
 

@@ -6,12 +6,12 @@ use crate::backend::User;
 use crate::html::{Banner, Block, Form, Input, Page, Section, Tone, name, spans};
 use crate::origin::Origin;
 
-/// A link to a form that leads on to `next`.
-pub fn by_way_of(form: &str, next: &str) -> String {
+/// A link to a form that redirects to `next` afterwards.
+pub fn link_with_next(form: &str, next: &str) -> String {
     link(form, &Parameters::default().with("next", next))
 }
 
-/// Where to go after a form. Only a page of the console qualifies, so that a link cannot lead a user elsewhere.
+/// The redirect target after a form. Only a page of the console qualifies, to prevent open redirects.
 pub fn next(query: &Parameters) -> String {
     let is_ours = |next: &String| {
         let path = next.split('?').next().unwrap_or_default();
@@ -23,7 +23,7 @@ pub fn next(query: &Parameters) -> String {
 }
 
 pub fn login_page(origin: Origin, next: &str, typed_name: Option<Text>) -> Page {
-    let form = Form::post(&by_way_of("login", next), "")
+    let form = Form::post(&link_with_next("login", next), "")
         .input(Input::new("text", "user", "User").hint("default").value(typed_name))
         .input(Input::new("password", "password", "Password"));
     Page {
@@ -33,10 +33,11 @@ pub fn login_page(origin: Origin, next: &str, typed_name: Option<Text>) -> Page 
 }
 
 pub fn unlock_page(origin: Origin, next: &str, user: &dyn User, token: &str) -> Page {
-    let mut form = Form::post(&by_way_of("unlock", next), token);
+    let mut form = Form::post(&link_with_next("unlock", next), token);
     if user.needs_password() {
         form = form.input(Input::new("username", "user", "").value(Some(user.name())));
-        form = form.input(Input::new("password", "password", &format!("Password of {}", name(&user.name()))));
+        form =
+            form.input(Input::new("password", "password", &format!("Password for {}", name(&user.name()))));
     }
     let subtitle = spans![
         "The console is read-only until you allow changes, and again after 15 minutes. \
@@ -49,11 +50,9 @@ fn page(title: &str, origin: Origin, form: Form) -> Page {
     let mut page = Page::dialog(title);
     if !origin.remote.is_tls && !origin.is_local {
         let warning = Banner::new(Tone::Warn, spans!["The connection to this node is not encrypted."]);
-        page.banners.push(
-            warning.line(spans![
-                "Others on its network can read passwords. A node with TLS also takes https://."
-            ]),
-        );
+        page.banners.push(warning.line(spans![
+            "Others on its network can read passwords. A node with TLS also accepts https://."
+        ]));
     }
     page.sections.push(Section::new("", [Block::Form(form.button(title))]));
     page

@@ -1,4 +1,4 @@
-//! Where a request comes from, and who may get in from there.
+//! Where a request comes from, and which users may log in from there.
 
 use std::net::IpAddr;
 
@@ -12,7 +12,8 @@ use crate::backend::{Policy, Remote};
 pub struct Origin {
     pub remote: Remote,
     pub is_local: bool,
-    /// Any web site can point a name of its own at this node, and would then be of the same origin as the console.
+    /// Guards against DNS rebinding: any web site can point a name of its own at this node, and would then have the
+    /// same origin as the console.
     names_this_node: bool,
     /// Whether a browser sent the request on behalf of another site.
     pub is_cross_site: bool,
@@ -44,7 +45,7 @@ impl Origin {
 
     pub fn check_transport(self, policy: Policy) -> Result<(), Failure> {
         if policy.needs_tls && !self.remote.is_tls {
-            let message = "this node takes logins only over TLS, because `port` is 0: use https:// with the same address";
+            let message = "this node accepts logins only over TLS, because `port` is 0: use https:// with the same address";
             return Err(Failure::Forbidden(message.to_owned()));
         }
         Ok(())

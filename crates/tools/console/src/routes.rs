@@ -1,4 +1,4 @@
-//! Which request goes where, and what it must prove on the way.
+//! Routes requests, and applies the access checks of each route.
 
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
@@ -11,17 +11,17 @@ use rivermark_inspect::{Failure, Parameters, link, words};
 
 use crate::backend::{Backend, Policy, Remote, User};
 use crate::changes::dialog::Dialog;
-use crate::gate::{Admitted, Gate};
+use crate::gate::{Gate, Principal};
 use crate::html::{Banner, Page, Span, Tone, sentence, spans};
-use crate::login::by_way_of;
+use crate::login::link_with_next;
 use crate::origin::Origin;
-use crate::ticket::{Seal, Ticket};
+use crate::ticket::{Signer, Ticket};
 use crate::views::{cluster, entry, frame, group, lists, logs, stream};
 use crate::visit::Visit;
 use crate::{json, login};
 
 const FORM_BYTES_MAX: usize = 4_000_000;
-/// A visitor who is not logged in cannot make the node hold more than this.
+/// Limits the memory that a request without a login can use.
 const LOGIN_BYTES_MAX: usize = 64_000;
 
 const ASSETS: [(&str, &str, &str); 3] = [
@@ -47,7 +47,7 @@ pub struct Console(Gate);
 impl Console {
     /// Nodes with the same key accept each other's logins.
     pub fn new(backend: Box<dyn Backend>, policy: Policy, key: &[u8]) -> Self {
-        Self(Gate { backend, policy, seal: Seal::new(key) })
+        Self(Gate { backend, policy, signer: Signer::new(key) })
     }
 
     pub fn answer(&self, remote: Remote, request: Request) -> BoxFuture<'_, Response> {
@@ -74,7 +74,7 @@ impl Console {
             return ([(CONTENT_TYPE, kind)], text).into_response();
         }
         if let Some(route) = path.strip_prefix("v1/") {
-            return json::answer(route, gate.admit_program(origin, &head.headers), &query).await;
+            return json::answer(route, gate.authenticate_api(origin, &head.headers), &query).await;
         }
         if !path.bytes().all(|byte| byte.is_ascii_lowercase()) {
             return json::refuse(&no_page(path));
@@ -83,16 +83,16 @@ impl Console {
             let unpacked = Parameters::parse(&packed.0).and(query.without(&["with"]));
             return Redirect::to(&link(&format!("./{path}"), &unpacked)).into_response();
         }
-        let exchange = Exchange {
+        let exchange = BrowserRequest {
             gate,
             origin,
             path,
             query,
             now: gate.backend.now(),
-            admitted: gate.admit(origin, &head.headers),
+            principal: gate.authenticate(origin, &head.headers),
         };
-        let answered = if is_post { exchange.post(body).await } else { exchange.get().await };
-        let response = answered.unwrap_or_else(|failure| exchange.refuse(&failure, is_post));
+        let result = if is_post { exchange.post(body).await } else { exchange.get().await };
+        let response = result.unwrap_or_else(|failure| exchange.refuse(&failure, is_post));
         // A tab that is merely open does not keep a login alive.
         if is_post || head.headers.contains_key("rivermark-refresh") {
             response
@@ -107,16 +107,16 @@ fn no_page(path: &str) -> Failure {
 }
 
 /// One request of a browser.
-struct Exchange<'a> {
+struct BrowserRequest<'a> {
     gate: &'a Gate,
     origin: Origin,
     path: &'a str,
     query: Parameters,
     now: u64,
-    admitted: Result<Admitted, Failure>,
+    principal: Result<Principal, Failure>,
 }
 
-impl Exchange<'_> {
+impl BrowserRequest<'_> {
     async fn get(&self) -> Result<Response, Failure> {
         let next = login::next(&self.query);
         let page = match self.path {
@@ -140,12 +140,12 @@ impl Exchange<'_> {
                 self.origin.check_transport(self.gate.policy)?;
                 login::login_page(self.origin, &next, None)
             }
-            "unlock" => login::unlock_page(self.origin, &next, self.changing()?.user, &self.token()),
+            "unlock" => login::unlock_page(self.origin, &next, self.visit_for_change()?.user, &self.token()),
             "change" => {
-                let (visit, form) = (self.changing()?, Parameters::default());
+                let (visit, form) = (self.visit_for_change()?, Parameters::default());
                 let dialog = Dialog::prepare(&visit, &form).await?;
                 if !self.is_unlocked() {
-                    return Ok(Redirect::to(&by_way_of("unlock", &self.here())).into_response());
+                    return Ok(Redirect::to(&link_with_next("unlock", &self.here())).into_response());
                 }
                 dialog.page(&self.token())
             }
@@ -157,41 +157,42 @@ impl Exchange<'_> {
     async fn post(&self, body: Body) -> Result<Response, Failure> {
         let form = self.read_form(body).await?;
         let (next, password) = (login::next(&self.query), form.text("password").unwrap_or_default());
-        let onward = Redirect::to(&next).into_response();
+        let redirect = Redirect::to(&next).into_response();
         match self.path {
             "login" => Ok(
                 match self.gate.log_in(self.origin, &form.text("user").unwrap_or_default().0, &password.0) {
-                    Ok(user) => self.with_ticket(onward, &*user, Some(Ticket::new(user.name(), self.now))),
+                    Ok(user) => self.with_ticket(redirect, &*user, Some(Ticket::new(user.name(), self.now))),
                     Err(failure) => {
                         self.show_failure(login::login_page(self.origin, &next, form.text("user")), &failure)
                     }
                 },
             ),
             "unlock" => {
-                let user = self.changing()?.user;
+                let user = self.visit_for_change()?.user;
                 let ticket = self.ticket().unwrap_or_else(|| Ticket::new(user.name(), self.now));
                 Ok(match self.gate.log_in(self.origin, &user.name().0, &password.0) {
-                    Ok(_) => self.with_ticket(onward, user, Some(ticket.unlocked(self.now))),
+                    Ok(_) => self.with_ticket(redirect, user, Some(ticket.unlocked(self.now))),
                     Err(failure) => self
                         .show_failure(login::unlock_page(self.origin, &next, user, &self.token()), &failure),
                 })
             }
-            "lock" => Ok(self.with_ticket(onward, self.visit()?.user, self.ticket().map(Ticket::locked))),
-            "logout" => Ok(self.with_ticket(onward, self.visit()?.user, None)),
+            "lock" => Ok(self.with_ticket(redirect, self.visit()?.user, self.ticket().map(Ticket::locked))),
+            "logout" => Ok(self.with_ticket(redirect, self.visit()?.user, None)),
             _ => self.change(&form).await,
         }
     }
 
     /// Accepts only forms of the console itself. A visitor without a ticket has no token, and cannot change anything.
     async fn read_form(&self, body: Body) -> Result<Parameters, Failure> {
-        let max = if self.admitted.is_ok() { FORM_BYTES_MAX } else { LOGIN_BYTES_MAX };
+        let max = if self.principal.is_ok() { FORM_BYTES_MAX } else { LOGIN_BYTES_MAX };
         let body = to_bytes(body, max).await;
         let form = Parameters::parse(&body.map_err(|_| {
             format!("the form is larger than {}: send large entries with a client", words::bytes(max as u64))
         })?);
         let token = form.word("token").unwrap_or_default();
-        let is_proven = self.ticket().is_none_or(|ticket| self.gate.seal.accepts_token(&ticket, &token));
-        if self.origin.is_cross_site || !(is_proven || self.path == "login") {
+        let has_valid_token =
+            self.ticket().is_none_or(|ticket| self.gate.signer.accepts_token(&ticket, &token));
+        if self.origin.is_cross_site || !(has_valid_token || self.path == "login") {
             let message = "nothing was changed, because the form comes from another site or an earlier login: open it again";
             return Err(Failure::Forbidden(message.to_owned()));
         }
@@ -200,11 +201,11 @@ impl Exchange<'_> {
 
     /// A change that fails shows its form again, with everything that was typed.
     async fn change(&self, form: &Parameters) -> Result<Response, Failure> {
-        let visit = self.changing()?;
+        let visit = self.visit_for_change()?;
         let dialog = Dialog::prepare(&visit, form).await?;
         if !self.is_unlocked() {
             let message = "nothing was changed, because changes are locked. To keep what you typed, allow them in another tab";
-            let actions = spans![Span::link("Allow changes", by_way_of("unlock", &self.here()))];
+            let actions = spans![Span::link("Allow changes", link_with_next("unlock", &self.here()))];
             return Ok(self.show_failure(
                 Page { actions, ..dialog.page(&self.token()) },
                 &Failure::Forbidden(message.to_owned()),
@@ -219,7 +220,7 @@ impl Exchange<'_> {
     fn visit(&self) -> Result<Visit<'_>, Failure> {
         Ok(Visit {
             backend: &*self.gate.backend,
-            user: &*self.admitted.as_ref().map_err(Failure::clone)?.user,
+            user: &*self.principal.as_ref().map_err(Failure::clone)?.user,
             query: &self.query,
             now: self.now,
             is_read_only: self.gate.policy.is_read_only,
@@ -227,7 +228,7 @@ impl Exchange<'_> {
         })
     }
 
-    fn changing(&self) -> Result<Visit<'_>, Failure> {
+    fn visit_for_change(&self) -> Result<Visit<'_>, Failure> {
         if self.gate.policy.is_read_only {
             return Err(Failure::Forbidden("the setting `console` is \"read-only\" on this node".to_owned()));
         }
@@ -235,11 +236,11 @@ impl Exchange<'_> {
     }
 
     fn ticket(&self) -> Option<Ticket> {
-        self.admitted.as_ref().ok()?.ticket.clone()
+        self.principal.as_ref().ok()?.ticket.clone()
     }
 
     fn token(&self) -> String {
-        self.ticket().map(|ticket| self.gate.seal.token(&ticket)).unwrap_or_default()
+        self.ticket().map(|ticket| self.gate.signer.token(&ticket)).unwrap_or_default()
     }
 
     fn is_unlocked(&self) -> bool {
@@ -251,8 +252,8 @@ impl Exchange<'_> {
     }
 
     fn renew(&self, response: Response) -> Response {
-        match &self.admitted {
-            Ok(Admitted { user, ticket: Some(_) }) => self.with_ticket(response, &**user, self.ticket()),
+        match &self.principal {
+            Ok(Principal { user, ticket: Some(_) }) => self.with_ticket(response, &**user, self.ticket()),
             _ => response,
         }
     }
@@ -261,13 +262,13 @@ impl Exchange<'_> {
         let (ticket, fingerprint) = (ticket.map(|ticket| ticket.used(self.now)), user.fingerprint());
         let cookie = self
             .gate
-            .seal
+            .signer
             .cookie(ticket.as_ref().map(|ticket| (ticket, &fingerprint[..])), self.origin.remote.is_tls);
         ([(SET_COOKIE, cookie)], response).into_response()
     }
 
     fn show(&self, page: Page) -> Response {
-        let framed = frame::around(page, self.gate, self.admitted.as_ref().ok(), &self.here());
+        let framed = frame::wrap(page, self.gate, self.principal.as_ref().ok(), &self.here());
         Html(framed.to_string()).into_response()
     }
 
@@ -277,7 +278,7 @@ impl Exchange<'_> {
     }
 
     fn refuse(&self, failure: &Failure, is_post: bool) -> Response {
-        // A view comes back by itself once its stream exists or its shard answers.
+        // A view recovers by itself once its stream exists or its shard responds.
         let waiting = |title| {
             if is_post || self.path == "change" { Page::dialog(title) } else { Page::live(title, "") }
         };
@@ -285,9 +286,9 @@ impl Exchange<'_> {
             Failure::NotLoggedIn(_) => {
                 let next =
                     if is_post && self.path != "change" { login::next(&self.query) } else { self.here() };
-                return Redirect::to(&by_way_of("login", &next)).into_response();
+                return Redirect::to(&link_with_next("login", &next)).into_response();
             }
-            Failure::Invalid(_) => Page::dialog("Not possible"),
+            Failure::Invalid(_) => Page::dialog("Invalid request"),
             Failure::Forbidden(_) => Page::dialog("Not allowed"),
             Failure::Missing(_) => waiting("Not found"),
             Failure::Unavailable(_) => waiting("Not available"),

@@ -38,14 +38,14 @@ impl Ticket {
 }
 
 /// Signs tickets and forms.
-pub struct Seal(Key);
+pub struct Signer(Key);
 
-impl Seal {
+impl Signer {
     pub fn new(key: &[u8]) -> Self {
         Self(Key::new(HMAC_SHA256, key))
     }
 
-    /// Cookies ignore ports. With a name that follows from the key, nodes on one host share a cookie exactly if they
+    /// Cookies ignore ports. The name is derived from the key, so nodes on one host share a cookie if and only if they
     /// accept each other's. TLS has a name of its own, because a plain page cannot replace a `Secure` cookie.
     pub fn cookie_name(&self, is_tls: bool) -> String {
         format!("rivermark-{}", &self.sign(&[b"name", &[u8::from(is_tls)]])[..8])
@@ -53,20 +53,21 @@ impl Seal {
 
     /// The value of `Set-Cookie`. Without a ticket, it deletes the cookie.
     pub fn cookie(&self, ticket: Option<(&Ticket, &[u8])>, is_tls: bool) -> String {
-        let value = ticket.map(|(ticket, fingerprint)| self.close(ticket, fingerprint)).unwrap_or_default();
+        let value =
+            ticket.map(|(ticket, fingerprint)| self.sign_ticket(ticket, fingerprint)).unwrap_or_default();
         let seconds = ticket.map_or(0, |_| IDLE_MS_MAX / 1000);
         let secure = if is_tls { "; Secure" } else { "" };
         // With `Strict`, a link in an alert would lead to the login form.
         format!("{}={value}; Max-Age={seconds}; HttpOnly; SameSite=Lax{secure}", self.cookie_name(is_tls))
     }
 
-    fn close(&self, ticket: &Ticket, fingerprint: &[u8]) -> String {
+    fn sign_ticket(&self, ticket: &Ticket, fingerprint: &[u8]) -> String {
         let body = BASE64.encode(serde_json::to_vec(ticket).expect("a ticket is plain data"));
         format!("{body}.{}", self.sign(&[b"ticket", body.as_bytes(), fingerprint]))
     }
 
     /// The ticket of a cookie, unless it is forged or expired, or its user has changed.
-    pub fn open(
+    pub fn verify_ticket(
         &self,
         value: &str,
         now: u64,
@@ -80,7 +81,7 @@ impl Seal {
         (is_genuine && is_fresh).then_some(ticket)
     }
 
-    /// What a form carries to prove that it comes from a page of this login.
+    /// The CSRF token, which proves that a form comes from a page of this login.
     pub fn token(&self, ticket: &Ticket) -> String {
         self.sign(&[b"token", &ticket.issued_at.to_be_bytes(), &ticket.user.0])
     }
@@ -104,41 +105,42 @@ impl Seal {
 mod tests {
     use super::*;
 
-    fn opens(seal: &Seal, cookie: &str, now: u64) -> bool {
-        seal.open(cookie, now, |_| Some(b"revision 1".to_vec())).is_some()
+    fn opens(signer: &Signer, cookie: &str, now: u64) -> bool {
+        signer.verify_ticket(cookie, now, |_| Some(b"revision 1".to_vec())).is_some()
     }
 
     #[test]
     fn a_ticket_ends_when_it_is_idle_or_old() {
-        let (seal, ticket) = (Seal::new(b"key"), Ticket::new(Text::of("ann"), 0));
-        let idle = seal.close(&ticket, b"revision 1");
-        assert!(opens(&seal, &idle, IDLE_MS_MAX - 1) && !opens(&seal, &idle, IDLE_MS_MAX));
-        let busy = seal.close(&Ticket { used_at: AGE_MS_MAX - 1, ..ticket }, b"revision 1");
-        assert!(opens(&seal, &busy, AGE_MS_MAX - 1) && !opens(&seal, &busy, AGE_MS_MAX));
+        let (signer, ticket) = (Signer::new(b"key"), Ticket::new(Text::of("ann"), 0));
+        let idle = signer.sign_ticket(&ticket, b"revision 1");
+        assert!(opens(&signer, &idle, IDLE_MS_MAX - 1) && !opens(&signer, &idle, IDLE_MS_MAX));
+        let busy = signer.sign_ticket(&Ticket { used_at: AGE_MS_MAX - 1, ..ticket }, b"revision 1");
+        assert!(opens(&signer, &busy, AGE_MS_MAX - 1) && !opens(&signer, &busy, AGE_MS_MAX));
     }
 
     #[test]
     fn a_ticket_needs_its_key_its_user_and_every_byte() {
-        let (seal, ticket) = (Seal::new(b"key"), Ticket::new(Text::of("ann"), 5));
-        let cookie = seal.close(&ticket, b"revision 1");
-        assert!(opens(&Seal::new(b"key"), &cookie, 5));
-        assert!(!opens(&Seal::new(b"other"), &cookie, 5));
-        assert!(!opens(&seal, &seal.close(&ticket, b"revision 0"), 5));
+        let (signer, ticket) = (Signer::new(b"key"), Ticket::new(Text::of("ann"), 5));
+        let cookie = signer.sign_ticket(&ticket, b"revision 1");
+        assert!(opens(&Signer::new(b"key"), &cookie, 5));
+        assert!(!opens(&Signer::new(b"other"), &cookie, 5));
+        assert!(!opens(&signer, &signer.sign_ticket(&ticket, b"revision 0"), 5));
         for place in 0..cookie.len() {
             let mut changed = cookie.clone().into_bytes();
             changed[place] ^= 1;
             assert!(
-                !opens(&seal, &String::from_utf8_lossy(&changed), 5) && !opens(&seal, &cookie[..place], 5)
+                !opens(&signer, &String::from_utf8_lossy(&changed), 5)
+                    && !opens(&signer, &cookie[..place], 5)
             );
         }
     }
 
     #[test]
     fn a_token_belongs_to_one_login() {
-        let (seal, ticket) = (Seal::new(b"key"), Ticket::new(Text::of("ann"), 5));
-        let token = seal.token(&ticket);
-        assert!(seal.accepts_token(&ticket.unlocked(9), &token));
-        assert!(!seal.accepts_token(&Ticket::new(Text::of("ann"), 6), &token));
-        assert!(!seal.accepts_token(&Ticket::new(Text::of("bob"), 5), &token));
+        let (signer, ticket) = (Signer::new(b"key"), Ticket::new(Text::of("ann"), 5));
+        let token = signer.token(&ticket);
+        assert!(signer.accepts_token(&ticket.unlocked(9), &token));
+        assert!(!signer.accepts_token(&Ticket::new(Text::of("ann"), 6), &token));
+        assert!(!signer.accepts_token(&Ticket::new(Text::of("bob"), 5), &token));
     }
 }

@@ -1,6 +1,6 @@
-//! What a view knows about its request, and the links between views.
+//! The request context of a view, and the links between views.
 //!
-//! All links are relative, so that they hold on every node and under the prefix of a proxy.
+//! All links are relative, so that they work on every node and under the prefix of a proxy.
 
 use rivermark_inspect::peek::DetailRequest;
 use rivermark_inspect::{
@@ -36,7 +36,7 @@ pub enum Action {
     Add,
     SendAgain,
     GiveBack,
-    Hand,
+    Reassign,
     Acknowledge,
     Move,
     Trim,
@@ -45,20 +45,21 @@ pub enum Action {
 }
 
 impl Action {
-    pub const ON_PENDING: [Self; 4] = [Self::SendAgain, Self::GiveBack, Self::Hand, Self::Acknowledge];
+    pub const ON_PENDING: [Self; 4] = [Self::SendAgain, Self::GiveBack, Self::Reassign, Self::Acknowledge];
 
     pub fn find(word: &str) -> Option<Self> {
         let others = [Self::Add, Self::Move, Self::Trim, Self::Lead, Self::Drain];
         Self::ON_PENDING.into_iter().chain(others).find(|action| action.word() == word)
     }
 
-    /// The word in links, the label, and the commands for which the preview and the change need the right.
+    /// The word in links, the label, and the commands that the user must be allowed to run for the preview and the
+    /// change.
     fn row(self) -> (&'static str, &'static str, &'static [&'static str]) {
         match self {
             Self::Add => ("add", "Add an entry", &["xadd"]),
             Self::SendAgain => ("send-again", "Send again", &["xadd", "xack", "xpending", "xrange"]),
             Self::GiveBack => ("give-back", "Give back", &["xnack", "xpending"]),
-            Self::Hand => ("hand", "Hand to a consumer", &["xclaim", "xpending"]),
+            Self::Reassign => ("hand", "Hand to a consumer", &["xclaim", "xpending"]),
             Self::Acknowledge => ("acknowledge", "Acknowledge", &["xack", "xpending"]),
             Self::Move => ("move", "Move the group", &["xgroup|setid", "xinfo|stream", "xinfo|groups"]),
             Self::Trim => ("trim", "Trim", &["xtrim", "xinfo|stream", "xinfo|groups"]),
@@ -86,12 +87,15 @@ impl Action {
 
 impl Visit<'_> {
     pub fn stream(&self) -> Result<Target, Failure> {
-        let stream = self.query.text("name").ok_or_else(|| "the link lacks `name`, the stream".to_owned())?;
+        let stream = self
+            .query
+            .text("name")
+            .ok_or_else(|| "the URL has no `name` parameter (the stream)".to_owned())?;
         Ok(Target { stream, db: self.query.db()?.unwrap_or(0), group: None })
     }
 
     pub fn group(&self) -> Result<(Target, Text), Failure> {
-        let group = self.query.text("group").ok_or_else(|| "the link lacks `group`".to_owned())?;
+        let group = self.query.text("group").ok_or_else(|| "the URL has no `group` parameter".to_owned())?;
         Ok((Target { group: Some(group.clone()), ..self.stream()? }, group))
     }
 
@@ -104,7 +108,7 @@ impl Visit<'_> {
         lacking.map_or(Ok(()), |command| Err(Failure::may_not_run(command)))
     }
 
-    /// Those of the actions that could succeed. None can while the shard has no leader.
+    /// The actions that could succeed. None can while the shard has no leader.
     pub fn offered(&self, actions: &[Action], target: &Target, gaps: &[Gap]) -> Vec<Action> {
         let is_possible = !self.is_read_only && gaps.is_empty();
         actions.iter().copied().filter(|action| is_possible && self.check(*action, target).is_ok()).collect()

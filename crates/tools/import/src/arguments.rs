@@ -16,26 +16,26 @@ use crate::model::Key;
 
 const EXAMPLES: &str = "\
 Examples:
-  rivermark import redis://old:6379 --dry-run             count, and list what would be left behind
-  rivermark import redis://old:6379 --to new:6379         copy and check; after a break, run it again
+  rivermark import redis://old:6379 --dry-run             count, and list what would not be copied
+  rivermark import redis://old:6379 --to new:6379         copy and check; run it again to resume
   rivermark import rediss://reader@old:6380 --follow      keep the copy up to date until you switch over
   rivermark import redis://old:6379/20 --to new:6379/2    copy database 20 into database 2
   rivermark import dump.rdb                               copy the streams of an RDB file
   rivermark import redis://old:6379 --check               compare both sides
 
-Passwords are read from RIVERMARK_SOURCE_PASSWORD and, for the target, RIVERMARK_PASSWORD, or asked for.
+Passwords are read from RIVERMARK_SOURCE_PASSWORD and, for the target, RIVERMARK_PASSWORD, or prompted for.
 Exit status: 0 if both sides are equal, 1 if they are not, 2 if the import did not finish.";
 
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct ImportArguments {
-    /// Server to read: redis://[USER@]HOST[:PORT][/DB], or rediss://… for TLS; any node of a cluster will do. Or an RDB file
+    /// Server or RDB file to read: redis://[USER@]HOST[:PORT][/DB], rediss://… for TLS, or a path. For a cluster, any node
     #[arg(value_name = "SOURCE")]
     pub(crate) source: String,
     /// Client port of any Rivermark node: HOST:PORT, or a URL with a user, a database or TLS [default: 127.0.0.1:6379]
     #[arg(long, value_name = "TARGET")]
     pub to: Option<String>,
-    /// Instead of --to, the HTTP address or URL of a node, which is asked for its client port [env: RIVERMARK_ADDRESS]
+    /// Instead of --to, the HTTP address or URL of a node, from which its client port is looked up [env: RIVERMARK_ADDRESS]
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "to")]
     address: Option<String>,
     /// Instead of --to, the configuration file of that node
@@ -44,7 +44,7 @@ pub struct ImportArguments {
     /// Copy only streams that match a pattern such as 'orders:*'; can be repeated
     #[arg(long = "match", value_name = "PATTERN")]
     pub(crate) patterns: Vec<String>,
-    /// Leave out streams that match this pattern; can be repeated
+    /// Skip streams that match this pattern; can be repeated
     #[arg(long, value_name = "PATTERN")]
     exclude: Vec<String>,
     /// Databases to copy, such as 0-3,7 [default: the one in the URL, or all]
@@ -53,7 +53,7 @@ pub struct ImportArguments {
     /// Databases to copy them into, in the same order [default: the one in the URL, or the same numbers]
     #[arg(long, value_name = "NUMBERS", value_delimiter = ',', value_parser = databases)]
     pub(crate) to_db: Vec<RangeInclusive<u16>>,
-    /// Leave out entries before this time (2026-01-01, 2026-01-01T10:00Z) or id
+    /// Skip entries before this time (2026-01-01, 2026-01-01T10:00Z) or id
     #[arg(long, value_name = "TIME", default_value = "0", hide_default_value = true, value_parser = first_id)]
     pub(crate) since: EntryId,
     /// Read at most this many bytes of entries per second, such as 50MB
@@ -65,10 +65,10 @@ pub struct ImportArguments {
     /// Stop following once the source has not changed for this long, such as 10s
     #[arg(long, value_name = "DURATION", requires = "follow", value_parser = duration::parse)]
     pub(crate) finish_when_idle: Option<Duration>,
-    /// Delete streams at the target that cannot be continued, and copy them again. Streams that are ahead of the source are kept
+    /// Delete and recopy streams at the target that cannot be resumed. Streams that are ahead of the source are kept
     #[arg(long)]
     pub(crate) replace: bool,
-    /// Write nothing: count the streams, and list what would be left behind
+    /// Write nothing: count the streams, and list what would not be copied
     #[arg(long, conflicts_with_all = ["follow", "check"])]
     pub(crate) dry_run: bool,
     /// Write nothing: compare both sides
@@ -78,10 +78,10 @@ pub struct ImportArguments {
     /// How to compare both sides at the end. A sample shortens the pause at the switch, but can miss a changed entry
     #[arg(long, value_name = "DEPTH", default_value = "full", conflicts_with_all = ["check", "dry_run"])]
     pub(crate) final_check: Depth,
-    /// How long to keep trying when a server stops answering
+    /// How long to keep retrying when a server is unavailable
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = duration::parse)]
     pub(crate) retry_for: Duration,
-    /// Authority that signed the source's certificate [default: those of the system]
+    /// CA certificate to verify the source with [default: the system's CA certificates]
     #[arg(long, value_name = "FILE", help_heading = "TLS")]
     pub(crate) cacert: Option<PathBuf>,
     /// Client certificate for the source
@@ -96,7 +96,7 @@ pub struct ImportArguments {
     /// Do not verify the source's certificate
     #[arg(long, help_heading = "TLS")]
     pub(crate) insecure: bool,
-    /// Authority that signed the target's certificate [default: those of the system]
+    /// CA certificate to verify the target with [default: the system's CA certificates]
     #[arg(long, value_name = "FILE", help_heading = "TLS")]
     pub(crate) to_cacert: Option<PathBuf>,
     /// Client certificate for the target
@@ -123,8 +123,8 @@ pub(crate) enum Depth {
 }
 
 impl ImportArguments {
-    /// The node that must be asked for [`Self::to`], if the target is named as other subcommands name it.
-    pub fn node_to_ask(&self) -> Option<ConnectionArguments> {
+    /// The node from which to look up [`Self::to`], if the target is given as in other subcommands.
+    pub fn target_node(&self) -> Option<ConnectionArguments> {
         let is_http = |to: &String| ["http://", "https://"].iter().any(|scheme| to.starts_with(scheme));
         let address = self.address.clone().or(self.to.clone().filter(is_http));
         let is_named = address.is_some();
@@ -139,12 +139,12 @@ impl ImportArguments {
         (self.patterns.is_empty() || self.patterns.iter().any(matches)) && !self.exclude.iter().any(matches)
     }
 
-    /// A mistyped pattern would leave its streams behind, and the rest would be found equal.
+    /// A mistyped pattern would silently skip its streams, and the rest would be reported as equal.
     pub(crate) fn ensure_patterns_match(&self, streams: &BTreeSet<Key>) -> anyhow::Result<()> {
         for pattern in &self.patterns {
             ensure!(
                 streams.iter().any(|key| glob_matches(pattern.as_bytes(), &key.name.0)),
-                "--match {pattern:?} selects no stream of the source. It must match the whole name, as in 'orders:*'. \
+                "--match {pattern:?} selects no stream at the source. It must match the whole name, as in 'orders:*'. \
                  Check --db and --exclude too"
             );
         }
@@ -156,7 +156,7 @@ fn databases(text: &str) -> Result<RangeInclusive<u16>, &'static str> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     match (first.trim().parse(), last.trim().parse()) {
         (Ok(first), Ok(last)) if first <= last => Ok(first..=last),
-        _ => Err("expected numbers of databases, such as 2 or 0-3,7"),
+        _ => Err("expected database numbers, such as 2 or 0-3,7"),
     }
 }
 
@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_are_read_as_people_type_them() {
+    fn values_parse_in_common_spellings() {
         for text in ["50MB", "50 mb", "50M", "50MB/s", "0.05GB", "50000000"] {
             assert_eq!(rate(text), Ok(5e7), "{text}");
         }
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn other_values_are_refused() {
+    fn invalid_values_are_rejected() {
         for text in ["", "-1", "NaN", "inf", "5 parsecs", "é", "1e400"] {
             assert!(rate(text).is_err() && duration::parse(text).is_err(), "{text}");
             assert!(databases(text).is_err() && first_id(text).is_err(), "{text}");

@@ -1,4 +1,4 @@
-//! Compares both sides. It reads everything again, and relies on nothing that the copy remembers.
+//! Compares both sides. It reads everything again, and relies on no state from the copy phase.
 
 use std::collections::BTreeSet;
 
@@ -11,19 +11,19 @@ use crate::entries::{Mismatch, Pages};
 use crate::fault::Result;
 use crate::groups::Groups;
 use crate::job::Job;
-use crate::model::{Key, Moment, Stream};
+use crate::model::{ApproxTime, Key, Stream};
 use crate::paging::Order;
-use crate::progress::Amount;
+use crate::progress::Counts;
 use crate::report::{Findings, Report};
 use crate::{plan, read};
 
-/// A sample has runs of entries from both ends of a stream and from this many random places.
-const SAMPLE_PLACES: usize = 10;
+/// A sample has runs of entries from both ends of a stream and from this many random positions.
+const SAMPLE_POSITIONS: usize = 10;
 const SAMPLE_RUN: usize = 10;
 
-/// Replaces what the report says about these streams.
+/// Checks these streams and replaces their results in the report.
 pub(crate) async fn streams(job: &Job<'_>, keys: &BTreeSet<Key>, report: &mut Report) -> anyhow::Result<()> {
-    job.progress.begin("Checking", Amount { streams: keys.len() as u64, ..Amount::default() }, 0);
+    job.progress.begin("Checking", Counts { streams: keys.len() as u64, ..Counts::default() }, 0);
     let depth = report.depth;
     for (key, found) in job.each(keys, async |key| stream(job, key, depth).await).await? {
         report.streams.remove(key);
@@ -36,7 +36,7 @@ pub(crate) async fn streams(job: &Job<'_>, keys: &BTreeSet<Key>, report: &mut Re
     Ok(())
 }
 
-/// `None` if the stream has left the source.
+/// `None` if the stream no longer exists at the source.
 async fn stream(job: &Job<'_>, key: &Key, depth: Depth) -> Result<Option<Findings>> {
     let source = job.source_stream(key).await?;
     let Some(source) = source else { return Ok(None) };
@@ -69,16 +69,17 @@ async fn entries(
     found: &mut Findings,
 ) -> Result<()> {
     let pages = |first| Pages::new(job, key, source, first..=source.summary.last_id);
-    // Redis cannot count the entries since a time. Without one, unequal lengths must be explained entry by entry.
-    let is_cut = source.summary.oldest.is_some_and(|oldest| oldest < job.arguments.since);
-    let is_plausible = is_cut || source.summary.length == target.summary.length;
-    let is_long = target.summary.length > (SAMPLE_PLACES * SAMPLE_RUN) as u64;
+    // Redis cannot count the entries since a given time. Without `--since`, unequal lengths must be explained entry by
+    // entry.
+    let is_cut_by_since = source.summary.oldest.is_some_and(|oldest| oldest < job.arguments.since);
+    let is_plausible = is_cut_by_since || source.summary.length == target.summary.length;
+    let is_long = target.summary.length > (SAMPLE_POSITIONS * SAMPLE_RUN) as u64;
     let ends = target.summary.oldest.zip(target.summary.newest);
     if let Some((oldest, newest)) = ends.filter(|_| depth == Depth::Sample && is_plausible && is_long) {
-        let inner = (0..SAMPLE_PLACES).map(|_| (random_id(oldest, newest), Order::OldestFirst));
-        let places = inner.chain([(EntryId::MIN, Order::OldestFirst), (EntryId::MIN, Order::NewestFirst)]);
+        let inner = (0..SAMPLE_POSITIONS).map(|_| (random_id(oldest, newest), Order::OldestFirst));
+        let positions = inner.chain([(EntryId::MIN, Order::OldestFirst), (EntryId::MIN, Order::NewestFirst)]);
         let runs =
-            places.map(async |(first, order)| pages(first).starting_with(SAMPLE_RUN).compare(order).await);
+            positions.map(async |(first, order)| pages(first).starting_with(SAMPLE_RUN).compare(order).await);
         if try_join_all(runs).await?.iter().flatten().all(|run| *run == Mismatch::default()) {
             return Ok(());
         }
@@ -91,11 +92,11 @@ async fn entries(
         let kinds = [
             (page.missing, "is missing at the target"),
             (page.only_at_target, "exists only at the target"),
-            (page.unequal, "has other fields or values at the target"),
+            (page.unequal, "has different fields or values at the target"),
         ];
         found.difference =
             kinds.iter().find_map(|(ids, what)| Some(format!("entry {} {what}", ids.first()?)));
-        found.has_other_entries = found.difference.is_some();
+        found.has_differing_entries = found.difference.is_some();
     }
     Ok(())
 }
@@ -106,7 +107,7 @@ fn random_id(oldest: EntryId, newest: EntryId) -> EntryId {
     EntryId::new(between(oldest.ms, newest.ms), seq)
 }
 
-/// The first difference that shows without reading entries or the members of groups.
+/// The first difference that is visible without reading entries, consumers or pending entries.
 fn difference(source: &Stream, target: &Stream) -> Option<String> {
     let (wanted, present) = (&source.summary, &target.summary);
     let both = |what: &str, source, target| {
@@ -120,7 +121,7 @@ fn difference(source: &Stream, target: &Stream) -> Option<String> {
             (None, _) => return Some(format!("group {name} exists only at the target")),
             (_, None) => return Some(format!("group {name} is missing at the target")),
             (Some(group), Some(copy)) if group.cursor != copy.cursor => {
-                return both(&format!("the cursor of group {name}"), group.cursor, copy.cursor);
+                return both(&format!("the last-delivered-id of group {name}"), group.cursor, copy.cursor);
             }
             (Some(group), Some(copy)) if group.entries_read != copy.entries_read => {
                 return Some(format!("entries-read of group {name} differs"));
@@ -134,7 +135,7 @@ fn difference(source: &Stream, target: &Stream) -> Option<String> {
             wanted.idempotence.zip(present.idempotence).is_none_or(|(a, b)| a == b),
             "the XCFGSET settings differ",
         ),
-        (Moment::agree(source.deadline, target.deadline), "the time to live differs"),
+        (ApproxTime::agree(source.deadline, target.deadline), "the TTL differs"),
     ];
     properties.into_iter().find(|(agrees, _)| !agrees).map(|(_, what)| what.to_owned())
 }

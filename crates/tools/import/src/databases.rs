@@ -6,19 +6,19 @@ use std::ops::RangeInclusive;
 use anyhow::{bail, ensure};
 use rivermark_types::limits::DATABASES;
 
-/// What the user has said about one side: with an option, and in the URL.
-pub(crate) type Choice<'a> = (&'a [RangeInclusive<u16>], Option<i64>);
+/// The databases that the user gave for one side: with an option, and in the URL.
+pub(crate) type DatabaseSelection<'a> = (&'a [RangeInclusive<u16>], Option<i64>);
 
-/// From the source's numbers to the target's. Empty if all databases are copied and keep their numbers.
+/// Maps source database numbers to target ones. Empty if all databases are copied and keep their numbers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Databases(BTreeMap<u32, u32>);
 
 impl Databases {
-    pub fn choose(source: Choice<'_>, target: Choice<'_>) -> anyhow::Result<Self> {
+    pub fn choose(source: DatabaseSelection<'_>, target: DatabaseSelection<'_>) -> anyhow::Result<Self> {
         let (mut from, mut to) = (numbers(source)?, numbers(target)?);
         let is_contradictory = target.1.is_some_and(|named| to.iter().any(|to| i64::from(*to) != named));
-        ensure!(!is_contradictory, "--to and --to-db name different databases: remove one of them");
-        // Many URLs end in /0 without meaning anything by it.
+        ensure!(!is_contradictory, "--to and --to-db specify different databases: remove one of them");
+        // Many URLs end in /0 by convention, so it does not count as a selection.
         if from.is_empty() && target.0.is_empty() && to.iter().all(|to| *to == 0) {
             return Ok(Self::default());
         }
@@ -30,7 +30,7 @@ impl Databases {
         }
         ensure!(
             from.len() == to.len(),
-            "the source has {} databases selected and the target {}: name as many with --to-db as with --db",
+            "{} source databases are selected, but {} target databases: list as many with --to-db as with --db",
             from.len(),
             to.len()
         );
@@ -45,7 +45,7 @@ impl Databases {
         let map: BTreeMap<u32, u32> = pairs.iter().copied().collect();
         ensure!(
             map.len() == pairs.len() && targets.len() == pairs.len(),
-            "a database is named twice: each one is copied into a database of its own"
+            "a database is listed twice: each source database needs its own target database"
         );
         Ok(Self(map))
     }
@@ -69,10 +69,10 @@ impl Databases {
 }
 
 /// The option overrides the URL.
-fn numbers((ranges, named): Choice<'_>) -> anyhow::Result<Vec<u32>> {
+fn numbers((ranges, named): DatabaseSelection<'_>) -> anyhow::Result<Vec<u32>> {
     match named.filter(|_| ranges.is_empty()).map(u32::try_from) {
         Some(Ok(named)) => Ok(vec![named]),
-        Some(Err(_)) => bail!("the number at the end of a URL must be that of a database, such as /2"),
+        Some(Err(_)) => bail!("the URL must end in a valid database number, such as /2"),
         None => Ok(ranges.iter().cloned().flatten().map(u32::from).collect()),
     }
 }
@@ -98,7 +98,7 @@ mod tests {
         let error = |source, target| Databases::choose(source, target).unwrap_err().to_string();
         assert!(error((&[], Some(16)), (&[], None)).contains("but not 16: choose another with --to-db"));
         assert!(error((&[0..=3], None), (&[], Some(2))).contains("as many"));
-        assert!(error((&[0..=1], None), (&[2..=2, 2..=2], None)).contains("named twice"));
+        assert!(error((&[0..=1], None), (&[2..=2, 2..=2], None)).contains("listed twice"));
         assert!(error((&[], Some(1)), (&[3..=3], Some(2))).contains("different databases"));
         assert!(error((&[], Some(-1)), (&[], None)).contains("such as /2"));
     }

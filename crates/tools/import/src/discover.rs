@@ -7,21 +7,21 @@ use futures_util::future::try_join_all;
 use redis::cmd;
 use rivermark_types::limits::DATABASES;
 
-use crate::fault::{Result, if_offered};
+use crate::fault::{Result, if_supported};
 use crate::inventory::Inventory;
 use crate::job::Job;
 use crate::model::{Key, Name, bytes, list, tuple};
 use crate::read;
-use crate::server::{Place, Server};
+use crate::server::{NodeDatabase, Server};
 use crate::source::{Live, Source};
 
 const KEYS_PER_PAGE: usize = 1000;
 
-/// The streams of the source, and what else it holds.
+/// Lists the source's streams and its other keys.
 pub(crate) async fn inventory(job: &Job<'_>) -> anyhow::Result<Inventory> {
     job.progress.status("Looking for streams");
     let found = match &job.source {
-        Source::Live(live) => job.patiently(async || take_inventory(job, live).await).await?,
+        Source::Live(live) => job.with_retries(async || take_inventory(job, live).await).await?,
         Source::Dump(dump) => dump.inventory.clone(),
     };
     job.arguments.ensure_patterns_match(&found.streams)?;
@@ -29,10 +29,12 @@ pub(crate) async fn inventory(job: &Job<'_>) -> anyhow::Result<Inventory> {
 }
 
 async fn take_inventory(job: &Job<'_>, live: &Live) -> Result<Inventory> {
-    let (mut found, mut places) = (Inventory::default(), live.places().await?);
-    found.other_databases =
-        places.extract_if(.., |place| !job.databases.selects(place.1)).map(|place| place.1).collect();
-    found.streams = if_offered(scan_streams(job, &live.server, &places).await)?.unwrap_or_default();
+    let (mut found, mut node_dbs) = (Inventory::default(), live.node_dbs().await?);
+    found.other_databases = node_dbs
+        .extract_if(.., |node_db| !job.databases.selects(node_db.1))
+        .map(|node_db| node_db.1)
+        .collect();
+    found.streams = if_supported(scan_streams(job, &live.server, &node_dbs).await)?.unwrap_or_default();
     let found = RefCell::new(found);
     let classify = async |mut keys: Vec<Key>| {
         keys.retain(|key| !found.borrow().streams.contains(key));
@@ -46,11 +48,11 @@ async fn take_inventory(job: &Job<'_>, live: &Live) -> Result<Inventory> {
         }
         Ok(())
     };
-    try_join_all(places.iter().map(|place| scan(job, &live.server, place, None, &classify))).await?;
+    try_join_all(node_dbs.iter().map(|node_db| scan(job, &live.server, node_db, None, &classify))).await?;
     Ok(found.into_inner())
 }
 
-/// Only the streams of the source, which is quicker where SCAN can filter by type: from Redis 6 on.
+/// Lists only the source's streams, which is faster where SCAN can filter by type (Redis 6 and later).
 pub(crate) async fn streams(job: &Job<'_>) -> Result<BTreeSet<Key>> {
     let live = match &job.source {
         Source::Live(live) => live,
@@ -58,45 +60,46 @@ pub(crate) async fn streams(job: &Job<'_>) -> Result<BTreeSet<Key>> {
             return Ok(dump.inventory.streams.iter().filter(|key| dump.has(key)).cloned().collect());
         }
     };
-    let mut places = live.places().await?;
-    places.retain(|place| job.databases.selects(place.1));
-    match if_offered(scan_streams(job, &live.server, &places).await)? {
+    let mut node_dbs = live.node_dbs().await?;
+    node_dbs.retain(|node_db| job.databases.selects(node_db.1));
+    match if_supported(scan_streams(job, &live.server, &node_dbs).await)? {
         Some(found) => Ok(found),
         None => Ok(take_inventory(job, live).await?.streams),
     }
 }
 
-/// The selected streams of the target. Any node of Rivermark lists them all.
+/// The selected streams at the target. Any Rivermark node lists them all.
 pub(crate) async fn streams_of_target(job: &Job<'_>) -> Result<BTreeSet<Key>> {
-    let of_database = async |database| {
+    let scan_database = async |database| {
         let found = scan_streams(job, &job.target, &[(job.target.seed(), database)]).await;
-        if_offered(found).map(Option::unwrap_or_default)
+        if_supported(found).map(Option::unwrap_or_default)
     };
     // A user who may not run SELECT would be refused for each database.
-    let databases = job.databases.chosen().or_else(|| job.source.live().map(|live| live.offered.clone()));
+    let databases =
+        job.databases.chosen().or_else(|| job.source.live().map(|live| live.known_databases.clone()));
     let databases = databases.unwrap_or_else(|| (0..DATABASES.into()).collect()).into_iter();
     let found =
-        try_join_all(databases.filter(|database| job.databases.fits_target(*database)).map(of_database));
+        try_join_all(databases.filter(|database| job.databases.fits_target(*database)).map(scan_database));
     Ok(found.await?.into_iter().flatten().collect())
 }
 
-async fn scan_streams(job: &Job<'_>, server: &Server, places: &[Place]) -> Result<BTreeSet<Key>> {
-    let of_place = async |place| {
+async fn scan_streams(job: &Job<'_>, server: &Server, node_dbs: &[NodeDatabase]) -> Result<BTreeSet<Key>> {
+    let scan_one = async |node_db| {
         let mut found = Vec::new();
         let collect = async |keys: Vec<Key>| {
             found.extend(keys);
             Ok(())
         };
-        scan(job, server, place, Some("stream"), collect).await.map(|()| found)
+        scan(job, server, node_db, Some("stream"), collect).await.map(|()| found)
     };
-    Ok(try_join_all(places.iter().map(of_place)).await?.into_iter().flatten().collect())
+    Ok(try_join_all(node_dbs.iter().map(scan_one)).await?.into_iter().flatten().collect())
 }
 
 /// Passes the selected keys to `take`, page by page.
 async fn scan(
     job: &Job<'_>,
     server: &Server,
-    place: &Place,
+    node_db: &NodeDatabase,
     kind: Option<&str>,
     mut take: impl AsyncFnMut(Vec<Key>) -> Result<()>,
 ) -> Result<()> {
@@ -107,8 +110,8 @@ async fn scan(
         if let [pattern] = &job.arguments.patterns[..] {
             command.arg("MATCH").arg(pattern);
         }
-        let [next, names] = tuple(server.ask_node(place, &command).await?)?;
-        let key = |name| Ok(Key { database: place.1, name: Name(bytes(name)?) });
+        let [next, names] = tuple(server.send_to(node_db, &command).await?)?;
+        let key = |name| Ok(Key { database: node_db.1, name: Name(bytes(name)?) });
         let mut keys: Vec<Key> = list(names)?.into_iter().map(key).collect::<Result<_>>()?;
         keys.retain(|key| job.arguments.selects(&key.name.0));
         take(keys).await?;

@@ -9,7 +9,7 @@ use crate::fault::Result;
 use crate::job::Job;
 use crate::model::{Key, Stream};
 use crate::plan::Conflict;
-use crate::progress::{Amount, size};
+use crate::progress::{Counts, size};
 use crate::report::{Findings, Report, Verdict, print};
 use crate::{discover, mirror, read};
 
@@ -21,7 +21,7 @@ struct Forecast {
 
 pub(crate) async fn run(job: &Job<'_>) -> anyhow::Result<Verdict> {
     let inventory = discover::inventory(job).await?;
-    job.progress.begin("Reading", Amount { streams: inventory.streams.len() as u64, ..Amount::default() }, 0);
+    job.progress.begin("Reading", Counts { streams: inventory.streams.len() as u64, ..Counts::default() }, 0);
     let mut report = Report { left_behind: inventory.left_behind(), ..Report::default() };
     let mut bytes = 0;
     for (key, forecast) in job.each(&inventory.streams, async |key| forecast(job, key).await).await? {
@@ -45,7 +45,7 @@ pub(crate) async fn run(job: &Job<'_>) -> anyhow::Result<Verdict> {
     }
     report.print_lists();
     if let Some(error) = &job.target_error {
-        print(&format!("The target was not examined: {error:#}."));
+        print(&format!("The target could not be checked: {error:#}."));
     }
     print(&format!("Would copy {} ({}). Nothing was written.", report.totals(), size(bytes as f64)));
     Ok(if report.left_alone.is_empty() && report.failed.is_empty() {
@@ -60,7 +60,7 @@ async fn forecast(job: &Job<'_>, key: &Key) -> Result<Option<Forecast>> {
     let (mut found, mut bytes) = (Findings::of(&source), 0);
     let mut orphans = pending_counts(job, key, &source).await?;
     let mut pages = Pages::new(job, key, &source, EntryId::MIN..=source.summary.last_id);
-    while let Some((mut page, _room)) = pages.read().await? {
+    while let Some((mut page, _permit)) = pages.read().await? {
         found.too_large.extend(page.extract_if(.., |entry| entry.may_be_too_large()).map(|entry| entry.id));
         found.entries += page.len() as u64;
         bytes += total_bytes(&page);
@@ -73,7 +73,7 @@ async fn forecast(job: &Job<'_>, key: &Key) -> Result<Option<Forecast>> {
     if job.target_error.is_none()
         && let Some(target) = read::stream(&job.target, key).await?
     {
-        conflict = mirror::examine(job, key, &source.summary, &target.summary).await?;
+        conflict = mirror::check_existing_copy(job, key, &source.summary, &target.summary).await?;
     }
     Ok(Some(Forecast { found, bytes, conflict }))
 }
@@ -82,8 +82,8 @@ async fn forecast(job: &Job<'_>, key: &Key) -> Result<Option<Forecast>> {
 async fn pending_counts(job: &Job<'_>, key: &Key, source: &Stream) -> Result<BTreeMap<EntryId, u64>> {
     let mut counts = BTreeMap::new();
     for (name, group) in source.summary.groups.iter().filter(|(_, group)| group.pending > 0) {
-        let _turn = job.room_for_group(group.pending).await;
-        for id in job.source.members(key, name, group).await?.pending.into_keys() {
+        let _permit = job.reserve_for_group(group.pending).await;
+        for id in job.source.group_details(key, name, group).await?.pending.into_keys() {
             *counts.entry(id).or_default() += 1;
         }
     }

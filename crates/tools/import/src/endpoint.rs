@@ -15,7 +15,8 @@ use crate::tls::{Tls, TlsOptions, is_certificate_refusal};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
-/// How many requests can leave in one write. Servers answer a long pipeline with far less work than many short ones.
+/// The maximum number of requests in one socket write. Servers handle one long pipeline far more cheaply than many
+/// short ones.
 const REQUESTS_PER_WRITE_MAX: usize = 1024;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -85,11 +86,11 @@ impl Endpoint {
         let (host, port, tls) = match info.addr().clone() {
             ConnectionAddr::Tcp(host, port) => {
                 let (is_plain, side) = (*options == TlsOptions::default(), side.name);
-                ensure!(is_plain, "the TLS options need TLS: begin the address of the {side} with rediss://");
+                ensure!(is_plain, "TLS options require a TLS URL: start the {side} address with rediss://");
                 (host, port, None)
             }
             ConnectionAddr::TcpTls { insecure: true, .. } if !options.is_insecure => {
-                bail!("to skip the verification of the certificate, add {}insecure", side.flag_prefix)
+                bail!("to skip certificate verification, add {}insecure", side.flag_prefix)
             }
             ConnectionAddr::TcpTls { host, port, .. } => {
                 let tls = Tls::new(&host, options)?;
@@ -109,7 +110,7 @@ impl Endpoint {
         })
     }
 
-    /// Tries the login, and asks for the password if one is needed and a person is there to type it.
+    /// Tries to log in, and prompts for the password if one is needed and standard input is a terminal.
     pub async fn log_in(&mut self) -> anyhow::Result<()> {
         let Side { password_variable, flag_prefix: flag, .. } = self.side;
         if self.password.is_none() {
@@ -119,7 +120,8 @@ impl Endpoint {
             match self.connect(&self.address, 0).await {
                 Err(Fault::Login(_)) if self.password.is_none() && std::io::stdin().is_terminal() => {
                     let prompt = format!("Password for {}: ", self.describe(&self.address));
-                    self.password = Some(rpassword::prompt_password(prompt).context("reading the password")?);
+                    self.password =
+                        Some(rpassword::prompt_password(prompt).context("cannot read the password")?);
                 }
                 Err(Fault::Login(reason)) => {
                     bail!(
@@ -127,11 +129,11 @@ impl Endpoint {
                     )
                 }
                 Err(Fault::Unavailable(reason)) if self.tls.is_some() => bail!(
-                    "{reason}. Check that this is the TLS port. A server that checks its clients needs {flag}cert \
+                    "{reason}. Check that this is the TLS port. If the server requires a client certificate, add {flag}cert \
                      and {flag}key"
                 ),
                 Err(Fault::Unavailable(reason)) => {
-                    bail!("{reason}. Check that this is the port for Redis clients; for TLS, write rediss://")
+                    bail!("{reason}. Check that this is the port for Redis clients; for TLS, use rediss://")
                 }
                 other => return Ok(other.map(drop)?),
             }
@@ -150,18 +152,18 @@ impl Endpoint {
     /// Connects to this server or another node of its cluster. The login is sent from here, because the client
     /// library would hide why it failed.
     pub async fn connect(&self, node: &Address, database: u32) -> Result<MultiplexedConnection> {
-        let mut greeting = redis::pipe();
+        let mut handshake = redis::pipe();
         if self.user.is_some() || self.password.is_some() {
-            greeting.cmd("AUTH").arg(&self.user).arg(self.password.as_deref().unwrap_or_default());
+            handshake.cmd("AUTH").arg(&self.user).arg(self.password.as_deref().unwrap_or_default());
         } else {
-            greeting.cmd("SCAN").arg(0).arg("COUNT").arg(1);
+            handshake.cmd("SCAN").arg(0).arg("COUNT").arg(1);
         }
         if database != 0 {
-            greeting.cmd("SELECT").arg(database);
+            handshake.cmd("SELECT").arg(database);
         }
         let mut connection =
             Box::pin(self.dial(node)).await.map_err(|error| self.dial_fault(node, &error))?;
-        let replies = connection.send_packed_commands(&greeting, 0, greeting.len()).await;
+        let replies = connection.send_packed_commands(&handshake, 0, handshake.len()).await;
         let replies = replies.map_err(|error| self.unreachable(node, &error))?;
         match first_error(&replies) {
             Some(error) => Err(Fault::of_reply(&self.describe(node), error)),
@@ -170,7 +172,7 @@ impl Endpoint {
     }
 
     async fn dial(&self, node: &Address) -> io::Result<MultiplexedConnection> {
-        // The lookup has its own timeout, so that a slow name server does not use up that of the connection.
+        // The DNS lookup has its own timeout, so that a slow name server does not use up the connect timeout.
         let destination = rivermark_dial::resolve(&node.to_string()).await?;
         let connect = async {
             let stream = destination.connect().await?;
@@ -189,8 +191,8 @@ impl Endpoint {
             return fault;
         }
         Fault::Certificate(format!(
-            "{fault}. Name a private authority with {flag}cacert, and the name in the certificate with \
-             {flag}server-name. {flag}insecure skips the verification"
+            "{fault}. Pass a private CA certificate with {flag}cacert, and the name in the certificate with \
+             {flag}server-name. {flag}insecure skips verification"
         ))
     }
 }
@@ -228,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_do_not_repeat_the_password() {
+    fn errors_do_not_contain_the_password() {
         for text in ["http://u:hunter2@old", "redis://u:hunter2@old/x", "rediss://:hunter2@old#insecure"] {
             let error = Endpoint::parse(SOURCE, text, &TlsOptions::default()).err().unwrap();
             assert!(!format!("{error:#}").contains("hunter2"), "{error:#}");

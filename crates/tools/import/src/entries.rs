@@ -1,8 +1,8 @@
 //! Copies and compares the entries of a stream, page by page.
 //!
 //! An entry can only be added at the end, so a gap could never be filled. Therefore each page is written in
-//! transactions, and a stream has only one of them in flight. Its last id at the target is then always the place
-//! to resume from.
+//! transactions, and a stream has only one of them in flight. Its last id at the target is then always the position to
+//! resume from.
 
 use std::collections::BTreeMap;
 
@@ -22,16 +22,16 @@ use crate::read;
 /// Pages start small, because the sizes of the entries are not known yet.
 const FIRST_PAGE_ENTRIES: u64 = 100;
 const PAGE_ENTRIES_MAX: usize = 2000;
-/// The pages of a stream that takes less memory need no limit in bytes, which costs Redis ten times the work.
+/// Pages of a stream below this size need no byte limit, which would cost Redis ten times the work.
 const SMALL_STREAM_BYTES: u64 = 8 << 20;
 /// Longer streams are not measured, because that would block Redis.
 const MEASURED_ENTRIES_MAX: u64 = 100_000;
 
-/// Walks over a span of ids, from either end.
+/// Iterates over a span of ids in pages, from either end.
 pub(crate) struct Pages<'a> {
     job: &'a Job<'a>,
     key: &'a Key,
-    /// What has not been read yet.
+    /// The part of the span that has not been read yet.
     rest: Option<Span>,
     entry_bytes: usize,
     count_max: usize,
@@ -52,7 +52,7 @@ impl<'a> Pages<'a> {
     /// Entries before `--since` are skipped.
     pub fn new(job: &'a Job<'a>, key: &'a Key, source: &Stream, span: Span) -> Self {
         let rest = Some(job.arguments.since.max(*span.start())..=*span.end()).filter(|span| !span.is_empty());
-        // A page that is not full shows that nothing follows.
+        // Request one more than the length: a page that is not full proves that nothing follows.
         let count_max = source.summary.length.saturating_add(1).min(FIRST_PAGE_ENTRIES) as usize;
         let is_small = (source.summary.length > MEASURED_ENTRIES_MAX).then_some(false);
         Self { job, key, rest, entry_bytes: source.entry_bytes, count_max, is_small }
@@ -65,7 +65,7 @@ impl<'a> Pages<'a> {
     fn next_request(&mut self, order: Order) -> Option<PageRequest> {
         let bytes = self.job.page_bytes();
         let count = (bytes / self.entry_bytes.max(1)).clamp(1, self.count_max);
-        // With room to spare, the count ends most pages, and so those of both sides end at the same entry.
+        // With headroom in bytes, the count ends most pages, so the pages of both sides end at the same entry.
         Some(PageRequest { span: self.rest.take()?, order, count, bytes: 2 * bytes })
     }
 
@@ -84,27 +84,29 @@ impl<'a> Pages<'a> {
         let bytes = total_bytes(page);
         self.entry_bytes = bytes.checked_div(page.len()).unwrap_or(self.entry_bytes);
         self.count_max = (self.count_max * 4).min(PAGE_ENTRIES_MAX);
-        self.job.pace(bytes).await;
+        self.job.throttle(bytes).await;
     }
 
-    /// The next entries of the source, and the room in memory that they take.
+    /// Reads the next entries of the source. Returns them with the permit for their memory.
     pub async fn read(&mut self) -> Result<Option<(Vec<Entry>, SemaphorePermit<'a>)>> {
         let Some(request) = self.next_request(Order::OldestFirst) else { return Ok(None) };
         let request = self.for_source(&request).await?;
-        let room = self.job.room(request.count * self.entry_bytes).await;
+        let permit = self.job.reserve_entry_bytes(request.count * self.entry_bytes).await;
         let page = self.job.source.page(self.key, &request).await?;
         (_, self.rest) = split(&request.span, request.order, &[&page]);
         self.adapt_to(&page.entries).await;
-        Ok(Some((page.entries, room)))
+        Ok(Some((page.entries, permit)))
     }
 
     /// Compares the next entries of both sides.
     pub async fn compare(&mut self, order: Order) -> Result<Option<Mismatch>> {
         let Some(request) = self.next_request(order) else { return Ok(None) };
-        let (job, key, of_source) = (self.job, self.key, self.for_source(&request).await?);
-        let _room = job.room(2 * request.count * self.entry_bytes).await;
-        let (source, target) =
-            try_join!(job.source.page(key, &of_source), job.target_pager.page(&job.target, key, &request))?;
+        let (job, key, source_request) = (self.job, self.key, self.for_source(&request).await?);
+        let _permit = job.reserve_entry_bytes(2 * request.count * self.entry_bytes).await;
+        let (source, target) = try_join!(
+            job.source.page(key, &source_request),
+            job.target_pager.page(&job.target, key, &request)
+        )?;
         let covered;
         (covered, self.rest) = split(&request.span, order, &[&source, &target]);
         self.adapt_to(&source.entries).await;
@@ -158,27 +160,27 @@ fn mismatch(source: &[Entry], target: &[Entry], covered: &Span) -> Mismatch {
     found
 }
 
-/// Adds the source's entries after `copied` to the target's stream, and calls `left_out` for those that are too large. Returns the
+/// Adds the source's entries after `copied` to the target's stream, and calls `on_too_large` for those that are too large. Returns the
 /// summary of a stream that has only the added entries.
 pub(crate) async fn append(
     writer: &Writer<'_>,
     source: &Stream,
     copied: Option<EntryId>,
-    left_out: impl Fn(),
+    on_too_large: impl Fn(),
 ) -> Result<Summary> {
     let (Writer { job, key, .. }, mut added) = (writer, Summary::default());
     let first = copied.unwrap_or(EntryId::MIN).successor();
     let Some((first, newest)) = first.zip(source.summary.newest) else { return Ok(added) };
     let mut pages = Pages::new(job, key, source, first..=newest);
     let mut next = pages.read().await?;
-    while let Some((page, room)) = next {
+    while let Some((page, permit)) = next {
         let write = async {
-            // Given back as soon as the page is written, because the next read may be waiting for it.
-            let _room = room;
+            // Release the permit as soon as the page is written, because the next read may be waiting for it.
+            let _permit = permit;
             for batch in batches(&page, key.name.0.len()) {
                 match add(writer, batch, copied.is_some() || added.length > 0).await {
                     Ok(()) => added.append(batch),
-                    Err(Fault::TooLarge) if batch.len() == 1 => left_out(),
+                    Err(Fault::TooLarge) if batch.len() == 1 => on_too_large(),
                     Err(fault) => return Err(fault),
                 }
             }
@@ -191,7 +193,7 @@ pub(crate) async fn append(
     Ok(added)
 }
 
-/// Splits a page into transactions. A large entry travels alone.
+/// Splits a page into transactions. A large entry gets a transaction of its own.
 fn batches(mut page: &[Entry], key_bytes: usize) -> impl Iterator<Item = &[Entry]> {
     std::iter::from_fn(move || {
         let mut bytes = 0;
@@ -205,7 +207,7 @@ fn batches(mut page: &[Entry], key_bytes: usize) -> impl Iterator<Item = &[Entry
 
 async fn add(writer: &Writer<'_>, batch: &[Entry], exists: bool) -> Result<()> {
     let Writer { job, key, .. } = writer;
-    // A request far beyond the limit would cost the connection.
+    // For a request far beyond the limit, the server would close the connection.
     if batch.iter().flat_map(|entry| &entry.fields).map(Vec::len).sum::<usize>() > COMMAND_BYTES_MAX {
         return Err(Fault::TooLarge);
     }
@@ -294,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_large_entry_travels_alone() {
+    fn a_large_entry_gets_its_own_transaction() {
         let page = [entry(1, 9), entry(2, 9), entry(3, BATCH_BYTES_TARGET), entry(4, 9)];
         assert_eq!(batches(&page, 1).map(<[_]>::len).collect::<Vec<_>>(), [2, 1, 1]);
     }

@@ -1,4 +1,4 @@
-//! What can go wrong with a request, sorted by how the import reacts.
+//! Request errors, classified by how the import handles them.
 
 use std::fmt;
 
@@ -8,12 +8,12 @@ pub(crate) type Result<T> = std::result::Result<T, Fault>;
 
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum Fault {
-    /// A server is unreachable or not ready. The pass starts again.
+    /// A server is unreachable or not ready. The pass is retried.
     #[error("{0}")]
     Unavailable(String),
-    /// A stream or group changed between two requests. The work on that stream starts again.
+    /// A stream or group changed between two requests. That stream is retried.
     #[error("{0}")]
-    Overtaken(String),
+    ConcurrentChange(String),
     /// The entry is left behind.
     #[error("an entry is too large for the target")]
     TooLarge,
@@ -23,21 +23,21 @@ pub(crate) enum Fault {
     /// A server's certificate was refused.
     #[error("{0}")]
     Certificate(String),
-    /// A server refuses a command about one stream. The other streams go on.
+    /// A server refuses a command for one stream. The other streams continue.
     #[error("{0}")]
-    Rejected(String),
-    /// The user lacks a right.
-    #[error("{0}. Grant the user that right, or leave the key out with --match, --exclude or --db")]
+    StreamRefused(String),
+    /// The user lacks a permission.
+    #[error("{0}. Grant the user that permission, or skip the key with --match, --exclude or --db")]
     Forbidden(String),
     /// Any other error reply.
     #[error("{0}")]
     Refused(String),
-    #[error("a reply does not look like one of Redis: expected {0}")]
+    #[error("unexpected reply from the server: expected {0}")]
     Malformed(&'static str),
 }
 
 impl Fault {
-    /// Sorts an error reply. `request` says who was asked, and about what.
+    /// Classifies an error reply. `request` describes the server and the key, for the message.
     pub fn of_reply(request: &str, error: &ServerError) -> Self {
         const RACES: [&str; 4] = [
             "no such key",
@@ -51,7 +51,7 @@ impl Fault {
             "LOADING" | "BUSY" | "TRYAGAIN" | "CLUSTERDOWN" | "MASTERDOWN" | "TIMEOUT" | "MOVED" | "ASK" => {
                 Self::Unavailable(text)
             }
-            "NOGROUP" | "BUSYGROUP" | "WRONGTYPE" => Self::Overtaken(text),
+            "NOGROUP" | "BUSYGROUP" | "WRONGTYPE" => Self::ConcurrentChange(text),
             "NOAUTH" | "WRONGPASS" => Self::Login(text),
             "NOPERM" => Self::Forbidden(text),
             "OOM" => {
@@ -59,32 +59,35 @@ impl Fault {
             }
             _ if details.contains("invalid password") => Self::Login(text),
             _ if details.contains("too large to be stored") => Self::TooLarge,
-            _ if details.starts_with("unknown command 'XNACK'") => Self::Rejected(format!(
-                "{request}: this version cannot hold entries that were given back with XNACK. Claim them first"
+            _ if details.starts_with("unknown command 'XNACK'") => Self::StreamRefused(format!(
+                "{request}: this version cannot store entries that were released with XNACK. Claim them first"
             )),
-            _ if RACES.iter().any(|race| details.contains(race)) => Self::Overtaken(text),
+            _ if RACES.iter().any(|race| details.contains(race)) => Self::ConcurrentChange(text),
             _ if details.starts_with("unknown command 'SCAN'") => Self::Refused(format!(
-                "{request} does not know SCAN. If it is a Sentinel, name its primary instead"
+                "{request} does not support SCAN. If it is a Sentinel, use the address of its primary instead"
             )),
             _ if details.starts_with("max number of clients") => Self::Unavailable(text),
             _ => Self::Refused(text),
         }
     }
 
-    /// Like [`Self::of_reply`], for a command about a stream. Errors that concern the whole server have codes of their own.
+    /// Like [`Self::of_reply`], for a command on a stream. Errors that concern the whole server have their own codes.
     pub fn of_stream_reply(server: &str, error: &ServerError) -> Self {
         match Self::of_reply(server, error) {
-            Self::Refused(text) if error.code() == "ERR" => Self::Rejected(text),
+            Self::Refused(text) if error.code() == "ERR" => Self::StreamRefused(text),
             other => other,
         }
     }
 
     pub fn is_about_stream(&self) -> bool {
-        matches!(self, Self::Overtaken(_) | Self::Rejected(_) | Self::TooLarge | Self::Malformed(_))
+        matches!(
+            self,
+            Self::ConcurrentChange(_) | Self::StreamRefused(_) | Self::TooLarge | Self::Malformed(_)
+        )
     }
 
-    /// The text for a line that begins with the stream's name already.
-    pub fn about(&self, key: &impl fmt::Display) -> String {
+    /// The message without the stream's name, for a line that already begins with it.
+    pub fn message_for(&self, key: &impl fmt::Display) -> String {
         let text = self.to_string();
         text.strip_prefix(&format!("{key} at ")).unwrap_or(&text).to_owned()
     }
@@ -102,10 +105,10 @@ pub(crate) fn first_error(replies: &[Value]) -> Option<&ServerError> {
     })
 }
 
-/// For commands that the import can do without, because hosts withhold them or old versions lack them.
-pub(crate) fn if_offered<T>(reply: Result<T>) -> Result<Option<T>> {
+/// Maps a refusal to `None`. For optional commands, which hosted services disable or old versions lack.
+pub(crate) fn if_supported<T>(reply: Result<T>) -> Result<Option<T>> {
     match reply {
-        Err(Fault::Forbidden(_) | Fault::Refused(_) | Fault::Rejected(_)) => Ok(None),
+        Err(Fault::Forbidden(_) | Fault::Refused(_) | Fault::StreamRefused(_)) => Ok(None),
         other => other.map(Some),
     }
 }

@@ -7,7 +7,7 @@ use tokio::try_join;
 
 use crate::fault::Result;
 use crate::job::{Job, Writer};
-use crate::model::{Group, Key, Members, Name, Summary};
+use crate::model::{Group, GroupDetails, Key, Name, Summary};
 use crate::{plan, read};
 
 const GROUPS_AT_ONCE: usize = 64;
@@ -23,27 +23,28 @@ pub(crate) struct Groups<'a> {
 
 /// The result of comparing a group.
 #[derive(Default)]
-pub(crate) struct Compared {
+pub(crate) struct GroupComparison {
     pub difference: Option<String>,
     /// Pending entries that the target cannot have, because it does not have the entries themselves.
     pub orphans: u64,
 }
 
 impl Groups<'_> {
-    /// Runs `work` with the members at the source and at the target, for each group of the source that is wanted.
+    /// Runs `work` with the consumers and pending entries of both sides, for each source group that `is_wanted`
+    /// selects.
     async fn each<T>(
         &self,
         is_wanted: impl Fn(&Group, Option<&Group>) -> bool,
-        work: impl AsyncFn(&Name, Members, Members) -> Result<T>,
+        work: impl AsyncFn(&Name, GroupDetails, GroupDetails) -> Result<T>,
     ) -> Result<Vec<T>> {
         let Self { job, key, source, target } = self;
         let wanted = source.groups.iter().filter(|(name, group)| is_wanted(group, target.groups.get(name)));
         let all = stream::iter(wanted).map(async |(name, group)| {
-            let _turn = job.room_for_group(group.pending).await;
+            let _permit = job.reserve_for_group(group.pending).await;
             let copy = target.groups.get(name).copied().unwrap_or_default();
             let (source, target) = try_join!(
-                job.source.members(key, name, group),
-                read::members(&job.target, key, name, &copy)
+                job.source.group_details(key, name, group),
+                read::group_details(&job.target, key, name, &copy)
             )?;
             work(name, source, target).await
         });
@@ -53,7 +54,7 @@ impl Groups<'_> {
     /// Updates the groups whose summaries differ, or `all`. Returns a fingerprint of what it read at the source.
     pub async fn copy(&self, writer: &Writer<'_>, all: bool) -> Result<u64> {
         let Self { job, key, .. } = self;
-        let copy = async |name: &Name, source: Members, target: Members| {
+        let copy = async |name: &Name, source: GroupDetails, target: GroupDetails| {
             let (wanted, present) = (&self.source.groups[name], self.target.groups.get(name));
             let commands =
                 plan::group(key, name, (wanted, &source), (present, &target), job.target.ahead_ms());
@@ -68,7 +69,7 @@ impl Groups<'_> {
 
     /// A group whose consumers have acknowledged entries at the target that are still pending at the source.
     pub async fn acknowledged_at_target(&self) -> Result<Option<Name>> {
-        let find = async |name: &Name, source: Members, target: Members| {
+        let find = async |name: &Name, source: GroupDetails, target: GroupDetails| {
             let delivered = source.pending.range(..=self.target.groups[name].cursor).map(|(id, _)| *id);
             let absent = delivered.filter(|id| !target.pending.contains_key(id)).collect();
             let acknowledged = read::existing(&self.job.target, self.key, self.target.oldest, absent).await?;
@@ -78,9 +79,9 @@ impl Groups<'_> {
         Ok(found.into_iter().flatten().next())
     }
 
-    /// Compares the members of the groups that both sides have.
-    pub async fn compare(&self) -> Result<Vec<Compared>> {
-        let compare = async |name: &Name, source: Members, target: Members| {
+    /// Compares the consumers and pending entries of the groups that both sides have.
+    pub async fn compare(&self) -> Result<Vec<GroupComparison>> {
+        let compare = async |name: &Name, source: GroupDetails, target: GroupDetails| {
             let outdated: Vec<_> = plan::outdated(&source, &target).into_iter().map(|(id, _)| id).collect();
             let count = outdated.len();
             let wrong = read::existing(&self.job.target, self.key, self.target.oldest, outdated).await?;
@@ -93,13 +94,13 @@ impl Groups<'_> {
                 }
                 (None, None) => None,
             };
-            Ok(Compared { difference, orphans: (count - wrong.len()) as u64 })
+            Ok(GroupComparison { difference, orphans: (count - wrong.len()) as u64 })
         };
         self.each(|_, copy| copy.is_some(), compare).await
     }
 }
 
-/// Stands in for a value that is only ever compared with a later one.
+/// Hashes a value that is only needed to detect a later change.
 pub(crate) fn fingerprint(value: &impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);

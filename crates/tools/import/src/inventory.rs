@@ -1,4 +1,4 @@
-//! The keys of the source, sorted by what becomes of them.
+//! The source's keys, classified by whether they are copied, and why not.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,13 +7,13 @@ use crate::progress::counted;
 
 #[derive(Clone, Default)]
 pub(crate) struct Inventory {
-    /// Those that are selected.
+    /// The selected streams.
     pub streams: BTreeSet<Key>,
-    /// For each other type, how many keys have it, and one of them.
+    /// For each other type, the number of keys and an example.
     other_types: BTreeMap<String, (u64, Key)>,
     /// Databases with keys that are not selected.
     pub other_databases: BTreeSet<u32>,
-    /// Streams of a file whose time to live is over.
+    /// Streams in an RDB file whose TTL has expired.
     pub expired: Vec<Key>,
 }
 
@@ -35,7 +35,7 @@ impl Inventory {
             .map(|database| format!("database {database}, which was not selected"));
         let expired = self.expired.first().map(|example| {
             format!(
-                "{} whose time to live is over, such as {example}",
+                "{} whose TTL has expired, such as {example}",
                 counted(self.expired.len() as u64, "stream")
             )
         });

@@ -1,4 +1,4 @@
-//! What all parts of a run share: the two sides, the limits on work in flight, and patience with failures.
+//! The shared state of an import: both sides, the limits on work in flight, and the retry logic.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -28,10 +28,10 @@ const STREAMS_AT_ONCE: usize = 1024;
 const ENTRY_BYTES_IN_FLIGHT: usize = 4 << 20;
 /// A summary contains two entries. Until some have arrived, they are assumed to be this large.
 const FIRST_SUMMARY_BYTES: usize = ENTRY_BYTES_IN_FLIGHT / 16;
-/// A large group counts for one part in 64, so that several are read at once.
+/// A large group takes 1/64 of this limit, so that several are read concurrently.
 const PENDING_IN_FLIGHT: u32 = 64 * 1024;
 const GROUP_WEIGHTS: RangeInclusive<u64> = 32..=1024;
-/// How often the work on a stream starts again because the stream changed under it.
+/// The maximum number of attempts for a stream that changes concurrently.
 const ATTEMPTS: usize = 5;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
@@ -43,7 +43,7 @@ pub(crate) struct Job<'a> {
     pub source: Source,
     pub target: Server,
     pub target_pager: Pager,
-    /// Why the target cannot be used. Only a dry run goes on without it.
+    /// Why the target cannot be used. Only a dry run continues without it.
     pub target_error: Option<anyhow::Error>,
     pub databases: Databases,
     pub progress: Progress,
@@ -53,14 +53,14 @@ pub(crate) struct Job<'a> {
     pending: Semaphore,
     entry_bytes: Semaphore,
     summary_bytes: Semaphore,
-    summary_turn: Mutex<()>,
+    summary_queue: Mutex<()>,
     /// The size of recent summaries.
     summary_estimate: Cell<usize>,
-    /// When the bytes read so far are paid for, at the rate of `--rate`.
-    paid_at: Cell<Instant>,
+    /// The earliest time for the next read that keeps within `--rate`.
+    next_read_at: Cell<Instant>,
 }
 
-/// Changes one stream at the target, on the grounds of what was read from the source in one epoch.
+/// Writes to one stream at the target, based on what was read from the source in one epoch.
 pub(crate) struct Writer<'a> {
     pub job: &'a Job<'a>,
     pub key: &'a Key,
@@ -68,11 +68,11 @@ pub(crate) struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    /// Fails if the source has begun another history, because what was read may be the result of a loss.
+    /// Fails if the source is in a new generation, because the data that was read may reflect a loss.
     pub async fn verify(&self) -> Result<Epoch> {
         let now = self.job.source.verified_epoch().await?;
-        if now.history != self.epoch.history {
-            return Err(Fault::Overtaken(format!(
+        if now.generation != self.epoch.generation {
+            return Err(Fault::ConcurrentChange(format!(
                 "the source keeps changing: {}",
                 self.job.source.last_event()
             )));
@@ -120,53 +120,53 @@ impl<'a> Job<'a> {
             pending: Semaphore::new(PENDING_IN_FLIGHT as usize),
             entry_bytes: Semaphore::new(bytes_in_flight(arguments)),
             summary_bytes: Semaphore::new(ENTRY_BYTES_IN_FLIGHT),
-            summary_turn: Mutex::new(()),
+            summary_queue: Mutex::new(()),
             summary_estimate: Cell::new(FIRST_SUMMARY_BYTES),
-            paid_at: Cell::new(Instant::now()),
+            next_read_at: Cell::new(Instant::now()),
         })
     }
 
     /// Reads a stream of the source. Streams with large entries are read few at a time.
     pub async fn source_stream(&self, key: &Key) -> Result<Option<Stream>> {
         let estimate = || self.summary_estimate.get().min(ENTRY_BYTES_IN_FLIGHT) as u32;
-        let room = {
+        let permit = {
             // The estimate is taken at the front of the queue, where it is the most recent.
-            let _turn = self.summary_turn.lock().await;
+            let _guard = self.summary_queue.lock().await;
             self.summary_bytes.acquire_many(estimate()).await
         };
         let stream = self.source.stream(key).await?;
         let bytes = stream.as_ref().map_or(0, |stream| 2 * stream.entry_bytes);
         self.summary_estimate.update(|estimate| bytes.max(estimate - estimate / 16));
-        drop(room);
+        drop(permit);
         Ok(stream)
     }
 
-    /// Waits until there is room in memory for a group with this many pending entries.
-    pub async fn room_for_group(&self, pending: u64) -> SemaphorePermit<'_> {
+    /// Acquires a permit for the memory of a group with this many pending entries.
+    pub async fn reserve_for_group(&self, pending: u64) -> SemaphorePermit<'_> {
         let weight = pending.clamp(*GROUP_WEIGHTS.start(), *GROUP_WEIGHTS.end()) as u32;
         self.pending.acquire_many(weight).await.expect("the semaphore is never closed")
     }
 
-    /// The size to aim at for a page of entries.
+    /// The target size of a page of entries.
     pub fn page_bytes(&self) -> usize {
         bytes_in_flight(self.arguments) / 8
     }
 
-    /// Waits until there is room in memory for this many bytes of entries.
-    pub async fn room(&self, bytes: usize) -> SemaphorePermit<'_> {
+    /// Acquires a permit for this many bytes of entries.
+    pub async fn reserve_entry_bytes(&self, bytes: usize) -> SemaphorePermit<'_> {
         let bytes = bytes.min(bytes_in_flight(self.arguments)) as u32;
         self.entry_bytes.acquire_many(bytes).await.expect("the semaphore is never closed")
     }
 
-    /// Waits as long as `--rate` demands for bytes that were read from the source.
-    pub async fn pace(&self, bytes: usize) {
+    /// Accounts for bytes read from the source, and sleeps as long as `--rate` requires.
+    pub async fn throttle(&self, bytes: usize) {
         let Some(rate) = self.arguments.rate else { return };
-        self.paid_at.update(|at| at.max(Instant::now()) + Duration::from_secs_f64(bytes as f64 / rate));
-        tokio::time::sleep_until(self.paid_at.get().into()).await;
+        self.next_read_at.update(|at| at.max(Instant::now()) + Duration::from_secs_f64(bytes as f64 / rate));
+        tokio::time::sleep_until(self.next_read_at.get().into()).await;
     }
 
-    /// Does some work for each stream, many at a time, and returns the results in the order of the keys. After an
-    /// outage, it goes on with the streams that were not done. A failure that concerns one stream does not stop the others.
+    /// Runs `work` for each stream concurrently, and returns the results in the order of the keys. After an outage, it
+    /// continues with the unfinished streams. A failure that concerns one stream does not stop the others.
     pub async fn each<'k, T>(
         &self,
         keys: &'k BTreeSet<Key>,
@@ -182,8 +182,8 @@ impl<'a> Job<'a> {
             let mut attempts = 1;
             loop {
                 match work(key).await {
-                    Err(Fault::Overtaken(_)) if attempts < ATTEMPTS => attempts += 1,
-                    Err(fault) if fault.is_about_stream() => return Ok(Err(fault.about(key))),
+                    Err(Fault::ConcurrentChange(_)) if attempts < ATTEMPTS => attempts += 1,
+                    Err(fault) if fault.is_about_stream() => return Ok(Err(fault.message_for(key))),
                     other => return other.map(Ok),
                 }
             }
@@ -204,8 +204,8 @@ impl<'a> Job<'a> {
         Ok(results.into_iter().filter_map(|(key, result)| Some((key, result?))).collect())
     }
 
-    /// Repeats some work until it gets through without an outage.
-    pub async fn patiently<T>(&self, work: impl AsyncFn() -> Result<T>) -> anyhow::Result<T> {
+    /// Retries `work` until it completes without an outage.
+    pub async fn with_retries<T>(&self, work: impl AsyncFn() -> Result<T>) -> anyhow::Result<T> {
         let mut outage = Outage::default();
         loop {
             match work().await {
@@ -215,17 +215,19 @@ impl<'a> Job<'a> {
         }
     }
 
-    /// Returns when it is time for another try. `achieved` grows with the work done, which renews the patience.
-    async fn recover(&self, fault: Fault, outage: &mut Outage, achieved: u64) -> anyhow::Result<()> {
-        let since = outage.since.filter(|_| outage.achieved == achieved);
+    /// Reconnects and returns when it is time to retry. `work_done` counts the work done; any progress resets the retry
+    /// timeout.
+    async fn recover(&self, fault: Fault, outage: &mut Outage, work_done: u64) -> anyhow::Result<()> {
+        let since = outage.since.filter(|_| outage.work_done == work_done);
         let waited = since.map_or(Duration::ZERO, |since| since.elapsed());
-        if !matches!(fault, Fault::Unavailable(_) | Fault::Overtaken(_)) || waited >= self.arguments.retry_for
+        if !matches!(fault, Fault::Unavailable(_) | Fault::ConcurrentChange(_))
+            || waited >= self.arguments.retry_for
         {
             bail!("{fault}. {HOW_TO_RESUME}");
         }
         if since.is_none() {
             note(&format!("Retrying: {fault}"));
-            *outage = Outage { since: Some(Instant::now()), achieved };
+            *outage = Outage { since: Some(Instant::now()), work_done };
         }
         self.source.live().inspect(|live| live.reconnect());
         self.target.reconnect(self.target.address().clone());
@@ -237,7 +239,7 @@ impl<'a> Job<'a> {
 #[derive(Default)]
 struct Outage {
     since: Option<Instant>,
-    achieved: u64,
+    work_done: u64,
 }
 
 fn bytes_in_flight(arguments: &ImportArguments) -> usize {
@@ -246,16 +248,20 @@ fn bytes_in_flight(arguments: &ImportArguments) -> usize {
 
 /// Returns the first slot of each of the target's ranges.
 async fn open_target(target: &mut Server, source: Option<&Live>) -> anyhow::Result<Vec<u16>> {
-    const SAME: &str = "the source and the target are the same server or cluster: name the target with --to";
+    const SAME: &str =
+        "the source and the target are the same server or cluster: specify the target with --to";
     let source = source.map(|live| &live.server);
     ensure!(source.is_none_or(|source| source.address() != target.address()), SAME);
     target.open().await?;
     let ranges = target.slot_ranges().await.unwrap_or_default();
     if let Some(source) = source {
-        ensure!(target.about.get("run_id").is_none_or(|id| source.about.get("run_id") != Some(id)), SAME);
+        ensure!(
+            target.server_info.get("run_id").is_none_or(|id| source.server_info.get("run_id") != Some(id)),
+            SAME
+        );
         ensure!(source.slot_ranges().await? != ranges || ranges.is_empty(), SAME);
     }
-    let version = target.about.get("redis_version");
+    let version = target.server_info.get("redis_version");
     let major = version.and_then(|version| version.split('.').next()?.parse::<u32>().ok());
     ensure!(
         major.is_none_or(|major| major >= 7),

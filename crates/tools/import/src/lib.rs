@@ -1,9 +1,11 @@
 //! `rivermark import` copies streams from a running Redis or an RDB file into Rivermark: docs/coming-from-redis.md.
 //!
-//! The import is an ordinary client of both sides, the *source* and the *target*, and only reads the source.
-//! It works in passes. A pass compares each stream at the source with its copy at the target and writes the
-//! difference. The first copy, resuming after a break and following are therefore the same code, and nothing
-//! is stored between runs. docs/decisions/0028-an-import-trusts-one-history.md says why a pass may delete.
+//! The import is an ordinary client of both sides, the *source* and the *target*, and only reads the source. It works
+//! in passes. A pass compares each stream at the source with its copy at the target and writes the difference. The
+//! first copy, resuming after an interruption and following are therefore the same code, and nothing is stored between
+//! runs. docs/decisions/0028-an-import-trusts-one-history.md says why a pass may delete.
+//!
+//! Start reading at [`run`], then at `Mirror::update`, which brings one stream up to date.
 
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 

@@ -1,7 +1,7 @@
 //! Brings one stream at the target up to date.
 //!
-//! A stream is changed only if this run created it, or found it to be an earlier copy of the source's, and only
-//! as long as nobody else changes it. When the source begins another history, each stream has to be found so again.
+//! A stream is changed only if this run created it or verified that it is an earlier copy of the source's, and only
+//! while no other client changes it. When the source starts a new generation, each stream must be verified again.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use rivermark_types::EntryId;
 use tokio::try_join;
 
-use crate::fault::{Fault, Result, if_offered};
+use crate::fault::{Fault, Result, if_supported};
 use crate::groups::{Groups, fingerprint};
 use crate::job::{Job, Writer};
-use crate::model::{Key, Moment, Stream, Summary, local_ms};
+use crate::model::{ApproxTime, Key, Stream, Summary, local_ms};
 use crate::paging::Order;
 use crate::plan::{self, Conflict};
 use crate::source::Epoch;
@@ -28,33 +28,33 @@ pub(crate) enum Pass {
     Replace,
 }
 
-/// What this run remembers of a stream that it writes.
+/// The state of a stream that this run writes.
 #[derive(Clone, Copy, Default)]
-struct Owned {
+struct OwnedStream {
     /// No write of this run has gone beyond this id.
     written: EntryId,
-    /// `None` while an update is under way, and after one that failed.
-    settled: Option<Settled>,
+    /// `None` while an update is in flight, and after one that failed.
+    fingerprints: Option<Fingerprints>,
     lacks_large_entries: bool,
-    /// In which the source was last seen to have the stream.
+    /// The epoch in which the stream was last seen at the source.
     epoch: Epoch,
-    deadline: Option<Moment>,
+    deadline: Option<ApproxTime>,
 }
 
 /// Fingerprints from the end of an update.
 #[derive(Clone, Copy)]
-struct Settled {
+struct Fingerprints {
     source: u64,
     target: u64,
     /// Only after a thorough pass.
-    members: Option<u64>,
+    group_details: Option<u64>,
 }
 
 pub(crate) struct Mirror<'a> {
     job: &'a Job<'a>,
-    owned: RefCell<BTreeMap<Key, Owned>>,
+    owned: RefCell<BTreeMap<Key, OwnedStream>>,
     left_alone: RefCell<BTreeMap<Key, Conflict>>,
-    /// Streams of which the source has lost something that the target has.
+    /// Streams for which the source has lost data that the target has.
     lost: RefCell<BTreeSet<Key>>,
     default_idempotence: OnceCell<Option<(u64, u64)>>,
 }
@@ -92,12 +92,12 @@ impl<'a> Mirror<'a> {
         false
     }
 
-    fn note_loss(&self, key: &Key) -> bool {
+    fn record_loss(&self, key: &Key) -> bool {
         self.lost.borrow_mut().insert(key.clone());
         false
     }
 
-    fn remember<T>(&self, key: &Key, change: impl FnOnce(&mut Owned) -> T) -> T {
+    fn update_owned<T>(&self, key: &Key, change: impl FnOnce(&mut OwnedStream) -> T) -> T {
         change(self.owned.borrow_mut().entry(key.clone()).or_default())
     }
 
@@ -108,37 +108,36 @@ impl<'a> Mirror<'a> {
         let Some(source) = job.source_stream(key).await? else {
             return Box::pin(self.remove(&writer, owned)).await;
         };
-        let unchanged = owned.filter(|owned| Moment::agree(owned.deadline, source.deadline));
-        let unchanged = unchanged.and_then(|owned| owned.settled);
-        let unchanged = unchanged.filter(|settled| settled.source == fingerprint(&source.summary));
-        let is_same_history = owned.is_none_or(|owned| owned.epoch.history == writer.epoch.history);
-        if unchanged.is_some() && is_same_history && pass == Pass::Quick {
-            self.remember(key, |owned| owned.epoch = writer.epoch);
+        let unchanged = owned.filter(|owned| ApproxTime::agree(owned.deadline, source.deadline));
+        let unchanged = unchanged.and_then(|owned| owned.fingerprints);
+        let unchanged = unchanged.filter(|fingerprints| fingerprints.source == fingerprint(&source.summary));
+        let is_same_generation = owned.is_none_or(|owned| owned.epoch.generation == writer.epoch.generation);
+        if unchanged.is_some() && is_same_generation && pass == Pass::Quick {
+            self.update_owned(key, |owned| owned.epoch = writer.epoch);
             return Ok(false);
         }
-        if !is_same_history && owned.is_some_and(|owned| Moment::is_earlier(source.deadline, owned.deadline))
+        if !is_same_generation
+            && owned.is_some_and(|owned| ApproxTime::is_earlier(source.deadline, owned.deadline))
         {
             // The source may have lost a PERSIST or an EXPIRE, and the copy would expire with it.
-            return Ok(self.note_loss(key));
+            return Ok(self.record_loss(key));
         }
         // The usual case in the first pass takes one request instead of three.
         let is_absent = owned.is_none() && read::kind(&job.target, key).await? == "none";
         let mut target = if is_absent { None } else { read::stream(&job.target, key).await? };
-        let obstacle = match is_absent {
+        let conflict = match is_absent {
             true => None,
-            false => Box::pin(self.obstacle(&writer, owned, &source.summary, target.as_ref())).await?,
+            false => Box::pin(self.find_conflict(&writer, owned, &source.summary, target.as_ref())).await?,
         };
-        match obstacle.or((pass == Pass::Replace).then_some(Conflict::Unrelated)) {
+        match conflict.or((pass == Pass::Replace).then_some(Conflict::Unrelated)) {
             None => {}
             Some(conflict @ (Conflict::Changed | Conflict::OtherType)) => {
                 return Ok(self.leave_alone(key, conflict));
             }
-            Some(_) if !is_same_history => return Ok(self.note_loss(key)),
+            Some(_) if !is_same_generation => return Ok(self.record_loss(key)),
             Some(conflict) if conflict.is_replaceable() && (owned.is_some() || job.arguments.replace) => {
-                let displacements = writer.verify().await?.displacements;
-                if pass != Pass::Replace
-                    && owned.is_some_and(|owned| owned.epoch.displacements != displacements)
-                {
+                let key_losses = writer.verify().await?.key_losses;
+                if pass != Pass::Replace && owned.is_some_and(|owned| owned.epoch.key_losses != key_losses) {
                     return Ok(self.leave_alone(key, Conflict::Vanished));
                 }
                 writer.apply(vec![key.command("DEL")]).await?;
@@ -148,15 +147,17 @@ impl<'a> Mirror<'a> {
         }
         self.left_alone.borrow_mut().remove(key);
         let (written, epoch, deadline) = (source.summary.last_id, writer.epoch, source.deadline);
-        self.remember(key, |owned| *owned = Owned { written, settled: None, epoch, deadline, ..*owned });
-        let settled = Box::pin(self.write(&writer, &source, target, pass)).await?;
-        self.remember(key, |owned| owned.settled = Some(settled));
-        let members = unchanged.map(|before| before.members.zip(settled.members));
-        Ok(members.is_none_or(|members| members.is_some_and(|(before, now)| before != now)))
+        self.update_owned(key, |owned| {
+            *owned = OwnedStream { written, fingerprints: None, epoch, deadline, ..*owned }
+        });
+        let fingerprints = Box::pin(self.write(&writer, &source, target, pass)).await?;
+        self.update_owned(key, |owned| owned.fingerprints = Some(fingerprints));
+        let group_details = unchanged.map(|before| before.group_details.zip(fingerprints.group_details));
+        Ok(group_details.is_none_or(|group_details| group_details.is_some_and(|(before, now)| before != now)))
     }
 
-    /// Follows the deletion of a stream at the source.
-    async fn remove(&self, writer: &Writer<'_>, owned: Option<Owned>) -> Result<bool> {
+    /// Mirrors the deletion of a stream at the source.
+    async fn remove(&self, writer: &Writer<'_>, owned: Option<OwnedStream>) -> Result<bool> {
         let key = writer.key;
         let Some(owned) = owned else {
             let is_kept = self.left_alone.borrow().get(key) == Some(&Conflict::Vanished)
@@ -166,15 +167,15 @@ impl<'a> Mirror<'a> {
             }
             return Ok(false);
         };
-        // Keys go on expiring when all programs have stopped, which must not hold up the switch.
-        let now = Moment { ms: local_ms(), uncertainty_ms: 0 };
+        // Keys keep expiring after all applications have stopped, which must not delay the switch.
+        let now = ApproxTime { ms: local_ms(), uncertainty_ms: 0 };
         let has_expired =
-            owned.deadline.is_some_and(|due| due.ms < now.ms || Moment::agree(Some(due), Some(now)));
+            owned.deadline.is_some_and(|due| due.ms < now.ms || ApproxTime::agree(Some(due), Some(now)));
         let epoch = writer.verify().await?;
-        if !has_expired && epoch.history != owned.epoch.history {
-            return Ok(self.note_loss(key));
+        if !has_expired && epoch.generation != owned.epoch.generation {
+            return Ok(self.record_loss(key));
         }
-        if !has_expired && epoch.displacements != owned.epoch.displacements {
+        if !has_expired && epoch.key_losses != owned.epoch.key_losses {
             return Ok(self.leave_alone(key, Conflict::Vanished));
         }
         let target = read::stream(&self.job.target, key).await?;
@@ -185,11 +186,11 @@ impl<'a> Mirror<'a> {
         Ok(owned.deadline.is_none())
     }
 
-    /// Why the target's stream cannot simply be continued.
-    async fn obstacle(
+    /// The conflict, if any, that prevents resuming the target's stream.
+    async fn find_conflict(
         &self,
         writer: &Writer<'_>,
-        owned: Option<Owned>,
+        owned: Option<OwnedStream>,
         source: &Summary,
         target: Option<&Stream>,
     ) -> Result<Option<Conflict>> {
@@ -198,7 +199,7 @@ impl<'a> Mirror<'a> {
             let kind = read::kind(&self.job.target, key).await?;
             return match kind.as_str() {
                 "none" => Ok(None),
-                "stream" => Err(changed_meanwhile(key)),
+                "stream" => Err(concurrent_change(key)),
                 _ => Ok(Some(Conflict::OtherType)),
             };
         };
@@ -208,10 +209,11 @@ impl<'a> Mirror<'a> {
         if owned.is_some_and(|owned| !owned.explains(target)) {
             return Ok(Some(Conflict::Changed));
         }
-        let Some(owned) = owned.filter(|owned| owned.epoch.history == writer.epoch.history) else {
-            return examine(self.job, key, source, target).await;
+        let Some(owned) = owned.filter(|owned| owned.epoch.generation == writer.epoch.generation) else {
+            return check_existing_copy(self.job, key, source, target).await;
         };
-        let is_unchanged = owned.settled.is_some_and(|settled| settled.source == fingerprint(source));
+        let is_unchanged =
+            owned.fingerprints.is_some_and(|fingerprints| fingerprints.source == fingerprint(source));
         let is_new = !is_unchanged && was_recreated(self.job, key, source, target).await?;
         Ok(is_new.then_some(Conflict::Unrelated))
     }
@@ -222,28 +224,31 @@ impl<'a> Mirror<'a> {
         source: &Stream,
         target: Option<Stream>,
         pass: Pass,
-    ) -> Result<Settled> {
+    ) -> Result<Fingerprints> {
         let Writer { job, key, .. } = *writer;
         let mut target = self.write_entries(writer, source, target, pass).await?;
         if source.summary.deleted_beyond_last_id().is_some()
             && !plan::counters_agree(&source.summary, &target.summary)
         {
-            // If the target refuses it, the properties settle for the last id.
-            if_offered(writer.apply(vec![plan::set_id(key, &source.summary, &target.summary, true)]).await)?;
+            // If the target refuses this, `plan::properties` caps the greatest deleted id at the last id.
+            if_supported(
+                writer.apply(vec![plan::set_id(key, &source.summary, &target.summary, true)]).await,
+            )?;
             target = self.reread(key).await?;
         }
         let properties = plan::properties(key, source, &target, job.target.ahead_ms());
         let is_final = properties.is_empty() && source.summary.groups == target.summary.groups;
         writer.apply(properties).await?;
         let groups = Groups { job, key, source: &source.summary, target: &target.summary };
-        let members = groups.copy(writer, pass != Pass::Quick).await?;
+        let group_details = groups.copy(writer, pass != Pass::Quick).await?;
         // A claim can change the number of pending entries even if the summaries were equal.
-        let has_members = source.summary.groups.values().any(|group| group.pending + group.consumers > 0);
-        let target = if is_final && !has_members { target } else { self.reread(key).await? };
-        Ok(Settled {
+        let has_group_details =
+            source.summary.groups.values().any(|group| group.pending + group.consumers > 0);
+        let target = if is_final && !has_group_details { target } else { self.reread(key).await? };
+        Ok(Fingerprints {
             source: fingerprint(&source.summary),
             target: fingerprint(&target.summary),
-            members: (pass != Pass::Quick).then_some(members),
+            group_details: (pass != Pass::Quick).then_some(group_details),
         })
     }
 
@@ -262,8 +267,8 @@ impl<'a> Mirror<'a> {
             target
         } else {
             writer.apply(trim.into_iter().collect()).await?;
-            let left_out = || self.remember(key, |owned| owned.lacks_large_entries = true);
-            let added = entries::append(writer, source, copied, left_out).await?;
+            let on_too_large = || self.update_owned(key, |owned| owned.lacks_large_entries = true);
+            let added = entries::append(writer, source, copied, on_too_large).await?;
             if target.is_none() && added.length > 0 {
                 return self.created(key, added).await;
             }
@@ -271,11 +276,11 @@ impl<'a> Mirror<'a> {
         };
         let Some(target) = target else { return Box::pin(self.create_empty(writer, source)).await };
         if target.summary.last_id > wanted.last_id {
-            return Err(changed_meanwhile(key));
+            return Err(concurrent_change(key));
         }
-        // The lengths tell how many entries were deleted, unless some were never copied.
+        // The difference in length is the number of deleted entries, unless some were never copied.
         let is_partial = wanted.oldest.is_some_and(|oldest| oldest < job.arguments.since)
-            || self.remember(key, |owned| owned.lacks_large_entries);
+            || self.update_owned(key, |owned| owned.lacks_large_entries);
         let surplus = target.summary.length.checked_sub(wanted.length).filter(|_| !is_partial);
         if copied.is_none() || surplus.map_or(pass == Pass::Quick, |surplus| surplus == 0) {
             return Ok(target);
@@ -284,7 +289,7 @@ impl<'a> Mirror<'a> {
         self.reread(key).await
     }
 
-    /// A stream that has just been created. Once the target's defaults are known, it need not be read back.
+    /// The state of a newly created stream. Once the target's defaults are known, it need not be read back.
     async fn created(&self, key: &Key, added: Summary) -> Result<Stream> {
         if let Some(idempotence) = self.default_idempotence.get().copied() {
             return Ok(Stream { summary: Summary { idempotence, ..added }, ..Stream::default() });
@@ -296,38 +301,38 @@ impl<'a> Mirror<'a> {
         Ok(created)
     }
 
-    /// For a stream of which no entry is copied. If there is one to copy, the copy has just expired.
+    /// Creates a stream that has no entry to copy. If it does have one, the copy has just expired.
     async fn create_empty(&self, writer: &Writer<'_>, source: &Stream) -> Result<Stream> {
         let (key, all) = (writer.key, self.job.arguments.since..=source.summary.last_id);
         let oldest = self.job.source.end_entry(key, all, Order::OldestFirst).await?;
         if oldest.iter().any(|entry| !entry.may_be_too_large()) {
-            return Err(changed_meanwhile(key));
+            return Err(concurrent_change(key));
         }
         writer.apply(plan::create_empty(key)).await?;
         self.reread(key).await
     }
 
     async fn reread(&self, key: &Key) -> Result<Stream> {
-        let written = self.remember(key, |owned| owned.written);
+        let written = self.update_owned(key, |owned| owned.written);
         let target = read::stream(&self.job.target, key).await?;
-        target.filter(|target| target.summary.last_id <= written).ok_or_else(|| changed_meanwhile(key))
+        target.filter(|target| target.summary.last_id <= written).ok_or_else(|| concurrent_change(key))
     }
 }
 
-impl Owned {
+impl OwnedStream {
     /// Whether this run's writes account for what the target holds.
     fn explains(&self, target: &Summary) -> bool {
         target.last_id <= self.written
-            && self.settled.is_none_or(|settled| settled.target == fingerprint(target))
+            && self.fingerprints.is_none_or(|fingerprints| fingerprints.target == fingerprint(target))
     }
 }
 
-fn changed_meanwhile(key: &Key) -> Fault {
-    Fault::Overtaken(format!("{key} keeps changing at the target"))
+fn concurrent_change(key: &Key) -> Fault {
+    Fault::ConcurrentChange(format!("{key} keeps changing at the target"))
 }
 
-/// Whether the source's stream is no continuation of the one that was copied: it was deleted and written again,
-/// or has lost its end in a failover.
+/// Whether the source's stream does not continue the one that was copied: it was deleted and recreated, or lost its
+/// newest entries in a failover.
 async fn was_recreated(job: &Job<'_>, key: &Key, source: &Summary, target: &Summary) -> Result<bool> {
     if source.last_id < target.last_id || plan::counters_contradict(source, target) {
         return Ok(true);
@@ -338,15 +343,16 @@ async fn was_recreated(job: &Job<'_>, key: &Key, source: &Summary, target: &Summ
             Ok(read::entry(&job.target, key, entry.id).await? != Some(entry))
         }
         Some(_) => Ok(false),
-        // No entry in common is left, but a stream that goes on does not forget its deletions.
+        // No entry in common is left, but only a recreated stream resets its greatest deleted id.
         None => Ok(source.counters.zip(target.counters).is_some_and(|(source, target)| {
             source.max_deleted == EntryId::MIN && target.max_deleted != EntryId::MIN
         })),
     }
 }
 
-/// What speaks against taking a stream that was at the target before this run for a copy of the source's.
-pub(crate) async fn examine(
+/// Checks whether a stream that was at the target before this run is a copy of the source's. Returns the conflict if
+/// not.
+pub(crate) async fn check_existing_copy(
     job: &Job<'_>,
     key: &Key,
     source: &Summary,

@@ -1,4 +1,4 @@
-//! What a server says about a stream, as values, and how they are read from replies of Redis 5 and later.
+//! The state of a stream as a server reports it, parsed from the replies of Redis 5 and later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,7 +10,7 @@ use rivermark_types::limits::COMMAND_BYTES_MAX;
 
 use crate::fault::{Fault, Result};
 
-/// The name of a stream, group or consumer. It is displayed in quotes, and cannot control a terminal.
+/// The name of a stream, group or consumer. It is displayed in quotes, with control characters escaped.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Name(pub Vec<u8>);
 
@@ -22,7 +22,7 @@ impl fmt::Display for Name {
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Key {
-    /// The number at the source.
+    /// The database number at the source.
     pub database: u32,
     pub name: Name,
 }
@@ -51,7 +51,7 @@ impl fmt::Display for Key {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub id: EntryId,
-    /// Names and values in turn.
+    /// Alternating names and values.
     pub fields: Vec<Vec<u8>>,
 }
 
@@ -61,7 +61,7 @@ impl Entry {
         Ok(Self { id: id(entry_id)?, fields: list(fields)?.into_iter().map(bytes).collect::<Result<_>>()? })
     }
 
-    /// Roughly what the entry takes on the wire.
+    /// The approximate size of the entry on the wire.
     pub fn bytes(&self) -> usize {
         32 + self.fields.iter().map(|field| field.len() + 8).sum::<usize>()
     }
@@ -75,13 +75,13 @@ impl Entry {
 /// A time in milliseconds since 1970 on this machine's clock. Servers report idle times and times to live,
 /// so it is only known to within the time that the request took.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Moment {
+pub(crate) struct ApproxTime {
     pub ms: i64,
     pub uncertainty_ms: u64,
 }
 
-impl Moment {
-    /// Allows for the clocks of a cluster's nodes, of which only one is compared with this machine's.
+impl ApproxTime {
+    /// Allows for clock skew between a cluster's nodes, of which only one is compared with this machine's clock.
     const TOLERANCE_MS: u64 = 2000;
 
     pub fn plus(self, ms: i64) -> Self {
@@ -107,7 +107,7 @@ pub(crate) fn local_ms() -> i64 {
     SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64)
 }
 
-/// The state of a stream that is cheap to ask for. Every write changes it, except claims and repeated deliveries.
+/// The state of a stream that is cheap to query. Every write changes it, except claims and repeated deliveries.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Summary {
     pub length: u64,
@@ -153,7 +153,7 @@ pub(crate) struct Group {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Stream {
     pub summary: Summary,
-    pub deadline: Option<Moment>,
+    pub deadline: Option<ApproxTime>,
     /// The size of the oldest or the newest entry, whichever is larger.
     pub entry_bytes: usize,
     pub idempotent_ids: u64,
@@ -161,7 +161,7 @@ pub(crate) struct Stream {
 
 impl Stream {
     /// Reads the replies to XINFO STREAM and XINFO GROUPS.
-    pub fn parse(stream: Value, groups: Value, deadline: Option<Moment>) -> Result<Self> {
+    pub fn parse(stream: Value, groups: Value, deadline: Option<ApproxTime>) -> Result<Self> {
         let mut info = Info::parse(stream)?;
         let ends = [info.optional("first-entry", Entry::parse)?, info.optional("last-entry", Entry::parse)?];
         let added = info.optional("entries-added", count)?;
@@ -193,9 +193,9 @@ fn group(reply: Value, added: Option<u64>) -> Result<(Name, Group)> {
     Ok((Name(info.required("name", bytes)?), group))
 }
 
-/// The consumers of a group, and what they have not acknowledged.
+/// The consumers of a group and their pending entries.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Members {
+pub(crate) struct GroupDetails {
     pub consumers: BTreeSet<Name>,
     pub pending: BTreeMap<EntryId, Pending>,
 }
@@ -203,29 +203,29 @@ pub(crate) struct Members {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Pending {
     pub owner: Name,
-    /// `None` if XNACK gave the entry back.
-    pub delivered: Option<Moment>,
+    /// `None` if XNACK released the entry.
+    pub delivered: Option<ApproxTime>,
     pub deliveries: u64,
 }
 
 impl Pending {
     /// Reads a row of XPENDING that was requested at `now`.
-    pub fn parse(reply: Value, now: Moment) -> Result<(EntryId, Self)> {
+    pub fn parse(reply: Value, now: ApproxTime) -> Result<(EntryId, Self)> {
         let [entry_id, owner, idle, deliveries] = tuple(reply)?;
         let (owner, idle) = (Name(bytes(owner)?), integer(idle)?);
-        let is_given_back = idle < 0 && owner.0.is_empty();
-        let delivered = (!is_given_back).then(|| now.plus(-idle.max(0)));
+        let is_released = idle < 0 && owner.0.is_empty();
+        let delivered = (!is_released).then(|| now.plus(-idle.max(0)));
         Ok((id(entry_id)?, Self { owner, delivered, deliveries: count(deliveries)? }))
     }
 
     pub fn agrees_with(&self, other: &Self) -> bool {
         self.owner == other.owner
             && self.deliveries == other.deliveries
-            && Moment::agree(self.delivered, other.delivered)
+            && ApproxTime::agree(self.delivered, other.delivered)
     }
 }
 
-/// A reply of names and values in turn.
+/// A reply of alternating names and values.
 pub(crate) struct Info(Vec<Value>);
 
 impl Info {
@@ -280,11 +280,11 @@ pub(crate) fn integer(reply: Value) -> Result<i64> {
 }
 
 pub(crate) fn count(reply: Value) -> Result<u64> {
-    integer(reply)?.try_into().map_err(|_| Fault::Malformed("a number that is not negative"))
+    integer(reply)?.try_into().map_err(|_| Fault::Malformed("a non-negative number"))
 }
 
 fn id(reply: Value) -> Result<EntryId> {
-    EntryId::parse(&bytes(reply)?, 0).map_err(|_| Fault::Malformed("the id of an entry"))
+    EntryId::parse(&bytes(reply)?, 0).map_err(|_| Fault::Malformed("an entry id"))
 }
 
 #[cfg(test)]
@@ -294,9 +294,9 @@ mod tests {
 
     use super::*;
 
-    const STREAM_OF_REDIS_5: &str =
+    const REDIS_5_STREAM: &str =
         "*8 +length :1 +last-generated-id +7-0 +first-entry *2 +5-1 *2 +f +v +last-entry *2 +5-1 *2 +f +v ";
-    const GROUPS_OF_REDIS_5: &str = "*1 *8 +name +g +consumers :2 +pending :1 +last-delivered-id +5-1 ";
+    const REDIS_5_GROUPS: &str = "*1 *8 +name +g +consumers :2 +pending :1 +last-delivered-id +5-1 ";
 
     fn reply(words: &str) -> Value {
         redis::parse_redis_value(words.replace(' ', "\r\n").as_bytes()).unwrap_or(Value::Nil)
@@ -304,32 +304,32 @@ mod tests {
 
     #[test]
     fn counters_that_old_versions_lack_are_unknown() {
-        let summary =
-            Stream::parse(reply(STREAM_OF_REDIS_5), reply(GROUPS_OF_REDIS_5), None).unwrap().summary;
+        let summary = Stream::parse(reply(REDIS_5_STREAM), reply(REDIS_5_GROUPS), None).unwrap().summary;
         assert_eq!((summary.length, summary.last_id, summary.counters), (1, EntryId::new(7, 0), None));
         let group = Group { cursor: EntryId::new(5, 1), entries_read: None, consumers: 2, pending: 1 };
         assert_eq!(summary.groups, [(Name(b"g".into()), group)].into());
     }
 
     #[test]
-    fn replies_of_other_shapes_cause_no_panic() {
+    fn malformed_replies_cause_no_panic() {
         let mut random = StdRng::seed_from_u64(1);
         let odd = ["*0", "*1", "*3", "$-1", "+", "-ERR", ":-9223372036854775808", ":9223372036854775807"];
         let mut damaged = |text: &str| {
             let mut words: Vec<&str> = text.split(' ').collect();
-            let place = random.random_range(0..words.len());
-            words[place] = odd[random.random_range(0..odd.len())];
+            let index = random.random_range(0..words.len());
+            words[index] = odd[random.random_range(0..odd.len())];
             reply(&words.join(" "))
         };
         for _ in 0..1000 {
-            let _ = Stream::parse(damaged(STREAM_OF_REDIS_5), reply(GROUPS_OF_REDIS_5), None);
-            let _ = Stream::parse(reply(STREAM_OF_REDIS_5), damaged(GROUPS_OF_REDIS_5), None);
-            let _ = Pending::parse(damaged("*4 +1-1 +alice :5 :1 "), Moment { ms: -5, uncertainty_ms: 0 });
+            let _ = Stream::parse(damaged(REDIS_5_STREAM), reply(REDIS_5_GROUPS), None);
+            let _ = Stream::parse(reply(REDIS_5_STREAM), damaged(REDIS_5_GROUPS), None);
+            let _ =
+                Pending::parse(damaged("*4 +1-1 +alice :5 :1 "), ApproxTime { ms: -5, uncertainty_ms: 0 });
         }
     }
 
     #[test]
-    fn names_cannot_control_a_terminal() {
+    fn names_escape_control_characters() {
         assert_eq!(Name("Bestellungen ü\x1b[2J\n".into()).to_string(), r#""Bestellungen ü\x1b[2J\n""#);
         assert_eq!(Name(b"\xff\x1b".into()).to_string(), r#""\xff\x1b""#);
     }

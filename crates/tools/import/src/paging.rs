@@ -10,14 +10,14 @@ use std::time::Instant;
 use redis::{Value, cmd};
 use rivermark_types::EntryId;
 
-use crate::fault::{Fault, Result, if_offered};
+use crate::fault::{Fault, Result, if_supported};
 use crate::model::{Entry, Key, count, list, tuple};
 use crate::read;
 use crate::server::Server;
 
-/// So many entries are requested without regard to their size.
+/// Up to this many entries are requested without a byte limit.
 pub(crate) const FEW_ENTRIES: usize = 16;
-/// MEMORY USAGE walks over a whole stream, so it gets at most one part in this many of the server's time.
+/// MEMORY USAGE scans the whole stream, so it gets at most 1/N of the server's time.
 const MEASURING_SHARE: u32 = 100;
 
 /// Takes the command, the two ids, and the limits in entries and bytes. Returns 1 if the range ends with the page, and the page.
@@ -109,7 +109,7 @@ impl Pager {
                 (Method::Script, _) => (by_script(server, key, request, "EVAL").await, Method::MeanSize),
                 _ => return Box::pin(self.by_mean_size(server, key, request)).await,
             };
-            match if_offered(page)? {
+            match if_supported(page)? {
                 Some(page) => return Ok(page),
                 None => self.method.update(|method| method.max(next)),
             }
@@ -132,7 +132,7 @@ impl Pager {
         };
         match by_count(server, key, request, (request.bytes / mean.max(1)).clamp(1, request.count)).await {
             // Rivermark refuses a range that is too large.
-            Err(Fault::Rejected(_)) => by_count(server, key, request, 1).await,
+            Err(Fault::StreamRefused(_)) => by_count(server, key, request, 1).await,
             other => other,
         }
     }

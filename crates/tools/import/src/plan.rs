@@ -4,7 +4,7 @@
 use redis::Cmd;
 use rivermark_types::EntryId;
 
-use crate::model::{Group, Key, Members, Moment, Name, Pending, Stream, Summary};
+use crate::model::{ApproxTime, Group, GroupDetails, Key, Name, Pending, Stream, Summary};
 
 pub(crate) const IDS_PER_COMMAND: usize = 200;
 
@@ -17,7 +17,7 @@ pub(crate) enum Conflict {
     GroupAhead(Name),
     #[error("another client changed it at the target during the import")]
     Changed,
-    #[error("the key holds another type at the target")]
+    #[error("the key holds a different type at the target")]
     OtherType,
     #[error("group {0} exists only at the target")]
     OwnGroup(Name),
@@ -28,14 +28,14 @@ pub(crate) enum Conflict {
 }
 
 impl Conflict {
-    /// Whether `--replace` applies. It does not where programs seem to have switched over already, so that a
-    /// command from the shell's history cannot undo their work.
+    /// Whether `--replace` applies. It does not where applications seem to have switched over already, so that
+    /// rerunning an old command cannot undo their writes.
     pub fn is_replaceable(&self) -> bool {
         matches!(self, Self::OwnGroup(_) | Self::Unrelated)
     }
 }
 
-/// What the summaries alone say against taking the target's stream for an earlier copy of the source's.
+/// Checks from the summaries alone whether the target's stream can be an earlier copy of the source's.
 pub(crate) fn conflict(source: &Summary, target: &Summary) -> Option<Conflict> {
     if target.last_id > source.last_id {
         return Some(Conflict::NewerEntries);
@@ -55,7 +55,7 @@ pub(crate) fn create_empty(key: &Key) -> Vec<Cmd> {
     vec![create, destroy]
 }
 
-/// Trims what the source has trimmed.
+/// The XTRIM that removes the entries that the source has trimmed.
 pub(crate) fn trim(key: &Key, source: &Summary, target: &Summary) -> Option<Cmd> {
     let mut command = key.command("XTRIM");
     match (source.oldest, target.oldest?) {
@@ -83,7 +83,8 @@ pub(crate) fn counters_agree(source: &Summary, target: &Summary) -> bool {
         })
 }
 
-/// Sets the last id and the counters. Only Rivermark takes a greatest deleted id beyond the last id, and only with FORCE.
+/// Sets the last id and the counters. Only Rivermark accepts a greatest deleted id beyond the last id, and only with
+/// FORCE.
 pub(crate) fn set_id(key: &Key, source: &Summary, target: &Summary, is_forced: bool) -> Cmd {
     let mut command = key.command("XSETID");
     command.arg(source.last_id.to_string());
@@ -100,46 +101,46 @@ pub(crate) fn set_id(key: &Key, source: &Summary, target: &Summary, is_forced: b
 /// `ahead_ms` is how far the target's clock is ahead of this machine's.
 pub(crate) fn properties(key: &Key, source: &Stream, target: &Stream, ahead_ms: i64) -> Vec<Cmd> {
     let (wanted, present) = (&source.summary, &target.summary);
-    let mut script = Script { key, commands: Vec::new() };
+    let mut list = CommandList { key, commands: Vec::new() };
     if !counters_agree(wanted, present) {
-        script.commands.push(set_id(key, wanted, present, false));
+        list.commands.push(set_id(key, wanted, present, false));
     }
     if let Some(((seconds, count), _)) = wanted.idempotence.zip(present.idempotence).filter(|(a, b)| a != b) {
-        script.add("XCFGSET").arg("IDMP-DURATION").arg(seconds).arg("IDMP-MAXSIZE").arg(count);
+        list.add("XCFGSET").arg("IDMP-DURATION").arg(seconds).arg("IDMP-MAXSIZE").arg(count);
     }
     for name in present.groups.keys().filter(|name| !wanted.groups.contains_key(name)) {
-        script.add("XGROUP DESTROY").arg(&name.0);
+        list.add("XGROUP DESTROY").arg(&name.0);
     }
-    if !Moment::agree(source.deadline, target.deadline) {
+    if !ApproxTime::agree(source.deadline, target.deadline) {
         match source.deadline {
-            Some(deadline) => script.add("PEXPIREAT").arg(deadline.plus(ahead_ms).ms),
-            None => script.add("PERSIST"),
+            Some(deadline) => list.add("PEXPIREAT").arg(deadline.plus(ahead_ms).ms),
+            None => list.add("PERSIST"),
         };
     }
-    script.commands
+    list.commands
 }
 
 /// Makes a group at the target equal to that at the source.
 ///
-/// The cursor moves last. So wherever a break falls, an entry up to the target's cursor that is pending only at
-/// the source must have been acknowledged at the target.
+/// The cursor moves last. So wherever the import is interrupted, an entry up to the target's cursor that is pending
+/// only at the source must have been acknowledged at the target.
 pub(crate) fn group(
     key: &Key,
     name: &Name,
-    (wanted, source): (&Group, &Members),
-    (present, target): (Option<&Group>, &Members),
+    (wanted, source): (&Group, &GroupDetails),
+    (present, target): (Option<&Group>, &GroupDetails),
     ahead_ms: i64,
 ) -> Vec<Cmd> {
-    let mut script = Script { key, commands: Vec::new() };
+    let mut list = CommandList { key, commands: Vec::new() };
     if present.is_none() {
-        script.add("XGROUP CREATE").arg(&name.0).arg(0);
+        list.add("XGROUP CREATE").arg(&name.0).arg(0);
     }
     for consumer in source.consumers.difference(&target.consumers) {
-        script.add("XGROUP CREATECONSUMER").arg(&name.0).arg(&consumer.0);
+        list.add("XGROUP CREATECONSUMER").arg(&name.0).arg(&consumer.0);
     }
     let acknowledged = target.pending.keys().filter(|id| !source.pending.contains_key(id));
     for ids in acknowledged.map(EntryId::to_string).collect::<Vec<_>>().chunks(IDS_PER_COMMAND) {
-        script.add("XACK").arg(&name.0).arg(ids);
+        list.add("XACK").arg(&name.0).arg(ids);
     }
     let outdated = outdated(source, target);
     // Entries that one read delivered together take one command.
@@ -148,36 +149,36 @@ pub(crate) fn group(
         let Pending { owner, delivered, deliveries } = alike[0].1;
         let command = match delivered {
             Some(delivered) => {
-                let claim = script.add("XCLAIM").arg(&name.0).arg(&owner.0).arg(0).arg(ids);
+                let claim = list.add("XCLAIM").arg(&name.0).arg(&owner.0).arg(0).arg(ids);
                 claim.arg("TIME").arg(delivered.plus(ahead_ms).ms.max(0)).arg("JUSTID")
             }
-            None => script.add("XNACK").arg(&name.0).arg("FAIL").arg("IDS").arg(ids.len()).arg(ids),
+            None => list.add("XNACK").arg(&name.0).arg("FAIL").arg("IDS").arg(ids.len()).arg(ids),
         };
         command.arg("RETRYCOUNT").arg(deliveries).arg("FORCE");
     }
     for consumer in target.consumers.difference(&source.consumers) {
-        script.add("XGROUP DELCONSUMER").arg(&name.0).arg(&consumer.0);
+        list.add("XGROUP DELCONSUMER").arg(&name.0).arg(&consumer.0);
     }
     let present = present.copied().unwrap_or_default();
     if (present.cursor, present.entries_read) != (wanted.cursor, wanted.entries_read) {
-        let command = script.add("XGROUP SETID").arg(&name.0).arg(wanted.cursor.to_string());
+        let command = list.add("XGROUP SETID").arg(&name.0).arg(wanted.cursor.to_string());
         command.arg(wanted.entries_read.map(|read| ("ENTRIESREAD", read)));
     }
-    script.commands
+    list.commands
 }
 
 /// The source's pending entries that the target lacks, or has with another owner, time or count.
-pub(crate) fn outdated<'a>(source: &'a Members, target: &Members) -> Vec<(EntryId, &'a Pending)> {
+pub(crate) fn outdated<'a>(source: &'a GroupDetails, target: &GroupDetails) -> Vec<(EntryId, &'a Pending)> {
     let all = source.pending.iter().map(|(id, pending)| (*id, pending));
     all.filter(|(id, pending)| target.pending.get(id).is_none_or(|copy| !copy.agrees_with(pending))).collect()
 }
 
-struct Script<'a> {
+struct CommandList<'a> {
     key: &'a Key,
     commands: Vec<Cmd>,
 }
 
-impl Script<'_> {
+impl CommandList<'_> {
     fn add(&mut self, words: &str) -> &mut Cmd {
         self.commands.push_mut(self.key.command(words))
     }
@@ -197,19 +198,19 @@ mod tests {
     }
 
     /// Rows are id, owner and time of delivery.
-    fn members(rows: &[(u64, &str, Option<i64>)]) -> Members {
-        let mut members = Members::default();
+    fn group_details(rows: &[(u64, &str, Option<i64>)]) -> GroupDetails {
+        let mut group_details = GroupDetails::default();
         for (id, owner, ms) in rows {
-            let delivered = ms.map(|ms| Moment { ms, uncertainty_ms: 0 });
-            members.consumers.extend(ms.map(|_| name(owner)));
-            members
+            let delivered = ms.map(|ms| ApproxTime { ms, uncertainty_ms: 0 });
+            group_details.consumers.extend(ms.map(|_| name(owner)));
+            group_details
                 .pending
                 .insert(EntryId::new(*id, 0), Pending { owner: name(owner), delivered, deliveries: 1 });
         }
-        members
+        group_details
     }
 
-    fn planned(source: (&Group, &Members), target: (Option<&Group>, &Members)) -> Vec<String> {
+    fn planned(source: (&Group, &GroupDetails), target: (Option<&Group>, &GroupDetails)) -> Vec<String> {
         let line = |command: &Cmd| {
             let packed = String::from_utf8(command.get_packed_command()).unwrap();
             packed.lines().skip(2).step_by(2).collect::<Vec<_>>().join(" ")
@@ -221,9 +222,10 @@ mod tests {
     }
 
     #[test]
-    fn a_group_gets_only_what_changed_on_the_clock_of_the_target_and_its_cursor_last() {
-        let source = members(&[(2, "a", Some(0)), (3, "b", Some(500)), (4, "b", Some(500)), (5, "", None)]);
-        let target = members(&[(1, "a", Some(0)), (2, "a", Some(0)), (3, "gone", Some(0))]);
+    fn a_group_update_has_only_changes_uses_the_target_clock_and_sets_the_cursor_last() {
+        let source =
+            group_details(&[(2, "a", Some(0)), (3, "b", Some(500)), (4, "b", Some(500)), (5, "", None)]);
+        let target = group_details(&[(1, "a", Some(0)), (2, "a", Some(0)), (3, "gone", Some(0))]);
         let expected = [
             "XGROUP CREATECONSUMER s g b",
             "XACK s g 1-0",
@@ -236,14 +238,14 @@ mod tests {
     }
 
     #[test]
-    fn times_of_delivery_may_differ_by_two_seconds() {
-        let delivered = |ms| members(&[(1, "a", Some(ms))]);
+    fn delivery_times_may_differ_by_two_seconds() {
+        let delivered = |ms| group_details(&[(1, "a", Some(ms))]);
         let commands = |ms| planned((&at(1), &delivered(ms)), (Some(&at(1)), &delivered(0))).len();
         assert_eq!([2000, 2001].map(commands), [0, 1]);
     }
 
     #[test]
-    fn a_stream_that_goes_on_has_counted_all_that_was_copied() {
+    fn entries_added_must_cover_the_copied_entries() {
         let summary = |added, length, oldest, last| Summary {
             length,
             oldest: Some(EntryId::new(oldest, 0)),

@@ -5,24 +5,24 @@ use std::convert::Infallible;
 use std::io::{IsTerminal, stderr};
 use std::time::{Duration, Instant};
 
-use rivermark_output::{remark, write_remark};
+use rivermark_output::{say_err, write_stderr};
 
 const ERASE_LINE: &str = "\r\x1b[K";
 
-/// Prints a line that stays.
+/// Prints a line that is not overwritten by the progress line.
 pub(crate) fn note(line: &str) {
     erase();
-    remark!("{line}");
+    say_err!("{line}");
 }
 
 pub(crate) fn erase() {
     if stderr().is_terminal() {
-        write_remark(format_args!("{ERASE_LINE}"));
+        write_stderr(format_args!("{ERASE_LINE}"));
     }
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Amount {
+pub(crate) struct Counts {
     pub streams: u64,
     pub entries: u64,
     pub bytes: u64,
@@ -31,7 +31,7 @@ pub(crate) struct Amount {
 #[derive(Clone, Copy)]
 struct Task {
     start: Instant,
-    total: Amount,
+    total: Counts,
     /// Entries that an earlier run has copied.
     resumed: u64,
 }
@@ -40,38 +40,38 @@ struct Task {
 pub(crate) struct Progress {
     label: RefCell<String>,
     task: Cell<Option<Task>>,
-    done: Cell<Amount>,
+    done: Cell<Counts>,
     /// While following, when the last complete pass began.
     current_at: Cell<Option<Instant>>,
 }
 
 impl Progress {
-    /// Shows a sentence without figures.
-    pub fn status(&self, sentence: &str) {
-        self.label.replace(sentence.to_owned());
+    /// Shows a status text without statistics.
+    pub fn status(&self, text: &str) {
+        self.label.replace(text.to_owned());
         self.task.set(None);
         self.current_at.set(None);
     }
 
-    /// Shows how old the copy is. The figure goes on growing while a pass is stuck.
+    /// Shows how far the copy lags. The lag keeps growing while a pass is stuck.
     pub fn lag(&self, current_at: Instant, advice: &str) {
         self.status(advice);
         self.current_at.set(Some(current_at));
     }
 
-    pub fn begin(&self, label: &str, total: Amount, resumed: u64) {
+    pub fn begin(&self, label: &str, total: Counts, resumed: u64) {
         self.status(label);
         self.task.set(Some(Task { start: Instant::now(), total, resumed }));
         self.done.take();
     }
 
     pub fn count_stream(&self) {
-        self.done.update(|done| Amount { streams: done.streams + 1, ..done });
+        self.done.update(|done| Counts { streams: done.streams + 1, ..done });
     }
 
     pub fn count_entries(&self, entries: usize, bytes: usize) {
         let (entries, bytes) = (entries as u64, bytes as u64);
-        self.done.update(|done| Amount {
+        self.done.update(|done| Counts {
             entries: done.entries + entries,
             bytes: done.bytes + bytes,
             ..done
@@ -87,20 +87,20 @@ impl Progress {
     }
 
     pub fn draw(&self) {
-        let figures = self.task.get().map(|task| figures(&task, self.done.get(), task.start.elapsed()));
+        let statistics = self.task.get().map(|task| statistics(&task, self.done.get(), task.start.elapsed()));
         let lag = self.current_at.get().map(|at| format!("{} behind: ", time(at.elapsed().as_secs_f64())));
         let line =
-            format!("{}{}{}", lag.unwrap_or_default(), self.label.borrow(), figures.unwrap_or_default());
+            format!("{}{}{}", lag.unwrap_or_default(), self.label.borrow(), statistics.unwrap_or_default());
         if stderr().is_terminal() {
             // Wrapping is off meanwhile, because only one row can be erased.
-            write_remark(format_args!("{ERASE_LINE}\x1b[?7l{line}\x1b[?7h"));
+            write_stderr(format_args!("{ERASE_LINE}\x1b[?7l{line}\x1b[?7h"));
         } else {
             note(&line);
         }
     }
 }
 
-fn figures(task: &Task, done: Amount, elapsed: Duration) -> String {
+fn statistics(task: &Task, done: Counts, elapsed: Duration) -> String {
     let streams = format!("{}/{}", number(done.streams), counted(task.total.streams, "stream"));
     if task.total.entries == 0 || done.entries == 0 {
         return format!(": {streams}");
@@ -150,11 +150,11 @@ mod tests {
 
     #[test]
     fn an_earlier_run_counts_for_the_percentage_but_not_for_the_speed() {
-        let total = Amount { streams: 20, entries: 2_000_000, bytes: 0 };
+        let total = Counts { streams: 20, entries: 2_000_000, bytes: 0 };
         let task = Task { start: Instant::now(), total, resumed: 1_000_000 };
-        let done = Amount { streams: 3, entries: 200_000, bytes: 30_000_000 };
-        let line = figures(&task, done, Duration::from_secs(2));
+        let done = Counts { streams: 3, entries: 200_000, bytes: 30_000_000 };
+        let line = statistics(&task, done, Duration::from_secs(2));
         assert_eq!(line, " 60%: 3/20 streams, 1,200,000 entries, 15.0 MB/s, 8.0 s left");
-        assert_eq!(figures(&task, Amount::default(), Duration::ZERO), ": 0/20 streams");
+        assert_eq!(statistics(&task, Counts::default(), Duration::ZERO), ": 0/20 streams");
     }
 }

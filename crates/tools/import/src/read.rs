@@ -1,16 +1,16 @@
-//! The questions that both sides are asked about a stream. None of them blocks a server for long.
+//! Queries about a stream, used for both sides. None of them blocks a server for long.
 
 use futures_util::future::try_join_all;
 use rivermark_types::EntryId;
 
-use crate::fault::{Fault, Result, if_offered};
+use crate::fault::{Fault, Result, if_supported};
 use crate::model::{
-    Entry, Group, Info, Key, Members, Name, Pending, Stream, bytes, count, integer, list, text,
+    Entry, Group, GroupDetails, Info, Key, Name, Pending, Stream, bytes, count, integer, list, text,
 };
 use crate::server::Server;
 
 const PENDING_PER_PAGE: usize = 1000;
-/// A time to live that took longer to arrive is read again, together with the server's clock.
+/// A TTL whose round trip took longer is read again, together with the server's clock.
 const DEADLINE_UNCERTAINTY_MS_MAX: u64 = 200;
 const LOOKUPS_AT_ONCE: usize = 100;
 
@@ -21,23 +21,24 @@ pub(crate) async fn kind(server: &Server, key: &Key) -> Result<String> {
 /// 0 if the key is missing or holds another type.
 pub(crate) async fn length(server: &Server, key: &Key) -> Result<u64> {
     match server.query(key, key.command("XLEN")).await {
-        Err(Fault::Overtaken(_)) => Ok(0),
+        Err(Fault::ConcurrentChange(_)) => Ok(0),
         other => count(other?),
     }
 }
 
-/// `None` if the server withholds it, or the key is missing. It can visit every node of the stream.
+/// `None` if the server does not allow MEMORY USAGE, or the key is missing. The command can visit every node of the
+/// stream.
 pub(crate) async fn memory_usage(server: &Server, key: &Key) -> Result<Option<u64>> {
     let usage = server.query(key, key.command("MEMORY USAGE").arg("SAMPLES").arg(0).take()).await;
-    Ok(if_offered(usage)?.and_then(|usage| count(usage).ok()))
+    Ok(if_supported(usage)?.and_then(|usage| count(usage).ok()))
 }
 
 /// `None` if the key is missing or holds another type.
 pub(crate) async fn stream(server: &Server, key: &Key) -> Result<Option<Stream>> {
     // The groups come first, so that they have read nothing beyond the stream's last id.
-    let questions = ["XINFO GROUPS", "XINFO STREAM", "PTTL"].map(|words| key.command(words));
-    let (now, [groups, stream, time_to_live]) = match server.query_all(key, questions).await {
-        Err(Fault::Overtaken(_)) => return Ok(None),
+    let commands = ["XINFO GROUPS", "XINFO STREAM", "PTTL"].map(|words| key.command(words));
+    let (now, [groups, stream, time_to_live]) = match server.query_all(key, commands).await {
+        Err(Fault::ConcurrentChange(_)) => return Ok(None),
         other => other?,
     };
     let (now, time_to_live) = match integer(time_to_live)? {
@@ -59,7 +60,7 @@ pub(crate) async fn entry(server: &Server, key: &Key, id: EntryId) -> Result<Opt
         .transpose()
 }
 
-/// Those of the ids that have an entry, in a stream whose oldest entry is `oldest`.
+/// Filters the ids to those that have an entry, in a stream whose oldest entry is `oldest`.
 pub(crate) async fn existing(
     server: &Server,
     key: &Key,
@@ -75,9 +76,14 @@ pub(crate) async fn existing(
     Ok(found)
 }
 
-/// Asks only for what `group` says is there.
-pub(crate) async fn members(server: &Server, key: &Key, name: &Name, group: &Group) -> Result<Members> {
-    let mut members = Members::default();
+/// Reads a group's pending entries and consumers. Skips either query if `group` counts none.
+pub(crate) async fn group_details(
+    server: &Server,
+    key: &Key,
+    name: &Name,
+    group: &Group,
+) -> Result<GroupDetails> {
+    let mut group_details = GroupDetails::default();
     let mut next = (group.pending > 0).then_some(EntryId::MIN);
     while let Some(from) = next {
         let mut command = key.command("XPENDING");
@@ -86,14 +92,14 @@ pub(crate) async fn members(server: &Server, key: &Key, name: &Name, group: &Gro
         let rows: Vec<_> =
             list(rows)?.into_iter().map(|row| Pending::parse(row, now)).collect::<Result<_>>()?;
         next = rows.get(PENDING_PER_PAGE - 1).and_then(|(id, _)| id.successor());
-        members.pending.extend(rows);
+        group_details.pending.extend(rows);
     }
     if group.consumers > 0 {
         let mut command = key.command("XINFO CONSUMERS");
         command.arg(&name.0);
         for consumer in list(server.query(key, command).await?)? {
-            members.consumers.insert(Name(Info::parse(consumer)?.required("name", bytes)?));
+            group_details.consumers.insert(Name(Info::parse(consumer)?.required("name", bytes)?));
         }
     }
-    Ok(members)
+    Ok(group_details)
 }

@@ -1,4 +1,4 @@
-//! What the import prints at its end, and its exit status.
+//! The final report of the import, and its exit status.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,10 +29,10 @@ pub(crate) struct Findings {
     pub idempotent_ids: u64,
     /// A greatest deleted id that the target could not take.
     pub max_deleted: Option<EntryId>,
-    /// The first that was found.
+    /// The first difference found.
     pub difference: Option<String>,
-    /// Whether that is an entry. Only a new copy can correct those.
-    pub has_other_entries: bool,
+    /// Whether that difference is in an entry. Only copying the stream again can correct it.
+    pub has_differing_entries: bool,
 }
 
 impl Findings {
@@ -70,7 +70,7 @@ pub(crate) struct Report {
     pub streams: BTreeMap<Key, Findings>,
     /// Streams that could not be copied or read, and why.
     pub failed: BTreeMap<Key, String>,
-    /// What is left behind apart from pieces of streams.
+    /// Keys and databases that are not copied. Omissions within a stream are in its findings.
     pub left_behind: Vec<String>,
     pub left_alone: BTreeMap<Key, Conflict>,
     pub only_at_target: Vec<Key>,
@@ -105,11 +105,11 @@ impl Report {
     }
 
     pub fn print_lists(&self) {
-        let pieces = self
+        let omissions = self
             .streams
             .iter()
             .flat_map(|(key, found)| found.left_behind().map(move |what| format!("{key}: {what}")));
-        print_list("Left behind:", self.left_behind.iter().cloned().chain(pieces));
+        print_list("Left behind:", self.left_behind.iter().cloned().chain(omissions));
         if let Some(example) = self.only_at_target.first() {
             let count = counted(self.only_at_target.len() as u64, "stream");
             print(&format!("Only at the target, and not touched: {count}, such as {example}"));
@@ -117,8 +117,8 @@ impl Report {
         print_left_alone(&self.left_alone, print);
         print_list("Failed:", self.failed.iter().map(|(key, reason)| format!("{key}: {reason}")));
         print_list("Differences:", self.differences());
-        if self.streams.values().any(|found| found.has_other_entries) {
-            print("To copy streams with other entries again, import with --replace.");
+        if self.streams.values().any(|found| found.has_differing_entries) {
+            print("To recopy streams whose entries differ, run the import with --replace.");
         }
     }
 
@@ -151,8 +151,8 @@ impl Report {
 
 pub(crate) fn print_left_alone(streams: &BTreeMap<Key, Conflict>, output: fn(&str)) {
     for (key, conflict) in streams {
-        let cure = if conflict.is_replaceable() { "add --replace" } else { "delete it at the target" };
-        output(&format!("Left alone: {key}: {conflict}. To overwrite it, {cure}."));
+        let advice = if conflict.is_replaceable() { "add --replace" } else { "delete it at the target" };
+        output(&format!("Left alone: {key}: {conflict}. To overwrite it, {advice}."));
     }
 }
 

@@ -15,17 +15,17 @@ use tokio::sync::OnceCell;
 
 use crate::databases::Databases;
 use crate::endpoint::{Address, Endpoint};
-use crate::fault::{Fault, Result, first_error, if_offered};
-use crate::model::{Info, Key, Moment, integer, list, local_ms, text, tuple};
+use crate::fault::{Fault, Result, first_error, if_supported};
+use crate::model::{ApproxTime, Info, Key, integer, list, local_ms, text, tuple};
 
 const REDIRECTS_MAX: usize = 5;
-/// Reads have a connection of their own, because they would wait for the writes before them, and those wait for disks.
-const READ_LANE: u16 = 0;
+/// Reads have their own connection, so that they do not queue behind writes, which wait for the disk.
+const READ_CONNECTION: u16 = 0;
 /// A connection runs one transaction at a time.
-const WRITE_LANES: u16 = 16;
+const WRITE_CONNECTIONS: u16 = 16;
 
 /// A node and a database.
-pub(crate) type Place = (Address, u32);
+pub(crate) type NodeDatabase = (Address, u32);
 
 type LazyConnection = Rc<OnceCell<MultiplexedConnection>>;
 
@@ -36,29 +36,29 @@ pub(crate) type Fields = BTreeMap<String, String>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct SlotRange {
     pub first: u16,
-    pub leader: Address,
-    pub leader_id: String,
+    pub primary: Address,
+    pub primary_id: String,
 }
 
 pub(crate) struct Server {
     endpoint: Endpoint,
-    /// Keys have the numbers of the source's databases.
+    /// Maps the source's database numbers, which keys carry, to this server's.
     databases: Databases,
-    connections: RefCell<HashMap<(Place, u16), LazyConnection>>,
-    /// The node that is asked first.
+    connections: RefCell<HashMap<(NodeDatabase, u16), LazyConnection>>,
+    /// The node that gets each request first.
     seed: RefCell<Address>,
-    /// The slots that it has redirected.
+    /// The slots that it has redirected with MOVED, and their nodes.
     moved: RefCell<HashMap<u16, Address>>,
-    /// How many requests about keys were answered, and the last of them on each connection.
-    answers: Cell<u64>,
-    last_answers: RefCell<BTreeMap<Place, u64>>,
-    /// The node that has last served each slot, and how often that was another one than before.
+    /// The number of replies to requests with keys, and its value at the last such reply on each connection.
+    reply_count: Cell<u64>,
+    last_replies: RefCell<BTreeMap<NodeDatabase, u64>>,
+    /// The node that last served each slot, and how often that node has changed.
     served_by: RefCell<HashMap<u16, Address>>,
     relocations: Cell<u64>,
-    /// How far the server's clock is ahead of this machine's; `None` if it withholds TIME.
+    /// How far the server's clock is ahead of this machine's; `None` if it does not allow TIME.
     ahead_ms: Option<i64>,
-    /// INFO SERVER at the start; empty if the server withholds it.
-    pub about: Fields,
+    /// INFO SERVER at the start; empty if the server does not allow it.
+    pub server_info: Fields,
 }
 
 impl Server {
@@ -69,12 +69,12 @@ impl Server {
             databases,
             connections: RefCell::default(),
             moved: RefCell::default(),
-            answers: Cell::new(0),
-            last_answers: RefCell::default(),
+            reply_count: Cell::new(0),
+            last_replies: RefCell::default(),
             served_by: RefCell::default(),
             relocations: Cell::new(0),
             ahead_ms: None,
-            about: Fields::new(),
+            server_info: Fields::new(),
         }
     }
 
@@ -84,13 +84,13 @@ impl Server {
         let mut samples = Vec::new();
         for _ in 0..5 {
             let sent = local_ms();
-            let Some(time) = if_offered(self.ask(&cmd("TIME")).await)? else { break };
+            let Some(time) = if_supported(self.send(&cmd("TIME")).await)? else { break };
             let took = local_ms() - sent;
             samples.push((took, time_ms(time)?.saturating_sub(sent + took / 2)));
         }
         self.ahead_ms = samples.into_iter().min().map(|(_, ahead)| ahead);
-        self.about =
-            if_offered(self.info(&(self.address().clone(), 0), &["server"]).await)?.unwrap_or_default();
+        self.server_info =
+            if_supported(self.info(&(self.address().clone(), 0), &["server"]).await)?.unwrap_or_default();
         Ok(())
     }
 
@@ -103,11 +103,11 @@ impl Server {
     }
 
     pub fn has_info(&self) -> bool {
-        !self.about.is_empty()
+        !self.server_info.is_empty()
     }
 
     pub fn is_rivermark(&self) -> bool {
-        self.about.contains_key("rivermark_version")
+        self.server_info.contains_key("rivermark_version")
     }
 
     pub fn ahead_ms(&self) -> i64 {
@@ -118,56 +118,60 @@ impl Server {
         self.seed.borrow().clone()
     }
 
-    /// Forgets connections and redirects, after a failure that may have made them useless, and goes on with this node.
+    /// Drops connections and cached redirects, which a failure may have invalidated, and continues with this seed node.
     pub fn reconnect(&self, seed: Address) {
         self.connections.take();
         self.moved.take();
-        self.last_answers.take();
+        self.last_replies.take();
         self.seed.replace(seed);
     }
 
-    /// How many requests about keys were answered so far.
-    pub fn answers(&self) -> u64 {
-        self.answers.get()
+    /// The number of replies to requests with keys so far.
+    pub fn reply_count(&self) -> u64 {
+        self.reply_count.get()
     }
 
-    /// How often a slot was served by another node than before.
+    /// How often the node that serves a slot has changed.
     pub fn relocations(&self) -> u64 {
         self.relocations.get()
     }
 
-    /// The connections that have answered requests about keys since [`Self::answers`] was `since`.
-    pub fn places_read(&self, since: u64) -> BTreeSet<Place> {
-        self.last_answers
+    /// The connections that have replied to requests with keys since [`Self::reply_count`] was `since`.
+    pub fn node_dbs_read(&self, since: u64) -> BTreeSet<NodeDatabase> {
+        self.last_replies
             .borrow()
             .iter()
             .filter(|(_, last)| **last > since)
-            .map(|(place, _)| place.clone())
+            .map(|(node_db, _)| node_db.clone())
             .collect()
     }
 
     /// Sends a command without a key to the seed.
-    pub async fn ask(&self, command: &Cmd) -> Result<Value> {
-        self.ask_node(&(self.seed(), 0), command).await
+    pub async fn send(&self, command: &Cmd) -> Result<Value> {
+        self.send_to(&(self.seed(), 0), command).await
     }
 
-    pub async fn ask_node(&self, place: &Place, command: &Cmd) -> Result<Value> {
-        self.ask_all(place, [command.clone()]).await?.pop().ok_or(Fault::Malformed("a reply"))
+    pub async fn send_to(&self, node_db: &NodeDatabase, command: &Cmd) -> Result<Value> {
+        self.send_all(node_db, [command.clone()]).await?.pop().ok_or(Fault::Malformed("a reply"))
     }
 
-    async fn ask_all(&self, place: &Place, commands: impl IntoIterator<Item = Cmd>) -> Result<Vec<Value>> {
-        let replies = self.exchange(place, READ_LANE, &pipeline(commands)).await?;
+    async fn send_all(
+        &self,
+        node_db: &NodeDatabase,
+        commands: impl IntoIterator<Item = Cmd>,
+    ) -> Result<Vec<Value>> {
+        let replies = self.exchange(node_db, READ_CONNECTION, &pipeline(commands)).await?;
         match first_error(&replies) {
-            Some(error) => Err(Fault::of_reply(&self.describe(&place.0), error)),
+            Some(error) => Err(Fault::of_reply(&self.describe(&node_db.0), error)),
             None => Ok(replies),
         }
     }
 
     /// Before Redis 7, INFO takes one section.
-    pub async fn info(&self, place: &Place, sections: &[&str]) -> Result<Fields> {
+    pub async fn info(&self, node_db: &NodeDatabase, sections: &[&str]) -> Result<Fields> {
         let mut fields = Fields::new();
         for reply in
-            self.ask_all(place, sections.iter().map(|section| cmd("INFO").arg(section).take())).await?
+            self.send_all(node_db, sections.iter().map(|section| cmd("INFO").arg(section).take())).await?
         {
             let lines = text(reply)?;
             let pairs = lines.lines().filter_map(|line| line.split_once(':'));
@@ -177,7 +181,7 @@ impl Server {
     }
 
     pub async fn query(&self, key: &Key, command: Cmd) -> Result<Value> {
-        self.run(key, READ_LANE, pipeline([command])).await?.pop().ok_or(Fault::Malformed("a reply"))
+        self.run(key, READ_CONNECTION, pipeline([command])).await?.pop().ok_or(Fault::Malformed("a reply"))
     }
 
     /// Like [`query`](Self::query), and also estimates when the server ran the commands.
@@ -185,28 +189,28 @@ impl Server {
         &self,
         key: &Key,
         commands: [Cmd; N],
-    ) -> Result<(Moment, [Value; N])> {
+    ) -> Result<(ApproxTime, [Value; N])> {
         let start = Instant::now();
-        let replies = self.run(key, READ_LANE, pipeline(commands)).await?;
+        let replies = self.run(key, READ_CONNECTION, pipeline(commands)).await?;
         let uncertainty_ms = start.elapsed().as_millis() as u64;
         let ms = local_ms() - (uncertainty_ms / 2) as i64;
-        Ok((Moment { ms, uncertainty_ms }, tuple(Value::Array(replies))?))
+        Ok((ApproxTime { ms, uncertainty_ms }, tuple(Value::Array(replies))?))
     }
 
-    /// Like [`query`](Self::query), and also asks the server when it ran the command.
-    pub async fn query_timed(&self, key: &Key, command: Cmd) -> Result<(Moment, Value)> {
+    /// Like [`query`](Self::query), and also gets the server's time for the command.
+    pub async fn query_timed(&self, key: &Key, command: Cmd) -> Result<(ApproxTime, Value)> {
         // Rivermark answers TIME only after all requests before it, and would no longer batch the reads of a pipeline.
         let Some(ahead_ms) = self.ahead_ms.filter(|_| !self.is_rivermark()) else {
             return self.query_all(key, [command]).await.map(|(now, [reply])| (now, reply));
         };
         let (estimate, [time, reply]) = self.query_all(key, [cmd("TIME"), command]).await?;
-        Ok((Moment { ms: time_ms(time)?.saturating_sub(ahead_ms), ..estimate }, reply))
+        Ok((ApproxTime { ms: time_ms(time)?.saturating_sub(ahead_ms), ..estimate }, reply))
     }
 
     /// Applies all commands or none. In a plain pipeline, the server could refuse one and accept the next.
     pub async fn apply(&self, key: &Key, commands: Vec<Cmd>) -> Result<()> {
         let commands = if commands.len() == 1 { pipeline(commands) } else { transaction(commands) };
-        self.run(key, 1 + Slot::of(&key.name.0).get() % WRITE_LANES, commands).await.map(drop)
+        self.run(key, 1 + Slot::of(&key.name.0).get() % WRITE_CONNECTIONS, commands).await.map(drop)
     }
 
     /// Applies commands about several keys of a database as one transaction. Returns their replies, or `None` if the server has
@@ -214,12 +218,12 @@ impl Server {
     pub async fn apply_together(
         &self,
         database: u32,
-        lane: usize,
+        pool_index: usize,
         commands: Vec<Cmd>,
     ) -> Result<Option<Vec<Value>>> {
-        let (place, lane) = ((self.seed(), database), 1 + lane as u16 % WRITE_LANES);
-        match self.exchange(&place, lane, &transaction(commands)).await?.pop() {
-            Some(Value::ServerError(error)) => match Fault::of_reply(&self.describe(&place.0), &error) {
+        let (node_db, pool_index) = ((self.seed(), database), 1 + pool_index as u16 % WRITE_CONNECTIONS);
+        match self.exchange(&node_db, pool_index, &transaction(commands)).await?.pop() {
+            Some(Value::ServerError(error)) => match Fault::of_reply(&self.describe(&node_db.0), &error) {
                 fault @ Fault::Unavailable(_) if !is_redirect(&error) => Err(fault),
                 _ => Ok(None),
             },
@@ -227,44 +231,45 @@ impl Server {
         }
     }
 
-    /// Sends commands about one key to the node that has it. No reply is an error.
-    async fn run(&self, key: &Key, lane: u16, commands: Pipeline) -> Result<Vec<Value>> {
+    /// Sends commands for one key to the node that has it. Any error reply fails the call.
+    async fn run(&self, key: &Key, pool_index: u16, commands: Pipeline) -> Result<Vec<Value>> {
         let slot = Slot::of(&key.name.0).get();
-        let mut place =
+        let mut node_db =
             (self.moved.borrow().get(&slot).cloned().unwrap_or_else(|| self.seed()), key.database);
         let (mut is_migrating, mut redirects) = (false, 0);
         loop {
             let replies = if is_migrating {
                 let asking =
                     pipeline(commands.cmd_iter().flat_map(|command| [cmd("ASKING"), command.clone()]));
-                self.exchange(&place, lane, &asking).await?.into_iter().skip(1).step_by(2).collect()
+                self.exchange(&node_db, pool_index, &asking).await?.into_iter().skip(1).step_by(2).collect()
             } else {
-                self.exchange(&place, lane, &commands).await?
+                self.exchange(&node_db, pool_index, &commands).await?
             };
             let error = first_error(&replies);
-            self.record_answer(slot, &place, error.map(ServerError::code));
+            self.record_reply(slot, &node_db, error.map(ServerError::code));
             let Some(error) = error else { return Ok(replies) };
             let follows = is_redirect(error) && redirects < REDIRECTS_MAX;
-            let Some(next) = error.details().filter(|_| follows).and_then(|to| redirect(to, &place.0)) else {
-                return Err(self.fault(key, &place.0, error));
+            let Some(next) = error.details().filter(|_| follows).and_then(|to| redirect(to, &node_db.0))
+            else {
+                return Err(self.fault(key, &node_db.0, error));
             };
-            (place.0, is_migrating, redirects) = (next, error.code() == "ASK", redirects + 1);
+            (node_db.0, is_migrating, redirects) = (next, error.code() == "ASK", redirects + 1);
             if !is_migrating {
-                self.moved.borrow_mut().insert(slot, place.0.clone());
+                self.moved.borrow_mut().insert(slot, node_db.0.clone());
             }
         }
     }
 
-    fn record_answer(&self, slot: u16, place: &Place, error: Option<&str>) {
+    fn record_reply(&self, slot: u16, node_db: &NodeDatabase, error: Option<&str>) {
         // MOVED says nothing about the key, and may come from a replica.
         if error == Some("MOVED") {
             return;
         }
-        self.answers.update(|answers| answers + 1);
-        self.last_answers.borrow_mut().insert(place.clone(), self.answers.get());
+        self.reply_count.update(|reply_count| reply_count + 1);
+        self.last_replies.borrow_mut().insert(node_db.clone(), self.reply_count.get());
         let mut served_by = self.served_by.borrow_mut();
-        if error != Some("ASK") && served_by.get(&slot) != Some(&place.0) {
-            let is_relocated = served_by.insert(slot, place.0.clone()).is_some();
+        if error != Some("ASK") && served_by.get(&slot) != Some(&node_db.0) {
+            let is_relocated = served_by.insert(slot, node_db.0.clone()).is_some();
             self.relocations.update(|relocations| relocations + u64::from(is_relocated));
         }
     }
@@ -273,10 +278,16 @@ impl Server {
         Fault::of_stream_reply(&format!("{key} at {}", self.describe(node)), error)
     }
 
-    async fn exchange(&self, place: &Place, lane: u16, commands: &Pipeline) -> Result<Vec<Value>> {
-        let (node, database) = (&place.0, self.databases.at_target(place.1));
-        let shared =
-            Rc::clone(self.connections.borrow_mut().entry(((node.clone(), database), lane)).or_default());
+    async fn exchange(
+        &self,
+        node_db: &NodeDatabase,
+        pool_index: u16,
+        commands: &Pipeline,
+    ) -> Result<Vec<Value>> {
+        let (node, database) = (&node_db.0, self.databases.at_target(node_db.1));
+        let shared = Rc::clone(
+            self.connections.borrow_mut().entry(((node.clone(), database), pool_index)).or_default(),
+        );
         let connect = || Box::pin(self.endpoint.connect(node, database));
         let mut connection = shared.get_or_try_init(connect).await?.clone();
         let replies = connection.send_packed_commands(commands, 0, commands.len()).await;
@@ -285,30 +296,32 @@ impl Server {
 
     /// Sorted. Empty if the server is not part of a cluster.
     pub async fn slot_ranges(&self) -> Result<Vec<SlotRange>> {
-        let rows = match self.ask(cmd("CLUSTER").arg("SLOTS")).await {
-            // Taking a node of a cluster for a single server would miss the streams of all other nodes.
+        let rows = match self.send(cmd("CLUSTER").arg("SLOTS")).await {
+            // Mistaking a cluster node for a standalone server would miss the streams of all other nodes.
             Err(Fault::Forbidden(reason) | Fault::Refused(reason))
                 if self.hello("mode").await? == "cluster" =>
             {
                 return Err(Fault::Refused(format!("{reason}. In a cluster, the user needs +cluster|slots")));
             }
-            other => if_offered(other)?.map_or(Ok(Vec::new()), list)?,
+            other => if_supported(other)?.map_or(Ok(Vec::new()), list)?,
         };
         let number = |reply| integer(reply)?.try_into().map_err(|_| Fault::Malformed("a slot or a port"));
         let range = |row| {
-            let [first, _, leader] = tuple(row)?;
-            let [host, port, id] = tuple(leader)?;
-            let leader = announced(&text(host).unwrap_or_default(), number(port)?, &self.seed());
-            Ok(SlotRange { first: number(first)?, leader, leader_id: text(id)? })
+            let [first, _, primary] = tuple(row)?;
+            let [host, port, id] = tuple(primary)?;
+            let primary = announced(&text(host).unwrap_or_default(), number(port)?, &self.seed());
+            Ok(SlotRange { first: number(first)?, primary, primary_id: text(id)? })
         };
         let mut ranges: Vec<SlotRange> = rows.into_iter().map(range).collect::<Result<_>>()?;
         ranges.sort_by_key(|range| range.first);
         Ok(ranges)
     }
 
-    /// A field of the reply to HELLO, which needs no rights. Empty before Redis 6.
+    /// A field of the reply to HELLO, which needs no permissions. Empty before Redis 6.
     pub async fn hello(&self, field: &'static str) -> Result<String> {
-        let Some(hello) = if_offered(self.ask(cmd("HELLO").arg(2)).await)? else { return Ok(String::new()) };
+        let Some(hello) = if_supported(self.send(cmd("HELLO").arg(2)).await)? else {
+            return Ok(String::new());
+        };
         Ok(Info::parse(hello)?.required(field, text).unwrap_or_default())
     }
 }
@@ -330,14 +343,14 @@ fn is_redirect(error: &ServerError) -> bool {
 }
 
 /// Reads the `SLOT HOST:PORT` of a redirect.
-fn redirect(details: &str, asked: &Address) -> Option<Address> {
+fn redirect(details: &str, sender: &Address) -> Option<Address> {
     let (host, port) = details.split_once(' ')?.1.rsplit_once(':')?;
-    Some(announced(host, port.parse().ok()?, asked))
+    Some(announced(host, port.parse().ok()?, sender))
 }
 
-/// An empty host stands for that of the node that was asked.
-pub(crate) fn announced(host: &str, port: u16, asked: &Address) -> Address {
-    let host = if host.is_empty() { &asked.host } else { host.trim_matches(['[', ']']) };
+/// An empty host means the host of the node that replied.
+pub(crate) fn announced(host: &str, port: u16, sender: &Address) -> Address {
+    let host = if host.is_empty() { &sender.host } else { host.trim_matches(['[', ']']) };
     Address { host: host.to_owned(), port }
 }
 
@@ -352,8 +365,8 @@ mod tests {
 
     #[test]
     fn redirects_name_a_node() {
-        let asked = Address { host: "old".to_owned(), port: 1 };
-        let read = |details| redirect(details, &asked).map(|node| node.to_string()).unwrap_or_default();
+        let sender = Address { host: "old".to_owned(), port: 1 };
+        let read = |details| redirect(details, &sender).map(|node| node.to_string()).unwrap_or_default();
         assert_eq!(
             ["7 b:2", "7 :2", "7 ::1:2", "7 [::1]:2"].map(read),
             ["b:2", "old:2", "[::1]:2", "[::1]:2"]

@@ -13,7 +13,7 @@ use rivermark_types::EntryId;
 pub(crate) use self::dump::{Dump, is_file};
 pub(crate) use self::live::Live;
 use crate::fault::Result;
-use crate::model::{Entry, Group, Key, Members, Name, Stream};
+use crate::model::{Entry, Group, GroupDetails, Key, Name, Stream};
 use crate::paging::{Order, Page, PageRequest, Span};
 use crate::read;
 pub(crate) use crate::source::loss_detector::Epoch;
@@ -31,12 +31,12 @@ impl Source {
         }
     }
 
-    /// As of the last verification.
+    /// The epoch as of the last verification.
     pub fn epoch(&self) -> Epoch {
         self.live().map(Live::epoch).unwrap_or_default()
     }
 
-    /// An epoch that accounts for all that has been read so far.
+    /// An epoch that covers everything read so far.
     pub async fn verified_epoch(&self) -> Result<Epoch> {
         if let Some(live) = self.live() {
             live.verify().await?;
@@ -44,7 +44,7 @@ impl Source {
         Ok(self.epoch())
     }
 
-    /// What began the current history.
+    /// The event that started the current generation.
     pub fn last_event(&self) -> String {
         self.live().map(Live::last_event).unwrap_or_default()
     }
@@ -81,10 +81,10 @@ impl Source {
         self.end_entry(key, id..=id, Order::OldestFirst).await
     }
 
-    pub async fn members(&self, key: &Key, name: &Name, group: &Group) -> Result<Members> {
+    pub async fn group_details(&self, key: &Key, name: &Name, group: &Group) -> Result<GroupDetails> {
         match self {
-            Self::Live(live) => read::members(&live.server, key, name, group).await,
-            Self::Dump(dump) => Ok(dump.members(key, name)),
+            Self::Live(live) => read::group_details(&live.server, key, name, group).await,
+            Self::Dump(dump) => Ok(dump.group_details(key, name)),
         }
     }
 }

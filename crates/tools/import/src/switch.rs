@@ -1,4 +1,4 @@
-//! The course of an import: the first copy, following, and the last pass and check before programs switch over.
+//! The phases of an import: the first copy, following, and the last pass and check before applications switch over.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{IsTerminal, stdin};
@@ -12,33 +12,33 @@ use crate::arguments::Depth;
 use crate::job::Job;
 use crate::mirror::{Mirror, Pass};
 use crate::model::Key;
-use crate::progress::{Amount, counted, note, time};
+use crate::progress::{Counts, counted, note, time};
 use crate::report::{Report, Verdict, print, print_left_alone};
 use crate::{check, discover, read};
 
-/// While following, the import rests as long as its last pass took, within these bounds.
-const REST_MIN: Duration = Duration::from_millis(200);
-const REST_MAX: Duration = Duration::from_secs(2);
-/// SCAN visits all keys of the source, so quick passes spend at most one part in this many on it.
+/// While following, the import sleeps as long as its last pass took, within these bounds.
+const PAUSE_MIN: Duration = Duration::from_millis(200);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// SCAN visits all keys of the source, so quick passes spend at most 1/N of their time on it.
 const SCAN_SHARE: u32 = 10;
 /// How long the source must stay unchanged after the last pass.
-const QUIET: Duration = Duration::from_secs(1);
+const QUIET_PERIOD: Duration = Duration::from_secs(1);
 const SHORT_STREAM_ENTRIES: u64 = 100;
 
 pub(crate) async fn check_only(job: &Job<'_>, depth: Depth) -> anyhow::Result<Verdict> {
     let inventory = discover::inventory(job).await?;
-    let history = job.source.epoch().history;
+    let generation = job.source.epoch().generation;
     catch_up(job).await?;
     // A scan can miss a key that migrates meanwhile, so each verdict rests on more than one.
-    let mut streams = job.patiently(async || discover::streams(job).await).await?;
+    let mut streams = job.with_retries(async || discover::streams(job).await).await?;
     streams.extend(inventory.streams.iter().cloned());
     let mut report = Report { depth, left_behind: inventory.left_behind(), ..Report::default() };
     check::streams(job, &streams, &mut report).await?;
-    let listed = job.patiently(async || discover::streams(job).await).await?;
+    let listed = job.with_retries(async || discover::streams(job).await).await?;
     check::streams(job, &unreported(&listed, &report), &mut report).await?;
     ensure!(
-        job.patiently(async || job.source.verified_epoch().await).await?.history == history,
-        "the source has changed during the check: {}. Run the check again",
+        job.with_retries(async || job.source.verified_epoch().await).await?.generation == generation,
+        "the source changed during the check: {}. Run the check again",
         job.source.last_event()
     );
     Ok(complete(job, &listed, report).await?.conclude())
@@ -47,8 +47,8 @@ pub(crate) async fn check_only(job: &Job<'_>, depth: Depth) -> anyhow::Result<Ve
 pub(crate) async fn copy_once(job: &Job<'_>) -> anyhow::Result<Verdict> {
     let mut import = Import::copy(job).await?;
     Ok(match import.finish(Duration::ZERO).await? {
-        Ending::Checked(report) => report.conclude(),
-        Ending::StillChanging(streams) => {
+        FinishResult::Checked(report) => report.conclude(),
+        FinishResult::StillChanging(streams) => {
             print_left_alone(&import.mirror.left_alone(), print);
             print(&format!(
                 "Unfinished: the source is still changing ({streams}). Add --follow to keep up with it."
@@ -60,25 +60,27 @@ pub(crate) async fn copy_once(job: &Job<'_>) -> anyhow::Result<Verdict> {
 
 pub(crate) async fn follow(job: &Job<'_>) -> anyhow::Result<Verdict> {
     let mut import = Import::copy(job).await?;
-    let mut enter = lines_typed(job.arguments.finish_when_idle.is_none());
+    let mut enter = stdin_lines(job.arguments.finish_when_idle.is_none());
     loop {
-        import.follow_until_told(&mut enter).await?;
-        match import.finish(QUIET).await? {
-            Ending::Checked(report) => {
+        import.follow_until_switch(&mut enter).await?;
+        match import.finish(QUIET_PERIOD).await? {
+            FinishResult::Checked(report) => {
                 let verdict = report.conclude();
                 if verdict == Verdict::Equal {
                     print(&format!("Start producers and consumers on {}.", job.target.address()));
                 }
                 return Ok(verdict);
             }
-            Ending::StillChanging(streams) => note(&format!("The source is still changing: {streams}.")),
+            FinishResult::StillChanging(streams) => {
+                note(&format!("The source is still changing: {streams}."))
+            }
         }
     }
 }
 
-enum Ending {
+enum FinishResult {
     Checked(Report),
-    /// Names the streams.
+    /// Lists the streams that changed.
     StillChanging(String),
 }
 
@@ -88,13 +90,13 @@ struct Import<'a> {
     streams: BTreeSet<Key>,
     next_scan: Instant,
     left_behind: Vec<String>,
-    /// The streams left alone that the user has been told about while following.
+    /// The streams that were already reported as left alone while following.
     announced: BTreeSet<Key>,
     /// The streams whose last update has failed, and why.
     failed: BTreeMap<Key, String>,
-    /// The history of the source in which all copies were last found intact.
-    history: u64,
-    first_history: u64,
+    /// The source's generation in which all copies were last verified.
+    generation: u64,
+    first_generation: u64,
     has_short_streams: bool,
 }
 
@@ -103,8 +105,8 @@ impl<'a> Import<'a> {
     async fn copy(job: &'a Job<'a>) -> anyhow::Result<Self> {
         let start = Instant::now();
         let inventory = discover::inventory(job).await?;
-        let (left_behind, streams, history) =
-            (inventory.left_behind(), inventory.streams, job.source.epoch().history);
+        let (left_behind, streams, generation) =
+            (inventory.left_behind(), inventory.streams, job.source.epoch().generation);
         let total = announce_copy(job, &streams).await?;
         let (mirror, announced, failed) = (Mirror::new(job), BTreeSet::new(), BTreeMap::new());
         let mut import = Self {
@@ -115,12 +117,12 @@ impl<'a> Import<'a> {
             left_behind,
             announced,
             failed,
-            history,
-            first_history: history,
+            generation,
+            first_generation: generation,
             has_short_streams: total.entries <= total.streams * SHORT_STREAM_ENTRIES,
         };
         import.pass(|_| Some(Pass::Quick)).await?;
-        if import.history != history {
+        if import.generation != generation {
             let is_gone = |key: &&Key| !import.mirror.knows(key) && !import.failed.contains_key(key);
             ensure_nothing_lost(job, &import.streams.iter().filter(is_gone).cloned().collect())?;
         }
@@ -140,8 +142,8 @@ impl<'a> Import<'a> {
             Ok((discover::streams(job).await?, start + start.elapsed() * SCAN_SHARE))
         };
         let listed;
-        (listed, self.next_scan) = job.patiently(timed).await?;
-        // Streams that have left the source need one more visit.
+        (listed, self.next_scan) = job.with_retries(timed).await?;
+        // Streams that no longer exist at the source need one more visit.
         let known = self.mirror.owned().into_iter().chain(self.mirror.left_alone().into_keys());
         self.streams = listed.iter().cloned().chain(known).collect();
         self.failed.retain(|key, _| self.streams.contains(key));
@@ -150,12 +152,13 @@ impl<'a> Import<'a> {
 
     /// Updates each stream for which `choose` returns a kind of pass. Returns the streams that have changed at the source.
     ///
-    /// If the source has begun another history, all streams are visited in it before the import goes on.
+    /// If the source has started a new generation, all streams are verified in it before the import continues.
     async fn pass(&mut self, choose: impl Fn(&Key) -> Option<Pass>) -> anyhow::Result<BTreeSet<Key>> {
         let (job, mirror, mut changed) = (self.job, &self.mirror, BTreeSet::new());
         loop {
-            let history = job.source.epoch().history;
-            let choose = |key: &Key| if history == self.history { choose(key) } else { Some(Pass::Quick) };
+            let generation = job.source.epoch().generation;
+            let choose =
+                |key: &Key| if generation == self.generation { choose(key) } else { Some(Pass::Quick) };
             let keys = self.streams.iter().filter(|key| choose(key).is_some()).cloned().collect();
             let update = async |key: &Key| mirror.update(key, choose(key).unwrap_or(Pass::Quick)).await;
             for (key, result) in job.each(&keys, update).await? {
@@ -166,19 +169,16 @@ impl<'a> Import<'a> {
                 }
             }
             ensure_nothing_lost(job, &mirror.lost())?;
-            if job.patiently(async || job.source.verified_epoch().await).await?.history == history {
-                if std::mem::replace(&mut self.history, history) != history {
-                    note(&format!(
-                        "At the source, {}. It still has all that was copied.",
-                        job.source.last_event()
-                    ));
+            if job.with_retries(async || job.source.verified_epoch().await).await?.generation == generation {
+                if std::mem::replace(&mut self.generation, generation) != generation {
+                    note(&format!("At the source, {}. No copied data was lost.", job.source.last_event()));
                 }
                 return Ok(changed);
             }
         }
     }
 
-    async fn follow_until_told(&mut self, enter: &mut Receiver<()>) -> anyhow::Result<()> {
+    async fn follow_until_switch(&mut self, enter: &mut Receiver<()>) -> anyhow::Result<()> {
         let idle_limit = self.job.arguments.finish_when_idle;
         let advice = match idle_limit {
             Some(limit) => format!("finishing once the source is idle for {}", time(limit.as_secs_f64())),
@@ -201,53 +201,53 @@ impl<'a> Import<'a> {
             print_left_alone(&left_alone, note);
             self.job.progress.lag(start, &advice);
             if std::mem::take(&mut is_first) {
-                // A key that was pressed before the question is no answer to it.
+                // Ignore any Enter that was pressed before the prompt.
                 while stdin().is_terminal() && enter.try_recv().is_ok() {}
                 self.job.progress.draw();
             }
             tokio::select! {
                 Some(()) = enter.recv() => return Ok(()),
-                () = sleep(start.elapsed().clamp(REST_MIN, REST_MAX)) => {}
+                () = sleep(start.elapsed().clamp(PAUSE_MIN, PAUSE_MAX)) => {}
             }
         }
     }
 
-    /// Makes the last pass and checks the copy. One more pass then shows whether the source stood still meanwhile.
-    async fn finish(&mut self, quiet: Duration) -> anyhow::Result<Ending> {
+    /// Makes the last pass and checks the copy. One more pass then shows whether the source changed meanwhile.
+    async fn finish(&mut self, quiet: Duration) -> anyhow::Result<FinishResult> {
         let (job, depth) = (self.job, self.job.arguments.final_check);
         job.progress.status("Copying the last changes");
         catch_up(job).await?;
         self.scan().await?;
         // A full check finds all that a thorough pass would.
         let first = if depth == Depth::Full { Pass::Quick } else { Pass::Thorough };
-        // If streams are short, a pass right after the first copy costs as much as the check that it might spare.
+        // If streams are short, a pass right after the first copy costs as much as the check that it might save.
         let is_recent = !job.arguments.follow && depth == Depth::Full && self.has_short_streams;
         let current = if is_recent { self.mirror.owned() } else { BTreeSet::new() };
         if !self.pass(|key| (!current.contains(key)).then_some(first)).await?.is_empty() {
-            // A forgotten producer is named before the check, which takes much longer.
+            // Report a producer that is still running before the check, which takes much longer.
             let changed = self.pass(|_| Some(Pass::Quick)).await?;
             if !changed.is_empty() {
-                return Ok(Ending::StillChanging(some_of(&changed)));
+                return Ok(FinishResult::StillChanging(abbreviate(&changed)));
             }
         }
-        let (copied, history) = (Instant::now(), self.history);
+        let (copied, generation) = (Instant::now(), self.generation);
         let mut report = Report { depth, left_behind: self.left_behind.clone(), ..Report::default() };
         let checked = self.mirror.owned().into_iter().filter(|key| !self.failed.contains_key(key)).collect();
         check::streams(job, &checked, &mut report).await?;
         self.repair(&mut report).await?;
-        job.progress.status("Making sure that the source has not changed");
+        job.progress.status("Verifying that the source has not changed");
         sleep(quiet.saturating_sub(copied.elapsed())).await;
         catch_up(job).await?;
         let (listed, differing) = (self.scan().await?, report.differing());
         let changed =
             self.pass(|key| Some(if differing.contains(key) { Pass::Thorough } else { Pass::Quick })).await?;
         if !changed.is_empty() {
-            return Ok(Ending::StillChanging(some_of(&changed)));
+            return Ok(FinishResult::StillChanging(abbreviate(&changed)));
         }
-        if self.history != history {
-            return Ok(Ending::StillChanging(job.source.last_event()));
+        if self.generation != generation {
+            return Ok(FinishResult::StillChanging(job.source.last_event()));
         }
-        // A stream may have expired between the questions to the two sides.
+        // A stream may have expired between the queries to the two sides.
         check::streams(job, &differing, &mut report).await?;
         report.left_alone = self.mirror.left_alone();
         report.failed.extend(self.failed.clone());
@@ -257,9 +257,9 @@ impl<'a> Import<'a> {
             .retain(|key, _| !report.left_alone.contains_key(key) && !report.failed.contains_key(key));
         let unchecked = unreported(&listed, &report);
         if unchecked.iter().any(|key| self.mirror.knows(key)) {
-            return Ok(Ending::StillChanging(some_of(&unchecked)));
+            return Ok(FinishResult::StillChanging(abbreviate(&unchecked)));
         }
-        Ok(Ending::Checked(complete(job, &listed, report).await?))
+        Ok(FinishResult::Checked(complete(job, &listed, report).await?))
     }
 
     /// Updates the streams that differ, and checks them again. Claims do not show in summaries, and neither do entries that were
@@ -273,17 +273,17 @@ impl<'a> Import<'a> {
         check::streams(self.job, &differing, report).await?;
         let mut replaced = report.differing();
         // After a restart of the source, the copy may be the better one.
-        let may_replace = self.job.arguments.replace && self.history == self.first_history;
-        replaced.retain(|key| may_replace && report.streams[key].has_other_entries);
+        let may_replace = self.job.arguments.replace && self.generation == self.first_generation;
+        replaced.retain(|key| may_replace && report.streams[key].has_differing_entries);
         self.pass(|key| replaced.contains(key).then_some(Pass::Replace)).await?;
         check::streams(self.job, &replaced, report).await
     }
 }
 
-/// A source that is a replica must not pass for idle while it lacks writes.
+/// A source that is a replica must not be mistaken for idle while it is missing writes.
 async fn catch_up(job: &Job<'_>) -> anyhow::Result<()> {
     let Some(live) = job.source.live() else { return Ok(()) };
-    job.patiently(async || live.catch_up(job.arguments.retry_for).await).await
+    job.with_retries(async || live.catch_up(job.arguments.retry_for).await).await
 }
 
 fn ensure_nothing_lost(job: &Job<'_>, lost: &BTreeSet<Key>) -> anyhow::Result<()> {
@@ -292,15 +292,15 @@ fn ensure_nothing_lost(job: &Job<'_>, lost: &BTreeSet<Key>) -> anyhow::Result<()
     }
     let target = job.target.address();
     bail!(
-        "the source seems to have lost data: {}, and now lacks all or part of {}: {}.\n\
-         The import has stopped, and has removed none of it from {target}. The choices are:\n  \
+        "the source seems to have lost data: {}. All or part of {} is missing: {}.\n\
+         The import has stopped, and has deleted none of that data from {target}. You can:\n  \
          - Switch to {target} as it is. It lacks the latest writes to the source; --check shows where.\n  \
          - Restore the source's data, and run the import again.\n  \
-         - Run the import again now, without --replace. Streams that are gone stay at the target, and those that differ are named and \
-         left alone.",
+         - Run the import again now, without --replace. Missing streams stay at the target, and streams that differ \
+         are reported and left alone.",
         job.source.last_event(),
         counted(lost.len() as u64, "stream"),
-        some_of(lost)
+        abbreviate(lost)
     )
 }
 
@@ -311,22 +311,22 @@ fn unreported(listed: &BTreeSet<Key>, report: &Report) -> BTreeSet<Key> {
 /// Accounts for the streams that only one side lists.
 async fn complete(job: &Job<'_>, listed: &BTreeSet<Key>, mut report: Report) -> anyhow::Result<Report> {
     const STRANDED: &str =
-        "a node has it without owning its slot, so it cannot be read. Run `redis-cli --cluster fix`";
+        "it is on a node that does not own its slot, so it cannot be read. Run `redis-cli --cluster fix`";
     let mut unread = unreported(listed, &report);
     if !unread.is_empty() {
         // The others have expired or were deleted since they were listed.
-        let still_listed = job.patiently(async || discover::streams(job).await).await?;
+        let still_listed = job.with_retries(async || discover::streams(job).await).await?;
         unread.retain(|key| still_listed.contains(key));
         report.failed.extend(unread.into_iter().map(|key| (key, STRANDED.to_owned())));
     }
-    let at_target = job.patiently(async || discover::streams_of_target(job).await).await?;
+    let at_target = job.with_retries(async || discover::streams_of_target(job).await).await?;
     report.only_at_target = unreported(&at_target, &report).into_iter().collect();
     Ok(report)
 }
 
 /// Counts the entries on both sides, so that progress can be shown in percent.
-async fn announce_copy(job: &Job<'_>, streams: &BTreeSet<Key>) -> anyhow::Result<Amount> {
-    let at_target = job.patiently(async || discover::streams_of_target(job).await).await?;
+async fn announce_copy(job: &Job<'_>, streams: &BTreeSet<Key>) -> anyhow::Result<Counts> {
+    let at_target = job.with_retries(async || discover::streams_of_target(job).await).await?;
     if !at_target.is_disjoint(streams) {
         // A replica that lags would make the copy of an earlier run look like a conflict.
         catch_up(job).await?;
@@ -338,7 +338,7 @@ async fn announce_copy(job: &Job<'_>, streams: &BTreeSet<Key>) -> anyhow::Result
     });
     let lengths = lengths.await?.into_iter().flat_map(|(_, lengths)| lengths);
     let (entries, resumed) = lengths.fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1));
-    let total = Amount { streams: streams.len() as u64, entries, bytes: 0 };
+    let total = Counts { streams: streams.len() as u64, entries, bytes: 0 };
     let (source, target) = (&job.source, job.target.address());
     note(&format!(
         "Found {} with {} at {source}.",
@@ -346,20 +346,20 @@ async fn announce_copy(job: &Job<'_>, streams: &BTreeSet<Key>) -> anyhow::Result
         counted(entries, "entry")
     ));
     if resumed > 0 {
-        note(&format!("Resuming: {target} has {} of these streams.", counted(resumed, "entry")));
+        note(&format!("Resuming: {target} already has {} from these streams.", counted(resumed, "entry")));
     }
     job.progress.begin("Copying", total, resumed);
     Ok(total)
 }
 
-fn some_of(keys: &BTreeSet<Key>) -> String {
+fn abbreviate(keys: &BTreeSet<Key>) -> String {
     const NAMED: usize = 5;
     let names = keys.iter().take(NAMED).map(Key::to_string).collect::<Vec<_>>().join(", ");
     if keys.len() > NAMED { format!("{names} and {} more", keys.len() - NAMED) } else { names }
 }
 
-/// Signals each line of the standard input. A thread reads them, because a runtime would wait for the read when it ends.
-fn lines_typed(is_wanted: bool) -> Receiver<()> {
+/// Signals each line of standard input. A thread reads them, because the runtime would wait for the read at shutdown.
+fn stdin_lines(is_wanted: bool) -> Receiver<()> {
     let (sender, receiver) = channel(64);
     if is_wanted {
         std::thread::spawn(move || {
@@ -367,7 +367,7 @@ fn lines_typed(is_wanted: bool) -> Receiver<()> {
                 stdin().lines().map_while(Result::ok).take_while(|_| sender.blocking_send(()).is_ok());
             if lines.count() == 0 {
                 note(
-                    "There is no input to read Enter from: following until interrupted. See --finish-when-idle.",
+                    "Standard input is closed, so following continues until interrupted. See --finish-when-idle.",
                 );
             }
         });

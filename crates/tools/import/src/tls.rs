@@ -1,8 +1,8 @@
 //! TLS to servers that were set up for redis-cli.
 //!
-//! redis-cli verifies with OpenSSL and checks no name, so private setups often have certificates that rustls refuses. Below an
-//! authority that the user names, these are verified here: X.509 version 1, a common name without alternative names, and the
-//! authority's own certificate.
+//! redis-cli verifies with OpenSSL and checks no name, so private setups often have certificates that rustls refuses.
+//! If the user gives a CA, these are verified here: X.509 version 1, a common name without alternative names, and the
+//! CA's own certificate.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -42,7 +42,7 @@ pub(crate) struct Tls {
 #[derive(Debug)]
 struct Trust {
     roots: RootCertStore,
-    /// The authorities that the user has named.
+    /// The CA certificates that the user has given.
     private: Vec<CertificateDer<'static>>,
     is_insecure: bool,
     algorithms: WebPkiSupportedAlgorithms,
@@ -52,8 +52,8 @@ impl Tls {
     pub fn new(host: &str, options: &TlsOptions<'_>) -> anyhow::Result<Self> {
         let private = options.authority.map(|file| read(file, pem::certificates)).transpose()?;
         let mut roots = RootCertStore::empty();
-        let of_system = || rustls_native_certs::load_native_certs().certs;
-        roots.add_parsable_certificates(private.clone().unwrap_or_else(of_system));
+        let system_roots = || rustls_native_certs::load_native_certs().certs;
+        roots.add_parsable_certificates(private.clone().unwrap_or_else(system_roots));
         let trust = Trust {
             roots,
             private: private.unwrap_or_default(),
@@ -181,7 +181,7 @@ impl ServerCertVerifier for Verifier {
         Ok(ServerCertVerified::assertion())
     }
 
-    // Both take the bare key, because the functions of rustls for certificates refuse version 1.
+    // Both methods use the raw public key, because the certificate functions of rustls refuse X.509 version 1.
     fn verify_tls12_signature(
         &self,
         message: &[u8],
@@ -190,8 +190,8 @@ impl ServerCertVerifier for Verifier {
     ) -> Result<HandshakeSignatureValid, Error> {
         let key = public_key(certificate)?;
         let key = webpki::RawPublicKeyEntity::try_from(&key).map_err(|_| CertificateError::BadEncoding)?;
-        let of_scheme = self.trust.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
-        let mut algorithms = of_scheme.flat_map(|(_, algorithms)| *algorithms);
+        let matching = self.trust.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
+        let mut algorithms = matching.flat_map(|(_, algorithms)| *algorithms);
         if algorithms.any(|algorithm| key.verify_signature(*algorithm, message, signed.signature()).is_ok()) {
             return Ok(HandshakeSignatureValid::assertion());
         }

@@ -1,6 +1,7 @@
 //! Combines the small writes of many streams into one transaction for each shard of the target.
 //!
-//! A transaction costs the target a log entry and a sync, however little it holds. While one is in flight, the next one gathers.
+//! A transaction costs the target a log entry and a sync, however small it is. While one is in flight, the next one
+//! accumulates.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, VecDeque};
@@ -15,10 +16,10 @@ use crate::fault::{Fault, Result, first_error};
 use crate::model::Key;
 use crate::server::Server;
 
-/// With this much for each command, the bytes also bound the number of commands.
+/// With this overhead per command, the byte limit also bounds the number of commands.
 const COMMAND_OVERHEAD: usize = TRANSACTION_BYTES / LIGHT_TRANSACTION_COMMANDS_MAX;
 const TRANSACTION_BYTES: usize = BATCH_BYTES_TARGET / 2;
-/// A larger write gains nothing from company.
+/// A larger write gains nothing from batching.
 const SMALL_WRITE_BYTES: usize = TRANSACTION_BYTES / 16;
 
 pub(crate) struct Transactions {
@@ -32,8 +33,8 @@ pub(crate) struct Transactions {
 #[derive(Default)]
 struct Queue {
     writes: RefCell<VecDeque<Write>>,
-    /// Held by whoever sends a transaction.
-    turn: Mutex<()>,
+    /// Held by the task that sends a transaction.
+    sending: Mutex<()>,
 }
 
 struct Write {
@@ -64,10 +65,10 @@ impl Transactions {
             tokio::select! {
                 biased;
                 outcome = &mut receiver => break outcome,
-                _turn = queue.turn.lock() => self.commit(target, range, queue.take()).await,
+                _guard = queue.sending.lock() => self.commit(target, range, queue.take()).await,
             }
         };
-        // Whoever had the turn is only cancelled by an outage.
+        // The task that held the lock is only cancelled by an outage.
         match outcome
             .map_err(|_| Fault::Unavailable("a write to the target was interrupted".to_owned()))??
         {

@@ -19,7 +19,7 @@ pub struct HttpAddress {
     /// An IPv6 address has no brackets here.
     pub host: String,
     pub port: u16,
-    /// The path that a proxy wants before the routes, without a slash at its end.
+    /// The path prefix of a reverse proxy, without a trailing slash.
     pub prefix: String,
 }
 
@@ -41,12 +41,14 @@ impl Default for HttpAddress {
 }
 
 impl FromStr for HttpAddress {
-    /// It never shows a password.
+    /// The message never contains a password.
     type Err = String;
 
     fn from_str(typed: &str) -> Result<Self, String> {
         if typed.contains('@') {
-            return Err("an address takes no login: use --user and RIVERMARK_PASSWORD".to_owned());
+            return Err(
+                "the address must not contain credentials: use --user and RIVERMARK_PASSWORD".to_owned()
+            );
         }
         let typed = typed.trim();
         if typed.parse::<Ipv6Addr>().is_ok() {
@@ -68,7 +70,7 @@ impl FromStr for HttpAddress {
             _ => return Err(invalid()),
         };
         if let Ok(port) = rest.parse::<u16>() {
-            return Err(format!("`{typed}` lacks a host: write 127.0.0.1:{port} for this machine"));
+            return Err(format!("`{typed}` has no host: write 127.0.0.1:{port} for this machine"));
         }
         let default_host = if rest.starts_with(':') { "127.0.0.1" } else { "" };
         let uri: Uri = format!("http://{default_host}{rest}").parse().map_err(|_| invalid())?;
@@ -113,8 +115,8 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_the_cure_and_no_password() {
-        for (typed, cure) in [
+    fn errors_give_a_hint_and_no_password() {
+        for (typed, hint) in [
             ("", "such as"),
             ("node-1:99999", "such as"),
             ("node 1", "such as"),
@@ -123,7 +125,7 @@ mod tests {
             ("http://ann:secret@node-1", "--user"),
         ] {
             let error = typed.parse::<HttpAddress>().expect_err(typed);
-            assert!(error.contains(cure) && !error.contains("secret"), "{error}");
+            assert!(error.contains(hint) && !error.contains("secret"), "{error}");
         }
     }
 }

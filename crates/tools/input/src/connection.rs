@@ -12,7 +12,7 @@ pub const CONFIG_VARIABLE: &str = "RIVERMARK_CONFIG";
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Connection", about = None, long_about = None)]
 pub struct ConnectionArguments {
-    /// HTTP address or URL of a node; https:// asks for TLS [env: RIVERMARK_ADDRESS] [default: 127.0.0.1:8379]
+    /// HTTP address or URL of a node; https:// enables TLS [env: RIVERMARK_ADDRESS] [default: 127.0.0.1:8379]
     #[arg(long, value_name = "HOST:PORT")]
     pub address: Option<String>,
     /// Configuration file of a node, for its address, certificates and secret [env: RIVERMARK_CONFIG]
@@ -33,7 +33,7 @@ pub struct TlsFiles {
     /// Use TLS, and trust this certificate authority instead of those of the system
     #[arg(long, value_name = "FILE")]
     pub cacert: Option<PathBuf>,
-    /// Certificate to show to a node that asks for one
+    /// Client certificate to present to a node that requires one
     #[arg(long, value_name = "FILE", requires = "key")]
     pub cert: Option<PathBuf>,
     /// Private key of that certificate

@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_unclear_is_refused() {
+    fn ambiguous_durations_are_rejected() {
         for text in [
             "",
             "s",

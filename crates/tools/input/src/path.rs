@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use clap::Command;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 
-/// Replaces a leading `~` by `$HOME`. A path that exists as it is written stays: earlier releases created a directory named
-/// `~`, and a node must not lose sight of its data.
+/// Replaces a leading `~` by `$HOME`. A path that exists as it is written stays: earlier releases created a directory
+/// named `~`, and a node must still find its data there.
 ///
 /// # Errors
 /// `HOME` is not set, or the path names another user's home directory.

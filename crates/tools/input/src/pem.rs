@@ -54,11 +54,11 @@ fn missing(what: &str, openssl_command: &str, contents: &[u8]) -> io::Error {
             "it is binary, not PEM: convert it with `openssl {openssl_command} -inform DER`"
         ));
     }
-    invalid(format!("it holds no {what} in PEM format, which begins with -----BEGIN"))
+    invalid(format!("it contains no {what} in PEM format, which begins with -----BEGIN"))
 }
 
 fn damaged(error: rustls::pki_types::pem::Error) -> io::Error {
-    invalid(format!("its PEM is damaged or cut off: {error}"))
+    invalid(format!("its PEM data is damaged or truncated: {error}"))
 }
 
 fn invalid(message: impl Into<String>) -> io::Error {
@@ -93,16 +93,16 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_the_cure() {
+    fn errors_give_a_hint() {
         let made = rcgen::generate_simple_self_signed(["a".to_owned()]).expect("made");
         let encrypted = made.signing_key.serialize_pem().replace("PRIVATE", "ENCRYPTED PRIVATE");
-        for (error, cure) in [
+        for (error, hint) in [
             (certificates(made.cert.der()).err(), "openssl x509 -inform DER"),
-            (certificates(&made.cert.pem().as_bytes()[..100]).err(), "cut off"),
+            (certificates(&made.cert.pem().as_bytes()[..100]).err(), "truncated"),
             (private_key(made.cert.pem().as_bytes()).err(), "no private key"),
             (private_key(encrypted.as_bytes()).err(), "decrypt it"),
         ] {
-            assert!(error.is_some_and(|error| error.to_string().contains(cure)), "{cure}");
+            assert!(error.is_some_and(|error| error.to_string().contains(hint)), "{hint}");
         }
     }
 }

@@ -24,7 +24,7 @@ pub fn read_with_mark(path: &Path) -> io::Result<String> {
     decode(&std::fs::read(path)?).ok_or_else(invalid)
 }
 
-/// Returns the first line of a file, such as a password. Blanks belong to it.
+/// Returns the first line of a file, such as a password. Spaces are not trimmed.
 ///
 /// # Errors
 /// Those of [`read`].
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn other_encodings_are_refused_with_the_cure() {
+    fn other_encodings_are_rejected_with_a_hint() {
         for bytes in [&b"p\xe4ss"[..], b"\xff\xfep"] {
             assert!(first_line_of(bytes).expect_err("not text").to_string().contains("save it with"));
         }

@@ -7,10 +7,10 @@ use crate::text::{Id, Text};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entries {
-    /// The time on the node that answered, for calculating ages.
+    /// The time on the responding node, for calculating ages.
     pub now: u64,
     pub gaps: Vec<Gap>,
-    /// Whether further entries match, which the limit or the size of the answer left out.
+    /// Whether more entries match, but were left out because of the limit or the response size.
     pub more: bool,
     pub entries: Vec<Entry>,
 }
@@ -29,7 +29,7 @@ pub struct Entry {
     pub delivery: Option<Delivery>,
 }
 
-/// What a group knows about one of its pending entries.
+/// The delivery state of a pending entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delivery {
     /// `None` if the entry was given back.

@@ -9,7 +9,7 @@ use crate::text::{Id, Text};
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b':');
 
-/// Methods that return an error describe in it what the parameter takes. They treat an empty value as a missing one,
+/// Errors describe the values that the parameter accepts. Methods that can fail treat an empty value as a missing one,
 /// since that is what a form sends for an empty input.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Parameters(Vec<(String, Text)>);

@@ -8,22 +8,22 @@ use rivermark_types::{DatabaseIndex, EntryId, GroupName, StreamKey, UnixMillis};
 use serde::{Deserialize, Serialize};
 
 use crate::entry::{Delivery, Entries, Entry};
-use crate::permissions::{Failure, Rights, Sight};
+use crate::permissions::{Failure, Permissions, Visibility};
 use crate::request::{EntriesRequest, GroupColumn, ListRequest, StreamColumn};
 use crate::row::{ConsumerRow, Gap, GroupRow, StreamRow};
 use crate::select::{self, Selection};
 use crate::table::Table;
 use crate::text::{Id, Text};
 
-/// An answer takes no further entry once it has this size.
-const ANSWER_BYTES_TARGET: usize = 4 << 20;
+/// No more entries are added to a response once it has this size.
+const RESPONSE_BYTES_TARGET: usize = 4 << 20;
 const CONSUMER_ROWS_MAX: usize = 1_000;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct DetailRequest {
     pub stream: Text,
     pub db: u8,
-    /// Asks how many entries lie above this id.
+    /// Requests the number of entries above this id.
     pub cut: Option<Id>,
 }
 
@@ -48,23 +48,23 @@ pub struct Detail {
 /// A replica as one user sees it.
 pub struct Peek<'a> {
     pub machine: &'a Machine,
-    /// The last walk over the machine.
+    /// The result of the last scan of the machine.
     pub table: &'a Table,
     pub now: UnixMillis,
-    pub may: Rights<'a>,
+    pub may: Permissions<'a>,
 }
 
 impl Peek<'_> {
     fn read<T>(
         &self,
         (stream, db): (&Text, u8),
-        sight: Sight,
+        visibility: Visibility,
         read: impl FnOnce(StreamView<'_>) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let missing = || Failure::no_stream(stream, db);
-        if !(self.may)(sight, db, &stream.0) {
-            let sees_any = Sight::ALL.iter().any(|sight| (self.may)(*sight, db, &stream.0));
-            return Err(if sees_any { Failure::may_not_run(sight.command()) } else { missing() });
+        if !(self.may)(visibility, db, &stream.0) {
+            let sees_any = Visibility::ALL.iter().any(|visibility| (self.may)(*visibility, db, &stream.0));
+            return Err(if sees_any { Failure::may_not_run(visibility.command()) } else { missing() });
         }
         let key = StreamKey::new(DatabaseIndex::new(db).ok_or_else(missing)?, stream.0.clone());
         read(self.machine.view_of(&key, self.now).ok_or_else(missing)?)
@@ -75,7 +75,7 @@ impl Peek<'_> {
         stream: &Text,
         request: &ListRequest<StreamColumn>,
     ) -> Result<Selection<StreamRow>, Failure> {
-        self.read((stream, request.db.unwrap_or(0)), Sight::Stream, |view| {
+        self.read((stream, request.db.unwrap_or(0)), Visibility::Stream, |view| {
             Ok(select::streams(&Table::of_one(self.table, view, self.now), request, self.may))
         })
     }
@@ -85,13 +85,13 @@ impl Peek<'_> {
         stream: &Text,
         request: &ListRequest<GroupColumn>,
     ) -> Result<Selection<GroupRow>, Failure> {
-        self.read((stream, request.db.unwrap_or(0)), Sight::Groups, |view| {
+        self.read((stream, request.db.unwrap_or(0)), Visibility::Groups, |view| {
             if let Some(group) = &request.group {
                 view.group(&GroupName::new(group.0.clone()))
                     .ok_or_else(|| Failure::no_group(stream, group))?;
             }
             let mut selection = select::groups(&Table::of_one(self.table, view, self.now), request, self.may);
-            if (self.may)(Sight::Consumers, view.key.database().get(), &stream.0) {
+            if (self.may)(Visibility::Consumers, view.key.database().get(), &stream.0) {
                 for (_, row) in &mut selection.rows {
                     let name = GroupName::new(row.group.0.clone());
                     row.consumer_rows = view.group(&name).map(consumer_rows).unwrap_or_default();
@@ -102,10 +102,10 @@ impl Peek<'_> {
     }
 
     pub fn detail(&self, request: &DetailRequest) -> Result<Detail, Failure> {
-        self.read((&request.stream, request.db), Sight::Stream, |view| {
+        self.read((&request.stream, request.db), Visibility::Stream, |view| {
             let table = Table::of_one(self.table, view, self.now);
             let stream = table.streams().next().expect("the table has this one stream");
-            let sees_groups = (self.may)(Sight::Groups, request.db, &request.stream.0);
+            let sees_groups = (self.may)(Visibility::Groups, request.db, &request.stream.0);
             let mut groups: Vec<GroupRow> = stream.groups().filter(|_| sees_groups).cloned().collect();
             groups.sort_by_key(|row| Reverse(row.state));
             let holds_below_cut = |group: &GroupView<'_>| {
@@ -131,10 +131,10 @@ impl Peek<'_> {
     }
 
     pub fn entries(&self, request: &EntriesRequest) -> Result<Entries, Failure> {
-        let sight = if request.group.is_some() { Sight::Pending } else { Sight::Entries };
+        let visibility = if request.group.is_some() { Visibility::Pending } else { Visibility::Entries };
         let from = request.from.map_or(EntryId::MIN, |id| id.0);
         let to = request.to.map_or(EntryId::MAX, |id| id.0);
-        self.read((&request.stream, request.db), sight, |view| {
+        self.read((&request.stream, request.db), visibility, |view| {
             let Some(group) = &request.group else {
                 let found: &mut dyn Iterator<Item = EntryView<'_>> = match request.from {
                     _ if !request.ids.is_empty() => &mut request.ids.iter().filter_map(|id| view.entry(id.0)),
@@ -153,7 +153,7 @@ impl Peek<'_> {
                 Some(_) => &mut group.pending_between(&from, &to),
                 None => &mut group.longest_idle_first(),
             };
-            let may_read = (self.may)(Sight::Entries, request.db, &request.stream.0);
+            let may_read = (self.may)(Visibility::Entries, request.db, &request.stream.0);
             Ok(self.fill(request, found, |pending| Entry {
                 delivery: Some(delivery(&pending)),
                 ..clipped(pending.id, view.entry(pending.id).filter(|_| may_read), request)
@@ -169,7 +169,7 @@ impl Peek<'_> {
     ) -> Entries {
         let (mut entries, mut bytes) = (Vec::new(), 0);
         while entries.len() < request.limit
-            && bytes < ANSWER_BYTES_TARGET
+            && bytes < RESPONSE_BYTES_TARGET
             && let Some(entry) = found.next().map(&copy)
         {
             bytes += entry

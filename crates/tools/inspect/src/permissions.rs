@@ -1,12 +1,12 @@
-//! What a user may see, and the ways in which a request fails.
+//! The permissions needed to see a stream, and the errors of a request.
 
 use serde::{Deserialize, Serialize};
 
 use crate::text::Text;
 
-/// A part of what the survey knows about a stream. Each needs the right to the command that would show it.
+/// A category of information about a stream. Each requires permission to run the command that would show it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sight {
+pub enum Visibility {
     Stream,
     Groups,
     Consumers,
@@ -14,10 +14,10 @@ pub enum Sight {
     Entries,
 }
 
-impl Sight {
+impl Visibility {
     pub const ALL: [Self; 5] = [Self::Stream, Self::Groups, Self::Consumers, Self::Pending, Self::Entries];
 
-    /// The command's name as the rules of ACL SETUSER have it.
+    /// The command's name as written in ACL SETUSER rules.
     pub fn command(self) -> &'static str {
         match self {
             Self::Stream => "xinfo|stream",
@@ -30,9 +30,9 @@ impl Sight {
 }
 
 /// Whether the user may see this part of the stream with this database and name.
-pub type Rights<'a> = &'a dyn Fn(Sight, u8, &[u8]) -> bool;
+pub type Permissions<'a> = &'a dyn Fn(Visibility, u8, &[u8]) -> bool;
 
-/// Why a request has no answer, with a message for the user.
+/// Why a request failed, with a message for the user.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Failure {
     Invalid(String),
@@ -43,7 +43,7 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// A stream that the user may not see fails in the same words as one that does not exist.
+    /// A stream that the user may not see gives the same error as one that does not exist.
     pub(crate) fn no_stream(stream: &Text, db: u8) -> Self {
         Self::Missing(format!("there is no stream `{stream}` in database {db}"))
     }
@@ -54,7 +54,7 @@ impl Failure {
 
     pub fn may_not_run(command: &str) -> Self {
         let name = command.replace('|', " ").to_uppercase();
-        Self::Forbidden(format!("this needs the right to run {name}: log in as a user who has it"))
+        Self::Forbidden(format!("this requires permission to run {name}: log in as a user who has it"))
     }
 
     pub fn message(&self) -> &str {

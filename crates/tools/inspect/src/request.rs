@@ -1,4 +1,4 @@
-//! What the JSON routes can be asked, and how a URL says it.
+//! The requests of the JSON routes, and their encoding as URLs.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +11,7 @@ const ROWS_MAX: usize = 100_000;
 const ENTRIES_MAX: usize = 10_000;
 const LIMIT_DEFAULT: usize = 50;
 
-/// A column to sort by. Names, databases and shards ascend; figures and states begin with the greatest.
+/// A column to sort by. Names, databases and shards ascend; numbers and states descend.
 pub trait Column: Copy + Default + PartialEq + 'static {
     const ROUTE: &str;
     const ALL: &[Self];
@@ -64,7 +64,8 @@ columns!(GroupColumn at "/v1/groups":
 pub struct ListRequest<C> {
     /// A pattern as in SCAN. A group matches by its own name or that of its stream.
     pub pattern: Option<Text>,
-    /// Only this stream, which must exist. Its figures are read for this request instead of by the last walk.
+    /// Only this stream, which must exist. Its statistics are read for this request instead of coming from the last
+    /// scan.
     pub stream: Option<Text>,
     /// Only groups of this name.
     pub group: Option<Text>,
@@ -186,10 +187,12 @@ impl EntriesRequest {
         ])?;
         let (group, failed) = (given.text("group"), given.flag("failed")?);
         if failed && group.is_none() {
-            return Err("`failed` needs `group`, because entries fail in a group".to_owned());
+            return Err("`failed` needs `group`, because failed entries are tracked per group".to_owned());
         }
         Ok(Self {
-            stream: given.text("stream").ok_or("name the stream: /v1/entries?stream=orders")?,
+            stream: given
+                .text("stream")
+                .ok_or("missing parameter `stream`, as in /v1/entries?stream=orders")?,
             db: given.db()?.unwrap_or(0),
             from: given.span("from")?.map(|(first, _)| first),
             to: given.span("to")?.map(|(_, last)| last),

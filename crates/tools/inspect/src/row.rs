@@ -1,4 +1,4 @@
-//! The rows of `/v1/streams` and `/v1/groups`. A figure that is unknown is `None`, never zero.
+//! The rows of `/v1/streams` and `/v1/groups`. An unknown value is `None`, never zero.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::text::{Id, Text};
 /// Some of the rows that match a request.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Listing<Row> {
-    /// The time on the node that answered, for calculating ages.
+    /// The time on the responding node, for calculating ages.
     pub now: u64,
     /// How many rows match, including those beyond the limit.
     pub matched: u64,
@@ -19,18 +19,18 @@ pub struct Listing<Row> {
     pub rows: Vec<Row>,
 }
 
-/// A shard whose leader did not answer.
+/// A shard whose leader did not respond.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gap {
     pub shard: u32,
-    /// When the replica that answered instead applied its last change. `None`: the shard's rows are missing.
+    /// When the replica that responded instead applied its last change. `None`: the shard's rows are missing.
     pub as_of: Option<u64>,
     pub reason: String,
 }
 
-/// The body of every JSON answer whose status is not 200.
+/// The body of every JSON response whose status is not 200.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Refusal {
+pub struct ErrorBody {
     pub error: String,
 }
 
@@ -107,7 +107,7 @@ pub struct GroupRow {
     pub pending: u64,
     /// Pending entries that were delivered five times or more, or given up.
     pub failed: u64,
-    /// Entries that the node has seen trimmed before the group got them. More may have gone between two walks.
+    /// Entries that the node has seen trimmed before the group got them. More may have been trimmed between two scans.
     pub lost: u64,
     pub last_lost_at: Option<u64>,
     pub last_delivered_id: Id,
@@ -115,7 +115,8 @@ pub struct GroupRow {
     pub oldest_undelivered_at: Option<u64>,
     /// When the pending entry that has been idle longest was last delivered.
     pub oldest_pending_at: Option<u64>,
-    /// The longest wait of any undelivered or pending entry. If ids are no times, the wait that the node has seen.
+    /// The longest wait of any undelivered or pending entry. If ids are not timestamps, the wait that the node has
+    /// observed.
     pub wait_ms: Option<u64>,
     /// Since when undelivered entries have waited without any consumer making progress.
     pub stalled_at: Option<u64>,
@@ -146,7 +147,7 @@ pub struct ConsumerRow {
     pub active_at: Option<u64>,
 }
 
-/// Sums over rows. Abandoned groups count only in `groups`, so that they do not drown the others.
+/// Sums over rows. Abandoned groups count only in `groups`, so that they do not dominate the sums.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Totals {
     pub streams: u64,

@@ -1,31 +1,32 @@
-//! Filters, sorts and pages rows. Each shard selects its own top rows, and the node that was asked merges them.
+//! Filters, sorts and pages rows. Each shard selects its own top rows, and the node that received the request merges
+//! them.
 //!
-//! Rights are applied before anything is counted or cut, so neither totals nor positions reveal a hidden stream.
+//! Permissions are applied before anything is counted or cut, so neither totals nor positions reveal a hidden stream.
 
 use std::cmp::Ordering;
 
 use rivermark_types::glob::glob_matches;
 use serde::{Deserialize, Serialize};
 
-use crate::permissions::{Rights, Sight};
+use crate::permissions::{Permissions, Visibility};
 use crate::request::{GroupColumn, ListRequest, StreamColumn};
 use crate::row::{Gap, GroupRow, GroupState, Listing, StreamRow, Totals};
-use crate::table::{Surveyed, Table};
+use crate::table::{StreamRef, Table};
 use crate::text::{Id, Text};
 
-/// The top rows of one shard, each with its place in the order.
+/// The top rows of one shard, each with its sort key.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Selection<Row> {
     matched: u64,
     totals: Totals,
-    pub(crate) rows: Vec<(Place<Text>, Row)>,
+    pub(crate) rows: Vec<(SortKey<Text>, Row)>,
 }
 
-/// Orders rows by two figures, the greatest first, then by two names and the database.
+/// Orders rows by two numbers, descending, then by two names and the database.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Place<Name>((u64, u64), Name, Name, u8);
+pub(crate) struct SortKey<Name>((u64, u64), Name, Name, u8);
 
-impl<Name: Ord> Place<Name> {
+impl<Name: Ord> SortKey<Name> {
     fn compare(&self, other: &Self, reverse: bool) -> Ordering {
         let order = (other.0, &self.1, &self.2, self.3).cmp(&(self.0, &other.1, &other.2, other.3));
         if reverse { order.reverse() } else { order }
@@ -48,9 +49,9 @@ struct Top<'a, T> {
     wanted: usize,
     reverse: bool,
     matched: u64,
-    found: Vec<(Place<&'a [u8]>, T)>,
-    /// Enough rows come before this place.
-    bound: Option<Place<&'a [u8]>>,
+    found: Vec<(SortKey<&'a [u8]>, T)>,
+    /// Enough rows sort before this key.
+    bound: Option<SortKey<&'a [u8]>>,
 }
 
 impl<'a, T> Top<'a, T> {
@@ -64,10 +65,10 @@ impl<'a, T> Top<'a, T> {
         }
     }
 
-    fn offer(&mut self, place: Place<&'a [u8]>, item: T) {
+    fn offer(&mut self, key: SortKey<&'a [u8]>, item: T) {
         self.matched += 1;
-        if self.bound.as_ref().is_none_or(|bound| place.compare(bound, self.reverse).is_lt()) {
-            self.found.push((place, item));
+        if self.bound.as_ref().is_none_or(|bound| key.compare(bound, self.reverse).is_lt()) {
+            self.found.push((key, item));
             if self.found.len() / 2 > self.wanted {
                 self.cut();
             }
@@ -86,58 +87,70 @@ impl<'a, T> Top<'a, T> {
     fn finish<Row>(mut self, totals: Totals, row: impl Fn(T) -> Row) -> Selection<Row> {
         self.cut();
         let Self { found, matched, .. } = self;
-        let rows = found.into_iter().map(|(Place(figures, first, second, db), item)| {
-            (Place(figures, Text::of(first), Text::of(second), db), row(item))
+        let rows = found.into_iter().map(|(SortKey(values, first, second, db), item)| {
+            (SortKey(values, Text::of(first), Text::of(second), db), row(item))
         });
         Selection { matched, totals, rows: rows.collect() }
     }
 }
 
-pub fn streams(table: &Table, request: &ListRequest<StreamColumn>, may: Rights<'_>) -> Selection<StreamRow> {
+pub fn streams(
+    table: &Table,
+    request: &ListRequest<StreamColumn>,
+    may: Permissions<'_>,
+) -> Selection<StreamRow> {
     let (mut top, mut totals) = (Top::of(request), Totals::default());
-    for stream in table.streams().filter(|stream| may(Sight::Stream, stream.key().db, stream.key().name())) {
+    for stream in
+        table.streams().filter(|stream| may(Visibility::Stream, stream.key().db, stream.key().name()))
+    {
         let (name, db) = (stream.key().name(), stream.key().db);
-        let worst = stream.worst_group().filter(|_| may(Sight::Groups, db, name));
+        let worst = stream.worst_group().filter(|_| may(Visibility::Groups, db, name));
         if !request.matches(db, &[name], worst.map(|group| group.state)) {
             continue;
         }
-        let figures = match request.sort {
+        let values = match request.sort {
             StreamColumn::Stream => (0, 0),
             StreamColumn::Db => (u64::from(!db), 0),
             StreamColumn::Shard => (u64::from(!table.shard().get()), 0),
-            StreamColumn::Entries => (stream.figures.entries, 0),
-            StreamColumn::Bytes => (stream.figures.bytes, 0),
+            StreamColumn::Entries => (stream.stats.entries, 0),
+            StreamColumn::Bytes => (stream.stats.bytes, 0),
             // Floats that are not negative have the order of their bits.
             StreamColumn::Rate => (stream.added_per_second().map_or(0, f64::to_bits), 0),
-            StreamColumn::LastAdded => (Id(stream.figures.last_id).time().unwrap_or(0), 0),
+            StreamColumn::LastAdded => (Id(stream.stats.last_id).time().unwrap_or(0), 0),
             StreamColumn::Groups => (stream.groups().len() as u64, 0),
             StreamColumn::State => worst.map_or((0, 0), |group| (group.state as u64 + 1, group.backlog())),
             StreamColumn::Backlog => worst.map_or((0, 0), |group| (group.backlog(), 1)),
         };
         stream.add_to(&mut totals);
-        top.offer(Place(figures, name, &[][..], db), stream);
+        top.offer(SortKey(values, name, &[][..], db), stream);
     }
     top.finish(totals, |stream| visible_row(stream, may))
 }
 
-pub(crate) fn visible_row(stream: Surveyed<'_>, may: Rights<'_>) -> StreamRow {
+pub(crate) fn visible_row(stream: StreamRef<'_>, may: Permissions<'_>) -> StreamRow {
     let row = stream.row();
     StreamRow {
-        worst_group: row.worst_group.filter(|_| may(Sight::Groups, stream.key().db, stream.key().name())),
+        worst_group: row
+            .worst_group
+            .filter(|_| may(Visibility::Groups, stream.key().db, stream.key().name())),
         ..row
     }
 }
 
-pub fn groups(table: &Table, request: &ListRequest<GroupColumn>, may: Rights<'_>) -> Selection<GroupRow> {
+pub fn groups(
+    table: &Table,
+    request: &ListRequest<GroupColumn>,
+    may: Permissions<'_>,
+) -> Selection<GroupRow> {
     let (mut top, mut totals) = (Top::of(request), Totals::default());
-    for row in table.groups().filter(|row| may(Sight::Groups, row.db, &row.stream.0)) {
+    for row in table.groups().filter(|row| may(Visibility::Groups, row.db, &row.stream.0)) {
         let (stream, group) = (row.stream.as_ref(), row.group.as_ref());
         let is_named = request.group.as_ref().is_none_or(|wanted| *wanted == row.group);
         if !is_named || !request.matches(row.db, &[stream, group], Some(row.state)) {
             continue;
         }
         let wait = row.wait_ms.unwrap_or(0);
-        let figures = match request.sort {
+        let values = match request.sort {
             GroupColumn::Stream | GroupColumn::Group => (0, 0),
             GroupColumn::State => (row.state as u64, wait),
             GroupColumn::Undelivered => (row.undelivered, 0),
@@ -152,7 +165,7 @@ pub fn groups(table: &Table, request: &ListRequest<GroupColumn>, may: Rights<'_>
         let (first, second) =
             if request.sort == GroupColumn::Group { (group, stream) } else { (stream, group) };
         totals.add_group(row);
-        top.offer(Place(figures, first, second, row.db), row);
+        top.offer(SortKey(values, first, second, row.db), row);
     }
     top.finish(totals, GroupRow::clone)
 }

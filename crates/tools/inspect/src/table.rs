@@ -1,7 +1,7 @@
-//! A row for each stream and group of a replica, and the walk that makes them.
+//! A row for each stream and group of a replica, and the scan that builds them.
 //!
-//! A table never changes. Each walk builds the next one beside the last, which has the same order of keys, so
-//! finding a stream's earlier figures needs no lookup.
+//! A table never changes. Each scan builds the next one beside the last, which has the same order of keys, so finding a
+//! stream's earlier statistics needs no lookup.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -12,9 +12,9 @@ use rivermark_types::{EntryId, KeyPosition, ShardId, StreamKey, UnixMillis};
 
 use crate::row::{GroupRow, StreamRow, Totals, WorstGroup};
 use crate::text::{Id, Text};
-use crate::trend::{Marks, Moment, Tracked};
+use crate::trend::{GroupTracker, Samples, ScanTime};
 
-/// Commands wait while the machine is read, so a walk releases it after this many rows.
+/// Commands wait while the machine is read, so a scan releases it after this many rows.
 const ROWS_PER_STEP: usize = 256;
 /// How many streams of a shard have a history, and how many groups.
 const HISTORIES_MAX: usize = 1_000;
@@ -25,19 +25,19 @@ const GROUP_WEIGHT: usize = 4;
 #[derive(Debug)]
 pub struct Table {
     shard: ShardId,
-    moment: Moment,
+    moment: ScanTime,
     minute_began_at: u64,
-    streams: Vec<Figures>,
-    /// The names of the streams, one after the other. Those in the machine lie all over memory, and fetching them would
-    /// take most of the time of a list.
+    streams: Vec<StreamStats>,
+    /// The names of the streams, concatenated. Those in the machine are scattered across memory, and fetching them
+    /// would take most of the time of a listing.
     names: Vec<u8>,
-    groups: Vec<Tracked>,
+    groups: Vec<GroupTracker>,
     totals: Totals,
 }
 
-/// What is kept of a stream. It is half the size of a [`StreamRow`].
+/// The stored statistics of a stream. They take half the size of a [`StreamRow`].
 #[derive(Debug)]
-pub(crate) struct Figures {
+pub(crate) struct StreamStats {
     position: KeyPosition,
     db: u8,
     name: Range<usize>,
@@ -45,7 +45,7 @@ pub(crate) struct Figures {
     pub bytes: u64,
     pub last_id: EntryId,
     added: u64,
-    added_before: Marks,
+    added_before: Samples,
     added_last_minute: u64,
     invalid_times: Option<u32>,
     groups: Range<u32>,
@@ -72,14 +72,14 @@ impl<'a> Key<'a> {
 
 /// A stream of a table.
 #[derive(Clone, Copy)]
-pub struct Surveyed<'a> {
-    pub(crate) figures: &'a Figures,
+pub struct StreamRef<'a> {
+    pub(crate) stats: &'a StreamStats,
     table: &'a Table,
 }
 
-impl<'a> Surveyed<'a> {
+impl<'a> StreamRef<'a> {
     pub fn key(self) -> Key<'a> {
-        self.table.key(self.figures)
+        self.table.key(self.stats)
     }
 
     pub fn groups(self) -> impl ExactSizeIterator<Item = &'a GroupRow> {
@@ -87,7 +87,7 @@ impl<'a> Surveyed<'a> {
     }
 
     pub fn row(self) -> StreamRow {
-        let figures = self.figures;
+        let stats = self.stats;
         let worst = |row: &GroupRow| WorstGroup {
             group: row.group.clone(),
             state: row.state,
@@ -95,18 +95,18 @@ impl<'a> Surveyed<'a> {
         };
         StreamRow {
             stream: Text::of(self.key().name),
-            db: figures.db,
+            db: stats.db,
             shard: self.table.shard.get(),
-            entries: figures.entries,
-            bytes: figures.bytes,
-            added: figures.added,
+            entries: stats.entries,
+            bytes: stats.bytes,
+            added: stats.added,
             added_per_second: self.added_per_second(),
-            last_id: Id(figures.last_id),
-            last_added_at: Id(figures.last_id).time(),
-            groups: figures.groups.len() as u64,
+            last_id: Id(stats.last_id),
+            last_added_at: Id(stats.last_id).time(),
+            groups: stats.groups.len() as u64,
             worst_group: self.worst_group().map(worst),
-            invalid_times: figures.invalid_times.map(u64::from),
-            history: figures.history.as_deref().cloned().unwrap_or_default(),
+            invalid_times: stats.invalid_times.map(u64::from),
+            history: stats.history.as_deref().cloned().unwrap_or_default(),
         }
     }
 
@@ -115,16 +115,16 @@ impl<'a> Surveyed<'a> {
     }
 
     pub(crate) fn added_per_second(self) -> Option<f64> {
-        self.table.moment.per_second(self.figures.added.saturating_sub(self.figures.added_before.older))
+        self.table.moment.per_second(self.stats.added.saturating_sub(self.stats.added_before.older))
     }
 
     pub(crate) fn add_to(self, totals: &mut Totals) {
-        totals.add_streams(1, self.figures.entries, self.figures.bytes, self.added_per_second());
-        totals.invalid_times += u64::from(self.figures.invalid_times.unwrap_or(0));
+        totals.add_streams(1, self.stats.entries, self.stats.bytes, self.added_per_second());
+        totals.invalid_times += u64::from(self.stats.invalid_times.unwrap_or(0));
     }
 
-    fn tracked(self) -> &'a [Tracked] {
-        &self.table.groups[self.figures.groups.start as usize..self.figures.groups.end as usize]
+    fn tracked(self) -> &'a [GroupTracker] {
+        &self.table.groups[self.stats.groups.start as usize..self.stats.groups.end as usize]
     }
 }
 
@@ -132,7 +132,7 @@ impl Table {
     fn after(before: Option<&Self>, shard: ShardId, now: UnixMillis) -> Self {
         Self {
             shard,
-            moment: Moment::after(before.map(|before| before.moment), now.get()),
+            moment: ScanTime::after(before.map(|before| before.moment), now.get()),
             minute_began_at: before.map_or(now.get(), |before| before.minute_began_at),
             streams: Vec::new(),
             names: Vec::new(),
@@ -141,11 +141,11 @@ impl Table {
         }
     }
 
-    /// A table of one stream as it is now, with the trends of the last walk.
+    /// A table of one stream as it is now, with the trends of the last scan.
     pub(crate) fn of_one(before: &Self, view: StreamView<'_>, now: UnixMillis) -> Self {
         let mut table = Self::after(Some(before), before.shard, now);
-        let place = before.streams.partition_point(|figures| before.key(figures) < Key::of(view.key));
-        table.extend(&[view], Some(before), place);
+        let index = before.streams.partition_point(|stats| before.key(stats) < Key::of(view.key));
+        table.extend(&[view], Some(before), index);
         table
     }
 
@@ -158,58 +158,57 @@ impl Table {
     }
 
     /// In the order of keys, which is the same on all replicas.
-    pub fn streams(&self) -> impl Iterator<Item = Surveyed<'_>> {
-        self.streams.iter().map(|figures| Surveyed { figures, table: self })
+    pub fn streams(&self) -> impl Iterator<Item = StreamRef<'_>> {
+        self.streams.iter().map(|stats| StreamRef { stats, table: self })
     }
 
     pub(crate) fn groups(&self) -> impl Iterator<Item = &GroupRow> {
         self.groups.iter().map(|tracked| &tracked.row)
     }
 
-    /// The work of a walk, in units of one stream without groups.
+    /// The cost of a scan, in units of one stream without groups.
     pub fn weight(&self) -> usize {
         self.streams.len() + GROUP_WEIGHT * self.groups.len()
     }
 
-    fn key(&self, figures: &Figures) -> Key<'_> {
-        Key { position: figures.position, db: figures.db, name: &self.names[figures.name.clone()] }
+    fn key(&self, stats: &StreamStats) -> Key<'_> {
+        Key { position: stats.position, db: stats.db, name: &self.names[stats.name.clone()] }
     }
 
-    /// Looks for the streams in the table before from `place` on, and returns how far it got there.
-    fn extend(&mut self, views: &[StreamView<'_>], before: Option<&Self>, mut place: usize) -> usize {
-        // In a loop that does nothing else, the processor waits for several names at once.
+    /// Adds the streams. Searches the previous table for them from index `index` on, and returns the index reached.
+    fn extend(&mut self, views: &[StreamView<'_>], before: Option<&Self>, mut index: usize) -> usize {
+        // In a loop that does nothing else, the CPU overlaps the cache misses of several names.
         views.iter().for_each(|view| self.names.extend_from_slice(view.key.name()));
         for view in views {
             if let Some(before) = before {
-                place += before.streams[place..]
+                index += before.streams[index..]
                     .iter()
                     .take_while(|known| before.key(known) < Key::of(view.key))
                     .count();
             }
-            self.push(*view, before, place);
+            self.push(*view, before, index);
         }
-        place
+        index
     }
 
-    /// `place` is where the table before has the stream, if it has it at all.
-    fn push(&mut self, view: StreamView<'_>, before: Option<&Self>, place: usize) {
-        let known = before.and_then(|table| Some(Surveyed { figures: table.streams.get(place)?, table }));
-        // Fewer entries ever added mean that the stream was deleted and made again.
-        let known =
-            known.filter(|known| known.key() == Key::of(view.key) && known.figures.added <= view.added);
-        let known_groups = known.map_or(&[][..], Surveyed::tracked);
+    /// `index` is the stream's index in the previous table, if it is there at all.
+    fn push(&mut self, view: StreamView<'_>, before: Option<&Self>, index: usize) {
+        let known = before.and_then(|table| Some(StreamRef { stats: table.streams.get(index)?, table }));
+        // A lower count of added entries means that the stream was deleted and recreated.
+        let known = known.filter(|known| known.key() == Key::of(view.key) && known.stats.added <= view.added);
+        let known_groups = known.map_or(&[][..], StreamRef::tracked);
         let first_group = self.groups.len() as u32;
         for group in view.groups() {
             let found = known_groups.binary_search_by(|known| known.row.group.0.cmp(group.name.as_bytes()));
-            let known = found.ok().map(|place| &known_groups[place]);
-            self.groups.push(Tracked::observe(self.shard.get(), &view, group, known, self.moment));
+            let known = found.ok().map(|index| &known_groups[index]);
+            self.groups.push(GroupTracker::observe(self.shard.get(), &view, group, known, self.moment));
         }
-        // A stream that appears with old entries was renamed or restored, which is no burst of traffic.
+        // A stream that appears with old entries was renamed or restored, which is not a burst of traffic.
         let is_young = before.is_some_and(|before| view.first_id.ms >= before.moment.now);
         let start = if is_young { 0 } else { view.added };
-        let known = known.map(|known| known.figures);
+        let known = known.map(|known| known.stats);
         let name_start = self.streams.last().map_or(0, |last| last.name.end);
-        self.streams.push(Figures {
+        self.streams.push(StreamStats {
             position: view.key.position(),
             db: view.key.database().get(),
             name: name_start..name_start + view.key.name().len(),
@@ -218,7 +217,7 @@ impl Table {
             last_id: view.last_id,
             added: view.added,
             added_before: known
-                .map_or(Marks::at(start), |known| known.added_before)
+                .map_or(Samples::at(start), |known| known.added_before)
                 .next(view.added, self.moment),
             added_last_minute: known.map_or(start, |known| known.added_last_minute),
             invalid_times: view
@@ -233,19 +232,19 @@ impl Table {
     pub fn close_minute(&mut self) {
         let began_at = std::mem::replace(&mut self.minute_began_at, self.moment.now);
         let seconds = self.moment.now.saturating_sub(began_at).max(1000) as f64 / 1000.0;
-        let rates = self.streams.iter_mut().map(|figures| {
-            let added = figures.added - std::mem::replace(&mut figures.added_last_minute, figures.added);
-            (figures.history.take().map(Arc::unwrap_or_clone).unwrap_or_default(), added as f64 / seconds)
+        let rates = self.streams.iter_mut().map(|stats| {
+            let added = stats.added - std::mem::replace(&mut stats.added_last_minute, stats.added);
+            (stats.history.take().map(Arc::unwrap_or_clone).unwrap_or_default(), added as f64 / seconds)
         });
-        for (place, history) in largest_histories(rates) {
-            self.streams[place].history = Some(Arc::new(history));
+        for (index, history) in largest_histories(rates) {
+            self.streams[index].history = Some(Arc::new(history));
         }
         let backlogs = self.groups.iter_mut().map(|tracked| {
             tracked.close_minute(self.moment);
             (std::mem::take(&mut tracked.row.history), tracked.row.backlog() as f64)
         });
-        for (place, history) in largest_histories(backlogs) {
-            self.groups[place].row.history = history;
+        for (index, history) in largest_histories(backlogs) {
+            self.groups[index].row.history = history;
         }
         self.sum_up();
     }
@@ -258,36 +257,36 @@ impl Table {
     }
 }
 
-/// Takes each row's history and its next point. Returns the histories worth keeping, with the places of their rows.
+/// Takes each row's history and its next point. Returns the histories worth keeping, with the indexes of their rows.
 fn largest_histories(rows: impl Iterator<Item = (Vec<f64>, f64)>) -> Vec<(usize, Vec<f64>)> {
     let mut found = Vec::new();
-    for (place, (mut history, point)) in rows.enumerate() {
+    for (index, (mut history, point)) in rows.enumerate() {
         history.drain(..history.len().saturating_sub(HISTORY_MINUTES - 1));
         let peak = history.iter().copied().fold(point, f64::max);
         if peak > 0.0 {
             history.push(point);
-            found.push((peak, place, history));
+            found.push((peak, index, history));
         }
     }
     found.sort_by(|one, other| other.0.total_cmp(&one.0));
-    found.into_iter().take(HISTORIES_MAX).map(|(_, place, history)| (place, history)).collect()
+    found.into_iter().take(HISTORIES_MAX).map(|(_, index, history)| (index, history)).collect()
 }
 
-/// A table in the making. The machine may change between steps.
-pub struct Walk<'a> {
+/// An incremental scan that builds a table. The machine may change between steps.
+pub struct StatsScan<'a> {
     before: Option<&'a Table>,
-    place_before: usize,
+    previous_index: usize,
     next: StreamKey,
     table: Table,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> StatsScan<'a> {
     pub fn begin(shard: ShardId, before: Option<&'a Table>, now: UnixMillis) -> Self {
         let mut table = Table::after(before, shard, now);
         table.streams.reserve(before.map_or(0, |before| before.streams.len()));
         table.names.reserve(before.map_or(0, |before| before.names.len()));
         table.groups.reserve(before.map_or(0, |before| before.groups.len()));
-        Self { before, place_before: 0, next: StreamKey::lower_bound(KeyPosition::START), table }
+        Self { before, previous_index: 0, next: StreamKey::lower_bound(KeyPosition::START), table }
     }
 
     /// Reads the next streams, and returns whether any are left.
@@ -302,7 +301,7 @@ impl<'a> Walk<'a> {
             views.push(view);
         }
         views.retain(|view| view.exists_at(now));
-        self.place_before = self.table.extend(&views, self.before, self.place_before);
+        self.previous_index = self.table.extend(&views, self.before, self.previous_index);
         let Some(next) = rest.next() else { return false };
         self.next = next.key.clone();
         true

@@ -9,7 +9,7 @@ use rivermark_types::{EntryId, TimeId};
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Ids outside the years 2001 to 2286 are counters or finer clocks of their producers.
+/// Ids outside the years 2001 to 2286 are counters, or timestamps with a finer resolution.
 const TIMES: std::ops::Range<u64> = 1_000_000_000_000..10_000_000_000_000;
 
 /// A name or a value: any bytes. JSON has it as a string if it is UTF-8, and otherwise as `{"base64": "…"}`.

@@ -1,4 +1,4 @@
-//! What successive walks show that a single one cannot: rates, progress, losses, and from these a group's state.
+//! Trends across successive scans: rates, progress and losses, and the group state that follows from them.
 
 use rivermark_stream::inspect::{GroupView, StreamView};
 use rivermark_types::{EntryId, UnixMillis};
@@ -14,53 +14,53 @@ const ABANDONED_AFTER_MS: u64 = 24 * 60 * MINUTE_MS;
 const LOSING_FOR_MS: u64 = 10 * MINUTE_MS;
 const BEHIND_AFTER_MINUTES: u32 = 10;
 const ALIVE_FOR_MS: u64 = 5 * MINUTE_MS;
-/// Rates are measured over at least this time, however often walks take place.
+/// Rates are measured over at least this time, however often scans run.
 const WINDOW_MS: u64 = 5_000;
 
-/// Two earlier values of a figure. Rates are measured from the older one.
+/// Two earlier samples of a value. Rates are measured from the older one.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Marks {
+pub(crate) struct Samples {
     pub older: u64,
     newer: u64,
 }
 
-impl Marks {
+impl Samples {
     pub fn at(value: u64) -> Self {
         Self { older: value, newer: value }
     }
 
-    pub fn next(self, value: u64, moment: Moment) -> Self {
-        if moment.moves_marks { Self { older: self.newer, newer: value } } else { self }
+    pub fn next(self, value: u64, moment: ScanTime) -> Self {
+        if moment.takes_sample { Self { older: self.newer, newer: value } } else { self }
     }
 }
 
-/// The time of a walk, and the times at which all its marks were set.
+/// The time of a scan, and the times at which its samples were taken.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Moment {
+pub(crate) struct ScanTime {
     pub now: u64,
-    marks: Marks,
-    moves_marks: bool,
+    samples: Samples,
+    takes_sample: bool,
 }
 
-impl Moment {
+impl ScanTime {
     pub fn after(before: Option<Self>, now: u64) -> Self {
-        let marks = before.map_or(Marks::at(now), |before| before.marks);
-        let moment = Self { now, marks, moves_marks: now.abs_diff(marks.newer) >= WINDOW_MS };
-        Self { marks: marks.next(now, moment), ..moment }
+        let samples = before.map_or(Samples::at(now), |before| before.samples);
+        let moment = Self { now, samples, takes_sample: now.abs_diff(samples.newer) >= WINDOW_MS };
+        Self { samples: samples.next(now, moment), ..moment }
     }
 
-    /// The rate of a change since the older mark; `None` in the first second.
+    /// The rate of a change since the older sample; `None` in the first second.
     pub fn per_second(self, change: u64) -> Option<f64> {
-        let window_ms = self.now.saturating_sub(self.marks.older);
+        let window_ms = self.now.saturating_sub(self.samples.older);
         (window_ms >= 1000).then(|| change as f64 * 1000.0 / window_ms as f64)
     }
 }
 
-/// A group's row, and what the next walk needs to continue it.
+/// A group's row, and the state that the next scan needs to update it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Tracked {
+pub(crate) struct GroupTracker {
     pub row: GroupRow,
-    backlog: Marks,
+    backlog: Samples,
     backlog_last_minute: u64,
     minutes_of_growth: u32,
     /// How many of the entries ever added the group has got or lost.
@@ -72,13 +72,13 @@ pub(crate) struct Tracked {
     seen_at: u64,
 }
 
-impl Tracked {
+impl GroupTracker {
     pub fn observe(
         shard: u32,
         stream: &StreamView<'_>,
         group: GroupView<'_>,
         before: Option<&Self>,
-        moment: Moment,
+        moment: ScanTime,
     ) -> Self {
         let undelivered = group.undelivered();
         let row = GroupRow {
@@ -95,7 +95,7 @@ impl Tracked {
             ..GroupRow::default()
         };
         let mut tracked = Self {
-            backlog: Marks::at(row.backlog()),
+            backlog: Samples::at(row.backlog()),
             backlog_last_minute: row.backlog(),
             passed: stream.added.saturating_sub(row.undelivered),
             waiting_at: undelivered.map(|_| row.oldest_undelivered_at.unwrap_or(u64::MAX).min(moment.now)),
@@ -106,11 +106,11 @@ impl Tracked {
         if let Some(before) = before {
             tracked.continue_from(before, moment);
         } else if tracked.progress_at == 0 && group.cursor != EntryId::MIN {
-            // A consumer that reads with NOACK is never active. Later walks see the cursor move.
+            // A consumer that reads with NOACK is never active. Later scans see the cursor move.
             tracked.progress_at = tracked.seen_at;
         }
         tracked.count_losses(group, before, moment.now);
-        tracked.judge(moment);
+        tracked.update_state(moment);
         tracked
     }
 
@@ -123,7 +123,7 @@ impl Tracked {
         }
     }
 
-    fn continue_from(&mut self, before: &Self, moment: Moment) {
+    fn continue_from(&mut self, before: &Self, moment: ScanTime) {
         let (row, old) = (&mut self.row, &before.row);
         (row.lost, row.last_lost_at, row.history) = (old.lost, old.last_lost_at, old.history.clone());
         self.backlog = before.backlog.next(row.backlog(), moment);
@@ -147,19 +147,19 @@ impl Tracked {
         }
     }
 
-    fn judge(&mut self, moment: Moment) {
+    fn update_state(&mut self, moment: ScanTime) {
         let row = &mut self.row;
         let age = |at: u64| moment.now.saturating_sub(at);
         let wait = self.waiting_at.into_iter().chain(row.oldest_pending_at).map(age).max();
         row.wait_ms = wait.or((row.backlog() == 0).then_some(0));
         row.stalled_at = self.waiting_at.map(|at| at.max(self.progress_at));
         let unattended = wait.unwrap_or(0).min(age(self.seen_at.max(self.progress_at)));
-        let patience = if row.pending > 0 { STOPPED_WHILE_PENDING_AFTER_MS } else { STOPPED_AFTER_MS };
+        let timeout = if row.pending > 0 { STOPPED_WHILE_PENDING_AFTER_MS } else { STOPPED_AFTER_MS };
         row.state = if unattended >= ABANDONED_AFTER_MS {
             GroupState::Abandoned
         } else if row.last_lost_at.is_some_and(|at| age(at) < LOSING_FOR_MS) {
             GroupState::Losing
-        } else if row.stalled_at.is_some_and(|at| age(at) >= patience) {
+        } else if row.stalled_at.is_some_and(|at| age(at) >= timeout) {
             GroupState::Stopped
         } else if self.minutes_of_growth >= BEHIND_AFTER_MINUTES {
             GroupState::Behind
@@ -167,17 +167,17 @@ impl Tracked {
             GroupState::Ok
         };
         // A backlog that shrinks without progress is being trimmed.
-        let is_worked_off = row.backlog() > 0 && self.progress_at >= moment.marks.older;
+        let is_draining = row.backlog() > 0 && self.progress_at >= moment.samples.older;
         let shrinking = moment.per_second(self.backlog.older.saturating_sub(row.backlog()));
-        let shrinking = shrinking.filter(|rate| is_worked_off && *rate > 0.0);
+        let shrinking = shrinking.filter(|rate| is_draining && *rate > 0.0);
         row.done_in_ms = shrinking.map(|rate| (row.backlog() as f64 / rate * 1000.0) as u64);
     }
 
-    pub fn close_minute(&mut self, moment: Moment) {
+    pub fn close_minute(&mut self, moment: ScanTime) {
         let backlog = self.row.backlog();
         self.minutes_of_growth =
             if backlog > self.backlog_last_minute { self.minutes_of_growth + 1 } else { 0 };
         self.backlog_last_minute = backlog;
-        self.judge(moment);
+        self.update_state(moment);
     }
 }

@@ -1,4 +1,4 @@
-//! Figures as people read them.
+//! Human-readable formatting of counts, sizes, durations, rates and times.
 
 use chrono::{DateTime, Timelike};
 
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn figures_change_their_unit_where_rounding_would() {
+    fn units_change_where_rounding_would() {
         assert_eq!([0, 999, 1000, 12_000_400].map(count), ["0", "999", "1,000", "12,000,400"]);
         assert_eq!([9, 999, 1000, 9960, 999_600].map(bytes), ["9 B", "999 B", "1.0 kB", "10 kB", "1.0 MB"]);
         assert_eq!(

@@ -1,7 +1,8 @@
-//! Everything that the subcommands print goes through here, because `println!` panics at a closed pipe.
+//! Everything that the subcommands print goes through here, because `println!` panics on a closed pipe. Start reading
+//! at [`say!`].
 //!
-//! A closed pipe only drops the output. It must neither break off a change to a cluster nor turn a failed check into a
-//! success. Commands that do nothing but print ask [`is_closed`] and end.
+//! A closed pipe only drops the output. It must neither interrupt a change to a cluster nor turn a failed check into a
+//! success. Commands that only print check [`is_closed`] and exit.
 
 use std::fmt::{Arguments, Write as _};
 use std::io::{self, ErrorKind, Write};
@@ -18,8 +19,8 @@ macro_rules! say {
 
 /// Prints a line on stderr, like `eprintln!`.
 #[macro_export]
-macro_rules! remark {
-    ($($arguments:tt)+) => { $crate::write_remark(format_args!("{}\n", format_args!($($arguments)+))) };
+macro_rules! say_err {
+    ($($arguments:tt)+) => { $crate::write_stderr(format_args!("{}\n", format_args!($($arguments)+))) };
 }
 
 /// Writes bytes to stdout and flushes them.
@@ -34,22 +35,23 @@ pub fn write(bytes: &[u8]) {
 }
 
 /// Writes text to stderr, without a line end.
-pub fn write_remark(text: Arguments<'_>) {
+pub fn write_stderr(text: Arguments<'_>) {
     // There is no other place to report this failure.
     let _ = io::stderr().write_all(text.to_string().as_bytes());
 }
 
-/// Whether stdout takes no more output.
+/// Whether stdout accepts no more output.
 pub fn is_closed() -> bool {
     FAILURE.get().is_some()
 }
 
-/// Why output was lost that somebody wanted, for example on a full disk.
+/// The error that lost output, for example a full disk. A closed pipe does not count.
 pub fn failure() -> Option<&'static io::Error> {
     FAILURE.get().filter(|error| error.kind() != ErrorKind::BrokenPipe)
 }
 
-/// A user's name or value on one line, with escapes for everything that a terminal would obey instead of showing.
+/// Formats a user-supplied name or value on one line, and escapes everything that a terminal would interpret instead of
+/// showing.
 pub fn printable(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {

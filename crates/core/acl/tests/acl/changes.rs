@@ -4,7 +4,7 @@ use bytes::Bytes;
 use rivermark_acl::{describe, rules};
 use rivermark_cluster::User;
 
-const OF_PW: &str = "30c952fab122c3f9759f02a6d95c3758b246b4fee239957b2d4fee46e26170c4";
+const PW_HASH: &str = "30c952fab122c3f9759f02a6d95c3758b246b4fee239957b2d4fee46e26170c4";
 const NEW: &str = "off sanitize-payload resetchannels -@all";
 
 pub fn words(line: &str) -> Vec<Bytes> {
@@ -43,13 +43,13 @@ fn login_and_passwords() {
     check("ON OFF", NEW);
     check("skip-sanitize-payload", "off skip-sanitize-payload resetchannels -@all");
     check("skip-sanitize-payload sanitize-payload", NEW);
-    check(">pw >pw", &format!("off sanitize-payload #{OF_PW} resetchannels -@all"));
-    check(&format!("#{OF_PW}"), &format!("off sanitize-payload #{OF_PW} resetchannels -@all"));
+    check(">pw >pw", &format!("off sanitize-payload #{PW_HASH} resetchannels -@all"));
+    check(&format!("#{PW_HASH}"), &format!("off sanitize-payload #{PW_HASH} resetchannels -@all"));
     check(">pw <pw", NEW);
-    check(&format!(">pw !{OF_PW}"), NEW);
+    check(&format!(">pw !{PW_HASH}"), NEW);
     check("nopass", "off nopass sanitize-payload resetchannels -@all");
     check(">pw nopass", "off nopass sanitize-payload resetchannels -@all");
-    check("nopass >pw", &format!("off sanitize-payload #{OF_PW} resetchannels -@all"));
+    check("nopass >pw", &format!("off sanitize-payload #{PW_HASH} resetchannels -@all"));
     check("nopass resetpass", NEW);
     const MISSING: &str = "The password you are trying to remove from the user does not exist";
     refuse("<pw", &format!("Error in ACL SETUSER modifier '<pw': {MISSING}"));
@@ -88,7 +88,7 @@ fn keys_and_channels() {
 }
 
 #[test]
-fn commands_keep_their_order_and_what_is_overruled_goes() {
+fn command_rules_keep_their_order_and_overridden_rules_are_dropped() {
     let with = |commands: &str| format!("off sanitize-payload resetchannels {commands}");
     check("+@stream -xadd +config|GET +select|1", &with("-@all +@stream -xadd +config|get +select|1"));
     check("+XADD +xlen -xadd", &with("-@all +xlen -xadd"));
@@ -114,7 +114,7 @@ fn commands_keep_their_order_and_what_is_overruled_goes() {
 }
 
 #[test]
-fn commands_of_redis_that_are_not_supported_can_be_named() {
+fn rules_can_name_unsupported_redis_commands() {
     let with = |commands: &str| format!("off sanitize-payload resetchannels {commands}");
     check("-@all -EVAL -config|resetstat", &with("-@all -eval -config|resetstat"));
     check("+@all -script|load -cluster|failover", &with("+@all -script|load -cluster|failover"));
@@ -162,7 +162,7 @@ fn all_rules_apply_or_none() {
 }
 
 #[test]
-fn names_have_no_blanks() {
+fn names_contain_no_whitespace() {
     for (name, good) in
         [("bob", true), ("", true), ("a b", false), ("a\0", false), ("a\n", false), ("ä", true)]
     {

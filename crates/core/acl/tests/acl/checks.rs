@@ -53,7 +53,7 @@ fn commands_subcommands_and_categories() {
 }
 
 #[test]
-fn a_container_in_a_category_brings_its_subcommands() {
+fn a_container_in_a_category_includes_its_subcommands() {
     // As in Redis: `config` is slow, so `+@slow` allows CONFIG SET.
     allow("+@slow", &["CONFIG SET a b"]);
     deny("+@slow -@admin", &["CONFIG SET a b"]);
@@ -69,7 +69,7 @@ fn a_first_argument_can_be_allowed() {
 }
 
 #[test]
-fn who_comes_or_goes_needs_no_right() {
+fn auth_and_quit_need_no_permission() {
     allow("", &["AUTH u p", "HELLO 3", "QUIT", "RESET"]);
     deny("", &["PING", "ACL WHOAMI"]);
 }
@@ -100,7 +100,7 @@ fn the_source_and_the_destination_are_treated_differently() {
 }
 
 #[test]
-fn selectors_stand_for_themselves() {
+fn selectors_are_independent() {
     let rules = "+xlen ~a (+xadd ~b) (+xadd +del %W~c)";
     allow(rules, &["XLEN a", "XADD b * f v", "XADD c * f v", "DEL c"]);
     deny_key(rules, 1, &["XLEN b", "XADD a * f v", "DEL b"]);
@@ -160,7 +160,7 @@ fn every_command_can_be_named() {
 }
 
 #[test]
-fn the_keys_for_a_command_are_those_with_which_it_may_run() {
+fn keys_for_agrees_with_check() {
     for rules in [
         "",
         "+@all",
@@ -206,7 +206,7 @@ fn database_rules_cover_every_database_that_a_command_uses() {
     allow(rules, &["SELECT 2", "SELECT 99", "PING", "MULTI", "INFO", "HELLO 3"]);
     assert_eq!(verdict("+@all ~* resetdbs", "XLEN a"), denied);
     allow("+@all ~* db=1 alldbs", &["XLEN a", "FLUSHALL"]);
-    // Rights of different selectors do not add up.
+    // The permissions of different selectors are not combined.
     let split = "+xlen ~a db=0 (+xlen ~b db=1)";
     assert_eq!(
         (verdict_in(1, split, "XLEN b"), verdict_in(1, split, "XLEN a")),
@@ -232,7 +232,7 @@ fn no_command_with_keys_escapes_database_rules() {
 }
 
 #[test]
-fn rules_about_commands_of_valkey_and_modules_grant_nothing() {
+fn rules_for_valkey_and_module_commands_grant_nothing() {
     let foreign = "+@array +commandlog|get +client|capa +delifeq +graph.query +_FT.DEBUG|dump_invidx";
     assert_eq!(verdict(&format!("~* {foreign}"), "CLIENT ID"), Err(Denial::Command));
     assert_eq!(verdict(&format!("~* {foreign}"), "SLOWLOG GET"), Err(Denial::Command));

@@ -71,7 +71,7 @@ const REQUESTS: &[&str] = &[
     "XGROUP CREATE b g $",
 ];
 
-fn made() -> impl Strategy<Value = User> {
+fn any_user() -> impl Strategy<Value = User> {
     let words = prop::collection::vec(prop::sample::select(RULES), 0..12);
     words.prop_map(|words| {
         words.into_iter().fold(User::default(), |user, word| {
@@ -83,14 +83,14 @@ fn made() -> impl Strategy<Value = User> {
 
 proptest! {
     #[test]
-    fn a_line_makes_the_same_user(user in made()) {
+    fn users_round_trip_through_acl_list(user in any_user()) {
         let line = describe::line(&user);
         let words: Vec<Bytes> = line.split(|byte| *byte == b' ').map(Bytes::copy_from_slice).collect();
         prop_assert_eq!(rules::apply(&User::default(), &words), Ok(user));
     }
 
     #[test]
-    fn a_further_rule_grants_or_takes_what_it_says(user in made()) {
+    fn allow_all_only_grants_and_deny_all_revokes_everything(user in any_user()) {
         let with = |rule: &'static str| {
             rules::apply(&user, &[Bytes::from_static(rule.as_bytes())]).map(|user| Permissions::of(&user))
         };

@@ -43,16 +43,16 @@ impl Command {
             Self::RemoveUsers(names) => {
                 writer.message(10, |w| names.iter().for_each(|name| w.bytes(1, name)));
             }
-            Self::MarkFounded(shards) => {
+            Self::MarkBootstrapped(shards) => {
                 writer.message(11, |w| shards.iter().for_each(|shard| w.number(1, u64::from(shard.get()))));
             }
             Self::BootstrapAt { bootstrap, version } => writer.message(12, |w| {
                 w.message(1, |w| write_bootstrap(w, bootstrap));
                 w.number(2, u64::from(*version));
             }),
-            Self::RaiseVersion { version, speakers } => writer.message(13, |w| {
+            Self::RaiseVersion { version, supported_by } => writer.message(13, |w| {
                 w.number(1, u64::from(*version));
-                speakers.iter().for_each(|node| w.number(2, node.get()));
+                supported_by.iter().for_each(|node| w.number(2, node.get()));
             }),
             Self::RecordBackup(time) => writer.message(14, |w| w.number(1, time.get())),
             Self::BeginRestore(id) => writer.message(15, |w| w.number(1, *id)),
@@ -83,10 +83,10 @@ impl Command {
             8 => read_set_settings(message),
             9 => read_set_user(message),
             10 => read_remove_users(message),
-            11 => read_mark_founded(message),
+            11 => read_mark_bootstrapped(message),
             12 => read_bootstrap_at(message),
             13 => read_raise_version(message),
-            14 => read_number(message, "time of the backup").map(UnixMillis::new).map(Self::RecordBackup),
+            14 => read_number(message, "backup timestamp").map(UnixMillis::new).map(Self::RecordBackup),
             15 => read_number(message, "restore id").map(Self::BeginRestore),
             16 => read_number(message, "restore id").map(Self::EndRestore),
             _ => Err(DecodeError::Unknown { what: "command", number: tag }),
@@ -238,17 +238,17 @@ fn read_remove_users(mut reader: Reader<'_>) -> Result<Command, DecodeError> {
     Ok(Command::RemoveUsers(names))
 }
 
-fn read_mark_founded(mut reader: Reader<'_>) -> Result<Command, DecodeError> {
+fn read_mark_bootstrapped(mut reader: Reader<'_>) -> Result<Command, DecodeError> {
     let mut shards = BTreeSet::new();
     while let Some((tag, field)) = reader.next()? {
         match tag {
             1 => {
                 shards.insert(ShardId::new(field.narrow()?));
             }
-            _ => reader.unknown("founded shards field", tag)?,
+            _ => reader.unknown("bootstrapped shards field", tag)?,
         }
     }
-    Ok(Command::MarkFounded(shards))
+    Ok(Command::MarkBootstrapped(shards))
 }
 
 fn read_bootstrap_at(mut reader: Reader<'_>) -> Result<Command, DecodeError> {
@@ -267,17 +267,17 @@ fn read_bootstrap_at(mut reader: Reader<'_>) -> Result<Command, DecodeError> {
 }
 
 fn read_raise_version(mut reader: Reader<'_>) -> Result<Command, DecodeError> {
-    let (mut version, mut speakers) = (None, BTreeSet::new());
+    let (mut version, mut supported_by) = (None, BTreeSet::new());
     while let Some((tag, field)) = reader.next()? {
         match tag {
             1 => version = Some(field.narrow()?),
             2 => {
-                speakers.insert(NodeId::new(field.number()?));
+                supported_by.insert(NodeId::new(field.number()?));
             }
             _ => reader.unknown("version field", tag)?,
         }
     }
-    Ok(Command::RaiseVersion { version: version.ok_or(DecodeError::Missing("version"))?, speakers })
+    Ok(Command::RaiseVersion { version: version.ok_or(DecodeError::Missing("version"))?, supported_by })
 }
 
 /// Reads a command whose only field is a number.
@@ -296,9 +296,8 @@ fn read_number(mut reader: Reader<'_>, what: &'static str) -> Result<u64, Decode
 mod tests {
     use super::*;
 
-    /// A replica stops at a command or setting that it does not know. So if you add one, raise `SPOKEN` in
-    /// crates/replication/raft/src/node/node_news.rs, require that version of the cluster before proposing it, and
-    /// list it here.
+    /// A replica stops at a command or setting that it does not know. So if you add one, raise `PROTOCOL_VERSION` in
+    /// crates/core/types/src/versions.rs, require that version of the cluster before proposing it, and list it here.
     #[test]
     fn every_command_and_setting_belongs_to_a_version() {
         let is_known = |tag: &u64| {

@@ -158,26 +158,26 @@ fn write_shard(writer: &mut Writer, shard: &Shard) {
     for range in shard.slots.as_slice() {
         writer.message(3, |w| write_range(w, *range));
     }
-    // The metadata shard is always founded, so it is not stored for that one.
-    if shard.is_founded && shard.id != ShardId::METADATA {
+    // The metadata shard is always bootstrapped, so the flag is not stored for it.
+    if shard.is_bootstrapped && shard.id != ShardId::METADATA {
         writer.number(4, 1);
     }
 }
 
 fn read_shard(mut reader: Reader<'_>) -> Result<Shard, DecodeError> {
-    let (mut id, mut replicas, mut ranges, mut is_founded) = (None, Vec::new(), Vec::new(), false);
+    let (mut id, mut replicas, mut ranges, mut is_bootstrapped) = (None, Vec::new(), Vec::new(), false);
     while let Some((tag, field)) = reader.next()? {
         match tag {
             1 => id = Some(ShardId::new(field.narrow()?)),
             2 => replicas.push(NodeId::new(field.number()?)),
             3 => ranges.push(read_range(field.message()?)?),
-            4 => is_founded = field.number()? != 0,
+            4 => is_bootstrapped = field.number()? != 0,
             _ => reader.unknown("shard field", tag)?,
         }
     }
     let slots: SlotRanges = ranges.into_iter().collect();
-    let is_founded = is_founded || id == Some(ShardId::METADATA);
-    Ok(Shard { id: id.ok_or(DecodeError::Missing("shard id"))?, replicas, slots, is_founded })
+    let is_bootstrapped = is_bootstrapped || id == Some(ShardId::METADATA);
+    Ok(Shard { id: id.ok_or(DecodeError::Missing("shard id"))?, replicas, slots, is_bootstrapped })
 }
 
 pub(super) fn write_range(writer: &mut Writer, range: SlotRange) {
@@ -196,7 +196,7 @@ pub(super) fn read_range(mut reader: Reader<'_>) -> Result<SlotRange, DecodeErro
     }
     let first = first.ok_or(DecodeError::Missing("first slot"))?;
     let last = last.ok_or(DecodeError::Missing("last slot"))?;
-    SlotRange::of_numbers(first, last).ok_or(DecodeError::Invalid("slot range"))
+    SlotRange::from_numbers(first, last).ok_or(DecodeError::Invalid("slot range"))
 }
 
 pub(super) fn write_setting(writer: &mut Writer, setting: Setting, value: u64) {

@@ -53,7 +53,7 @@ pub(super) fn write_user(writer: &mut Writer, user: &User) {
         writer.number(1, 1);
     }
     match &user.passwords {
-        Passwords::NotAsked => writer.number(2, 1),
+        Passwords::NoPass => writer.number(2, 1),
         Passwords::AnyOf(hashes) => hashes.iter().for_each(|hash| writer.bytes(3, &hash.0)),
     }
     if user.payload_checks == PayloadChecks::Skipped {
@@ -70,11 +70,11 @@ pub(super) fn read_user(mut reader: Reader<'_>) -> Result<User, DecodeError> {
     while let Some((tag, field)) = reader.next()? {
         match tag {
             1 => user.login = if flag(field.number()?)? { Login::Enabled } else { Login::Disabled },
-            2 if flag(field.number()?)? => user.passwords = Passwords::NotAsked,
+            2 if flag(field.number()?)? => user.passwords = Passwords::NoPass,
             2 => {}
             3 => match &mut user.passwords {
                 Passwords::AnyOf(hashes) => hashes.push(PasswordHash(field.array()?)),
-                Passwords::NotAsked => return Err(DecodeError::Invalid("password")),
+                Passwords::NoPass => return Err(DecodeError::Invalid("password")),
             },
             4 if flag(field.number()?)? => user.payload_checks = PayloadChecks::Skipped,
             4 => {}
@@ -160,8 +160,8 @@ fn read_rule(mut reader: Reader<'_>) -> Result<CommandRule, DecodeError> {
         }
     }
     Ok(CommandRule {
-        grant: sign.ok_or(DecodeError::Missing("sign of a rule"))?,
-        subject: subject.ok_or(DecodeError::Missing("subject of a rule"))?,
+        grant: sign.ok_or(DecodeError::Missing("command rule sign"))?,
+        subject: subject.ok_or(DecodeError::Missing("command rule subject"))?,
     })
 }
 
@@ -175,7 +175,7 @@ fn read_key_pattern(mut reader: Reader<'_>) -> Result<KeyPattern, DecodeError> {
         }
     }
     Ok(KeyPattern {
-        access: access.ok_or(DecodeError::Missing("access of a pattern"))?,
+        access: access.ok_or(DecodeError::Missing("key pattern access"))?,
         pattern: pattern.ok_or(DecodeError::Missing("pattern"))?,
     })
 }
@@ -184,7 +184,7 @@ fn flag(number: u64) -> Result<bool, DecodeError> {
     match number {
         0 => Ok(false),
         1 => Ok(true),
-        _ => Err(DecodeError::Unknown { what: "mark of a user", number }),
+        _ => Err(DecodeError::Unknown { what: "user flag", number }),
     }
 }
 

@@ -16,7 +16,7 @@ fn changed(commands: &[Command]) -> Machine {
 }
 
 #[test]
-fn damaged_commands_are_refused_or_applied_soundly() {
+fn damaged_commands_are_refused_or_keep_the_invariants() {
     let valid = command().prop_map(|command| command.encode().to_vec());
     decoder(&format!("{CORPUS}command"), valid, |bytes| {
         let Ok(command) = Command::decode(bytes) else { return };
@@ -29,7 +29,7 @@ fn damaged_commands_are_refused_or_applied_soundly() {
 }
 
 #[test]
-fn damaged_snapshots_are_refused_or_sound() {
+fn damaged_snapshots_are_refused_or_valid() {
     let valid = commands().prop_map(|commands| changed(&commands).snapshot().to_vec());
     decoder(&format!("{CORPUS}snapshot"), valid, |bytes| {
         let Ok(machine) = Machine::restore(bytes) else { return };
@@ -39,11 +39,11 @@ fn damaged_snapshots_are_refused_or_sound() {
 }
 
 #[test]
-fn damaged_topologies_and_outcomes_are_refused_or_whole() {
+fn damaged_topologies_and_outcomes_are_refused_or_round_trip() {
     let valid = (commands(), command(), any::<bool>()).prop_map(|(commands, command, outcome)| {
         let mut machine = changed(&commands);
-        let told = machine.apply(&command);
-        if outcome { told.encode().to_vec() } else { machine.topology().encode().to_vec() }
+        let applied = machine.apply(&command);
+        if outcome { applied.encode().to_vec() } else { machine.topology().encode().to_vec() }
     });
     decoder(&format!("{CORPUS}topology"), valid, |bytes| {
         if let Ok(topology) = Topology::decode(bytes) {

@@ -32,13 +32,13 @@ fn rejections() -> Vec<Rejection> {
         Rejection::UserChanged,
         Rejection::UserTooLarge,
         Rejection::UsersTooLarge,
-        Rejection::DefaultUserStays,
+        Rejection::CannotRemoveDefaultUser,
         Rejection::SettingOutOfBounds { name: "cluster-redirects".to_owned(), value: 2 },
     ]
 }
 
 #[test]
-fn outcomes_come_back() {
+fn outcomes_round_trip() {
     let counted = [Outcome::Changed { epoch: 1 }, Outcome::Unchanged { epoch: u64::MAX }];
     for outcome in counted.into_iter().chain(rejections().into_iter().map(Outcome::Rejected)) {
         assert_eq!(Outcome::decode(&outcome.encode()), Ok(outcome));
@@ -46,7 +46,7 @@ fn outcomes_come_back() {
 }
 
 #[test]
-fn the_encoding_is_durable() {
+fn the_encoding_is_stable() {
     // These bytes were written by the first release. If this fails, the logs and snapshots of running
     // clusters cannot be read.
     let bytes = Command::AddNode(node(300)).encode();
@@ -57,18 +57,18 @@ fn the_encoding_is_durable() {
     assert!(bytes.ends_with(b"\x05\x01\x01\x06\x03n:1"), "{}", bytes.escape_ascii());
     assert_eq!(Command::RemoveNode(NodeId::new(1)).encode()[..], *b"\x01\x05\x03\x01\x01\x01");
     assert_eq!(machine(3, 3, 3).digest(), 0x0fba_7195_4446_f1f1);
-    let set = Command::SetUser(SetUser { name: "bob".into(), replaces: 7, user: every_mark() });
+    let set = Command::SetUser(SetUser { name: "bob".into(), replaces: 7, user: full_user() });
     let bytes = set.encode();
     assert_eq!(bytes.escape_ascii().to_string(), SET_USER);
     let removal = Command::RemoveUsers(["bob".into(), "eve".into()].into());
     assert_eq!(removal.encode()[..], *b"\x01\x0a\x0a\x01\x03bob\x01\x03eve");
 }
 
-/// Sets user `bob` to [`every_mark`], replacing revision 7.
+/// Sets user `bob` to [`full_user`], replacing revision 7.
 const SET_USER: &str = "\\x01\\tj\\x01\\x03bob\\x02\\x01\\x07\\x03`\\x01\\x01\\x01\\x03 \\x07\\x07\\x07\\x07\\x07\\x07\\x07\\x07\\x07\\x07\\x07\\x07\\x07\\x07\\x07\\x07\\x07\\x07\\x07\\x07\\x07\\x07\\x07\\x07\\x07\\x07\\x07\\x07\\x07\\x07\\x07\\x07\\x04\\x01\\x01\\x05#\\x01\\x01\\x01\\x02\\x0b\\x01\\x01\\x00\\x02\\x06@admin\\x04\\x06\\x01\\x01\\x01\\x02\\x01a\\x04\\x06\\x01\\x01\\x02\\x02\\x01b\\x05\\x01\\x01\\x06\\x11\\x02\\t\\x01\\x01\\x01\\x02\\x04xadd\\x03\\x01\\x01\\x06\\x01c";
 
 /// A user in which every field differs from the default.
-fn every_mark() -> User {
+fn full_user() -> User {
     let key = |access, pattern: &'static str| KeyPattern { access, pattern: pattern.into() };
     let rule = |grant, subject: &'static str| CommandRule { grant, subject: subject.into() };
     let root = Selector {
@@ -93,13 +93,13 @@ fn every_mark() -> User {
 }
 
 #[test]
-fn users_are_part_of_the_state_and_of_what_followers_are_told() {
+fn users_are_in_the_snapshot_and_the_encoded_topology() {
     let mut changed = machine(1, 1, 1);
-    changed.apply(&Command::SetUser(SetUser { name: "bob".into(), replaces: 0, user: every_mark() }));
+    changed.apply(&Command::SetUser(SetUser { name: "bob".into(), replaces: 0, user: full_user() }));
     changed.apply(&Command::SetUser(SetUser { name: "eve".into(), replaces: 0, user: User::default() }));
     let topology = changed.topology();
     assert_eq!(Topology::decode(&topology.encode()).as_ref(), Ok(&*topology));
-    assert_eq!(topology.users().get(b"bob").map(|record| &record.user), Some(&every_mark()));
+    assert_eq!(topology.users().get(b"bob").map(|record| &record.user), Some(&full_user()));
     assert_eq!(Machine::restore(&changed.snapshot()), Ok(changed));
 }
 
@@ -120,7 +120,7 @@ fn newer_bytes_are_refused_where_skipping_would_diverge() {
 }
 
 #[test]
-fn a_snapshot_that_states_the_impossible_is_refused() {
+fn a_snapshot_that_violates_an_invariant_is_refused() {
     let bytes = machine(3, 1, 3).snapshot();
     // The last node id in the last replica list. It is 1, encoded as one byte of content after tag 2.
     let at = bytes
@@ -147,12 +147,12 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn commands_come_back(command in command()) {
+    fn commands_round_trip(command in command()) {
         prop_assert_eq!(Command::decode(&command.encode()), Ok(command));
     }
 
     #[test]
-    fn machines_come_back_and_agree(commands in commands(), cut in any::<prop::sample::Index>()) {
+    fn machines_round_trip_and_agree(commands in commands(), cut in any::<prop::sample::Index>()) {
         let cut = cut.index(commands.len());
         let (mut first, mut second) = (Machine::new(), Machine::new());
         for (i, command) in commands.iter().enumerate() {

@@ -47,7 +47,7 @@ fn the_others_take_over_evenly() {
 }
 
 #[test]
-fn nothing_is_asked_where_nothing_can_lead() {
+fn shards_without_a_healthy_replica_get_no_target() {
     let topology = machine(3, 3, 1).topology();
     assert_eq!(targets(&topology, &[(1, 2)], &[1]), [(0, 1), (3, 1)]);
     assert_eq!(targets(&topology, &[(1, 2)], &[]), []);
@@ -55,7 +55,7 @@ fn nothing_is_asked_where_nothing_can_lead() {
 }
 
 #[test]
-fn draining_nodes_lead_only_what_no_other_can() {
+fn draining_nodes_lead_only_as_a_last_resort() {
     let mut machine = machine(3, 3, 2);
     machine.apply(&Command::SetNodeState { node: NodeId::new(2), state: NodeState::Draining });
     let topology = machine.topology();
@@ -100,7 +100,7 @@ fn least_cost(topology: &Topology, up: &BTreeSet<NodeId>) -> (usize, usize) {
 }
 
 /// Up to `shards` shards with replicas anywhere on five nodes, their current leaders, and the healthy nodes.
-fn world(shards: usize) -> impl Strategy<Value = (Topology, Leaders, BTreeSet<NodeId>)> {
+fn cluster_state(shards: usize) -> impl Strategy<Value = (Topology, Leaders, BTreeSet<NodeId>)> {
     let replicas = Just((1u64..=5).collect::<Vec<_>>()).prop_shuffle().prop_flat_map(|nodes| {
         (1usize..=3)
             .prop_map(move |count| nodes[..count].iter().copied().map(NodeId::new).collect::<Vec<_>>())
@@ -121,7 +121,7 @@ fn world(shards: usize) -> impl Strategy<Value = (Topology, Leaders, BTreeSet<No
     })
 }
 
-fn follow(topology: &Topology, current: &Leaders, up: &BTreeSet<NodeId>) -> Leaders {
+fn apply_targets(topology: &Topology, current: &Leaders, up: &BTreeSet<NodeId>) -> Leaders {
     let mut after = current.clone();
     for (shard, node) in leader_targets(topology, current, up) {
         assert_ne!(current.get(&shard), Some(&node), "a move is needed");
@@ -135,14 +135,14 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn advice_once_followed_is_not_given_again((topology, current, up) in world(40)) {
-        let after = follow(&topology, &current, &up);
+    fn targets_are_stable_once_reached((topology, current, up) in cluster_state(40)) {
+        let after = apply_targets(&topology, &current, &up);
         prop_assert_eq!(leader_targets(&topology, &after, &up), vec![]);
     }
 
     #[test]
-    fn advice_is_the_best_there_is((topology, current, up) in world(6)) {
-        let mut after = follow(&topology, &current, &up);
+    fn targets_are_optimal((topology, current, up) in cluster_state(6)) {
+        let mut after = apply_targets(&topology, &current, &up);
         after.retain(|shard, _| topology.replicas(*shard).iter().any(|node| up.contains(node)));
         prop_assert_eq!(cost(&topology, &up, &after), least_cost(&topology, &up));
     }
@@ -155,7 +155,7 @@ proptest! {
     ) {
         let topology = machine(nodes, shards, nodes as u32).topology();
         let up: BTreeSet<NodeId> = (1..=nodes).filter(|node| !down.contains(node)).map(NodeId::new).collect();
-        let after = follow(&topology, &Leaders::new(), &up);
+        let after = apply_targets(&topology, &Leaders::new(), &up);
         let led = |node: &NodeId| {
             after.iter().filter(|(shard, leader)| **shard != ShardId::METADATA && *leader == node).count()
         };
@@ -167,7 +167,7 @@ proptest! {
 }
 
 #[test]
-fn the_greatest_cluster_is_balanced_in_good_time() {
+fn a_large_cluster_is_balanced_quickly() {
     let topology = machine(64, 512, 3).topology();
     let up: BTreeSet<NodeId> = (1..=64).filter(|node| node % 8 != 0).map(NodeId::new).collect();
     let first: Leaders = topology
@@ -176,6 +176,6 @@ fn the_greatest_cluster_is_balanced_in_good_time() {
             shard.replicas.iter().rfind(|node| up.contains(node)).map(|node| (shard.id, *node))
         })
         .collect();
-    let after = follow(&topology, &first, &up);
+    let after = apply_targets(&topology, &first, &up);
     assert_eq!(leader_targets(&topology, &after, &up), []);
 }

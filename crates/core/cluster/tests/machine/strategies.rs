@@ -30,9 +30,9 @@ pub(crate) fn bootstrap(nodes: u64, shards: u32, replication: u32) -> Command {
     })
 }
 
-/// Says that the first `nodes` nodes speak the version.
+/// Claims that the first `nodes` nodes support the version.
 pub(crate) fn raise_version(version: u32, nodes: u64) -> Command {
-    Command::RaiseVersion { version, speakers: (1..=nodes).map(NodeId::new).collect() }
+    Command::RaiseVersion { version, supported_by: (1..=nodes).map(NodeId::new).collect() }
 }
 
 /// A bootstrapped machine.
@@ -115,7 +115,7 @@ fn selector() -> impl Strategy<Value = Selector> {
 
 pub(crate) fn user() -> impl Strategy<Value = User> {
     let hashes = prop::collection::vec(any::<[u8; 32]>().prop_map(PasswordHash), 0..3);
-    let passwords = prop_oneof![1 => Just(Passwords::NotAsked), 2 => hashes.prop_map(Passwords::AnyOf)];
+    let passwords = prop_oneof![1 => Just(Passwords::NoPass), 2 => hashes.prop_map(Passwords::AnyOf)];
     let login = prop::sample::select(&[Login::Enabled, Login::Disabled][..]);
     let checks = prop::sample::select(&[PayloadChecks::Full, PayloadChecks::Skipped][..]);
     (login, passwords, checks, selector(), prop::collection::vec(selector(), 0..2)).prop_map(
@@ -155,7 +155,7 @@ pub(crate) fn command() -> impl Strategy<Value = Command> {
         2 => node_id().prop_map(Command::RemoveNode),
         4 => (shard_id(), prop::collection::vec(node_id(), 0..5))
             .prop_map(|(shard, replicas)| Command::SetReplicas { shard, replicas }),
-        1 => prop::collection::btree_set(shard_id(), 0..3).prop_map(Command::MarkFounded),
+        1 => prop::collection::btree_set(shard_id(), 0..3).prop_map(Command::MarkBootstrapped),
         2 => prop::collection::btree_map(setting, value, 0..3).prop_map(Command::SetSettings),
         4 => (user_name(), 0u64..8, user())
             .prop_map(|(name, replaces, user)| Command::SetUser(SetUser { name, replaces, user })),

@@ -76,14 +76,17 @@ fn bootstrap_happens_once() {
 }
 
 #[test]
-fn the_version_rises_only_if_every_node_speaks_it_and_never_falls() {
+fn the_version_rises_only_if_every_node_supports_it_and_never_falls() {
     let mut machine = machine(3, 1, 3);
     assert!(machine.topology().admits(0));
     check(&mut machine, &raise_version(2, 2), Err(Rejection::VersionUnknown { node: NodeId::new(3) }));
     check(&mut machine, &raise_version(2, 3), Ok(Change::Made));
     check(&mut machine, &raise_version(2, 0), Ok(Change::None));
     check(&mut machine, &raise_version(1, 3), Ok(Change::None));
-    assert_eq!([0, 1, 2, 3].map(|speaks| machine.topology().admits(speaks)), [false, false, true, true]);
+    assert_eq!(
+        [0, 1, 2, 3].map(|supported| machine.topology().admits(supported)),
+        [false, false, true, true]
+    );
 }
 
 #[test]
@@ -116,20 +119,21 @@ fn bad_bootstraps_leave_nothing() {
     refused(with(vec![bad]), Rejection::BadAddress { node: NodeId::new(1) });
     let bad_tls = Node { resp_tls_address: "nowhere".to_owned(), ..node(1) };
     refused(with(vec![bad_tls]), Rejection::BadAddress { node: NodeId::new(1) });
-    let deaf = Node { resp_address: String::new(), ..node(1) };
-    refused(with(vec![deaf]), Rejection::BadAddress { node: NodeId::new(1) });
+    let no_client_port = Node { resp_address: String::new(), ..node(1) };
+    refused(with(vec![no_client_port]), Rejection::BadAddress { node: NodeId::new(1) });
 }
 
 #[test]
 fn a_node_may_serve_clients_over_tls_alone() {
     let mut machine = machine(3, 3, 3);
-    let secret = Node { resp_address: String::new(), resp_tls_address: "node-4:6380".to_owned(), ..node(4) };
-    check(&mut machine, &Command::AddNode(secret.clone()), Ok(Change::Made));
-    assert_eq!(machine.topology().node(secret.id), Some(&secret));
+    let tls_only =
+        Node { resp_address: String::new(), resp_tls_address: "node-4:6380".to_owned(), ..node(4) };
+    check(&mut machine, &Command::AddNode(tls_only.clone()), Ok(Change::Made));
+    assert_eq!(machine.topology().node(tls_only.id), Some(&tls_only));
 }
 
 #[test]
-fn nodes_join_move_and_leave_for_good() {
+fn nodes_join_change_address_and_leave_permanently() {
     let mut machine = machine(3, 3, 3);
     let four = NodeId::new(4);
     check(&mut machine, &Command::AddNode(node(4)), Ok(Change::Made));
@@ -167,7 +171,7 @@ fn nodes_join_move_and_leave_for_good() {
 }
 
 #[test]
-fn a_node_leaves_only_when_it_holds_nothing() {
+fn a_node_with_replicas_cannot_be_removed() {
     let mut machine = machine(4, 2, 3);
     let remove = Command::RemoveNode(NodeId::new(1));
     let held_by = |shard| Rejection::NodeHoldsReplica { node: NodeId::new(1), shard: ShardId::new(shard) };
@@ -196,25 +200,25 @@ fn replicas_are_distinct_known_and_not_new_on_draining_nodes() {
 }
 
 #[test]
-fn a_shard_is_founded_once() {
+fn a_shard_is_bootstrapped_once() {
     let mut machine = machine(3, 2, 3);
-    let founded = |machine: &Machine| {
+    let bootstrapped = |machine: &Machine| {
         machine
             .topology()
             .shards()
             .values()
-            .filter(|shard| shard.is_founded)
+            .filter(|shard| shard.is_bootstrapped)
             .map(|shard| shard.id.get())
             .collect()
     };
-    let mark = |shards: &[u32]| Command::MarkFounded(shards.iter().copied().map(ShardId::new).collect());
-    let was: Vec<u32> = founded(&machine);
+    let mark = |shards: &[u32]| Command::MarkBootstrapped(shards.iter().copied().map(ShardId::new).collect());
+    let was: Vec<u32> = bootstrapped(&machine);
     assert_eq!(was, [0]);
     check(&mut machine, &mark(&[0, 2]), Ok(Change::Made));
     check(&mut machine, &mark(&[2]), Ok(Change::None));
     check(&mut machine, &mark(&[1, 3]), Err(Rejection::ShardUnknown { shard: ShardId::new(3) }));
     check(&mut machine, &set_replicas(2, &[1, 3]), Ok(Change::Made));
-    let is: Vec<u32> = founded(&machine);
+    let is: Vec<u32> = bootstrapped(&machine);
     assert_eq!(is, [0, 2]);
 }
 

@@ -26,7 +26,7 @@ fn with_pattern(bytes: usize) -> User {
 }
 
 #[test]
-fn a_user_is_made_changed_and_removed() {
+fn a_user_is_created_changed_and_removed() {
     let mut machine = machine(3, 1, 3);
     let created = machine.topology().epoch() + 1;
     assert_eq!(set(&mut machine, "bob", 0, User::default()), Outcome::Changed { epoch: created });
@@ -43,7 +43,7 @@ fn a_user_is_made_changed_and_removed() {
 }
 
 #[test]
-fn of_two_changes_made_from_one_revision_the_second_is_refused() {
+fn a_change_based_on_a_stale_revision_is_refused() {
     let mut machine = machine(3, 1, 3);
     let changed = Outcome::Rejected(Rejection::UserChanged);
     set(&mut machine, "bob", 0, User::default());
@@ -57,13 +57,13 @@ fn of_two_changes_made_from_one_revision_the_second_is_refused() {
 }
 
 #[test]
-fn the_default_user_stays() {
+fn the_default_user_cannot_be_removed() {
     let mut machine = machine(3, 1, 3);
     set(&mut machine, "default", 0, enabled());
     set(&mut machine, "bob", 0, enabled());
     let before = machine.clone();
     let remove = Command::RemoveUsers(["bob".into(), "default".into()].into());
-    assert_eq!(machine.apply(&remove), Outcome::Rejected(Rejection::DefaultUserStays));
+    assert_eq!(machine.apply(&remove), Outcome::Rejected(Rejection::CannotRemoveDefaultUser));
     assert_eq!(machine, before);
 }
 
@@ -85,7 +85,7 @@ fn definitions_are_bounded_each_and_together() {
 }
 
 #[test]
-fn nobody_is_defined_before_the_cluster_is() {
+fn users_cannot_be_created_before_bootstrap() {
     let mut machine = Machine::new();
     let name = Bytes::from_static(b"bob");
     let set = Command::SetUser(SetUser { name, replaces: 0, user: enabled() });

@@ -119,12 +119,12 @@ pub struct BatchBuilder {
 impl BatchBuilder {
     /// An empty batch with the leader's stamp.
     pub fn new(stamp: UnixMillis) -> Self {
-        Self::with_room(stamp, 0)
+        Self::with_capacity(stamp, 0)
     }
 
-    /// Like [`Self::new`], with room for encoded parts of `parts_bytes` in total. The log keeps batches in
-    /// memory for a while, including any room that was reserved but not needed.
-    pub fn with_room(stamp: UnixMillis, parts_bytes: usize) -> Self {
+    /// Like [`Self::new`], with capacity for encoded parts of `parts_bytes` in total. The log keeps batches in memory
+    /// for a while, including their unused capacity.
+    pub fn with_capacity(stamp: UnixMillis, parts_bytes: usize) -> Self {
         let mut encoded = Vec::with_capacity(HEADER_BYTES_MAX + parts_bytes);
         encoded.push(BATCH_VERSION);
         stamp.encode(&mut encoded);

@@ -1,5 +1,5 @@
-//! Bytes as the first release wrote them. They are still written where they can express the whole value, and
-//! are still read.
+//! Golden tests of the first release's encoding. It is still written where it can express the whole value, and is still
+//! read.
 
 use bytes::Bytes;
 use rivermark_types::{ConsumerName, DatabaseIndex, EntryId, GroupName, StreamKey};
@@ -67,17 +67,17 @@ fn xreadgroup_and_xread() {
 }
 
 #[test]
-fn former_settings() {
-    let former = Bytes::from_static(&[37, 7, 9]);
+fn legacy_settings() {
+    let legacy = Bytes::from_static(&[37, 7, 9]);
     let settings = Settings { block_entries_max: 7, block_bytes_max: 9, ..Settings::default() };
-    assert_eq!(decode_command(&mut Reader::new(&former)), Ok(Command::Configure(settings)));
+    assert_eq!(decode_command(&mut Reader::new(&legacy)), Ok(Command::Configure(settings)));
     assert_eq!(written(&Command::Configure(settings)), [38, 7, 9, 100, 100]);
 }
 
 #[test]
-fn former_descriptions_of_streams() {
+fn legacy_stream_info() {
     let head = [1, 2, 3, 0, 0, 0, 4, 5, 0];
-    let told = StreamHead {
+    let expected_head = StreamHead {
         length: 1,
         blocks: 2,
         last_id: EntryId::new(3, 0),
@@ -88,13 +88,13 @@ fn former_descriptions_of_streams() {
     };
     let info = Bytes::from([&[12][..], &head, &[6, 0, 0, 0, 0]].concat());
     let Ok(Outcome::StreamInfo(info)) = decode_outcome(&mut Reader::new(&info)) else { panic!("no info") };
-    assert_eq!((info.head, info.groups), (told.clone(), 6));
+    assert_eq!((info.head, info.groups), (expected_head.clone(), 6));
     let group = [1, 1, b'g', 3, 0, 1, 7, 0, 1, 1, 3, 0, 1, b'c', 8, 9, 0];
     let full = Bytes::from([&[13][..], &head, &[0, 0], &group].concat());
     let mut reader = Reader::new(&full);
     let Ok(Outcome::StreamFull(full)) = decode_outcome(&mut reader) else { panic!("no info") };
     assert!(reader.is_empty());
-    assert_eq!(full.head, told);
+    assert_eq!(full.head, expected_head);
     let group = &full.groups[0];
     assert_eq!((group.pending_count, group.nacked_count, group.entries_read), (1, 0, Some(7)));
     assert_eq!((group.pending[0].delivery_time_ms, group.pending[0].delivery_count), (8, 9));

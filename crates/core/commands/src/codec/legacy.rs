@@ -1,4 +1,4 @@
-//! Layouts that are read but no longer written.
+//! Legacy encodings, which are read but no longer written.
 
 use rivermark_types::{EntryId, GroupName};
 
@@ -10,7 +10,7 @@ use crate::outcome::{
     ConsumerFull, GroupFull, IdempotenceInfo, Outcome, PendingRecord, StreamFull, StreamHead, StreamInfo,
 };
 
-/// Settings as they were before idempotent ids had any.
+/// Settings as they were before those for idempotent ids were added.
 pub(crate) fn configure(reader: &mut Reader<'_>) -> Result<Command, DecodeError> {
     Ok(Command::Configure(Settings {
         block_entries_max: Wire::decode(reader)?,
@@ -29,7 +29,7 @@ pub(super) fn stream_info(reader: &mut Reader<'_>) -> Result<Outcome, DecodeErro
     })))
 }
 
-/// XINFO STREAM FULL as it was before it reported idempotent ids and entries given back.
+/// XINFO STREAM FULL as it was before it reported idempotent ids and entries released by XNACK.
 pub(super) fn stream_full(reader: &mut Reader<'_>) -> Result<Outcome, DecodeError> {
     let (head, entries) = (Head::decode(reader)?.into(), Entries::decode(reader)?);
     let groups = Vec::<Group>::decode(reader)?.into_iter().map(GroupFull::from).collect();

@@ -40,7 +40,7 @@ wire_enum! {
         67 => Posted { numbers, own },
         68 => Unfinished { removed, read, next },
         69 => Waiting { progress },
-        70 => MoveWatermarks(lanes),
+        70 => MoveWatermarks(watermarks),
         ; formerly 12 => super::legacy::stream_info, 13 => super::legacy::stream_full,
     }
     Rejection {
@@ -69,7 +69,7 @@ wire_enum! {
         23 => ForeignSlot,
         24 => OutOfMemory,
         25 => MemoryShort,
-        26 => Reserved(parcel),
+        26 => Reserved(message_id),
         27 => Skipped,
         28 => MoveContended,
     }
@@ -98,7 +98,7 @@ wire_struct! {
     DatabaseCount { database, keys, expiring }
 }
 
-/// Written as in the first release. An impossibly long idle time stands for an entry that was given back.
+/// Written as in the first release. An impossibly long idle time marks an entry that XNACK released.
 impl Wire for PendingEntry {
     fn encode(&self, out: &mut Vec<u8>) {
         self.id.encode(out);

@@ -11,16 +11,16 @@ const NESTING_MAX: u8 = 8;
 /// The bytes are damaged, or were written by a newer version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    #[error("the bytes end within a value")]
+    #[error("unexpected end of encoded data")]
     UnexpectedEnd,
-    #[error("{kind} has no variant {tag}")]
+    #[error("unknown tag {tag} for {kind}")]
     UnknownTag { kind: &'static str, tag: u8 },
     /// A value its type does not allow.
-    #[error("not a valid {0}")]
+    #[error("invalid {0}")]
     Invalid(&'static str),
-    #[error("bytes are left after the last value")]
+    #[error("trailing bytes after the last value")]
     TrailingBytes,
-    #[error("encoding version {0} is not known")]
+    #[error("unsupported encoding version {0}")]
     UnknownVersion(u8),
     #[error("values are nested too deeply")]
     NestedTooDeep,

@@ -94,8 +94,8 @@ fn force() -> impl Strategy<Value = Force> {
     prop_oneof![Just(Force::No), Just(Force::Yes)]
 }
 
-fn occupied() -> impl Strategy<Value = Occupied> {
-    prop_oneof![Just(Occupied::Replace), Just(Occupied::Keep)]
+fn if_exists() -> impl Strategy<Value = IfExists> {
+    prop_oneof![Just(IfExists::Replace), Just(IfExists::Keep)]
 }
 
 fn group_ref() -> impl Strategy<Value = GroupRef> {
@@ -212,18 +212,18 @@ fn newer_command() -> impl Strategy<Value = Command> {
             pair,
             entry
         })),
-        (key(), key(), occupied()).prop_map(|(from, to, occupied)| Command::Rename(Rename {
+        (key(), key(), if_exists()).prop_map(|(from, to, if_exists)| Command::Rename(Rename {
             from,
             to,
-            occupied
+            if_exists
         })),
-        (key(), key(), occupied()).prop_map(|(from, to, occupied)| Command::Copy(CopyKey {
+        (key(), key(), if_exists()).prop_map(|(from, to, if_exists)| Command::Copy(CopyKey {
             from,
             to,
-            occupied
+            if_exists
         })),
-        (key(), deadline, bytes(), occupied()).prop_map(|(key, deadline, payload, occupied)| {
-            Command::Restore(Restore { key, deadline, payload, occupied })
+        (key(), deadline, bytes(), if_exists()).prop_map(|(key, deadline, payload, if_exists)| {
+            Command::Restore(Restore { key, deadline, payload, if_exists })
         }),
     ]
 }
@@ -310,33 +310,43 @@ fn command() -> impl Strategy<Value = Command> {
     let step = prop_oneof![plain_command().prop_map(Step::Command), query().prop_map(Step::Query)];
     let transaction = (vec((key(), any::<u64>()), 0..3), vec(step, 0..4))
         .prop_map(|(watches, steps)| Command::Transaction(Transaction { watches, steps }));
-    prop_oneof![4 => plain_command(), 1 => transaction, 1 => transfer().prop_map(Command::from)]
+    prop_oneof![4 => plain_command(), 1 => transaction, 1 => outbox_command().prop_map(Command::from)]
 }
 
-fn transfer() -> impl Strategy<Value = Transfer> {
+fn outbox_command() -> impl Strategy<Value = OutboxCommand> {
     (any::<(u32, u32, u64, u64)>(), bytes(), key(), key()).prop_flat_map(
         |((from, to, number, index), bytes, old, new)| {
-            let lane = Lane { from: ShardId::new(from), to: ShardId::new(to) };
-            let (parcel, occupied) = (ParcelId { lane, number }, Occupied::Keep);
+            let shard_pair = ShardPair { from: ShardId::new(from), to: ShardId::new(to) };
+            let (message_id, if_exists) = (MessageId { shard_pair, number }, IfExists::Keep);
             let own = Transaction { watches: Vec::new(), steps: vec![Step::Query(Query::XLen(old.clone()))] };
-            let (shard, memory, carrier) = (lane.from, MemoryCheck::Enforce, Carrier::Router);
-            let moved = Move { from: old.clone(), to: new.clone(), kind: MoveKind::Rename, occupied };
-            let reserve = Message::Reserve(Reservation { key: new.clone(), bytes: index, memory });
+            let (shard, memory, via) = (shard_pair.from, MemoryCheck::Enforce, DeliveryPath::Router);
+            let moved = Move { from: old.clone(), to: new.clone(), kind: MoveKind::Rename, if_exists };
+            let reserve = InboxMessage::Reserve(Reservation { key: new.clone(), bytes: index, memory });
             proptest::sample::select(vec![
-                Transfer::BeginMove { lane, moved, memory },
-                Transfer::Deliver { parcel, message: reserve, carrier },
-                Transfer::Deliver { parcel, message: Message::Part(bytes.clone()), carrier },
-                Transfer::Deliver { parcel, message: Message::Cancel, carrier },
-                Transfer::Decide { parcel, target: MoveTarget::Refused(Rejection::Reserved(parcel)) },
-                Transfer::Collect { shard, parcel },
-                Transfer::Expedite(lane),
-                Transfer::Lease { shard, id: index, scope: Scope::Keys(vec![new.clone()]) },
-                Transfer::Release { shard, id: index },
-                Transfer::Post { from: lane.from, own, others: vec![(lane.to, bytes.clone())] },
-                Transfer::PostStream(lane, Move { from: old, to: new, kind: MoveKind::Copy, occupied }),
-                Transfer::Receive { parcel, part: bytes.clone(), carrier: Carrier::Courier },
-                Transfer::ReceivePiece { parcel, index, piece: bytes, occupied },
-                Transfer::Settle { parcel, rejection: Some(Rejection::KeyExists) },
+                OutboxCommand::BeginMove { shard_pair, moved, memory },
+                OutboxCommand::Deliver { message_id, message: reserve, via },
+                OutboxCommand::Deliver { message_id, message: InboxMessage::Part(bytes.clone()), via },
+                OutboxCommand::Deliver { message_id, message: InboxMessage::Cancel, via },
+                OutboxCommand::Decide {
+                    message_id,
+                    target: MoveTarget::Refused(Rejection::Reserved(message_id)),
+                },
+                OutboxCommand::Collect { shard, message_id },
+                OutboxCommand::Expedite(shard_pair),
+                OutboxCommand::Lease { shard, id: index, scope: Scope::Keys(vec![new.clone()]) },
+                OutboxCommand::Release { shard, id: index },
+                OutboxCommand::Post {
+                    from: shard_pair.from,
+                    own,
+                    others: vec![(shard_pair.to, bytes.clone())],
+                },
+                OutboxCommand::PostStream(
+                    shard_pair,
+                    Move { from: old, to: new, kind: MoveKind::Copy, if_exists },
+                ),
+                OutboxCommand::Receive { message_id, part: bytes.clone(), via: DeliveryPath::OutboxRelay },
+                OutboxCommand::ReceivePiece { message_id, index, piece: bytes, if_exists },
+                OutboxCommand::Acknowledge { message_id, rejection: Some(Rejection::KeyExists) },
             ])
         },
     )
@@ -578,7 +588,7 @@ fn part_outcome() -> impl Strategy<Value = PartOutcome> {
     ]
 }
 
-fn comes_back<T: Wire + PartialEq + std::fmt::Debug>(value: &T) {
+fn assert_round_trip<T: Wire + PartialEq + std::fmt::Debug>(value: &T) {
     let mut encoded = vec![0xff];
     value.encode(&mut encoded);
     let encoded = Bytes::from(encoded).slice(1..);
@@ -586,29 +596,29 @@ fn comes_back<T: Wire + PartialEq + std::fmt::Debug>(value: &T) {
     assert_eq!(T::decode(&mut reader).as_ref(), Ok(value));
     assert!(reader.is_empty());
     let cut = encoded.slice(..encoded.len() - 1);
-    assert!(T::decode(&mut Reader::new(&cut)).is_err(), "a value cut short was taken for whole");
+    assert!(T::decode(&mut Reader::new(&cut)).is_err(), "a truncated value was decoded");
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
-    fn commands_come_back(command in command()) {
-        comes_back(&command);
+    fn commands_round_trip(command in command()) {
+        assert_round_trip(&command);
     }
 
     #[test]
-    fn queries_come_back(query in query()) {
-        comes_back(&query);
+    fn queries_round_trip(query in query()) {
+        assert_round_trip(&query);
     }
 
     #[test]
-    fn outcomes_come_back(outcome in part_outcome()) {
-        comes_back(&outcome);
+    fn outcomes_round_trip(outcome in part_outcome()) {
+        assert_round_trip(&outcome);
     }
 
     #[test]
-    fn batches_come_back(
+    fn batches_round_trip(
         stamp: u64,
         parts in vec((any::<u64>(), any::<u64>(), any::<u64>(), vec(command(), 0..4)), 0..4),
     ) {
@@ -652,9 +662,9 @@ fn deep_nesting_and_false_lengths_are_refused() {
     assert_eq!(decode_command(&mut Reader::new(&Bytes::from(long))), Err(DecodeError::UnexpectedEnd));
 }
 
-/// A replica stops at a command that it does not know. So if you add one, raise `SPOKEN`
-/// (crates/replication/raft/src/node/node_news.rs), call `ClusterView::require_version` before proposing the command,
-/// and list it here.
+/// A replica stops at a command that it does not know. So if you add one, raise `PROTOCOL_VERSION`
+/// (crates/core/types/src/versions.rs), call `ClusterHandle::require_version` before proposing the command, and list it
+/// here.
 #[test]
 fn every_command_belongs_to_a_version() {
     let is_known = |tag: &u8| {

@@ -10,7 +10,7 @@ use super::reader::{DecodeError, Reader};
 use crate::fields::{Entries, Fields};
 use crate::varint::put_varint;
 
-/// For how many items to reserve room before reading a list. Its length is only a claim and may be wrong.
+/// The most items to preallocate for a list. Its encoded length is untrusted and may be wrong.
 const LIST_RESERVE_MAX: usize = 256;
 
 /// A value with an encoding. `decode` reverses `encode`.
@@ -75,8 +75,8 @@ pub use wire_struct;
 
 pub(crate) use wire_enum;
 
-/// A mark where values of the first release have a tag of 0 or 1. It says that fields follow which that
-/// release did not have. An older build rejects it as an unknown tag.
+/// A marker in the place where values of the first release have a tag of 0 or 1. It announces fields that that release
+/// did not have. An older build rejects it as an unknown tag.
 pub(crate) const EXTENDED: u8 = 2;
 
 /// Consumes [`EXTENDED`] if it comes next, and returns whether it did.

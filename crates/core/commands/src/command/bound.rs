@@ -1,4 +1,4 @@
-//! What nodes tell a shard about its bounds. It goes through the log, so all replicas refuse the same commands.
+//! Updates of a shard's slots and memory limit. They go through the log, so all replicas refuse the same commands.
 
 use rivermark_types::Slot;
 
@@ -10,7 +10,7 @@ pub enum Bound {
     Slots(Vec<(Slot, Slot)>),
     /// While the shard stores more than this, commands that need memory are refused.
     Bytes(Option<u64>),
-    /// The machine of a replica is short of memory: such commands are refused for this many milliseconds. It ends by itself,
+    /// A replica's host is low on memory: such commands are refused for this many milliseconds. The hold expires,
     /// because that node may die.
     HoldMs(u64),
 }

@@ -63,7 +63,7 @@ pub struct XAutoClaim {
     pub reply: ClaimReply,
 }
 
-/// How giving an entry back affects its delivery count.
+/// How XNACK affects the delivery count of an entry that it releases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NackMode {
     /// SILENT: the delivery is not counted.

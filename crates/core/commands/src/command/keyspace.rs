@@ -48,21 +48,21 @@ pub enum ExistingOnly {
 
 /// What to do if the target key already exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Occupied {
+pub enum IfExists {
     /// The existing key is replaced.
     Replace,
     /// The existing key stays, and the command does nothing.
     Keep,
 }
 
-/// Arguments of RENAME ([`Occupied::Replace`], which replies `+OK`) and RENAMENX ([`Occupied::Keep`], which
+/// Arguments of RENAME ([`IfExists::Replace`], which replies `+OK`) and RENAMENX ([`IfExists::Keep`], which
 /// replies 1 or 0).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rename {
     pub from: StreamKey,
     /// Must be on the same shard.
     pub to: StreamKey,
-    pub occupied: Occupied,
+    pub if_exists: IfExists,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,8 +70,8 @@ pub struct CopyKey {
     pub from: StreamKey,
     /// Must be another key on the same shard.
     pub to: StreamKey,
-    /// REPLACE is [`Occupied::Replace`].
-    pub occupied: Occupied,
+    /// REPLACE is [`IfExists::Replace`].
+    pub if_exists: IfExists,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,20 +81,20 @@ pub struct Restore {
     pub deadline: Option<Deadline>,
     /// The bytes that DUMP returned.
     pub payload: Bytes,
-    /// REPLACE is [`Occupied::Replace`].
-    pub occupied: Occupied,
+    /// REPLACE is [`IfExists::Replace`].
+    pub if_exists: IfExists,
 }
 
 wire_enum! {
     Deadline { 0 => InMs(ms), 1 => AtUnixMs(ms) }
     ExpireCondition { 0 => Always, 1 => IfNone, 2 => IfSome, 3 => IfLater, 4 => IfEarlier }
     ExistingOnly { 0 => No, 1 => Yes }
-    Occupied { 0 => Replace, 1 => Keep }
+    IfExists { 0 => Replace, 1 => Keep }
 }
 
 wire_struct! {
     Expire { key, deadline, condition, existing_only }
-    Rename { from, to, occupied }
-    CopyKey { from, to, occupied }
-    Restore { key, deadline, payload, occupied }
+    Rename { from, to, if_exists }
+    CopyKey { from, to, if_exists }
+    Restore { key, deadline, payload, if_exists }
 }

@@ -21,7 +21,7 @@ pub struct Load {
     pub totals: Option<StreamTotals>,
 }
 
-/// What a stream remembers of entries that it may not have any more.
+/// The counters of a stream, which also cover entries that it no longer has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamCounters {
     pub last_id: EntryId,

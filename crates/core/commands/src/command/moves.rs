@@ -1,11 +1,12 @@
 //! RENAME, RENAMENX and COPY to a key of another shard.
 //!
-//! A move first reserves its target key. The sender then decides it in one log entry, in which it takes the stream or cancels.
-//! That entry is the moment of the move for every observer, because whatever concerns a reserved key waits for the stream.
+//! A move first reserves its target key. The sender then decides it in one log entry, in which it takes the stream or
+//! cancels. That entry is the linearization point of the move, because every request for a reserved key waits for the
+//! stream.
 
 use rivermark_types::{DatabaseIndex, ShardId, StreamKey};
 
-use super::{Lane, Occupied};
+use super::{IfExists, ShardPair};
 use crate::codec::{wire_enum, wire_struct};
 use crate::outcome::Rejection;
 
@@ -14,7 +15,7 @@ pub struct Move {
     pub from: StreamKey,
     pub to: StreamKey,
     pub kind: MoveKind,
-    pub occupied: Occupied,
+    pub if_exists: IfExists,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +31,7 @@ pub enum MemoryCheck {
     Enforce,
 }
 
-/// What a move asks of its receiver before the stream is taken.
+/// A move's request to reserve its target key. The receiver answers it before the stream is taken.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reservation {
     pub key: StreamKey,
@@ -65,10 +66,10 @@ impl Scope {
     }
 }
 
-/// How far one end of a lane had come with its moves while it answered some queries. Both numbers are exclusive.
+/// The progress of moves at one end of a shard pair while that shard answered some queries. Both numbers are exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MoveWatermarks {
-    pub lane: Lane,
+    pub shard_pair: ShardPair,
     /// The other end may show the moves below this number: the sender has decided them, or the receiver has seen their
     /// reservations.
     pub low: u64,
@@ -79,7 +80,7 @@ pub struct MoveWatermarks {
 impl MoveWatermarks {
     /// The watermarks for queries that were answered between two readings.
     pub fn between(before: &[Self], mut after: Vec<Self>) -> Vec<Self> {
-        after.iter_mut().for_each(|marks| marks.low = low_of(before, marks.lane));
+        after.iter_mut().for_each(|marks| marks.low = low_of(before, marks.shard_pair));
         after
     }
 
@@ -87,22 +88,23 @@ impl MoveWatermarks {
     pub fn are_consistent(shards: &[(ShardId, Vec<Self>)]) -> bool {
         shards.iter().all(|(shard, own)| {
             own.iter().all(|marks| {
-                let peer = if marks.lane.from == *shard { marks.lane.to } else { marks.lane.from };
+                let peer =
+                    if marks.shard_pair.from == *shard { marks.shard_pair.to } else { marks.shard_pair.from };
                 let theirs = shards.iter().find(|(other, _)| *other == peer);
-                theirs.is_none_or(|(_, theirs)| marks.high <= low_of(theirs, marks.lane))
+                theirs.is_none_or(|(_, theirs)| marks.high <= low_of(theirs, marks.shard_pair))
             })
         })
     }
 }
 
-fn low_of(all: &[MoveWatermarks], lane: Lane) -> u64 {
-    all.iter().find(|marks| marks.lane == lane).map_or(0, |marks| marks.low)
+fn low_of(all: &[MoveWatermarks], shard_pair: ShardPair) -> u64 {
+    all.iter().find(|marks| marks.shard_pair == shard_pair).map_or(0, |marks| marks.low)
 }
 
 wire_struct! {
-    Move { from, to, kind, occupied }
+    Move { from, to, kind, if_exists }
     Reservation { key, bytes, memory }
-    MoveWatermarks { lane, low, high }
+    MoveWatermarks { shard_pair, low, high }
 }
 
 wire_enum! {

@@ -1,78 +1,85 @@
-//! What a shard owes to another one, and how that gets there exactly once and in order.
+//! The outbox protocol, which delivers messages from one shard to another exactly once and in order.
 //!
-//! A shard numbers a *parcel* and keeps it in its outbox, in the same step in which it applies its own share of the work.
-//! Anybody may then take the parcel to its receiver, any number of times: the receiver applies each number once, after all
-//! lower ones. Finally the parcel is settled, which removes it from the outbox.
+//! A shard numbers an *outbox message* and stores it in its outbox, in the same step in which it applies its own share
+//! of the work. Any node may then deliver the message to its receiver, any number of times: the receiver applies each
+//! number once, after all lower ones. Finally the message is acknowledged, which removes it from the outbox.
 
 use bytes::Bytes;
 use rivermark_types::ShardId;
 
-use super::{MemoryCheck, Move, MoveTarget, Occupied, Reservation, Scope, Transaction};
+use super::{IfExists, MemoryCheck, Move, MoveTarget, Reservation, Scope, Transaction};
 use crate::codec::{wire_enum, wire_struct};
 use crate::outcome::Rejection;
 use crate::request_keys::Keys;
 
-/// The way from one shard to another.
+/// A sending shard and a receiving shard. Each direction is a pair of its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Lane {
+pub struct ShardPair {
     pub from: ShardId,
     pub to: ShardId,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct ParcelId {
-    pub lane: Lane,
-    /// The parcels of a lane are numbered from 0, without gaps.
+pub struct MessageId {
+    pub shard_pair: ShardPair,
+    /// The messages of a shard pair are numbered from 0, without gaps.
     pub number: u64,
 }
 
-/// A step in work that involves several shards.
+/// A step of a cross-shard operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Transfer {
-    /// For the sender: applies its own part of a transaction, and owes the others, each an encoded [`Transaction`].
+pub enum OutboxCommand {
+    /// For the sender: applies its own part of a transaction, and adds the others to the outbox, each an encoded
+    /// [`Transaction`].
     Post { from: ShardId, own: Transaction, others: Vec<(ShardId, Bytes)> },
-    /// For the sender: owes the reservation of a move's target key. The stream stays in service until [`Self::Decide`].
-    BeginMove { lane: Lane, moved: Move, memory: MemoryCheck },
-    /// For the receiver: takes a message, unless it has done so before. The outcome is `Waiting` while the message is queued.
-    /// After that it is the outcome of a part (`Nil` if that is forgotten), or for a reservation whether the key exists.
-    Deliver { parcel: ParcelId, message: Message, carrier: Carrier },
+    /// For the sender: adds the reservation of a move's target key to the outbox. The stream stays in service until
+    /// [`Self::Decide`].
+    BeginMove { shard_pair: ShardPair, moved: Move, memory: MemoryCheck },
+    /// For the receiver: accepts a message, unless it is a duplicate. The outcome is `Waiting` while the message is
+    /// queued. After that it is the outcome of a part (`Nil` if that is no longer stored), or for a reservation whether
+    /// the key exists.
+    Deliver { message_id: MessageId, message: InboxMessage, via: DeliveryPath },
     /// For the sender: takes the stream of a move, or cancels the move. Only the first decision counts, and it is the outcome
     /// of every later one.
-    Decide { parcel: ParcelId, target: MoveTarget },
+    Decide { message_id: MessageId, target: MoveTarget },
     /// For the receiver: takes a piece of a stream if it is the next one. The outcome is the number of pieces so far; after the
     /// last one it is `Done`, or the rejection of the stream.
-    ReceivePiece { parcel: ParcelId, index: u64, piece: Bytes, occupied: Occupied },
-    /// For the sender: the parcel has arrived. A renamed stream that was rejected gets its key back.
-    Settle { parcel: ParcelId, rejection: Option<Rejection> },
-    /// Returns and forgets the outcome of a queued part at its receiver, or of a move at its sender. It is `Waiting` until
-    /// there is one, and `Nil` if it is forgotten.
-    Collect { shard: ShardId, parcel: ParcelId },
+    ReceivePiece { message_id: MessageId, index: u64, piece: Bytes, if_exists: IfExists },
+    /// For the sender: the message was delivered. A renamed stream that was rejected gets its key back.
+    Acknowledge { message_id: MessageId, rejection: Option<Rejection> },
+    /// Returns and removes the outcome of a queued part at its receiver, or of a move at its sender. It is `Waiting`
+    /// until there is one, and `Nil` if it is no longer stored.
+    Collect { shard: ShardId, message_id: MessageId },
     /// For the sender: a receiver waits for an earlier message, so the leader should not wait for routers any longer.
-    Expedite(Lane),
-    /// Keeps new moves away from some keys for a while. Like any command for these keys, it is refused while one is reserved,
-    /// but the lease is in force all the same, so that a series of moves cannot starve it.
+    Expedite(ShardPair),
+    /// Blocks new moves of some keys for a while. Like any command for these keys, it is refused while one is reserved,
+    /// but the lease still takes effect, so that a series of moves cannot starve it.
     Lease { shard: ShardId, id: u64, scope: Scope },
-    /// Ends a lease. The outcome is `Done`, or `Nil` if it had run out and a move may have passed.
+    /// Ends a lease. The outcome is `Done`, or `Nil` if it had expired and a move may have happened.
     Release { shard: ShardId, id: u64 },
-    /// What version 2 has in place of [`Self::BeginMove`]: takes the stream at once. Its own outcome is the stream's size.
-    PostStream(Lane, Move),
-    /// What version 2 has in place of [`Self::Deliver`]: applies a part whether or not earlier ones have arrived.
-    Receive { parcel: ParcelId, part: Bytes, carrier: Carrier },
+    /// Version 2's equivalent of [`Self::BeginMove`]: takes the stream at once. Its own outcome is the stream's size.
+    PostStream(ShardPair, Move),
+    /// Version 2's equivalent of [`Self::Deliver`]: applies a part whether or not earlier ones have arrived.
+    Receive { message_id: MessageId, part: Bytes, via: DeliveryPath },
 }
 
-impl Transfer {
-    /// The shard that takes this step.
+impl OutboxCommand {
+    /// The shard that applies this command.
     pub fn shard(&self) -> ShardId {
         match self {
             Self::Post { from: shard, .. }
             | Self::Collect { shard, .. }
             | Self::Lease { shard, .. }
             | Self::Release { shard, .. } => *shard,
-            Self::PostStream(lane, _) | Self::BeginMove { lane, .. } | Self::Expedite(lane) => lane.from,
-            Self::Deliver { parcel, .. }
-            | Self::Receive { parcel, .. }
-            | Self::ReceivePiece { parcel, .. } => parcel.lane.to,
-            Self::Decide { parcel, .. } | Self::Settle { parcel, .. } => parcel.lane.from,
+            Self::PostStream(shard_pair, _)
+            | Self::BeginMove { shard_pair, .. }
+            | Self::Expedite(shard_pair) => shard_pair.from,
+            Self::Deliver { message_id, .. }
+            | Self::Receive { message_id, .. }
+            | Self::ReceivePiece { message_id, .. } => message_id.shard_pair.to,
+            Self::Decide { message_id, .. } | Self::Acknowledge { message_id, .. } => {
+                message_id.shard_pair.from
+            }
         }
     }
 
@@ -85,9 +92,9 @@ impl Transfer {
     }
 }
 
-/// What a receiver applies in the order of its lane.
+/// An outbox message as it is delivered. The receiver applies those of a shard pair in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Message {
+pub enum InboxMessage {
     /// A part of a transaction, packed.
     Part(Bytes),
     Reserve(Reservation),
@@ -95,35 +102,36 @@ pub enum Message {
     Cancel,
 }
 
-/// Who brings a part of a transaction.
+/// How a part of a transaction reaches its receiver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Carrier {
-    /// The node whose client waits for the outcome.
+pub enum DeliveryPath {
+    /// Through the node whose client waits for the outcome.
     Router,
-    /// The sender's leader, because the router is late. The receiver keeps the outcome in case the router still comes.
-    Courier,
+    /// Through the outbox relay of the sender's leader, because the router is late. The receiver keeps the outcome in
+    /// case the router still asks for it.
+    OutboxRelay,
 }
 
 wire_struct! {
-    Lane { from, to }
-    ParcelId { lane, number }
+    ShardPair { from, to }
+    MessageId { shard_pair, number }
 }
 
 wire_enum! {
-    Transfer {
+    OutboxCommand {
         1 => Post { from, own, others },
-        2 => PostStream(lane, moved),
-        3 => Receive { parcel, part, carrier },
-        4 => ReceivePiece { parcel, index, piece, occupied },
-        5 => Settle { parcel, rejection },
-        6 => BeginMove { lane, moved, memory },
-        7 => Deliver { parcel, message, carrier },
-        8 => Decide { parcel, target },
-        9 => Collect { shard, parcel },
-        10 => Expedite(lane),
+        2 => PostStream(shard_pair, moved),
+        3 => Receive { message_id, part, via },
+        4 => ReceivePiece { message_id, index, piece, if_exists },
+        5 => Acknowledge { message_id, rejection },
+        6 => BeginMove { shard_pair, moved, memory },
+        7 => Deliver { message_id, message, via },
+        8 => Decide { message_id, target },
+        9 => Collect { shard, message_id },
+        10 => Expedite(shard_pair),
         11 => Lease { shard, id, scope },
         12 => Release { shard, id },
     }
-    Message { 0 => Part(part), 1 => Reserve(reservation), 2 => Cancel }
-    Carrier { 0 => Router, 1 => Courier }
+    InboxMessage { 0 => Part(part), 1 => Reserve(reservation), 2 => Cancel }
+    DeliveryPath { 0 => Router, 1 => OutboxRelay }
 }

@@ -1,4 +1,4 @@
-//! Slices: what remains of a long command, of which a shard does a bounded part at a time.
+//! Slices: the remainder of a long command, of which a shard executes a bounded amount at a time.
 
 use rivermark_types::limits::READ_BYTES_MAX;
 use rivermark_types::{DatabaseIndex, EntryId, KeyPosition, UnixMillis};
@@ -8,29 +8,30 @@ use super::groups::ConsumerRef;
 use super::reading::XReadGroup;
 use crate::codec::{wire_enum, wire_struct};
 
-/// The last slice has an outcome like that of the command. Every other one has [`crate::Outcome::Unfinished`], which names the next.
+/// The last slice has an outcome like that of the command. Every other one has [`crate::Outcome::Unfinished`], which
+/// contains the next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Slice {
     /// XGROUP DELCONSUMER.
     DeleteConsumer(ConsumerRef),
-    /// XTRIM with DELREF or ACKED, which has passed the entries below `from`.
+    /// XTRIM with DELREF or ACKED, which has processed the entries below `from`.
     Trim { trim: XTrim, from: EntryId },
-    /// FLUSHDB, which has passed the keys before `from`.
+    /// FLUSHDB, which has processed the keys before `from`.
     Flush { database: DatabaseIndex, from: KeyPosition },
-    /// XREADGROUP, with what remains of its budget.
+    /// XREADGROUP, with its remaining budget.
     Read { read: XReadGroup, progress: ReadProgress },
 }
 
-/// How far an XREADGROUP has come.
+/// The progress of a sliced XREADGROUP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadProgress {
-    /// The place of the first stream that is not done.
+    /// The index of the first stream that is not done.
     pub stream: u32,
     /// How many entries were read from that stream.
     pub taken: u64,
-    /// What remains of the limit on every read.
+    /// The remainder of [`READ_BYTES_MAX`].
     pub kept_bytes: u64,
-    /// The stamp of the first slice. What was delivered from then on is not claimed, or the read would claim from itself.
+    /// The timestamp of the first slice. Entries delivered since then are not claimed, or the read would claim its own.
     pub began: Option<UnixMillis>,
 }
 

@@ -1,4 +1,4 @@
-//! EXEC: several commands and queries that are applied at one moment.
+//! EXEC: several commands and queries that are applied atomically.
 
 use bytes::Bytes;
 use rivermark_types::StreamKey;
@@ -18,7 +18,7 @@ pub struct Transaction {
 }
 
 impl Transaction {
-    /// The form in which a shard holds a transaction that it owes to another.
+    /// Encodes the transaction for an outbox message.
     pub fn pack(&self) -> Bytes {
         let mut packed = Vec::new();
         self.encode(&mut packed);
@@ -46,7 +46,7 @@ impl Transaction {
 /// One queued command of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Changes the shard. Must not be a [`Command::Transaction`] or a [`Command::Transfer`].
+    /// Changes the shard. Must not be a [`Command::Transaction`] or a [`Command::Outbox`].
     Command(Command),
     /// Sees the changes made by earlier steps.
     Query(Query),
@@ -74,7 +74,7 @@ impl Wire for Step {
     fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         match reader.byte()? {
             0 => match Command::decode(reader)? {
-                Command::Transaction(_) | Command::Transfer(_) => {
+                Command::Transaction(_) | Command::Outbox(_) => {
                     Err(DecodeError::Invalid("step of a transaction"))
                 }
                 command => Ok(Self::Command(command)),

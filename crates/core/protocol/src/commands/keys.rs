@@ -10,7 +10,7 @@ use rivermark_commands::query::{KeyProperty, Keys, Property};
 use rivermark_commands::{Command, Query};
 
 use super::args::Arguments;
-use super::parsed::{Parsed, Walk};
+use super::parsed::{KeyspaceScan, Parsed};
 use crate::reply_error::ReplyError;
 
 /// `DEL|UNLINK key [key ...]`
@@ -36,7 +36,7 @@ pub(super) fn matching(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyErro
 
 /// `RANDOMKEY`
 pub(super) fn random(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
-    Ok(Parsed::Walk(Walk::RandomKey(arguments.database())))
+    Ok(Parsed::KeyspaceScan(KeyspaceScan::RandomKey(arguments.database())))
 }
 
 /// `DBSIZE`

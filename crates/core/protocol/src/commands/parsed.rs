@@ -33,7 +33,7 @@ pub enum Parsed {
     /// OBJECT ENCODING: the bulk string `stream`, or null. [`Query::KeyType`] tells which.
     Encoding(StreamKey),
     /// Visits one shard after another.
-    Walk(Walk),
+    KeyspaceScan(KeyspaceScan),
     /// Concerns this connection, or other connections of this node.
     Connection(ConnectionCommand),
     /// Concerns this node or the cluster.
@@ -70,7 +70,7 @@ pub struct BlockingReadGroup {
 
 /// A command that visits shards in the order of their slots until it has what it needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Walk {
+pub enum KeyspaceScan {
     Scan(ScanRequest),
     /// RANDOMKEY: a key from any shard, or null.
     RandomKey(DatabaseIndex),
@@ -127,7 +127,7 @@ pub enum ConnectionCommand {
     Unsubscribe(Topic, Vec<Bytes>),
 }
 
-/// What a subscription names.
+/// Whether a subscription is to a channel or to a pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Topic {
     Channel,
@@ -221,12 +221,12 @@ pub struct ClientKill {
     /// MAXAGE: the connection must have existed for at least this many seconds.
     pub age_s_min: Option<u64>,
     /// SKIPME: whether to spare the calling connection, which is the default.
-    pub myself: Myself,
+    pub caller: CallerPolicy,
 }
 
 /// Whether CLIENT KILL spares the calling connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Myself {
+pub enum CallerPolicy {
     /// The calling connection is spared.
     Skip,
     /// The calling connection is treated like any other.

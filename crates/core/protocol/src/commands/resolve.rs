@@ -11,7 +11,7 @@ use crate::reply_error::ReplyError;
 use crate::resp::Request;
 
 /// How much of a request the unknown-command error quotes.
-const TOLD_BYTES_MAX: usize = 128;
+const QUOTED_BYTES_MAX: usize = 128;
 
 /// Returns the command or subcommand that a request names.
 ///
@@ -56,15 +56,15 @@ fn unknown_command(request: &Request) -> ReplyError {
     unsupported(request, is_absent.then_some("Rivermark stores only streams and does not have this command"))
 }
 
-/// The error of Redis for an unknown command, which clients recognise, with a note for people after it.
+/// Redis's unknown-command error, which clients recognise, followed by an optional human-readable note.
 pub(super) fn unsupported(request: &Request, note: Option<&str>) -> ReplyError {
     let mut quoted = Vec::new();
     for argument in request.iter().skip(1) {
-        if quoted.len() >= TOLD_BYTES_MAX {
+        if quoted.len() >= QUOTED_BYTES_MAX {
             break;
         }
         quoted.push(b'\'');
-        quoted.extend_from_slice(&argument[..argument.len().min(TOLD_BYTES_MAX - quoted.len() + 1)]);
+        quoted.extend_from_slice(&argument[..argument.len().min(QUOTED_BYTES_MAX - quoted.len() + 1)]);
         quoted.extend_from_slice(b"' ");
     }
     let mut details = Vec::new();

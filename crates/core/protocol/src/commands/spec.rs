@@ -56,7 +56,7 @@ pub enum KeySpec {
     Range { first: usize, last: isize },
     /// The first half of the arguments after the word STREAMS.
     Streams {
-        /// The index from which clients are told to search for the word. The server itself reads the options
+        /// The index from which clients should search for the word. The server itself reads the options
         /// from the first one on, because any of them may precede GROUP.
         from: usize,
     },
@@ -177,8 +177,8 @@ impl CommandSpec {
     }
 
     /// What the command does to its key at this position. Positions count only the keys, from 0.
-    pub fn access_of_key(&self, place: usize) -> &'static [&'static str] {
-        self.destination_access.filter(|_| place == 1).unwrap_or(self.key_access)
+    pub fn access_of_key(&self, position: usize) -> &'static [&'static str] {
+        self.destination_access.filter(|_| position == 1).unwrap_or(self.key_access)
     }
 
     pub fn is_write(&self) -> bool {
@@ -197,8 +197,8 @@ impl CommandSpec {
 
     /// Whether the command accepts a request with this number of arguments, including the name.
     pub fn accepts_arity(&self, arguments: usize) -> bool {
-        let least = self.arity.unsigned_abs() as usize;
-        if self.arity < 0 { arguments >= least } else { arguments == least }
+        let min = self.arity.unsigned_abs() as usize;
+        if self.arity < 0 { arguments >= min } else { arguments == min }
     }
 
     /// Applies the grammar. The request must have resolved to this command.
@@ -215,7 +215,7 @@ impl CommandSpec {
             return Err(if entry { ReplyError::EntryTooLarge } else { ReplyError::CommandTooLarge });
         }
         match (self.parse)(Arguments::new(self.name, request, self.name_words(), database))? {
-            answered @ Parsed::Reply(_) => Ok(answered),
+            reply @ Parsed::Reply(_) => Ok(reply),
             _ if is_large => Err(ReplyError::CommandTooLarge),
             parsed => Ok(parsed),
         }

@@ -25,10 +25,10 @@ const FAMILIES: [&[CommandSpec]; 6] = [
 ];
 
 /// The size of the index: a power of two, several times the number of commands.
-const PLACES: usize = 512;
+const BUCKETS: usize = 512;
 const EMPTY: (u8, u8) = (u8::MAX, u8::MAX);
-/// The family of each place's command, and its row within the family.
-static INDEX: [(u8, u8); PLACES] = build_index();
+/// For each bucket, the command's family and its row within the family.
+static INDEX: [(u8, u8); BUCKETS] = build_index();
 
 /// Every command. Subcommands are only included in their containers.
 pub fn all() -> impl Iterator<Item = &'static CommandSpec> {
@@ -37,9 +37,9 @@ pub fn all() -> impl Iterator<Item = &'static CommandSpec> {
 
 /// Finds a command by its name, ignoring case.
 pub fn find(name: &[u8]) -> Option<&'static CommandSpec> {
-    let mut place = hash(name) % PLACES;
+    let mut bucket = hash(name) % BUCKETS;
     loop {
-        let (family, row) = INDEX[place];
+        let (family, row) = INDEX[bucket];
         if (family, row) == EMPTY {
             return None;
         }
@@ -47,7 +47,7 @@ pub fn find(name: &[u8]) -> Option<&'static CommandSpec> {
         if spec.name.as_bytes().eq_ignore_ascii_case(name) {
             return Some(spec);
         }
-        place = (place + 1) % PLACES;
+        bucket = (bucket + 1) % BUCKETS;
     }
 }
 
@@ -96,17 +96,17 @@ const fn hash(name: &[u8]) -> usize {
     (hash ^ (hash >> 15)) as usize
 }
 
-const fn build_index() -> [(u8, u8); PLACES] {
-    let mut index = [EMPTY; PLACES];
+const fn build_index() -> [(u8, u8); BUCKETS] {
+    let mut index = [EMPTY; BUCKETS];
     let mut family = 0;
     while family < FAMILIES.len() {
         let mut row = 0;
         while row < FAMILIES[family].len() {
-            let mut place = hash(FAMILIES[family][row].name.as_bytes()) % PLACES;
-            while index[place].0 != EMPTY.0 {
-                place = (place + 1) % PLACES;
+            let mut bucket = hash(FAMILIES[family][row].name.as_bytes()) % BUCKETS;
+            while index[bucket].0 != EMPTY.0 {
+                bucket = (bucket + 1) % BUCKETS;
             }
-            index[place] = (family as u8, row as u8);
+            index[bucket] = (family as u8, row as u8);
             row += 1;
         }
         family += 1;

@@ -22,16 +22,16 @@ pub enum Protocol {
     Resp3,
 }
 
-/// Once this much is encoded, the rest of a list may be put off.
-pub(super) const PIECE_BYTES: usize = 128 * 1024;
+/// Once this much is encoded, the rest of a list may be deferred.
+pub(super) const CHUNK_BYTES: usize = 128 * 1024;
 
-/// A stretch of replies.
+/// A section of the output: encoded bytes, or a function that encodes them later.
 pub(super) enum Segment {
     Encoded(BytesMut),
-    PutOff { write: Box<dyn FnOnce(&mut ReplyWriter<'_>) + Send + Sync>, protocol: Protocol, bytes: usize },
+    Deferred { write: Box<dyn FnOnce(&mut ReplyWriter<'_>) + Send + Sync>, protocol: Protocol, bytes: usize },
 }
 
-/// What comes before a writer's buffer.
+/// The segments that precede a writer's buffer.
 #[derive(Default)]
 pub(super) struct Backlog {
     pub segments: VecDeque<Segment>,
@@ -51,7 +51,7 @@ impl Backlog {
 pub struct ReplyWriter<'a> {
     out: &'a mut BytesMut,
     protocol: Protocol,
-    /// Without it, nothing is put off.
+    /// If `None`, nothing is deferred.
     backlog: Option<&'a mut Backlog>,
 }
 
@@ -64,14 +64,14 @@ impl<'a> ReplyWriter<'a> {
         Self { out, protocol, backlog: Some(backlog) }
     }
 
-    /// Whether the socket should take what there is before more items of a list are encoded.
+    /// Whether the encoded bytes should be sent before more items of a list are encoded.
     #[inline]
-    pub(crate) fn has_enough(&self) -> bool {
-        self.backlog.as_ref().is_some_and(|backlog| backlog.bytes + self.out.len() >= PIECE_BYTES)
+    pub(crate) fn is_chunk_full(&self) -> bool {
+        self.backlog.as_ref().is_some_and(|backlog| backlog.bytes + self.out.len() >= CHUNK_BYTES)
     }
 
-    /// Lets `write` fill this place when everything before it has been sent. Until then it holds about `bytes`.
-    pub(crate) fn put_off(
+    /// Defers `write` until everything before this position has been sent. Until then it holds about `bytes` of memory.
+    pub(crate) fn defer(
         &mut self,
         bytes: usize,
         write: impl FnOnce(&mut ReplyWriter<'_>) + Send + Sync + 'static,
@@ -79,7 +79,7 @@ impl<'a> ReplyWriter<'a> {
         let Some(backlog) = &mut self.backlog else { return write(self) };
         backlog.push_encoded(self.out.split());
         backlog.bytes += bytes;
-        backlog.segments.push_back(Segment::PutOff {
+        backlog.segments.push_back(Segment::Deferred {
             write: Box::new(write),
             protocol: self.protocol,
             bytes,
@@ -103,8 +103,8 @@ impl<'a> ReplyWriter<'a> {
     ) {
         while let Some(item) = items.next() {
             write(item, self);
-            if self.has_enough() && items.len() > 0 {
-                return self.put_off(size_of_val(items.as_slice()), move |writer| writer.items(items, write));
+            if self.is_chunk_full() && items.len() > 0 {
+                return self.defer(size_of_val(items.as_slice()), move |writer| writer.items(items, write));
             }
         }
     }

@@ -26,7 +26,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn one_spelling_a_number() {
+    fn each_number_has_one_spelling() {
         let check = |text: &str, expected: Option<i64>| {
             assert_eq!(parse_integer(text.as_bytes()), expected, "{text:?}");
         };
@@ -43,7 +43,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn display_parses_back(value: i64) {
+        fn integers_round_trip(value: i64) {
             prop_assert_eq!(parse_integer(value.to_string().as_bytes()), Some(value));
         }
     }

@@ -1,11 +1,11 @@
-//! The replies that wait for a client. Long ones are encoded piece by piece, as the socket takes them.
+//! A client's output buffer. Long replies are encoded chunk by chunk, as the socket accepts them.
 
 use bytes::{Buf, BytesMut};
 
-use super::encoder::{Backlog, PIECE_BYTES, Protocol, ReplyWriter, Segment};
+use super::encoder::{Backlog, CHUNK_BYTES, Protocol, ReplyWriter, Segment};
 
-/// Room for a few short replies. A buffer that began empty would grow four times for the id of an entry.
-const FIRST_BYTES: usize = 256;
+/// Capacity for a few short replies. A buffer that started empty would grow four times for one entry id.
+const INITIAL_CAPACITY: usize = 256;
 
 #[derive(Default)]
 pub struct Output {
@@ -17,7 +17,7 @@ pub struct Output {
 impl Output {
     pub fn writer(&mut self, protocol: Protocol) -> ReplyWriter<'_> {
         if self.tail.capacity() == 0 {
-            self.tail = BytesMut::with_capacity(FIRST_BYTES);
+            self.tail = BytesMut::with_capacity(INITIAL_CAPACITY);
         }
         ReplyWriter::after(&mut self.backlog, &mut self.tail, protocol)
     }
@@ -26,7 +26,7 @@ impl Output {
         self.tail.extend_from_slice(bytes);
     }
 
-    /// What is not encoded yet counts with the memory that it takes.
+    /// The size in bytes. Deferred replies count with the memory that they hold.
     pub fn len(&self) -> usize {
         self.backlog.bytes + self.tail.len()
     }
@@ -38,7 +38,7 @@ impl Output {
     /// The bytes to send next.
     pub fn front(&mut self) -> &[u8] {
         if !self.backlog.segments.is_empty() {
-            self.encode_piece();
+            self.encode_chunk();
         }
         match self.backlog.segments.front() {
             Some(Segment::Encoded(encoded)) => encoded,
@@ -63,25 +63,25 @@ impl Output {
         }
     }
 
-    /// Joins the first segments until they are a piece. Many short ones would each cost a call to the kernel.
-    fn encode_piece(&mut self) {
-        let mut piece = Self::default();
-        while piece.len() < PIECE_BYTES {
+    /// Merges the first segments into one chunk. Many short ones would each cost a system call.
+    fn encode_chunk(&mut self) {
+        let mut chunk = Self::default();
+        while chunk.len() < CHUNK_BYTES {
             match self.backlog.segments.pop_front() {
                 Some(Segment::Encoded(encoded)) => {
                     self.backlog.bytes -= encoded.len();
-                    piece.tail.unsplit(encoded);
+                    chunk.tail.unsplit(encoded);
                 }
-                Some(Segment::PutOff { write, protocol, bytes }) => {
+                Some(Segment::Deferred { write, protocol, bytes }) => {
                     self.backlog.bytes -= bytes;
-                    write(&mut piece.writer(protocol));
+                    write(&mut chunk.writer(protocol));
                 }
                 None => break,
             }
         }
-        piece.backlog.push_encoded(piece.tail);
-        self.backlog.bytes += piece.backlog.bytes;
-        piece
+        chunk.backlog.push_encoded(chunk.tail);
+        self.backlog.bytes += chunk.backlog.bytes;
+        chunk
             .backlog
             .segments
             .into_iter()
@@ -102,7 +102,7 @@ mod tests {
     use crate::reply::write_outcome;
 
     #[test]
-    fn pieces_add_up_to_the_whole_however_the_socket_takes_them() {
+    fn chunks_add_up_to_the_whole_for_any_write_size() {
         let ids = |count| (0..count).map(|ms| EntryId::new(ms, 0));
         let packed = |count| {
             let mut entries = EntriesBuilder::default();
@@ -134,7 +134,7 @@ mod tests {
             while !output.is_empty() {
                 assert!(output.len() >= 4);
                 let front = output.front();
-                assert!((1..2 * PIECE_BYTES).contains(&front.len()));
+                assert!((1..2 * CHUNK_BYTES).contains(&front.len()));
                 let taken = front.len().min(taken_max);
                 sent.extend_from_slice(&front[..taken]);
                 output.advance(taken);

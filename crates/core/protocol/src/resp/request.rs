@@ -51,7 +51,7 @@ impl Request {
         Self { frame: frame.into(), spans }
     }
 
-    /// The request in memory of its own, so that keeping it does not keep the network buffer.
+    /// Copies the request into its own allocation, so that keeping it does not pin the network buffer.
     pub fn detached(self) -> Self {
         Self { frame: Bytes::copy_from_slice(&self.frame), spans: self.spans }
     }

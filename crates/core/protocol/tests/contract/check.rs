@@ -11,7 +11,7 @@ pub fn request(line: &str) -> Request {
     let mut buffer = BytesMut::from(line.as_bytes());
     buffer.extend_from_slice(b"\n");
     let mut decoder = RequestDecoder::new(Authentication::Done);
-    decoder.decode(&mut buffer).expect("a test's line is sound").expect("and not blank")
+    decoder.decode(&mut buffer).expect("a test's line is valid").expect("and not blank")
 }
 
 pub fn parsed(line: &str) -> Result<Parsed, ReplyError> {

@@ -79,12 +79,12 @@ fn requests() -> impl Strategy<Value = Vec<u8>> {
     })
 }
 
-/// Returns the requests decoded from pieces of this size up to the first error, and whether there was one.
-fn decoded(input: &[u8], piece: usize) -> (Vec<Request>, bool) {
+/// Returns the requests decoded from chunks of this size up to the first error, and whether there was one.
+fn decoded(input: &[u8], chunk: usize) -> (Vec<Request>, bool) {
     let mut decoder = RequestDecoder::new(Authentication::Done);
     let (mut buffer, mut requests) = (BytesMut::new(), Vec::new());
-    for piece in input.chunks(piece) {
-        buffer.extend_from_slice(piece);
+    for chunk in input.chunks(chunk) {
+        buffer.extend_from_slice(chunk);
         loop {
             match decoder.decode(&mut buffer) {
                 Ok(Some(request)) => requests.push(request),
@@ -104,15 +104,15 @@ fn apply(machine: &mut Machine, command: &Command) {
     assert_eq!(check(machine), Ok(()), "after {command:?}");
 }
 
-fn ask(machine: &Machine, query: Query) {
+fn run_query(machine: &Machine, query: Query) {
     machine.query(UnixMillis::new(7), &query);
 }
 
 #[test]
-fn damaged_requests_leave_a_sound_machine() {
+fn damaged_requests_leave_a_valid_machine() {
     rivermark_fuzz::decoder(CORPUS, requests(), |bytes| {
         let (requests, failed) = decoded(bytes, bytes.len().max(1));
-        assert_eq!(decoded(bytes, 3), (requests.clone(), failed), "in pieces");
+        assert_eq!(decoded(bytes, 3), (requests.clone(), failed), "in chunks");
         let mut machine = Machine::new(Settings { block_entries_max: 3, ..Settings::default() });
         for request in requests {
             let mut wire = BytesMut::new();
@@ -122,8 +122,8 @@ fn damaged_requests_leave_a_sound_machine() {
             match parse(&request, DatabaseIndex::default()) {
                 Ok(Parsed::Command(command)) => apply(&mut machine, &command),
                 Ok(Parsed::ReadGroup(read)) => apply(&mut machine, &Command::XReadGroup(read.read)),
-                Ok(Parsed::Query(query)) => ask(&machine, query),
-                Ok(Parsed::Read(read)) => ask(&machine, Query::XRead(read.read)),
+                Ok(Parsed::Query(query)) => run_query(&machine, query),
+                Ok(Parsed::Read(read)) => run_query(&machine, Query::XRead(read.read)),
                 Ok(_) | Err(_) => {}
             }
         }

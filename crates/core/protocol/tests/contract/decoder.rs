@@ -11,12 +11,12 @@ use rivermark_types::limits::{
 
 type Requests = Vec<Vec<Vec<u8>>>;
 
-/// Returns the requests decoded from these pieces, and the error that ended the input, if any.
-fn decode_pieces<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> (Requests, Option<DecodeError>) {
+/// Returns the requests decoded from these chunks, and the error that ended the input, if any.
+fn decode_chunks<'a>(chunks: impl IntoIterator<Item = &'a [u8]>) -> (Requests, Option<DecodeError>) {
     let mut decoder = RequestDecoder::new(Authentication::Done);
     let (mut buffer, mut requests) = (BytesMut::new(), Vec::new());
-    for piece in pieces {
-        buffer.extend_from_slice(piece);
+    for chunk in chunks {
+        buffer.extend_from_slice(chunk);
         loop {
             match decoder.decode(&mut buffer) {
                 Ok(Some(request)) => requests.push(request.iter().map(<[u8]>::to_vec).collect()),
@@ -29,7 +29,7 @@ fn decode_pieces<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> (Requests, O
 }
 
 fn decode(input: &[u8]) -> (Requests, Option<DecodeError>) {
-    decode_pieces([input])
+    decode_chunks([input])
 }
 
 #[test]
@@ -51,12 +51,12 @@ fn framings() {
 }
 
 #[test]
-fn lengths_of_any_number_of_digits_mean_the_same_whole_and_byte_by_byte() {
+fn bulk_lengths_decode_the_same_whole_and_byte_by_byte() {
     for length in 0..1200 {
         let (argument, mut input) = (vec![b'x'; length], BytesMut::new());
         encode_request(&mut input, &[&argument]);
         assert_eq!(decode(&input), (vec![vec![argument]], None));
-        assert_eq!(decode_pieces(input.chunks(1)), decode(&input));
+        assert_eq!(decode_chunks(input.chunks(1)), decode(&input));
     }
     for length in ["01", "00", "012", "1x", "12x", "-1", ""] {
         let input = format!("*1\r\n${length}\r\n{:20}", "");
@@ -69,8 +69,8 @@ fn protocol_errors() {
     let check = |input: &[u8], reply: &str| {
         let (_, error) = decode(input);
         let error = error.unwrap_or_else(|| panic!("{} is accepted", input.escape_ascii()));
-        let told = error.reply().map(|reply| reply.to_string());
-        assert_eq!(told.as_deref(), Some(reply), "{}", input.escape_ascii());
+        let actual = error.reply().map(|reply| reply.to_string());
+        assert_eq!(actual.as_deref(), Some(reply), "{}", input.escape_ascii());
     };
     for count in ["x", "", "+1", "01", "1 ", "2147483648", "99999999999999999999"] {
         check(format!("*{count}\r\n").as_bytes(), "ERR Protocol error: invalid multibulk length");
@@ -89,13 +89,13 @@ fn protocol_errors() {
 }
 
 #[test]
-fn what_came_before_an_error_is_served() {
+fn requests_before_an_error_are_decoded() {
     let (requests, error) = decode(b"PING\r\n*1\r\n$4\r\nPING\r\n*x\r\n");
     assert_eq!((requests.len(), error), (2, Some(DecodeError::InvalidArgumentCount)));
 }
 
 #[test]
-fn browsers_are_cut_off_in_silence() {
+fn http_requests_are_rejected_without_a_reply() {
     for input in [&b"POST / HTTP/1.1\r\n"[..], b"Host: x\r\n", b"host: x\r\n", b"*1\r\n$4\r\npost\r\n"] {
         let (requests, error) = decode(input);
         assert_eq!((requests.len(), error), (0, Some(DecodeError::CrossProtocol)));
@@ -104,7 +104,7 @@ fn browsers_are_cut_off_in_silence() {
 }
 
 #[test]
-fn tls_where_plain_text_is_expected_ends_in_silence() {
+fn tls_on_a_plain_port_is_rejected_without_a_reply() {
     // The beginning of a ClientHello, which may contain line ends anywhere.
     let hello = b"\x16\x03\x01\x02\x00\x01\x00\r\nPING\r\n";
     for end in 1..=hello.len() {
@@ -123,8 +123,8 @@ fn lines_at_the_limit() {
     // A line that is one byte too long is rejected, whether or not its end has arrived.
     let beyond = |begin: &[u8], end: &[u8], error: DecodeError| {
         let line = [begin, &vec![b'1'; REQUEST_INLINE_BYTES_MAX + 1][begin.len().min(1)..], end].concat();
-        for pieces in [vec![&line[..]], line.chunks(16 * 1024).collect()] {
-            assert_eq!(decode_pieces(pieces), (Vec::new(), Some(error)));
+        for chunks in [vec![&line[..]], line.chunks(16 * 1024).collect()] {
+            assert_eq!(decode_chunks(chunks), (Vec::new(), Some(error)));
         }
     };
     beyond(b"", b"\n", DecodeError::InlineTooLong);
@@ -148,16 +148,16 @@ fn bulks_at_the_limit() {
 #[test]
 fn a_request_is_bounded_as_a_whole() {
     let mut decoder = RequestDecoder::new(Authentication::Done);
-    let piece = BytesMut::from(&vec![b'x'; REQUEST_BULK_BYTES_MAX / 2][..]);
+    let chunk = BytesMut::from(&vec![b'x'; REQUEST_BULK_BYTES_MAX / 2][..]);
     let mut buffer = BytesMut::from(&b"*9\r\n"[..]);
     let mut error = None;
     for _ in 0..9 {
-        buffer.extend_from_slice(format!("${}\r\n", piece.len()).as_bytes());
+        buffer.extend_from_slice(format!("${}\r\n", chunk.len()).as_bytes());
         error = decoder.decode(&mut buffer).err();
         if error.is_some() {
             break;
         }
-        buffer.extend_from_slice(&piece);
+        buffer.extend_from_slice(&chunk);
         buffer.extend_from_slice(b"\r\n");
     }
     assert_eq!(error, Some(DecodeError::RequestTooLarge));
@@ -165,7 +165,7 @@ fn a_request_is_bounded_as_a_whole() {
 }
 
 #[test]
-fn strangers_must_be_brief() {
+fn unauthenticated_clients_have_lower_limits() {
     let decode = |authentication, input: String| {
         RequestDecoder::new(authentication).decode(&mut BytesMut::from(input.as_bytes())).err()
     };
@@ -183,7 +183,7 @@ fn strangers_must_be_brief() {
 }
 
 #[test]
-fn announcing_much_reserves_little() {
+fn a_large_announced_length_reserves_little_memory() {
     let mut decoder = RequestDecoder::new(Authentication::Done);
     let mut buffer = BytesMut::from(&b"*1000000\r\n$67108864\r\n"[..]);
     assert_eq!(decoder.decode(&mut buffer), Ok(None));
@@ -200,11 +200,11 @@ fn announcing_much_reserves_little() {
 #[test]
 fn arguments_share_the_buffer_they_arrived_in() {
     let mut buffer = BytesMut::from(&b"*2\r\n$4\r\nECHO\r\n$5\r\nhello\r\n"[..]);
-    let place = buffer.as_ptr() as usize;
+    let address = buffer.as_ptr() as usize;
     let request = RequestDecoder::new(Authentication::Done).decode(&mut buffer);
-    let request = request.expect("sound").expect("complete");
+    let request = request.expect("valid").expect("complete");
     let argument = request.bytes(1).expect("two arguments");
-    assert_eq!(argument.as_ptr() as usize, place + 18);
+    assert_eq!(argument.as_ptr() as usize, address + 18);
 }
 
 fn argument() -> impl Strategy<Value = Vec<u8>> {
@@ -213,7 +213,7 @@ fn argument() -> impl Strategy<Value = Vec<u8>> {
 
 proptest! {
     #[test]
-    fn requests_come_back_however_they_are_split(
+    fn requests_round_trip_however_they_are_split(
         requests in proptest::collection::vec(proptest::collection::vec(argument(), 1..6), 1..6),
         cuts in proptest::collection::vec(any::<prop::sample::Index>(), 0..12),
     ) {
@@ -223,12 +223,12 @@ proptest! {
         let mut cuts: Vec<usize> = cuts.iter().map(|cut| cut.index(wire.len() + 1)).collect();
         cuts.extend([0, wire.len()]);
         cuts.sort_unstable();
-        let pieces = cuts.windows(2).map(|ends| &wire[ends[0]..ends[1]]);
-        prop_assert_eq!(decode_pieces(pieces), (requests, None));
+        let chunks = cuts.windows(2).map(|ends| &wire[ends[0]..ends[1]]);
+        prop_assert_eq!(decode_chunks(chunks), (requests, None));
     }
 
     #[test]
-    fn any_bytes_mean_the_same_however_they_are_split(
+    fn arbitrary_bytes_decode_the_same_however_they_are_split(
         input in proptest::collection::vec(
             prop_oneof![
                 proptest::sample::select(b"*$\r\n0123-\"' \\xP\0".to_vec()).prop_map(|byte| vec![byte]),
@@ -241,8 +241,8 @@ proptest! {
     ) {
         let input = input.concat();
         let whole = decode(&input);
-        prop_assert_eq!(decode_pieces(input.chunks(1)), whole.clone());
-        prop_assert_eq!(decode_pieces(input.chunks(3)), whole);
+        prop_assert_eq!(decode_chunks(input.chunks(1)), whole.clone());
+        prop_assert_eq!(decode_chunks(input.chunks(3)), whole);
     }
 
     #[test]

@@ -11,7 +11,7 @@ use crate::check::{SYNTAX, parsed, refuse, reply};
 /// access. The arity of `command|getkeys` is that of 7.2, which accepts commands without arguments.
 const REDIS: &str = include_str!("redis_commands.txt");
 
-fn answer(line: &str) -> Frame {
+fn reply_to(line: &str) -> Frame {
     match parsed(line) {
         Ok(Parsed::Reply(frame)) => frame,
         other => panic!("{line}: {other:?}"),
@@ -62,10 +62,10 @@ fn row(frame: &Frame) -> String {
 }
 
 #[test]
-fn rows_are_those_of_redis() {
+fn rows_match_redis() {
     for expected in REDIS.lines() {
         let name = expected.split(' ').next().expect("a name");
-        let info = answer(&format!("COMMAND INFO {name}"));
+        let info = reply_to(&format!("COMMAND INFO {name}"));
         assert_eq!(row(&items(&info)[0]), expected);
     }
 }
@@ -98,7 +98,7 @@ fn only_newer_commands_are_missing_from_the_fixture() {
 
 /// The tips that make cluster clients ask several nodes, and the commands that have them.
 const POLICIES: &[(&str, &[&str])] = &[
-    // What a node tells of itself, or does for itself.
+    // Commands that describe or affect only the node that runs them.
     ("request_policy:all_nodes", &["slowlog|get"]),
     ("request_policy:all_nodes response_policy:agg_sum", &["slowlog|len"]),
     (
@@ -120,7 +120,7 @@ const POLICIES: &[(&str, &[&str])] = &[
 
 /// Any node answers for all keys and users, so DBSIZE, KEYS, SCAN, FLUSHALL, ACL SETUSER and WAIT have no policy.
 #[test]
-fn clients_ask_several_nodes_only_where_each_answers_for_itself() {
+fn request_policies_fan_out_only_per_node_commands() {
     let mut found: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for spec in table::all().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands)) {
         let policies: Vec<&str> = spec.tips.iter().copied().filter(|tip| tip.contains("_policy:")).collect();
@@ -135,18 +135,18 @@ fn clients_ask_several_nodes_only_where_each_answers_for_itself() {
 
 #[test]
 fn all_count_and_info_agree() {
-    let all = answer("COMMAND");
+    let all = reply_to("COMMAND");
     reply("COMMAND COUNT", Frame::Integer(items(&all).len() as i64));
-    assert_eq!(answer("COMMAND INFO"), all);
+    assert_eq!(reply_to("COMMAND INFO"), all);
     assert_eq!(
-        answer("COMMAND INFO nope xadd"),
-        Frame::Array(vec![Frame::Null, items(&answer("COMMAND INFO XADD"))[0].clone(),])
+        reply_to("COMMAND INFO nope xadd"),
+        Frame::Array(vec![Frame::Null, items(&reply_to("COMMAND INFO XADD"))[0].clone(),])
     );
 }
 
 #[test]
 fn streams_are_found_by_their_keyword() {
-    let info = answer("COMMAND INFO xreadgroup");
+    let info = reply_to("COMMAND INFO xreadgroup");
     let row = items(&items(&info)[0]);
     assert!(items(&row[2]).contains(&Frame::simple("movablekeys")));
     let Frame::Map(fields) = &items(&row[8])[0] else { panic!("no specification") };
@@ -162,19 +162,19 @@ fn streams_are_found_by_their_keyword() {
 
 #[test]
 fn docs() {
-    let Frame::Map(docs) = answer("COMMAND DOCS xgroup nope") else { panic!("no map") };
+    let Frame::Map(docs) = reply_to("COMMAND DOCS xgroup nope") else { panic!("no map") };
     assert_eq!(docs.len(), 1);
     let Frame::Map(fields) = &docs[0].1 else { panic!("no map") };
     let names: Vec<_> = fields.iter().map(|(name, _)| text(name)).collect();
     assert_eq!(names, ["summary", "since", "group", "complexity", "subcommands"]);
-    let Frame::Map(all) = answer("COMMAND DOCS") else { panic!("no map") };
+    let Frame::Map(all) = reply_to("COMMAND DOCS") else { panic!("no map") };
     assert_eq!(all.len(), table::all().count());
 }
 
 #[test]
 fn list() {
     let names = |tail: &str| -> Vec<String> {
-        items(&answer(&format!("COMMAND LIST {tail}"))).iter().map(text).collect()
+        items(&reply_to(&format!("COMMAND LIST {tail}"))).iter().map(text).collect()
     };
     assert!(names("").contains(&"xgroup|create".to_owned()));
     assert_eq!(names("FILTERBY PATTERN xa*"), ["xack", "xackdel", "xadd", "xautoclaim"]);
@@ -227,13 +227,13 @@ fn get_keys() {
 }
 
 #[test]
-fn a_command_that_treats_two_keys_differently_says_so() {
+fn source_and_destination_have_separate_key_specs() {
     for (command, source, destination) in [
         ("copy", &["RO", "access"][..], &["OW", "update"][..]),
         ("rename", &["RW", "access", "delete"], &["OW", "update"]),
         ("renamenx", &["RW", "access", "delete"], &["OW", "insert"]),
     ] {
-        let info = answer(&format!("COMMAND INFO {command}"));
+        let info = reply_to(&format!("COMMAND INFO {command}"));
         let specifications = items(&items(&items(&info)[0])[8]);
         let accesses: Vec<Vec<String>> = specifications
             .iter()
@@ -248,7 +248,7 @@ fn a_command_that_treats_two_keys_differently_says_so() {
 
 #[test]
 fn categories() {
-    let names = |line: &str| -> Vec<String> { items(&answer(line)).iter().map(text).collect() };
+    let names = |line: &str| -> Vec<String> { items(&reply_to(line)).iter().map(text).collect() };
     assert_eq!(
         names("ACL CAT").join(" "),
         "keyspace read write set sortedset list hash string array bitmap hyperloglog geo stream pubsub admin fast slow \

@@ -71,7 +71,7 @@ fn document() -> String {
 }
 
 #[test]
-fn commands_are_documented_as_they_are() {
+fn the_command_reference_is_up_to_date() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/commands.md");
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(path, document()).expect("docs are writable");
@@ -89,14 +89,14 @@ fn names() -> BTreeSet<&'static str> {
 
 #[test]
 fn only_existing_commands_have_differences() {
-    let told: Vec<&str> = table::differences().map(|(name, _)| name).collect();
-    let distinct: BTreeSet<&str> = told.iter().copied().collect();
-    assert_eq!(told.len(), distinct.len(), "each command is listed once");
+    let listed: Vec<&str> = table::differences().map(|(name, _)| name).collect();
+    let distinct: BTreeSet<&str> = listed.iter().copied().collect();
+    assert_eq!(listed.len(), distinct.len(), "each command is listed once");
     assert!(distinct.is_subset(&names()), "{:?}", distinct.difference(&names()).collect::<Vec<_>>());
 }
 
 #[test]
-fn every_missing_command_of_redis_has_a_reason() {
+fn every_missing_redis_command_has_a_reason() {
     /// The commands and subcommands of redis-server 7.0 to 8.10.
     const REDIS: &str = include_str!("redis_names.txt");
     let absent: Vec<&str> = table::absent().flat_map(|(names, _)| names).copied().collect();

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use rivermark_protocol::commands::parsed::{
-    ClientAttribute, ClientCommand, ClientFilter, ClientKill, ClientKind, ConnectionCommand, Credentials,
-    Hello, Myself, Pause, PauseScope, ReplyMode, Switch, UnblockReason,
+    CallerPolicy, ClientAttribute, ClientCommand, ClientFilter, ClientKill, ClientKind, ConnectionCommand,
+    Credentials, Hello, Pause, PauseScope, ReplyMode, Switch, UnblockReason,
 };
 use rivermark_protocol::{Frame, Parsed, Protocol};
 use rivermark_types::{ConnectionId, DatabaseIndex};
@@ -19,7 +19,7 @@ fn client(line: &str, expected: ClientCommand) {
 }
 
 #[test]
-fn greetings() {
+fn simple_connection_commands() {
     reply("PING", Frame::simple("PONG"));
     reply("ping hi", Frame::literal("hi"));
     reply("ECHO hi", Frame::literal("hi"));
@@ -99,7 +99,7 @@ fn transactions() {
 }
 
 #[test]
-fn client_itself() {
+fn client_subcommands_for_this_connection() {
     client("CLIENT ID", ClientCommand::Id);
     client("client info", ClientCommand::Info);
     client("CLIENT GETNAME", ClientCommand::GetName);
@@ -127,7 +127,7 @@ fn client_itself() {
 }
 
 #[test]
-fn clients_others() {
+fn client_subcommands_for_other_connections() {
     let connection = ConnectionId::new;
     let list = |tail: &str, kind: Option<ClientKind>, ids: Vec<ConnectionId>| {
         client(&format!("CLIENT LIST {tail}"), ClientCommand::List(ClientFilter { kind, ids }));
@@ -173,7 +173,7 @@ fn client_kill() {
         kind: None,
         user: None,
         age_s_min: None,
-        myself: Myself::Skip,
+        caller: CallerPolicy::Skip,
     };
     let check = |tail: &str, expected: ClientKill| {
         client(&format!("CLIENT KILL {tail}"), ClientCommand::Kill(expected));
@@ -186,7 +186,7 @@ fn client_kill() {
     check("MAXAGE 9", ClientKill { age_s_min: Some(9), ..kill.clone() });
     check(
         "TYPE pubsub SKIPME no",
-        ClientKill { kind: Some(ClientKind::PubSub), myself: Myself::Include, ..kill.clone() },
+        ClientKill { kind: Some(ClientKind::PubSub), caller: CallerPolicy::Include, ..kill.clone() },
     );
     refuse("CLIENT KILL", "ERR wrong number of arguments for 'client|kill' command");
     for bad in ["abc", "0", "-1"] {

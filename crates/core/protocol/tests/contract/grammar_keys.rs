@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use rivermark_commands::command::{
-    CopyKey, Deadline, ExistingOnly, Expire, ExpireCondition, Occupied, Rename, Restore,
+    CopyKey, Deadline, ExistingOnly, Expire, ExpireCondition, IfExists, Rename, Restore,
 };
 use rivermark_commands::query::{DeadlineForm, KeyProperty, Keys, Property, TimeToLive};
 use rivermark_commands::{Command, Query};
 use rivermark_protocol::Parsed;
 use rivermark_protocol::commands::parse;
-use rivermark_protocol::commands::parsed::{ScanRequest, ScanTypes, Walk};
+use rivermark_protocol::commands::parsed::{KeyspaceScan, ScanRequest, ScanTypes};
 use rivermark_types::{DatabaseIndex, KeyPosition, StreamKey};
 
 use crate::check::{NOT_AN_INTEGER, SYNTAX, accept, command, key, query, refuse, request};
@@ -47,17 +47,17 @@ fn properties() {
 }
 
 #[test]
-fn keys_move() {
-    let rename = |occupied| Command::Rename(Rename { from: key("a"), to: key("b"), occupied });
-    command("RENAME a b", rename(Occupied::Replace));
-    command("RENAMENX a b", rename(Occupied::Keep));
-    let copy = |to, occupied| Command::Copy(CopyKey { from: key("a"), to, occupied });
+fn rename_and_copy() {
+    let rename = |if_exists| Command::Rename(Rename { from: key("a"), to: key("b"), if_exists });
+    command("RENAME a b", rename(IfExists::Replace));
+    command("RENAMENX a b", rename(IfExists::Keep));
+    let copy = |to, if_exists| Command::Copy(CopyKey { from: key("a"), to, if_exists });
     let elsewhere = |name: &'static str| {
         StreamKey::new(DatabaseIndex::new(3).expect("one of sixteen"), Bytes::from_static(name.as_bytes()))
     };
-    command("COPY a b", copy(key("b"), Occupied::Keep));
-    command("copy a b replace", copy(key("b"), Occupied::Replace));
-    command("COPY a a DB 3 REPLACE", copy(elsewhere("a"), Occupied::Replace));
+    command("COPY a b", copy(key("b"), IfExists::Keep));
+    command("copy a b replace", copy(key("b"), IfExists::Replace));
+    command("COPY a a DB 3 REPLACE", copy(elsewhere("a"), IfExists::Replace));
     refuse("COPY a a", "ERR source and destination objects are the same");
     refuse("COPY a a DB 0", "ERR source and destination objects are the same");
     refuse("COPY a b DB 16", "ERR DB index is out of range");
@@ -70,16 +70,16 @@ fn keys_move() {
 #[test]
 fn dump_and_restore() {
     query("DUMP a", Query::Dump(key("a")));
-    let check = |tail: &str, deadline: Option<Deadline>, occupied: Occupied| {
-        let restore = Restore { key: key("a"), deadline, payload: Bytes::from_static(b"x"), occupied };
+    let check = |tail: &str, deadline: Option<Deadline>, if_exists: IfExists| {
+        let restore = Restore { key: key("a"), deadline, payload: Bytes::from_static(b"x"), if_exists };
         command(&format!("RESTORE a {tail}"), Command::Restore(restore.clone()));
         command(&format!("RESTORE-ASKING a {tail}"), Command::Restore(restore));
     };
-    check("0 x", None, Occupied::Keep);
-    check("5 x", Some(Deadline::InMs(5)), Occupied::Keep);
-    check("5 x ABSTTL REPLACE", Some(Deadline::AtUnixMs(5)), Occupied::Replace);
-    check("0 x ABSTTL IDLETIME 5", None, Occupied::Keep);
-    check("0 x FREQ 255", None, Occupied::Keep);
+    check("0 x", None, IfExists::Keep);
+    check("5 x", Some(Deadline::InMs(5)), IfExists::Keep);
+    check("5 x ABSTTL REPLACE", Some(Deadline::AtUnixMs(5)), IfExists::Replace);
+    check("0 x ABSTTL IDLETIME 5", None, IfExists::Keep);
+    check("0 x FREQ 255", None, IfExists::Keep);
     refuse("RESTORE a -1 x", "ERR Invalid TTL value, must be >= 0");
     refuse("RESTORE a x x", NOT_AN_INTEGER);
     refuse("RESTORE a x x FOO", SYNTAX);
@@ -154,7 +154,7 @@ fn deadline_refusals() {
 fn keyspaces() {
     let database = DatabaseIndex::default();
     accept("DBSIZE", Parsed::Query(Query::KeyCount(Some(database))));
-    accept("RANDOMKEY", Parsed::Walk(Walk::RandomKey(database)));
+    accept("RANDOMKEY", Parsed::KeyspaceScan(KeyspaceScan::RandomKey(database)));
     accept("KEYS a*", Parsed::Query(Query::Keys(Keys { database, pattern: Bytes::from_static(b"a*") })));
     for mode in ["", " ASYNC", " sync"] {
         accept(&format!("FLUSHDB{mode}"), Parsed::Command(Command::FlushDatabase(database)));
@@ -176,7 +176,7 @@ fn scan() {
         types: ScanTypes::Streams,
     };
     let check = |tail: &str, expected: ScanRequest| {
-        accept(&format!("SCAN {tail}"), Parsed::Walk(Walk::Scan(expected)));
+        accept(&format!("SCAN {tail}"), Parsed::KeyspaceScan(KeyspaceScan::Scan(expected)));
     };
     check("0", scan.clone());
     check("18446744073709551615", ScanRequest { cursor: KeyPosition::new(u64::MAX), ..scan.clone() });

@@ -19,7 +19,7 @@ fn pair(producer: &'static str, id: &'static str) -> IdempotentId {
 }
 
 #[test]
-fn trimming_looks_after_references() {
+fn trimming_accepts_reference_options() {
     let trim =
         |references| Trim { keep: TrimKeep::MaxLength(5), precision: TrimPrecision::Exact, references };
     let check = |options: &str, references: References| {

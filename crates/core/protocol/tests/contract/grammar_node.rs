@@ -39,7 +39,7 @@ fn config() {
 }
 
 #[test]
-fn the_node() {
+fn node_commands() {
     node("INFO", NodeCommand::Info(Vec::new()));
     node("INFO Server CPU", NodeCommand::Info(vec!["server".into(), "cpu".into()]));
     node("TIME", NodeCommand::Time);
@@ -102,7 +102,7 @@ fn memory() {
 }
 
 #[test]
-fn saving_and_stopping() {
+fn save_and_shutdown() {
     node("SAVE", NodeCommand::Save(Save::Foreground));
     node("BGSAVE", NodeCommand::Save(Save::Background { scheduled: false }));
     node("BGSAVE schedule", NodeCommand::Save(Save::Background { scheduled: true }));

@@ -57,7 +57,7 @@ fn xadd() {
 }
 
 #[test]
-fn ranges_take_all_that_is_named() {
+fn a_time_bound_covers_its_whole_interval() {
     let check = |bounds: &str, start: EntryId, end: EntryId| match parsed(&format!("XRANGE s {bounds}")) {
         Ok(Parsed::Query(Query::XRange(XRange { start: found_start, end: found_end, .. }))) => {
             assert_eq!((found_start, found_end), (start, end), "{bounds}");
@@ -139,7 +139,7 @@ fn pending_entries_by_time() {
 }
 
 #[test]
-fn one_entry_is_named_exactly() {
+fn a_single_entry_needs_an_exact_time() {
     let check = |text: &str, expected: EntryId| {
         command(&format!("XDEL s {text}"), Command::XDel(XDel { key: key("s"), ids: vec![expected] }));
         let target = GroupRef { key: key("s"), group: group("g") };

@@ -11,7 +11,7 @@ fn acl(line: &str, expected: AclCommand) {
 }
 
 #[test]
-fn users_are_made_shown_and_deleted() {
+fn users_are_created_listed_and_deleted() {
     let change = |rules: &[&'static str]| {
         let rules = rules.iter().map(|rule| Bytes::from_static(rule.as_bytes())).collect();
         AclCommand::SetUser(UserChange { name: "bob".into(), rules })
@@ -36,7 +36,7 @@ fn a_dry_run_keeps_the_request_whole() {
 }
 
 #[test]
-fn the_log_and_passwords() {
+fn log_and_genpass() {
     acl("ACL LOG", AclCommand::Log(10));
     acl("ACL LOG 3", AclCommand::Log(3));
     acl("ACL LOG -1", AclCommand::Log(0));

@@ -18,7 +18,7 @@ fn touched(parsed: &Parsed) -> Vec<StreamKey> {
         Parsed::ReadGroup(read) => read.read.streams.iter().map(|(key, _)| key.clone()).collect(),
         Parsed::Encoding(key) => vec![key.clone()],
         Parsed::Connection(ConnectionCommand::Watch(keys)) => keys.clone(),
-        Parsed::Walk(_) | Parsed::Connection(_) | Parsed::Node(_) | Parsed::Reply(_) => Vec::new(),
+        Parsed::KeyspaceScan(_) | Parsed::Connection(_) | Parsed::Node(_) | Parsed::Reply(_) => Vec::new(),
     }
 }
 
@@ -34,7 +34,12 @@ fn check(words: &[&str]) -> Result<bool, TestCaseError> {
         expected.extend(indexes.filter_map(|index| request.get(index)));
     }
     for key in &keys {
-        prop_assert!(expected.contains(&&key.name()[..]), "{:?}: {:?} is no key by the table", words, key);
+        prop_assert!(
+            expected.contains(&&key.name()[..]),
+            "{:?}: {:?} is not a key according to the table",
+            words,
+            key
+        );
     }
     prop_assert!(expected.is_empty() || expected.len() >= keys.len(), "{:?}", words);
     Ok(!keys.is_empty())
@@ -73,7 +78,7 @@ fn read() -> impl Strategy<Value = Vec<&'static str>> {
 }
 
 #[test]
-fn reads_of_streams_are_read_as_the_table_reads_them() {
+fn table_and_grammar_agree_on_stream_reads() {
     let mut runner = proptest::test_runner::TestRunner::new(ProptestConfig {
         cases: 4000,
         failure_persistence: None,
@@ -92,7 +97,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(20_000))]
 
     #[test]
-    fn any_words_are(
+    fn table_and_grammar_agree_on_arbitrary_requests(
         spec in prop::sample::select(every_command()),
         words in prop::collection::vec(prop::sample::select(WORDS), 0..9),
     ) {

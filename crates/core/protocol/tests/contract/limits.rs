@@ -34,7 +34,7 @@ fn other_writes_must_fit_too() {
 }
 
 #[test]
-fn the_error_about_a_transaction_names_the_limit() {
+fn the_transaction_size_error_states_the_limit() {
     let text = ReplyError::TransactionTooLarge.to_string();
     assert!(text.contains(&format!(" {TRANSACTION_BYTES_MAX} bytes")), "{text}");
 }
@@ -49,7 +49,7 @@ fn a_read_must_fit_a_message_between_nodes() {
     {
         assert_eq!(outcome(request), Err(ReplyError::CommandTooLarge));
     }
-    // This node replies without sending the request on.
+    // This node replies without forwarding the request.
     assert!(matches!(outcome(&[b"ECHO", &key]), Ok(Parsed::Reply(_))));
 }
 

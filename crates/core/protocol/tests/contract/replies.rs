@@ -88,7 +88,7 @@ fn streams_are_a_map_in_resp3() {
 }
 
 #[test]
-fn claimed_entries_tell_of_their_delivery() {
+fn claimed_entries_include_idle_time_and_delivery_count() {
     let stream = |name, entries, deliveries| StreamClaims {
         read: StreamEntries { index: 0, key: key(name), entries },
         deliveries,
@@ -132,8 +132,8 @@ fn pending() {
     );
     let entry = PendingEntry { id: id(1, 1), consumer: consumer("c"), idle_ms: Some(5), delivery_count: 2 };
     same(&Outcome::PendingRange(vec![entry]), "*1 *4 $3 1-1 $1 c :5 :2");
-    let nobodys = PendingEntry { id: id(1, 1), consumer: consumer(""), idle_ms: None, delivery_count: 0 };
-    same(&Outcome::PendingRange(vec![nobodys]), "*1 *4 $3 1-1 $0  :-1 :0");
+    let unowned = PendingEntry { id: id(1, 1), consumer: consumer(""), idle_ms: None, delivery_count: 0 };
+    same(&Outcome::PendingRange(vec![unowned]), "*1 *4 $3 1-1 $0  :-1 :0");
     same(&Outcome::PendingRange(Vec::new()), "*0");
 }
 
@@ -237,18 +237,18 @@ fn groups_and_consumers() {
         entries_read: None,
         lag: Some(3),
     };
-    let told = "$4 name $1 g $9 consumers :1 $7 pending :2 $17 last-delivered-id $3 1-1 $12 entries-read";
+    let prefix = "$4 name $1 g $9 consumers :1 $7 pending :2 $17 last-delivered-id $3 1-1 $12 entries-read";
     check(
         &Outcome::Groups(vec![info]),
-        &format!("*1 *12 {told} $-1 $3 lag :3"),
-        &format!("*1 %6 {told} _ $3 lag :3"),
+        &format!("*1 *12 {prefix} $-1 $3 lag :3"),
+        &format!("*1 %6 {prefix} _ $3 lag :3"),
     );
     let info = |inactive_ms| ConsumerInfo { name: consumer("c"), pending: 1, idle_ms: 2, inactive_ms };
-    let told = "$4 name $1 c $7 pending :1 $4 idle :2 $8 inactive";
+    let prefix = "$4 name $1 c $7 pending :1 $4 idle :2 $8 inactive";
     check(
         &Outcome::Consumers(vec![info(None), info(Some(5))]),
-        &format!("*2 *8 {told} :-1 *8 {told} :5"),
-        &format!("*2 %4 {told} :-1 %4 {told} :5"),
+        &format!("*2 *8 {prefix} :-1 *8 {prefix} :5"),
+        &format!("*2 %4 {prefix} :-1 %4 {prefix} :5"),
     );
 }
 

@@ -18,7 +18,7 @@ fn names_in_any_case() {
 }
 
 #[test]
-fn every_name_is_found_and_found_once() {
+fn every_name_is_found_and_unique() {
     let mut names: Vec<_> = table::all().map(|spec| spec.name).collect();
     for name in &names {
         assert_eq!(table::find(name.as_bytes()).map(|spec| spec.name), Some(*name));
@@ -60,11 +60,11 @@ fn unknown_commands() {
 #[test]
 fn arity_is_checked_for_every_command() {
     for spec in table::all().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands)) {
-        let least = spec.arity.unsigned_abs() as usize;
-        assert!(spec.accepts_arity(least), "{spec:?}");
-        assert!(!spec.accepts_arity(least - 1), "{spec:?}");
-        assert_eq!(spec.accepts_arity(least + 1), spec.arity < 0, "{spec:?}");
-        assert!(least >= spec.name_words(), "{spec:?}");
+        let min = spec.arity.unsigned_abs() as usize;
+        assert!(spec.accepts_arity(min), "{spec:?}");
+        assert!(!spec.accepts_arity(min - 1), "{spec:?}");
+        assert_eq!(spec.accepts_arity(min + 1), spec.arity < 0, "{spec:?}");
+        assert!(min >= spec.name_words(), "{spec:?}");
         assert!(!spec.summary.is_empty() && spec.summary.ends_with('.'), "{spec:?}");
     }
 }
@@ -82,9 +82,9 @@ fn every_help_ends_with_help() {
         assert_eq!(lines.last(), Some(&Frame::simple("    Print this help.")));
         for subcommand in container.subcommands {
             let name = subcommand.own_name().to_ascii_uppercase();
-            let told =
+            let is_listed =
                 lines.iter().any(|line| matches!(line, Frame::Simple(text) if text.starts_with(&name)));
-            assert!(told || name == "CACHING", "{line} does not tell of {name}");
+            assert!(is_listed || name == "CACHING", "{line} does not list {name}");
         }
     }
 }
@@ -105,7 +105,7 @@ fn writes_are_flagged_and_only_writes() {
 proptest! {
     /// With any arguments, a known command is either parsed or rejected, and its keys are among its arguments.
     #[test]
-    fn no_arguments_confuse_the_grammar(
+    fn arbitrary_arguments_never_panic(
         row in any::<prop::sample::Index>(),
         arguments in proptest::collection::vec(
             prop_oneof![
@@ -133,7 +133,7 @@ proptest! {
 
     /// Access control finds keys without applying the grammar. Both must find the same keys.
     #[test]
-    fn keys_of_reads_are_those_the_grammar_reads(
+    fn keys_of_matches_the_grammar_for_reads(
         options in proptest::collection::vec(
             proptest::sample::select(vec![
                 "COUNT 1", "BLOCK 5", "NOACK", "GROUP g c", "GROUP streams streams", "COUNT streams", "BLOCK", "x",

@@ -58,7 +58,7 @@ fn repository() -> PathBuf {
 fn lines(folder: &Path) -> Vec<String> {
     let mut lines = Vec::new();
     for entry in std::fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display())) {
-        let path = entry.expect("a readable folder").path();
+        let path = entry.expect("a readable directory").path();
         if path.is_dir() {
             lines.extend(self::lines(&path));
         } else if path.extension().is_some_and(|extension| extension == "script") {
@@ -96,7 +96,7 @@ fn every_command_is_specified() {
         let own = sent(&lines(&scripts.join(spec.name)));
         assert!(
             own.iter().any(|name| name.split('|').next() == Some(spec.name)),
-            "a folder for {}",
+            "a directory for {}",
             spec.name
         );
     }
@@ -113,7 +113,7 @@ fn every_error_is_specified() {
     let (written, missing): (Vec<&str>, Vec<&str>) =
         ReplyError::WORDINGS.iter().partition(|text| is_written(text));
     let missing: Vec<&str> = missing.into_iter().filter(|wording| !is_excused(wording)).collect();
-    assert!(missing.is_empty(), "no script meets {missing:#?}");
+    assert!(missing.is_empty(), "no script covers {missing:#?}");
     let needless: Vec<&str> = written.into_iter().filter(|wording| is_excused(wording)).collect();
     assert!(needless.is_empty(), "there are scripts with {needless:#?}");
 }

@@ -16,7 +16,7 @@ fn written(frame: &Frame, protocol: Protocol) -> BytesMut {
 }
 
 #[test]
-fn both_protocols_to_the_byte() {
+fn both_protocols_have_the_expected_bytes() {
     let check = |frame: Frame, resp2: &str, resp3: &str| {
         for (protocol, expected) in [(Protocol::Resp2, resp2), (Protocol::Resp3, resp3)] {
             let out = written(&frame, protocol);
@@ -132,16 +132,16 @@ fn as_resp2(frame: &Frame) -> Resp2 {
 
 proptest! {
     #[test]
-    fn resp3_reads_back(frame in frame()) {
+    fn resp3_round_trips(frame in frame()) {
         let out = written(&frame, Protocol::Resp3);
-        let (read, length) = decode_resp3(&out).expect("sound").expect("complete");
+        let (read, length) = decode_resp3(&out).expect("valid").expect("complete");
         prop_assert_eq!((read, length), (as_resp3(&frame), out.len()));
     }
 
     #[test]
-    fn resp2_reads_back(frame in frame()) {
+    fn resp2_round_trips(frame in frame()) {
         let out = written(&frame, Protocol::Resp2);
-        let (read, length) = decode_resp2(&out).expect("sound").expect("complete");
+        let (read, length) = decode_resp2(&out).expect("valid").expect("complete");
         prop_assert_eq!((read, length), (as_resp2(&frame), out.len()));
     }
 }

@@ -3,18 +3,20 @@
 use proptest::prelude::*;
 use proptest::sample::select;
 
-use super::fixtures::{PAYLOADS, SMALL, seal};
+use super::fixtures::{PAYLOADS, SMALL, with_footer};
 use crate::read;
 
 const CORPUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/corpus/payloads");
 
-/// Reads all there is to read.
-fn walk(payload: &[u8]) {
+/// Reads every entry of a payload.
+fn read_all(payload: &[u8]) {
     let Ok(stream) = read(payload, 1 << 20) else { return };
     for node in &stream.nodes {
         let Ok(entries) = node.entries() else { continue };
         for entry in entries.map_while(Result::ok) {
-            entry.texts().for_each(|text| text.show(|text| assert!(text.len() <= node.bytes().max(20))));
+            entry
+                .strings()
+                .for_each(|text| text.with_bytes(|text| assert!(text.len() <= node.bytes().max(20))));
         }
     }
 }
@@ -24,5 +26,5 @@ fn damaged_payloads_are_refused_or_read() {
     let large = select(PAYLOADS).prop_map(|(_, payload)| payload);
     let valid =
         prop_oneof![1 => large, 3 => Just(SMALL)].prop_map(|payload| payload[..payload.len() - 10].to_vec());
-    rivermark_fuzz::decoder(CORPUS, valid, |value| walk(&seal(value, 11)));
+    rivermark_fuzz::decoder(CORPUS, valid, |value| read_all(&with_footer(value, 11)));
 }

@@ -1,4 +1,4 @@
-//! Files that are put together from payloads. The import's tests read those of real servers.
+//! Files assembled from payloads. The import's tests read files from real servers.
 
 use proptest::prelude::*;
 
@@ -8,7 +8,7 @@ use crate::{FileError, LiveEntry, NodeLocation, Record, Value, read, scan};
 
 const CORPUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/corpus/files");
 
-/// Records that servers without modules, or those that can be installed for tests, do not write.
+/// Records that the servers available for tests, which have no modules, do not write.
 const RARE_RECORDS: &[&[u8]] = &[
     b"\x03\x01z\x02\x01a\x031.5\x01b\xfe",
     b"\x07\x01m\x81\0\0\0\0\0\0\0\x01\x01\x05\x03four\x04eighteig\x05\x01s\0",
@@ -24,7 +24,7 @@ fn file(records: &[&[u8]], payload: &[u8]) -> Vec<u8> {
     [b"REDIS0014\xfe\x03", &records.concat()[..], deadline, kind, b"\x01s", value, b"\xff"].concat()
 }
 
-fn sealed(file: &[u8]) -> Vec<u8> {
+fn with_checksum(file: &[u8]) -> Vec<u8> {
     [file, &CHECKSUM.checksum(file).to_le_bytes()].concat()
 }
 
@@ -42,9 +42,9 @@ fn live_entries(file: &[u8], record: &Record) -> Vec<LiveEntry> {
 }
 
 #[test]
-fn a_stream_in_a_file_is_the_one_in_its_payload() {
+fn a_stream_in_a_file_equals_its_payload() {
     for (name, payload) in PAYLOADS {
-        let file = sealed(&file(RARE_RECORDS, payload));
+        let file = with_checksum(&file(RARE_RECORDS, payload));
         let found = records(&file).expect(name);
         let keys: Vec<_> = found.iter().map(|record| (record.key[0], record.deadline.is_some())).collect();
         assert_eq!(keys, [(b'z', false), (b'm', false), (b't', false), (b's', true)]);
@@ -61,8 +61,8 @@ fn a_stream_in_a_file_is_the_one_in_its_payload() {
 }
 
 #[test]
-fn no_flipped_bit_and_no_missing_tail_passes() {
-    let file = sealed(&file(RARE_RECORDS, SMALL));
+fn every_flipped_bit_and_truncation_is_detected() {
+    let file = with_checksum(&file(RARE_RECORDS, SMALL));
     for end in 9..file.len() {
         assert!(matches!(records(&file[..end]), Err(FileError::Truncated)), "{end}");
     }
@@ -75,10 +75,10 @@ fn no_flipped_bit_and_no_missing_tail_passes() {
 }
 
 #[test]
-fn files_that_hold_only_a_part_of_the_data_are_refused() {
+fn files_with_partial_data_are_refused() {
     let refusal = |file: &[u8]| records(file).unwrap_err().to_string();
-    assert!(refusal(&sealed(&file(&[b"\xfa\x08aof-base\xc0\x01"], SMALL))).contains("append-only"));
-    assert!(refusal(&[&sealed(&file(&[], SMALL))[..], b"*1\r\n"].concat()).contains("append-only"));
+    assert!(refusal(&with_checksum(&file(&[b"\xfa\x08aof-base\xc0\x01"], SMALL))).contains("append-only"));
+    assert!(refusal(&[&with_checksum(&file(&[], SMALL))[..], b"*1\r\n"].concat()).contains("append-only"));
     assert!(refusal(b"VALKEY080\xf3").contains("slot migration"));
     assert!(refusal(&file(&[b"\x63"], SMALL)).contains("type 99 at byte 11"));
     assert!(refusal(b"\x1f\x8b").contains("not an RDB file"));

@@ -1,4 +1,4 @@
-//! What servers made of the commands in `../../payloads/make.sh`.
+//! Payloads that real servers created from the commands in `../../payloads/make.sh`.
 
 use rivermark_types::{EntryId, UnixMillis};
 
@@ -17,8 +17,8 @@ pub(super) const PAYLOADS: &[(&str, &[u8])] = &[
 /// Not compressed.
 pub(super) const SMALL: &[u8] = include_bytes!("../../payloads/redis-8.6-small");
 
-/// A value with its type in front, sealed without a checksum.
-pub(super) fn seal(value: &[u8], version: u16) -> Vec<u8> {
+/// Appends a footer without a checksum to a value that begins with its type.
+pub(super) fn with_footer(value: &[u8], version: u16) -> Vec<u8> {
     [value, &version.to_le_bytes(), &[0; 8]].concat()
 }
 
@@ -28,13 +28,13 @@ pub(super) fn entries(node: &Node<'_>) -> Vec<(EntryId, Pairs)> {
     let mut live = Vec::new();
     for entry in node.entries().expect("a node") {
         let entry = entry.expect("an entry");
-        let texts: Vec<Vec<u8>> = entry.texts().map(|text| text.show(<[u8]>::to_vec)).collect();
+        let strings: Vec<Vec<u8>> = entry.strings().map(|text| text.with_bytes(<[u8]>::to_vec)).collect();
         let pairs: Pairs = match entry.own_fields {
             Some(count) => {
-                assert_eq!(texts.len(), 2 * count as usize);
-                texts.chunks(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect()
+                assert_eq!(strings.len(), 2 * count as usize);
+                strings.chunks(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect()
             }
-            None => std::iter::zip(shared.clone(), texts).collect(),
+            None => std::iter::zip(shared.clone(), strings).collect(),
         };
         if shared.is_empty() {
             shared = pairs.iter().map(|(field, _)| field.clone()).collect();
@@ -47,8 +47,8 @@ pub(super) fn entries(node: &Node<'_>) -> Vec<(EntryId, Pairs)> {
 }
 
 fn expected() -> Vec<(EntryId, Pairs)> {
-    let pairs = |texts: [(&str, String); 2]| {
-        texts.map(|(field, value)| (field.as_bytes().to_vec(), value.into_bytes())).to_vec()
+    let pairs = |strings: [(&str, String); 2]| {
+        strings.map(|(field, value)| (field.as_bytes().to_vec(), value.into_bytes())).to_vec()
     };
     let many = (1..=300u64).map(|i| {
         let text = format!("text-{i}");
@@ -86,7 +86,7 @@ fn check_groups(name: &str, stream: &Stream<'_>) {
 }
 
 #[test]
-fn streams_are_read_as_they_were() {
+fn streams_match_what_the_servers_stored() {
     for (name, payload) in PAYLOADS {
         let stream = read(payload, 1 << 20).unwrap_or_else(|error| panic!("{name}: {error}"));
         assert!(stream.nodes.len() > 10, "{name}");

@@ -1,29 +1,29 @@
-//! The seal, other types, and what only newer servers write.
+//! The footer, other types, and encodings that only newer servers write.
 
 use rivermark_types::EntryId;
 
-use super::fixtures::{PAYLOADS, seal};
+use super::fixtures::{PAYLOADS, with_footer};
 use crate::{Error, Released, read};
 
 #[test]
-fn a_seal_that_is_wrong_is_told_first() {
+fn an_invalid_footer_is_reported_first() {
     let (_, whole) = PAYLOADS[1];
     for at in [0, whole.len() / 2, whole.len() - 10, whole.len() - 1] {
         let mut payload = whole.to_vec();
         payload[at] ^= 1;
-        assert_eq!(read(&payload, usize::MAX).err(), Some(Error::Seal), "{at}");
+        assert_eq!(read(&payload, usize::MAX).err(), Some(Error::InvalidFooter), "{at}");
     }
     for short in [0, 1, 9, 10] {
-        assert_eq!(read(&whole[..short], usize::MAX).err(), Some(Error::Seal), "{short}");
+        assert_eq!(read(&whole[..short], usize::MAX).err(), Some(Error::InvalidFooter), "{short}");
     }
     let unknown = [&whole[..whole.len() - 10], &1000u16.to_le_bytes(), &[0; 8]].concat();
-    assert_eq!(read(&unknown, usize::MAX).err(), Some(Error::Seal));
+    assert_eq!(read(&unknown, usize::MAX).err(), Some(Error::InvalidFooter));
     let unchecked = [&whole[..whole.len() - 8], &[0; 8]].concat();
     assert!(read(&unchecked, usize::MAX).is_ok(), "as with `rdbchecksum no`");
 }
 
 #[test]
-fn what_is_no_stream_is_named() {
+fn other_types_are_reported_by_name() {
     let string = b"\x00\x01v\x0a\x00\x91\x08\xce\xb2\x19\x38\x8a\xce";
     assert_eq!(read(string, 0).err(), Some(Error::OtherType("a string")));
     for (kind, version, error) in [
@@ -33,19 +33,19 @@ fn what_is_no_stream_is_named() {
         (26, 80, Error::Malformed("an unknown type")),
         (255, 14, Error::Malformed("an unknown type")),
     ] {
-        assert_eq!(read(&seal(&[kind, 0], version), 0).err(), Some(error));
+        assert_eq!(read(&with_footer(&[kind, 0], version), 0).err(), Some(error));
     }
 }
 
 #[test]
-fn compressed_entries_take_no_more_than_allowed() {
+fn decompression_respects_the_memory_limit() {
     let (_, payload) = PAYLOADS[1];
     assert_eq!(read(payload, 1000).err(), Some(Error::TooLarge));
 }
 
-/// Redis 8.8 lists what was given back behind the consumers, in that order.
+/// Redis 8.8 lists the released entries after the consumers, in the order of their release.
 #[test]
-fn entries_that_nobody_has_keep_their_order() {
+fn released_entries_keep_their_order() {
     let delivered = |seq: u8| {
         let id = [[0u8; 15].as_slice(), &[seq]].concat();
         [id.as_slice(), &[0; 8], &[seq]].concat()
@@ -60,11 +60,11 @@ fn entries_that_nobody_has_keep_their_order() {
         &[0, 2],
         &delivered(4)[..16],
         &delivered(3)[..16],
-        // For 100 seconds and 100 of each producer: none, 5 added, 6 not added again.
+        // Idempotence: a duration of 100 seconds, 100 ids per producer, no producers, 5 added, 6 duplicates.
         &[0x40, 100, 0x40, 100, 0, 5, 6],
     ]
     .concat();
-    let payload = seal(&value, 14);
+    let payload = with_footer(&value, 14);
     let stream = read(&payload, 0).expect("a stream");
     let released = |seq| Released { id: EntryId::new(0, seq), delivery_count: seq };
     assert_eq!(stream.groups[0].released, [released(4), released(3)]);

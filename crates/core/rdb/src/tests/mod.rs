@@ -1,4 +1,4 @@
-//! Payloads that servers made, and what damage does to them.
+//! Tests with payloads from real servers, intact and damaged.
 
 mod damage;
 mod file;

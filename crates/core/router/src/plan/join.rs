@@ -22,14 +22,14 @@ pub(super) enum Rule {
     Sum,
     Keys,
     Counts,
-    /// `places` has, for each part, the positions of its keys in the request.
+    /// `positions` has, for each part, the positions of its keys in the request.
     Versions {
-        places: Vec<Vec<u32>>,
+        positions: Vec<Vec<u32>>,
     },
-    /// `places` has, for each part, the positions of its streams in the request. `keys` and `budget` are the
+    /// `positions` has, for each part, the positions of its streams in the request. `keys` and `budget` are the
     /// request's.
     Streams {
-        places: Vec<Vec<u32>>,
+        positions: Vec<Vec<u32>>,
         keys: Vec<StreamKey>,
         budget: ReadBudget,
     },
@@ -46,14 +46,14 @@ impl Join {
         if let Some(rejected) = self.first_rejection(&outcomes) {
             return outcomes.swap_remove(rejected);
         }
-        self.join_all(outcomes).unwrap_or_else(|stray| stray)
+        self.join_all(outcomes).unwrap_or_else(|unexpected| unexpected)
     }
 
     fn join_all(self, outcomes: Vec<Outcome>) -> Result<Outcome, Outcome> {
         match self.0 {
             Rule::Whole | Rule::AllDone { .. } => {
-                let stray = outcomes.into_iter().find(|outcome| *outcome != Outcome::Done);
-                stray.map_or(Ok(Outcome::Done), Err)
+                let unexpected = outcomes.into_iter().find(|outcome| *outcome != Outcome::Done);
+                unexpected.map_or(Ok(Outcome::Done), Err)
             }
             Rule::Sum => {
                 let mut sum = 0i64;
@@ -72,15 +72,15 @@ impl Join {
                 Ok(Outcome::Keys(all))
             }
             Rule::Counts => add_counts(outcomes),
-            Rule::Versions { places } => {
-                let mut versions = vec![0; places.iter().map(Vec::len).sum()];
-                for (outcome, places) in outcomes.into_iter().zip(places) {
+            Rule::Versions { positions } => {
+                let mut versions = vec![0; positions.iter().map(Vec::len).sum()];
+                for (outcome, positions) in outcomes.into_iter().zip(positions) {
                     let Outcome::KeyVersions(share) = outcome else { return Err(outcome) };
-                    place(&mut versions, share, &places);
+                    scatter(&mut versions, share, &positions);
                 }
                 Ok(Outcome::KeyVersions(versions))
             }
-            Rule::Streams { places, budget, .. } => join_streams(outcomes, &places, &budget),
+            Rule::Streams { positions, budget, .. } => join_streams(outcomes, &positions, &budget),
         }
     }
 
@@ -89,14 +89,14 @@ impl Join {
             Rule::AllDone { keys } | Rule::Streams { keys, .. } => keys,
             _ => &[],
         };
-        let place = |outcome: &Outcome| match outcome {
+        let position = |outcome: &Outcome| match outcome {
             Outcome::Rejected(Rejection::NoKeyOrGroupToRead(key, _)) => {
                 Some(keys.iter().position(|one| one == key).unwrap_or(keys.len()))
             }
             Outcome::Rejected(_) => Some(keys.len()),
             _ => None,
         };
-        let rejected = outcomes.iter().enumerate().filter_map(|(at, outcome)| Some((place(outcome)?, at)));
+        let rejected = outcomes.iter().enumerate().filter_map(|(at, outcome)| Some((position(outcome)?, at)));
         rejected.min().map(|(_, at)| at)
     }
 }
@@ -118,8 +118,8 @@ fn add_counts(outcomes: Vec<Outcome>) -> Result<Outcome, Outcome> {
     Ok(Outcome::KeyspaceCounts(all))
 }
 
-pub(super) fn place<T>(all: &mut [T], share: Vec<T>, places: &[u32]) {
-    for (item, place) in share.into_iter().zip(places) {
-        all[*place as usize] = item;
+pub(super) fn scatter<T>(all: &mut [T], share: Vec<T>, positions: &[u32]) {
+    for (item, position) in share.into_iter().zip(positions) {
+        all[*position as usize] = item;
     }
 }

@@ -1,7 +1,7 @@
-//! Plans for what must happen as a whole although it concerns several shards. They go through the outbox of the first shard.
+//! Plans for atomic operations across shards. They go through the outbox of the first shard.
 
 use rivermark_cluster::Topology;
-use rivermark_commands::command::{CopyKey, Lane, Move, MoveKind, Rename, Step, Transaction};
+use rivermark_commands::command::{CopyKey, Move, MoveKind, Rename, ShardPair, Step, Transaction};
 use rivermark_commands::{Command, Outcome};
 use rivermark_types::ShardId;
 
@@ -95,13 +95,13 @@ impl StepsJoin {
     }
 }
 
-/// The way of the stream, if the command is a RENAME or COPY from one shard to another.
-pub fn plan_move(command: &Command, topology: &Topology) -> Option<(Lane, Move)> {
-    let (from, to, occupied, kind) = match command {
-        Command::Rename(Rename { from, to, occupied }) => (from, to, *occupied, MoveKind::Rename),
-        Command::Copy(CopyKey { from, to, occupied }) => (from, to, *occupied, MoveKind::Copy),
+/// Returns the shard pair and the move, if the command is a RENAME or COPY from one shard to another.
+pub fn plan_move(command: &Command, topology: &Topology) -> Option<(ShardPair, Move)> {
+    let (from, to, if_exists, kind) = match command {
+        Command::Rename(Rename { from, to, if_exists }) => (from, to, *if_exists, MoveKind::Rename),
+        Command::Copy(CopyKey { from, to, if_exists }) => (from, to, *if_exists, MoveKind::Copy),
         _ => return None,
     };
-    let lane = Lane { from: topology.shard_of(from.slot())?, to: topology.shard_of(to.slot())? };
-    (lane.from != lane.to).then(|| (lane, Move { from: from.clone(), to: to.clone(), kind, occupied }))
+    let pair = ShardPair { from: topology.shard_of(from.slot())?, to: topology.shard_of(to.slot())? };
+    (pair.from != pair.to).then(|| (pair, Move { from: from.clone(), to: to.clone(), kind, if_exists }))
 }

@@ -1,8 +1,7 @@
-//! XREADGROUP with a budget over several shards. They are asked one after another, each with the budget that
-//! the previous ones left.
+//! XREADGROUP with a budget across several shards. They are read one after another, each with the remaining budget.
 //!
-//! A delivery cannot be taken back, so no shard may be asked for more than may be returned. Streams are read
-//! in the order of the request; adjacent streams on the same shard are read together.
+//! A delivery cannot be undone, so no shard may deliver more than the reply may contain. Streams are read in the order
+//! of the request; adjacent streams on the same shard are read together.
 
 use rivermark_cluster::Topology;
 use rivermark_commands::allowance::Allowance;
@@ -15,7 +14,7 @@ use super::streams::{joined, spend, unclaimed};
 use super::{Unroutable, owner};
 
 /// The steps of one XREADGROUP. Propose the command from [`Self::next_step`] and pass its outcome to
-/// [`Self::answered`] until there is no next step, then call [`Self::finish`].
+/// [`Self::record_outcome`] until there is no next step, then call [`Self::finish`].
 ///
 /// The caller must first ask all shards with [`GroupsExist`] whether the group is missing anywhere. A step
 /// that is rejected ends the sequence: with its rejection, unless earlier steps have delivered entries.
@@ -30,7 +29,7 @@ pub struct GroupReadSequence {
     taken: usize,
     allowance: Allowance,
     claims: Vec<StreamClaims>,
-    stray: Option<Outcome>,
+    failure: Option<Outcome>,
 }
 
 impl GroupReadSequence {
@@ -49,12 +48,12 @@ impl GroupReadSequence {
         }
         steps.reverse();
         let allowance = Allowance::new(&read.budget);
-        Ok(Self { read, steps, taken: 0, allowance, claims: Vec::new(), stray: None })
+        Ok(Self { read, steps, taken: 0, allowance, claims: Vec::new(), failure: None })
     }
 
     /// The next command to propose, and its shard. `None` once the sequence has ended.
     pub fn next_step(&self) -> Option<(ShardId, Command)> {
-        if self.stray.is_some() || self.allowance.is_over() {
+        if self.failure.is_some() || self.allowance.is_over() {
             return None;
         }
         let (shard, count) = *self.steps.last()?;
@@ -66,14 +65,14 @@ impl GroupReadSequence {
         Some((shard, Command::XReadGroup(XReadGroup { streams, budget, ..self.read.clone() })))
     }
 
-    /// Takes the outcome of the current step.
-    pub fn answered(&mut self, outcome: Outcome) {
+    /// Records the outcome of the current step.
+    pub fn record_outcome(&mut self, outcome: Outcome) {
         let Some((_, count)) = self.steps.pop() else { return };
         let mut share = match outcome {
             Outcome::StreamsClaimed(claims) => claims,
             Outcome::Streams(read) => unclaimed(read.streams),
-            stray => {
-                self.stray = Some(stray);
+            failure => {
+                self.failure = Some(failure);
                 return;
             }
         };
@@ -86,6 +85,6 @@ impl GroupReadSequence {
 
     /// The outcome of the whole XREADGROUP.
     pub fn finish(self) -> Outcome {
-        self.stray.filter(|_| self.claims.is_empty()).unwrap_or_else(|| joined(self.claims, Vec::new()))
+        self.failure.filter(|_| self.claims.is_empty()).unwrap_or_else(|| joined(self.claims, Vec::new()))
     }
 }

@@ -5,39 +5,39 @@ use rivermark_commands::command::ReadBudget;
 use rivermark_commands::fields::{Entries, EntriesBuilder};
 use rivermark_commands::outcome::{Outcome, StreamClaims, StreamEntries, StreamsRead};
 
-/// `places` has, for each share, the positions of its streams in the request. Entries beyond the budget are
+/// `positions` has, for each share, the positions of its streams in the request. Entries beyond the budget are
 /// cut off. That is safe because only reads that change nothing come here with a budget; XREADGROUP uses
 /// `GroupReadSequence` for that.
 pub(super) fn join_streams(
     outcomes: Vec<Outcome>,
-    places: &[Vec<u32>],
+    positions: &[Vec<u32>],
     budget: &ReadBudget,
 ) -> Result<Outcome, Outcome> {
-    let asked = places.iter().map(Vec::len).sum();
+    let stream_count = positions.iter().map(Vec::len).sum();
     let (mut all, mut resolved) = (Vec::new(), Vec::new());
-    for (outcome, places) in outcomes.into_iter().zip(places) {
+    for (outcome, positions) in outcomes.into_iter().zip(positions) {
         let share = match outcome {
             Outcome::StreamsClaimed(claims) => claims,
             Outcome::Streams(share) => {
                 // XREADGROUP does not resolve ids.
                 if !share.resolved.is_empty() {
-                    resolved.resize(asked, Default::default());
-                    super::join::place(&mut resolved, share.resolved, places);
+                    resolved.resize(stream_count, Default::default());
+                    super::join::scatter(&mut resolved, share.resolved, positions);
                 }
                 unclaimed(share.streams)
             }
-            stray => return Err(stray),
+            unexpected => return Err(unexpected),
         };
         for mut claims in share {
             let stream = &mut claims.read;
-            let place = usize::try_from(stream.index).ok().and_then(|index| places.get(index));
-            stream.index = place.copied().unwrap_or(stream.index);
+            let position = usize::try_from(stream.index).ok().and_then(|index| positions.get(index));
+            stream.index = position.copied().unwrap_or(stream.index);
             all.push(claims);
         }
     }
     all.sort_by_key(|claims| claims.read.index);
     if *budget != ReadBudget::UNLIMITED {
-        cut(&mut all, budget);
+        truncate_to_budget(&mut all, budget);
     }
     Ok(joined(all, resolved))
 }
@@ -58,7 +58,7 @@ pub(crate) fn unclaimed(streams: Vec<StreamEntries>) -> Vec<StreamClaims> {
     streams.into_iter().map(|read| StreamClaims { read, deliveries: Vec::new() }).collect()
 }
 
-fn cut(all: &mut Vec<StreamClaims>, budget: &ReadBudget) {
+fn truncate_to_budget(all: &mut Vec<StreamClaims>, budget: &ReadBudget) {
     let mut allowance = Allowance::new(budget);
     all.retain_mut(|claims| {
         let stream = &mut claims.read;
@@ -92,8 +92,8 @@ fn first_of(entries: &Entries, count: usize) -> Entries {
 pub(super) fn spend(allowance: &mut Allowance, share: &[StreamClaims]) {
     for claims in share {
         let mut head = stream_head_bytes(&claims.read.key);
-        for (place, entry) in claims.read.entries.iter().enumerate() {
-            let delivery = claims.deliveries.get(place);
+        for (position, entry) in claims.read.entries.iter().enumerate() {
+            let delivery = claims.deliveries.get(position);
             let claim = delivery.map_or(0, |one| delivery_bytes(one.idle_ms, one.delivery_count));
             allowance.take(&entry, std::mem::take(&mut head) + claim);
         }

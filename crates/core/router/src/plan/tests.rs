@@ -9,12 +9,12 @@ use rivermark_types::{ConsumerName, DatabaseIndex, EntryId, GroupName};
 use super::*;
 use crate::observation::fixtures::cluster;
 
-/// Three shards. A key of the tests such as `1a` is one that shard 1 owns.
+/// Three shards. A test key such as `1a` belongs to shard 1.
 fn topology() -> Topology {
     cluster(3, 3)
 }
 
-/// The first key of two letters is `1a`, if shard 1 owns it, the next one `1b`.
+/// `1a` is the first two-letter key that shard 1 owns, `1b` the second, and so on.
 fn key(name: &str) -> StreamKey {
     let (shard, number) = (u32::from(name.as_bytes()[0] - b'0'), usize::from(name.as_bytes()[1] - b'a'));
     let topology = topology();
@@ -33,7 +33,7 @@ fn planned(command: Command) -> Result<Plan<Command>, Unroutable> {
     plan_command(command, &topology())
 }
 
-fn asked(query: Query) -> Plan<Query> {
+fn planned_query(query: Query) -> Plan<Query> {
     plan_query(query, &topology()).expect("the cluster has shards")
 }
 
@@ -58,7 +58,7 @@ fn delete_and_exists_are_summed() {
     let outcomes = vec![Outcome::Integer(2), Outcome::Integer(0), Outcome::Integer(1)];
     assert_eq!(plan.join.join(outcomes), Outcome::Integer(3));
 
-    let plan = asked(Query::Exists(keys.clone()));
+    let plan = planned_query(Query::Exists(keys.clone()));
     let outcomes = vec![Outcome::Integer(1), Outcome::Integer(1), Outcome::Integer(1)];
     assert_eq!(plan.join.join(outcomes), Outcome::Integer(3));
 }
@@ -76,7 +76,7 @@ fn reads_are_merged_in_request_order() {
     let keys = keys(&["1a", "2b", "1c"]);
     let streams = keys.iter().map(|key| (key.clone(), ReadFrom::Last)).collect();
     let query = Query::XRead(XRead { count: Some(5), budget: ReadBudget::UNLIMITED, streams });
-    let plan = asked(query);
+    let plan = planned_query(query);
     assert_eq!(plan.parts.len(), 2);
     let id = |ms| EntryId::new(ms, 0);
     let first = StreamsRead { streams: vec![share(1, &keys[2], 3)], resolved: vec![id(1), id(3)] };
@@ -110,22 +110,22 @@ fn the_rejection_of_the_first_stream_wins() {
     assert_eq!(plan.join.join(outcomes), rejected(1));
 
     let query = Query::GroupsExist(GroupsExist { group: group.clone(), keys: keys.clone() });
-    let plan = asked(query).join;
+    let plan = planned_query(query).join;
     assert_eq!(plan.clone().join(vec![Outcome::Done, Outcome::Done, Outcome::Done]), Outcome::Done);
     assert_eq!(plan.join(vec![rejected(2), Outcome::Done, rejected(3)]), rejected(2));
 }
 
 #[test]
-fn versions_come_back_in_request_order() {
+fn versions_are_returned_in_request_order() {
     let keys = keys(&["1a", "2b", "1c"]);
-    let plan = asked(Query::KeyVersions(keys.clone()));
+    let plan = planned_query(Query::KeyVersions(keys.clone()));
     let outcomes = vec![Outcome::KeyVersions(vec![7, 9]), Outcome::KeyVersions(vec![8])];
     assert_eq!(plan.join.join(outcomes), Outcome::KeyVersions(vec![7, 8, 9]));
 }
 
 #[test]
-fn questions_without_key_go_to_all_shards() {
-    let plan = asked(Query::KeyspaceCounts);
+fn keyless_requests_go_to_all_shards() {
+    let plan = planned_query(Query::KeyspaceCounts);
     let count = |database, keys, expiring| DatabaseCount { database, keys, expiring };
     let outcomes = vec![
         Outcome::KeyspaceCounts(vec![count(0, 1, 0), count(3, 2, 1)]),
@@ -159,7 +159,7 @@ fn a_transaction_is_split_unless_it_watches_keys() {
 }
 
 #[test]
-fn the_outcomes_of_a_split_transaction_come_in_the_order_of_its_steps() {
+fn a_split_transaction_returns_outcomes_in_step_order() {
     let length = |name| Step::Query(Query::XLen(key(name)));
     let steps =
         vec![length("2a"), Step::Command(Command::Delete(keys(&["1a", "2a"]))), length("1a"), length("2b")];
@@ -170,16 +170,17 @@ fn the_outcomes_of_a_split_transaction_come_in_the_order_of_its_steps() {
 }
 
 #[test]
-fn a_key_moves_between_shards_by_a_plan_of_its_own() {
-    use rivermark_commands::command::{CopyKey, Occupied, Rename};
+fn cross_shard_moves_have_their_own_plan() {
+    use rivermark_commands::command::{CopyKey, IfExists, Rename};
     let keys = keys(&["1a", "2b", "1c"]);
     let (a, b, c) = (keys[0].clone(), keys[1].clone(), keys[2].clone());
-    let rename = |to| Command::Rename(Rename { from: a.clone(), to, occupied: Occupied::Replace });
-    let copy = |to| Command::Copy(CopyKey { from: a.clone(), to, occupied: Occupied::Keep });
+    let rename = |to| Command::Rename(Rename { from: a.clone(), to, if_exists: IfExists::Replace });
+    let copy = |to| Command::Copy(CopyKey { from: a.clone(), to, if_exists: IfExists::Keep });
     assert_eq!(planned(rename(b.clone())), Err(Unroutable::CrossShard));
-    let way = |command| plan_move(&command, &topology()).map(|(lane, _)| (lane.from.get(), lane.to.get()));
+    let shards_of =
+        |command| plan_move(&command, &topology()).map(|(pair, _)| (pair.from.get(), pair.to.get()));
     assert_eq!(
-        [way(rename(b.clone())), way(copy(b.clone())), way(copy(c.clone()))],
+        [shards_of(rename(b.clone())), shards_of(copy(b.clone())), shards_of(copy(c.clone()))],
         [Some((1, 2)), Some((1, 2)), None]
     );
     assert_eq!(planned(copy(b)), Err(Unroutable::CrossShard));
@@ -202,12 +203,12 @@ fn lengths(outcome: &Outcome) -> Vec<(u32, usize)> {
 }
 
 #[test]
-fn reads_over_shards_are_cut_to_the_budget_in_request_order() {
+fn cross_shard_reads_are_truncated_to_the_budget_in_request_order() {
     let keys = keys(&["1a", "2b", "1c"]);
     let check = |entries: Option<u64>, bytes: Option<u64>, expected: &[(u32, usize)]| {
         let budget = ReadBudget { entries, bytes, ..ReadBudget::UNLIMITED };
         let streams = keys.iter().map(|key| (key.clone(), ReadFrom::Last)).collect();
-        let plan = asked(Query::XRead(XRead { count: None, budget, streams }));
+        let plan = planned_query(Query::XRead(XRead { count: None, budget, streams }));
         let first = vec![several(0, &keys[0], 2), several(1, &keys[2], 2)];
         let second = vec![several(0, &keys[1], 2)];
         let outcomes =
@@ -226,7 +227,7 @@ fn reads_over_shards_are_cut_to_the_budget_in_request_order() {
 }
 
 #[test]
-fn a_bounded_group_read_asks_one_shard_after_the_other() {
+fn a_bounded_group_read_visits_shards_in_sequence() {
     let keys = keys(&["1a", "1b", "2c", "1d"]);
     let read = |entries| XReadGroup {
         group: GroupName::new(Bytes::from_static(b"g")),
@@ -239,58 +240,58 @@ fn a_bounded_group_read_asks_one_shard_after_the_other() {
     };
     let whole = Command::XReadGroup(read(Some(6)));
     assert_eq!(planned(whole), Err(Unroutable::CrossShard));
-    let run = |entries: Option<u64>, answers: &[Vec<StreamEntries>]| {
+    let run = |entries: Option<u64>, responses: &[Vec<StreamEntries>]| {
         let mut sequence =
             GroupReadSequence::new(read(entries), &topology()).expect("the cluster has shards");
         let mut steps = Vec::new();
         while let Some((shard, Command::XReadGroup(step))) = sequence.next_step() {
-            let streams = answers[steps.len()].clone();
+            let streams = responses[steps.len()].clone();
             steps.push((shard.get(), step.streams.len(), step.budget.entries));
-            sequence.answered(Outcome::Streams(StreamsRead { streams, resolved: Vec::new() }));
+            sequence.record_outcome(Outcome::Streams(StreamsRead { streams, resolved: Vec::new() }));
         }
         (steps, lengths(&sequence.finish()))
     };
-    let answers = [
+    let responses = [
         vec![several(0, &keys[0], 2), several(1, &keys[1], 1)],
         vec![several(0, &keys[2], 2)],
         vec![several(0, &keys[3], 1)],
     ];
     let all = vec![(0, 2), (1, 1), (2, 2), (3, 1)];
     let steps = vec![(1, 2, Some(6)), (2, 1, Some(3)), (1, 1, Some(1))];
-    assert_eq!(run(Some(6), &answers), (steps, all.clone()));
-    assert_eq!(run(None, &answers), (vec![(1, 2, None), (2, 1, None), (1, 1, None)], all));
+    assert_eq!(run(Some(6), &responses), (steps, all.clone()));
+    assert_eq!(run(None, &responses), (vec![(1, 2, None), (2, 1, None), (1, 1, None)], all));
     // The first shard uses up the budget, so the others are not asked.
-    assert_eq!(run(Some(3), &answers), (vec![(1, 2, Some(3))], vec![(0, 2), (1, 1)]));
+    assert_eq!(run(Some(3), &responses), (vec![(1, 2, Some(3))], vec![(0, 2), (1, 1)]));
 
     let mut refused = GroupReadSequence::new(read(Some(6)), &topology()).expect("the cluster has shards");
-    refused.answered(Outcome::Rejected(Rejection::NoSuchKey));
+    refused.record_outcome(Outcome::Rejected(Rejection::NoSuchKey));
     assert_eq!(refused.next_step(), None);
     assert_eq!(refused.finish(), Outcome::Rejected(Rejection::NoSuchKey));
 }
 
-/// The reply to a command for shards 1 and 2 whose parts have ended like this.
-fn after(command: &Command, ends: [PartEnd<&'static str>; 2]) -> Result<Outcome, String> {
+/// The reply to a command for shards 1 and 2 whose parts have these results.
+fn after(command: &Command, ends: [PartResult<&'static str>; 2]) -> Result<Outcome, String> {
     let plan = planned(command.clone()).unwrap();
     let parts = plan.parts.iter().map(|(shard, _)| *shard).zip(ends).collect();
     plan.join.join_writes(parts).map_err(|incomplete| match incomplete {
-        Incomplete::NotApplied(error) => error.to_owned(),
-        Incomplete::Partial(reached) => reached.to_string(),
+        IncompleteWrite::NotApplied(error) => error.to_owned(),
+        IncompleteWrite::Partial(report) => report.to_string(),
     })
 }
 
 #[test]
-fn a_refusal_is_passed_on_only_if_no_shard_has_changed_anything() {
+fn a_refusal_is_returned_only_if_no_shard_has_changed_anything() {
     let delete = Command::Delete(keys(&["1a", "2a"]));
-    let (one, down) = (|| PartEnd::Outcome(Outcome::Integer(1)), || PartEnd::NotApplied("down"));
+    let (one, down) = (|| PartResult::Outcome(Outcome::Integer(1)), || PartResult::NotApplied("down"));
     let skipped = || Outcome::Rejected(Rejection::Skipped);
     for (ends, expected) in [
         ([one(), one()], Ok(Outcome::Integer(2))),
         ([down(), down()], Err("down")),
-        ([PartEnd::Outcome(skipped()), PartEnd::Outcome(skipped())], Ok(skipped())),
+        ([PartResult::Outcome(skipped()), PartResult::Outcome(skipped())], Ok(skipped())),
         ([one(), down()], Err("applied on shard 1; not applied on shard 2")),
-        ([PartEnd::Outcome(skipped()), one()], Err("applied on shard 2; not applied on shard 1")),
-        ([down(), PartEnd::Unknown], Err("unknown on shard 2; not applied on shard 1")),
-        ([PartEnd::Unknown, PartEnd::Unknown], Err("unknown on shards 1, 2")),
+        ([PartResult::Outcome(skipped()), one()], Err("applied on shard 2; not applied on shard 1")),
+        ([down(), PartResult::Unknown], Err("unknown on shard 2; not applied on shard 1")),
+        ([PartResult::Unknown, PartResult::Unknown], Err("unknown on shards 1, 2")),
     ] {
         assert_eq!(after(&delete, ends), expected.map_err(str::to_owned));
     }
@@ -312,14 +313,14 @@ fn entries_that_one_shard_has_delivered_are_returned_although_another_refuses() 
     let (some, none) = (of(vec![share(0, &streams[0], 1)]), of(Vec::new()));
     let no_group = Outcome::Rejected(Rejection::NoKeyOrGroupToRead(streams[1].clone(), group));
     for (first, second, expected) in [
-        (&some, PartEnd::NotApplied("down"), Ok(&some)),
-        (&some, PartEnd::Outcome(no_group.clone()), Ok(&some)),
-        (&none, PartEnd::Outcome(no_group.clone()), Ok(&no_group)),
-        (&none, PartEnd::NotApplied("down"), Err("applied on shard 1; not applied on shard 2")),
-        (&some, PartEnd::Unknown, Err("applied on shard 1; unknown on shard 2")),
+        (&some, PartResult::NotApplied("down"), Ok(&some)),
+        (&some, PartResult::Outcome(no_group.clone()), Ok(&some)),
+        (&none, PartResult::Outcome(no_group.clone()), Ok(&no_group)),
+        (&none, PartResult::NotApplied("down"), Err("applied on shard 1; not applied on shard 2")),
+        (&some, PartResult::Unknown, Err("applied on shard 1; unknown on shard 2")),
     ] {
         assert_eq!(
-            after(&read, [PartEnd::Outcome(first.clone()), second]),
+            after(&read, [PartResult::Outcome(first.clone()), second]),
             expected.cloned().map_err(str::to_owned)
         );
     }

@@ -1,6 +1,7 @@
-//! The reply to a command that several shards apply, when some of them have not.
+//! The reply to a cross-shard write that only some shards have applied.
 //!
-//! A refusal promises that nothing was changed. So it is passed on only if no shard has applied its part, or may have.
+//! A refusal guarantees that nothing was changed. So it is returned only if no shard has, or may have, applied its
+//! part.
 
 use std::fmt;
 
@@ -10,9 +11,9 @@ use rivermark_types::ShardId;
 
 use super::Join;
 
-/// How the part of one shard has ended.
+/// The result of one shard's part.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PartEnd<E> {
+pub enum PartResult<E> {
     Outcome(Outcome),
     /// It has not reached the shard's log.
     NotApplied(E),
@@ -21,36 +22,38 @@ pub enum PartEnd<E> {
 
 /// Why a command has no outcome.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Incomplete<E> {
+pub enum IncompleteWrite<E> {
     /// No shard has changed anything.
     NotApplied(E),
-    Partial(Reached),
+    Partial(ApplyReport),
 }
 
-/// What became of a command at each of its shards.
+/// The shards on which a command was applied, was not applied, or has an unknown outcome.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Reached {
+pub struct ApplyReport {
     pub applied: Vec<ShardId>,
     pub unknown: Vec<ShardId>,
     pub not_applied: Vec<ShardId>,
 }
 
-impl Reached {
-    pub fn of<E>(parts: &[(ShardId, PartEnd<E>)]) -> Self {
-        let mut reached = Self::default();
-        for (shard, end) in parts {
-            match end {
-                PartEnd::Outcome(Outcome::Rejected(_)) | PartEnd::NotApplied(_) => &mut reached.not_applied,
-                PartEnd::Outcome(_) => &mut reached.applied,
-                PartEnd::Unknown => &mut reached.unknown,
+impl ApplyReport {
+    pub fn of<E>(parts: &[(ShardId, PartResult<E>)]) -> Self {
+        let mut report = Self::default();
+        for (shard, result) in parts {
+            match result {
+                PartResult::Outcome(Outcome::Rejected(_)) | PartResult::NotApplied(_) => {
+                    &mut report.not_applied
+                }
+                PartResult::Outcome(_) => &mut report.applied,
+                PartResult::Unknown => &mut report.unknown,
             }
             .push(*shard);
         }
-        reached
+        report
     }
 }
 
-impl fmt::Display for Reached {
+impl fmt::Display for ApplyReport {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kinds =
             [("applied", &self.applied), ("unknown", &self.unknown), ("not applied", &self.not_applied)];
@@ -63,33 +66,35 @@ impl fmt::Display for Reached {
 }
 
 impl Join {
-    /// Like [`Self::join`], for parts that may have failed. XREADGROUP returns what some shards have delivered although others
-    /// have refused: these entries belong to the consumer, and a reply may always be shorter.
+    /// Like [`Self::join`], for parts that may have failed. XREADGROUP returns the entries that some shards delivered
+    /// even if others refused: these entries now belong to the consumer, and a shorter reply is always valid.
     ///
     /// # Errors
-    /// [`Incomplete`].
-    pub fn join_writes<E>(self, parts: Vec<(ShardId, PartEnd<E>)>) -> Result<Outcome, Incomplete<E>> {
-        let reached = Reached::of(&parts);
+    /// [`IncompleteWrite`].
+    pub fn join_writes<E>(self, parts: Vec<(ShardId, PartResult<E>)>) -> Result<Outcome, IncompleteWrite<E>> {
+        let report = ApplyReport::of(&parts);
         let outcomes = || {
-            parts.iter().filter_map(|(_, end)| if let PartEnd::Outcome(it) = end { Some(it) } else { None })
+            parts
+                .iter()
+                .filter_map(|(_, result)| if let PartResult::Outcome(it) = result { Some(it) } else { None })
         };
         let has_delivered = outcomes().any(has_entries);
-        // A group that was destroyed a moment ago: the other shards have found nothing to read.
+        // The group was just destroyed on one shard, and the other shards found nothing to read.
         let lacks_group = outcomes().count() == parts.len()
             && outcomes().all(|outcome| {
                 matches!(outcome, Outcome::Streams(_) | Outcome::Rejected(_)) && !outcome.is_deferred()
             });
-        let is_uniform = reached.applied.is_empty() || reached.not_applied.is_empty();
-        if !reached.unknown.is_empty() || !(is_uniform || has_delivered || lacks_group) {
-            return Err(Incomplete::Partial(reached));
+        let is_uniform = report.applied.is_empty() || report.not_applied.is_empty();
+        if !report.unknown.is_empty() || !(is_uniform || has_delivered || lacks_group) {
+            return Err(IncompleteWrite::Partial(report));
         }
-        let outcome = |(_, end)| match end {
-            PartEnd::Outcome(Outcome::Rejected(_)) | PartEnd::NotApplied(_) if has_delivered => {
+        let outcome = |(_, result)| match result {
+            PartResult::Outcome(Outcome::Rejected(_)) | PartResult::NotApplied(_) if has_delivered => {
                 Ok(Outcome::Streams(StreamsRead::default()))
             }
-            PartEnd::Outcome(outcome) => Ok(outcome),
-            PartEnd::NotApplied(error) => Err(Incomplete::NotApplied(error)),
-            PartEnd::Unknown => unreachable!("no part is unknown"),
+            PartResult::Outcome(outcome) => Ok(outcome),
+            PartResult::NotApplied(error) => Err(IncompleteWrite::NotApplied(error)),
+            PartResult::Unknown => unreachable!("no part is unknown"),
         };
         Ok(self.join(parts.into_iter().map(outcome).collect::<Result<_, _>>()?))
     }

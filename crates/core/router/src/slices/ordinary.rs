@@ -1,5 +1,5 @@
-//! Slices that are ordinary commands. XAUTOCLAIM needs no others, since it has a cursor. The rest serve clusters that may still
-//! have nodes of the first release, which do not know [`rivermark_commands::command::Slice`].
+//! Slices that are ordinary commands. XAUTOCLAIM needs nothing else, since it has a cursor. The others are for clusters
+//! that may still have nodes of the first release, which do not support [`rivermark_commands::command::Slice`].
 
 use rivermark_commands::command::{
     FirstEntry, GroupReadFrom, ReadBudget, Trim, TrimPrecision, XAutoClaim, XReadGroup, XTrim,
@@ -10,7 +10,7 @@ use rivermark_commands::{Command, Entries, Outcome};
 use rivermark_types::EntryId;
 use rivermark_types::limits::{READ_BYTES_MAX, SLICE_ENTRIES};
 
-use super::{Interrupted, REMOVAL_SLICES_MAX};
+use super::{REMOVAL_SLICES_MAX, SliceError};
 
 pub(super) async fn claim<E, F>(whole: XAutoClaim, propose: impl Fn(Command) -> F) -> Result<Outcome, E>
 where
@@ -22,8 +22,9 @@ where
         refusal => return Ok(refusal),
     };
     let (mut entries, mut ids, mut deleted) = (EntriesBuilder::default(), Vec::new(), Vec::new());
-    // XAUTOCLAIM looks at a fixed multiple of its count at most. A slice that finds less than its count has used its share of that.
-    let (mut asked, mut left, mut may_search) = (SLICE_ENTRIES, whole.count, whole.count);
+    // XAUTOCLAIM scans at most a fixed multiple of its count. A slice that finds fewer entries than its count has used
+    // up its share of that limit.
+    let (mut requested, mut left, mut scan_budget) = (SLICE_ENTRIES, whole.count, whole.count);
     loop {
         match &last.claimed {
             Claimed::Entries(claimed) => entries.append(claimed),
@@ -32,14 +33,14 @@ where
         deleted.append(&mut last.deleted);
         let before =
             std::mem::replace(&mut left, whole.count - (entries.len() + ids.len() + deleted.len()) as u64);
-        if before - left < asked {
-            may_search -= asked;
+        if before - left < requested {
+            scan_budget -= requested;
         }
-        asked = SLICE_ENTRIES.min(left).min(may_search);
-        if asked == 0 || last.cursor == EntryId::MIN {
+        requested = SLICE_ENTRIES.min(left).min(scan_budget);
+        if requested == 0 || last.cursor == EntryId::MIN {
             break;
         }
-        let Ok(Outcome::AutoClaimed(next)) = slice(last.cursor, asked).await else { break };
+        let Ok(Outcome::AutoClaimed(next)) = slice(last.cursor, requested).await else { break };
         last = next;
     }
     let claimed = match last.claimed {
@@ -49,7 +50,7 @@ where
     Ok(Outcome::AutoClaimed(AutoClaimed { cursor: last.cursor, claimed, deleted }))
 }
 
-/// The first slice reads all streams. Then each stream that filled it is read on by itself.
+/// The first slice reads all streams. Then each stream that filled it is continued separately.
 pub(super) async fn read<E, F>(whole: XReadGroup, propose: impl Fn(Command) -> F) -> Result<Outcome, E>
 where
     F: Future<Output = Result<Outcome, E>>,
@@ -58,21 +59,22 @@ where
         propose(Command::XReadGroup(XReadGroup { count: Some(SLICE_ENTRIES), ..whole.clone() })).await?;
     let Outcome::Streams(read) = &mut outcome else { return Ok(outcome) };
     let is_full = |slice: &Entries| slice.len() as u64 == SLICE_ENTRIES;
-    let mut room =
+    let mut bytes_left =
         READ_BYTES_MAX.saturating_sub(read.streams.iter().map(|stream| stream.entries.packed().len()).sum());
     for stream in read.streams.iter_mut().filter(|stream| is_full(&stream.entries)) {
         let (mut all, mut last) = (EntriesBuilder::default(), stream.entries.clone());
         loop {
             all.append(&last);
             let count = SLICE_ENTRIES.min(whole.count.unwrap_or(u64::MAX) - all.len() as u64);
-            if !is_full(&last) || count == 0 || room == 0 {
+            if !is_full(&last) || count == 0 || bytes_left == 0 {
                 break;
             }
             let from = match (whole.streams[stream.index as usize].1, last.iter().last()) {
                 (GroupReadFrom::Pending(_), Some(entry)) => GroupReadFrom::Pending(entry.id),
                 (from, _) => from,
             };
-            let budget = ReadBudget { entries: None, bytes: Some(room as u64), first: FirstEntry::IfItFits };
+            let budget =
+                ReadBudget { entries: None, bytes: Some(bytes_left as u64), first: FirstEntry::IfItFits };
             let slice = XReadGroup {
                 count: Some(count),
                 budget,
@@ -81,7 +83,7 @@ where
             };
             let Ok(Outcome::Streams(mut next)) = propose(Command::XReadGroup(slice)).await else { break };
             last = next.streams.pop().map(|next| next.entries).unwrap_or_default();
-            room = room.saturating_sub(last.packed().len());
+            bytes_left = bytes_left.saturating_sub(last.packed().len());
         }
         stream.entries = all.finish();
     }
@@ -89,10 +91,7 @@ where
 }
 
 /// Removes whole blocks while there are many. The command itself then does the rest.
-pub(super) async fn trim<E, F>(
-    whole: XTrim,
-    propose: impl Fn(Command) -> F,
-) -> Result<Outcome, Interrupted<E>>
+pub(super) async fn trim<E, F>(whole: XTrim, propose: impl Fn(Command) -> F) -> Result<Outcome, SliceError<E>>
 where
     F: Future<Output = Result<Outcome, E>>,
 {
@@ -106,8 +105,8 @@ where
                 removed += count;
                 slices_left = if count.unsigned_abs() > SLICE_ENTRIES / 2 { slices_left - 1 } else { 0 };
             }
-            ended if removed == 0 => return ended.map_err(Interrupted::AtOnce),
-            _ => return Err(Interrupted::Midway),
+            result if removed == 0 => return result.map_err(SliceError::FirstSlice),
+            _ => return Err(SliceError::PartlyApplied),
         }
     }
 }

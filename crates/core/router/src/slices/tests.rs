@@ -1,4 +1,4 @@
-//! Slices against a real machine: they must come to the same as the whole command.
+//! Slices against a real state machine: they must have the same result as the whole command.
 
 use std::cell::{Cell, RefCell};
 use std::future::ready;
@@ -56,7 +56,7 @@ fn sliced(
     command: Command,
     version: u32,
     served: u32,
-) -> (Result<Outcome, Interrupted<()>>, u32) {
+) -> (Result<Outcome, SliceError<()>>, u32) {
     let (machine, slices) = (RefCell::new(machine), Cell::new(0));
     let propose = |slice| {
         slices.set(slices.get() + 1);
@@ -67,13 +67,13 @@ fn sliced(
 
 /// Compares the outcome and the effect of slices with those of the whole command, and returns how many there were.
 fn compare(start: &Machine, line: &str, version: u32) -> u32 {
-    let (mut whole, mut pieces, command) = (start.clone(), start.clone(), parse(line));
-    let (outcome, count) = sliced(&mut pieces, command.clone(), version, u32::MAX);
+    let (mut whole, mut split, command) = (start.clone(), start.clone(), parse(line));
+    let (outcome, count) = sliced(&mut split, command.clone(), version, u32::MAX);
     assert!(outcome == Ok(apply(&mut whole, &command)), "{line}");
     for dump in command.keys().cloned().map(Query::Dump) {
-        assert!(whole.query(NOW, &dump) == pieces.query(NOW, &dump), "{line}");
+        assert!(whole.query(NOW, &dump) == split.query(NOW, &dump), "{line}");
     }
-    assert_eq!(whole.memory_bytes(), pieces.memory_bytes(), "{line}");
+    assert_eq!(whole.memory_bytes(), split.memory_bytes(), "{line}");
     count
 }
 
@@ -142,7 +142,7 @@ fn a_long_read_ends_near_the_limit_on_every_read() {
 }
 
 #[test]
-fn a_read_claims_nothing_from_itself_however_long_it_takes() {
+fn a_slow_read_never_claims_its_own_deliveries() {
     let machine = RefCell::new(machine());
     let propose = |slice| {
         let mut machine = machine.borrow_mut();
@@ -151,13 +151,13 @@ fn a_read_claims_nothing_from_itself_however_long_it_takes() {
         ready(Ok::<_, ()>(apply(&mut machine, &slice)))
     };
     let read = parse("XREADGROUP GROUP g b COUNT 9999 CLAIM 5 STREAMS s >");
-    let ended = in_slices(read, versions::SLICES, propose).now_or_never();
-    let Some(Ok(Outcome::StreamsClaimed(streams))) = ended else { panic!("{ended:?}") };
+    let result = in_slices(read, versions::SLICES, propose).now_or_never();
+    let Some(Ok(Outcome::StreamsClaimed(streams))) = result else { panic!("{result:?}") };
     assert_eq!(streams[0].read.entries.len(), 4548 - 5);
 }
 
 #[test]
-fn a_database_is_flushed_beside_another() {
+fn flushing_a_database_keeps_the_others() {
     for (own, others, slices) in [(0, 10, 1), (1024, 10, 1), (1025, 10, 2), (100, 20_000, 2)] {
         let mut start = Machine::new(Settings::default());
         for (database, key) in (0..own).map(|key| (0, key)).chain((0..others).map(|key| (1, key))) {
@@ -168,13 +168,13 @@ fn a_database_is_flushed_beside_another() {
 }
 
 #[test]
-fn a_failure_after_the_first_slice_never_says_that_nothing_was_done() {
+fn a_failure_after_the_first_slice_is_never_reported_as_not_applied() {
     let start = machine();
     let run = |line, served| sliced(&mut start.clone(), parse(line), versions::SLICES, served).0;
-    assert_eq!(run("XTRIM s MAXLEN 0 DELREF", 0), Err(Interrupted::AtOnce(())));
-    assert_eq!(run("XTRIM s MAXLEN 0 DELREF", 1), Err(Interrupted::Midway));
-    assert_eq!(run("XGROUP DELCONSUMER s g a", 0), Err(Interrupted::AtOnce(())));
-    assert_eq!(run("XGROUP DELCONSUMER s g a", 1), Err(Interrupted::Midway));
+    assert_eq!(run("XTRIM s MAXLEN 0 DELREF", 0), Err(SliceError::FirstSlice(())));
+    assert_eq!(run("XTRIM s MAXLEN 0 DELREF", 1), Err(SliceError::PartlyApplied));
+    assert_eq!(run("XGROUP DELCONSUMER s g a", 0), Err(SliceError::FirstSlice(())));
+    assert_eq!(run("XGROUP DELCONSUMER s g a", 1), Err(SliceError::PartlyApplied));
     assert_eq!(run("XADD s DELREF MAXLEN 0 200-1 f v", 2), Ok(Outcome::EntryId(EntryId::new(200, 1))));
     assert!(run("XAUTOCLAIM s g b 0 0 COUNT 9999", 1) == run("XAUTOCLAIM s g b 0 0 COUNT 1024", 1));
     assert!(
@@ -186,8 +186,8 @@ fn a_failure_after_the_first_slice_never_says_that_nothing_was_done() {
 fn ordinary_slices_report_a_failure_in_the_same_way() {
     let start = machine();
     let run = |line, served| sliced(&mut start.clone(), parse(line), versions::SLICES - 1, served).0;
-    assert_eq!(run("XTRIM s MAXLEN 0 DELREF", 0), Err(Interrupted::AtOnce(())));
-    assert_eq!(run("XTRIM s MAXLEN 0 DELREF", 1), Err(Interrupted::Midway));
+    assert_eq!(run("XTRIM s MAXLEN 0 DELREF", 0), Err(SliceError::FirstSlice(())));
+    assert_eq!(run("XTRIM s MAXLEN 0 DELREF", 1), Err(SliceError::PartlyApplied));
     assert!(
         run("XREADGROUP GROUP g a STREAMS s >", 1) == run("XREADGROUP GROUP g a COUNT 1024 STREAMS s >", 1)
     );
@@ -197,7 +197,7 @@ fn ordinary_slices_report_a_failure_in_the_same_way() {
 fn a_cluster_with_earlier_releases_gets_the_command_itself() {
     for command in ["XGROUP DELCONSUMER s g a", "XTRIM s MAXLEN 0 ACKED", "FLUSHDB"].map(parse) {
         let refuse = |proposed| ready(Err(proposed));
-        let ended = in_slices(command.clone(), versions::SLICES - 1, refuse).now_or_never();
-        assert_eq!(ended, Some(Err(Interrupted::AtOnce(command))));
+        let result = in_slices(command.clone(), versions::SLICES - 1, refuse).now_or_never();
+        assert_eq!(result, Some(Err(SliceError::FirstSlice(command))));
     }
 }

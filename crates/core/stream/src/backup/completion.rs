@@ -1,9 +1,9 @@
-//! Finishes the transactions and moves that a copy of a shard is in the middle of, because a backup holds only streams.
+//! Finishes the in-flight transactions and moves in a copy of a shard, because a backup holds only streams.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rivermark_commands::command::{Message, ParcelId, Transaction};
+use rivermark_commands::command::{InboxMessage, MessageId, Transaction};
 use rivermark_commands::{Command, Outcome, Tally};
 use rivermark_types::UnixMillis;
 
@@ -11,48 +11,52 @@ use crate::commands::rename::put;
 use crate::commands::{self, Change};
 use crate::effect::Effects;
 use crate::machine::Machine;
-use crate::outbox::outgoing::{LeavingStream, Parcel};
+use crate::outbox::outgoing::{LeavingStream, OutboxMessage};
 use crate::snapshot::Snapshot;
 
 /// A shard's state with nothing left to receive.
-pub struct Completed {
+pub struct CompletedShard {
     pub snapshot: Snapshot,
     /// Streams in transit whose new key was not reserved, and holds another stream.
     pub displaced: Vec<Arc<LeavingStream>>,
 }
 
 impl Machine {
-    /// Tells whether copies of all shards fit together: if the XOR of their balances is zero, no stream has moved from one
-    /// shard to another between them. `None` while a stream is leaving this shard.
+    /// A checksum for the consistency of copies of all shards: if the XOR of their balances is zero, no stream has
+    /// moved from one shard to another between the copies. `None` while a stream is leaving this shard.
     pub fn move_balance(&self) -> Option<u64> {
-        let mut messages = self.transfers.outbox.oldest(usize::MAX);
-        let is_leaving = messages.any(|(_, message)| matches!(message, Parcel::Stream(_)));
-        (!is_leaving).then_some(self.transfers.move_balance)
+        let mut messages = self.cross_shard.outbox.oldest(usize::MAX);
+        let is_leaving = messages.any(|(_, message)| matches!(message, OutboxMessage::Stream(_)));
+        (!is_leaving).then_some(self.cross_shard.move_balance)
     }
 
     /// Applies `incoming`, the outbox messages that other shards have for this one, together with those that are queued here.
     /// Messages that were applied before are skipped. Undecided moves count as cancelled.
-    pub fn complete(mut self, now: UnixMillis, mut incoming: BTreeMap<ParcelId, Parcel>) -> Completed {
-        for (id, message) in self.transfers.inbox.queued() {
-            if let Message::Part(part) = message {
-                incoming.insert(id, Parcel::Part(part.clone()));
+    pub fn complete(
+        mut self,
+        now: UnixMillis,
+        mut incoming: BTreeMap<MessageId, OutboxMessage>,
+    ) -> CompletedShard {
+        for (id, message) in self.cross_shard.inbox.queued() {
+            if let InboxMessage::Part(part) = message {
+                incoming.insert(id, OutboxMessage::Part(part.clone()));
             }
         }
-        let Self { keyspace, transfers, bounds, version, settings, last_stamp, .. } = &mut self;
+        let Self { keyspace, cross_shard, bounds, version, settings, last_stamp, .. } = &mut self;
         let (effects, tally, stamp) = (&mut Effects::default(), &mut Tally::default(), now.max(*last_stamp));
-        let mut change = Change { keyspace, transfers, bounds, version, settings, effects, tally, stamp };
-        // These come first, because the parts for a reserved key wait for its stream, whatever their lane.
-        for (id, (key, _)) in std::mem::take(&mut change.transfers.reservations).iter() {
-            if let Some(Parcel::Stream(leaving)) = incoming.get(&id) {
+        let mut change = Change { keyspace, cross_shard, bounds, version, settings, effects, tally, stamp };
+        // These come first, because the parts for a reserved key wait for its stream, whatever their shard pair.
+        for (id, (key, _)) in std::mem::take(&mut change.cross_shard.reservations).iter() {
+            if let Some(OutboxMessage::Stream(leaving)) = incoming.get(&id) {
                 put(&mut change, key, leaving.stream.clone());
             }
         }
         let mut displaced = Vec::new();
         for (id, message) in incoming {
-            if change.transfers.inbox.has(id) {
+            if change.cross_shard.inbox.has(id) {
                 // Its sender has not taken a rejected stream back yet, so this is the only copy.
-                if let Parcel::Stream(leaving) = message
-                    && change.transfers.outcome_of_move(id) != Outcome::Done
+                if let OutboxMessage::Stream(leaving) = message
+                    && change.cross_shard.outcome_of_move(id) != Outcome::Done
                 {
                     displaced.push(leaving);
                 }
@@ -60,16 +64,16 @@ impl Machine {
             }
             match message {
                 // A running shard skips a part that it cannot decode, too.
-                Parcel::Part(part) => {
+                OutboxMessage::Part(part) => {
                     if let Ok(part) = Transaction::unpack(&part) {
                         commands::apply(&mut change, &Command::Transaction(part));
                     }
                 }
-                Parcel::Stream(leaving) if change.exists(&leaving.moved.to) => displaced.push(leaving),
-                Parcel::Stream(leaving) => put(&mut change, &leaving.moved.to, leaving.stream.clone()),
-                Parcel::Move(_) | Parcel::Cancel => {}
+                OutboxMessage::Stream(leaving) if change.exists(&leaving.moved.to) => displaced.push(leaving),
+                OutboxMessage::Stream(leaving) => put(&mut change, &leaving.moved.to, leaving.stream.clone()),
+                OutboxMessage::Move(_) | OutboxMessage::Cancel => {}
             }
         }
-        Completed { snapshot: self.snapshot(), displaced }
+        CompletedShard { snapshot: self.snapshot(), displaced }
     }
 }

@@ -1,4 +1,4 @@
-//! Builds a stream from the records of a backup, some at a time.
+//! Builds a stream incrementally from the records of a backup.
 
 use bytes::Bytes;
 use rivermark_commands::codec::{DecodeError, Reader};
@@ -11,15 +11,15 @@ use crate::snapshot::record::tag;
 use crate::snapshot::stream_restore::StreamRestore;
 use crate::stream::Stream;
 
-/// Checks a stream's records as a shard would, without keeping its entries.
+/// Validates a stream's records as a shard would, without keeping its entries.
 #[derive(Debug)]
-pub struct Rehearsal {
+pub struct StreamValidator {
     expected: Outline,
     stream: Stream,
     dropped_entries: u64,
 }
 
-impl Rehearsal {
+impl StreamValidator {
     pub fn new(expected: Outline) -> Self {
         Self { expected, stream: empty_stream(expected.counters), dropped_entries: 0 }
     }
@@ -31,7 +31,7 @@ impl Rehearsal {
     pub fn take(mut self, records: &Bytes, count: u32) -> Result<Self, RestoreError> {
         let records = split_records(records)?;
         if records.len() != count as usize {
-            return Err(RestoreError::Contradiction("the number of records"));
+            return Err(RestoreError::Contradiction("wrong number of records"));
         }
         self.stream = extend(&StreamKey::lower_bound(KeyPosition::START), self.stream, &records)?;
         // The last block stays, because the next one is checked against it.
@@ -49,12 +49,12 @@ impl Rehearsal {
         if found == self.expected.totals {
             Ok(())
         } else {
-            Err(RestoreError::Contradiction("a stream's totals"))
+            Err(RestoreError::Contradiction("a stream's totals do not match its records"))
         }
     }
 }
 
-/// Returns what follows the first `count` records.
+/// Returns the bytes after the first `count` records.
 ///
 /// # Errors
 /// There are fewer.

@@ -1,4 +1,4 @@
-//! What a backup says about a stream apart from its records.
+//! A stream's metadata in a backup, stored apart from its records.
 
 use rivermark_commands::codec::wire_struct;
 use rivermark_commands::command::{StreamCounters, StreamTotals};

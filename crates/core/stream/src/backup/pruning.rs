@@ -6,33 +6,35 @@
 
 use std::collections::BTreeSet;
 
-use rivermark_commands::command::{Carrier, Lane, Message, NewEntryId, Step, Transaction, Transfer};
+use rivermark_commands::command::{
+    DeliveryPath, InboxMessage, NewEntryId, OutboxCommand, ShardPair, Step, Transaction,
+};
 use rivermark_commands::{Batch, Command, Outcome, Part, PartBuilder, PartOutcome, Rejection};
 use rivermark_types::ShardId;
 
 use super::ledger::Ledger;
 use super::outline::Outline;
 use crate::machine::{Applied, Machine};
-use crate::outbox::outgoing::Parcel;
+use crate::outbox::outgoing::OutboxMessage;
 
-const NOTHING: Transaction = Transaction { watches: Vec::new(), steps: Vec::new() };
+const NOOP: Transaction = Transaction { watches: Vec::new(), steps: Vec::new() };
 
 pub struct Pruner<'a> {
     ledger: &'a Ledger,
     shard: ShardId,
-    /// The lanes with orphans in the snapshot; `None` before the first batch.
-    in_snapshot: Option<BTreeSet<Lane>>,
-    in_log: BTreeSet<Lane>,
+    /// The shard pairs with orphans in the snapshot; `None` before the first batch.
+    in_snapshot: Option<BTreeSet<ShardPair>>,
+    in_log: BTreeSet<ShardPair>,
     /// The machine without orphans. It exists from the first one on, for as long as it can follow.
     copy: Option<Machine>,
 }
 
-pub struct Pruned {
+pub struct PrunedShard {
     pub machine: Machine,
-    /// The lanes whose orphans were left out.
-    pub removed: BTreeSet<Lane>,
-    /// The lanes whose orphans are still in the machine.
-    pub kept: BTreeSet<Lane>,
+    /// The shard pairs whose orphans were left out.
+    pub removed: BTreeSet<ShardPair>,
+    /// The shard pairs whose orphans are still in the machine.
+    pub kept: BTreeSet<ShardPair>,
 }
 
 impl<'a> Pruner<'a> {
@@ -42,10 +44,10 @@ impl<'a> Pruner<'a> {
 
     /// Applies the next batch of the log to `machine`, which began as the shard's snapshot.
     pub fn apply(&mut self, machine: &mut Machine, batch: &Batch) {
-        self.in_snapshot.get_or_insert_with(|| self.ledger.lanes_with_orphans(self.shard, machine));
+        self.in_snapshot.get_or_insert_with(|| self.ledger.pairs_with_orphans(self.shard, machine));
         let had_orphans = !self.in_log.is_empty();
         for command in batch.parts.iter().flat_map(Part::iter).flatten() {
-            self.in_log.extend(self.lane_of_orphan(&command));
+            self.in_log.extend(self.pair_of_orphan(&command));
         }
         if !had_orphans && !self.in_log.is_empty() {
             self.copy = Some(machine.clone());
@@ -59,24 +61,26 @@ impl<'a> Pruner<'a> {
         }
     }
 
-    pub fn finish(self, machine: Machine) -> Pruned {
+    pub fn finish(self, machine: Machine) -> PrunedShard {
         let mut kept =
-            self.in_snapshot.unwrap_or_else(|| self.ledger.lanes_with_orphans(self.shard, &machine));
+            self.in_snapshot.unwrap_or_else(|| self.ledger.pairs_with_orphans(self.shard, &machine));
         match self.copy {
-            Some(machine) => Pruned { machine, removed: self.in_log, kept },
+            Some(machine) => PrunedShard { machine, removed: self.in_log, kept },
             None => {
                 kept.extend(self.in_log);
-                Pruned { machine, removed: BTreeSet::new(), kept }
+                PrunedShard { machine, removed: BTreeSet::new(), kept }
             }
         }
     }
 
-    fn lane_of_orphan(&self, command: &Command) -> Option<Lane> {
-        let Command::Transfer(transfer) = command else { return None };
-        match **transfer {
-            Transfer::Deliver { parcel, message: Message::Part(_), .. }
-            | Transfer::Receive { parcel, .. }
-            | Transfer::ReceivePiece { parcel, .. } => self.ledger.is_orphan(parcel).then_some(parcel.lane),
+    fn pair_of_orphan(&self, command: &Command) -> Option<ShardPair> {
+        let Command::Outbox(outbox_command) = command else { return None };
+        match **outbox_command {
+            OutboxCommand::Deliver { message_id, message: InboxMessage::Part(_), .. }
+            | OutboxCommand::Receive { message_id, .. }
+            | OutboxCommand::ReceivePiece { message_id, .. } => {
+                self.ledger.is_orphan(message_id).then_some(message_id.shard_pair)
+            }
             _ => None,
         }
     }
@@ -85,7 +89,7 @@ impl<'a> Pruner<'a> {
         let PartOutcome::Applied(outcomes) = outcome else { return part.clone() };
         let mut pruned = PartBuilder::new(part.session, part.first_sequence, part.acknowledged_below);
         for (mut command, outcome) in part.iter().flatten().zip(outcomes) {
-            if self.lane_of_orphan(&command).is_some() {
+            if self.pair_of_orphan(&command).is_some() {
                 leave_out(&mut command, outcome);
             }
             pin(&mut command, outcome);
@@ -95,19 +99,23 @@ impl<'a> Pruner<'a> {
     }
 }
 
-/// The orphan keeps its place in the lane, and a reservation ends when it did.
+/// The orphan keeps its message number, and a reservation ends at the same point as before.
 fn leave_out(orphan: &mut Command, outcome: &Outcome) {
-    let Command::Transfer(transfer) = orphan else { return };
-    match &mut **transfer {
-        Transfer::Deliver { message: Message::Part(part), .. } | Transfer::Receive { part, .. } => {
-            *part = NOTHING.pack();
+    let Command::Outbox(outbox_command) = orphan else { return };
+    match &mut **outbox_command {
+        OutboxCommand::Deliver { message: InboxMessage::Part(part), .. }
+        | OutboxCommand::Receive { part, .. } => {
+            *part = NOOP.pack();
         }
-        Transfer::ReceivePiece { .. } if matches!(outcome, Outcome::Integer(_)) => {
-            *orphan = Command::Transaction(NOTHING);
+        OutboxCommand::ReceivePiece { .. } if matches!(outcome, Outcome::Integer(_)) => {
+            *orphan = Command::Transaction(NOOP);
         }
-        Transfer::ReceivePiece { parcel, .. } => {
-            **transfer =
-                Transfer::Deliver { parcel: *parcel, message: Message::Cancel, carrier: Carrier::Courier };
+        OutboxCommand::ReceivePiece { message_id, .. } => {
+            **outbox_command = OutboxCommand::Deliver {
+                message_id: *message_id,
+                message: InboxMessage::Cancel,
+                via: DeliveryPath::OutboxRelay,
+            };
         }
         _ => {}
     }
@@ -123,10 +131,13 @@ fn pin(command: &mut Command, outcome: &Outcome) {
         (Command::Transaction(transaction), Outcome::Transaction(outcomes)) => {
             pin_steps(transaction, outcomes)
         }
-        (Command::Transfer(transfer), _) => match (&mut **transfer, outcome) {
-            (Transfer::Post { own, .. }, Outcome::Posted { own: outcomes, .. }) => pin_steps(own, outcomes),
+        (Command::Outbox(outbox_command), _) => match (&mut **outbox_command, outcome) {
+            (OutboxCommand::Post { own, .. }, Outcome::Posted { own: outcomes, .. }) => {
+                pin_steps(own, outcomes)
+            }
             (
-                Transfer::Deliver { message: Message::Part(part), .. } | Transfer::Receive { part, .. },
+                OutboxCommand::Deliver { message: InboxMessage::Part(part), .. }
+                | OutboxCommand::Receive { part, .. },
                 Outcome::Transaction(outcomes),
             ) => {
                 if let Ok(mut transaction) = Transaction::unpack(part) {
@@ -135,17 +146,18 @@ fn pin(command: &mut Command, outcome: &Outcome) {
                 }
             }
             // The other steps have effects even if their outcome is a rejection.
-            (Transfer::Post { .. } | Transfer::BeginMove { .. } | Transfer::PostStream(..), _)
-                if is_refused =>
-            {
-                *command = Command::Transaction(NOTHING);
+            (
+                OutboxCommand::Post { .. } | OutboxCommand::BeginMove { .. } | OutboxCommand::PostStream(..),
+                _,
+            ) if is_refused => {
+                *command = Command::Transaction(NOOP);
             }
             (_, Outcome::Rejected(Rejection::Skipped)) => {
-                *command = Command::Transaction(NOTHING);
+                *command = Command::Transaction(NOOP);
             }
             _ => {}
         },
-        _ if is_refused => *command = Command::Transaction(NOTHING),
+        _ if is_refused => *command = Command::Transaction(NOOP),
         _ => {}
     }
 }
@@ -180,11 +192,11 @@ fn has_no_new_rejection(original: &[Outcome], copy: &[Outcome]) -> bool {
 /// Other shards have received what the original sent, so an orphan must not have left with a stream.
 fn sends_the_same(original: &Machine, copy: &Machine) -> bool {
     fn leaving(machine: &Machine) -> impl Iterator<Item = Outline> {
-        machine.transfers.outbox.oldest(usize::MAX).filter_map(|(_, message)| match message {
-            Parcel::Stream(leaving) => Some(Outline::of(&leaving.stream)),
+        machine.cross_shard.outbox.oldest(usize::MAX).filter_map(|(_, message)| match message {
+            OutboxMessage::Stream(leaving) => Some(Outline::of(&leaving.stream)),
             _ => None,
         })
     }
-    original.transfers.outbox.next_ids() == copy.transfers.outbox.next_ids()
+    original.cross_shard.outbox.next_ids() == copy.cross_shard.outbox.next_ids()
         && leaving(original).eq(leaving(copy))
 }

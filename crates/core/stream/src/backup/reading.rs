@@ -1,4 +1,4 @@
-//! Walks the records of a snapshot's streams, each with a fingerprint by which a later backup recognises it.
+//! Iterates over the records of a snapshot's streams, each with a fingerprint by which a later backup recognises it.
 
 use rivermark_commands::Fields;
 use rivermark_commands::varint::put_varint;

@@ -1,6 +1,6 @@
 //! Loads a stream from a backup, piece by piece.
 //!
-//! The machine remembers nothing about a restore. The stream itself shows how far it has come.
+//! The machine keeps no state about a restore. Its progress follows from the stream itself.
 
 use rivermark_commands::command::Load;
 use rivermark_commands::{Outcome, Rejection};

@@ -1,7 +1,7 @@
 //! RENAME, RENAMENX, COPY and RESTORE, which put a stream under a key.
 
 use rivermark_commands::Effect;
-use rivermark_commands::command::{CopyKey, Deadline, Occupied, Rename, Restore};
+use rivermark_commands::command::{CopyKey, Deadline, IfExists, Rename, Restore};
 use rivermark_commands::outcome::{Outcome, Rejection};
 use rivermark_types::{StreamKey, UnixMillis};
 
@@ -15,18 +15,18 @@ pub(super) fn rename(change: &mut Change<'_>, command: &Rename) -> Outcome {
     if change.keyspace.get(&command.from).is_none() {
         return Outcome::Rejected(Rejection::NoSuchKey);
     }
-    let occupied = change.keyspace.get(&command.to).is_some();
-    match (command.occupied, occupied) {
-        (Occupied::Keep, true) => return Outcome::Integer(0),
-        (Occupied::Replace, _) if command.from == command.to => return Outcome::Done,
+    let exists = change.keyspace.get(&command.to).is_some();
+    match (command.if_exists, exists) {
+        (IfExists::Keep, true) => return Outcome::Integer(0),
+        (IfExists::Replace, _) if command.from == command.to => return Outcome::Done,
         _ => {}
     }
     let stream = change.keyspace.take(&command.from).expect("the key was found above");
     change.effects.push(Effect::KeyRemoved(command.from.clone()));
     put(change, &command.to, stream);
-    match command.occupied {
-        Occupied::Replace => Outcome::Done,
-        Occupied::Keep => Outcome::Integer(1),
+    match command.if_exists {
+        IfExists::Replace => Outcome::Done,
+        IfExists::Keep => Outcome::Integer(1),
     }
 }
 
@@ -35,7 +35,7 @@ pub(super) fn copy(change: &mut Change<'_>, command: &CopyKey) -> Outcome {
     let stream = change.keyspace.get(&command.from);
     change.tally.count_lookup(stream.is_some());
     let Some(stream) = stream else { return Outcome::Integer(0) };
-    if command.occupied == Occupied::Keep && change.keyspace.get(&command.to).is_some() {
+    if command.if_exists == IfExists::Keep && change.keyspace.get(&command.to).is_some() {
         return Outcome::Integer(0);
     }
     put(change, &command.to, stream.copied(change.version()));
@@ -44,7 +44,7 @@ pub(super) fn copy(change: &mut Change<'_>, command: &CopyKey) -> Outcome {
 
 /// RESTORE. If the deadline is in the past, the key is missing afterwards.
 pub(super) fn restore(change: &mut Change<'_>, command: &Restore) -> Outcome {
-    if command.occupied == Occupied::Keep && change.keyspace.get(&command.key).is_some() {
+    if command.if_exists == IfExists::Keep && change.keyspace.get(&command.key).is_some() {
         return Outcome::Rejected(Rejection::KeyExists);
     }
     let Ok(mut stream) = undump(&command.payload) else {

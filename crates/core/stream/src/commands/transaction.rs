@@ -4,7 +4,7 @@ use rivermark_commands::command::{Step, Transaction};
 use rivermark_commands::outcome::Outcome;
 
 use super::Change;
-use crate::queries::{self, AskedBy, View};
+use crate::queries::{self, QuerySource, View};
 
 /// Runs the steps in order, unless a watched key has changed. As in Redis, a step that is refused does not
 /// stop the ones after it.
@@ -19,10 +19,10 @@ pub(super) fn apply(change: &mut Change<'_>, transaction: &Transaction) -> Outco
         Step::Query(query) => {
             let view = View {
                 keyspace: change.keyspace,
-                transfers: change.transfers,
+                cross_shard: change.cross_shard,
                 settings: change.settings,
                 now: change.stamp,
-                asked_by: AskedBy::Transaction { version: change.version() },
+                source: QuerySource::Transaction { version: change.version() },
             };
             view.count_lookups(query, change.tally);
             queries::answer(&view, query)

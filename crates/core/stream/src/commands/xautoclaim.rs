@@ -11,7 +11,7 @@ use crate::stream::pending::PendingRecord;
 /// How many pending records to look at for each entry wanted.
 const SCANNED_PER_COUNT: u64 = 10;
 
-/// Walks the group's pending entries from an id on, and claims those that have been idle for long enough.
+/// Scans the group's pending entries from an id on, and claims those that have been idle for long enough.
 pub(super) fn apply(change: &mut Change<'_>, command: &XAutoClaim) -> Outcome {
     let watchers = change.metadata_watchers();
     let now = change.stamp;
@@ -21,8 +21,8 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAutoClaim) -> Outcome {
     };
     let mut claim = Claim::new(&mut stream, &command.target, now, command.reply);
     let scan_max = usize::try_from(command.count.saturating_mul(SCANNED_PER_COUNT)).unwrap_or(usize::MAX);
-    // Claiming replaces records in place, and deleting one does not change the order of the others, so the
-    // walk can continue from the id where it stopped.
+    // Claiming replaces records in place, and deleting one does not change the order of the others, so the scan can
+    // continue from the id where it stopped.
     let mut left = command.count;
     let mut scanned = 0;
     let mut deleted = Vec::new();

@@ -143,7 +143,7 @@ impl<'a> Claim<'a> {
             (None, ClaimReply::Entries) => count.saturating_add(1).min(DELIVERY_COUNT_MAX),
             (None, ClaimReply::Ids) => count,
         };
-        self.group.give(id, self.consumer, self.delivery_time, count);
+        self.group.assign(id, self.consumer, self.delivery_time, count);
         self.group.consumers.get_mut(self.consumer).active_time = Some(self.now);
         self.changed = true;
         match self.reply {

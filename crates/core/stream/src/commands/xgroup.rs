@@ -91,7 +91,7 @@ pub(super) fn delete_consumer(change: &mut Change<'_>, target: &ConsumerRef) -> 
     with_group(change, target, |group| remove_consumer(group, target))
 }
 
-/// A consumer with more pending entries than a slice holds loses the oldest of them, and stays.
+/// If the consumer has more pending entries than fit in a slice, only the oldest are removed, and the consumer remains.
 pub(super) fn delete_consumer_slice(change: &mut Change<'_>, target: &ConsumerRef) -> Outcome {
     with_group(change, target, |group| {
         let pending = group.consumers.find(&target.consumer).into_iter().flat_map(|it| it.pending.iter());

@@ -1,4 +1,4 @@
-//! XNACK, which gives pending entries back to the group, so that any consumer can claim them.
+//! XNACK, which releases pending entries to the group, so that any consumer can claim them.
 
 use rivermark_commands::Effect;
 use rivermark_commands::command::{Force, NackMode, XNack};
@@ -24,7 +24,7 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XNack) -> Outcome {
             None if exists => 0,
             None => continue,
         };
-        group.give_back(*id, command.retry_count.unwrap_or(counted(command.mode, before)));
+        group.release(*id, command.retry_count.unwrap_or(counted(command.mode, before)));
         handled += 1;
     }
     if handled > 0 {

@@ -25,12 +25,13 @@ pub(super) fn apply_slice(change: &mut Change<'_>, command: &XReadGroup, progres
     read_streams(change, command, progress, SLICE_ENTRIES)
 }
 
-/// Reads every stream of the command, or none if any of them lacks the group. After `room` entries, the rest is left to a slice.
+/// Reads every stream of the command, or none if any of them lacks the group. After `quota` entries, the rest is left
+/// to a slice.
 fn read_streams(
     change: &mut Change<'_>,
     command: &XReadGroup,
     mut progress: ReadProgress,
-    mut room: u64,
+    mut quota: u64,
 ) -> Outcome {
     for (key, _) in &command.streams {
         let stream = change.keyspace.get(key);
@@ -47,11 +48,11 @@ fn read_streams(
     while let Some((_, from)) = command.streams.get(progress.stream as usize)
         && !allowance.is_over()
     {
-        let one = read_stream(change, command, progress, room, &mut allowance);
-        room -= one.read.entries.len() as u64;
+        let one = read_stream(change, command, progress, quota, &mut allowance);
+        quota -= one.read.entries.len() as u64;
         // The allowance only has an estimate of this, which is up to twice as much.
         progress.kept_bytes = progress.kept_bytes.saturating_sub(one.read.entries.packed().len() as u64);
-        let next = (room == 0 && !allowance.is_over())
+        let next = (quota == 0 && !allowance.is_over())
             .then(|| next_slice(command, progress, &one.read.entries, &allowance, change.stamp));
         // A read of the consumer's pending entries always returns the stream, even without entries.
         if !one.read.entries.is_empty() || matches!(from, GroupReadFrom::Pending(_)) {
@@ -73,17 +74,17 @@ fn read_stream(
     change: &mut Change<'_>,
     command: &XReadGroup,
     progress: ReadProgress,
-    room: u64,
+    quota: u64,
     allowance: &mut Allowance,
 ) -> StreamClaims {
     let (watchers, version) = (change.metadata_watchers(), change.version());
     let (key, from) = &command.streams[progress.stream as usize];
     let mut stream = change.keyspace.get_mut(key).expect("every key was found above");
-    let mut read = Read::new(&mut stream, command, progress, room, allowance, change.stamp);
+    let mut read = Read::new(&mut stream, command, progress, quota, allowance, change.stamp);
     let created = read.created;
     match from {
         GroupReadFrom::New => read.deliver(progress.began),
-        GroupReadFrom::Pending(after) => read.show_pending(*after),
+        GroupReadFrom::Pending(after) => read.read_pending(*after),
     }
     let (entries, deliveries) = read.finish();
     change.tally.redelivered += match from {
@@ -98,7 +99,7 @@ fn read_stream(
     StreamClaims { read: StreamEntries { index: progress.stream, key: key.detached(), entries }, deliveries }
 }
 
-/// The slice that goes on after `entries`, which were read from the stream that `progress` names.
+/// The slice that continues after `entries`, which were read from the stream that `progress` names.
 fn next_slice(
     command: &XReadGroup,
     progress: ReadProgress,
@@ -122,13 +123,13 @@ fn next_slice(
 struct Read<'a> {
     stream: &'a mut Stream,
     command: &'a XReadGroup,
-    /// What the stream's name adds to the reply, unless an earlier slice has counted that.
+    /// The bytes that the stream's name adds to the reply, unless an earlier slice has counted them.
     head: u64,
     allowance: &'a mut Allowance,
     consumer: ConsumerId,
     created: Created,
     now: UnixMillis,
-    /// What remains of COUNT.
+    /// The remainder of COUNT.
     count: usize,
     entries: EntriesBuilder,
     /// With CLAIM, one per entry.
@@ -141,7 +142,7 @@ impl<'a> Read<'a> {
         stream: &'a mut Stream,
         command: &'a XReadGroup,
         progress: ReadProgress,
-        room: u64,
+        quota: u64,
         allowance: &'a mut Allowance,
         now: UnixMillis,
     ) -> Self {
@@ -149,7 +150,7 @@ impl<'a> Read<'a> {
         let (consumer, created) = group.consumers.find_or_create(&command.consumer, now);
         group.consumers.get_mut(consumer).seen_time = now;
         drop(group);
-        let count = command.count.map_or(room, |count| room.min(count.saturating_sub(progress.taken)));
+        let count = command.count.map_or(quota, |count| quota.min(count.saturating_sub(progress.taken)));
         let count = usize::try_from(count).unwrap_or(usize::MAX);
         let (key, _) = &command.streams[progress.stream as usize];
         let head = if progress.taken == 0 { stream_head_bytes(key) } else { 0 };
@@ -179,7 +180,7 @@ impl<'a> Read<'a> {
         let idle_enough = |(_, record): &(EntryId, &crate::stream::pending::PendingRecord)| {
             record.is_idle_for(min_idle_ms, self.now)
         };
-        for (id, record) in group.pending.by_turn().take_while(idle_enough) {
+        for (id, record) in group.pending.by_claim_order().take_while(idle_enough) {
             if self.count == 0 {
                 break;
             }
@@ -200,7 +201,7 @@ impl<'a> Read<'a> {
         }
         let mut group = self.stream.group_mut(&self.command.group).expect("every group was found above");
         for (id, delivery_count) in claimed {
-            group.give(id, self.consumer, self.now, delivery_count);
+            group.assign(id, self.consumer, self.now, delivery_count);
         }
         group.consumers.get_mut(self.consumer).active_time = Some(self.now);
     }
@@ -226,7 +227,7 @@ impl<'a> Read<'a> {
             if explicit {
                 // If the entry was already pending, because the cursor was moved back, it moves to this
                 // consumer and its delivery count starts again.
-                group.give(entry.id, self.consumer, self.now, 1);
+                group.assign(entry.id, self.consumer, self.now, 1);
             }
             delivered = true;
         }
@@ -235,7 +236,7 @@ impl<'a> Read<'a> {
         }
     }
 
-    fn show_pending(&mut self, after: EntryId) {
+    fn read_pending(&mut self, after: EntryId) {
         let Stream { entries, groups, .. } = &mut *self.stream;
         let mut group = groups.get_mut(&self.command.group).expect("every group was found above");
         let Group { pending, consumers, .. } = &mut *group;
@@ -252,7 +253,7 @@ impl<'a> Read<'a> {
                             record.delivery_count.saturating_add(1).min(DELIVERY_COUNT_MAX);
                     });
                 }
-                None if self.allowance.take(&Deleted(*id), head) => self.entries.deleted(*id),
+                None if self.allowance.take(&DeletedEntry(*id), head) => self.entries.deleted(*id),
                 Some(_) | None => break,
             }
         }
@@ -260,9 +261,9 @@ impl<'a> Read<'a> {
 }
 
 /// A pending entry that no longer exists.
-struct Deleted(EntryId);
+struct DeletedEntry(EntryId);
 
-impl ReplySize for Deleted {
+impl ReplySize for DeletedEntry {
     fn reply_bytes(&self) -> u64 {
         entry_reply_bytes(self.0, None, std::iter::empty())
     }

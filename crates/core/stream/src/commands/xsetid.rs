@@ -10,16 +10,16 @@ use crate::stream::Stream;
 /// Sets a stream's last id, and its counters if given.
 pub(super) fn apply(change: &mut Change<'_>, command: &XSetId) -> Outcome {
     let watchers = change.metadata_watchers();
-    let knows_force = change.version() >= versions::FORCED_SET_ID;
+    let supports_force = change.version() >= versions::FORCED_SET_ID;
     let Some(mut stream) = change.keyspace.get_mut(&command.key) else {
         return Outcome::Rejected(Rejection::NoSuchKey);
     };
     // MAXDELETEDID 0-0 keeps the current value.
     let max_deleted_id = command.max_deleted_id.filter(|id| *id != EntryId::MIN);
-    if let Some(rejection) = refusal(&stream, command, max_deleted_id, knows_force) {
+    if let Some(rejection) = refusal(&stream, command, max_deleted_id, supports_force) {
         return Outcome::Rejected(rejection);
     }
-    if knows_force {
+    if supports_force {
         stream.entries.drop_tombstones_after(command.last_id);
     }
     stream.last_id = command.last_id;
@@ -33,11 +33,11 @@ fn refusal(
     stream: &Stream,
     command: &XSetId,
     max_deleted_id: Option<EntryId>,
-    knows_force: bool,
+    supports_force: bool,
 ) -> Option<Rejection> {
     // Only a request with FORCE gets past the parser with such ids.
     let is_forced = max_deleted_id.is_some_and(|id| command.last_id < id);
-    if is_forced && !knows_force {
+    if is_forced && !supports_force {
         return Some(Rejection::SetIdBelowGivenMaxDeleted);
     }
     if !is_forced && command.last_id < stream.max_deleted_id {

@@ -1,12 +1,13 @@
-//! The parcels that a shard has received. It remembers them for good, because a sender may be away for any time.
+//! The messages that a shard has received. It remembers their numbers forever, because a sender may be down for any
+//! time.
 //!
-//! Parcels may overtake each other on their way, but all of them arrive. One that is early is queued. Version 2 applies it at
-//! once, so the numbers of a lane that were applied are a mark, and a few above it.
+//! Messages may arrive out of order, but all of them arrive. One that is early is queued. Version 2 applies it at once,
+//! so the applied numbers of a shard pair are those below a mark, and a few above it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use rivermark_commands::command::{Lane, Message, ParcelId, Reservation};
+use rivermark_commands::command::{InboxMessage, MessageId, Reservation, ShardPair};
 use rivermark_types::StreamKey;
 
 use crate::sizes;
@@ -14,12 +15,12 @@ use crate::stream::Stream;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Inbox {
-    /// For each lane, the lowest number that has not been applied.
-    pub marks: BTreeMap<Lane, u64>,
-    /// Parcels that were applied ahead of their lane's mark.
-    pub ahead: BTreeSet<ParcelId>,
-    pub arriving: BTreeMap<ParcelId, ArrivingStream>,
-    queued: BTreeMap<ParcelId, Message>,
+    /// For each shard pair, the lowest number that has not been applied.
+    pub marks: BTreeMap<ShardPair, u64>,
+    /// Messages that were applied ahead of their shard pair's mark.
+    pub ahead: BTreeSet<MessageId>,
+    pub arriving: BTreeMap<MessageId, ArrivingStream>,
+    queued: BTreeMap<MessageId, InboxMessage>,
     queued_bytes: usize,
 }
 
@@ -29,71 +30,72 @@ pub(crate) struct ArrivingStream {
     pub pieces: u64,
     /// The beginning of a record whose end is in a later piece.
     pub waiting: Vec<u8>,
-    /// What the complete records describe.
+    /// The stream as restored from the complete records.
     pub stream: Option<(StreamKey, Stream)>,
 }
 
 impl Inbox {
-    pub fn has(&self, parcel: ParcelId) -> bool {
-        self.marks.get(&parcel.lane).is_some_and(|mark| parcel.number < *mark) || self.ahead.contains(&parcel)
+    pub fn has(&self, message_id: MessageId) -> bool {
+        self.marks.get(&message_id.shard_pair).is_some_and(|mark| message_id.number < *mark)
+            || self.ahead.contains(&message_id)
     }
 
-    /// The parcel whose turn it is.
-    pub fn next_of(&self, lane: Lane) -> ParcelId {
-        ParcelId { lane, number: self.marks.get(&lane).copied().unwrap_or(0) }
+    /// The id of the next message to apply.
+    pub fn next_of(&self, shard_pair: ShardPair) -> MessageId {
+        MessageId { shard_pair, number: self.marks.get(&shard_pair).copied().unwrap_or(0) }
     }
 
-    /// The queued message whose turn it is.
-    pub fn head(&self, lane: Lane) -> Option<(ParcelId, Message)> {
-        let next = self.next_of(lane);
+    /// The next message to apply, if it is queued.
+    pub fn head(&self, shard_pair: ShardPair) -> Option<(MessageId, InboxMessage)> {
+        let next = self.next_of(shard_pair);
         self.queued.get(&next).map(|message| (next, message.clone()))
     }
 
-    /// Replaces what is queued under the same number.
-    pub fn enqueue(&mut self, parcel: ParcelId, message: &Message) {
+    /// Replaces any message that is queued under the same number.
+    pub fn enqueue(&mut self, message_id: MessageId, message: &InboxMessage) {
         // Copied, because it would keep the whole log entry in memory.
         let message = match message {
-            Message::Part(part) => Message::Part(Bytes::copy_from_slice(part)),
-            Message::Reserve(reservation) => {
-                Message::Reserve(Reservation { key: reservation.key.detached(), ..*reservation })
+            InboxMessage::Part(part) => InboxMessage::Part(Bytes::copy_from_slice(part)),
+            InboxMessage::Reserve(reservation) => {
+                InboxMessage::Reserve(Reservation { key: reservation.key.detached(), ..*reservation })
             }
-            Message::Cancel => Message::Cancel,
+            InboxMessage::Cancel => InboxMessage::Cancel,
         };
         self.queued_bytes += bytes_of(&message);
-        self.queued_bytes -= self.queued.insert(parcel, message).as_ref().map_or(0, bytes_of);
+        self.queued_bytes -= self.queued.insert(message_id, message).as_ref().map_or(0, bytes_of);
     }
 
-    pub fn is_queued(&self, parcel: ParcelId) -> bool {
-        self.queued.contains_key(&parcel)
+    pub fn is_queued(&self, message_id: MessageId) -> bool {
+        self.queued.contains_key(&message_id)
     }
 
-    pub fn get_queued(&self, parcel: ParcelId) -> Option<&Message> {
-        self.queued.get(&parcel)
+    pub fn get_queued(&self, message_id: MessageId) -> Option<&InboxMessage> {
+        self.queued.get(&message_id)
     }
 
-    pub fn queued(&self) -> impl Iterator<Item = (ParcelId, &Message)> {
-        self.queued.iter().map(|(parcel, message)| (*parcel, message))
+    pub fn queued(&self) -> impl Iterator<Item = (MessageId, &InboxMessage)> {
+        self.queued.iter().map(|(message_id, message)| (*message_id, message))
     }
 
-    pub fn queued_lanes(&self) -> BTreeSet<Lane> {
-        self.queued.keys().map(|parcel| parcel.lane).collect()
+    pub fn queued_pairs(&self) -> BTreeSet<ShardPair> {
+        self.queued.keys().map(|message_id| message_id.shard_pair).collect()
     }
 
     pub fn queued_bytes(&self) -> usize {
         self.queued_bytes
     }
 
-    /// Notes that a parcel has been applied.
-    pub fn add(&mut self, parcel: ParcelId) {
-        self.queued_bytes -= self.queued.remove(&parcel).as_ref().map_or(0, bytes_of);
-        self.ahead.insert(parcel);
-        let mark = self.marks.entry(parcel.lane).or_default();
-        while self.ahead.remove(&ParcelId { number: *mark, ..parcel }) {
+    /// Records that a message has been applied.
+    pub fn add(&mut self, message_id: MessageId) {
+        self.queued_bytes -= self.queued.remove(&message_id).as_ref().map_or(0, bytes_of);
+        self.ahead.insert(message_id);
+        let mark = self.marks.entry(message_id.shard_pair).or_default();
+        while self.ahead.remove(&MessageId { number: *mark, ..message_id }) {
             *mark = mark.saturating_add(1);
         }
     }
 }
 
-fn bytes_of(message: &Message) -> usize {
-    sizes::OUTBOX_MESSAGE + if let Message::Part(part) = message { part.len() } else { 0 }
+fn bytes_of(message: &InboxMessage) -> usize {
+    sizes::OUTBOX_MESSAGE + if let InboxMessage::Part(part) = message { part.len() } else { 0 }
 }

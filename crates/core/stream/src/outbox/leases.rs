@@ -1,8 +1,9 @@
-//! Leases that keep moves away from the keys of a request over several shards.
+//! Leases that block moves of the keys of a cross-shard request.
 //!
-//! The shards of such a request do their parts at different moments. A stream that moved in between would escape a deletion,
-//! or be counted twice. A lease runs out because its holder may die, but it ends only when a move needs one of its keys. So
-//! a holder that finds it at the end knows that no move has passed, however long the request took.
+//! The shards of such a request execute their parts at different times. A stream that moved in between would escape a
+//! deletion, or be counted twice. A lease expires because its holder may die, but it is removed only when a move needs
+//! one of its keys. So a holder that still finds it at the end knows that no move has happened, however long the
+//! request took.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,7 +37,7 @@ impl Leases {
     }
 
     /// Whether a move may use a key. If so, the expired leases on that key end.
-    pub fn let_move(&mut self, key: &StreamKey, now: UnixMillis) -> bool {
+    pub fn admit_move(&mut self, key: &StreamKey, now: UnixMillis) -> bool {
         let is_protected = self
             .0
             .values()

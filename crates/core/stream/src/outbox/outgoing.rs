@@ -1,18 +1,18 @@
-//! The parcels that a shard owes.
+//! The messages that a shard has posted to other shards and that are not yet acknowledged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rivermark_commands::command::{Lane, Move, MoveKind, Occupied, ParcelId, Reservation};
-use rivermark_types::limits::LANE_BYTES_MAX;
+use rivermark_commands::command::{IfExists, MessageId, Move, MoveKind, Reservation, ShardPair};
+use rivermark_types::limits::SHARD_PAIR_BYTES_MAX;
 
 use crate::sizes;
 use crate::stream::Stream;
 
 /// Cheap to clone.
 #[derive(Clone, Debug)]
-pub enum Parcel {
+pub enum OutboxMessage {
     /// A part of a transaction, packed.
     Part(Bytes),
     /// A move that is not decided. It becomes one of the next two.
@@ -36,13 +36,13 @@ pub struct LeavingStream {
 
 impl LeavingStream {
     /// What the receiver does if the new key exists.
-    pub fn occupied(&self) -> Occupied {
-        self.moved.occupied
+    pub fn if_exists(&self) -> IfExists {
+        self.moved.if_exists
     }
 }
 
-impl Parcel {
-    /// What counts against [`LANE_BYTES_MAX`].
+impl OutboxMessage {
+    /// The bytes that count against [`SHARD_PAIR_BYTES_MAX`].
     fn part_bytes(&self) -> usize {
         if let Self::Part(part) = self { part.len() } else { 0 }
     }
@@ -61,84 +61,91 @@ impl Parcel {
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Outbox {
-    lanes: BTreeMap<Lane, Owed>,
+    queues: BTreeMap<ShardPair, Queue>,
     memory_bytes: usize,
 }
 
 #[derive(Clone, Debug, Default)]
-struct Owed {
+struct Queue {
     next: u64,
-    parcels: BTreeMap<u64, Parcel>,
+    messages: BTreeMap<u64, OutboxMessage>,
     /// The numbers of the moves that are not decided.
     undecided: BTreeSet<u64>,
     bytes: usize,
 }
 
 impl Outbox {
-    /// An empty outbox that goes on with these numbers.
-    pub fn continuing(next: Vec<ParcelId>) -> Self {
-        let lane = |next: ParcelId| (next.lane, Owed { next: next.number, ..Owed::default() });
-        Self { lanes: next.into_iter().map(lane).collect(), memory_bytes: 0 }
+    /// An empty outbox that continues with these numbers.
+    pub fn continuing(next: Vec<MessageId>) -> Self {
+        let shard_pair = |next: MessageId| (next.shard_pair, Queue { next: next.number, ..Queue::default() });
+        Self { queues: next.into_iter().map(shard_pair).collect(), memory_bytes: 0 }
     }
 
-    /// The id that the next parcel of each lane gets.
-    pub fn next_ids(&self) -> Vec<ParcelId> {
-        self.lanes.iter().map(|(lane, owed)| ParcelId { lane: *lane, number: owed.next }).collect()
+    /// The id of the next message of each shard pair.
+    pub fn next_ids(&self) -> Vec<MessageId> {
+        self.queues
+            .iter()
+            .map(|(shard_pair, queue)| MessageId { shard_pair: *shard_pair, number: queue.next })
+            .collect()
     }
 
-    pub fn next_number(&self, lane: Lane) -> u64 {
-        self.lanes.get(&lane).map_or(0, |owed| owed.next)
+    pub fn next_number(&self, shard_pair: ShardPair) -> u64 {
+        self.queues.get(&shard_pair).map_or(0, |queue| queue.next)
     }
 
-    pub fn is_full(&self, lane: Lane) -> bool {
-        self.lanes.get(&lane).is_some_and(|owed| owed.bytes >= LANE_BYTES_MAX)
+    pub fn is_full(&self, shard_pair: ShardPair) -> bool {
+        self.queues.get(&shard_pair).is_some_and(|queue| queue.bytes >= SHARD_PAIR_BYTES_MAX)
     }
 
-    /// Returns the parcel's number.
-    pub fn post(&mut self, lane: Lane, parcel: Parcel) -> u64 {
-        let owed = self.lanes.entry(lane).or_default();
-        let number = owed.next;
-        owed.next = number.saturating_add(1);
-        self.insert(ParcelId { lane, number }, parcel);
+    /// Returns the message's number.
+    pub fn post(&mut self, shard_pair: ShardPair, message: OutboxMessage) -> u64 {
+        let queue = self.queues.entry(shard_pair).or_default();
+        let number = queue.next;
+        queue.next = number.saturating_add(1);
+        self.insert(MessageId { shard_pair, number }, message);
         number
     }
 
-    /// False if the number was never given out, or is taken.
-    pub fn insert(&mut self, id: ParcelId, parcel: Parcel) -> bool {
-        let Some(owed) = self.lanes.get_mut(&id.lane).filter(|owed| id.number < owed.next) else {
+    /// False if the number was never issued, or is in use.
+    pub fn insert(&mut self, id: MessageId, message: OutboxMessage) -> bool {
+        let Some(queue) = self.queues.get_mut(&id.shard_pair).filter(|queue| id.number < queue.next) else {
             return false;
         };
-        owed.bytes += parcel.part_bytes();
-        owed.undecided.extend(matches!(parcel, Parcel::Move(_)).then_some(id.number));
-        self.memory_bytes += parcel.memory_bytes();
-        owed.parcels.insert(id.number, parcel).is_none()
+        queue.bytes += message.part_bytes();
+        queue.undecided.extend(matches!(message, OutboxMessage::Move(_)).then_some(id.number));
+        self.memory_bytes += message.memory_bytes();
+        queue.messages.insert(id.number, message).is_none()
     }
 
-    pub fn get(&self, id: ParcelId) -> Option<&Parcel> {
-        self.lanes.get(&id.lane)?.parcels.get(&id.number)
+    pub fn get(&self, id: MessageId) -> Option<&OutboxMessage> {
+        self.queues.get(&id.shard_pair)?.messages.get(&id.number)
     }
 
-    pub fn remove(&mut self, id: ParcelId) -> Option<Parcel> {
-        let owed = self.lanes.get_mut(&id.lane)?;
-        let parcel = owed.parcels.remove(&id.number)?;
-        owed.bytes -= parcel.part_bytes();
-        owed.undecided.remove(&id.number);
-        self.memory_bytes -= parcel.memory_bytes();
-        Some(parcel)
+    pub fn remove(&mut self, id: MessageId) -> Option<OutboxMessage> {
+        let queue = self.queues.get_mut(&id.shard_pair)?;
+        let message = queue.messages.remove(&id.number)?;
+        queue.bytes -= message.part_bytes();
+        queue.undecided.remove(&id.number);
+        self.memory_bytes -= message.memory_bytes();
+        Some(message)
     }
 
-    pub fn first_undecided(&self, lane: Lane) -> Option<u64> {
-        self.lanes.get(&lane)?.undecided.first().copied()
+    pub fn first_undecided(&self, shard_pair: ShardPair) -> Option<u64> {
+        self.queues.get(&shard_pair)?.undecided.first().copied()
     }
 
     pub fn memory_bytes(&self) -> usize {
         self.memory_bytes
     }
 
-    /// The oldest parcels of each lane, at most `count` of each.
-    pub fn oldest(&self, count: usize) -> impl Iterator<Item = (ParcelId, &Parcel)> {
-        self.lanes.iter().flat_map(move |(&lane, owed)| {
-            owed.parcels.iter().take(count).map(move |(&number, parcel)| (ParcelId { lane, number }, parcel))
+    /// The oldest messages of each shard pair, at most `count` of each.
+    pub fn oldest(&self, count: usize) -> impl Iterator<Item = (MessageId, &OutboxMessage)> {
+        self.queues.iter().flat_map(move |(&shard_pair, queue)| {
+            queue
+                .messages
+                .iter()
+                .take(count)
+                .map(move |(&number, message)| (MessageId { shard_pair, number }, message))
         })
     }
 }

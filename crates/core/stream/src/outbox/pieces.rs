@@ -1,5 +1,5 @@
-//! A stream travels as the records that it has in a snapshot, cut into pieces. So its size is not limited by that of a log
-//! entry, and neither shard stops for long.
+//! A stream is sent as its snapshot records, split into pieces. So its size is not limited by that of a log entry, and
+//! neither shard stalls for long.
 
 use bytes::Bytes;
 use rivermark_commands::codec::Reader;
@@ -15,7 +15,7 @@ use crate::snapshot::stream_restore::StreamRestore;
 use crate::stream::Stream;
 
 impl LeavingStream {
-    /// Every replica cuts the same pieces, so a new leader can go on where the old one stopped.
+    /// Every replica produces the same pieces, so a new leader can resume where the old one stopped.
     pub fn pieces(&self) -> Chunks<'_> {
         Chunks::new(stream_records(&self.moved.to, &self.stream))
     }

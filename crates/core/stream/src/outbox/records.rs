@@ -7,80 +7,81 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rivermark_commands::codec::{Reader, WireValue, wire_struct};
-use rivermark_commands::command::{Lane, Message, Move, ParcelId, Scope};
+use rivermark_commands::command::{InboxMessage, MessageId, Move, Scope, ShardPair};
 use rivermark_types::{StreamKey, UnixMillis};
 
 use crate::outbox::inbox::ArrivingStream;
 use crate::outbox::leases::Lease;
-use crate::outbox::outgoing::{LeavingStream, Outbox, Parcel, PendingMove};
-use crate::outbox::{Receipt, Transfers};
+use crate::outbox::outgoing::{LeavingStream, Outbox, OutboxMessage, PendingMove};
+use crate::outbox::{CrossShardState, Receipt};
 use crate::snapshot::RestoreError;
 use crate::snapshot::record::{Record, stream_records, tag};
 use crate::stream::Stream;
 
 #[derive(Default, PartialEq)]
-struct Lanes {
-    next: Vec<ParcelId>,
-    marks: Vec<(Lane, u64)>,
-    ahead: Vec<ParcelId>,
+struct Sequences {
+    next: Vec<MessageId>,
+    marks: Vec<(ShardPair, u64)>,
+    ahead: Vec<MessageId>,
     move_balance: u64,
 }
 
 struct ArrivingHead {
-    parcel: ParcelId,
+    message_id: MessageId,
     pieces: u64,
     waiting: Bytes,
 }
 
 #[derive(Default, PartialEq)]
 struct Watermarks {
-    moved_below: Vec<(Lane, u64)>,
-    reserved_below: Vec<(Lane, u64)>,
+    moved_below: Vec<(ShardPair, u64)>,
+    reserved_below: Vec<(ShardPair, u64)>,
 }
 
 wire_struct! {
     Watermarks { moved_below, reserved_below }
     PendingMove { moved, reservation }
-    Lanes { next, marks, ahead, move_balance }
-    ArrivingHead { parcel, pieces, waiting }
+    Sequences { next, marks, ahead, move_balance }
+    ArrivingHead { message_id, pieces, waiting }
     Receipt { outcome, until }
 }
 
-pub(crate) fn transfer_records(transfers: &Transfers) -> impl Iterator<Item = Record<'_>> + Send {
-    let Transfers { outbox, inbox, receipts, move_balance, .. } = transfers;
-    let lanes = Lanes {
+pub(crate) fn cross_shard_records(cross_shard: &CrossShardState) -> impl Iterator<Item = Record<'_>> + Send {
+    let CrossShardState { outbox, inbox, receipts, move_balance, .. } = cross_shard;
+    let sequences = Sequences {
         next: outbox.next_ids(),
         marks: inbox.marks.clone().into_iter().collect(),
         ahead: inbox.ahead.iter().copied().collect(),
         move_balance: *move_balance,
     };
-    let lanes = (lanes != Lanes::default()).then(|| Record::of(tag::LANES, &lanes));
-    let owed = outbox.oldest(usize::MAX).flat_map(|(id, parcel)| {
-        let (head, stream) = match parcel {
-            Parcel::Part(part) => (Record::of(tag::OWED_PART, &(id, part.clone())), None),
-            Parcel::Move(pending) => {
+    let sequences = (sequences != Sequences::default()).then(|| Record::of(tag::SEQUENCES, &sequences));
+    let outgoing = outbox.oldest(usize::MAX).flat_map(|(id, message)| {
+        let (head, stream) = match message {
+            OutboxMessage::Part(part) => (Record::of(tag::OUTBOX_PART, &(id, part.clone())), None),
+            OutboxMessage::Move(pending) => {
                 (Record::of(tag::PENDING_MOVE, &(id, PendingMove::clone(pending))), None)
             }
-            Parcel::Cancel => (Record::of(tag::OWED_CANCEL, &id), None),
-            Parcel::Stream(leaving) => (
+            OutboxMessage::Cancel => (Record::of(tag::OUTBOX_CANCEL, &id), None),
+            OutboxMessage::Stream(leaving) => (
                 Record::of(tag::LEAVING, &(id, leaving.moved.clone())),
                 Some(stream_records(&leaving.moved.to, &leaving.stream)),
             ),
         };
         once(head).chain(stream.into_iter().flatten())
     });
-    let arriving = inbox.arriving.iter().flat_map(|(&parcel, arriving)| {
-        let head = ArrivingHead { parcel, pieces: arriving.pieces, waiting: arriving.waiting.clone().into() };
+    let arriving = inbox.arriving.iter().flat_map(|(&message_id, arriving)| {
+        let head =
+            ArrivingHead { message_id, pieces: arriving.pieces, waiting: arriving.waiting.clone().into() };
         let stream = arriving.stream.iter().flat_map(|(key, stream)| stream_records(key, stream));
         once(Record::of(tag::ARRIVING, &head)).chain(stream)
     });
     let receipts = receipts.iter().map(|(id, receipt)| Record::of(tag::RECEIPT, &(*id, receipt.clone())));
-    lanes.into_iter().chain(owed).chain(arriving).chain(receipts).chain(ordering_records(transfers))
+    sequences.into_iter().chain(outgoing).chain(arriving).chain(receipts).chain(ordering_records(cross_shard))
 }
 
 /// The records that version 2 does not know.
-fn ordering_records(transfers: &Transfers) -> impl Iterator<Item = Record<'_>> + Send {
-    let Transfers { inbox, reservations, leases, moved_below, .. } = transfers;
+fn ordering_records(cross_shard: &CrossShardState) -> impl Iterator<Item = Record<'_>> + Send {
+    let CrossShardState { inbox, reservations, leases, moved_below, .. } = cross_shard;
     let watermarks = Watermarks {
         moved_below: moved_below.clone().into_iter().collect(),
         reserved_below: reservations.reserved_below.clone().into_iter().collect(),
@@ -96,50 +97,50 @@ fn ordering_records(transfers: &Transfers) -> impl Iterator<Item = Record<'_>> +
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct TransfersRestore {
-    transfers: Transfers,
-    /// Whose stream comes next.
-    expected: Option<Expected>,
+pub(crate) struct CrossShardRestore {
+    cross_shard: CrossShardState,
+    /// The message that the next stream belongs to.
+    expected: Option<ExpectedStream>,
 }
 
 #[derive(Debug)]
-enum Expected {
-    Leaving(ParcelId, Move),
-    Arriving(ParcelId),
+enum ExpectedStream {
+    Leaving(MessageId, Move),
+    Arriving(MessageId),
 }
 
-impl TransfersRestore {
+impl CrossShardRestore {
     /// Takes a record with one of the tags above. The stream before it must have been closed.
     pub fn take(&mut self, record: &[u8]) -> Result<(), RestoreError> {
         self.expect_no_stream()?;
-        // Copied, because what is kept would keep the whole chunk in memory.
+        // Copied, because a slice would keep the whole chunk in memory.
         let record = Bytes::copy_from_slice(record);
         let mut reader = Reader::new(&record);
         match reader.byte()? {
-            tag::LANES => {
-                let Lanes { next, marks, ahead, move_balance } = Lanes::decode(&mut reader)?;
-                self.transfers.outbox = Outbox::continuing(next);
-                self.transfers.inbox.marks = marks.into_iter().collect();
-                self.transfers.inbox.ahead = ahead.into_iter().collect();
-                self.transfers.move_balance = move_balance;
+            tag::SEQUENCES => {
+                let Sequences { next, marks, ahead, move_balance } = Sequences::decode(&mut reader)?;
+                self.cross_shard.outbox = Outbox::continuing(next);
+                self.cross_shard.inbox.marks = marks.into_iter().collect();
+                self.cross_shard.inbox.ahead = ahead.into_iter().collect();
+                self.cross_shard.move_balance = move_balance;
             }
-            tag::OWED_PART => {
+            tag::OUTBOX_PART => {
                 let (id, part) = WireValue::decode(&mut reader)?;
-                self.owe(id, Parcel::Part(part))?;
+                self.restore_message(id, OutboxMessage::Part(part))?;
             }
             tag::LEAVING => {
                 let (id, moved) = WireValue::decode(&mut reader)?;
-                self.expected = Some(Expected::Leaving(id, moved));
+                self.expected = Some(ExpectedStream::Leaving(id, moved));
             }
             tag::ARRIVING => {
-                let ArrivingHead { parcel, pieces, waiting } = ArrivingHead::decode(&mut reader)?;
+                let ArrivingHead { message_id, pieces, waiting } = ArrivingHead::decode(&mut reader)?;
                 let arriving = ArrivingStream { pieces, waiting: waiting.into(), stream: None };
-                self.transfers.inbox.arriving.insert(parcel, arriving);
-                self.expected = Some(Expected::Arriving(parcel));
+                self.cross_shard.inbox.arriving.insert(message_id, arriving);
+                self.expected = Some(ExpectedStream::Arriving(message_id));
             }
             tag::RECEIPT => {
                 let (id, receipt) = WireValue::decode(&mut reader)?;
-                self.transfers.receipts.insert(id, receipt);
+                self.cross_shard.receipts.insert(id, receipt);
             }
             kind => self.take_ordering(kind, &mut reader)?,
         }
@@ -150,27 +151,27 @@ impl TransfersRestore {
         match kind {
             tag::PENDING_MOVE => {
                 let (id, pending) = WireValue::decode(reader)?;
-                self.owe(id, Parcel::Move(Arc::new(pending)))?;
+                self.restore_message(id, OutboxMessage::Move(Arc::new(pending)))?;
             }
-            tag::OWED_CANCEL => self.owe(ParcelId::decode(reader)?, Parcel::Cancel)?,
+            tag::OUTBOX_CANCEL => self.restore_message(MessageId::decode(reader)?, OutboxMessage::Cancel)?,
             tag::QUEUED => {
-                let (id, message): (_, Message) = WireValue::decode(reader)?;
-                self.transfers.inbox.enqueue(id, &message);
+                let (id, message): (_, InboxMessage) = WireValue::decode(reader)?;
+                self.cross_shard.inbox.enqueue(id, &message);
             }
             tag::RESERVATION => {
                 let (id, (key, bytes)): (_, (StreamKey, _)) = WireValue::decode(reader)?;
-                if !self.transfers.reservations.insert(id, &key, bytes) {
-                    return Err(RestoreError::Contradiction("the same reservation twice"));
+                if !self.cross_shard.reservations.insert(id, &key, bytes) {
+                    return Err(RestoreError::Contradiction("duplicate reservation"));
                 }
             }
             tag::LEASE => {
                 let (id, (since, scope)): (_, (UnixMillis, Scope)) = WireValue::decode(reader)?;
-                self.transfers.leases.0.insert(id, Lease { scope: Arc::new(scope), since });
+                self.cross_shard.leases.0.insert(id, Lease { scope: Arc::new(scope), since });
             }
             _ => {
                 let Watermarks { moved_below, reserved_below } = Watermarks::decode(reader)?;
-                self.transfers.moved_below = moved_below.into_iter().collect();
-                self.transfers.reservations.reserved_below = reserved_below.into_iter().collect();
+                self.cross_shard.moved_below = moved_below.into_iter().collect();
+                self.cross_shard.reservations.reserved_below = reserved_below.into_iter().collect();
             }
         }
         Ok(())
@@ -181,31 +182,37 @@ impl TransfersRestore {
     }
 
     pub fn take_stream(&mut self, key: StreamKey, stream: Stream) -> Result<(), RestoreError> {
-        match self.expected.take().ok_or(RestoreError::Contradiction("a stream without its parcel"))? {
-            Expected::Leaving(id, moved) => {
-                self.owe(id, Parcel::Stream(Arc::new(LeavingStream { moved, stream })))
+        match self
+            .expected
+            .take()
+            .ok_or(RestoreError::Contradiction("a stream without its outbox message"))?
+        {
+            ExpectedStream::Leaving(id, moved) => {
+                self.restore_message(id, OutboxMessage::Stream(Arc::new(LeavingStream { moved, stream })))
             }
-            Expected::Arriving(id) => {
-                self.transfers.inbox.arriving.entry(id).or_default().stream = Some((key, stream));
+            ExpectedStream::Arriving(id) => {
+                self.cross_shard.inbox.arriving.entry(id).or_default().stream = Some((key, stream));
                 Ok(())
             }
         }
     }
 
-    pub fn finish(mut self) -> Result<Transfers, RestoreError> {
-        self.expect_no_stream().map(|()| self.transfers)
+    pub fn finish(mut self) -> Result<CrossShardState, RestoreError> {
+        self.expect_no_stream().map(|()| self.cross_shard)
     }
 
     fn expect_no_stream(&mut self) -> Result<(), RestoreError> {
         match self.expected.take() {
-            Some(Expected::Leaving(..)) => Err(RestoreError::Contradiction("a parcel without its stream")),
+            Some(ExpectedStream::Leaving(..)) => {
+                Err(RestoreError::Contradiction("an outbox message without its stream"))
+            }
             // The first record of an arriving stream may still be incomplete.
-            Some(Expected::Arriving(_)) | None => Ok(()),
+            Some(ExpectedStream::Arriving(_)) | None => Ok(()),
         }
     }
 
-    fn owe(&mut self, id: ParcelId, parcel: Parcel) -> Result<(), RestoreError> {
-        let is_new = self.transfers.outbox.insert(id, parcel);
-        is_new.then_some(()).ok_or(RestoreError::Contradiction("a parcel's number"))
+    fn restore_message(&mut self, id: MessageId, message: OutboxMessage) -> Result<(), RestoreError> {
+        let is_new = self.cross_shard.outbox.insert(id, message);
+        is_new.then_some(()).ok_or(RestoreError::Contradiction("invalid outbox message number"))
     }
 }

@@ -1,4 +1,4 @@
-//! What a read has access to, and which read belongs to each query.
+//! The read-only view of a shard, and the dispatch of queries.
 
 use rivermark_commands::Tally;
 use rivermark_commands::command::Settings;
@@ -9,21 +9,21 @@ use rivermark_types::{StreamKey, UnixMillis};
 use super::{dump, keys, xinfo, xpending, xrange, xrangebyscore, xread};
 use crate::commands::integer;
 use crate::keyspace::Keyspace;
-use crate::outbox::Transfers;
+use crate::outbox::CrossShardState;
 use crate::stream::Stream;
 
 /// The shard at one moment. Keys whose deadline has been reached are missing.
 pub(crate) struct View<'a> {
     pub keyspace: &'a Keyspace,
-    pub transfers: &'a Transfers,
+    pub cross_shard: &'a CrossShardState,
     pub settings: &'a Settings,
     pub now: UnixMillis,
-    pub asked_by: AskedBy,
+    pub source: QuerySource,
 }
 
 /// Where a query comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum AskedBy {
+pub(crate) enum QuerySource {
     /// From a client. Only this replica answers it.
     Client,
     /// From a transaction. Every replica answers it, so the answer must follow from the replicated state
@@ -70,15 +70,15 @@ pub(crate) fn answer(view: &View<'_>, query: &Query) -> Outcome {
         Query::Dump(key) => dump::answer(view, key),
         Query::KeyProperty(arguments) => keys::property(view, arguments),
         Query::KeyVersions(keys) => keys::versions(view, keys),
-        // Nothing is left to weigh.
-        Query::Portion(_) => integer(0),
+        // No query is left unanswered, so there is no size to report.
+        Query::ReadBatch(_) => integer(0),
         // The machine has found nothing to refuse.
         Query::Admission { .. } => Outcome::Done,
-        Query::Reservation(parcel) => match view.transfers.reservations.key_of(*parcel) {
-            Some(_) => view.transfers.waiting_for(*parcel),
+        Query::Reservation(message_id) => match view.cross_shard.reservations.key_of(*message_id) {
+            Some(_) => view.cross_shard.waiting_for(*message_id),
             None => Outcome::Done,
         },
-        Query::MoveWatermarks => Outcome::MoveWatermarks(view.transfers.watermarks()),
-        Query::Receipt(parcel) => view.transfers.outcome_of_move(*parcel),
+        Query::MoveWatermarks => Outcome::MoveWatermarks(view.cross_shard.watermarks()),
+        Query::Receipt(message_id) => view.cross_shard.outcome_of_move(*message_id),
     }
 }

@@ -6,7 +6,7 @@ use rivermark_types::glob::glob_matches;
 use rivermark_types::limits::DATABASES;
 use rivermark_types::{DatabaseIndex, KeyPosition, Slot, StreamKey};
 
-use super::{AskedBy, View};
+use super::{QuerySource, View};
 use crate::commands::integer;
 use crate::sizes;
 
@@ -75,8 +75,8 @@ pub(super) fn key_count(view: &View<'_>, database: Option<DatabaseIndex>) -> Out
 pub(super) fn keyspace_counts(view: &View<'_>) -> Outcome {
     let counts = databases().filter_map(|database| {
         let counts = view.keyspace.counts(database, view.now);
-        let told = DatabaseCount { database: database.get(), keys: counts.keys, expiring: counts.expiring };
-        (counts.keys > 0).then_some(told)
+        let count = DatabaseCount { database: database.get(), keys: counts.keys, expiring: counts.expiring };
+        (counts.keys > 0).then_some(count)
     });
     Outcome::KeyspaceCounts(counts.collect())
 }
@@ -113,9 +113,9 @@ pub(super) fn property(view: &View<'_>, query: &KeyProperty) -> Outcome {
         Property::AccessFrequency => Outcome::Rejected(Rejection::AccessFrequencyNotTracked),
         Property::MemoryBytes => {
             let key_bytes = query.key.name().len() + sizes::KEY;
-            let index_bytes = match view.asked_by {
-                AskedBy::Client => stream.entries.index_bytes(),
-                AskedBy::Transaction { .. } => 0,
+            let index_bytes = match view.source {
+                QuerySource::Client => stream.entries.index_bytes(),
+                QuerySource::Transaction { .. } => 0,
             };
             integer((key_bytes + stream.memory_bytes() + index_bytes) as u64)
         }

@@ -9,4 +9,4 @@ mod xrange;
 mod xrangebyscore;
 mod xread;
 
-pub(crate) use answer::{AskedBy, View, answer};
+pub(crate) use answer::{QuerySource, View, answer};

@@ -64,7 +64,7 @@ pub(super) fn range(view: &View<'_>, query: &PendingRange) -> Outcome {
     Outcome::PendingRange(entries)
 }
 
-/// The name of the consumer that has an entry; empty if the entry was given back.
+/// The name of the consumer that has an entry; empty if the entry was released by XNACK.
 pub(super) fn owner_name(group: &Group, record: &PendingRecord) -> ConsumerName {
     match record.consumer() {
         Some(consumer) => group.consumers.get(consumer).name.clone(),

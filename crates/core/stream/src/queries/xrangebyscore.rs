@@ -6,7 +6,7 @@ use rivermark_commands::query::XRangeByScore;
 use rivermark_types::limits::RANGE_BYTES_MAX;
 use rivermark_types::{Score, versions};
 
-use super::{AskedBy, View};
+use super::{QuerySource, View};
 
 /// Entries whose field has a score within the range.
 pub(super) fn answer(view: &View<'_>, query: &XRangeByScore) -> Outcome {
@@ -16,7 +16,7 @@ pub(super) fn answer(view: &View<'_>, query: &XRangeByScore) -> Outcome {
         count => {
             let count = count.unwrap_or(u64::MAX);
             // Sessions store the outcome of a transaction, so it must be the same on replicas of earlier releases.
-            let is_strict = matches!(view.asked_by, AskedBy::Transaction { version } if version < versions::PRINTED_TIMES);
+            let is_strict = matches!(view.source, QuerySource::Transaction { version } if version < versions::PRINTED_TIMES);
             let only = is_strict.then_some(Score::is_strict as fn(&[u8]) -> bool);
             let read = stream.entries.read_by_score(
                 &query.field,

@@ -1,4 +1,4 @@
-//! Damaged snapshots and dumps with corrected hashes: either they are rejected, or the machine is sound.
+//! Damaged snapshots and dumps with corrected hashes: either they are rejected, or the machine is valid.
 
 use bytes::Bytes;
 use proptest::collection::vec;
@@ -13,7 +13,7 @@ use rivermark_types::{ConsumerName, DatabaseIndex, EntryId, GroupName, SessionId
 
 use super::record::{End, Record, tag};
 use super::restore::frame;
-use super::{SnapshotRestore, dump, restorable, undump};
+use super::{SnapshotRestore, convert_dump, dump, undump};
 use crate::Machine;
 use crate::digest::Digest;
 use crate::invariants::check;
@@ -120,7 +120,7 @@ fn restore(bytes: &[u8]) -> Option<Machine> {
 }
 
 #[test]
-fn damaged_snapshots_are_refused_or_sound() {
+fn damaged_snapshots_are_refused_or_valid() {
     let whole = machine(&[true; 12]);
     assert_eq!(seal(&encoded(&whole)), encoded(&whole), "sealing is what the writer does");
     decoder(&format!("{CORPUS}snapshot"), machines().prop_map(|machine| encoded(&machine)), |bytes| {
@@ -132,7 +132,7 @@ fn damaged_snapshots_are_refused_or_sound() {
 }
 
 #[test]
-fn damaged_dumps_are_refused_or_sound() {
+fn damaged_dumps_are_refused_or_valid() {
     let valid = machines().prop_map(|machine| {
         let stream = machine.keyspace.get(&key(0)).cloned();
         stream.and_then(|stream| dump(&stream, usize::MAX)).unwrap_or_default()
@@ -150,7 +150,7 @@ fn damaged_dumps_are_refused_or_sound() {
 }
 
 #[test]
-fn damaged_payloads_of_redis_are_refused_or_sound() {
+fn damaged_redis_payloads_are_refused_or_valid() {
     let payloads: [&[u8]; 3] = [
         include_bytes!("../../../rdb/payloads/redis-6.0"),
         include_bytes!("../../../rdb/payloads/redis-7.0"),
@@ -166,9 +166,9 @@ fn damaged_payloads_of_redis_are_refused_or_sound() {
     });
 }
 
-/// A sound machine with the stream, if the payload is taken.
+/// A valid machine with the stream, if the payload is accepted.
 fn restored_from_redis(payload: Bytes) -> Option<Machine> {
-    let payload = restorable(&payload).ok()?;
+    let payload = convert_dump(&payload).ok()?;
     let stream = undump(&payload).ok()?;
     assert_eq!(dump(&stream, usize::MAX).as_deref(), Some(&payload[..]));
     let mut machine = machine(&[]);
@@ -176,9 +176,9 @@ fn restored_from_redis(payload: Bytes) -> Option<Machine> {
     Some(machine)
 }
 
-/// RESTORE, after which the machine must be sound.
+/// RESTORE, after which the machine must be valid.
 fn restore_stream(machine: &mut Machine, payload: Bytes) {
-    let command = Restore { key: key(2), deadline: None, payload, occupied: Occupied::Keep };
+    let command = Restore { key: key(2), deadline: None, payload, if_exists: IfExists::Keep };
     let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
     part.push(&Command::Restore(command));
     machine.apply(&Batch { stamp: UnixMillis::new(10), parts: vec![part.finish()] });

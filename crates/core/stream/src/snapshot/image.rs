@@ -11,8 +11,8 @@ use crate::bounds::Bounds;
 use crate::chunk_map::ChunkMap;
 use crate::digest::Digest;
 use crate::machine::Machine;
-use crate::outbox::Transfers;
-use crate::outbox::records::transfer_records;
+use crate::outbox::CrossShardState;
+use crate::outbox::records::cross_shard_records;
 use crate::session::Sessions;
 use crate::stream::Stream;
 use crate::version::Version;
@@ -23,7 +23,7 @@ pub struct Snapshot {
     start: Start,
     pub(crate) streams: ChunkMap<StreamKey, Arc<Stream>>,
     sessions: Sessions,
-    transfers: Transfers,
+    cross_shard: CrossShardState,
     bounds: Bounds,
     version: Version,
 }
@@ -39,15 +39,14 @@ impl Machine {
             },
             streams: self.keyspace.streams().clone(),
             sessions: self.sessions.clone(),
-            transfers: self.transfers.clone(),
+            cross_shard: self.cross_shard.clone(),
             bounds: self.bounds.clone(),
             version: self.version,
         }
     }
 
-    /// A hash of the whole state: streams and where their blocks end, groups, sessions, deadlines, settings,
-    /// counters. Machines with different states have the same digest only by chance. This walks the whole
-    /// state.
+    /// A hash of the whole state: streams and where their blocks end, groups, sessions, deadlines, settings, counters.
+    /// Machines with different states have the same digest only by chance. This scans the whole state.
     pub fn digest(&self) -> u64 {
         self.snapshot().digest()
     }
@@ -96,6 +95,6 @@ impl Snapshot {
             )
             .chain(streams)
             .chain(sessions)
-            .chain(transfer_records(&self.transfers))
+            .chain(cross_shard_records(&self.cross_shard))
     }
 }

@@ -26,5 +26,5 @@ pub use chunks::Chunks;
 pub(crate) use dump::{dump, undump};
 pub use error::RestoreError;
 pub use image::Snapshot;
-pub use redis_dump::{ForeignError, restorable};
+pub use redis_dump::{RdbError, convert_dump};
 pub use restore::SnapshotRestore;

@@ -39,15 +39,15 @@ pub(crate) mod tag {
     pub const UNOWNED: u8 = 11;
     pub const IDEMPOTENCE: u8 = 12;
     pub const PAIR: u8 = 13;
-    pub const LANES: u8 = 14;
-    pub const OWED_PART: u8 = 15;
+    pub const SEQUENCES: u8 = 14;
+    pub const OUTBOX_PART: u8 = 15;
     pub const LEAVING: u8 = 16;
     pub const ARRIVING: u8 = 17;
     pub const RECEIPT: u8 = 18;
     pub const BOUNDS: u8 = 19;
     pub const CLUSTER_VERSION: u8 = 20;
     pub const PENDING_MOVE: u8 = 21;
-    pub const OWED_CANCEL: u8 = 22;
+    pub const OUTBOX_CANCEL: u8 = 22;
     pub const QUEUED: u8 = 23;
     pub const RESERVATION: u8 = 24;
     pub const LEASE: u8 = 25;
@@ -67,7 +67,7 @@ pub(crate) enum Record<'a> {
     Consumer(ConsumerId, &'a Consumer),
     /// An entry that a consumer has pending.
     Pending(EntryId, ConsumerId, &'a PendingRecord),
-    /// A pending entry that was given back. These records are in the order in which that happened.
+    /// A pending entry that XNACK released. These records are in the order of release.
     Unowned(EntryId, &'a PendingRecord),
     Session(SessionId, &'a Session),
     Outcome(&'a Outcome),
@@ -76,7 +76,7 @@ pub(crate) enum Record<'a> {
     End(&'a End),
 }
 
-/// The values that a shard has only one of.
+/// The shard-wide values.
 #[derive(Clone, Debug)]
 pub(crate) struct Start {
     /// Only the settings of the first release are stored here. The others follow in a record of their own
@@ -130,7 +130,7 @@ pub(crate) struct PendingItem {
     pub delivery_count: u64,
 }
 
-/// A pending entry that was given back.
+/// A pending entry that was released by XNACK.
 pub(crate) struct UnownedItem {
     pub id: EntryId,
     pub delivery_count: u64,
@@ -322,7 +322,7 @@ pub(crate) fn stream_records<'a>(
         let pending = group.pending.iter().filter_map(|(id, record)| {
             record.consumer().map(|consumer| Record::Pending(*id, consumer, record))
         });
-        let unowned = group.pending.by_turn().take_while(|(_, record)| record.consumer().is_none());
+        let unowned = group.pending.by_claim_order().take_while(|(_, record)| record.consumer().is_none());
         let unowned = unowned.map(|(id, record)| Record::Unowned(id, record));
         std::iter::once(Record::Group(name, group)).chain(consumers).chain(pending).chain(unowned)
     });

@@ -1,7 +1,7 @@
-//! What Redis' DUMP made of a stream, as our own would have made it.
+//! Converts a stream payload of Redis's DUMP to our own format.
 //!
-//! This is for whoever takes a RESTORE from a client, before it enters the log. The machine must not do it: two builds may
-//! read the same payload differently, and two replicas must not.
+//! The node that receives a RESTORE calls this before the command enters the log. The machine must not: two builds may
+//! parse the same payload differently, and two replicas must not.
 
 use bytes::Bytes;
 use rivermark_rdb::{Element, EntriesRead, Group, Idempotence, Node, Stream, read};
@@ -17,28 +17,28 @@ use super::stream_restore::StreamRestore;
 use crate::stream::block::{Block, BlockBuilder};
 use crate::stream::pending::DELIVERY_COUNT_MAX;
 
-pub use rivermark_rdb::Error as ForeignError;
+pub use rivermark_rdb::Error as RdbError;
 
-/// What compressed entries may take. In our own form they take a quarter at least, so beyond it RESTORE would refuse them.
+/// The limit on decompressed entries. Our own format takes at least a quarter of that, so RESTORE would refuse more.
 const DECOMPRESSED_MAX: usize = 4 * RESTORE_PAYLOAD_BYTES_MAX;
 
-/// What the machine can restore of a payload. One that Redis did not make is returned as it is: the machine judges it, once it
-/// has looked whether the key is free.
+/// Converts a payload to the format that the machine restores. One that is not from Redis is returned unchanged: the
+/// machine validates it after checking that the key is free.
 ///
 /// # Errors
-/// Redis made it, but not of a stream, or of one that is damaged or larger than RESTORE accepts.
-pub fn restorable(payload: &Bytes) -> Result<Bytes, ForeignError> {
+/// The payload is from Redis, but is not a stream, is damaged, or is larger than RESTORE accepts.
+pub fn convert_dump(payload: &Bytes) -> Result<Bytes, RdbError> {
     if payload.starts_with(&HEAD) {
         return Ok(payload.clone());
     }
     match read(payload, DECOMPRESSED_MAX) {
         Ok(stream) => converted(&stream),
-        Err(ForeignError::Seal) => Ok(payload.clone()),
+        Err(RdbError::InvalidFooter) => Ok(payload.clone()),
         Err(error) => Err(error),
     }
 }
 
-fn converted(foreign: &Stream<'_>) -> Result<Bytes, ForeignError> {
+fn converted(foreign: &Stream<'_>) -> Result<Bytes, RdbError> {
     let mut restore = StreamRestore::default();
     let head = StreamHead {
         key: StreamKey::new(DatabaseIndex::default(), Bytes::new()),
@@ -59,15 +59,15 @@ fn converted(foreign: &Stream<'_>) -> Result<Bytes, ForeignError> {
         take_idempotence(&mut restore, idempotence)?;
     }
     foreign.groups.iter().try_for_each(|group| take_group(&mut restore, group)).map_err(malformed)?;
-    let (_, stream) = restore.close().map_err(malformed)?.ok_or(ForeignError::Malformed("no stream"))?;
-    dump(&stream, RESTORE_PAYLOAD_BYTES_MAX).map(Bytes::from).ok_or(ForeignError::TooLarge)
+    let (_, stream) = restore.close().map_err(malformed)?.ok_or(RdbError::Malformed("no stream"))?;
+    dump(&stream, RESTORE_PAYLOAD_BYTES_MAX).map(Bytes::from).ok_or(RdbError::TooLarge)
 }
 
 /// `None` if all entries are deleted: no block is kept for them.
 ///
 /// After XSETID has set the last id back, Redis has tombstones that are out of order. So those above `ceiling` are dropped, which
 /// is then lowered below the node's entries.
-fn block(node: &Node<'_>, ceiling: &mut EntryId) -> Result<Option<Block>, ForeignError> {
+fn block(node: &Node<'_>, ceiling: &mut EntryId) -> Result<Option<Block>, RdbError> {
     let entries: Vec<_> = node.entries()?.collect::<Result<_, _>>()?;
     let mut kept = Vec::with_capacity(entries.len());
     for (index, entry) in entries.into_iter().enumerate().rev() {
@@ -81,10 +81,10 @@ fn block(node: &Node<'_>, ceiling: &mut EntryId) -> Result<Option<Block>, Foreig
     for entry in kept.into_iter().rev() {
         let block = block.get_or_insert_with(|| BlockBuilder::new(entry.id));
         block.begin(entry.id, entry.is_deleted, entry.own_fields);
-        entry.texts().for_each(|text: Element<'_>| text.show(|text| block.text(text)));
+        entry.strings().for_each(|text: Element<'_>| text.with_bytes(|text| block.text(text)));
     }
     let Some(block) = block.filter(|block| block.live() > 0) else { return Ok(None) };
-    block.finish(node.bytes()).map(Some).ok_or(ForeignError::Malformed("entries out of order"))
+    block.finish(node.bytes()).map(Some).ok_or(RdbError::Malformed("entries out of order"))
 }
 
 fn take_group(restore: &mut StreamRestore, group: &Group<'_>) -> Result<(), RestoreError> {
@@ -121,7 +121,7 @@ fn take_group(restore: &mut StreamRestore, group: &Group<'_>) -> Result<(), Rest
     })
 }
 
-fn take_idempotence(restore: &mut StreamRestore, foreign: &Idempotence<'_>) -> Result<(), ForeignError> {
+fn take_idempotence(restore: &mut StreamRestore, foreign: &Idempotence<'_>) -> Result<(), RdbError> {
     let within = |value: u64, max: u32| u32::try_from(value).ok().filter(|value| (1..=max).contains(value));
     let head = IdempotenceHead {
         duration_s: within(foreign.duration_s, IDEMPOTENT_S_MAX),
@@ -132,10 +132,10 @@ fn take_idempotence(restore: &mut StreamRestore, foreign: &Idempotence<'_>) -> R
     restore.take_idempotence(&head).map_err(malformed)?;
     let mut bytes = 0usize;
     for producer in &foreign.producers {
-        // Our own form repeats the name with each id: what would be too large is not begun.
+        // Our own format repeats the name with each id, so check the size before building anything.
         bytes = bytes.saturating_add(producer.name.len().saturating_mul(producer.ids.len()));
         if bytes > RESTORE_PAYLOAD_BYTES_MAX {
-            return Err(ForeignError::TooLarge);
+            return Err(RdbError::TooLarge);
         }
         let name = copy(&producer.name);
         for (id, entry) in &producer.ids {
@@ -150,11 +150,11 @@ fn copy(text: &[u8]) -> Bytes {
     Bytes::copy_from_slice(text)
 }
 
-fn malformed(error: RestoreError) -> ForeignError {
+fn malformed(error: RestoreError) -> RdbError {
     match error {
-        RestoreError::Contradiction(what) => ForeignError::Malformed(what),
+        RestoreError::Contradiction(what) => RdbError::Malformed(what),
         RestoreError::Record(_) | RestoreError::DigestMismatch | RestoreError::Incomplete => {
-            ForeignError::Malformed("a record")
+            RdbError::Malformed("a record")
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::bounds::Bounds;
 use crate::digest::Digest;
 use crate::keyspace::Keyspace;
 use crate::machine::Machine;
-use crate::outbox::records::TransfersRestore;
+use crate::outbox::records::CrossShardRestore;
 use crate::session::{Session, Sessions};
 use crate::version::Version;
 
@@ -27,7 +27,7 @@ pub struct SnapshotRestore {
     start: Option<Start>,
     keyspace: Keyspace,
     sessions: Sessions,
-    transfers: TransfersRestore,
+    cross_shard: CrossShardRestore,
     bounds: Bounds,
     version: Version,
     stream: StreamRestore,
@@ -66,12 +66,12 @@ impl SnapshotRestore {
     pub fn finish(self) -> Result<Machine, RestoreError> {
         match self.start {
             Some(start) if self.ended && self.waiting.is_empty() => {
-                let Self { keyspace, sessions, transfers, bounds, version, .. } = self;
+                let Self { keyspace, sessions, cross_shard, bounds, version, .. } = self;
                 let Start { settings, last_stamp, .. } = start;
                 Ok(Machine {
                     keyspace,
                     sessions,
-                    transfers: transfers.finish()?,
+                    cross_shard: cross_shard.finish()?,
                     bounds,
                     version,
                     settings,
@@ -89,7 +89,7 @@ impl SnapshotRestore {
         let mut reader = Reader::new(record);
         let kind = reader.byte()?;
         if self.start.is_none() != (kind == tag::START) {
-            return Err(RestoreError::Contradiction("not exactly one start"));
+            return Err(RestoreError::Contradiction("missing or duplicate start record"));
         }
         if kind == tag::END {
             self.take_end(&End::decode(&mut reader)?)?;
@@ -106,8 +106,8 @@ impl SnapshotRestore {
                 self.close_stream()?;
                 self.stream.take(kind, &mut reader)?;
                 let is_unknown = |version| version > self.keyspace.version();
-                if !self.transfers.expects_stream() && self.stream.version().is_none_or(is_unknown) {
-                    return Err(RestoreError::Contradiction("a key version that was never handed out"));
+                if !self.cross_shard.expects_stream() && self.stream.version().is_none_or(is_unknown) {
+                    return Err(RestoreError::Contradiction("a key version that was never issued"));
                 }
             }
             tag::SESSION => self.take_session(&SessionHead::decode(&mut reader)?)?,
@@ -120,9 +120,9 @@ impl SnapshotRestore {
                 self.take_outcome(outcome)?;
                 return Ok(reader.finish()?);
             }
-            tag::LANES..=tag::RECEIPT | tag::PENDING_MOVE..=tag::WATERMARKS => {
+            tag::SEQUENCES..=tag::RECEIPT | tag::PENDING_MOVE..=tag::WATERMARKS => {
                 self.close_stream()?;
-                return self.transfers.take(record);
+                return self.cross_shard.take(record);
             }
             tag => self.stream.take(tag, &mut reader)?,
         }
@@ -186,12 +186,12 @@ impl SnapshotRestore {
 
     fn close_stream(&mut self) -> Result<(), RestoreError> {
         let Some((key, stream)) = self.stream.close()? else { return Ok(()) };
-        if self.transfers.expects_stream() {
-            self.transfers.take_stream(key, stream)
+        if self.cross_shard.expects_stream() {
+            self.cross_shard.take_stream(key, stream)
         } else if self.keyspace.restore(key, stream) {
             Ok(())
         } else {
-            Err(RestoreError::Contradiction("the same key twice"))
+            Err(RestoreError::Contradiction("duplicate key"))
         }
     }
 
@@ -199,7 +199,7 @@ impl SnapshotRestore {
         let Some((id, session)) = self.session.take() else { return Ok(()) };
         let remembered = session.outcomes.len() as u64;
         if remembered >= session.next || id == SessionId::NONE || !self.sessions.restore(id, session) {
-            return Err(RestoreError::Contradiction("a session's id or outcomes"));
+            return Err(RestoreError::Contradiction("invalid session id or outcomes"));
         }
         Ok(())
     }

@@ -27,13 +27,13 @@ pub(crate) struct StreamRestore {
 }
 
 impl StreamRestore {
-    /// Goes on with a stream that [`Self::pause`] returned. Groups come in the order of their names, so the last one is open.
+    /// Resumes a stream that [`Self::pause`] returned. Groups come in name order, so the last one is open.
     pub fn resume(key: StreamKey, mut stream: Stream) -> Self {
         let group = stream.groups.pop_last().map(|(name, group)| (name, Arc::unwrap_or_clone(group)));
         Self { stream: Some((key, stream)), group }
     }
 
-    /// Returns the stream as far as its records have come.
+    /// Returns the stream as restored so far.
     pub fn pause(mut self) -> Result<Option<(StreamKey, Stream)>, RestoreError> {
         self.stream.iter_mut().for_each(|(_, stream)| stream.refresh_first_id());
         self.close()
@@ -59,7 +59,7 @@ impl StreamRestore {
         self.stream.as_ref().map(|(_, stream)| stream.version)
     }
 
-    /// What a group's lag depends on in the current stream, once all its blocks are there.
+    /// The counters of the current stream that a group's lag depends on, once all its blocks are restored.
     pub fn progress(&self) -> Option<Progress> {
         self.stream.as_ref().map(|(_, stream)| Progress::of(stream))
     }
@@ -70,14 +70,14 @@ impl StreamRestore {
         let Some((key, stream)) = self.stream.take() else { return Ok(None) };
         let first = stream.entries.first().map_or(EntryId::MIN, |entry| entry.id);
         if first != stream.first_id {
-            return Err(RestoreError::Contradiction("a stream's first id"));
+            return Err(RestoreError::Contradiction("a stream's first id does not match its entries"));
         }
         Ok(Some((key, stream)))
     }
 
     pub fn take_stream(&mut self, head: StreamHead) -> Result<(), RestoreError> {
         if head.version == 0 {
-            return Err(RestoreError::Contradiction("a key version that was never handed out"));
+            return Err(RestoreError::Contradiction("a key version that was never issued"));
         }
         let stream = Stream {
             last_id: head.last_id,
@@ -121,7 +121,7 @@ impl StreamRestore {
         let id = ConsumerId(head.id);
         let taken = group.consumers.contains(id) || group.consumers.id(&head.name).is_some();
         if taken || head.id >= group.consumers.next() {
-            return Err(RestoreError::Contradiction("a consumer's name or number"));
+            return Err(RestoreError::Contradiction("duplicate or invalid consumer name or number"));
         }
         group.consumers.insert(
             id,
@@ -143,9 +143,9 @@ impl StreamRestore {
             return Err(RestoreError::Contradiction("a pending entry without a consumer"));
         }
         if group.pending.get(item.id).is_some() {
-            return Err(RestoreError::Contradiction("an entry pending twice"));
+            return Err(RestoreError::Contradiction("duplicate pending entry"));
         }
-        group.give(item.id, consumer, item.delivery_time, item.delivery_count);
+        group.assign(item.id, consumer, item.delivery_time, item.delivery_count);
         Ok(())
     }
 
@@ -153,9 +153,9 @@ impl StreamRestore {
         let (_, group) =
             self.group.as_mut().ok_or(RestoreError::Contradiction("a pending entry without a group"))?;
         if group.pending.get(item.id).is_some() {
-            return Err(RestoreError::Contradiction("an entry pending twice"));
+            return Err(RestoreError::Contradiction("duplicate pending entry"));
         }
-        group.give_back(item.id, item.delivery_count);
+        group.release(item.id, item.delivery_count);
         Ok(())
     }
 
@@ -163,7 +163,7 @@ impl StreamRestore {
         let (_, stream) =
             self.stream.as_mut().ok_or(RestoreError::Contradiction("idempotent ids without a stream"))?;
         if stream.idempotence.is_some() {
-            return Err(RestoreError::Contradiction("idempotent ids twice"));
+            return Err(RestoreError::Contradiction("duplicate idempotence record"));
         }
         let idempotence = stream.idempotence_mut();
         idempotence.duration_s = head.duration_s;
@@ -178,7 +178,7 @@ impl StreamRestore {
         let (_, stream) = known.ok_or(RestoreError::Contradiction("an idempotent id out of place"))?;
         let own = |bytes: &Bytes| Bytes::copy_from_slice(bytes);
         if !stream.idempotence_mut().restore(own(&item.producer), own(&item.id), item.entry) {
-            return Err(RestoreError::Contradiction("the same idempotent id twice"));
+            return Err(RestoreError::Contradiction("duplicate idempotent id"));
         }
         Ok(())
     }
@@ -189,7 +189,7 @@ impl StreamRestore {
             self.stream.as_mut().ok_or(RestoreError::Contradiction("a group without a stream"))?;
         match stream.groups.insert(name, Arc::new(group)) {
             None => Ok(()),
-            Some(_) => Err(RestoreError::Contradiction("the same group twice")),
+            Some(_) => Err(RestoreError::Contradiction("duplicate group")),
         }
     }
 }

@@ -31,7 +31,7 @@ const SAME_FIELDS: u8 = 2;
 /// The largest node Redis allows, which applies if `stream-node-max-bytes` is 0 or greater than this.
 const LISTPACK_BYTES_MAX: u32 = 1 << 30;
 
-/// The most room that a block begins with. Redis gives this much to every node.
+/// The greatest initial capacity of a block. Redis preallocates this much for every node.
 const RESERVED_BYTES_MAX: usize = 4096;
 
 /// A run of entries, at least one of which is live. The first may be deleted.
@@ -107,7 +107,7 @@ impl Block {
         sizes::BLOCK + self.packed.len()
     }
 
-    /// The room that the block after this full one begins with, so that it need not be moved as it grows.
+    /// The initial capacity of the block after this full one, so that it need not be reallocated as it grows.
     pub fn next_bytes(&self) -> usize {
         (self.packed.len() + self.packed.len() / 32).min(RESERVED_BYTES_MAX)
     }
@@ -125,10 +125,10 @@ impl Block {
         };
         let counters =
             listpack::integer_bytes(i64::from(self.live)) + listpack::integer_bytes(i64::from(self.deleted));
-        let room = bytes_max.saturating_sub(self.listpack_bytes.saturating_add(counters)) as usize;
-        // The packed fields are longer than their texts, and their length is known without a walk.
-        fields.packed().len() >= room
-            && fields.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() >= room
+        let free = bytes_max.saturating_sub(self.listpack_bytes.saturating_add(counters)) as usize;
+        // The packed fields are longer than their texts, and their length is known without a scan.
+        fields.packed().len() >= free
+            && fields.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() >= free
     }
 
     /// Appends an entry. `id` must be greater than the last.
@@ -166,10 +166,10 @@ impl Block {
     /// Marks an entry as deleted; false if there is no such live entry. The caller drops the block once
     /// [`Self::live`] is zero.
     pub fn delete(&mut self, id: EntryId) -> bool {
-        let mut walk = self.all();
+        let mut cursor = self.all();
         loop {
-            let at = self.packed.len() - walk.rest.len();
-            match walk.next() {
+            let at = self.packed.len() - cursor.rest.len();
+            match cursor.next() {
                 Some(entry) if entry.id < id => {}
                 Some(entry) if entry.id == id && !entry.deleted => {
                     self.packed_mut()[at] |= DELETED;
@@ -182,38 +182,37 @@ impl Block {
         }
     }
 
-    /// Marks live entries as deleted, from the front, until `goes` returns false. Returns how many were
-    /// marked.
-    pub fn delete_front(&mut self, mut goes: impl FnMut(&BlockEntry<'_>) -> bool) -> u32 {
-        self.delete_where(|entry| if goes(entry) { Verdict::Goes } else { Verdict::End })
+    /// Marks live entries as deleted, from the front, until `filter` returns false. Returns how many were marked.
+    pub fn delete_front(&mut self, mut filter: impl FnMut(&BlockEntry<'_>) -> bool) -> u32 {
+        self.delete_where(|entry| if filter(entry) { Action::Delete } else { Action::Stop })
     }
 
-    /// Marks the listed entries as deleted and calls `goes` for each that was live. Returns how many were.
+    /// Marks the listed entries as deleted and calls `on_delete` for each that was live. Returns how many were.
     /// `ids` must be sorted.
-    pub fn delete_listed(&mut self, ids: &[EntryId], mut goes: impl FnMut(&BlockEntry<'_>)) -> u32 {
+    pub fn delete_listed(&mut self, ids: &[EntryId], mut on_delete: impl FnMut(&BlockEntry<'_>)) -> u32 {
         self.delete_where(|entry| match ids.binary_search(&entry.id) {
             Ok(_) => {
-                goes(entry);
-                Verdict::Goes
+                on_delete(entry);
+                Action::Delete
             }
-            Err(at) if at == ids.len() => Verdict::End,
-            Err(_) => Verdict::Stays,
+            Err(at) if at == ids.len() => Action::Stop,
+            Err(_) => Action::Keep,
         })
     }
 
-    fn delete_where(&mut self, mut verdict: impl FnMut(&BlockEntry<'_>) -> Verdict) -> u32 {
+    fn delete_where(&mut self, mut action: impl FnMut(&BlockEntry<'_>) -> Action) -> u32 {
         let mut marks = Vec::new();
-        let mut walk = self.all();
+        let mut cursor = self.all();
         loop {
-            let at = self.packed.len() - walk.rest.len();
-            let Some(entry) = walk.next() else { break };
+            let at = self.packed.len() - cursor.rest.len();
+            let Some(entry) = cursor.next() else { break };
             if entry.deleted {
                 continue;
             }
-            match verdict(&entry) {
-                Verdict::Goes => marks.push(at),
-                Verdict::Stays => {}
-                Verdict::End => break,
+            match action(&entry) {
+                Action::Delete => marks.push(at),
+                Action::Keep => {}
+                Action::Stop => break,
             }
         }
         for at in &marks {
@@ -230,8 +229,8 @@ impl Block {
         &mut self.packed
     }
 
-    fn all(&self) -> BlockWalk<'_> {
-        BlockWalk { first: self.first, names: None, rest: &self.packed }
+    fn all(&self) -> BlockIter<'_> {
+        BlockIter { first: self.first, names: None, rest: &self.packed }
     }
 
     fn has_names_of(&self, fields: &Fields) -> bool {
@@ -276,11 +275,11 @@ pub(crate) mod unpacked {
 }
 
 /// What to do with a live entry.
-enum Verdict {
-    Goes,
-    Stays,
-    /// It stays, and so do all entries after it.
-    End,
+enum Action {
+    Delete,
+    Keep,
+    /// Keep it and all entries after it.
+    Stop,
 }
 
 /// Whether an entry stores its field names or uses the first entry's.
@@ -357,16 +356,16 @@ impl<'a> BlockEntry<'a> {
     }
 }
 
-/// Walks a block's entries, including deleted ones. Malformed bytes end the walk early; [`Block::is_sound`]
-/// tells this from the real end.
-struct BlockWalk<'a> {
+/// Iterates over a block's entries, including deleted ones. Malformed bytes end the iteration early;
+/// [`Block::is_valid`] distinguishes this from the real end.
+struct BlockIter<'a> {
     first: EntryId,
-    /// The first entry's pairs, set once the walk has passed them.
+    /// The first entry's pairs, set once the iterator has passed them.
     names: Option<(&'a [u8], u32)>,
     rest: &'a [u8],
 }
 
-impl<'a> Iterator for BlockWalk<'a> {
+impl<'a> Iterator for BlockIter<'a> {
     type Item = BlockEntry<'a>;
 
     fn next(&mut self) -> Option<BlockEntry<'a>> {

@@ -57,11 +57,11 @@ impl Consumers {
 
     /// The consumer with this number, which must exist. It does if the number comes from a pending record.
     pub fn get(&self, id: ConsumerId) -> &Consumer {
-        self.by_id.get(&id).expect("a consumer's records go with it")
+        self.by_id.get(&id).expect("pending records are removed with their consumer")
     }
 
     pub fn get_mut(&mut self, id: ConsumerId) -> &mut Consumer {
-        self.by_id.get_mut(&id).expect("a consumer's records go with it")
+        self.by_id.get_mut(&id).expect("pending records are removed with their consumer")
     }
 
     /// The consumer with this name, created if there is none.
@@ -114,10 +114,10 @@ impl Consumers {
         self.bytes
     }
 
-    pub fn is_sound(&self) -> bool {
+    pub fn is_valid(&self) -> bool {
         let named = self.by_name.iter().all(|(name, id)| self.by_id.get(id).is_some_and(|c| c.name == *name));
         let numbered = self.by_id.keys().all(|id| id.0 < self.next);
-        let lists = self.by_id.values().all(|consumer| consumer.pending.is_sound());
+        let lists = self.by_id.values().all(|consumer| consumer.pending.is_valid());
         let counted = self.by_name.keys().map(bytes_of).sum::<usize>() == self.bytes;
         counted && named && numbered && lists && self.by_name.len() == self.by_id.len()
     }

@@ -75,7 +75,7 @@ impl EntryLog {
         true
     }
 
-    /// Makes room for entries after `id`, which must not be below a live entry.
+    /// Removes the tombstones after `id`, so that entries can be appended there. `id` must not be below a live entry.
     pub fn drop_tombstones_after(&mut self, id: EntryId) {
         let Some(open) = self.blocks.last_mut().filter(|open| open.last() > id) else { return };
         let before = open.memory_bytes();
@@ -115,13 +115,13 @@ impl EntryLog {
         block.live()
     }
 
-    /// Deletes live entries from the front of the first block until `goes` returns false. It gets the entry's
+    /// Deletes live entries from the front of the first block until `should_delete` returns false. It gets the entry's
     /// id and the stream's length before the deletion. Returns how many entries were deleted.
-    pub fn delete_from_first_block(&mut self, mut goes: impl FnMut(EntryId, u64) -> bool) -> u32 {
+    pub fn delete_from_first_block(&mut self, mut should_delete: impl FnMut(EntryId, u64) -> bool) -> u32 {
         let mut length = self.length;
         let Some(block) = self.blocks.first_mut() else { return 0 };
         let count = Arc::make_mut(block).delete_front(|entry| {
-            let gone = goes(entry.id, length);
+            let gone = should_delete(entry.id, length);
             if gone {
                 length -= 1;
                 self.indexes.removed(entry);
@@ -248,8 +248,8 @@ impl EntryLog {
         self.indexes.invalid_times()
     }
 
-    /// Takes over an index that was built on an earlier copy. That costs as much as the blocks that have changed since, and is
-    /// left undone if they are most of the stream.
+    /// Adopts an index that was built on an earlier copy. The cost is proportional to the blocks that have changed
+    /// since, so it is skipped if they are most of the stream.
     pub fn adopt_index(&self, copy: &Self, field: &[u8]) {
         let (None, Some(index)) = (self.index(field), copy.index(field)) else { return };
         let (old, new) = (copy.blocks_not_in(self), self.blocks_not_in(copy));
@@ -315,13 +315,13 @@ impl EntryLog {
     }
 
     /// Whether the invariants hold.
-    pub fn is_sound(&self) -> bool {
+    pub fn is_valid(&self) -> bool {
         let live: u64 = self.blocks().map(|block| u64::from(block.live())).sum();
         let apart = self.blocks().zip(self.blocks().skip(1)).all(|(one, next)| one.last() < next.first());
-        let keyed = self.blocks.iter().all(|(first, block)| *first == block.first() && block.is_sound());
-        let indexed = self.indexes.are_sound(|| self.blocks().flat_map(|block| block.iter()));
+        let keyed = self.blocks.iter().all(|(first, block)| *first == block.first() && block.is_valid());
+        let indexed = self.indexes.are_valid(|| self.blocks().flat_map(|block| block.iter()));
         let bytes: usize = self.blocks().map(Block::memory_bytes).sum();
-        (live, bytes) == (self.length, self.bytes) && apart && keyed && self.blocks.is_sound() && indexed
+        (live, bytes) == (self.length, self.bytes) && apart && keyed && self.blocks.is_valid() && indexed
     }
 
     fn add_block(&mut self, block: Block) {

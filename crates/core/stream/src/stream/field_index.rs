@@ -1,10 +1,10 @@
 //! Indexes of a stream's entries by the value of one field, which serve XRANGEBYSCORE.
 //!
-//! An index is not part of the replicated state. It follows from the entries alone, so a read may build it on
-//! demand on the replica that answers, and replicas need not have the same indexes: snapshots, digests, dumps
-//! and command outcomes do not depend on them. Building an index takes a walk over the whole stream. From
-//! then on [`EntryLog`](crate::stream::entries::EntryLog), which adds and removes all entries, keeps it up to date at
-//! the cost of one search per change.
+//! An index is not part of the replicated state. It follows from the entries alone, so a read may build it on demand on
+//! the replica that answers, and replicas need not have the same indexes: snapshots, digests, dumps and command
+//! outcomes do not depend on them. Building an index takes a scan of the whole stream. From then on
+//! [`EntryLog`](crate::stream::entries::EntryLog), which adds and removes all entries, keeps it up to date at the cost of one
+//! search per change.
 //!
 //! A stream has at most [`FIELD_INDEXES_MAX`] indexes. An index is dropped when it has not been read for as
 //! many changes of the stream as it has entries (and at least [`FIELD_INDEX_UNREAD_CHANGES_MIN`]). So a
@@ -32,7 +32,7 @@ pub(crate) struct FieldIndex {
     invalid: ChunkMap<EntryId, ()>,
 }
 
-/// The entries that XRANGEBYSCORE can never return, because the field that it is asked for holds neither a number nor a time.
+/// The entries that XRANGEBYSCORE can never return, because the queried field holds neither a number nor a time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct InvalidTimes {
     /// An entry counts once for each such field.
@@ -44,10 +44,10 @@ pub struct InvalidTimes {
 /// The indexes a stream currently has, least recently read first. The lock is for reads, which may build an
 /// index; changes have exclusive access to the stream.
 #[derive(Debug, Default)]
-pub(crate) struct FieldIndexes(Mutex<Vec<Kept>>);
+pub(crate) struct FieldIndexes(Mutex<Vec<CachedIndex>>);
 
 #[derive(Clone, Debug)]
-struct Kept {
+struct CachedIndex {
     field: Bytes,
     index: Arc<FieldIndex>,
     /// Entries added or removed since the index was last read.
@@ -123,12 +123,12 @@ impl FieldIndexes {
     pub fn get(&self, field: &[u8], make: impl FnOnce() -> FieldIndex) -> Arc<FieldIndex> {
         // Not under the lock, which a change of the stream needs while a copy is being read.
         let index = self.find(field).unwrap_or_else(|| Arc::new(make()));
-        let mut kept = self.lock();
-        kept.retain(|one| one.field != field);
-        let surplus = (kept.len() + 1).saturating_sub(FIELD_INDEXES_MAX);
-        kept.drain(..surplus);
+        let mut cached = self.lock();
+        cached.retain(|one| one.field != field);
+        let surplus = (cached.len() + 1).saturating_sub(FIELD_INDEXES_MAX);
+        cached.drain(..surplus);
         // The name is copied, because a slice would keep a whole network buffer in memory.
-        kept.push(Kept {
+        cached.push(CachedIndex {
             field: Bytes::copy_from_slice(field),
             index: Arc::clone(&index),
             changes_unread: 0,
@@ -142,11 +142,11 @@ impl FieldIndexes {
 
     /// `None` without indexes: no field is known to hold times.
     pub fn invalid_times(&self) -> Option<InvalidTimes> {
-        let kept = self.lock();
+        let cached = self.lock();
         let first =
-            kept.iter().filter_map(|one| Some((one.index.invalid.first()?.0, one.field.clone()))).min();
-        let count = kept.iter().map(|one| one.index.invalid.len() as u64).sum();
-        (!kept.is_empty()).then_some(InvalidTimes { count, first })
+            cached.iter().filter_map(|one| Some((one.index.invalid.first()?.0, one.field.clone()))).min();
+        let count = cached.iter().map(|one| one.index.invalid.len() as u64).sum();
+        (!cached.is_empty()).then_some(InvalidTimes { count, first })
     }
 
     /// Must be called for every entry that is added.
@@ -170,7 +170,7 @@ impl FieldIndexes {
 
     /// Whether there are no indexes, so that changes need not be reported.
     pub fn is_empty(&mut self) -> bool {
-        self.kept().is_empty()
+        self.cached().is_empty()
     }
 
     /// Moves the indexes out and leaves none behind. Used when only a snapshot still needs the stream's old
@@ -184,24 +184,24 @@ impl FieldIndexes {
         let place_bytes = size_of::<((Score, EntryId), ())>();
         self.lock()
             .iter()
-            .map(|one| size_of::<Kept>() + one.field.len() + one.index.len() * place_bytes)
+            .map(|one| size_of::<CachedIndex>() + one.field.len() + one.index.len() * place_bytes)
             .sum()
     }
 
     /// Whether each index equals the one [`FieldIndex::of`] builds from the entries.
-    pub fn are_sound<'a, E: Iterator<Item = BlockEntry<'a>>>(&self, entries: impl Fn() -> E) -> bool {
-        let kept = self.lock();
-        kept.len() <= FIELD_INDEXES_MAX
-            && kept.iter().all(|one| {
-                let anew = FieldIndex::of(entries(), &one.field);
-                one.index.places.is_sound()
-                    && one.index.places.iter().eq(anew.places.iter())
-                    && one.index.invalid.iter().eq(anew.invalid.iter())
+    pub fn are_valid<'a, E: Iterator<Item = BlockEntry<'a>>>(&self, entries: impl Fn() -> E) -> bool {
+        let cached = self.lock();
+        cached.len() <= FIELD_INDEXES_MAX
+            && cached.iter().all(|one| {
+                let rebuilt = FieldIndex::of(entries(), &one.field);
+                one.index.places.is_valid()
+                    && one.index.places.iter().eq(rebuilt.places.iter())
+                    && one.index.invalid.iter().eq(rebuilt.invalid.iter())
             })
     }
 
     fn change(&mut self, mut update: impl FnMut(&[u8], &mut Arc<FieldIndex>)) {
-        self.kept().retain_mut(|one| {
+        self.cached().retain_mut(|one| {
             one.changes_unread += 1;
             let is_read = one.changes_unread <= FIELD_INDEX_UNREAD_CHANGES_MIN.max(one.index.len() as u64);
             if is_read {
@@ -213,11 +213,11 @@ impl FieldIndexes {
 
     /// Ignores poisoning: an index is stored only once it is complete, so a reader that panics leaves the
     /// list intact.
-    fn lock(&self) -> MutexGuard<'_, Vec<Kept>> {
+    fn lock(&self) -> MutexGuard<'_, Vec<CachedIndex>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn kept(&mut self) -> &mut Vec<Kept> {
+    fn cached(&mut self) -> &mut Vec<CachedIndex> {
         self.0.get_mut().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -267,12 +267,12 @@ mod tests {
     }
 
     #[test]
-    fn a_read_costs_what_it_answers() {
+    fn read_cost_is_proportional_to_the_result() {
         let answer = 10;
         let costs = [1_000, 10_000, 60_000].map(|count| {
             let mut log = log_of(count);
             let first = unpacked(|| assert_eq!(ids(&log, "at", score(0), score(0), 1), [count]));
-            assert!(first >= count, "the first read walks over the stream");
+            assert!(first >= count, "the first read scans the stream");
             let newest = EntryId::new(count + 1, 0);
             let changes = unpacked(|| {
                 log.append(newest, &fields("at", "5"), &Settings::default());
@@ -284,7 +284,7 @@ mod tests {
                 assert_eq!(found.len() as u64, answer);
                 assert_eq!(found[0], count - middle);
             });
-            // Each of the two changes, and each entry that is returned, takes a walk through one block.
+            // Each of the two changes, and each entry that is returned, takes a scan of one block.
             let block = u64::from(BLOCK_ENTRIES_DEFAULT);
             assert!(changes <= 4 * block, "{changes} entries looked at to change one of {count}");
             assert!(again <= (answer + 1) * (block + 1), "{again} entries looked at of {count}");
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_found_looks_at_nothing() {
+    fn an_empty_result_reads_no_blocks() {
         let log = log_of(1000);
         ids(&log, "at", score(0), score(0), 1);
         assert_eq!(unpacked(|| assert!(ids(&log, "at", score(5000), Score::MAX, 10).is_empty())), 0);
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn more_bytes_than_allowed_are_not_returned_in_part() {
+    fn an_oversized_result_is_refused_instead_of_truncated() {
         let log = log_of(10);
         let bytes_of = |bytes_max| log.read_by_score(b"at", Score::MIN..=Score::MAX, None, 5, bytes_max);
         let bytes = bytes_of(RANGE_BYTES_MAX).expect("little is read").packed().len();
@@ -329,23 +329,23 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_keeps_so_many_indexes_and_forgets_the_one_read_least_recently() {
+    fn the_least_recently_read_index_is_evicted() {
         let log = log_of(200);
-        let walks = |field: &str| unpacked(|| drop(ids(&log, field, Score::MAX, Score::MAX, 1))) > 0;
+        let scans = |field: &str| unpacked(|| drop(ids(&log, field, Score::MAX, Score::MAX, 1))) > 0;
         let names: Vec<String> = (0..FIELD_INDEXES_MAX).map(|n| format!("field{n}")).collect();
-        assert!(names.iter().all(|name| walks(name)));
-        assert!(!names.iter().any(|name| walks(name)), "the bound itself is kept");
-        assert!(walks("one more"));
-        assert!(!walks(&names[1]));
-        assert!(walks(&names[0]), "the least recently read was forgotten");
-        assert!(!walks(&names[1]));
-        assert!(walks(&names[2]));
+        assert!(names.iter().all(|name| scans(name)));
+        assert!(!names.iter().any(|name| scans(name)), "the bound itself is kept");
+        assert!(scans("one more"));
+        assert!(!scans(&names[1]));
+        assert!(scans(&names[0]), "the least recently read was forgotten");
+        assert!(!scans(&names[1]));
+        assert!(scans(&names[2]));
     }
 
     #[test]
-    fn an_unread_index_is_forgotten() {
+    fn an_unread_index_is_dropped() {
         let mut log = log_of(10);
-        let walks = |log: &EntryLog| unpacked(|| drop(ids(log, "at", Score::MAX, Score::MAX, 1))) > 0;
+        let scans = |log: &EntryLog| unpacked(|| drop(ids(log, "at", Score::MAX, Score::MAX, 1))) > 0;
         let settings = Settings::default();
         let mut next = 11;
         let mut change = |log: &mut EntryLog, times: u64| {
@@ -354,14 +354,14 @@ mod tests {
                 next += 1;
             }
         };
-        assert!(walks(&log));
+        assert!(scans(&log));
         change(&mut log, FIELD_INDEX_UNREAD_CHANGES_MIN);
-        assert!(!walks(&log), "it was read in time");
+        assert!(!scans(&log), "it was read in time");
         change(&mut log, FIELD_INDEX_UNREAD_CHANGES_MIN);
         assert_ne!(log.index_bytes(), 0);
         change(&mut log, 1);
         assert_eq!(log.index_bytes(), 0);
-        assert!(walks(&log));
+        assert!(scans(&log));
     }
 
     #[test]
@@ -372,6 +372,6 @@ mod tests {
         assert!(log.delete(EntryId::new(100, 0)));
         assert_eq!(ids(&log, "at", score(0), score(1), 9), [99]);
         assert_eq!(ids(&copy, "at", score(0), score(1), 9), [100, 99]);
-        assert!(log.is_sound() && copy.is_sound());
+        assert!(log.is_valid() && copy.is_valid());
     }
 }

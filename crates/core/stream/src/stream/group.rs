@@ -68,8 +68,8 @@ impl Group {
         true
     }
 
-    /// Makes an entry pending with a consumer, and takes it from any other.
-    pub fn give(
+    /// Makes an entry pending for a consumer, and removes it from any other consumer.
+    pub fn assign(
         &mut self,
         id: EntryId,
         consumer: ConsumerId,
@@ -84,8 +84,8 @@ impl Group {
         }
     }
 
-    /// Makes an entry pending without a consumer, and takes it from the one that had it.
-    pub fn give_back(&mut self, id: EntryId, delivery_count: u64) {
+    /// Makes an entry pending without a consumer, as XNACK does, and removes it from its previous consumer.
+    pub fn release(&mut self, id: EntryId, delivery_count: u64) {
         let before = self.pending.insert_unowned(id, delivery_count).and_then(|before| before.consumer());
         self.take_from(before, id);
     }
@@ -107,7 +107,7 @@ impl Group {
 }
 
 impl Progress {
-    /// How many entries were ever added up to `id`; `None` if the counters do not tell.
+    /// How many entries were ever added up to `id`; `None` if the counters do not determine it.
     pub fn distance(&self, id: EntryId) -> Option<u64> {
         if self.entries_added == 0 {
             return Some(0);
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn distance_is_told_only_where_the_counters_allow_it() {
+    fn distance_is_known_only_where_the_counters_allow_it() {
         let check = |stream: Progress, ms: u64, expected: Option<u64>| {
             assert_eq!(stream.distance(EntryId::new(ms, 0)), expected, "{stream:?} at {ms}");
         };

@@ -44,19 +44,15 @@ impl Groups {
         self.by_name.get_mut(name).map(|group| GroupMut::new(group, &mut self.bytes))
     }
 
-    /// Changes the groups that are concerned. The others stay shared with snapshots.
-    pub fn change_where(
-        &mut self,
-        is_concerned: impl Fn(&Group) -> bool,
-        mut change: impl FnMut(&mut Group),
-    ) {
-        for group in self.by_name.values_mut().filter(|group| is_concerned(group)) {
+    /// Changes the groups that match the predicate. The others stay shared with snapshots.
+    pub fn change_where(&mut self, predicate: impl Fn(&Group) -> bool, mut change: impl FnMut(&mut Group)) {
+        for group in self.by_name.values_mut().filter(|group| predicate(group)) {
             change(&mut GroupMut::new(group, &mut self.bytes));
         }
     }
 }
 
-/// Mutable access to a group, which is counted again when this is dropped.
+/// Mutable access to a group. Its size is recounted when this is dropped.
 pub(crate) struct GroupMut<'a> {
     group: &'a mut Group,
     bytes: &'a mut usize,

@@ -134,19 +134,19 @@ impl Idempotence {
         sizes::IDEMPOTENCE + self.bytes
     }
 
-    pub fn is_sound(&self) -> bool {
+    pub fn is_valid(&self) -> bool {
         let both_ways = |pairs: &Producer| {
             pairs.ids.len() == pairs.entries.len()
                 && pairs.ids.iter().all(|(entry, id)| pairs.entries.get(id) == Some(entry))
         };
-        let told = |(name, pairs): (&Bytes, &Arc<Producer>)| {
+        let is_indexed = |(name, pairs): (&Bytes, &Arc<Producer>)| {
             pairs.ids.first().is_some_and(|(entry, _)| self.oldest.contains(&(*entry, name.clone())))
         };
         let ids = self.pairs().map(|(_, id, _)| sizes::IDEMPOTENT_ID + id.len());
         let bytes: usize = self.producers.keys().map(|name| sizes::PRODUCER + name.len()).chain(ids).sum();
         bytes == self.bytes
             && self.oldest.len() == self.producers.len()
-            && self.producers.iter().all(told)
+            && self.producers.iter().all(is_indexed)
             && self.producers.values().all(|pairs| both_ways(pairs))
     }
 

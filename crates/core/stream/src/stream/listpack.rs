@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_told_from_text() {
+    fn only_canonical_integers_are_numbers() {
         for (text, number) in [
             ("0", Some(0)),
             ("-1", Some(-1)),

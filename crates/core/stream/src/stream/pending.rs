@@ -1,8 +1,8 @@
 //! A group's pending entries (its PEL), ordered by id and also by when they may be claimed.
 //!
-//! Entries given back by XNACK may be claimed first, in the order in which they were given back, then all
-//! others, longest idle first. All changes of records go through [`Pending::insert`],
-//! [`Pending::insert_unowned`], [`Pending::update`] and [`Pending::remove`], which maintain both orders.
+//! Entries released by XNACK may be claimed first, in the order of their release, then all others, longest idle first.
+//! All changes of records go through [`Pending::insert`], [`Pending::insert_unowned`], [`Pending::update`] and
+//! [`Pending::remove`], which maintain both orders.
 
 use rivermark_types::{EntryId, UnixMillis};
 
@@ -20,9 +20,9 @@ const FAILED_DELIVERIES: u64 = 5;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Owner {
     Consumer(ConsumerId),
-    /// The entry was given back; `turn` is its place among those that were.
-    Nobody {
-        turn: u64,
+    /// The entry was released; `sequence` is its position among the released entries.
+    Released {
+        sequence: u64,
     },
 }
 
@@ -30,14 +30,14 @@ pub(crate) enum Owner {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PendingRecord {
     pub owner: Owner,
-    /// When the entry was last delivered; 0 if it was given back.
+    /// When the entry was last delivered; 0 if it was released by XNACK.
     pub delivery_time: UnixMillis,
     pub delivery_count: u64,
 }
 
-/// A record's place in the order of claiming.
+/// A record's sort key in the order of claiming.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Turn {
+enum ClaimKey {
     Unowned(u64, EntryId),
     Delivered(UnixMillis, EntryId),
 }
@@ -47,27 +47,27 @@ enum Turn {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Pending {
     by_id: ChunkMap<EntryId, PendingRecord>,
-    by_turn: ChunkMap<Turn, ()>,
+    by_claim_order: ChunkMap<ClaimKey, ()>,
     /// Derived from the records, so it is in no snapshot or digest.
     failed: ChunkMap<EntryId, ()>,
     unowned: u64,
-    next_turn: u64,
+    next_sequence: u64,
 }
 
 impl PendingRecord {
     pub fn consumer(&self) -> Option<ConsumerId> {
         match self.owner {
             Owner::Consumer(id) => Some(id),
-            Owner::Nobody { .. } => None,
+            Owner::Released { .. } => None,
         }
     }
 
-    /// Time since the last delivery. An entry that was given back counts as delivered in 1970.
+    /// Time since the last delivery. An entry that was released by XNACK counts as delivered in 1970.
     pub fn idle_ms(&self, now: UnixMillis) -> u64 {
         now.since_ms(self.delivery_time)
     }
 
-    /// Whether the entry may be claimed with this minimum idle time. An entry that was given back always may.
+    /// Whether the entry may be claimed with this minimum idle time. An entry that was released by XNACK always may.
     pub fn is_idle_for(&self, min_idle_ms: u64, now: UnixMillis) -> bool {
         self.consumer().is_none() || self.idle_ms(now) >= min_idle_ms
     }
@@ -76,15 +76,15 @@ impl PendingRecord {
         self.delivery_count >= FAILED_DELIVERIES
     }
 
-    fn turn(&self, id: EntryId) -> Turn {
+    fn claim_key(&self, id: EntryId) -> ClaimKey {
         match self.owner {
-            Owner::Nobody { turn } => Turn::Unowned(turn, id),
-            Owner::Consumer(_) => Turn::Delivered(self.delivery_time, id),
+            Owner::Released { sequence } => ClaimKey::Unowned(sequence, id),
+            Owner::Consumer(_) => ClaimKey::Delivered(self.delivery_time, id),
         }
     }
 }
 
-impl Turn {
+impl ClaimKey {
     fn id(self) -> EntryId {
         match self {
             Self::Unowned(_, id) | Self::Delivered(_, id) => id,
@@ -108,9 +108,9 @@ impl Pending {
 
     /// The earliest delivery time among the records that have a consumer.
     pub fn oldest_delivery(&self) -> Option<UnixMillis> {
-        match self.by_turn.above(&Turn::Unowned(u64::MAX, EntryId::MAX))? {
-            (Turn::Delivered(time, _), ()) => Some(*time),
-            (Turn::Unowned(..), ()) => None,
+        match self.by_claim_order.above(&ClaimKey::Unowned(u64::MAX, EntryId::MAX))? {
+            (ClaimKey::Delivered(time, _), ()) => Some(*time),
+            (ClaimKey::Unowned(..), ()) => None,
         }
     }
 
@@ -122,10 +122,10 @@ impl Pending {
     pub fn insert(&mut self, id: EntryId, record: PendingRecord) -> Option<PendingRecord> {
         let replaced = self.by_id.insert(id, record);
         if let Some(replaced) = &replaced {
-            self.forget_turn(id, replaced);
+            self.unindex(id, replaced);
         }
         self.unowned += u64::from(record.consumer().is_none());
-        self.by_turn.insert(record.turn(id), ());
+        self.by_claim_order.insert(record.claim_key(id), ());
         if record.has_failed() {
             self.failed.insert(id, ());
         }
@@ -134,8 +134,8 @@ impl Pending {
 
     /// Sets a record without a consumer, which becomes the last of those, and returns the one it replaces.
     pub fn insert_unowned(&mut self, id: EntryId, delivery_count: u64) -> Option<PendingRecord> {
-        let owner = Owner::Nobody { turn: self.next_turn };
-        self.next_turn += 1;
+        let owner = Owner::Released { sequence: self.next_sequence };
+        self.next_sequence += 1;
         self.insert(id, PendingRecord { owner, delivery_time: UnixMillis::default(), delivery_count })
     }
 
@@ -149,7 +149,7 @@ impl Pending {
 
     pub fn remove(&mut self, id: EntryId) -> Option<PendingRecord> {
         let record = self.by_id.remove(&id)?;
-        self.forget_turn(id, &record);
+        self.unindex(id, &record);
         Some(record)
     }
 
@@ -164,10 +164,10 @@ impl Pending {
     }
 
     /// In the order in which they may be claimed.
-    pub fn by_turn(&self) -> impl Iterator<Item = (EntryId, &PendingRecord)> {
-        self.by_turn.iter().map(|(turn, ())| {
-            let id = turn.id();
-            (id, self.get(id).expect("every turn is a record's"))
+    pub fn by_claim_order(&self) -> impl Iterator<Item = (EntryId, &PendingRecord)> {
+        self.by_claim_order.iter().map(|(claim_key, ())| {
+            let id = claim_key.id();
+            (id, self.get(id).expect("every claim key has a record"))
         })
     }
 
@@ -184,24 +184,25 @@ impl Pending {
         self.len() * sizes::PENDING + (self.len() - self.unowned as usize) * sizes::OWNED
     }
 
-    pub fn is_sound(&self) -> bool {
-        let turns = self.by_id.iter().all(|(id, record)| self.by_turn.contains_key(&record.turn(*id)));
+    pub fn is_valid(&self) -> bool {
+        let indexed =
+            self.by_id.iter().all(|(id, record)| self.by_claim_order.contains_key(&record.claim_key(*id)));
         let unowned = self.iter().filter(|(_, record)| record.consumer().is_none()).count() as u64;
-        let given_out = self
+        let issued = self
             .iter()
-            .all(|(_, record)| !matches!(record.owner, Owner::Nobody { turn } if turn >= self.next_turn));
+            .all(|(_, record)| !matches!(record.owner, Owner::Released { sequence } if sequence >= self.next_sequence));
         let failed = self.iter().filter(|(_, record)| record.has_failed()).map(|(id, _)| id);
-        self.by_id.is_sound()
+        self.by_id.is_valid()
             && failed.eq(self.failed.iter().map(|(id, ())| id))
-            && self.by_turn.is_sound()
-            && turns
-            && given_out
-            && self.by_turn.len() == self.by_id.len()
+            && self.by_claim_order.is_valid()
+            && indexed
+            && issued
+            && self.by_claim_order.len() == self.by_id.len()
             && unowned == self.unowned
     }
 
-    fn forget_turn(&mut self, id: EntryId, record: &PendingRecord) {
-        self.by_turn.remove(&record.turn(id));
+    fn unindex(&mut self, id: EntryId, record: &PendingRecord) {
+        self.by_claim_order.remove(&record.claim_key(id));
         if record.has_failed() {
             self.failed.remove(&id);
         }

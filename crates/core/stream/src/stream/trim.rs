@@ -31,8 +31,8 @@ pub(crate) fn trim(stream: &mut Stream, trim: &Trim, settings: &Settings, versio
     removed
 }
 
-/// Looks at about [`SLICE_ENTRIES`] entries from an id on. Returns how many were removed and, if there is more, how and where
-/// to go on.
+/// Looks at about [`SLICE_ENTRIES`] entries from an id on. Returns how many were removed and, if there is more, how and
+/// where to continue.
 pub(crate) fn trim_slice(
     stream: &mut Stream,
     trim: &Trim,
@@ -73,7 +73,7 @@ fn trim_blocks(stream: &mut Stream, trim: &Trim, budget: u64) -> u64 {
     while let Some(block) = stream.entries.first_block() {
         let length = stream.length();
         let live = u64::from(block.live());
-        let goes_whole = match trim.keep {
+        let removes_block = match trim.keep {
             TrimKeep::MaxLength(max) if length <= max => break,
             TrimKeep::MaxLength(max) => length - live >= max,
             TrimKeep::MinId(min) => block.last() < min,
@@ -81,7 +81,7 @@ fn trim_blocks(stream: &mut Stream, trim: &Trim, budget: u64) -> u64 {
         if removed + live > budget {
             break;
         }
-        if goes_whole {
+        if removes_block {
             removed += u64::from(stream.entries.remove_first_block());
             continue;
         }
@@ -101,7 +101,7 @@ fn trim_blocks(stream: &mut Stream, trim: &Trim, budget: u64) -> u64 {
 /// references, or the entry has to stay and is skipped. The first block that would not be removed whole is
 /// the last one looked at, even if skipped entries leave the stream longer than wanted.
 ///
-/// Also returns where to go on, if it stops because it has looked at `seen_max` entries.
+/// Also returns where to continue, if it stops because it has looked at `seen_max` entries.
 fn trim_entries(
     stream: &mut Stream,
     trim: &Trim,
@@ -117,12 +117,12 @@ fn trim_entries(
     while let Some(block) = from.and_then(|from| stream.entries.block_from(from)) {
         let (first, last, live) = (block.first(), block.last(), u64::from(block.live()));
         let length = stream.length();
-        let goes_whole = match trim.keep {
+        let removes_block = match trim.keep {
             TrimKeep::MaxLength(max) if length <= max => break,
             TrimKeep::MaxLength(max) => length - live >= max,
             TrimKeep::MinId(min) => last < min,
         };
-        if removed + live > budget || !(goes_whole || within_blocks) {
+        if removed + live > budget || !(removes_block || within_blocks) {
             break;
         }
         if seen >= seen_max {
@@ -136,10 +136,10 @@ fn trim_entries(
             break;
         }
         let pending = referrers.pending_up_to(stream, last);
-        let mut going = Vec::with_capacity(ids.len());
+        let mut to_remove = Vec::with_capacity(ids.len());
         for id in ids {
             let enough = match trim.keep {
-                TrimKeep::MaxLength(max) => length - going.len() as u64 <= max,
+                TrimKeep::MaxLength(max) => length - to_remove.len() as u64 <= max,
                 TrimKeep::MinId(min) => id >= min,
             };
             if enough {
@@ -148,15 +148,15 @@ fn trim_entries(
             let is_referenced =
                 || id > referrers.lowest_cursor || pending.binary_search_by_key(&id, |(id, _)| *id).is_ok();
             if trim.references == References::Drop || !is_referenced() {
-                going.push(id);
+                to_remove.push(id);
             }
         }
-        for (id, group) in pending.iter().filter(|(id, _)| going.binary_search(id).is_ok()) {
+        for (id, group) in pending.iter().filter(|(id, _)| to_remove.binary_search(id).is_ok()) {
             stream.group_mut(group).expect("a trim removes no group").acknowledge(*id);
         }
-        stream.entries.delete_from_block(first, &going);
-        removed += going.len() as u64;
-        if !goes_whole {
+        stream.entries.delete_from_block(first, &to_remove);
+        removed += to_remove.len() as u64;
+        if !removes_block {
             break;
         }
         from = last.successor();
@@ -164,7 +164,8 @@ fn trim_entries(
     (removed, None)
 }
 
-/// The pending entries of all groups, merged in the order of ids. Asking each group about each entry would cost their product.
+/// The pending entries of all groups, merged in id order. Looking up each entry in each group would cost entries ×
+/// groups.
 struct Referrers {
     lowest_cursor: EntryId,
     /// The next pending entry of each group that has one.
@@ -173,12 +174,12 @@ struct Referrers {
 
 impl Referrers {
     fn of(stream: &Stream, from: EntryId) -> Self {
-        let owing = stream.groups.iter().filter(|(_, group)| group.pending.len() > 0);
-        let next = owing.filter_map(|(name, group)| Some((next_pending(group, from)?, name.clone())));
+        let with_pending = stream.groups.iter().filter(|(_, group)| group.pending.len() > 0);
+        let next = with_pending.filter_map(|(name, group)| Some((next_pending(group, from)?, name.clone())));
         Self { lowest_cursor: lowest_cursor(stream), next: next.collect() }
     }
 
-    /// Takes those up to an id off the front.
+    /// Removes and returns the pending entries up to an id.
     fn pending_up_to(&mut self, stream: &Stream, last: EntryId) -> Vec<(EntryId, GroupName)> {
         let mut pending = Vec::new();
         while self.next.first().is_some_and(|(id, _)| *id <= last) {

@@ -1,14 +1,14 @@
-//! What a backup makes of transactions and moves that are in transit.
+//! How a backup treats transactions and moves that are in flight.
 
 use std::collections::BTreeSet;
 
-use rivermark_stream::Parcel;
-use rivermark_stream::backup::{Completed, Ledger, Pruned, Pruner};
+use rivermark_stream::OutboxMessage;
+use rivermark_stream::backup::{CompletedShard, Ledger, PrunedShard, Pruner};
 use rivermark_types::ShardId;
 
 use super::*;
 
-const LANE: Lane = Lane { from: ShardId::new(1), to: ShardId::new(2) };
+const PAIR: ShardPair = ShardPair { from: ShardId::new(1), to: ShardId::new(2) };
 
 /// A machine with its log. All batches have the same stamp, so ids depend on the entries before them.
 #[derive(Clone)]
@@ -31,53 +31,53 @@ impl Shard {
 
     /// Adds an entry to `own`, and posts `other`.
     fn post(&mut self, other: Command) {
-        let others = vec![(LANE.to, transaction(other).pack())];
-        self.run(Transfer::Post { from: LANE.from, own: transaction(xadd("own")), others });
+        let others = vec![(PAIR.to, transaction(other).pack())];
+        self.run(OutboxCommand::Post { from: PAIR.from, own: transaction(xadd("own")), others });
     }
 
     fn begin_rename(&mut self) {
         let moved =
-            Move { from: key("old"), to: key("new"), kind: MoveKind::Rename, occupied: Occupied::Replace };
+            Move { from: key("old"), to: key("new"), kind: MoveKind::Rename, if_exists: IfExists::Replace };
         self.run(xadd("old"));
-        self.run(Transfer::BeginMove { lane: LANE, moved, memory: MemoryCheck::Skip });
+        self.run(OutboxCommand::BeginMove { shard_pair: PAIR, moved, memory: MemoryCheck::Skip });
     }
 
     fn decide(&mut self, number: u64) {
-        self.run(Transfer::Decide { parcel: parcel(number), target: MoveTarget::Missing });
+        self.run(OutboxCommand::Decide { message_id: message_id(number), target: MoveTarget::Missing });
     }
 
-    fn settle(&mut self, number: u64) {
-        self.run(Transfer::Settle { parcel: parcel(number), rejection: None });
+    fn acknowledge(&mut self, number: u64) {
+        self.run(OutboxCommand::Acknowledge { message_id: message_id(number), rejection: None });
     }
 
     fn receive(&mut self, sender: &Self, number: u64) {
-        let (parcel, carrier) = (parcel(number), Carrier::Router);
-        let message = match sender.machine.parcel(parcel).expect("it is in the outbox") {
-            Parcel::Part(part) => Message::Part(part),
-            Parcel::Move(pending) => Message::Reserve(pending.reservation.clone()),
-            Parcel::Cancel => Message::Cancel,
-            Parcel::Stream(stream) => {
+        let (message_id, via) = (message_id(number), DeliveryPath::Router);
+        let message = match sender.machine.outbox_message(message_id).expect("it is in the outbox") {
+            OutboxMessage::Part(part) => InboxMessage::Part(part),
+            OutboxMessage::Move(pending) => InboxMessage::Reserve(pending.reservation.clone()),
+            OutboxMessage::Cancel => InboxMessage::Cancel,
+            OutboxMessage::Stream(stream) => {
                 for (index, piece) in (0..).zip(stream.pieces()) {
-                    let (piece, occupied) = (piece.into(), stream.occupied());
-                    self.run(Transfer::ReceivePiece { parcel, index, piece, occupied });
+                    let (piece, if_exists) = (piece.into(), stream.if_exists());
+                    self.run(OutboxCommand::ReceivePiece { message_id, index, piece, if_exists });
                 }
                 return;
             }
         };
-        self.run(Transfer::Deliver { parcel, message, carrier });
+        self.run(OutboxCommand::Deliver { message_id, message, via });
     }
 
     /// Replays the log from an entry on, as if the earlier ones were in a snapshot.
-    fn pruned(&self, ledger: &Ledger, snapshot_entries: usize) -> Pruned {
-        let (mut machine, mut pruner) = (Self::new().machine, Pruner::new(ledger, LANE.to));
+    fn pruned(&self, ledger: &Ledger, snapshot_entries: usize) -> PrunedShard {
+        let (mut machine, mut pruner) = (Self::new().machine, Pruner::new(ledger, PAIR.to));
         self.log[..snapshot_entries].iter().for_each(|batch| drop(machine.apply(batch)));
         self.log[snapshot_entries..].iter().for_each(|batch| pruner.apply(&mut machine, batch));
         pruner.finish(machine)
     }
 }
 
-fn parcel(number: u64) -> ParcelId {
-    ParcelId { lane: LANE, number }
+fn message_id(number: u64) -> MessageId {
+    MessageId { shard_pair: PAIR, number }
 }
 
 fn transaction(command: Command) -> Transaction {
@@ -91,17 +91,17 @@ fn xadd_at(name: &'static str, ms: u64) -> Command {
 
 fn ledger(sender: &Shard, receiver: &Shard) -> Ledger {
     let mut ledger = Ledger::default();
-    ledger.add(LANE.from, &sender.machine);
-    ledger.add(LANE.to, &receiver.machine);
+    ledger.add(PAIR.from, &sender.machine);
+    ledger.add(PAIR.to, &receiver.machine);
     ledger
 }
 
-fn complete(machine: &Machine, ledger: &Ledger) -> Completed {
-    machine.clone().complete(at(10), ledger.incoming(LANE.to))
+fn complete(machine: &Machine, ledger: &Ledger) -> CompletedShard {
+    machine.clone().complete(at(10), ledger.incoming(PAIR.to))
 }
 
 /// Each stream with its length.
-fn lengths(completed: &Completed) -> String {
+fn lengths(completed: &CompletedShard) -> String {
     let streams = completed.snapshot.stream_images().map(|stream| {
         format!("{} {}", String::from_utf8_lossy(stream.key.name()), stream.outline().totals.entries)
     });
@@ -115,10 +115,10 @@ fn applied_queued_and_unsent_parts_count_once_and_in_order() {
     (21..24).for_each(|ms| sender.post(xadd_at("s", ms)));
     receiver.receive(&sender, 0);
     receiver.receive(&sender, 2);
-    sender.settle(2);
+    sender.acknowledge(2);
     let ledger = ledger(&sender, &receiver);
     assert_eq!(lengths(&complete(&receiver.machine, &ledger)), "s 4");
-    assert!(ledger.lanes_with_gaps().is_empty());
+    assert!(ledger.pairs_with_gaps().is_empty());
 }
 
 #[test]
@@ -146,20 +146,20 @@ fn a_stream_never_replaces_a_key_that_is_not_reserved() {
 }
 
 #[test]
-fn settled_messages_are_recovered_from_the_senders_log() {
+fn acknowledged_messages_are_recovered_from_the_senders_log() {
     let (mut sender, stale) = (Shard::new(), Shard::new());
     sender.post(xadd("s"));
     sender.begin_rename();
     sender.decide(1);
-    (0..2).for_each(|number| sender.settle(number));
+    (0..2).for_each(|number| sender.acknowledge(number));
     let mut ledger = ledger(&sender, &stale);
-    assert_eq!(ledger.lanes_with_gaps(), BTreeSet::from([LANE]));
+    assert_eq!(ledger.pairs_with_gaps(), BTreeSet::from([PAIR]));
     let mut machine = Shard::new().machine;
     for batch in &sender.log {
         ledger.recover(&machine, batch);
         machine.apply(batch);
     }
-    assert!(ledger.lanes_with_gaps().is_empty());
+    assert!(ledger.pairs_with_gaps().is_empty());
     assert_eq!(lengths(&complete(&stale.machine, &ledger)), "new 1, s 1");
 }
 
@@ -180,13 +180,13 @@ fn orphans_are_left_out_and_later_writes_keep_their_outcomes() {
     let watches = vec![(key("s"), versions[0])];
     receiver.run(Command::Transaction(Transaction { watches, ..transaction(xadd("s")) }));
     let ledger = ledger(&stale, &receiver);
-    let Pruned { mut machine, removed, kept } = receiver.pruned(&ledger, 1);
-    assert_eq!((removed, kept), (BTreeSet::from([LANE]), BTreeSet::new()));
+    let PrunedShard { mut machine, removed, kept } = receiver.pruned(&ledger, 1);
+    assert_eq!((removed, kept), (BTreeSet::from([PAIR]), BTreeSet::new()));
     assert_eq!(lengths(&complete(&machine, &ledger)), "s 1");
     let delete = Command::XDel(XDel { key: key("s"), ids: vec![EntryId::new(10, 1)] });
     assert_eq!(outcomes(apply(&mut machine, 10, &[delete])), [Outcome::Integer(1)], "the id is the same");
     for snapshot_entries in [2, receiver.log.len()] {
-        assert_eq!(receiver.pruned(&ledger, snapshot_entries).kept, BTreeSet::from([LANE]));
+        assert_eq!(receiver.pruned(&ledger, snapshot_entries).kept, BTreeSet::from([PAIR]));
     }
 }
 
@@ -197,17 +197,17 @@ fn orphans_stay_if_a_later_write_needs_them() {
     receiver.receive(&sender, 0);
     receiver.run(xadd("s"));
     receiver.run(xreadgroup("s", 1));
-    let Pruned { machine, removed, kept } = receiver.pruned(&ledger(&stale, &receiver), 0);
-    assert_eq!((removed, kept), (BTreeSet::new(), BTreeSet::from([LANE])));
+    let PrunedShard { machine, removed, kept } = receiver.pruned(&ledger(&stale, &receiver), 0);
+    assert_eq!((removed, kept), (BTreeSet::new(), BTreeSet::from([PAIR])));
     assert_eq!(machine.digest(), receiver.machine.digest());
 }
 
 #[test]
-fn a_missing_shard_affects_only_the_lanes_that_were_used() {
+fn a_missing_shard_affects_only_the_shard_pairs_that_were_used() {
     let (mut sender, mut ledger) = (Shard::new(), Ledger::default());
-    ledger.add(LANE.from, &sender.machine);
-    assert!(ledger.lanes_of_missing_shards().is_empty());
+    ledger.add(PAIR.from, &sender.machine);
+    assert!(ledger.pairs_of_missing_shards().is_empty());
     sender.post(xadd("s"));
-    ledger.add(LANE.from, &sender.machine);
-    assert_eq!(ledger.lanes_of_missing_shards(), BTreeSet::from([LANE]));
+    ledger.add(PAIR.from, &sender.machine);
+    assert_eq!(ledger.pairs_of_missing_shards(), BTreeSet::from([PAIR]));
 }

@@ -7,10 +7,10 @@ use rivermark_commands::Query;
 use super::*;
 
 /// What redis-server reported after one XTRIM: entries removed, length, nodes.
-type Told = (i64, u64, u64);
+type TrimReport = (i64, u64, u64);
 
 /// `stream-node-max-bytes`, `stream-node-max-entries`, and the reports after every 250th XADD.
-const RECORDED: [(u32, u32, [Told; 12]); 5] = [
+const RECORDED: [(u32, u32, [TrimReport; 12]); 5] = [
     (
         4096,
         100,
@@ -138,7 +138,7 @@ impl Random {
 
 #[test]
 fn blocks_end_where_redis_nodes_end() {
-    for (bytes, entries, told) in RECORDED {
+    for (bytes, entries, reports) in RECORDED {
         let mut machine = Machine::new(Settings {
             block_entries_max: entries,
             block_bytes_max: bytes,
@@ -146,7 +146,7 @@ fn blocks_end_where_redis_nodes_end() {
         });
         let mut random = Random(u64::from(bytes + entries) + 1);
         let mut ms = 1;
-        let mut told = told.iter();
+        let mut reports = reports.iter();
         for step in 0..3000 {
             ms += random.below(3) * random.below(200) + 1;
             let pairs = random.pairs();
@@ -174,7 +174,7 @@ fn blocks_end_where_redis_nodes_end() {
             let Outcome::StreamInfo(info) = machine.query(at(1), &Query::XInfoStream(key("s"))) else {
                 panic!("no info")
             };
-            let (removed, length, nodes) = told.next().expect("twelve trims were recorded");
+            let (removed, length, nodes) = reports.next().expect("twelve trims were recorded");
             assert_eq!(outcomes(applied), [Outcome::Integer(*removed)], "{bytes} {entries} at {step}");
             assert_eq!(
                 (info.head.length, info.head.blocks),

@@ -1,4 +1,4 @@
-//! What a shard refuses because of its slots and its memory.
+//! Commands that a shard refuses because of its slots or its memory limit.
 
 use rivermark_commands::{Query, Rejection};
 use rivermark_stream::SnapshotRestore;
@@ -29,7 +29,7 @@ fn keys_of_other_slots_are_refused_also_after_a_snapshot() {
 }
 
 #[test]
-fn a_full_shard_delivers_and_deletes_and_has_room_at_once() {
+fn a_full_shard_delivers_and_deletes_and_frees_memory_at_once() {
     let mut machine = Machine::new(Settings::default());
     apply(&mut machine, 1, &[xgroup_create("a", GroupStart::Last), xadd("a")]);
     let stored = machine.memory_bytes() as u64;
@@ -45,7 +45,7 @@ fn a_full_shard_delivers_and_deletes_and_has_room_at_once() {
 }
 
 #[test]
-fn a_hold_ends_by_itself() {
+fn a_hold_expires() {
     let mut machine = Machine::new(Settings::default());
     run(&mut machine, 100, Command::Bound(Bound::HoldMs(50)));
     assert_eq!(

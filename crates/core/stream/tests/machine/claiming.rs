@@ -14,8 +14,8 @@ fn ready(machine: &Machine, now: u64) -> Readiness {
     machine.readiness(at(now), &condition(50))
 }
 
-fn look(machine: &Machine, now: u64) -> Option<u64> {
-    machine.look_again_at(at(now), &condition(50)).map(|at| at.get())
+fn recheck(machine: &Machine, now: u64) -> Option<u64> {
+    machine.recheck_at(at(now), &condition(50)).map(|at| at.get())
 }
 
 fn claim(min_idle_ms: u64) -> Command {
@@ -49,19 +49,19 @@ fn claimed(outcome: &Outcome) -> Vec<(u64, Delivery)> {
 #[test]
 fn time_alone_ends_the_wait() {
     let mut machine = two_pending();
-    assert_eq!((ready(&machine, 149), look(&machine, 120)), (WAIT, Some(150)));
+    assert_eq!((ready(&machine, 149), recheck(&machine, 120)), (WAIT, Some(150)));
     assert_eq!(ready(&machine, 150), Readiness::Ready { available: 1 });
     assert_eq!(ready(&machine, 170), Readiness::Ready { available: 2 });
     let outcome = &outcomes(apply(&mut machine, 150, &[claim(50)]))[0];
     assert_eq!(claimed(outcome), [(1, Delivery { idle_ms: 50, delivery_count: 1 })]);
-    assert_eq!((ready(&machine, 150), look(&machine, 150)), (WAIT, Some(170)));
+    assert_eq!((ready(&machine, 150), recheck(&machine, 150)), (WAIT, Some(170)));
 }
 
 #[test]
-fn entries_that_are_gone_end_no_wait() {
+fn deleted_entries_do_not_end_the_wait() {
     let mut machine = two_pending();
     apply(&mut machine, 121, &[Command::XDel(XDel { key: key("s"), ids: vec![id(1)] })]);
-    assert_eq!((ready(&machine, 160), look(&machine, 160)), (WAIT, Some(170)));
+    assert_eq!((ready(&machine, 160), recheck(&machine, 160)), (WAIT, Some(170)));
     let read = outcomes(apply(&mut machine, 160, &[claim(50)]));
     assert_eq!(read, [Outcome::Streams(StreamsRead::default())]);
 }
@@ -69,17 +69,17 @@ fn entries_that_are_gone_end_no_wait() {
 #[test]
 fn with_nothing_pending_the_wait_is_at_least_as_long_as_the_idle_time() {
     let mut machine = Machine::new(Settings::default());
-    assert_eq!((ready(&machine, 5), look(&machine, 5)), (Readiness::Ready { available: 0 }, None));
+    assert_eq!((ready(&machine, 5), recheck(&machine, 5)), (Readiness::Ready { available: 0 }, None));
     apply(&mut machine, 5, &[xgroup_create("s", GroupStart::Last)]);
-    assert_eq!((ready(&machine, 5), look(&machine, 5)), (WAIT, Some(55)));
-    assert_eq!(machine.look_again_at(at(5), &condition(0)).map(|at| at.get()), Some(15));
-    assert_eq!(machine.look_again_at(at(5), &condition(u64::MAX)).map(|at| at.get()), Some(u64::MAX));
+    assert_eq!((ready(&machine, 5), recheck(&machine, 5)), (WAIT, Some(55)));
+    assert_eq!(machine.recheck_at(at(5), &condition(0)).map(|at| at.get()), Some(15));
+    assert_eq!(machine.recheck_at(at(5), &condition(u64::MAX)).map(|at| at.get()), Some(u64::MAX));
     apply(&mut machine, 6, &[xadd("s")]);
     assert_eq!(ready(&machine, 6), Readiness::Ready { available: 1 });
 }
 
 #[test]
-fn what_is_given_back_is_claimed_first_and_at_once() {
+fn released_entries_are_claimed_first_and_at_once() {
     let mut machine = two_pending();
     let applied = apply(&mut machine, 130, &[xnack(2)]);
     assert_eq!(applied.effects, [Effect::GroupMoved(key("s"), group("g"))]);
@@ -95,7 +95,7 @@ fn what_is_given_back_is_claimed_first_and_at_once() {
 }
 
 #[test]
-fn a_claim_that_makes_entries_look_older_is_told() {
+fn a_claim_that_backdates_entries_has_an_effect() {
     let mut machine = two_pending();
     let claim = |delivery_time| {
         Command::XClaim(XClaim {

@@ -34,7 +34,7 @@ fn a_past_deadline_removes_at_once() {
 }
 
 #[test]
-fn time_to_live_is_told_in_every_form() {
+fn time_to_live_is_reported_in_every_form() {
     let mut machine = Machine::new(Settings::default());
     assert_eq!(time_to_live(&machine, 0, DeadlineForm::MillisLeft), Outcome::Integer(-2));
     apply(&mut machine, 100, &[xadd("s")]);

@@ -1,4 +1,4 @@
-//! Work that would hold up a shard for long is recognised, spread over batches, or left to the host.
+//! Work that would block a shard for long is recognised, spread over batches, or left to the host.
 
 use rivermark_commands::command::{References, Slice, Trim, TrimKeep, TrimPrecision, XTrim};
 use rivermark_commands::query::{Direction, XRange};
@@ -61,11 +61,11 @@ fn each_xadd_of_a_batch_counts_its_own_trim_of_its_own_stream() {
 }
 
 #[test]
-fn a_read_weighs_what_it_returns_and_not_what_the_stream_holds() {
+fn the_cost_of_a_read_depends_on_its_result_and_not_on_the_stream() {
     let machine = long_stream();
     let is_heavy = |start, count| {
         let range = XRange { key: key("a"), start, end: EntryId::MAX, count, direction: Direction::Forward };
-        machine.weigh(at(1), &Query::XRange(range)) > LIGHT_ANSWERS_BYTES_MAX
+        machine.estimate_bytes(at(1), &Query::XRange(range)) > LIGHT_ANSWERS_BYTES_MAX
     };
     assert_eq!(
         [is_heavy(id(0), None), is_heavy(id(0), Some(1000)), is_heavy(id(2), None)],
@@ -74,7 +74,7 @@ fn a_read_weighs_what_it_returns_and_not_what_the_stream_holds() {
 }
 
 #[test]
-fn large_things_are_left_to_the_host_to_free() {
+fn large_values_are_dropped_by_the_host() {
     let (machine, delete) = (long_stream(), |name| Command::Delete(vec![key(name)]));
     for (command, count) in [(delete("empty"), 0), (delete("a"), 1), (Command::FlushAll, 1)] {
         let mut machine = machine.clone();

@@ -12,8 +12,8 @@ fn dump(machine: &Machine, name: &'static str, now: u64) -> Bytes {
     }
 }
 
-fn restore(name: &'static str, payload: Bytes, deadline: Option<Deadline>, occupied: Occupied) -> Command {
-    Command::Restore(Restore { key: key(name), deadline, payload, occupied })
+fn restore(name: &'static str, payload: Bytes, deadline: Option<Deadline>, if_exists: IfExists) -> Command {
+    Command::Restore(Restore { key: key(name), deadline, payload, if_exists })
 }
 
 fn full(machine: &Machine, name: &'static str) -> Outcome {
@@ -23,7 +23,7 @@ fn full(machine: &Machine, name: &'static str) -> Outcome {
 }
 
 /// A stream with several blocks, a deleted entry, an idempotent id, and pending entries, some of two
-/// consumers and some given back.
+/// consumers and some released.
 fn busy() -> Machine {
     let mut machine = Machine::new(Settings { block_entries_max: 3, ..Settings::default() });
     let pair = IdempotentId { producer: "p".into(), id: "1".into() };
@@ -45,7 +45,7 @@ fn busy() -> Machine {
 fn a_restored_stream_is_the_one_that_was_dumped() {
     let mut machine = busy();
     let payload = dump(&machine, "s", 20);
-    let applied = apply(&mut machine, 20, &[restore("t", payload.clone(), None, Occupied::Keep)]);
+    let applied = apply(&mut machine, 20, &[restore("t", payload.clone(), None, IfExists::Keep)]);
     assert_eq!(applied.effects, [Effect::EntriesAdded(key("t"))]);
     assert_eq!(outcomes(applied), [Outcome::Done]);
     assert_eq!(full(&machine, "t"), full(&machine, "s"));
@@ -53,13 +53,13 @@ fn a_restored_stream_is_the_one_that_was_dumped() {
     // The dump contains nothing that belongs to the key.
     apply(&mut machine, 21, &[expire_in("t", 1000)]);
     assert_eq!(dump(&machine, "t", 21), payload);
-    let kept = outcomes(apply(&mut machine, 22, &[restore("t", payload.clone(), None, Occupied::Keep)]));
+    let kept = outcomes(apply(&mut machine, 22, &[restore("t", payload.clone(), None, IfExists::Keep)]));
     assert_eq!(kept, [Outcome::Rejected(Rejection::KeyExists)]);
     let deadline = Some(Deadline::AtUnixMs(30));
-    apply(&mut machine, 22, &[restore("t", payload.clone(), deadline, Occupied::Replace)]);
+    apply(&mut machine, 22, &[restore("t", payload.clone(), deadline, IfExists::Replace)]);
     assert_eq!(machine.next_deadline(), Some(at(30)));
     let past = Some(Deadline::AtUnixMs(5));
-    let gone = outcomes(apply(&mut machine, 22, &[restore("t", payload, past, Occupied::Replace)]));
+    let gone = outcomes(apply(&mut machine, 22, &[restore("t", payload, past, IfExists::Replace)]));
     assert_eq!((gone, machine.key_count()), (vec![Outcome::Done], 1));
 }
 
@@ -68,7 +68,7 @@ fn no_damaged_or_foreign_payload_is_taken() {
     let mut machine = busy();
     let payload = dump(&machine, "s", 20);
     let mut refused = |payload: Vec<u8>| {
-        let restore = restore("t", payload.into(), None, Occupied::Replace);
+        let restore = restore("t", payload.into(), None, IfExists::Replace);
         let outcomes = outcomes(apply(&mut machine, 20, &[restore]));
         assert_eq!(outcomes, [Outcome::Rejected(Rejection::PayloadInvalid)]);
     };
@@ -88,7 +88,7 @@ proptest! {
     #[test]
     fn no_payload_panics(bytes: Vec<u8>) {
         let mut machine = Machine::new(Settings::default());
-        apply(&mut machine, 1, &[restore("s", bytes.into(), None, Occupied::Replace)]);
+        apply(&mut machine, 1, &[restore("s", bytes.into(), None, IfExists::Replace)]);
         prop_assert_eq!(machine.key_count(), 0);
     }
 }
@@ -97,16 +97,16 @@ proptest! {
 fn renaming_and_copying_wake_readers_of_the_new_name() {
     let mut machine = busy();
     let (from, to) = (key("s"), key("t"));
-    let rename = |occupied| Command::Rename(Rename { from: from.clone(), to: to.clone(), occupied });
+    let rename = |if_exists| Command::Rename(Rename { from: from.clone(), to: to.clone(), if_exists });
     apply(&mut machine, 11, &[expire_in("s", 100)]);
     let before = full(&machine, "s");
-    let applied = apply(&mut machine, 12, &[rename(Occupied::Keep)]);
+    let applied = apply(&mut machine, 12, &[rename(IfExists::Keep)]);
     assert_eq!(applied.effects, [Effect::KeyRemoved(from.clone()), Effect::EntriesAdded(to.clone())]);
     assert_eq!(full(&machine, "t"), before);
     assert_eq!(machine.next_deadline(), Some(at(111)));
-    let missing = outcomes(apply(&mut machine, 12, &[rename(Occupied::Replace)]));
+    let missing = outcomes(apply(&mut machine, 12, &[rename(IfExists::Replace)]));
     assert_eq!(missing, [Outcome::Rejected(Rejection::NoSuchKey)]);
-    let copy = CopyKey { from: to, to: from.clone(), occupied: Occupied::Keep };
+    let copy = CopyKey { from: to, to: from.clone(), if_exists: IfExists::Keep };
     let applied = apply(&mut machine, 13, &[Command::Copy(copy.clone()), Command::Copy(copy)]);
     assert_eq!(applied.effects, [Effect::EntriesAdded(from)]);
     assert_eq!(outcomes(applied), [Outcome::Integer(1), Outcome::Integer(0)]);

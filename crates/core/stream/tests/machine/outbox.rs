@@ -2,12 +2,12 @@
 
 use rivermark_commands::query::Keys;
 use rivermark_commands::{Query, Rejection};
-use rivermark_stream::Parcel;
+use rivermark_stream::OutboxMessage;
 use rivermark_types::limits::MOVE_LEASE_MS;
 use rivermark_types::versions;
 
 use super::*;
-use crate::outbox_v2::{LANE, Shard, adding, parcel, post, settle};
+use crate::outbox_v2::{PAIR, Shard, acknowledge, adding, message_id, post};
 
 const WAITING: Outcome = Outcome::Waiting { progress: 0 };
 const CONTENDED: Outcome = Outcome::Rejected(Rejection::MoveContended);
@@ -18,37 +18,37 @@ fn shard() -> Shard {
     shard
 }
 
-fn deliver(number: u64, message: Message) -> Transfer {
-    Transfer::Deliver { parcel: parcel(number), message, carrier: Carrier::Router }
+fn deliver(number: u64, message: InboxMessage) -> OutboxCommand {
+    OutboxCommand::Deliver { message_id: message_id(number), message, via: DeliveryPath::Router }
 }
 
-fn part_adding(name: &'static str) -> Message {
-    Message::Part(adding(name).pack())
+fn part_adding(name: &'static str) -> InboxMessage {
+    InboxMessage::Part(adding(name).pack())
 }
 
-fn reserve(name: &'static str, bytes: u64) -> Message {
-    Message::Reserve(Reservation { key: key(name), bytes, memory: MemoryCheck::Enforce })
+fn reserve(name: &'static str, bytes: u64) -> InboxMessage {
+    InboxMessage::Reserve(Reservation { key: key(name), bytes, memory: MemoryCheck::Enforce })
 }
 
-fn begin(occupied: Occupied) -> Transfer {
-    let moved = Move { from: key("a"), to: key("b"), kind: MoveKind::Rename, occupied };
-    Transfer::BeginMove { lane: LANE, moved, memory: MemoryCheck::Skip }
+fn begin(if_exists: IfExists) -> OutboxCommand {
+    let moved = Move { from: key("a"), to: key("b"), kind: MoveKind::Rename, if_exists };
+    OutboxCommand::BeginMove { shard_pair: PAIR, moved, memory: MemoryCheck::Skip }
 }
 
-fn decide(number: u64, target: MoveTarget) -> Transfer {
-    Transfer::Decide { parcel: parcel(number), target }
+fn decide(number: u64, target: MoveTarget) -> OutboxCommand {
+    OutboxCommand::Decide { message_id: message_id(number), target }
 }
 
-fn collect(number: u64) -> Transfer {
-    Transfer::Collect { shard: LANE.to, parcel: parcel(number) }
+fn collect(number: u64) -> OutboxCommand {
+    OutboxCommand::Collect { shard: PAIR.to, message_id: message_id(number) }
 }
 
-fn lease(scope: Scope) -> Transfer {
-    Transfer::Lease { shard: LANE.from, id: 7, scope }
+fn lease(scope: Scope) -> OutboxCommand {
+    OutboxCommand::Lease { shard: PAIR.from, id: 7, scope }
 }
 
 fn reserved(number: u64) -> Outcome {
-    Outcome::Rejected(Rejection::Reserved(parcel(number)))
+    Outcome::Rejected(Rejection::Reserved(message_id(number)))
 }
 
 fn added(sequence: u64) -> Outcome {
@@ -71,15 +71,19 @@ fn parts_are_applied_in_the_order_of_their_numbers() {
 fn a_part_from_a_router_of_version_2_fills_its_place_in_the_order() {
     let mut receiver = shard();
     receiver.run(deliver(1, part_adding("b")));
-    receiver.run(Transfer::Receive { parcel: parcel(0), part: adding("b").pack(), carrier: Carrier::Router });
+    receiver.run(OutboxCommand::Receive {
+        message_id: message_id(0),
+        part: adding("b").pack(),
+        via: DeliveryPath::Router,
+    });
     assert_eq!(receiver.run(collect(1)), added(1));
 }
 
 #[test]
-fn whatever_concerns_the_new_key_waits_for_the_stream() {
+fn requests_for_the_new_key_wait_for_the_stream() {
     let (mut sender, mut receiver) = (shard(), shard());
     sender.run(xadd("a"));
-    sender.run(begin(Occupied::Replace));
+    sender.run(begin(IfExists::Replace));
     assert_eq!(receiver.run(deliver(0, reserve("b", 1))), Outcome::Integer(0));
     // The source serves until the decision.
     sender.run(xadd("a"));
@@ -108,14 +112,14 @@ fn whatever_concerns_the_new_key_waits_for_the_stream() {
     );
     assert_eq!(receiver.run(deliver(1, part_adding("c"))), added(0));
     assert_eq!(receiver.run(deliver(2, part_adding("b"))), WAITING);
-    assert_eq!(receiver.ask(Query::Reservation(parcel(0))), WAITING);
+    assert_eq!(receiver.ask(Query::Reservation(message_id(0))), WAITING);
     assert_eq!(receiver.run(sender.pieces().remove(0)), Outcome::Done);
     assert_eq!(
-        (receiver.run(collect(2)), receiver.ask(Query::Reservation(parcel(0)))),
+        (receiver.run(collect(2)), receiver.ask(Query::Reservation(message_id(0)))),
         (added(2), Outcome::Done)
     );
     assert_eq!(sender.run(collect(0)), WAITING);
-    sender.run(settle(None));
+    sender.run(acknowledge(None));
     assert_eq!(sender.run(collect(0)), Outcome::Done);
     assert_eq!(sender.machine.move_balance(), receiver.machine.move_balance());
 }
@@ -129,30 +133,36 @@ fn only_the_first_decision_counts() {
         (MoveTarget::Exists, MoveTarget::Missing, Outcome::Rejected(Rejection::KeyExists), 1),
     ] {
         let mut sender = shard();
-        apply(&mut sender.machine, 1, &[xadd("a"), begin(Occupied::Keep).into()]);
+        apply(&mut sender.machine, 1, &[xadd("a"), begin(IfExists::Keep).into()]);
         assert_eq!([first, second].map(|target| sender.run(decide(0, target))), [outcome.clone(), outcome]);
         assert_eq!(sender.length(key("a")), left);
-        assert_eq!(matches!(sender.machine.parcel(parcel(0)), Some(Parcel::Cancel)), left == 1);
+        assert_eq!(
+            matches!(sender.machine.outbox_message(message_id(0)), Some(OutboxMessage::Cancel)),
+            left == 1
+        );
     }
 }
 
 #[test]
 fn a_move_is_cancelled_if_its_source_is_gone_or_reserved() {
-    let opposite = ParcelId { lane: Lane { from: LANE.to, to: LANE.from }, number: 0 };
-    let reservation =
-        Transfer::Deliver { parcel: opposite, message: reserve("a", 1), carrier: Carrier::Courier };
+    let opposite = MessageId { shard_pair: ShardPair { from: PAIR.to, to: PAIR.from }, number: 0 };
+    let reservation = OutboxCommand::Deliver {
+        message_id: opposite,
+        message: reserve("a", 1),
+        via: DeliveryPath::OutboxRelay,
+    };
     for (meanwhile, outcome) in
         [(Command::FlushAll, Outcome::Rejected(Rejection::NoSuchKey)), (reservation.into(), CONTENDED)]
     {
         let mut sender = shard();
-        apply(&mut sender.machine, 1, &[xadd("a"), begin(Occupied::Replace).into(), meanwhile]);
+        apply(&mut sender.machine, 1, &[xadd("a"), begin(IfExists::Replace).into(), meanwhile]);
         assert_eq!(sender.run(decide(0, MoveTarget::Missing)), outcome);
     }
 }
 
 #[test]
 fn a_cancellation_frees_the_key_whenever_it_arrives() {
-    let steps = [deliver(0, part_adding("c")), deliver(1, reserve("b", 1)), deliver(1, Message::Cancel)];
+    let steps = [deliver(0, part_adding("c")), deliver(1, reserve("b", 1)), deliver(1, InboxMessage::Cancel)];
     for order in [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]] {
         let mut receiver = shard();
         receiver.run(deliver(2, part_adding("b")));
@@ -164,14 +174,14 @@ fn a_cancellation_frees_the_key_whenever_it_arrives() {
 }
 
 #[test]
-fn a_lease_keeps_moves_away_and_tells_its_holder_if_it_did_not() {
-    let release = Transfer::Release { shard: LANE.from, id: 7 };
+fn a_lease_blocks_moves_and_its_release_reports_if_one_happened() {
+    let release = OutboxCommand::Release { shard: PAIR.from, id: 7 };
     for (waited_ms, is_held) in [(MOVE_LEASE_MS - 1, true), (MOVE_LEASE_MS, false)] {
         let mut shard = shard();
-        apply(&mut shard.machine, 1, &[xadd("a"), begin(Occupied::Replace).into()]);
+        apply(&mut shard.machine, 1, &[xadd("a"), begin(IfExists::Replace).into()]);
         assert_eq!(shard.run(lease(Scope::Keys(vec![key("a"), key("c")]))), Outcome::Done);
         assert_eq!(
-            (shard.run(begin(Occupied::Replace)), shard.run(deliver(0, reserve("c", 1)))),
+            (shard.run(begin(IfExists::Replace)), shard.run(deliver(0, reserve("c", 1)))),
             (CONTENDED, CONTENDED)
         );
         assert_eq!(shard.run(deliver(1, reserve("d", 1))), Outcome::Integer(0));
@@ -183,9 +193,9 @@ fn a_lease_keeps_moves_away_and_tells_its_holder_if_it_did_not() {
 }
 
 #[test]
-fn watermarks_tell_which_states_of_two_shards_fit_together() {
+fn watermarks_detect_inconsistent_states_of_two_shards() {
     let (mut sender, mut receiver) = (shard(), shard());
-    apply(&mut sender.machine, 1, &[xadd("a"), begin(Occupied::Replace).into()]);
+    apply(&mut sender.machine, 1, &[xadd("a"), begin(IfExists::Replace).into()]);
     let (has_source, lacks_target) = (sender.machine.move_watermarks(), receiver.machine.move_watermarks());
     receiver.run(deliver(0, reserve("b", 1)));
     sender.run(decide(0, MoveTarget::Missing));
@@ -203,19 +213,19 @@ fn watermarks_tell_which_states_of_two_shards_fit_together() {
         (&changing, &has_target, false),
         (&changing, &lacks_target, false),
     ] {
-        let shards = [(LANE.from, from.clone()), (LANE.to, to.clone())];
+        let shards = [(PAIR.from, from.clone()), (PAIR.to, to.clone())];
         assert_eq!(MoveWatermarks::are_consistent(&shards), fits, "{shards:?}");
     }
 }
 
 #[test]
-fn what_is_in_transit_counts_against_the_limit() {
+fn data_in_transit_counts_against_the_limit() {
     let full = Outcome::Rejected(Rejection::OutOfMemory);
     let large = || Bytes::from(vec![0; 10_000]);
-    for fill in [post(large()), deliver(1, Message::Part(large()))] {
+    for fill in [post(large()), deliver(1, InboxMessage::Part(large()))] {
         let mut shard = shard();
         shard.run(Command::Bound(Bound::Bytes(Some(10_000))));
-        let admission = |memory| Query::Admission { shard: LANE.to, keys: vec![key("a")], memory };
+        let admission = |memory| Query::Admission { shard: PAIR.to, keys: vec![key("a")], memory };
         assert_eq!(shard.ask(admission(MemoryCheck::Enforce)), Outcome::Done);
         shard.run(fill);
         assert_eq!(shard.run(xadd("a")), full);

@@ -1,13 +1,13 @@
-//! Parcels between two shards, as version 2 sends them. Both are restored from a snapshot after every step.
+//! Outbox messages between two shards, as version 2 sends them. Both are restored from a snapshot after every step.
 
 use rivermark_commands::{Query, Rejection};
-use rivermark_stream::{Parcel, SnapshotRestore};
+use rivermark_stream::{OutboxMessage, SnapshotRestore};
 use rivermark_types::ShardId;
-use rivermark_types::limits::{LANE_BYTES_MAX, RECEIPT_MS_MAX};
+use rivermark_types::limits::{RECEIPT_MS_MAX, SHARD_PAIR_BYTES_MAX};
 
 use super::*;
 
-pub const LANE: Lane = Lane { from: ShardId::new(1), to: ShardId::new(2) };
+pub const PAIR: ShardPair = ShardPair { from: ShardId::new(1), to: ShardId::new(2) };
 const A_YEAR_MS: u64 = 365 * 24 * 3600 * 1000;
 
 pub struct Shard {
@@ -39,50 +39,57 @@ impl Shard {
     }
 
     /// The pieces of the only stream in the outbox.
-    pub fn pieces(&self) -> Vec<Transfer> {
-        let [(parcel, Parcel::Stream(stream))] = &self.machine.owed(9)[..] else {
-            panic!("one stream is owed")
+    pub fn pieces(&self) -> Vec<OutboxCommand> {
+        let [(message_id, OutboxMessage::Stream(stream))] = &self.machine.pending_messages(9)[..] else {
+            panic!("expected one stream in the outbox")
         };
-        let (parcel, occupied) = (*parcel, stream.occupied());
+        let (message_id, if_exists) = (*message_id, stream.if_exists());
         let pieces = (0..).zip(stream.pieces());
         pieces
-            .map(|(index, piece)| Transfer::ReceivePiece { parcel, index, piece: piece.into(), occupied })
+            .map(|(index, piece)| OutboxCommand::ReceivePiece {
+                message_id,
+                index,
+                piece: piece.into(),
+                if_exists,
+            })
             .collect()
     }
 }
 
-pub fn parcel(number: u64) -> ParcelId {
-    ParcelId { lane: LANE, number }
+pub fn message_id(number: u64) -> MessageId {
+    MessageId { shard_pair: PAIR, number }
 }
 
 pub fn adding(name: &'static str) -> Transaction {
     Transaction { watches: Vec::new(), steps: vec![Step::Command(xadd(name))] }
 }
 
-pub fn post(part: Bytes) -> Transfer {
-    Transfer::Post { from: LANE.from, own: adding("a"), others: vec![(LANE.to, part)] }
+pub fn post(part: Bytes) -> OutboxCommand {
+    OutboxCommand::Post { from: PAIR.from, own: adding("a"), others: vec![(PAIR.to, part)] }
 }
 
-fn receive(number: u64, carrier: Carrier) -> Transfer {
-    Transfer::Receive { parcel: parcel(number), part: adding("b").pack(), carrier }
+fn receive(number: u64, via: DeliveryPath) -> OutboxCommand {
+    OutboxCommand::Receive { message_id: message_id(number), part: adding("b").pack(), via }
 }
 
-pub fn settle(rejection: Option<Rejection>) -> Transfer {
-    Transfer::Settle { parcel: parcel(0), rejection }
+pub fn acknowledge(rejection: Option<Rejection>) -> OutboxCommand {
+    OutboxCommand::Acknowledge { message_id: message_id(0), rejection }
 }
 
-fn rename(occupied: Occupied) -> Transfer {
-    Transfer::PostStream(LANE, Move { from: key("a"), to: key("b"), kind: MoveKind::Rename, occupied })
+fn rename(if_exists: IfExists) -> OutboxCommand {
+    OutboxCommand::PostStream(PAIR, Move { from: key("a"), to: key("b"), kind: MoveKind::Rename, if_exists })
 }
 
 #[test]
-fn a_part_is_owed_until_it_is_settled_and_its_number_is_not_used_again() {
+fn a_part_is_pending_until_acknowledged_and_its_number_is_not_reused() {
     let mut sender = Shard::new();
     let posted = sender.run(post(adding("b").pack()));
     assert_eq!(posted, Outcome::Posted { numbers: vec![0], own: vec![Outcome::EntryId(id(1))] });
-    assert!(matches!(&sender.machine.owed(9)[..], [(_, Parcel::Part(part))] if *part == adding("b").pack()));
-    sender.run(settle(None));
-    assert!(sender.machine.owed(9).is_empty());
+    assert!(
+        matches!(&sender.machine.pending_messages(9)[..], [(_, OutboxMessage::Part(part))] if *part == adding("b").pack())
+    );
+    sender.run(acknowledge(None));
+    assert!(sender.machine.pending_messages(9).is_empty());
     assert!(matches!(sender.run(post(Bytes::new())), Outcome::Posted { numbers, .. } if numbers == [1]));
 }
 
@@ -90,7 +97,7 @@ fn a_part_is_owed_until_it_is_settled_and_its_number_is_not_used_again() {
 fn a_part_is_applied_once_in_any_order_and_after_any_time() {
     let mut receiver = Shard::new();
     for (number, length) in [(2, 1), (2, 1), (0, 2), (0, 2), (1, 3), (2, 3), (1, 3), (3, 4)] {
-        receiver.run(receive(number, Carrier::Router));
+        receiver.run(receive(number, DeliveryPath::Router));
         assert_eq!(receiver.length(key("b")), length);
         receiver.stamp += A_YEAR_MS;
     }
@@ -100,27 +107,28 @@ fn a_part_is_applied_once_in_any_order_and_after_any_time() {
 fn a_late_router_gets_the_outcome_for_a_while() {
     let mut receiver = Shard::new();
     for number in [0, 0, 1] {
-        receiver.run(receive(number, Carrier::Courier));
+        receiver.run(receive(number, DeliveryPath::OutboxRelay));
     }
     receiver.stamp = RECEIPT_MS_MAX;
     assert_eq!(
-        receiver.run(receive(0, Carrier::Router)),
+        receiver.run(receive(0, DeliveryPath::Router)),
         Outcome::Transaction(vec![Outcome::EntryId(id(1))])
     );
     receiver.stamp = 2 * RECEIPT_MS_MAX;
-    assert_eq!(receiver.run(receive(1, Carrier::Router)), Outcome::Nil);
+    assert_eq!(receiver.run(receive(1, DeliveryPath::Router)), Outcome::Nil);
     assert_eq!(receiver.length(key("b")), 2);
 }
 
 #[test]
 fn a_full_outbox_refuses_the_whole_transaction() {
     let mut sender = Shard::new();
-    let large = post(vec![0; LANE_BYTES_MAX / 32].into());
-    let mut run =
-        |transfer: &Transfer| outcomes(apply(&mut sender.machine, 1, &[transfer.clone().into()])).remove(0);
+    let large = post(vec![0; SHARD_PAIR_BYTES_MAX / 32].into());
+    let mut run = |command: &OutboxCommand| {
+        outcomes(apply(&mut sender.machine, 1, &[command.clone().into()])).remove(0)
+    };
     assert!((0..32).all(|_| matches!(run(&large), Outcome::Posted { .. })));
-    assert_eq!(run(&large), Outcome::Rejected(Rejection::OutboxFull(LANE.to)));
-    run(&settle(None));
+    assert_eq!(run(&large), Outcome::Rejected(Rejection::OutboxFull(PAIR.to)));
+    run(&acknowledge(None));
     assert!(matches!(run(&large), Outcome::Posted { .. }));
     assert_eq!(sender.length(key("a")), 33);
 }
@@ -136,8 +144,8 @@ fn a_stream_arrives_whole_and_appears_with_its_last_piece() {
     commands.extend([xreadgroup("a", 1000), expire_in("a", 500)]);
     apply(&mut sender.machine, 1, &commands);
     let dumped = sender.ask(Query::Dump(key("a")));
-    sender.run(rename(Occupied::Replace));
-    assert_eq!((sender.length(key("a")), sender.ask(Query::Receipt(parcel(0)))), (0, Outcome::Nil));
+    sender.run(rename(IfExists::Replace));
+    assert_eq!((sender.length(key("a")), sender.ask(Query::Receipt(message_id(0)))), (0, Outcome::Nil));
     let (pieces, early) = (sender.pieces(), receiver.machine.move_balance());
     for (index, arrived) in [(0, 1), (2, 1), (0, 1), (1, 2)] {
         assert_eq!(receiver.run(pieces[index].clone()), Outcome::Integer(arrived));
@@ -147,8 +155,8 @@ fn a_stream_arrives_whole_and_appears_with_its_last_piece() {
     assert!(receiver.ask(Query::Dump(key("b"))) == dumped);
     assert_eq!(receiver.machine.next_deadline(), Some(at(501)));
     assert_eq!(sender.machine.move_balance(), None);
-    sender.run(settle(None));
-    assert_eq!(sender.ask(Query::Receipt(parcel(0))), Outcome::Done);
+    sender.run(acknowledge(None));
+    assert_eq!(sender.ask(Query::Receipt(message_id(0))), Outcome::Done);
     assert_eq!(sender.machine.move_balance(), receiver.machine.move_balance());
     assert_ne!(sender.machine.move_balance(), early);
 }
@@ -156,7 +164,7 @@ fn a_stream_arrives_whole_and_appears_with_its_last_piece() {
 #[test]
 fn a_stream_may_expire_on_its_way() {
     let (mut sender, mut receiver) = (Shard::new(), Shard::new());
-    apply(&mut sender.machine, 1, &[xadd("a"), expire_in("a", 5), rename(Occupied::Replace).into()]);
+    apply(&mut sender.machine, 1, &[xadd("a"), expire_in("a", 5), rename(IfExists::Replace).into()]);
     receiver.stamp = 6;
     assert_eq!(receiver.run(sender.pieces().remove(0)), Outcome::Done);
     assert_eq!(receiver.machine.key_count(), 0);
@@ -166,7 +174,7 @@ fn a_stream_may_expire_on_its_way() {
 fn a_stream_whose_new_key_was_taken_meanwhile_is_not_lost() {
     for is_old_key_taken in [false, true] {
         let (mut sender, mut receiver) = (Shard::new(), Shard::new());
-        apply(&mut sender.machine, 1, &[xadd("a"), xadd("a"), rename(Occupied::Keep).into()]);
+        apply(&mut sender.machine, 1, &[xadd("a"), xadd("a"), rename(IfExists::Keep).into()]);
         receiver.run(xadd("b"));
         for _ in 0..2 {
             assert_eq!(receiver.run(sender.pieces().remove(0)), Outcome::Rejected(Rejection::KeyExists));
@@ -176,8 +184,8 @@ fn a_stream_whose_new_key_was_taken_meanwhile_is_not_lost() {
         if is_old_key_taken {
             sender.run(xadd("a"));
         }
-        sender.run(settle(Some(Rejection::KeyExists)));
-        let kept = match sender.ask(Query::Receipt(parcel(0))) {
+        sender.run(acknowledge(Some(Rejection::KeyExists)));
+        let kept = match sender.ask(Query::Receipt(message_id(0))) {
             Outcome::Rejected(Rejection::KeyExists) if !is_old_key_taken => key("a"),
             Outcome::Rejected(Rejection::Displaced(other)) if sender.length(key("a")) == 1 => other,
             other => panic!("{other:?}"),

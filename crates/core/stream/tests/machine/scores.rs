@@ -1,4 +1,4 @@
-//! XRANGEBYSCORE where the model test does not look: indexes are not part of the state.
+//! XRANGEBYSCORE beyond the model test: indexes are not part of the state.
 
 use rivermark_commands::Query;
 use rivermark_commands::query::{KeyProperty, Property, XRangeByScore};
@@ -62,11 +62,11 @@ fn a_read_makes_an_index_and_changes_no_state() {
     let (Outcome::Integer(before), Outcome::Integer(after)) = (before, memory(&machine)) else {
         panic!("no numbers")
     };
-    assert!(after > before, "MEMORY USAGE tells of the index: {before} before, {after} after");
+    assert!(after > before, "MEMORY USAGE includes the index: {before} before, {after} after");
 }
 
 #[test]
-fn replicas_agree_whoever_was_read() {
+fn replicas_agree_with_and_without_an_index() {
     let (mut read, mut unread) = (busy(), busy());
     read.query(at(50), &due(20));
     let steps = vec![
@@ -87,34 +87,34 @@ fn replicas_agree_whoever_was_read() {
 }
 
 #[test]
-fn a_snapshot_takes_no_index_and_leaves_the_machine_its_own() {
+fn a_snapshot_has_no_index_and_the_machine_keeps_its_own() {
     let mut machine = busy();
     machine.query(at(50), &due(20));
-    let told = memory(&machine);
+    let with_index = memory(&machine);
     let snapshot = machine.snapshot();
     apply(&mut machine, 60, &[Command::XDel(XDel { key: key("s"), ids: vec![EntryId::new(10, 1)] })]);
     assert_ne!(memory(&machine), memory(&restored(&machine.snapshot())), "the machine still has its own");
     assert_eq!(found(&machine.query(at(60), &due(40))), [2, 0]);
     let restored = restored(&snapshot);
-    assert_ne!(memory(&restored), told, "no index came along");
+    assert_ne!(memory(&restored), with_index, "no index came along");
     assert_eq!(found(&restored.query(at(60), &due(40))), [1, 2, 0]);
-    assert_eq!(memory(&restored), told);
+    assert_eq!(memory(&restored), with_index);
 }
 
 #[test]
-fn an_index_goes_where_its_stream_goes() {
+fn an_index_follows_its_stream() {
     let mut machine = busy();
     machine.query(at(50), &due(20));
-    let told = memory(&machine);
+    let with_index = memory(&machine);
     let commands = [
-        Command::Copy(CopyKey { from: key("s"), to: key("t"), occupied: Occupied::Keep }),
+        Command::Copy(CopyKey { from: key("s"), to: key("t"), if_exists: IfExists::Keep }),
         Command::XDel(XDel { key: key("t"), ids: vec![EntryId::new(10, 1)] }),
     ];
     apply(&mut machine, 60, &commands);
     assert_eq!(found(&machine.query(at(60), &due(40))), [1, 2, 0]);
-    let rename = Command::Rename(Rename { from: key("t"), to: key("s"), occupied: Occupied::Replace });
+    let rename = Command::Rename(Rename { from: key("t"), to: key("s"), if_exists: IfExists::Replace });
     apply(&mut machine, 61, &[rename]);
-    assert_ne!(memory(&machine), told);
+    assert_ne!(memory(&machine), with_index);
     assert_eq!(found(&machine.query(at(61), &due(40))), [2, 0]);
     apply(&mut machine, 62, &[Command::Delete(vec![key("s")])]);
     assert_eq!(found(&machine.query(at(62), &due(40))), [0; 0]);
@@ -124,7 +124,8 @@ fn an_index_goes_where_its_stream_goes() {
 fn an_index_that_was_built_on_a_copy_catches_up_with_the_stream() {
     let mut machine = Machine::new(Settings::default());
     apply(&mut machine, 10, &(0..50_000).map(job).collect::<Vec<_>>());
-    let is_heavy = |machine: &Machine, until| machine.weigh(at(50), &due(until)) > LIGHT_ANSWERS_BYTES_MAX;
+    let is_heavy =
+        |machine: &Machine, until| machine.estimate_bytes(at(50), &due(until)) > LIGHT_ANSWERS_BYTES_MAX;
     let copy = machine.clone();
     let delete = Command::XDel(XDel { key: key("s"), ids: vec![EntryId::new(10, 1)] });
     apply(&mut machine, 10, &[delete, job(2)]);

@@ -74,7 +74,7 @@ fn commands_of_no_session_are_applied_each_time() {
 }
 
 #[test]
-fn stamps_never_step_back() {
+fn stamps_are_monotonic() {
     let mut machine = Machine::new(Settings::default());
     apply(&mut machine, 100, &[xadd("s")]);
     let applied = apply(&mut machine, 50, &[xadd("t")]);

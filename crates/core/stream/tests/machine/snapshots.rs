@@ -28,7 +28,7 @@ fn restore(bytes: &[u8]) -> Result<Machine, RestoreError> {
 }
 
 #[test]
-fn a_restored_machine_goes_on_as_the_first_would() {
+fn a_restored_machine_behaves_like_the_original() {
     let mut first = busy();
     let bytes: Vec<u8> = first.snapshot().chunks().flatten().collect();
     let mut second = restore(&bytes).expect("a whole snapshot restores");
@@ -42,7 +42,7 @@ fn a_restored_machine_goes_on_as_the_first_would() {
 }
 
 #[test]
-fn apply_goes_on_while_a_snapshot_is_written() {
+fn apply_continues_while_a_snapshot_is_written() {
     let mut machine = busy();
     let snapshot = machine.snapshot();
     let before = machine.digest();
@@ -54,7 +54,7 @@ fn apply_goes_on_while_a_snapshot_is_written() {
 }
 
 #[test]
-fn chunks_are_bounded_whatever_a_value_takes() {
+fn chunks_are_bounded_even_for_large_values() {
     let mut machine = Machine::new(Settings::default());
     let Command::XAdd(mut large) = xadd("s") else { unreachable!("xadd makes one") };
     large.fields = Fields::from_pairs([(&b"f"[..], &vec![7; 3 * SNAPSHOT_CHUNK_BYTES_MAX][..])]);
@@ -70,7 +70,7 @@ fn chunks_are_bounded_whatever_a_value_takes() {
 }
 
 #[test]
-fn no_flipped_bit_and_no_missing_tail_passes() {
+fn bit_flips_and_truncation_are_detected() {
     let bytes: Vec<u8> = busy().snapshot().chunks().flatten().collect();
     for bit in 0..bytes.len() * 8 {
         let mut damaged = bytes.clone();

@@ -1,4 +1,4 @@
-//! What is counted for INFO.
+//! The keyspace statistics of INFO.
 
 use rivermark_commands::query::{GroupsExist, KeyProperty, Property};
 use rivermark_commands::{Query, StateMachine, Tally};
@@ -23,7 +23,7 @@ fn commands_count_the_keys_that_they_read() {
         Command::XAck(XAck { target, ids: vec![id(1)] })
     };
     let copy =
-        |name| Command::Copy(CopyKey { from: key(name), to: key("copy"), occupied: Occupied::Replace });
+        |name| Command::Copy(CopyKey { from: key(name), to: key("copy"), if_exists: IfExists::Replace });
     let length = |name| Step::Query(Query::XLen(key(name)));
     let steps = vec![length("s"), length("none"), Step::Command(ack("s"))];
     for (command, expected) in [
@@ -71,7 +71,7 @@ fn queries_count_the_keys_that_they_read() {
 }
 
 #[test]
-fn expired_keys_are_counted_when_they_go() {
+fn expired_keys_are_counted_when_they_are_removed() {
     let mut machine = machine();
     apply(&mut machine, 1, &[xadd("t"), expire_in("s", 10), expire_in("t", 10)]);
     for (stamp, expired) in [(10, 0), (11, 2), (12, 0)] {

@@ -15,7 +15,7 @@ fn exec(watches: &[(&'static str, u64)], steps: Vec<Step>) -> Command {
 }
 
 #[test]
-fn steps_see_what_earlier_steps_left() {
+fn steps_see_the_changes_of_earlier_steps() {
     let mut machine = Machine::new(Settings::default());
     let steps = vec![
         Step::Command(xadd("s")),
@@ -36,7 +36,7 @@ fn steps_see_what_earlier_steps_left() {
 }
 
 #[test]
-fn a_watched_key_that_changed_stops_everything() {
+fn a_changed_watched_key_aborts_the_transaction() {
     let mut machine = Machine::new(Settings::default());
     apply(&mut machine, 10, &[xadd("s")]);
     let seen = version(&machine, "s");
@@ -87,7 +87,7 @@ fn every_kind_of_change_changes_the_version() {
 }
 
 #[test]
-fn what_changed_nothing_keeps_the_version() {
+fn no_op_commands_keep_the_version() {
     let mut machine = Machine::new(Settings::default());
     apply(&mut machine, 1, &[xadd("s"), xgroup_create("s", GroupStart::Last), xreadgroup("s", 1)]);
     let before = version(&machine, "s");
@@ -102,7 +102,7 @@ fn what_changed_nothing_keeps_the_version() {
 }
 
 #[test]
-fn effects_are_about_the_state_left() {
+fn effects_reflect_the_final_state() {
     let mut machine = Machine::new(Settings::default());
     let steps = vec![Step::Command(xadd("s")), Step::Command(Command::Delete(vec![key("s")]))];
     let applied = apply(&mut machine, 10, &[exec(&[], steps)]);

@@ -52,7 +52,7 @@ fn a_group_waits_for_entries_or_for_its_end() {
 }
 
 #[test]
-fn a_cursor_set_back_is_told() {
+fn moving_the_cursor_back_has_an_effect() {
     let mut machine = Machine::new(Settings::default());
     apply(&mut machine, 1, &[xadd("s"), xgroup_create("s", GroupStart::Last)]);
     let target = GroupRef { key: key("s"), group: group("g") };

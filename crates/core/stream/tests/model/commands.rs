@@ -103,7 +103,7 @@ fn newer() -> impl Strategy<Value = Command> {
             Command::XNack(XNack { target, mode, ids, retry_count, force })
         },
     );
-    let occupied = || prop_oneof![Just(Occupied::Replace), Just(Occupied::Keep)];
+    let if_exists = || prop_oneof![Just(IfExists::Replace), Just(IfExists::Keep)];
     prop_oneof![
         8 => (key(), references(), ids())
             .prop_map(|(key, references, ids)| Command::XDelEx(XDelEx { key, references, ids })),
@@ -114,11 +114,11 @@ fn newer() -> impl Strategy<Value = Command> {
             .prop_map(|(key, duration_s, pairs_max)| Command::XCfgSet(XCfgSet { key, duration_s, pairs_max })),
         3 => (key(), pair(), id())
             .prop_map(|(key, pair, entry)| Command::XIdmpRecord(XIdmpRecord { key, pair, entry })),
-        2 => (spare_key(), spare_key(), occupied())
-            .prop_map(|(from, to, occupied)| Command::Rename(Rename { from, to, occupied })),
-        2 => (key(), spare_key(), occupied())
+        2 => (spare_key(), spare_key(), if_exists())
+            .prop_map(|(from, to, if_exists)| Command::Rename(Rename { from, to, if_exists })),
+        2 => (key(), spare_key(), if_exists())
             .prop_filter("COPY to itself is refused before", |(from, to, _)| from != to)
-            .prop_map(|(from, to, occupied)| Command::Copy(CopyKey { from, to, occupied })),
+            .prop_map(|(from, to, if_exists)| Command::Copy(CopyKey { from, to, if_exists })),
     ]
 }
 

@@ -1,5 +1,5 @@
-//! Damaged bytes of commands, queries and outcomes. A value that can still be read is written and read back
-//! unchanged, and a machine stays sound whatever it applies.
+//! Damaged bytes of commands, queries and outcomes. A value that can still be read is written and read back unchanged,
+//! and a machine stays valid whatever it applies.
 
 use std::fmt::Debug;
 
@@ -86,7 +86,7 @@ fn busy() -> Machine {
 }
 
 #[test]
-fn a_machine_that_applies_damaged_batches_stays_sound() {
+fn a_machine_that_applies_damaged_batches_stays_valid() {
     let valid = (100..110u64, vec(command(), 1..6));
     let valid = valid.prop_map(|(stamp, commands)| batch_of(stamp, &commands).encode().to_vec());
     decoder(&format!("{CORPUS}batch"), valid, |bytes| {
@@ -124,7 +124,7 @@ fn a_machine_answers_damaged_queries() {
 }
 
 #[test]
-fn damaged_outcomes_are_refused_or_whole() {
+fn damaged_outcomes_are_refused_or_round_trip() {
     let valid = (vec(command(), 1..6), query()).prop_map(|(commands, query)| {
         let mut machine = busy();
         let applied = machine.apply(&batch_of(101, &commands));

@@ -78,7 +78,7 @@ fn same_stream(machine: &Machine, model: &Naive, key: &StreamKey, now: u64) {
             max_deleted_id: stream.max_deleted_id,
             entries_added: stream.entries_added,
             first_id: stream.first_id(),
-            idempotence: stream.idempotence.told(now),
+            idempotence: stream.idempotence.info(now),
         }
     );
     let first = live.first().map(|item| (item.id, Some(&item.fields)));
@@ -93,7 +93,7 @@ fn same_stream(machine: &Machine, model: &Naive, key: &StreamKey, now: u64) {
 fn same_groups(machine: &Machine, model: &Naive, key: &StreamKey, now: u64) {
     let ask = |query: Query| machine.query(UnixMillis::new(now), &query);
     let Some(stream) = model.keys.get(key) else { return };
-    let told = |(name, group): (&_, &naive::Group)| GroupInfo {
+    let describe = |(name, group): (&_, &naive::Group)| GroupInfo {
         name: Clone::clone(name),
         consumers: group.consumers.len() as u64,
         pending: group.pending.len() as u64,
@@ -101,11 +101,11 @@ fn same_groups(machine: &Machine, model: &Naive, key: &StreamKey, now: u64) {
         entries_read: group.entries_read,
         lag: stream.lag(group),
     };
-    let expected = stream.groups.iter().map(told).collect();
+    let expected = stream.groups.iter().map(describe).collect();
     assert_eq!(ask(Query::XInfoGroups(key.clone())), Outcome::Groups(expected));
     for (name, group) in &stream.groups {
         let (key, name) = (key.clone(), name.clone());
-        let told = |(consumer, (seen, active)): (&_, &(u64, Option<u64>))| ConsumerInfo {
+        let describe = |(consumer, (seen, active)): (&_, &(u64, Option<u64>))| ConsumerInfo {
             name: Clone::clone(consumer),
             pending: group.pending.iter().filter(|record| record.consumer.as_ref() == Some(consumer)).count()
                 as u64,
@@ -113,12 +113,12 @@ fn same_groups(machine: &Machine, model: &Naive, key: &StreamKey, now: u64) {
             inactive_ms: active.map(|active| now - active),
         };
         let query = XInfoConsumers { key: key.clone(), group: name.clone() };
-        let expected = group.consumers.iter().map(told).collect();
+        let expected = group.consumers.iter().map(describe).collect();
         assert_eq!(ask(Query::XInfoConsumers(query)), Outcome::Consumers(expected));
         for consumer in std::iter::once(None).chain(group.consumers.keys().map(Some)) {
             let wanted =
                 |record: &&naive::Pending| consumer.is_none_or(|name| record.consumer.as_ref() == Some(name));
-            let told = |record: &naive::Pending| PendingEntry {
+            let describe = |record: &naive::Pending| PendingEntry {
                 id: record.id,
                 consumer: record.consumer.clone().unwrap_or(ConsumerName::new(Bytes::new())),
                 idle_ms: record.consumer.as_ref().map(|_| now - record.time),
@@ -133,7 +133,7 @@ fn same_groups(machine: &Machine, model: &Naive, key: &StreamKey, now: u64) {
                 count: u64::MAX,
                 consumer: consumer.cloned(),
             };
-            let expected = group.pending.iter().filter(wanted).map(told).collect();
+            let expected = group.pending.iter().filter(wanted).map(describe).collect();
             assert_eq!(ask(Query::XPendingRange(query)), Outcome::PendingRange(expected));
         }
     }
@@ -179,7 +179,7 @@ fn run(batches: &[(u64, Vec<Command>)], snapshot_every: usize, cut: usize) {
     let mut model = Naive {
         keys: Default::default(),
         run_entries_max: RUN_ENTRIES_MAX as usize,
-        turns: 0,
+        release_count: 0,
         version: versions::FIRST,
     };
     let mut machine = machine();
@@ -206,11 +206,11 @@ fn run(batches: &[(u64, Vec<Command>)], snapshot_every: usize, cut: usize) {
     for batch in &log {
         replayed.apply(batch);
     }
-    assert_eq!(replayed.digest(), machine.digest(), "replay tells another story");
+    assert_eq!(replayed.digest(), machine.digest(), "replay gives a different digest");
 }
 
 #[test]
-fn the_machine_does_what_the_model_does() {
+fn the_machine_matches_the_model() {
     let batch = (
         prop_oneof![8 => Just(0u64), 4 => Just(1u64), 4 => Just(2u64), 1 => Just(600u64)],
         prop::collection::vec(commands::command(), 1..5),

@@ -1,4 +1,4 @@
-//! What the machine should do, written in the simplest way: lists, linear scans, no sharing.
+//! A reference model of the machine, written in the simplest way: lists, linear scans, no sharing.
 //!
 //! This is deliberately independent of the machine. The only concession is that entries are kept in runs,
 //! like the machine's blocks, because `~` trimming reveals where those end.
@@ -21,12 +21,12 @@ pub struct Item {
 #[derive(Clone, Debug)]
 pub struct Pending {
     pub id: EntryId,
-    /// `None` if it was given back.
+    /// `None` if it was released by XNACK.
     pub consumer: Option<ConsumerName>,
     pub time: u64,
     pub count: u64,
-    /// Its place among the entries given back.
-    pub turn: u64,
+    /// Its position among the released entries.
+    pub release_order: u64,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -65,8 +65,8 @@ pub struct Naive {
     pub keys: BTreeMap<StreamKey, Stream>,
     /// The most entries in a run. There is no limit on bytes here.
     pub run_entries_max: usize,
-    /// How many times entries were given back.
-    pub turns: u64,
+    /// How many times entries were released.
+    pub release_count: u64,
     /// The version of the cluster.
     pub version: u32,
 }
@@ -109,14 +109,14 @@ impl Stream {
             self.trim_entries(trim, run_entries_max, version);
             return before - self.length();
         }
-        let goes = |item: &Item, length: u64| match trim.keep {
+        let is_trimmed = |item: &Item, length: u64| match trim.keep {
             TrimKeep::MaxLength(max) => length > max,
             TrimKeep::MinId(min) => item.id < min,
         };
         match trim.precision {
             TrimPrecision::Exact => {
                 while let Some(first) = self.live().first().map(|item| (*item).clone()) {
-                    if !goes(&first, self.length()) {
+                    if !is_trimmed(&first, self.length()) {
                         break;
                     }
                     self.delete(first.id);
@@ -144,8 +144,7 @@ impl Stream {
         before - self.length()
     }
 
-    /// How many entries were ever added up to an id, if the counters tell. Redis estimates it in the same
-    /// way.
+    /// How many entries were ever added up to an id, if the counters determine it. Redis estimates it in the same way.
     pub(super) fn distance(&self, id: EntryId) -> Option<u64> {
         let (added, length) = (self.entries_added, self.length());
         if added == 0 {
@@ -283,7 +282,7 @@ impl Naive {
             | Command::Bound(_)
             | Command::Slice(_)
             | Command::Load(_)
-            | Command::Transfer(_) => {
+            | Command::Outbox(_) => {
                 unreachable!("not generated")
             }
             newer => self.newer(newer, now),
@@ -351,8 +350,8 @@ impl Naive {
     fn xsetid(&mut self, command: &XSetId) -> Outcome {
         let Some(stream) = self.keys.get_mut(&command.key) else { return rejected(Rejection::NoSuchKey) };
         let given = command.max_deleted_id.unwrap_or(EntryId::MIN);
-        let (is_forced, knows_force) = (command.last_id < given, self.version >= versions::FORCED_SET_ID);
-        if is_forced && !knows_force {
+        let (is_forced, supports_force) = (command.last_id < given, self.version >= versions::FORCED_SET_ID);
+        if is_forced && !supports_force {
             return rejected(Rejection::SetIdBelowGivenMaxDeleted);
         }
         if !is_forced && command.last_id < stream.max_deleted_id {
@@ -366,7 +365,7 @@ impl Naive {
                 return rejected(Rejection::EntriesAddedBelowLength);
             }
         }
-        if let Some(open) = stream.runs.last_mut().filter(|_| knows_force) {
+        if let Some(open) = stream.runs.last_mut().filter(|_| supports_force) {
             open.retain(|item| item.id <= command.last_id);
         }
         stream.last_id = command.last_id;
@@ -481,7 +480,13 @@ impl Naive {
             };
             let counted = counted(count, command.reply);
             let count = command.retry_count.unwrap_or(counted);
-            group.set(Pending { id: *id, consumer: Some(target.consumer.clone()), time, count, turn: 0 });
+            group.set(Pending {
+                id: *id,
+                consumer: Some(target.consumer.clone()),
+                time,
+                count,
+                release_order: 0,
+            });
             group.active(&target.consumer, now);
             claimed.push(*id);
         }
@@ -514,7 +519,7 @@ impl Naive {
             } else if record.consumer.is_none() || now - record.time >= command.min_idle_ms {
                 let count = counted(record.count, command.reply);
                 let consumer = Some(target.consumer.clone());
-                group.set(Pending { id: record.id, consumer, time: now, count, turn: 0 });
+                group.set(Pending { id: record.id, consumer, time: now, count, release_order: 0 });
                 group.active(&target.consumer, now);
                 claimed.push(record.id);
             }

@@ -45,7 +45,7 @@ impl Idempotence {
         }
     }
 
-    pub fn told(&self, now: u64) -> IdempotenceInfo {
+    pub fn info(&self, now: u64) -> IdempotenceInfo {
         let fresh = self.fresh(now);
         let producers: std::collections::BTreeSet<_> = fresh.iter().map(|(pair, _)| &pair.producer).collect();
         let (duration_s, pairs_max) = self.bounds_in_force();
@@ -111,7 +111,7 @@ impl Stream {
     }
 
     /// Deletes an entry as XDEL does.
-    fn delete_and_note(&mut self, id: EntryId) -> bool {
+    fn delete_with_tombstone(&mut self, id: EntryId) -> bool {
         let deleted = self.delete(id);
         if deleted {
             self.max_deleted_id = self.max_deleted_id.max(id);
@@ -125,7 +125,7 @@ impl Stream {
             References::Drop => self.drop_references(id),
             _ => {}
         }
-        if self.delete_and_note(id) { 1 } else { -1 }
+        if self.delete_with_tombstone(id) { 1 } else { -1 }
     }
 }
 
@@ -151,19 +151,19 @@ impl Naive {
                 Outcome::Done
             }
             Command::XIdmpRecord(command) => self.xidmprecord(command, now),
-            Command::Rename(Rename { from, to, occupied }) => {
+            Command::Rename(Rename { from, to, if_exists }) => {
                 if !self.keys.contains_key(from) {
                     return rejected(Rejection::NoSuchKey);
                 }
-                if *occupied == Occupied::Keep && self.keys.contains_key(to) {
+                if *if_exists == IfExists::Keep && self.keys.contains_key(to) {
                     return Outcome::Integer(0);
                 }
                 let stream = self.keys.remove(from).expect("checked");
                 self.keys.insert(to.clone(), stream);
-                if *occupied == Occupied::Keep { Outcome::Integer(1) } else { Outcome::Done }
+                if *if_exists == IfExists::Keep { Outcome::Integer(1) } else { Outcome::Done }
             }
-            Command::Copy(CopyKey { from, to, occupied }) => {
-                let taken = *occupied == Occupied::Keep && self.keys.contains_key(to);
+            Command::Copy(CopyKey { from, to, if_exists }) => {
+                let taken = *if_exists == IfExists::Keep && self.keys.contains_key(to);
                 let Some(mut copy) = self.keys.get(from).filter(|_| !taken).cloned() else {
                     return Outcome::Integer(0);
                 };
@@ -196,7 +196,7 @@ impl Naive {
             if *references == References::Drop {
                 stream.drop_references(*id);
             }
-            stream.delete_and_note(*id);
+            stream.delete_with_tombstone(*id);
             1
         };
         Outcome::Integers(ids.iter().map(one).collect())
@@ -204,7 +204,7 @@ impl Naive {
 
     fn xnack(&mut self, command: &XNack) -> Outcome {
         let target = &command.target;
-        let turns = self.turns;
+        let release_count = self.release_count;
         let Some(stream) = self.keys.get_mut(&target.key) else {
             return rejected(Rejection::NoKeyOrGroup(target.key.clone(), target.group.clone()));
         };
@@ -223,10 +223,10 @@ impl Naive {
                 NackMode::Fatal => i64::MAX as u64,
             };
             handled += 1;
-            let (count, turn) = (command.retry_count.unwrap_or(counted), turns + handled);
-            group.set(Pending { id: *id, consumer: None, time: 0, count, turn });
+            let (count, release_order) = (command.retry_count.unwrap_or(counted), release_count + handled);
+            group.set(Pending { id: *id, consumer: None, time: 0, count, release_order });
         }
-        self.turns += handled;
+        self.release_count += handled;
         Outcome::Integer(handled as i64)
     }
 

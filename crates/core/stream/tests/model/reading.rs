@@ -7,15 +7,15 @@ use rivermark_types::{EntryId, StreamKey};
 
 use super::naive::{Group, Item, Naive, Pending, Stream, pack, rejected};
 
-/// What may still be returned.
-struct Left {
+/// The remaining budget of a reply.
+struct Budget {
     entries: u64,
     bytes: i128,
     always: bool,
     over: bool,
 }
 
-impl Left {
+impl Budget {
     fn new(budget: &ReadBudget) -> Self {
         Self {
             entries: budget.entries.unwrap_or(u64::MAX),
@@ -71,7 +71,7 @@ impl Naive {
                 return rejected(Rejection::NoKeyOrGroupToRead(key.clone(), command.group.clone()));
             }
         }
-        let mut left = Left::new(&command.budget);
+        let mut left = Budget::new(&command.budget);
         let mut claims = Vec::new();
         for (index, (key, from)) in command.streams.iter().enumerate() {
             if left.over {
@@ -100,7 +100,7 @@ impl Naive {
     }
 }
 
-type Shown = Vec<(EntryId, Option<Fields>)>;
+type ReadEntries = Vec<(EntryId, Option<Fields>)>;
 
 struct Reading<'a> {
     stream: &'a Stream,
@@ -118,50 +118,63 @@ impl Reading<'_> {
         self.stream.live().into_iter().find(|item| item.id == id).cloned()
     }
 
-    fn deliver(&self, group: &mut Group, left: &mut Left) -> (Shown, Vec<Delivery>) {
-        let (mut shown, mut deliveries) = (Vec::new(), Vec::new());
+    fn deliver(&self, group: &mut Group, left: &mut Budget) -> (ReadEntries, Vec<Delivery>) {
+        let (mut returned, mut deliveries) = (Vec::new(), Vec::new());
         let consumer = Some(self.command.consumer.clone());
         if let Some(min_idle) = self.command.claim_min_idle_ms {
-            let mut turns: Vec<Pending> = group.pending.clone();
-            turns.retain(|record| record.consumer.is_none() || self.now - record.time >= min_idle);
-            turns.sort_by_key(|record| (record.consumer.is_some(), record.turn, record.time, record.id));
-            for record in turns {
+            let mut candidates: Vec<Pending> = group.pending.clone();
+            candidates.retain(|record| record.consumer.is_none() || self.now - record.time >= min_idle);
+            candidates.sort_by_key(|record| {
+                (record.consumer.is_some(), record.release_order, record.time, record.id)
+            });
+            for record in candidates {
                 let Some(item) = self.live(record.id) else { continue };
-                if shown.len() == self.count() {
+                if returned.len() == self.count() {
                     break;
                 }
                 let delivery = Delivery { idle_ms: self.now - record.time, delivery_count: record.count };
-                if !left.take(&text(shown.is_empty(), self.key, item.id, Some(&item.fields), Some(&delivery)))
-                {
+                if !left.take(&text(
+                    returned.is_empty(),
+                    self.key,
+                    item.id,
+                    Some(&item.fields),
+                    Some(&delivery),
+                )) {
                     break;
                 }
                 deliveries.push(delivery);
-                shown.push((item.id, Some(item.fields)));
+                returned.push((item.id, Some(item.fields)));
                 let count = (record.count + 1).min(i64::MAX as u64);
                 group.set(Pending {
                     id: item.id,
                     consumer: consumer.clone(),
                     time: self.now,
                     count,
-                    turn: 0,
+                    release_order: 0,
                 });
                 group.active(&self.command.consumer, self.now);
             }
         }
         let last = group.last_id;
         for item in self.stream.live().into_iter().filter(|item| item.id > last) {
-            if shown.len() == self.count() {
+            if returned.len() == self.count() {
                 break;
             }
             let delivery = self.command.claim_min_idle_ms.map(|_| Delivery::default());
-            if !left.take(&text(shown.is_empty(), self.key, item.id, Some(&item.fields), delivery.as_ref())) {
+            if !left.take(&text(
+                returned.is_empty(),
+                self.key,
+                item.id,
+                Some(&item.fields),
+                delivery.as_ref(),
+            )) {
                 break;
             }
             deliveries.extend(delivery);
-            shown.push((item.id, Some(item.fields.clone())));
+            returned.push((item.id, Some(item.fields.clone())));
             self.deliver_new(group, item);
         }
-        (shown, deliveries)
+        (returned, deliveries)
     }
 
     fn deliver_new(&self, group: &mut Group, item: &Item) {
@@ -175,27 +188,27 @@ impl Reading<'_> {
         group.last_id = item.id;
         if self.command.acknowledgement == Acknowledgement::Explicit {
             let consumer = Some(self.command.consumer.clone());
-            group.set(Pending { id: item.id, consumer, time: self.now, count: 1, turn: 0 });
+            group.set(Pending { id: item.id, consumer, time: self.now, count: 1, release_order: 0 });
             group.active(&self.command.consumer, self.now);
         }
     }
 
-    fn history(&self, group: &mut Group, after: EntryId, left: &mut Left) -> (Shown, Vec<Delivery>) {
+    fn history(&self, group: &mut Group, after: EntryId, left: &mut Budget) -> (ReadEntries, Vec<Delivery>) {
         let own = |record: &&mut Pending| {
             record.consumer.as_ref() == Some(&self.command.consumer) && record.id > after
         };
-        let mut shown = Vec::new();
+        let mut returned = Vec::new();
         for record in group.pending.iter_mut().filter(own).take(self.count()) {
             let fields = self.live(record.id).map(|item| item.fields);
-            if !left.take(&text(shown.is_empty(), self.key, record.id, fields.as_ref(), None)) {
+            if !left.take(&text(returned.is_empty(), self.key, record.id, fields.as_ref(), None)) {
                 break;
             }
             if fields.is_some() {
                 record.time = self.now;
                 record.count = (record.count + 1).min(i64::MAX as u64);
             }
-            shown.push((record.id, fields));
+            returned.push((record.id, fields));
         }
-        (shown, Vec::new())
+        (returned, Vec::new())
     }
 }

@@ -1,4 +1,4 @@
-//! Compares XRANGEBYSCORE with a walk over all entries.
+//! Compares XRANGEBYSCORE with a scan of all entries.
 
 use rivermark_commands::query::XRangeByScore;
 use rivermark_commands::{Outcome, Query};

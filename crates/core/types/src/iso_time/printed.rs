@@ -109,7 +109,7 @@ impl<'a> Cursor<'a> {
             return Some(self.attempt(Self::separate_zone));
         }
         let zone_s = self.offset()?;
-        self.skip_zone_remarks();
+        self.skip_zone_suffixes();
         Some(Some(zone_s))
     }
 
@@ -129,7 +129,7 @@ impl<'a> Cursor<'a> {
             _ if is_abbreviation(name) => later_offset(self)?,
             _ => return None,
         };
-        self.skip_zone_remarks();
+        self.skip_zone_suffixes();
         Some(zone_s)
     }
 
@@ -152,8 +152,8 @@ impl<'a> Cursor<'a> {
         Some(sign * i64::from(hours * 3600 + minutes * 60))
     }
 
-    /// Skips what programs add to an offset: the zone's name, and Go's reading of the monotonic clock.
-    fn skip_zone_remarks(&mut self) {
+    /// Skips suffixes that programs add to an offset: the zone's name, and Go's monotonic clock reading.
+    fn skip_zone_suffixes(&mut self) {
         self.attempt(|cursor| {
             if cursor.skip(b'[') {
                 return cursor.skip_past(b']');
@@ -174,7 +174,7 @@ impl<'a> Cursor<'a> {
         });
     }
 
-    /// Moves on only if `read` succeeds.
+    /// Advances only if `read` succeeds.
     fn attempt<T>(&mut self, read: impl FnOnce(&mut Self) -> Option<T>) -> Option<T> {
         let mut ahead = *self;
         let value = read(&mut ahead)?;
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn reads_what_programs_print() {
+    fn parses_the_output_of_common_programs() {
         assert_same(
             "2026-02-09T10:00:00Z",
             &[
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn guesses_nothing() {
+    fn rejects_ambiguous_times() {
         for text in [
             "2026-02-09 10:00:00 CET",
             "2026-02-09 10:00:00 EST",

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use rivermark_types::EntryId;
 
 use crate::call::Call;
-use crate::evidence::{Evidence, GroupEvidence, Handed, Handing};
+use crate::evidence::{DeliveryKind, DeliveryRecord, Evidence, GroupEvidence};
 use crate::violation::{Findings, Invariant, Violation};
 
 pub fn check(evidence: &Evidence<'_>) -> Findings {
@@ -17,18 +17,19 @@ pub fn check(evidence: &Evidence<'_>) -> Findings {
     for stream in evidence.streams() {
         for group in stream.groups().0 {
             let acked = acked(&group);
-            for handed in group.handed() {
-                let Some(Acked { ack, passed_ns }) = acked.get(&handed.delivery.id) else { continue };
-                if ack.precedes(handed.call) && !group.moved_since(*passed_ns, handed.call.effective_by_ns())
+            for delivered in group.delivered() {
+                let Some(Acked { ack, passed_ns }) = acked.get(&delivered.delivery.id) else { continue };
+                if ack.precedes(delivered.call)
+                    && !group.moved_since(*passed_ns, delivered.call.effective_by_ns())
                 {
                     let message = format!(
-                        "{}: entry {} was acked by {ack} and given to {:?} again by {}",
+                        "{}: entry {} was acked by {ack} and delivered to {:?} again by {}",
                         group.name(),
-                        handed.delivery.id,
-                        handed.consumer,
-                        handed.call
+                        delivered.delivery.id,
+                        delivered.consumer,
+                        delivered.call
                     );
-                    let calls = [*ack, handed.call];
+                    let calls = [*ack, delivered.call];
                     violations.push(Violation::new(Invariant::AckedStaysAcked, &calls, message));
                 }
             }
@@ -48,20 +49,20 @@ pub(super) struct Acked<'a> {
 }
 
 pub(super) fn acked<'a>(group: &GroupEvidence<'a>) -> BTreeMap<EntryId, Acked<'a>> {
-    let mut deliveries: BTreeMap<EntryId, Vec<Handed<'_>>> = BTreeMap::new();
-    for handed in group.handed() {
-        deliveries.entry(handed.delivery.id).or_default().push(handed);
+    let mut deliveries: BTreeMap<EntryId, Vec<DeliveryRecord<'_>>> = BTreeMap::new();
+    for delivered in group.delivered() {
+        deliveries.entry(delivered.delivery.id).or_default().push(delivered);
     }
     let mut acked: BTreeMap<EntryId, Acked<'_>> = BTreeMap::new();
     for (ack, ids) in group.acks() {
         for id in ids {
             let given = deliveries.get(id).map_or(&[][..], Vec::as_slice);
-            let mut before = given.iter().filter(|handed| handed.call.precedes(ack)).peekable();
+            let mut before = given.iter().filter(|delivered| delivered.call.precedes(ack)).peekable();
             if before.peek().is_none() {
                 continue;
             }
-            let new = before.find(|handed| matches!(handed.handing, Handing::New(_)));
-            let passed_ns = new.map_or(0, |handed| handed.call.invoked_ns);
+            let new = before.find(|delivered| matches!(delivered.kind, DeliveryKind::New(_)));
+            let passed_ns = new.map_or(0, |delivered| delivered.call.invoked_ns);
             let first = acked.entry(*id).or_insert(Acked { ack, passed_ns });
             if ack.effective_by_ns() < first.ack.effective_by_ns() {
                 first.ack = ack;

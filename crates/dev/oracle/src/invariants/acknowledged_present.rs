@@ -13,13 +13,14 @@ use crate::evidence::{Evidence, StreamEvidence};
 use crate::removals::Removals;
 use crate::violation::{Findings, Invariant, Violation};
 
-/// Checks every stream whose end was observed.
+/// Checks every stream whose final state was observed.
 pub fn check(evidence: &Evidence<'_>) -> Findings {
     let mut findings = Findings::default();
     for stream in evidence.streams() {
         let Some(last) = stream.last else { continue };
         let Some(chain) = Chain::of(&stream) else {
-            let why = format!("stream {:?}: presence, because ids and payloads disagree", stream.key);
+            let why =
+                format!("stream {:?}: cannot check presence, because ids and payloads disagree", stream.key);
             findings.undecided.push(why);
             continue;
         };
@@ -29,7 +30,8 @@ pub fn check(evidence: &Evidence<'_>) -> Findings {
         }
         missing(&stream, &chain, &present, &mut findings.violations);
         for (id, times) in present.iter().filter(|(_, times)| **times > 1) {
-            let message = format!("stream {:?}: entry {id} is there {times} times at the end", stream.key);
+            let message =
+                format!("stream {:?}: entry {id} occurs {times} times in the final state", stream.key);
             findings.violations.push(Violation::new(Invariant::AcknowledgedPresent, &[], message));
         }
     }

@@ -1,8 +1,8 @@
 //! A write is applied once, however often it is sent.
 //!
-//! Routers retry an XADD during a failover under their session's sequence number, and producers retry under
-//! IDMP. In both cases a payload has the same id wherever it appears, and all replies under one idempotence
-//! have the same id.
+//! Routers retry an XADD during a failover under their session's sequence number, and producers retry under IDMP. In
+//! both cases a payload has the same id wherever it appears, and all replies under one idempotence key have the same
+//! id.
 
 use std::collections::BTreeMap;
 
@@ -16,19 +16,19 @@ use crate::violation::{Findings, Invariant, Violation};
 pub fn check(evidence: &Evidence<'_>) -> Findings {
     let mut violations = Vec::new();
     for stream in evidence.streams() {
-        one_id_a_payload(&stream, &mut violations);
-        one_id_an_idempotence(&stream, &mut violations);
+        one_id_per_payload(&stream, &mut violations);
+        one_id_per_idempotence_key(&stream, &mut violations);
     }
     violations.into()
 }
 
-fn one_id_a_payload(stream: &StreamEvidence<'_>, violations: &mut Vec<Violation>) {
+fn one_id_per_payload(stream: &StreamEvidence<'_>, violations: &mut Vec<Violation>) {
     let mut ids: BTreeMap<&str, Sighting<'_>> = BTreeMap::new();
     for sighting in stream.sightings() {
         let first = ids.entry(sighting.payload).or_insert(sighting);
         if first.id != sighting.id {
             let message = format!(
-                "stream {:?}: {:?} is there twice, as {} and as {}",
+                "stream {:?}: {:?} occurs twice, as {} and as {}",
                 stream.key, sighting.payload, first.id, sighting.id
             );
             let calls: Vec<&Call> = first.call.into_iter().chain(sighting.call).collect();
@@ -37,7 +37,7 @@ fn one_id_a_payload(stream: &StreamEvidence<'_>, violations: &mut Vec<Violation>
     }
 }
 
-fn one_id_an_idempotence(stream: &StreamEvidence<'_>, violations: &mut Vec<Violation>) {
+fn one_id_per_idempotence_key(stream: &StreamEvidence<'_>, violations: &mut Vec<Violation>) {
     let mut ids: BTreeMap<&Idempotence, (EntryId, &Call)> = BTreeMap::new();
     for call in &stream.calls {
         let (Operation::Xadd { idempotence: Some(names), .. }, Some(Reply::Added { id })) =

@@ -7,7 +7,7 @@
 use rivermark_types::EntryId;
 
 use crate::call::Call;
-use crate::evidence::{Evidence, GroupEvidence, Handing};
+use crate::evidence::{DeliveryKind, Evidence, GroupEvidence};
 use crate::violation::{Findings, Invariant, Violation};
 
 pub fn check(evidence: &Evidence<'_>) -> Findings {
@@ -31,9 +31,11 @@ struct Advance<'a> {
 
 fn reads_of<'a>(group: &GroupEvidence<'a>, violations: &mut Vec<Violation>) -> Vec<Advance<'a>> {
     let mut reads: Vec<Advance<'a>> = Vec::new();
-    for handed in group.handed().iter().filter(|handed| matches!(handed.handing, Handing::New(_))) {
-        let id = handed.delivery.id;
-        match reads.last_mut().filter(|read| read.call.event == handed.call.event) {
+    for delivered in
+        group.delivered().iter().filter(|delivered| matches!(delivered.kind, DeliveryKind::New(_)))
+    {
+        let id = delivered.delivery.id;
+        match reads.last_mut().filter(|read| read.call.event == delivered.call.event) {
             Some(read) => {
                 if id <= read.last {
                     let message = format!("{}: {} returns {id} after {}", group.name(), read.call, read.last);
@@ -41,7 +43,7 @@ fn reads_of<'a>(group: &GroupEvidence<'a>, violations: &mut Vec<Violation>) -> V
                 }
                 read.last = id;
             }
-            None => reads.push(Advance { call: handed.call, first: id, last: id }),
+            None => reads.push(Advance { call: delivered.call, first: id, last: id }),
         }
     }
     reads
@@ -90,7 +92,7 @@ fn compare_end(group: &GroupEvidence<'_>, reads: &[Advance<'_>], violations: &mu
     let furthest = reads.iter().filter(settled).max_by_key(|read| read.last);
     if let Some(read) = furthest.filter(|read| read.last > last.last_delivered) {
         let message = format!(
-            "{}: {} returned {} and the cursor at the end is {}",
+            "{}: {} returned {} but the final cursor is {}",
             group.name(),
             read.call,
             read.last,

@@ -1,7 +1,7 @@
 //! An entry that an XDEL named is never read again once the XDEL has its reply.
 //!
-//! This applies only to entries known to exist before the XDEL began, since an XDEL may name ids that are
-//! given later.
+//! This applies only to entries known to exist before the XDEL began, since an XDEL may name ids that are assigned
+//! later.
 
 use std::collections::BTreeMap;
 
@@ -37,8 +37,7 @@ pub fn check(evidence: &Evidence<'_>) -> Findings {
             let shows =
                 |call: &Call| !matches!(call.operation, Operation::Xadd { .. }) && deletion.precedes(call);
             if seen.call.is_none_or(shows) {
-                let who =
-                    seen.call.map_or_else(|| "the observation at the end".to_owned(), ToString::to_string);
+                let who = seen.call.map_or_else(|| "the final observation".to_owned(), ToString::to_string);
                 let message =
                     format!("stream {:?}: {who} shows {}, which {deletion} removed", stream.key, seen.id);
                 let calls: Vec<&Call> = [*deletion].into_iter().chain(seen.call).collect();

@@ -16,7 +16,7 @@ use crate::observation::{Drained, FinalGroup, FinalStream};
 use crate::operation::{Acknowledgement, Cursor, Operation};
 use crate::violation::{Findings, Invariant, Violation};
 
-/// Checks every group whose end was observed.
+/// Checks every group whose final state was observed.
 pub fn check(evidence: &Evidence<'_>) -> Findings {
     let mut findings = Findings::default();
     for stream in evidence.streams() {
@@ -24,12 +24,12 @@ pub fn check(evidence: &Evidence<'_>) -> Findings {
         for group in stream.groups().0 {
             let Some(last) = group.last else { continue };
             if may_have_taken_unseen(&group) {
-                let why = "whether all was delivered, because an unknown command may have taken entries";
+                let why = "cannot check delivery, because a command of unknown outcome may have read entries";
                 findings.undecided.push(format!("{}: {why}", group.name()));
                 continue;
             }
             if !group.calls.iter().any(|call| matches!(call.operation, Operation::XgroupCreate { .. })) {
-                let why = "whether all was delivered, because its XGROUP CREATE was not recorded";
+                let why = "cannot check delivery, because its XGROUP CREATE was not recorded";
                 findings.undecided.push(format!("{}: {why}", group.name()));
                 continue;
             }
@@ -56,7 +56,8 @@ fn undelivered(
     last: &FinalGroup,
     violations: &mut Vec<Violation>,
 ) {
-    let mut reached: BTreeSet<EntryId> = group.handed().iter().map(|handed| handed.delivery.id).collect();
+    let mut reached: BTreeSet<EntryId> =
+        group.delivered().iter().map(|delivered| delivered.delivery.id).collect();
     reached.extend(last.pending.iter().map(|pending| pending.id));
     for entry in &last_stream.entries {
         let Some(place) = chain.position(entry.id) else { continue };

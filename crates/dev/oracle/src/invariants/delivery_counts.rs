@@ -9,11 +9,11 @@ use std::collections::BTreeMap;
 use rivermark_types::EntryId;
 
 use crate::call::Call;
-use crate::evidence::{Evidence, GroupEvidence, Handed, Handing};
+use crate::evidence::{DeliveryKind, DeliveryRecord, Evidence, GroupEvidence};
 use crate::operation::{ClaimForm, Operation};
 use crate::violation::{Findings, Invariant, Violation};
 
-/// Checks every group whose end was observed.
+/// Checks every group whose final state was observed.
 pub fn check(evidence: &Evidence<'_>) -> Findings {
     let mut violations = Vec::new();
     for stream in evidence.streams() {
@@ -29,8 +29,8 @@ pub fn check(evidence: &Evidence<'_>) -> Findings {
 fn check_group(group: &GroupEvidence<'_>, violations: &mut Vec<Violation>) {
     let Some(last) = group.last else { return };
     let mut counted: BTreeMap<EntryId, Vec<&Call>> = BTreeMap::new();
-    for handed in group.handed().into_iter().filter(counts) {
-        counted.entry(handed.delivery.id).or_default().push(handed.call);
+    for delivered in group.delivered().into_iter().filter(counts) {
+        counted.entry(delivered.delivery.id).or_default().push(delivered.call);
     }
     let unknown = group.calls.iter().filter(|call| may_count(call)).count() as u64;
     for pending in &last.pending {
@@ -38,7 +38,7 @@ fn check_group(group: &GroupEvidence<'_>, violations: &mut Vec<Violation>) {
         let least = calls.len() as u64;
         if !(least..=least + unknown).contains(&pending.delivery_count) || pending.delivery_count == 0 {
             let message = format!(
-                "{}: entry {} has delivery count {}, and {least} to {} deliveries",
+                "{}: entry {} has delivery count {}, but was delivered {least} to {} times",
                 group.name(),
                 pending.id,
                 pending.delivery_count,
@@ -49,13 +49,13 @@ fn check_group(group: &GroupEvidence<'_>, violations: &mut Vec<Violation>) {
     }
 }
 
-fn counts(handed: &Handed<'_>) -> bool {
-    match handed.handing {
-        Handing::New(_) | Handing::Claim(ClaimForm::Entries) => true,
-        Handing::Claim(ClaimForm::IdsOnly) => false,
+fn counts(delivered: &DeliveryRecord<'_>) -> bool {
+    match delivered.kind {
+        DeliveryKind::New(_) | DeliveryKind::Claim(ClaimForm::Entries) => true,
+        DeliveryKind::Claim(ClaimForm::IdsOnly) => false,
         // The record of an entry that no longer exists is returned without a payload, and its count stays as
         // it is.
-        Handing::History => handed.delivery.payload.is_some(),
+        DeliveryKind::History => delivered.delivery.payload.is_some(),
     }
 }
 

@@ -1,8 +1,8 @@
-//! Ids follow the order of time, and no id is given twice.
+//! Ids increase with real time, and no id is assigned twice.
 //!
-//! If one XADD got its reply before another began, its entry has the smaller id. An id belongs to one payload
-//! for ever, in every reply and at the end. This finds a new leader that forgot an id and gave it again.
-//! Retries under one idempotence count as one XADD.
+//! If one XADD got its reply before another began, its entry has the smaller id. An id belongs to one payload forever,
+//! in every reply and in the final state. This detects a new leader that lost an id and assigned it again. Retries
+//! under one idempotence key count as one XADD.
 
 use std::collections::BTreeMap;
 
@@ -16,19 +16,19 @@ use crate::violation::{Findings, Invariant, Violation};
 pub fn check(evidence: &Evidence<'_>) -> Findings {
     let mut violations = Vec::new();
     for stream in evidence.streams() {
-        one_payload_an_id(&stream, &mut violations);
+        one_payload_per_id(&stream, &mut violations);
         order_follows_time(&stream, &mut violations);
     }
     violations.into()
 }
 
-fn one_payload_an_id(stream: &StreamEvidence<'_>, violations: &mut Vec<Violation>) {
+fn one_payload_per_id(stream: &StreamEvidence<'_>, violations: &mut Vec<Violation>) {
     let mut owners: BTreeMap<EntryId, Sighting<'_>> = BTreeMap::new();
     for sighting in stream.sightings() {
         let owner = owners.entry(sighting.id).or_insert(sighting);
         if owner.payload != sighting.payload {
             let message = format!(
-                "stream {:?}: id {} was given to {:?} and to {:?}",
+                "stream {:?}: id {} was assigned to both {:?} and {:?}",
                 stream.key, sighting.id, owner.payload, sighting.payload
             );
             let calls: Vec<&Call> = owner.call.into_iter().chain(sighting.call).collect();

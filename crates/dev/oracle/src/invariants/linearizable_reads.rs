@@ -1,4 +1,4 @@
-//! XLEN, XRANGE, XREVRANGE, XREAD and the observation at the end agree with a single order of all operations
+//! XLEN, XRANGE, XREVRANGE, XREAD and the final observation agree with a single order of all operations
 //! on their stream, and that order agrees with real time.
 //!
 //! The `linearizable` module explains how this is decided. Each stream is checked by itself. Group commands
@@ -20,8 +20,10 @@ pub fn check(evidence: &Evidence<'_>) -> Findings {
 
 fn check_stream(stream: &StreamEvidence<'_>, findings: &mut Findings) {
     let Some(mut chain) = Chain::of(stream) else {
-        let why =
-            format!("stream {:?}: an order of its reads, because ids and payloads disagree", stream.key);
+        let why = format!(
+            "stream {:?}: cannot check linearizability, because ids and payloads disagree",
+            stream.key
+        );
         findings.undecided.push(why);
         return;
     };
@@ -34,7 +36,7 @@ fn check_stream(stream: &StreamEvidence<'_>, findings: &mut Findings) {
     if contradictions {
         return;
     }
-    // Without removals, the observation at the end shows every entry that was added before it. So an add
+    // Without removals, the final observation shows every entry that was added before it. So an add
     // whose entry is missing there took effect after every read, or never.
     if removals.none() && stream.last.is_some() {
         chain.unseen.clear();
@@ -48,7 +50,7 @@ fn check_stream(stream: &StreamEvidence<'_>, findings: &mut Findings) {
         Outcome::Violated(violation) => findings.violations.push(violation),
         Outcome::Undecided => {
             let why = format!(
-                "stream {:?}: an order of its reads, because too many removals overlap or are unknown",
+                "stream {:?}: cannot check linearizability, because too many removals overlap or are unknown",
                 stream.key
             );
             findings.undecided.push(why);

@@ -6,32 +6,32 @@ use std::collections::BTreeMap;
 
 use rivermark_types::EntryId;
 
-use crate::evidence::{Evidence, Handed, Handing};
+use crate::evidence::{DeliveryKind, DeliveryRecord, Evidence};
 use crate::violation::{Findings, Invariant, Violation};
 
 pub fn check(evidence: &Evidence<'_>) -> Findings {
     let mut violations = Vec::new();
     for stream in evidence.streams() {
         for group in stream.groups().0 {
-            let mut given: BTreeMap<EntryId, Handed<'_>> = BTreeMap::new();
-            for handed in group.handed() {
-                if !matches!(handed.handing, Handing::New(_)) {
+            let mut given: BTreeMap<EntryId, DeliveryRecord<'_>> = BTreeMap::new();
+            for delivered in group.delivered() {
+                if !matches!(delivered.kind, DeliveryKind::New(_)) {
                     continue;
                 }
-                let Some(first) = given.insert(handed.delivery.id, handed) else { continue };
-                let moved = group.moved_between(first.call, handed.call)
-                    || group.moved_between(handed.call, first.call);
-                if first.call.event == handed.call.event || !moved {
+                let Some(first) = given.insert(delivered.delivery.id, delivered) else { continue };
+                let moved = group.moved_between(first.call, delivered.call)
+                    || group.moved_between(delivered.call, first.call);
+                if first.call.event == delivered.call.event || !moved {
                     let message = format!(
-                        "{}: entry {} was new to {:?} in {} and new again to {:?} in {}",
+                        "{}: entry {} was delivered as new to {:?} by {} and again to {:?} by {}",
                         group.name(),
-                        handed.delivery.id,
+                        delivered.delivery.id,
                         first.consumer,
                         first.call,
-                        handed.consumer,
-                        handed.call
+                        delivered.consumer,
+                        delivered.call
                     );
-                    let calls = [first.call, handed.call];
+                    let calls = [first.call, delivered.call];
                     violations.push(Violation::new(Invariant::OneConsumer, &calls, message));
                 }
             }

@@ -1,6 +1,6 @@
 //! Clients read only what a client tried to write, and nothing that was refused.
 //!
-//! If a reply or the observation at the end shows a payload, an XADD with that payload had begun by then and
+//! If a reply or the final observation shows a payload, an XADD with that payload had begun by then and
 //! was not refused. A refusal is a promise that nothing happened. When the product cannot promise that, it
 //! reports an unknown outcome.
 
@@ -34,8 +34,7 @@ pub fn check(evidence: &Evidence<'_>) -> Findings {
             } else {
                 continue;
             };
-            let who =
-                sighting.call.map_or_else(|| "the observation at the end".to_owned(), ToString::to_string);
+            let who = sighting.call.map_or_else(|| "the final observation".to_owned(), ToString::to_string);
             let message = format!(
                 "stream {:?}: {who} shows {} {:?}, {reason}",
                 stream.key, sighting.id, sighting.payload

@@ -12,12 +12,12 @@ use rivermark_types::EntryId;
 
 use super::acked_stays_acked::{Acked, acked};
 use crate::call::Call;
-use crate::evidence::{Evidence, GroupEvidence, Handed, Handing};
+use crate::evidence::{DeliveryKind, DeliveryRecord, Evidence, GroupEvidence};
 use crate::observation::FinalGroup;
 use crate::operation::{Acknowledgement, Operation};
 use crate::violation::{Findings, Invariant, Violation};
 
-/// Checks every group whose end was observed.
+/// Checks every group whose final state was observed.
 pub fn check(evidence: &Evidence<'_>) -> Findings {
     let mut violations = Vec::new();
     for stream in evidence.streams() {
@@ -49,17 +49,17 @@ fn leaked(group: &GroupEvidence<'_>, last: &FinalGroup, violations: &mut Vec<Vio
 
 /// The consumers that received each entry in a way that made it pending or kept it so.
 struct Owners<'a> {
-    by_entry: BTreeMap<EntryId, Vec<Handed<'a>>>,
+    by_entry: BTreeMap<EntryId, Vec<DeliveryRecord<'a>>>,
     /// Consumers with a command of unknown outcome that may have taken entries.
     doubtful: BTreeSet<&'a str>,
 }
 
 impl<'a> Owners<'a> {
     fn of(group: &GroupEvidence<'a>) -> Self {
-        let mut by_entry: BTreeMap<EntryId, Vec<Handed<'a>>> = BTreeMap::new();
-        for handed in group.handed() {
-            if handed.handing != Handing::New(Acknowledgement::None) {
-                by_entry.entry(handed.delivery.id).or_default().push(handed);
+        let mut by_entry: BTreeMap<EntryId, Vec<DeliveryRecord<'a>>> = BTreeMap::new();
+        for delivered in group.delivered() {
+            if delivered.kind != DeliveryKind::New(Acknowledgement::None) {
+                by_entry.entry(delivered.delivery.id).or_default().push(delivered);
             }
         }
         let mut doubtful = BTreeSet::new();
@@ -76,7 +76,7 @@ impl<'a> Owners<'a> {
 
     fn may_own(&self, id: EntryId, consumer: &str) -> bool {
         let given = self.by_entry.get(&id).into_iter().flatten();
-        self.doubtful.contains(consumer) || given.into_iter().any(|handed| handed.consumer == consumer)
+        self.doubtful.contains(consumer) || given.into_iter().any(|delivered| delivered.consumer == consumer)
     }
 }
 
@@ -95,14 +95,14 @@ fn lost(group: &GroupEvidence<'_>, last: &FinalGroup, owners: &Owners<'_>, viola
             _ => {}
         }
     }
-    for (id, handed) in &owners.by_entry {
+    for (id, delivered) in &owners.by_entry {
         let dropped = claims && !present.contains(id);
         let owner_deleted = deleted_consumers.iter().any(|consumer| owners.may_own(*id, consumer));
         if pending.contains(id) || named.contains(id) || dropped || owner_deleted {
             continue;
         }
-        let calls: Vec<&Call> = handed.iter().map(|handed| handed.call).collect();
-        let Some(first) = handed.first() else { continue };
+        let calls: Vec<&Call> = delivered.iter().map(|delivered| delivered.call).collect();
+        let Some(first) = delivered.first() else { continue };
         let reason = format!(
             "entry {id} was delivered to {:?} by {}, never acked, and is not pending",
             first.consumer, first.call
@@ -125,7 +125,7 @@ fn ghosts(
         }
         if !owners.may_own(pending.id, &pending.consumer) {
             let reason = format!(
-                "entry {} is pending for {:?}, which was never given it",
+                "entry {} is pending for {:?}, which never received it",
                 pending.id, pending.consumer
             );
             violations.push(violation(group, &[], &reason));

@@ -1,7 +1,7 @@
 //! Replicas of a shard that applied the same log hold the same state.
 //!
-//! Digests are compared at equal applied indexes. A replica that was asked at another index than the rest of
-//! its shard shows neither a violation nor agreement, and is reported as undecided.
+//! Digests are compared at equal applied indexes. A digest that was taken at a different index than the rest of its
+//! shard shows neither a violation nor agreement, and is reported as undecided.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +28,8 @@ pub fn check(evidence: &Evidence<'_>) -> Findings {
         }
         if by_applied.len() > 1 {
             let applied: Vec<String> = by_applied.keys().map(u64::to_string).collect();
-            let why = format!("shard {shard}: replicas were asked at log entries {}", applied.join(", "));
+            let why =
+                format!("shard {shard}: digests were taken at different log indexes: {}", applied.join(", "));
             findings.undecided.push(why);
         }
     }

@@ -1,4 +1,4 @@
-//! Once faults are healed, every operation is answered in time, and none hangs for ever.
+//! Once faults are healed, every operation is answered in time, and none hangs forever.
 //!
 //! This needs the time of healing from the observation. Commands that may wait for entries are left to
 //! `tail_readers`. A refusal counts as an answer.
@@ -18,7 +18,7 @@ pub fn check(evidence: &Evidence<'_>) -> Findings {
         let begun_after = call.invoked_ns >= healed.at_ns;
         let reason = match &call.end {
             End::Open => "was never answered",
-            End::Unknown { .. } if begun_after => "has no answer",
+            End::Unknown { .. } if begun_after => "has an unknown outcome",
             End::Ok { ended_ns, .. } | End::Fail { ended_ns, .. } if *ended_ns > deadline_ns => {
                 "was answered too late"
             }

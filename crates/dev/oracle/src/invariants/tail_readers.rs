@@ -27,7 +27,7 @@ pub fn check(evidence: &Evidence<'_>) -> Findings {
                     entries.first().and_then(|first| missed(&chain, &removals, call, first.id))
                 }
                 (End::Open, _) if evidence.observation().is_some() => {
-                    forgotten(&chain, &removals, call, *from)
+                    never_woken(&chain, &removals, call, *from)
                 }
                 _ => None,
             };
@@ -51,23 +51,23 @@ fn missed<'c, 'a>(chain: &'c Chain<'a>, removals: &Removals, call: &Call, first:
             && !removals.may_have_taken(link.id, call.effective_by_ns())
     };
     let link = chain.links.iter().find(skipped)?;
-    Some((link, format!("waited from {parked_ns} ns and was given {first} first")))
+    Some((link, format!("waited from {parked_ns} ns and received {first} first")))
 }
 
-fn forgotten<'c, 'a>(
+fn never_woken<'c, 'a>(
     chain: &'c Chain<'a>,
     removals: &Removals,
     call: &Call,
     from: ReadFrom,
 ) -> Found<'c, 'a> {
-    let owed = |link: &&Link<'_>| {
+    let is_due = |link: &&Link<'_>| {
         let after = match from {
             ReadFrom::After(id) => link.id > id,
             ReadFrom::Newest => call.parked_ns.is_some_and(|ns| link.possible_from_ns() > ns),
         };
         after && link.certain_by_ns() != u64::MAX && !removals.may_have_taken_ever(link.id)
     };
-    let link = chain.links.iter().find(owed)?;
+    let link = chain.links.iter().find(is_due)?;
     Some((link, "was never answered".to_owned()))
 }
 

@@ -1,6 +1,6 @@
 //! If any entry of a transaction was added, all of them were, even if the client never got a reply.
 //!
-//! When each entry may appear is a matter of `linearizable_reads`, which sees an ordinary XADD in it.
+//! When each entry may appear is checked by `linearizable_reads`, which treats it as an ordinary XADD.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,8 @@ use crate::evidence::Evidence;
 use crate::removals::Removals;
 use crate::violation::{Findings, Invariant, Violation};
 
-/// An entry counts as missing only if the end of its stream was observed, and nothing was removed from that stream.
+/// An entry counts as missing only if the final state of its stream was observed, and nothing was removed from that
+/// stream.
 pub fn check(evidence: &Evidence<'_>) -> Findings {
     let mut added: BTreeMap<u64, &Call> = BTreeMap::new();
     let mut missing = Vec::new();

@@ -4,7 +4,7 @@ use super::search::{self, SearchResult};
 use super::trial::Trial;
 use crate::violation::{Findings, Invariant, Violation};
 
-/// The promises that the search can do without, each with what it means if the trial then has an order.
+/// The invariants that the search can waive, each with the diagnosis if the trial then has a valid order.
 const WAIVABLE: [(Invariant, &str); 5] = [
     (
         Invariant::WatchExact,
@@ -16,7 +16,7 @@ const WAIVABLE: [(Invariant, &str); 5] = [
         "transactions with the same first shard took effect in another order on a later shard",
     ),
     (Invariant::PipelineOrder, "a command took effect before, or without, an earlier write of its pipeline"),
-    (Invariant::RefusedMeansUntouched, "a command that was refused took effect"),
+    (Invariant::RefusedHasNoEffect, "a command that was refused took effect"),
 ];
 
 /// Checks a trial against all promises about keys.

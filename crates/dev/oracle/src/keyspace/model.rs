@@ -1,4 +1,4 @@
-//! What the commands of a trial do to its keys on a single Redis, one at a time.
+//! A sequential model of a trial's commands, as a single Redis executes them.
 
 use std::collections::BTreeMap;
 
@@ -63,7 +63,7 @@ impl Keyspace {
         self.watches.insert(number, Watch { key, was_missing, is_changed: false });
     }
 
-    /// Whether EXEC is aborted. None if either is right: a missing key that was created and removed leaves no trace.
+    /// Whether EXEC is aborted. `None` if both are valid: a missing key that was created and removed leaves no trace.
     pub fn end_watch(&mut self, number: u32) -> Option<bool> {
         let Watch { key, was_missing, is_changed } = self.watches.remove(&number)?;
         let left_no_trace = is_changed && was_missing && !self.streams.contains_key(&key);

@@ -33,7 +33,7 @@ pub(super) fn of(trial: &Trial, waived: Option<Invariant>) -> Option<Vec<Step<'_
         let reply = match outcome {
             Outcome::Reply(reply) => Some(reply),
             _ if !command.is_write() => continue,
-            Outcome::Refused(_) if waived != Some(Invariant::RefusedMeansUntouched) => continue,
+            Outcome::Refused(_) if waived != Some(Invariant::RefusedHasNoEffect) => continue,
             _ => None,
         };
         let mut shards = shards_of(command, trial.shards);

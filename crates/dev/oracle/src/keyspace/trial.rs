@@ -52,7 +52,7 @@ pub enum Action {
     XgroupCreateconsumer,
     /// Of the reader.
     XgroupDelconsumer,
-    /// Up to so many new entries, for the reader.
+    /// Reads up to this many new entries, as the reader.
     Xreadgroup(usize),
     Xack(u64),
     Xackdel(u64),
@@ -149,7 +149,7 @@ pub enum Value {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub enum Outcome {
     Reply(Value),
-    /// An error that says that nothing was done, whatever the keys hold: CLUSTERDOWN, TRYAGAIN or OOM.
+    /// An error which guarantees that nothing was applied, whatever the keys hold: CLUSTERDOWN, TRYAGAIN or OOM.
     Refused(String),
     /// It may take effect at any later time or never, and DEL or a flush on some shards only.
     Unknown(String),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use crate::chain::Chain;
-use crate::linearizable::reads::Shown;
+use crate::linearizable::reads::RangeResult;
 use crate::operation::{Precision, TrimBound};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -96,19 +96,19 @@ impl Config {
         self.live.drain(..count);
     }
 
-    /// Whether a read of this state, forward or backward, returns `shown`.
-    pub(crate) fn shows(&self, shown: &Shown, forward: bool) -> bool {
-        let (start, end) = (shown.window.start, shown.window.end);
-        let from_code = if shown.open_start { 2 * start } else { 2 * start + 1 };
-        let to_code = if shown.open_end { 2 * end + 1 } else { 2 * end };
+    /// Whether a read of this state, forward or backward, returns `result`.
+    pub(crate) fn shows(&self, result: &RangeResult, forward: bool) -> bool {
+        let (start, end) = (result.window.start, result.window.end);
+        let from_code = if result.open_start { 2 * start } else { 2 * start + 1 };
+        let to_code = if result.open_end { 2 * end + 1 } else { 2 * end };
         let from = self.live.partition_point(|entry| *entry < from_code);
         let to = self.live.partition_point(|entry| *entry < to_code).max(from);
         let window = &self.live[from..to];
-        let length = shown.places.len();
-        if window.len().min(shown.count) != length {
+        let length = result.places.len();
+        if window.len().min(result.count) != length {
             return false;
         }
         let seen = if forward { &window[..length] } else { &window[window.len() - length..] };
-        seen.iter().zip(&shown.places).all(|(entry, place)| *entry == 2 * place + 1)
+        seen.iter().zip(&result.places).all(|(entry, place)| *entry == 2 * place + 1)
     }
 }

@@ -10,10 +10,10 @@ use crate::evidence::StreamEvidence;
 use crate::operation::{Entry, Operation, ReadFrom, Reply};
 use crate::violation::{Invariant, Violation};
 
-/// Something that looked at the stream at one instant within an interval.
+/// An observation of the stream at one instant within an interval.
 #[derive(Clone, Debug)]
 pub(crate) struct Read<'a> {
-    /// None for the observation at the end.
+    /// None for the final observation.
     pub(crate) call: Option<&'a Call>,
     pub(crate) from_ns: u64,
     pub(crate) by_ns: u64,
@@ -26,9 +26,9 @@ pub(crate) enum Shape {
     /// The number of entries.
     Length(usize),
     /// The first `count` entries of the window.
-    Forward(Shown),
+    Forward(RangeResult),
     /// The last `count` entries of the window. Their places are in id order all the same.
-    Backward(Shown),
+    Backward(RangeResult),
     /// `$` was resolved before the entry at this place was added and, if nothing is ever removed, after the
     /// one before it.
     Resolved(usize),
@@ -39,7 +39,7 @@ const FIRST: EntryId = EntryId::new(0, 1);
 
 /// The part of the stream that a read returned.
 #[derive(Clone, Debug)]
-pub(crate) struct Shown {
+pub(crate) struct RangeResult {
     /// The places that the read asked for.
     pub(crate) window: Range<usize>,
     /// Whether the window includes an unseen entry that lies between its first place and the place before.
@@ -51,7 +51,7 @@ pub(crate) struct Shown {
     pub(crate) places: Vec<usize>,
 }
 
-impl Shown {
+impl RangeResult {
     /// Whether COUNT may have cut the reply short.
     pub(crate) fn is_full(&self) -> bool {
         self.places.len() == self.count
@@ -79,7 +79,7 @@ impl Shown {
         for entry in entries {
             let place = chain.position(entry.id).ok_or("shows an entry that no client added")?;
             if !self.window.contains(&place) {
-                return Err("shows an entry outside the range asked for");
+                return Err("shows an entry outside the requested range");
             }
             if self.places.last().is_some_and(|last| *last >= place) {
                 return Err("shows entries out of order");
@@ -107,8 +107,8 @@ pub(crate) fn reads_of<'a>(
         end_ns = end_ns.max(call.invoked_ns).max(if by_ns == u64::MAX { 0 } else { by_ns });
         let Some(reply) = call.reply() else { continue };
         match shape_of(&call.operation, reply, chain) {
-            Ok(Some(Shape::Forward(shown))) if is_tail(&call.operation) => {
-                if let Some(first) = shown.places.first().copied() {
+            Ok(Some(Shape::Forward(result))) if is_tail(&call.operation) => {
+                if let Some(first) = result.places.first().copied() {
                     let resolved_by_ns = call.parked_ns.unwrap_or(by_ns);
                     let shape = Shape::Resolved(first);
                     reads.push(Read {
@@ -117,7 +117,7 @@ pub(crate) fn reads_of<'a>(
                         by_ns: resolved_by_ns,
                         shape,
                     });
-                    let shape = Shape::Forward(shown);
+                    let shape = Shape::Forward(result);
                     reads.push(Read { call: Some(call), from_ns: call.invoked_ns, by_ns, shape });
                 }
             }
@@ -132,13 +132,13 @@ pub(crate) fn reads_of<'a>(
         }
     }
     if let Some(last) = stream.last {
-        match Shown::new(chain, EntryId::MIN, EntryId::MAX, None).showing(chain, last.entries.iter()) {
-            Ok(shown) => {
+        match RangeResult::new(chain, EntryId::MIN, EntryId::MAX, None).showing(chain, last.entries.iter()) {
+            Ok(result) => {
                 let from_ns = end_ns.saturating_add(1);
-                reads.push(Read { call: None, from_ns, by_ns: from_ns + 1, shape: Shape::Forward(shown) });
+                reads.push(Read { call: None, from_ns, by_ns: from_ns + 1, shape: Shape::Forward(result) });
             }
             Err(reason) => {
-                let message = format!("stream {:?}: the observation at the end {reason}", stream.key);
+                let message = format!("stream {:?}: the final observation {reason}", stream.key);
                 violations.push(Violation::new(Invariant::LinearizableReads, &[], message));
             }
         }
@@ -165,12 +165,13 @@ fn shape_of(operation: &Operation, reply: &Reply, chain: &Chain<'_>) -> Result<O
         | Operation::Xrevrange { count: Some(0), .. }
         | Operation::Xread { count: Some(0), .. } => Ok(None),
         Operation::Xrange { start, end, count, .. } => {
-            let shown = Shown::new(chain, *start, *end, *count).showing(chain, entries.iter())?;
-            Ok(Some(Shape::Forward(shown)))
+            let result = RangeResult::new(chain, *start, *end, *count).showing(chain, entries.iter())?;
+            Ok(Some(Shape::Forward(result)))
         }
         Operation::Xrevrange { start, end, count, .. } => {
-            let shown = Shown::new(chain, *start, *end, *count).showing(chain, entries.iter().rev())?;
-            Ok(Some(Shape::Backward(shown)))
+            let result =
+                RangeResult::new(chain, *start, *end, *count).showing(chain, entries.iter().rev())?;
+            Ok(Some(Shape::Backward(result)))
         }
         Operation::Xread { from, count, .. } => {
             let start = match from {
@@ -180,8 +181,9 @@ fn shape_of(operation: &Operation, reply: &Reply, chain: &Chain<'_>) -> Result<O
                     None => return Ok(None),
                 },
             };
-            let shown = Shown::new(chain, start, EntryId::MAX, *count).showing(chain, entries.iter())?;
-            Ok(Some(Shape::Forward(shown)))
+            let result =
+                RangeResult::new(chain, start, EntryId::MAX, *count).showing(chain, entries.iter())?;
+            Ok(Some(Shape::Forward(result)))
         }
         _ => Ok(None),
     }

@@ -19,26 +19,26 @@ pub(crate) fn check(
     reads: &[Read<'_>],
 ) -> Result<(), Violation> {
     let total = chain.links.len();
-    let mut by_least: Vec<Vec<Confined<'_>>> = Vec::new();
+    let mut by_least: Vec<Vec<BoundedRead<'_>>> = Vec::new();
     by_least.resize_with(total + 1, Vec::new);
     for read in reads {
-        let (least, most) = confine(&read.shape, total).map_err(|reason| {
-            let who = read.call.map_or_else(|| "the observation at the end".to_owned(), ToString::to_string);
+        let (least, most) = prefix_bounds(&read.shape, total).map_err(|reason| {
+            let who = read.call.map_or_else(|| "the final observation".to_owned(), ToString::to_string);
             violation(stream, &read.call.into_iter().collect::<Vec<_>>(), &format!("{who} {reason}"))
         })?;
-        by_least[least].push(Confined { call: read.call, from_ns: read.from_ns, by_ns: read.by_ns, most });
+        by_least[least].push(BoundedRead { call: read.call, from_ns: read.from_ns, by_ns: read.by_ns, most });
     }
     // A retry that got a reply saw its entry, whichever call added it.
     for (place, link) in chain.links.iter().enumerate() {
         for writer in &link.writers {
             let (from_ns, by_ns) = (writer.invoked_ns, writer.effective_by_ns());
-            by_least[place + 1].push(Confined { call: Some(writer), from_ns, by_ns, most: total });
+            by_least[place + 1].push(BoundedRead { call: Some(writer), from_ns, by_ns, most: total });
         }
     }
     let mut not_before = vec![Earliest::default(); total];
     let mut now = Earliest::default();
-    for (place, confined) in by_least.iter().enumerate() {
-        for read in confined {
+    for (place, bounded) in by_least.iter().enumerate() {
+        for read in bounded {
             let at = now.max(Earliest { ns: read.from_ns, cause: read.call });
             if at.ns > read.by_ns {
                 return Err(violation(stream, &at.with(read.call), &read.too_late(chain, place, at)));
@@ -59,7 +59,7 @@ pub(crate) fn check(
                 link.payload,
                 link.certain_by_ns(),
                 writer.map_or_else(String::new, |call| format!(" to {call}")),
-                now.cause.map_or_else(|| "the observation at the end".to_owned(), ToString::to_string),
+                now.cause.map_or_else(|| "the final observation".to_owned(), ToString::to_string),
                 now.ns,
             );
             return Err(violation(stream, &now.with(writer), &message));
@@ -69,20 +69,20 @@ pub(crate) fn check(
 }
 
 /// A read, and the length of the longest prefix that it can have seen.
-struct Confined<'a> {
+struct BoundedRead<'a> {
     call: Option<&'a Call>,
     from_ns: u64,
     by_ns: u64,
     most: usize,
 }
 
-impl Confined<'_> {
+impl BoundedRead<'_> {
     fn too_late(&self, chain: &Chain<'_>, place: usize, at: Earliest<'_>) -> String {
-        let who = self.call.map_or_else(|| "the observation at the end".to_owned(), ToString::to_string);
+        let who = self.call.map_or_else(|| "the final observation".to_owned(), ToString::to_string);
         let entry = place.checked_sub(1).map_or_else(String::new, |place| chain.links[place].id.to_string());
-        let cause = at.cause.map_or_else(|| "the observation at the end".to_owned(), ToString::to_string);
+        let cause = at.cause.map_or_else(|| "the final observation".to_owned(), ToString::to_string);
         format!(
-            "{who} ended before entry {entry}, which it saw, can have been there: {cause} puts it at {} ns or later",
+            "{who} ended before entry {entry}, which it saw, can have existed: {cause} puts it at {} ns or later",
             at.ns
         )
     }
@@ -109,31 +109,31 @@ fn violation(stream: &StreamEvidence<'_>, calls: &[&Call], reason: &str) -> Viol
     Violation::new(Invariant::LinearizableReads, calls, format!("stream {:?}: {reason}", stream.key))
 }
 
-/// The lengths of the prefixes for which the reply is right.
-fn confine(shape: &Shape, total: usize) -> Result<(usize, usize), String> {
+/// The range of prefix lengths for which the reply is valid.
+fn prefix_bounds(shape: &Shape, total: usize) -> Result<(usize, usize), String> {
     match shape {
         Shape::Length(length) if *length > total => {
-            Err(format!("counts {length} entries where {total} were ever added"))
+            Err(format!("counts {length} entries, but only {total} were ever added"))
         }
         Shape::Length(length) => Ok((*length, *length)),
         Shape::Resolved(place) => Ok((*place, *place)),
-        Shape::Forward(shown) => {
-            let (start, end) = (shown.window.start, shown.window.end);
-            contiguous(&shown.places)?;
-            match (shown.places.first(), shown.places.last()) {
-                (Some(first), _) if *first != start => Err("skips the first entry asked for".to_owned()),
-                (Some(_), Some(last)) if shown.is_full() || last + 1 == end => Ok((last + 1, total)),
+        Shape::Forward(result) => {
+            let (start, end) = (result.window.start, result.window.end);
+            contiguous(&result.places)?;
+            match (result.places.first(), result.places.last()) {
+                (Some(first), _) if *first != start => Err("skips the first requested entry".to_owned()),
+                (Some(_), Some(last)) if result.is_full() || last + 1 == end => Ok((last + 1, total)),
                 (Some(_), Some(last)) => Ok((last + 1, last + 1)),
                 _ if start < end => Ok((0, start)),
                 _ => Ok((0, total)),
             }
         }
-        Shape::Backward(shown) => {
-            let (start, end) = (shown.window.start, shown.window.end);
-            contiguous(&shown.places)?;
-            match (shown.places.first(), shown.places.last()) {
-                (Some(first), _) if !shown.is_full() && *first != start => {
-                    Err("skips the last entry asked for".to_owned())
+        Shape::Backward(result) => {
+            let (start, end) = (result.window.start, result.window.end);
+            contiguous(&result.places)?;
+            match (result.places.first(), result.places.last()) {
+                (Some(first), _) if !result.is_full() && *first != start => {
+                    Err("skips the last requested entry".to_owned())
                 }
                 (_, Some(last)) if last + 1 == end => Ok((last + 1, total)),
                 (_, Some(last)) => Ok((last + 1, last + 1)),

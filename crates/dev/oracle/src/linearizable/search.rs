@@ -81,7 +81,7 @@ enum Step<'a> {
         precision: Precision,
         removed: Option<u64>,
     },
-    Look(&'a Shape),
+    Observe(&'a Shape),
 }
 
 struct Item<'a> {
@@ -125,7 +125,7 @@ fn items_of<'a>(stream: &StreamEvidence<'a>, chain: &Chain<'a>, reads: &'a [Read
     }
     for read in reads {
         let (from_ns, by_ns) = (read.from_ns, read.by_ns);
-        items.push(Item { call: read.call, from_ns, by_ns, step: Step::Look(&read.shape) });
+        items.push(Item { call: read.call, from_ns, by_ns, step: Step::Observe(&read.shape) });
     }
     items
 }
@@ -160,7 +160,7 @@ impl Search<'_> {
                 continue;
             }
             let mut next = self.successors(config);
-            // While there is only one way on, no state can be reached twice, so none has to be remembered.
+            // While there is only one successor, no state can be reached twice, so none has to be remembered.
             if alone && todo.is_empty() && seen.is_empty() && kept.is_empty() && next.len() == 1 {
                 todo.append(&mut next);
                 continue;
@@ -191,7 +191,7 @@ impl Search<'_> {
         let mut next_add = None;
         for index in self.open.iter().copied() {
             match &self.items[index].step {
-                Step::Look(_) => {}
+                Step::Observe(_) => {}
                 // It makes no difference which of several retries adds the entry.
                 Step::Add { place, .. } => {
                     if *place == config.added {
@@ -248,7 +248,7 @@ impl Search<'_> {
                     found.push(next);
                 }
             }
-            Step::Add { .. } | Step::Look(_) => {}
+            Step::Add { .. } | Step::Observe(_) => {}
         }
     }
 
@@ -258,11 +258,11 @@ impl Search<'_> {
     }
 
     fn settle_one(&self, config: &mut Config, index: usize) {
-        let Step::Look(shape) = &self.items[index].step else { return };
+        let Step::Observe(shape) = &self.items[index].step else { return };
         let fits = match shape {
             Shape::Length(length) => config.len() == *length,
-            Shape::Forward(shown) => config.shows(shown, true),
-            Shape::Backward(shown) => config.shows(shown, false),
+            Shape::Forward(result) => config.shows(result, true),
+            Shape::Backward(result) => config.shows(result, false),
             Shape::Resolved(place) => config.added <= *place,
         };
         if fits {
@@ -272,7 +272,7 @@ impl Search<'_> {
 
     fn explain(&self, stream: &StreamEvidence<'_>, index: usize, states: usize) -> Violation {
         let item = &self.items[index];
-        let who = item.call.map_or_else(|| "the observation at the end".to_owned(), ToString::to_string);
+        let who = item.call.map_or_else(|| "the final observation".to_owned(), ToString::to_string);
         let overlapping: Vec<&Call> = self.open.iter().filter_map(|open| self.items[*open].call).collect();
         let among: Vec<String> = overlapping
             .iter()
@@ -281,8 +281,8 @@ impl Search<'_> {
             .take(8)
             .collect();
         let message = format!(
-            "stream {:?}: no order of the operations before it explains what {who} was told ({states} states \
-             were possible; outstanding with it: {})",
+            "stream {:?}: no order of the operations before it explains the result of {who} ({states} states \
+             were possible; concurrent with it: {})",
             stream.key,
             if among.is_empty() { "nothing".to_owned() } else { among.join(", ") },
         );

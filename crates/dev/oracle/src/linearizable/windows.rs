@@ -1,7 +1,7 @@
 //! Checks each read alone: what it must show, and what it cannot have shown.
 //!
 //! A read must show an entry in its range that was acknowledged before the read began, unless something can
-//! have removed the entry. The same goes for every entry older than one that the read shows, whenever it was
+//! have removed the entry. The same goes forevery entry older than one that the read shows, whenever it was
 //! added, because adds take effect in id order. This is how a gap in a `$` reader's entries is found. The
 //! check is sound for any history, with or without removals, but does not see contradictions between reads.
 
@@ -17,7 +17,7 @@ pub(crate) fn check(
     removals: &Removals,
     reads: &[Read<'_>],
 ) -> Vec<Violation> {
-    let (lengths, settled) = (Lengths::of(chain), Settled::of(chain));
+    let (lengths, settled) = (Lengths::of(chain), CertainPrefix::of(chain));
     let mut violations = Vec::new();
     for read in reads {
         let found = match &read.shape {
@@ -26,7 +26,7 @@ pub(crate) fn check(
             Shape::Resolved(_) => None,
         };
         if let Some(reason) = found {
-            let who = read.call.map_or_else(|| "the observation at the end".to_owned(), ToString::to_string);
+            let who = read.call.map_or_else(|| "the final observation".to_owned(), ToString::to_string);
             let calls: Vec<_> = read.call.into_iter().collect();
             let message = format!("stream {:?}: {who} {reason}", stream.key);
             violations.push(Violation::new(Invariant::LinearizableReads, &calls, message));
@@ -35,25 +35,30 @@ pub(crate) fn check(
     violations
 }
 
-/// The first thing that is wrong with what the read shows.
-fn contradict(chain: &Chain<'_>, removals: &Removals, settled: &Settled, read: &Read<'_>) -> Option<String> {
-    let (shown, forward) = match &read.shape {
-        Shape::Forward(shown) => (shown, true),
-        Shape::Backward(shown) => (shown, false),
+/// The first contradiction in the read's result.
+fn contradict(
+    chain: &Chain<'_>,
+    removals: &Removals,
+    settled: &CertainPrefix,
+    read: &Read<'_>,
+) -> Option<String> {
+    let (result, forward) = match &read.shape {
+        Shape::Forward(result) => (result, true),
+        Shape::Backward(result) => (result, false),
         _ => return None,
     };
     if let Some(place) =
-        shown.places.last().filter(|place| chain.links[**place].possible_from_ns() > read.by_ns)
+        result.places.last().filter(|place| chain.links[**place].possible_from_ns() > read.by_ns)
     {
         return Some(format!("shows {} before its XADD began", chain.links[*place].id));
     }
     // What COUNT may have cut off lies beyond the last entry in the direction of the read.
-    let (first, last) = (shown.places.first().copied(), shown.places.last().copied());
-    let from = if forward || !shown.is_full() { shown.window.start } else { first? };
-    let to = if !forward || !shown.is_full() { shown.window.end } else { last? + 1 };
+    let (first, last) = (result.places.first().copied(), result.places.last().copied());
+    let from = if forward || !result.is_full() { result.window.start } else { first? };
+    let to = if !forward || !result.is_full() { result.window.end } else { last? + 1 };
     // Most of a long history comes after the read, which did not have to show any of that.
     let to = to.min(settled.before(read.from_ns).max(last.map_or(0, |last| last + 1)));
-    let mut seen = shown.places.iter().copied().peekable();
+    let mut seen = result.places.iter().copied().peekable();
     for place in from..to {
         if seen.next_if_eq(&place).is_some() {
             continue;
@@ -69,9 +74,9 @@ fn contradict(chain: &Chain<'_>, removals: &Removals, settled: &Settled, read: &
 }
 
 /// How far the chain certainly reached at each time.
-struct Settled(Vec<(u64, usize)>);
+struct CertainPrefix(Vec<(u64, usize)>);
 
-impl Settled {
+impl CertainPrefix {
     fn of(chain: &Chain<'_>) -> Self {
         let links = chain.links.iter().zip(1..);
         let mut reached: Vec<(u64, usize)> =
@@ -125,6 +130,6 @@ impl Lengths {
             chain.links.iter().filter(stays).count()
         };
         (!(least..=most).contains(&length))
-            .then(|| format!("counts {length} entries where {least} to {most} can have been"))
+            .then(|| format!("counts {length} entries, but only {least} to {most} are possible"))
     }
 }

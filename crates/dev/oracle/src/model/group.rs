@@ -46,11 +46,11 @@ impl Group {
         match operation {
             Operation::Xreadgroup { consumer, from, count, acknowledgement, .. } => {
                 let count = count.unwrap_or(usize::MAX);
-                let handed = match from {
+                let delivered = match from {
                     GroupFrom::New => self.deliver(consumer, count, *acknowledgement, entries, now_ms),
-                    GroupFrom::History(after) => self.repeat(consumer, *after, count, entries, now_ms),
+                    GroupFrom::History(after) => self.redeliver(consumer, *after, count, entries, now_ms),
                 };
-                Reply::Deliveries { entries: handed }
+                Reply::Deliveries { entries: delivered }
             }
             Operation::Xack { ids, .. } => {
                 let acked = ids.iter().filter(|id| self.pending.remove(id).is_some()).count();
@@ -58,8 +58,8 @@ impl Group {
             }
             Operation::Xclaim { consumer, min_idle_ms, ids, form, .. } => {
                 let claim = Claim { consumer, min_idle_ms: *min_idle_ms, form: *form, entries, now_ms };
-                let handed = ids.iter().filter_map(|id| self.claim(*id, &claim).ok().flatten());
-                Reply::Deliveries { entries: handed.collect() }
+                let delivered = ids.iter().filter_map(|id| self.claim(*id, &claim).ok().flatten());
+                Reply::Deliveries { entries: delivered.collect() }
             }
             Operation::Xautoclaim { consumer, min_idle_ms, start, count, form, .. } => {
                 let claim = Claim { consumer, min_idle_ms: *min_idle_ms, form: *form, entries, now_ms };
@@ -83,7 +83,7 @@ impl Group {
         now_ms: u64,
     ) -> Vec<Delivery> {
         let after = (Bound::Excluded(self.last_delivered), Bound::Unbounded);
-        let mut handed = Vec::new();
+        let mut delivered = Vec::new();
         for (id, payload) in entries.range(after).take(count) {
             self.last_delivered = *id;
             if acknowledgement == Acknowledgement::Expected {
@@ -91,12 +91,12 @@ impl Group {
                     Pending { consumer: consumer.to_owned(), delivery_count: 1, delivered_ms: now_ms };
                 self.pending.insert(*id, pending);
             }
-            handed.push(Delivery { id: *id, payload: Some(payload.clone()) });
+            delivered.push(Delivery { id: *id, payload: Some(payload.clone()) });
         }
-        handed
+        delivered
     }
 
-    fn repeat(
+    fn redeliver(
         &mut self,
         consumer: &str,
         after: EntryId,
@@ -106,25 +106,25 @@ impl Group {
     ) -> Vec<Delivery> {
         let after = (Bound::Excluded(after), Bound::Unbounded);
         let own = self.pending.range_mut(after).filter(|(_, pending)| pending.consumer == consumer);
-        let mut handed = Vec::new();
+        let mut delivered = Vec::new();
         for (id, pending) in own.take(count) {
             let payload = entries.get(id).cloned();
             if payload.is_some() {
                 pending.delivery_count += 1;
                 pending.delivered_ms = now_ms;
             }
-            handed.push(Delivery { id: *id, payload });
+            delivered.push(Delivery { id: *id, payload });
         }
-        handed
+        delivered
     }
 
     /// Returns the claimed entry, or nothing if it is not pending or not idle for long enough. If the entry
     /// no longer exists, this removes its pending record and fails.
-    fn claim(&mut self, id: EntryId, claim: &Claim<'_>) -> Result<Option<Delivery>, Gone> {
+    fn claim(&mut self, id: EntryId, claim: &Claim<'_>) -> Result<Option<Delivery>, EntryDeleted> {
         let Some(pending) = self.pending.get_mut(&id) else { return Ok(None) };
         let Some(payload) = claim.entries.get(&id) else {
             self.pending.remove(&id);
-            return Err(Gone);
+            return Err(EntryDeleted);
         };
         if claim.now_ms.saturating_sub(pending.delivered_ms) < claim.min_idle_ms {
             return Ok(None);
@@ -151,7 +151,7 @@ impl Group {
             }
             match self.claim(id, claim) {
                 Ok(found) => entries.extend(found),
-                Err(Gone) => deleted.push(id),
+                Err(EntryDeleted) => deleted.push(id),
             }
         }
         Reply::Claimed { next, entries, deleted }
@@ -172,7 +172,7 @@ impl Group {
 }
 
 /// The entry of a pending record no longer exists.
-struct Gone;
+struct EntryDeleted;
 
 struct Claim<'a> {
     consumer: &'a str,

@@ -21,7 +21,7 @@ impl Stream {
         &self.entries
     }
 
-    /// The greatest id ever given.
+    /// The greatest id ever assigned.
     pub fn last_id(&self) -> EntryId {
         self.last_id
     }

@@ -1,5 +1,4 @@
-//! Short histories written by hand: the text format, invalid histories, and cases that depend on a single
-//! rule.
+//! Short, explicit histories: the text format, invalid histories, and cases that depend on a single rule.
 
 use rivermark_oracle::builder::{HistoryBuilder, added, entries, entry, xadd, xlen, xrange_all};
 use rivermark_oracle::observation::FinalStream;
@@ -24,7 +23,7 @@ fn tail() -> Operation {
 }
 
 #[test]
-fn the_text_form_is_kept() {
+fn the_text_format_is_stable() {
     let text = "\
 {\"time_ns\":1,\"process\":1,\"event\":\"invoke\",\"operation\":{\"command\":\"xadd\",\"key\":\"s\",\"payload\":\"a\"}}
 {\"time_ns\":2,\"process\":1,\"event\":\"ok\",\"reply\":{\"reply\":\"added\",\"id\":\"5-0\"}}
@@ -41,7 +40,7 @@ fn the_text_form_is_kept() {
 }
 
 #[test]
-fn what_no_client_can_have_done_is_refused() {
+fn impossible_histories_are_rejected() {
     let refused = |build: fn(&mut HistoryBuilder) -> &mut HistoryBuilder| {
         let mut builder = HistoryBuilder::new();
         build(&mut builder);
@@ -101,7 +100,7 @@ fn two_readers_do_not_see_an_add_in_either_order() {
 }
 
 #[test]
-fn a_loss_says_where_it_is() {
+fn a_loss_reports_its_position() {
     let mut builder = HistoryBuilder::new();
     for (number, payload) in [(1, "a"), (2, "b"), (3, "c")] {
         builder.run(1, xadd("s", payload), added(number));
@@ -119,7 +118,7 @@ fn a_loss_says_where_it_is() {
 }
 
 #[test]
-fn a_tail_reader_is_owed_entries_only_once_it_is_known_to_wait() {
+fn a_tail_reader_must_get_entries_only_once_it_is_parked() {
     let history = |parked: bool| {
         let mut builder = HistoryBuilder::new();
         builder.invoke(1, tail());
@@ -150,7 +149,7 @@ fn a_reader_that_resumes_sees_no_gap() {
 }
 
 #[test]
-fn a_report_is_written_and_read_back() {
+fn reports_round_trip() {
     let mut builder = HistoryBuilder::new();
     builder.run(1, xadd("s", "a"), added(1)).run(1, xlen("s"), Reply::Count { count: 0 });
     let report = verdict(&builder.build());

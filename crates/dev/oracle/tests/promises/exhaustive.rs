@@ -25,7 +25,7 @@ fn explore(broker: &Broker, remaining: &[&Call], ids: &BTreeMap<String, EntryId>
         let mut rest = remaining.to_vec();
         rest.remove(index);
         for (next, reply) in outcomes(broker, &call.operation, ids) {
-            if call.reply().is_none_or(|told| *told == reply) && explore(&next, &rest, ids) {
+            if call.reply().is_none_or(|recorded| *recorded == reply) && explore(&next, &rest, ids) {
                 return true;
             }
         }

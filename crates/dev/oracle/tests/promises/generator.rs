@@ -143,7 +143,7 @@ impl World {
         self.event(process, kind);
     }
 
-    /// The client gets no reply and goes on as another process.
+    /// The client gets no reply and continues as a new process.
     fn give_up(&mut self, client: usize, retry: Option<Operation>) {
         let process = self.clients[client].process;
         self.event(process, EventKind::Unknown { reason: "timed out".to_owned() });
@@ -208,18 +208,18 @@ impl World {
             self.clients[client].state = State::Waiting { operation, after, parked: true };
             return;
         }
-        let there = self.look(&operation, after);
-        let nothing = matches!(&there, Some(Reply::Entries { entries }) if entries.is_empty());
+        let available = self.read_after(&operation, after);
+        let nothing = matches!(&available, Some(Reply::Entries { entries }) if entries.is_empty());
         // Now and then a reader is served late, after several entries were added; it rarely times out.
         let serve = if nothing { self.random.percent(10) } else { self.random.percent(40) };
         self.clients[client].state = if serve {
-            State::Applied(operation, there)
+            State::Applied(operation, available)
         } else {
             State::Waiting { operation, after, parked }
         };
     }
 
-    fn look(&mut self, operation: &Operation, after: EntryId) -> Option<Reply> {
+    fn read_after(&mut self, operation: &Operation, after: EntryId) -> Option<Reply> {
         let Operation::Xread { key, count, .. } = operation else { return None };
         let (key, count, from) = (key.clone(), *count, ReadFrom::After(after));
         self.apply(&Operation::Xread { key, from, count, wait: Wait::No })
@@ -236,7 +236,7 @@ impl World {
                 self.end(process, reply);
             }
             State::Waiting { operation, after, .. } => {
-                let reply = self.look(&operation, after);
+                let reply = self.read_after(&operation, after);
                 self.end(process, reply);
             }
             State::Applied(_, reply) => self.end(process, reply),

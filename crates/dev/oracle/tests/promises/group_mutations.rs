@@ -1,4 +1,4 @@
-//! Broken promises about groups.
+//! Violations that concern consumer groups.
 
 use proptest::prelude::*;
 use rivermark_oracle::observation::{FinalGroup, FinalPending};
@@ -29,7 +29,7 @@ fn deliveries(calls: &[Call]) -> Vec<Delivered<'_>> {
 }
 
 /// Reads with `>` that returned entries.
-fn news(calls: &[Call]) -> Vec<Delivered<'_>> {
+fn new_reads(calls: &[Call]) -> Vec<Delivered<'_>> {
     let new = |(call, entries): &Delivered<'_>| {
         matches!(call.operation, Operation::Xreadgroup { from: GroupFrom::New, .. }) && !entries.is_empty()
     };
@@ -70,8 +70,8 @@ fn group_mut<'g>(generated: &'g mut Generated, like: &Call) -> Option<&'g mut Fi
 
 fn deliver_to_two(generated: &mut Generated, random: &mut Random) -> Option<()> {
     let calls = calls(generated);
-    let news = news(&calls);
-    let (first, second) = ordered_pair(&news, random, |read| read.0, |a, b| same_group(a.0, b.0))?;
+    let new_reads = new_reads(&calls);
+    let (first, second) = ordered_pair(&new_reads, random, |read| read.0, |a, b| same_group(a.0, b.0))?;
     let entry = random.pick(first.1)?.clone();
     deliveries_mut(generated, second.0.event)?.insert(0, entry);
     Some(())
@@ -144,7 +144,7 @@ fn forget_a_delivery_count(generated: &mut Generated, random: &mut Random) -> Op
 fn skip_an_entry(generated: &mut Generated, random: &mut Random) -> Option<()> {
     let calls = calls(generated);
     let mut found = Vec::new();
-    for (read, entries) in news(&calls) {
+    for (read, entries) in new_reads(&calls) {
         found.extend(entries.iter().map(|entry| (read, entry.id)));
     }
     let (read, id) = *random.pick(&found)?;
@@ -168,10 +168,10 @@ fn skip_an_entry(generated: &mut Generated, random: &mut Random) -> Option<()> {
     calls.iter().any(created_at_start).then_some(())
 }
 
-fn take_the_cursor_back(generated: &mut Generated, random: &mut Random) -> Option<()> {
+fn move_the_cursor_back(generated: &mut Generated, random: &mut Random) -> Option<()> {
     let calls = calls(generated);
-    let news = news(&calls);
-    let (read, entries) = *random.pick(&news)?;
+    let new_reads = new_reads(&calls);
+    let (read, entries) = *random.pick(&new_reads)?;
     let id = entries.last()?.id;
     group_mut(generated, read)?.last_delivered = id.predecessor()?;
     Some(())
@@ -179,8 +179,8 @@ fn take_the_cursor_back(generated: &mut Generated, random: &mut Random) -> Optio
 
 fn deliver_in_the_wrong_order(generated: &mut Generated, random: &mut Random) -> Option<()> {
     let calls = calls(generated);
-    let news = news(&calls);
-    let (first, second) = ordered_pair(&news, random, |read| read.0, |a, b| same_group(a.0, b.0))?;
+    let new_reads = new_reads(&calls);
+    let (first, second) = ordered_pair(&new_reads, random, |read| read.0, |a, b| same_group(a.0, b.0))?;
     *deliveries_mut(generated, first.0.event)? = second.1.to_vec();
     *deliveries_mut(generated, second.0.event)? = first.1.to_vec();
     Some(())
@@ -212,7 +212,7 @@ mod each {
         list_a_pending_entry_twice by PendingExact;
         forget_a_delivery_count by DeliveryCounts;
         skip_an_entry by DeliveredAtLeastOnce;
-        take_the_cursor_back by CursorForward;
+        move_the_cursor_back by CursorForward;
         deliver_in_the_wrong_order by CursorForward;
     }
 }

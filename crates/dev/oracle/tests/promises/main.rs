@@ -1,5 +1,5 @@
-//! The checkers are checked: correct histories pass, and each kind of broken promise, put into a correct
-//! history, is found by its invariant.
+//! Tests of the checkers: correct histories pass, and each kind of violation that is injected into a correct history is
+//! detected by its invariant.
 
 mod choices;
 mod examples;

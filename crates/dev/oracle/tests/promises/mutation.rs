@@ -9,7 +9,7 @@ use crate::generator::{Generated, generate};
 use crate::profile::Profile;
 use crate::random::Random;
 
-/// Breaks a promise; none if this history offers no opportunity.
+/// Injects a violation. Returns `None` if this history offers no opportunity.
 pub type Mutation = fn(&mut Generated, &mut Random) -> Option<()>;
 
 /// Checks that the named invariant finds what the mutation broke.
@@ -21,7 +21,7 @@ pub fn finds(
 ) -> Result<(), TestCaseError> {
     let mut generated = generate(seed, profile);
     if mutation(&mut generated, &mut Random::new(!seed)).is_none() {
-        return Err(TestCaseError::reject("no occasion"));
+        return Err(TestCaseError::reject("the mutation does not apply to this history"));
     }
     let report = check(&generated.history, Some(&generated.observation))
         .map_err(|error| TestCaseError::fail(error.to_string()))?;

@@ -44,7 +44,7 @@ proptest! {
     }
 
     #[test]
-    fn a_history_survives_its_file(seed: u64) {
+    fn histories_round_trip(seed: u64) {
         let history = generate(seed, Profile::ALL).history;
         let mut file = Vec::new();
         history.write(&mut file).expect("memory");

@@ -1,4 +1,4 @@
-//! Broken promises about entries and reads.
+//! Violations that concern entries and reads.
 
 use proptest::prelude::*;
 use rivermark_oracle::operation::{Entry, ReadFrom, Wait};
@@ -50,7 +50,7 @@ fn swap_ids(generated: &mut Generated, random: &mut Random) -> Option<()> {
     Some(())
 }
 
-fn give_an_id_twice(generated: &mut Generated, random: &mut Random) -> Option<()> {
+fn assign_an_id_twice(generated: &mut Generated, random: &mut Random) -> Option<()> {
     let calls = calls(generated);
     let adds = acknowledged(&calls);
     let same_key = |a: (&Call, _), b: (&Call, _)| a.0.operation.key() == b.0.operation.key();
@@ -166,7 +166,7 @@ fn count_backwards(generated: &mut Generated, random: &mut Random) -> Option<()>
     Some(())
 }
 
-fn delete_without_saying(generated: &mut Generated, random: &mut Random) -> Option<()> {
+fn overcount_a_delete(generated: &mut Generated, random: &mut Random) -> Option<()> {
     let calls = calls(generated);
     let deletes: Vec<&Call> =
         calls.iter().filter(|call| matches!(call.operation, Operation::Xdel { .. })).collect();
@@ -213,10 +213,10 @@ fn forget_a_waiting_reader(generated: &mut Generated, random: &mut Random) -> Op
     let adds = acknowledged(&calls);
     let mut found = Vec::new();
     for (call, parked_ns) in parked_tails(&calls) {
-        let owed = adds
+        let is_due = adds
             .iter()
             .any(|(add, _)| add.operation.key() == call.operation.key() && add.invoked_ns > parked_ns);
-        if call.reply().is_some() && owed {
+        if call.reply().is_some() && is_due {
             found.push(call.event);
         }
     }
@@ -270,7 +270,7 @@ mod each {
         apply_twice in PLAIN by AppliedOnce;
         answer_a_retry_with_another_id in PLAIN by AppliedOnce;
         swap_ids in PLAIN by IdsIncrease;
-        give_an_id_twice in PLAIN by IdsIncrease;
+        assign_an_id_twice in PLAIN by IdsIncrease;
         keep_a_refused_entry in PLAIN by OnlyAttempted;
         invent_an_entry in PLAIN by OnlyAttempted;
         read_the_future in PLAIN by OnlyAttempted;
@@ -278,7 +278,7 @@ mod each {
         read_stale in PLAIN by LinearizableReads;
         count_too_few in PLAIN by LinearizableReads;
         count_backwards in PLAIN by LinearizableReads;
-        delete_without_saying in DELETES by LinearizableReads;
+        overcount_a_delete in DELETES by LinearizableReads;
         miss_the_first_entry in TAILS by TailReaders;
         forget_a_waiting_reader in TAILS by TailReaders;
         diverge in PLAIN by ReplicasAgree;

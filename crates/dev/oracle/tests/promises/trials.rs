@@ -130,7 +130,7 @@ fn a_delete_reaches_each_shard_at_its_own_moment() {
 }
 
 #[test]
-fn refused_means_untouched() {
+fn refused_has_no_effect() {
     let deleted = |outcome, left| {
         broken(&trial([
             (0, 1, add(A, 1), integer(1)),
@@ -140,7 +140,7 @@ fn refused_means_untouched() {
     };
     assert_eq!(deleted(refused(), 1), None);
     assert_eq!(deleted(unknown(), 0), None);
-    assert_eq!(deleted(refused(), 0), Some(Invariant::RefusedMeansUntouched));
+    assert_eq!(deleted(refused(), 0), Some(Invariant::RefusedHasNoEffect));
 }
 
 #[test]
@@ -235,7 +235,7 @@ fn transactions_keep_the_order_of_their_first_shard() {
 }
 
 #[test]
-fn a_transaction_is_whole_once_the_cluster_has_settled() {
+fn a_transaction_is_complete_once_the_cluster_has_settled() {
     let half = trial([timed_out_transaction(10, [A, B], 1), length(40, A, 1), length(50, B, 0)]);
     assert_eq!(broken(&half), None);
     assert_eq!(broken(&Trial { settled_ns: Some(30), ..half }), Some(Invariant::WholeTransactions));

@@ -31,10 +31,10 @@ pub fn draw(file: &Path, table: &str) -> Result<()> {
     let write = |text: &str, x, y| area.draw(&Text::new(text.to_owned(), (x, y + 3), ("sans-serif", 16)));
     let mut y = LINE;
     for group in groups {
-        let most = group.iter().map(|bar| bar.rate).fold(1.0, f64::max);
+        let rate_max = group.iter().map(|bar| bar.rate).fold(1.0, f64::max);
         write(group[0].shape, 12, y)?;
         for Bar { target, rate, .. } in group {
-            let right = BARS_LEFT + (rate / most * BAR_MAX) as i32;
+            let right = BARS_LEFT + (rate / rate_max * BAR_MAX) as i32;
             let colour =
                 if *target == "rivermark" { RGBColor(31, 111, 235) } else { RGBColor(170, 170, 170) };
             write(target, 80, y)?;

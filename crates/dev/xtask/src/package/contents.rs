@@ -43,6 +43,6 @@ pub fn place(content: &[u8], path: &Path, mode: u32) -> Result<()> {
 }
 
 /// Makes the modes of files and folders independent of the packager's umask.
-pub fn settle_modes(tree: &Path) -> Result<()> {
+pub fn normalize_modes(tree: &Path) -> Result<()> {
     run_tool(Command::new("chmod").args(["--recursive", "u=rwX,go=rX"]).arg(tree))
 }

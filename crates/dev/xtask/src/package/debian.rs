@@ -6,17 +6,17 @@ use std::process::Command;
 
 use anyhow::{Result, bail};
 
-use super::contents::{lay_out, place, settle_modes};
-use super::{Shipment, VERSION, output_of, run_tool};
+use super::contents::{lay_out, normalize_modes, place};
+use super::{Packaging, VERSION, output_of, run_tool};
 use crate::workspace::root;
 
 /// Configuration files for the nodes of a cluster on one machine.
 const NODES: [&str; 3] = ["node-1.toml", "node-2.toml", "node-3.toml"];
 const SCRIPTS: [&str; 3] = ["postinst", "prerm", "postrm"];
 
-pub fn build(shipment: &Shipment) -> Result<PathBuf> {
-    let tree = shipment.staging.join("debian");
-    lay_out(&shipment.program, &tree.join("usr"), "share/zsh/vendor-completions")?;
+pub fn build(packaging: &Packaging) -> Result<PathBuf> {
+    let tree = packaging.staging.join("debian");
+    lay_out(&packaging.program, &tree.join("usr"), "share/zsh/vendor-completions")?;
     place_services(&tree)?;
     let copyright = std::fs::read(root().join("deploy/debian/copyright"))?;
     place(&copyright, &tree.join("usr/share/doc/rivermark/copyright"), 0o644)?;
@@ -24,13 +24,13 @@ pub fn build(shipment: &Shipment) -> Result<PathBuf> {
     std::fs::create_dir_all(tree.join("var/lib/rivermark"))?;
     let architecture = output_of(Command::new("dpkg").arg("--print-architecture"))?.trim().to_owned();
     place_control(&tree, &architecture)?;
-    settle_modes(&tree)?;
-    let file = shipment.folder.join(format!("rivermark_{}_{architecture}.deb", version(VERSION)));
+    normalize_modes(&tree)?;
+    let file = packaging.folder.join(format!("rivermark_{}_{architecture}.deb", version(VERSION)));
     let mut pack = Command::new("dpkg-deb");
     // With as many threads as cores, the compressed file would differ from machine to machine.
-    pack.args(["--root-owner-group", "--threads-max=1", "-Zxz"]).arg(format!("-z{}", shipment.effort));
+    pack.args(["--root-owner-group", "--threads-max=1", "-Zxz"]).arg(format!("-z{}", packaging.effort));
     pack.arg("--build").arg(&tree).arg(&file);
-    run_tool(pack.env("SOURCE_DATE_EPOCH", &shipment.epoch).stdout(std::process::Stdio::null()))?;
+    run_tool(pack.env("SOURCE_DATE_EPOCH", &packaging.epoch).stdout(std::process::Stdio::null()))?;
     Ok(file)
 }
 
@@ -56,9 +56,9 @@ fn place_services(tree: &Path) -> Result<()> {
     for name in ["rivermark-backup.service", "rivermark-backup.timer"] {
         place(source(&format!("systemd/{name}"))?.as_bytes(), &units.join(name), 0o644)?;
     }
-    place(unit_of_several(&unit)?.as_bytes(), &units.join("rivermark@.service"), 0o644)?;
+    place(template_unit(&unit)?.as_bytes(), &units.join("rivermark@.service"), 0o644)?;
     let configuration = tree.join("etc/rivermark");
-    let sample = configuration_of_service(&source("rivermark.toml")?)?;
+    let sample = service_configuration(&source("rivermark.toml")?)?;
     place(sample.as_bytes(), &configuration.join("rivermark.toml"), 0o644)?;
     for node in NODES {
         place(source(&format!("systemd/{node}"))?.as_bytes(), &configuration.join(node), 0o644)?;
@@ -75,9 +75,9 @@ fn place_control(tree: &Path, architecture: &str) -> Result<()> {
         .replace("@ARCHITECTURE@", architecture)
         .replace("@INSTALLED_SIZE@", size.split_whitespace().next().unwrap_or_default());
     place(fields.as_bytes(), &control.join("control"), 0o644)?;
-    let mut kept = vec!["/etc/rivermark/rivermark.toml".to_owned()];
-    kept.extend(NODES.map(|node| format!("/etc/rivermark/{node}")));
-    place(format!("{}\n", kept.join("\n")).as_bytes(), &control.join("conffiles"), 0o644)?;
+    let mut conffiles = vec!["/etc/rivermark/rivermark.toml".to_owned()];
+    conffiles.extend(NODES.map(|node| format!("/etc/rivermark/{node}")));
+    place(format!("{}\n", conffiles.join("\n")).as_bytes(), &control.join("conffiles"), 0o644)?;
     let sums = "find usr -type f -print0 | sort -z | xargs -0 md5sum";
     let sums = output_of(Command::new("sh").args(["-c", sums]).current_dir(tree))?;
     place(sums.as_bytes(), &control.join("md5sums"), 0o644)?;
@@ -93,13 +93,13 @@ fn version(version: &str) -> String {
 }
 
 /// The template unit for `rivermark@1` and the like, made from the unit for a single node.
-fn unit_of_several(unit: &str) -> Result<String> {
+fn template_unit(unit: &str) -> Result<String> {
     let unit = replace_once(unit, "Rivermark stream broker", "Rivermark stream broker, node %i")?;
     replace_once(&unit, "/etc/rivermark/rivermark.toml", "/etc/rivermark/node-%i.toml")
 }
 
 /// The sample configuration, with the service's data folder and the secret that the package generates.
-fn configuration_of_service(sample: &str) -> Result<String> {
+fn service_configuration(sample: &str) -> Result<String> {
     let sample =
         replace_once(sample, "\ndata-dir = \"rivermark-data\"\n", "\ndata-dir = \"/var/lib/rivermark\"\n")?;
     let secret = "\ncluster-secret-file = \"/etc/rivermark/cluster-secret\"\n";
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn postinst_gives_away_no_file_of_root() {
+    fn postinst_does_not_chown_files_of_root() {
         if !rustix::process::geteuid().is_root() {
             return eprintln!("skipped: changing owners needs root");
         }
@@ -143,11 +143,11 @@ mod tests {
     }
 
     #[test]
-    fn what_the_package_changes_in_its_sources_is_there() {
+    fn patched_source_files_contain_the_text_to_replace() {
         let source = |name: &str| std::fs::read_to_string(root().join("deploy").join(name)).expect(name);
-        let unit = unit_of_several(&source("systemd/rivermark.service")).expect("the unit names both");
+        let unit = template_unit(&source("systemd/rivermark.service")).expect("the unit names both");
         assert!(unit.contains("--config /etc/rivermark/node-%i.toml\n"), "{unit}");
-        configuration_of_service(&source("rivermark.toml")).expect("the sample names its folder");
+        service_configuration(&source("rivermark.toml")).expect("the sample names its folder");
         replace_once("a a", "a", "b").expect_err("twice");
     }
 }

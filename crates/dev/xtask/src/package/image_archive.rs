@@ -7,13 +7,13 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use super::{Shipment, VERSION, run_tool};
+use super::{Packaging, VERSION, run_tool};
 use crate::image::build_image;
 
-pub fn build(shipment: &Shipment) -> Result<PathBuf> {
-    build_image(&shipment.program, &shipment.image)?;
-    let archive = shipment.folder.join(format!("rivermark-{VERSION}-image-{}.tar", std::env::consts::ARCH));
-    run_tool(Command::new("docker").args(["save", &shipment.image, "--output"]).arg(&archive))?;
+pub fn build(packaging: &Packaging) -> Result<PathBuf> {
+    build_image(&packaging.program, &packaging.image)?;
+    let archive = packaging.folder.join(format!("rivermark-{VERSION}-image-{}.tar", std::env::consts::ARCH));
+    run_tool(Command::new("docker").args(["save", &packaging.image, "--output"]).arg(&archive))?;
     run_tool(Command::new("gzip").arg("--no-name").arg(&archive))?;
     let file = archive.with_extension("tar.gz");
     // The engine makes the file readable by its caller only.

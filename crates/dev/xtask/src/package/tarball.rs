@@ -5,8 +5,8 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use super::contents::{lay_out, place, settle_modes};
-use super::{Shipment, VERSION, output_of, run_tool};
+use super::contents::{lay_out, normalize_modes, place};
+use super::{Packaging, VERSION, output_of, run_tool};
 use crate::workspace::root;
 
 /// The name of the folder inside the tarball, and of the tarball itself without its extension.
@@ -14,9 +14,9 @@ pub fn name() -> String {
     format!("rivermark-{VERSION}-linux-{}", std::env::consts::ARCH)
 }
 
-pub fn build(shipment: &Shipment) -> Result<PathBuf> {
-    let tree = shipment.staging.join(name());
-    lay_out(&shipment.program, &tree, "share/zsh/site-functions")?;
+pub fn build(packaging: &Packaging) -> Result<PathBuf> {
+    let tree = packaging.staging.join(name());
+    lay_out(&packaging.program, &tree, "share/zsh/site-functions")?;
     for file in [
         "LICENSE",
         "deploy/rivermark.toml",
@@ -28,16 +28,17 @@ pub fn build(shipment: &Shipment) -> Result<PathBuf> {
         let name = source.file_name().unwrap_or_default();
         place(&std::fs::read(&source)?, &tree.join("share/doc/rivermark").join(name), 0o644)?;
     }
-    settle_modes(&tree)?;
-    let file = shipment.folder.join(format!("{}.tar.gz", name()));
-    let files = output_of(Command::new("find").args([&name(), "-type", "f"]).current_dir(&shipment.staging))?;
+    normalize_modes(&tree)?;
+    let file = packaging.folder.join(format!("{}.tar.gz", name()));
+    let files =
+        output_of(Command::new("find").args([&name(), "-type", "f"]).current_dir(&packaging.staging))?;
     let mut files: Vec<&str> = files.lines().collect();
     files.sort_unstable();
     let mut tar = Command::new("tar");
     tar.args(["--create", "--gzip", "--owner=0", "--group=0", "--numeric-owner"]);
-    tar.arg(format!("--mtime=@{}", shipment.epoch)).arg("--file").arg(&file);
+    tar.arg(format!("--mtime=@{}", packaging.epoch)).arg("--file").arg(&file);
     // Only files: if the archive contained folders, unpacking it would change the owner and mode of existing
     // ones.
-    run_tool(tar.arg("--directory").arg(&shipment.staging).args(files))?;
+    run_tool(tar.arg("--directory").arg(&packaging.staging).args(files))?;
     Ok(file)
 }

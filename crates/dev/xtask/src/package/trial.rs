@@ -1,4 +1,4 @@
-//! Installs packages in containers that cannot reach the network, and has a client use what was installed.
+//! Installs packages in containers that cannot reach the network, and tests each installation with a client.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -20,7 +20,7 @@ struct Image(String);
 /// Removed when this value is dropped.
 struct Container(String);
 
-/// A network that leads nowhere else, removed when this value is dropped.
+/// An isolated network, removed when this value is dropped.
 struct Network(String);
 
 impl DebianImage {
@@ -103,7 +103,7 @@ fn redis_cli(client: &DebianImage, network: &str, command: &[&str]) -> Result<St
     Ok(output_of(&mut run)?.trim().to_owned())
 }
 
-/// Does with a Debian package what operators do, on a machine with systemd.
+/// Takes a Debian package through an operator's usual steps, on a machine with systemd.
 pub fn debian(file: &Path, debian: &DebianImage) -> Result<PathBuf> {
     let package = format!("{}:/package.deb:ro", file.display());
     let script = format!("{}:/trial.sh:ro", root().join("tests/package/debian.sh").display());
@@ -136,17 +136,17 @@ pub fn tarball(file: &Path, client: &DebianImage) -> Result<PathBuf> {
     let program = format!("/{}/bin/rivermark", tarball::name());
     let dev = ["--network=none", &image.0, &program, "dev", "--data-dir", "/data"];
     let container = Container::start("tarball", &dev)?;
-    takes_writes(&container, &program, client)?;
+    check_accepts_writes(&container, &program, client)?;
     Ok(file.to_owned())
 }
 
 /// Loads an image from its file and runs a cluster in it. Then starts a single node without any options, and
-/// has another container reach it.
+/// connects to it from another container.
 pub fn image(file: &Path, tag: &str, client: &DebianImage) -> Result<PathBuf> {
     run_tool(quiet(Command::new("docker").args(["rmi", "--force", tag])))?;
     run_tool(quiet(Command::new("docker").args(["load", "--input"]).arg(file)))?;
     let dev = ["--network=none", "--read-only", tag, "dev", "--data-dir", "/data"];
-    takes_writes(&Container::start("image", &dev)?, "/rivermark", client)?;
+    check_accepts_writes(&Container::start("image", &dev)?, "/rivermark", client)?;
 
     let network = Network::create()?;
     let node = Container::start("node", &["--network", &network.0, tag])?;
@@ -155,7 +155,7 @@ pub fn image(file: &Path, tag: &str, client: &DebianImage) -> Result<PathBuf> {
     Ok(file.to_owned())
 }
 
-fn takes_writes(cluster: &Container, program: &str, client: &DebianImage) -> Result<()> {
+fn check_accepts_writes(cluster: &Container, program: &str, client: &DebianImage) -> Result<()> {
     for address in ["127.0.0.1:8379", "127.0.0.1:8380", "127.0.0.1:8381"] {
         cluster.run(&[program, "health", "--wait-seconds", "60", "--address", address])?;
     }
@@ -163,7 +163,7 @@ fn takes_writes(cluster: &Container, program: &str, client: &DebianImage) -> Res
     redis_cli(client, &network, &["-p", "6379", "XADD", "orders", "*", "item", "book"])?;
     let entries = redis_cli(client, &network, &["-p", "6381", "XRANGE", "orders", "-", "+"])?;
     if !entries.ends_with("item\nbook") {
-        bail!("an entry was added on one node, and another answers: {entries}");
+        bail!("an entry that was added on one node is missing on another, which returned: {entries}");
     }
     Ok(())
 }

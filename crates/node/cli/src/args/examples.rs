@@ -3,9 +3,9 @@
 pub const EXAMPLES: &str = "\
 Examples:
   rivermark dev                            three nodes on this machine; then: redis-cli XADD orders '*' item 1
-  rivermark server                         one node alone, data in ./rivermark-data
+  rivermark server                         a single node, data in ./rivermark-data
   rivermark server --config node-1.toml    one node of a cluster
-  rivermark cluster status                 who leads, who lags
+  rivermark cluster status                 leaders, lag and health
   rivermark top                            streams and their consumers, live";
 
 pub const DEV_EXAMPLES: &str = "\
@@ -17,7 +17,7 @@ Examples:
 
 Node i (from 0) serves clients on port+i, other nodes on port+10000+i, HTTP on port+2000+i;
 with --tls, clients on port+1000+i too.
-If you start it again with the same data folder, the cluster goes on where it stopped. To see a failover,
+If you restart it with the same data directory, the cluster resumes where it stopped. To see a failover,
 kill one of the printed process ids: clients of the other nodes notice only a pause.";
 
 pub const SERVER_EXAMPLES: &str = "\
@@ -26,8 +26,8 @@ Examples:
   rivermark server --config /etc/rivermark.toml --log-level debug
   RIVERMARK_REQUIREPASS=secret rivermark server --bind 0.0.0.0
 
-All keys, units and defaults are listed in deploy/rivermark.toml. On SIGTERM, the node hands its
-leadership over, answers the requests in flight and exits with 0.";
+All keys, units and defaults are listed in deploy/rivermark.toml. On SIGTERM, the node transfers its
+leadership, completes the requests in flight and exits with 0.";
 
 pub const STATUS_EXAMPLES: &str = "\
 Examples:
@@ -39,8 +39,8 @@ Examples:
   rivermark doctor
   rivermark doctor --address 10.0.0.2:8379 --format json | jq .findings
 
-Exits with 1 if it finds a problem. The replicas of a shard are compared at the same place of its log while the
-cluster goes on serving. Each of them reads its whole memory for that.";
+Exits with 1 if it finds a problem. The replicas of a shard are compared at the same log index while the
+cluster keeps serving. To do so, each replica reads all of its data in memory.";
 
 pub const LOST_WRITES_EXAMPLES: &str = "\
 Examples:
@@ -51,7 +51,7 @@ Other commands in the file are listed on stderr.";
 
 pub const ADD_NODE_EXAMPLES: &str = "\
 Examples:
-  rivermark server --config node-4.toml &                 a new id, the founding nodes as initial-nodes
+  rivermark server --config node-4.toml &                 a new id, the same initial-nodes as the others
   rivermark cluster add-node 10.0.0.4:8379 --address 10.0.0.1:8379
   rivermark cluster rebalance --address 10.0.0.1:8379     or: replace-node 2 4";
 

@@ -1,4 +1,4 @@
-//! The flags of `rivermark server` that settings have.
+//! The flags of `rivermark server` that are derived from settings.
 
 use std::ffi::OsStr;
 
@@ -7,11 +7,11 @@ use clap::error::Error;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, ValueHint};
 use rivermark_config::{Config, NodeSetting, SETTINGS};
 
-/// The settings that the command line gives, as text. All others are left to the file and the environment.
+/// The settings given on the command line, as text. All others are left to the file and the environment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct GivenSettings(pub Vec<(&'static str, String)>);
+pub struct SettingFlags(pub Vec<(&'static str, String)>);
 
-impl Args for GivenSettings {
+impl Args for SettingFlags {
     fn augment_args(command: Command) -> Command {
         command.args(SETTINGS.iter().filter_map(flag))
     }
@@ -21,7 +21,7 @@ impl Args for GivenSettings {
     }
 }
 
-impl FromArgMatches for GivenSettings {
+impl FromArgMatches for SettingFlags {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
         let flags = SETTINGS.iter().filter(|setting| setting.flag.is_some());
         let given = flags
@@ -46,7 +46,7 @@ fn flag(setting: &'static NodeSetting) -> Option<Arg> {
         .long(setting.name)
         .value_name(value_name)
         .value_hint(hint)
-        .value_parser(ValueOf(setting))
+        .value_parser(SettingValueParser(setting))
         .help(setting.summary());
     let details = setting.details();
     Some(if details.is_empty() {
@@ -58,9 +58,9 @@ fn flag(setting: &'static NodeSetting) -> Option<Arg> {
 
 /// Checks a value by the rules of the setting, and keeps the text as it was typed.
 #[derive(Clone)]
-struct ValueOf(&'static NodeSetting);
+struct SettingValueParser(&'static NodeSetting);
 
-impl TypedValueParser for ValueOf {
+impl TypedValueParser for SettingValueParser {
     type Value = String;
 
     fn parse_ref(&self, command: &Command, flag: Option<&Arg>, value: &OsStr) -> Result<String, Error> {

@@ -27,13 +27,14 @@ pub(super) struct Pair {
 }
 
 impl Certificates {
-    /// Returns the certificates in the data folder. If any of them is missing, makes all of them again.
+    /// Returns the certificates in the data directory. If any of them is missing, regenerates all of them.
     pub(super) fn prepare(data_dir: &Path, nodes: u16) -> anyhow::Result<Self> {
         let own = Self { folder: data_dir.join(FOLDER) };
         let pairs = (1..=u64::from(nodes)).map(|id| own.node(id)).chain([own.client()]);
         let mut wanted = pairs.flat_map(|pair| [pair.certificate, pair.key]).chain([own.authority()]);
         if !wanted.all(|path| path.is_file()) {
-            own.make(nodes).with_context(|| format!("making certificates in {}", own.folder.display()))?;
+            own.make(nodes)
+                .with_context(|| format!("cannot create certificates in {}", own.folder.display()))?;
         }
         Ok(own)
     }
@@ -108,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn they_are_made_once_and_again_if_one_is_lost() {
+    fn certificates_are_regenerated_only_if_one_is_missing() {
         let folder = tempfile::TempDir::new().expect("a folder");
         let read = |path: PathBuf| fs::read(path).expect("a file");
         let made = Certificates::prepare(folder.path(), 2).expect("made");

@@ -1,4 +1,4 @@
-//! What `rivermark dev` prints when its nodes are ready: a table for people, or one line of JSON for programs.
+//! The output of `rivermark dev` once its nodes are ready: a table, or one line of JSON for scripts.
 
 use std::path::PathBuf;
 
@@ -10,7 +10,7 @@ use crate::args::ReportFormat;
 pub(super) struct Report {
     /// Ordered by id.
     pub(super) nodes: Vec<NodeReport>,
-    /// What clients need for TLS. Only with `--tls`.
+    /// The files that clients need for TLS. Only with `--tls`.
     pub(super) tls: Option<TlsReport>,
 }
 
@@ -42,7 +42,7 @@ pub(super) struct TlsReport {
 }
 
 impl Report {
-    /// The text to print. A table ends with the line `ready`. JSON is a single line, which means the same.
+    /// The text to print. A table ends with the line `ready`. With JSON, the single line itself signals readiness.
     pub(super) fn render(&self, format: ReportFormat) -> serde_json::Result<String> {
         match format {
             ReportFormat::Table => {
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn with_tls_the_table_tells_how_to_connect() {
+    fn with_tls_the_table_shows_how_to_connect() {
         let mut report = report();
         report.nodes[0].tls_address = Some("127.0.0.1:7379".to_owned());
         report.tls = Some(TlsReport { authority: "ca".into(), certificate: "crt".into(), key: "key".into() });

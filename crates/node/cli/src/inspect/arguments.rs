@@ -1,4 +1,4 @@
-//! The command lines.
+//! Command-line arguments of the inspection commands.
 
 use std::time::Duration;
 
@@ -29,18 +29,18 @@ Examples:
   rivermark groups orders --watch          with their consumers
   rivermark groups --fail-if 'wait>10m'    for cron
 
-Exits with 1 if a condition holds or the stream does not exist, and with 2 if it could not tell.";
+Exits with 1 if a condition holds or the stream does not exist, and with 2 if the result is unknown.";
 
 const PEEK_EXAMPLES: &str = "\
 Examples:
   rivermark peek orders --follow
   rivermark peek orders --from 2026-02-09T10:00 -n 100
-  rivermark peek orders --group billing                    what is pending, and with whom
+  rivermark peek orders --group billing                    pending entries and their consumers
   rivermark peek images -n 1 --field png --raw > last.png";
 
 #[derive(Debug, Subcommand)]
-pub enum Look {
-    /// Watch the cluster, its groups, streams and commands on a full screen
+pub enum Inspect {
+    /// Watch the cluster, its groups, streams and commands in a full-screen view
     #[command(after_help = TOP_EXAMPLES)]
     Top(TopArguments),
     /// List streams with their sizes and rates
@@ -54,7 +54,7 @@ pub enum Look {
     Peek(PeekArguments),
 }
 
-impl Look {
+impl Inspect {
     pub(crate) fn source(&self) -> &ConnectionArguments {
         match self {
             Self::Top(TopArguments { source, .. })
@@ -68,9 +68,9 @@ impl Look {
 /// How a report is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum ReportFormat {
-    /// For people.
+    /// Human-readable.
     Table,
-    /// For programs.
+    /// Machine-readable.
     Json,
 }
 
@@ -85,13 +85,13 @@ pub struct Selection {
     /// Reverse the order
     #[arg(long)]
     pub reverse: bool,
-    /// Most rows to print
+    /// Maximum number of rows to print
     #[arg(long, short = 'n', value_name = "N", default_value_t = 50)]
     pub limit: usize,
     /// How to print the rows
     #[arg(long, value_enum, default_value = "table")]
     pub format: ReportFormat,
-    /// Print again every 2 seconds, or at this interval
+    /// Refresh every 2 seconds, or at this interval
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2", value_parser = interval)]
     pub watch: Option<Duration>,
 }
@@ -180,16 +180,16 @@ pub struct PeekArguments {
     /// Only this field, at its full length
     #[arg(long, value_parser = text())]
     pub field: Option<Text>,
-    /// Print the bare bytes of the field, with a line end after each value unless you ask for one entry
+    /// Print the raw bytes of the field, with a newline after each value unless you ask for one entry
     #[arg(long, requires = "field", conflicts_with = "format")]
     pub raw: bool,
     /// Print the newest entry first
     #[arg(long, conflicts_with_all = ["follow", "watch"])]
     pub reverse: bool,
-    /// Go on printing new entries
+    /// Keep printing new entries
     #[arg(long, short)]
     pub follow: bool,
-    /// Like --follow, but ask only every 2 seconds, or at this interval
+    /// Like --follow, but poll only every 2 seconds, or at this interval
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2", value_parser = interval)]
     pub watch: Option<Duration>,
     /// How to print the entries

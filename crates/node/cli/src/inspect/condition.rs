@@ -8,9 +8,9 @@ use rivermark_inspect::{Column, GroupColumn, GroupRow, GroupState, ListRequest};
 const FORMS: &str =
     "write a condition in quotes, such as 'wait>10m', 'backlog>1000', 'failed>0' or 'state=stopped,losing'";
 
-type Figure = fn(&GroupRow) -> Option<u64>;
+type Metric = fn(&GroupRow) -> Option<u64>;
 
-const FIGURES: [(GroupColumn, Figure); 5] = [
+const METRICS: [(GroupColumn, Metric); 5] = [
     (GroupColumn::Wait, |row| row.wait_ms),
     (GroupColumn::Backlog, |row| Some(row.backlog())),
     (GroupColumn::Undelivered, |row| Some(row.undelivered)),
@@ -26,19 +26,19 @@ pub struct Condition {
 
 #[derive(Clone, Debug)]
 enum Test {
-    AtLeast { column: GroupColumn, figure: Figure, bound: u64 },
+    AtLeast { column: GroupColumn, metric: Metric, bound: u64 },
     InState(Vec<GroupState>),
 }
 
 impl Condition {
     pub(crate) fn holds_for(&self, row: &GroupRow) -> bool {
         match &self.test {
-            Test::AtLeast { figure, bound, .. } => figure(row).is_some_and(|figure| figure >= *bound),
+            Test::AtLeast { metric, bound, .. } => metric(row).is_some_and(|metric| metric >= *bound),
             Test::InState(states) => states.contains(&row.state),
         }
     }
 
-    /// Changes a request so that its answer begins with the groups for which the condition holds.
+    /// Changes a request so that its response begins with the groups for which the condition holds.
     pub(crate) fn worst_first(&self, request: ListRequest<GroupColumn>) -> ListRequest<GroupColumn> {
         match &self.test {
             Test::AtLeast { column, .. } => ListRequest { sort: *column, reverse: false, ..request },
@@ -54,8 +54,8 @@ impl FromStr for Condition {
         let text = typed.split_whitespace().collect::<String>().to_lowercase();
         let (name, rest) = split_after(&text, |c| c.is_ascii_alphabetic());
         let (operator, value) = split_after(rest, |c| "<>=!".contains(c));
-        let test = match (FIGURES.into_iter().find(|(column, _)| column.name() == name), operator) {
-            (Some((column, figure)), ">" | ">=") => {
+        let test = match (METRICS.into_iter().find(|(column, _)| column.name() == name), operator) {
+            (Some((column, metric)), ">" | ">=") => {
                 let bound = match column {
                     GroupColumn::Wait => {
                         u64::try_from(duration::parse(value)?.as_millis()).unwrap_or(u64::MAX)
@@ -65,7 +65,7 @@ impl FromStr for Condition {
                         .parse()
                         .map_err(|_| format!("`{value}` is not a whole number"))?,
                 };
-                Test::AtLeast { column, figure, bound: bound.saturating_add(u64::from(operator == ">")) }
+                Test::AtLeast { column, metric, bound: bound.saturating_add(u64::from(operator == ">")) }
             }
             (None, "=" | "==" | "!=") if name == "state" && !list::split(value).is_empty() => {
                 let named = list::split(value).into_iter().map(parse_state).collect::<Result<Vec<_>, _>>()?;
@@ -113,8 +113,8 @@ mod tests {
             ("state=losing, stopped", "state==ok"),
             ("state!=ok", "state!=ok,stopped"),
         ] {
-            let judge = |text: &str| text.parse::<Condition>().expect(text).holds_for(&row);
-            assert!(judge(holds) && !judge(does_not), "{holds}, {does_not}");
+            let check = |text: &str| text.parse::<Condition>().expect(text).holds_for(&row);
+            assert!(check(holds) && !check(does_not), "{holds}, {does_not}");
         }
     }
 
@@ -128,9 +128,9 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_refused_with_a_cure() {
-        for (text, cure) in [
-            // A shell leaves this of wait>10m without quotes.
+    fn mistakes_are_refused_with_advice() {
+        for (text, advice) in [
+            // This is what a shell leaves of an unquoted wait>10m.
             ("wait", "in quotes"),
             ("lag>5", "'backlog>1000'"),
             ("wait>", "30s"),
@@ -140,7 +140,7 @@ mod tests {
             ("state=dead", "losing, stopped"),
         ] {
             let error = text.parse::<Condition>().expect_err(text);
-            assert!(error.contains(cure), "{text}: {error}");
+            assert!(error.contains(advice), "{text}: {error}");
         }
     }
 }

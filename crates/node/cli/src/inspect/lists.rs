@@ -6,7 +6,7 @@ use crossterm::cursor::MoveTo;
 use crossterm::terminal::{Clear, ClearType};
 use rivermark_inspect::words::count;
 use rivermark_inspect::{GroupColumn, GroupRow, ListRequest, Listing, StreamRow, Text};
-use rivermark_output::{is_closed, remark, say};
+use rivermark_output::{is_closed, say, say_err};
 use rivermark_types::glob::glob_matches;
 use serde::Serialize;
 
@@ -28,7 +28,7 @@ pub(crate) async fn streams(client: &Client, arguments: &StreamsArguments) -> an
         if selection.format == ReportFormat::Table {
             report_invalid_times(&listing);
         }
-        if fail_if.is_empty() { Ok(printed) } else { check.judge(client, fail_if).await }
+        if fail_if.is_empty() { Ok(printed) } else { check.evaluate(client, fail_if).await }
     })
     .await
 }
@@ -42,7 +42,7 @@ pub(crate) async fn groups(client: &Client, arguments: &GroupsArguments) -> anyh
             let consumers = table::consumers(listing).map(|table| format!("\n\n{table}"));
             table::groups(listing).to_string() + &consumers.unwrap_or_default()
         })?;
-        if fail_if.is_empty() { Ok(printed) } else { check.judge(client, fail_if).await }
+        if fail_if.is_empty() { Ok(printed) } else { check.evaluate(client, fail_if).await }
     })
     .await
 }
@@ -56,8 +56,8 @@ fn report_invalid_times(listing: &Listing<StreamRow>) {
         listing.rows.iter().filter_map(|row| Some((&row.stream, row.invalid_times.filter(|n| *n > 0)?)));
     let shown: String =
         affected.map(|(stream, entries)| format!("\n  {stream}: {}", count(entries))).collect();
-    remark!(
-        "rivermark: entries that are never due, because their time field holds no time: {}{shown}",
+    say_err!(
+        "rivermark: entries that will never be due, because their time field is not a valid time: {}{shown}",
         count(total)
     );
 }
@@ -78,21 +78,21 @@ fn print<Row: Serialize>(
     }
     let shown = listing.rows.len() as u64;
     if shown < listing.matched && !is_closed() {
-        remark!("showing {} of {} {noun}; --limit shows more", count(shown), count(listing.matched));
+        say_err!("showing {} of {} {noun}; --limit shows more", count(shown), count(listing.matched));
     }
-    listing.gaps.iter().for_each(|gap| remark!("rivermark: {}", table::gap(gap)));
+    listing.gaps.iter().for_each(|gap| say_err!("rivermark: {}", table::gap(gap)));
     Ok(if listing.gaps.iter().any(|gap| gap.as_of.is_none()) { Verdict::Unknown } else { Verdict::Done })
 }
 
 /// The groups that `--fail-if` looks at, including those that `--limit` hides.
 struct Check {
     groups: ListRequest<GroupColumn>,
-    /// A pattern that the stream's name must match. That of the request also takes a group by its own name.
+    /// A pattern that the stream's name must match. The request's own pattern also matches group names.
     streams: Option<Text>,
 }
 
 impl Check {
-    async fn judge(&self, client: &Client, conditions: &[Condition]) -> anyhow::Result<Verdict> {
+    async fn evaluate(&self, client: &Client, conditions: &[Condition]) -> anyhow::Result<Verdict> {
         let is_selected =
             |row: &&GroupRow| self.streams.iter().all(|pattern| glob_matches(&pattern.0, &row.stream.0));
         let mut verdict = Verdict::Done;
@@ -103,7 +103,7 @@ impl Check {
                     client.ask(&condition.worst_first(request).path()).await?;
                 rows.retain(|row| condition.holds_for(row));
                 if let Some(GroupRow { group, stream, .. }) = rows.iter().find(is_selected) {
-                    remark!("rivermark: group {group} of {stream} has {}", condition.typed);
+                    say_err!("rivermark: group {group} of {stream} matches {}", condition.typed);
                     return Ok(Verdict::Failed);
                 }
                 if !gaps.is_empty() {

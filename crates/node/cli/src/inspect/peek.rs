@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rivermark_inspect::words::{bytes, utc};
 use rivermark_inspect::{Delivery, Entries, EntriesRequest, Entry, Id};
-use rivermark_output::{is_closed, remark, say, write};
+use rivermark_output::{is_closed, say, say_err, write};
 use rivermark_types::glob::glob_matches;
 use rivermark_types::{EntryId, TimeId};
 
@@ -14,14 +14,14 @@ use crate::inspect::arguments::{PeekArguments, ReportFormat};
 use crate::inspect::repeat::{Verdict, repeat};
 use crate::inspect::table;
 
-const FOLLOWED_EVERY: Duration = Duration::from_millis(250);
+const FOLLOW_INTERVAL: Duration = Duration::from_millis(250);
 const ENTRIES_AT_ONCE: usize = 1000;
 /// How much of an entry a line shows, unless it is searched or one field is asked for.
 const VALUE_BYTES_SHOWN: usize = 256;
 const FIELDS_SHOWN: usize = 64;
 
 pub(crate) async fn run(client: &Client, arguments: &PeekArguments) -> anyhow::Result<Verdict> {
-    let interval = arguments.watch.or(arguments.follow.then_some(FOLLOWED_EVERY));
+    let interval = arguments.watch.or(arguments.follow.then_some(FOLLOW_INTERVAL));
     let next = Some(arguments.from.as_ref().map(|(id, _)| *id).unwrap_or_default());
     let mut peek = Peek { client, arguments, next, now: 0, is_stale: false, follows: interval.is_some() };
     if let Some((_, typed)) = &arguments.from {
@@ -45,7 +45,7 @@ struct Peek<'a> {
     arguments: &'a PeekArguments,
     /// The id after the newest entry that was read. `None` after the greatest possible id.
     next: Option<Id>,
-    /// The time of the latest answer.
+    /// The timestamp of the latest response.
     now: u64,
     is_stale: bool,
     follows: bool,
@@ -116,7 +116,7 @@ impl Peek<'_> {
         };
         let answer: Entries = self.client.ask(&request.path()).await?;
         if !std::mem::replace(&mut self.is_stale, !answer.gaps.is_empty()) {
-            answer.gaps.iter().for_each(|gap| remark!("rivermark: {}", table::gap(gap)));
+            answer.gaps.iter().for_each(|gap| say_err!("rivermark: {}", table::gap(gap)));
         }
         self.now = answer.now;
         Ok(answer)
@@ -133,7 +133,7 @@ impl Peek<'_> {
 
     fn print_raw(&self, entry: &Entry) {
         if entry.fields.is_empty() {
-            remark!("rivermark: entry {} does not have this field", entry.id);
+            say_err!("rivermark: entry {} does not have this field", entry.id);
         }
         let is_alone = self.arguments.limit == 1 && !self.follows && entry.fields.len() == 1;
         for (_, value) in &entry.fields {

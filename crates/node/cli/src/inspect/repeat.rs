@@ -1,8 +1,8 @@
-//! Runs a command once, or again and again for `--watch` and `--follow`.
+//! Runs a command once, or repeatedly for `--watch` and `--follow`.
 
 use std::time::Duration;
 
-use rivermark_output::{is_closed, remark};
+use rivermark_output::{is_closed, say_err};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
@@ -17,24 +17,24 @@ pub(crate) enum Verdict {
     Unknown = 2,
 }
 
-/// With an interval, goes on until a round fails or nobody reads the output. Once a node has answered, it may be away for
-/// any time.
+/// With an interval, repeats until a round fails or nobody reads the output. Once the node has responded, an outage of
+/// any length is retried.
 pub(crate) async fn repeat(
     interval: Option<Duration>,
     mut round: impl AsyncFnMut() -> anyhow::Result<Verdict>,
 ) -> anyhow::Result<Verdict> {
     let mut verdict = round().await?;
     let Some(interval) = interval else { return Ok(verdict) };
-    let mut is_away = false;
+    let mut is_unreachable = false;
     while verdict != Verdict::Failed {
         if is_closed() || tokio::time::timeout(interval, reader_gone()).await.is_ok() {
             return Ok(Verdict::Done);
         }
         match round().await {
-            Ok(latest) => (verdict, is_away) = (latest, false),
+            Ok(latest) => (verdict, is_unreachable) = (latest, false),
             Err(error) if matches!(error.downcast_ref(), Some(Failure::Unavailable(_))) => {
-                if !std::mem::replace(&mut is_away, true) {
-                    remark!("rivermark: {error:#}; trying again");
+                if !std::mem::replace(&mut is_unreachable, true) {
+                    say_err!("rivermark: {error:#}; retrying");
                 }
             }
             Err(error) => return Err(error),

@@ -1,4 +1,4 @@
-//! Turns rows into text. Each row is one line without borders, so that `head` and `grep` work.
+//! Formats rows as text. Each row is one line without borders, so that `head` and `grep` work.
 
 use std::fmt;
 
@@ -8,14 +8,14 @@ use rivermark_inspect::{Gap, GroupRow, Listing, StreamRow};
 use rivermark_output::printable;
 use serde::Serialize;
 
-/// One longer name would widen every row. JSON has all names whole.
+/// A single longer name would widen every row. JSON has the full names.
 const NAME_CHARS_MAX: usize = 200;
-/// On a narrow screen, columns go before names get shorter than this.
+/// On a narrow screen, columns are dropped before names get shorter than this.
 const NAME_CHARS_MIN: usize = 15;
 
 pub(crate) struct Table {
     header: Vec<&'static str>,
-    /// These first columns are aligned to the left, and the figures after them to the right.
+    /// These first columns are left-aligned, and the numbers after them right-aligned.
     text_columns: usize,
     rows: Vec<Vec<String>>,
 }
@@ -29,7 +29,7 @@ impl Table {
         Self { header: header.into(), text_columns, rows: rows.map(Vec::from).collect() }
     }
 
-    /// Shortens names and drops whole columns to fit a screen, because a figure that is cut off reads as a smaller one.
+    /// Shortens names and drops whole columns to fit a screen, because a truncated number reads as a smaller one.
     pub(crate) fn within(mut self, width: usize, height: usize) -> String {
         self.rows.truncate(height);
         let fits = |columns, name_chars| {
@@ -44,9 +44,9 @@ impl Table {
         let mut table = comfy_table::Table::new();
         table.load_preset(presets::NOTHING).set_header(&self.header[..columns]);
         for row in &self.rows {
-            let (names, figures) = row.split_at(self.text_columns);
+            let (names, numbers) = row.split_at(self.text_columns);
             let names = names.iter().map(|name| shortened(name, name_chars));
-            table.add_row(names.chain(figures.iter().cloned()).take(columns));
+            table.add_row(names.chain(numbers.iter().cloned()).take(columns));
         }
         for (index, column) in table.column_iter_mut().enumerate() {
             let is_text = index < self.text_columns;
@@ -102,7 +102,7 @@ pub(crate) fn groups(listing: &Listing<GroupRow>) -> Table {
     Table::new(header, 3, listing.rows.iter().map(cells))
 }
 
-/// `None` if the answer lists no consumers.
+/// `None` if the response lists no consumers.
 pub(crate) fn consumers(listing: &Listing<GroupRow>) -> Option<Table> {
     let rows = listing.rows.iter().flat_map(|group| {
         group.consumer_rows.iter().map(|row| {
@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_row_is_one_aligned_line_of_whole_figures_whatever_its_name() {
+    fn each_row_is_one_aligned_line_with_untruncated_numbers() {
         let row = |stream: &str, db, undelivered| GroupRow {
             stream: Text::of(stream),
             group: Text::of("g"),

@@ -1,4 +1,5 @@
-//! `rivermark top`. [`choice`] is what the keys have chosen, [`screen`] fetches and words it, and this file owns the terminal.
+//! `rivermark top`. [`choice`] holds the view state that keys change, [`screen`] fetches and formats the data, and this
+//! file owns the terminal.
 
 mod cluster;
 mod commands;
@@ -18,23 +19,23 @@ use rivermark_output::{is_closed, say, write};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
-use self::screen::{Screen, Screens};
+use self::screen::{Screen, ScreenFetcher};
 use crate::client::Client;
 use crate::inspect::arguments::{ReportFormat, TopArguments};
 use crate::inspect::repeat::{Verdict, repeat};
 use crate::inspect::table;
-use crate::inspect::top::view_state::Choice;
+use crate::inspect::top::view_state::ViewState;
 
-const REFRESHED_EVERY: Duration = Duration::from_secs(2);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 /// For terminals that do not know their size.
 const SIZE_DEFAULT: (u16, u16) = (80, 24);
 
 pub(crate) async fn run(client: &Client, arguments: &TopArguments) -> anyhow::Result<Verdict> {
     let selection = &arguments.selection;
-    let choice = Choice::of(arguments)?;
-    let mut screens = Screens::new(client, selection);
+    let choice = ViewState::of(arguments)?;
+    let mut screens = ScreenFetcher::new(client, selection);
     if selection.format == ReportFormat::Table && stdin().is_terminal() && stdout().is_terminal() {
-        return interact(screens, choice, selection.watch.unwrap_or(REFRESHED_EVERY)).await;
+        return interact(screens, choice, selection.watch.unwrap_or(REFRESH_INTERVAL)).await;
     }
     repeat(selection.watch, async || {
         let screen = screens.fetch(&choice).await?;
@@ -44,30 +45,30 @@ pub(crate) async fn run(client: &Client, arguments: &TopArguments) -> anyhow::Re
                 say!("{}\n\n{}", screen.summary().join("\n"), screen.table())
             }
         }
-        Ok(if screen.lacks_rows() { Verdict::Unknown } else { Verdict::Done })
+        Ok(if screen.has_missing_shards() { Verdict::Unknown } else { Verdict::Done })
     })
     .await
 }
 
 async fn interact(
-    mut screens: Screens<'_>,
-    mut choice: Choice,
+    mut screens: ScreenFetcher<'_>,
+    mut choice: ViewState,
     interval: Duration,
 ) -> anyhow::Result<Verdict> {
     let mut screen = screens.fetch(&choice).await?;
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let _full_screen = FullScreen::enter()?;
     let mut events = events();
-    let (mut pause, mut trouble) = (interval, None);
+    let (mut pause, mut last_error) = (interval, None);
     while !choice.quits && !is_closed() {
         let size = terminal::size().ok().filter(|(width, height)| *width > 0 && *height > 0);
-        write(frame(&screen, trouble.as_ref(), &choice, size.unwrap_or(SIZE_DEFAULT)).as_bytes());
+        write(frame(&screen, last_error.as_ref(), &choice, size.unwrap_or(SIZE_DEFAULT)).as_bytes());
         let refresh = async {
             tokio::time::sleep(pause).await;
             screens.fetch(&choice).await
         };
         tokio::select! {
-            fetched = refresh => (pause, trouble) = (interval, fetched.map(|fresh| screen = fresh).err()),
+            fetched = refresh => (pause, last_error) = (interval, fetched.map(|fresh| screen = fresh).err()),
             event = events.recv() => match event {
                 Some(Event::Key(key)) => {
                     choice.press(key);
@@ -92,14 +93,14 @@ fn events() -> mpsc::Receiver<Event> {
 /// Overwrites every line of the terminal.
 fn frame(
     screen: &Screen,
-    trouble: Option<&anyhow::Error>,
-    choice: &Choice,
+    last_error: Option<&anyhow::Error>,
+    choice: &ViewState,
     (width, height): (u16, u16),
 ) -> String {
     let width = usize::from(width);
     let mut lines = screen.summary();
-    if let Some(error) = trouble {
-        lines[0] = format!("These figures are out of date: {error:#}");
+    if let Some(error) = last_error {
+        lines[0] = format!("These statistics are out of date: {error:#}");
     }
     lines.truncate(usize::from(height / 3).max(1));
     lines.push(String::new());
@@ -119,7 +120,7 @@ fn frame(
     placed.collect()
 }
 
-/// Gives the terminal back as it was when dropped.
+/// Restores the terminal when dropped.
 struct FullScreen;
 
 impl FullScreen {

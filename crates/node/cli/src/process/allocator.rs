@@ -20,25 +20,25 @@ fn is_plain(layout: Layout) -> bool {
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: the caller's promises are passed on.
+        // SAFETY: the caller upholds the same contract.
         unsafe { if is_plain(layout) { mi_malloc(layout.size()).cast() } else { MiMalloc.alloc(layout) } }
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: the caller's promises are passed on.
+        // SAFETY: the caller upholds the same contract.
         unsafe { MiMalloc.alloc_zeroed(layout) }
     }
 
     #[inline]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        // SAFETY: the caller's promises are passed on.
+        // SAFETY: the caller upholds the same contract.
         unsafe { MiMalloc.dealloc(block, layout) }
     }
 
     #[inline]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        // SAFETY: the caller's promises are passed on.
+        // SAFETY: the caller upholds the same contract.
         unsafe {
             if is_plain(layout) {
                 mi_realloc(block.cast(), size).cast()
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn blocks_of_every_size_have_their_alignment_also_after_they_have_grown() {
+    fn blocks_of_every_size_stay_aligned_after_realloc() {
         for (align, size) in
             [1, 8, 16, 64, 4096].into_iter().flat_map(|align| (1..200).map(move |size| (align, size)))
         {

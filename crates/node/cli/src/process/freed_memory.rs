@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use libmimalloc_sys::{mi_collect, mi_option_set, mi_option_t, mi_thread_init};
 
-const RETURNED_EVERY: Duration = Duration::from_secs(1);
+const RELEASE_INTERVAL: Duration = Duration::from_secs(1);
 /// `mi_option_purge_delay`, for which the bindings have no name: how long the allocator waits before it returns memory by itself.
 const PURGE_DELAY: mi_option_t = 15;
 /// Never reached, because each return starts the wait again. The value for "never" would switch off [`mi_collect`] too.
@@ -20,14 +20,14 @@ const PURGE_DELAY_MS: c_long = 3_600_000;
 ///
 /// # Errors
 /// The thread cannot be started.
-pub fn keep_returning() -> std::io::Result<()> {
+pub fn spawn_release_thread() -> std::io::Result<()> {
     // SAFETY: it stores a number, and no other thread reads it yet.
     unsafe { mi_option_set(PURGE_DELAY, PURGE_DELAY_MS) };
     let thread = std::thread::Builder::new().name("freed-memory".to_owned()).spawn(|| {
         // SAFETY: it may be called at any time. Without it, the allocator ignores a thread that has never allocated.
         unsafe { mi_thread_init() };
         loop {
-            std::thread::sleep(RETURNED_EVERY);
+            std::thread::sleep(RELEASE_INTERVAL);
             // SAFETY: it takes no pointer, releases only memory that is free, and may be called from any thread.
             unsafe { mi_collect(true) };
         }

@@ -4,8 +4,8 @@ pub fn on_one_thread<T>(work: impl Future<Output = T>) -> std::io::Result<T> {
     Ok(tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(work))
 }
 
-/// The runtime of a node. A single thread has no others to wake, finds more work in each turn, and needs
-/// nothing that lets threads share work.
+/// The runtime of a node. With one thread it uses the current-thread scheduler, which has no other threads to wake,
+/// finds more work in each iteration, and needs no work stealing.
 pub fn runtime(threads: usize) -> std::io::Result<tokio::runtime::Runtime> {
     let threads = match threads {
         0 => std::thread::available_parallelism()?.get(),

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crate::process::Server;
 
 #[test]
-fn a_waiting_read_is_served_by_what_comes_after_it() {
+fn a_blocked_read_gets_entries_added_later() {
     let server = Server::start();
     let (mut reader, mut writer) = (server.connect(), server.connect());
     writer.check("XADD s 5-1 old v", "$3 5-1");
@@ -28,7 +28,7 @@ fn a_wait_ends_at_its_deadline_and_not_before() {
 }
 
 #[test]
-fn a_group_wakes_one_reader_an_entry_in_order() {
+fn a_group_wakes_one_reader_per_entry_in_order() {
     let server = Server::start();
     let (mut first, mut second, mut writer) = (server.connect(), server.connect(), server.connect());
     writer.check("XGROUP CREATE s g $ MKSTREAM", "+OK");
@@ -43,7 +43,7 @@ fn a_group_wakes_one_reader_an_entry_in_order() {
 }
 
 #[test]
-fn a_burst_is_spread_over_all_that_wait() {
+fn a_burst_is_spread_over_all_blocked_readers() {
     let server = Server::start();
     let (mut first, mut second, mut writer) = (server.connect(), server.connect(), server.connect());
     writer.check("XGROUP CREATE s g $ MKSTREAM", "+OK");
@@ -58,7 +58,7 @@ fn a_burst_is_spread_over_all_that_wait() {
 }
 
 #[test]
-fn a_newcomer_takes_nothing_from_those_that_wait() {
+fn a_new_reader_does_not_overtake_blocked_readers() {
     let server = Server::start();
     let (mut waiting, mut writer) = (server.connect(), server.connect());
     writer.check("XGROUP CREATE s g $ MKSTREAM", "+OK");
@@ -72,7 +72,7 @@ fn a_newcomer_takes_nothing_from_those_that_wait() {
 }
 
 #[test]
-fn a_client_that_goes_away_takes_nothing() {
+fn a_disconnected_reader_consumes_nothing() {
     let server = Server::start();
     let (mut gone, mut writer) = (server.connect(), server.connect());
     writer.check("XGROUP CREATE s g $ MKSTREAM", "+OK");
@@ -85,7 +85,7 @@ fn a_client_that_goes_away_takes_nothing() {
 }
 
 #[test]
-fn a_client_that_goes_away_while_its_command_runs_again_takes_nothing() {
+fn a_reader_that_disconnects_during_a_retry_consumes_nothing() {
     let server = Server::start();
     let mut other = server.connect();
     other.check("XGROUP CREATE s g $ MKSTREAM", "+OK");
@@ -104,7 +104,7 @@ fn a_client_that_goes_away_while_its_command_runs_again_takes_nothing() {
 }
 
 #[test]
-fn waits_are_ended_by_others() {
+fn other_clients_can_unblock_a_reader() {
     let server = Server::start();
     let (mut reader, mut other) = (server.connect(), server.connect());
     let id = reader.id();

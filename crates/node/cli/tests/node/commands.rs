@@ -85,7 +85,7 @@ fn a_group_delivers_each_entry_once_and_takes_acknowledgements() {
 }
 
 #[test]
-fn databases_are_apart() {
+fn databases_are_isolated() {
     let server = Server::start();
     let mut client = server.connect();
     client.check("XADD s 1-1 f v", "$3 1-1");
@@ -116,7 +116,7 @@ fn settings_of_the_cluster_reach_the_shards() {
 }
 
 #[test]
-fn clients_that_know_clusters_find_all_slots_here() {
+fn cluster_clients_find_all_slots_on_this_node() {
     let server = Server::start();
     let mut connection = redis(&server);
     type Endpoint = (String, u16, String, Vec<String>);

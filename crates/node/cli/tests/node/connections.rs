@@ -1,11 +1,11 @@
-//! Who may connect, the last reply that a connection gets, and what others see of it.
+//! Connection limits and authentication, the last reply before a close, and the CLIENT commands.
 
 use std::time::Duration;
 
 use crate::process::Server;
 
 #[test]
-fn a_broken_request_is_answered_before_the_end() {
+fn a_protocol_error_is_sent_before_the_close() {
     let server = Server::start();
     let mut client = server.connect();
     client.send_raw(b"PING\r\n*1\r\n!3\r\nabc\r\n");
@@ -14,7 +14,7 @@ fn a_broken_request_is_answered_before_the_end() {
 }
 
 #[test]
-fn too_many_clients_are_told_so() {
+fn clients_beyond_maxclients_get_an_error() {
     let server = Server::start_with(&["--maxclients=2"]);
     let (mut first, mut second) = (server.connect(), server.connect());
     first.check("PING", "+PONG");
@@ -33,7 +33,7 @@ fn too_many_clients_are_told_so() {
 }
 
 #[test]
-fn a_password_is_asked_for() {
+fn requirepass_requires_auth() {
     let server = Server::start();
     let (mut operator, mut stranger) = (server.connect(), server.connect());
     operator.check_line("AUTH x", "-ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?");
@@ -77,7 +77,7 @@ fn connections_are_listed_and_killed() {
 }
 
 #[test]
-fn replies_are_held_back_on_request() {
+fn client_reply_suppresses_replies() {
     let server = Server::start();
     let mut client = server.connect();
     client.send("CLIENT REPLY SKIP\nXADD s 1-1 f v\nXLEN s\nCLIENT REPLY OFF\nXADD s 2-1 f v\nPING\nCLIENT REPLY ON\nXLEN s");

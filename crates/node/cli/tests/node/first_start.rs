@@ -1,4 +1,4 @@
-//! The mistakes of a first start get a message with cause and cure.
+//! Common mistakes at the first start get a message with the cause and the fix.
 
 use std::path::Path;
 
@@ -29,18 +29,21 @@ fn each_wrong_address_in_initial_nodes_is_explained() {
         Running::start(&format!("RIVERMARK_INITIAL_NODES='[{nodes}]' exec {server} --node-id {id} 2>&1"))
     };
     let (_other, mut node) = (start("5", [other_port, other_rpc, other_http]), start("1", [port, rpc, http]));
-    node.until(&format!("cannot reach node 4 at 127.0.0.1:{other_rpc}: node 5 answers there"));
+    node.until(&format!("cannot reach node 4 at 127.0.0.1:{other_rpc}: that address belongs to node 5"));
     let health = run(&format!("rivermark health --address 127.0.0.1:{http}"));
     health.ends(1, &format!("That is this node, which listens on 127.0.0.1:{rpc}: correct its rpc-address"));
-    health.ends(1, &format!("node 2 at 127.0.0.1:{unused}: nothing listens there. Start that node"));
+    health.ends(1, &format!("node 2 at 127.0.0.1:{unused}: connection refused. Start that node"));
     health.ends(
         1,
-        &format!("node 3 at 127.0.0.1:{}: what listens there does not answer as a node", stranger.port),
+        &format!(
+            "node 3 at 127.0.0.1:{}: the service at that address does not respond like a Rivermark node",
+            stranger.port
+        ),
     );
 }
 
 #[test]
-fn the_folder_of_a_redis_is_left_alone_unless_a_node_already_lives_in_it() {
+fn a_redis_directory_is_refused_unless_a_node_has_used_it() {
     let folder = tempfile::tempdir().expect("a folder");
     let (ports, dump) = (free_ports(), folder.path().join("dump.rdb"));
     let server = server_line(folder.path(), ports);
@@ -65,7 +68,7 @@ fn clients_cannot_take_the_last_open_files() {
         .ends(1, "at least 64: raise the limit with `ulimit -n 10256`");
 
     let mut node = Running::start(&format!("ulimit -Sn 20; ulimit -Hn 64; exec {server} 2>&1"));
-    node.until("maxclients is 32 instead of 10000, because only 64 files may be open");
+    node.until("reduced maxclients from 10000 to 32, because the open file limit is 64");
     run(&format!("rivermark health --wait-seconds 60 --address 127.0.0.1:{}", ports[2])).printed();
     let mut clients: Vec<Connection> =
         (0..33).map(|_| Connection::open(ports[0]).expect("accepted")).collect();

@@ -28,7 +28,7 @@ fn every_subcommand_finds_the_node_in_the_same_ways() {
 }
 
 #[test]
-fn an_error_tells_an_unreachable_rpc_address_from_a_missing_secret() {
+fn errors_distinguish_an_unreachable_rpc_address_from_a_missing_secret() {
     let [closed] = rivermark_tests::ports::free_ports();
     let server = Server::start_with(&[&format!("--advertise-rpc-address=127.0.0.1:{closed}")]);
     for command in ["backup -", "cluster transfer-leader 1 1"] {
@@ -52,14 +52,14 @@ fn a_directory_named_tilde_is_used_only_if_it_exists() {
     assert!(
         in_directory("mkdir home && rivermark secret '~/secret'")
             .printed()
-            .contains("/home/secret holds a new")
+            .contains("/home/secret now contains a new")
     );
     let kept = in_directory("mkdir '~' && cp home/secret './~' && rivermark secret '~/secret'").printed();
-    assert!(kept.starts_with("~/secret is there already"), "{kept}");
+    assert!(kept.starts_with("~/secret already exists"), "{kept}");
 }
 
 #[test]
-fn peek_takes_the_times_that_it_prints_and_questions_seconds() {
+fn peek_accepts_its_own_timestamps_and_rejects_ambiguous_ones() {
     let server = Server::start();
     server.perform("XADD s 1770631199000 n 1\nXADD s 1770631200000 n 2");
     let peek = |from: &str| run(&format!("rivermark peek s {} --from '{from}'", server.address_flag()));
@@ -78,7 +78,7 @@ fn a_job_that_will_never_be_due_is_shown_to_operators() {
     let server = Server::start_with(&["--metrics-streams=jobs, other"]);
     server.perform("XADD jobs 1 run_at 5\nXADD jobs 2 run_at tomorrow\nXRANGEBYSCORE jobs - +");
     server.wait_for_metric(r#"rivermark_stream_invalid_time_entries{db="db0",stream="jobs"} 1"#);
-    run(&format!("rivermark streams {}", server.address_flag())).ends(0, "holds no time: 1\n  jobs: 1");
+    run(&format!("rivermark streams {}", server.address_flag())).ends(0, "is not a valid time: 1\n  jobs: 1");
     assert!(server.get("/streams").1.contains("1 invalid time"));
     let (_, page) = server.get("/stream?name=jobs");
     assert!(page.contains("never be due") && page.contains("in its field run_at"), "{page}");

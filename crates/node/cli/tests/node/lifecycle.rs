@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use crate::process::Server;
 
 #[test]
-fn what_was_acknowledged_survives_a_kill_and_a_stop() {
+fn acknowledged_writes_survive_a_kill_and_a_stop() {
     let mut server = Server::start();
     let mut client = server.connect();
     client.check("XADD s 1-1 f v", "$3 1-1");
@@ -32,7 +32,7 @@ fn a_hangup_does_not_end_a_node() {
 }
 
 #[test]
-fn a_stop_ends_waits() {
+fn a_stop_unblocks_readers() {
     let mut server = Server::start();
     let (mut reader, mut other) = (server.connect(), server.connect());
     reader.send("XREAD BLOCK 0 STREAMS s $");

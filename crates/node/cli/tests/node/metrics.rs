@@ -1,4 +1,4 @@
-//! The figures of `/metrics` are true, and name only the streams that they may.
+//! The values in `/metrics` are correct, and only the configured streams are named.
 
 use crate::process::Server;
 use crate::tools::configured;

@@ -9,7 +9,7 @@ use crate::namespace::in_namespaces;
 use crate::shell::{Running, run};
 
 /// Covers a file in /etc. Only for use within [`in_namespaces`].
-fn cover(directory: &Path, name: &str, text: &str) {
+fn override_etc_file(directory: &Path, name: &str, text: &str) {
     let file = directory.join(name);
     std::fs::write(&file, text).expect("written");
     run(&format!("mount --bind {} /etc/{name}", file.display())).printed();
@@ -56,8 +56,8 @@ fn a_silent_first_name_server_only_delays_nodes_and_commands() {
         let [_silent, working] =
             ["127.0.0.2:53", "127.0.0.3:53"].map(|at| UdpSocket::bind(at).expect("free"));
         std::thread::spawn(move || serve_dns(&working));
-        cover(directory, "resolv.conf", "nameserver 127.0.0.2\nnameserver 127.0.0.3\n");
-        cover(directory, "hosts", "");
+        override_etc_file(directory, "resolv.conf", "nameserver 127.0.0.2\nnameserver 127.0.0.3\n");
+        override_etc_file(directory, "hosts", "");
         let mut nodes = [1, 2].map(|id| start_node(directory, id));
         run("rivermark health --wait-seconds 30 --address node-1:8001").printed();
         nodes[0].until("slow name lookup");
@@ -67,10 +67,10 @@ fn a_silent_first_name_server_only_delays_nodes_and_commands() {
 }
 
 #[test]
-fn a_silent_first_address_is_passed_over() {
+fn an_unresponsive_first_address_is_skipped() {
     in_namespaces(|directory| {
-        cover(directory, "hosts", "127.0.0.1 node-1 node-2\n127.0.0.4 node-1 node-2\n");
-        cover(directory, "host.conf", "multi on\n");
+        override_etc_file(directory, "hosts", "127.0.0.1 node-1 node-2\n127.0.0.4 node-1 node-2\n");
+        override_etc_file(directory, "host.conf", "multi on\n");
         let _silent = [16001, 16002, 8001].map(silent_listener);
         let mut first = start_node(directory, 1);
         first.until("cannot connect to node-2:16002: timed out, with the addresses [");
@@ -80,11 +80,11 @@ fn a_silent_first_address_is_passed_over() {
 }
 
 #[test]
-fn a_host_name_that_nothing_knows_is_explained() {
+fn an_unresolvable_host_name_is_explained() {
     in_namespaces(|directory| {
-        cover(directory, "hosts", "");
-        cover(directory, "resolv.conf", "nameserver 127.0.0.2\n");
-        cover(directory, "nsswitch.conf", "hosts: files dns\n");
+        override_etc_file(directory, "hosts", "");
+        override_etc_file(directory, "resolv.conf", "nameserver 127.0.0.2\n");
+        override_etc_file(directory, "nsswitch.conf", "hosts: files dns\n");
         run("echo node-1 >/proc/sys/kernel/hostname").printed();
         let (own, other) =
             ("this machine's own host name: add it to /etc/hosts", "the name is in /etc/hosts or DNS");
@@ -106,8 +106,8 @@ fn the_static_program_loads_no_nss_module() {
         let source = "__attribute__((constructor)) static void crash(void) { __builtin_trap(); }";
         let path = directory.display();
         run(&format!("echo '{source}' | cc -shared -nostdlib -xc - -o {path}/libnss_crash.so.2")).printed();
-        cover(directory, "nsswitch.conf", "hosts: crash files\n");
-        cover(directory, "hosts", "127.0.0.1 node-1\n");
+        override_etc_file(directory, "nsswitch.conf", "hosts: crash files\n");
+        override_etc_file(directory, "hosts", "127.0.0.1 node-1\n");
         run(&format!("LD_LIBRARY_PATH={path} rivermark health --address node-1:8001"))
             .ends(1, "Connection refused");
     });

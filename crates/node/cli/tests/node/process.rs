@@ -9,8 +9,8 @@ use rivermark_tests::Connection;
 use rivermark_tests::ports::free_ports;
 use rustix::process::{Pid, Signal, kill_process};
 
-const READY_MAX: Duration = Duration::from_secs(30);
-const REPLY_MAX: Duration = Duration::from_secs(20);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A node with a data folder of its own.
 pub struct Server {
@@ -70,7 +70,7 @@ impl Server {
     /// Returns the status line and the body of an HTTP GET.
     pub fn get(&self, path: &str) -> (u16, String) {
         let Ok(mut stream) = TcpStream::connect(("127.0.0.1", self.http)) else { return (0, String::new()) };
-        stream.set_read_timeout(Some(REPLY_MAX)).expect("a timeout");
+        stream.set_read_timeout(Some(REPLY_TIMEOUT)).expect("a timeout");
         let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).expect("sent");
         let mut answer = String::new();
@@ -88,7 +88,7 @@ impl Server {
             if metrics.lines().any(|other| other == line) {
                 return;
             }
-            assert!(began.elapsed() < REPLY_MAX, "no {line} in {metrics}");
+            assert!(began.elapsed() < REPLY_TIMEOUT, "no {line} in {metrics}");
             std::thread::sleep(Duration::from_millis(5));
         }
     }
@@ -125,7 +125,11 @@ impl Server {
     fn wait_until_ready(&self) {
         let began = Instant::now();
         while self.get("/readyz").0 != 200 {
-            assert!(began.elapsed() < READY_MAX, "the node in {} is not ready", self.data.path().display());
+            assert!(
+                began.elapsed() < READY_TIMEOUT,
+                "the node in {} is not ready",
+                self.data.path().display()
+            );
             std::thread::sleep(Duration::from_millis(20));
         }
     }
@@ -154,7 +158,7 @@ pub struct Client {
 
 impl Client {
     fn new(stream: TcpStream) -> Self {
-        stream.set_read_timeout(Some(REPLY_MAX)).expect("a timeout");
+        stream.set_read_timeout(Some(REPLY_TIMEOUT)).expect("a timeout");
         stream.set_nodelay(true).expect("no delay");
         Self { stream }
     }
@@ -170,7 +174,7 @@ impl Client {
         self.stream.write_all(bytes).expect("sent");
     }
 
-    /// Checks that exactly this text comes next. Blanks stand for line ends.
+    /// Checks that exactly this text comes next. Spaces stand for CRLF.
     pub fn expect(&mut self, expected: &str) {
         let wanted: String = expected.split_ascii_whitespace().map(|word| format!("{word}\r\n")).collect();
         self.expect_raw(&wanted);
@@ -200,7 +204,7 @@ impl Client {
         self.expect(expected);
     }
 
-    /// Sends one inline command and checks its reply, which is one line and may have blanks.
+    /// Sends one inline command and checks its reply, which is one line and may contain spaces.
     pub fn check_line(&mut self, command: &str, line: &str) {
         self.send(command);
         self.expect_raw(&format!("{line}\r\n"));
@@ -252,7 +256,7 @@ impl Client {
             if String::from_utf8_lossy(&text).contains(&format!("blocked_clients:{count}\r\n")) {
                 return;
             }
-            assert!(began.elapsed() < REPLY_MAX, "not {count} blocked clients");
+            assert!(began.elapsed() < REPLY_TIMEOUT, "not {count} blocked clients");
             std::thread::sleep(Duration::from_millis(5));
         }
     }

@@ -6,23 +6,23 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
-pub struct Ran {
+pub struct CommandOutput {
     pub code: i32,
     pub out: String,
     pub err: String,
 }
 
-impl Ran {
+impl CommandOutput {
     /// Checks the exit code, and a part of stderr.
     #[track_caller]
-    pub fn ends(&self, code: i32, complaint: &str) {
-        assert!(self.code == code && self.err.contains(complaint), "{self:#?}");
+    pub fn ends(&self, code: i32, message: &str) {
+        assert!(self.code == code && self.err.contains(message), "{self:#?}");
     }
 
-    /// The output of a command that succeeded without a remark.
+    /// The stdout of a command that succeeded with an empty stderr.
     #[track_caller]
     pub fn printed(self) -> String {
         assert!(self.code == 0 && self.err.is_empty(), "{self:#?}");
@@ -39,17 +39,21 @@ pub fn bash(line: &str) -> Command {
     command
 }
 
-pub fn run(line: &str) -> Ran {
+pub fn run(line: &str) -> CommandOutput {
     finish(&mut bash(line))
 }
 
-pub fn finish(command: &mut Command) -> Ran {
+pub fn finish(command: &mut Command) -> CommandOutput {
     let output = command.output().expect("bash runs");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    Ran { code: output.status.code().unwrap_or(-1), out: text(&output.stdout), err: text(&output.stderr) }
+    CommandOutput {
+        code: output.status.code().unwrap_or(-1),
+        out: text(&output.stdout),
+        err: text(&output.stderr),
+    }
 }
 
-/// A command that goes on while the test reads its output. Its line must `exec` it, so that a drop ends it.
+/// A command that keeps running while the test reads its output. Its line must `exec` it, so that a drop kills it.
 pub struct Running {
     child: Child,
     output: Receiver<Vec<u8>>,
@@ -78,7 +82,7 @@ impl Running {
     /// Reads up to a text, and returns what came before it.
     #[track_caller]
     pub fn until(&mut self, text: &str) -> String {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             if let Some((before, after)) = self.unread.split_once(text) {
                 let before = before.to_owned();

@@ -39,7 +39,7 @@ fn a_script_finds_the_group_that_waits() {
     let head = run(&format!("rivermark groups {at} --sort wait | head -3")).printed();
     assert_eq!(column(&head, 1), ["GROUP", "billing", "mail"]);
     let cron = format!("rivermark groups {at} --fail-if 'wait>10m'");
-    run(&cron).ends(1, "group billing of orders has wait>10m");
+    run(&cron).ends(1, "group billing of orders matches wait>10m");
     run(&format!("{cron} --sort group --limit 1")).ends(1, "showing 1 of 3 groups");
     run(&format!("{cron} --watch")).ends(1, "billing");
     run(&format!("{cron} --match mail")).printed();
@@ -53,7 +53,7 @@ fn a_script_finds_the_group_that_waits() {
     run(&format!("{cron} > /dev/full")).ends(2, "No space left");
     run(&format!("rivermark groups --address 127.0.0.1:{}", server.port)).ends(2, "HTTP address");
     server.kill();
-    run(&cron).ends(2, "no node answers there");
+    run(&cron).ends(2, "no node responds at that address");
 }
 
 #[test]
@@ -121,7 +121,7 @@ fn peek_pages_through_a_stream_and_follows_it_over_a_restart() {
         Running::start(&format!("exec rivermark peek s {at} --field n --raw -n 1 --follow 2>&1"));
     assert_eq!(follower.until("2100\n"), "");
     server.kill();
-    follower.until("trying again\n");
+    follower.until("retrying\n");
     server.restart();
     server.perform("XADD s * n next\nXADD s * n last");
     let followed = follower.until("last\n");
@@ -158,7 +158,7 @@ fn passwords_come_from_a_variable_a_file_or_a_prompt() {
     run(&format!("rivermark peek orders {guest}")).ends(1, "orders");
 
     let mut terminal = Running::on_terminal(&format!("rivermark streams {at}"));
-    terminal.until("Password of default: ");
+    terminal.until("Password for default: ");
     terminal.press("secret\n");
     terminal.until("orders");
 }

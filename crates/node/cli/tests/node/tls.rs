@@ -19,7 +19,7 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use crate::process::Server;
 use crate::shell::run;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 type TlsStream = StreamOwned<ClientConnection, TcpStream>;
 
@@ -59,7 +59,7 @@ impl TlsServer {
 
     fn raw(&self) -> TcpStream {
         let stream = TcpStream::connect(("127.0.0.1", self.port)).expect("the node listens");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
         stream
     }
 
@@ -171,7 +171,7 @@ fn requests_of_any_size_pass() {
 }
 
 #[test]
-fn what_the_node_tells_fits_the_connection() {
+fn advertised_ports_match_the_transport() {
     let node = TlsServer::start(&[]);
     let mut client = node.connect();
     client.get_mut().write_all(b"CLUSTER NODES\r\n").expect("sent");
@@ -197,7 +197,7 @@ fn what_the_node_tells_fits_the_connection() {
 }
 
 #[test]
-fn a_certificate_is_asked_for() {
+fn a_client_certificate_is_required() {
     let node = TlsServer::start(&[]);
     let mut stranger = node.stream(false);
     let outcome = stranger.write_all(b"PING\r\n").and_then(|()| stranger.read(&mut [0; 16]));
@@ -208,7 +208,7 @@ fn a_certificate_is_asked_for() {
 }
 
 #[test]
-fn who_does_not_speak_tls_is_cut_off_and_nobody_else_notices() {
+fn non_tls_clients_are_disconnected_without_affecting_others() {
     let node = TlsServer::start(&[]);
     let mut client = node.connect();
     let mut plain = node.server.connect();
@@ -246,11 +246,11 @@ fn a_client_that_only_writes_is_still_answered() {
 fn a_blocked_client_that_goes_away_is_noticed() {
     let node = TlsServer::start(&[]);
     let mut watcher = node.server.connect();
-    for says_so in [true, false] {
+    for sends_close_notify in [true, false] {
         let mut client = node.connect();
         client.get_mut().write_all(b"XREAD BLOCK 0 STREAMS s $\r\n").expect("sent");
         watcher.wait_for_blocked(1);
-        if says_so {
+        if sends_close_notify {
             client.get_mut().conn.send_close_notify();
             client.get_mut().flush().expect("sent");
         }
@@ -278,7 +278,7 @@ fn handshakes_beyond_the_limit_wait_for_their_turn() {
     let silent: Vec<TcpStream> = (1..TLS_HANDSHAKES_MAX).map(|_| node.raw()).collect();
     assert_eq!(ask(&mut node.connect(), "PING"), "+PONG");
     let last = node.raw();
-    // All places for handshakes are taken, so this client waits until the silent ones are disconnected.
+    // All handshake permits are taken, so this client waits until the silent ones are disconnected.
     let began = Instant::now();
     assert_eq!(ask(&mut node.connect(), "PING"), "+PONG");
     assert!(began.elapsed() >= Duration::from_millis(TLS_HANDSHAKE_MS_MAX / 2), "{:?}", began.elapsed());
@@ -287,14 +287,14 @@ fn handshakes_beyond_the_limit_wait_for_their_turn() {
 }
 
 #[test]
-fn there_may_be_no_port_for_plain_text() {
+fn the_plain_text_port_can_be_disabled() {
     let node = TlsServer::start(&["--port=0"]);
     assert!(TcpStream::connect(("127.0.0.1", node.server.port)).is_err());
     assert_eq!(ask(&mut node.connect(), "XLEN s"), ":0");
 }
 
 #[test]
-fn too_many_clients_are_not_even_greeted() {
+fn clients_beyond_maxclients_get_no_reply() {
     let node = TlsServer::start(&["--maxclients=1"]);
     let mut client = node.connect();
     assert_eq!(ask(&mut client, "PING"), "+PONG");
@@ -305,7 +305,7 @@ fn too_many_clients_are_not_even_greeted() {
 }
 
 #[test]
-fn new_certificates_are_taken_up_without_a_restart() {
+fn certificates_are_reloaded_without_a_restart() {
     let node = TlsServer::start(&[]);
     let shown = |stream: &TlsStream| stream.conn.peer_certificates().expect("shown")[0].clone().into_owned();
     let mut before = node.connect();
@@ -320,7 +320,7 @@ fn new_certificates_are_taken_up_without_a_restart() {
         if shown(after.get_ref()) != first {
             break;
         }
-        assert!(began.elapsed() < PATIENCE, "the old certificate is still in use");
+        assert!(began.elapsed() < TIMEOUT, "the old certificate is still in use");
         std::thread::sleep(Duration::from_millis(20));
     }
     assert_eq!(ask(&mut before, "PING"), "+PONG");
@@ -329,7 +329,7 @@ fn new_certificates_are_taken_up_without_a_restart() {
     node.renew();
     let began = Instant::now();
     while shown(node.connect_and_ask().get_ref()) == second {
-        assert!(began.elapsed() < PATIENCE, "the change went unnoticed");
+        assert!(began.elapsed() < TIMEOUT, "the change went unnoticed");
         std::thread::sleep(Duration::from_millis(100));
     }
 }

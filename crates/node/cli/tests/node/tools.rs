@@ -45,7 +45,7 @@ pub fn configured(lines: &str) -> (Server, tempfile::NamedTempFile) {
 type SlowEntry = (u64, u64, u64, Vec<String>, String, String);
 
 #[test]
-fn the_slow_log_has_what_was_slow_and_no_secrets() {
+fn the_slow_log_records_slow_commands_without_secrets() {
     let server = Server::start();
     let mut connection = connect(&server);
     assert_eq!(get::<u64>(&mut connection, "SLOWLOG LEN"), 0, "nothing takes a tenth of a second");
@@ -99,7 +99,7 @@ fn waiting_for_data_is_not_slow() {
 }
 
 #[test]
-fn latencies_are_noted_drawn_and_forgotten() {
+fn latency_events_are_recorded_graphed_and_reset() {
     let (server, _file) = configured("enable-debug-command = \"yes\"\nlatency-monitor-threshold = 20\n");
     let mut connection = connect(&server);
     let () = get(&mut connection, "DEBUG SLEEP 0.03");
@@ -120,7 +120,7 @@ fn latencies_are_noted_drawn_and_forgotten() {
 }
 
 #[test]
-fn a_monitor_sees_what_others_run() {
+fn monitor_shows_the_commands_of_other_clients() {
     let server = Server::start();
     let (mut monitor, mut client) = (server.connect(), server.connect());
     monitor.check("MONITOR", "+OK");
@@ -170,7 +170,7 @@ fn a_transaction_may_not_monitor_nor_save() {
 }
 
 #[test]
-fn client_list_tells_what_is() {
+fn client_list_shows_the_connection_state() {
     let server = Server::start();
     let (mut first, mut other) = (connect(&server), server.connect());
     let id = other.id();
@@ -183,7 +183,7 @@ fn client_list_tells_what_is() {
     other.check("MULTI", "+OK");
     other.check("XLEN s", "+QUEUED");
     let line: String = get(&mut first, &format!("CLIENT LIST ID {id}"));
-    let told = fields(&line, '=');
+    let values = fields(&line, '=');
     for (name, value) in [
         ("name", "watcher"),
         ("lib-name", "raw"),
@@ -200,9 +200,9 @@ fn client_list_tells_what_is() {
         // This includes CLIENT ID.
         ("tot-cmds", "9"),
     ] {
-        assert_eq!(told.get(name).map(String::as_str), Some(value), "{name} in {line}");
+        assert_eq!(values.get(name).map(String::as_str), Some(value), "{name} in {line}");
     }
-    let number = |name: &str| told[name].parse::<u64>().unwrap_or_else(|_| panic!("{name} in {line}"));
+    let number = |name: &str| values[name].parse::<u64>().unwrap_or_else(|_| panic!("{name} in {line}"));
     assert!(number("fd") > 2 && number("tot-net-in") > 100 && number("tot-net-out") > 20, "{line}");
     assert!(number("multi-mem") > 0 && number("tot-mem") > number("multi-mem"), "{line}");
     let nobody: String = get(&mut first, "CLIENT LIST TYPE pubsub");
@@ -210,7 +210,7 @@ fn client_list_tells_what_is() {
 }
 
 #[test]
-fn info_has_what_exporters_look_for_and_it_is_true() {
+fn info_has_correct_values_for_exporters() {
     let server = Server::start();
     let mut connection = connect(&server);
     let () = get(&mut connection, "CONFIG RESETSTAT");
@@ -275,8 +275,8 @@ fn info_counts_lookups_and_expired_keys() {
     let server = Server::start();
     let mut connection = connect(&server);
     let counted = |connection: &mut redis::Connection| {
-        let told = info(connection, "stats");
-        ["keyspace_hits", "keyspace_misses", "expired_keys"].map(|name| told[name].clone())
+        let values = info(connection, "stats");
+        ["keyspace_hits", "keyspace_misses", "expired_keys"].map(|name| values[name].clone())
     };
     let () = get(&mut connection, "CONFIG RESETSTAT");
     let () = get(&mut connection, "XADD s 1-1 f v");
@@ -302,8 +302,8 @@ fn saves_take_snapshots() {
     let started: u64 = get(&mut connection, "LASTSAVE");
     let () = get(&mut connection, "XADD s 1-1 f v");
     let covered = |connection: &mut redis::Connection| {
-        let told = info(connection, "persistence");
-        told["rdb_changes_since_last_save"].parse::<u64>().expect("a number")
+        let values = info(connection, "persistence");
+        values["rdb_changes_since_last_save"].parse::<u64>().expect("a number")
     };
     assert!(covered(&mut connection) > 0);
     assert_eq!(get::<String>(&mut connection, "SAVE"), "OK");
@@ -325,20 +325,20 @@ fn saves_take_snapshots() {
 }
 
 #[test]
-fn shutdown_is_a_way_to_stop() {
+fn shutdown_stops_the_node() {
     let mut server = Server::start();
     let mut client: Client = server.connect();
     client.check("XADD s 1-1 f v", "$3 1-1");
     client.check_line("SHUTDOWN ABORT", "-ERR No shutdown in progress.");
     client.send("SHUTDOWN SAVE");
-    assert_eq!(client.read_to_end(), "", "no reply tells that all went well");
+    assert_eq!(client.read_to_end(), "", "a successful SHUTDOWN has no reply");
     assert!(server.wait_for_end().success());
     server.restart();
     server.connect().check("XLEN s", ":1");
 }
 
 #[test]
-fn debug_is_for_where_it_is_allowed() {
+fn debug_must_be_enabled() {
     let refused = "-ERR DEBUG command not allowed. If the enable-debug-command option is set to \"local\", you can run \
                    it from a local connection, otherwise you need to set this option in the configuration file, and \
                    then restart the server.";
@@ -372,8 +372,8 @@ fn config_rewrite_outlives_the_process() {
     assert_eq!(text, "# kept\nmaxclients = 60\ntimeout = 100\n");
     server.terminate();
     server.restart();
-    let told: HashMap<String, String> = get(&mut connect(&server), "CONFIG GET maxclients timeout");
-    assert_eq!((told["maxclients"].as_str(), told["timeout"].as_str()), ("60", "100"));
+    let values: HashMap<String, String> = get(&mut connect(&server), "CONFIG GET maxclients timeout");
+    assert_eq!((values["maxclients"].as_str(), values["timeout"].as_str()), ("60", "100"));
     let without = Server::start();
     without.connect().check_line("CONFIG REWRITE", "-ERR The server is running without a config file");
 }
@@ -390,7 +390,7 @@ fn config_set_is_all_or_nothing() {
 }
 
 #[test]
-fn what_would_change_who_replicates_what_is_refused() {
+fn replication_commands_are_refused() {
     let server = Server::start();
     let mut client = server.connect();
     client.check_line("REPLICAOF NO ONE", "-ERR REPLICAOF not allowed in cluster mode.");

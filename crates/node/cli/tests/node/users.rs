@@ -1,4 +1,4 @@
-//! Users on one node: rights, logins, and what happens to connections if their user changes.
+//! Users on one node: permissions, logins, and the effect of changes to a user on its connections.
 
 use crate::process::{Client, Server};
 
@@ -16,7 +16,7 @@ fn logged_in(server: &Server, user: &str, password: &str) -> Client {
 }
 
 #[test]
-fn a_user_does_what_it_may_and_nothing_else() {
+fn a_user_is_limited_to_its_permissions() {
     let server = Server::start();
     let mut operator = server.connect();
     operator.check("ACL WHOAMI", "$7 default");
@@ -40,7 +40,7 @@ fn a_user_does_what_it_may_and_nothing_else() {
 }
 
 #[test]
-fn rights_change_under_a_connection() {
+fn permission_changes_apply_to_open_connections() {
     let server = Server::start();
     let mut operator = server.connect();
     operator.check("ACL SETUSER bob on nopass +@all ~*", "+OK");
@@ -79,7 +79,7 @@ fn connections_of_a_deleted_user_end() {
 }
 
 #[test]
-fn a_waiting_read_is_judged_again_when_it_wakes() {
+fn a_blocked_read_is_checked_again_when_it_wakes() {
     let server = Server::start();
     let (mut operator, mut writer) = (server.connect(), server.connect());
     operator.check("ACL SETUSER bob on nopass +@all ~*", "+OK");
@@ -92,7 +92,7 @@ fn a_waiting_read_is_judged_again_when_it_wakes() {
 }
 
 #[test]
-fn a_transaction_is_judged_when_queued_and_when_executed() {
+fn a_transaction_is_checked_when_queued_and_when_executed() {
     let server = Server::start();
     let mut operator = server.connect();
     operator.check("ACL SETUSER bob on nopass +@all -xlen ~k", "+OK");
@@ -146,7 +146,7 @@ fn the_default_user_can_be_restricted_and_asked_for_a_password() {
 }
 
 #[test]
-fn a_configured_password_is_asked_for_until_the_cluster_has_another() {
+fn the_configured_password_applies_until_the_cluster_stores_another() {
     let config = tempfile::NamedTempFile::new().expect("a file");
     std::fs::write(config.path(), "requirepass = \"first\"\n").expect("written");
     let mut server = Server::start_with(&[&format!("--config={}", config.path().display())]);
@@ -174,7 +174,7 @@ fn a_configured_password_is_asked_for_until_the_cluster_has_another() {
 }
 
 #[test]
-fn definitions_and_what_the_log_keeps_of_a_key_are_bounded() {
+fn definitions_and_logged_keys_are_bounded() {
     let server = Server::start();
     let mut operator = server.connect();
     const LARGE: &str = "-ERR The user's definition is larger than the server accepts";

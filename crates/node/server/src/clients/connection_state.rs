@@ -1,4 +1,4 @@
-//! What a connection remembers between commands. It belongs to the connection's task alone.
+//! The state that a connection keeps between commands. Only the connection's task accesses it.
 
 use std::sync::Arc;
 
@@ -9,11 +9,11 @@ use rivermark_types::limits::TRANSACTION_BYTES_MAX;
 use rivermark_types::{DatabaseIndex, StreamKey};
 
 use crate::clients::access::{Account, Accounts, Context, UsersKnown};
-use crate::clients::monitors::Watching;
+use crate::clients::monitors::MonitorHandle;
 use crate::clients::sentinel::Subscriber;
 
 #[derive(Debug)]
-pub struct Session {
+pub struct ConnectionState {
     /// RESP2 until HELLO 3.
     pub protocol: Protocol,
     pub database: DatabaseIndex,
@@ -21,14 +21,14 @@ pub struct Session {
     pub account: Arc<Account>,
     /// Whether the client logged in, or connected while no login was needed.
     pub authenticated: bool,
-    /// The version of the users at which `account` was last updated.
-    users_version: u64,
+    /// The topology epoch at which `account` was last refreshed.
+    accounts_epoch: u64,
     /// Set between MULTI and EXEC.
     pub transaction: Option<Queue>,
     /// The keys under WATCH, and their versions at that time.
     pub watches: Vec<(StreamKey, u64)>,
     /// Set while the connection is a MONITOR.
-    pub monitor: Option<Watching>,
+    pub monitor: Option<MonitorHandle>,
     /// Set while the connection has subscriptions.
     pub subscriber: Option<Box<Subscriber>>,
     /// Whether the last command was a CLIENT CACHING YES, which is always refused.
@@ -84,7 +84,7 @@ pub enum Replies {
     SkipNext,
 }
 
-impl Session {
+impl ConnectionState {
     /// The database in which the next command will run, after those that are queued.
     pub fn next_database(&self) -> DatabaseIndex {
         self.transaction.as_ref().and_then(|queue| queue.selected).unwrap_or(self.database)
@@ -97,7 +97,7 @@ impl Session {
             database: DatabaseIndex::default(),
             authenticated: users == UsersKnown::Yes && account.is_open(),
             account,
-            users_version: accounts.version(),
+            accounts_epoch: accounts.epoch(),
             transaction: None,
             watches: Vec::new(),
             monitor: None,
@@ -108,35 +108,36 @@ impl Session {
         }
     }
 
-    /// RESET: as for a new connection.
+    /// RESET: restores the state of a new connection.
     pub fn reset(&mut self, accounts: &Accounts, users: UsersKnown) {
         *self = Self::new(accounts, users);
     }
 
     /// Whether the connection may run commands: after a login, or while `default` needs none.
-    pub fn is_let_in(&self) -> bool {
+    pub fn may_run_commands(&self) -> bool {
         self.authenticated || self.account.is_open()
     }
 
-    /// In RESP2, a subscriber cannot tell replies from messages, so it may only manage its subscriptions.
+    /// In RESP2, a subscriber cannot distinguish replies from messages, so it may only manage its subscriptions.
     pub fn is_resp2_subscriber(&self) -> bool {
         self.subscriber.is_some() && self.protocol == Protocol::Resp2
     }
 
-    /// How ACL LOG names the state of the session.
+    /// The connection's context in ACL LOG.
     pub fn context(&self) -> Context {
         if self.transaction.is_some() { Context::Multi } else { Context::TopLevel }
     }
 
-    /// Whether the users have changed since the session was last updated.
-    pub fn is_behind(&self, users_version: u64) -> bool {
-        self.users_version < users_version
+    /// Whether the users may have changed since the account was last refreshed.
+    pub fn is_behind(&self, accounts_epoch: u64) -> bool {
+        self.accounts_epoch < accounts_epoch
     }
 
-    /// Updates the user. If it was deleted, the session goes back to `default` without a login, and the connection ends.
-    pub fn follow(&mut self, accounts: &Accounts) {
-        self.users_version = accounts.version();
-        match accounts.present(&self.account) {
+    /// Refreshes the account. If the user was deleted, the connection reverts to an unauthenticated `default` and
+    /// closes.
+    pub fn refresh_account(&mut self, accounts: &Accounts) {
+        self.accounts_epoch = accounts.epoch();
+        match accounts.current(&self.account) {
             Some(account) => self.account = Arc::clone(account),
             None => {
                 self.account = Arc::clone(accounts.default_user());
@@ -146,7 +147,7 @@ impl Session {
         }
     }
 
-    /// Whether the reply to the command that is being dispatched is left out. Uses up CLIENT REPLY SKIP.
+    /// Whether the reply to the command being dispatched is suppressed. Consumes CLIENT REPLY SKIP.
     pub fn take_muted(&mut self) -> bool {
         match self.replies {
             Replies::On => false,
@@ -171,15 +172,15 @@ mod tests {
     }
 
     #[test]
-    fn who_came_before_the_users_were_known_is_let_in_only_while_nobody_has_to_log_in() {
+    fn a_client_that_connected_before_users_were_known_is_admitted_only_while_no_login_is_required() {
         let (open, closed) = (User::initial_default(), User::default());
         for (users, stays) in [(UsersKnown::Yes, true), (UsersKnown::No, false)] {
-            let mut session = Session::new(&accounts(&open), users);
-            assert!(session.is_let_in());
-            session.follow(&accounts(&closed));
-            assert_eq!((session.is_let_in(), session.quit), (stays, false), "{users:?}");
+            let mut state = ConnectionState::new(&accounts(&open), users);
+            assert!(state.may_run_commands());
+            state.refresh_account(&accounts(&closed));
+            assert_eq!((state.may_run_commands(), state.quit), (stays, false), "{users:?}");
         }
-        assert!(!Session::new(&accounts(&closed), UsersKnown::Yes).is_let_in());
+        assert!(!ConnectionState::new(&accounts(&closed), UsersKnown::Yes).may_run_commands());
     }
 
     #[test]

@@ -1,12 +1,12 @@
-//! How full a connection's buffers are, and how much its socket has carried. The connection's task writes these
-//! atomics, and CLIENT LIST reads them.
+//! A connection's buffer usage and bytes transferred. The connection's task writes these atomics, and CLIENT LIST reads
+//! them.
 
 use std::sync::atomic::{AtomicI32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 /// The values are as of the last time that the connection waited for something.
 #[derive(Debug, Default)]
-pub struct Levels {
+pub struct IoStats {
     descriptor: AtomicI32,
     input_bytes: AtomicUsize,
     input_capacity: AtomicUsize,
@@ -16,25 +16,25 @@ pub struct Levels {
     interest: AtomicUsize,
     total_input: AtomicU64,
     total_output: AtomicU64,
-    /// When bytes last came or went, in milliseconds after the connection was made.
+    /// When bytes were last received or sent, in milliseconds after the connection was accepted.
     active_ms: AtomicU64,
 }
 
 /// How full a buffer is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Fill {
+pub struct BufferUsage {
     pub bytes: usize,
     /// The memory that the buffer takes, in bytes.
     pub capacity: usize,
 }
 
-impl Fill {
+impl BufferUsage {
     pub fn of(buffer: &bytes::BytesMut) -> Self {
         Self { bytes: buffer.len(), capacity: buffer.capacity() }
     }
 }
 
-impl Levels {
+impl IoStats {
     pub fn set_descriptor(&self, descriptor: i32) {
         self.descriptor.store(descriptor, Ordering::Relaxed);
     }
@@ -43,7 +43,7 @@ impl Levels {
         self.descriptor.load(Ordering::Relaxed)
     }
 
-    pub fn set_buffers(&self, input: Fill, output: Fill) {
+    pub fn set_buffers(&self, input: BufferUsage, output: BufferUsage) {
         self.input_bytes.store(input.bytes, Ordering::Relaxed);
         self.input_capacity.store(input.capacity, Ordering::Relaxed);
         self.output_bytes.store(output.bytes, Ordering::Relaxed);
@@ -51,16 +51,16 @@ impl Levels {
     }
 
     /// The bytes that were read and not decoded.
-    pub fn input(&self) -> Fill {
-        Fill {
+    pub fn input(&self) -> BufferUsage {
+        BufferUsage {
             bytes: self.input_bytes.load(Ordering::Relaxed),
             capacity: self.input_capacity.load(Ordering::Relaxed),
         }
     }
 
     /// The bytes that were not sent yet.
-    pub fn output(&self) -> Fill {
-        Fill {
+    pub fn output(&self) -> BufferUsage {
+        BufferUsage {
             bytes: self.output_bytes.load(Ordering::Relaxed),
             capacity: self.output_capacity.load(Ordering::Relaxed),
         }
@@ -70,7 +70,7 @@ impl Levels {
         self.interest.store(usize::from(reads) | usize::from(writes) << 1, Ordering::Relaxed);
     }
 
-    /// The events that the socket is waited for, as CLIENT LIST writes them.
+    /// The socket events that the connection is waiting for, in the format of CLIENT LIST.
     pub fn events(&self) -> &'static str {
         ["", "r", "w", "rw"][self.interest.load(Ordering::Relaxed) & 3]
     }

@@ -1,7 +1,7 @@
 //! A connection as CLIENT LIST and CLIENT INFO show it.
 //!
-//! The fields and their order are those of Redis 8. Fields for which this server has no figure (`argv-mem`,
-//! `rbs`, `rbp`, `io-thread`) are left out. Redis tells clients to expect that of any field.
+//! The fields and their order are those of Redis 8. Fields for which this server has no value (`argv-mem`, `rbs`,
+//! `rbp`, `io-thread`) are omitted. Redis documents that any field may be missing.
 
 use std::fmt::Write;
 
@@ -9,18 +9,18 @@ use bytes::Bytes;
 use rivermark_protocol::Protocol;
 use rivermark_protocol::commands::parsed::Topic;
 
-use super::{Client, Shown};
+use super::{Client, ClientInfo};
 
 impl Client {
     /// One line of CLIENT LIST, without the line break.
     pub fn line(&self) -> String {
-        let shown = self.shown();
-        let (input, output) = (self.levels.input(), self.levels.output());
-        let (total_input, total_output) = self.levels.totals();
+        let info = self.info();
+        let (input, output) = (self.io_stats.input(), self.io_stats.output());
+        let (total_input, total_output) = self.io_stats.totals();
         let (watch, totals) = if self.redis_version.has_newer_fields() {
             let totals =
-                format!(" tot-net-in={total_input} tot-net-out={total_output} tot-cmds={}", shown.commands);
-            (format!(" watch={}", shown.watched), totals)
+                format!(" tot-net-in={total_input} tot-net-out={total_output} tot-cmds={}", info.commands);
+            (format!(" watch={}", info.watched), totals)
         } else {
             Default::default()
         };
@@ -33,31 +33,31 @@ impl Client {
             self.id,
             self.peer,
             self.local,
-            self.levels.descriptor(),
-            text(&shown.name),
+            self.io_stats.descriptor(),
+            text(&info.name),
             self.age().as_secs(),
             self.idle().as_secs(),
-            self.flags(&shown),
-            shown.database,
-            shown.subscriptions.of(Topic::Channel).len(),
-            shown.subscriptions.of(Topic::Pattern).len(),
-            shown.queued,
+            self.flags(&info),
+            info.database,
+            info.subscriptions.of(Topic::Channel).len(),
+            info.subscriptions.of(Topic::Pattern).len(),
+            info.queued,
             input.bytes,
             input.capacity.saturating_sub(input.bytes),
-            shown.queued_bytes,
+            info.queued_bytes,
             output.bytes,
             output.capacity,
             self.memory_bytes(),
-            self.levels.events(),
-            shown.command,
-            text(shown.account.name()),
-            shown.tracking_redirect(),
-            match shown.protocol {
+            self.io_stats.events(),
+            info.command,
+            text(info.account.name()),
+            info.tracking_redirect(),
+            match info.protocol {
                 Protocol::Resp2 => 2,
                 Protocol::Resp3 => 3,
             },
-            text(&shown.library_name),
-            text(&shown.library_version),
+            text(&info.library_name),
+            text(&info.library_version),
         );
         line
     }
@@ -65,19 +65,19 @@ impl Client {
     /// The memory of the connection: its buffers, its queued commands and the connection itself.
     pub fn memory_bytes(&self) -> usize {
         let own = size_of::<Self>() + size_of::<crate::connection::Connection>();
-        let queued = self.shown.lock().queued_bytes;
-        own + self.levels.input().capacity + self.levels.output().capacity + queued
+        let queued = self.info.lock().queued_bytes;
+        own + self.io_stats.input().capacity + self.io_stats.output().capacity + queued
     }
 
-    fn flags(&self, shown: &Shown) -> String {
+    fn flags(&self, info: &ClientInfo) -> String {
         let flags: String = [
-            (shown.monitors, 'O'),
-            (!shown.subscriptions.is_empty(), 'P'),
+            (info.monitors, 'O'),
+            (!info.subscriptions.is_empty(), 'P'),
             (self.is_blocked(), 'b'),
-            (shown.queued >= 0, 'x'),
-            (shown.tracking.is_some(), 't'),
-            (shown.no_evict, 'e'),
-            (shown.no_touch, 'T'),
+            (info.queued >= 0, 'x'),
+            (info.tracking.is_some(), 't'),
+            (info.no_evict, 'e'),
+            (info.no_touch, 'T'),
         ]
         .into_iter()
         .filter_map(|(is, flag)| is.then_some(flag))

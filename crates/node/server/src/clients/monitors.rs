@@ -1,8 +1,7 @@
-//! MONITOR: shows connections the commands that the clients of this node run.
+//! MONITOR: streams the commands that this node's clients run to monitoring connections.
 //!
-//! Without monitors, a command costs one relaxed load here. The lines that a monitor has not taken are bounded
-//! by [`MONITOR_BYTES_MAX`]. Beyond that its connection is closed, because commands must never wait for a
-//! monitor.
+//! Without monitors, a command costs one relaxed load here. A monitor's unread lines are limited to
+//! [`MONITOR_BYTES_MAX`]. Beyond that its connection is closed, because commands must never wait for a monitor.
 
 use std::fmt::Write;
 use std::net::SocketAddr;
@@ -25,7 +24,7 @@ pub struct Monitors {
     feeds: Mutex<Vec<Arc<Feed>>>,
 }
 
-/// The lines that one monitor has not taken yet.
+/// The unread lines of one monitor.
 #[derive(Debug)]
 struct Feed {
     client: Arc<Client>,
@@ -34,9 +33,9 @@ struct Feed {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Shown {
-    /// How many monitors were cut off because too many lines waited for them.
-    pub cut_off: u64,
+pub struct BroadcastResult {
+    /// How many monitors were disconnected because they had too many unread lines.
+    pub disconnected: u64,
 }
 
 impl Monitors {
@@ -45,33 +44,39 @@ impl Monitors {
         self.watching.load(Ordering::Relaxed) > 0
     }
 
-    pub fn watch(self: &Arc<Self>, client: &Arc<Client>) -> Watching {
+    pub fn watch(self: &Arc<Self>, client: &Arc<Client>) -> MonitorHandle {
         let feed =
             Arc::new(Feed { client: Arc::clone(client), lines: Mutex::default(), ready: Notify::new() });
         let mut feeds = self.feeds.lock();
         feeds.push(Arc::clone(&feed));
         self.watching.store(feeds.len(), Ordering::Relaxed);
-        Watching { feed, monitors: Arc::clone(self) }
+        MonitorHandle { feed, monitors: Arc::clone(self) }
     }
 
-    /// Shows a command to all monitors.
-    pub fn show(&self, spec: &CommandSpec, request: &Request, peer: SocketAddr, database: u8) -> Shown {
+    /// Sends a command to all monitors.
+    pub fn broadcast(
+        &self,
+        spec: &CommandSpec,
+        request: &Request,
+        peer: SocketAddr,
+        database: u8,
+    ) -> BroadcastResult {
         let line = line(spec, request, peer, database);
-        let mut shown = Shown::default();
+        let mut result = BroadcastResult::default();
         let mut feeds = self.feeds.lock();
         feeds.retain(|feed| {
             let fits = feed.push(&line);
             if !fits {
                 feed.client.kill();
-                shown.cut_off += 1;
+                result.disconnected += 1;
             }
             fits
         });
         self.watching.store(feeds.len(), Ordering::Relaxed);
-        shown
+        result
     }
 
-    fn leave(&self, feed: &Arc<Feed>) {
+    fn unregister(&self, feed: &Arc<Feed>) {
         let mut feeds = self.feeds.lock();
         feeds.retain(|other| !Arc::ptr_eq(other, feed));
         self.watching.store(feeds.len(), Ordering::Relaxed);
@@ -93,12 +98,12 @@ impl Feed {
 
 /// A connection's registration as a monitor, which ends when this is dropped.
 #[derive(Debug)]
-pub struct Watching {
+pub struct MonitorHandle {
     feed: Arc<Feed>,
     monitors: Arc<Monitors>,
 }
 
-impl Watching {
+impl MonitorHandle {
     /// Resolves when there are lines to take.
     pub async fn ready(&self) {
         while self.feed.lines.lock().is_empty() {
@@ -106,15 +111,15 @@ impl Watching {
         }
     }
 
-    /// Takes all lines that wait.
+    /// Takes all buffered lines.
     pub fn take(&self) -> BytesMut {
         std::mem::take(&mut *self.feed.lines.lock())
     }
 }
 
-impl Drop for Watching {
+impl Drop for MonitorHandle {
     fn drop(&mut self) {
-        self.monitors.leave(&self.feed);
+        self.monitors.unregister(&self.feed);
     }
 }
 
@@ -180,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_written_as_the_reference_writes_them() {
+    fn lines_match_the_redis_format() {
         let line = shown(&[b"DEL", b"a \"b\"\\", b"\r\n\t\x07\x08", b"\x00\xff"]);
         assert_eq!(
             line,
@@ -202,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_monitor_that_takes_nothing_is_cut_off_and_others_go_on() {
+    fn a_stalled_monitor_is_disconnected_and_others_continue() {
         let clients = Arc::<Clients>::default();
         let accounts = Accounts::compile(&Users::default(), &User::initial_default(), None);
         let account = || Arc::clone(accounts.default_user());
@@ -214,7 +219,7 @@ mod tests {
         let key = "k".repeat(MONITOR_ARGUMENT_BYTES_MAX);
         let request = Request::from_arguments(["DEL", &key]);
         let mut taken = 0;
-        while monitors.show(spec, &request, PEER, 0).cut_off == 0 {
+        while monitors.broadcast(spec, &request, PEER, 0).disconnected == 0 {
             taken += quick.take().len();
             assert!(taken <= MONITOR_BYTES_MAX, "the slow one must not hold more than its bound");
         }

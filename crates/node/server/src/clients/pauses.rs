@@ -11,27 +11,27 @@ use tokio::time::{Instant, sleep_until};
 
 #[derive(Debug, Default)]
 pub struct Pauses {
-    active: Mutex<Option<Active>>,
+    active: Mutex<Option<ActivePause>>,
     ended: Arc<Notify>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Active {
+struct ActivePause {
     until: Instant,
     scope: PauseScope,
 }
 
 impl Pauses {
-    /// Begins a pause, or extends the present one in time and scope.
+    /// Starts a pause, or extends the current one in time and scope.
     pub fn pause(&self, time: Duration, scope: PauseScope) {
         let until = Instant::now() + time;
         let mut active = self.active.lock();
         *active = Some(match *active {
-            Some(Active { until: known, scope: PauseScope::All }) if known > Instant::now() => {
-                Active { until: known.max(until), scope: PauseScope::All }
+            Some(ActivePause { until: known, scope: PauseScope::All }) if known > Instant::now() => {
+                ActivePause { until: known.max(until), scope: PauseScope::All }
             }
-            Some(Active { until: known, .. }) => Active { until: known.max(until), scope },
-            None => Active { until, scope },
+            Some(ActivePause { until: known, .. }) => ActivePause { until: known.max(until), scope },
+            None => ActivePause { until, scope },
         });
     }
 
@@ -41,10 +41,10 @@ impl Pauses {
         self.ended.notify_waiters();
     }
 
-    /// Returns a future that resolves when the request may go on, or `None` if it may go on at once.
+    /// Returns a future that resolves when the request may proceed, or `None` if it may proceed immediately.
     pub fn holds(&self, writes: bool) -> Option<BoxFuture<'static, ()>> {
         let mut active = self.active.lock();
-        let Active { until, scope } = (*active)?;
+        let ActivePause { until, scope } = (*active)?;
         if until <= Instant::now() {
             *active = None;
             return None;
@@ -52,7 +52,7 @@ impl Pauses {
         if scope == PauseScope::Writes && !writes {
             return None;
         }
-        // Made while the lock is held, so that it misses no end of the pause.
+        // Created while the lock is held, so that it cannot miss the end of the pause.
         let ended = Arc::clone(&self.ended).notified_owned();
         Some(Box::pin(async move {
             tokio::select! { () = sleep_until(until) => {}, () = ended => {} }

@@ -1,6 +1,7 @@
 //! The node as a sentinel: it follows the master that [`rivermark_router::sentinel`] chooses, and publishes each change.
 //!
-//! Replies and events come from the same value, so a subscriber is told whenever an address that it was given is replaced.
+//! Replies and events come from the same value, so a subscriber is notified whenever an address that it was given is
+//! replaced.
 
 mod names;
 
@@ -16,10 +17,10 @@ use tokio_util::sync::CancellationToken;
 
 use self::names::MasterNames;
 use crate::clients::Client;
-use crate::cluster::handle::ClusterView;
+use crate::cluster::handle::ClusterHandle;
 
 pub struct Sentinel {
-    cluster: Arc<ClusterView>,
+    cluster: Arc<ClusterHandle>,
     plain_master: watch::Sender<Option<Endpoint>>,
     tls_master: watch::Sender<Option<Endpoint>>,
     pub names: Mutex<MasterNames>,
@@ -34,7 +35,7 @@ pub struct Subscriber {
 
 impl Sentinel {
     /// `names` is the setting `sentinel-names`.
-    pub fn new(cluster: Arc<ClusterView>, names: &[String]) -> Self {
+    pub fn new(cluster: Arc<ClusterHandle>, names: &[String]) -> Self {
         let (plain_master, tls_master) = Default::default();
         Self { cluster, plain_master, tls_master, names: Mutex::new(MasterNames::new(names)) }
     }
@@ -80,7 +81,7 @@ impl Sentinel {
         let old = old.as_ref().unwrap_or(&new);
         let is_down = !self.cluster.observation().is_reachable(old.node);
         let [old, new] = [old, &new].map(|node| format!("{} {}", host_for(client, node), node.port));
-        let (subscriptions, mut messages) = (client.shown().subscriptions, Vec::new());
+        let (subscriptions, mut messages) = (client.info().subscriptions, Vec::new());
         for name in self.names.lock().all() {
             if is_down {
                 messages.extend(subscriptions.messages("+sdown", &format!("master {name} {old}")));

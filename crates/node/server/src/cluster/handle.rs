@@ -1,4 +1,4 @@
-//! The cluster as this node sees it, and the way to change its metadata.
+//! This node's handle for reading and changing the cluster's metadata.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,16 +13,16 @@ use tokio::time::timeout;
 
 use crate::cluster::reply::{internal, metadata_error};
 
-pub struct ClusterView {
+pub struct ClusterHandle {
     pub raft: Arc<RaftNode>,
     topology: watch::Receiver<Arc<Topology>>,
-    /// How long a change of the metadata may take to arrive at this node.
-    patience: Duration,
+    /// How long a metadata change may take to reach this node.
+    change_timeout: Duration,
 }
 
-impl ClusterView {
+impl ClusterHandle {
     pub fn new(raft: Arc<RaftNode>, retry_ms_max: u64) -> Self {
-        Self { topology: raft.topology(), raft, patience: Duration::from_millis(retry_ms_max) }
+        Self { topology: raft.topology(), raft, change_timeout: Duration::from_millis(retry_ms_max) }
     }
 
     /// This node's id.
@@ -55,10 +55,10 @@ impl ClusterView {
         self.raft.statuses().iter().map(|replica| position(replica.applied)).sum()
     }
 
-    /// Makes sure that commands of this version may enter the logs. The first call switches the version on for good.
+    /// Ensures that commands of this version may enter the logs. The first call enables the version permanently.
     ///
     /// # Errors
-    /// A sentence that names the node to upgrade or to start.
+    /// A message that names the node to upgrade or to start.
     pub async fn require_version(&self, version: u32) -> Result<(), String> {
         if self.topology.borrow().version() >= version {
             return Ok(());
@@ -78,7 +78,10 @@ impl ClusterView {
         };
         let mut topology = self.watch_topology();
         let known = topology.wait_for(|topology| topology.epoch() >= epoch);
-        timeout(self.patience, known).await.map_err(|_| ReplyError::OutcomeUnknown)?.map_err(internal)?;
+        timeout(self.change_timeout, known)
+            .await
+            .map_err(|_| ReplyError::OutcomeUnknown)?
+            .map_err(internal)?;
         Ok(Ok(epoch))
     }
 }

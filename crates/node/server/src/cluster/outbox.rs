@@ -1,7 +1,8 @@
-//! Takes the parcels of the shards that this node leads to their receivers.
+//! The outbox relay: delivers the outbox messages of the shards that this node leads to their receivers.
 //!
-//! Moves are taken at once. Parts of transactions are left to the router that posted them, unless it is late. Receivers
-//! apply each parcel once, so it does no harm if the router, or a former leader, is on its way with the same one.
+//! Moves are relayed immediately. Transaction parts are left to the router that posted them, unless it is late.
+//! Receivers apply each message once, so it is harmless if the router or a former leader delivers the same one
+//! concurrently.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,95 +11,109 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use rivermark_commands::command::{
-    Carrier, MemoryCheck, Message, MoveTarget, ParcelId, Reservation, Transfer,
+    DeliveryPath, InboxMessage, MemoryCheck, MessageId, MoveTarget, OutboxCommand, Reservation,
 };
 use rivermark_commands::{Outcome, Query, Rejection};
 use rivermark_shards::{Unavailable, pause_after};
-use rivermark_stream::{LeavingStream, Machine, Parcel};
+use rivermark_stream::{LeavingStream, Machine, OutboxMessage};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::handle::ClusterView;
+use crate::cluster::handle::ClusterHandle;
 use crate::cluster::shards::Shards;
 
-/// A router is late if its parcel is in the outbox in two rounds in a row.
-const ROUND_EVERY: Duration = Duration::from_millis(500);
+/// A router is late if its message is in the outbox in two consecutive rounds.
+const ROUND_INTERVAL: Duration = Duration::from_millis(500);
 /// If a message is queued at its receiver for this long, the router of an earlier one has probably died.
 pub const OVERDUE_AFTER: Duration = Duration::from_millis(50);
 /// A smaller stream can exceed a limit by no more than an ordinary write does.
 const RECHECKED_BYTES_MIN: u64 = 64 * 1024;
-/// How many parcels of a lane may be under way.
-const PARCELS_MAX: usize = 4096;
+/// How many messages per shard pair may be in flight.
+const MESSAGES_IN_FLIGHT_MAX: usize = 4096;
 
 /// Runs until the node stops.
-pub async fn run(cluster: Arc<ClusterView>, shards: Arc<Shards>, stopping: CancellationToken) {
-    let mut rounds = cluster.raft.ticks(ROUND_EVERY);
-    let (mut schedule, mut trips) = (Schedule::default(), FuturesUnordered::new());
+pub async fn run(cluster: Arc<ClusterHandle>, shards: Arc<Shards>, stopping: CancellationToken) {
+    let mut rounds = cluster.raft.ticks(ROUND_INTERVAL);
+    let (mut schedule, mut deliveries) = (Schedule::default(), FuturesUnordered::new());
     loop {
         let due = tokio::select! {
-            _ = rounds.tick() => schedule.round(owed(&shards)),
-            () = shards.host.stream_posted.notified() => schedule.take(owed(&shards), |_| false),
-            () = shards.host.parts_overdue.notified() => schedule.take(owed(&shards), |_| true),
-            Some(parcel) = trips.next() => {
-                schedule.under_way.remove(&parcel);
+            _ = rounds.tick() => schedule.round(pending_messages(&shards)),
+            () = shards.host.stream_posted.notified() => schedule.take(pending_messages(&shards), |_| false),
+            () = shards.host.parts_overdue.notified() => schedule.take(pending_messages(&shards), |_| true),
+            Some(message_id) = deliveries.next() => {
+                schedule.in_flight.remove(&message_id);
                 continue;
             }
             () = stopping.cancelled() => return,
         };
-        trips.extend(due.into_iter().map(|(id, parcel)| trip(&shards, id, parcel)));
+        deliveries.extend(due.into_iter().map(|(id, message)| try_deliver(&shards, id, message)));
     }
 }
 
-type Parcels = Vec<(ParcelId, Parcel)>;
+type Messages = Vec<(MessageId, OutboxMessage)>;
 
-fn owed(shards: &Shards) -> Parcels {
-    let led = shards.host.led().into_iter();
-    led.flat_map(|replica| replica.with_machine(|machine: &Machine| machine.owed(PARCELS_MAX))).collect()
+fn pending_messages(shards: &Shards) -> Messages {
+    let led_replicas = shards.host.led_replicas().into_iter();
+    led_replicas
+        .flat_map(|replica| {
+            replica.with_machine(|machine: &Machine| machine.pending_messages(MESSAGES_IN_FLIGHT_MAX))
+        })
+        .collect()
 }
 
 #[derive(Default)]
 struct Schedule {
-    /// What was owed in the last round.
-    seen: BTreeSet<ParcelId>,
-    under_way: BTreeSet<ParcelId>,
+    /// The messages that were pending in the last round.
+    seen: BTreeSet<MessageId>,
+    in_flight: BTreeSet<MessageId>,
 }
 
 impl Schedule {
-    fn round(&mut self, owed: Parcels) -> Parcels {
-        let late = std::mem::replace(&mut self.seen, owed.iter().map(|(id, _)| *id).collect());
-        self.take(owed, |id| late.contains(id))
+    fn round(&mut self, pending: Messages) -> Messages {
+        let late = std::mem::replace(&mut self.seen, pending.iter().map(|(id, _)| *id).collect());
+        self.take(pending, |id| late.contains(id))
     }
 
-    fn take(&mut self, mut owed: Parcels, is_late: impl Fn(&ParcelId) -> bool) -> Parcels {
-        owed.retain(|(id, parcel)| {
-            (!matches!(parcel, Parcel::Part(_)) || is_late(id)) && self.under_way.insert(*id)
+    fn take(&mut self, mut pending: Messages, is_late: impl Fn(&MessageId) -> bool) -> Messages {
+        pending.retain(|(id, message)| {
+            (!matches!(message, OutboxMessage::Part(_)) || is_late(id)) && self.in_flight.insert(*id)
         });
-        owed
+        pending
     }
 }
 
-async fn trip(shards: &Shards, id: ParcelId, parcel: Parcel) -> ParcelId {
-    if let Err(error) = carry(shards, id, parcel).await {
-        tracing::debug!(parcel = ?id, %error, "a parcel stays in the outbox until the next round");
+async fn try_deliver(shards: &Shards, id: MessageId, message: OutboxMessage) -> MessageId {
+    if let Err(error) = deliver(shards, id, message).await {
+        tracing::debug!(message_id = ?id, %error, "could not deliver outbox message; retrying in the next round");
     }
     id
 }
 
-async fn carry(shards: &Shards, parcel: ParcelId, mut contents: Parcel) -> Result<(), Unavailable> {
+async fn deliver(
+    shards: &Shards,
+    message_id: MessageId,
+    mut contents: OutboxMessage,
+) -> Result<(), Unavailable> {
     let began = Instant::now();
     let rejection = loop {
         match contents {
-            Parcel::Part(part) => {
-                break shards.deliver_part(parcel, part, Carrier::Courier).await.map(|_| None)?;
+            OutboxMessage::Part(part) => {
+                break shards
+                    .deliver_part(message_id, part, DeliveryPath::OutboxRelay)
+                    .await
+                    .map(|_| None)?;
             }
-            Parcel::Cancel => {
-                let cancel =
-                    Transfer::Deliver { parcel, message: Message::Cancel, carrier: Carrier::Courier };
+            OutboxMessage::Cancel => {
+                let cancel = OutboxCommand::Deliver {
+                    message_id,
+                    message: InboxMessage::Cancel,
+                    via: DeliveryPath::OutboxRelay,
+                };
                 break shards.transfer(cancel).await.map(|_| None)?;
             }
-            Parcel::Stream(stream) => break carry_stream(shards, parcel, &stream).await?,
-            Parcel::Move(pending) => match reserve(shards, parcel, &pending.reservation).await? {
-                Some(target) => drop(shards.transfer(Transfer::Decide { parcel, target }).await?),
+            OutboxMessage::Stream(stream) => break deliver_stream(shards, message_id, &stream).await?,
+            OutboxMessage::Move(pending) => match reserve(shards, message_id, &pending.reservation).await? {
+                Some(target) => drop(shards.transfer(OutboxCommand::Decide { message_id, target }).await?),
                 None => {
                     if began.elapsed() >= OVERDUE_AFTER {
                         shards.host.parts_overdue.notify_one();
@@ -107,42 +122,52 @@ async fn carry(shards: &Shards, parcel: ParcelId, mut contents: Parcel) -> Resul
                 }
             },
         }
-        // The router may have cancelled the move, and only the log knows which decision came first.
-        let sender = shards.host.led().into_iter().find(|replica| replica.shard() == parcel.lane.from);
-        match sender.and_then(|replica| replica.with_machine(|machine: &Machine| machine.parcel(parcel))) {
+        // The router may have cancelled the move, and only the log determines which decision came first.
+        let sender = shards
+            .host
+            .led_replicas()
+            .into_iter()
+            .find(|replica| replica.shard() == message_id.shard_pair.from);
+        match sender
+            .and_then(|replica| replica.with_machine(|machine: &Machine| machine.outbox_message(message_id)))
+        {
             Some(now) => contents = now,
             None => return Ok(()),
         }
     };
-    shards.transfer(Transfer::Settle { parcel, rejection }).await.map(drop)
+    shards.transfer(OutboxCommand::Acknowledge { message_id, rejection }).await.map(drop)
 }
 
 /// `None` while the reservation is queued.
 async fn reserve(
     shards: &Shards,
-    parcel: ParcelId,
+    message_id: MessageId,
     wanted: &Reservation,
 ) -> Result<Option<MoveTarget>, Unavailable> {
-    let (shard, memory) = (parcel.lane.to, wanted.memory);
-    // A stream that stays on the same nodes counts in the outbox. Counted twice, it would make other keys fail with OOM.
+    let (shard, memory) = (message_id.shard_pair.to, wanted.memory);
+    // A stream that stays on the same nodes is already counted in the outbox. Counting it twice would make other keys
+    // fail with OOM.
     let bytes = if memory == MemoryCheck::Enforce { wanted.bytes } else { 0 };
-    let message = Message::Reserve(Reservation { bytes, ..wanted.clone() });
-    let target =
-        match shards.transfer(Transfer::Deliver { parcel, message, carrier: Carrier::Courier }).await? {
-            Outcome::Integer(0) => MoveTarget::Missing,
-            Outcome::Integer(_) => MoveTarget::Exists,
-            Outcome::Rejected(rejection) => return Ok(Some(MoveTarget::Refused(rejection))),
-            _ => return Ok(None),
-        };
-    // Other shards of the receiver's node may have reserved the same free memory. The last one to ask sees them all.
+    let message = InboxMessage::Reserve(Reservation { bytes, ..wanted.clone() });
+    let target = match shards
+        .transfer(OutboxCommand::Deliver { message_id, message, via: DeliveryPath::OutboxRelay })
+        .await?
+    {
+        Outcome::Integer(0) => MoveTarget::Missing,
+        Outcome::Integer(_) => MoveTarget::Exists,
+        Outcome::Rejected(rejection) => return Ok(Some(MoveTarget::Refused(rejection))),
+        _ => return Ok(None),
+    };
+    // Other shards on the receiver's node may have reserved the same free memory. The last one to check sees all
+    // reservations.
     let admission = Query::Admission { shard, keys: Vec::new(), memory };
-    let fits = bytes < RECHECKED_BYTES_MIN || shards.ask_one(shard, admission).await? == Outcome::Done;
+    let fits = bytes < RECHECKED_BYTES_MIN || shards.query_shard(shard, admission).await? == Outcome::Done;
     Ok(Some(if fits { target } else { MoveTarget::Refused(Rejection::MoveContended) }))
 }
 
-async fn carry_stream(
+async fn deliver_stream(
     shards: &Shards,
-    parcel: ParcelId,
+    message_id: MessageId,
     stream: &LeavingStream,
 ) -> Result<Option<Rejection>, Unavailable> {
     let mut arrived = 0;
@@ -151,8 +176,8 @@ async fn carry_stream(
             tokio::task::yield_now().await;
             continue;
         }
-        let (piece, occupied) = (piece.into(), stream.occupied());
-        match shards.transfer(Transfer::ReceivePiece { parcel, index, piece, occupied }).await? {
+        let (piece, if_exists) = (piece.into(), stream.if_exists());
+        match shards.transfer(OutboxCommand::ReceivePiece { message_id, index, piece, if_exists }).await? {
             Outcome::Integer(pieces) => arrived = pieces.unsigned_abs(),
             Outcome::Done => return Ok(None),
             Outcome::Rejected(rejection) => return Ok(Some(rejection)),
@@ -164,23 +189,27 @@ async fn carry_stream(
 
 #[cfg(test)]
 mod tests {
-    use rivermark_commands::command::Lane;
+    use rivermark_commands::command::ShardPair;
     use rivermark_types::ShardId;
 
     use super::*;
 
     #[test]
-    fn a_part_is_taken_in_its_second_round_and_again_if_the_trip_failed() {
-        let id = |number| ParcelId { lane: Lane { from: ShardId::new(1), to: ShardId::new(2) }, number };
-        let round = |schedule: &mut Schedule, owed: &[u64]| -> Vec<u64> {
-            let owed = owed.iter().map(|number| (id(*number), Parcel::Part("".into()))).collect();
-            schedule.round(owed).iter().map(|(id, _)| id.number).collect()
+    fn a_part_is_relayed_in_its_second_round_and_again_if_delivery_failed() {
+        let id = |number| MessageId {
+            shard_pair: ShardPair { from: ShardId::new(1), to: ShardId::new(2) },
+            number,
+        };
+        let round = |schedule: &mut Schedule, pending: &[u64]| -> Vec<u64> {
+            let pending =
+                pending.iter().map(|number| (id(*number), OutboxMessage::Part("".into()))).collect();
+            schedule.round(pending).iter().map(|(id, _)| id.number).collect()
         };
         let mut schedule = Schedule::default();
         assert!(round(&mut schedule, &[0, 1]).is_empty());
         assert_eq!(round(&mut schedule, &[1, 2]), [1]);
         assert_eq!(round(&mut schedule, &[1, 2]), [2]);
-        schedule.under_way.remove(&id(1));
+        schedule.in_flight.remove(&id(1));
         assert_eq!(round(&mut schedule, &[1, 2]), [1]);
     }
 }

@@ -6,7 +6,7 @@ use rivermark_protocol::commands::CommandSpec;
 use rivermark_protocol::{Frame, Protocol, ReplyError};
 use rivermark_raft::ProposeError;
 use rivermark_router::redirect::Target;
-use rivermark_router::{Reached, Redirect, Unroutable};
+use rivermark_router::{ApplyReport, Redirect, Unroutable};
 use rivermark_shards::Unavailable;
 
 /// How an outcome is written.
@@ -17,7 +17,7 @@ pub enum Shape {
     Encoding,
 }
 
-/// The answer to a request that had the connection to itself.
+/// The answer to a request that had exclusive use of the connection.
 #[derive(Debug)]
 pub enum Answer {
     Frame(Frame),
@@ -29,7 +29,7 @@ pub enum Answer {
 #[derive(Debug)]
 pub struct AnsweredStep {
     pub spec: &'static CommandSpec,
-    /// The protocol that the client spoke at that point.
+    /// The protocol that the client used at that point.
     pub protocol: Protocol,
     pub shape: Shape,
     pub answer: Answer,
@@ -84,7 +84,7 @@ pub fn reply_error(error: Unavailable) -> ReplyError {
 }
 
 /// The reply to a command that may have been applied by some of its shards.
-pub fn partly_applied(reached: &Reached) -> ReplyError {
+pub fn partly_applied(reached: &ApplyReport) -> ReplyError {
     ReplyError::PartlyApplied(reached.to_string().into())
 }
 
@@ -126,7 +126,7 @@ pub fn redirected(redirect: Redirect) -> ReplyError {
     }
 }
 
-/// The reply to an error of the node that the request did not cause.
+/// The reply to an internal error that the request did not cause.
 pub fn internal(what: impl std::fmt::Display) -> ReplyError {
     ReplyError::Internal(Bytes::from(what.to_string()))
 }

@@ -1,7 +1,7 @@
-//! Brings the cluster's settings and version, and their slots, to the shards that this node leads.
+//! Propagates the cluster's settings, its version and the slot assignment to the shards that this node leads.
 //!
-//! CONFIG SET changes the cluster's metadata first, and then tells every shard. If it is interrupted in
-//! between, or a shard cannot be reached, the leader of the shard finds the difference here and removes it.
+//! CONFIG SET changes the cluster's metadata first, and then updates every shard. If it is interrupted in between, or a
+//! shard is unreachable, the shard's leader detects the difference here and reconciles it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,12 +14,12 @@ use rivermark_types::{ShardId, Slot, versions};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::handle::ClusterView;
+use crate::cluster::handle::ClusterHandle;
 use crate::cluster::shards::Shards;
 
-const COMPARED_EVERY: Duration = Duration::from_secs(1);
-/// While a shard has yet to learn its slots, as in a new cluster.
-const COMPARED_AT_FIRST_EVERY: Duration = Duration::from_millis(20);
+const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval while a shard does not know its slots yet, as in a new cluster.
+const INITIAL_RECONCILE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The settings of the cluster that affect how a shard applies commands.
 pub fn shard_settings(topology: &Topology) -> Settings {
@@ -31,27 +31,27 @@ pub fn shard_settings(topology: &Topology) -> Settings {
     }
 }
 
-/// Compares the settings until the node stops.
-pub async fn follow(cluster: Arc<ClusterView>, shards: Arc<Shards>, stopping: CancellationToken) {
-    // A proposal that is under way when the replicas stop would wait for a leader, and the node with it.
-    stopping.run_until_cancelled(keep_comparing(&cluster, &shards)).await;
+/// Reconciles the settings until the node stops.
+pub async fn follow(cluster: Arc<ClusterHandle>, shards: Arc<Shards>, stopping: CancellationToken) {
+    // A proposal that is in flight when the replicas stop would wait for a leader, and delay the node's shutdown.
+    stopping.run_until_cancelled(reconcile_forever(&cluster, &shards)).await;
 }
 
-async fn keep_comparing(cluster: &ClusterView, shards: &Shards) {
-    let mut rounds = cluster.raft.ticks(COMPARED_EVERY);
+async fn reconcile_forever(cluster: &ClusterHandle, shards: &Shards) {
+    let mut rounds = cluster.raft.ticks(RECONCILE_INTERVAL);
     loop {
-        if is_new(cluster, shards) {
-            sleep(COMPARED_AT_FIRST_EVERY).await;
+        if is_initializing(cluster, shards) {
+            sleep(INITIAL_RECONCILE_INTERVAL).await;
         } else {
             rounds.tick().await;
         }
-        // The topology may be outdated until then, and old settings must not come back.
+        // The topology may be stale until then, and old settings must not be restored.
         if !cluster.raft.has_caught_up() {
             continue;
         }
         let topology = cluster.topology();
         let wanted = shard_settings(&topology);
-        for replica in shards.host.led() {
+        for replica in shards.host.led_replicas() {
             let shard = replica.shard();
             let version = topology.version();
             let slots = (version >= versions::BOUNDS).then(|| slots_of(&topology, shard));
@@ -66,19 +66,19 @@ async fn keep_comparing(cluster: &ClusterView, shards: &Shards) {
                 ]
             });
             for command in missing.into_iter().flatten() {
-                tracing::info!(%shard, wanted = ?command, "the shard gets the cluster's settings");
+                tracing::info!(%shard, wanted = ?command, "applying cluster settings to shard");
                 if let Err(error) = shards.clients.propose(shard, command).await {
-                    tracing::warn!(%shard, %error, "the settings did not reach the shard");
+                    tracing::warn!(%shard, %error, "could not apply cluster settings to shard; will retry");
                 }
             }
         }
     }
 }
 
-fn is_new(cluster: &ClusterView, shards: &Shards) -> bool {
+fn is_initializing(cluster: &ClusterHandle, shards: &Shards) -> bool {
     let lacks_slots = |machine: &Machine| machine.bounds().slots.is_empty();
     !cluster.raft.has_caught_up()
-        || cluster.topology().stream_shards().any(|shard| !shard.is_founded)
+        || cluster.topology().stream_shards().any(|shard| !shard.is_bootstrapped)
         || (shards.version() >= versions::BOUNDS
             && cluster.raft.replicas().iter().any(|replica| replica.with_machine(lacks_slots)))
 }

@@ -1,4 +1,4 @@
-//! The way to the shards: which of them a request concerns, and one answer made of theirs.
+//! Access to the shards: finds those that a request involves, and joins their outcomes into one.
 
 mod key_locks;
 mod leases;
@@ -12,11 +12,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rivermark_cluster::{Topology, versions};
-use rivermark_commands::command::{Carrier, Message, ParcelId, Transfer};
+use rivermark_commands::command::{DeliveryPath, InboxMessage, MessageId, OutboxCommand};
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::ReplyError;
 use rivermark_router::{Plan, plan_command, plan_query};
-use rivermark_shards::{ShardClients, ShardHost, Turns, Unavailable};
+use rivermark_shards::{LocalWaiters, ShardClients, ShardHost, Unavailable};
 use rivermark_types::ShardId;
 use tokio::sync::watch;
 
@@ -24,19 +24,19 @@ use self::key_locks::KeyLocks;
 use self::reads::Reads;
 use crate::cluster::reply::{reply_error, unroutable};
 
-/// Well before the courier would take a parcel for late.
-const SETTLED_AFTER: Duration = Duration::from_millis(50);
+/// Well before the outbox relay would consider a message overdue.
+const ACKNOWLEDGE_DELAY: Duration = Duration::from_millis(50);
 
 pub struct Shards {
     pub clients: Arc<ShardClients>,
     /// The shards that this node leads.
     pub host: Arc<ShardHost>,
     /// The blocked readers of groups among this node's clients.
-    pub turns: Turns,
+    pub local_waiters: LocalWaiters,
     /// The keys to which clients of this node are moving streams.
     pub move_targets: KeyLocks,
-    /// Parcels that this node has carried and not settled yet.
-    arrived: Arc<Mutex<Vec<ParcelId>>>,
+    /// Outbox messages that this node has delivered and not yet acknowledged.
+    delivered: Arc<Mutex<Vec<MessageId>>>,
     /// The versions that shards are known to have.
     announced: Mutex<BTreeSet<(ShardId, u32)>>,
     topology: watch::Receiver<Arc<Topology>>,
@@ -51,9 +51,9 @@ impl Shards {
         Self {
             clients,
             host,
-            turns: Turns::default(),
+            local_waiters: LocalWaiters::default(),
             move_targets: KeyLocks::default(),
-            arrived: Arc::default(),
+            delivered: Arc::default(),
             announced: Mutex::default(),
             topology,
         }
@@ -69,7 +69,8 @@ impl Shards {
         self.topology.borrow().version()
     }
 
-    /// Makes sure that a shard's machine knows the version that this node knows. Its leader would tell it a moment later.
+    /// Ensures that a shard's machine has the cluster version that this node knows. Its leader would otherwise propose
+    /// it a moment later.
     pub async fn announce_version(&self, shard: ShardId) {
         let version = self.version();
         if version >= versions::MACHINE_VERSION
@@ -89,69 +90,74 @@ impl Shards {
         writes::propose(&self.clients, self.version(), plan).await
     }
 
-    /// Takes a step on the way of a parcel.
+    /// Proposes one step in the delivery of an outbox message.
     ///
     /// # Errors
     /// The shard could not be reached in time.
-    pub async fn transfer(&self, transfer: Transfer) -> Result<Outcome, Unavailable> {
+    pub async fn transfer(&self, transfer: OutboxCommand) -> Result<Outcome, Unavailable> {
         self.clients.propose(transfer.shard(), transfer.into()).await
     }
 
-    /// Brings a part of a transaction to its receiver.
+    /// Delivers a part of a transaction to its receiver.
     ///
     /// # Errors
     /// The shard could not be reached in time.
     pub async fn deliver_part(
         &self,
-        parcel: ParcelId,
+        message_id: MessageId,
         part: Bytes,
-        carrier: Carrier,
+        via: DeliveryPath,
     ) -> Result<Outcome, Unavailable> {
         self.transfer(if self.version() >= versions::ORDERED_OUTBOX {
-            Transfer::Deliver { parcel, message: Message::Part(part), carrier }
+            OutboxCommand::Deliver { message_id, message: InboxMessage::Part(part), via }
         } else {
-            Transfer::Receive { parcel, part, carrier }
+            OutboxCommand::Receive { message_id, part, via }
         })
         .await
     }
 
-    /// Settles a part of a transaction. Nobody waits for that, so many share a log entry.
-    pub fn settle_soon(&self, parcel: ParcelId) {
-        let mut waiting = self.arrived.lock();
-        waiting.push(parcel);
+    /// Acknowledges a part of a transaction. Nothing waits for that, so acknowledgements are batched into one log
+    /// entry.
+    pub fn acknowledge_soon(&self, message_id: MessageId) {
+        let mut waiting = self.delivered.lock();
+        waiting.push(message_id);
         if waiting.len() > 1 {
             return;
         }
-        let (arrived, clients) = (Arc::clone(&self.arrived), Arc::clone(&self.clients));
+        let (delivered, clients) = (Arc::clone(&self.delivered), Arc::clone(&self.clients));
         tokio::spawn(async move {
-            tokio::time::sleep(SETTLED_AFTER).await;
-            for parcel in arrived.lock().drain(..) {
-                drop(
-                    clients
-                        .submit(parcel.lane.from, vec![Transfer::Settle { parcel, rejection: None }.into()]),
-                );
+            tokio::time::sleep(ACKNOWLEDGE_DELAY).await;
+            for message_id in delivered.lock().drain(..) {
+                drop(clients.submit(
+                    message_id.shard_pair.from,
+                    vec![OutboxCommand::Acknowledge { message_id, rejection: None }.into()],
+                ));
             }
         });
     }
 
-    /// Asks the shards that a query concerns.
+    /// Runs a query on the shards that it involves.
     ///
     /// # Errors
     /// A shard could not be reached in time.
-    pub async fn ask(&self, query: Query) -> Result<Outcome, ReplyError> {
+    pub async fn query(&self, query: Query) -> Result<Outcome, ReplyError> {
         let Plan { parts, join } = plan_query(query, &self.topology()).map_err(unroutable)?;
         let parts = parts.into_iter().map(|(shard, query)| (shard, vec![query])).collect();
-        let answers = Reads::new(parts, self.version()).ask(&self.clients).await;
+        let answers = Reads::new(parts, self.version()).execute(&self.clients).await;
         let outcomes = answers.into_iter().map(|answers| answers.map(first)).collect::<Result<_, _>>();
         Ok(join.join(outcomes.map_err(reply_error)?))
     }
 
-    /// Asks one shard.
+    /// Runs a query on one shard.
     ///
     /// # Errors
     /// The shard could not be reached in time.
-    pub async fn ask_one(&self, shard: ShardId, query: Query) -> Result<Outcome, Unavailable> {
-        Reads::new(vec![(shard, vec![query])], self.version()).ask(&self.clients).await.remove(0).map(first)
+    pub async fn query_shard(&self, shard: ShardId, query: Query) -> Result<Outcome, Unavailable> {
+        Reads::new(vec![(shard, vec![query])], self.version())
+            .execute(&self.clients)
+            .await
+            .remove(0)
+            .map(first)
     }
 }
 

@@ -1,4 +1,4 @@
-//! What others may order a connection to do: to end, because it is killed or retired, or because the node stops.
+//! Signals that close a connection: it is killed or retired, or the node is stopping.
 
 use std::sync::Arc;
 
@@ -8,15 +8,15 @@ use futures_util::{FutureExt, StreamExt};
 use tokio_util::sync::CancellationToken;
 
 use crate::clients::Client;
-use crate::connection::pipeline::Ending;
+use crate::connection::pipeline::CloseMode;
 
-/// A connection looks for orders twice for each request. Joining and leaving the waiters of a token takes locks, so the waits
-/// last as long as the connection, and are only polled when they were woken.
-pub(super) struct Orders {
+/// A connection checks for signals twice per request. Registering with a cancellation token and deregistering take
+/// locks, so the futures live as long as the connection, and are only polled after they were woken.
+pub(super) struct CloseSignals {
     waits: FuturesUnordered<BoxFuture<'static, ()>>,
 }
 
-impl Orders {
+impl CloseSignals {
     pub(super) fn new(client: &Arc<Client>, stopping: &CancellationToken) -> Self {
         let client = Arc::clone(client);
         let waits =
@@ -24,13 +24,14 @@ impl Orders {
         Self { waits: waits.into_iter().collect() }
     }
 
-    /// Resolves with the next order. `ending` is what the connection does already: a retired client may still be killed.
-    pub(super) async fn next(&mut self, client: &Client, ending: Ending) -> Ending {
-        let is_killed_later = ending != Ending::No && client.is_killed();
+    /// Resolves with the next signal. `close_mode` is the connection's current close mode: a retired client may still be
+    /// killed.
+    pub(super) async fn next(&mut self, client: &Client, close_mode: CloseMode) -> CloseMode {
+        let is_killed_later = close_mode != CloseMode::No && client.is_killed();
         if !is_killed_later && self.waits.next().await.is_none() {
             return std::future::pending().await;
         }
-        if client.is_killed() { Ending::Now } else { Ending::Drain }
+        if client.is_killed() { CloseMode::Now } else { CloseMode::Drain }
     }
 }
 
@@ -43,14 +44,14 @@ mod tests {
     use crate::clients::Clients;
     use crate::clients::access::Accounts;
 
-    /// How a connection ends that looks for orders after each of these events.
-    fn ending_after(events: &str) -> Ending {
+    /// The close mode of a connection that checks for signals after each of these events.
+    fn close_mode_after(events: &str) -> CloseMode {
         let (address, stopping) = (([127, 0, 0, 1], 1).into(), CancellationToken::new());
         let accounts = Accounts::compile(&Users::default(), &User::initial_default(), None);
         let account = Arc::clone(accounts.default_user());
         let client =
             Arc::new(Clients::default()).enter(1, Transport::Plain, address, address, account).expect("room");
-        let (mut orders, mut ending) = (Orders::new(&client, &stopping), Ending::No);
+        let (mut signals, mut close_mode) = (CloseSignals::new(&client, &stopping), CloseMode::No);
         for event in events.split(' ') {
             match event {
                 "kill" => client.kill(),
@@ -58,25 +59,30 @@ mod tests {
                 "stop" => stopping.cancel(),
                 _ => {}
             }
-            ending = ending.max(orders.next(&client, ending).now_or_never().unwrap_or(Ending::No));
-            if ending != Ending::Now {
-                assert_eq!(orders.next(&client, ending).now_or_never(), None, "an order comes once");
+            close_mode =
+                close_mode.max(signals.next(&client, close_mode).now_or_never().unwrap_or(CloseMode::No));
+            if close_mode != CloseMode::Now {
+                assert_eq!(
+                    signals.next(&client, close_mode).now_or_never(),
+                    None,
+                    "a signal is delivered once"
+                );
             }
         }
-        ending
+        close_mode
     }
 
     #[test]
-    fn only_a_kill_ends_a_connection_at_once() {
+    fn only_a_kill_closes_a_connection_immediately() {
         for (events, expected) in [
-            ("nothing", Ending::No),
-            ("nothing stop", Ending::Drain),
-            ("retire stop", Ending::Drain),
-            ("nothing kill", Ending::Now),
-            ("stop kill", Ending::Now),
-            ("retire stop kill", Ending::Now),
+            ("nothing", CloseMode::No),
+            ("nothing stop", CloseMode::Drain),
+            ("retire stop", CloseMode::Drain),
+            ("nothing kill", CloseMode::Now),
+            ("stop kill", CloseMode::Now),
+            ("retire stop kill", CloseMode::Now),
         ] {
-            assert_eq!(ending_after(events), expected, "{events}");
+            assert_eq!(close_mode_after(events), expected, "{events}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Moves bytes between a connection's buffers and its socket, and shows the levels in CLIENT LIST.
+//! Moves bytes between a connection's buffers and its socket, and publishes the buffer usage for CLIENT LIST.
 
 use std::io::{self, ErrorKind};
 
@@ -7,16 +7,17 @@ use rivermark_types::limits::CONNECTION_INPUT_BYTES_MAX;
 use tokio::io::{Interest, Ready};
 use tokio::time::Instant;
 
-use super::{Connection, TURN};
-use crate::clients::Fill;
+use super::{Connection, YIELD_BUDGET};
+use crate::clients::BufferUsage;
 use crate::clients::reply_budget::COUNTED_BYTES_MIN;
-use crate::connection::pipeline::{Ending, Event};
+use crate::connection::pipeline::{CloseMode, Event};
 
-/// A read has room for twice the last one, within these bounds, because a request keeps its whole buffer until it is answered.
+/// A read reserves twice the size of the last one, within these bounds, because a request keeps its whole buffer alive
+/// until it is answered.
 const READ_BYTES_MIN: usize = 512;
 const READ_BYTES_MAX: usize = 16 * 1024;
 /// Encoding and sending this many bytes takes about as long as decoding a request.
-const BYTES_LIKE_A_REQUEST: usize = 256;
+const BYTES_PER_WORK_UNIT: usize = 256;
 
 impl Connection {
     /// Whether every reply has reached the socket.
@@ -24,7 +25,7 @@ impl Connection {
         self.output.is_empty() && !self.stream.holds_output()
     }
 
-    /// What the socket is waited for.
+    /// The socket events to wait for.
     pub(super) fn interest(&self) -> Option<Interest> {
         let wants_input = self.pipeline.wants_input(self.input.len(), self.output.len());
         match (wants_input, !self.is_written()) {
@@ -35,31 +36,31 @@ impl Connection {
         }
     }
 
-    /// Does what the socket is ready for.
+    /// Performs the I/O that the socket is ready for.
     pub(super) fn transfer(&mut self, ready: io::Result<Ready>) {
-        let Ok(ready) = ready else { return self.pipeline.observe(Event::End(Ending::Now)) };
+        let Ok(ready) = ready else { return self.pipeline.observe(Event::End(CloseMode::Now)) };
         if ready.is_writable() {
             self.pipeline.observe(Event::SocketWritable);
         }
         if ready.is_readable() {
-            let event = self.read().unwrap_or(Event::End(Ending::Now));
+            let event = self.read().unwrap_or(Event::End(CloseMode::Now));
             self.pipeline.observe(event);
         }
     }
 
-    /// Reads what the socket has.
+    /// Reads the available bytes.
     fn read(&mut self) -> io::Result<Event> {
         let mut wanted = (2 * self.last_read_bytes).clamp(READ_BYTES_MIN, READ_BYTES_MAX);
         loop {
             self.input.reserve(wanted);
             let room = self.input.capacity() - self.input.len();
             match self.stream.try_read_buf(&mut self.input) {
-                Ok(0) => return Ok(self.client_left()),
+                Ok(0) => return Ok(self.input_closed()),
                 Ok(read) => {
                     let stats = &self.node.telemetry.stats;
                     stats.input_bytes.add(read as u64);
                     stats.reads.increase();
-                    self.client.levels.add_input(read as u64);
+                    self.client.io_stats.add_input(read as u64);
                     (self.last_read_bytes, wanted) = (read, READ_BYTES_MAX);
                     // If there is more after all, the socket is still readable.
                     if read < room || self.input.len() >= CONNECTION_INPUT_BYTES_MAX {
@@ -74,35 +75,35 @@ impl Connection {
         Ok(Event::Input)
     }
 
-    /// The client sends nothing more. The requests before are answered, but nothing waits for data on its behalf.
-    fn client_left(&self) -> Event {
+    /// Handles the end of input. Earlier requests are still answered, but nothing blocks on the client's behalf.
+    fn input_closed(&self) -> Event {
         self.client.set_gone();
-        if self.client.is_blocked() { Event::End(Ending::Now) } else { Event::Left }
+        if self.client.is_blocked() { Event::End(CloseMode::Now) } else { Event::InputClosed }
     }
 
-    /// Writes what the socket takes.
+    /// Writes as much as the socket accepts.
     pub(super) fn write(&mut self) {
         let written = self.push();
         self.count_output();
         self.shrink();
         match written {
-            Err(_) => self.pipeline.observe(Event::End(Ending::Now)),
-            Ok(()) if self.work >= TURN => {}
+            Err(_) => self.pipeline.observe(Event::End(CloseMode::Now)),
+            Ok(()) if self.work >= YIELD_BUDGET => {}
             Ok(()) if !self.is_written() => self.pipeline.observe(Event::SocketFull),
             Ok(()) => {}
         }
     }
 
     fn push(&mut self) -> io::Result<()> {
-        while !self.output.is_empty() && self.work < TURN {
+        while !self.output.is_empty() && self.work < YIELD_BUDGET {
             match self.stream.try_write(self.output.front()) {
                 Ok(written) => {
                     let stats = &self.node.telemetry.stats;
                     stats.output_bytes.add(written as u64);
                     stats.writes.increase();
-                    self.client.levels.add_output(written as u64);
+                    self.client.io_stats.add_output(written as u64);
                     self.output.advance(written);
-                    self.work += written / BYTES_LIKE_A_REQUEST;
+                    self.work += written / BYTES_PER_WORK_UNIT;
                     self.touch();
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => break,
@@ -122,41 +123,41 @@ impl Connection {
         }
     }
 
-    /// Gives an empty input buffer back. Requests under way keep the parts that they need alive.
+    /// Frees an empty input buffer. In-flight requests keep the parts that they need alive.
     pub(super) fn shrink(&mut self) {
         if self.input.is_empty() && self.input.capacity() > 0 {
             self.input = BytesMut::new();
         }
     }
 
-    /// Notes that bytes came or went: the connection is not idle.
+    /// Records socket activity, which resets the idle time.
     fn touch(&mut self) {
         self.last_active = Instant::now();
         self.client.touch(self.last_active);
     }
 
-    /// Shows in CLIENT LIST what the buffers hold.
-    pub(super) fn publish_levels(&self) {
+    /// Publishes the buffer usage for CLIENT LIST.
+    pub(super) fn publish_io_stats(&self) {
         let interest = self.interest();
         let waits_to = |what: fn(Interest) -> bool| interest.is_some_and(what);
-        let levels = &self.client.levels;
-        levels.set_interest(waits_to(Interest::is_readable), waits_to(Interest::is_writable));
+        let io_stats = &self.client.io_stats;
+        io_stats.set_interest(waits_to(Interest::is_readable), waits_to(Interest::is_writable));
         let bytes = self.output.len();
         let capacity = self.share.as_ref().map_or(bytes, |share| share.bytes);
-        levels.set_buffers(Fill::of(&self.input), Fill { bytes, capacity });
+        io_stats.set_buffers(BufferUsage::of(&self.input), BufferUsage { bytes, capacity });
     }
 
-    /// Shows in CLIENT LIST what the session is about, if that may have changed.
-    pub(super) fn publish_session(&mut self) {
-        if !std::mem::take(&mut self.is_session_new) {
+    /// Publishes the connection state for CLIENT LIST, if it may have changed.
+    pub(super) fn publish_state(&mut self) {
+        if !std::mem::take(&mut self.is_state_dirty) {
             return;
         }
-        let queue = self.session.transaction.as_ref();
-        self.client.show(|shown| {
-            shown.queued = queue.map_or(-1, |queue| queue.commands.len() as i64);
-            shown.queued_bytes = queue.map_or(0, |queue| queue.memory_bytes);
-            shown.watched = self.session.watches.len();
-            shown.monitors = self.session.monitor.is_some();
+        let queue = self.state.transaction.as_ref();
+        self.client.update_info(|info| {
+            info.queued = queue.map_or(-1, |queue| queue.commands.len() as i64);
+            info.queued_bytes = queue.map_or(0, |queue| queue.memory_bytes);
+            info.watched = self.state.watches.len();
+            info.monitors = self.state.monitor.is_some();
         });
     }
 }

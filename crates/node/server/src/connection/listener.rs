@@ -1,4 +1,4 @@
-//! Accepts client connections, and turns away those that are not allowed.
+//! Accepts client connections, and rejects those that are not allowed.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,16 +16,16 @@ use crate::process::linger::linger;
 use crate::process::socket::{AnyListener, AnySocket, Listener};
 use crate::security::tls::{Certificates, Handshakes, perform};
 
-/// When the process has no file descriptors left, accepting again at once would only spin.
+/// When the process has no file descriptors left, accepting again immediately would only spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 
-/// How long new connections wait while a starting node learns who its users are. Most starts take less, and
-/// clients that reconnect at once see a pause instead of `LOADING`.
+/// How long new connections wait while a starting node loads the cluster's users. Most starts take less, so clients
+/// that reconnect immediately see a delay instead of `LOADING`.
 const CATCH_UP_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Accepts connections until the node closes. They run on `tasks`.
 pub async fn accept(node: Arc<Node>, listener: AnyListener, tasks: TaskTracker) {
-    let_catch_up(&node).await;
+    wait_for_catch_up(&node).await;
     while let Some((stream, peer)) = next(&node, &*listener).await {
         admit(&node, ClientStream::Plain(stream), BytesMut::new(), peer, &tasks);
     }
@@ -39,7 +39,7 @@ pub async fn accept_tls(
     certificates: Arc<Certificates>,
 ) {
     let handshakes = Handshakes::default();
-    let_catch_up(&node).await;
+    wait_for_catch_up(&node).await;
     loop {
         let permit = handshakes.permit().await;
         let Some((stream, peer)) = next(&node, &*listener).await else { return };
@@ -50,13 +50,15 @@ pub async fn accept_tls(
         }
         let (node, own_tasks, config) = (Arc::clone(&node), tasks.clone(), certificates.for_clients());
         tasks.spawn(async move {
-            let performed = tokio::select! {
-                performed = perform(permit, stream, peer, config) => performed,
+            let handshake_result = tokio::select! {
+                handshake_result = perform(permit, stream, peer, config) => handshake_result,
                 () = node.lifetime.stopping.cancelled() => return,
             };
-            match performed.map(ClientStream::after_handshake) {
+            match handshake_result.map(ClientStream::after_handshake) {
                 Some(Ok((stream, input))) => return admit(&node, stream, input, peer, &own_tasks),
-                Some(Err(error)) => tracing::debug!(%peer, %error, "no TLS connection"),
+                Some(Err(error)) => {
+                    tracing::debug!(%peer, %error, "TLS connection from client failed after the handshake")
+                }
                 None => {}
             }
             node.telemetry.stats.failed_handshakes.increase();
@@ -64,7 +66,7 @@ pub async fn accept_tls(
     }
 }
 
-async fn let_catch_up(node: &Node) {
+async fn wait_for_catch_up(node: &Node) {
     tokio::select! {
         () = node.cluster.raft.caught_up() => {}
         () = tokio::time::sleep(CATCH_UP_WAIT_MAX) => {}
@@ -85,12 +87,12 @@ async fn next(node: &Node, listener: &dyn Listener) -> Option<(AnySocket, Socket
                 if !idle.is_zero()
                     && let Err(error) = stream.keep_alive(idle)
                 {
-                    tracing::debug!(%error, "socket options could not be set");
+                    tracing::debug!(%error, "could not enable TCP keepalive on client connection");
                 }
                 return Some((stream, peer));
             }
             Err(error) => {
-                tracing::warn!(%error, "a connection could not be accepted");
+                tracing::warn!(%error, "could not accept client connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }
@@ -100,7 +102,7 @@ async fn next(node: &Node, listener: &dyn Listener) -> Option<(AnySocket, Socket
 fn admit(node: &Arc<Node>, stream: ClientStream, input: BytesMut, peer: SocketAddr, tasks: &TaskTracker) {
     let refused = |stream, refusal| {
         node.telemetry.stats.rejected_connections.increase();
-        tasks.spawn(turn_away(stream, refusal));
+        tasks.spawn(reject(stream, refusal));
     };
     if is_protected(node) && !peer.ip().to_canonical().is_loopback() {
         return refused(stream, ReplyError::ProtectedMode);
@@ -109,7 +111,7 @@ fn admit(node: &Arc<Node>, stream: ClientStream, input: BytesMut, peer: SocketAd
     let account = Arc::clone(node.access.accounts().default_user());
     match node.clients.enter(node.config.maxclients.get(), stream.transport(), peer, local, account) {
         Some(client) => {
-            client.levels.set_descriptor(stream.socket().descriptor());
+            client.io_stats.set_descriptor(stream.socket().descriptor());
             tasks.spawn(Connection::new(Arc::clone(node), client, stream, input).serve());
         }
         None => refused(stream, ReplyError::TooManyClients),
@@ -118,12 +120,12 @@ fn admit(node: &Arc<Node>, stream: ClientStream, input: BytesMut, peer: SocketAd
 
 /// As in Redis, a node without a password serves only clients on its own machine.
 fn is_protected(node: &Node) -> bool {
-    let open = || node.access.accounts().default_user().asks_no_password();
+    let open = || node.access.accounts().default_user().is_nopass();
     node.config.protected_mode.get() && open()
 }
 
-/// The socket of a new connection takes one line at once. If it does not, the client is not told.
-async fn turn_away(mut stream: ClientStream, refusal: ReplyError) {
+/// The socket of a new connection normally accepts one line immediately. If it does not, the error is not sent.
+async fn reject(mut stream: ClientStream, refusal: ReplyError) {
     let mut line = BytesMut::new();
     ReplyWriter::new(&mut line, Protocol::Resp2).error(&refusal);
     if stream.ready(Interest::WRITABLE).await.is_ok() && stream.try_write(&line).is_ok() {

@@ -1,4 +1,4 @@
-//! Runs a future that computes for long between its waits, without holding up the threads that serve everybody.
+//! Runs a CPU-heavy future without blocking the runtime's worker threads.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
@@ -9,18 +9,18 @@ use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
 
 #[derive(Default)]
-struct Woken(Notify);
+struct NotifyWaker(Notify);
 
-impl Wake for Woken {
+impl Wake for NotifyWaker {
     fn wake(self: Arc<Self>) {
         self.0.notify_one();
     }
 }
 
-/// Polls the future on threads that may block. Unlike `block_on`, it takes no thread while the future waits, which a client
-/// could make it do for ever. `None` if the runtime is going down.
-pub async fn aside<T: Send + 'static>(mut future: BoxFuture<'static, T>) -> Option<T> {
-    let woken = Arc::new(Woken::default());
+/// Polls the future on the blocking thread pool. Unlike `block_on`, it occupies no thread while the future is pending,
+/// which a client could prolong forever. Returns `None` if the runtime is shutting down.
+pub async fn offload<T: Send + 'static>(mut future: BoxFuture<'static, T>) -> Option<T> {
+    let woken = Arc::new(NotifyWaker::default());
     loop {
         let waker = Waker::from(Arc::clone(&woken));
         let poll = move || (future.poll_unpin(&mut Context::from_waker(&waker)), future);
@@ -41,9 +41,9 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_runtime_goes_on_while_the_future_keeps_its_thread() {
+    async fn the_runtime_makes_progress_while_the_future_blocks_its_thread() {
         let ((began, has_begun), (release, released)) = (oneshot::channel(), std::sync::mpsc::channel());
-        let work = tokio::spawn(aside(Box::pin(async move {
+        let work = tokio::spawn(offload(Box::pin(async move {
             tokio::time::sleep(Duration::from_millis(1)).await;
             tokio::task::yield_now().await;
             began.send(()).unwrap();

@@ -1,4 +1,4 @@
-//! Which requests of a connection may be in flight together without changing their order in a way that the client minds.
+//! Decides which requests of a connection may be in flight together without a reordering that matters to the client.
 //!
 //! A shard keeps the order of a connection's writes, but shards know nothing of each other. So requests for different shards
 //! overlap only if all are XADDs, all are XACKs or all are reads. In a run of XADDs and XACKs, the XACKs are held back until the
@@ -10,7 +10,7 @@ use rivermark_commands::Command;
 use rivermark_commands::command::References;
 use rivermark_types::ShardId;
 
-/// What some requests do, and where.
+/// The class of a set of requests, and the shard that they go to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Footprint {
     pub class: Class,
@@ -32,7 +32,7 @@ impl Footprint {
     pub fn of_write(shard: ShardId, command: &Command, order: PipelineOrder) -> Self {
         let class = match command {
             _ if order == PipelineOrder::Strict => Class::Ordered,
-            // What a trim with ACKED or DELREF does depends on the XACKs before it.
+            // The result of a trim with ACKED or DELREF depends on the XACKs before it.
             Command::XAdd(add)
                 if add.trim.as_ref().is_none_or(|trim| trim.references == References::Keep) =>
             {

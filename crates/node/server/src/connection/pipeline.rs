@@ -1,16 +1,16 @@
 //! Decides what a client's connection does next.
 //!
-//! A connection collects requests into a run, has runs under way at the shards, and holds replies that the client has not
-//! taken. The pipeline knows only how many there are and of which kind. `connection` tells it what happens and carries out
-//! what it decides, so that the decisions can be tested without sockets, clocks and tasks.
+//! A connection collects requests into a run, has runs in flight at the shards, and holds replies that the client has
+//! not read. The pipeline knows only how many there are and of which kind. `connection` reports events to it and
+//! performs the actions that it returns, so that the decisions can be tested without sockets, clocks and tasks.
 //!
 //! Invariants:
 //! - Replies leave in the order of the requests, one for each.
-//! - Several runs of writes may be under way together, as far as [`super::order`] allows. A run of reads starts when all
-//!   requests before it are answered, and so do the writes behind it, and every request that needs the connection to itself
+//! - Several runs of writes may be in flight together, as far as [`super::order`] allows. A run of reads starts when all
+//!   requests before it are answered, and so do the writes behind it, and every request that needs exclusive use of the connection
 //!   (blocking reads, EXEC, …). Thus a client reads its own writes, and a read does not see a write that was sent after it.
 //! - After a write has failed for lack of a shard, no write that had been received by then is started.
-//! - The requests under way, the replies that the client has not taken, and the input that waits behind them are bounded.
+//! - The in-flight requests, the replies that the client has not read, and the input that waits behind them are bounded.
 //!   Beyond the bounds the socket is not read, and TCP holds the client back.
 
 use std::collections::VecDeque;
@@ -23,7 +23,7 @@ use rivermark_types::limits::{
 use super::order::Footprint;
 use super::read_pace::ReadPace;
 
-/// What it takes to answer a request.
+/// The kind of work that answering a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// The reply is known.
@@ -32,12 +32,12 @@ pub enum Kind {
     Propose(Footprint),
     /// A shard must answer a query.
     Query(Footprint),
-    /// A task must run, and nothing may run beside it.
-    Alone,
+    /// A task must run with exclusive use of the connection.
+    Exclusive,
 }
 
 impl Kind {
-    /// What two kinds of requests are together, if they can share a run.
+    /// The combined kind of two requests, if they can share a run.
     fn and(self, other: Self) -> Option<Self> {
         match (self, other) {
             (Self::Known, kind) | (kind, Self::Known) => Some(kind),
@@ -57,46 +57,46 @@ impl Kind {
 pub enum Event {
     /// Bytes arrived from the client.
     Input,
-    /// So many bytes of the input became requests.
+    /// This many bytes of the input were decoded.
     Decoded(usize),
-    /// The input holds no whole request any more.
-    Starved,
+    /// The input holds no complete request.
+    NeedsInput,
     /// The client will send nothing more.
-    Left,
-    /// The collected requests are under way.
+    InputClosed,
+    /// The collected requests are in flight.
     Started,
-    /// The shards have no room for the collected requests.
-    NoRoom,
-    /// The shards have room again, or the pause is over.
+    /// The shards have no capacity for the collected requests.
+    Backpressure,
+    /// The shards have capacity again, or the pause is over.
     GateOpened,
-    /// The answers of a run are too large to come at once.
+    /// The answers of a run are too large to fetch at once.
     Postponed,
     /// A run or a task is done.
-    Answered { requests: usize, bytes: usize },
-    /// A write has failed, while so many bytes of input were not decoded yet.
+    Completion { requests: usize, bytes: usize },
+    /// A write failed while this many bytes of input were still undecoded.
     WriteFailed { unread: usize },
-    /// The socket has not taken everything that was to be written.
+    /// The socket did not accept all of the output.
     SocketFull,
-    /// The socket takes bytes again.
+    /// The socket is writable again.
     SocketWritable,
-    /// The connection must end.
-    End(Ending),
+    /// The connection must close.
+    End(CloseMode),
 }
 
-/// How a connection ends, the most patient way first.
+/// How a connection closes, from the most graceful to the most abrupt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Ending {
-    /// It goes on.
+pub enum CloseMode {
+    /// It stays open.
     No,
-    /// The requests under way are answered first: QUIT, a deleted user, or a node that stops.
+    /// The in-flight requests are answered first: QUIT, a deleted user, or a node that stops.
     Drain,
     /// Like [`Self::Drain`], and the client gets time to read the last reply, although more of its bytes may have arrived.
     Linger,
-    /// At once: CLIENT KILL, or a socket that is of no use any more.
+    /// Immediately: CLIENT KILL, or a broken socket.
     Now,
 }
 
-/// What the connection must do. Except after [`Self::Wait`], it asks again at once.
+/// The connection's next step. Except after [`Self::Wait`], it asks for another one immediately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Decode a request and offer it to [`Pipeline::admit`].
@@ -105,7 +105,7 @@ pub enum Action {
     Retry,
     /// Write the replies of the collected requests, which are all known.
     Answer,
-    /// Start the collected requests, if the shards have room.
+    /// Start the collected requests, if the shards have capacity.
     Start,
     /// Write replies to the socket.
     Write,
@@ -114,49 +114,50 @@ pub enum Action {
     Close,
 }
 
-/// What must pass before more is started.
+/// The condition that keeps further requests from starting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Gate {
     Open,
     /// A CLIENT PAUSE holds a request back. Those before it may start.
     Paused,
-    NoRoom,
+    Backpressure,
 }
 
 #[derive(Debug)]
 pub struct Pipeline {
-    /// How many requests are in the run that has not started, and what it asks of the shards.
+    /// The number and combined kind of the requests in the run that has not started.
     collected: usize,
     collecting: Kind,
-    /// The runs and tasks under way, their requests, and what they ask of the shards.
-    under_way: usize,
-    requests_under_way: usize,
+    /// The number of runs and tasks in flight, and the number and combined kind of their requests.
+    in_flight: usize,
+    requests_in_flight: usize,
     running: Kind,
-    /// How many bytes were decoded: in all, up to the end of each run under way, and up to the last answered request.
+    /// How many bytes were decoded: in all, up to the end of each run in flight, and up to the last answered request.
     decoded: u64,
     run_ends: VecDeque<u64>,
     answered: u64,
-    /// Where the last request began, and where those end that were behind a write when it failed.
+    /// Input offsets: the start of the last request, and the end of the requests that were queued behind a failed
+    /// write.
     last_request: u64,
     skipped_below: u64,
     /// A request that was dispatched and must wait.
     held: Option<Kind>,
     gate: Gate,
     read_pace: ReadPace,
-    is_starved: bool,
-    has_left: bool,
+    needs_input: bool,
+    is_input_closed: bool,
     is_writable: bool,
-    ending: Ending,
+    close_mode: CloseMode,
 }
 
 impl Pipeline {
-    /// `has_input` tells whether bytes of the client were read already.
+    /// `has_input` is true if bytes were already read from the client.
     pub fn new(has_input: bool) -> Self {
         Self {
             collected: 0,
             collecting: Kind::Known,
-            under_way: 0,
-            requests_under_way: 0,
+            in_flight: 0,
+            requests_in_flight: 0,
             running: Kind::Known,
             decoded: 0,
             run_ends: VecDeque::new(),
@@ -166,38 +167,39 @@ impl Pipeline {
             held: None,
             gate: Gate::Open,
             read_pace: ReadPace::default(),
-            is_starved: !has_input,
-            has_left: false,
+            needs_input: !has_input,
+            is_input_closed: false,
             is_writable: true,
-            ending: Ending::No,
+            close_mode: CloseMode::No,
         }
     }
 
-    /// Takes in what happened.
+    /// Updates the state for an event.
     pub fn observe(&mut self, event: Event) {
         match event {
-            Event::Input => self.is_starved = false,
+            Event::Input => self.needs_input = false,
             Event::Decoded(bytes) => {
                 (self.last_request, self.decoded) = (self.decoded, self.decoded + bytes as u64)
             }
-            Event::Starved => self.is_starved = true,
-            // Its last requests may have arrived together with the end.
-            Event::Left => (self.has_left, self.is_starved) = (true, false),
+            Event::NeedsInput => self.needs_input = true,
+            // Its last requests may have arrived together with the end of the input.
+            Event::InputClosed => (self.is_input_closed, self.needs_input) = (true, false),
             Event::Started => self.start(),
-            Event::NoRoom => self.gate = Gate::NoRoom,
+            Event::Backpressure => self.gate = Gate::Backpressure,
             Event::GateOpened => self.gate = Gate::Open,
-            Event::Answered { requests, bytes } => self.answer(requests, bytes),
+            Event::Completion { requests, bytes } => self.answer(requests, bytes),
             Event::Postponed => self.read_pace = ReadPace::default(),
             Event::WriteFailed { unread } => {
                 self.skipped_below = self.decoded + unread as u64;
-                // The rest of the pipeline may still be in the socket, where it cannot be told from new requests.
+                // The rest of the pipeline may still be in the socket, where it cannot be distinguished from new
+                // requests.
                 if unread >= CONNECTION_INPUT_BYTES_MAX {
-                    self.ending = self.ending.max(Ending::Linger);
+                    self.close_mode = self.close_mode.max(CloseMode::Linger);
                 }
             }
             Event::SocketFull => self.is_writable = false,
             Event::SocketWritable => self.is_writable = true,
-            Event::End(ending) => self.ending = self.ending.max(ending),
+            Event::End(close_mode) => self.close_mode = self.close_mode.max(close_mode),
         }
     }
 
@@ -212,16 +214,16 @@ impl Pipeline {
             self.collected += 1;
             self.collecting = self.collecting.and(kind).expect("it fits");
         }
-        if is_admitted && kind == Kind::Alone {
+        if is_admitted && kind == Kind::Exclusive {
             self.start();
         }
         is_admitted
     }
 
-    /// What to do next, while `unsent` bytes of replies wait for the client. `is_written` tells that none do, not even
-    /// encrypted ones.
+    /// The next action while `unsent` bytes of replies are buffered. `is_written` is true if nothing is buffered, not
+    /// even encrypted bytes.
     pub fn next(&self, unsent: usize, is_written: bool) -> Action {
-        if self.ending == Ending::Now {
+        if self.close_mode == CloseMode::Now {
             return Action::Close;
         }
         let may_collect = self.gate == Gate::Open;
@@ -230,20 +232,20 @@ impl Pipeline {
             None if may_collect && self.takes_requests(unsent) => return Action::Decode,
             _ => {}
         }
-        if self.collected > 0 && self.gate != Gate::NoRoom && self.may_start() {
-            let is_known = self.collecting == Kind::Known && self.under_way == 0;
+        if self.collected > 0 && self.gate != Gate::Backpressure && self.may_start() {
+            let is_known = self.collecting == Kind::Known && self.in_flight == 0;
             return if is_known { Action::Answer } else { Action::Start };
         }
         if !is_written && self.is_writable {
             return Action::Write;
         }
-        let is_over = self.ending != Ending::No || (self.has_left && self.is_starved);
+        let is_over = self.close_mode != CloseMode::No || (self.is_input_closed && self.needs_input);
         if is_over && is_written && self.is_idle() { Action::Close } else { Action::Wait }
     }
 
     /// Whether every request that was decoded is answered.
     pub fn is_idle(&self) -> bool {
-        self.under_way == 0 && self.collected == 0 && self.held.is_none()
+        self.in_flight == 0 && self.collected == 0 && self.held.is_none()
     }
 
     /// Whether the last request was received before an earlier write failed.
@@ -251,37 +253,36 @@ impl Pipeline {
         self.last_request < self.skipped_below
     }
 
-    /// Whether writes are collected or under way.
+    /// Whether writes are collected or in flight.
     pub fn has_writes(&self) -> bool {
         [self.running, self.collecting].iter().any(|kind| matches!(kind, Kind::Propose(_)))
     }
 
-    /// Whether a task runs, or waits for its turn.
+    /// Whether a task is running or waiting to run.
     pub fn has_task(&self) -> bool {
-        self.running == Kind::Alone || self.held == Some(Kind::Alone)
+        self.running == Kind::Exclusive || self.held == Some(Kind::Exclusive)
     }
 
-    pub fn ending(&self) -> Ending {
-        self.ending
+    pub fn close_mode(&self) -> CloseMode {
+        self.close_mode
     }
 
-    /// Whether the socket should be read. A connection that is blocked reads ahead, to notice at once when its client goes
-    /// away.
+    /// Whether the socket should be read. A blocked connection reads ahead, to detect a disconnect immediately.
     pub fn wants_input(&self, unread: usize, unsent: usize) -> bool {
         let has_room = unsent < CONNECTION_OUTPUT_BYTES_MAX
-            && self.requests_under_way < CONNECTION_REQUESTS_IN_FLIGHT_MAX;
-        let has_use = (self.is_starved && has_room) || unread < CONNECTION_INPUT_BYTES_MAX;
-        self.ending == Ending::No && !self.has_left && has_use
+            && self.requests_in_flight < CONNECTION_REQUESTS_IN_FLIGHT_MAX;
+        let has_use = (self.needs_input && has_room) || unread < CONNECTION_INPUT_BYTES_MAX;
+        self.close_mode == CloseMode::No && !self.is_input_closed && has_use
     }
 
     fn takes_requests(&self, unsent: usize) -> bool {
-        let is_full = self.requests_under_way + self.collected >= self.requests_at_once()
+        let is_full = self.requests_in_flight + self.collected >= self.requests_at_once()
             || (self.decoded - self.answered >= CONNECTION_BYTES_IN_FLIGHT_MAX as u64 && !self.is_idle())
             || unsent >= CONNECTION_OUTPUT_BYTES_MAX;
-        !self.is_starved && !is_full && self.running != Kind::Alone && self.ending == Ending::No
+        !self.needs_input && !is_full && self.running != Kind::Exclusive && self.close_mode == CloseMode::No
     }
 
-    /// How many requests may be under way. Reads are paced, because their answers are held in memory until they are written.
+    /// How many requests may be in flight. Reads are paced, because their answers are held in memory until they are written.
     fn requests_at_once(&self) -> usize {
         if self.running.is_query() || self.collecting.is_query() {
             self.read_pace.requests_at_once()
@@ -290,11 +291,11 @@ impl Pipeline {
         }
     }
 
-    /// Whether a request may join those that were collected while the others are under way.
+    /// Whether a request may join those that were collected while the others are in flight.
     fn fits(&self, kind: Kind) -> bool {
         match (kind, self.collecting.and(kind)) {
             (Kind::Known, _) => true,
-            (Kind::Alone, _) => self.collected == 0 && self.under_way == 0,
+            (Kind::Exclusive, _) => self.collected == 0 && self.in_flight == 0,
             _ if self.running.and(kind).is_none() => false,
             _ if self.collecting == Kind::Known => true,
             (_, Some(Kind::Propose(all) | Kind::Query(all))) => all.fits_one_run(),
@@ -302,8 +303,8 @@ impl Pipeline {
         }
     }
 
-    /// Whether the collected requests may start beside those under way. A read may have to be asked again, so a later run of
-    /// reads could see an earlier state.
+    /// Whether the collected requests may start alongside those in flight. A read may have to be retried, so a later
+    /// run of reads could see an earlier state.
     fn may_start(&self) -> bool {
         match (self.running, self.collecting) {
             (Kind::Known, _) | (_, Kind::Known) => true,
@@ -313,21 +314,21 @@ impl Pipeline {
     }
 
     fn start(&mut self) {
-        self.under_way += 1;
+        self.in_flight += 1;
         self.run_ends.push_back(self.decoded);
-        self.requests_under_way += std::mem::take(&mut self.collected);
+        self.requests_in_flight += std::mem::take(&mut self.collected);
         let started = std::mem::replace(&mut self.collecting, Kind::Known);
         self.running = self.running.and(started).expect("only runs of one kind overlap");
     }
 
     fn answer(&mut self, requests: usize, bytes: usize) {
-        self.under_way -= 1;
+        self.in_flight -= 1;
         self.answered = self.run_ends.pop_front().unwrap_or(self.decoded);
-        self.requests_under_way -= requests;
+        self.requests_in_flight -= requests;
         if self.running.is_query() {
             self.read_pace.learn(requests, bytes);
         }
-        if self.under_way == 0 {
+        if self.in_flight == 0 {
             self.running = Kind::Known;
         }
     }

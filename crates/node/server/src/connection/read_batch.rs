@@ -1,7 +1,7 @@
-//! What one shard has answered to its part of a run.
+//! One shard's outcomes for its part of a run.
 //!
-//! The size of an answer to a read is known only at the shard. So a leader answers a portion of the reads and says what the
-//! next one weighs, and the connection asks for more when its client has taken the replies so far.
+//! Only the shard knows the size of a read's answer. So a leader answers a batch of the reads and reports the size of
+//! the next one, and the connection fetches more when its client has read the replies so far.
 
 use std::sync::Arc;
 
@@ -13,62 +13,66 @@ use rivermark_types::{ShardId, versions};
 use crate::cluster::shards::Shards;
 use crate::cluster::shards::reads::{Answers, Reads};
 
-pub struct Portion {
+pub struct ReadBatch {
     outcomes: Result<std::vec::IntoIter<Outcome>, Unavailable>,
-    asked: Option<Asked>,
+    request: Option<BatchRequest>,
 }
 
-/// The reads of a portion.
-struct Asked {
+/// The queries that were sent for a read batch.
+struct BatchRequest {
     shard: ShardId,
     queries: Arc<[Query]>,
     /// How many of the queries are the client's, and how many of those were answered.
     count: usize,
     answered: usize,
-    /// Of the first one that was not answered.
+    /// The estimated size of the first unanswered query's outcome.
     weight: usize,
 }
 
-impl Portion {
+impl ReadBatch {
     pub fn whole(outcomes: Answers) -> Self {
-        Self { outcomes: outcomes.map(Vec::into_iter), asked: None }
+        Self { outcomes: outcomes.map(Vec::into_iter), request: None }
     }
 
-    /// Returns a portion for each part.
-    pub async fn ask(shards: &Shards, mut parts: Vec<(ShardId, Vec<Query>)>, first: FirstEntry) -> Vec<Self> {
+    /// Returns one read batch per part.
+    pub async fn fetch(
+        shards: &Shards,
+        mut parts: Vec<(ShardId, Vec<Query>)>,
+        first: FirstEntry,
+    ) -> Vec<Self> {
         let version = shards.version();
         let counts: Vec<_> = parts.iter().map(|(_, queries)| queries.len()).collect();
         for (_, queries) in &mut parts {
-            queries.extend((version >= versions::BOUNDS).then_some(Query::Portion(first)));
+            queries.extend((version >= versions::BOUNDS).then_some(Query::ReadBatch(first)));
         }
         let reads = Reads::new(parts, version);
-        let answers = reads.ask(&shards.clients).await;
-        let portion = |(((shard, queries), count), mut answer): ((_, usize), Answers)| {
-            let mut asked = Asked { shard, queries, count, answered: count, weight: 0 };
+        let answers = reads.execute(&shards.clients).await;
+        let batch = |(((shard, queries), count), mut answer): ((_, usize), Answers)| {
+            let mut request = BatchRequest { shard, queries, count, answered: count, weight: 0 };
             if let Ok(outcomes) = &mut answer {
                 if version >= versions::BOUNDS
                     && let Some(Outcome::Integer(weight)) = outcomes.pop()
                 {
-                    asked.weight = usize::try_from(weight).unwrap_or(0);
+                    request.weight = usize::try_from(weight).unwrap_or(0);
                 }
                 outcomes.truncate(count);
-                asked.answered = outcomes.len();
+                request.answered = outcomes.len();
             }
-            Self { asked: Some(asked), ..Self::whole(answer) }
+            Self { request: Some(request), ..Self::whole(answer) }
         };
-        reads.parts.into_iter().zip(counts).zip(answers).map(portion).collect()
+        reads.parts.into_iter().zip(counts).zip(answers).map(batch).collect()
     }
 
-    /// If the next outcome has yet to be asked for, about how many bytes it has.
+    /// The approximate size of the next outcome, if it has not been fetched yet.
     pub fn missing_bytes(&self) -> Option<usize> {
-        let asked = self.asked.as_ref().filter(|asked| asked.answered < asked.count)?;
-        self.outcomes.as_ref().is_ok_and(|outcomes| outcomes.len() == 0).then_some(asked.weight)
+        let request = self.request.as_ref().filter(|request| request.answered < request.count)?;
+        self.outcomes.as_ref().is_ok_and(|outcomes| outcomes.len() == 0).then_some(request.weight)
     }
 
     /// The reads whose outcomes have not been taken, unless the shard has failed.
     pub fn remaining(&self) -> Option<(ShardId, Vec<Query>)> {
-        let (asked, outcomes) = (self.asked.as_ref()?, self.outcomes.as_ref().ok()?);
-        Some((asked.shard, asked.queries[asked.answered - outcomes.len()..asked.count].to_vec()))
+        let (request, outcomes) = (self.request.as_ref()?, self.outcomes.as_ref().ok()?);
+        Some((request.shard, request.queries[request.answered - outcomes.len()..request.count].to_vec()))
     }
 
     /// # Errors

@@ -1,13 +1,13 @@
-//! How many reads of a connection may be under way at once.
+//! How many reads of a connection may be in flight at once.
 //!
-//! Answers stay in memory until the connection writes them, and their size is only known then. So a connection
-//! learns from its last answers: small ones may be asked for by the thousand, large ones one at a time.
+//! Answers stay in memory until the connection writes them, and their size is only known then. So a connection adapts
+//! to its recent answers: small ones may be requested by the thousand, large ones one at a time.
 
 use rivermark_types::limits::{CONNECTION_OUTPUT_BYTES_MAX, CONNECTION_REQUESTS_IN_FLIGHT_MAX};
 
-/// The pace before there were any answers.
-const REQUESTS_AT_FIRST: usize = 16;
-/// By how much the pace may rise from one run to the next.
+/// The limit before the first answer.
+const INITIAL_REQUESTS: usize = 16;
+/// The factor by which the limit may grow from one run to the next.
 const GROWTH_MAX: usize = 4;
 
 #[derive(Debug)]
@@ -17,7 +17,7 @@ pub struct ReadPace {
 
 impl Default for ReadPace {
     fn default() -> Self {
-        Self { requests_at_once: REQUESTS_AT_FIRST }
+        Self { requests_at_once: INITIAL_REQUESTS }
     }
 }
 
@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn small_answers_quicken_and_large_ones_slow_down() {
+    fn small_answers_raise_the_limit_and_large_ones_lower_it() {
         let mut pace = ReadPace::default();
         for _ in 0..10 {
             pace.learn(pace.requests_at_once(), pace.requests_at_once() * 20);

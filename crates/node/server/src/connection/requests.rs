@@ -9,13 +9,13 @@ use rivermark_types::limits::LIGHT_ANSWERS_BYTES_MAX;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::{Answered, Connection};
+use super::{Completion, Connection};
 use crate::connection::order::Footprint;
-use crate::connection::pipeline::{Ending, Event, Kind};
-use crate::connection::run::{Finished, Slot, Source, Work};
+use crate::connection::pipeline::{CloseMode, Event, Kind};
+use crate::connection::run::{FinishedRun, PendingReply, Source, Work};
 use crate::execute::dispatch::dispatch;
-use crate::execute::exclusive::{Done, Performed, perform};
-use crate::execute::task::{Asked, Dispatched, Next, Task};
+use crate::execute::exclusive::{FinishedTask, TaskResult, perform};
+use crate::execute::task::{DispatchedRequest, Next, ReplyContext, Task};
 
 impl Connection {
     /// Decodes and dispatches the next request.
@@ -25,23 +25,23 @@ impl Connection {
         self.pipeline.observe(Event::Decoded(before - self.input.len()));
         match decoded {
             Ok(Some(request)) => {
-                let dispatched = dispatch(&self.node, &mut self.session, &self.client, request);
-                self.is_session_new = true;
+                let dispatched = dispatch(&self.node, &mut self.state, &self.client, request);
+                self.is_state_dirty = true;
                 self.work += 1;
-                if self.session.is_let_in() {
+                if self.state.may_run_commands() {
                     self.decoder.set_authentication(Authentication::Done);
                 }
                 self.place(dispatched);
             }
             Ok(None) => {
-                self.pipeline.observe(Event::Starved);
+                self.pipeline.observe(Event::NeedsInput);
                 self.shrink();
             }
             Err(error) => {
-                self.pipeline.observe(Event::End(Ending::Linger));
+                self.pipeline.observe(Event::End(CloseMode::Linger));
                 self.input.clear();
                 if let Some(reply) = error.reply() {
-                    self.place(Dispatched::frame(self.session.protocol, Frame::Error(reply)));
+                    self.place(DispatchedRequest::frame(self.state.protocol, Frame::Error(reply)));
                 }
             }
         }
@@ -54,13 +54,13 @@ impl Connection {
     }
 
     /// Puts a request into the run, begins it if it is a task, or holds it back.
-    fn place(&mut self, mut dispatched: Dispatched) {
+    fn place(&mut self, mut dispatched: DispatchedRequest) {
         let is_write = dispatched.is_write();
         if is_write && (self.origin.has_failed() || self.pipeline.is_behind_failure()) {
             dispatched.next = Next::Reply(Frame::Error(ReplyError::Skipped));
         }
         let pause = self.node.clients.pauses.holds(is_write);
-        // The client that asks for a pause must learn at once that it has begun.
+        // The client that asks for a pause must learn immediately that it has begun.
         let pause = pause.filter(|_| !dispatched.begins_pause());
         let kind = kind(&dispatched);
         if !self.pipeline.admit(kind, pause.is_some()) {
@@ -68,39 +68,41 @@ impl Connection {
             self.held = Some(dispatched);
             return;
         }
-        let Dispatched { asked, next, .. } = dispatched;
+        let DispatchedRequest { context, next, .. } = dispatched;
         match next {
-            Next::Reply(frame) => self.run.slots.push(Slot { asked, source: Source::Frame(frame) }),
+            Next::Reply(frame) => {
+                self.run.replies.push(PendingReply { context, source: Source::Frame(frame) })
+            }
             Next::Propose(shard, command) => {
                 let Kind::Propose(footprint) = kind else { unreachable!("it is a write") };
                 let source = self.run.propose(&self.origin, shard, &command, footprint);
-                self.run.slots.push(Slot { asked, source });
+                self.run.replies.push(PendingReply { context, source });
             }
             Next::Query(plan) => {
                 let source = self.run.query(plan);
-                self.run.slots.push(Slot { asked, source });
+                self.run.replies.push(PendingReply { context, source });
             }
-            Next::Alone(task) => self.begin(asked, task, is_write),
+            Next::Exclusive(task) => self.begin(context, task, is_write),
         }
-        if self.session.quit {
-            self.pipeline.observe(Event::End(Ending::Drain));
+        if self.state.quit {
+            self.pipeline.observe(Event::End(CloseMode::Drain));
         }
     }
 
-    /// Begins a task that has the connection to itself.
-    fn begin(&mut self, asked: Asked, task: Task, is_write: bool) {
+    /// Starts a task that has exclusive use of the connection.
+    fn begin(&mut self, context: ReplyContext, task: Task, is_write: bool) {
         // A transaction behind a WATCH that failed would run unguarded.
         let guards_writes = is_write || matches!(task, Task::Watch(_));
-        let performed = perform(Arc::clone(&self.node), Arc::clone(&self.client), task);
+        let execution = perform(Arc::clone(&self.node), Arc::clone(&self.client), task);
         let (started, origin) = (Instant::now(), guards_writes.then(|| self.origin.clone()));
-        self.under_way.push_back(Box::pin(async move {
-            let answer = performed.await;
-            if let (Some(origin), Performed::Answer(answer)) = (origin, &answer)
+        self.in_flight.push_back(Box::pin(async move {
+            let answer = execution.await;
+            if let (Some(origin), TaskResult::Answer(answer)) = (origin, &answer)
                 && answer.is_unavailable()
             {
                 origin.fail();
             }
-            Answered::Alone(Box::new(Done { asked, started, answer }))
+            Completion::Exclusive(Box::new(FinishedTask { context, started, answer }))
         }));
     }
 
@@ -109,26 +111,26 @@ impl Connection {
         self.pipeline.observe(Event::Started);
         let run = std::mem::take(&mut self.run).start(&self.node.shards);
         let finished = run.now_or_never().expect("a run without work for shards is answered at once");
-        self.finish(Answered::Run(finished, None));
+        self.finish(Completion::Run(finished, None));
     }
 
-    /// Sends the run to its shards if all of them have room.
+    /// Sends the run to its shards if all of them have capacity.
     pub(super) fn start(&mut self) {
         if self.waits_for_room() {
-            self.pipeline.observe(Event::NoRoom);
+            self.pipeline.observe(Event::Backpressure);
             return;
         }
         self.pipeline.observe(Event::Started);
-        // A leader under a lease answers reads at once.
-        let may_be_answered = self.under_way.is_empty() && matches!(self.run.work, Work::Query(_));
+        // A leader under a lease answers reads immediately.
+        let may_be_answered = self.in_flight.is_empty() && matches!(self.run.work, Work::Query(_));
         let finished = std::mem::take(&mut self.run).start(&self.node.shards);
-        self.under_way.push_back(Box::pin(async move { Answered::Run(finished.await, None) }));
-        if may_be_answered && let Some(Some(answered)) = self.under_way.next().now_or_never() {
+        self.in_flight.push_back(Box::pin(async move { Completion::Run(finished.await, None) }));
+        if may_be_answered && let Some(Some(answered)) = self.in_flight.next().now_or_never() {
             self.finish(answered);
         }
     }
 
-    /// Closes the gate if a shard of the run has no room. It opens when all of them have.
+    /// Closes the gate if a shard of the run has no capacity. It reopens when all of them have capacity.
     fn waits_for_room(&mut self) -> bool {
         let Work::Propose(writes) = &self.run.work else { return false };
         let clients = &self.node.shards.clients;
@@ -145,24 +147,24 @@ impl Connection {
         true
     }
 
-    pub(super) fn finish(&mut self, answered: Answered) {
+    pub(super) fn finish(&mut self, answered: Completion) {
         let (telemetry, before) = (&self.node.telemetry, self.output.len());
         match answered {
-            Answered::Run(mut run, _reserved) => {
+            Completion::Run(mut run, _reserved) => {
                 run.write(telemetry, &self.client, &mut self.output);
                 self.count_output();
                 match run.missing_bytes() {
                     Some(bytes) => self.resume_later(run, bytes),
                     None => {
-                        self.pipeline.observe(Event::Answered { requests: run.written, bytes: run.bytes })
+                        self.pipeline.observe(Event::Completion { requests: run.written, bytes: run.bytes })
                     }
                 }
             }
-            Answered::Alone(done) => {
-                done.write(telemetry, &mut self.session, &self.client, &mut self.output);
+            Completion::Exclusive(done) => {
+                done.write(telemetry, &mut self.state, &self.client, &mut self.output);
                 self.count_output();
-                self.is_session_new = true;
-                self.pipeline.observe(Event::Answered { requests: 1, bytes: self.output.len() - before });
+                self.is_state_dirty = true;
+                self.pipeline.observe(Event::Completion { requests: 1, bytes: self.output.len() - before });
             }
         }
         if self.origin.has_failed() {
@@ -173,23 +175,24 @@ impl Connection {
         }
     }
 
-    /// Lets a run ask for its next portion once the client has taken the replies so far and the node has room.
-    fn resume_later(&mut self, mut run: Finished, bytes: usize) {
+    /// Lets a run fetch its next read batch once the client has read the replies so far and the reply budget has
+    /// capacity.
+    fn resume_later(&mut self, mut run: FinishedRun, bytes: usize) {
         let (until_drained, drained) = oneshot::channel();
         self.until_drained = (!self.output.is_empty()).then_some(until_drained);
         self.pipeline.observe(Event::Postponed);
         let (shards, budget) = (Arc::clone(&self.node.shards), Arc::clone(&self.node.clients.reply_budget));
-        self.under_way.push_front(Box::pin(async move {
+        self.in_flight.push_front(Box::pin(async move {
             let _ = drained.await;
             let reserved =
                 if bytes > LIGHT_ANSWERS_BYTES_MAX { Some(budget.reserve(bytes).await) } else { None };
             run.refill(&shards).await;
-            Answered::Run(run, reserved)
+            Completion::Run(run, reserved)
         }));
     }
 }
 
-fn kind(dispatched: &Dispatched) -> Kind {
+fn kind(dispatched: &DispatchedRequest) -> Kind {
     match &dispatched.next {
         Next::Reply(_) => Kind::Known,
         Next::Propose(shard, command) => {
@@ -198,6 +201,6 @@ fn kind(dispatched: &Dispatched) -> Kind {
         Next::Query(plan) => {
             Kind::Query(Footprint::of_read(plan.parts.iter().map(|(shard, _)| *shard), dispatched.order))
         }
-        Next::Alone(_) => Kind::Alone,
+        Next::Exclusive(_) => Kind::Exclusive,
     }
 }

@@ -1,8 +1,8 @@
 //! A run: consecutive requests of one connection that go to the shards together.
 //!
-//! Invariant: slots are in the order of the requests, and the commands of each part are in the order of the
-//! slots. So the n-th outcome of a part belongs to the n-th slot that names the part, and replies leave in the
-//! order of the requests, in whatever order the shards answer.
+//! Invariant: pending replies are in request order, and the commands of each part are in the same order. So the n-th
+//! outcome of a part belongs to the n-th pending reply that refers to the part, and replies are sent in request order,
+//! regardless of the order in which the shards answer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,10 +21,10 @@ use crate::clients::Client;
 use crate::cluster::reply;
 use crate::cluster::shards::Shards;
 use crate::connection::order::Footprint;
-use crate::connection::read_batch::Portion;
+use crate::connection::read_batch::ReadBatch;
 use crate::connection::writes::Writes;
 use crate::execute::encode;
-use crate::execute::task::Asked;
+use crate::execute::task::ReplyContext;
 use crate::telemetry::Telemetry;
 use crate::telemetry::stats::Stats;
 
@@ -50,12 +50,12 @@ impl Source {
 }
 
 #[derive(Debug)]
-pub struct Slot {
-    pub asked: Asked,
+pub struct PendingReply {
+    pub context: ReplyContext,
     pub source: Source,
 }
 
-/// What a run asks of the shards. Reads and writes must not overtake each other, so a run has only one of them.
+/// The work that a run sends to the shards. Reads and writes must not overtake each other, so a run has only one kind.
 #[derive(Debug)]
 pub enum Work {
     /// Every reply is known.
@@ -68,18 +68,18 @@ pub enum Work {
 #[derive(Debug)]
 pub struct Run {
     pub work: Work,
-    pub slots: Vec<Slot>,
+    pub replies: Vec<PendingReply>,
 }
 
 impl Default for Run {
     fn default() -> Self {
-        Self { work: Work::None, slots: Vec::new() }
+        Self { work: Work::None, replies: Vec::new() }
     }
 }
 
 impl Run {
     pub fn is_empty(&self) -> bool {
-        self.slots.is_empty()
+        self.replies.is_empty()
     }
 
     /// Adds a write. The run must have no queries.
@@ -119,9 +119,10 @@ impl Run {
         Source::Part(put(items.pop().expect("a request has at least one part")))
     }
 
-    /// Submits the writes at once, and returns a future of the outcomes. The caller has made sure that the shards have room.
-    pub fn start(self, shards: &Arc<Shards>) -> impl Future<Output = Finished> + Send + use<> {
-        let (started, slots) = (Instant::now(), self.slots);
+    /// Submits the writes immediately, and returns a future of the outcomes. The caller has checked that the shards
+    /// have capacity.
+    pub fn start(self, shards: &Arc<Shards>) -> impl Future<Output = FinishedRun> + Send + use<> {
+        let (started, replies) = (Instant::now(), self.replies);
         let (mut writing, mut reading) = (None, None);
         match self.work {
             Work::None => {}
@@ -130,7 +131,7 @@ impl Run {
                 let shards = Arc::clone(shards);
                 // Boxed, because it would make the future of every write large.
                 reading =
-                    Some(async move { Portion::ask(&shards, parts, FirstEntry::IfItFits).await }.boxed());
+                    Some(async move { ReadBatch::fetch(&shards, parts, FirstEntry::IfItFits).await }.boxed());
             }
         }
         async move {
@@ -139,15 +140,15 @@ impl Run {
                 (_, Some(reading)) => reading.await,
                 _ => Vec::new(),
             };
-            Finished { slots, parts, started, written: 0, bytes: 0 }
+            FinishedRun { replies, parts, started, written: 0, bytes: 0 }
         }
     }
 }
 
-/// A run that was answered, or the first portions of it.
-pub struct Finished {
-    slots: Vec<Slot>,
-    parts: Vec<Portion>,
+/// A run with all of its outcomes, or with its first read batches.
+pub struct FinishedRun {
+    replies: Vec<PendingReply>,
+    parts: Vec<ReadBatch>,
     started: Instant,
     /// How many replies are written.
     pub written: usize,
@@ -155,59 +156,63 @@ pub struct Finished {
     pub bytes: usize,
 }
 
-impl Finished {
-    /// If the next reply needs outcomes that have yet to be asked for, about how many bytes they have.
+impl FinishedRun {
+    /// The approximate size of the outcomes that the next reply needs, if they have not been fetched yet.
     pub fn missing_bytes(&self) -> Option<usize> {
-        let parts = self.slots.get(self.written)?.source.parts().iter();
+        let parts = self.replies.get(self.written)?.source.parts().iter();
         parts.filter_map(|part| self.parts[*part].missing_bytes()).reduce(usize::saturating_add)
     }
 
-    /// Asks for what the next reply needs. All its shards are asked again, so that their answers fit together.
+    /// Fetches the outcomes that the next reply needs. All of its shards are queried again, so that their answers are
+    /// consistent.
     pub async fn refill(&mut self, shards: &Shards) {
-        let parts = self.slots[self.written].source.parts().iter();
-        let (parts, asked): (Vec<_>, _) =
+        let parts = self.replies[self.written].source.parts().iter();
+        let (parts, remaining): (Vec<_>, _) =
             parts.filter_map(|part| Some((*part, self.parts[*part].remaining()?))).unzip();
-        for (part, portion) in parts.into_iter().zip(Portion::ask(shards, asked, FirstEntry::Always).await) {
-            self.parts[part] = portion;
+        for (part, batch) in
+            parts.into_iter().zip(ReadBatch::fetch(shards, remaining, FirstEntry::Always).await)
+        {
+            self.parts[part] = batch;
         }
     }
 
-    /// Writes the replies in the order of the requests, as far as their outcomes are here.
+    /// Writes the replies in request order, as far as their outcomes are available.
     pub fn write(&mut self, telemetry: &Telemetry, client: &Client, out: &mut Output) {
         let (elapsed, first, before) = (self.started.elapsed(), self.written, out.len());
         let mut tally = Tally { stats: &telemetry.stats, elapsed, spec: None, calls: 0, failed: 0 };
         let mut discarded = Output::default();
-        while self.written < self.slots.len() && self.missing_bytes().is_none() {
-            let slot = &mut self.slots[self.written];
+        while self.written < self.replies.len() && self.missing_bytes().is_none() {
+            let pending = &mut self.replies[self.written];
             self.written += 1;
-            let mut writer =
-                if slot.asked.muted { &mut discarded } else { &mut *out }.writer(slot.asked.protocol);
-            let source = std::mem::replace(&mut slot.source, Source::Written);
+            let mut writer = if pending.context.muted { &mut discarded } else { &mut *out }
+                .writer(pending.context.protocol);
+            let source = std::mem::replace(&mut pending.source, Source::Written);
             let code = match source {
                 Source::Frame(frame) => encode::write_frame(&mut writer, &frame),
                 Source::Part(part) => encode::write(
                     &mut writer,
                     client.redis_version,
-                    slot.asked.shape,
+                    pending.context.shape,
                     self.parts[part].take(),
                 ),
                 Source::Parts(parts, join) => encode::write(
                     &mut writer,
                     client.redis_version,
-                    slot.asked.shape,
+                    pending.context.shape,
                     joined(&mut self.parts, &parts, join),
                 ),
-                Source::Written => unreachable!("each slot is written once"),
+                Source::Written => unreachable!("each reply is written once"),
             };
-            tally.count(slot.asked.spec, code);
+            tally.count(pending.context.spec, code);
         }
         tally.flush();
         self.bytes += out.len() - before;
-        let slots = &mut self.slots[first..self.written];
-        telemetry.note_commands(elapsed, slots.iter().filter_map(|slot| slot.asked.spec));
+        let replies = &mut self.replies[first..self.written];
+        telemetry.record_commands(elapsed, replies.iter().filter_map(|pending| pending.context.spec));
         if telemetry.is_slow(elapsed) {
-            let told = slots.iter_mut().filter_map(|slot| slot.asked.told.take()).collect();
-            telemetry.note_slow(told, elapsed, client);
+            let slow_log_args =
+                replies.iter_mut().filter_map(|pending| pending.context.slow_log_args.take()).collect();
+            telemetry.record_slow(slow_log_args, elapsed, client);
         }
     }
 }
@@ -242,9 +247,9 @@ impl Tally<'_> {
     }
 }
 
-fn joined(portions: &mut [Portion], parts: &[usize], join: Join) -> Result<Outcome, Unavailable> {
-    // Every part gives up its outcome, even after one that failed. Otherwise the next reply would get it.
-    let all: Vec<_> = parts.iter().map(|part| portions[*part].take()).collect();
+fn joined(batches: &mut [ReadBatch], parts: &[usize], join: Join) -> Result<Outcome, Unavailable> {
+    // Take the outcome of every part, even after one that failed. Otherwise the next reply would get it.
+    let all: Vec<_> = parts.iter().map(|part| batches[*part].take()).collect();
     Ok(join.join(all.into_iter().collect::<Result<_, _>>()?))
 }
 
@@ -285,12 +290,12 @@ mod tests {
     #[test]
     fn a_shard_that_fails_does_not_shift_the_outcomes_of_another() {
         let answered = Ok(vec![Outcome::Integer(1), Outcome::Integer(2)]);
-        let mut portions = [Err(Unavailable::OutcomeUnknown), answered].map(Portion::whole);
+        let mut batches = [Err(Unavailable::OutcomeUnknown), answered].map(ReadBatch::whole);
         assert_eq!(
-            joined(&mut portions, &[0, 1], exists(&["hello", "foo"]).join),
+            joined(&mut batches, &[0, 1], exists(&["hello", "foo"]).join),
             Err(Unavailable::OutcomeUnknown)
         );
-        assert_eq!(portions[1].take(), Ok(Outcome::Integer(2)));
+        assert_eq!(batches[1].take(), Ok(Outcome::Integer(2)));
     }
 
     #[test]
@@ -298,8 +303,8 @@ mod tests {
         let mut run = Run::default();
         assert!(matches!(run.query(exists(&["foo"])), Source::Part(0)));
         assert!(matches!(run.query(exists(&["bar"])), Source::Part(1)));
-        let Source::Parts(places, _) = run.query(exists(&["hello", "foo"])) else { panic!("two parts") };
-        assert_eq!(places, [1, 0]);
+        let Source::Parts(indexes, _) = run.query(exists(&["hello", "foo"])) else { panic!("two parts") };
+        assert_eq!(indexes, [1, 0]);
         let Work::Query(parts) = run.work else { panic!("queries") };
         let counts: Vec<_> = parts.iter().map(|(shard, queries)| (shard.get(), queries.len())).collect();
         assert_eq!(counts, [(2, 2), (1, 2)]);

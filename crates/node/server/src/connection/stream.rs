@@ -97,11 +97,11 @@ impl ClientStream {
     pub fn try_flush(&mut self) -> io::Result<()> {
         match self {
             Self::Plain(_) => Ok(()),
-            Self::Tls(tls) => no_wait(tls.push()),
+            Self::Tls(tls) => ignore_would_block(tls.push()),
         }
     }
 
-    /// Tells the client that nothing more will come, as far as that is possible without waiting. Returns the socket.
+    /// Sends a TLS `close_notify` if that is possible without waiting, and returns the socket.
     pub fn finish(self) -> AnySocket {
         match self {
             Self::Plain(socket) => socket,
@@ -125,8 +125,8 @@ impl TlsSocket {
         loop {
             let received = self.session.read_tls(&mut Nonblocking(&mut *self.socket))?;
             let Decrypted { bytes, is_last } = self.decrypt(input)?;
-            // A client may leave without a closing message. Every request has its length, so a part of one
-            // cannot be taken for the whole.
+            // A client may disconnect without `close_notify`. Every request is length-prefixed, so a truncated one
+            // cannot be mistaken for a complete one.
             if received == 0 || bytes > 0 || is_last {
                 return Ok(bytes);
             }
@@ -138,7 +138,7 @@ impl TlsSocket {
             let taken = self.session.writer().write(output)?;
             let pushed = self.push();
             if taken > 0 {
-                return no_wait(pushed).map(|()| taken);
+                return ignore_would_block(pushed).map(|()| taken);
             }
             pushed?;
         }
@@ -147,7 +147,7 @@ impl TlsSocket {
     /// Appends everything that can be decrypted to `input`.
     fn decrypt(&mut self, input: &mut BytesMut) -> io::Result<Decrypted> {
         let state = self.session.process_new_packets().map_err(|error| {
-            // Tells the client why, as far as the socket accepts it.
+            // Sends the TLS alert, as far as the socket accepts it.
             let _ = self.push();
             io::Error::new(io::ErrorKind::InvalidData, error)
         })?;
@@ -159,7 +159,7 @@ impl TlsSocket {
                     input.extend_from_slice(chunk);
                     chunk.len()
                 }
-                Err(error) if is_no_more(&error) => 0,
+                Err(error) if is_out_of_data(&error) => 0,
                 Err(error) => return Err(error),
             };
             if taken == 0 {
@@ -180,16 +180,16 @@ impl TlsSocket {
 
 struct Decrypted {
     bytes: usize,
-    /// Whether the client has announced that nothing follows.
+    /// Whether the client has sent `close_notify`.
     is_last: bool,
 }
 
-/// Whether nothing has arrived, or the client left without a closing message.
-fn is_no_more(error: &io::Error) -> bool {
+/// Whether nothing has arrived, or the client disconnected without `close_notify`.
+fn is_out_of_data(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::UnexpectedEof)
 }
 
-fn no_wait(outcome: io::Result<()>) -> io::Result<()> {
+fn ignore_would_block(outcome: io::Result<()>) -> io::Result<()> {
     match outcome {
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(()),
         outcome => outcome,

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use rivermark_commands::Command;
-use rivermark_shards::{EncodedCommands, Origin, ShardClients, Submitted, Unavailable};
+use rivermark_shards::{EncodedCommands, Origin, ShardClients, SubmitFuture, Unavailable};
 use rivermark_types::ShardId;
 
 use super::order::{Class, Footprint};
-use super::read_batch::Portion;
+use super::read_batch::ReadBatch;
 
 #[derive(Debug)]
 pub struct Writes {
@@ -21,7 +21,7 @@ struct Part {
     stage: Stage,
     shard: ShardId,
     commands: EncodedCommands,
-    submitted: Option<Submitted>,
+    submitted: Option<SubmitFuture>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,21 +65,25 @@ impl Writes {
         self.parts[index].commands.try_push(command).map(|()| index)
     }
 
-    /// Submits at once what need not wait. The future submits the rest, and returns the outcomes of each part.
-    pub fn start(mut self, clients: &Arc<ShardClients>) -> impl Future<Output = Vec<Portion>> + Send + use<> {
+    /// Immediately submits the writes that need not wait. The future submits the rest, and returns the outcomes of each
+    /// part.
+    pub fn start(
+        mut self,
+        clients: &Arc<ShardClients>,
+    ) -> impl Future<Output = Vec<ReadBatch>> + Send + use<> {
         self.submit(Stage::First, clients);
         let held_back = (!self.footprint.may_overlap()).then(|| Arc::clone(clients));
         if held_back.is_none() {
             self.submit(Stage::Second, clients);
         }
         async move {
-            let mut portions: Vec<_> = self.parts.iter().map(|_| Portion::whole(Ok(Vec::new()))).collect();
-            self.collect(&mut portions).await;
+            let mut batches: Vec<_> = self.parts.iter().map(|_| ReadBatch::whole(Ok(Vec::new()))).collect();
+            self.collect(&mut batches).await;
             if let Some(clients) = held_back {
                 self.submit(Stage::Second, &clients);
-                self.collect(&mut portions).await;
+                self.collect(&mut batches).await;
             }
-            portions
+            batches
         }
     }
 
@@ -90,11 +94,11 @@ impl Writes {
         }
     }
 
-    /// What was submitted is in flight whether or not it is polled, so it can be awaited in turn.
-    async fn collect(&mut self, portions: &mut [Portion]) {
-        for (part, portion) in self.parts.iter_mut().zip(portions) {
+    /// Submitted commands are in flight whether or not they are polled, so they can be awaited sequentially.
+    async fn collect(&mut self, batches: &mut [ReadBatch]) {
+        for (part, batch) in self.parts.iter_mut().zip(batches) {
             if let Some(submitted) = &mut part.submitted {
-                *portion = Portion::whole(submitted.await);
+                *batch = ReadBatch::whole(submitted.await);
                 part.submitted = None;
             }
         }

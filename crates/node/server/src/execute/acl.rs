@@ -18,19 +18,19 @@ use rivermark_types::{DatabaseIndex, versions};
 use tokio::time::timeout;
 
 use crate::clients::Client;
-use crate::clients::access::{Access, Entry, denied_in_trial};
-use crate::cluster::handle::ClusterView;
+use crate::clients::access::{Access, Entry, denied_in_dry_run};
+use crate::cluster::handle::ClusterHandle;
 use crate::cluster::reply::internal;
 use crate::process::clock::unix_ms;
 
-/// How often a change is tried again because another one came first.
+/// How often a change is attempted if it conflicts with concurrent changes.
 const ATTEMPTS_MAX: usize = 16;
-/// How long a change waits until the other nodes know of it.
-const TELLING_MAX: Duration = Duration::from_secs(1);
+/// How long a change waits to propagate to the other nodes.
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub async fn execute(
     access: &Access,
-    cluster: &ClusterView,
+    cluster: &ClusterHandle,
     client: &Client,
     command: AclCommand,
 ) -> Result<Frame, ReplyError> {
@@ -41,7 +41,7 @@ pub async fn execute(
         }
         AclCommand::DeleteUsers(names) => Frame::Integer(delete_users(cluster, &names).await?),
         AclCommand::GetUser(name) => {
-            user(access, &cluster.topology(), &name).map_or(Frame::Null, |u| shown(&u))
+            user(access, &cluster.topology(), &name).map_or(Frame::Null, |u| user_reply(&u))
         }
         AclCommand::List => Frame::Array(
             all(access, &cluster.topology()).iter().map(|(name, user)| line(name, user)).collect(),
@@ -63,14 +63,14 @@ pub async fn execute(
     })
 }
 
-/// ACL SETUSER, and CONFIG SET requirepass. The rules apply to the user as it is when the metadata shard takes
-/// the change. If the user was changed meanwhile, they are applied again.
+/// ACL SETUSER, and CONFIG SET requirepass. The rules apply to the user as it is when the metadata shard applies the
+/// change. If the user was changed concurrently, they are applied again.
 ///
 /// # Errors
-/// A rule is wrong, the definition is too large, or the cluster has no leader.
+/// A rule is invalid, the definition is too large, or the cluster has no leader.
 pub async fn change_user(
     access: &Access,
-    cluster: &ClusterView,
+    cluster: &ClusterHandle,
     change: &UserChange,
 ) -> Result<(), ReplyError> {
     if !rules::is_user_name(&change.name) {
@@ -82,10 +82,10 @@ pub async fn change_user(
     }
     for _ in 0..ATTEMPTS_MAX {
         let topology = cluster.topology();
-        ensure_founded(&topology)?;
+        ensure_bootstrapped(&topology)?;
         let replaces = topology.users().get(&change.name).map_or(0, |record| record.revision);
-        let present = user(access, &topology, &change.name).unwrap_or_default();
-        let user = rules::apply(&present, &change.rules).map_err(rule_error)?;
+        let current = user(access, &topology, &change.name).unwrap_or_default();
+        let user = rules::apply(&current, &change.rules).map_err(rule_error)?;
         if !user.fits(&change.name) {
             return Err(ReplyError::UserTooLarge);
         }
@@ -96,7 +96,7 @@ pub async fn change_user(
         let set = SetUser { name: change.name.clone(), replaces, user };
         match propose(cluster, Command::SetUser(set)).await? {
             Ok(()) => return Ok(()),
-            Err(Rejection::UserChanged) => newer_than(cluster, topology.epoch()).await,
+            Err(Rejection::UserChanged) => wait_for_newer_topology(cluster, topology.epoch()).await,
             Err(Rejection::UserTooLarge) => return Err(ReplyError::UserTooLarge),
             Err(Rejection::UsersTooLarge) => return Err(ReplyError::UsersTooLarge),
             Err(other) => return Err(internal(other)),
@@ -107,15 +107,15 @@ pub async fn change_user(
 
 /// # Errors
 /// This node does not know the cluster's users yet.
-fn ensure_founded(topology: &Topology) -> Result<(), ReplyError> {
+fn ensure_bootstrapped(topology: &Topology) -> Result<(), ReplyError> {
     if topology.cluster_id().is_some() { Ok(()) } else { Err(ReplyError::Loading) }
 }
 
-async fn delete_users(cluster: &ClusterView, names: &[Bytes]) -> Result<i64, ReplyError> {
+async fn delete_users(cluster: &ClusterHandle, names: &[Bytes]) -> Result<i64, ReplyError> {
     let topology = cluster.topology();
-    ensure_founded(&topology)?;
+    ensure_bootstrapped(&topology)?;
     if names.iter().any(|name| name == DEFAULT_USER) {
-        return Err(ReplyError::DefaultUserStays);
+        return Err(ReplyError::CannotRemoveDefaultUser);
     }
     // Unknown names may have any length, so they are not proposed.
     let known = names.iter().filter(|name| topology.users().get(name).is_some());
@@ -128,23 +128,23 @@ async fn delete_users(cluster: &ClusterView, names: &[Bytes]) -> Result<i64, Rep
     Ok(count)
 }
 
-/// Changes the users. Returns once this node knows the outcome, and every other node that is up does too or has had
-/// [`TELLING_MAX`] to learn it.
-async fn propose(cluster: &ClusterView, command: Command) -> Result<Result<(), Rejection>, ReplyError> {
+/// Changes the users. Returns once this node knows the outcome, and every other live node does too or has had
+/// [`PROPAGATION_TIMEOUT`] to learn it.
+async fn propose(cluster: &ClusterHandle, command: Command) -> Result<Result<(), Rejection>, ReplyError> {
     let epoch = match cluster.change(command).await? {
         Ok(epoch) => epoch,
         Err(rejection) => return Ok(Err(rejection)),
     };
-    if timeout(TELLING_MAX, cluster.raft.peers_know(epoch)).await.is_err() {
-        tracing::warn!(epoch, "a change of users is not known to every node yet");
+    if timeout(PROPAGATION_TIMEOUT, cluster.raft.wait_for_peers_epoch(epoch)).await.is_err() {
+        tracing::warn!(epoch, "ACL change is committed but has not reached every node yet");
     }
     Ok(Ok(()))
 }
 
-/// Waits for a later topology, but not for long: the other change may only be known to the leader yet.
-async fn newer_than(cluster: &ClusterView, epoch: u64) {
+/// Waits briefly for a later topology, because so far only the leader may know of the conflicting change.
+async fn wait_for_newer_topology(cluster: &ClusterHandle, epoch: u64) {
     let mut topology = cluster.watch_topology();
-    let _ = timeout(TELLING_MAX, topology.wait_for(|topology| topology.epoch() > epoch)).await;
+    let _ = timeout(PROPAGATION_TIMEOUT, topology.wait_for(|topology| topology.epoch() > epoch)).await;
 }
 
 fn rule_error(error: RuleError) -> ReplyError {
@@ -176,7 +176,7 @@ fn line(name: &[u8], user: &User) -> Frame {
     Frame::Bulk([b"user ", name, b" ", &describe::line(user)].concat().into())
 }
 
-fn shown(user: &User) -> Frame {
+fn user_reply(user: &User) -> Frame {
     let flags = describe::flags(user).into_iter().map(Frame::literal).collect();
     let hashes = describe::hashes(user).iter().map(|hash| Frame::text(hash_text(hash))).collect();
     let selectors = user.selectors.iter().map(|selector| Frame::fields(selector_fields(selector))).collect();
@@ -205,10 +205,10 @@ fn dry_run(access: &Access, client: &Client, name: &Bytes, request: &Request) ->
         }
         other => other,
     })?;
-    let database = DatabaseIndex::new(client.shown().database).unwrap_or_default();
+    let database = DatabaseIndex::new(client.info().database).unwrap_or_default();
     Ok(match account.permissions().check(spec, request, database) {
         Ok(()) => Frame::OK,
-        Err(denial) => Frame::Bulk(denied_in_trial(denial, name, spec, request)),
+        Err(denial) => Frame::Bulk(denied_in_dry_run(denial, name, spec, request)),
     })
 }
 
@@ -239,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn passwords_have_the_bits_asked_for() {
+    fn passwords_have_the_requested_bits() {
         for (bits, digits) in [(1, 1), (4, 1), (5, 2), (256, 64), (4096, 1024)] {
             let password = random_digits(bits);
             assert_eq!(password.len(), digits);

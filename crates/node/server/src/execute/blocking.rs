@@ -1,15 +1,14 @@
-//! XREAD and XREADGROUP that wait.
+//! Blocking XREAD and XREADGROUP.
 //!
-//! When something happens that a read waits for, the whole command runs again with the deadline of the first
-//! attempt. All checks are repeated, so a read of a group that was deleted answers NOGROUP. The first attempt
-//! decides what `$` means. Every attempt of XREADGROUP is a proposal, even the first, because an attempt that
-//! finds nothing still creates the consumer.
+//! When a blocked read is woken, the whole command runs again with the deadline of the first attempt. All checks are
+//! repeated, so a read of a deleted group returns NOGROUP. The first attempt resolves `$`. Every attempt of XREADGROUP
+//! is a proposal, even the first, because an attempt that finds nothing still creates the consumer.
 //!
 //! While several readers on this node wait for a group, each takes one entry at a time, so that a burst is spread
 //! over all of them.
 //!
-//! A wait follows the leaders of its shards. Dropping the future ends the wait at all of them, so nothing stays
-//! behind when a client goes away.
+//! A wait follows the leaders of its shards. Dropping the future cancels the wait at all of them, so nothing leaks when
+//! a client disconnects.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -21,8 +20,8 @@ use rivermark_commands::query::{GroupsExist, ReadFrom, XRead};
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_protocol::ReplyError;
 use rivermark_protocol::commands::parsed::{Block, BlockingRead, BlockingReadGroup, UnblockReason};
-use rivermark_router::{GroupReadSequence, Reached, by_shard};
-use rivermark_shards::{GroupWait, Turn, Unavailable, Wait, WaitCondition, Wake};
+use rivermark_router::{ApplyReport, GroupReadSequence, by_shard};
+use rivermark_shards::{GroupWait, LocalWaiter, Unavailable, Wait, WaitCondition, Wake};
 use rivermark_types::{EntryId, ShardId, StreamKey};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -33,7 +32,7 @@ use crate::cluster::reply::{Answer, partly_applied, reply_error, unroutable};
 use crate::cluster::shards::Shards;
 use crate::cluster::shards::writes::propose_in_slices;
 
-/// The client that reads, and what may end its wait besides data and the deadline.
+/// The reading client, and the signals besides data and the deadline that can end its wait.
 pub struct Reader<'a> {
     pub client: &'a Client,
     pub permit: Permit,
@@ -50,15 +49,15 @@ pub async fn read(shards: &Shards, reader: Reader<'_>, request: BlockingRead) ->
         Ok(outcome) => return Answer::Outcome(outcome),
         Err(error) => return error.into(),
     };
-    freeze(&mut read, &first.resolved);
+    pin_last_id(&mut read, &first.resolved);
     if block.is_none() || reader.client.is_gone() {
-        return nothing();
+        return empty_answer();
     }
     let conditions = match read_conditions(shards, &read, &first.resolved) {
         Ok(conditions) => conditions,
         Err(error) => return error.into(),
     };
-    let waiting = Waiting { reader, wait: shards.clients.wait(conditions, deadline), turn: None };
+    let waiting = BlockedRead { reader, wait: shards.clients.wait(conditions, deadline), waiter: None };
     waiting.until_answered(|| attempt_read(shards, &read)).await
 }
 
@@ -67,32 +66,32 @@ pub async fn read_group(shards: &Shards, reader: Reader<'_>, request: BlockingRe
     let BlockingReadGroup { read, block } = request;
     let deadline = deadline_of(block);
     let history = read.streams.iter().any(|(_, from)| matches!(from, GroupReadFrom::Pending(_)));
-    shards.turns.let_first(&read).await;
+    shards.local_waiters.yield_to_oldest(&read).await;
     // There may be much to claim although others wait for new entries.
-    let is_shared = read.claim_min_idle_ms.is_none() && shards.turns.is_awaited(&read);
-    match attempt_read_group(shards, share_of(&read, is_shared)).await {
+    let is_shared = read.claim_min_idle_ms.is_none() && shards.local_waiters.has_waiter_for(&read);
+    match attempt_read_group(shards, fair_share(&read, is_shared)).await {
         Ok(outcome) if is_empty(&outcome) => {}
         Ok(outcome) => return Answer::Outcome(outcome),
         Err(error) => return error.into(),
     }
     if block.is_none() || history || reader.client.is_gone() {
-        return nothing();
+        return empty_answer();
     }
-    let turn = shards.turns.join(&read);
-    // The leader keeps this many entries for the reader when it wakes, so the reader must never take more.
-    let share = share_of(&read, turn.is_shared());
+    let waiter = shards.local_waiters.join(&read);
+    // The leader reserves this many entries for the reader when it wakes, so the reader must never take more.
+    let share = fair_share(&read, waiter.is_shared());
     let conditions = match group_conditions(shards, &share) {
         Ok(conditions) => conditions,
         Err(error) => return error.into(),
     };
     let wait = shards.clients.wait(conditions, deadline);
-    let waiting = Waiting { reader, wait, turn: Some(&turn) };
-    waiting.until_answered(|| attempt_read_group(shards, share_of(&share, turn.is_shared()))).await
+    let waiting = BlockedRead { reader, wait, waiter: Some(&waiter) };
+    waiting.until_answered(|| attempt_read_group(shards, fair_share(&share, waiter.is_shared()))).await
 }
 
-/// What a reader asks for. If others wait for the same entries, that is one from each stream: in Redis, each XADD
-/// serves the next reader that waits.
-fn share_of(read: &XReadGroup, is_shared: bool) -> XReadGroup {
+/// The read to submit. If other readers wait for the same entries, it is limited to one entry per stream: in Redis,
+/// each XADD serves the next blocked reader.
+fn fair_share(read: &XReadGroup, is_shared: bool) -> XReadGroup {
     let count = if is_shared { Some(read.count.map_or(1, |count| count.min(1))) } else { read.count };
     XReadGroup { count, ..read.clone() }
 }
@@ -104,22 +103,22 @@ fn deadline_of(block: Option<Block>) -> Option<Instant> {
     }
 }
 
-fn nothing() -> Answer {
+fn empty_answer() -> Answer {
     Answer::Outcome(Outcome::Streams(StreamsRead::default()))
 }
 
 async fn attempt_read(shards: &Shards, read: &XRead) -> Result<Outcome, ReplyError> {
-    shards.ask(Query::XRead(read.clone())).await
+    shards.query(Query::XRead(read.clone())).await
 }
 
-/// If several shards are concerned, first makes sure that none of them will refuse: where a single group is
-/// missing, nothing may be read.
+/// If several shards are involved, first checks that none of them will reject the read: if any group is missing,
+/// nothing may be read.
 async fn attempt_read_group(shards: &Shards, read: XReadGroup) -> Result<Outcome, ReplyError> {
     let topology = shards.topology();
     let keys: Vec<StreamKey> = read.streams.iter().map(|(key, _)| key.clone()).collect();
     if keys.len() > 1 && by_shard(keys.clone(), &topology).map_err(unroutable)?.len() > 1 {
         let exist = Query::GroupsExist(GroupsExist { group: read.group.clone(), keys });
-        let outcome = shards.ask(exist).await?;
+        let outcome = shards.query(exist).await?;
         if let Outcome::Rejected(_) = outcome {
             return Ok(outcome);
         }
@@ -131,15 +130,16 @@ async fn attempt_read_group(shards: &Shards, read: XReadGroup) -> Result<Outcome
     shards.propose(Command::XReadGroup(read)).await
 }
 
-/// Asks one shard after the other, each with what is left of the budget. If a shard is down, the reply has what the shards
-/// before it delivered. Those entries belong to the consumer already, and a reply may always be shorter.
+/// Reads from the shards one at a time, each with the remaining budget. If a shard is down, the reply contains the
+/// entries that the earlier shards delivered. Those already belong to the consumer, and a shorter reply is always
+/// allowed.
 async fn read_in_sequence(shards: &Shards, mut sequence: GroupReadSequence) -> Result<Outcome, ReplyError> {
-    let mut reached = Reached::default();
+    let mut reached = ApplyReport::default();
     while let Some((shard, step)) = sequence.next_step() {
         let error = match propose_in_slices(&shards.clients, shards.version(), shard, step).await {
             Ok(outcome) => {
                 reached.applied.extend((!reached.applied.contains(&shard)).then_some(shard));
-                sequence.answered(outcome);
+                sequence.record_outcome(outcome);
                 continue;
             }
             Err(error) => error,
@@ -160,8 +160,9 @@ fn is_empty(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Streams(read) if read.streams.is_empty())
 }
 
-/// `$` means the end of the stream when the command came, however often the read is tried. `+` is looked up each time.
-fn freeze(read: &mut XRead, resolved: &[EntryId]) {
+/// `$` means the end of the stream when the command arrived, however often the read is retried. `+` is resolved each
+/// time.
+fn pin_last_id(read: &mut XRead, resolved: &[EntryId]) {
     for ((_, from), id) in read.streams.iter_mut().zip(resolved) {
         if *from == ReadFrom::Last {
             *from = ReadFrom::After(*id);
@@ -187,123 +188,123 @@ fn group_conditions(shards: &Shards, read: &XReadGroup) -> Result<Vec<(ShardId, 
 }
 
 fn group_wait(read: &XReadGroup, keys: Vec<StreamKey>) -> GroupWait {
-    // MAXCOUNT bounds what the reader takes, as COUNT does. No more than that must be kept for it.
+    // MAXCOUNT limits what the reader takes, as COUNT does. No more than that may be reserved for it.
     let count = [read.count, read.budget.entries].into_iter().flatten().min();
     GroupWait { group: read.group.clone(), keys, count, claim_min_idle_ms: read.claim_min_idle_ms }
 }
 
 /// The result of one wait.
-enum Pass {
-    /// Something happened: try again, and go on waiting if there is still nothing.
-    Again,
-    /// A newcomer lets this reader go first: try again, and go on waiting if there is nothing or no leader.
-    Called,
+enum WaitResult {
+    /// The reader was woken: retry, and keep waiting if there is still nothing.
+    Woken,
+    /// A new reader yields to this one: retry, and keep waiting if there is nothing or no leader.
+    YieldedTo,
     /// The deadline passed while a shard elected its leader, so it is not known whether there is anything to
     /// read. One more attempt waits for the leader, and its result is the answer.
-    OnceMore,
-    Over(Answer),
+    FinalAttempt,
+    Ended(Answer),
 }
 
-/// A parked read.
-struct Waiting<'a> {
+/// A blocked read.
+struct BlockedRead<'a> {
     reader: Reader<'a>,
     wait: Wait,
-    /// The reader's place among those of this node, if it reads a group.
-    turn: Option<&'a Turn<'a>>,
+    /// The reader's position among this node's waiters, if it reads a group.
+    waiter: Option<&'a LocalWaiter<'a>>,
 }
 
-impl Waiting<'_> {
+impl BlockedRead<'_> {
     /// Repeats the read whenever it may find something, until it does or the wait is over.
     async fn until_answered<F>(mut self, attempt: impl Fn() -> F) -> Answer
     where
         F: Future<Output = Result<Outcome, ReplyError>>,
     {
         loop {
-            let pass = self.pass().await;
-            if let Pass::Over(answer) = pass {
+            let waited = self.wait_once().await;
+            if let WaitResult::Ended(answer) = waited {
                 return answer;
             }
             let result = self.submit(attempt()).await;
-            if let Some(answer) = answer_after(&pass, result) {
+            if let Some(answer) = answer_after(&waited, result) {
                 return answer;
             }
-            // The connection ends a wait when its client leaves, but not an attempt. If the client left during this
-            // attempt, nothing else would end the wait.
+            // The connection cancels a wait when its client disconnects, but not an attempt. If the client disconnected
+            // during this attempt, nothing else would end the wait.
             if self.reader.client.is_gone() {
-                return nothing();
+                return empty_answer();
             }
-            self.turn.inspect(|turn| turn.wait_on());
+            self.waiter.inspect(|waiter| waiter.rearm());
         }
     }
 
-    /// Runs an attempt. Newcomers go on as soon as its command is submitted.
+    /// Runs an attempt. New readers proceed as soon as its command is submitted.
     async fn submit<T>(&self, attempt: impl Future<Output = T>) -> T {
         let mut attempt = pin!(attempt);
-        // The first poll submits the command, unless several shards must be asked for the group before.
+        // The first poll submits the command, unless the group must first be checked on several shards.
         let answer = attempt.as_mut().now_or_never();
-        self.turn.inspect(|turn| turn.submitted());
+        self.waiter.inspect(|waiter| waiter.submitted());
         match answer {
             Some(answer) => answer,
             None => attempt.await,
         }
     }
 
-    async fn pass(&mut self) -> Pass {
-        let Self { reader: Reader { client, permit, access, stopping }, wait, turn } = self;
+    async fn wait_once(&mut self) -> WaitResult {
+        let Self { reader: Reader { client, permit, access, stopping }, wait, waiter } = self;
         let blocked = client.block();
         let ready = async {
             let wake = tokio::select! {
                 wake = wait.woken() => Some(wake),
-                () = called(*turn) => None,
+                () = called(*waiter) => None,
             };
-            notice_hang_up().await;
+            detect_disconnect().await;
             wake
         };
         let next = tokio::select! {
             wake = ready => match wake {
-                None => Pass::Called,
-                Some(Wake::Woken) => Pass::Again,
-                Some(Wake::TimedOut) => return Pass::Over(nothing()),
-                Some(Wake::NoLeader) => Pass::OnceMore,
+                None => WaitResult::YieldedTo,
+                Some(Wake::Woken) => WaitResult::Woken,
+                Some(Wake::TimedOut) => return WaitResult::Ended(empty_answer()),
+                Some(Wake::NoLeader) => WaitResult::FinalAttempt,
                 Some(Wake::NotUnderstood(shard)) => {
-                    return Pass::Over(Unavailable::NotUnderstood(shard).into());
+                    return WaitResult::Ended(Unavailable::NotUnderstood(shard).into());
                 }
             },
-            reason = blocked.unblocked() => return Pass::Over(match reason {
-                UnblockReason::Timeout => nothing(),
+            reason = blocked.unblocked() => return WaitResult::Ended(match reason {
+                UnblockReason::Timeout => empty_answer(),
                 UnblockReason::Error => ReplyError::Unblocked.into(),
             }),
             // The user was deleted, and the connection ends after this reply.
-            () = client.killed() => return Pass::Over(ReplyError::AuthenticationRequired.into()),
+            () = client.killed() => return WaitResult::Ended(ReplyError::AuthenticationRequired.into()),
             () = stopping.cancelled() => {
-                return Pass::Over(ReplyError::UnblockedByFailover.into());
+                return WaitResult::Ended(ReplyError::UnblockedByFailover.into());
             }
         };
-        permit.renew(access, client).map_or_else(|error| Pass::Over(error.into()), |()| next)
+        permit.renew(access, client).map_or_else(|error| WaitResult::Ended(error.into()), |()| next)
     }
 }
 
-/// The answer that an attempt brings, or `None` if the reader waits on.
-fn answer_after(pass: &Pass, result: Result<Outcome, ReplyError>) -> Option<Answer> {
-    match (pass, result) {
-        (Pass::Again | Pass::Called, Ok(outcome)) if is_empty(&outcome) => None,
-        // Without the newcomer, the reader would have waited for the next leader.
-        (Pass::Called, Err(ReplyError::ShardDown(..))) => None,
+/// The answer that an attempt produces, or `None` if the reader keeps waiting.
+fn answer_after(waited: &WaitResult, result: Result<Outcome, ReplyError>) -> Option<Answer> {
+    match (waited, result) {
+        (WaitResult::Woken | WaitResult::YieldedTo, Ok(outcome)) if is_empty(&outcome) => None,
+        // Without the new reader, this one would have waited for the next leader.
+        (WaitResult::YieldedTo, Err(ReplyError::ShardDown(..))) => None,
         (_, Ok(outcome)) => Some(Answer::Outcome(outcome)),
         (_, Err(error)) => Some(error.into()),
     }
 }
 
-async fn called(turn: Option<&Turn<'_>>) {
-    match turn {
-        Some(turn) => turn.called().await,
+async fn called(waiter: Option<&LocalWaiter<'_>>) {
+    match waiter {
+        Some(waiter) => waiter.called().await,
         None => std::future::pending().await,
     }
 }
 
-/// Lets the connection look at its socket before entries are taken for a client that has hung up. During the first
-/// pause the runtime learns of it, and during the second one the connection does, which drops the read.
-async fn notice_hang_up() {
+/// Lets the connection poll its socket before entries are consumed for a client that has disconnected. The runtime
+/// detects the disconnect during the first yield, and the connection during the second, which drops the read.
+async fn detect_disconnect() {
     for _ in 0..2 {
         tokio::task::yield_now().await;
     }
@@ -318,7 +319,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_dollar_is_frozen() {
+    fn only_the_dollar_id_is_pinned() {
         let key = StreamKey::new(DatabaseIndex::default(), Bytes::from_static(b"k"));
         let at = |from| (key.clone(), from);
         let id = EntryId::new(7, 0);
@@ -327,7 +328,7 @@ mod tests {
             budget: ReadBudget::UNLIMITED,
             streams: vec![at(ReadFrom::Last), at(ReadFrom::LastEntry), at(ReadFrom::After(id))],
         };
-        freeze(&mut read, &[id, EntryId::MIN, id]);
+        pin_last_id(&mut read, &[id, EntryId::MIN, id]);
         let froms: Vec<ReadFrom> = read.streams.iter().map(|(_, from)| *from).collect();
         assert_eq!(froms, [ReadFrom::After(id), ReadFrom::LastEntry, ReadFrom::After(id)]);
     }
@@ -349,21 +350,21 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_waits_on_when_an_attempt_brings_nothing() {
+    fn a_reader_keeps_waiting_after_an_empty_attempt() {
         let empty = || Ok(Outcome::Streams(StreamsRead::default()));
         let down = || Err(ReplyError::ShardDown(text("1"), text("no quorum")));
-        for (pass, result, waits_on) in [
-            (Pass::Again, empty(), true),
-            (Pass::Called, empty(), true),
-            (Pass::OnceMore, empty(), false),
-            (Pass::Again, down(), false),
-            (Pass::Called, down(), true),
-            (Pass::OnceMore, down(), false),
-            (Pass::Called, Err(ReplyError::OutcomeUnknown), false),
-            (Pass::Called, Ok(Outcome::StreamsClaimed(Vec::new())), false),
+        for (waited, result, keeps_waiting) in [
+            (WaitResult::Woken, empty(), true),
+            (WaitResult::YieldedTo, empty(), true),
+            (WaitResult::FinalAttempt, empty(), false),
+            (WaitResult::Woken, down(), false),
+            (WaitResult::YieldedTo, down(), true),
+            (WaitResult::FinalAttempt, down(), false),
+            (WaitResult::YieldedTo, Err(ReplyError::OutcomeUnknown), false),
+            (WaitResult::YieldedTo, Ok(Outcome::StreamsClaimed(Vec::new())), false),
         ] {
-            let told = format!("{result:?}");
-            assert_eq!(answer_after(&pass, result).is_none(), waits_on, "{told}");
+            let case = format!("{result:?}");
+            assert_eq!(answer_after(&waited, result).is_none(), keeps_waiting, "{case}");
         }
     }
 
@@ -377,7 +378,7 @@ mod tests {
             (Some(1), true, Some(1)),
             (Some(0), true, Some(0)),
         ] {
-            let share = share_of(&read_group(count, None), is_shared);
+            let share = fair_share(&read_group(count, None), is_shared);
             assert_eq!(share, read_group(expected, None), "COUNT {count:?}, shared: {is_shared}");
         }
     }

@@ -9,7 +9,7 @@ use rivermark_protocol::commands::parsed::{
 use rivermark_protocol::{Frame, ReplyError};
 
 use crate::clients::access::Access;
-use crate::clients::{Client, Clients, Shown};
+use crate::clients::{Client, ClientInfo, Clients};
 
 pub fn execute(
     access: &Access,
@@ -33,7 +33,7 @@ pub fn execute(
             set_name(client, &name)?;
             Frame::OK
         }
-        ClientCommand::GetName => match client.shown().name {
+        ClientCommand::GetName => match client.info().name {
             name if name.is_empty() => Frame::Null,
             name => Frame::Bulk(name),
         },
@@ -43,14 +43,14 @@ pub fn execute(
         }
         // This server evicts nothing and keeps no access times, so only CLIENT LIST shows the setting.
         ClientCommand::NoEvict(switch) => {
-            client.show(|shown| shown.no_evict = switch == Switch::On);
+            client.update_info(|info| info.no_evict = switch == Switch::On);
             Frame::OK
         }
         ClientCommand::NoTouch(switch) => {
-            client.show(|shown| shown.no_touch = switch == Switch::On);
+            client.update_info(|info| info.no_touch = switch == Switch::On);
             Frame::OK
         }
-        // The connection has changed the session already.
+        // The connection has already updated its state.
         ClientCommand::Reply(_) => Frame::OK,
         ClientCommand::Pause(pause) => {
             clients.pauses.pause(Duration::from_millis(pause.timeout_ms), pause.scope);
@@ -65,24 +65,24 @@ pub fn execute(
             Frame::Integer(i64::from(unblocked))
         }
         ClientCommand::Tracking(tracking) => {
-            client.show(|shown| shown.tracking = tracking);
+            client.update_info(|info| info.tracking = tracking);
             Frame::OK
         }
-        ClientCommand::TrackingInfo => tracking_info(&client.shown()),
-        ClientCommand::TrackingRedirect => Frame::Integer(client.shown().tracking_redirect()),
-        ClientCommand::Caching(answer) => return Err(caching_error(client.shown().tracking, answer)),
+        ClientCommand::TrackingInfo => tracking_info(&client.info()),
+        ClientCommand::TrackingRedirect => Frame::Integer(client.info().tracking_redirect()),
+        ClientCommand::Caching(answer) => return Err(caching_error(client.info().tracking, answer)),
     })
 }
 
-fn tracking_info(shown: &Shown) -> Frame {
-    let flags: &[&str] = match shown.tracking {
+fn tracking_info(info: &ClientInfo) -> Frame {
+    let flags: &[&str] = match info.tracking {
         None => &["off"],
         Some(OptInTracking { no_loop: false }) => &["on", "optin"],
         Some(OptInTracking { no_loop: true }) => &["on", "optin", "noloop"],
     };
     Frame::fields([
         ("flags", Frame::Set(flags.iter().map(|flag| Frame::literal(flag)).collect())),
-        ("redirect", Frame::Integer(shown.tracking_redirect())),
+        ("redirect", Frame::Integer(info.tracking_redirect())),
         ("prefixes", Frame::Array(Vec::new())),
     ])
 }
@@ -104,15 +104,15 @@ pub fn set_name(client: &Client, name: &Bytes) -> Result<(), ReplyError> {
     if !name.iter().all(|byte| (b'!'..=b'~').contains(byte)) {
         return Err(ReplyError::InvalidClientName);
     }
-    client.show(|shown| shown.name = Bytes::copy_from_slice(name));
+    client.update_info(|info| info.name = Bytes::copy_from_slice(name));
     Ok(())
 }
 
 fn set_attribute(client: &Client, attribute: ClientAttribute, value: &Bytes) {
     let value = Bytes::copy_from_slice(value);
-    client.show(|shown| match attribute {
-        ClientAttribute::LibraryName => shown.library_name = value,
-        ClientAttribute::LibraryVersion => shown.library_version = value,
+    client.update_info(|info| match attribute {
+        ClientAttribute::LibraryName => info.library_name = value,
+        ClientAttribute::LibraryVersion => info.library_version = value,
     });
 }
 

@@ -1,4 +1,4 @@
-//! CLUSTER: turns the views of [`rivermark_router::cluster_view`] into replies.
+//! CLUSTER: converts the views of [`rivermark_router::cluster_view`] to replies.
 
 use bytes::Bytes;
 use rivermark_protocol::commands::parsed::ClusterCommand;
@@ -6,10 +6,10 @@ use rivermark_protocol::{Frame, ReplyError};
 use rivermark_router::cluster_view::{self, Endpoint, NodesRow, ReplicaRow, ShardRow, SlotsRow};
 use rivermark_router::{NodeName, Transport};
 
-use crate::cluster::handle::ClusterView;
+use crate::cluster::handle::ClusterHandle;
 
 /// `transport` is how the client is connected.
-pub fn execute(cluster: &ClusterView, transport: Transport, command: &ClusterCommand) -> Frame {
+pub fn execute(cluster: &ClusterHandle, transport: Transport, command: &ClusterCommand) -> Frame {
     let topology = cluster.topology();
     let observation = cluster.observation();
     match command {

@@ -1,5 +1,5 @@
-//! CONFIG GET, SET and REWRITE. There are three kinds of parameters: settings of the cluster, which are
-//! replicated, settings of this node, and parameters that clients ask for although their values are fixed here.
+//! CONFIG GET, SET and REWRITE. There are three kinds of parameters: cluster settings, which are replicated; node
+//! settings; and Redis parameters that clients query although their values are fixed here.
 
 use std::collections::BTreeMap;
 
@@ -9,14 +9,14 @@ use rivermark_commands::Command;
 use rivermark_config::{Config, NodeSetting, plain, rewrite};
 use rivermark_protocol::commands::parsed::UserChange;
 use rivermark_protocol::{Frame, ReplyError};
-use rivermark_router::Reached;
+use rivermark_router::ApplyReport;
 use rivermark_types::glob::glob_matches;
 use rivermark_types::limits::{DATABASES, REQUEST_BYTES_MAX};
 use rivermark_types::size::{self, Units};
 use rivermark_types::{ShardId, versions};
 
 use crate::clients::access::Access;
-use crate::cluster::handle::ClusterView;
+use crate::cluster::handle::ClusterHandle;
 use crate::cluster::reply::{internal, partly_applied};
 use crate::cluster::settings::shard_settings;
 use crate::cluster::shards::Shards;
@@ -26,16 +26,16 @@ use crate::process::open_files;
 
 pub fn get(config: &Config, topology: &Topology, patterns: &[Bytes]) -> Frame {
     let lower: Vec<Vec<u8>> = patterns.iter().map(|pattern| pattern.to_ascii_lowercase()).collect();
-    let asked = |name: &str| lower.iter().any(|pattern| glob_matches(pattern, name.as_bytes()));
-    let mut all: BTreeMap<&'static str, String> = facts(config).into();
+    let is_requested = |name: &str| lower.iter().any(|pattern| glob_matches(pattern, name.as_bytes()));
+    let mut all: BTreeMap<&'static str, String> = fixed_parameters(config).into();
     all.extend(config.parameters());
     all.extend(topology.settings().rendered());
-    let shown = all.into_iter().filter(|(name, _)| asked(name));
-    Frame::Map(shown.map(|(name, value)| (Frame::literal(name), Frame::text(value))).collect())
+    let matching = all.into_iter().filter(|(name, _)| is_requested(name));
+    Frame::Map(matching.map(|(name, value)| (Frame::literal(name), Frame::text(value))).collect())
 }
 
-/// Parameters of Redis that clients ask for and that cannot be changed.
-fn facts(config: &Config) -> [(&'static str, String); 16] {
+/// Redis parameters that clients query and that cannot be changed.
+fn fixed_parameters(config: &Config) -> [(&'static str, String); 16] {
     [
         ("acl-pubsub-default", "resetchannels".to_owned()),
         ("aclfile", String::new()),
@@ -57,26 +57,29 @@ fn facts(config: &Config) -> [(&'static str, String); 16] {
 }
 
 enum Parameter {
-    OfCluster(Setting),
-    OfNode(&'static NodeSetting),
-    Fact(String),
+    Cluster(Setting),
+    Node(&'static NodeSetting),
+    Fixed(String),
 }
 
 impl Parameter {
     fn find(config: &Config, name: &str) -> Option<Self> {
         if let Ok(setting) = Setting::from_name(name) {
-            return Some(Self::OfCluster(setting));
+            return Some(Self::Cluster(setting));
         }
         if let Some(setting) = NodeSetting::find(name).filter(|setting| setting.is_in_config_command()) {
-            return Some(Self::OfNode(setting));
+            return Some(Self::Node(setting));
         }
-        facts(config).into_iter().find(|(known, _)| *known == name).map(|(_, value)| Self::Fact(value))
+        fixed_parameters(config)
+            .into_iter()
+            .find(|(known, _)| *known == name)
+            .map(|(_, value)| Self::Fixed(value))
     }
 }
 
 struct Changes {
-    of_cluster: BTreeMap<Setting, u64>,
-    of_node: Vec<&'static NodeSetting>,
+    cluster_settings: BTreeMap<Setting, u64>,
+    node_settings: Vec<&'static NodeSetting>,
     /// A copy of the node's configuration with the new values.
     config: Config,
 }
@@ -86,25 +89,26 @@ struct Changes {
 /// # Errors
 /// A parameter does not exist or cannot be changed, or a value is invalid.
 fn plan(config: &Config, pairs: &[(Bytes, Bytes)]) -> Result<Changes, ReplyError> {
-    let mut changes = Changes { of_cluster: BTreeMap::new(), of_node: Vec::new(), config: config.clone() };
+    let mut changes =
+        Changes { cluster_settings: BTreeMap::new(), node_settings: Vec::new(), config: config.clone() };
     for (name, value) in pairs {
         let refused = |reason: String| ReplyError::ConfigRefused(name.clone(), Bytes::from(reason));
-        // If the password were altered here, its owner could not log in.
+        // A lossy conversion would alter a password, and its owner could not log in.
         let text = std::str::from_utf8(value).map_err(|_| refused("argument must be UTF-8".to_owned()))?;
         let lower = String::from_utf8_lossy(name).to_ascii_lowercase();
         match Parameter::find(config, &lower).ok_or_else(|| ReplyError::ConfigUnknown(name.clone()))? {
-            Parameter::OfCluster(setting) => {
+            Parameter::Cluster(setting) => {
                 let value = setting.parse(plain(text)).map_err(|error| refused(error.to_string()))?;
-                changes.of_cluster.insert(setting, value);
+                changes.cluster_settings.insert(setting, value);
             }
-            Parameter::OfNode(setting) if setting.is_live => {
+            Parameter::Node(setting) if setting.is_live => {
                 setting.read_live(&mut changes.config, text).map_err(|refusal| refused(refusal.reply))?;
-                changes.of_node.push(setting);
+                changes.node_settings.push(setting);
             }
             // Some frameworks set what they need whenever they connect, even if it is set already.
-            Parameter::OfNode(setting) if is_in_force(config, setting, text) => {}
-            Parameter::Fact(known) if means_the_same(&known, plain(text)) => {}
-            Parameter::OfNode(_) | Parameter::Fact(_) => {
+            Parameter::Node(setting) if is_current_value(config, setting, text) => {}
+            Parameter::Fixed(known) if is_equivalent(&known, plain(text)) => {}
+            Parameter::Node(_) | Parameter::Fixed(_) => {
                 return Err(refused("can't set immutable config".to_owned()));
             }
         }
@@ -112,14 +116,14 @@ fn plan(config: &Config, pairs: &[(Bytes, Bytes)]) -> Result<Changes, ReplyError
     Ok(changes)
 }
 
-fn is_in_force(config: &Config, setting: &NodeSetting, text: &str) -> bool {
+fn is_current_value(config: &Config, setting: &NodeSetting, text: &str) -> bool {
     // The live settings may change during the comparison, but those of a clone cannot.
     let now = config.clone();
-    let mut asked = now.clone();
-    setting.read(&mut asked, text).is_ok() && asked == now
+    let mut requested = now.clone();
+    setting.read(&mut requested, text).is_ok() && requested == now
 }
 
-fn means_the_same(known: &str, text: &str) -> bool {
+fn is_equivalent(known: &str, text: &str) -> bool {
     known.eq_ignore_ascii_case(text)
         || size::parse(known, Units::Redis).is_ok_and(|bytes| size::parse(text, Units::Redis) == Ok(bytes))
 }
@@ -131,35 +135,35 @@ fn means_the_same(known: &str, text: &str) -> bool {
 /// last case some shards may have the new settings, and the others get them once they are back.
 pub async fn set(
     config: &Config,
-    cluster: &ClusterView,
+    cluster: &ClusterHandle,
     access: &Access,
     shards: &Shards,
     pairs: &[(Bytes, Bytes)],
 ) -> Result<Frame, ReplyError> {
     let changes = plan(config, pairs)?;
-    let is_set = |name| changes.of_node.iter().any(|setting| setting.name == name);
+    let is_set = |name| changes.node_settings.iter().any(|setting| setting.name == name);
     if is_set("maxclients") {
         open_files::check(changes.config.maxclients.get() as u64)
             .map_err(|error| ReplyError::ConfigRefused("maxclients".into(), error.to_string().into()))?;
     }
-    let is_replicated = !changes.of_cluster.is_empty();
+    let is_replicated = !changes.cluster_settings.is_empty();
     if is_replicated {
-        replicate(cluster, shards, changes.of_cluster).await?;
+        replicate(cluster, shards, changes.cluster_settings).await?;
     }
     if is_set("requirepass") {
         let password = changes.config.requirepass.get();
         let change = default_password(password.reveal().unwrap_or_default());
         let changed = acl::change_user(access, cluster, &change).await;
-        changed.map_err(|error| if is_replicated { after_a_change(error) } else { error })?;
+        changed.map_err(|error| if is_replicated { as_partly_applied(error) } else { error })?;
     }
-    for setting in changes.of_node {
+    for setting in changes.node_settings {
         setting.adopt(config, &changes.config);
     }
     Ok(Frame::OK)
 }
 
-/// As in Redis, `requirepass` sets the password of the user `default`, and an empty one removes it. The user
-/// belongs to the cluster, so the password holds on all nodes.
+/// As in Redis, `requirepass` sets the password of the user `default`, and an empty one removes it. The user belongs to
+/// the cluster, so the password applies on all nodes.
 fn default_password(value: &str) -> UserChange {
     let rule = if value.is_empty() { "nopass".to_owned() } else { format!(">{value}") };
     let rules = vec![Bytes::from_static(b"resetpass"), Bytes::from(rule)];
@@ -168,7 +172,7 @@ fn default_password(value: &str) -> UserChange {
 
 /// Changes the cluster's settings, then sends every shard those that affect how it applies commands.
 async fn replicate(
-    cluster: &ClusterView,
+    cluster: &ClusterHandle,
     shards: &Shards,
     settings: BTreeMap<Setting, u64>,
 ) -> Result<(), ReplyError> {
@@ -182,21 +186,21 @@ async fn replicate(
         shards
             .propose(Command::Configure(shard_settings(&cluster.topology())))
             .await
-            .map_err(after_a_change)?;
+            .map_err(as_partly_applied)?;
     }
     Ok(())
 }
 
 /// The cluster's settings have been changed, so an error must not say that nothing was applied.
-fn after_a_change(error: ReplyError) -> ReplyError {
+fn as_partly_applied(error: ReplyError) -> ReplyError {
     match error {
         ReplyError::PartlyApplied(_) => error,
-        _ => partly_applied(&Reached { applied: vec![ShardId::METADATA], ..Reached::default() }),
+        _ => partly_applied(&ApplyReport { applied: vec![ShardId::METADATA], ..ApplyReport::default() }),
     }
 }
 
-/// CONFIG REWRITE: writes the present live settings of this node to the file with which it was started. The
-/// cluster's settings are replicated and need no file.
+/// CONFIG REWRITE: writes this node's current live settings to the file that it was started with. Cluster settings are
+/// replicated and need no file.
 ///
 /// # Errors
 /// There is no file, or it cannot be written. In that case it is unchanged.
@@ -217,14 +221,14 @@ mod tests {
 
     use super::*;
 
-    /// The error of a CONFIG SET, `OK` without.
+    /// The error of a CONFIG SET, or `OK` if there is none.
     fn reply(config: &Config, line: &[(&'static str, &'static str)]) -> String {
         let pairs: Vec<_> = line.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
         plan(config, &pairs).map_or_else(|error| error.to_string(), |_| "OK".to_owned())
     }
 
     #[test]
-    fn what_cannot_change_may_be_set_to_what_it_is() {
+    fn immutable_parameters_accept_their_current_value() {
         let config = Config::default();
         for (name, same, other) in [
             ("save", "", "3600 1"),
@@ -247,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_that_cannot_change_are_not_known() {
+    fn immutable_secrets_are_unknown_options() {
         let config = Config { cluster_secret: Secret::new("hunter2"), ..Config::default() };
         assert!(reply(&config, &[("cluster-secret", "hunter2")]).contains("Unknown option"));
     }
@@ -262,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn bounds_hold_at_both_sides() {
+    fn lower_and_upper_bounds_are_enforced() {
         for (name, value, is_allowed) in [
             ("slowlog-max-len", "0", true),
             ("slowlog-max-len", "100000", true),
@@ -296,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_in_redis_words() {
+    fn errors_use_redis_wording() {
         for (name, value, reason) in [
             ("timeout", "x", "argument couldn't be parsed into an integer"),
             ("timeout", "2147483648", "argument must be between 0 and 2147483647 inclusive"),
@@ -311,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn classes_of_clients_that_are_not_named_keep_their_limit() {
+    fn omitted_client_classes_keep_their_limit() {
         let set = |config: &Config, text: &'static str| {
             plan(config, &[("client-output-buffer-limit".into(), text.into())]).expect("valid").config
         };

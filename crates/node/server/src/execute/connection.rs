@@ -12,50 +12,50 @@ use rivermark_protocol::commands::parsed::{
 use rivermark_protocol::{Frame, Protocol, ReplyError};
 
 use crate::clients::access::{Access, Account};
-use crate::clients::connection_state::{Replies, Session};
+use crate::clients::connection_state::{ConnectionState, Replies};
 use crate::clients::{Client, Clients};
 use crate::execute::client as client_command;
 
 /// Runs any of these commands except MONITOR, subscriptions and those that begin or end a transaction.
-pub fn immediate(
+pub fn execute_immediately(
     access: &Access,
     clients: &Clients,
-    session: &mut Session,
+    state: &mut ConnectionState,
     client: &Client,
     command: ConnectionCommand,
 ) -> Result<Frame, ReplyError> {
     let frame = match command {
-        ConnectionCommand::Hello(hello) => self::hello(access, session, client, hello)?,
+        ConnectionCommand::Hello(hello) => self::hello(access, state, client, hello)?,
         ConnectionCommand::Auth(credentials) => {
-            authenticate(access, session, client, &credentials)?;
+            authenticate(access, state, client, &credentials)?;
             Frame::OK
         }
-        ConnectionCommand::WhoAmI => Frame::Bulk(session.account.name().clone()),
+        ConnectionCommand::WhoAmI => Frame::Bulk(state.account.name().clone()),
         ConnectionCommand::Select(database) => {
-            session.database = database;
-            client.show(|shown| shown.database = database.get());
+            state.database = database;
+            client.update_info(|info| info.database = database.get());
             Frame::OK
         }
         ConnectionCommand::Quit => {
-            session.quit = true;
+            state.quit = true;
             Frame::OK
         }
         ConnectionCommand::Reset => {
-            let (topology, users) = access.judged_by();
-            session.reset(&access.accounts_of(&topology), users);
-            let account = Arc::clone(&session.account);
-            client.show(|shown| {
-                shown.account = account;
-                shown.database = 0;
-                (shown.no_evict, shown.no_touch) = (false, false);
-                (shown.tracking, shown.subscriptions) = Default::default();
-                shown.protocol = Protocol::Resp2;
-                shown.name = Bytes::new();
+            let (topology, users) = access.auth_snapshot();
+            state.reset(&access.accounts_of(&topology), users);
+            let account = Arc::clone(&state.account);
+            client.update_info(|info| {
+                info.account = account;
+                info.database = 0;
+                (info.no_evict, info.no_touch) = (false, false);
+                (info.tracking, info.subscriptions) = Default::default();
+                info.protocol = Protocol::Resp2;
+                info.name = Bytes::new();
             });
             Frame::Simple("RESET".into())
         }
         ConnectionCommand::Client(ClientCommand::Reply(mode)) => {
-            session.replies = match mode {
+            state.replies = match mode {
                 ReplyMode::On => Replies::On,
                 ReplyMode::Off => Replies::Off,
                 ReplyMode::Skip => Replies::SkipNext,
@@ -63,14 +63,14 @@ pub fn immediate(
             Frame::OK
         }
         ConnectionCommand::Client(command) => {
-            session.asked_to_cache = command == ClientCommand::Caching(Some(Switch::On));
+            state.asked_to_cache = command == ClientCommand::Caching(Some(Switch::On));
             client_command::execute(access, clients, client, command)?
         }
         ConnectionCommand::Unwatch => {
-            session.watches.clear();
+            state.watches.clear();
             Frame::OK
         }
-        // Every node answers for every key, so there is nothing to switch.
+        // Every node answers forevery key, so there is nothing to switch.
         ConnectionCommand::ReadOnly | ConnectionCommand::ReadWrite | ConnectionCommand::Asking => Frame::OK,
         ConnectionCommand::Multi => return Err(ReplyError::MultiNested),
         ConnectionCommand::Watch(_) => return Err(ReplyError::WatchInsideMulti),
@@ -84,70 +84,76 @@ pub fn immediate(
 }
 
 /// CLIENT REPLY is only answered when it turns replies on, whatever was set before.
-pub fn is_muted(muted_before: bool, session: &Session, spec: Option<&CommandSpec>) -> bool {
+pub fn is_muted(muted_before: bool, state: &ConnectionState, spec: Option<&CommandSpec>) -> bool {
     match spec {
-        Some(spec) if spec.name == "client|reply" => session.replies != Replies::On,
+        Some(spec) if spec.name == "client|reply" => state.replies != Replies::On,
         _ => muted_before,
     }
 }
 
-pub fn new_session(access: &Access) -> Session {
-    let (topology, users) = access.judged_by();
-    Session::new(&access.accounts_of(&topology), users)
+pub fn new_state(access: &Access) -> ConnectionState {
+    let (topology, users) = access.auth_snapshot();
+    ConnectionState::new(&access.accounts_of(&topology), users)
 }
 
-/// Updates the session's user if the topology has newer users. Must come before any check of rights.
-pub fn follow_users(access: &Access, session: &mut Session, client: &Client, topology: &Topology) {
-    if session.is_behind(topology.epoch()) {
-        session.follow(&access.accounts_of(topology));
-        show_account(client, &session.account);
+/// Refreshes the connection's account if the topology has newer users. Must precede any permission check.
+pub fn refresh_account(access: &Access, state: &mut ConnectionState, client: &Client, topology: &Topology) {
+    if state.is_behind(topology.epoch()) {
+        state.refresh_account(&access.accounts_of(topology));
+        publish_account(client, &state.account);
     }
 }
 
-fn show_account(client: &Client, account: &Arc<Account>) {
-    client.show(|shown| shown.account = Arc::clone(account));
+fn publish_account(client: &Client, account: &Arc<Account>) {
+    client.update_info(|info| info.account = Arc::clone(account));
 }
 
-/// Logs in. A node that has not caught up with its cluster does not know its users, and refuses.
+/// Authenticates the connection. Fails on a node that has not caught up with its cluster, because it does not know the
+/// users.
 fn authenticate(
     access: &Access,
-    session: &mut Session,
+    state: &mut ConnectionState,
     client: &Client,
     credentials: &Credentials,
 ) -> Result<(), ReplyError> {
-    let (topology, users) = access.judged_by();
+    let (topology, users) = access.auth_snapshot();
     users.check()?;
     let accounts = access.accounts_of(&topology);
-    if credentials.user.is_none() && accounts.default_user().asks_no_password() {
+    if credentials.user.is_none() && accounts.default_user().is_nopass() {
         return Err(ReplyError::NoPasswordSet);
     }
     let name = credentials.user.clone().unwrap_or(Bytes::from_static(DEFAULT_USER));
     let Some(account) = accounts.get(&name).filter(|account| account.accepts(&credentials.password)) else {
-        access.note_failed_login(client, &name, &credentials.command, session.context());
+        access.record_failed_login(client, &name, &credentials.command, state.context());
         return Err(ReplyError::WrongPassword);
     };
-    session.account = Arc::clone(account);
-    session.authenticated = true;
-    show_account(client, account);
+    state.account = Arc::clone(account);
+    state.authenticated = true;
+    publish_account(client, account);
     Ok(())
 }
 
-fn hello(access: &Access, session: &mut Session, client: &Client, hello: Hello) -> Result<Frame, ReplyError> {
+fn hello(
+    access: &Access,
+    state: &mut ConnectionState,
+    client: &Client,
+    hello: Hello,
+) -> Result<Frame, ReplyError> {
     if let Some(credentials) = &hello.credentials {
-        authenticate(access, session, client, credentials)?;
+        authenticate(access, state, client, credentials)?;
     }
-    if !session.is_let_in() && !access.is_open_to_all("hello") {
-        access.judged_by().1.check()?;
+    if !state.may_run_commands() && !access.is_open_to_all("hello") {
+        access.auth_snapshot().1.check()?;
         return Err(ReplyError::HelloUnauthenticated);
     }
     if let Some(name) = hello.name {
         client_command::set_name(client, &name)?;
     }
     if let Some(protocol) = hello.protocol {
-        session.protocol = protocol;
-        client.show(|shown| shown.protocol = protocol);
+        state.protocol = protocol;
+        client.update_info(|info| info.protocol = protocol);
     }
-    let proto = match session.protocol {
+    let proto = match state.protocol {
         Protocol::Resp2 => 2,
         Protocol::Resp3 => 3,
     };
@@ -173,7 +179,7 @@ mod tests {
     #[test]
     fn client_reply_decides_which_replies_are_sent() {
         let accounts = Accounts::compile(&Users::default(), &User::initial_default(), None);
-        let mut session = Session::new(&accounts, UsersKnown::Yes);
+        let mut state = ConnectionState::new(&accounts, UsersKnown::Yes);
         let (reply, ping) = (table::find_full(b"client|reply"), table::find_full(b"ping"));
         assert!(reply.is_some() && ping.is_some());
         for (step, (set, is_sent)) in [
@@ -190,10 +196,10 @@ mod tests {
         .into_iter()
         .enumerate()
         {
-            let muted = session.take_muted();
-            session.replies = set.unwrap_or(session.replies);
+            let muted = state.take_muted();
+            state.replies = set.unwrap_or(state.replies);
             let spec = if set.is_some() { reply } else { ping };
-            assert_eq!(is_muted(muted, &session, spec), !is_sent, "step {step}");
+            assert_eq!(is_muted(muted, &state, spec), !is_sent, "step {step}");
         }
     }
 }

@@ -29,7 +29,7 @@ pub fn allow(access: DebugAccess, client: &Client, spec: &CommandSpec) -> Result
 pub async fn execute(clients: &Clients, shards: &Shards, command: DebugCommand) -> Result<Frame, ReplyError> {
     match command {
         DebugCommand::Sleep(time) => {
-            // Requests under way are answered, and none begins. Replication goes on in its own threads.
+            // In-flight requests are answered, and no new ones start. Replication continues on its own threads.
             clients.pauses.pause(time, PauseScope::All);
             tokio::time::sleep(time).await;
             Ok(Frame::OK)
@@ -48,14 +48,14 @@ pub async fn execute(clients: &Clients, shards: &Shards, command: DebugCommand) 
 }
 
 async fn object(shards: &Shards, key: StreamKey) -> Result<Frame, ReplyError> {
-    if shards.ask(Query::KeyType(key.clone())).await? != Outcome::KeyType(KeyType::Stream) {
+    if shards.query(Query::KeyType(key.clone())).await? != Outcome::KeyType(KeyType::Stream) {
         return Err(ReplyError::NoSuchKey);
     }
-    match shards.ask(Query::KeyProperty(KeyProperty { key, property: Property::MemoryBytes })).await? {
+    match shards.query(Query::KeyProperty(KeyProperty { key, property: Property::MemoryBytes })).await? {
         Outcome::Integer(bytes) => {
             Ok(Frame::Simple(format!("refcount:1 encoding:stream memory:{bytes}").into()))
         }
-        // The key was deleted after the first question.
+        // The key was deleted after the first query.
         _ => Err(ReplyError::NoSuchKey),
     }
 }

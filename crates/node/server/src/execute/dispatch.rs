@@ -1,7 +1,7 @@
-//! Decides what becomes of a request: parses it, checks the user's rights, and finds the shards.
+//! Decides how to execute a request: parses it, checks the user's permissions, and finds its shards.
 //!
-//! Nothing here waits. A request that needs shards is returned as work for the connection's next run, and a
-//! request that needs the connection to itself as a [`Task`].
+//! Nothing here waits. A request that needs shards is returned as work for the connection's next run, and a request
+//! that needs exclusive use of the connection is returned as a [`Task`].
 
 use std::sync::Arc;
 
@@ -19,54 +19,63 @@ use rivermark_types::{Slot, StreamKey, versions};
 
 use crate::clients::Client;
 use crate::clients::access::{Permit, UsersKnown, denied};
-use crate::clients::connection_state::{Queue, Session};
-use crate::cluster::handle::ClusterView;
+use crate::clients::connection_state::{ConnectionState, Queue};
+use crate::cluster::handle::ClusterHandle;
 use crate::cluster::reply::{Shape, redirected, unroutable};
-use crate::execute::restore::in_own_form;
-use crate::execute::task::{Asked, Dispatched, Next, Task};
+use crate::execute::restore::convert_restore_payload;
+use crate::execute::task::{DispatchedRequest, Next, ReplyContext, Task};
 use crate::execute::{connection, debug, pubsub, transaction};
 use crate::node::Node;
 use crate::telemetry::Telemetry;
-use crate::telemetry::slow_log::Told;
+use crate::telemetry::slow_log::SlowLogArgs;
 
-/// Changes the session where the request says so.
-pub fn dispatch(node: &Node, session: &mut Session, client: &Arc<Client>, request: Request) -> Dispatched {
-    let (muted, asked_to_cache) = (session.take_muted(), std::mem::take(&mut session.asked_to_cache));
-    let (topology, users) = node.access.judged_by();
-    connection::follow_users(&node.access, session, client, &topology);
+/// Dispatches one request, and applies any change that it makes to the connection state.
+pub fn dispatch(
+    node: &Node,
+    state: &mut ConnectionState,
+    client: &Arc<Client>,
+    request: Request,
+) -> DispatchedRequest {
+    let (muted, asked_to_cache) = (state.take_muted(), std::mem::take(&mut state.asked_to_cache));
+    let (topology, users) = node.access.auth_snapshot();
+    connection::refresh_account(&node.access, state, client, &topology);
     let resolved = resolve(&request);
     let spec = resolved.as_ref().ok().copied();
-    client.show(|shown| {
-        shown.command = spec.map_or("unknown", |spec| spec.name);
-        shown.commands += 1;
-        shown.watched = session.watches.len();
+    client.update_info(|info| {
+        info.command = spec.map_or("unknown", |spec| spec.name);
+        info.commands += 1;
+        info.watched = state.watches.len();
     });
     let admitted = resolved
-        .and_then(|spec| admit(node, session, client, users, spec, &request))
+        .and_then(|spec| admit(node, state, client, users, spec, &request))
         .and_then(|spec| debug::allow(node.config.enable_debug_command, client, spec).map(|()| spec));
-    let (planned, asked) = match admitted {
+    let (planned, executed) = match admitted {
         Err(error) => {
             count_rejected(&node.telemetry, spec, &error);
-            (Err(transaction::refused(session, client, spec, error)), None)
+            (Err(transaction::refused(state, client, spec, error)), None)
         }
-        Ok(spec) if transaction::queues(session, spec) => (transaction::queue(session, spec, request), None),
+        Ok(spec) if transaction::queues(state, spec) => (transaction::queue(state, spec, request), None),
         Ok(spec) => {
-            show_to_monitors(&node.telemetry, session, client, spec, &request);
-            let planned = plan(node, session, client, &topology, spec, &request);
+            feed_monitors(&node.telemetry, state, client, spec, &request);
+            let planned = plan(node, state, client, &topology, spec, &request);
             (planned, Some((spec, request)))
         }
     };
     // rueidis reads what it caches in a transaction, and ignores the reply to the CLIENT CACHING before it.
-    if asked_to_cache && let Some(queue) = &mut session.transaction {
+    if asked_to_cache && let Some(queue) = &mut state.transaction {
         queue.poisoned = true;
     }
     let (shape, next) = planned.unwrap_or_else(|error| (Shape::Plain, Next::Reply(Frame::Error(error))));
-    let muted = connection::is_muted(muted, session, spec);
-    let spec = asked.as_ref().map(|(spec, _)| *spec);
-    let told = asked.filter(|_| node.telemetry.logs_slow_commands());
-    let told = told.map(|(spec, request)| Told::keep(spec, request));
+    let muted = connection::is_muted(muted, state, spec);
+    let spec = executed.as_ref().map(|(spec, _)| *spec);
+    let slow_log_args = executed.filter(|_| node.telemetry.logs_slow_commands());
+    let slow_log_args = slow_log_args.map(|(spec, request)| SlowLogArgs::keep(spec, request));
     let order = topology.settings().pipeline_order();
-    Dispatched { asked: Asked { protocol: session.protocol, muted, spec, shape, told }, next, order }
+    DispatchedRequest {
+        context: ReplyContext { protocol: state.protocol, muted, spec, shape, slow_log_args },
+        next,
+        order,
+    }
 }
 
 /// Counts a request that may neither run nor be queued.
@@ -81,9 +90,9 @@ fn count_rejected(telemetry: &Telemetry, spec: Option<&'static CommandSpec>, err
 }
 
 /// Commands that a transaction queued are shown when it runs, before its EXEC.
-fn show_to_monitors(
+fn feed_monitors(
     telemetry: &Telemetry,
-    session: &Session,
+    state: &ConnectionState,
     client: &Client,
     spec: &'static CommandSpec,
     request: &Request,
@@ -91,43 +100,44 @@ fn show_to_monitors(
     if !telemetry.monitors.any() {
         return;
     }
-    let queued = session.transaction.as_ref().filter(|_| spec.name == "exec");
+    let queued = state.transaction.as_ref().filter(|_| spec.name == "exec");
     let queued = queued.map(|queue| &queue.commands[..]).unwrap_or_default().iter();
     for (spec, request) in queued.map(|(spec, request)| (*spec, request)).chain([(spec, request)]) {
-        // As in Redis, commands of operators are not shown.
+        // As in Redis, admin commands are not shown.
         if !spec.flags.contains(CommandFlags::ADMIN) {
-            let shown = telemetry.monitors.show(spec, request, client.peer(), session.database.get());
-            telemetry.stats.slow_readers_cut_off.add(shown.cut_off);
+            let result = telemetry.monitors.broadcast(spec, request, client.peer(), state.database.get());
+            telemetry.stats.slow_client_disconnects.add(result.disconnected);
         }
     }
 }
 
-/// Refuses what a starting node cannot answer yet, clients that must log in first, and what the user may not
-/// do. Until the node knows the cluster's users, it serves no operators either, and asks no client to log in.
+/// Rejects requests that a starting node cannot answer yet, requests of unauthenticated clients, and requests that the
+/// user has no permission for. Until the node knows the cluster's users, it serves no admin commands either, and asks
+/// no client to authenticate.
 fn admit(
     node: &Node,
-    session: &Session,
+    state: &ConnectionState,
     client: &Client,
     users: UsersKnown,
     spec: &'static CommandSpec,
     request: &Request,
 ) -> Result<&'static CommandSpec, ReplyError> {
-    let is_open = node.access.is_open_to_all(spec.name) && !session.is_let_in();
-    let may_run = is_open || session.is_let_in() || spec.flags.contains(CommandFlags::NO_AUTH);
-    let is_for_anytime =
+    let is_open = node.access.is_open_to_all(spec.name) && !state.may_run_commands();
+    let may_run = is_open || state.may_run_commands() || spec.flags.contains(CommandFlags::NO_AUTH);
+    let is_allowed_while_loading =
         spec.flags.contains(CommandFlags::LOADING) && !spec.categories.contains(AclCategories::ADMIN);
-    if is_open || !may_run || !is_for_anytime {
+    if is_open || !may_run || !is_allowed_while_loading {
         users.check()?;
     }
     if !may_run {
         return Err(ReplyError::AuthenticationRequired);
     }
     if !is_open {
-        let (database, context) = (session.next_database(), session.context());
-        let allowed = node.access.authorise(client, &session.account, spec, request, database, context);
-        allowed.map_err(|denial| denied(denial, &session.account, spec))?;
+        let (database, context) = (state.next_database(), state.context());
+        let allowed = node.access.authorise(client, &state.account, spec, request, database, context);
+        allowed.map_err(|denial| denied(denial, &state.account, spec))?;
     }
-    if session.is_resp2_subscriber() {
+    if state.is_resp2_subscriber() {
         pubsub::allow_for_resp2_subscriber(spec)?;
     }
     if spec.flags.contains(CommandFlags::DENYOOM) {
@@ -138,46 +148,46 @@ fn admit(
 
 fn plan(
     node: &Node,
-    session: &mut Session,
+    state: &mut ConnectionState,
     client: &Arc<Client>,
     topology: &Topology,
     spec: &'static CommandSpec,
     request: &Request,
 ) -> Result<(Shape, Next), ReplyError> {
-    let parsed = spec.parse(request, session.database)?;
+    let parsed = spec.parse(request, state.database)?;
     redirect(&node.cluster, topology, client.transport, spec, request)?;
-    let permit = || Permit::new(&session.account, spec, request, session.database);
+    let permit = || Permit::new(&state.account, spec, request, state.database);
     let next = match parsed {
-        Parsed::Reply(_) if session.is_resp2_subscriber() => Next::Reply(pubsub::pong(request)),
+        Parsed::Reply(_) if state.is_resp2_subscriber() => Next::Reply(pubsub::pong(request)),
         Parsed::Reply(frame) => Next::Reply(frame),
-        Parsed::Command(command) => propose(&node.cluster, in_own_form(command)?, topology),
-        Parsed::Query(query) => ask(query, topology)?,
-        Parsed::Read(read) if read.block.is_none() => ask(Query::XRead(read.read), topology)?,
-        Parsed::Read(read) => Next::Alone(Task::Read(read, permit())),
+        Parsed::Command(command) => route_command(&node.cluster, convert_restore_payload(command)?, topology),
+        Parsed::Query(query) => route_query(query, topology)?,
+        Parsed::Read(read) if read.block.is_none() => route_query(Query::XRead(read.read), topology)?,
+        Parsed::Read(read) => Next::Exclusive(Task::Read(read, permit())),
         Parsed::ReadGroup(read)
             if read.block.is_none()
                 && read.read.streams.len() == 1
-                && !node.shards.turns.is_awaited(&read.read) =>
+                && !node.shards.local_waiters.has_waiter_for(&read.read) =>
         {
-            propose(&node.cluster, Command::XReadGroup(read.read), topology)
+            route_command(&node.cluster, Command::XReadGroup(read.read), topology)
         }
-        Parsed::ReadGroup(read) => Next::Alone(Task::ReadGroup(read, permit())),
-        Parsed::Encoding(key) => return Ok((Shape::Encoding, ask(Query::KeyType(key), topology)?)),
-        Parsed::Walk(walk) => Next::Alone(Task::Walk(walk)),
-        Parsed::Node(command) => Next::Alone(Task::Node(command)),
-        Parsed::Connection(command) => of_connection(node, session, client, command)?,
+        Parsed::ReadGroup(read) => Next::Exclusive(Task::ReadGroup(read, permit())),
+        Parsed::Encoding(key) => return Ok((Shape::Encoding, route_query(Query::KeyType(key), topology)?)),
+        Parsed::KeyspaceScan(command) => Next::Exclusive(Task::KeyspaceScan(command)),
+        Parsed::Node(command) => Next::Exclusive(Task::Node(command)),
+        Parsed::Connection(command) => execute_connection_command(node, state, client, command)?,
     };
     Ok((Shape::Plain, next))
 }
 
-fn propose(cluster: &ClusterView, command: Command, topology: &Topology) -> Next {
-    if let Some((lane, moved)) = plan_move(&command, topology) {
-        return Next::Alone(Task::Move(lane, moved));
+fn route_command(cluster: &ClusterHandle, command: Command, topology: &Topology) -> Next {
+    if let Some((shard_pair, moved)) = plan_move(&command, topology) {
+        return Next::Exclusive(Task::Move(shard_pair, moved));
     }
     let may_upgrade =
         matches!(command, Command::Copy(_)) && topology.version() < versions::COPY_IDEMPOTENT_IDS;
     if may_upgrade || (needs_slices(&command) && !is_light_add(cluster, &command, topology)) {
-        return Next::Alone(Task::Write(command));
+        return Next::Exclusive(Task::Write(command));
     }
     let owner = |key: &StreamKey| topology.shard_of(key.slot());
     let only_shard = {
@@ -186,67 +196,67 @@ fn propose(cluster: &ClusterView, command: Command, topology: &Topology) -> Next
     };
     match only_shard {
         Some(shard) => Next::Propose(shard, command),
-        None => Next::Alone(Task::Write(command)),
+        None => Next::Exclusive(Task::Write(command)),
     }
 }
 
-/// A pipeline waits for each command in slices, which producers cannot afford. So an XADD takes that way only if this node's
-/// replica shows that it has much to trim.
-fn is_light_add(cluster: &ClusterView, command: &Command, topology: &Topology) -> bool {
+/// A sliced command stalls its pipeline, which producers cannot afford. So an XADD is sliced only if this node's
+/// replica shows that it has many entries to trim.
+fn is_light_add(cluster: &ClusterHandle, command: &Command, topology: &Topology) -> bool {
     let Command::XAdd(add) = command else { return false };
     let replica = topology.shard_of(add.key.slot()).and_then(|shard| cluster.raft.replica(shard));
     !replica.is_some_and(|replica| replica.with_machine(|machine: &Machine| machine.is_heavy(command)))
 }
 
-fn ask(query: Query, topology: &Topology) -> Result<Next, ReplyError> {
+fn route_query(query: Query, topology: &Topology) -> Result<Next, ReplyError> {
     plan_query(query, topology).map(Next::Query).map_err(unroutable)
 }
 
 /// Runs a command about the connection itself. It takes effect before anything that was sent after it.
-fn of_connection(
+fn execute_connection_command(
     node: &Node,
-    session: &mut Session,
+    state: &mut ConnectionState,
     client: &Arc<Client>,
     command: ConnectionCommand,
 ) -> Result<Next, ReplyError> {
     let frame = match command {
         ConnectionCommand::Multi => {
-            if session.transaction.is_some() {
+            if state.transaction.is_some() {
                 return Err(ReplyError::MultiNested);
             }
-            session.transaction = Some(Queue::default());
+            state.transaction = Some(Queue::default());
             Frame::OK
         }
         ConnectionCommand::Discard => {
-            session.transaction.take().ok_or(ReplyError::DiscardWithoutMulti)?;
-            session.watches.clear();
+            state.transaction.take().ok_or(ReplyError::DiscardWithoutMulti)?;
+            state.watches.clear();
             Frame::OK
         }
         ConnectionCommand::Exec => {
-            let prepared = transaction::prepare(node, session, client)?;
-            return Ok(Next::Alone(Task::Exec(Box::new(prepared))));
+            let prepared = transaction::prepare(node, state, client)?;
+            return Ok(Next::Exclusive(Task::Exec(Box::new(prepared))));
         }
-        ConnectionCommand::Watch(_) if session.transaction.is_some() => {
+        ConnectionCommand::Watch(_) if state.transaction.is_some() => {
             return Err(ReplyError::WatchInsideMulti);
         }
         ConnectionCommand::Monitor => {
             // A second MONITOR changes nothing.
-            session.monitor.get_or_insert_with(|| node.telemetry.monitors.watch(client));
+            state.monitor.get_or_insert_with(|| node.telemetry.monitors.watch(client));
             Frame::OK
         }
         ConnectionCommand::Subscribe(topic, names) => {
-            pubsub::subscribe(&node.sentinel, session, client, topic, &names)?
+            pubsub::subscribe(&node.sentinel, state, client, topic, &names)?
         }
-        ConnectionCommand::Unsubscribe(topic, names) => pubsub::unsubscribe(session, client, topic, names),
-        ConnectionCommand::Watch(keys) => return Ok(Next::Alone(Task::Watch(keys))),
-        other => connection::immediate(&node.access, &node.clients, session, client, other)?,
+        ConnectionCommand::Unsubscribe(topic, names) => pubsub::unsubscribe(state, client, topic, names),
+        ConnectionCommand::Watch(keys) => return Ok(Next::Exclusive(Task::Watch(keys))),
+        other => connection::execute_immediately(&node.access, &node.clients, state, client, other)?,
     };
     Ok(Next::Reply(frame))
 }
 
 /// With `cluster-redirects`, clients are sent to the leader instead of being served through this node.
 fn redirect(
-    cluster: &ClusterView,
+    cluster: &ClusterHandle,
     topology: &Topology,
     transport: Transport,
     spec: &CommandSpec,

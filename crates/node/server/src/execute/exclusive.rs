@@ -1,5 +1,5 @@
-//! Tasks that have their connection to themselves: they begin when every earlier request is answered, and
-//! nothing runs beside them.
+//! Tasks with exclusive use of their connection: they start when every earlier request is answered, and nothing runs
+//! concurrently with them.
 
 use std::slice;
 use std::sync::Arc;
@@ -12,48 +12,54 @@ use rivermark_types::{StreamKey, versions};
 use tokio::time::Instant;
 
 use crate::clients::Client;
-use crate::clients::connection_state::Session;
+use crate::clients::connection_state::ConnectionState;
 use crate::cluster::reply::Answer;
 use crate::execute::blocking::{self, Reader};
-use crate::execute::task::{Asked, Prepared, Task};
+use crate::execute::task::{PreparedTransaction, ReplyContext, Task};
 use crate::execute::{encode, moves, node_command, scan, transaction};
 use crate::node::Node;
 use crate::node::upgrade::try_version_for_keys;
 use crate::telemetry::Telemetry;
 
 #[derive(Debug)]
-pub enum Performed {
+pub enum TaskResult {
     Answer(Answer),
-    /// WATCH: the reply is `+OK`, and the session remembers these versions.
+    /// WATCH: the reply is `+OK`, and the connection state stores these versions.
     Watched(Vec<(StreamKey, u64)>),
 }
 
-impl<T: Into<Answer>> From<T> for Performed {
+impl<T: Into<Answer>> From<T> for TaskResult {
     fn from(answer: T) -> Self {
         Self::Answer(answer.into())
     }
 }
 
-/// A finished task, and what it takes to write its reply.
+/// A finished task, and the context needed to write its reply.
 #[derive(Debug)]
-pub struct Done {
-    pub asked: Asked,
+pub struct FinishedTask {
+    pub context: ReplyContext,
     pub started: Instant,
-    pub answer: Performed,
+    pub answer: TaskResult,
 }
 
-impl Done {
-    /// Writes the reply, and updates the session.
-    pub fn write(self, telemetry: &Telemetry, session: &mut Session, client: &Client, out: &mut Output) {
+impl FinishedTask {
+    /// Writes the reply, and updates the connection state.
+    pub fn write(
+        self,
+        telemetry: &Telemetry,
+        state: &mut ConnectionState,
+        client: &Client,
+        out: &mut Output,
+    ) {
         let answer = match self.answer {
-            Performed::Answer(answer) => answer,
-            Performed::Watched(watches) => {
-                remember(&mut session.watches, watches);
+            TaskResult::Answer(answer) => answer,
+            TaskResult::Watched(watches) => {
+                add_watches(&mut state.watches, watches);
                 Answer::Frame(Frame::OK)
             }
         };
         let mut discarded = Output::default();
-        let Asked { protocol, muted, spec, shape, told } = self.asked;
+        let ReplyContext { protocol, muted, spec, shape, slow_log_args } = self.context;
         let out = if muted { &mut discarded } else { out };
         let elapsed = self.started.elapsed().saturating_sub(client.take_waited());
         // The commands of a transaction are applied together, so each is counted with its share of the time.
@@ -69,15 +75,15 @@ impl Done {
         code.inspect(|code| telemetry.stats.error(code));
         let Some(spec) = spec else { return };
         telemetry.stats.command(spec, 1, u64::from(code.is_some()), elapsed);
-        telemetry.note_commands(elapsed, [spec]);
+        telemetry.record_commands(elapsed, [spec]);
         if telemetry.is_slow(elapsed) {
-            telemetry.note_slow(told.into_iter().collect(), elapsed, client);
+            telemetry.record_slow(slow_log_args.into_iter().collect(), elapsed, client);
         }
     }
 }
 
 /// A key that is watched twice keeps the older version, because a change between the two must count.
-fn remember(watches: &mut Vec<(StreamKey, u64)>, new: Vec<(StreamKey, u64)>) {
+fn add_watches(watches: &mut Vec<(StreamKey, u64)>, new: Vec<(StreamKey, u64)>) {
     for (key, version) in new {
         if !watches.iter().any(|(known, _)| *known == key) {
             watches.push((key.detached(), version));
@@ -85,8 +91,8 @@ fn remember(watches: &mut Vec<(StreamKey, u64)>, new: Vec<(StreamKey, u64)>) {
     }
 }
 
-/// Runs a task to its end, with the services that it needs.
-pub async fn perform(node: Arc<Node>, client: Arc<Client>, task: Task) -> Performed {
+/// Runs a task to completion, with the services that it needs.
+pub async fn perform(node: Arc<Node>, client: Arc<Client>, task: Task) -> TaskResult {
     let reader =
         |permit| Reader { client: &client, permit, access: &node.access, stopping: &node.lifetime.stopping };
     match task {
@@ -94,7 +100,7 @@ pub async fn perform(node: Arc<Node>, client: Arc<Client>, task: Task) -> Perfor
         Task::ReadGroup(read, permit) => {
             blocking::read_group(&node.shards, reader(permit), read).await.into()
         }
-        Task::Walk(walk) => scan::execute(&node.shards, walk).await.into(),
+        Task::KeyspaceScan(command) => scan::execute(&node.shards, command).await.into(),
         Task::Node(command) => node_command::execute(&node, &client, command).await.into(),
         Task::Watch(keys) => watch(&node, keys).await,
         Task::Exec(prepared) => {
@@ -107,12 +113,12 @@ pub async fn perform(node: Arc<Node>, client: Arc<Client>, task: Task) -> Perfor
             }
             node.shards.propose(command).await.map_or_else(Answer::from, Answer::Outcome).into()
         }
-        Task::Move(lane, moved) => moves::execute(&node, lane, moved).await.into(),
+        Task::Move(shard_pair, moved) => moves::execute(&node, shard_pair, moved).await.into(),
     }
 }
 
-/// Without this, workers that poll for jobs in a transaction would go on missing some after an upgrade.
-async fn enable_printed_times(node: &Node, prepared: &Prepared) {
+/// Without this, workers that poll for jobs in a transaction would keep missing some after an upgrade.
+async fn enable_printed_times(node: &Node, prepared: &PreparedTransaction) {
     for step in prepared.plan.parts.iter().flat_map(|(_, part)| &part.steps) {
         if let Step::Query(Query::XRangeByScore(range)) = step {
             try_version_for_keys(node, versions::PRINTED_TIMES, slice::from_ref(&range.key)).await;
@@ -120,11 +126,11 @@ async fn enable_printed_times(node: &Node, prepared: &Prepared) {
     }
 }
 
-async fn watch(node: &Node, keys: Vec<StreamKey>) -> Performed {
+async fn watch(node: &Node, keys: Vec<StreamKey>) -> TaskResult {
     try_version_for_keys(node, versions::WATCH_IGNORES_METADATA, &keys).await;
-    match node.shards.ask(Query::KeyVersions(keys.clone())).await {
-        Ok(Outcome::KeyVersions(versions)) => Performed::Watched(keys.into_iter().zip(versions).collect()),
-        Ok(other) => Performed::Answer(Answer::Outcome(other)),
+    match node.shards.query(Query::KeyVersions(keys.clone())).await {
+        Ok(Outcome::KeyVersions(versions)) => TaskResult::Watched(keys.into_iter().zip(versions).collect()),
+        Ok(other) => TaskResult::Answer(Answer::Outcome(other)),
         Err(error) => error.into(),
     }
 }
@@ -140,8 +146,8 @@ mod tests {
     fn watching_again_keeps_the_older_version() {
         let key = StreamKey::new(DatabaseIndex::default(), Bytes::from_static(b"k"));
         let mut watches = Vec::new();
-        remember(&mut watches, vec![(key.clone(), 3)]);
-        remember(&mut watches, vec![(key.clone(), 4)]);
+        add_watches(&mut watches, vec![(key.clone(), 3)]);
+        add_watches(&mut watches, vec![(key.clone(), 4)]);
         assert_eq!(watches, [(key, 3)]);
     }
 }

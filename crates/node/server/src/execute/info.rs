@@ -1,6 +1,6 @@
 //! INFO: what clients and tools look for, under the names that Redis uses.
 //!
-//! Every line is true of this server. Lines for which it has no value are left out.
+//! Every line is accurate for this server. Lines for which it has no value are omitted.
 
 mod cluster;
 mod commands;
@@ -19,7 +19,7 @@ type Lines = Vec<(String, String)>;
 
 /// The forms of INFO that show a section, besides the one that names it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Shown {
+enum Inclusion {
     /// INFO without sections, and INFO default, all and everything.
     Always,
     /// Only INFO all and everything.
@@ -45,27 +45,27 @@ enum Section {
 
 /// The sections in the order of Redis, each with its title and the forms that show it. Clients ask for a section by its title, in
 /// any case.
-const SECTIONS: [(Section, &str, Shown); 13] = [
-    (Section::Server, "Server", Shown::Always),
-    (Section::Clients, "Clients", Shown::Always),
-    (Section::Memory, "Memory", Shown::Always),
-    (Section::Persistence, "Persistence", Shown::Always),
-    (Section::Stats, "Stats", Shown::Always),
-    (Section::Replication, "Replication", Shown::Always),
-    (Section::Cpu, "CPU", Shown::Always),
-    (Section::Modules, "Modules", Shown::Always),
-    (Section::CommandStats, "Commandstats", Shown::InAll),
-    (Section::ErrorStats, "Errorstats", Shown::Always),
-    (Section::LatencyStats, "Latencystats", Shown::InAll),
-    (Section::Cluster, "Cluster", Shown::Always),
-    (Section::Keyspace, "Keyspace", Shown::Always),
+const SECTIONS: [(Section, &str, Inclusion); 13] = [
+    (Section::Server, "Server", Inclusion::Always),
+    (Section::Clients, "Clients", Inclusion::Always),
+    (Section::Memory, "Memory", Inclusion::Always),
+    (Section::Persistence, "Persistence", Inclusion::Always),
+    (Section::Stats, "Stats", Inclusion::Always),
+    (Section::Replication, "Replication", Inclusion::Always),
+    (Section::Cpu, "CPU", Inclusion::Always),
+    (Section::Modules, "Modules", Inclusion::Always),
+    (Section::CommandStats, "Commandstats", Inclusion::InAll),
+    (Section::ErrorStats, "Errorstats", Inclusion::Always),
+    (Section::LatencyStats, "Latencystats", Inclusion::InAll),
+    (Section::Cluster, "Cluster", Inclusion::Always),
+    (Section::Keyspace, "Keyspace", Inclusion::Always),
 ];
 
 /// INFO with these sections. Without any, the default ones are shown.
-pub async fn execute(node: &Node, asked: &[String]) -> Frame {
+pub async fn execute(node: &Node, requested: &[String]) -> Frame {
     let mut text = String::new();
-    for (section, title, shown) in SECTIONS {
-        if !wants(asked, title, shown) {
+    for (section, title, inclusion) in SECTIONS {
+        if !wants(requested, title, inclusion) {
             continue;
         }
         if !text.is_empty() {
@@ -79,12 +79,12 @@ pub async fn execute(node: &Node, asked: &[String]) -> Frame {
     Frame::Verbatim(Bytes::from(text))
 }
 
-fn wants(asked: &[String], title: &str, shown: Shown) -> bool {
-    let is_default = shown == Shown::Always;
-    if asked.is_empty() {
+fn wants(requested: &[String], title: &str, inclusion: Inclusion) -> bool {
+    let is_default = inclusion == Inclusion::Always;
+    if requested.is_empty() {
         return is_default;
     }
-    asked.iter().any(|name| match name.as_str() {
+    requested.iter().any(|name| match name.as_str() {
         "default" => is_default,
         "all" | "everything" => true,
         name => name.eq_ignore_ascii_case(title),
@@ -106,7 +106,7 @@ async fn lines_of(node: &Node, section: Section) -> Lines {
         Section::CommandStats => commands::command_stats(&node.telemetry.stats),
         Section::ErrorStats => commands::error_stats(&node.telemetry.stats),
         Section::LatencyStats => commands::latency_stats(&node.telemetry.stats),
-        Section::Cluster => cluster::health(&node.lookout.health),
+        Section::Cluster => cluster::health(&node.health_monitor.health),
         Section::Keyspace => cluster::keyspace(&node.shards, node.config.redis_version.0).await,
         // There are no modules.
         Section::Modules => Vec::new(),
@@ -122,16 +122,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_of_sections_are_those_of_the_reference() {
-        let shown = |asked: &[&str]| -> Vec<&'static str> {
-            let asked: Vec<String> = asked.iter().map(|name| (*name).to_owned()).collect();
-            let wanted = SECTIONS.into_iter().filter(|(_, title, shown)| wants(&asked, title, *shown));
+    fn section_groups_match_redis() {
+        let titles = |requested: &[&str]| -> Vec<&'static str> {
+            let requested: Vec<String> = requested.iter().map(|name| (*name).to_owned()).collect();
+            let wanted =
+                SECTIONS.into_iter().filter(|(_, title, inclusion)| wants(&requested, title, *inclusion));
             wanted.map(|(_, title, _)| title).collect()
         };
-        assert_eq!(shown(&["cpu", "server", "nope"]), ["Server", "CPU"]);
-        assert_eq!(shown(&[]), shown(&["default"]));
-        assert!(!shown(&[]).contains(&"Commandstats") && shown(&[]).contains(&"Modules"));
-        assert_eq!(shown(&["all"]).len(), SECTIONS.len());
-        assert_eq!(shown(&["everything"]), shown(&["all"]));
+        assert_eq!(titles(&["cpu", "server", "nope"]), ["Server", "CPU"]);
+        assert_eq!(titles(&[]), titles(&["default"]));
+        assert!(!titles(&[]).contains(&"Commandstats") && titles(&[]).contains(&"Modules"));
+        assert_eq!(titles(&["all"]).len(), SECTIONS.len());
+        assert_eq!(titles(&["everything"]), titles(&["all"]));
     }
 }

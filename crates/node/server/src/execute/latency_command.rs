@@ -1,4 +1,4 @@
-//! LATENCY: shows what the latency monitor and the command counters know.
+//! LATENCY: reports the data of the latency monitor and the command statistics.
 
 use std::fmt::Write;
 
@@ -17,7 +17,7 @@ const GRAPH_COLUMNS: usize = 80;
 const GRAPH_ROWS: usize = 4;
 
 /// # Errors
-/// A graph was asked for, and the event has no samples.
+/// A graph was requested for an event that has no samples.
 pub fn execute(telemetry: &Telemetry, command: LatencyCommand) -> Result<Frame, ReplyError> {
     Ok(match command {
         LatencyCommand::Latest => Frame::Array(known(telemetry).into_iter().map(latest).collect()),
@@ -34,11 +34,13 @@ pub fn execute(telemetry: &Telemetry, command: LatencyCommand) -> Result<Frame, 
             }
         }
         LatencyCommand::Reset(events) => {
-            let asked = |event: &LatencyEvent| {
+            let is_requested = |event: &LatencyEvent| {
                 events.is_empty() || events.iter().any(|name| LatencyEvent::from_name(name) == Some(*event))
             };
-            let reset =
-                LatencyEvent::ALL.into_iter().filter(asked).filter(|event| telemetry.latency.reset(*event));
+            let reset = LatencyEvent::ALL
+                .into_iter()
+                .filter(is_requested)
+                .filter(|event| telemetry.latency.reset(*event));
             Frame::Integer(reset.count() as i64)
         }
         LatencyCommand::Doctor => Frame::Verbatim(Bytes::from(doctor(telemetry))),
@@ -63,19 +65,19 @@ fn latest((event, series): (LatencyEvent, Series)) -> Frame {
 
 /// The commands among `names` that were called. The name of a container includes its subcommands.
 fn histogram(telemetry: &Telemetry, names: &[Bytes]) -> Frame {
-    let mut told: Vec<(&'static str, &CommandStats)> = Vec::new();
+    let mut commands: Vec<(&'static str, &CommandStats)> = Vec::new();
     if names.is_empty() {
-        told = telemetry.stats.called();
+        commands = telemetry.stats.called();
     }
     for spec in names.iter().filter_map(|name| table::find_full(name)) {
         for spec in std::iter::once(spec).chain(spec.subcommands) {
-            told.extend(telemetry.stats.of(spec.name).map(|stats| (spec.name, stats)));
+            commands.extend(telemetry.stats.of(spec.name).map(|stats| (spec.name, stats)));
         }
     }
-    let fields = told.into_iter().filter_map(|(name, stats)| {
+    let fields = commands.into_iter().filter_map(|(name, stats)| {
         let mut durations = stats.durations().filter(|_| stats.calls.get() > 0)?.up_to_powers_of_two();
         let calls = durations.last().map_or(0, |(_, calls)| *calls);
-        // Bounds are left out if no more calls stayed below them than below the previous one.
+        // Buckets that add no calls to the previous cumulative count are omitted.
         durations.retain(|(_, calls)| *calls > 0);
         durations.dedup_by_key(|(_, calls)| *calls);
         let pair = |(bound, calls): (u64, u64)| {
@@ -180,7 +182,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_graph_has_a_column_a_sample() {
+    fn a_graph_has_one_column_per_sample() {
         let samples = [(0, 1), (3600, 6), (7190, 12)].map(|(unix_s, ms)| Sample { unix_s, ms });
         let series = Series { samples: samples.into(), max_ms: 40 };
         let text = graph(LatencyEvent::LogSync, &series, 7200);

@@ -1,4 +1,4 @@
-//! Runs the commands once they are dispatched. Each kind has a file.
+//! Executes dispatched commands, with one module per kind of command.
 
 pub mod acl;
 pub mod blocking;

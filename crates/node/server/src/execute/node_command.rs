@@ -8,14 +8,14 @@ use rivermark_protocol::commands::parsed::{NodeCommand, Save, Shutdown, Shutdown
 use rivermark_protocol::{Frame, RedisVersion, ReplyError};
 
 use crate::clients::Client;
-use crate::cluster::handle::ClusterView;
+use crate::cluster::handle::ClusterHandle;
 use crate::cluster::reply::Answer;
 use crate::execute::save::{save, save_in_background};
 use crate::execute::{acl, cluster, config_command, debug, info, latency_command, memory, pubsub, sentinel};
 use crate::node::Node;
 use crate::node::saves::Saves;
 use crate::process::clock::unix_time;
-use crate::process::shutdown_request::{HandOver, ShutdownOrder};
+use crate::process::shutdown_request::{LeadershipTransfer, ShutdownRequest};
 use crate::process::version::VERSION;
 
 /// Runs a command with the services that it needs. All earlier requests of the connection are answered.
@@ -40,18 +40,20 @@ pub async fn execute(node: &Node, client: &Client, command: NodeCommand) -> Answ
         NodeCommand::ConfigRewrite => config_command::rewrite(config).await,
         NodeCommand::Info(sections) => Ok(info::execute(node, &sections).await),
         NodeCommand::Time => Ok(time()),
-        NodeCommand::Wait(_) => Ok(Frame::Integer(confirmed(&cluster.topology()))),
-        // Every write that was answered is on the leader's disk, so that the local disk always counts as one.
+        NodeCommand::Wait(_) => Ok(Frame::Integer(durable_followers(&cluster.topology()))),
+        // Every acknowledged write is on the leader's disk, so the local count is always one.
         NodeCommand::WaitDurable(_) => {
-            Ok(Frame::Array(vec![Frame::Integer(1), Frame::Integer(confirmed(&cluster.topology()))]))
+            Ok(Frame::Array(vec![Frame::Integer(1), Frame::Integer(durable_followers(&cluster.topology()))]))
         }
         NodeCommand::Role => Ok(role(cluster)),
-        NodeCommand::LastSave => Ok(Frame::Integer(saves.told().last_unix_s.cast_signed())),
-        NodeCommand::Save(kind) => saved(saves, cluster, kind).await,
+        NodeCommand::LastSave => Ok(Frame::Integer(saves.status().last_unix_s.cast_signed())),
+        NodeCommand::Save(kind) => execute_save(saves, cluster, kind).await,
         NodeCommand::Shutdown(shutdown) => {
             shut_down(saves, cluster, &lifetime.shutdown, client, shutdown).await
         }
-        NodeCommand::AbortShutdown if lifetime.shutdown.is_given() => Err(ReplyError::ShutdownNotAbortable),
+        NodeCommand::AbortShutdown if lifetime.shutdown.is_requested() => {
+            Err(ReplyError::ShutdownNotAbortable)
+        }
         NodeCommand::AbortShutdown => Err(ReplyError::NoShutdownInProgress),
         NodeCommand::Lolwut => Ok(lolwut(config.redis_version.0)),
         NodeCommand::Memory(command) => Ok(memory::execute(cluster, clients, command)),
@@ -74,32 +76,40 @@ pub async fn execute(node: &Node, client: &Client, command: NodeCommand) -> Answ
     result.unwrap_or_else(Frame::Error).into()
 }
 
-/// How many replicas besides the leader certainly have on disk every write for which this connection got an
-/// answer: a quorum less one. Waiting longer would not make it more.
-fn confirmed(topology: &Topology) -> i64 {
+/// How many replicas besides the leader are guaranteed to have persisted every write that was acknowledged to this
+/// connection: a quorum minus one. Waiting longer would not increase it.
+fn durable_followers(topology: &Topology) -> i64 {
     let least = topology.stream_shards().map(|shard| shard.replicas.len() / 2).min();
     i64::try_from(least.unwrap_or(0)).unwrap_or(i64::MAX)
 }
 
-/// Every node takes writes for every key, and that is what clients look for when they ask for the role.
-fn role(cluster: &ClusterView) -> Frame {
+/// Every node accepts writes forevery key, which is what clients want to know when they check the role.
+fn role(cluster: &ClusterHandle) -> Frame {
     let offset = Frame::Integer(cluster.applied_total().cast_signed());
     Frame::Array(vec![Frame::literal("master"), offset, Frame::Array(Vec::new())])
 }
 
-async fn saved(saves: &Arc<Saves>, cluster: &Arc<ClusterView>, kind: Save) -> Result<Frame, ReplyError> {
+async fn execute_save(
+    saves: &Arc<Saves>,
+    cluster: &Arc<ClusterHandle>,
+    kind: Save,
+) -> Result<Frame, ReplyError> {
     Ok(match kind {
         Save::Foreground => {
             save(saves, cluster).await?;
             Frame::OK
         }
         Save::Background { scheduled } => {
-            let put_off = save_in_background(saves, cluster, scheduled)?;
-            Frame::simple(if put_off { "Background saving scheduled" } else { "Background saving started" })
+            let is_postponed = save_in_background(saves, cluster, scheduled)?;
+            Frame::simple(if is_postponed {
+                "Background saving scheduled"
+            } else {
+                "Background saving started"
+            })
         }
         Save::Rewrite => {
-            let put_off = save_in_background(saves, cluster, true)?;
-            Frame::simple(if put_off {
+            let is_postponed = save_in_background(saves, cluster, true)?;
+            Frame::simple(if is_postponed {
                 "Background append only file rewriting scheduled"
             } else {
                 "Background append only file rewriting started"
@@ -108,11 +118,11 @@ async fn saved(saves: &Arc<Saves>, cluster: &Arc<ClusterView>, kind: Save) -> Re
     })
 }
 
-/// Stops the node like SIGTERM. Closing the connection without a reply tells the client that all went well.
+/// Stops the node like SIGTERM. Closing the connection without a reply signals success to the client.
 async fn shut_down(
     saves: &Arc<Saves>,
-    cluster: &Arc<ClusterView>,
-    order: &ShutdownOrder,
+    cluster: &Arc<ClusterHandle>,
+    order: &ShutdownRequest,
     client: &Client,
     shutdown: Shutdown,
 ) -> Result<Frame, ReplyError> {
@@ -120,12 +130,12 @@ async fn shut_down(
     if kind == ShutdownSave::Yes
         && let Err(error) = save(saves, cluster).await
     {
-        tracing::error!(%error, "the save before a shutdown failed");
+        tracing::error!(%error, "could not save snapshots before SHUTDOWN");
         if !force {
             return Err(ReplyError::ShutdownFailed);
         }
     }
-    order.give(if now { HandOver::Skipped } else { HandOver::Waited });
+    order.request(if now { LeadershipTransfer::Skip } else { LeadershipTransfer::Wait });
     client.kill();
     std::future::pending().await
 }

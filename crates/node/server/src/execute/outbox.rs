@@ -1,16 +1,18 @@
 //! Transactions over several shards.
 //!
-//! Each is decided by one log entry of its first shard, which from then on owes the rest. So nothing here is needed for the
-//! work to be completed: if this node dies, the [courier](crate::cluster::outbox) does it.
+//! Each is decided by one log entry of its first shard, which keeps the other parts in its outbox until they are
+//! acknowledged. So completion does not depend on this code: if this node dies, the outbox relay finishes the work.
 
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
-use rivermark_commands::command::{Carrier, Lane, MemoryCheck, ParcelId, Step, Transaction, Transfer};
+use rivermark_commands::command::{
+    DeliveryPath, MemoryCheck, MessageId, OutboxCommand, ShardPair, Step, Transaction,
+};
 use rivermark_commands::{Outcome, Query};
 use rivermark_protocol::ReplyError;
-use rivermark_router::Reached;
+use rivermark_router::ApplyReport;
 use rivermark_shards::poll;
-use rivermark_types::limits::PARCEL_BYTES_MAX;
+use rivermark_types::limits::OUTBOX_MESSAGE_BYTES_MAX;
 use rivermark_types::{ShardId, StreamKey, versions};
 
 use crate::cluster::outbox::OVERDUE_AFTER;
@@ -19,18 +21,18 @@ use crate::cluster::shards::Shards;
 use crate::node::Node;
 use crate::node::upgrade::try_version;
 
-/// Returns whether the outbox keeps order, which it does once the upgrade of the cluster is complete.
+/// Returns whether the outbox preserves order, which it does once the cluster upgrade is complete.
 ///
 /// # Errors
-/// A node does not know the outbox at all.
+/// A node does not support the outbox at all.
 pub async fn require_outbox(node: &Node) -> Result<bool, ReplyError> {
     let required = node.cluster.require_version(versions::OUTBOX).await;
-    required.map_err(|reason| ReplyError::CrossShardTooEarly(reason.into()))?;
-    Ok(try_version(&node.cluster, &node.lookout, versions::ORDERED_OUTBOX).await)
+    required.map_err(|reason| ReplyError::CrossShardUnsupported(reason.into()))?;
+    Ok(try_version(&node.cluster, &node.health_monitor, versions::ORDERED_OUTBOX).await)
 }
 
-/// A receiver cannot refuse what its sender has decided, so it is asked first. This also waits for its reserved keys, which
-/// would hold up every later transaction of the lane.
+/// A receiver cannot refuse what its sender has decided, so it is checked first. This also waits for its reserved keys,
+/// which would block every later transaction of the shard pair.
 ///
 /// # Errors
 /// The reply if the shard is down or would refuse.
@@ -40,7 +42,7 @@ pub async fn admit(
     keys: Vec<StreamKey>,
     memory: MemoryCheck,
 ) -> Result<(), Answer> {
-    match shards.ask_one(shard, Query::Admission { shard, keys, memory }).await? {
+    match shards.query_shard(shard, Query::Admission { shard, keys, memory }).await? {
         Outcome::Done => Ok(()),
         refusal => Err(Answer::Outcome(refusal)),
     }
@@ -57,27 +59,27 @@ pub async fn transact(
     let (shards, is_ordered) = (&node.shards, require_outbox(node).await?);
     let (from, own) = parts.remove(0);
     let others: Vec<_> = parts.iter().map(|(to, part)| (*to, part.pack())).collect();
-    if others.iter().any(|(_, part)| part.len() > PARCEL_BYTES_MAX) {
+    if others.iter().any(|(_, part)| part.len() > OUTBOX_MESSAGE_BYTES_MAX) {
         return Err(ReplyError::TransactionTooLarge.into());
     }
     if is_ordered {
         try_join_all(parts.into_iter().map(|(to, part)| admit_part(shards, to, part))).await?;
     }
-    let post = Transfer::Post { from, own, others: others.clone() };
+    let post = OutboxCommand::Post { from, own, others: others.clone() };
     let (numbers, own) = match shards.transfer(post).await.map_err(transaction_error)? {
         Outcome::Posted { numbers, own } => (numbers, own),
         refusal => return Err(Answer::Outcome(refusal)),
     };
-    let parcels = others.iter().zip(numbers).map(|((to, part), number)| {
-        carry(shards, ParcelId { lane: Lane { from, to: *to }, number }, part.clone())
+    let deliveries = others.iter().zip(numbers).map(|((to, part), number)| {
+        deliver(shards, MessageId { shard_pair: ShardPair { from, to: *to }, number }, part.clone())
     });
-    let carried = join_all(parcels).await;
+    let delivered = join_all(deliveries).await;
     // The transaction is decided, so no error may say that it was not applied.
-    let mut reached = Reached { applied: vec![from], ..Reached::default() };
-    for ((to, _), outcomes) in others.iter().zip(&carried) {
+    let mut reached = ApplyReport { applied: vec![from], ..ApplyReport::default() };
+    for ((to, _), outcomes) in others.iter().zip(&delivered) {
         if outcomes.is_some() { &mut reached.applied } else { &mut reached.unknown }.push(*to);
     }
-    let outcomes: Option<_> = [Some(own)].into_iter().chain(carried).collect();
+    let outcomes: Option<_> = [Some(own)].into_iter().chain(delivered).collect();
     outcomes.ok_or_else(|| partly_applied(&reached).into())
 }
 
@@ -89,16 +91,19 @@ async fn admit_part(shards: &Shards, shard: ShardId, part: Transaction) -> Resul
         .await
 }
 
-async fn carry(shards: &Shards, parcel: ParcelId, part: Bytes) -> Option<Vec<Outcome>> {
-    let mut outcome = shards.deliver_part(parcel, part, Carrier::Router).await.ok()?;
-    shards.settle_soon(parcel);
+async fn deliver(shards: &Shards, message_id: MessageId, part: Bytes) -> Option<Vec<Outcome>> {
+    let mut outcome = shards.deliver_part(message_id, part, DeliveryPath::Router).await.ok()?;
+    shards.acknowledge_soon(message_id);
     if let Outcome::Waiting { .. } = outcome {
         let mut is_expedited = false;
         let collect = |waited| {
             if waited >= OVERDUE_AFTER && !std::mem::replace(&mut is_expedited, true) {
-                drop(shards.clients.submit(parcel.lane.from, vec![Transfer::Expedite(parcel.lane).into()]));
+                drop(shards.clients.submit(
+                    message_id.shard_pair.from,
+                    vec![OutboxCommand::Expedite(message_id.shard_pair).into()],
+                ));
             }
-            shards.transfer(Transfer::Collect { shard: parcel.lane.to, parcel })
+            shards.transfer(OutboxCommand::Collect { shard: message_id.shard_pair.to, message_id })
         };
         outcome = poll(shards.clients.timeout(), collect).await.ok()?;
     }

@@ -7,7 +7,7 @@ use rivermark_protocol::commands::parsed::{PubSubCommand, Topic};
 use rivermark_protocol::{CommandSpec, Frame, ReplyError, Request};
 use rivermark_types::glob::glob_matches;
 
-use crate::clients::connection_state::Session;
+use crate::clients::connection_state::ConnectionState;
 use crate::clients::sentinel::Sentinel;
 use crate::clients::{Client, Clients};
 
@@ -15,26 +15,26 @@ use crate::clients::{Client, Clients};
 /// The connection would have too many subscriptions.
 pub fn subscribe(
     sentinel: &Sentinel,
-    session: &mut Session,
+    state: &mut ConnectionState,
     client: &Client,
     topic: Topic,
     names: &[Bytes],
 ) -> Result<Frame, ReplyError> {
-    let confirmations = client.show(|shown| shown.subscriptions.add(topic, names))?;
-    session.subscriber.get_or_insert_with(|| Box::new(sentinel.subscribe(client.transport)));
+    let confirmations = client.update_info(|info| info.subscriptions.add(topic, names))?;
+    state.subscriber.get_or_insert_with(|| Box::new(sentinel.subscribe(client.transport)));
     Ok(Frame::Several(confirmations))
 }
 
-pub fn unsubscribe(session: &mut Session, client: &Client, topic: Topic, names: Vec<Bytes>) -> Frame {
-    client.show(|shown| {
-        let confirmations = shown.subscriptions.remove(topic, names);
-        session.subscriber.take_if(|_| shown.subscriptions.is_empty());
+pub fn unsubscribe(state: &mut ConnectionState, client: &Client, topic: Topic, names: Vec<Bytes>) -> Frame {
+    client.update_info(|info| {
+        let confirmations = info.subscriptions.remove(topic, names);
+        state.subscriber.take_if(|_| info.subscriptions.is_empty());
         Frame::Several(confirmations)
     })
 }
 
 /// # Errors
-/// The command has a reply that could be taken for a message.
+/// The command's reply could be mistaken for a message.
 pub fn allow_for_resp2_subscriber(spec: &'static CommandSpec) -> Result<(), ReplyError> {
     match spec.name {
         "subscribe" | "psubscribe" | "unsubscribe" | "punsubscribe" | "ping" | "quit" | "reset" => Ok(()),
@@ -71,7 +71,7 @@ pub fn execute(clients: &Clients, command: PubSubCommand) -> Frame {
 pub(super) fn subscribers(clients: &Clients, topic: Topic) -> BTreeMap<Bytes, i64> {
     let mut counts = BTreeMap::new();
     for client in clients.all() {
-        for name in client.show(|shown| shown.subscriptions.of(topic).clone()) {
+        for name in client.update_info(|info| info.subscriptions.of(topic).clone()) {
             *counts.entry(name).or_default() += 1;
         }
     }

@@ -7,23 +7,23 @@ use bytes::Bytes;
 use rivermark_commands::Command;
 use rivermark_commands::command::Restore;
 use rivermark_protocol::ReplyError;
-use rivermark_stream::{ForeignError, restorable};
+use rivermark_stream::{RdbError, convert_dump};
 
 /// Converts the payload if the command is a RESTORE.
 ///
 /// # Errors
 /// The payload holds no stream, or a stream that cannot be restored.
-pub fn in_own_form(command: Command) -> Result<Command, ReplyError> {
+pub fn convert_restore_payload(command: Command) -> Result<Command, ReplyError> {
     let Command::Restore(restore) = command else { return Ok(command) };
-    let payload = restorable(&restore.payload).map_err(refusal)?;
+    let payload = convert_dump(&restore.payload).map_err(refusal)?;
     Ok(Command::Restore(Restore { payload, ..restore }))
 }
 
-fn refusal(error: ForeignError) -> ReplyError {
+fn refusal(error: RdbError) -> ReplyError {
     match error {
-        ForeignError::Seal => ReplyError::PayloadInvalid,
-        ForeignError::OtherType(what) => ReplyError::PayloadOfOtherType(Bytes::from_static(what.as_bytes())),
-        ForeignError::Malformed(_) => ReplyError::PayloadMalformed,
-        ForeignError::TooLarge => ReplyError::DumpTooLarge,
+        RdbError::InvalidFooter => ReplyError::PayloadInvalid,
+        RdbError::OtherType(what) => ReplyError::PayloadOfOtherType(Bytes::from_static(what.as_bytes())),
+        RdbError::Malformed(_) => ReplyError::PayloadMalformed,
+        RdbError::TooLarge => ReplyError::DumpTooLarge,
     }
 }

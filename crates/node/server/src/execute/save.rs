@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use rivermark_protocol::ReplyError;
 
-use crate::cluster::handle::ClusterView;
+use crate::cluster::handle::ClusterHandle;
 use crate::node::saves::Saves;
 
 /// How long a replica may take for its snapshot.
-const SAVE_MAX: Duration = Duration::from_secs(600);
+const SAVE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// SAVE: makes a snapshot of every replica of this node.
 ///
 /// # Errors
-/// A save is under way, there are no replicas, or a snapshot failed.
-pub async fn save(saves: &Arc<Saves>, cluster: &Arc<ClusterView>) -> Result<(), ReplyError> {
+/// A save is in progress, there are no replicas, or a snapshot failed.
+pub async fn save(saves: &Arc<Saves>, cluster: &Arc<ClusterHandle>) -> Result<(), ReplyError> {
     saves.begin()?;
     let saved = run(cluster).await;
     if saves.end(saved.is_err()) {
@@ -24,13 +24,14 @@ pub async fn save(saves: &Arc<Saves>, cluster: &Arc<ClusterView>) -> Result<(), 
     saved
 }
 
-/// BGSAVE. If a save is under way and `scheduled` is set, the new one follows it. Returns whether the save was postponed.
+/// BGSAVE. If a save is in progress and `scheduled` is set, the new one follows it. Returns whether the save was
+/// postponed.
 ///
 /// # Errors
-/// A save is under way and `scheduled` is not set, or there are no replicas.
+/// A save is in progress and `scheduled` is not set, or there are no replicas.
 pub fn save_in_background(
     saves: &Arc<Saves>,
-    cluster: &Arc<ClusterView>,
+    cluster: &Arc<ClusterHandle>,
     scheduled: bool,
 ) -> Result<bool, ReplyError> {
     if cluster.raft.statuses().is_empty() {
@@ -48,7 +49,7 @@ pub fn save_in_background(
         loop {
             let saved = run(&cluster).await;
             if let Err(error) = &saved {
-                tracing::error!(%error, "a background save failed");
+                tracing::error!(%error, "background save failed");
             }
             if !saves.end(saved.is_err()) || saves.begin().is_err() {
                 return;
@@ -58,8 +59,8 @@ pub fn save_in_background(
     Ok(false)
 }
 
-async fn run(cluster: &ClusterView) -> Result<(), ReplyError> {
-    match cluster.raft.save(SAVE_MAX).await {
+async fn run(cluster: &ClusterHandle) -> Result<(), ReplyError> {
+    match cluster.raft.save(SAVE_TIMEOUT).await {
         Ok(0) => Err(ReplyError::NothingToSave),
         Ok(_) => Ok(()),
         Err(error) => Err(ReplyError::SaveFailed(error.to_string().into())),

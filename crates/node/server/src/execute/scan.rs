@@ -1,15 +1,15 @@
 //! Commands that visit one shard after another: SCAN and RANDOMKEY.
 //!
-//! Each shard answers from one state of its own, but together the answers are no snapshot of all keys. The
-//! cursor of SCAN is a position in the order of all keys. This order begins with the slot, so the cursor stays
-//! valid when slots move.
+//! Each shard answers from a consistent state of its own, but together the answers are not a snapshot of all keys. The
+//! SCAN cursor is a position in the order of all keys. That order sorts by slot first, so the cursor stays valid when
+//! slots move.
 
 use bytes::Bytes;
 use rivermark_cluster::Topology;
 use rivermark_commands::query::Scan;
 use rivermark_commands::{Outcome, Query};
 use rivermark_protocol::Frame;
-use rivermark_protocol::commands::parsed::{ScanRequest, ScanTypes, Walk};
+use rivermark_protocol::commands::parsed::{KeyspaceScan, ScanRequest, ScanTypes};
 use rivermark_shards::Unavailable;
 use rivermark_types::{DatabaseIndex, KeyPosition, SLOT_COUNT, ShardId, Slot, StreamKey};
 
@@ -17,12 +17,12 @@ use crate::cluster::reply::Answer;
 use crate::cluster::shards::Shards;
 
 /// How many keys RANDOMKEY reads in one step. It takes the first of its database.
-const RANDOM_KEYS_LOOKED_AT: u64 = 100;
+const RANDOM_KEY_SCAN_COUNT: u64 = 100;
 
-pub async fn execute(shards: &Shards, walk: Walk) -> Answer {
-    match walk {
-        Walk::Scan(request) => scan(shards, request).await.unwrap_or_else(Answer::from),
-        Walk::RandomKey(database) => random(shards, database).await.unwrap_or_else(Answer::from),
+pub async fn execute(shards: &Shards, command: KeyspaceScan) -> Answer {
+    match command {
+        KeyspaceScan::Scan(request) => scan(shards, request).await.unwrap_or_else(Answer::from),
+        KeyspaceScan::RandomKey(database) => random(shards, database).await.unwrap_or_else(Answer::from),
     }
 }
 
@@ -43,7 +43,7 @@ async fn scan(shards: &Shards, request: ScanRequest) -> Result<Answer, Unavailab
             return Ok(scan_page(None, keys));
         };
         let (shard, query) = part;
-        let page = match shards.ask_one(shard, query).await? {
+        let page = match shards.query_shard(shard, query).await? {
             Outcome::ScanPage(page) => page,
             refusal => return Ok(Answer::Outcome(refusal)),
         };
@@ -89,13 +89,13 @@ async fn random(shards: &Shards, database: DatabaseIndex) -> Result<Answer, Unav
             let request = ScanRequest {
                 database,
                 cursor: position,
-                count: RANDOM_KEYS_LOOKED_AT,
+                count: RANDOM_KEY_SCAN_COUNT,
                 pattern: None,
                 types: ScanTypes::Streams,
             };
             let Some((part, end)) = scan_part(&shards.topology(), &request, position) else { break };
             let (shard, query) = part;
-            let page = match shards.ask_one(shard, query).await? {
+            let page = match shards.query_shard(shard, query).await? {
                 Outcome::ScanPage(page) => page,
                 refusal => return Ok(Answer::Outcome(refusal)),
             };

@@ -8,13 +8,13 @@ use rivermark_router::sentinel::{has_quorum, sentinels};
 
 use crate::clients::Client;
 use crate::clients::sentinel::{Sentinel, host_for};
-use crate::cluster::handle::ClusterView;
+use crate::cluster::handle::ClusterHandle;
 
 /// # Errors
 /// This node is cut off from the majority. Clients then ask the next sentinel.
 pub fn execute(
     sentinel: &Sentinel,
-    cluster: &ClusterView,
+    cluster: &ClusterHandle,
     client: &Client,
     command: SentinelCommand,
 ) -> Result<Frame, ReplyError> {

@@ -1,21 +1,21 @@
-//! A request on its way to its reply.
+//! The state of a request between dispatch and reply.
 
 use rivermark_cluster::settings::PipelineOrder;
-use rivermark_commands::command::{Lane, Move};
+use rivermark_commands::command::{Move, ShardPair};
 use rivermark_commands::{Command, Query};
 use rivermark_protocol::commands::CommandSpec;
-use rivermark_protocol::commands::parsed::{BlockingRead, BlockingReadGroup, NodeCommand, Walk};
+use rivermark_protocol::commands::parsed::{BlockingRead, BlockingReadGroup, KeyspaceScan, NodeCommand};
 use rivermark_protocol::{Frame, Protocol};
 use rivermark_router::{Plan, TransactionPlan};
 use rivermark_types::{ShardId, StreamKey};
 
 use crate::clients::access::Permit;
 use crate::cluster::reply::Shape;
-use crate::telemetry::slow_log::Told;
+use crate::telemetry::slow_log::SlowLogArgs;
 
-/// What is known of a request until it is answered.
+/// The context needed to write a request's reply and record its statistics.
 #[derive(Debug)]
-pub struct Asked {
+pub struct ReplyContext {
     /// The protocol of the reply.
     pub protocol: Protocol,
     /// Set if the reply is not written.
@@ -23,13 +23,13 @@ pub struct Asked {
     /// The command that runs, for the statistics. `None` if the request was refused before, or queued by MULTI.
     pub spec: Option<&'static CommandSpec>,
     pub shape: Shape,
-    /// What the slow log would show of the request.
-    pub told: Option<Told>,
+    /// The arguments for the slow log.
+    pub slow_log_args: Option<SlowLogArgs>,
 }
 
 #[derive(Debug)]
-pub struct Dispatched {
-    pub asked: Asked,
+pub struct DispatchedRequest {
+    pub context: ReplyContext,
     pub next: Next,
     /// As it was set when the request arrived.
     pub order: PipelineOrder,
@@ -39,39 +39,39 @@ pub struct Dispatched {
 pub enum Next {
     /// Write this reply.
     Reply(Frame),
-    /// Propose this. Other proposals may be under way together with it.
+    /// Propose this. Other proposals may be in flight together with it.
     Propose(ShardId, Command),
-    /// Ask this. Other queries may be under way together with it.
+    /// Run this query. Other queries may be in flight together with it.
     Query(Plan<Query>),
-    /// Run this when all requests before it are answered, and nothing else beside it.
-    Alone(Task),
+    /// Run this exclusively, once all earlier requests are answered.
+    Exclusive(Task),
 }
 
-/// A request that needs the connection to itself.
+/// A request that needs exclusive use of the connection.
 #[derive(Debug)]
 pub enum Task {
     /// XREAD with BLOCK.
     Read(BlockingRead, Permit),
     /// XREADGROUP with BLOCK, or of several streams, or while others wait for the same entries.
     ReadGroup(BlockingReadGroup, Permit),
-    Walk(Walk),
+    KeyspaceScan(KeyspaceScan),
     /// A command about the node or the cluster.
     Node(NodeCommand),
     Watch(Vec<StreamKey>),
-    Exec(Box<Prepared>),
+    Exec(Box<PreparedTransaction>),
     /// RENAME or COPY from one shard to another.
-    Move(Lane, Move),
+    Move(ShardPair, Move),
     /// A command that may take several log entries, at one shard or at several.
     Write(Command),
 }
 
-impl Dispatched {
+impl DispatchedRequest {
     /// Whether the request changes keys.
     pub fn is_write(&self) -> bool {
         matches!(
             self.next,
             Next::Propose(..)
-                | Next::Alone(Task::Exec(_) | Task::ReadGroup(..) | Task::Move(..) | Task::Write(_))
+                | Next::Exclusive(Task::Exec(_) | Task::ReadGroup(..) | Task::Move(..) | Task::Write(_))
         )
     }
 
@@ -80,21 +80,22 @@ impl Dispatched {
     pub fn begins_pause(&self) -> bool {
         let is_pause = |spec: &CommandSpec| spec.name == "client|pause";
         match &self.next {
-            Next::Alone(Task::Exec(prepared)) => prepared.replies.iter().any(|(spec, ..)| is_pause(spec)),
-            _ => self.asked.spec.is_some_and(is_pause),
+            Next::Exclusive(Task::Exec(prepared)) => prepared.replies.iter().any(|(spec, ..)| is_pause(spec)),
+            _ => self.context.spec.is_some_and(is_pause),
         }
     }
 
     /// A request whose reply is known.
     pub fn frame(protocol: Protocol, frame: Frame) -> Self {
-        let asked = Asked { protocol, muted: false, spec: None, shape: Shape::Plain, told: None };
-        Self { asked, next: Next::Reply(frame), order: PipelineOrder::Default }
+        let context =
+            ReplyContext { protocol, muted: false, spec: None, shape: Shape::Plain, slow_log_args: None };
+        Self { context, next: Next::Reply(frame), order: PipelineOrder::Default }
     }
 }
 
 /// A transaction that is ready to run.
 #[derive(Debug)]
-pub struct Prepared {
+pub struct PreparedTransaction {
     pub(crate) plan: TransactionPlan,
     pub(crate) replies: Vec<(&'static CommandSpec, Protocol, Shape, Source)>,
 }

@@ -13,26 +13,26 @@ use rivermark_types::ShardId;
 
 use crate::clients::Client;
 use crate::clients::access::{Context, denied_by_exec};
-use crate::clients::connection_state::Session;
+use crate::clients::connection_state::ConnectionState;
 use crate::cluster::reply::{Answer, AnsweredStep, Shape, transaction_error, unroutable};
-use crate::execute::restore::in_own_form;
-use crate::execute::task::{Next, Prepared, Source};
+use crate::execute::restore::convert_restore_payload;
+use crate::execute::task::{Next, PreparedTransaction, Source};
 use crate::execute::{connection, node_command, outbox};
 use crate::node::Node;
 
-pub fn queues(session: &Session, spec: &CommandSpec) -> bool {
+pub fn queues(state: &ConnectionState, spec: &CommandSpec) -> bool {
     let runs_anyway = ["multi", "exec", "discard", "watch", "quit", "reset"];
-    session.transaction.is_some() && !runs_anyway.contains(&spec.name)
+    state.transaction.is_some() && !runs_anyway.contains(&spec.name)
 }
 
 /// # Errors
 /// The command is not allowed in a transaction, or the queue is full. The transaction can then not be executed.
 pub fn queue(
-    session: &mut Session,
+    state: &mut ConnectionState,
     spec: &'static CommandSpec,
     request: Request,
 ) -> Result<(Shape, Next), ReplyError> {
-    let queue = session.transaction.as_mut().expect("commands are queued between MULTI and EXEC");
+    let queue = state.transaction.as_mut().expect("commands are queued between MULTI and EXEC");
     if spec.flags.contains(CommandFlags::NO_MULTI) {
         queue.poisoned = true;
         return Err(ReplyError::NotAllowedInMulti);
@@ -41,9 +41,9 @@ pub fn queue(
     Ok((Shape::Plain, Next::Reply(Frame::Simple("QUEUED".into()))))
 }
 
-/// Updates the transaction when a command was refused: it can no longer be executed, and a refused EXEC ends it.
+/// Updates the transaction after a command was rejected: it can no longer be executed, and a rejected EXEC discards it.
 pub fn refused(
-    session: &mut Session,
+    state: &mut ConnectionState,
     client: &Client,
     spec: Option<&CommandSpec>,
     error: ReplyError,
@@ -54,13 +54,13 @@ pub fn refused(
         _ => false,
     };
     if is_exec {
-        session.transaction = None;
-        session.watches.clear();
-        client.show(|shown| shown.queued = -1);
+        state.transaction = None;
+        state.watches.clear();
+        client.update_info(|info| info.queued = -1);
         let reason = error.to_string();
         return ReplyError::ExecForbidden(reason.strip_prefix("ERR ").unwrap_or(&reason).to_owned().into());
     }
-    if let Some(queue) = &mut session.transaction {
+    if let Some(queue) = &mut state.transaction {
         queue.poisoned = true;
     }
     error
@@ -70,31 +70,36 @@ pub fn refused(
 ///
 /// # Errors
 /// There was no MULTI, a command could not be queued, or the transaction cannot be split among its shards.
-pub fn prepare(node: &Node, session: &mut Session, client: &Client) -> Result<Prepared, ReplyError> {
-    let queue = session.transaction.take().ok_or(ReplyError::ExecWithoutMulti)?;
-    let watches = std::mem::take(&mut session.watches);
+pub fn prepare(
+    node: &Node,
+    state: &mut ConnectionState,
+    client: &Client,
+) -> Result<PreparedTransaction, ReplyError> {
+    let queue = state.transaction.take().ok_or(ReplyError::ExecWithoutMulti)?;
+    let watches = std::mem::take(&mut state.watches);
     if queue.poisoned {
         return Err(ReplyError::ExecAborted);
     }
     let mut steps = Vec::new();
     let mut replies = Vec::with_capacity(queue.commands.len());
     for (spec, request) in queue.commands {
-        // If a login is among the commands, the rights of the new user count for those after it.
+        // If one of the commands is a login, the new user's permissions apply to the commands after it.
         let allowed =
-            node.access.authorise(client, &session.account, spec, &request, session.database, Context::Multi);
+            node.access.authorise(client, &state.account, spec, &request, state.database, Context::Multi);
         let allowed = allowed.map_err(denied_by_exec);
-        let (shape, source) = match allowed.and_then(|()| spec.parse(&request, session.database)) {
+        let (shape, source) = match allowed.and_then(|()| spec.parse(&request, state.database)) {
             Err(error) => (Shape::Plain, Source::Known(Frame::Error(error))),
             Ok(Parsed::Connection(command)) => {
-                let frame = connection::immediate(&node.access, &node.clients, session, client, command);
+                let frame =
+                    connection::execute_immediately(&node.access, &node.clients, state, client, command);
                 (Shape::Plain, Source::Known(frame.unwrap_or_else(Frame::Error)))
             }
             Ok(parsed) => add(&mut steps, parsed)?,
         };
-        replies.push((spec, session.protocol, shape, source));
+        replies.push((spec, state.protocol, shape, source));
     }
     let transaction = Transaction { watches, steps };
-    Ok(Prepared {
+    Ok(PreparedTransaction {
         plan: plan_transaction(transaction, &node.cluster.topology()).map_err(unroutable)?,
         replies,
     })
@@ -108,8 +113,8 @@ fn add(steps: &mut Vec<Step>, parsed: Parsed) -> Result<(Shape, Source), ReplyEr
         Parsed::Reply(frame) => return Ok((shape, Source::Known(frame))),
         Parsed::Node(command) => return Ok((shape, Source::Node(command))),
         Parsed::Connection(_) => unreachable!("connection commands are run, not added"),
-        Parsed::Walk(_) => return Err(ReplyError::NotAllowedInMulti),
-        Parsed::Command(command) => match in_own_form(command) {
+        Parsed::KeyspaceScan(_) => return Err(ReplyError::NotAllowedInMulti),
+        Parsed::Command(command) => match convert_restore_payload(command) {
             Ok(command) => Step::Command(command),
             Err(error) => return Ok((shape, Source::Known(Frame::Error(error)))),
         },
@@ -136,8 +141,8 @@ async fn apply(node: &Node, mut parts: Vec<(ShardId, Transaction)>) -> Result<Ve
     }
 }
 
-pub async fn execute(node: &Node, client: &Client, prepared: Prepared) -> Answer {
-    let Prepared { plan, replies } = prepared;
+pub async fn execute(node: &Node, client: &Client, prepared: PreparedTransaction) -> Answer {
+    let PreparedTransaction { plan, replies } = prepared;
     let mut outcomes = match apply(node, plan.parts).await {
         Ok(parts) => plan.join.join(parts),
         Err(answer) => return answer,

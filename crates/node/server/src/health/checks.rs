@@ -1,4 +1,4 @@
-//! Judges the health of the cluster by the answers of its nodes.
+//! Health checks: derives the cluster's health and findings from the status of its nodes.
 
 mod redundancy;
 
@@ -7,23 +7,27 @@ use std::collections::BTreeSet;
 use rivermark_raft::CLOCK_DIFFERENCE_MAX_MS;
 use rivermark_types::ShardId;
 
-use crate::health::status::{ClusterStatus, LostFile, NodeStatus, OtherCluster, ReplicaLine, ShardStatus};
+use crate::health::status::{ClusterStatus, LostFile, NodeStatus, OtherCluster, ReplicaReport, ShardStatus};
 use crate::health::{Finding, Health, LAG_READY_MAX};
 
 pub use redundancy::is_membership_settled;
 
-pub fn judge(status: &ClusterStatus) -> (Health, Vec<Finding>) {
-    let mut findings: Vec<Finding> = status.nodes.iter().flat_map(of_node).collect();
-    findings.extend(status.nodes.iter().flat_map(|node| strain(status, node.id)));
+pub fn check_health(status: &ClusterStatus) -> (Health, Vec<Finding>) {
+    let mut findings: Vec<Finding> = status.nodes.iter().flat_map(check_node).collect();
+    findings.extend(status.nodes.iter().flat_map(|node| pressure_findings(status, node.id)));
     findings.extend(status.has_unfinished_restore.then(unfinished_restore));
     findings.extend(status.nodes.iter().filter_map(|node| refused_writes(node, &status.shards)));
-    findings.extend(redundancy::of_links(status));
+    findings.extend(redundancy::check_links(status));
     let versions: BTreeSet<&String> =
         status.nodes.iter().filter(|node| node.reachable).map(|node| &node.version).collect();
     if versions.len() > 1 {
-        findings.push(Finding::new("versions", format!("nodes run {versions:?}"), "finish the upgrade"));
+        findings.push(Finding::new(
+            "versions",
+            format!("nodes run different versions: {versions:?}"),
+            "finish the upgrade",
+        ));
     }
-    findings.extend(status.shards.iter().flat_map(of_shard));
+    findings.extend(status.shards.iter().flat_map(check_shard));
     let health = match () {
         () if status.shards.is_empty() || status.shards.iter().any(|shard| shard.leader.is_none()) => {
             Health::Down
@@ -34,8 +38,8 @@ pub fn judge(status: &ClusterStatus) -> (Health, Vec<Finding>) {
     (health, findings)
 }
 
-/// The reasons why a node should leave leading to the others.
-pub fn strain(status: &ClusterStatus, id: u64) -> Vec<Finding> {
+/// The reasons why a node should avoid leadership.
+pub fn pressure_findings(status: &ClusterStatus, id: u64) -> Vec<Finding> {
     let own = status.nodes.iter().find(|node| node.id == id).and_then(|node| node.vitals);
     let others: Vec<_> =
         status.nodes.iter().filter(|node| node.id != id).filter_map(|node| node.vitals).collect();
@@ -44,8 +48,8 @@ pub fn strain(status: &ClusterStatus, id: u64) -> Vec<Finding> {
 
 fn unfinished_restore() -> Finding {
     let what = "a restore is unfinished, so streams may be missing or incomplete";
-    let advice = "if `rivermark restore` is no longer running, run the same command again to continue it, or give it up \
-                  with `rivermark restore --abandon`";
+    let advice = "if `rivermark restore` is no longer running, run the same command again to resume it, or abandon \
+        it with `rivermark restore --abandon`";
     Finding::new("restore-unfinished", what, advice)
 }
 
@@ -63,50 +67,51 @@ fn refused_writes(node: &NodeStatus, shards: &[ShardStatus]) -> Option<Finding> 
     };
     let refusing: Vec<String> = shards.iter().filter(refuses).map(|shard| shard.id.to_string()).collect();
     let effect = match &refusing[..] {
-        [] if is_short || node.exceeds_maxmemory => "it refuses the writes of its clients".to_owned(),
+        [] if is_short || node.exceeds_maxmemory => "it refuses writes from its clients".to_owned(),
         [] => return None,
         [shard] => format!("shard {shard} refuses writes"),
         shards => format!("shards {} refuse writes", shards.join(", ")),
     };
-    let (cause, cure) = if is_short {
-        ("is short of memory", "give its machine or container more memory")
+    let (cause, remedy) = if is_short {
+        ("is low on memory", "give its machine or container more memory")
     } else {
         ("has reached maxmemory", "raise `maxmemory` on every node")
     };
     let advice =
-        format!("trim or delete streams (`rivermark streams --sort bytes` lists the largest), or {cure}");
+        format!("trim or delete streams (`rivermark streams --sort bytes` lists the largest), or {remedy}");
     Some(Finding::new("writes-refused", format!("node {id} {cause}, so {effect}"), advice).on(id))
 }
 
-fn of_node(node: &NodeStatus) -> Vec<Finding> {
+fn check_node(node: &NodeStatus) -> Vec<Finding> {
     let id = node.id;
     if !node.reachable {
-        let what = format!("node {id} does not answer");
-        return vec![Finding::new("node-unreachable", what, "start it, or look at its network").on(id)];
+        let what = format!("node {id} is unreachable");
+        return vec![Finding::new("node-unreachable", what, "start it, or check its network").on(id)];
     }
     let mut findings = Vec::new();
     if node.clock_ahead_ms.unsigned_abs() > CLOCK_DIFFERENCE_MAX_MS {
         let way = if node.clock_ahead_ms > 0 { "ahead of" } else { "behind" };
         let seconds = node.clock_ahead_ms.unsigned_abs() as f64 / 1000.0;
-        let what = format!("the clock of node {id} is {seconds:.1} s {way} those of most nodes");
-        let advice = "set it, and see that it is kept by NTP; the cluster goes by the others meanwhile";
+        let what = format!("the clock of node {id} is {seconds:.1} s {way} the majority of nodes");
+        let advice = "sync the clock with NTP; until then the cluster uses the other nodes' time";
         findings.push(Finding::new("clock", what, advice));
     }
     for other in &node.detours {
-        let what = format!("node {id} reaches node {other} only through a third one");
-        let advice = "look at the network between the two: it is cut, in one direction at least";
+        let what = format!("node {id} reaches node {other} only through a relay");
+        let advice = "check the network between the two nodes: the direct connection is down in at least one direction";
         findings.push(Finding::new("detour", what, advice));
     }
     if node.is_draining {
         let advice = format!(
-            "`rivermark cluster undrain {id}` has it take work again, `rivermark cluster remove-node {id}` lets it go"
+            "put it back into service with `rivermark cluster undrain {id}`, or remove it with `rivermark cluster \
+             remove-node {id}`"
         );
-        let what = format!("node {id} takes no further work: it is drained");
+        let what = format!("node {id} is drained and accepts no new replicas");
         findings.push(Finding::new("drained", what, advice));
     }
     if node.is_stopping {
         let what = format!("node {id} is shutting down");
-        findings.push(Finding::new("node-stopping", what, "start it again before you stop another node"));
+        findings.push(Finding::new("node-stopping", what, "restart it before you stop another node"));
     }
     findings.extend(node.lost_files.iter().map(|file| lost_writes(id, file)));
     findings.extend(node.other_clusters.iter().map(|other| cluster_conflict(id, other)));
@@ -124,62 +129,62 @@ fn cluster_conflict(node: u64, OtherCluster { id, addresses }: &OtherCluster) ->
 fn lost_writes(node: u64, LostFile { shard, path }: &LostFile) -> Finding {
     let what = format!("shard {shard} has lost acknowledged writes, which node {node} has saved in {path}");
     let advice = format!(
-        "a data directory was probably restored from a copy. On node {node}, `rivermark lost-writes {path}` prints the writes. \
-         Send those that you need again, then move the file away to clear this finding"
+        "a data directory was probably restored from a copy. On node {node}, `rivermark lost-writes {path}` prints \
+         the writes. Resend the ones you need, then move the file away to clear this finding"
     );
     Finding::new("writes-lost", what, advice).of(*shard)
 }
 
-fn of_shard(shard: &ShardStatus) -> Vec<Finding> {
+fn check_shard(shard: &ShardStatus) -> Vec<Finding> {
     let mut findings = Vec::new();
     if shard.leader.is_none() {
         let what = format!("shard {} has no leader", shard.id);
-        let advice = "it takes no writes until a majority of its nodes answer";
+        let advice = "it cannot accept writes until a majority of its nodes are reachable";
         findings.push(Finding::new("no-leader", what, advice));
     }
-    let of_replica = |replica: &ReplicaLine| Some(of_replica(shard.id, replica)?.on(replica.node));
-    findings.extend(shard.replicas.iter().filter_map(of_replica));
+    let check_replica = |replica: &ReplicaReport| Some(check_replica(shard.id, replica)?.on(replica.node));
+    findings.extend(shard.replicas.iter().filter_map(check_replica));
     if findings.is_empty() {
-        findings.extend(redundancy::of_shard(shard));
+        findings.extend(redundancy::check_shard(shard));
     }
     findings.into_iter().map(|finding| finding.of(shard.id)).collect()
 }
 
-fn of_replica(shard: u32, replica: &ReplicaLine) -> Option<Finding> {
+fn check_replica(shard: u32, replica: &ReplicaReport) -> Option<Finding> {
     let place = format!("shard {shard} on node {}", replica.node);
     if !replica.failure.is_empty() {
         // Earlier releases send no advice.
-        let advice = if replica.advice.is_empty() { "look at that node's log" } else { &replica.advice };
+        let advice = if replica.advice.is_empty() { "check that node's log" } else { &replica.advice };
         return Some(Finding::new("replica-failing", format!("{place}: {}", replica.failure), advice));
     }
-    let left = || what_is_left(replica);
+    let left = || describe_lag(replica);
     match replica.role.as_str() {
         "stopped" | "missing" => {
             let what = format!("{place} is {}", replica.role);
-            Some(Finding::new("replica-missing", what, "look at that node's log"))
+            Some(Finding::new("replica-missing", what, "check that node's log"))
         }
         "learner" => {
-            let what = format!("{place} is being filled, {}", left());
-            Some(Finding::new("replica-filling", what, "it votes by itself once it has them"))
+            let what = format!("{place} is still a learner, {}", left());
+            Some(Finding::new("replica-filling", what, "it becomes a voter once it has caught up"))
         }
         // Without a leader, no replica counts as behind.
         _ if replica.lag.is_some_and(|lag| replica.lags || lag > LAG_READY_MAX) => {
-            let advice = "its disk or network does not keep up, or it has just started";
+            let advice = "its disk or network is too slow, or it has just started";
             Some(Finding::new("replica-behind", format!("{place} is behind, {}", left()), advice))
         }
         _ => None,
     }
 }
 
-/// How much a replica still has to get, and how long that will take.
-fn what_is_left(replica: &ReplicaLine) -> String {
-    let entries = format!("{} log entries are left", replica.lag.unwrap_or_default());
+/// How far a replica is behind, and how long it will take to catch up.
+fn describe_lag(replica: &ReplicaReport) -> String {
+    let entries = format!("{} log entries remaining", replica.lag.unwrap_or_default());
     let Some(bytes) = replica.missing_bytes.filter(|bytes| *bytes > 0) else { return entries };
     let entries = format!("{entries}, {}", megabytes(bytes));
     match replica.bytes_per_second {
         None => entries,
-        Some(0) => format!("{entries}, and they do not get fewer"),
-        Some(speed) => format!("{entries}: {} s at {} a second", bytes.div_ceil(speed), megabytes(speed)),
+        Some(0) => format!("{entries}, and it is not catching up"),
+        Some(speed) => format!("{entries}: {} s at {}/s", bytes.div_ceil(speed), megabytes(speed)),
     }
 }
 
@@ -190,9 +195,9 @@ fn megabytes(bytes: u64) -> String {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::health::pressure::Vitals;
+    use crate::health::pressure::ResourcePressure;
 
-    /// A cluster of three nodes that is well.
+    /// A healthy cluster of three nodes.
     pub(crate) fn status() -> ClusterStatus {
         let node = |id| {
             serde_json::json!({
@@ -211,14 +216,14 @@ pub(crate) mod tests {
         let status = serde_json::json!({
             "cluster_id": "", "epoch": 1, "healthy": true, "nodes": [node(1), node(2), node(3)], "shards": [shard]
         });
-        serde_json::from_value(status).expect("as earlier releases tell it")
+        serde_json::from_value(status).expect("the format of earlier releases")
     }
 
-    type Spoil = fn(&mut ClusterStatus);
+    type Fault = fn(&mut ClusterStatus);
 
     #[test]
     fn refused_writes_are_reported_on_the_node_that_causes_them() {
-        let cases: [(&[&str], Spoil); 6] = [
+        let cases: [(&[&str], Fault); 6] = [
             (&[], |_| {}),
             // As with a leader of an earlier release, which reports nothing itself.
             (&["node 1 has reached maxmemory, so shard 2 refuses writes"], |status| {
@@ -228,38 +233,43 @@ pub(crate) mod tests {
                 status.nodes[0].exceeds_maxmemory = true;
                 status.shards[1..].iter_mut().for_each(|shard| shard.is_full = true);
             }),
-            (&["node 2 has reached maxmemory, so it refuses the writes of its clients"], |status| {
+            (&["node 2 has reached maxmemory, so it refuses writes from its clients"], |status| {
                 status.nodes[1].exceeds_maxmemory = true;
             }),
-            (&["node 3 is short of memory, so shards 1, 2 refuse writes"], |status| {
+            (&["node 3 is low on memory, so shards 1, 2 refuse writes"], |status| {
                 status.nodes[2].exceeds_maxmemory = true;
-                status.nodes[2].vitals = Some(Vitals { lacks_memory: true, ..Vitals::default() });
+                status.nodes[2].vitals =
+                    Some(ResourcePressure { lacks_memory: true, ..ResourcePressure::default() });
             }),
-            (&["node 3 is short of memory, so shard 2 refuses writes"], |status| {
+            (&["node 3 is low on memory, so shard 2 refuses writes"], |status| {
                 status.shards[1].replicas.pop();
-                status.nodes[2].vitals = Some(Vitals { lacks_memory: true, ..Vitals::default() });
+                status.nodes[2].vitals =
+                    Some(ResourcePressure { lacks_memory: true, ..ResourcePressure::default() });
             }),
         ];
-        for (expected, spoil) in cases {
+        for (expected, inject) in cases {
             let mut status = status();
             status.shards = (0..3).map(|id| ShardStatus { id, ..status.shards[0].clone() }).collect();
-            spoil(&mut status);
-            let findings = judge(&status).1.into_iter().filter(|finding| finding.kind == "writes-refused");
+            inject(&mut status);
+            let findings =
+                check_health(&status).1.into_iter().filter(|finding| finding.kind == "writes-refused");
             assert_eq!(findings.map(|finding| finding.what).collect::<Vec<_>>(), expected);
         }
     }
 
     #[test]
-    fn a_cluster_is_called_healthy_only_if_nothing_is_wrong() {
-        assert_eq!(judge(&status()), (Health::Healthy, Vec::new()));
-        let cases: [(&str, Health, Spoil); 15] = [
+    fn a_cluster_is_healthy_only_without_findings() {
+        assert_eq!(check_health(&status()), (Health::Healthy, Vec::new()));
+        let cases: [(&str, Health, Fault); 15] = [
             ("node 1 is also a member of cluster 7, whose nodes run at a:1", Health::Degraded, |status| {
                 status.nodes[0]
                     .other_clusters
                     .push(OtherCluster { id: "7".to_owned(), addresses: vec!["a:1".to_owned()] });
             }),
-            ("node 2 does not answer", Health::Degraded, |status| status.nodes[1].reachable = false),
-            ("nodes run {\"1\", \"2\"}", Health::Degraded, |status| status.nodes[1].version = "2".to_owned()),
+            ("node 2 is unreachable", Health::Degraded, |status| status.nodes[1].reachable = false),
+            ("nodes run different versions: {\"1\", \"2\"}", Health::Degraded, |status| {
+                status.nodes[1].version = "2".to_owned()
+            }),
             ("node 2 is shutting down", Health::Degraded, |status| status.nodes[1].is_stopping = true),
             (
                 "shard 1 has lost acknowledged writes, which node 3 has saved in /f",
@@ -268,22 +278,22 @@ pub(crate) mod tests {
                     status.nodes[2].lost_files.push(LostFile { shard: 1, path: "/f".to_owned() });
                 },
             ),
-            ("node 3 takes no further work", Health::Degraded, |status| status.nodes[2].is_draining = true),
+            ("node 3 is drained", Health::Degraded, |status| status.nodes[2].is_draining = true),
             ("the clock of node 1 is 600.0 s behind", Health::Degraded, |status| {
                 status.nodes[0].clock_ahead_ms = -600_000;
             }),
-            ("node 1 reaches node 3 only through a third one", Health::Degraded, |status| {
+            ("node 1 reaches node 3 only through a relay", Health::Degraded, |status| {
                 status.nodes[0].detours = vec![3];
             }),
-            ("shard 1 on node 3 is being filled, 7 log entries are left", Health::Degraded, |status| {
+            ("shard 1 on node 3 is still a learner, 7 log entries remaining", Health::Degraded, |status| {
                 let replica = &mut status.shards[0].replicas[2];
                 (replica.role, replica.lag) = ("learner".to_owned(), Some(7));
             }),
-            ("shard 1 on node 2 is behind, 5000 log entries are left", Health::Degraded, |status| {
+            ("shard 1 on node 2 is behind, 5000 log entries remaining", Health::Degraded, |status| {
                 status.shards[0].replicas[1].lag = Some(5_000);
             }),
             (
-                "shard 1 on node 2 is behind, 3 log entries are left, 30.0 MB: 15 s at 2.0 MB a second",
+                "shard 1 on node 2 is behind, 3 log entries remaining, 30.0 MB: 15 s at 2.0 MB/s",
                 Health::Degraded,
                 |status| {
                     let replica = &mut status.shards[0].replicas[1];
@@ -292,7 +302,7 @@ pub(crate) mod tests {
                 },
             ),
             (
-                "shard 1 on node 2 is behind, 3 log entries are left, 0.5 MB, and they do not get fewer",
+                "shard 1 on node 2 is behind, 3 log entries remaining, 0.5 MB, and it is not catching up",
                 Health::Degraded,
                 |status| {
                     let replica = &mut status.shards[0].replicas[1];
@@ -306,11 +316,11 @@ pub(crate) mod tests {
             ("a restore is unfinished", Health::Degraded, |status| status.has_unfinished_restore = true),
             ("shard 1 has no leader", Health::Down, |status| status.shards[0].leader = None),
         ];
-        for (what, health, spoil) in cases {
+        for (what, health, inject) in cases {
             let mut status = status();
-            spoil(&mut status);
-            let (judged, findings) = judge(&status);
-            assert_eq!((judged, findings.len()), (health, 1), "{what}: {findings:?}");
+            inject(&mut status);
+            let (actual, findings) = check_health(&status);
+            assert_eq!((actual, findings.len()), (health, 1), "{what}: {findings:?}");
             assert!(findings[0].what.starts_with(what), "{findings:?}");
             assert!(!findings[0].kind.is_empty() && !findings[0].advice.is_empty(), "{findings:?}");
         }

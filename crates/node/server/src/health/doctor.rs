@@ -5,11 +5,11 @@ use rivermark_raft::Comparison;
 use rivermark_types::LogIndex;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::handle::ClusterView;
+use crate::cluster::handle::ClusterHandle;
 use crate::health::Finding;
-use crate::health::monitor::Lookout;
+use crate::health::monitor::HealthMonitor;
 
-/// What `GET /v1/doctor` and `rivermark doctor` show.
+/// The output of `GET /v1/doctor` and `rivermark doctor`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DoctorReport {
     /// Whether there are no findings.
@@ -17,7 +17,7 @@ pub struct DoctorReport {
     /// Whether two replicas of a shard differ, which must never happen.
     pub replicas_differ: bool,
     pub findings: Vec<Finding>,
-    /// What could be improved, although nothing is wrong.
+    /// Suggested improvements that do not count as problems.
     #[serde(default)]
     pub hints: Vec<Finding>,
     /// Ordered by id.
@@ -41,59 +41,62 @@ pub struct ReplicaDigest {
     pub reason: String,
 }
 
-pub async fn examine(cluster: &ClusterView, lookout: &Lookout) -> DoctorReport {
+pub async fn diagnose(cluster: &ClusterHandle, health_monitor: &HealthMonitor) -> DoctorReport {
     let topology = cluster.topology();
     let compared =
         join_all(topology.shards().keys().map(|shard| cluster.raft.compare_replicas(*shard))).await;
-    let status = lookout.gather().await;
+    let status = health_monitor.cluster_status().await;
     let open: Vec<_> = status.nodes.iter().filter(|node| node.open_to_all).map(|node| node.id).collect();
     let mut findings = status.findings;
-    findings.extend(compared.iter().flat_map(of_comparison));
+    findings.extend(compared.iter().flat_map(check_comparison));
     if topology.cluster_id().is_none() {
         let what = "this node has not joined its cluster";
-        findings.push(Finding::new("not-joined", what, "look at its log and at initial-nodes"));
+        findings.push(Finding::new("not-joined", what, "check its log and initial-nodes"));
     }
     DoctorReport {
         is_sound: findings.is_empty(),
         replicas_differ: compared.iter().any(Comparison::differs),
         findings,
-        hints: (!open.is_empty()).then(|| of_open_ports(&open)).into_iter().collect(),
-        shards: compared.iter().map(shown).collect(),
+        hints: (!open.is_empty()).then(|| open_ports_hint(&open)).into_iter().collect(),
+        shards: compared.iter().map(shard_comparison).collect(),
     }
 }
 
-fn of_open_ports(nodes: &[u64]) -> Finding {
+fn open_ports_hint(nodes: &[u64]) -> Finding {
     let nodes: Vec<String> = nodes.iter().map(u64::to_string).collect();
-    let what = format!("whoever reaches the RPC port of node {} can speak as a node", nodes.join(", "));
-    let advice = "add the same line to the configuration of every node, `cluster-secret = \"…\"` with what `rivermark secret` \
-                  prints, as docs/security.md says for a running cluster";
+    let what = format!(
+        "the RPC port of node {} is unauthenticated: anyone who can reach it can act as a node",
+        nodes.join(", ")
+    );
+    let advice = "generate a secret with `rivermark secret`, and add the same `cluster-secret = \"…\"` to the \
+        configuration of every node; docs/security.md has the steps for a running cluster";
     Finding::new("open-port", what, advice)
 }
 
-fn of_comparison(comparison: &Comparison) -> Vec<Finding> {
+fn check_comparison(comparison: &Comparison) -> Vec<Finding> {
     let shard = comparison.shard;
     let mut findings = Vec::new();
     if let Err(reason) = &comparison.index {
-        let what = format!("the replicas of shard {shard} were not compared ({reason})");
-        findings.push(Finding::new("not-compared", what, "it needs a leader for that"));
+        let what = format!("the replicas of shard {shard} could not be compared ({reason})");
+        findings.push(Finding::new("not-compared", what, "run doctor again when the shard has a leader"));
     }
     if comparison.differs() {
         let what = format!("replicas of shard {shard} differ");
-        let advice = "keep the data folders of all its nodes, and report this as a defect";
+        let advice = "keep the data directories of all its nodes, and report this as a bug";
         findings.push(Finding::new("replicas-differ", what, advice));
     }
     if comparison.index.is_ok() {
         for (node, digest) in &comparison.digests {
             if let Err(reason) = digest {
-                let what = format!("shard {shard} on node {node} gave no digest ({reason})");
-                findings.push(Finding::new("no-digest", what, "examine again once it answers"));
+                let what = format!("shard {shard} on node {node} could not be compared ({reason})");
+                findings.push(Finding::new("no-digest", what, "run doctor again when the node is reachable"));
             }
         }
     }
     findings
 }
 
-fn shown(comparison: &Comparison) -> ShardComparison {
+fn shard_comparison(comparison: &Comparison) -> ShardComparison {
     let replicas = comparison.digests.iter().map(|(node, digest)| ReplicaDigest {
         node: node.get(),
         digest: digest.as_ref().ok().map(|digest| format!("{digest:016x}")),

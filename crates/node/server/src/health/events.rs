@@ -1,4 +1,4 @@
-//! What has happened to the cluster lately, as this node saw it between one look and the next.
+//! Recent cluster events, which this node derives from the differences between consecutive health checks.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,10 +11,10 @@ use crate::process::clock::unix_ms;
 const EVENTS_MAX: usize = 200;
 
 #[derive(Default)]
-pub struct Events(Mutex<Seen>);
+pub struct Events(Mutex<State>);
 
 #[derive(Default)]
-struct Seen {
+struct State {
     /// Newest first.
     events: VecDeque<Event>,
     status: Option<ClusterStatus>,
@@ -29,19 +29,19 @@ impl Events {
 
     /// `rebuilt` has, for each node that answered, how many damaged replicas it has rebuilt.
     pub fn observe(&self, status: &ClusterStatus, rebuilt: impl Iterator<Item = (u64, u64)>) {
-        let mut seen = self.0.lock();
+        let mut state = self.0.lock();
         for (node, count) in rebuilt {
-            seen.answered_at.insert(node, unix_ms());
-            if seen.rebuilt.insert(node, count).unwrap_or(0) < count {
-                seen.note(format!("node {node} has rebuilt damaged data from its peers"));
+            state.answered_at.insert(node, unix_ms());
+            if state.rebuilt.insert(node, count).unwrap_or(0) < count {
+                state.note(format!("node {node} has rebuilt damaged data from its peers"));
             }
         }
-        // The elections of a cluster that is still starting are no news.
-        if (seen.status.is_some() || status.shards.iter().all(|shard| shard.leader.is_some()))
+        // Elections in a cluster that is still starting are not worth reporting.
+        if (state.status.is_some() || status.shards.iter().all(|shard| shard.leader.is_some()))
             && !status.shards.is_empty()
-            && let Some(before) = seen.status.replace(status.clone())
+            && let Some(before) = state.status.replace(status.clone())
         {
-            changes(&before, status).into_iter().for_each(|what| seen.note(what));
+            changes(&before, status).into_iter().for_each(|what| state.note(what));
         }
     }
 
@@ -54,7 +54,7 @@ impl Events {
     }
 }
 
-impl Seen {
+impl State {
     fn note(&mut self, what: String) {
         self.events.push_front(Event { at: unix_ms(), what });
         self.events.truncate(EVENTS_MAX);
@@ -72,14 +72,14 @@ fn changes(before: &ClusterStatus, now: &ClusterStatus) -> Vec<String> {
     let mut changes: Vec<String> = only_in(now, before).map(|finding| finding.what).collect();
     changes.extend(only_in(before, now).filter_map(|finding| match (&*finding.kind, finding.node) {
         (_, Some(id)) if !now.nodes.iter().any(|node| node.id == id && node.reachable) => None,
-        ("node-unreachable", Some(id)) => Some(format!("node {id} is back")),
+        ("node-unreachable", Some(id)) => Some(format!("node {id} is reachable again")),
         ("no-leader", _) => None,
         _ => Some(format!("resolved: {}", finding.what)),
     }));
     for shard in &now.shards {
         let has_changed = before.shards.iter().any(|old| old.id == shard.id && old.leader != shard.leader);
         if let Some(leader) = shard.leader.filter(|_| has_changed) {
-            changes.push(format!("node {leader} took the lead of shard {}", shard.id));
+            changes.push(format!("node {leader} became leader of shard {}", shard.id));
         }
     }
     changes

@@ -1,4 +1,4 @@
-//! Asks all nodes for their status, and makes one picture of the answers.
+//! Polls all nodes for their status, and combines the responses into the status of the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,6 +12,7 @@ use rivermark_config::{Config, Role};
 use rivermark_raft::{ReplicaError, ReplicaStatus};
 use rivermark_shards::stored_by;
 use rivermark_stream::Machine;
+use rivermark_types::versions::PROTOCOL_VERSION;
 use rivermark_types::{NodeId, ReplicaId, ShardId, UnixMillis};
 use rivermark_wire::peer::peer_client::PeerClient;
 use rivermark_wire::peer::{self as wire, Router, StatusRequest, StatusResponse};
@@ -19,40 +20,40 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::clients::Clients;
-use crate::cluster::handle::{ClusterView, position};
+use crate::cluster::handle::{ClusterHandle, position};
 use crate::health::Health;
-use crate::health::checks::strain;
+use crate::health::checks::pressure_findings;
 use crate::health::events::Events;
-use crate::health::history::{HealthHistory, LOOKED_EVERY};
-use crate::health::pressure::Vitals;
+use crate::health::history::{HEALTH_CHECK_INTERVAL, HealthHistory};
+use crate::health::pressure::ResourcePressure;
 use crate::health::routers::Routers;
 use crate::health::status::{
-    ClusterStatus, LostFile, Membership, NodeSelf, NodeStatus, OtherCluster, ReplicaLine, RouterStatus,
-    ShardStatus, role_name,
+    ClusterStatus, LocalNodeInfo, LostFile, Membership, NodeStatus, OtherCluster, ReplicaReport,
+    RouterStatus, ShardStatus, role_name,
 };
 use crate::process::version::VERSION;
 
-const GATHER_MAX: Duration = Duration::from_secs(1);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What this node says of itself, and what it learns by asking the other nodes.
-pub struct Lookout {
+/// Reports this node's status, and monitors the cluster's health by polling the other nodes.
+pub struct HealthMonitor {
     config: Arc<Config>,
-    cluster: Arc<ClusterView>,
+    cluster: Arc<ClusterHandle>,
     clients: Arc<Clients>,
     started: Instant,
-    /// The state of the cluster at each look.
+    /// The cluster's health over successive checks.
     pub health: HealthHistory,
     pub events: Events,
-    /// The latest of this node.
-    pub vitals: Mutex<Vitals>,
-    /// The routers that ask this node.
+    /// The latest sample of this node.
+    pub pressure: Mutex<ResourcePressure>,
+    /// The routers that poll this node.
     pub routers: Routers,
 }
 
-impl Lookout {
+impl HealthMonitor {
     pub fn new(
         config: Arc<Config>,
-        cluster: Arc<ClusterView>,
+        cluster: Arc<ClusterHandle>,
         clients: Arc<Clients>,
         started: Instant,
     ) -> Self {
@@ -64,43 +65,44 @@ impl Lookout {
             started,
             health,
             events: Events::default(),
-            vitals: Mutex::default(),
+            pressure: Mutex::default(),
             routers,
         }
     }
 
-    /// Looks at the cluster now and then, until the node stops.
+    /// Checks the cluster periodically, until the node stops.
     pub async fn run(self: Arc<Self>, stopping: CancellationToken) {
-        let mut looks = self.cluster.raft.ticks(LOOKED_EVERY);
+        let mut ticks = self.cluster.raft.ticks(HEALTH_CHECK_INTERVAL);
         loop {
             tokio::select! {
-                _ = looks.tick() => {}
+                _ = ticks.tick() => {}
                 () = stopping.cancelled() => return,
             }
-            if let Some(reason) = strain(&self.gather().await, self.cluster.id().get()).first()
-                && self.cluster.raft.stand_back()
+            if let Some(reason) =
+                pressure_findings(&self.cluster_status().await, self.cluster.id().get()).first()
+                && self.cluster.raft.avoid_leadership()
             {
-                tracing::warn!("{}, so it leaves leading to other nodes if they can", reason.what);
+                tracing::warn!("{}, so it is transferring leadership to other nodes", reason.what);
             }
         }
     }
 
     /// The role, the addresses and the configuration file of this node.
-    pub fn of_itself(&self) -> NodeSelf {
+    pub fn local_node_info(&self) -> LocalNodeInfo {
         let config_file = self.config.file.as_ref().and_then(|file| std::path::absolute(file).ok());
-        NodeSelf { role: self.config.role, node: self.config.advertised(), config_file }
+        LocalNodeInfo { role: self.config.role, node: self.config.advertised(), config_file }
     }
 
-    /// Answers another node that asks for this one's status.
+    /// Handles another node's status request.
     pub fn answer(&self, request: StatusRequest) -> StatusResponse {
         if let Some(router) = request.router {
-            self.routers.hear(router);
+            self.routers.record(router);
         }
         self.local()
     }
 
     fn local(&self) -> StatusResponse {
-        let (raft, vitals) = (&self.cluster.raft, *self.vitals.lock());
+        let (raft, pressure) = (&self.cluster.raft, *self.pressure.lock());
         let stored = stored_by(&raft.replicas());
         let to_wire = |status: &ReplicaStatus| {
             replica_to_wire(status, raft.replica(status.shard).map(|replica| replica.with_machine(is_full)))
@@ -121,9 +123,9 @@ impl Lookout {
             replicas: raft.statuses().iter().map(to_wire).collect(),
             clients: self.clients.count() as u64,
             clock_ahead_ms: raft.clock_ahead_ms(),
-            detours: raft.detours().into_iter().map(NodeId::get).collect(),
-            routers: self.routers.heard(),
-            vitals: Some(vitals.into()),
+            detours: raft.relayed_peers().into_iter().map(NodeId::get).collect(),
+            routers: self.routers.recent(),
+            vitals: Some(pressure.into()),
             open_to_all: self.config.is_open_to_all(),
             replicas_rebuilt: raft.scrub_counters().rebuilt.load(Relaxed),
             exceeds_maxmemory: (1..stored).contains(&self.config.maxmemory.get()),
@@ -140,25 +142,25 @@ impl Lookout {
         others.filter(|id| !up.contains(id)).map(|id| id.get()).collect()
     }
 
-    /// Asks every node for its status, and judges the cluster by the answers. A node that does not answer in time is shown
-    /// as unreachable.
-    pub async fn gather(&self) -> ClusterStatus {
-        let (topology, answers) = (self.cluster.topology(), self.ask_all().await);
-        let mut status = assemble(&topology, &answers);
-        status.routers = all_routers(self.as_router(), &answers);
-        self.health.judge(&mut status);
+    /// Polls every node for its status, and runs the health checks on the responses. A node that does not respond in
+    /// time is shown as unreachable.
+    pub async fn cluster_status(&self) -> ClusterStatus {
+        let (topology, responses) = (self.cluster.topology(), self.poll_nodes().await);
+        let mut status = assemble(&topology, &responses);
+        status.routers = all_routers(self.as_router(), &responses);
+        self.health.update(&mut status);
         self.events.observe(
             &status,
-            answers.values().flatten().map(|answer| (answer.node, answer.replicas_rebuilt)),
+            responses.values().flatten().map(|answer| (answer.node, answer.replicas_rebuilt)),
         );
         status
     }
 
-    /// The status of each node; `None` if it does not answer in time.
-    pub async fn ask_all(&self) -> BTreeMap<NodeId, Option<StatusResponse>> {
+    /// The status of each node; `None` if it does not respond in time.
+    pub async fn poll_nodes(&self) -> BTreeMap<NodeId, Option<StatusResponse>> {
         let (router, topology, peers) =
             (self.as_router(), self.cluster.topology(), self.cluster.raft.peers());
-        let asked = topology.nodes().keys().map(|id| {
+        let requests = topology.nodes().keys().map(|id| {
             let channel = peers.control(*id).filter(|_| !self.cluster.raft.is_foreign(*id));
             let request = StatusRequest { router: router.clone() };
             async move {
@@ -166,15 +168,15 @@ impl Lookout {
                     return (*id, Some(self.local()));
                 }
                 let answer = async { PeerClient::new(channel?).status(request).await.ok() };
-                let answer = tokio::time::timeout(GATHER_MAX, answer).await.ok().flatten();
+                let answer = tokio::time::timeout(STATUS_TIMEOUT, answer).await.ok().flatten();
                 // The address may belong to another node by now.
                 (*id, answer.map(tonic::Response::into_inner).filter(|answer| answer.node == id.get()))
             }
         });
-        join_all(asked).await.into_iter().collect()
+        join_all(requests).await.into_iter().collect()
     }
 
-    /// How this node introduces itself to others, if it is a router.
+    /// This node's description in status requests, if it is a router.
     fn as_router(&self) -> Option<Router> {
         let addresses = (self.config.role == Role::Router).then(|| self.config.advertised())?;
         Some(Router {
@@ -182,7 +184,7 @@ impl Lookout {
             version: VERSION.to_owned(),
             resp_address: addresses.resp_address,
             http_address: addresses.http_address,
-            speaks: rivermark_raft::SPOKEN,
+            speaks: PROTOCOL_VERSION,
         })
     }
 }
@@ -235,14 +237,14 @@ fn membership_from_wire(membership: &wire::Membership) -> Membership {
     }
 }
 
-fn assemble(topology: &Topology, answers: &BTreeMap<NodeId, Option<StatusResponse>>) -> ClusterStatus {
+fn assemble(topology: &Topology, responses: &BTreeMap<NodeId, Option<StatusResponse>>) -> ClusterStatus {
     let shards: Vec<ShardStatus> =
-        topology.shards().keys().map(|shard| shard_status(topology, answers, *shard)).collect();
+        topology.shards().keys().map(|shard| shard_status(topology, responses, *shard)).collect();
     let nodes: Vec<NodeStatus> = topology
         .nodes()
         .values()
         .map(|node| {
-            let answer = answers.get(&node.id).and_then(Option::as_ref);
+            let answer = responses.get(&node.id).and_then(Option::as_ref);
             let led = shards.iter().filter(|shard| shard.leader == Some(node.id.get()));
             let lost_files = answer.iter().flat_map(|answer| &answer.lost_files);
             NodeStatus {
@@ -259,7 +261,7 @@ fn assemble(topology: &Topology, answers: &BTreeMap<NodeId, Option<StatusRespons
                 is_draining: node.state == NodeState::Draining,
                 clock_ahead_ms: answer.map_or(0, |answer| answer.clock_ahead_ms),
                 detours: answer.map_or_else(Vec::new, |answer| answer.detours.clone()),
-                vitals: answer.and_then(|answer| answer.vitals).map(Vitals::from),
+                vitals: answer.and_then(|answer| answer.vitals).map(ResourcePressure::from),
                 open_to_all: answer.is_some_and(|answer| answer.open_to_all),
                 exceeds_maxmemory: answer.is_some_and(|answer| answer.exceeds_maxmemory),
                 disconnected_from: answer.map_or_else(Vec::new, |answer| answer.disconnected_from.clone()),
@@ -290,11 +292,11 @@ fn assemble(topology: &Topology, answers: &BTreeMap<NodeId, Option<StatusRespons
 
 fn shard_status(
     topology: &Topology,
-    answers: &BTreeMap<NodeId, Option<StatusResponse>>,
+    responses: &BTreeMap<NodeId, Option<StatusResponse>>,
     id: ShardId,
 ) -> ShardStatus {
     let replica_on = |node: &NodeId| {
-        let answer = answers.get(node).and_then(Option::as_ref)?;
+        let answer = responses.get(node).and_then(Option::as_ref)?;
         answer.replicas.iter().find(|replica| replica.shard == id.get())
     };
     let replicas = topology.replicas(id);
@@ -307,9 +309,9 @@ fn shard_status(
     let follower_on = |node: &NodeId| led?.1.followers.iter().find(|follower| follower.node == node.get());
     let line = |node: &NodeId| {
         let found = replica_on(node);
-        let answered = answers.get(node).is_some_and(Option::is_some);
+        let answered = responses.get(node).is_some_and(Option::is_some);
         let absent = if answered { "missing" } else { "unreachable" };
-        ReplicaLine {
+        ReplicaReport {
             node: node.get(),
             role: found.map_or(absent, |replica| replica.role.as_str()).to_owned(),
             last_log: found.map(|replica| replica.last_log),
@@ -339,15 +341,15 @@ fn shard_status(
     }
 }
 
-/// The routers that any node has heard of.
+/// The routers known to any node.
 fn all_routers(
     this: Option<Router>,
-    answers: &BTreeMap<NodeId, Option<StatusResponse>>,
+    responses: &BTreeMap<NodeId, Option<StatusResponse>>,
 ) -> Vec<RouterStatus> {
-    let told = answers.values().flatten().flat_map(|answer| answer.routers.iter().cloned());
+    let reported = responses.values().flatten().flat_map(|answer| answer.routers.iter().cloned());
     let statuses: BTreeSet<RouterStatus> = this
         .into_iter()
-        .chain(told)
+        .chain(reported)
         .map(|router| RouterStatus {
             id: router.node,
             resp_address: router.resp_address,

@@ -1,7 +1,7 @@
-//! Whether a node's machine keeps up. A node that does not leaves its shards to the others.
+//! Resource pressure: whether a node's machine keeps up. A node under pressure transfers its leadership to other nodes.
 //!
-//! Waits are compared with those of the other nodes, because a handover gains nothing where all are slow. They are
-//! medians, because one long sync or pause is over before a handover could help.
+//! Waits are compared with those of the other nodes, because a leadership transfer gains nothing where all are slow.
+//! They are medians, because one long sync or pause is over before a transfer could help.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::health::Finding;
 
-/// Out of step with the 100 ms in which containers get their share of the processor, so that throttling shows. Each sample
-/// therefore wakes an idle node.
+/// Out of step with the 100 ms period of container CPU quotas, so that throttling shows. Each sample therefore wakes an
+/// idle node.
 pub const SAMPLED_EVERY: Duration = Duration::from_millis(330);
 /// Four seconds.
 const SAMPLES: usize = 13;
@@ -21,8 +21,8 @@ const SLOW_WAIT_MS: u64 = 50;
 const SLOW_FACTOR: u64 = 5;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Vitals {
-    /// How long the write to the log that is under way has typically lasted.
+pub struct ResourcePressure {
+    /// How long the log write in flight has typically been running.
     pub disk_wait_ms: u64,
     /// How late timers typically fire.
     pub processor_wait_ms: u64,
@@ -31,15 +31,15 @@ pub struct Vitals {
 }
 
 /// The latest samples of a wait.
-pub struct Waits(VecDeque<Duration>);
+pub struct WaitSamples(VecDeque<Duration>);
 
-impl Default for Waits {
+impl Default for WaitSamples {
     fn default() -> Self {
         Self([Duration::ZERO; SAMPLES].into())
     }
 }
 
-impl Waits {
+impl WaitSamples {
     /// Adds a sample, and returns the median in milliseconds.
     pub fn note(&mut self, wait: Duration) -> u64 {
         self.0.pop_front();
@@ -55,35 +55,47 @@ fn median(values: impl Iterator<Item = u64>) -> Option<u64> {
     values.get(values.len().checked_sub(1)? / 2).copied()
 }
 
-impl Vitals {
-    /// The reasons why the node with these vitals should not lead.
+impl ResourcePressure {
+    /// The reasons why a node under this pressure should not lead.
     pub fn findings(&self, node: u64, others: &[Self]) -> Vec<Finding> {
         let slow = |part: &str, wait: fn(&Self) -> u64| {
             let (own, usual) = (wait(self), median(others.iter().map(wait))?);
-            (own >= SLOW_WAIT_MS.max(usual.saturating_mul(SLOW_FACTOR)))
-                .then(|| format!("node {node} waits {own} ms for its {part}, and other nodes {usual} ms"))
+            (own >= SLOW_WAIT_MS.max(usual.saturating_mul(SLOW_FACTOR))).then(|| {
+                format!(
+                    "node {node} has high {part} latency: {own} ms, compared with {usual} ms on other nodes"
+                )
+            })
         };
-        let short = |lacks: bool, what: &str| lacks.then(|| format!("node {node} is short of {what}"));
+        let short = |lacks: bool, what: &str| lacks.then(|| format!("node {node} is low on {what}"));
         let checks = [
             ("disk-slow", slow("disk", |of| of.disk_wait_ms), "check the disk and what else uses it"),
             (
                 "processor-slow",
-                slow("processor", |of| of.processor_wait_ms),
+                slow("CPU scheduling", |of| of.processor_wait_ms),
                 "check its load, CPU limit and swapping",
             ),
             ("memory-short", short(self.lacks_memory, "memory"), "trim streams, or give it more memory"),
-            ("disk-short", short(self.lacks_disk_room, "disk space"), "make room before it stops"),
+            (
+                "disk-short",
+                short(self.lacks_disk_room, "disk space"),
+                "free up disk space before the node stops",
+            ),
         ];
-        let found = checks.into_iter().filter_map(|(kind, what, cure)| {
+        let found = checks.into_iter().filter_map(|(kind, what, remedy)| {
             Some(
-                Finding::new(kind, what?, format!("{cure}; meanwhile other nodes lead if they can")).on(node),
+                Finding::new(
+                    kind,
+                    what?,
+                    format!("{remedy}; until then, leadership moves to other nodes where possible"),
+                )
+                .on(node),
             )
         });
         found.collect()
     }
 }
 
-impl From<wire::Vitals> for Vitals {
+impl From<wire::Vitals> for ResourcePressure {
     fn from(
         wire::Vitals { disk_wait_ms, processor_wait_ms, lacks_memory, lacks_disk_room }: wire::Vitals,
     ) -> Self {
@@ -91,8 +103,10 @@ impl From<wire::Vitals> for Vitals {
     }
 }
 
-impl From<Vitals> for wire::Vitals {
-    fn from(Vitals { disk_wait_ms, processor_wait_ms, lacks_memory, lacks_disk_room }: Vitals) -> Self {
+impl From<ResourcePressure> for wire::Vitals {
+    fn from(
+        ResourcePressure { disk_wait_ms, processor_wait_ms, lacks_memory, lacks_disk_room }: ResourcePressure,
+    ) -> Self {
         Self { disk_wait_ms, processor_wait_ms, lacks_memory, lacks_disk_room }
     }
 }
@@ -102,8 +116,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_is_slow_only_beside_faster_ones() {
-        let disk = |disk_wait_ms| Vitals { disk_wait_ms, ..Vitals::default() };
+    fn a_node_is_slow_only_relative_to_faster_ones() {
+        let disk = |disk_wait_ms| ResourcePressure { disk_wait_ms, ..ResourcePressure::default() };
         for (own, others, is_slow) in [
             (49, &[0, 0][..], false),
             (50, &[0, 0], true),
@@ -113,21 +127,22 @@ mod tests {
             (500, &[0, 400, 400, 400], false),
             (9000, &[], false),
         ] {
-            let others: Vec<Vitals> = others.iter().copied().map(disk).collect();
+            let others: Vec<ResourcePressure> = others.iter().copied().map(disk).collect();
             assert_eq!(disk(own).findings(1, &others).len(), usize::from(is_slow), "{own} {others:?}");
         }
     }
 
     #[test]
     fn a_shortage_is_reported_even_if_all_nodes_have_it() {
-        let full = Vitals { lacks_memory: true, lacks_disk_room: true, ..Vitals::default() };
+        let full =
+            ResourcePressure { lacks_memory: true, lacks_disk_room: true, ..ResourcePressure::default() };
         let found: Vec<String> = full.findings(2, &[full]).into_iter().map(|finding| finding.what).collect();
-        assert_eq!(found, ["node 2 is short of memory", "node 2 is short of disk space"]);
+        assert_eq!(found, ["node 2 is low on memory", "node 2 is low on disk space"]);
     }
 
     #[test]
     fn a_wait_counts_while_most_samples_show_it() {
-        let mut waits = Waits::default();
+        let mut waits = WaitSamples::default();
         let mut samples_until = |ms| (1..100).find(|_| waits.note(Duration::from_millis(ms)) == ms);
         assert_eq!((samples_until(10_000), samples_until(0)), (Some(7), Some(7)));
     }

@@ -1,25 +1,29 @@
-//! Whether clients may be sent to this node, and if not, what it waits for.
+//! The readiness check: whether clients may be sent to this node, and if not, why.
 
 use rivermark_config::{Config, Role};
 use rivermark_raft::{RaftRole, ReplicaStatus};
 use rivermark_types::{NodeId, ShardId};
 
-use crate::cluster::handle::{ClusterView, position};
+use crate::cluster::handle::{ClusterHandle, position};
 use crate::health::LAG_READY_MAX;
 use crate::health::status::role_name;
-use crate::process::shutdown_signals::Lifetime;
+use crate::process::shutdown_signals::ShutdownSignals;
 
 /// Why clients should not be sent to this node yet; `None` if they may be.
-pub fn unready(config: &Config, lifetime: &Lifetime, cluster: &ClusterView) -> Option<String> {
+pub fn not_ready_reason(
+    config: &Config,
+    lifetime: &ShutdownSignals,
+    cluster: &ClusterHandle,
+) -> Option<String> {
     if lifetime.closing.is_cancelled() {
         return Some("shutting down".to_owned());
     }
     let topology = cluster.topology();
     if topology.cluster_id().is_none() {
-        let obstacles = cluster.raft.founding_waits_for();
+        let obstacles = cluster.raft.bootstrap_blockers();
         let why = if obstacles.is_empty() { String::new() } else { format!(": {}", obstacles.join("; ")) };
-        let mut lines = vec![format!("the cluster is not known yet{why}")];
-        lines.extend(lifetime.unreached.lock().iter().map(|reason| format!("- {reason}")));
+        let mut lines = vec![format!("this node has not joined a cluster yet{why}")];
+        lines.extend(lifetime.unreachable_reasons.lock().iter().map(|reason| format!("- {reason}")));
         return Some(lines.join("\n"));
     }
     if config.role == Role::Replica && topology.node(cluster.id()).is_none() {
@@ -34,7 +38,7 @@ pub fn unready(config: &Config, lifetime: &Lifetime, cluster: &ClusterView) -> O
     }
     if !cluster.raft.has_caught_up() {
         let why = cluster.raft.why_leaderless(ShardId::METADATA);
-        return Some(format!("what changed in the cluster while the node was away is not known yet: {why}"));
+        return Some(format!("cluster metadata is not up to date yet: {why}"));
     }
     let observation = cluster.observation();
     if let Some(shard) = topology.shards().values().find(|shard| observation.leader_of(shard).is_none()) {
@@ -42,7 +46,7 @@ pub fn unready(config: &Config, lifetime: &Lifetime, cluster: &ClusterView) -> O
     }
     let replicas = cluster.raft.statuses();
     let hosted = |shard: ShardId| replicas.iter().find(|replica| replica.shard == shard);
-    topology.shards_on(cluster.id()).find_map(|shard| unready_replica(shard.id, hosted(shard.id)))
+    topology.shards_on(cluster.id()).find_map(|shard| replica_not_ready_reason(shard.id, hosted(shard.id)))
 }
 
 fn not_a_member(node: NodeId, is_removed: bool, http_address: &str) -> String {
@@ -58,8 +62,8 @@ fn not_a_member(node: NodeId, is_removed: bool, http_address: &str) -> String {
 }
 
 /// Why clients should not rely on this node's replica of a shard; `None` if they may.
-pub fn unready_replica(shard: ShardId, replica: Option<&ReplicaStatus>) -> Option<String> {
-    let Some(replica) = replica else { return Some(format!("the replica of shard {shard} does not run")) };
+pub fn replica_not_ready_reason(shard: ShardId, replica: Option<&ReplicaStatus>) -> Option<String> {
+    let Some(replica) = replica else { return Some(format!("the replica of shard {shard} is not running")) };
     if replica.role == RaftRole::Stopped {
         return Some(format!("the replica of shard {shard} has stopped"));
     }

@@ -7,13 +7,13 @@ use rivermark_config::{InitialNode, Role};
 use rivermark_raft::RaftRole;
 use serde::{Deserialize, Serialize};
 
-use crate::health::pressure::Vitals;
+use crate::health::pressure::ResourcePressure;
 use crate::health::{Finding, Health};
 
-/// What `GET /v1/status` and `rivermark cluster status` show.
+/// The output of `GET /v1/status` and `rivermark cluster status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterStatus {
-    /// 32 hexadecimal digits. Empty before the cluster is founded.
+    /// 32 hexadecimal digits. Empty before the cluster is bootstrapped.
     pub cluster_id: String,
     /// The version of the topology.
     pub epoch: u64,
@@ -22,7 +22,7 @@ pub struct ClusterStatus {
     /// Like `healthy`, and also tells whether the cluster still serves.
     #[serde(default)]
     pub health: Health,
-    /// How long the cluster has been in this state, as seen by the node that was asked.
+    /// How long the cluster has been in this state, as seen by the queried node.
     #[serde(default)]
     pub for_ms: u64,
     #[serde(default)]
@@ -31,7 +31,7 @@ pub struct ClusterStatus {
     pub nodes: Vec<NodeStatus>,
     /// Ordered by id. Shard 0 holds the cluster's metadata.
     pub shards: Vec<ShardStatus>,
-    /// The routers that were heard lately, ordered by id.
+    /// The routers that were seen recently, ordered by id.
     #[serde(default)]
     pub routers: Vec<RouterStatus>,
     /// When the latest complete backup began, in Unix milliseconds.
@@ -51,9 +51,9 @@ pub struct RouterStatus {
     pub version: String,
 }
 
-/// What `GET /v1/node` shows of a node, whether it belongs to a cluster or not.
+/// The response of `GET /v1/node`, whether or not the node belongs to a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeSelf {
+pub struct LocalNodeInfo {
     pub role: Role,
     pub node: InitialNode,
     /// The configuration file on the node's machine.
@@ -73,7 +73,7 @@ pub struct NodeStatus {
     pub rpc_address: String,
     /// The address for operators.
     pub http_address: String,
-    /// Whether the node answered when it was asked for this status.
+    /// Whether the node responded to this status request.
     pub reachable: bool,
     /// Empty if the node did not answer.
     pub version: String,
@@ -83,21 +83,21 @@ pub struct NodeStatus {
     pub clients: u64,
     /// The shards that the node leads.
     pub leads: Vec<u32>,
-    /// Whether the node is being emptied.
+    /// Whether the node is being drained.
     #[serde(default)]
     pub is_draining: bool,
-    /// How far the node's clock is ahead of those of most nodes.
+    /// How far the node's clock is ahead of the majority of nodes.
     #[serde(default)]
     pub clock_ahead_ms: i64,
-    /// The nodes that it reaches only through another one.
+    /// The nodes that it reaches only through a relay.
     #[serde(default)]
     pub detours: Vec<u64>,
-    /// Whether other machines may reach the node's RPC port without proof that they belong to the cluster.
+    /// Whether other machines can reach the node's RPC port without authenticating as cluster members.
     #[serde(default)]
     pub open_to_all: bool,
     /// Absent if the node did not answer, or runs an earlier release.
     #[serde(default)]
-    pub vitals: Option<Vitals>,
+    pub vitals: Option<ResourcePressure>,
     /// Whether the node stores more than its `maxmemory`. Earlier releases do not report it.
     #[serde(default)]
     pub exceeds_maxmemory: bool,
@@ -138,7 +138,7 @@ pub struct ShardStatus {
     /// The term of that leader.
     pub term: u64,
     /// The preferred leader comes first.
-    pub replicas: Vec<ReplicaLine>,
+    pub replicas: Vec<ReplicaReport>,
     /// Whether the shard refuses writes because of its leader's `maxmemory`.
     #[serde(default)]
     pub is_full: bool,
@@ -146,7 +146,7 @@ pub struct ShardStatus {
 
 /// One replica. The numbers are absent if its node did not answer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReplicaLine {
+pub struct ReplicaReport {
     pub node: u64,
     /// leader, follower, candidate, learner, stopped, missing or unreachable.
     pub role: String,
@@ -165,16 +165,16 @@ pub struct ReplicaLine {
     /// Whether the replica has not yet applied what was committed two seconds ago.
     #[serde(default)]
     pub lags: bool,
-    /// About how many bytes the replica still has to get, as its leader sees it.
+    /// An estimate of the bytes that the replica has yet to receive, as its leader sees it.
     #[serde(default)]
     pub missing_bytes: Option<u64>,
     /// How fast `missing_bytes` shrinks. Absent until it was measured twice.
     #[serde(default)]
     pub bytes_per_second: Option<u64>,
-    /// What is wrong with the replica. Empty if nothing is.
+    /// The replica's failure. Empty if there is none.
     #[serde(default)]
     pub failure: String,
-    /// What an operator can do about it.
+    /// How an operator can fix it.
     #[serde(default)]
     pub advice: String,
     /// The greatest term that the replica knows.

@@ -14,11 +14,11 @@ use tokio::time::Instant;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// The client owes the TLS handshake, or the rest of a request.
+    /// Waiting for the client's TLS handshake, or for the rest of a request.
     Receiving,
-    /// The node owes the response. That has no timeout, because `doctor` may take minutes.
+    /// The node is producing the response. That has no timeout, because `doctor` may take minutes.
     Handling,
-    /// The client has not taken the whole response yet.
+    /// The client has not read the whole response yet.
     Sending,
     Idle,
 }

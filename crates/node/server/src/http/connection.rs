@@ -1,4 +1,5 @@
-//! Serves one HTTP connection. A node with a certificate takes TLS beside plain text; the first byte tells which.
+//! Serves one HTTP connection. A node with a certificate accepts both TLS and plain text, and tells them apart by the
+//! first byte.
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -26,7 +27,7 @@ use crate::security::tls::{Certificates, Handshakes, perform};
 /// The first byte of every TLS handshake.
 const TLS_RECORD: u8 = 0x16;
 
-/// What all connections of the port share.
+/// State shared by all connections of the port.
 pub(super) struct Service {
     pub(super) routes: Router,
     pub(super) certificates: Option<Arc<Certificates>>,

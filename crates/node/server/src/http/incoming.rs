@@ -1,7 +1,8 @@
 //! Accepts the connections of the HTTP port, and limits their number.
 //!
-//! They need no login, and must not take the files that the node needs for its data. Refusing new ones at the limit would let
-//! idle ones lock out health checks, so the one that has kept the node waiting longest is evicted instead.
+//! They need no login, and must not use up the file descriptors that the node needs for its data. Refusing new ones at
+//! the limit would let idle ones lock out health checks, so the one that has kept the node waiting longest is evicted
+//! instead.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -36,7 +37,7 @@ pub(super) async fn accept(listener: AnyListener, service: Service, limit: impl 
                 }
                 Err(error) => {
                     if let Some(suppressed) = failures.admit((), Instant::now().into_std()) {
-                        tracing::warn!(%error, suppressed, "an HTTP connection could not be accepted");
+                        tracing::warn!(%error, suppressed, "failed to accept an HTTP connection");
                     }
                     sleep(RETRY_PAUSE).await;
                 }
@@ -73,8 +74,8 @@ impl Connections {
             tracing::warn!(
                 limit,
                 suppressed,
-                "the HTTP port is at its connection limit, so idle connections are closed. Look for a client that leaks \
-                 connections, or raise the limit of open files"
+                "the HTTP port is at its connection limit, so idle connections are closed. Look for a client that \
+                 leaks connections, or raise the open file limit"
             );
         }
         while self.count() >= limit {

@@ -17,7 +17,7 @@ use rivermark_types::{ShardId, UnixMillis};
 
 use self::exposition::{Exposition, timestamp};
 use crate::clients::access::Reason;
-use crate::cluster::handle::{ClusterView, position};
+use crate::cluster::handle::{ClusterHandle, position};
 use crate::health::Health;
 use crate::health::history::HealthHistory;
 use crate::health::status::role_name;
@@ -26,94 +26,94 @@ use crate::process::version::VERSION;
 use crate::telemetry::stats::Stats;
 
 pub fn render(node: &Node) -> String {
-    let mut told = Exposition::default();
-    process(node, &mut told);
-    commands(&node.telemetry.stats, &mut told);
-    cluster(&node.cluster, &node.lookout.health, &mut told);
-    disk(&node.cluster, &mut told);
-    path(node.shards.clients.counters(), &mut told);
-    resources(node, &mut told);
-    redeliveries(node, &mut told);
+    let mut out = Exposition::default();
+    process(node, &mut out);
+    commands(&node.telemetry.stats, &mut out);
+    cluster(&node.cluster, &node.health_monitor.health, &mut out);
+    disk(&node.cluster, &mut out);
+    path(node.shards.clients.counters(), &mut out);
+    resources(node, &mut out);
+    redeliveries(node, &mut out);
     let led = node.cluster.raft.statuses().into_iter().filter(|replica| replica.role == RaftRole::Leader);
-    streams::add(&node.walks.tables(), &led.map(|replica| replica.shard).collect(), &node.config, &mut told);
-    told.render()
+    streams::add(&node.scanner.tables(), &led.map(|replica| replica.shard).collect(), &node.config, &mut out);
+    out.render()
 }
 
 /// Every shard has a sample from the start, so that `increase` sees its first redelivery.
-fn redeliveries(node: &Node, told: &mut Exposition) {
+fn redeliveries(node: &Node, out: &mut Exposition) {
     let counts = node.shards.clients.counters().redeliveries.lock().clone();
     for shard in node.cluster.topology().stream_shards() {
         let count = counts.get(&shard.id).unwrap_or(&0);
-        told.add("rivermark_redeliveries_total", &[("shard", &shard.id.to_string())], count);
+        out.add("rivermark_redeliveries_total", &[("shard", &shard.id.to_string())], count);
     }
 }
 
-/// What can run out.
-fn resources(node: &Node, told: &mut Exposition) {
+/// Resources that can run out.
+fn resources(node: &Node, out: &mut Exposition) {
     if let Some(memory) = crate::process::usage::real_memory() {
-        told.add("rivermark_memory_limit_bytes", &[], memory.limit_bytes);
+        out.add("rivermark_memory_limit_bytes", &[], memory.limit_bytes);
     }
-    told.add("rivermark_stored_bytes", &[], node.memory.stored_bytes());
-    told.add("rivermark_maxmemory_bytes", &[], node.config.maxmemory.get());
+    out.add("rivermark_stored_bytes", &[], node.memory.stored_bytes());
+    out.add("rivermark_maxmemory_bytes", &[], node.config.maxmemory.get());
     if let Ok(disk) = rustix::fs::statvfs(&node.config.data_dir) {
-        told.add("rivermark_data_dir_free_bytes", &[], disk.f_bavail.saturating_mul(disk.f_frsize));
-        told.add("rivermark_data_dir_size_bytes", &[], disk.f_blocks.saturating_mul(disk.f_frsize));
+        out.add("rivermark_data_dir_free_bytes", &[], disk.f_bavail.saturating_mul(disk.f_frsize));
+        out.add("rivermark_data_dir_size_bytes", &[], disk.f_blocks.saturating_mul(disk.f_frsize));
     }
     if let Some(expiry) = node.certificates.as_ref().and_then(|tls| certificate::expiry(&tls.own())) {
-        told.add("rivermark_tls_certificate_expiry_timestamp_seconds", &[], expiry);
+        out.add("rivermark_tls_certificate_expiry_timestamp_seconds", &[], expiry);
     }
 }
 
-fn process(node: &Node, told: &mut Exposition) {
+fn process(node: &Node, out: &mut Exposition) {
     let stats = &node.telemetry.stats;
-    told.add("rivermark_build_info", &[("version", VERSION)], 1);
-    told.add("rivermark_uptime_seconds", &[], node.lifetime.started.elapsed().as_secs_f64());
-    told.add("rivermark_resident_memory_bytes", &[], crate::process::usage::resident_bytes());
-    told.add("rivermark_connections", &[], node.clients.count());
-    told.add("rivermark_connections_blocked", &[], node.clients.blocked());
-    told.add("rivermark_connections_total", &[], node.clients.total());
+    out.add("rivermark_build_info", &[("version", VERSION)], 1);
+    out.add("rivermark_uptime_seconds", &[], node.lifetime.started.elapsed().as_secs_f64());
+    out.add("rivermark_resident_memory_bytes", &[], crate::process::usage::resident_bytes());
+    out.add("rivermark_connections", &[], node.clients.count());
+    out.add("rivermark_connections_blocked", &[], node.clients.blocked());
+    out.add("rivermark_connections_total", &[], node.clients.total());
     for reason in Reason::ALL {
         let refused = node.access.log.count(reason);
-        told.add("rivermark_access_denied_total", &[("reason", reason.name())], refused);
+        out.add("rivermark_access_denied_total", &[("reason", reason.name())], refused);
     }
-    told.add("rivermark_connections_rejected_total", &[], stats.rejected_connections.get());
-    told.add("rivermark_tls_handshakes_failed_total", &[], stats.failed_handshakes.get());
-    told.add("rivermark_client_input_bytes_total", &[], stats.input_bytes.get());
-    told.add("rivermark_client_output_bytes_total", &[], stats.output_bytes.get());
+    out.add("rivermark_connections_rejected_total", &[], stats.rejected_connections.get());
+    out.add("rivermark_tls_handshakes_failed_total", &[], stats.failed_handshakes.get());
+    out.add("rivermark_client_input_bytes_total", &[], stats.input_bytes.get());
+    out.add("rivermark_client_output_bytes_total", &[], stats.output_bytes.get());
 }
 
-fn commands(stats: &Stats, told: &mut Exposition) {
+fn commands(stats: &Stats, out: &mut Exposition) {
     for (name, stats) in stats.called() {
         let command = ("command", name);
-        told.add("rivermark_commands_total", &[command], stats.calls.get());
-        told.add("rivermark_commands_failed_total", &[command], stats.failed.get());
+        out.add("rivermark_commands_total", &[command], stats.calls.get());
+        out.add("rivermark_commands_failed_total", &[command], stats.failed.get());
         let Some(durations) = stats.durations() else { continue };
         let (within_us, sum_us) = (durations.up_to_powers_of_two(), stats.micros.load(Relaxed));
-        told.add_histogram("rivermark_command_duration_seconds", &[command], &within_us, sum_us);
+        out.add_histogram("rivermark_command_duration_seconds", &[command], &within_us, sum_us);
     }
 }
 
-fn cluster(view: &ClusterView, history: &HealthHistory, told: &mut Exposition) {
+fn cluster(view: &ClusterHandle, history: &HealthHistory, out: &mut Exposition) {
     let topology = view.topology();
     let observation = view.observation();
-    told.add("rivermark_topology_epoch", &[], topology.epoch());
-    told.add("rivermark_peers_unreachable", &[], observation.unreachable.len());
+    out.add("rivermark_topology_epoch", &[], topology.epoch());
+    out.add("rivermark_peers_unreachable", &[], observation.unreachable.len());
     let last_backup = timestamp(topology.last_backup().map(UnixMillis::get));
-    told.add("rivermark_backup_last_success_timestamp_seconds", &[], last_backup);
-    health(history, told);
+    out.add("rivermark_backup_last_success_timestamp_seconds", &[], last_backup);
+    health(history, out);
     for shard in topology.shards().values() {
         let known = observation.leader_of(shard).is_some();
-        told.add("rivermark_shard_leader_known", &[("shard", &shard.id.to_string())], u8::from(known));
+        out.add("rivermark_shard_leader_known", &[("shard", &shard.id.to_string())], u8::from(known));
     }
     for replica in view.raft.statuses() {
         let number = replica.shard.to_string();
         let shard = ("shard", number.as_str());
         for role in ["leader", "follower", "candidate", "learner", "stopped"] {
             let is = u8::from(role == role_name(replica.role));
-            told.add("rivermark_replica_role", &[shard, ("role", role)], is);
+            out.add("rivermark_replica_role", &[shard, ("role", role)], is);
         }
         if let Some(failure) = &replica.failure {
-            told.add("rivermark_replica_failing", &[shard, ("reason", failure.name())], 1);
+            out.add("rivermark_replica_failing", &[shard, ("reason", failure.name())], 1);
         }
         for (name, value) in [
             ("rivermark_replica_term", replica.term.get()),
@@ -123,62 +123,62 @@ fn cluster(view: &ClusterView, history: &HealthHistory, told: &mut Exposition) {
             ("rivermark_replica_snapshot_index", position(replica.snapshot)),
             ("rivermark_replica_log_bytes", replica.log_bytes),
         ] {
-            told.add(name, &[shard], value);
+            out.add(name, &[shard], value);
         }
         for follower in &replica.followers {
             let peer = follower.node.to_string();
             let labels = [shard, ("peer", peer.as_str())];
-            told.add("rivermark_follower_matched_index", &labels, position(follower.matched));
-            told.add("rivermark_follower_missing_bytes", &labels, follower.missing_bytes);
+            out.add("rivermark_follower_matched_index", &labels, position(follower.matched));
+            out.add("rivermark_follower_missing_bytes", &labels, follower.missing_bytes);
         }
-        told.add("rivermark_stream_keys", &[shard], replica.keys);
+        out.add("rivermark_stream_keys", &[shard], replica.keys);
     }
 }
 
-/// The health at the last look, because a scrape must not wait for nodes that do not answer.
-fn health(history: &HealthHistory, told: &mut Exposition) {
+/// The health at the last check, because a scrape must not wait for unreachable nodes.
+fn health(history: &HealthHistory, out: &mut Exposition) {
     let Some((present, _, findings)) = history.latest() else { return };
     for health in Health::ALL {
-        told.add("rivermark_cluster_health", &[("health", health.name())], u8::from(health == present));
+        out.add("rivermark_cluster_health", &[("health", health.name())], u8::from(health == present));
     }
     let mut kinds: BTreeMap<&str, usize> = BTreeMap::new();
     findings.iter().for_each(|finding| *kinds.entry(&finding.kind).or_default() += 1);
     for (kind, count) in kinds {
-        told.add("rivermark_cluster_findings", &[("kind", kind)], count);
+        out.add("rivermark_cluster_findings", &[("kind", kind)], count);
     }
 }
 
-fn disk(view: &ClusterView, told: &mut Exposition) {
+fn disk(view: &ClusterHandle, out: &mut Exposition) {
     let found = view.raft.scrub_counters();
-    told.add("rivermark_scrubs_total", &[], found.passes.load(Relaxed));
-    told.add("rivermark_scrubbed_bytes_total", &[], found.bytes.load(Relaxed));
+    out.add("rivermark_scrubs_total", &[], found.passes.load(Relaxed));
+    out.add("rivermark_scrubbed_bytes_total", &[], found.bytes.load(Relaxed));
     for (what, count) in [
         ("log", &found.log_damage),
         ("snapshot", &found.snapshot_damage),
         ("identity", &found.identity_damage),
         ("cache", &found.cache_damage),
     ] {
-        told.add("rivermark_damage_found_total", &[("file", what)], count.load(Relaxed));
+        out.add("rivermark_damage_found_total", &[("file", what)], count.load(Relaxed));
     }
-    told.add("rivermark_replicas_rebuilt_total", &[], found.rebuilt.load(Relaxed));
+    out.add("rivermark_replicas_rebuilt_total", &[], found.rebuilt.load(Relaxed));
     if let Some(syncs) = view.raft.sync_times() {
-        times("rivermark_log_sync_duration_seconds", &[], &syncs, told);
+        times("rivermark_log_sync_duration_seconds", &[], &syncs, out);
     }
     for replica in view.raft.replicas().iter().filter(|replica| replica.shard() != ShardId::METADATA) {
         let shard = replica.shard().to_string();
-        times("rivermark_commit_duration_seconds", &[("shard", &shard)], &replica.commit_times(), told);
+        times("rivermark_commit_duration_seconds", &[("shard", &shard)], &replica.commit_times(), out);
     }
 }
 
-fn times(name: &str, labels: &[(&str, &str)], times: &SyncTimes, told: &mut Exposition) {
+fn times(name: &str, labels: &[(&str, &str)], times: &SyncTimes, out: &mut Exposition) {
     let within_us = times.buckets.iter().enumerate().scan(0, |seen, (exponent, count)| {
         *seen += count;
         Some((1 << exponent, *seen))
     });
-    told.add_histogram(name, labels, &within_us.collect::<Vec<_>>(), times.total_us);
+    out.add_histogram(name, labels, &within_us.collect::<Vec<_>>(), times.total_us);
 }
 
-fn path(counters: &Counters, told: &mut Exposition) {
+fn path(counters: &Counters, out: &mut Exposition) {
     for (name, counted) in [
         ("rivermark_submitted_commands_total", &counters.commands),
         ("rivermark_proposals_total", &counters.proposals),
@@ -190,14 +190,14 @@ fn path(counters: &Counters, told: &mut Exposition) {
         ("rivermark_link_breaks_total", &counters.link_breaks),
         ("rivermark_wakes_total", &counters.wakes),
     ] {
-        told.add(name, &[], counted.get());
+        out.add(name, &[], counted.get());
     }
     for (name, counted) in [
         ("rivermark_key_hits_total", &counters.key_hits),
         ("rivermark_key_misses_total", &counters.key_misses),
         ("rivermark_expired_keys_total", &counters.expired_keys),
     ] {
-        told.add(name, &[], counted.total());
+        out.add(name, &[], counted.total());
     }
     for (name, level) in [
         ("rivermark_submitted_commands_waiting", &counters.queued_commands),
@@ -205,7 +205,7 @@ fn path(counters: &Counters, told: &mut Exposition) {
         ("rivermark_blocked_readers", &counters.waits),
         ("rivermark_blocked_readers_parked", &counters.waiters),
     ] {
-        told.add(name, &[], level.get());
+        out.add(name, &[], level.get());
     }
 }
 
@@ -219,15 +219,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_told_in_buckets_that_add_up() {
+    fn durations_are_exported_in_cumulative_buckets() {
         let stats = Stats::default();
         let spec = table::find(b"xadd").expect("a command");
         for (calls, micros) in [(2, 128), (3, 129), (4, 60_000_000)] {
             stats.command(spec, calls, 0, Duration::from_micros(micros));
         }
-        let mut told = Exposition::default();
-        commands(&stats, &mut told);
-        let text = told.render();
+        let mut out = Exposition::default();
+        commands(&stats, &mut out);
+        let text = out.render();
         for line in [
             "# TYPE rivermark_command_duration_seconds histogram",
             "rivermark_command_duration_seconds_bucket{command=\"xadd\",le=\"0.000128\"} 2",
@@ -237,25 +237,25 @@ mod tests {
             "rivermark_command_duration_seconds_sum{command=\"xadd\"} 240.000643",
             "rivermark_command_duration_seconds_count{command=\"xadd\"} 9",
         ] {
-            assert!(text.lines().any(|told| told == line), "{line} in {text}");
+            assert!(text.lines().any(|rendered| rendered == line), "{line} in {text}");
         }
     }
 
     #[test]
     fn a_sync_beyond_all_bounds_is_in_no_bounded_bucket() {
-        let (mut syncs, mut told) = (SyncTimes::default(), Exposition::default());
+        let (mut syncs, mut out) = (SyncTimes::default(), Exposition::default());
         [127, 129, 60_000_000].into_iter().for_each(|us| syncs.record(Duration::from_micros(us)));
-        times("rivermark_log_sync_duration_seconds", &[], &syncs, &mut told);
-        let text = told.render().replace("rivermark_log_sync_duration_seconds_bucket", "").replace('"', "");
+        times("rivermark_log_sync_duration_seconds", &[], &syncs, &mut out);
+        let text = out.render().replace("rivermark_log_sync_duration_seconds_bucket", "").replace('"', "");
         assert!(text.contains("{le=0.000128} 1\n{le=0.000256} 2\n"), "{text}");
         assert!(text.contains("{le=4.194304} 2\n{le=+Inf} 3\n"), "{text}");
     }
 
     #[test]
-    fn alerts_and_the_board_use_only_series_that_exist() {
+    fn alerts_and_the_dashboard_use_only_series_that_exist() {
         let rules = include_str!("../../../../../deploy/prometheus/rivermark.rules.yml");
-        let board = include_str!("../../../../../deploy/compose/grafana/dashboards/rivermark.json");
-        let words = [rules, board]
+        let dashboard = include_str!("../../../../../deploy/compose/grafana/dashboards/rivermark.json");
+        let words = [rules, dashboard]
             .into_iter()
             .flat_map(|text| text.split(|c: char| !c.is_alphanumeric() && c != '_'));
         for name in words.filter(|word| word.starts_with("rivermark_") || word.starts_with("redis_")) {
@@ -264,12 +264,12 @@ mod tests {
     }
 
     #[test]
-    fn every_series_is_documented_and_told() {
+    fn every_series_is_documented_and_exported() {
         let documentation = include_str!("../../../../../docs/metrics.md");
         let source = concat!(include_str!("metrics.rs"), include_str!("metrics/streams.rs"));
         for Series { name, .. } in SERIES {
             assert!(documentation.contains(&format!("`{name}`")), "{name} is not in docs/metrics.md");
-            assert!(source.contains(&format!("\"{name}\"")), "{name} is listed and never told");
+            assert!(source.contains(&format!("\"{name}\"")), "{name} is listed but never exported");
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Asks the cluster on behalf of one user. Each shard's leader answers, or else its most current replica. A shard
-//! without any answer leaves a gap in a list instead of failing it.
+//! Queries the cluster on behalf of one user. Each shard's leader responds, or else its most current replica. A shard
+//! without any response leaves a gap in a list instead of failing it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,43 +20,43 @@ use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
-use super::responder::{Question, Responder, Standing, Topic, encode};
+use super::responder::{Freshness, InspectRequest, Responder, ShardRequest, encode};
 use crate::clients::access::Account;
 use crate::process::clock::unix_ms;
 
-const ANSWER_MAX: Duration = Duration::from_secs(10);
-/// A change of a user reaches all nodes within a heartbeat or two.
-const USER_SPREADS_IN: Duration = Duration::from_millis(250);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A change to a user reaches all nodes within a heartbeat or two.
+const ACL_PROPAGATION_DELAY: Duration = Duration::from_millis(250);
 
-pub struct Inquiry {
+pub struct ClusterQuery {
     pub responder: Arc<Responder>,
     pub account: Arc<Account>,
 }
 
-struct Answer<T> {
+struct ShardResponse<T> {
     result: Result<T, Failure>,
     leader: Option<u64>,
     gap: Option<Gap>,
 }
 
-impl Inquiry {
+impl ClusterQuery {
     pub async fn streams(&self, request: ListRequest<StreamColumn>) -> Result<Listing<StreamRow>, Failure> {
-        self.list(&request, Topic::Streams(request.clone())).await
+        self.list(&request, ShardRequest::Streams(request.clone())).await
     }
 
     pub async fn groups(&self, request: ListRequest<GroupColumn>) -> Result<Listing<GroupRow>, Failure> {
-        self.list(&request, Topic::Groups(request.clone())).await
+        self.list(&request, ShardRequest::Groups(request.clone())).await
     }
 
     pub async fn detail(&self, request: DetailRequest) -> Result<Detail, Failure> {
-        let Answer { result, leader, gap } =
-            self.ask_shard(self.shard_of(&request.stream)?, Topic::Detail(request)).await;
+        let ShardResponse { result, leader, gap } =
+            self.ask_shard(self.shard_of(&request.stream)?, ShardRequest::Detail(request)).await;
         Ok(Detail { leader, gaps: Vec::from_iter(gap), ..result? })
     }
 
     pub async fn entries(&self, request: EntriesRequest) -> Result<Entries, Failure> {
-        let Answer { result, gap, .. } =
-            self.ask_shard(self.shard_of(&request.stream)?, Topic::Entries(request)).await;
+        let ShardResponse { result, gap, .. } =
+            self.ask_shard(self.shard_of(&request.stream)?, ShardRequest::Entries(request)).await;
         Ok(Entries { gaps: Vec::from_iter(gap), ..result? })
     }
 
@@ -70,7 +70,7 @@ impl Inquiry {
         join_all(
             nodes
                 .into_iter()
-                .map(|node| async move { (node.get(), self.ask(node, &Question::Logs).await.ok()) }),
+                .map(|node| async move { (node.get(), self.ask(node, &InspectRequest::Logs).await.ok()) }),
         )
         .await
     }
@@ -78,7 +78,7 @@ impl Inquiry {
     async fn list<C, Row: DeserializeOwned>(
         &self,
         request: &ListRequest<C>,
-        topic: Topic,
+        topic: ShardRequest,
     ) -> Result<Listing<Row>, Failure> {
         let shards = match &request.stream {
             Some(stream) => vec![self.shard_of(stream)?],
@@ -99,14 +99,15 @@ impl Inquiry {
         shard.ok_or_else(|| Failure::Unavailable("this node has not joined its cluster yet".to_owned()))
     }
 
-    async fn ask_shard<T: DeserializeOwned>(&self, shard: ShardId, topic: Topic) -> Answer<T> {
-        let (cluster, question) = (&self.responder.cluster, Question::Shard(shard.get(), Box::new(topic)));
+    async fn ask_shard<T: DeserializeOwned>(&self, shard: ShardId, topic: ShardRequest) -> ShardResponse<T> {
+        let (cluster, question) =
+            (&self.responder.cluster, InspectRequest::Shard(shard.get(), Box::new(topic)));
         let leader = cluster.raft.leader_of(shard);
-        let mut answers: Vec<Result<(Standing, _), String>> = Vec::new();
+        let mut answers: Vec<Result<(Freshness, _), String>> = Vec::new();
         if let Some(leader) = leader {
             answers.push(self.ask(leader, &question).await);
         }
-        if !answers.iter().flatten().any(|(standing, _)| standing.leads) {
+        if !answers.iter().flatten().any(|(freshness, _)| freshness.leads) {
             let mut others = cluster.topology().replicas(shard).to_vec();
             others.retain(|node| Some(*node) != leader);
             answers.extend(join_all(others.into_iter().map(|node| self.ask(node, &question))).await);
@@ -114,38 +115,40 @@ impl Inquiry {
         let errors: Vec<String> =
             answers.iter().filter_map(|answer| answer.as_ref().err().cloned()).collect();
         let reason = if errors.is_empty() { "it has no leader".to_owned() } else { errors.join("; ") };
-        let failure = Failure::Unavailable(format!("shard {shard} has no figures: {reason}"));
+        let failure = Failure::Unavailable(format!("no statistics for shard {shard}: {reason}"));
         let gap = |as_of| Some(Gap { shard: shard.get(), as_of, reason });
-        match answers.into_iter().flatten().max_by_key(|(standing, _)| *standing) {
-            Some((standing, result)) if standing.leads => {
-                Answer { result, leader: Some(standing.node), gap: None }
+        match answers.into_iter().flatten().max_by_key(|(freshness, _)| *freshness) {
+            Some((freshness, result)) if freshness.leads => {
+                ShardResponse { result, leader: Some(freshness.node), gap: None }
             }
-            Some((standing, result)) => Answer { result, leader: None, gap: gap(Some(standing.applied_at)) },
-            None => Answer { result: Err(failure), leader: None, gap: gap(None) },
+            Some((freshness, result)) => {
+                ShardResponse { result, leader: None, gap: gap(Some(freshness.applied_at)) }
+            }
+            None => ShardResponse { result: Err(failure), leader: None, gap: gap(None) },
         }
     }
 
-    async fn ask<T: DeserializeOwned>(&self, node: NodeId, question: &Question) -> Result<T, String> {
+    async fn ask<T: DeserializeOwned>(&self, node: NodeId, question: &InspectRequest) -> Result<T, String> {
         let mut answer = self.call(node, question).await;
         if answer.as_ref().is_err_and(|status| status.code() == Code::Aborted) {
-            sleep(USER_SPREADS_IN).await;
+            sleep(ACL_PROPAGATION_DELAY).await;
             answer = self.call(node, question).await;
         }
-        let other_release = || format!("node {node} runs another release");
+        let other_release = || format!("node {node} runs a different release");
         let answer = answer.map_err(|status| match status.code() {
             Code::Unimplemented => other_release(),
             Code::FailedPrecondition | Code::Aborted => format!("node {node} {}", status.message()),
-            _ => format!("node {node} does not answer"),
+            _ => format!("node {node} is unreachable"),
         })?;
         serde_json::from_slice(&answer).map_err(|_| other_release())
     }
 
-    async fn call(&self, node: NodeId, question: &Question) -> Result<Bytes, Status> {
+    async fn call(&self, node: NodeId, question: &InspectRequest) -> Result<Bytes, Status> {
         let cluster = &self.responder.cluster;
         if node == cluster.id() {
             return self.responder.answer(&self.account, question).await;
         }
-        let silent = || Status::unavailable("no answer");
+        let no_response = || Status::unavailable("no answer");
         let cluster_id = cluster.topology().cluster_id().iter().flat_map(|id| id.to_be_bytes()).collect();
         let request = SurveyRequest {
             hello: Some(Hello { from_node: cluster.id().get(), to_node: node.get(), cluster_id }),
@@ -153,12 +156,14 @@ impl Inquiry {
             user_revision: self.account.revision(),
             question: encode(question),
         };
-        let channel = cluster.raft.peers().channel(node).ok_or_else(silent)?;
+        let channel = cluster.raft.peers().channel(node).ok_or_else(no_response)?;
         let mut client = SurveyClient::new(channel).max_decoding_message_size(RANGE_BYTES_MAX);
         let mut up = cluster.raft.peers_up();
         tokio::select! {
-            answer = timeout(ANSWER_MAX, client.ask(request)) => Ok(answer.map_err(|_| silent())??.into_inner().answer),
-            _ = up.wait_for(|up| !up.contains(&node)) => Err(silent()),
+            answer = timeout(RESPONSE_TIMEOUT, client.ask(request)) => {
+                Ok(answer.map_err(|_| no_response())??.into_inner().answer)
+            }
+            _ = up.wait_for(|up| !up.contains(&node)) => Err(no_response()),
         }
     }
 }

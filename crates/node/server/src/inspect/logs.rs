@@ -1,7 +1,7 @@
-//! The slow log, the durations of commands and ACL LOG of this node, without keys that the user may not read.
+//! This node's slow log, command latencies and ACL LOG, without keys that the user may not read.
 
 use rivermark_acl::AllowedKeys;
-use rivermark_console::backend::{NodeLogs, Refused, SlowCommand, Timing};
+use rivermark_console::backend::{AclDenial, NodeLogs, SlowCommand, Timing};
 use rivermark_inspect::Text;
 use rivermark_protocol::Request;
 use rivermark_protocol::commands::{resolve, table};
@@ -19,7 +19,7 @@ pub(super) fn visible_to(account: &Account, telemetry: &Telemetry, access: &Acce
     let mut logs = NodeLogs::default();
     if account.may("slowlog|get", DatabaseIndex::default(), b"") {
         logs.slow = telemetry.slow_log.commands(ENTRIES_MAX);
-        logs.slow.retain(|command| readable.is_all() || names_only(&readable, command));
+        logs.slow.retain(|command| readable.is_all() || has_only_readable_keys(&readable, command));
     }
     if account.may("info", DatabaseIndex::default(), b"") {
         let timings = telemetry.stats.called().into_iter().filter_map(|(command, stats)| {
@@ -34,7 +34,7 @@ pub(super) fn visible_to(account: &Account, telemetry: &Telemetry, access: &Acce
         let visible = entries.filter(|entry| {
             entry.attempt.reason != Reason::Key || readable.contains_in_every_database(&entry.attempt.object)
         });
-        logs.refusals.extend(visible.map(|entry| Refused {
+        logs.refusals.extend(visible.map(|entry| AclDenial {
             at: entry.updated_ms,
             user: Text(entry.attempt.username),
             reason: entry.attempt.reason.name().to_owned(),
@@ -47,7 +47,7 @@ pub(super) fn visible_to(account: &Account, telemetry: &Telemetry, access: &Acce
 
 /// Commands without keys don't qualify, since KEYS or ACL SETUSER may name any stream. Nor do commands that were
 /// clipped so that their keys are uncertain.
-fn names_only(readable: &AllowedKeys<'_>, command: &SlowCommand) -> bool {
+fn has_only_readable_keys(readable: &AllowedKeys<'_>, command: &SlowCommand) -> bool {
     let request = Request::from_arguments(&command.words);
     let keys = resolve(&request).and_then(|spec| spec.keys_of(&request)).unwrap_or_default();
     let is_readable =

@@ -1,11 +1,11 @@
-//! The survey on a running node: [`Walks`] keeps a table of each replica, the [`Responder`] answers questions from
-//! these replicas, and an [`Inquiry`] asks the right nodes and joins their answers.
+//! Stream inspection on a running node: [`StatsScanner`] keeps a table of statistics for each replica, the [`Responder`]
+//! serves requests from these replicas, and an [`ClusterQuery`] queries the right nodes and merges their responses.
 
 mod cluster_query;
 mod logs;
 mod responder;
 mod scanner;
 
-pub use cluster_query::Inquiry;
+pub use cluster_query::ClusterQuery;
 pub use responder::Responder;
-pub use scanner::Walks;
+pub use scanner::StatsScanner;

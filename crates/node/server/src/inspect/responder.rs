@@ -1,4 +1,4 @@
-//! Answers questions of the survey from what this node holds, for itself and for its peers.
+//! Serves inspection requests from this node's replicas, for itself and for its peers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use rivermark_inspect::peek::{DetailRequest, Peek};
 use rivermark_inspect::{
-    EntriesRequest, Failure, GroupColumn, ListRequest, Rights, Sight, StreamColumn, Table, select,
+    EntriesRequest, Failure, GroupColumn, ListRequest, Permissions, StreamColumn, Table, Visibility, select,
 };
 use rivermark_protocol::commands::table;
 use rivermark_raft::{RaftRole, Replica, ReplicaError};
@@ -20,32 +20,32 @@ use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
 use super::logs;
-use super::scanner::Walks;
+use super::scanner::StatsScanner;
 use crate::clients::access::{Access, Account};
-use crate::cluster::handle::{ClusterView, position};
+use crate::cluster::handle::{ClusterHandle, position};
 use crate::telemetry::Telemetry;
 
-/// A leader that cannot confirm in this time that it leads answers like any other replica.
-const CONFIRMATION_MAX: Duration = Duration::from_secs(1);
-const LONG_WALK_PATIENCE: Duration = Duration::from_millis(80);
+/// A leader that cannot confirm its leadership in this time responds like any other replica.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
+const LONG_SCAN_TIMEOUT: Duration = Duration::from_millis(80);
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) enum Question {
-    Shard(u32, Box<Topic>),
+pub(super) enum InspectRequest {
+    Shard(u32, Box<ShardRequest>),
     Logs,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) enum Topic {
+pub(super) enum ShardRequest {
     Streams(ListRequest<StreamColumn>),
     Groups(ListRequest<GroupColumn>),
     Detail(DetailRequest),
     Entries(EntriesRequest),
 }
 
-/// How current a replica is; the greater, the better. An answer about a shard is a pair of this and a `Result`.
+/// How current a replica is; greater is better. A response about a shard is a pair of this and a `Result`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct Standing {
+pub(super) struct Freshness {
     pub leads: bool,
     applied: u64,
     pub applied_at: u64,
@@ -53,73 +53,76 @@ pub(super) struct Standing {
 }
 
 pub struct Responder {
-    pub cluster: Arc<ClusterView>,
+    pub cluster: Arc<ClusterHandle>,
     pub access: Arc<Access>,
     pub telemetry: Arc<Telemetry>,
-    pub walks: Arc<Walks>,
+    pub scanner: Arc<StatsScanner>,
 }
 
 impl Responder {
-    pub(super) async fn answer(&self, account: &Account, question: &Question) -> Result<Bytes, Status> {
-        let Question::Shard(shard, topic) = question else {
+    pub(super) async fn answer(&self, account: &Account, question: &InspectRequest) -> Result<Bytes, Status> {
+        let InspectRequest::Shard(shard, topic) = question else {
             return Ok(encode(&logs::visible_to(account, &self.telemetry, &self.access)));
         };
         let shard = ShardId::new(*shard);
         let replica = self.cluster.raft.replica(shard).filter(|_| shard != ShardId::METADATA);
-        let replica = replica.ok_or_else(|| Status::failed_precondition("has no replica of it"))?;
-        let standing = self.standing(&replica).await?;
-        // Entries come from the machine alone, so following a stream causes no walks.
-        if !matches!(**topic, Topic::Entries(_)) || !self.walks.tables().contains_key(&shard) {
-            self.walks.refresh(LONG_WALK_PATIENCE).await;
+        let replica = replica.ok_or_else(|| Status::failed_precondition("has no replica of this shard"))?;
+        let freshness = self.freshness(&replica).await?;
+        // Entries come from the machine alone, so following a stream triggers no scans.
+        if !matches!(**topic, ShardRequest::Entries(_)) || !self.scanner.tables().contains_key(&shard) {
+            self.scanner.refresh(LONG_SCAN_TIMEOUT).await;
         }
-        let tables = self.walks.tables();
+        let tables = self.scanner.tables();
         let table =
-            tables.get(&shard).ok_or_else(|| Status::failed_precondition("is still counting its streams"))?;
-        let keys = Sight::ALL.map(|sight| {
+            tables.get(&shard).ok_or_else(|| Status::failed_precondition("is still scanning its streams"))?;
+        let keys = Visibility::ALL.map(|visibility| {
             account
                 .permissions()
-                .keys_for(table::find_full(sight.command().as_bytes()).expect("a known command"))
+                .keys_for(table::find_full(visibility.command().as_bytes()).expect("a known command"))
         });
-        let may = |sight: Sight, db: u8, name: &[u8]| {
-            DatabaseIndex::new(db).is_some_and(|db| keys[sight as usize].contains(db, name))
+        let may = |visibility: Visibility, db: u8, name: &[u8]| {
+            DatabaseIndex::new(db).is_some_and(|db| keys[visibility as usize].contains(db, name))
         };
-        Ok(Reading { replica: &replica, table, standing, may: &may }.answer(topic))
+        Ok(ReplicaReader { replica: &replica, table, freshness, may: &may }.answer(topic))
     }
 
-    async fn standing(&self, replica: &Replica) -> Result<Standing, Status> {
+    async fn freshness(&self, replica: &Replica) -> Result<Freshness, Status> {
         let leads = replica.leadership().borrow().is_local_leader;
-        let leads = leads && matches!(timeout(CONFIRMATION_MAX, replica.read_barrier()).await, Ok(Ok(())));
+        let leads =
+            leads && matches!(timeout(CONFIRMATION_TIMEOUT, replica.read_barrier()).await, Ok(Ok(())));
         let status = replica.status();
-        let is_intact =
-            matches!(status.failure, None | Some(ReplicaError::MajorityLost(_) | ReplicaError::Changing(_)));
+        let is_intact = matches!(
+            status.failure,
+            None | Some(ReplicaError::MajorityLost(_) | ReplicaError::MembershipChangeStuck(_))
+        );
         if !leads && (!is_intact || matches!(status.role, RaftRole::Learner | RaftRole::Stopped)) {
             return Err(Status::failed_precondition("has a replica that is incomplete or damaged"));
         }
         let applied_at = replica.with_machine(Machine::last_stamp).get();
-        Ok(Standing { leads, applied: position(status.applied), applied_at, node: self.cluster.id().get() })
+        Ok(Freshness { leads, applied: position(status.applied), applied_at, node: self.cluster.id().get() })
     }
 }
 
-struct Reading<'a> {
+struct ReplicaReader<'a> {
     replica: &'a Replica,
     table: &'a Table,
-    standing: Standing,
-    may: Rights<'a>,
+    freshness: Freshness,
+    may: Permissions<'a>,
 }
 
-impl Reading<'_> {
-    fn answer(&self, topic: &Topic) -> Bytes {
+impl ReplicaReader<'_> {
+    fn answer(&self, topic: &ShardRequest) -> Bytes {
         match topic {
-            Topic::Streams(request) => self.encode(match &request.stream {
+            ShardRequest::Streams(request) => self.encode(match &request.stream {
                 Some(stream) => self.peek(|peek| peek.stream(stream, request)),
                 None => Ok(select::streams(self.table, request, self.may)),
             }),
-            Topic::Groups(request) => self.encode(match &request.stream {
+            ShardRequest::Groups(request) => self.encode(match &request.stream {
                 Some(stream) => self.peek(|peek| peek.groups(stream, request)),
                 None => Ok(select::groups(self.table, request, self.may)),
             }),
-            Topic::Detail(request) => self.encode(self.peek(|peek| peek.detail(request))),
-            Topic::Entries(request) => self.encode(self.peek(|peek| peek.entries(request))),
+            ShardRequest::Detail(request) => self.encode(self.peek(|peek| peek.detail(request))),
+            ShardRequest::Entries(request) => self.encode(self.peek(|peek| peek.entries(request))),
         }
     }
 
@@ -129,7 +132,7 @@ impl Reading<'_> {
     }
 
     fn encode(&self, answer: Result<impl Serialize, Failure>) -> Bytes {
-        encode(&(self.standing, answer))
+        encode(&(self.freshness, answer))
     }
 }
 
@@ -142,10 +145,10 @@ impl Survey for Responder {
     async fn ask(&self, request: Request<SurveyRequest>) -> Result<Response<SurveyResponse>, Status> {
         let SurveyRequest { hello, user, user_revision, question } = request.into_inner();
         check_hello(&hello.unwrap_or_default(), self.cluster.id(), self.cluster.topology().cluster_id())
-            .map_err(|_| Status::failed_precondition("is not the node that answers at its address"))?;
+            .map_err(|_| Status::failed_precondition("is not the node that responds at its address"))?;
         let accounts = self.access.accounts();
         let account = accounts.get(&user).filter(|account| account.revision() == user_revision);
-        let account = account.ok_or_else(|| Status::aborted("knows another definition of this user"))?;
+        let account = account.ok_or_else(|| Status::aborted("has a different version of this user's ACL"))?;
         let question =
             serde_json::from_slice(&question).map_err(|error| Status::unimplemented(error.to_string()))?;
         Ok(Response::new(SurveyResponse { answer: self.answer(account, &question).await? }))

@@ -7,15 +7,15 @@ use rivermark_backup::ShardAccess;
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_types::ShardId;
 
-use crate::cluster::handle::ClusterView;
+use crate::cluster::handle::ClusterHandle;
 use crate::cluster::shards::Shards;
-use crate::health::monitor::Lookout;
+use crate::health::monitor::HealthMonitor;
 use crate::node::upgrade::try_version;
 
-/// What the backup service needs of a node.
+/// The parts of a node that the backup service needs.
 pub struct NodeAccess {
-    pub cluster: Arc<ClusterView>,
-    pub lookout: Arc<Lookout>,
+    pub cluster: Arc<ClusterHandle>,
+    pub health_monitor: Arc<HealthMonitor>,
     pub shards: Arc<Shards>,
 }
 
@@ -26,10 +26,10 @@ impl ShardAccess for NodeAccess {
     }
 
     fn query(&self, query: Query) -> BoxFuture<'_, Result<Outcome, String>> {
-        Box::pin(async { self.shards.ask(query).await.map_err(|_| "a shard has no leader".to_owned()) })
+        Box::pin(async { self.shards.query(query).await.map_err(|_| "a shard has no leader".to_owned()) })
     }
 
     fn try_version(&self, version: u32) -> BoxFuture<'_, bool> {
-        Box::pin(try_version(&self.cluster, &self.lookout, version))
+        Box::pin(try_version(&self.cluster, &self.health_monitor, version))
     }
 }

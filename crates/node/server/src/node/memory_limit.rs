@@ -1,8 +1,8 @@
-//! The two limits of memory: `maxmemory` for what users store, and what the machine or container really has.
+//! The two memory limits: `maxmemory` for stored data, and the physical memory of the machine or container.
 //!
-//! Shards do the refusing, so that it does not matter which node a command comes through. This node tells each shard that it
-//! leads how much it may store, and holds back every shard that it has a replica of while real memory is short. It also
-//! refuses its own clients, which is all that it can do until the cluster knows bounds.
+//! The shards reject the writes, so that it does not matter which node a command arrives at. This node sends each shard
+//! that it leads a storage limit, and puts a hold on every shard that it has a replica of while physical memory is low.
+//! It also rejects writes from its own clients, which is all that it can do until the cluster supports bounds.
 
 use std::slice;
 use std::sync::Arc;
@@ -22,17 +22,17 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::clients::Clients;
-use crate::cluster::handle::ClusterView;
+use crate::cluster::handle::ClusterHandle;
 use crate::cluster::shards::Shards;
 use crate::process::usage::{self, RealMemory};
 use crate::telemetry::Telemetry;
 
 const MIB: u64 = 1 << 20;
-const ENFORCED_EVERY: Duration = Duration::from_millis(100);
-const TOLD_WITHIN: Duration = Duration::from_millis(300);
+const ENFORCE_INTERVAL: Duration = Duration::from_millis(100);
+const BOUND_UPDATE_TIMEOUT: Duration = Duration::from_millis(300);
 /// Longer than a round can take, so that holds follow each other without a gap.
 const HOLD_MS: u64 = 800;
-/// A node that stores less than this is not the reason why its machine is short of memory.
+/// A node that stores less than this is not the cause of low memory on its machine.
 const GUARDED_BYTES_MIN: u64 = 8 * MIB;
 
 pub struct MemoryLimit {
@@ -40,12 +40,17 @@ pub struct MemoryLimit {
     stored: AtomicU64,
     is_short: AtomicBool,
     /// Locked for a whole round, so that an earlier round cannot undo a later one.
-    guard: Mutex<Guard>,
+    detector: Mutex<LowMemoryDetector>,
 }
 
 impl MemoryLimit {
     pub fn new(config: Arc<Config>) -> Self {
-        Self { config, stored: AtomicU64::new(0), is_short: AtomicBool::new(false), guard: Mutex::default() }
+        Self {
+            config,
+            stored: AtomicU64::new(0),
+            is_short: AtomicBool::new(false),
+            detector: Mutex::default(),
+        }
     }
 
     /// What the replicas of this node stored a moment ago.
@@ -53,14 +58,15 @@ impl MemoryLimit {
         self.stored.load(Ordering::Relaxed)
     }
 
-    /// Whether the machine or container is short of memory.
+    /// Whether the machine or container is low on memory.
     pub fn is_short(&self) -> bool {
         self.is_short.load(Ordering::Relaxed)
     }
 
     /// # Errors
-    /// Commands that need memory are refused. Before saying so it counts again, so that deleting makes room at once.
-    pub fn check(&self, cluster: &ClusterView) -> Result<(), ReplyError> {
+    /// Commands that need memory are rejected. Usage is recounted first, so that deleting data takes effect
+    /// immediately.
+    pub fn check(&self, cluster: &ClusterHandle) -> Result<(), ReplyError> {
         if self.is_above_max(self.stored_bytes()) && self.is_above_max(self.count(cluster)) {
             return Err(ReplyError::OutOfMemory);
         }
@@ -71,56 +77,61 @@ impl MemoryLimit {
         (1..stored).contains(&self.config.maxmemory.get())
     }
 
-    fn count(&self, cluster: &ClusterView) -> u64 {
+    fn count(&self, cluster: &ClusterHandle) -> u64 {
         let stored = stored_by(&cluster.raft.replicas());
         let (before, is_full) = (self.stored.swap(stored, Ordering::Relaxed), self.is_above_max(stored));
         if self.is_above_max(before) != is_full {
-            tracing::warn!(is_full, stored, "memory against maxmemory");
+            if is_full {
+                tracing::warn!(is_full, stored, "maxmemory exceeded: rejecting writes that need memory");
+            } else {
+                tracing::warn!(is_full, stored, "memory usage is within maxmemory again");
+            }
         }
         stored
     }
 
-    /// Enforces the limits, and that of the clients' replies, until the node stops.
+    /// Enforces both limits and `maxmemory-clients` until the node stops.
     pub async fn run(
         self: Arc<Self>,
-        cluster: Arc<ClusterView>,
+        cluster: Arc<ClusterHandle>,
         shards: Arc<Shards>,
         clients: Arc<Clients>,
         telemetry: Arc<Telemetry>,
         stopping: CancellationToken,
     ) {
-        let mut rounds = cluster.raft.ticks(ENFORCED_EVERY);
+        let mut rounds = cluster.raft.ticks(ENFORCE_INTERVAL);
         while stopping.run_until_cancelled(rounds.tick()).await.is_some() {
             telemetry
                 .stats
-                .slow_readers_cut_off
+                .slow_client_disconnects
                 .add(clients.enforce_reply_budget(self.config.maxmemory_clients.get()));
             self.enforce(&cluster, &shards).await;
         }
     }
 
-    /// Measures, and tells the shards what follows.
-    pub async fn enforce(&self, cluster: &ClusterView, shards: &Shards) {
-        let mut guard = self.guard.lock().await;
+    /// Measures memory usage, and sends the resulting bounds to the shards.
+    pub async fn enforce(&self, cluster: &ClusterHandle, shards: &Shards) {
+        let mut detector = self.detector.lock().await;
         shards.host.memory_max.store(self.config.maxmemory.get(), Ordering::Relaxed);
         let stored = self.count(cluster);
         let real = (stored >= GUARDED_BYTES_MIN).then(usage::real_memory).flatten();
-        let is_short = guard.is_short(real.as_ref(), stored);
+        let is_short = detector.is_short(real.as_ref(), stored);
         if self.is_short.swap(is_short, Ordering::Relaxed) != is_short {
-            let what = if is_short { "is short of memory: writes are refused" } else { "has memory again" };
+            let what =
+                if is_short { "is low on memory: rejecting writes" } else { "has enough memory again" };
             tracing::warn!(stored, ?real, "the machine or container {what}");
         }
         if shards.version() < versions::BOUNDS {
             return;
         }
         let mut bounds = Vec::new();
-        for replica in shards.host.led() {
-            let told = replica.with_machine(|machine: &Machine| machine.bounds().bytes_max);
-            let bound = bound_to_tell(
+        for replica in shards.host.led_replicas() {
+            let current = replica.with_machine(|machine: &Machine| machine.bounds().bytes_max);
+            let bound = bound_update(
                 self.config.maxmemory.get(),
                 stored,
                 stored_by(slice::from_ref(&replica)),
-                told,
+                current,
             );
             bounds.extend(bound.map(|bound| (replica.shard(), bound)));
         }
@@ -129,38 +140,40 @@ impl MemoryLimit {
                 cluster.raft.replicas().iter().map(|replica| (replica.shard(), Bound::HoldMs(HOLD_MS))),
             );
         }
-        let telling = bounds
+        let updates = bounds
             .into_iter()
             .map(|(shard, bound)| shards.clients.submit(shard, vec![Command::Bound(bound)]));
-        // The next round finds what has not arrived.
-        let _ = timeout(TOLD_WITHIN, join_all(telling)).await;
+        // The next round resends any bound that has not arrived.
+        let _ = timeout(BOUND_UPDATE_TIMEOUT, join_all(updates)).await;
     }
 }
 
-/// A shard may store what the node's other replicas leave of `max`. The fuller the node, the more exactly it is told.
-fn bound_to_tell(max: u64, stored: u64, own: u64, told: Option<u64>) -> Option<Bound> {
+/// A shard may store `max` minus the usage of the node's other replicas. The fuller the node, the smaller the change
+/// that triggers an update.
+fn bound_update(max: u64, stored: u64, own: u64, current: Option<u64>) -> Option<Bound> {
     let wanted = (max > 0).then(|| max.saturating_sub(stored.saturating_sub(own)));
-    let is_near = |(wanted, told): (u64, u64)| wanted.abs_diff(told) <= max.saturating_sub(stored) / 8;
-    (wanted != told && !wanted.zip(told).is_some_and(is_near)).then_some(Bound::Bytes(wanted))
+    let is_near = |(wanted, current): (u64, u64)| wanted.abs_diff(current) <= max.saturating_sub(stored) / 8;
+    (wanted != current && !wanted.zip(current).is_some_and(is_near)).then_some(Bound::Bytes(wanted))
 }
 
-/// Decides whether real memory is short.
+/// Decides whether physical memory is low.
 #[derive(Default)]
-struct Guard {
-    /// What was stored when the reserve was reached.
-    stored_then: Option<u64>,
+struct LowMemoryDetector {
+    /// The stored bytes at the time that available memory fell below the reserve.
+    stored_at_onset: Option<u64>,
 }
 
-impl Guard {
-    /// The allocator may keep what was freed, and uses it first. So deleting counts even if the kernel does not see it.
+impl LowMemoryDetector {
+    /// The allocator may retain freed memory, and reuses it first. So deleted data counts even if the kernel does not
+    /// see it.
     fn is_short(&mut self, real: Option<&RealMemory>, stored: u64) -> bool {
         let Some(real) = real else { return false };
         let reserve = (real.limit_bytes / 10).clamp(128 * MIB, 1024 * MIB).min(real.limit_bytes / 3);
         if real.available_bytes >= reserve {
-            self.stored_then = None;
+            self.stored_at_onset = None;
             return false;
         }
-        stored >= *self.stored_then.get_or_insert(stored) / 4 * 3 || real.available_bytes < reserve / 2
+        stored >= *self.stored_at_onset.get_or_insert(stored) / 4 * 3 || real.available_bytes < reserve / 2
     }
 }
 
@@ -169,9 +182,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shard_is_told_what_the_others_leave() {
+    fn a_shard_is_limited_to_the_memory_that_others_leave() {
         let bytes = |max| Some(Bound::Bytes(max));
-        for (max, stored, own, told, expected) in [
+        for (max, stored, own, current, expected) in [
             (0, 500, 100, None, None),
             (0, 500, 100, Some(600), bytes(None)),
             (1000, 500, 100, None, bytes(Some(600))),
@@ -180,13 +193,13 @@ mod tests {
             (1000, 2000, 100, Some(600), bytes(Some(0))),
             (1000, 3000, 100, Some(0), None),
         ] {
-            assert_eq!(bound_to_tell(max, stored, own, told), expected, "{max} {stored} {own} {told:?}");
+            assert_eq!(bound_update(max, stored, own, current), expected, "{max} {stored} {own} {current:?}");
         }
     }
 
     #[test]
-    fn deleting_ends_a_shortage_unless_memory_is_all_but_gone() {
-        let mut guard = Guard::default();
+    fn deleting_ends_a_shortage_unless_memory_is_nearly_exhausted() {
+        let mut detector = LowMemoryDetector::default();
         for (available, stored, is_short) in [
             (200, 1500, false),
             (199, 1600, true),
@@ -196,7 +209,7 @@ mod tests {
             (900, 1600, false),
         ] {
             let real = RealMemory { limit_bytes: 2000 * MIB, available_bytes: available * MIB };
-            assert_eq!(guard.is_short(Some(&real), stored * MIB), is_short, "{available} {stored}");
+            assert_eq!(detector.is_short(Some(&real), stored * MIB), is_short, "{available} {stored}");
         }
     }
 }

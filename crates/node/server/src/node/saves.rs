@@ -1,4 +1,4 @@
-//! SAVE and BGSAVE: when this node last made snapshots on demand, and whether it is making them now.
+//! SAVE and BGSAVE: when this node last took snapshots on demand, and whether it is taking them now.
 
 use std::time::Duration;
 
@@ -18,22 +18,22 @@ struct State {
     last_unix_s: u64,
     last_took: Option<Duration>,
     last_failed: bool,
-    /// When the present save began.
+    /// When the current save began.
     since: Option<Instant>,
-    /// Set by BGSAVE SCHEDULE: another save follows the present one.
+    /// Set by BGSAVE SCHEDULE: another save follows the current one.
     scheduled: bool,
 }
 
-/// What INFO shows about saves.
+/// The save status that INFO shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SavesTold {
-    /// When the last save succeeded. Without any, when the node started.
+pub struct SaveStatus {
+    /// When the last save succeeded, or when the node started if there was none.
     pub last_unix_s: u64,
     /// `None` before the first save.
     pub last_took: Option<Duration>,
     pub last_failed: bool,
-    /// How long the present save has taken so far.
-    pub under_way: Option<Duration>,
+    /// How long the current save has taken so far.
+    pub running_for: Option<Duration>,
 }
 
 impl Saves {
@@ -48,13 +48,13 @@ impl Saves {
         Self { state: Mutex::new(state) }
     }
 
-    pub fn told(&self) -> SavesTold {
+    pub fn status(&self) -> SaveStatus {
         let state = self.state.lock();
-        SavesTold {
+        SaveStatus {
             last_unix_s: state.last_unix_s,
             last_took: state.last_took,
             last_failed: state.last_failed,
-            under_way: state.since.map(|since| since.elapsed()),
+            running_for: state.since.map(|since| since.elapsed()),
         }
     }
 
@@ -67,7 +67,7 @@ impl Saves {
         Ok(())
     }
 
-    /// Ends the present save. Returns whether another one must follow.
+    /// Ends the current save. Returns whether another one must follow.
     pub(crate) fn end(&self, failed: bool) -> bool {
         let mut state = self.state.lock();
         state.last_took = state.since.take().map(|since| since.elapsed());
@@ -88,18 +88,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_at_a_time_and_one_more_on_request() {
+    fn saves_run_one_at_a_time_and_one_more_can_be_scheduled() {
         let saves = Saves::new(5);
-        assert_eq!(saves.told().last_unix_s, 5);
-        saves.begin().expect("none is under way");
+        assert_eq!(saves.status().last_unix_s, 5);
+        saves.begin().expect("none is in progress");
         assert_eq!(saves.begin(), Err(ReplyError::SaveInProgress));
-        assert!(saves.told().under_way.is_some());
+        assert!(saves.status().running_for.is_some());
         saves.schedule();
-        assert!(saves.end(true), "another was asked for");
-        assert_eq!((saves.told().last_unix_s, saves.told().last_failed), (5, true));
+        assert!(saves.end(true), "another was scheduled");
+        assert_eq!((saves.status().last_unix_s, saves.status().last_failed), (5, true));
         saves.begin().expect("the other one");
         assert!(!saves.end(false));
-        let told = saves.told();
-        assert!(told.last_unix_s > 5 && told.last_took.is_some() && !told.last_failed);
+        let status = saves.status();
+        assert!(status.last_unix_s > 5 && status.last_took.is_some() && !status.last_failed);
     }
 }

@@ -28,7 +28,7 @@ pub fn unix_ms() -> u64 {
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The time in Unix seconds, and the microseconds of the present second.
+/// The time in Unix seconds, and the microseconds within the current second.
 pub fn unix_time() -> (u64, u32) {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     (now.as_secs(), now.subsec_micros())

@@ -1,4 +1,4 @@
-//! Allows one process for each data folder, because two that append to the same log would destroy it.
+//! Allows one process per data directory, because two that append to the same log would destroy it.
 
 use std::fs::File;
 use std::path::Path;
@@ -22,10 +22,10 @@ impl DataLock {
     /// # Errors
     /// Another process holds the folder, or it cannot be written.
     pub fn take(folder: &Path) -> anyhow::Result<Self> {
-        // Whoever comes later cannot tell which parents are new, so their names are synced here.
+        // Later code cannot tell which parent directories are new, so their entries are synced here.
         if !folder.is_dir() {
             create_durably(&OsFileSystem, folder)
-                .with_context(|| format!("creating {}", folder.display()))?;
+                .with_context(|| format!("cannot create {}", folder.display()))?;
         }
         let path = folder.join(FILE);
         let file = File::options()
@@ -33,11 +33,11 @@ impl DataLock {
             .truncate(false)
             .write(true)
             .open(&path)
-            .with_context(|| format!("opening {}", path.display()))?;
+            .with_context(|| format!("cannot open {}", path.display()))?;
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(Self { _file: file }),
             Err(Errno::WOULDBLOCK) => bail!("{} is in use by another process", folder.display()),
-            Err(error) => Err(error).with_context(|| format!("locking {}", path.display())),
+            Err(error) => Err(error).with_context(|| format!("cannot lock {}", path.display())),
         }
     }
 }
@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_is_held_once_and_let_go() {
+    fn the_lock_is_exclusive_and_released_on_drop() {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let data = folder.path().join("data");
         let held = DataLock::take(&data).expect("nobody holds it");

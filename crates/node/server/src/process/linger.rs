@@ -1,4 +1,4 @@
-//! Ends a connection in such a way that the client sees the last reply.
+//! Lingering close: closes a connection so that the client still receives the last reply.
 //!
 //! Closing a socket with unread input sends a reset, which may destroy replies that the client has not read
 //! yet. So the sending side is closed first, and input is discarded until the client closes its side or takes
@@ -26,6 +26,6 @@ pub async fn linger(mut stream: impl AsyncRead + AsyncWrite + Unpin) {
             }
         }
     };
-    // A client that has done neither by now is not waited for any longer.
+    // Give up on a client that is still connected after the timeout.
     let _ = timeout(LINGER, drain).await;
 }

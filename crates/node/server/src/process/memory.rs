@@ -7,8 +7,8 @@ use std::sync::LazyLock;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RealMemory {
     pub limit_bytes: u64,
-    /// What is left beside this process and all others under the same limit. Cached files count as available, because the
-    /// kernel drops them first.
+    /// The memory not used by this process or by others under the same limit. The page cache counts as available,
+    /// because the kernel drops it first.
     pub available_bytes: u64,
 }
 

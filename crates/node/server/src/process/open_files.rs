@@ -13,16 +13,16 @@ const OPEN_FILES_MIN: u64 = 64;
 ///
 /// # Errors
 /// The limit is too low for a node.
-pub fn make_room(config: &Config) -> anyhow::Result<()> {
+pub fn raise_limit(config: &Config) -> anyhow::Result<()> {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let is_raised = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).is_ok();
     let Some(limit) = (if is_raised { maximum } else { current }) else { return Ok(()) };
     let wanted = config.maxclients.get() as u64;
     let clients = clients_within(limit, wanted)?;
     if clients < wanted {
-        let cure = cure(wanted);
+        let advice = advice(wanted);
         tracing::warn!(
-            "maxclients is {clients} instead of {wanted}, because only {limit} files may be open: {cure}"
+            "reduced maxclients from {wanted} to {clients}, because the open file limit is {limit}: {advice}"
         );
         config.maxclients.set(clients as usize);
     }
@@ -30,19 +30,19 @@ pub fn make_room(config: &Config) -> anyhow::Result<()> {
 }
 
 /// # Errors
-/// The present limit does not allow this many clients.
+/// The current limit does not allow this many clients.
 pub fn check(wanted: u64) -> anyhow::Result<()> {
     let Some(limit) = getrlimit(Resource::Nofile).current else { return Ok(()) };
     let clients = clients_within(limit, wanted)?;
     ensure!(
         clients == wanted,
         "only {limit} files may be open, which allows {clients} clients: {}",
-        cure(wanted)
+        advice(wanted)
     );
     Ok(())
 }
 
-/// How many connections the HTTP port may keep open beside this many clients.
+/// How many connections the HTTP port may keep open in addition to this many clients.
 pub fn http_connections(clients: usize) -> usize {
     http_connections_within(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX), clients as u64)
 }
@@ -61,12 +61,12 @@ fn clients_within(limit: u64, wanted: u64) -> anyhow::Result<u64> {
     ensure!(
         limit >= OPEN_FILES_MIN,
         "only {limit} files may be open, and a node needs at least {OPEN_FILES_MIN}: {}",
-        cure(wanted)
+        advice(wanted)
     );
     Ok(wanted.min(limit - reserve(limit)))
 }
 
-fn cure(clients: u64) -> String {
+fn advice(clients: u64) -> String {
     let files = clients.saturating_add(RESERVED_FILES);
     format!("raise the limit with `ulimit -n {files}`, LimitNOFILE= of systemd or --ulimit nofile= of Docker")
 }

@@ -1,43 +1,43 @@
-//! SHUTDOWN, on its way to the task that runs the node.
+//! Passes a SHUTDOWN request to the task that runs the node.
 
 use tokio::sync::watch;
 
 /// Whether a stopping node waits until other nodes lead its shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HandOver {
+pub enum LeadershipTransfer {
     /// The node waits, for `shutdown-ms-max` at most.
-    Waited,
+    Wait,
     /// SHUTDOWN NOW: the node does not wait, and the others elect new leaders.
-    Skipped,
+    Skip,
 }
 
 #[derive(Debug)]
-pub struct ShutdownOrder {
-    given: watch::Sender<Option<HandOver>>,
+pub struct ShutdownRequest {
+    requested: watch::Sender<Option<LeadershipTransfer>>,
 }
 
-impl Default for ShutdownOrder {
+impl Default for ShutdownRequest {
     fn default() -> Self {
-        Self { given: watch::Sender::new(None) }
+        Self { requested: watch::Sender::new(None) }
     }
 }
 
-impl ShutdownOrder {
-    /// Orders the node to stop. Only the first order counts.
-    pub fn give(&self, hand_over: HandOver) {
-        self.given.send_modify(|given| {
-            given.get_or_insert(hand_over);
+impl ShutdownRequest {
+    /// Requests a shutdown. Only the first request counts.
+    pub fn request(&self, transfer: LeadershipTransfer) {
+        self.requested.send_modify(|requested| {
+            requested.get_or_insert(transfer);
         });
     }
 
-    pub fn is_given(&self) -> bool {
-        self.given.borrow().is_some()
+    pub fn is_requested(&self) -> bool {
+        self.requested.borrow().is_some()
     }
 
-    pub(crate) async fn given(&self) -> HandOver {
-        let mut given = self.given.subscribe();
-        match given.wait_for(Option::is_some).await.map(|order| *order) {
-            Ok(Some(order)) => order,
+    pub(crate) async fn requested(&self) -> LeadershipTransfer {
+        let mut requested = self.requested.subscribe();
+        match requested.wait_for(Option::is_some).await.map(|transfer_mode| *transfer_mode) {
+            Ok(Some(transfer_mode)) => transfer_mode,
             // The sender lives as long as the node.
             Ok(None) | Err(_) => std::future::pending().await,
         }

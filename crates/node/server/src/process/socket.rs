@@ -1,4 +1,4 @@
-//! The sockets of the operating system, or of a simulated network.
+//! Socket abstractions over the operating system or a simulated network.
 
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
@@ -60,7 +60,7 @@ pub fn listen(address: SocketAddr, purpose: &str) -> anyhow::Result<AnyListener>
         socket.listen(BACKLOG)?;
         TcpListener::from_std(socket.into())
     };
-    let listener = open().with_context(|| format!("listening for {purpose} on {address}"))?;
+    let listener = open().with_context(|| format!("cannot listen for {purpose} on {address}"))?;
     Ok(Box::new(listener))
 }
 
@@ -70,7 +70,7 @@ impl Listener for TcpListener {
             let (stream, peer) = TcpListener::accept(self).await?;
             // Otherwise every small answer would wait 40 ms for the peer's delayed acknowledgement.
             if let Err(error) = stream.set_nodelay(true) {
-                tracing::debug!(%peer, %error, "socket options could not be set");
+                tracing::debug!(%peer, %error, "could not set TCP_NODELAY on accepted connection");
             }
             Ok((Box::new(stream) as AnySocket, peer))
         })
@@ -97,8 +97,8 @@ impl Socket for TcpStream {
         TcpStream::try_read(self, buffer)
     }
 
-    /// Reads as a poll does. Then a read that does not fill the buffer counts as the last one, whereas the
-    /// runtime's `try_read_buf` would ask the system once more.
+    /// Reads via `poll_read`, which clears readiness after a read that does not fill the buffer. The runtime's
+    /// `try_read_buf` would make one more system call.
     fn try_read_buf(&mut self, buffer: &mut BytesMut) -> io::Result<usize> {
         // No waker is needed, because callers that wait use [`Socket::poll_ready`].
         let mut context = Context::from_waker(Waker::noop());

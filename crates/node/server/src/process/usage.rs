@@ -1,4 +1,4 @@
-//! What the operating system tells about this process. Values that it does not tell are zero.
+//! Operating system statistics about this process. Values that are not available are zero.
 
 use std::time::Duration;
 
@@ -25,10 +25,10 @@ fn bytes_of(file: &str, name: &str) -> u64 {
     memory::number_after(&text, name).unwrap_or(0) * 1024
 }
 
-/// The processor time in user mode and in system mode.
-pub fn processor_time() -> (Duration, Duration) {
+/// The CPU time in user mode and in system mode.
+pub fn cpu_time() -> (Duration, Duration) {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // The name in parentheses may contain blanks. The fields 14 and 15 are utime and stime.
+    // The name in parentheses may contain spaces. Fields 14 and 15 are utime and stime.
     let fields: Vec<u64> = stat
         .rsplit_once(") ")
         .map(|(_, rest)| rest.split(' ').map(|field| field.parse().unwrap_or(0)).collect())
@@ -38,8 +38,8 @@ pub fn processor_time() -> (Duration, Duration) {
     (ticks(11), ticks(12))
 }
 
-/// How long the present threads have waited for a processor while they could have run.
-pub fn processor_wait() -> Duration {
+/// How long the current threads have been runnable but waiting for a CPU.
+pub fn cpu_wait() -> Duration {
     let threads = std::fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
     let stats = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("schedstat")).ok());
     Duration::from_nanos(stats.filter_map(|stat| stat.split(' ').nth(1)?.parse::<u64>().ok()).sum())
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernel_tells_about_this_process() {
+    fn process_statistics_are_available() {
         assert!(resident_bytes() > 1024 * 1024 && peak_bytes() >= resident_bytes() / 2);
         assert!(system_bytes() > resident_bytes());
         let real = real_memory().expect("Linux");
@@ -59,7 +59,7 @@ mod tests {
         while spin.elapsed() < Duration::from_millis(50) {
             std::hint::spin_loop();
         }
-        let (user, system) = processor_time();
+        let (user, system) = cpu_time();
         assert!(user + system > Duration::ZERO);
     }
 }

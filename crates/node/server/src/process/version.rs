@@ -1,4 +1,4 @@
-//! The version that the node tells its clients and its peers.
+//! The version that the node reports to clients and peers.
 
 /// The version of this server.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");

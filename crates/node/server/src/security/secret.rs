@@ -1,9 +1,9 @@
 //! The secret of the cluster. Nodes prove to each other that they know it before they send anything else.
 //!
-//! The connecting side sends a mark and receives a number. It answers with a number of its own and, for each
-//! secret that it knows, a keyed hash of both. The other side answers with such a hash too. Listening to this
-//! does not reveal the secret, and repeating it later proves nothing. What follows is neither encrypted nor
-//! signed; that is what TLS is for.
+//! The connecting side sends a magic string and receives a nonce. It responds with a nonce of its own and, for each
+//! secret that it knows, an HMAC of both. The other side responds with such an HMAC too. Eavesdropping does not reveal
+//! the secret, and a replay proves nothing. The traffic that follows is neither encrypted nor signed; that is what TLS
+//! is for.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,20 +24,20 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::{Instant, timeout};
 use tonic::transport::server::Connected;
 
-const MARK: [u8; 8] = *b"RVMKNODE";
-const NUMBER_BYTES: usize = 16;
+const MAGIC: [u8; 8] = *b"RVMKNODE";
+const NONCE_BYTES: usize = 16;
 const HASH_BYTES: usize = 32;
-/// The time for each side's part.
-const PATIENCE: Duration = Duration::from_secs(5);
-/// How long a node that knows no secret is contacted without one, where that is allowed.
-const WITHOUT_FOR: Duration = Duration::from_secs(10);
+/// The timeout for each side of the handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a node that has no secret is contacted without one, where that is allowed.
+const FALLBACK_DURATION: Duration = Duration::from_secs(10);
 
 /// The secrets that a node knows.
 pub struct ClusterSecret {
-    /// Only the first [`SECRETS_MAX`] are shown to other nodes, which would refuse more.
+    /// Only the first [`SECRETS_MAX`] are offered to other nodes, which would refuse more.
     keys: Vec<Key>,
     console_key: Vec<u8>,
-    /// Whether nodes without a proof are accepted too.
+    /// Whether unauthenticated nodes are accepted too.
     is_optional: bool,
 }
 
@@ -52,7 +52,7 @@ impl ClusterSecret {
             config.cluster_secret.reveal().unwrap_or_default().to_owned()
         } else {
             let text = text_file::read_with_mark(file)
-                .with_context(|| format!("reading cluster-secret-file {}", file.display()))?;
+                .with_context(|| format!("cannot read cluster-secret-file {}", file.display()))?;
             ensure!(secrets(&text).next().is_some(), "cluster-secret-file {} is empty", file.display());
             check(&text).map_err(|reason| anyhow!("cluster-secret-file {}: {reason}", file.display()))?;
             text
@@ -65,10 +65,11 @@ impl ClusterSecret {
         self.console_key.clone()
     }
 
-    /// Returns `None` without a secret. The text may have several secrets, separated by blanks, and each of them is valid.
+    /// Returns `None` without a secret. The text may have several secrets, separated by whitespace, and each of them is
+    /// valid.
     ///
-    /// Earlier releases took a byte order mark for a part of the secret. Such a secret is valid with and without the mark, so
-    /// that nodes of those releases get in during an upgrade.
+    /// Earlier releases treated a byte order mark as part of the secret. Such a secret is valid with and without the
+    /// mark, so that nodes of those releases can connect during an upgrade.
     fn new(text: &str, is_optional: bool) -> Option<Arc<Self>> {
         let key = |secret: &str| Key::new(HMAC_SHA256, secret.as_bytes());
         let unmarked = secrets(text).filter_map(|secret| secret.strip_prefix(BYTE_ORDER_MARK));
@@ -83,63 +84,63 @@ impl ClusterSecret {
 
     /// # Errors
     /// The other side does not know the secret, or does not speak this protocol.
-    async fn introduce(&self, stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> io::Result<()> {
-        stream.write_all(&MARK).await?;
+    async fn authenticate(&self, stream: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> io::Result<()> {
+        stream.write_all(&MAGIC).await?;
         stream.flush().await?;
-        let mut numbers = [0; 2 * NUMBER_BYTES];
-        stream.read_exact(&mut numbers[..NUMBER_BYTES]).await?;
-        let own: [u8; NUMBER_BYTES] = rand::random();
-        numbers[NUMBER_BYTES..].copy_from_slice(&own);
+        let mut nonces = [0; 2 * NONCE_BYTES];
+        stream.read_exact(&mut nonces[..NONCE_BYTES]).await?;
+        let own: [u8; NONCE_BYTES] = rand::random();
+        nonces[NONCE_BYTES..].copy_from_slice(&own);
         let mut proof = own.to_vec();
         let shown = &self.keys[..self.keys.len().min(SECRETS_MAX)];
         proof.push(u8::try_from(shown.len()).expect("there are few"));
-        shown.iter().for_each(|key| proof.extend_from_slice(hash(key, b"dials", &numbers).as_ref()));
+        shown.iter().for_each(|key| proof.extend_from_slice(hash(key, b"dials", &nonces).as_ref()));
         stream.write_all(&proof).await?;
         stream.flush().await?;
         let mut answer = [0; HASH_BYTES];
         stream.read_exact(&mut answer).await?;
-        let knows = |key: &Key| hmac::verify(key, &signed(b"answers", &numbers), &answer).is_ok();
-        if self.keys.iter().any(knows) { Ok(()) } else { Err(unknown("has another cluster-secret")) }
+        let knows = |key: &Key| hmac::verify(key, &signed(b"answers", &nonces), &answer).is_ok();
+        if self.keys.iter().any(knows) { Ok(()) } else { Err(denied("has a different cluster-secret")) }
     }
 
     /// # Errors
     /// The other side did not prove that it knows the secret.
-    async fn receive<S: AsyncRead + AsyncWrite + Unpin>(&self, mut stream: S) -> io::Result<Introduced<S>> {
-        let mut mark = [0; MARK.len()];
-        stream.read_exact(&mut mark).await?;
-        if mark != MARK {
+    async fn receive<S: AsyncRead + AsyncWrite + Unpin>(&self, mut stream: S) -> io::Result<PeerStream<S>> {
+        let mut magic = [0; MAGIC.len()];
+        stream.read_exact(&mut magic).await?;
+        if magic != MAGIC {
             if self.is_optional {
-                return Ok(Introduced { said: mark.to_vec(), stream });
+                return Ok(PeerStream { prefix: magic.to_vec(), stream });
             }
-            return Err(unknown("shows no cluster-secret"));
+            return Err(denied("did not authenticate with a cluster-secret"));
         }
-        let mut numbers = [0; 2 * NUMBER_BYTES];
-        numbers[..NUMBER_BYTES].copy_from_slice(&rand::random::<[u8; NUMBER_BYTES]>());
-        stream.write_all(&numbers[..NUMBER_BYTES]).await?;
+        let mut nonces = [0; 2 * NONCE_BYTES];
+        nonces[..NONCE_BYTES].copy_from_slice(&rand::random::<[u8; NONCE_BYTES]>());
+        stream.write_all(&nonces[..NONCE_BYTES]).await?;
         stream.flush().await?;
-        stream.read_exact(&mut numbers[NUMBER_BYTES..]).await?;
+        stream.read_exact(&mut nonces[NONCE_BYTES..]).await?;
         let count = usize::from(stream.read_u8().await?);
         if count > SECRETS_MAX {
-            return Err(unknown("shows too many secrets"));
+            return Err(denied("offered too many cluster secrets"));
         }
         let mut hashes = vec![0; count * HASH_BYTES];
         stream.read_exact(&mut hashes).await?;
-        let message = signed(b"dials", &numbers);
+        let message = signed(b"dials", &nonces);
         let is_shown = |key: &&Key| {
             hashes.chunks_exact(HASH_BYTES).any(|shown| hmac::verify(key, &message, shown).is_ok())
         };
-        let key = self.keys.iter().find(is_shown).ok_or_else(|| unknown("has another cluster-secret"))?;
-        stream.write_all(hash(key, b"answers", &numbers).as_ref()).await?;
+        let key = self.keys.iter().find(is_shown).ok_or_else(|| denied("has a different cluster-secret"))?;
+        stream.write_all(hash(key, b"answers", &nonces).as_ref()).await?;
         stream.flush().await?;
-        Ok(Introduced { said: Vec::new(), stream })
+        Ok(PeerStream { prefix: Vec::new(), stream })
     }
 
-    /// Returns the connection of a node that has proved itself. `None` if it did not; the log has the reason.
-    pub async fn admit<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> Option<Introduced<S>> {
-        match timeout(PATIENCE, self.receive(stream)).await {
-            Ok(Ok(introduced)) => Some(introduced),
+    /// Returns the connection of a node that has authenticated. `None` if it did not; the log has the reason.
+    pub async fn admit<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> Option<PeerStream<S>> {
+        match timeout(HANDSHAKE_TIMEOUT, self.receive(stream)).await {
+            Ok(Ok(authenticated)) => Some(authenticated),
             Ok(Err(error)) if error.kind() == io::ErrorKind::PermissionDenied => {
-                tracing::warn!(%error, "refused a connection to the port of the nodes");
+                tracing::warn!(%error, "rejected an unauthenticated connection to the RPC port");
                 None
             }
             Ok(Err(_)) | Err(_) => None,
@@ -147,31 +148,31 @@ impl ClusterSecret {
     }
 }
 
-fn unknown(what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::PermissionDenied, format!("the other side {what}"))
+fn denied(what: &str) -> io::Error {
+    io::Error::new(io::ErrorKind::PermissionDenied, format!("the peer {what}"))
 }
 
-/// The two sides hash different bytes, so that a proof cannot be sent back as one.
-fn signed(side: &[u8], numbers: &[u8]) -> Vec<u8> {
-    [side, numbers].concat()
+/// The two sides hash different bytes, which prevents reflection attacks.
+fn signed(side: &[u8], nonces: &[u8]) -> Vec<u8> {
+    [side, nonces].concat()
 }
 
-fn hash(key: &Key, side: &[u8], numbers: &[u8]) -> hmac::Tag {
-    hmac::sign(key, &signed(side, numbers))
+fn hash(key: &Key, side: &[u8], nonces: &[u8]) -> hmac::Tag {
+    hmac::sign(key, &signed(side, nonces))
 }
 
-/// Connects like another dialer, and then proves that it knows the secret.
+/// Wraps another dialer, and authenticates its connections with the secret.
 pub struct SecretDialer {
     inner: Arc<dyn Dialer>,
     secret: Arc<ClusterSecret>,
-    /// The nodes that know no secret yet, and since when.
-    without: Arc<Mutex<BTreeMap<String, Instant>>>,
+    /// The nodes that have no secret yet, and since when.
+    fallbacks: Arc<Mutex<BTreeMap<String, Instant>>>,
 }
 
 impl SecretDialer {
     /// Uses the connections of `inner`.
     pub fn new(inner: Arc<dyn Dialer>, secret: Arc<ClusterSecret>) -> Self {
-        Self { inner, secret, without: Arc::default() }
+        Self { inner, secret, fallbacks: Arc::default() }
     }
 }
 
@@ -181,22 +182,22 @@ impl Dialer for SecretDialer {
     }
 
     fn secure(&self, address: String, connection: Connection) -> BoxFuture<'static, io::Result<Connection>> {
-        let (secret, without) = (Arc::clone(&self.secret), Arc::clone(&self.without));
+        let (secret, fallbacks) = (Arc::clone(&self.secret), Arc::clone(&self.fallbacks));
         let secured = self.inner.secure(address.clone(), connection);
         Box::pin(async move {
             let mut connection = secured.await?;
-            if without.lock().get(&address).is_some_and(|since| since.elapsed() < WITHOUT_FOR) {
+            if fallbacks.lock().get(&address).is_some_and(|since| since.elapsed() < FALLBACK_DURATION) {
                 return Ok(connection);
             }
-            let introduced = match timeout(PATIENCE, secret.introduce(&mut connection)).await {
-                Ok(introduced) => introduced,
+            let authenticated = match timeout(HANDSHAKE_TIMEOUT, secret.authenticate(&mut connection)).await {
+                Ok(authenticated) => authenticated,
                 Err(_) => Err(io::ErrorKind::TimedOut.into()),
             };
-            if introduced.is_err() && secret.is_optional {
+            if authenticated.is_err() && secret.is_optional {
                 // The next attempt is made without the secret.
-                without.lock().insert(address, Instant::now());
+                fallbacks.lock().insert(address, Instant::now());
             }
-            introduced.map(|()| connection)
+            authenticated.map(|()| connection)
         })
     }
 
@@ -204,34 +205,34 @@ impl Dialer for SecretDialer {
         self.inner.sends_pings()
     }
 
-    fn notices_silence(&self) -> bool {
-        self.inner.notices_silence()
+    fn detects_stalls(&self) -> bool {
+        self.inner.detects_stalls()
     }
 }
 
 /// A connection of which the first bytes may have been read already.
-pub struct Introduced<S> {
-    said: Vec<u8>,
+pub struct PeerStream<S> {
+    prefix: Vec<u8>,
     stream: S,
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Introduced<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for PeerStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.said.is_empty() {
+        if self.prefix.is_empty() {
             return Pin::new(&mut self.stream).poll_read(context, buffer);
         }
-        let length = self.said.len().min(buffer.remaining());
-        buffer.put_slice(&self.said[..length]);
-        self.said.drain(..length);
+        let length = self.prefix.len().min(buffer.remaining());
+        buffer.put_slice(&self.prefix[..length]);
+        self.prefix.drain(..length);
         Poll::Ready(Ok(()))
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Introduced<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for PeerStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -243,9 +244,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Introduced<S> {
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-        pieces: &[io::IoSlice<'_>],
+        slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, pieces)
+        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -261,7 +262,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Introduced<S> {
     }
 }
 
-impl<S: Connected> Connected for Introduced<S> {
+impl<S: Connected> Connected for PeerStream<S> {
     type ConnectInfo = S::ConnectInfo;
 
     fn connect_info(&self) -> Self::ConnectInfo {
@@ -276,44 +277,47 @@ mod tests {
     const FIRST: &str = "a-first-long-secret";
     const OLD_AND_NEW: &str = "0123456789abcdef fedcba9876543210";
 
-    /// Whether a node that knows this gets in at one that knows that, and believes it.
-    async fn meet(dials: &str, answers: &str) -> (bool, bool) {
+    /// Whether the handshake succeeds on the dialing side and on the accepting side.
+    async fn handshake(dials: &str, answers: &str) -> (bool, bool) {
         let secret = |text| ClusterSecret::new(text, false).expect("a secret");
         let (mut near, far) = tokio::io::duplex(1024);
         let (dials, answers) = (secret(dials), secret(answers));
-        tokio::join!(async { dials.introduce(&mut near).await.is_ok() }, async {
+        tokio::join!(async { dials.authenticate(&mut near).await.is_ok() }, async {
             // Dropped if it is refused, as a connection is.
             answers.receive(far).await.is_ok()
         })
     }
 
     #[tokio::test]
-    async fn only_who_knows_a_secret_gets_in() {
-        assert_eq!(meet(FIRST, FIRST).await, (true, true));
-        assert_eq!(meet(FIRST, "another-one-as-long").await, (false, false));
+    async fn only_peers_that_know_a_secret_are_accepted() {
+        assert_eq!(handshake(FIRST, FIRST).await, (true, true));
+        assert_eq!(handshake(FIRST, "another-one-as-long").await, (false, false));
         for one in ["0123456789abcdef", "fedcba9876543210"] {
-            assert_eq!(meet(one, OLD_AND_NEW).await, (true, true), "{one}");
-            assert_eq!(meet(OLD_AND_NEW, one).await, (true, true), "{one}");
+            assert_eq!(handshake(one, OLD_AND_NEW).await, (true, true), "{one}");
+            assert_eq!(handshake(OLD_AND_NEW, one).await, (true, true), "{one}");
         }
     }
 
     #[tokio::test]
-    async fn a_byte_order_mark_makes_no_other_secret() {
+    async fn a_byte_order_mark_is_ignored() {
         let marked = format!("\u{feff}{FIRST}\r\n");
         for other in [FIRST, &marked, &format!("\u{feff}\n{FIRST}")] {
             assert_eq!(
-                (meet(&marked, other).await, meet(other, &marked).await),
+                (handshake(&marked, other).await, handshake(other, &marked).await),
                 ((true, true), (true, true))
             );
         }
-        assert_eq!(meet(&marked, "\u{feff}another-one-as-long").await, (false, false));
-        assert_eq!(meet("\u{feff} another-one-as-long", &format!("\u{feff} {FIRST}")).await, (false, false));
+        assert_eq!(handshake(&marked, "\u{feff}another-one-as-long").await, (false, false));
+        assert_eq!(
+            handshake("\u{feff} another-one-as-long", &format!("\u{feff} {FIRST}")).await,
+            (false, false)
+        );
         let console_key = |text| ClusterSecret::new(text, false).expect("a secret").console_key();
         assert_eq!(console_key(&marked), console_key(FIRST));
     }
 
     #[tokio::test]
-    async fn a_node_that_takes_the_mark_for_a_part_of_the_secret_gets_in() {
+    async fn a_node_that_includes_the_byte_order_mark_is_accepted() {
         let marked = format!("\u{feff}{FIRST}");
         let keys = vec![Key::new(HMAC_SHA256, marked.as_bytes())];
         let earlier = ClusterSecret { keys, console_key: Vec::new(), is_optional: false };
@@ -321,43 +325,43 @@ mod tests {
             let upgraded = ClusterSecret::new(&text, false).expect("a secret");
             for (dials, answers) in [(&earlier, &*upgraded), (&*upgraded, &earlier)] {
                 let (mut near, far) = tokio::io::duplex(1024);
-                let (dialed, answered) = tokio::join!(dials.introduce(&mut near), answers.receive(far));
+                let (dialed, answered) = tokio::join!(dials.authenticate(&mut near), answers.receive(far));
                 assert!(dialed.is_ok() && answered.is_ok(), "{text}");
             }
         }
     }
 
     #[tokio::test]
-    async fn who_says_nothing_of_a_secret_is_heard_only_where_that_is_allowed() {
+    async fn unauthenticated_peers_are_accepted_only_if_the_secret_is_optional() {
         for is_optional in [true, false] {
             let (mut near, far) = tokio::io::duplex(1024);
             near.write_all(b"PRI * HTTP/2.0").await.expect("room");
             let secret = ClusterSecret::new(FIRST, is_optional).expect("a secret");
-            let Some(mut introduced) = secret.admit(far).await else {
+            let Some(mut authenticated) = secret.admit(far).await else {
                 assert!(!is_optional);
                 continue;
             };
-            let mut said = [0; 14];
-            introduced.read_exact(&mut said).await.expect("all of it");
-            assert_eq!((&said, is_optional), (b"PRI * HTTP/2.0", true));
+            let mut prefix = [0; 14];
+            authenticated.read_exact(&mut prefix).await.expect("all of it");
+            assert_eq!((&prefix, is_optional), (b"PRI * HTTP/2.0", true));
         }
     }
 
     #[tokio::test]
-    async fn a_proof_is_good_for_one_connection() {
+    async fn a_proof_cannot_be_replayed() {
         let secret = ClusterSecret::new(FIRST, false).expect("a secret");
         let (mut near, far) = tokio::io::duplex(1024);
-        let heard = async {
-            near.write_all(&MARK).await?;
-            let mut number = [0; NUMBER_BYTES];
-            near.read_exact(&mut number).await?;
-            // What another connection's numbers were hashed to.
-            let mut proof = vec![7; NUMBER_BYTES];
+        let replay = async {
+            near.write_all(&MAGIC).await?;
+            let mut nonce = [0; NONCE_BYTES];
+            near.read_exact(&mut nonce).await?;
+            // The HMAC of another connection's nonces.
+            let mut proof = vec![7; NONCE_BYTES];
             proof.push(1);
-            proof.extend_from_slice(hash(&secret.keys[0], b"dials", &[7; 2 * NUMBER_BYTES]).as_ref());
+            proof.extend_from_slice(hash(&secret.keys[0], b"dials", &[7; 2 * NONCE_BYTES]).as_ref());
             near.write_all(&proof).await
         };
-        let (sent, received) = tokio::join!(heard, secret.receive(far));
+        let (sent, received) = tokio::join!(replay, secret.receive(far));
         assert!(sent.is_ok() && received.is_err());
     }
 }

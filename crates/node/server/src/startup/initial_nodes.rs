@@ -1,5 +1,5 @@
-//! Finds out why a node does not reach its `initial-nodes`. Replication only knows that a node is silent, but a typing
-//! mistake, a firewall and a wrong secret each need another cure.
+//! Diagnoses why a node cannot reach its `initial-nodes`. Replication only knows that a node is unreachable, but a
+//! typo, a firewall and a wrong secret each need a different fix.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -14,34 +14,34 @@ use rivermark_wire::peer::StatusRequest;
 use rivermark_wire::peer::peer_client::PeerClient;
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::handle::ClusterView;
+use crate::cluster::handle::ClusterHandle;
 use crate::node::Node;
 
 /// Nodes that start together find each other before the first try.
-const TRIED_EVERY: Duration = Duration::from_secs(2);
-const STEP_MAX: Duration = Duration::from_secs(3);
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+const STEP_TIMEOUT: Duration = Duration::from_secs(3);
 
 enum Fault {
     NoAddress(io::Error),
     NoConnection(io::Error),
-    NoProof(io::Error),
-    NoNode,
+    HandshakeFailed(io::Error),
+    NotANode,
     OtherNode(u64),
 }
 
 /// Tries the initial nodes until this node knows its cluster. The findings go to the log and to `/readyz`.
-pub async fn examine(node: Arc<Node>, dialer: Arc<dyn Dialer>) {
+pub async fn diagnose(node: Arc<Node>, dialer: Arc<dyn Dialer>) {
     let Node { config, cluster, lifetime, .. } = &*node;
     let examine_one = async |listed: InitialNode| {
-        let fault = reach(cluster, &*dialer, &listed).await.err()?;
+        let fault = probe(cluster, &*dialer, &listed).await.err()?;
         Some(explain(&listed, &fault, (listed.id == config.node_id).then_some(config.rpc_address)))
     };
     let tries = async {
         loop {
-            sleep(TRIED_EVERY).await;
-            let found = join_all(config.founders().into_iter().map(&examine_one)).await;
+            sleep(PROBE_INTERVAL).await;
+            let found = join_all(config.bootstrap_nodes().into_iter().map(&examine_one)).await;
             let found: Vec<String> = found.into_iter().flatten().collect();
-            let mut known = lifetime.unreached.lock();
+            let mut known = lifetime.unreachable_reasons.lock();
             found
                 .iter()
                 .filter(|reason| !known.contains(reason))
@@ -57,25 +57,25 @@ pub async fn examine(node: Arc<Node>, dialer: Arc<dyn Dialer>) {
     }
 }
 
-async fn reach(cluster: &ClusterView, dialer: &dyn Dialer, listed: &InitialNode) -> Result<(), Fault> {
+async fn probe(cluster: &ClusterHandle, dialer: &dyn Dialer, listed: &InitialNode) -> Result<(), Fault> {
     let address = &listed.rpc_address;
-    // A lookup may take longer than a step, and its failure needs another cure than a silent host.
+    // A lookup may take longer than a step, and its failure needs a different fix than an unresponsive host.
     rivermark_dial::resolve(address).await.map_err(Fault::NoAddress)?;
-    let connection = in_time(dialer.connect(address.clone())).await.map_err(Fault::NoConnection)?;
+    let connection = with_timeout(dialer.connect(address.clone())).await.map_err(Fault::NoConnection)?;
     let id = NodeId::new(listed.id);
     let Some(channel) = cluster.raft.peers().control(id).filter(|_| id != cluster.id()) else {
         return Ok(());
     };
-    drop(in_time(dialer.secure(address.clone(), connection)).await.map_err(Fault::NoProof)?);
-    match timeout(STEP_MAX, PeerClient::new(channel).status(StatusRequest::default())).await {
+    drop(with_timeout(dialer.secure(address.clone(), connection)).await.map_err(Fault::HandshakeFailed)?);
+    match timeout(STEP_TIMEOUT, PeerClient::new(channel).status(StatusRequest::default())).await {
         Ok(Ok(answer)) if answer.get_ref().node == listed.id => Ok(()),
         Ok(Ok(answer)) => Err(Fault::OtherNode(answer.get_ref().node)),
-        _ => Err(Fault::NoNode),
+        _ => Err(Fault::NotANode),
     }
 }
 
-async fn in_time<T>(step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    timeout(STEP_MAX, step).await?
+async fn with_timeout<T>(step: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    timeout(STEP_TIMEOUT, step).await?
 }
 
 /// `own_listener` is given if the listed node is this one.
@@ -89,14 +89,20 @@ fn explain(listed: &InitialNode, fault: &Fault, own_listener: Option<SocketAddr>
             format!("{error}. That is this node, which listens on {listener}: {CORRECT}, on every node")
         }
         (Fault::NoConnection(error), None) => match error.kind() {
-            ErrorKind::ConnectionRefused => format!("nothing listens there. Start that node, or {CORRECT}"),
-            ErrorKind::TimedOut => format!("no answer. Check its machine and the firewall, or {CORRECT}"),
+            ErrorKind::ConnectionRefused => format!("connection refused. Start that node, or {CORRECT}"),
+            ErrorKind::TimedOut => {
+                format!("connection timed out. Check its machine and the firewall, or {CORRECT}")
+            }
             _ => format!("{error}. Check the name and the network, or {CORRECT}"),
         },
-        (Fault::NoProof(error), _) => format!("the handshake between nodes failed ({error}). {COMPARE}"),
-        (Fault::NoNode, _) => format!("what listens there does not answer as a node. {COMPARE}"),
+        (Fault::HandshakeFailed(error), _) => {
+            format!("the handshake between nodes failed ({error}). {COMPARE}")
+        }
+        (Fault::NotANode, _) => {
+            format!("the service at that address does not respond like a Rivermark node. {COMPARE}")
+        }
         (Fault::OtherNode(other), _) => {
-            format!("node {other} answers there. Give each node its own node-id, or {CORRECT}")
+            format!("that address belongs to node {other}. Give each node its own node-id, or {CORRECT}")
         }
     };
     format!("cannot reach node {} at {}: {reason}", listed.id, listed.rpc_address)

@@ -1,4 +1,4 @@
-//! What a node needs from its surroundings: a machine, or the simulation of one.
+//! A node's environment: a real machine, or a simulated one.
 //!
 //! Commands get their threads, files, sockets and clocks only from here. So a simulation runs the same node.
 
@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use rivermark_config::Config;
 use rivermark_fs::{OsFileSystem, SharedFileSystem};
-use rivermark_raft::{Dialer, Scrub, TcpDialer};
+use rivermark_raft::{Dialer, ScrubOptions, TcpDialer};
 use rivermark_store::Cache;
 use rivermark_types::Clock;
 
 use crate::process::clock::SystemClock;
-use crate::process::reexec::SurvivePanics;
+use crate::process::reexec::ReexecOnPanic;
 use crate::process::socket::{AnyListener, listen};
 use crate::security::secret::{ClusterSecret, SecretDialer};
 use crate::security::tls::{Certificates, TlsDialer};
@@ -33,20 +33,20 @@ pub struct Listeners {
     pub http: AnyListener,
 }
 
-/// What a node needs from a real or a simulated machine.
+/// The services that a node needs from a real or a simulated machine.
 pub struct Platform {
     pub fs: SharedFileSystem,
     pub clock: Arc<dyn Clock>,
     /// Connects to other nodes.
     pub dialer: Arc<dyn Dialer>,
-    /// What connecting nodes must know. `None` if anyone may connect.
+    /// The secret that connecting nodes must know. `None` if anyone may connect.
     pub secret: Option<Arc<ClusterSecret>>,
     /// How the log uses threads and files.
     pub log: rivermark_raft_log::Options,
     /// A shard makes a snapshot when its log has grown by this many bytes.
     pub snapshot_log_bytes: u64,
-    /// How the disk is searched for damage. Needs threads.
-    pub scrub: Scrub,
+    /// How the disk is scrubbed. Needs threads.
+    pub scrub: ScrubOptions,
     /// The shortest time between two comparisons of replicas by a leader. Zero means never.
     pub compare_every: Duration,
     /// Makes starts faster. Needs threads.
@@ -70,7 +70,7 @@ impl Listeners {
 
 impl Platform {
     /// The machine on which this process runs.
-    pub fn of_machine(
+    pub fn for_host(
         config: &Config,
         certificates: Option<&Arc<Certificates>>,
         secret: Option<Arc<ClusterSecret>>,
@@ -82,7 +82,7 @@ impl Platform {
             secret,
             log: log_options(config),
             snapshot_log_bytes: config.snapshot_log_mib * MIB,
-            scrub: Scrub {
+            scrub: ScrubOptions {
                 bytes_per_second: config.scrub_mib_per_second.saturating_mul(MIB),
                 interval: Duration::from_secs(config.scrub_interval_seconds),
             },
@@ -118,12 +118,12 @@ pub fn dialer(
 
 /// A node starts without the cache, only more slowly.
 fn open_cache(config: &Config) -> Option<Arc<Cache>> {
-    // The database in the cache panics at some kinds of damage. In that case the cache is deleted.
-    let _surviving = SurvivePanics::begin();
+    // The cache's database panics on some kinds of damage. In that case the cache is deleted.
+    let _guard = ReexecOnPanic::begin();
     match Cache::open(&config.data_dir.join(CACHE_FOLDER)) {
         Ok(cache) => Some(Arc::new(cache)),
         Err(error) => {
-            tracing::warn!(%error, "starting without the cache");
+            tracing::warn!(%error, "cannot open the startup cache; starting without it");
             None
         }
     }

@@ -1,4 +1,4 @@
-//! The port for the other nodes: Raft's calls, and the links to the shards that this node leads.
+//! The RPC port: Raft's calls from other nodes, and the links to the shards that this node leads.
 
 use std::io;
 use std::sync::Arc;
@@ -17,39 +17,39 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Router;
 
-use crate::cluster::handle::ClusterView;
+use crate::cluster::handle::ClusterHandle;
 use crate::cluster::shards::Shards;
-use crate::health::monitor::Lookout;
+use crate::health::monitor::HealthMonitor;
 use crate::inspect::Responder;
 use crate::node::backup::NodeAccess;
 use crate::process::socket::{AnyListener, AnySocket};
-use crate::security::secret::{ClusterSecret, Introduced};
+use crate::security::secret::{ClusterSecret, PeerStream};
 use crate::security::tls::{Certificates, Handshakes, perform};
 use crate::telemetry::Telemetry;
 
-/// How long a stopping node still writes answers to other nodes. Their streams stay open as long as those nodes
-/// run, so there is no end to wait for.
-const LAST_ANSWERS_MAX: Duration = Duration::from_millis(200);
+/// How long a stopping node keeps sending responses to other nodes. Their streams stay open as long as those nodes run,
+/// so there is no end to wait for.
+const SHUTDOWN_GRACE: Duration = Duration::from_millis(200);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 /// How many calls of one connection may be cancelled by the caller before this node has read them.
-const GIVEN_UP_CALLS_MAX: usize = 4096;
+const CANCELLED_CALLS_MAX: usize = 4096;
 /// The size of an HTTP/2 frame. It is large so that log entries and snapshots need few frames.
 const FRAME_BYTES_MAX: u32 = 256 * 1024;
-/// How many connections may prove at the same time that they know the secret.
-const INTRODUCTIONS_MAX: usize = 256;
+/// How many connections may be authenticating with the secret at the same time.
+const AUTHENTICATIONS_MAX: usize = 256;
 /// How many connections may wait to be served after their handshake.
 const CONNECTIONS_WAITING: usize = 16;
 
-/// What the other nodes are served with.
+/// The services behind the RPC port.
 pub struct PeerPort {
-    pub cluster: Arc<ClusterView>,
+    pub cluster: Arc<ClusterHandle>,
     pub shards: Arc<Shards>,
-    pub lookout: Arc<Lookout>,
+    pub health_monitor: Arc<HealthMonitor>,
     pub responder: Arc<Responder>,
     pub telemetry: Arc<Telemetry>,
-    /// With certificates for nodes, only nodes that show one of their own are heard.
+    /// With node certificates, only nodes that present one are accepted.
     pub certificates: Option<Arc<Certificates>>,
-    /// With a secret, only nodes that know it are heard.
+    /// With a secret, only nodes that know it are accepted.
     pub secret: Option<Arc<ClusterSecret>>,
 }
 
@@ -58,9 +58,9 @@ pub async fn serve(port: PeerPort, listener: AnyListener, closing: CancellationT
     let router = router(&port);
     let PeerPort { certificates, secret, telemetry, .. } = port;
     let closed = closing.clone().cancelled_owned();
-    let last_answers = async {
+    let grace_period = async {
         closing.cancelled().await;
-        tokio::time::sleep(LAST_ANSWERS_MAX).await;
+        tokio::time::sleep(SHUTDOWN_GRACE).await;
     };
     let served = async {
         let certificates = certificates.filter(|certificates| certificates.for_nodes().is_some());
@@ -71,10 +71,10 @@ pub async fn serve(port: PeerPort, listener: AnyListener, closing: CancellationT
             }
             (Some(certificates), Some(secret)) => {
                 let incoming = tls_incoming(telemetry, listener, certificates, closing.clone());
-                router.serve_with_incoming_shutdown(introduced(incoming, secret), closed).await
+                router.serve_with_incoming_shutdown(authenticated(incoming, secret), closed).await
             }
             (None, Some(secret)) => {
-                router.serve_with_incoming_shutdown(introduced(incoming(listener), secret), closed).await
+                router.serve_with_incoming_shutdown(authenticated(incoming(listener), secret), closed).await
             }
             (None, None) => router.serve_with_incoming_shutdown(incoming(listener), closed).await,
         }
@@ -82,15 +82,15 @@ pub async fn serve(port: PeerPort, listener: AnyListener, closing: CancellationT
     tokio::select! {
         served = served => {
             if let Err(error) = served {
-                tracing::error!(%error, "the listener of the other nodes ended");
+                tracing::error!(%error, "the RPC listener failed");
             }
         }
-        () = last_answers => {}
+        () = grace_period => {}
     }
 }
 
 fn router(port: &PeerPort) -> Router {
-    let (for_cluster, for_status) = (port.cluster.watch_topology(), Arc::downgrade(&port.lookout));
+    let (for_cluster, for_status) = (port.cluster.watch_topology(), Arc::downgrade(&port.health_monitor));
     let peer = PeerService::new(
         Arc::clone(&port.shards.host) as _,
         PeerOptions {
@@ -99,21 +99,23 @@ fn router(port: &PeerPort) -> Router {
             status: Box::new(move |request| {
                 for_status
                     .upgrade()
-                    .map_or_else(StatusResponse::default, |lookout: Arc<Lookout>| lookout.answer(request))
+                    .map_or_else(StatusResponse::default, |health_monitor: Arc<HealthMonitor>| {
+                        health_monitor.answer(request)
+                    })
             }),
         },
     );
     let access = NodeAccess {
         cluster: Arc::clone(&port.cluster),
-        lookout: Arc::clone(&port.lookout),
+        health_monitor: Arc::clone(&port.health_monitor),
         shards: Arc::clone(&port.shards),
     };
     tonic::transport::Server::builder()
         .http2_keepalive_interval(Some(Duration::from_secs(1)))
         .http2_keepalive_timeout(Some(Duration::from_secs(2)))
-        // A node that is short of processor time reads calls after their callers have given up. The peers are
-        // trusted, and closing their connections would keep the node from ever catching up.
-        .http2_max_pending_accept_reset_streams(Some(GIVEN_UP_CALLS_MAX))
+        // A node that is short of CPU time reads calls after their callers have given up. The peers are trusted, and
+        // closing their connections would keep the node from ever catching up.
+        .http2_max_pending_accept_reset_streams(Some(CANCELLED_CALLS_MAX))
         .max_frame_size(Some(FRAME_BYTES_MAX))
         .initial_stream_window_size(Some(8 * 1024 * 1024))
         .initial_connection_window_size(Some(16 * 1024 * 1024))
@@ -134,11 +136,11 @@ fn incoming(listener: AnyListener) -> impl Stream<Item = io::Result<AnySocket>> 
     })
 }
 
-/// Passes on the connections that prove to know the secret. The proofs do not wait for each other.
-fn introduced<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
+/// Yields the connections that authenticate with the secret. The handshakes run concurrently.
+fn authenticated<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
     incoming: impl Stream<Item = io::Result<S>> + Send + 'static,
     secret: Arc<ClusterSecret>,
-) -> BoxStream<'static, io::Result<Introduced<S>>> {
+) -> BoxStream<'static, io::Result<PeerStream<S>>> {
     let admitted = incoming.map(move |accepted| {
         let secret = Arc::clone(&secret);
         async move {
@@ -148,15 +150,15 @@ fn introduced<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
             }
         }
     });
-    admitted.buffer_unordered(INTRODUCTIONS_MAX).filter_map(std::future::ready).boxed()
+    admitted.buffer_unordered(AUTHENTICATIONS_MAX).filter_map(std::future::ready).boxed()
 }
 
 async fn pause(error: &io::Error) {
-    tracing::warn!(%error, "a node's connection could not be accepted");
+    tracing::warn!(%error, "failed to accept a connection on the RPC port");
     tokio::time::sleep(ACCEPT_PAUSE).await;
 }
 
-/// The connections of nodes that have shown a certificate. A handshake that hangs delays no other one.
+/// The connections of nodes that have presented a certificate. A handshake that hangs delays no other one.
 fn tls_incoming(
     telemetry: Arc<Telemetry>,
     listener: AnyListener,

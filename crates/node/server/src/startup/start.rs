@@ -1,4 +1,4 @@
-//! Puts the parts of a node together, and runs it until it must stop.
+//! Assembles a node, and runs it until it must stop.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,8 +26,8 @@ use crate::startup::initial_nodes;
 use crate::startup::platform::{Listeners, Platform};
 use crate::startup::rpc::{self, PeerPort};
 use crate::startup::running::Running;
-use crate::startup::sampling::{Sampler, sample_processor, sample_vitals};
-use crate::startup::shutdown::{self, Ended};
+use crate::startup::sampling::{Sampler, sample_cpu, sample_pressure};
+use crate::startup::shutdown::{self, StopReason};
 
 /// Starts a node on this machine.
 ///
@@ -36,13 +36,13 @@ use crate::startup::shutdown::{self, Ended};
 pub async fn start(config: Config) -> anyhow::Result<Running> {
     tracing::info!(version = crate::process::version::VERSION, config = %config.redacted(), "starting");
     for variable in Config::unknown_variables() {
-        tracing::warn!(variable, "this environment variable names no configuration key");
+        tracing::warn!(variable, "ignoring an environment variable that matches no setting");
     }
     for port in config.unreachable_ports() {
         tracing::warn!("{port}");
     }
     // With TLS, SIGHUP reloads the certificates. Without TLS it does nothing.
-    drop(signal(SignalKind::hangup()).context("receiving signals")?);
+    drop(signal(SignalKind::hangup()).context("cannot install the SIGHUP handler")?);
     let certificates = Certificates::load(&config)?;
     let listeners = Listeners::open(&config)?;
     let data_lock = DataLock::take(&config.data_dir)?;
@@ -50,17 +50,18 @@ pub async fn start(config: Config) -> anyhow::Result<Running> {
     if config.is_open_to_all() {
         tracing::warn!(
             rpc = %config.rpc_address,
-            "whoever reaches this port can speak as a node: set cluster-secret, the same on every node"
+            "the RPC port is unauthenticated, so anyone who can reach it can act as a node: set the same \
+             cluster-secret on every node"
         );
     }
-    let platform = Platform::of_machine(&config, certificates.as_ref(), secret);
+    let platform = Platform::for_host(&config, certificates.as_ref(), secret);
     let dialer = Arc::clone(&platform.dialer);
     let running = start_on(platform, listeners, certificates, config).await?;
-    running.services.spawn(initial_nodes::examine(Arc::clone(&running.node), dialer));
-    running.services.spawn(sample_vitals(Arc::clone(&running.node)));
+    running.services.spawn(initial_nodes::diagnose(Arc::clone(&running.node), dialer));
+    running.services.spawn(sample_pressure(Arc::clone(&running.node)));
     running
         .services
-        .spawn(sample_processor(Arc::clone(&running.node.cluster), running.node.lifetime.stopping.clone()));
+        .spawn(sample_cpu(Arc::clone(&running.node.cluster), running.node.lifetime.stopping.clone()));
     Ok(Running { data_lock: Some(data_lock), ..running })
 }
 
@@ -80,8 +81,9 @@ pub fn start_on(
         let counters = Arc::new(Counters::default());
         let secret = platform.secret.clone();
         let host = ShardHost::new(Arc::clone(&counters));
-        let raft =
-            RaftNode::start(raft_options(&config, &host, platform)).await.context("starting the replicas")?;
+        let raft = RaftNode::start(raft_options(&config, &host, platform))
+            .await
+            .context("cannot start the replicas")?;
         host.attach(&raft);
         let clients = shard_clients(&config, &raft, &host, counters);
         let node = Node::new(config, Arc::clone(&raft), Arc::clone(&host), clients, certificates.clone());
@@ -93,7 +95,7 @@ pub fn start_on(
         let port = PeerPort {
             cluster: Arc::clone(&node.cluster),
             shards: Arc::clone(&node.shards),
-            lookout: Arc::clone(&node.lookout),
+            health_monitor: Arc::clone(&node.health_monitor),
             responder: Arc::clone(&node.responder),
             telemetry: Arc::clone(&node.telemetry),
             certificates: certificates.clone(),
@@ -126,7 +128,7 @@ pub fn start_on(
 
 /// Starts the loops that run until the node stops.
 fn spawn_loops(node: &Node, services: &TaskTracker) {
-    let Node { cluster, shards, access, clients, telemetry, memory, lookout, lifetime, .. } = node;
+    let Node { cluster, shards, access, clients, telemetry, memory, health_monitor, lifetime, .. } = node;
     let stopping = &lifetime.stopping;
     services.spawn(settings::follow(Arc::clone(cluster), Arc::clone(shards), stopping.clone()));
     services.spawn(retire_connections_of_deleted_users(
@@ -145,9 +147,9 @@ fn spawn_loops(node: &Node, services: &TaskTracker) {
         stopping.clone(),
     ));
     services.spawn(sampler.run(stopping.clone()));
-    services.spawn(Arc::clone(&node.walks).run(stopping.clone()));
+    services.spawn(Arc::clone(&node.scanner).run(stopping.clone()));
     services.spawn(Arc::clone(&node.sentinel).run(stopping.clone()));
-    services.spawn(Arc::clone(lookout).run(stopping.clone()));
+    services.spawn(Arc::clone(health_monitor).run(stopping.clone()));
 }
 
 /// Runs a node until a signal, SHUTDOWN or a fatal error ends it.
@@ -162,12 +164,12 @@ pub fn run(config: Config) -> LocalBoxFuture<'static, anyhow::Result<()>> {
 async fn run_until_stopped(config: Config) -> anyhow::Result<()> {
     let running = start(config).await?;
     match shutdown::wait(&running).await {
-        Ended::Asked(by, hand_over) => {
+        StopReason::Requested(by, transfer) => {
             tracing::info!(by, "stopping");
-            shutdown::stop(running, hand_over).await;
+            shutdown::stop(running, transfer).await;
             Ok(())
         }
-        Ended::Fatal(error) => Err(error).context("the node stopped to protect its data"),
+        StopReason::Fatal(error) => Err(error).context("the node stopped to protect its data"),
     }
 }
 
@@ -193,9 +195,9 @@ fn raft_options(config: &Config, host: &Arc<ShardHost>, platform: Platform) -> N
         clock,
         dialer,
         initial: InitialCluster {
-            nodes: config.founders().into_iter().map(as_member).collect(),
+            nodes: config.bootstrap_nodes().into_iter().map(as_member).collect(),
             shards: config.shards,
-            replication: config.founding_replication(),
+            replication: config.bootstrap_replication(),
         },
         advertised: as_member(config.advertised()),
         bootstrap_delay: Duration::from_millis(config.bootstrap_delay_ms),

@@ -1,5 +1,5 @@
-//! How long the calls of one command took. The buckets are exact to a sixteenth, and counting is cheap enough
-//! for every command of every connection.
+//! A latency histogram for one command. The buckets are accurate to a sixteenth, and recording is cheap enough for
+//! every command of every connection.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -24,7 +24,7 @@ impl Default for Durations {
 }
 
 impl Durations {
-    /// Counts calls that took equally long.
+    /// Records calls with the same duration.
     pub fn record(&self, micros: u64, calls: u64) {
         self.buckets[bucket_of(micros)].fetch_add(calls, Ordering::Relaxed);
     }
@@ -33,7 +33,8 @@ impl Durations {
         self.buckets.iter().for_each(|bucket| bucket.store(0, Ordering::Relaxed));
     }
 
-    /// The least bound, in microseconds, that this percentage of the calls did not exceed. Zero if there were no calls.
+    /// The smallest bound, in microseconds, that this percentage of the calls did not exceed. Zero if there were no
+    /// calls.
     pub fn percentile(&self, percent: f64) -> u64 {
         let counts: Vec<u64> = self.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed)).collect();
         let all: u64 = counts.iter().sum();
@@ -103,8 +104,11 @@ mod tests {
         assert_eq!(durations.percentile(100.0), 100);
         let powers =
             [(1, 10), (2, 20), (4, 40), (8, 80), (16, 160), (32, 320), (64, 640), (128, 1000), (256, 1000)];
-        let told = durations.up_to_powers_of_two();
-        assert_eq!((&told[..powers.len()], told.last()), (&powers[..], Some(&(1 << EXPONENT_MAX, 1000))));
+        let cumulative = durations.up_to_powers_of_two();
+        assert_eq!(
+            (&cumulative[..powers.len()], cumulative.last()),
+            (&powers[..], Some(&(1 << EXPONENT_MAX, 1000)))
+        );
         durations.reset();
         assert!(durations.up_to_powers_of_two().iter().all(|(_, seen)| *seen == 0));
     }

@@ -63,7 +63,7 @@ pub struct LatencyMonitor {
 
 impl LatencyMonitor {
     /// Adds an event. The caller has compared it with the threshold.
-    pub fn note(&self, event: LatencyEvent, unix_s: u64, took: Duration) {
+    pub fn record(&self, event: LatencyEvent, unix_s: u64, took: Duration) {
         let ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
         let mut series = self.series(event).lock();
         series.max_ms = series.max_ms.max(ms);
@@ -84,8 +84,8 @@ impl LatencyMonitor {
 
     /// Deletes the samples of an event. Returns whether there were any.
     pub fn reset(&self, event: LatencyEvent) -> bool {
-        let forgotten = std::mem::take(&mut *self.series(event).lock());
-        !forgotten.samples.is_empty()
+        let removed = std::mem::take(&mut *self.series(event).lock());
+        !removed.samples.is_empty()
     }
 
     fn series(&self, event: LatencyEvent) -> &Mutex<Series> {
@@ -98,16 +98,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_of_a_second_is_kept_and_the_oldest_second_goes() {
+    fn keeps_the_maximum_per_second_and_drops_the_oldest_sample() {
         let monitor = LatencyMonitor::default();
         for (unix_s, ms) in [(10, 5), (10, 7), (10, 6), (11, 1)] {
-            monitor.note(LatencyEvent::LogSync, unix_s, Duration::from_millis(ms));
+            monitor.record(LatencyEvent::LogSync, unix_s, Duration::from_millis(ms));
         }
         let series = monitor.of(LatencyEvent::LogSync);
         assert_eq!(series.samples, [Sample { unix_s: 10, ms: 7 }, Sample { unix_s: 11, ms: 1 }]);
         assert_eq!(series.max_ms, 7);
         for unix_s in 12..=12 + LATENCY_SAMPLES_MAX as u64 {
-            monitor.note(LatencyEvent::LogSync, unix_s, Duration::from_millis(2));
+            monitor.record(LatencyEvent::LogSync, unix_s, Duration::from_millis(2));
         }
         let series = monitor.of(LatencyEvent::LogSync);
         assert_eq!((series.samples.len(), series.samples[0].unix_s), (LATENCY_SAMPLES_MAX, 13));

@@ -1,4 +1,4 @@
-//! How many commands and bytes per second there were lately.
+//! Recent rates of commands and bytes per second.
 
 use std::collections::VecDeque;
 
@@ -8,7 +8,7 @@ use tokio::time::Instant;
 /// How many samples a rate covers, as in Redis.
 const SAMPLES: usize = 16;
 
-/// Counters that only rise, at one instant.
+/// Monotonic counters at one instant.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Totals {
     pub(crate) at: Instant,
@@ -31,7 +31,7 @@ pub struct PerSecond {
 }
 
 impl Rates {
-    pub(crate) fn note(&self, totals: Totals) {
+    pub(crate) fn record(&self, totals: Totals) {
         let mut samples = self.samples.lock();
         if samples.len() == SAMPLES {
             samples.pop_front();
@@ -48,7 +48,7 @@ impl Rates {
         if seconds <= 0.0 {
             return PerSecond::default();
         }
-        // CONFIG RESETSTAT sets the totals back.
+        // CONFIG RESETSTAT resets the totals.
         let rate = |first: u64, last: u64| last.saturating_sub(first) as f64 / seconds;
         PerSecond {
             commands: rate(first.commands, last.commands),
@@ -65,20 +65,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_are_of_the_last_samples_only() {
+    fn rates_cover_only_the_latest_samples() {
         let rates = Rates::default();
         let start = Instant::now();
-        let note = |number: u64, commands: u64| {
+        let record = |number: u64, commands: u64| {
             let at = start + Duration::from_millis(100) * u32::try_from(number).expect("small");
-            rates.note(Totals { at, commands, input_bytes: 10 * commands, output_bytes: 0 });
+            rates.record(Totals { at, commands, input_bytes: 10 * commands, output_bytes: 0 });
         };
-        note(0, 0);
+        record(0, 0);
         assert_eq!(rates.per_second(), PerSecond::default());
-        (1..100).for_each(|number| note(number, 1000));
-        (100..=115).for_each(|number| note(number, 1000 + (number - 100) * 5));
+        (1..100).for_each(|number| record(number, 1000));
+        (100..=115).for_each(|number| record(number, 1000 + (number - 100) * 5));
         let now = rates.per_second();
         assert!((now.commands - 50.0).abs() < 0.01 && (now.input_bytes - 500.0).abs() < 0.1, "{now:?}");
-        note(116, 0);
+        record(116, 0);
         assert!(rates.per_second().commands.abs() < 0.01, "counters were set back");
     }
 }

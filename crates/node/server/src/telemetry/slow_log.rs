@@ -1,9 +1,8 @@
 //! SLOWLOG: the requests that took longer than `slowlog-log-slower-than`.
 //!
-//! The time of a request needs no clock of its own. It is the time of the run in which the request went to the
-//! shards, from submission to answer, which includes the disks and the quorum. What the log would show of a
-//! request is kept until the request is answered. It is bounded, because a large request is clipped before it
-//! runs.
+//! A request needs no timer of its own. Its duration is that of the run in which it went to the shards, from submission
+//! to answer, which includes the disks and the quorum. The arguments that the log would show are kept until the request
+//! is answered. Their size is bounded, because a large request is clipped before it runs.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -24,16 +23,16 @@ use rivermark_types::limits::{
 use crate::clients::Client;
 use crate::process::clock::unix_time;
 
-/// What is kept of a request until it is answered, in case that it is slow.
+/// The arguments that are kept until a request is answered, in case it turns out to be slow.
 #[derive(Debug)]
-pub enum Told {
+pub enum SlowLogArgs {
     /// The request itself, which is clipped only if it turns out to be slow.
     Request(&'static CommandSpec, Request),
     /// The arguments of a large request, clipped.
     Clipped(Request),
 }
 
-impl Told {
+impl SlowLogArgs {
     pub fn keep(spec: &'static CommandSpec, request: Request) -> Self {
         if request.bytes_held() > SLOW_LOG_REQUEST_BYTES_KEPT {
             Self::Clipped(clipped(spec, request))
@@ -50,7 +49,8 @@ impl Told {
     }
 }
 
-/// The request as the slow log shows it. Words replace secrets, long arguments, and the end of long lists.
+/// The request as the slow log shows it. Placeholders replace secrets, and the tails of long arguments and long
+/// argument lists.
 fn clipped(spec: &CommandSpec, request: Request) -> Request {
     let is_shown_whole = |(index, argument): (usize, &[u8])| {
         argument.len() <= SLOW_LOG_ARGUMENT_BYTES_MAX && !spec.is_secret(&request, index)
@@ -60,8 +60,8 @@ fn clipped(spec: &CommandSpec, request: Request) -> Request {
     if !is_long && request.iter().enumerate().all(is_shown_whole) {
         return request.detached();
     }
-    let shown = if is_long { SLOW_LOG_ARGUMENTS_MAX - 1 } else { request.len() };
-    let arguments = request.iter().take(shown).enumerate().map(|(index, argument)| {
+    let visible = if is_long { SLOW_LOG_ARGUMENTS_MAX - 1 } else { request.len() };
+    let arguments = request.iter().take(visible).enumerate().map(|(index, argument)| {
         match argument.split_at_checked(SLOW_LOG_ARGUMENT_BYTES_MAX) {
             _ if spec.is_secret(&request, index) => Cow::Borrowed(&b"(redacted)"[..]),
             None | Some((_, [])) => Cow::Borrowed(argument),
@@ -70,7 +70,7 @@ fn clipped(spec: &CommandSpec, request: Request) -> Request {
             }
         }
     });
-    let more = is_long.then(|| format!("... ({} more arguments)", request.len() - shown));
+    let more = is_long.then(|| format!("... ({} more arguments)", request.len() - visible));
     Request::from_arguments(arguments.chain(more.map(|more| more.into_bytes().into())))
 }
 
@@ -80,11 +80,11 @@ struct Entry {
     unix_s: u64,
     micros: u64,
     arguments: Request,
-    client: Arc<Sender>,
+    client: Arc<ClientIdentity>,
 }
 
 #[derive(Debug)]
-struct Sender {
+struct ClientIdentity {
     address: SocketAddr,
     name: Bytes,
 }
@@ -105,23 +105,23 @@ struct State {
 impl SlowLog {
     /// Adds requests of one connection that took equally long, in their order. If there are more than
     /// `length_max`, the others are only counted.
-    pub fn note(&self, slow: Vec<Told>, elapsed: Duration, client: &Client, length_max: usize) {
-        let passed_over = slow.len().saturating_sub(length_max);
+    pub fn record(&self, slow: Vec<SlowLogArgs>, elapsed: Duration, client: &Client, length_max: usize) {
+        let skipped = slow.len().saturating_sub(length_max);
         let (unix_s, _) = unix_time();
-        let sender = Arc::new(Sender { address: client.peer(), name: client.shown().name });
+        let sender = Arc::new(ClientIdentity { address: client.peer(), name: client.info().name });
         let entries: Vec<_> = slow
             .into_iter()
-            .skip(passed_over)
-            .map(|told| Entry {
+            .skip(skipped)
+            .map(|args| Entry {
                 id: 0,
                 unix_s,
                 micros: u64::try_from(elapsed.as_micros()).unwrap_or(u64::MAX),
-                arguments: told.into_arguments(),
+                arguments: args.into_arguments(),
                 client: Arc::clone(&sender),
             })
             .collect();
         let mut state = self.state.lock();
-        state.next_id += passed_over as u64;
+        state.next_id += skipped as u64;
         for entry in entries {
             let id = state.next_id;
             state.next_id += 1;
@@ -152,7 +152,7 @@ impl SlowLog {
         self.state.lock().entries.len()
     }
 
-    /// SLOWLOG RESET. The ids go on.
+    /// SLOWLOG RESET. The ids are not reset.
     pub fn reset(&self) {
         self.state.lock().entries.clear();
     }
@@ -186,7 +186,7 @@ mod tests {
 
     use super::*;
 
-    fn shown(words: &[&str]) -> Vec<String> {
+    fn logged(words: &[&str]) -> Vec<String> {
         let request = Request::from_arguments(words);
         let name = words[0].to_lowercase();
         let spec = table::find_full(name.as_bytes()).expect("a command");
@@ -197,12 +197,12 @@ mod tests {
     fn arguments_are_shown_up_to_their_bounds() {
         let longest = "x".repeat(SLOW_LOG_ARGUMENT_BYTES_MAX);
         let longer = format!("{longest}yz");
-        assert_eq!(shown(&["XDEL", &longest, "1-1"])[1], longest);
-        assert_eq!(shown(&["XDEL", &longer, "1-1"])[1], format!("{longest}... (2 more bytes)"));
+        assert_eq!(logged(&["XDEL", &longest, "1-1"])[1], longest);
+        assert_eq!(logged(&["XDEL", &longer, "1-1"])[1], format!("{longest}... (2 more bytes)"));
         let mut many = vec!["DEL"; SLOW_LOG_ARGUMENTS_MAX];
-        assert_eq!(shown(&many), many);
+        assert_eq!(logged(&many), many);
         many.push("last");
-        let clipped = shown(&many);
+        let clipped = logged(&many);
         assert_eq!(clipped.len(), SLOW_LOG_ARGUMENTS_MAX);
         assert_eq!(clipped.last().map(String::as_str), Some("... (2 more arguments)"));
     }
@@ -210,17 +210,18 @@ mod tests {
     #[test]
     fn a_large_request_is_clipped_before_it_runs() {
         let spec = table::find(b"xdel").expect("a command");
-        let of =
-            |bytes: usize| Told::keep(spec, Request::from_arguments(["XDEL", &"k".repeat(bytes), "1-1"]));
+        let of = |bytes: usize| {
+            SlowLogArgs::keep(spec, Request::from_arguments(["XDEL", &"k".repeat(bytes), "1-1"]))
+        };
         let overhead = "XDEL1-1".len();
-        assert!(matches!(of(SLOW_LOG_REQUEST_BYTES_KEPT - overhead), Told::Request(..)));
-        assert!(matches!(of(SLOW_LOG_REQUEST_BYTES_KEPT - overhead + 1), Told::Clipped(_)));
+        assert!(matches!(of(SLOW_LOG_REQUEST_BYTES_KEPT - overhead), SlowLogArgs::Request(..)));
+        assert!(matches!(of(SLOW_LOG_REQUEST_BYTES_KEPT - overhead + 1), SlowLogArgs::Clipped(_)));
     }
 
     #[test]
     fn secrets_are_not_shown() {
-        assert_eq!(shown(&["AUTH", "me", "hunter2"]), ["AUTH", "(redacted)", "(redacted)"]);
-        let hello = shown(&["HELLO", "3", "AUTH", "me", "hunter2", "SETNAME", "n"]);
+        assert_eq!(logged(&["AUTH", "me", "hunter2"]), ["AUTH", "(redacted)", "(redacted)"]);
+        let hello = logged(&["HELLO", "3", "AUTH", "me", "hunter2", "SETNAME", "n"]);
         assert_eq!(hello, ["HELLO", "3", "AUTH", "(redacted)", "(redacted)", "SETNAME", "n"]);
     }
 }

@@ -1,4 +1,4 @@
-//! What this node counts of its clients' commands. INFO, LATENCY and the metrics read it.
+//! Statistics about the commands of this node's clients. INFO, LATENCY and the metrics read them.
 //!
 //! The counters are plain atomics, and nothing here reads a clock: the caller knows how long a run of requests took.
 
@@ -17,11 +17,11 @@ use crate::telemetry::durations::Durations;
 pub struct CommandStats {
     pub calls: Counter,
     pub failed: Counter,
-    /// Refused before they ran, because of the number of arguments or the rights of the user.
+    /// Rejected before they ran, because of the number of arguments or the user's permissions.
     pub rejected: Counter,
     /// From submission to answer, for all calls together.
     pub micros: AtomicU64,
-    /// The durations of the single calls. Made at the first call.
+    /// The durations of individual calls. Allocated on the first call.
     durations: OnceLock<Durations>,
 }
 
@@ -30,7 +30,7 @@ pub struct Stats {
     commands: HashMap<&'static str, CommandStats>,
     /// Error replies by code. There are only so many codes, so the map stays small.
     errors: Mutex<BTreeMap<&'static str, u64>>,
-    /// Connections that were turned away.
+    /// Connections that were rejected.
     pub rejected_connections: Counter,
     /// TLS connections of clients and of nodes that failed in the handshake.
     pub failed_handshakes: Counter,
@@ -38,8 +38,8 @@ pub struct Stats {
     pub output_bytes: Counter,
     pub reads: Counter,
     pub writes: Counter,
-    /// Connections that were cut off because they did not take their replies or their MONITOR lines.
-    pub slow_readers_cut_off: Counter,
+    /// Connections that were closed because they did not read their replies or their MONITOR lines.
+    pub slow_client_disconnects: Counter,
 }
 
 impl Default for Stats {
@@ -55,7 +55,7 @@ impl Default for Stats {
             output_bytes: Counter::default(),
             reads: Counter::default(),
             writes: Counter::default(),
-            slow_readers_cut_off: Counter::default(),
+            slow_client_disconnects: Counter::default(),
         }
     }
 }
@@ -102,19 +102,19 @@ impl Stats {
 
     /// Commands that were called, by name.
     pub fn called(&self) -> Vec<(&'static str, &CommandStats)> {
-        self.touched(|stats| stats.calls.get() > 0)
+        self.matching(|stats| stats.calls.get() > 0)
     }
 
     /// Commands that were called or refused, by name.
-    pub fn asked(&self) -> Vec<(&'static str, &CommandStats)> {
-        self.touched(|stats| stats.calls.get() + stats.rejected.get() > 0)
+    pub fn called_or_rejected(&self) -> Vec<(&'static str, &CommandStats)> {
+        self.matching(|stats| stats.calls.get() + stats.rejected.get() > 0)
     }
 
-    fn touched(&self, is: impl Fn(&CommandStats) -> bool) -> Vec<(&'static str, &CommandStats)> {
-        let touched = self.commands.iter().filter(|(_, stats)| is(stats));
-        let mut touched: Vec<_> = touched.map(|(name, stats)| (*name, stats)).collect();
-        touched.sort_unstable_by_key(|(name, _)| *name);
-        touched
+    fn matching(&self, is: impl Fn(&CommandStats) -> bool) -> Vec<(&'static str, &CommandStats)> {
+        let matching = self.commands.iter().filter(|(_, stats)| is(stats));
+        let mut matching: Vec<_> = matching.map(|(name, stats)| (*name, stats)).collect();
+        matching.sort_unstable_by_key(|(name, _)| *name);
+        matching
     }
 
     pub fn total_commands(&self) -> u64 {
@@ -143,7 +143,7 @@ impl Stats {
             &self.output_bytes,
             &self.reads,
             &self.writes,
-            &self.slow_readers_cut_off,
+            &self.slow_client_disconnects,
         ] {
             counter.subtract(counter.get());
         }
@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reset_forgets_everything() {
+    fn reset_clears_everything() {
         let stats = Stats::default();
         let spec = table::find(b"xadd").expect("a command");
         stats.command(spec, 3, 1, Duration::from_millis(2));
@@ -166,7 +166,7 @@ mod tests {
         assert_eq!(xadd.durations().map(|durations| durations.percentile(50.0)), Some(2048));
         assert_eq!((stats.total_commands(), stats.total_errors()), (3, 1));
         stats.reset();
-        assert!(stats.asked().is_empty() && stats.errors().is_empty());
+        assert!(stats.called_or_rejected().is_empty() && stats.errors().is_empty());
         assert_eq!(xadd.durations().map(|durations| durations.percentile(50.0)), Some(0));
     }
 }

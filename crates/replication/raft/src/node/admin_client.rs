@@ -1,7 +1,7 @@
-//! Access to a cluster for a program that is not one of its nodes: it reads the topology and proposes changes to it.
+//! A client for programs that are not cluster nodes: it reads the topology and proposes changes to it.
 //!
-//! The program uses the listener that nodes have for each other, and is trusted like a node. If nodes use TLS between them, it
-//! needs one of their certificates.
+//! The client connects to the nodes' RPC port, and is trusted like a node. If the nodes use TLS between them, it needs
+//! one of their certificates.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,16 +16,16 @@ use rivermark_wire::raft::raft_client::RaftClient;
 use tonic::transport::Channel;
 
 use crate::error::ProposeError;
-use crate::node::metadata::{propose_in_turn, propose_over};
-use crate::node::peers::node_info::NodeNews;
+use crate::node::metadata::{propose_over, propose_round_robin};
+use crate::node::peers::node_info::NodeInfo;
 use crate::replica::convert::low_half;
 use crate::transport::Peers;
 use crate::transport::dialer::Dialer;
 
 const RETRY_MAX: Duration = Duration::from_secs(15);
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub struct Operator {
+pub struct AdminClient {
     dialer: Arc<dyn Dialer>,
     peers: Peers,
     addresses: BTreeMap<NodeId, String>,
@@ -34,21 +34,21 @@ pub struct Operator {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum OperatorError {
+pub enum AdminError {
     #[error(transparent)]
     Rejected(#[from] Rejection),
     /// No node accepted the change in time. It may still take effect.
-    #[error("no node could do it for {RETRY_MAX:?}: {0}")]
+    #[error("no node confirmed the request within {RETRY_MAX:?}: {0}")]
     Unreachable(ProposeError),
-    #[error("the nodes that answer have not heard of the latest change yet")]
+    #[error("the reachable nodes have not received the latest topology yet; try again")]
     Outdated,
-    /// Has the cause for each node.
+    /// Contains the cause for each node.
     #[error(
         "this command needs a node's RPC port, and this machine reaches none at the addresses that the nodes advertise. Run it \
          where they can be reached, such as on a node's machine or in its container (`docker exec`, `kubectl exec`):{0}"
     )]
     NoConnection(String),
-    /// Has an address that accepts connections.
+    /// Contains an address that accepts connections.
     #[error(
         "{0} accepts connections, but no node answered on its RPC port. This command needs the `cluster-secret` or the \
          certificate of a node: name a configuration that has it with --config"
@@ -56,8 +56,8 @@ pub enum OperatorError {
     NotAdmitted(String),
 }
 
-impl Operator {
-    /// `nodes` has the address at which each node listens for other nodes.
+impl AdminClient {
+    /// `nodes` maps each node to its RPC address.
     pub fn new(dialer: Arc<dyn Dialer>, cluster_id: u128, nodes: &BTreeMap<NodeId, String>) -> Self {
         let cluster = low_half(cluster_id);
         // The program is not a node, so it has no id.
@@ -66,27 +66,27 @@ impl Operator {
         Self { dialer, peers, addresses: nodes.clone(), cluster }
     }
 
-    /// Checks that the cluster's nodes will be able to talk to a node that has not joined yet. Returns the version that it
-    /// speaks, and the other cluster that its data directory belongs to, if there is one.
+    /// Checks that the cluster's nodes will be able to talk to a node that has not joined yet. Returns its protocol
+    /// version, and the other cluster that its data directory belongs to, if there is one.
     ///
     /// # Errors
-    /// Says why it does not answer, for people.
-    pub async fn greet(&self, node: &Node) -> Result<(u32, Option<u128>), String> {
+    /// A human-readable reason why it does not respond.
+    pub async fn probe_node(&self, node: &Node) -> Result<(u32, Option<u128>), String> {
         let cluster = Arc::new(AtomicU64::new(self.cluster));
-        let newcomer = Peers::new(NodeId::default(), Arc::clone(&self.dialer), cluster);
-        newcomer.update([(node.id, node.rpc_address.as_str())].into_iter());
-        let channel = newcomer.control(node.id).ok_or("that is no address")?;
+        let peers = Peers::new(NodeId::default(), Arc::clone(&self.dialer), cluster);
+        peers.update([(node.id, node.rpc_address.as_str())].into_iter());
+        let channel = peers.control(node.id).ok_or("invalid address")?;
         let mut client = RaftClient::new(channel);
         let answer = async {
             client.watch_topology(wire::WatchTopologyRequest::default()).await?.get_mut().message().await
         };
-        match tokio::time::timeout(ANSWER_MAX, answer).await {
+        match tokio::time::timeout(RESPONSE_TIMEOUT, answer).await {
             Ok(Ok(update)) => {
-                let news = NodeNews::from_wire(&update.ok_or("it is stopping")?);
-                Ok((news.speaks, news.cluster.filter(|cluster| low_half(*cluster) != self.cluster)))
+                let info = NodeInfo::from_wire(&update.ok_or("it is shutting down")?);
+                Ok((info.protocol_version, info.cluster.filter(|cluster| low_half(*cluster) != self.cluster)))
             }
             Ok(Err(status)) => Err(root_cause(&status)),
-            Err(_) => Err(format!("no answer within {ANSWER_MAX:?}")),
+            Err(_) => Err(format!("no response within {RESPONSE_TIMEOUT:?}")),
         }
     }
 
@@ -94,19 +94,19 @@ impl Operator {
     ///
     /// # Errors
     /// No node returned one.
-    pub async fn topology(&self) -> Result<Topology, OperatorError> {
-        let told = self.peers.nodes().into_iter().map(|node| async move {
+    pub async fn topology(&self) -> Result<Topology, AdminError> {
+        let topologies = self.peers.nodes().into_iter().map(|node| async move {
             let mut client =
                 RaftClient::new(self.peers.control(node)?).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
-            let asked = async {
+            let call = async {
                 let mut updates = client.watch_topology(wire::WatchTopologyRequest::default()).await.ok()?;
                 updates.get_mut().message().await.ok().flatten()
             };
-            let update = tokio::time::timeout(ANSWER_MAX, asked).await.ok().flatten()?;
+            let update = tokio::time::timeout(RESPONSE_TIMEOUT, call).await.ok().flatten()?;
             Topology::decode(&update.topology).ok()
         });
-        let told = futures_util::future::join_all(told).await;
-        let of_cluster = told.into_iter().flatten().filter(|topology| {
+        let topologies = futures_util::future::join_all(topologies).await;
+        let of_cluster = topologies.into_iter().flatten().filter(|topology| {
             topology.cluster_id().is_some_and(|cluster_id| low_half(cluster_id) == self.cluster)
         });
         match of_cluster.max_by_key(Topology::epoch) {
@@ -115,34 +115,32 @@ impl Operator {
         }
     }
 
-    /// Finds out why no node answers. The errors of gRPC do not tell a failed connection from refused credentials.
-    async fn diagnose(&self) -> OperatorError {
+    /// Finds out why no node responds. gRPC errors do not distinguish a failed connection from rejected credentials.
+    async fn diagnose(&self) -> AdminError {
         let attempts = self
             .addresses
             .values()
-            .map(|address| tokio::time::timeout(ANSWER_MAX, self.dialer.connect(address.clone())));
+            .map(|address| tokio::time::timeout(RESPONSE_TIMEOUT, self.dialer.connect(address.clone())));
         let attempts = futures_util::future::join_all(attempts).await;
         let mut causes = String::new();
         for ((node, address), attempt) in self.addresses.iter().zip(attempts) {
             let cause = match attempt {
-                Ok(Ok(_)) => return OperatorError::NotAdmitted(address.clone()),
+                Ok(Ok(_)) => return AdminError::NotAdmitted(address.clone()),
                 Ok(Err(error)) => error.to_string(),
-                Err(_) => format!("no connection within {ANSWER_MAX:?}"),
+                Err(_) => format!("no connection within {RESPONSE_TIMEOUT:?}"),
             };
             causes += &format!("\n  node {node} at {address}: {cause}");
         }
-        OperatorError::NoConnection(causes)
+        AdminError::NoConnection(causes)
     }
 
     /// Returns a topology that has every change that was acknowledged before the call.
     ///
     /// # Errors
     /// The metadata has no leader, or has just lost it.
-    pub async fn current_topology(&self) -> Result<Topology, OperatorError> {
-        let epoch = self.decide(&Command::nothing()).await?.into_result()?;
-        Some(self.topology().await?)
-            .filter(|topology| topology.epoch() >= epoch)
-            .ok_or(OperatorError::Outdated)
+    pub async fn current_topology(&self) -> Result<Topology, AdminError> {
+        let epoch = self.decide(&Command::noop()).await?.into_result()?;
+        Some(self.topology().await?).filter(|topology| topology.epoch() >= epoch).ok_or(AdminError::Outdated)
     }
 
     /// Returns a channel to a node for large messages, or `None` if the node is unknown.
@@ -153,19 +151,20 @@ impl Operator {
     /// Proposes a change until a leader of the metadata has decided on it. Returns whether there was anything to change.
     ///
     /// # Errors
-    /// See [`OperatorError`].
-    pub async fn propose(&self, command: &Command) -> Result<bool, OperatorError> {
+    /// See [`AdminError`].
+    pub async fn propose(&self, command: &Command) -> Result<bool, AdminError> {
         match self.decide(command).await? {
             Outcome::Changed { .. } => Ok(true),
             Outcome::Unchanged { .. } => Ok(false),
-            Outcome::Rejected(rejection) => Err(OperatorError::Rejected(rejection)),
+            Outcome::Rejected(rejection) => Err(AdminError::Rejected(rejection)),
         }
     }
 
-    async fn decide(&self, command: &Command) -> Result<Outcome, OperatorError> {
+    async fn decide(&self, command: &Command) -> Result<Outcome, AdminError> {
         let nodes = || self.peers.nodes();
-        let outcome = propose_in_turn(RETRY_MAX, || None, nodes, |node| self.propose_at(node, command)).await;
-        outcome.map_err(OperatorError::Unreachable)
+        let outcome =
+            propose_round_robin(RETRY_MAX, || None, nodes, |node| self.propose_at(node, command)).await;
+        outcome.map_err(AdminError::Unreachable)
     }
 
     async fn propose_at(&self, node: NodeId, command: &Command) -> Result<Outcome, ProposeError> {

@@ -1,4 +1,4 @@
-//! What the server asks of a node.
+//! The API of [`RaftNode`] that the server calls.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -17,11 +17,11 @@ use tokio::time::{Instant, Interval};
 use crate::error::{FatalError, ProposeError, ReplicaError};
 use crate::node::bootstrap::discovery::rules::ClusterConflict;
 use crate::node::leadership::quorum_loss::why_leaderless;
-use crate::node::leadership::transfer::hand_over_all;
+use crate::node::leadership::transfer::transfer_all;
 use crate::node::repair::comparison::Comparison;
 use crate::node::repair::damage::ScrubCounters;
-use crate::node::rpc::heartbeat_handler::HeartbeatAnswers;
-use crate::node::rpc::replica_lookup::Addressees;
+use crate::node::rpc::heartbeat_handler::HeartbeatHandler;
+use crate::node::rpc::replica_lookup::ReplicaLookup;
 use crate::node::rpc::service::Service;
 use crate::node::session_seed::session_seed;
 use crate::node::{RaftNode, version};
@@ -40,7 +40,7 @@ impl RaftNode {
         session_seed(self.options.node_id, self.folder.incarnation())
     }
 
-    /// Follows the cluster's topology. Until one is known, it is empty and has epoch zero.
+    /// Subscribes to the cluster's topology. Until one is known, it is empty and has epoch zero.
     pub fn topology(&self) -> watch::Receiver<Arc<Topology>> {
         self.view.follow_topology()
     }
@@ -68,25 +68,25 @@ impl RaftNode {
         replicas
     }
 
-    /// Returns what the server's listener for other nodes must serve for this crate.
+    /// Returns this crate's gRPC services, which the server serves on the RPC port.
     pub fn grpc_routes(&self) -> tonic::service::Routes {
-        let addressees = Addressees {
+        let lookup = ReplicaLookup {
             node: self.options.node_id,
             cluster: self.view.id(),
             view: Arc::clone(&self.view),
             folder: Arc::clone(&self.folder),
             hosted: Arc::clone(&self.hosted),
         };
-        let heartbeats = HeartbeatAnswers {
-            addressees: addressees.clone(),
-            memory: Arc::clone(&self.folder.memory),
+        let heartbeats = HeartbeatHandler {
+            lookup: lookup.clone(),
+            watermarks: Arc::clone(&self.folder.watermarks),
             clocks: Arc::clone(&self.clocks),
-            patience: self.options.timing.election_max(),
+            timeout: self.options.timing.election_max(),
         };
         let service = Service {
-            addressees,
+            lookup,
             heartbeats,
-            memory: Arc::clone(&self.folder.memory),
+            watermarks: Arc::clone(&self.folder.watermarks),
             snapshots: self.folder.snapshots.clone(),
             metadata: Arc::clone(&self.metadata),
             view: Arc::clone(&self.view),
@@ -101,24 +101,24 @@ impl RaftNode {
         self.view.leaders.leader_of(shard)
     }
 
-    /// Follows the known leaders of all shards.
+    /// Subscribes to the known leaders of all shards.
     pub fn leaders(&self) -> watch::Receiver<BTreeMap<ShardId, NodeId>> {
         self.view.leaders.latest()
     }
 
-    /// Says why a shard does not answer, as far as this node knows, for people.
+    /// Returns a human-readable reason why a shard is unavailable, as far as this node knows.
     pub fn why_leaderless(&self, shard: ShardId) -> String {
         why_leaderless(self.options.node_id, &self.view, &self.hosted, shard)
     }
 
-    /// Follows which peers answer this node.
+    /// Subscribes to the set of reachable peers.
     pub fn peers_up(&self) -> watch::Receiver<BTreeSet<NodeId>> {
         self.view.peers.up()
     }
 
-    /// Waits until every peer that answers this node has told it that it knows the topology of this epoch or a later one.
-    pub fn peers_know(&self, epoch: u64) -> BoxFuture<'_, ()> {
-        Box::pin(self.view.peers.know_epoch(epoch))
+    /// Waits until every reachable peer has reported a topology of this epoch or a later one.
+    pub fn wait_for_peers_epoch(&self, epoch: u64) -> BoxFuture<'_, ()> {
+        Box::pin(self.view.peers.wait_for_epoch(epoch))
     }
 
     /// Proposes a change of the metadata, wherever its leader is, and retries for some seconds while leadership changes. The
@@ -133,12 +133,13 @@ impl RaftNode {
     /// Makes sure that the cluster has this [version](Topology::version), and that this node's topology shows it.
     ///
     /// # Errors
-    /// Says what stands in the way, for people.
+    /// A human-readable reason why the version cannot be raised.
     pub fn require_version(&self, version: u32) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(version::require(&self.view, &self.metadata, version))
     }
 
-    /// Whether all nodes answer and support this version, so that [`Self::require_version`] would not have to wait.
+    /// Whether all nodes are reachable and support this version, so that [`Self::require_version`] would not have to
+    /// wait.
     pub fn all_support(&self, version: u32) -> bool {
         version::check_nodes(&self.view, self.metadata.caller.node, version).is_ok()
     }
@@ -147,14 +148,14 @@ impl RaftNode {
         Arc::clone(&self.scrub_counters)
     }
 
-    /// Says what stands in the way of founding a cluster while this node belongs to none, for people.
-    pub fn founding_waits_for(&self) -> Vec<String> {
-        let mut obstacles = self.founding_waits_for.lock().clone();
+    /// Returns human-readable reasons why this node has not bootstrapped or joined a cluster yet.
+    pub fn bootstrap_blockers(&self) -> Vec<String> {
+        let mut obstacles = self.bootstrap_blockers.lock().clone();
         obstacles.extend(self.discovery.contacts.refusals());
         obstacles
     }
 
-    /// Returns the cause and the cure if nobody can reach this node at the address that it advertises.
+    /// Returns the cause and the fix if this node is unreachable at its advertised address.
     pub fn address_problem(&self) -> Option<String> {
         self.discovery.address_problem()
     }
@@ -163,9 +164,9 @@ impl RaftNode {
     pub fn is_foreign(&self, peer: NodeId) -> bool {
         self.view
             .peers
-            .news()
+            .info()
             .get(&peer)
-            .is_some_and(|news| self.view.check_cluster_of_peer(news.cluster).is_err())
+            .is_some_and(|info| self.view.check_cluster_of_peer(info.cluster).is_err())
     }
 
     /// Returns the other clusters that have this node as a member.
@@ -190,12 +191,12 @@ impl RaftNode {
 
     /// Whether the node has begun to shut down.
     pub fn is_stopping(&self) -> bool {
-        self.lifetime.is_handing_over()
+        self.lifetime.is_draining()
     }
 
-    /// Returns the nodes that this one can only reach through others at present.
-    pub fn detours(&self) -> Vec<NodeId> {
-        self.peers.roads().detours()
+    /// Returns the peers that this node can currently reach only through a relay.
+    pub fn relayed_peers(&self) -> Vec<NodeId> {
+        self.peers.relay().relayed_peers()
     }
 
     /// Returns how far this machine's clock is ahead of those of most nodes.
@@ -219,18 +220,19 @@ impl RaftNode {
     }
 
     /// While this is set, the leaders on this node wait a moment for fuller batches.
-    pub fn set_lacks_processor(&self, lacks_processor: bool) {
-        self.lacks_processor.store(lacks_processor, Ordering::Relaxed);
+    pub fn set_cpu_starved(&self, is_cpu_starved: bool) {
+        self.is_cpu_starved.store(is_cpu_starved, Ordering::Relaxed);
     }
 
     /// Ticks in step with the heartbeats, so that an idle node wakes once for both.
     pub fn ticks(&self, every: Duration) -> Interval {
-        self.beat.ticks(every)
+        self.ticker.ticks(every)
     }
 
-    /// Leaves leading to other nodes for the next minute, if they can. Returns whether that is new.
-    pub fn stand_back(&self) -> bool {
-        self.lifetime.stand_back()
+    /// Avoids leadership for the next minute, if other nodes can lead. Returns false if the node was already avoiding
+    /// it.
+    pub fn avoid_leadership(&self) -> bool {
+        self.lifetime.avoid_leadership()
     }
 
     /// Returns the longest sync of the log since the last call, or zero if there was none.
@@ -247,20 +249,20 @@ impl RaftNode {
     /// each snapshot covers what its machine had applied when this was called.
     ///
     /// # Errors
-    /// A replica is damaged, or has not finished its snapshot within `patience`.
-    pub fn save(&self, patience: Duration) -> BoxFuture<'_, Result<usize, ReplicaError>> {
+    /// A replica is damaged, or has not finished its snapshot within `timeout`.
+    pub fn save(&self, timeout: Duration) -> BoxFuture<'_, Result<usize, ReplicaError>> {
         Box::pin(async move {
             if let Some((_, damaged)) = self.hosted.damaged().first_key_value() {
                 return Err(damaged.error());
             }
             let replicas = self.hosted.all();
-            let saves = replicas.iter().map(|replica| replica.save(patience));
+            let saves = replicas.iter().map(|replica| replica.save(timeout));
             futures_util::future::try_join_all(saves).await.map(|saved| saved.len())
         })
     }
 
-    /// Ends when the node must stop at once, because what it holds or would apply is no longer certain. The process must exit,
-    /// and recovers from its disk when it starts again.
+    /// Resolves when the node must stop immediately, because its data or the entries that it would apply can no longer
+    /// be trusted. The process must exit, and recovers from disk when it restarts.
     pub fn fatal(&self) -> impl Future<Output = FatalError> + Send + 'static {
         let mut fatal = self.lifetime.fatal();
         async move {
@@ -272,12 +274,12 @@ impl RaftNode {
         }
     }
 
-    /// Gives every shard that is led here to a follower that has caught up, and does not take any back. Returns whether all of
-    /// them were given away in time.
-    pub fn hand_over_leadership(&self, deadline: Duration) -> BoxFuture<'_, bool> {
+    /// Transfers every shard that is led here to a follower that has caught up, and accepts no leadership afterwards.
+    /// Returns whether all transfers finished in time.
+    pub fn transfer_all_leadership(&self, deadline: Duration) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            self.lifetime.begin_handing_over();
-            hand_over_all(&self.hosted, &self.view.peers, Instant::now() + deadline).await
+            self.lifetime.begin_draining();
+            transfer_all(&self.hosted, &self.view.peers, Instant::now() + deadline).await
         })
     }
 }

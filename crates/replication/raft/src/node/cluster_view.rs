@@ -1,4 +1,4 @@
-//! What this node knows about the cluster: its topology, who leads which shard, and the state of the peers.
+//! This node's view of the cluster: the topology, the shard leaders, and the state of the peers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,7 +9,7 @@ use rivermark_types::{NodeId, ShardId};
 use tokio::sync::{SetOnce, watch};
 
 use crate::node::leadership::leaders::Leaders;
-use crate::node::peers::node_info::too_early;
+use crate::node::peers::node_info::version_too_old_error;
 use crate::node::peers::states::PeerStates;
 use crate::replica::convert::low_half;
 
@@ -47,8 +47,8 @@ impl ClusterView {
         Arc::clone(&self.id)
     }
 
-    /// Must be called when this node takes part in founding a cluster, before any replica starts.
-    pub(crate) fn found(&self, cluster: ClusterId) {
+    /// Must be called when this node takes part in bootstrapping a cluster, before any replica starts.
+    pub(crate) fn set_cluster_id(&self, cluster: ClusterId) {
         self.id.store(low_half(cluster.get()), Ordering::Relaxed);
     }
 
@@ -66,18 +66,21 @@ impl ClusterView {
         self.topology.borrow().replicas(shard).to_vec()
     }
 
-    /// Checks that a peer has not said that it speaks less than the cluster requires.
+    /// Checks that a peer has not reported a lower protocol version than the cluster requires.
     pub(crate) fn admit(&self, peer: NodeId) -> Result<(), String> {
-        match self.peers.speaks(peer) {
-            Some(speaks) if !self.topology.borrow().admits(speaks) => Err(too_early(peer)),
+        match self.peers.protocol_version(peer) {
+            Some(protocol_version) if !self.topology.borrow().admits(protocol_version) => {
+                Err(version_too_old_error(peer))
+            }
             _ => Ok(()),
         }
     }
 
-    /// Checks that a peer has not said that it belongs to another cluster. Its terms and leaders would mean nothing here.
-    pub(crate) fn check_cluster_of_peer(&self, told: Option<u128>) -> Result<(), String> {
-        match told.filter(|told| self.is_foreign(*told)) {
-            Some(other) => Err(format!("its folder belongs to another cluster, {other:032x}")),
+    /// Checks that a peer has not reported membership of another cluster. Its terms and leaders would mean nothing
+    /// here.
+    pub(crate) fn check_cluster_of_peer(&self, reported: Option<u128>) -> Result<(), String> {
+        match reported.filter(|reported| self.is_foreign(*reported)) {
+            Some(other) => Err(format!("its data directory belongs to another cluster, {other:032x}")),
             None => Ok(()),
         }
     }
@@ -98,7 +101,7 @@ impl ClusterView {
         self.publish(as_forked(topology, cluster));
     }
 
-    /// Takes over a topology if it is newer than the one known, and of the same cluster.
+    /// Adopts a topology if it is newer than the current one and belongs to the same cluster.
     pub(crate) fn publish(&self, topology: Arc<Topology>) {
         let Some(id) = topology.cluster_id() else { return };
         let known = self.topology.borrow().cluster_id();
@@ -109,7 +112,7 @@ impl ClusterView {
         }
         self.id.store(low_half(id), Ordering::Relaxed);
         self.topology.send_if_modified(|known| {
-            // A node of an earlier release passes topologies on without their version.
+            // A node of an earlier release forwards topologies without their version.
             let age = |topology: &Topology| (topology.version(), topology.epoch());
             let is_newer = known.cluster_id().is_none() || age(&topology) > age(known);
             if is_newer {
@@ -152,10 +155,10 @@ mod tests {
     use crate::node::tests::{node, topology};
 
     #[test]
-    fn only_newer_topologies_of_the_same_cluster_are_taken_over() {
+    fn only_newer_topologies_of_the_same_cluster_are_adopted() {
         let view = ClusterView::new(NodeId::new(1), None, None);
-        let epoch_after = |told: Arc<Topology>| {
-            view.publish(told);
+        let epoch_after = |reported: Arc<Topology>| {
+            view.publish(reported);
             view.topology().epoch()
         };
         let topology = |cluster_id, changes| topology(cluster_id, &[node(1, "a:1")], changes);
@@ -192,8 +195,8 @@ mod tests {
     fn only_peers_that_name_another_cluster_are_refused() {
         let view = ClusterView::new(NodeId::new(1), None, None);
         assert!(view.check_cluster_of_peer(Some(8)).is_ok(), "it knows no cluster yet");
-        view.found(ClusterId::new(7));
-        let accepted = [Some(7), None, Some(8)].map(|told| view.check_cluster_of_peer(told).is_ok());
+        view.set_cluster_id(ClusterId::new(7));
+        let accepted = [Some(7), None, Some(8)].map(|reported| view.check_cluster_of_peer(reported).is_ok());
         assert_eq!(accepted, [true, true, false]);
     }
 

@@ -12,20 +12,21 @@ use rivermark_fs::SharedFileSystem;
 use rivermark_raft_log::{LogFailed, RaftLog};
 use rivermark_store::{
     Cache, ClusterId, IdentityError, NodeIdentity, ReplicaNumbers, SnapshotStore, StoreError,
-    load_acknowledged, save_acknowledged,
+    load_ack_watermarks, save_ack_watermarks,
 };
+use rivermark_types::versions::PROTOCOL_VERSION;
 use rivermark_types::{NodeId, ReplicaId, ShardId, UnixMillis};
 use tokio::sync::watch;
 
 use crate::error::{FatalError, ReplicaError, StartError};
 use crate::mutants::{self, Mutant};
 use crate::node::options::{NodeOptions, Role};
-use crate::node::peers::node_info::{NodeNews, SPOKEN};
+use crate::node::peers::node_info::NodeInfo;
 use crate::offload::file_work;
 use crate::replica::data::remove_data;
 use crate::replica::divergence::histories::Histories;
 use crate::replica::legacy_promise;
-use crate::replica::watermarks::Memory;
+use crate::replica::watermarks::AckWatermarks;
 
 pub(crate) const LOG_FOLDER: &str = "log";
 const TOPOLOGY_CACHE_KEY: &[u8] = b"topology";
@@ -39,11 +40,12 @@ pub(crate) struct DataFolder {
     /// `None` on a router.
     pub(crate) log: Option<RaftLog>,
     pub(crate) snapshots: SnapshotStore,
-    pub(crate) memory: Arc<Memory>,
+    pub(crate) watermarks: Arc<AckWatermarks>,
     pub(crate) histories: Arc<Histories>,
     pub(crate) cache: Option<Arc<Cache>>,
-    /// What this node tells its peers about itself. Everything but `yields` follows from the folder, and is updated here.
-    pub(crate) news: watch::Sender<NodeNews>,
+    /// The info that this node reports to its peers. Everything but `avoids_leadership` is derived from the directory, and is
+    /// updated here.
+    pub(crate) info: watch::Sender<NodeInfo>,
 }
 
 impl DataFolder {
@@ -64,15 +66,27 @@ impl DataFolder {
                 log = Some(opened);
             }
             let topology = cache.as_deref().and_then(cached_topology);
-            let remembered = load_acknowledged(&*fs, &path).inspect_err(
+            let saved = load_ack_watermarks(&*fs, &path).inspect_err(
                 |error| tracing::warn!(%error, "cannot read the saved progress of other replicas"),
             );
-            let memory = Arc::new(Memory::decode(remembered.unwrap_or_default()));
+            let watermarks = Arc::new(AckWatermarks::decode(saved.unwrap_or_default()));
             let histories = Arc::new(Histories::open(&fs, &path)?);
-            let news = watch::Sender::new(news(&identity, &numbers, log.as_ref()));
+            let info = watch::Sender::new(info(&identity, &numbers, log.as_ref()));
             let (identity, numbers) = (Mutex::new(identity), Mutex::new(numbers));
             Ok((
-                Self { node, fs, path, identity, numbers, log, snapshots, memory, histories, cache, news },
+                Self {
+                    node,
+                    fs,
+                    path,
+                    identity,
+                    numbers,
+                    log,
+                    snapshots,
+                    watermarks,
+                    histories,
+                    cache,
+                    info,
+                },
                 topology,
             ))
         };
@@ -84,9 +98,9 @@ impl DataFolder {
         self.identity.lock().incarnation
     }
 
-    /// The cluster that the folder belongs to, even if that is still being founded.
+    /// The directory's cluster, even if that is still being bootstrapped.
     pub(crate) fn cluster(&self) -> Option<ClusterId> {
-        self.joined().or_else(|| self.numbers.lock().founded_cluster())
+        self.joined().or_else(|| self.numbers.lock().bootstrapped_cluster())
     }
 
     /// The folder's cluster, once it is known to exist.
@@ -94,7 +108,7 @@ impl DataFolder {
         self.identity.lock().cluster
     }
 
-    /// Stores durably which cluster the folder belongs to.
+    /// Persists the directory's cluster id.
     pub(crate) async fn join(self: &Arc<Self>, cluster: ClusterId) -> Result<(), FatalError> {
         if self.joined() == Some(cluster) {
             return Ok(());
@@ -106,17 +120,17 @@ impl DataFolder {
         &self.path
     }
 
-    /// Whether the cluster was founded with this folder.
-    pub(crate) fn is_founder(&self) -> bool {
-        self.numbers.lock().is_founder()
+    /// Whether the cluster was bootstrapped with this directory.
+    pub(crate) fn is_initial_member(&self) -> bool {
+        self.numbers.lock().is_initial()
     }
 
-    /// Stores durably which folders the cluster is founded with.
-    pub(crate) async fn set_founders(self: &Arc<Self>, founders: Vec<u64>) -> Result<(), FatalError> {
-        self.change_numbers(move |numbers| numbers.founders = founders).await
+    /// Persists the ids of the directories that the cluster is bootstrapped with.
+    pub(crate) async fn set_initial_members(self: &Arc<Self>, founders: Vec<u64>) -> Result<(), FatalError> {
+        self.change_numbers(move |numbers| numbers.initial_folders = founders).await
     }
 
-    /// See [`ReplicaNumbers::of`]. `holds_data` tells whether the replica may have promised anything.
+    /// See [`ReplicaNumbers::of`]. `holds_data` is true if the replica may have voted or acknowledged anything.
     pub(crate) fn replica_number(&self, shard: ShardId, holds_data: bool, began_here: bool) -> Option<u64> {
         self.numbers.lock().of(shard, holds_data, began_here)
     }
@@ -126,7 +140,7 @@ impl DataFolder {
         ReplicaId::new(self.node, self.replica_number(shard, true, true).unwrap_or_default())
     }
 
-    /// Stores durably which number the folder's next replica of a shard has.
+    /// Persists the number of the directory's next replica of a shard.
     pub(crate) async fn set_replica_number(
         self: &Arc<Self>,
         shard: ShardId,
@@ -136,13 +150,13 @@ impl DataFolder {
         changed.map_err(|error| ReplicaError::Failed(error.to_string()))
     }
 
-    /// Whether a replica of the shard may have promised something here.
+    /// Whether a replica of the shard may have voted or acknowledged anything here.
     pub(crate) fn holds_data(&self, shard: ShardId) -> bool {
         self.log.as_ref().is_some_and(|log| holds_data(log, shard))
     }
 
-    /// Whether this node holds replicas, but none of this shard that has promised anything. If there was one, it is gone for
-    /// good.
+    /// Whether this node hosts replicas, but none of this shard that has voted or acknowledged anything. Any earlier
+    /// one is permanently gone.
     pub(crate) fn has_lost(&self, shard: ShardId) -> bool {
         self.log.as_ref().is_some_and(|log| !holds_data(log, shard))
     }
@@ -151,7 +165,7 @@ impl DataFolder {
     pub(crate) fn shards_with_data(&self) -> Vec<ShardId> {
         let Some(log) = &self.log else { return Vec::new() };
         let mut shards = log.shards();
-        shards.retain(|shard| !legacy_promise::is_kept_of_another(*shard) && holds_data(log, *shard));
+        shards.retain(|shard| !legacy_promise::is_promise_shard(*shard) && holds_data(log, *shard));
         shards
     }
 
@@ -167,23 +181,23 @@ impl DataFolder {
     }
 
     /// Rewrites damaged copies of the identity and of the numbers. Returns whether there were any.
-    pub(crate) fn mend(&self) -> Result<bool, StoreError> {
+    pub(crate) fn repair_identity(&self) -> Result<bool, StoreError> {
         let (numbers, identity) = (self.numbers.lock(), self.identity.lock());
-        let numbers_mended = numbers.mend(&*self.fs, &self.path)?;
-        Ok(identity.mend(&*self.fs, &self.path)? | numbers_mended)
+        let numbers_repaired = numbers.repair(&*self.fs, &self.path)?;
+        Ok(identity.repair(&*self.fs, &self.path)? | numbers_repaired)
     }
 
-    /// Stores an encoded [`Memory`] durably. Returns whether that worked.
-    pub(crate) async fn save_memory(self: &Arc<Self>, encoded: Bytes) -> bool {
+    /// Persists encoded [`AckWatermarks`]. Returns whether it succeeded.
+    pub(crate) async fn save_watermarks(self: &Arc<Self>, encoded: Bytes) -> bool {
         let folder = Arc::clone(self);
         let saving = file_work(move || {
-            save_acknowledged(&*folder.fs, &folder.path, &encoded)
+            save_ack_watermarks(&*folder.fs, &folder.path, &encoded)
                 .inspect_err(|error| tracing::warn!(%error, "cannot save the progress of other replicas"))
         });
         matches!(saving.await, Ok(Ok(())))
     }
 
-    /// Caches a topology for a start at which no peer answers.
+    /// Caches a topology, in case no peer is reachable at the next start.
     pub(crate) async fn cache_topology(&self, topology: &Topology) {
         let Some(cache) = self.cache.clone() else { return };
         let encoded = topology.encode();
@@ -191,12 +205,12 @@ impl DataFolder {
             cache.put(TOPOLOGY_CACHE_KEY, encoded).or_else(|error| {
                 // Without a cached topology, the node asks its peers when it starts. An old one would bring back users that
                 // have been deleted since.
-                tracing::warn!(%error, "the topology was not cached");
+                tracing::warn!(%error, "cannot cache the topology");
                 cache.remove(TOPOLOGY_CACHE_KEY)
             })
         });
         if let Ok(Err(error)) = writing.await {
-            tracing::warn!(%error, "an old topology stays in the cache");
+            tracing::warn!(%error, "cannot remove the stale topology from the cache");
         }
     }
 
@@ -215,7 +229,7 @@ impl DataFolder {
         .await
     }
 
-    /// Makes a durable change, and then tells the peers what they should know about it.
+    /// Makes a durable change, and then updates the info that is reported to peers.
     async fn change(
         self: &Arc<Self>,
         change: impl FnOnce(&Self) -> Result<(), IdentityError> + Send + 'static,
@@ -224,19 +238,19 @@ impl DataFolder {
         let changed = file_work(move || change(&folder)).await;
         let failed = |error: &dyn std::error::Error| FatalError::Identity(error.to_string());
         changed.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
-        self.update_news();
+        self.update_info();
         Ok(())
     }
 
-    fn update_news(&self) {
-        let news = {
+    fn update_info(&self) {
+        let info = {
             let numbers = self.numbers.lock();
-            news(&self.identity.lock(), &numbers, self.log.as_ref())
+            info(&self.identity.lock(), &numbers, self.log.as_ref())
         };
-        self.news.send_if_modified(|told| {
-            let news = NodeNews { yields: told.yields, ..news };
-            let has_changed = *told != news;
-            *told = news;
+        self.info.send_if_modified(|reported| {
+            let info = NodeInfo { avoids_leadership: reported.avoids_leadership, ..info };
+            let has_changed = *reported != info;
+            *reported = info;
             has_changed
         });
     }
@@ -261,7 +275,7 @@ fn cached_topology(cache: &Cache) -> Option<Topology> {
     match cache.get(TOPOLOGY_CACHE_KEY) {
         Ok(bytes) => Topology::decode(&bytes?).ok(),
         Err(error) => {
-            tracing::warn!(%error, "the cached topology is lost");
+            tracing::warn!(%error, "cannot read the cached topology");
             None
         }
     }
@@ -272,14 +286,14 @@ fn holds_data(log: &RaftLog, shard: ShardId) -> bool {
     log.shard(shard).vote().map_or(true, |vote| vote.is_some())
 }
 
-fn news(identity: &NodeIdentity, numbers: &ReplicaNumbers, log: Option<&RaftLog>) -> NodeNews {
+fn info(identity: &NodeIdentity, numbers: &ReplicaNumbers, log: Option<&RaftLog>) -> NodeInfo {
     let holds_data = log.is_none_or(|log| log.shards().into_iter().any(|shard| holds_data(log, shard)));
-    let holds_nothing = identity.cluster.is_none() && numbers.folder != 0 && numbers.founders.is_empty();
-    NodeNews {
-        cluster: identity.cluster.or(numbers.founded_cluster()).map(ClusterId::get),
-        holds_nothing: (holds_nothing && !holds_data).then_some(numbers.folder),
-        founders: if numbers.is_founder() { numbers.founders.clone() } else { Vec::new() },
-        speaks: SPOKEN,
-        yields: false,
+    let is_unused = identity.cluster.is_none() && numbers.folder != 0 && numbers.initial_folders.is_empty();
+    NodeInfo {
+        cluster: identity.cluster.or(numbers.bootstrapped_cluster()).map(ClusterId::get),
+        empty_directory: (is_unused && !holds_data).then_some(numbers.folder),
+        founders: if numbers.is_initial() { numbers.initial_folders.clone() } else { Vec::new() },
+        protocol_version: PROTOCOL_VERSION,
+        avoids_leadership: false,
     }
 }

@@ -1,4 +1,4 @@
-//! The replicas that this node hosts: those that run, those that are damaged, and those that wait outside their shards.
+//! The replicas that this node hosts: running, damaged, or waiting to join their shards.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,22 +9,22 @@ use rivermark_types::{ReplicaId, ShardId, Term};
 
 use crate::error::ReplicaError;
 use crate::node::leadership::leaders::Leaders;
-use crate::node::repair::damage::Damaged;
+use crate::node::repair::damage::ReplicaDamage;
 use crate::replica::Replica;
 use crate::replica::status::ReplicaStatus;
 
 pub(crate) struct HostedReplicas {
     running: RwLock<BTreeMap<ShardId, Arc<Replica>>>,
     /// A damaged replica may still run, see [`crate::node::repair::rebuild`].
-    damaged: RwLock<BTreeMap<ShardId, Damaged>>,
+    damaged: RwLock<BTreeMap<ShardId, ReplicaDamage>>,
     /// Why replicas of this node are not members of their shards yet.
-    outside: Mutex<BTreeMap<ShardId, String>>,
+    unjoined: Mutex<BTreeMap<ShardId, String>>,
     leaders: Arc<Leaders>,
 }
 
 impl HostedReplicas {
     pub(crate) fn new(leaders: Arc<Leaders>) -> Self {
-        Self { running: RwLock::default(), damaged: RwLock::default(), outside: Mutex::default(), leaders }
+        Self { running: RwLock::default(), damaged: RwLock::default(), unjoined: Mutex::default(), leaders }
     }
 
     /// The running replica of a shard. The metadata shard counts as well.
@@ -55,7 +55,7 @@ impl HostedReplicas {
         futures_util::future::join_all(replicas.values().map(|replica| replica.stop())).await;
     }
 
-    pub(crate) fn damaged(&self) -> BTreeMap<ShardId, Damaged> {
+    pub(crate) fn damaged(&self) -> BTreeMap<ShardId, ReplicaDamage> {
         self.damaged.read().clone()
     }
 
@@ -68,19 +68,19 @@ impl HostedReplicas {
         self.damaged.read().get(&shard)?.successor
     }
 
-    /// Declares a replica damaged, so that [`crate::node::repair::rebuild`] has it begin anew.
+    /// Marks a replica as damaged, so that [`crate::node::repair::rebuild`] rebuilds it.
     pub(crate) fn quarantine(&self, shard: ShardId, what: String) {
         let mut damaged = self.damaged.write();
         damaged.entry(shard).or_insert_with(|| {
             tracing::error!(%shard, what, "the replica is damaged and will be rebuilt");
-            Damaged { what, successor: Some(ReplicaNumbers::draw()), obstacle: None }
+            ReplicaDamage { what, successor: Some(ReplicaNumbers::draw()), obstacle: None }
         });
     }
 
-    /// Stops a replica that contradicts others, until somebody has looked at it. Its data stays.
-    pub(crate) async fn keep_out(&self, shard: ShardId, what: String) {
-        tracing::error!(%shard, what, "the replica contradicts others: it stops, and its data is kept");
-        self.damaged.write().insert(shard, Damaged { what, successor: None, obstacle: None });
+    /// Stops a replica that is inconsistent with others, until an operator has inspected it. Its data is kept.
+    pub(crate) async fn fence(&self, shard: ShardId, what: String) {
+        tracing::error!(%shard, what, "the replica is inconsistent with other replicas; stopping it and keeping its data");
+        self.damaged.write().insert(shard, ReplicaDamage { what, successor: None, obstacle: None });
         self.stop(shard).await;
     }
 
@@ -89,43 +89,43 @@ impl HostedReplicas {
         if let Some(damaged) = self.damaged.write().get_mut(&shard)
             && damaged.obstacle.as_ref() != Some(&obstacle)
         {
-            tracing::warn!(%shard, obstacle, "the damaged replica cannot be rebuilt yet, trying again");
+            tracing::warn!(%shard, obstacle, "the damaged replica cannot be rebuilt yet; retrying");
             damaged.obstacle = Some(obstacle);
         }
     }
 
-    /// A damaged replica has been removed.
+    /// Clears the record of a damaged replica that has been removed.
     pub(crate) fn forget_damage(&self, shard: ShardId) {
         self.damaged.write().remove(&shard);
     }
 
     /// Records why a replica is not a member of its shard yet. Returns whether the reason is new.
-    pub(crate) fn note_outside(&self, shard: ShardId, reason: &str) -> bool {
-        self.outside.lock().insert(shard, reason.to_owned()).is_none_or(|known| known != reason)
+    pub(crate) fn note_unjoined(&self, shard: ShardId, reason: &str) -> bool {
+        self.unjoined.lock().insert(shard, reason.to_owned()).is_none_or(|known| known != reason)
     }
 
-    /// Forgets the reasons for shards that `is_outside` does not confirm.
-    pub(crate) fn retain_outside(&self, is_outside: impl Fn(ShardId) -> bool) {
-        self.outside.lock().retain(|shard, _| is_outside(*shard));
+    /// Forgets the reasons for shards that `is_unjoined` does not confirm.
+    pub(crate) fn retain_unjoined(&self, is_unjoined: impl Fn(ShardId) -> bool) {
+        self.unjoined.lock().retain(|shard, _| is_unjoined(*shard));
     }
 
-    /// Whether the members of a shard have removed `replica`, the latest one of this node. That is known from the replica's
-    /// own log or from the shard's leader, because a follower that was removed is not sent the log entry that says so.
-    pub(crate) fn is_dismissed(&self, shard: ShardId, replica: ReplicaId) -> bool {
+    /// Whether `replica`, this node's latest one, has been removed from its shard's membership. That is known from the
+    /// replica's own log or from the shard's leader, because a removed follower is not sent the log entry that removes
+    /// it.
+    pub(crate) fn is_removed(&self, shard: ShardId, replica: ReplicaId) -> bool {
         let running = self.get(shard);
         let term = running.as_ref().map_or(Term::default(), |replica| replica.followed_term());
-        running.is_some_and(|replica| replica.is_dismissed())
-            || self.leaders.is_dismissed(shard, term, replica)
+        running.is_some_and(|replica| replica.is_removed()) || self.leaders.is_removed(shard, term, replica)
     }
 
     /// The status of each replica, beginning with that of the metadata shard.
     pub(crate) fn statuses(&self) -> Vec<ReplicaStatus> {
         let mut statuses: Vec<_> = self.all().iter().map(|replica| replica.status()).collect();
-        let outside = self.outside.lock().clone();
-        let outside = outside.into_iter().map(|(shard, reason)| (shard, ReplicaError::Outside(reason)));
+        let unjoined = self.unjoined.lock().clone();
+        let unjoined = unjoined.into_iter().map(|(shard, reason)| (shard, ReplicaError::NotJoined(reason)));
         let damaged = self.damaged();
         let damaged = damaged.iter().map(|(shard, damaged)| (*shard, damaged.error()));
-        for (shard, failure) in outside.chain(damaged) {
+        for (shard, failure) in unjoined.chain(damaged) {
             match statuses.iter_mut().find(|status| status.shard == shard) {
                 Some(status) => status.failure = Some(failure),
                 None => statuses.push(ReplicaStatus::stopped(shard, failure)),

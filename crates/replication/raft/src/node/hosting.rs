@@ -1,9 +1,9 @@
-//! Makes this node host the replicas that the topology places on it.
+//! Starts and stops this node's replicas to match the topology.
 //!
-//! A replica founds its shard, which means that it writes the first membership, only under two conditions: the cluster was
-//! founded with this node's folder, and the topology still places the shard where it is to be founded. A replica that begins
-//! later gets its membership from the leader ([`crate::node::bootstrap::join`]). A replica is stopped, and its data removed, only once
-//! its shard's committed membership no longer names it.
+//! A replica bootstraps its shard, that is, writes the first membership, only under two conditions: the cluster was
+//! bootstrapped with this node's directory, and the topology still places the shard on its initial nodes. A replica
+//! that starts later gets its membership from the leader ([`crate::node::bootstrap::join`]). A replica is stopped, and its data
+//! removed, only once it is no longer in its shard's committed membership.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,50 +13,50 @@ use rivermark_store::ReplicaNumbers;
 use rivermark_types::{NodeId, ShardId};
 
 use crate::error::{FatalError, StartError};
-use crate::node::bootstrap::bootstrapper::Founding;
+use crate::node::bootstrap::bootstrapper::Bootstrapper;
 use crate::node::cluster_view::ClusterView;
 use crate::node::data_directory::DataFolder;
 use crate::node::hosted::HostedReplicas;
-use crate::node::repair::rebuild::begin_anew;
+use crate::node::repair::rebuild::discard_replica;
 
-pub(crate) struct Hosting {
+pub(crate) struct HostingController {
     pub(crate) node: NodeId,
     pub(crate) view: Arc<ClusterView>,
     pub(crate) folder: Arc<DataFolder>,
     pub(crate) hosted: Arc<HostedReplicas>,
-    pub(crate) founding: Founding,
+    pub(crate) bootstrapper: Bootstrapper,
 }
 
-impl Hosting {
-    /// Starts the replicas that have data on the disk, and continues to found the cluster if that had begun.
+impl HostingController {
+    /// Starts the replicas that have data on disk, and resumes an interrupted cluster bootstrap.
     pub(crate) async fn resume(&self) -> Result<(), StartError> {
         let failed = |shard| move |source| StartError::Replica { shard, source };
         for shard in self.folder.shards_with_data() {
-            self.founding.starter.start(shard).await.map_err(failed(shard))?;
+            self.bootstrapper.starter.start(shard).await.map_err(failed(shard))?;
         }
-        let is_under_way = self.folder.news.borrow().holds_nothing.is_none();
-        if is_under_way && self.folder.joined().is_none() {
-            self.founding.found_metadata().await.map_err(failed(ShardId::METADATA))?;
+        let is_bootstrapping = self.folder.info.borrow().empty_directory.is_none();
+        if is_bootstrapping && self.folder.joined().is_none() {
+            self.bootstrapper.bootstrap_metadata().await.map_err(failed(ShardId::METADATA))?;
         }
         Ok(())
     }
 
-    /// Starts, moves and ends replicas. Returns whether replicas of shards led here are on the move.
+    /// Starts, moves and removes replicas. Returns whether replicas of shards led here are being moved.
     pub(crate) async fn follow(&self, topology: &Topology) -> Result<bool, FatalError> {
         if topology.cluster_id().is_none() {
             return Ok(false);
         }
         self.start_missing(topology).await?;
-        let unasked = self.view.peers.of_first_release();
+        let legacy_nodes = self.view.peers.first_release_peers();
         let mut is_moving = false;
         for replica in self.hosted.all() {
             replica.note_members();
             let (shard, placed) = (replica.shard(), topology.replicas(replica.shard()));
             let is_unwanted = !placed.contains(&self.node);
-            if is_unwanted && self.hosted.is_dismissed(shard, self.folder.replica_id(shard)) {
-                self.dismiss(shard).await;
+            if is_unwanted && self.hosted.is_removed(shard, self.folder.replica_id(shard)) {
+                self.retire(shard).await;
             } else {
-                is_moving |= replica.follow_placement(placed, &unasked).await;
+                is_moving |= replica.reconcile_placement(placed, &legacy_nodes).await;
             }
         }
         Ok(is_moving)
@@ -64,34 +64,35 @@ impl Hosting {
 
     async fn start_missing(&self, topology: &Topology) -> Result<(), FatalError> {
         for shard in topology.shards_on(self.node) {
-            // An old topology may not know yet that the shard has been founded, or that it has left this node.
+            // A stale topology may not show yet that the shard has been bootstrapped, or that it has left this node.
             if self.hosted.get(shard.id).is_some() || !self.view.has_caught_up() {
                 continue;
             }
-            let started = self.founding.starter.start(shard.id).await;
+            let started = self.bootstrapper.starter.start(shard.id).await;
             let started = started.map_err(|source| FatalError::Replica { shard: shard.id, source })?;
-            let founders = self
-                .founding
+            let initial_members = self
+                .bootstrapper
                 .members(shard.id)
-                .filter(|_| !shard.is_founded && self.folder.is_founder())
+                .filter(|_| !shard.is_bootstrapped && self.folder.is_initial_member())
                 .filter(|members| BTreeSet::from_iter(members) == BTreeSet::from_iter(&shard.replicas));
-            if let (Some(replica), Some(founders)) = (started, founders) {
-                replica.initialize(&founders).await;
+            if let (Some(replica), Some(initial_members)) = (started, initial_members) {
+                replica.initialize(&initial_members).await;
             }
         }
         Ok(())
     }
 
-    /// Ends a replica that its shard no longer wants, and removes its data. If the shard returns to this node, its next replica
-    /// has another number.
-    async fn dismiss(&self, shard: ShardId) {
-        // The first release refuses a folder that numbers its replicas, and this node may have to go back to that release.
-        if self.view.peers.know_numbers().is_err() {
+    /// Stops a replica that was removed from its shard, and deletes its data. If the shard returns to this node, its
+    /// next replica has another number.
+    async fn retire(&self, shard: ShardId) {
+        // The first release refuses a directory with replica numbers, and this node may have to be downgraded to that
+        // release.
+        if self.view.peers.check_replica_number_support().is_err() {
             return;
         }
-        tracing::info!(%shard, "the replica is no longer wanted here");
-        if let Err(error) = begin_anew(&self.hosted, &self.folder, shard, ReplicaNumbers::draw()).await {
-            tracing::error!(%shard, %error, "the replica's data was not removed");
+        tracing::info!(%shard, "removing the replica: its shard has moved off this node");
+        if let Err(error) = discard_replica(&self.hosted, &self.folder, shard, ReplicaNumbers::draw()).await {
+            tracing::error!(%shard, %error, "cannot remove the replica's data");
         }
     }
 }

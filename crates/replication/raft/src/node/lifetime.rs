@@ -1,4 +1,4 @@
-//! What stage of its life the node is in: it runs, gives its leadership away, stops, or has failed.
+//! The node's lifecycle state: running, draining its leadership, stopping, or failed.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -9,20 +9,21 @@ use tokio::time::Instant;
 
 use crate::error::FatalError;
 
-/// A weak node often recovers only because it has stopped leading, so it must not take its shards back at once.
-const STANDS_BACK_FOR: Duration = Duration::from_secs(60);
+/// An overloaded node often recovers only because it has stopped leading, so it must not take its shards back
+/// immediately.
+const AVOID_LEADERSHIP_FOR: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub(crate) struct Lifetime {
     stopping: watch::Sender<bool>,
-    /// See [`Self::begin_handing_over`].
-    is_handing_over: AtomicBool,
-    stood_back_at: Mutex<Option<Instant>>,
+    /// See [`Self::begin_draining`].
+    is_draining: AtomicBool,
+    avoiding_since: Mutex<Option<Instant>>,
     fatal: watch::Sender<Option<FatalError>>,
 }
 
 impl Lifetime {
-    /// Turns true once the node stops. Every loop of the node ends then.
+    /// Becomes true when the node stops. Every loop of the node ends then.
     pub(crate) fn stopping(&self) -> watch::Receiver<bool> {
         self.stopping.subscribe()
     }
@@ -31,33 +32,33 @@ impl Lifetime {
         self.stopping.send_replace(true);
     }
 
-    /// From now on, the node neither campaigns nor takes leadership over.
-    pub(crate) fn begin_handing_over(&self) {
-        self.is_handing_over.store(true, Ordering::Relaxed);
+    /// From now on, the node neither campaigns nor accepts leadership.
+    pub(crate) fn begin_draining(&self) {
+        self.is_draining.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn is_handing_over(&self) -> bool {
-        self.is_handing_over.load(Ordering::Relaxed)
+    pub(crate) fn is_draining(&self) -> bool {
+        self.is_draining.load(Ordering::Relaxed)
     }
 
-    /// Returns whether the node did not stand back already.
-    pub(crate) fn stand_back(&self) -> bool {
-        let is_new = !self.stands_back();
-        *self.stood_back_at.lock() = Some(Instant::now());
+    /// Returns false if the node was already avoiding leadership.
+    pub(crate) fn avoid_leadership(&self) -> bool {
+        let is_new = !self.avoids_leadership();
+        *self.avoiding_since.lock() = Some(Instant::now());
         is_new
     }
 
     /// Whether the node's machine was recently too slow or too full to lead well.
-    pub(crate) fn stands_back(&self) -> bool {
-        self.stood_back_at.lock().is_some_and(|at| at.elapsed() < STANDS_BACK_FOR)
+    pub(crate) fn avoids_leadership(&self) -> bool {
+        self.avoiding_since.lock().is_some_and(|at| at.elapsed() < AVOID_LEADERSHIP_FOR)
     }
 
-    /// Reports an error after which the node must stop at once. Only the first one counts.
+    /// Reports an error after which the node must stop immediately. Only the first one counts.
     pub(crate) fn fail(&self, error: FatalError) {
         self.fatal.send_if_modified(|fatal| {
             let is_first = fatal.is_none();
             if is_first {
-                tracing::error!(%error, "the node must stop");
+                tracing::error!(%error, "fatal error; stopping the node");
                 *fatal = Some(error);
             }
             is_first

@@ -1,4 +1,4 @@
-//! Proposes metadata commands: here if this node leads the metadata shard, otherwise to the node that does.
+//! Proposes metadata commands: locally if this node leads the metadata shard, otherwise through the leader.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use tonic::transport::Channel;
 use crate::error::ProposeError;
 use crate::node::hosted::HostedReplicas;
 use crate::node::leadership::leaders::Leaders;
-use crate::node::rpc::caller::Caller;
+use crate::node::rpc::caller::RpcCaller;
 use crate::replica::Replica;
 use crate::replica::propose::is_lease_expired;
 use crate::type_config::Payload;
@@ -28,10 +28,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a leader that may not propose yet waits before it tries again.
 const LEASE_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// How long one attempt at another node may take.
-const ATTEMPT_MAX: Duration = Duration::from_secs(2);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct MetadataProposer {
-    pub(crate) caller: Caller,
+    pub(crate) caller: RpcCaller,
     pub(crate) leaders: Arc<Leaders>,
     pub(crate) hosted: Arc<HostedReplicas>,
     /// How long a leader that may not propose yet keeps trying.
@@ -47,7 +47,7 @@ impl MetadataProposer {
             let own = self.hosted.get(ShardId::METADATA).map(|_| self.caller.node);
             own.into_iter().chain(self.caller.peers.nodes()).collect()
         };
-        propose_in_turn(RETRY_MAX, hint, nodes, |node| self.propose_at(node, command)).await
+        propose_round_robin(RETRY_MAX, hint, nodes, |node| self.propose_at(node, command)).await
     }
 
     async fn propose_at(&self, node: NodeId, command: &Command) -> Result<Outcome, ProposeError> {
@@ -58,7 +58,7 @@ impl MetadataProposer {
             return self.propose_here(command).await;
         }
         let unreachable = ProposeError::NotLeader { leader: None };
-        let (channel, target) = self.caller.reach(ShardId::METADATA, node).ok_or(unreachable)?;
+        let (channel, target) = self.caller.channel_to(ShardId::METADATA, node).ok_or(unreachable)?;
         propose_over(channel, target, command).await
     }
 
@@ -99,10 +99,10 @@ async fn propose_to(
     }
 }
 
-/// Proposes to one node after the other until a leader of the metadata has decided, for `retry_max` at most. Begins with the
-/// node that is said to lead, and then asks all others in turn, again and again. Ends early if `propose_at` says that this node
-/// is shutting down. Once a node may have taken the command, the error says so, whatever the later ones answered.
-pub(crate) async fn propose_in_turn<F>(
+/// Proposes to one node after another until a metadata leader has decided, for at most `retry_max`. Starts with the
+/// presumed leader, and then cycles through the others. Returns early if `propose_at` reports that this node is
+/// shutting down. Once a node may have accepted the command, the error says so, whatever later nodes respond.
+pub(crate) async fn propose_round_robin<F>(
     retry_max: Duration,
     hint: impl Fn() -> Option<NodeId>,
     nodes: impl Fn() -> Vec<NodeId>,
@@ -112,37 +112,39 @@ where
     F: Future<Output = Result<Outcome, ProposeError>>,
 {
     let deadline = Instant::now() + retry_max;
-    let anyone_but = |asked: &BTreeSet<NodeId>| nodes().into_iter().find(|node| !asked.contains(node));
-    let mut told = None;
-    // The nodes that could not help in this round.
-    let mut asked = BTreeSet::new();
-    let mut doubt = None;
+    let next_untried = |tried: &BTreeSet<NodeId>| nodes().into_iter().find(|node| !tried.contains(node));
+    let mut redirect = None;
+    // The nodes that have failed in this round.
+    let mut tried = BTreeSet::new();
+    let mut unknown_outcome = None;
     loop {
-        let likely = told.take().or_else(&hint).filter(|node| !asked.contains(node));
-        let error = match likely.or_else(|| anyone_but(&asked)) {
+        let likely = redirect.take().or_else(&hint).filter(|node| !tried.contains(node));
+        let error = match likely.or_else(|| next_untried(&tried)) {
             Some(node) => match propose_at(node).await {
                 Ok(outcome) => return Ok(outcome),
-                Err(ProposeError::ShuttingDown) => return Err(doubt.unwrap_or(ProposeError::ShuttingDown)),
+                Err(ProposeError::ShuttingDown) => {
+                    return Err(unknown_outcome.unwrap_or(ProposeError::ShuttingDown));
+                }
                 Err(error) => {
-                    doubt = doubt
+                    unknown_outcome = unknown_outcome
                         .or((error == ProposeError::OutcomeUnknown).then_some(ProposeError::OutcomeUnknown));
-                    asked.insert(node);
+                    tried.insert(node);
                     error
                 }
             },
             None => ProposeError::NotLeader { leader: None },
         };
         if let ProposeError::NotLeader { leader: Some(leader) } = error
-            && !asked.contains(&leader)
+            && !tried.contains(&leader)
         {
-            told = Some(leader);
+            redirect = Some(leader);
             continue;
         }
         if Instant::now() >= deadline {
-            return Err(doubt.unwrap_or(error));
+            return Err(unknown_outcome.unwrap_or(error));
         }
-        if anyone_but(&asked).is_none() {
-            asked.clear();
+        if next_untried(&tried).is_none() {
+            tried.clear();
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
@@ -157,10 +159,10 @@ pub(crate) async fn propose_over(
     use wire::propose_metadata_response::Result as R;
     let request = wire::ProposeMetadataRequest { target: Some(target), command: command.encode() };
     let mut client = RaftClient::new(channel);
-    let call = tokio::time::timeout(ATTEMPT_MAX, client.propose_metadata(request)).await;
+    let call = tokio::time::timeout(ATTEMPT_TIMEOUT, client.propose_metadata(request)).await;
     let response = match call {
         Ok(Ok(response)) => response.into_inner(),
-        // The command may have reached the leader's log all the same. Repeating it does no harm.
+        // The command may still have reached the leader's log. Repeating it is safe.
         Ok(Err(_)) | Err(_) => return Err(ProposeError::OutcomeUnknown),
     };
     match response.result {
@@ -187,7 +189,7 @@ mod tests {
             let next = Cell::new(first.clone());
             let propose_at = |_| std::future::ready(Err(next.replace(not_leader.clone())));
             assert_eq!(
-                propose_in_turn(RETRY_MAX, || None, || vec![NodeId::new(1)], propose_at).await,
+                propose_round_robin(RETRY_MAX, || None, || vec![NodeId::new(1)], propose_at).await,
                 Err(first)
             );
         }

@@ -31,20 +31,20 @@ pub struct NodeOptions {
     pub clock: Arc<dyn Clock>,
     /// Makes connections to peers.
     pub dialer: Arc<dyn Dialer>,
-    /// The nodes that the cluster is founded with. A node that joins later asks these.
+    /// The nodes that the cluster is bootstrapped with. A node that joins later contacts these.
     pub initial: InitialCluster,
-    /// The addresses at which this node can be reached. If the topology has others, the node tells the cluster.
+    /// This node's addresses. If the topology has different ones, the node updates it.
     pub advertised: Node,
     /// How long a node with an empty directory waits for calls from an existing cluster before it bootstraps a new one.
     pub bootstrap_delay: Duration,
-    /// Remembers the topology for a start at which no peer answers.
+    /// Caches the topology, in case no peer is reachable at the next start.
     pub cache: Option<Arc<Cache>>,
     pub timing: Timing,
     pub log: rivermark_raft_log::Options,
     /// A snapshot of a shard is taken once its log has grown by this many bytes, or later if its last snapshot is large.
     pub snapshot_log_bytes: u64,
-    pub scrub: Scrub,
-    /// The least time between two comparisons of the replicas of all shards led here. Zero turns them off.
+    pub scrub: ScrubOptions,
+    /// The minimum interval between two comparisons of the replicas of all shards led here. Zero disables them.
     pub compare_every: Duration,
     /// The machine of the shards that hold streams.
     pub streams: MachineKind,
@@ -59,35 +59,35 @@ impl NodeOptions {
         let Timing { heartbeat_ms, election_min_ms, election_max_ms, .. } = self.timing;
         let ids = self.initial.node_ids();
         if !(1..=NODE_ID_MAX).contains(&self.node_id.get()) {
-            return refuse("node ids run from 1 to 1048575");
+            return refuse("node ids must be between 1 and 1048575");
         }
         if nodes.is_empty() || ids.len() != nodes.len() {
-            return refuse("the initial nodes must be named, each once");
+            return refuse("initial-nodes must list at least one node, and each node id only once");
         }
         if *shards == 0 || *replication == 0 || *replication as usize > nodes.len() {
             return refuse(
-                "shards and replication must be at least 1, and replication no more than the initial nodes",
+                "shards and replication must be at least 1, and replication must not exceed the number of initial nodes",
             );
         }
         if election_min_ms >= election_max_ms || election_min_ms * 2 <= heartbeat_ms * 5 {
             return refuse(
-                "elections must wait longer than two and a half heartbeats, and the greatest wait must exceed the least",
+                "the minimum election timeout must exceed 2.5 heartbeat intervals and be less than the maximum",
             );
         }
         Ok(())
     }
 }
 
-/// How a node looks for damage on its disk while it runs. It also looks at every start.
+/// Settings of the background scrub, which checks the disk for damage. The node also checks at every start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Scrub {
+pub struct ScrubOptions {
     /// Zero turns it off.
     pub bytes_per_second: u64,
     /// How long to wait between two passes.
     pub interval: Duration,
 }
 
-impl Scrub {
+impl ScrubOptions {
     pub const OFF: Self = Self { bytes_per_second: 0, interval: Duration::MAX };
 }
 
@@ -99,10 +99,10 @@ pub enum Role {
     Router,
 }
 
-/// The cluster as it is founded. All nodes named here must have the same configuration.
+/// The cluster's bootstrap configuration. It must be the same on all nodes named here.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialCluster {
-    /// The founding nodes. Later, their addresses are tried where those of the topology do not answer.
+    /// The initial nodes. Later, their addresses are fallbacks for those in the topology.
     pub nodes: Vec<Node>,
     /// The number of shards that hold streams.
     pub shards: u32,
@@ -115,8 +115,8 @@ impl InitialCluster {
         self.nodes.iter().map(|node| node.id).collect()
     }
 
-    /// The nodes on which a shard begins.
-    pub(crate) fn founders_of(&self, shard: ShardId) -> Vec<NodeId> {
+    /// The nodes that host a shard at bootstrap.
+    pub(crate) fn initial_replicas(&self, shard: ShardId) -> Vec<NodeId> {
         assign_replicas(&self.node_ids(), shard, self.replication as usize)
     }
 }

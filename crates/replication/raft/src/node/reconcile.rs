@@ -1,50 +1,52 @@
-//! Makes this node do what the topology says, and the topology say what this node knows.
+//! Reconciles this node with the topology, in both directions.
 //!
-//! That happens on every change of the topology, and from time to time without one. Each step compares what is with what should
-//! be, and may be repeated.
+//! It runs on every topology change, and periodically. Each step compares the actual state with the desired one, and is
+//! idempotent.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use rivermark_cluster::Topology;
 use rivermark_store::ClusterId;
+use rivermark_types::versions::PROTOCOL_VERSION;
 
 use crate::error::FatalError;
 use crate::node::bootstrap::announce::Announcer;
 use crate::node::bootstrap::discovery::Discovery;
 use crate::node::cluster_view::ClusterView;
 use crate::node::data_directory::DataFolder;
-use crate::node::hosting::Hosting;
+use crate::node::hosting::HostingController;
 use crate::node::lifetime::Lifetime;
-use crate::node::peers::node_info::{SPOKEN, too_early};
-use crate::node::peers::watch::Followed;
-use crate::ticker::Beat;
+use crate::node::peers::node_info::version_too_old_error;
+use crate::node::peers::watch::PeerWatchTasks;
+use crate::ticker::Ticker;
 
 const INTERVAL: Duration = Duration::from_millis(500);
-/// Applies while the cluster is being founded or replicas are moving, because other nodes wait for the next step then.
+/// Applies while the cluster is being bootstrapped or replicas are moving, because other nodes are then waiting for the
+/// next step.
 const STEP_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) struct Reconciler {
     pub(crate) view: Arc<ClusterView>,
     pub(crate) folder: Arc<DataFolder>,
     pub(crate) discovery: Arc<Discovery>,
-    pub(crate) followed: Followed,
+    pub(crate) watch_tasks: PeerWatchTasks,
     /// `None` on a router.
-    pub(crate) hosting: Option<Hosting>,
+    pub(crate) hosting: Option<HostingController>,
     pub(crate) announcer: Announcer,
     pub(crate) lifetime: Arc<Lifetime>,
 }
 
 impl Reconciler {
     /// Runs until the node stops.
-    pub(crate) async fn run(mut self, beat: Beat) {
+    pub(crate) async fn run(mut self, ticker: Ticker) {
         let mut topology = self.view.follow_topology();
         let mut stopping = self.lifetime.stopping();
         let mut cached_epoch = 0;
-        let mut rounds = beat.ticks(INTERVAL);
+        let mut rounds = ticker.ticks(INTERVAL);
         loop {
             let current = Arc::clone(&topology.borrow_and_update());
-            self.followed.update();
+            self.watch_tasks.update();
             let is_moving = match self.update_folder(&current).await {
                 Ok(is_moving) => is_moving,
                 Err(error) => return self.lifetime.fail(error),
@@ -54,9 +56,9 @@ impl Reconciler {
                 cached_epoch = current.epoch();
                 self.folder.cache_topology(&current).await;
             }
-            let is_founded =
-                current.cluster_id().is_some() && current.shards().values().all(|shard| shard.is_founded);
-            let is_at_rest = is_founded && !is_moving;
+            let is_bootstrapped = current.cluster_id().is_some()
+                && current.shards().values().all(|shard| shard.is_bootstrapped);
+            let is_at_rest = is_bootstrapped && !is_moving;
             tokio::select! {
                 _ = stopping.wait_for(|stopping| *stopping) => return,
                 // This cannot fail, because `view` holds the sender.
@@ -67,20 +69,20 @@ impl Reconciler {
         }
     }
 
-    /// Brings the data folder and its replicas in line with the topology. Returns whether replicas of shards led here are on the
-    /// move.
+    /// Brings the data directory and its replicas in line with the topology. Returns whether replicas of shards led
+    /// here are being moved.
     async fn update_folder(&self, topology: &Topology) -> Result<bool, FatalError> {
-        if !topology.admits(SPOKEN) {
-            return Err(FatalError::Outdated(too_early(self.announcer.node)));
+        if !topology.admits(PROTOCOL_VERSION) {
+            return Err(FatalError::Outdated(version_too_old_error(self.announcer.node)));
         }
-        // Founding comes first: what a node hears of it may come together with the topology.
+        // Bootstrap comes first: the decision to bootstrap may arrive together with the topology.
         if let Some(hosting) = &self.hosting {
-            hosting.founding.take_part(&self.discovery).await?;
+            hosting.bootstrapper.try_bootstrap(&self.discovery).await?;
         }
         // A process that is not at its recorded address neither starts replicas nor announces itself before this check.
         self.discovery.check_id_is_free(topology).await?;
-        // The folder must belong to the cluster before a replica of the metadata can be removed from it. Otherwise the node would
-        // found a new cluster at its next start.
+        // The directory must belong to the cluster before a metadata replica can be removed from it. Otherwise the node
+        // would bootstrap a new cluster at its next start.
         if let Some(cluster) = topology.cluster_id() {
             self.folder.join(ClusterId::new(cluster)).await?;
         }

@@ -1,4 +1,4 @@
-//! Makes ids of sessions unique in the cluster without asking anybody.
+//! Makes session ids unique in the cluster without coordination.
 
 use rivermark_types::NodeId;
 

@@ -13,7 +13,7 @@ use crate::node::hosted::HostedReplicas;
 use crate::node::options::InitialCluster;
 use crate::replica::{Replica, ReplicaContext};
 
-pub(crate) struct Starter {
+pub(crate) struct ReplicaStarter {
     pub(crate) context: ReplicaContext,
     pub(crate) initial: Arc<InitialCluster>,
     pub(crate) view: Arc<ClusterView>,
@@ -21,9 +21,9 @@ pub(crate) struct Starter {
     pub(crate) hosted: Arc<HostedReplicas>,
 }
 
-impl Starter {
-    /// Returns the running replica of a shard, and starts it if necessary. Returns `None` if the replica is damaged or may not
-    /// begin yet.
+impl ReplicaStarter {
+    /// Returns the running replica of a shard, and starts it if necessary. Returns `None` if the replica is damaged or
+    /// may not start yet.
     pub(crate) async fn start(&self, shard: ShardId) -> Result<Option<Arc<Replica>>, ReplicaError> {
         if let Some(replica) = self.hosted.get(shard) {
             return Ok(Some(replica));
@@ -45,16 +45,17 @@ impl Starter {
         }
     }
 
-    /// The number of this node's replica of a shard. A replica that begins with an empty log after its shard was founded gets
-    /// a new one. Returns `None` if it must wait, because a peer of the first release would not know what that means.
+    /// The number of this node's replica of a shard. A replica that starts with an empty log after its shard was
+    /// bootstrapped gets a new one. Returns `None` if it must wait, because a peer of the first release does not
+    /// support replica numbers.
     async fn number_of(&self, shard: ShardId) -> Result<Option<u64>, ReplicaError> {
         let holds_data = self.folder.holds_data(shard) || mutants::is_on(Mutant::ReuseReplicaIds);
-        let began_here = self.initial.founders_of(shard).contains(&self.context.node);
+        let began_here = self.initial.initial_replicas(shard).contains(&self.context.node);
         if let Some(known) = self.folder.replica_number(shard, holds_data, began_here) {
             return Ok(Some(known));
         }
-        if let Err(reason) = self.view.peers.know_numbers() {
-            self.hosted.note_outside(shard, &reason);
+        if let Err(reason) = self.view.peers.check_replica_number_support() {
+            self.hosted.note_unjoined(shard, &reason);
             return Ok(None);
         }
         let number = ReplicaNumbers::draw();

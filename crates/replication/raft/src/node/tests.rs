@@ -20,7 +20,7 @@ pub(crate) fn node(id: u64, address: &str) -> Node {
 /// Returns the topology of a cluster with these nodes after some changes to it.
 pub(crate) fn topology(cluster_id: u128, nodes: &[Node], changes: u32) -> Arc<Topology> {
     let bootstrap = Bootstrap { cluster_id, nodes: nodes.to_vec(), shards: 9, replication: 1 };
-    let found = |shard| Command::MarkFounded([ShardId::new(shard)].into());
+    let found = |shard| Command::MarkBootstrapped([ShardId::new(shard)].into());
     let mut machine = Machine::new();
     for command in std::iter::once(Command::Bootstrap(bootstrap)).chain((1..=changes).map(found)) {
         let outcome = machine.apply(&command);

@@ -1,25 +1,27 @@
-//! Raises the cluster's version, which switches on commands that earlier releases do not understand.
+//! Raises the cluster's version, which enables commands that earlier releases do not understand.
 //!
-//! The version is recorded in the metadata, because a node that is down cannot say what it speaks. An upgraded cluster records
-//! it only when it first needs it. Until then, its nodes can go back to the earlier release.
+//! The version is recorded in the metadata, because a node that is down cannot report which version it supports. An
+//! upgraded cluster records it only when it first needs it. Until then, its nodes can be downgraded to the earlier
+//! release.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use rivermark_cluster::Command;
 use rivermark_types::NodeId;
+use rivermark_types::versions::PROTOCOL_VERSION;
 use tokio::time::timeout;
 
 use crate::node::cluster_view::ClusterView;
 use crate::node::metadata::MetadataProposer;
-use crate::node::peers::node_info::{SPOKEN, upgrade_it};
+use crate::node::peers::node_info::upgrade_required_error;
 
 /// How long it may take to notice that a node has started.
-const NOTICE_MAX: Duration = Duration::from_millis(1500);
+const PEERS_UP_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How long the recorded version may take to arrive at this node.
-const ARRIVAL_MAX: Duration = Duration::from_secs(5);
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Returns once this node's topology has the version. The error is for people.
+/// Returns once this node's topology has the version. The error is human-readable.
 pub(crate) async fn require(
     view: &ClusterView,
     metadata: &MetadataProposer,
@@ -27,20 +29,20 @@ pub(crate) async fn require(
 ) -> Result<(), String> {
     let own = metadata.caller.node;
     let (mut topology, mut up) = (view.follow_topology(), view.peers.up());
-    let all_answer =
+    let all_up =
         |up: &BTreeSet<NodeId>| view.topology().nodes().keys().all(|node| *node == own || up.contains(node));
     tokio::select! {
         biased;
         _ = topology.wait_for(|topology| topology.version() >= version) => return Ok(()),
-        _ = timeout(NOTICE_MAX, up.wait_for(all_answer)) => {}
+        _ = timeout(PEERS_UP_TIMEOUT, up.wait_for(all_up)) => {}
     }
-    let speakers = check_nodes(view, own, version)?;
-    let outcome = metadata.propose(&Command::RaiseVersion { version, speakers }).await;
+    let supported_by = check_nodes(view, own, version)?;
+    let outcome = metadata.propose(&Command::RaiseVersion { version, supported_by }).await;
     let outcome =
         outcome.map_err(|error| format!("the upgrade of the cluster could not be recorded: {error}"))?;
     outcome.into_result().map_err(|rejection| rejection.to_string())?;
-    tracing::info!(version, "the cluster's version is raised: nodes of earlier releases are refused");
-    match timeout(ARRIVAL_MAX, topology.wait_for(|topology| topology.version() >= version)).await {
+    tracing::info!(version, "cluster version raised; nodes of earlier releases will be refused");
+    match timeout(PROPAGATION_TIMEOUT, topology.wait_for(|topology| topology.version() >= version)).await {
         Ok(Ok(_)) => Ok(()),
         _ => Err(format!("node {own} has not heard of the upgrade of the cluster yet: try again")),
     }
@@ -48,25 +50,29 @@ pub(crate) async fn require(
 
 /// Returns the nodes if all of them support the version.
 pub(crate) fn check_nodes(view: &ClusterView, own: NodeId, version: u32) -> Result<BTreeSet<NodeId>, String> {
-    let speakers: BTreeSet<NodeId> = view.topology().nodes().keys().copied().collect();
-    // What a node said before it stopped does not count: it may be on its way back to the earlier release.
-    let speaks = |node| {
-        if node == own { Some(SPOKEN) } else { view.peers.speaks(node).filter(|_| view.peers.is_up(node)) }
+    let supported_by: BTreeSet<NodeId> = view.topology().nodes().keys().copied().collect();
+    // The version that a node reported before it stopped does not count: the node may be in the middle of a downgrade.
+    let protocol_version = |node| {
+        if node == own {
+            Some(PROTOCOL_VERSION)
+        } else {
+            view.peers.protocol_version(node).filter(|_| view.peers.is_up(node))
+        }
     };
-    check(&speakers, speaks, version).map(|()| speakers)
+    check(&supported_by, protocol_version, version).map(|()| supported_by)
 }
 
 fn check(
     nodes: &BTreeSet<NodeId>,
-    speaks: impl Fn(NodeId) -> Option<u32>,
+    protocol_version: impl Fn(NodeId) -> Option<u32>,
     version: u32,
 ) -> Result<(), String> {
     if nodes.is_empty() {
         return Err("this node does not know its cluster yet: try again".to_owned());
     }
-    nodes.iter().try_for_each(|&node| match speaks(node) {
-        Some(speaks) if speaks >= version => Ok(()),
-        Some(_) => Err(upgrade_it(node)),
+    nodes.iter().try_for_each(|&node| match protocol_version(node) {
+        Some(protocol_version) if protocol_version >= version => Ok(()),
+        Some(_) => Err(upgrade_required_error(node)),
         None => Err(format!(
             "node {node} does not answer, and may run an earlier release: upgrade and start it, or remove it"
         )),
@@ -78,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_speaks_less_or_is_silent_is_named() {
+    fn an_outdated_or_unreachable_node_is_named() {
         let nodes = BTreeSet::from([1, 2].map(NodeId::new));
         let with_second = |second| check(&nodes, |node| if node.get() == 2 { second } else { Some(2) }, 2);
         assert_eq!((with_second(Some(2)), with_second(Some(3))), (Ok(()), Ok(())));

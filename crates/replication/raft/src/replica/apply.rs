@@ -1,15 +1,15 @@
-//! Applies committed log entries to the machine, sends outcomes to those who proposed them, and hands effects to the host.
+//! Applies committed log entries to the machine, sends outcomes to their proposers, and passes effects to the host.
 //!
 //! Invariants:
-//! * Every replica applies each log entry once, in log order. If a payload cannot be decoded, the replica ends. It never skips
+//! * Every replica applies each log entry once, in log order. If a payload cannot be decoded, the replica stops. It never skips
 //!   one.
-//! * `applied_next` never runs ahead of the machine. Whoever has seen an index there finds its effects in the machine.
+//! * `applied_next` never runs ahead of the machine. A reader that has seen an index there finds its effects in the machine.
 //! * Effects reach the sink after the machine shows them, and only if this node leads the shard or proposed the log entry.
-//!   `leads` is set before anyone is told about the leadership. So a waiter misses nothing if it registers first, then sees that
+//!   `leads` is set before the leadership is published. So a waiter misses nothing if it registers first, then sees that
 //!   this node leads, and only then looks at the machine.
 //!
-//! A light log entry is applied on the calling task, which is faster than waking a thread. A heavy one is applied on another
-//! thread to a copy of the machine, so nobody waits for the machine's lock meanwhile.
+//! A light log entry is applied on the calling task, which is faster than waking a thread. A heavy one is applied on
+//! another thread to a copy of the machine, so that it does not hold the machine's lock meanwhile.
 //!
 //! The machine's state is not durable by itself. It is rebuilt from the latest snapshot and the log.
 
@@ -33,16 +33,16 @@ use rivermark_types::{ReplicaId, ShardId, UnixMillis};
 use tokio::sync::watch;
 
 use crate::mutants::{self, Mutant};
-use crate::offload::{file_work, free_elsewhere};
+use crate::offload::{drop_in_background, file_work};
 use crate::replica::checkpoints::Checkpoints;
 use crate::replica::leadership::Leadership;
 use crate::replica::mutant_faults;
 use crate::replica::snapshot::{self, SnapshotBuilder, SnapshotData};
 use crate::type_config::{Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 
-/// After this many steps, other tasks get their turn. A follower that the quorum has left behind may have hundreds of log entries
-/// to apply, and its node has clients and leads other shards.
-const TURN_STEPS: u64 = 4096;
+/// After this many steps, the applier yields to other tasks. A follower that the quorum has left behind may have
+/// hundreds of log entries to apply, while its node has clients and leads other shards.
+const YIELD_BUDGET_STEPS: u64 = 4096;
 
 /// A shard's machine, shared between apply and readers.
 pub(crate) struct MachineCell {
@@ -87,7 +87,7 @@ impl MachineCell {
 
     fn replace(&self, machine: Box<dyn StateMachine>) {
         let former = std::mem::replace(&mut *self.machine.write(), machine);
-        free_elsewhere(former);
+        drop_in_background(former);
     }
 
     /// The greatest stamp that was applied.
@@ -95,7 +95,7 @@ impl MachineCell {
         UnixMillis::new(self.stamp.load(Ordering::Acquire))
     }
 
-    /// Follows the index after that of the last applied log entry.
+    /// Subscribes to the index after that of the last applied log entry.
     pub(crate) fn applied_next(&self) -> watch::Receiver<u64> {
         self.applied_next.subscribe()
     }
@@ -104,7 +104,7 @@ impl MachineCell {
         self.leads.load(Ordering::Acquire)
     }
 
-    /// Returns whether that has changed anything.
+    /// Returns whether the value changed.
     pub(crate) fn set_leads(&self, leads: bool) -> bool {
         self.leads.swap(leads, Ordering::AcqRel) != leads
     }
@@ -123,15 +123,15 @@ pub trait EffectSink: Send + Sync + 'static {
     fn leadership_lost(&self, shard: ShardId);
 }
 
-/// Is told about every change of a shard's leadership or committed membership.
+/// Called on every change of a shard's leadership or committed membership.
 pub(crate) type OnLeadership = Arc<dyn Fn(ShardId, &Leadership, &BTreeSet<ReplicaId>) + Send + Sync>;
 
-/// Is shown the machine of the metadata shard after every change.
+/// Called with the metadata shard's machine after every change.
 pub(crate) type OnMetadata = Arc<dyn Fn(&dyn StateMachine) + Send + Sync>;
 
-/// Those who are told about what was applied, and about who leads.
+/// Observers of applied entries and leadership changes.
 #[derive(Clone)]
-pub(crate) struct Audience {
+pub(crate) struct Observers {
     pub(crate) effects: Arc<dyn EffectSink>,
     pub(crate) metadata: OnMetadata,
     pub(crate) leadership: OnLeadership,
@@ -146,10 +146,10 @@ pub(crate) struct Applier {
     cell: Arc<MachineCell>,
     snapshots: SnapshotStore,
     log: RaftLog,
-    audience: Audience,
+    observers: Observers,
     last_applied: Option<LogId>,
     membership: StoredMembership,
-    /// How many of its [`TURN_STEPS`] it has used.
+    /// The steps used out of [`YIELD_BUDGET_STEPS`].
     steps: u64,
 }
 
@@ -159,10 +159,10 @@ impl Applier {
         cell: Arc<MachineCell>,
         snapshots: SnapshotStore,
         log: RaftLog,
-        audience: Audience,
+        observers: Observers,
     ) -> Self {
         let (last_applied, membership) = (None, StoredMembership::default());
-        Self { shard, cell, snapshots, log, audience, last_applied, membership, steps: 0 }
+        Self { shard, cell, snapshots, log, observers, last_applied, membership, steps: 0 }
     }
 
     async fn apply_entry(
@@ -184,13 +184,13 @@ impl Applier {
         self.last_applied = Some(entry.log_id);
         self.cell.applied_next.send_replace(entry.log_id.index + 1);
         if answer.is_some() {
-            self.show_metadata();
+            self.publish_metadata();
         }
         if !effects.is_empty() && (responder.is_some() || self.cell.leads()) {
-            self.audience.effects.effects(self.shard, effects);
+            self.observers.effects.effects(self.shard, effects);
         }
         if let Some(responder) = responder {
-            self.audience.effects.tally(self.shard, &tally);
+            self.observers.effects.tally(self.shard, &tally);
             responder.send(answer);
         }
         Ok(())
@@ -217,7 +217,7 @@ impl Applier {
             (machine.take_discarded(), machine.greatest_stamp())
         };
         if !discarded.is_empty() {
-            free_elsewhere(discarded);
+            drop_in_background(discarded);
         }
         if applied.is_checkpoint {
             self.cell.checkpoints.pass(index, || self.cell.read(StateMachine::image));
@@ -226,9 +226,9 @@ impl Applier {
         Ok(applied)
     }
 
-    fn show_metadata(&self) {
+    fn publish_metadata(&self) {
         if self.shard == ShardId::METADATA {
-            self.cell.read(|machine| (self.audience.metadata)(machine));
+            self.cell.read(|machine| (self.observers.metadata)(machine));
         }
     }
 
@@ -253,9 +253,9 @@ impl RaftStateMachine<TypeConfig> for Applier {
             let (entry, responder) = item?;
             let log_id = entry.log_id;
             self.apply_entry(entry, responder).await.inspect_err(|error| {
-                tracing::error!(shard = %self.shard, %log_id, %error, "a committed entry cannot be applied");
+                tracing::error!(shard = %self.shard, %log_id, %error, "cannot apply a committed log entry");
             })?;
-            if self.steps >= TURN_STEPS {
+            if self.steps >= YIELD_BUDGET_STEPS {
                 self.steps = 0;
                 tokio::task::yield_now().await;
             }
@@ -282,7 +282,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.cell.applied_next.send_replace(meta.last_log_id.map_or(0, |id| id.index + 1));
-        self.show_metadata();
+        self.publish_metadata();
         tracing::info!(shard = %self.shard, last = ?meta.last_log_id, "snapshot installed");
         Ok(())
     }

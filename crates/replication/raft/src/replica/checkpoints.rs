@@ -1,6 +1,6 @@
 //! Images that a replica takes of its machine at checkpoints. Replicas can only be compared at the same log index.
 //!
-//! An image keeps deleted data in memory, so there are none unless a comparison is under way.
+//! An image keeps deleted data in memory, so images exist only while a comparison is in progress.
 
 use std::collections::VecDeque;
 use std::sync::LazyLock;
@@ -12,24 +12,24 @@ use rivermark_commands::Image;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use crate::offload::{file_work, free_elsewhere};
+use crate::offload::{drop_in_background, file_work};
 
-/// How long a replica watches for checkpoints after it was told to.
+/// How long a replica watches for checkpoints after a watch request.
 const WATCH_FOR: Duration = Duration::from_secs(60);
 /// How many images are kept. More than one may be needed, because the empty batches that make keys expire are checkpoints as
 /// well, and comparisons may overlap.
 const IMAGES_MAX: usize = 64;
 
-/// Digests leave half of the processors to clients, however many comparisons overlap.
-static DIGESTING: LazyLock<Semaphore> =
+/// Digests leave half of the CPUs to clients, however many comparisons overlap.
+static DIGEST_PERMITS: LazyLock<Semaphore> =
     LazyLock::new(|| Semaphore::new(available_parallelism().map_or(1, |cores| cores.get().div_ceil(2))));
 
 #[derive(Default)]
-pub(crate) struct Checkpoints(Mutex<Kept>);
+pub(crate) struct Checkpoints(Mutex<State>);
 
 #[derive(Default)]
-struct Kept {
-    /// When each comparison that has not taken its image is given up, the earliest first.
+struct State {
+    /// The deadline of each comparison that has not taken its image yet, the earliest first.
     watchers: VecDeque<Instant>,
     images: VecDeque<(u64, Box<dyn Image>)>,
     last_digest_took: Duration,
@@ -42,22 +42,22 @@ impl Checkpoints {
 
     /// The apply loop calls this at every checkpoint.
     pub(crate) fn pass(&self, index: u64, image: impl FnOnce() -> Box<dyn Image>) {
-        let mut kept = self.0.lock();
-        if kept.watchers.is_empty() {
+        let mut state = self.0.lock();
+        if state.watchers.is_empty() {
             return;
         }
-        if kept.images.len() == IMAGES_MAX {
-            free_elsewhere(kept.images.pop_front());
+        if state.images.len() == IMAGES_MAX {
+            drop_in_background(state.images.pop_front());
         }
-        kept.images.push_back((index, image()));
+        state.images.push_back((index, image()));
     }
 
-    /// Ends a comparison, and returns the digest of the image taken at its index. The error is for people.
+    /// Ends a comparison, and returns the digest of the image taken at its index. The error is human-readable.
     pub(crate) async fn digest(&self, index: u64) -> Result<u64, String> {
-        let image = self.take(index).ok_or("it came past the checkpoint by a snapshot")?;
-        let turn = DIGESTING.acquire().await;
+        let image = self.take(index).ok_or("the replica skipped the checkpoint by installing a snapshot")?;
+        let permit = DIGEST_PERMITS.acquire().await;
         let digesting = file_work(move || {
-            let (_turn, began) = (turn, Instant::now());
+            let (_permit, began) = (permit, Instant::now());
             (image.digest(), began.elapsed())
         });
         let (digest, took) = digesting.await.map_err(|error| error.to_string())?;
@@ -70,18 +70,18 @@ impl Checkpoints {
     }
 
     fn take(&self, index: u64) -> Option<Box<dyn Image>> {
-        let mut kept = self.0.lock();
-        kept.watchers.pop_front();
-        let place = kept.images.iter().position(|(found, _)| *found == index)?;
-        kept.images.remove(place).map(|(_, image)| image)
+        let mut state = self.0.lock();
+        state.watchers.pop_front();
+        let place = state.images.iter().position(|(found, _)| *found == index)?;
+        state.images.remove(place).map(|(_, image)| image)
     }
 
     /// Drops the images if no comparison needs them. Must be called regularly.
     pub(crate) fn release_unwanted(&self) {
-        let mut kept = self.0.lock();
-        kept.watchers.retain(|until| Instant::now() < *until);
-        if kept.watchers.is_empty() && !kept.images.is_empty() {
-            free_elsewhere(std::mem::take(&mut kept.images));
+        let mut state = self.0.lock();
+        state.watchers.retain(|until| Instant::now() < *until);
+        if state.watchers.is_empty() && !state.images.is_empty() {
+            drop_in_background(std::mem::take(&mut state.images));
         }
     }
 }
@@ -103,7 +103,7 @@ mod tests {
         checkpoints.release_unwanted();
         checkpoints.pass(10, image);
         assert!(checkpoints.0.lock().images.is_empty());
-        // This comparison never comes back.
+        // This comparison never asks for its digest.
         checkpoints.watch();
         checkpoints.pass(11, image);
         tokio::time::advance(WATCH_FOR).await;

@@ -1,5 +1,5 @@
-//! Delays requests that only tell a follower what is committed. Under load, the next log entries follow at once and carry the
-//! same news, which halves the number of messages between leader and follower.
+//! Delays append requests that only carry a new commit index. Under load, the next log entries follow immediately and
+//! carry the same commit index, which halves the number of messages between leader and follower.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -10,27 +10,26 @@ use tokio::time::{Instant, Sleep};
 
 use crate::type_config::AppendRequest;
 
-/// How much later a follower may learn that something is committed. Nobody waits for that, because clients are answered by the
-/// leader.
-const NEWS_HELD_MAX: Duration = Duration::from_millis(5);
+/// How long a commit notification may be delayed. No client waits for it, because the leader sends the replies.
+const COMMIT_DELAY_MAX: Duration = Duration::from_millis(5);
 
-/// The append requests of one stream, without those whose news a later request carries too.
+/// The append requests of one stream, without commit notifications that a later request supersedes.
 ///
-/// The engine treats an answer as the answer to all earlier requests as well, so it does not miss those that are left out.
-pub(crate) struct CommitNews<S> {
+/// The engine treats a response as the response to all earlier requests as well, so it does not miss the dropped ones.
+pub(crate) struct CommitCoalescer<S> {
     /// `None` once the stream has ended.
     requests: Option<S>,
     held: Option<AppendRequest>,
     until: Pin<Box<Sleep>>,
 }
 
-impl<S> CommitNews<S> {
+impl<S> CommitCoalescer<S> {
     pub(crate) fn new(requests: S) -> Self {
         Self { requests: Some(requests), held: None, until: Box::pin(tokio::time::sleep(Duration::ZERO)) }
     }
 }
 
-impl<S: Stream<Item = AppendRequest> + Unpin> Stream for CommitNews<S> {
+impl<S: Stream<Item = AppendRequest> + Unpin> Stream for CommitCoalescer<S> {
     type Item = AppendRequest;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<AppendRequest>> {
@@ -39,7 +38,7 @@ impl<S: Stream<Item = AppendRequest> + Unpin> Stream for CommitNews<S> {
             match requests.poll_next_unpin(context) {
                 Poll::Ready(Some(request)) if request.entries.is_empty() => {
                     if this.held.replace(request).is_none() {
-                        this.until.as_mut().reset(Instant::now() + NEWS_HELD_MAX);
+                        this.until.as_mut().reset(Instant::now() + COMMIT_DELAY_MAX);
                     }
                 }
                 Poll::Ready(Some(request)) => {
@@ -86,29 +85,29 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn entries_carry_the_news_that_waited() {
+    async fn entries_supersede_a_held_commit_notification() {
         let requests = [request(1, 1), request(2, 0), request(3, 0), request(3, 2), request(5, 0)];
-        let passed: Vec<_> = CommitNews::new(stream::iter(requests)).collect().await;
+        let passed: Vec<_> = CommitCoalescer::new(stream::iter(requests)).collect().await;
         let passed: Vec<_> =
             passed.into_iter().map(|request| (request.entries.len(), commit(Some(request)))).collect();
         assert_eq!(
             passed,
             [(1, Some(1)), (2, Some(3)), (0, Some(5))],
-            "the last news go out with the stream's end"
+            "the last notification is sent when the stream ends"
         );
     }
 
     #[tokio::test]
-    async fn news_go_out_alone_when_nothing_follows() {
+    async fn a_commit_notification_is_sent_alone_when_nothing_follows() {
         let (sender, receiver) = mpsc::unbounded_channel();
-        let mut news = CommitNews::new(UnboundedReceiverStream::new(receiver));
+        let mut coalescer = CommitCoalescer::new(UnboundedReceiverStream::new(receiver));
         sender.send(request(1, 0)).expect("received");
         sender.send(request(2, 0)).expect("received");
-        assert!(news.next().now_or_never().is_none(), "they wait first");
-        assert_eq!(commit(news.next().await), Some(2), "the later news");
+        assert!(coalescer.next().now_or_never().is_none(), "they wait first");
+        assert_eq!(commit(coalescer.next().await), Some(2), "the later notification");
         sender.send(request(3, 0)).expect("received");
-        assert_eq!(commit(news.next().await), Some(3));
+        assert_eq!(commit(coalescer.next().await), Some(3));
         drop(sender);
-        assert!(news.next().await.is_none());
+        assert!(coalescer.next().await.is_none());
     }
 }

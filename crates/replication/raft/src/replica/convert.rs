@@ -7,7 +7,7 @@ use rivermark_wire::raft as wire;
 use tonic::Status;
 
 use crate::codec::{decode_membership, encode_membership};
-use crate::replica::watermarks::{Acknowledged, Promise};
+use crate::replica::watermarks::{Acknowledged, Watermark};
 use crate::type_config::{AppendRequest, AppendResult, Entry, LeaderId, LogId, Payload, TypeConfig, Vote};
 
 type TransferLeaderResponse = openraft::raft::TransferLeaderResponse<TypeConfig>;
@@ -17,7 +17,7 @@ pub(crate) fn low_half(cluster_id: u128) -> u64 {
     cluster_id as u64
 }
 
-/// Says which replica a message is for, and which one it comes from. Every message between replicas begins with this.
+/// Returns the header of every message between replicas, which names its sender and receiver.
 pub(crate) fn target(
     shard: ShardId,
     from: ReplicaId,
@@ -37,26 +37,27 @@ pub(crate) fn target(
     }
 }
 
-pub(crate) fn promise_to_wire(promise: Promise) -> wire::LogId {
-    let Promise { leader, index } = promise;
+pub(crate) fn watermark_to_wire(watermark: Watermark) -> wire::LogId {
+    let Watermark { leader, index } = watermark;
     wire::LogId { term: leader.term.get(), node: leader.replica.get(), index: index.get() }
 }
 
-pub(crate) fn promise_from_wire(promise: wire::LogId) -> Promise {
-    let leader = rivermark_raft_log::LeaderId { term: Term::new(promise.term), replica: promise.node.into() };
-    Promise { leader, index: LogIndex::new(promise.index) }
+pub(crate) fn watermark_from_wire(watermark: wire::LogId) -> Watermark {
+    let leader =
+        rivermark_raft_log::LeaderId { term: Term::new(watermark.term), replica: watermark.node.into() };
+    Watermark { leader, index: LogIndex::new(watermark.index) }
 }
 
-pub(crate) fn acknowledged_to_wire(told: Acknowledged) -> Vec<wire::Acknowledged> {
+pub(crate) fn acknowledged_to_wire(acknowledged: Acknowledged) -> Vec<wire::Acknowledged> {
     let of = |(replica, index): (ReplicaId, Option<LogIndex>)| wire::Acknowledged {
         replica: replica.get(),
         index: index.map(LogIndex::get),
     };
-    told.into_iter().map(of).collect()
+    acknowledged.into_iter().map(of).collect()
 }
 
-pub(crate) fn acknowledged_from_wire(told: Vec<wire::Acknowledged>) -> Acknowledged {
-    told.into_iter().map(|of| (of.replica.into(), of.index.map(LogIndex::new))).collect()
+pub(crate) fn acknowledged_from_wire(acknowledged: Vec<wire::Acknowledged>) -> Acknowledged {
+    acknowledged.into_iter().map(|of| (of.replica.into(), of.index.map(LogIndex::new))).collect()
 }
 
 pub(crate) fn leader_to_log(id: LeaderId) -> rivermark_raft_log::LeaderId {
@@ -113,7 +114,7 @@ fn entry_to_wire(entry: Entry) -> wire::Entry {
 
 fn entry_from_wire(entry: wire::Entry) -> Result<Entry, Status> {
     let kind = entry.kind();
-    let id = entry.id.ok_or_else(|| Status::invalid_argument("an entry without id"))?;
+    let id = entry.id.ok_or_else(|| Status::invalid_argument("log entry has no id"))?;
     let payload = match kind {
         wire::EntryKind::Blank => EntryPayload::Blank,
         wire::EntryKind::Normal => EntryPayload::Normal(Payload(entry.payload)),
@@ -121,7 +122,9 @@ fn entry_from_wire(entry: wire::Entry) -> Result<Entry, Status> {
             let membership = decode_membership(entry.payload);
             EntryPayload::Membership(membership.map_err(|e| Status::invalid_argument(e.to_string()))?)
         }
-        wire::EntryKind::Unspecified => return Err(Status::invalid_argument("an entry of unknown kind")),
+        wire::EntryKind::Unspecified => {
+            return Err(Status::invalid_argument("log entry has an unknown kind"));
+        }
     };
     Ok(Entry { log_id: log_id_from_wire(id), payload })
 }
@@ -155,7 +158,7 @@ pub(crate) fn append_result_from_wire(response: wire::AppendResponse) -> Result<
             }))
         }
         Some(R::HigherVote(vote)) => Ok(Err(AppendError::HigherVote(vote_from_wire(Some(vote))?))),
-        None => Err(Status::invalid_argument("an append response without result")),
+        None => Err(Status::invalid_argument("append response has no result")),
     }
 }
 
@@ -185,16 +188,16 @@ pub(crate) fn vote_request_from_wire(
     })
 }
 
-/// `remembered` is what this node remembers about the candidate.
+/// `remembered` is this node's ack watermark for the candidate.
 pub(crate) fn vote_response_to_wire(
     response: VoteResponse<TypeConfig>,
-    remembered: Option<Promise>,
+    remembered: Option<Watermark>,
 ) -> wire::VoteResponse {
     wire::VoteResponse {
         vote: Some(vote_to_wire(&response.vote)),
         granted: response.vote_granted,
         last: response.last_log_id.map(log_id_to_wire),
-        remembered: remembered.map(promise_to_wire),
+        remembered: remembered.map(watermark_to_wire),
     }
 }
 
@@ -235,6 +238,6 @@ pub(crate) fn transfer_response_from_wire(
             expected: logs.expected.map(log_id_from_wire),
             actual: logs.actual.map(log_id_from_wire),
         }),
-        None => return Err(Status::invalid_argument("a transfer response without result")),
+        None => return Err(Status::invalid_argument("leadership transfer response has no result")),
     })
 }

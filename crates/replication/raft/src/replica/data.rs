@@ -25,7 +25,7 @@ pub(crate) fn check_history(log: &ShardLog, snapshots: &SnapshotStore) -> Result
     let covered = snapshots.latest(log.shard())?.map(|snapshot| snapshot.covered());
     if purged > covered {
         return Err(ReplicaError::Corrupt(
-            "the snapshot of what was purged from the log is missing".to_owned(),
+            "the snapshot that covers the purged log entries is missing".to_owned(),
         ));
     }
     Ok(())

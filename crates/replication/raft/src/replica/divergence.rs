@@ -1,12 +1,12 @@
 //! Compares a leader's log with this replica's before the engine sees any of it.
 //!
-//! In Raft, a leader has every committed entry. That fails if a replica was restored from a copy and voted before anybody could
-//! tell it. Then two histories exist, each with acknowledged writes. A replica that finds out has *diverged*: it keeps its log
-//! and refuses that leader as if the link were cut. So the history that a majority holds elects the next leader, and the other
-//! replicas save their entries and are rebuilt ([`crate::node::repair::rebuild`]).
+//! In Raft, a leader has every committed entry. That fails if a replica was restored from a copy and voted before a
+//! peer could detect the rollback. Then two histories exist, each with acknowledged writes. A replica that finds out
+//! has *diverged*: it keeps its log and refuses that leader as if the link were cut. So the history that a majority
+//! holds elects the next leader, and the other replicas save their entries and are rebuilt ([`crate::node::repair::rebuild`]).
 //!
-//! A tail that is not known to be committed is replaced as usual. It is saved first, because the news of a commit may have been
-//! lost with the power.
+//! A tail that is not known to be committed is replaced as usual. It is saved first, because the commit notification
+//! may have been lost in a power failure.
 
 pub(crate) mod histories;
 pub(crate) mod history;
@@ -42,12 +42,12 @@ enum Verdict {
     Diverged(u64),
 }
 
-fn judge(own: &LogSummary, leader: LeaderId, theirs: &History) -> Verdict {
+fn compare_logs(own: &LogSummary, leader: LeaderId, theirs: &History) -> Verdict {
     match own.history.first_difference(theirs) {
         // A deposed leader may lack committed entries, and the engine will tell it about its successor.
         Some(_) if Some(leader) < own.vote => Verdict::Pass,
         Some(index) if index < own.committed_end => Verdict::Diverged(index),
-        // The engine takes entries with equal ids for equal, and would keep them.
+        // The engine assumes that entries with equal ids are equal, and would keep them.
         Some(index) if own.history.leader_at(index) == theirs.leader_at(index) => Verdict::Diverged(index),
         Some(index) => Verdict::Truncate(index),
         None => Verdict::Pass,
@@ -62,9 +62,9 @@ impl Replica {
     /// The replica has diverged from this leader.
     pub(crate) async fn compare_history(&self, leader: LeaderId, theirs: &History) -> Result<u64, Status> {
         self.check_leader(leader)?;
-        let own = self.speaker.histories.summarize(self.id, &self.log.shard(self.shard));
+        let own = self.network.histories.summarize(self.id, &self.log.shard(self.shard));
         let own = own.map_err(|error| Status::unavailable(error.to_string()))?;
-        match judge(&own, leader, theirs) {
+        match compare_logs(&own, leader, theirs) {
             Verdict::Pass => {}
             Verdict::Diverged(index) => return Err(self.diverge(leader, index)),
             Verdict::Truncate(index) => {
@@ -152,7 +152,7 @@ impl Replica {
         reason: DropReason,
     ) -> io::Result<Option<PathBuf>> {
         let (shard, log, histories) =
-            (self.shard, self.log.shard(self.shard), Arc::clone(&self.speaker.histories));
+            (self.shard, self.log.shard(self.shard), Arc::clone(&self.network.histories));
         let Some(last) = log.state()?.last else { return Ok(None) };
         let range = DroppedRange { shard, term: last.leader.term, first, last: last.index, reason };
         let save = move || {
@@ -182,7 +182,7 @@ fn payload_with_writes(shard: ShardId, entry: StoredEntry) -> io::Result<Option<
         return Ok(None);
     };
     let is_empty = if shard == ShardId::METADATA {
-        rivermark_cluster::Command::decode(&payload.0).is_ok_and(|command| command.is_nothing())
+        rivermark_cluster::Command::decode(&payload.0).is_ok_and(|command| command.is_noop())
     } else {
         Batch::decode(&payload.0).is_ok_and(|batch| batch.parts.iter().all(|part| part.count == 0))
     };
@@ -207,7 +207,7 @@ mod tests {
             ("a leader of an earlier release", "1a 1b", 2, 1, "-", 2, Verdict::Pass),
         ] {
             let own = LogSummary { history: history(own), committed_end, vote: Some(leader(vote)) };
-            assert_eq!(judge(&own, leader(term), &history(theirs)), expected, "{case}");
+            assert_eq!(compare_logs(&own, leader(term), &history(theirs)), expected, "{case}");
         }
     }
 }

@@ -23,12 +23,12 @@ pub(crate) fn engine_config(shard: ShardId, timing: &Timing) -> Config {
         enable_leader_restore: Some(false),
         allow_log_reversion: Some(false),
         max_payload_entries: APPEND_ENTRIES_MAX,
-        // The snapshot keeper decides about snapshots and purges, based on bytes.
+        // The snapshot scheduler triggers snapshots and purges, based on bytes.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         install_snapshot_timeout: 60_000,
         backoff: Some("20ms 50ms 100ms ...500ms".to_owned()),
-        // This only concerns statistics that nobody reads.
+        // This only affects statistics that are never read.
         log_stage_capacity: Some(1),
         ..Config::default()
     };

@@ -1,4 +1,4 @@
-//! Who leads a shard, as far as this node knows.
+//! A shard's leadership, as far as this node knows.
 
 use rivermark_types::{NodeId, Term};
 

@@ -1,4 +1,4 @@
-//! Tells this node who leads a shard, and when the shard's engine has ended.
+//! Reports a shard's leadership changes to the node, and the failure of the shard's engine.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use rivermark_types::{ReplicaId, ShardId, Term};
 use tokio::sync::watch;
 
 use crate::error::{FatalError, ReplicaError};
-use crate::replica::apply::{Audience, MachineCell, Raft};
+use crate::replica::apply::{MachineCell, Observers, Raft};
 use crate::replica::leadership::Leadership;
 
 /// Publishes the leadership, keeps [`MachineCell::leads`] up to date, and reports the end of the engine.
@@ -17,7 +17,7 @@ pub(crate) struct LeadershipTask {
     pub(crate) shard: ShardId,
     pub(crate) raft: Raft,
     pub(crate) cell: Arc<MachineCell>,
-    pub(crate) audience: Audience,
+    pub(crate) observers: Observers,
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) on_fatal: Arc<dyn Fn(FatalError) + Send + Sync>,
     pub(crate) stopping: watch::Receiver<bool>,
@@ -52,7 +52,7 @@ impl LeadershipTask {
         self.publish(Leadership { term, leader: None, is_local_leader: false }, &BTreeSet::new());
         if !*self.stopping.borrow() {
             let reason = match &self.raft.metrics().borrow_watched().running_state {
-                Ok(()) => "the consensus engine ended".to_owned(),
+                Ok(()) => "the Raft engine stopped unexpectedly".to_owned(),
                 Err(fatal) => fatal.to_string(),
             };
             tracing::error!(shard = %self.shard, reason, "replica failed");
@@ -69,12 +69,12 @@ impl LeadershipTask {
             *known = leadership;
             differs
         });
-        (self.audience.leadership)(self.shard, &leadership, members);
+        (self.observers.leadership)(self.shard, &leadership, members);
         if changed {
             tracing::info!(shard = %self.shard, term = %leadership.term, leader = ?leadership.leader,
                 leads = leadership.is_local_leader, "leadership changed");
             if !leadership.is_local_leader {
-                self.audience.effects.leadership_lost(self.shard);
+                self.observers.effects.leadership_lost(self.shard);
             }
         }
     }

@@ -1,4 +1,5 @@
-//! Changes the members of a shard that is led here, one step at a time. [`crate::replica::membership::members`] decides which one.
+//! Changes the membership of a shard that is led here, one step at a time. [`crate::replica::membership::members`] chooses the
+//! step.
 
 pub(crate) mod lag_tracker;
 pub(crate) mod members;
@@ -18,11 +19,11 @@ use crate::error::{MembershipError, ReadError, ReplicaError};
 use crate::mutants::{self, Mutant};
 use crate::replica::Replica;
 use crate::replica::confirm::{confirm, followers, own_leadership};
-use crate::replica::membership::members::{Members, Step, may_leave, next_step};
+use crate::replica::membership::members::{Members, Step, can_remove, next_step};
 use crate::type_config::{LogId, TypeConfig};
 
-/// If a change of members takes longer, it waits for replicas that do not answer.
-const CHANGE_MAX: Duration = Duration::from_secs(10);
+/// A membership change that takes longer is waiting for unreachable replicas.
+const CHANGE_STUCK_AFTER: Duration = Duration::from_secs(10);
 
 type WriteError = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
 type Change = ChangeMembers<ReplicaId, EmptyNode>;
@@ -36,16 +37,17 @@ impl Replica {
         (Members::of(latest.membership()), *latest.log_id())
     }
 
-    /// Takes in a replica as a learner, which replaces any other learner of its node. If the node `gives_up` the replica that it
-    /// has, that replica still knows what it promised. Once this has returned, it may go within a second.
+    /// Adds a replica as a learner, which replaces any other learner of its node. If the node `gives_up` its current
+    /// replica, that replica's votes and acknowledgements are still intact. Once this has returned, it may be removed
+    /// within a second.
     ///
     /// # Errors
     /// Also fails if too few other voters would be left.
     pub(crate) async fn admit(&self, successor: ReplicaId, gives_up: bool) -> Result<(), MembershipError> {
-        let _turn = self.changing.lock().await;
+        let _guard = self.changing.lock().await;
         let (members, at) = self.members();
         if gives_up {
-            self.check_leave(successor.node()).await?;
+            self.check_removal(successor.node()).await?;
         }
         if !self.is_leader() {
             return Err(MembershipError::NotLeader { leader: self.leadership().borrow().leader });
@@ -62,13 +64,13 @@ impl Replica {
             ChangeMembers::AddNodes(BTreeMap::from([(successor, EmptyNode::new())])),
         ]);
         self.change(change, at).await?;
-        tracing::info!(shard = %self.shard, %successor, "a replica joins the shard");
-        if gives_up { self.check_leave(successor.node()).await } else { Ok(()) }
+        tracing::info!(shard = %self.shard, %successor, "added a learner to the shard");
+        if gives_up { self.check_removal(successor.node()).await } else { Ok(()) }
     }
 
-    /// Removes a learner, unless it has gone or got a vote meanwhile.
+    /// Removes a learner, unless it has been removed or promoted meanwhile.
     pub(crate) async fn remove_learner(&self, learner: ReplicaId) -> Result<(), MembershipError> {
-        let _turn = self.changing.lock().await;
+        let _guard = self.changing.lock().await;
         let (members, at) = self.members();
         if !self.is_leader() {
             return Err(MembershipError::NotLeader { leader: self.leadership().borrow().leader });
@@ -78,29 +80,29 @@ impl Replica {
         }
         if members.learners.contains(&learner) {
             self.change(ChangeMembers::RemoveNodes(BTreeSet::from([learner])), at).await?;
-            tracing::info!(shard = %self.shard, %learner, "a learner that its node has abandoned is removed");
+            tracing::info!(shard = %self.shard, %learner, "removed an abandoned learner");
         }
         Ok(())
     }
 
-    /// Checks that enough other voters answer now, so that a node may give up its replica.
-    async fn check_leave(&self, asker: NodeId) -> Result<(), MembershipError> {
-        let answering = followers(&self.raft, &self.speaker).await.map_err(roll_call_error)?;
+    /// Checks that enough other voters respond now, so that a node may discard its replica.
+    async fn check_removal(&self, requester: NodeId) -> Result<(), MembershipError> {
+        let responsive = followers(&self.raft, &self.network).await.map_err(quorum_check_error)?;
         let (members, _) = self.members();
         let refused =
-            MembershipError::NotReady { node: asker, reason: "too few other replicas can vote now" };
-        if may_leave(&members, asker, &answering) { Ok(()) } else { Err(refused) }
+            MembershipError::NotReady { node: requester, reason: "too few other replicas can vote now" };
+        if can_remove(&members, requester, &responsive) { Ok(()) } else { Err(refused) }
     }
 
-    /// Must be called from time to time. Records since when the members have been changing.
+    /// Must be called periodically. Records when the current membership change began.
     pub(crate) fn note_members(&self) {
         let is_changing = self.members().0.voters.len() > 1;
         let mut since = self.changing_since.lock();
         *since = is_changing.then(|| since.unwrap_or_else(Instant::now));
     }
 
-    /// Says which nodes a change of members waits for if it takes too long.
-    pub(crate) fn endless_change(&self) -> Option<ReplicaError> {
+    /// Returns an error that names the nodes that a membership change is waiting for, if it takes too long.
+    pub(crate) fn stuck_change(&self) -> Option<ReplicaError> {
         let took = (*self.changing_since.lock())?.elapsed();
         let nodes = |voters: &BTreeSet<ReplicaId>| {
             let nodes: BTreeSet<NodeId> = voters.iter().map(|voter| voter.node()).collect();
@@ -109,38 +111,43 @@ impl Replica {
         };
         let sets: Vec<String> = self.members().0.voters.iter().map(nodes).collect();
         let what = format!(
-            "its members have been changing for {} s, which takes {}",
+            "a membership change has been in progress for {} s, and needs {}",
             took.as_secs(),
             sets.join(" and ")
         );
-        (took > CHANGE_MAX).then_some(ReplicaError::Changing(what))
+        (took > CHANGE_STUCK_AFTER).then_some(ReplicaError::MembershipChangeStuck(what))
     }
 
-    /// Takes one step towards one voter on each of the nodes in `placed` if this replica leads. The nodes in `unasked` do not ask
-    /// to be taken in, because they run the first release, whose replicas have no numbers. Returns whether there may be more to
-    /// do.
-    pub(crate) async fn follow_placement(&self, placed: &[NodeId], unasked: &BTreeSet<NodeId>) -> bool {
+    /// Takes one step towards one voter on each of the nodes in `placed` if this replica leads. The nodes in `legacy_nodes`
+    /// send no join requests, because they run the first release, whose replicas have no numbers. Returns whether there
+    /// may be more to do.
+    pub(crate) async fn reconcile_placement(
+        &self,
+        placed: &[NodeId],
+        legacy_nodes: &BTreeSet<NodeId>,
+    ) -> bool {
         if !self.is_leader() {
             return false;
         }
-        // If this is locked, a replica is being taken in.
-        let Ok(_turn) = self.changing.try_lock() else { return true };
+        // If this is locked, a replica is being added.
+        let Ok(_guard) = self.changing.try_lock() else { return true };
         let placed: BTreeSet<NodeId> = placed.iter().copied().collect();
         let (members, at) = self.members();
-        let filled =
+        let caught_up =
             members.learners.iter().copied().filter(|learner| self.has_caught_up(*learner)).collect();
-        let step = next_step(&members, &placed, &filled);
+        let step = next_step(&members, &placed, &caught_up);
         let done = match step.clone() {
             Some(Step::Finish) if mutants::is_on(Mutant::LeaveChangesHalfDone) => return true,
             Some(Step::Finish) => self.change(ChangeMembers::AddVoterIds(BTreeSet::new()), at).await,
             Some(Step::Replace(wanted)) if !wanted.contains(&self.id) => {
-                self.leave_to(wanted, &members, at).await
+                self.replace_voters_without_self(wanted, &members, at).await
             }
             Some(Step::Replace(wanted)) => self.replace_voters(wanted, at).await,
             Some(Step::Remove(spare)) => self.change(ChangeMembers::RemoveNodes(spare), at).await,
             None => {
-                let unasked = placed.intersection(unasked).map(|node| ReplicaId::new(*node, 0));
-                let Some(missing) = unasked.into_iter().find(|replica| !members.contains(*replica)) else {
+                let legacy_nodes = placed.intersection(legacy_nodes).map(|node| ReplicaId::new(*node, 0));
+                let Some(missing) = legacy_nodes.into_iter().find(|replica| !members.contains(*replica))
+                else {
                     return !members.learners.is_empty();
                 };
                 let learner = BTreeMap::from([(missing, EmptyNode::new())]);
@@ -151,16 +158,16 @@ impl Replica {
             Ok(()) => tracing::info!(shard = %self.shard, ?step, "membership changed"),
             Err(MembershipError::NotReady { .. } | MembershipError::InProgress) => {}
             Err(error) => {
-                tracing::warn!(shard = %self.shard, %error, "membership not changed, trying again");
+                tracing::warn!(shard = %self.shard, %error, "cannot change the membership; retrying");
                 return false;
             }
         }
         true
     }
 
-    /// Makes a change after which this leader is no voter any more. It first hands its leadership to a voter that stays, so that
-    /// nobody has to wait for an election.
-    async fn leave_to(
+    /// Makes a change that removes this leader from the voters. It first transfers its leadership to a voter that
+    /// stays, so that the shard does not wait for an election.
+    async fn replace_voters_without_self(
         &self,
         wanted: BTreeSet<ReplicaId>,
         members: &Members,
@@ -170,7 +177,7 @@ impl Replica {
         let staying = wanted.iter().filter(votes).find(|replica| self.has_caught_up(**replica));
         match staying {
             Some(replica) => {
-                self.hand_over_to(*replica).await?;
+                self.transfer_to(*replica).await?;
                 // The next leader makes the change.
                 Err(MembershipError::InProgress)
             }
@@ -188,8 +195,8 @@ impl Replica {
         wanted: BTreeSet<ReplicaId>,
         at: Option<LogId>,
     ) -> Result<(), MembershipError> {
-        let (vote, _) = own_leadership(&self.raft, &self.speaker).await.map_err(roll_call_error)?;
-        confirm(&self.speaker, vote, std::slice::from_ref(&wanted)).await.map_err(roll_call_error)?;
+        let (vote, _) = own_leadership(&self.raft, &self.network).await.map_err(quorum_check_error)?;
+        confirm(&self.network, vote, std::slice::from_ref(&wanted)).await.map_err(quorum_check_error)?;
         self.change(ChangeMembers::ReplaceAllVoters(wanted), at).await
     }
 
@@ -200,7 +207,7 @@ impl Replica {
         result.map(drop).map_err(membership_error)
     }
 
-    /// Hands leadership to a node whose voter has caught up. Returns before the new leader is elected. Follow
+    /// Transfers leadership to a node whose voter has caught up. Returns before the new leader is elected. Watch
     /// [`Self::leadership`] to see when that happens.
     pub async fn transfer_leadership(&self, to: NodeId) -> Result<(), MembershipError> {
         let leadership = *self.leadership().borrow();
@@ -213,21 +220,21 @@ impl Replica {
             return Err(not_ready("its replica is being replaced"));
         }
         let voter = self.voter_ids().into_iter().find(|voter| voter.node() == to);
-        let voter = voter.ok_or_else(|| not_ready("it has no vote"))?;
+        let voter = voter.ok_or_else(|| not_ready("it is not a voter"))?;
         if !self.has_caught_up(voter) {
             return Err(not_ready("it has not caught up"));
         }
-        self.hand_over_to(voter).await
+        self.transfer_to(voter).await
     }
 
-    async fn hand_over_to(&self, voter: ReplicaId) -> Result<(), MembershipError> {
-        self.election_clock.note_handover(self.leadership().borrow().term);
-        let asked = self.raft.trigger().transfer_leader(voter).await;
-        asked.map_err(|error| MembershipError::OutcomeUnknown(error.to_string()))
+    async fn transfer_to(&self, voter: ReplicaId) -> Result<(), MembershipError> {
+        self.election_clock.note_transfer(self.leadership().borrow().term);
+        let triggered = self.raft.trigger().transfer_leader(voter).await;
+        triggered.map_err(|error| MembershipError::OutcomeUnknown(error.to_string()))
     }
 
     /// Whether there is a committed membership, and neither that one nor the latest one includes this replica.
-    pub(crate) fn is_dismissed(&self) -> bool {
+    pub(crate) fn is_removed(&self) -> bool {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let committed = &metrics.committed_membership_config;
@@ -260,8 +267,8 @@ impl Replica {
         self.members().0.learners.into_iter().map(ReplicaId::node).collect()
     }
 
-    /// Whether a replica has nearly the whole log of this leader, so that nobody has to wait long for it if it gets a vote or
-    /// leads. Always true for the leader itself.
+    /// Whether a replica has nearly all of this leader's log, so that it causes no long stall if it becomes a voter or
+    /// the leader. Always true for the leader itself.
     fn has_caught_up(&self, replica: ReplicaId) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -270,11 +277,11 @@ impl Replica {
         }
         let matched = metrics.replication.as_ref().and_then(|all| all.get(&replica).copied().flatten());
         let end = metrics.last_log_index.unwrap_or_default();
-        matched.is_some_and(|matched| self.past_ends.lock().is_followed(matched.index, end))
+        matched.is_some_and(|matched| self.lag_tracker.lock().is_caught_up(matched.index, end))
     }
 }
 
-fn roll_call_error(error: ReadError) -> MembershipError {
+fn quorum_check_error(error: ReadError) -> MembershipError {
     match error {
         ReadError::NotLeader { leader } => MembershipError::NotLeader { leader },
         error => MembershipError::OutcomeUnknown(error.to_string()),

@@ -1,4 +1,4 @@
-//! The wrong behaviour of three mutants ([`crate::mutants`]).
+//! The faulty behaviour of three mutants ([`crate::mutants`]).
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ pub(crate) fn forget_vote(log: &ShardLog) {
     }
 }
 
-/// Has every part of a batch applied as often as it is proposed.
+/// Removes a batch's sessions, so that every part is applied as often as it is proposed.
 pub(crate) fn drop_sessions(payload: &Bytes) -> Bytes {
     let Ok(mut batch) = Batch::decode(payload) else { return payload.clone() };
     batch.parts.iter_mut().for_each(|part| part.session = SessionId::NONE);
@@ -31,22 +31,22 @@ pub(crate) fn drop_sessions(payload: &Bytes) -> Bytes {
 }
 
 /// Sends appends, and counts each one as acknowledged unless the follower objects.
-pub(crate) fn believe<'s>(
+pub(crate) fn assume_acknowledged<'s>(
     requests: impl Stream<Item = AppendRequest> + Send + 's,
     client: RaftClient<Channel>,
     target: wire::Target,
 ) -> BoxStream<'s, Result<AppendResult, RpcError>> {
-    const PATIENCE: Duration = Duration::from_millis(100);
+    const RESPONSE_TIMEOUT: Duration = Duration::from_millis(100);
     Box::pin(requests.then(move |request| {
         let sent = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
         let mut client = client.clone();
         let request = convert::append_to_wire(request, Some(target));
         async move {
             let requests = futures_util::stream::iter([request]);
-            let told = async { client.append(requests).await.ok()?.into_inner().message().await.ok()? };
-            let told = tokio::time::timeout(PATIENCE, told).await.ok().flatten();
-            let told = told.and_then(|told| convert::append_result_from_wire(told).ok());
-            Ok(told.unwrap_or(Ok(sent)))
+            let response = async { client.append(requests).await.ok()?.into_inner().message().await.ok()? };
+            let response = tokio::time::timeout(RESPONSE_TIMEOUT, response).await.ok().flatten();
+            let response = response.and_then(|response| convert::append_result_from_wire(response).ok());
+            Ok(response.unwrap_or(Ok(sent)))
         }
     }))
 }

@@ -1,5 +1,5 @@
-//! How a replica talks to others: which messages name whom, what they remind the receiver of, and whether the replica may still
-//! talk at all.
+//! A replica's side of the network: it addresses outgoing messages, attaches the receiver's ack watermark, and silences
+//! the replica once it is found to be rolled back.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,14 +13,14 @@ use tonic::Status;
 use crate::mutants::{self, Mutant};
 use crate::replica::convert;
 use crate::replica::divergence::histories::Histories;
-use crate::replica::snapshot::sending::Passages;
-use crate::replica::watermarks::{Memory, SinceStart};
+use crate::replica::snapshot::sending::SnapshotTransfers;
+use crate::replica::watermarks::{AckWatermarks, QuorumEvidence};
 use crate::transport::Peers;
 use crate::transport::heartbeats::Heartbeats;
 
 /// The sender of one replica's messages. It also makes the engine's clients ([`crate::replica::peer_client`]).
 #[derive(Clone)]
-pub(crate) struct Speaker {
+pub(crate) struct ReplicaNetwork {
     pub(crate) shard: ShardId,
     /// The replica that sends.
     pub(crate) replica: ReplicaId,
@@ -29,32 +29,32 @@ pub(crate) struct Speaker {
     pub(crate) heartbeats: Arc<Heartbeats>,
     /// The low half of the cluster's id; zero until the cluster is known.
     pub(crate) cluster: Arc<AtomicU64>,
-    pub(crate) memory: Arc<Memory>,
+    pub(crate) watermarks: Arc<AckWatermarks>,
     pub(crate) histories: Arc<Histories>,
-    pub(crate) since_start: Arc<Mutex<SinceStart>>,
+    pub(crate) quorum_evidence: Arc<Mutex<QuorumEvidence>>,
     /// The snapshots that this replica is sending.
-    pub(crate) passages: Arc<Passages>,
-    /// Whether this replica has found out that it forgot something. It must not talk to others any more then.
-    pub(crate) has_forgotten: Arc<AtomicBool>,
-    pub(crate) on_forgotten: Arc<dyn Fn(ShardId) + Send + Sync>,
+    pub(crate) snapshot_transfers: Arc<SnapshotTransfers>,
+    /// Whether this replica has found that it was rolled back. It must then send no more messages.
+    pub(crate) was_rolled_back: Arc<AtomicBool>,
+    pub(crate) on_rollback: Arc<dyn Fn(ShardId) + Send + Sync>,
 }
 
-impl Speaker {
-    /// Returns the speaker of a replica that is about to start, given that of its node.
+impl ReplicaNetwork {
+    /// Derives the network of a replica that is about to start from the node's template.
     pub(crate) fn for_replica(&self, shard: ShardId, replica: ReplicaId) -> Result<Self, LogError> {
         let first_vote = self.log.shard(shard).vote()?.map(|vote| vote.leader);
-        let since_start = Arc::new(Mutex::new(SinceStart::new(replica, first_vote)));
-        let (has_forgotten, passages) = Default::default();
-        Ok(Self { shard, replica, since_start, has_forgotten, passages, ..self.clone() })
+        let quorum_evidence = Arc::new(Mutex::new(QuorumEvidence::new(replica, first_vote)));
+        let (was_rolled_back, snapshot_transfers) = Default::default();
+        Ok(Self { shard, replica, quorum_evidence, was_rolled_back, snapshot_transfers, ..self.clone() })
     }
 
-    /// Returns what a follower compares its log with, see [`crate::replica::divergence`].
+    /// Returns the history that a follower compares its log with, see [`crate::replica::divergence`].
     pub(crate) fn history(&self) -> Result<Vec<wire::LeaderRun>, Status> {
         let summary = self.histories.summarize(self.replica, &self.log.shard(self.shard));
         Ok(summary.map_err(|error| Status::unavailable(error.to_string()))?.history.into_wire())
     }
 
-    /// Returns what a message to a replica begins with.
+    /// Returns the header of a message to a replica.
     pub(crate) fn target(&self, peer: ReplicaId) -> wire::Target {
         convert::target(
             self.shard,
@@ -65,32 +65,32 @@ impl Speaker {
         )
     }
 
-    /// Like [`Self::target`], with what this node remembers about that replica.
-    pub(crate) fn reminding_target(&self, peer: ReplicaId) -> wire::Target {
-        let remembered = self.memory.of(self.shard, peer).map(convert::promise_to_wire);
+    /// Like [`Self::target`], with this node's ack watermark for that replica.
+    pub(crate) fn target_with_watermark(&self, peer: ReplicaId) -> wire::Target {
+        let remembered = self.watermarks.of(self.shard, peer).map(convert::watermark_to_wire);
         wire::Target { remembered, ..self.target(peer) }
     }
 
-    /// Compares what another node remembers about this replica with what the replica has.
+    /// Compares another node's ack watermark for this replica with the replica's log.
     ///
     /// # Errors
-    /// The replica has forgotten something, as this call or an earlier one has shown.
-    pub(crate) fn check_memory(&self, remembered: Option<wire::LogId>) -> Result<(), Status> {
+    /// This call or an earlier one has shown that the replica was rolled back.
+    pub(crate) fn check_watermark(&self, remembered: Option<wire::LogId>) -> Result<(), Status> {
         let remembered = remembered.filter(|_| !mutants::is_on(Mutant::KeepSilent));
-        let remembered = remembered.map(convert::promise_from_wire);
-        if remembered.is_some_and(|promise| {
-            promise.is_forgotten_by(
+        let remembered = remembered.map(convert::watermark_from_wire);
+        if remembered.is_some_and(|watermark| {
+            watermark.is_rolled_back_in(
                 &self.log.shard(self.shard),
-                &self.since_start,
-                self.memory.members(self.shard),
+                &self.quorum_evidence,
+                self.watermarks.members(self.shard),
             )
-        }) && !self.has_forgotten.swap(true, Ordering::Relaxed)
+        }) && !self.was_rolled_back.swap(true, Ordering::Relaxed)
         {
-            (self.on_forgotten)(self.shard);
+            (self.on_rollback)(self.shard);
         }
-        if self.has_forgotten.load(Ordering::Relaxed) {
+        if self.was_rolled_back.load(Ordering::Relaxed) {
             let what = format!(
-                "replica {} of shard {} has forgotten what it acknowledged",
+                "replica {} of shard {} has lost log entries that it had acknowledged",
                 self.replica, self.shard
             );
             return Err(Status::failed_precondition(what));

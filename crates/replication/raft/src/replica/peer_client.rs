@@ -1,11 +1,12 @@
 //! The engine's calls to other replicas. There is one client for each shard, peer and use, over the channels that all shards
 //! share.
 //!
-//! Every call ends at its deadline, whatever the peer does, because a peer that hangs must not hold up the engine. A long stream
-//! of appends has no deadline. It ends when its connection does.
+//! Every call ends at its deadline, whatever the peer does, because a hung peer must not block the engine. A long
+//! append stream has no deadline. It ends when its connection does.
 //!
-//! If a follower reports a conflict at a log entry that it had acknowledged, it has forgotten something. The engine must not see
-//! that, because it would give up. So the peer counts as unreachable until it begins anew ([`crate::replica::watermarks`]).
+//! If a follower reports a conflict at a log entry that it had acknowledged, it has been rolled back. The engine must
+//! not see that, because it treats it as fatal. So the peer counts as unreachable until it is rebuilt
+//! ([`crate::replica::watermarks`]).
 
 use std::future::Future;
 use std::time::Duration;
@@ -33,8 +34,8 @@ use tonic::{Code, Status};
 
 use crate::codec::encode_snapshot_meta;
 use crate::mutants::{self, Mutant};
-use crate::replica::commit_coalescer::CommitNews;
-use crate::replica::network::Speaker;
+use crate::replica::commit_coalescer::CommitCoalescer;
+use crate::replica::network::ReplicaNetwork;
 use crate::replica::snapshot::SnapshotData;
 use crate::replica::snapshot::sending::{SNAPSHOT_CHUNKS_AHEAD, SNAPSHOT_STALL_MAX, send_parts, stalled};
 use crate::replica::{convert, mutant_faults};
@@ -43,70 +44,70 @@ use crate::type_config::{AppendRequest, AppendResult, LogId, RpcError, TypeConfi
 
 /// How long a stream may take to open. It may have to connect first, and the connection may be busy with other shards' log
 /// entries. If the peer hangs, the connection's pings find that out.
-const STREAM_OPEN_MAX: Duration = Duration::from_secs(10);
-/// The least time to wait for the answer to a heartbeat. A peer that is far away is not dead.
-const HEARTBEAT_ANSWER_MIN: Duration = Duration::from_secs(1);
-/// How often a peer is told how much of the log all members have.
-const MEMORY_INTERVAL: Duration = Duration::from_secs(1);
+const STREAM_OPEN_TIMEOUT: Duration = Duration::from_secs(10);
+/// The minimum time to wait for a heartbeat response. A distant peer is not a dead one.
+const HEARTBEAT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+/// How often the members' ack watermarks are sent to a peer.
+const WATERMARK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Use {
+enum Purpose {
     Replication,
     Heartbeat,
 }
 
 /// A client for a shard's replica on one peer.
 pub(crate) struct PeerClient {
-    speaker: Speaker,
+    network: ReplicaNetwork,
     peer: ReplicaId,
-    usage: Use,
+    purpose: Purpose,
     /// The greatest log id that the peer has acknowledged to this client.
     matched: Option<LogId>,
     reversion_reported: bool,
-    /// When the peer was last told how much of the log all members have.
-    told_at: Option<Instant>,
+    /// When the members' ack watermarks were last sent to the peer.
+    watermarks_sent_at: Option<Instant>,
 }
 
 impl PeerClient {
-    fn new(speaker: &Speaker, peer: ReplicaId, usage: Use) -> Self {
+    fn new(network: &ReplicaNetwork, peer: ReplicaId, purpose: Purpose) -> Self {
         Self {
-            speaker: speaker.clone(),
+            network: network.clone(),
             peer,
-            usage,
+            purpose,
             matched: None,
             reversion_reported: false,
-            told_at: None,
+            watermarks_sent_at: None,
         }
     }
 }
 
-impl RaftNetworkFactory<TypeConfig> for Speaker {
+impl RaftNetworkFactory<TypeConfig> for ReplicaNetwork {
     type Network = PeerClient;
 
     async fn new_client(&mut self, target: ReplicaId, _node: &openraft::EmptyNode) -> PeerClient {
-        PeerClient::new(self, target, Use::Replication)
+        PeerClient::new(self, target, Purpose::Replication)
     }
 
     async fn new_heartbeat_client(&mut self, target: ReplicaId, _node: &openraft::EmptyNode) -> PeerClient {
-        PeerClient::new(self, target, Use::Heartbeat)
+        PeerClient::new(self, target, Purpose::Heartbeat)
     }
 }
 
 impl PeerClient {
     fn target(&self) -> wire::Target {
-        self.speaker.reminding_target(self.peer)
+        self.network.target_with_watermark(self.peer)
     }
 
     fn control(&self) -> Result<RaftClient<Channel>, RpcError> {
-        self.over(self.speaker.peers.control(self.peer.node()))
+        self.over(self.network.peers.control(self.peer.node()))
     }
 
     fn bulk(&self) -> Result<RaftClient<Channel>, RpcError> {
-        self.over(self.speaker.peers.channel(self.peer.node()))
+        self.over(self.network.peers.channel(self.peer.node()))
     }
 
     fn over(&self, channel: Option<Channel>) -> Result<RaftClient<Channel>, RpcError> {
-        self.speaker.check_memory(None).map_err(|status| rpc_error(&status))?;
+        self.network.check_watermark(None).map_err(|status| rpc_error(&status))?;
         let channel = channel.ok_or_else(|| {
             RPCError::Unreachable(Unreachable::from_string(format!(
                 "node {} has no address",
@@ -130,7 +131,7 @@ impl PeerClient {
             Ok(Err(status)) => Err(rpc_error(&status)),
             Err(_) => Err(RPCError::Timeout(Timeout {
                 action,
-                id: self.speaker.replica,
+                id: self.network.replica,
                 target: self.peer,
                 timeout: deadline,
             })),
@@ -139,16 +140,16 @@ impl PeerClient {
 
     async fn heartbeat(&mut self, request: AppendRequest, ttl: Duration) -> Result<AppendResult, RpcError> {
         self.matched = self.matched.max(request.prev_log_id);
-        self.speaker.check_memory(None).map_err(|status| rpc_error(&status))?;
+        self.network.check_watermark(None).map_err(|status| rpc_error(&status))?;
         let leader = convert::leader_to_log(request.vote.leader_id);
         let mut request = convert::append_to_wire(request, Some(self.target()));
-        if self.told_at.is_none_or(|told| told.elapsed() >= MEMORY_INTERVAL) {
-            self.told_at = Some(Instant::now());
-            let told = self.speaker.memory.told_by(self.speaker.shard, leader);
-            request.acknowledged = convert::acknowledged_to_wire(told);
+        if self.watermarks_sent_at.is_none_or(|at| at.elapsed() >= WATERMARK_INTERVAL) {
+            self.watermarks_sent_at = Some(Instant::now());
+            let acknowledged = self.network.watermarks.report_of(self.network.shard, leader);
+            request.acknowledged = convert::acknowledged_to_wire(acknowledged);
         }
-        let patience = ttl.max(HEARTBEAT_ANSWER_MIN);
-        let response = self.speaker.heartbeats.send(self.peer.node(), request, patience).await;
+        let timeout = ttl.max(HEARTBEAT_TIMEOUT_MIN);
+        let response = self.network.heartbeats.send(self.peer.node(), request, timeout).await;
         let result =
             response.and_then(convert::append_result_from_wire).map_err(|status| rpc_error(&status))?;
         self.check_reversion(result)
@@ -173,7 +174,7 @@ impl PeerClient {
 
     fn lost_log(&mut self, at: LogId) -> RpcError {
         if !std::mem::replace(&mut self.reversion_reported, true) {
-            tracing::error!(shard = %self.speaker.shard, peer = %self.peer, %at,
+            tracing::error!(shard = %self.network.shard, peer = %self.peer, %at,
                 "the peer lost log entries it had acknowledged");
         }
         RPCError::Unreachable(Unreachable::from_string(format!("node {} lost its log", self.peer.node())))
@@ -184,7 +185,7 @@ impl PeerClient {
         requests: impl Stream<Item = wire::AppendRequest> + Send + 'static,
     ) -> Result<tonic::Streaming<wire::AppendResponse>, RpcError> {
         let mut client = self.bulk()?;
-        self.within(RPCTypes::AppendEntries, STREAM_OPEN_MAX, client.append(requests)).await
+        self.within(RPCTypes::AppendEntries, STREAM_OPEN_TIMEOUT, client.append(requests)).await
     }
 }
 
@@ -218,7 +219,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
     {
         let ttl = option.soft_ttl();
-        if self.usage == Use::Heartbeat {
+        if self.purpose == Purpose::Heartbeat {
             return Box::pin(async move {
                 let Some(request) = input.next().await else {
                     return Ok(Box::pin(stream::empty()) as BoxStream<'s, _>);
@@ -235,15 +236,15 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             };
             if mutants::is_on(Mutant::AnswerBeforeCommit) {
                 let requests = stream::once(std::future::ready(first)).chain(input);
-                return Ok(mutant_faults::believe(requests, self.bulk()?, self.target()));
+                return Ok(mutant_faults::assume_acknowledged(requests, self.bulk()?, self.target()));
             }
-            let history = self.speaker.history().map_err(|status| rpc_error(&status))?;
+            let history = self.network.history().map_err(|status| rpc_error(&status))?;
             let first =
                 wire::AppendRequest { history, ..convert::append_to_wire(first, Some(self.target())) };
             // The engine only opens another stream once the input has been dropped. So the input ends when the responses are
             // dropped, and not only when the connection notices that.
             let (ended_with_responses, ended) = oneshot::channel::<std::convert::Infallible>();
-            let rest = CommitNews::new(input)
+            let rest = CommitCoalescer::new(input)
                 .map(|request| convert::append_to_wire(request, None))
                 .take_until(ended);
             let requests = stream::once(std::future::ready(first)).chain(rest);
@@ -273,7 +274,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let request = convert::vote_request_to_wire(request, self.target());
         let mut client = self.control()?;
         let response = self.within(RPCTypes::Vote, option.soft_ttl(), client.vote(request)).await?;
-        self.speaker.check_memory(response.remembered).map_err(|status| rpc_error(&status))?;
+        self.network.check_watermark(response.remembered).map_err(|status| rpc_error(&status))?;
         convert::vote_response_from_wire(response).map_err(|status| rpc_error(&status))
     }
 
@@ -285,8 +286,9 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let request = convert::vote_request_to_wire(request, self.target());
         let mut client = self.control()?;
         let response = self.within(RPCTypes::Vote, option.soft_ttl(), client.pre_vote(request)).await?;
-        // This comes before the replica votes for itself in a later term, because after that it could not tell any more.
-        self.speaker.check_memory(response.remembered).map_err(|status| rpc_error(&status))?;
+        // This must precede the replica's vote for itself in a later term, after which it could no longer detect a
+        // rollback.
+        self.network.check_watermark(response.remembered).map_err(|status| rpc_error(&status))?;
         convert::vote_response_from_wire(response).map_err(|status| rpc_error(&status))
     }
 
@@ -304,15 +306,15 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             target: Some(self.target()),
             vote: Some(convert::vote_to_wire(&vote)),
             meta: encode_snapshot_meta(&snapshot.meta),
-            history: self.speaker.history().map_err(|status| rpc_error(&status))?,
+            history: self.network.history().map_err(|status| rpc_error(&status))?,
         };
         let (parts, received) = mpsc::channel(SNAPSHOT_CHUNKS_AHEAD);
-        let passage = self.speaker.passages.begin(self.peer, data.bytes());
+        let transfer = self.network.snapshot_transfers.begin(self.peer, data.bytes());
         let mut client = self.bulk()?;
-        tracing::info!(shard = %self.speaker.shard, peer = %self.peer, bytes = data.bytes(), "sending snapshot");
-        let reading = spawn(send_parts(header, data, parts, passage.sent()));
+        tracing::info!(shard = %self.network.shard, peer = %self.peer, bytes = data.bytes(), "sending snapshot");
+        let reading = spawn(send_parts(header, data, parts, transfer.sent()));
         let sending = client.install_snapshot(tokio_stream::wrappers::ReceiverStream::new(received));
-        let sent = passage.sent();
+        let sent = transfer.sent();
         let stalled = stalled(&sent);
         tokio::pin!(cancel, stalled);
         let response = tokio::select! {
@@ -320,7 +322,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             closed = &mut cancel => return Err(closed.into()),
             () = &mut stalled => return Err(StreamingError::Timeout(Timeout {
                 action: RPCTypes::InstallSnapshot,
-                id: self.speaker.replica,
+                id: self.network.replica,
                 target: self.peer,
                 timeout: SNAPSHOT_STALL_MAX,
             })),

@@ -1,14 +1,14 @@
-//! The write path. Parts wait in a queue; the proposer turns everything that waits into one log entry, and several such
+//! The write path. Parts wait in a queue; the proposer turns all waiting parts into one log entry, and several such
 //! batches can be in flight at once.
 //!
 //! [`plan`] decides what to do next, [`run`] does it, and [`queue`] holds the parts until they are answered. The rules:
 //! * The order of [`queue::ProposeQueue::submit`] calls is the order in the log. If the leader's lease lapses for a moment,
 //!   the engine may refuse a batch and accept a later one that was already in flight. The refused batch is then given back
 //!   as certainly not applied, because proposing it again would move it behind the later one.
-//! * A batch carries the leader's stamp, which is never below a stamp that the leader or the machine has seen.
+//! * A batch carries the leader's timestamp, which is never below one that the leader or the machine has seen.
 //! * Before a batch is closed, all tasks that are ready run once: on an idle machine that takes no time, on a busy one it makes
-//!   batches grow. Only a node that is short of processor time waits for more ([`gather`]).
-//! * Everyone who submitted a part is answered exactly once: with an outcome, with a refusal that guarantees that the part
+//!   batches grow. Only a node that is short of CPU time waits for more ([`gather`]).
+//! * Every submitted part is answered exactly once: with an outcome, with a refusal that guarantees that the part
 //!   was not applied, or with `OutcomeUnknown`. When leadership is lost, batches in flight are answered `OutcomeUnknown` at
 //!   once, so that routers turn to the new leader without waiting for this node to learn the fate of its log entries.
 //!   Sessions make their retries harmless.
@@ -25,7 +25,7 @@ use openraft::errors::{ClientWriteError, ForwardReason};
 
 use crate::type_config::TypeConfig;
 
-/// Whether the engine refused a leader's write only because no quorum has answered that leader recently.
+/// Whether the engine refused a leader's write only because no quorum has responded to that leader recently.
 pub(crate) fn is_lease_expired(error: &ClientWriteError<TypeConfig>) -> bool {
     matches!(error, ClientWriteError::ForwardToLeader(forward) if forward.reason == ForwardReason::LeaseExpired)
 }

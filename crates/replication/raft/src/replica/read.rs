@@ -21,26 +21,26 @@ use crate::error::ReadError;
 use crate::replica::apply::{MachineCell, Raft};
 use crate::replica::confirm::{confirm, leadership};
 use crate::replica::leadership::Leadership;
-use crate::replica::network::Speaker;
+use crate::replica::network::ReplicaNetwork;
 use crate::timing::Timing;
 use crate::type_config::{LeaderId, LogId};
 
 /// How many rounds may run at the same time, so that a read does not have to wait for the end of the previous round.
 const ROUNDS_MAX: usize = 4;
 /// How long a read waits for the machine after a quorum has confirmed it.
-const APPLY_WAIT_MAX: Duration = Duration::from_secs(5);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 type Reply = oneshot::Sender<Result<(), ReadError>>;
 
 /// The reads that wait for the next round.
 #[derive(Default)]
 pub(crate) struct ReadQueue {
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<WaitingReads>,
     wake: Notify,
 }
 
 #[derive(Default)]
-struct Waiting {
+struct WaitingReads {
     replies: Vec<Reply>,
     stopped: bool,
 }
@@ -93,7 +93,7 @@ impl Reader {
                 let round = Arc::clone(&self.round);
                 rounds.push(async move {
                     let result = round.run().await;
-                    // Nobody may be there to receive an answer: a client may have disconnected.
+                    // A receiver may be gone, because its client has disconnected.
                     replies.into_iter().for_each(|reply| drop(reply.send(result.clone())));
                 });
             }
@@ -103,11 +103,11 @@ impl Reader {
     }
 }
 
-/// What a round needs.
+/// The state that read rounds share.
 pub(crate) struct Round {
     pub(crate) raft: Raft,
     pub(crate) cell: Arc<MachineCell>,
-    pub(crate) speaker: Speaker,
+    pub(crate) network: ReplicaNetwork,
     pub(crate) timing: Timing,
     /// With lease reads: a leader, and the time before which no other one can be elected.
     pub(crate) lease: Mutex<Option<(LeaderId, Instant)>>,
@@ -122,16 +122,16 @@ impl Round {
         }
         let mut applied_next = self.cell.applied_next();
         let applied = applied_next.wait_for(|next| *next > read.index);
-        match tokio::time::timeout(APPLY_WAIT_MAX, applied).await {
+        match tokio::time::timeout(APPLY_TIMEOUT, applied).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(ReadError::ShuttingDown),
             Err(_) => Err(ReadError::Timeout),
         }
     }
 
-    /// Returns the last log entry that was committed when the round began, provided that this node led then. It cannot know that
-    /// yet. But if its leadership is confirmed afterwards, or leased, no other node led. This fails while the node hands its
-    /// leadership over.
+    /// Returns the last log entry that was committed when the round began, provided that this node led then. It cannot
+    /// know that yet. But if its leadership is confirmed afterwards, or leased, no other node led. This fails during a
+    /// leadership transfer.
     async fn read_log_id(&self) -> Result<LogId, ReadError> {
         let recently = LinearizerOption::new(None, true);
         let linearizer = self.raft.get_read_linearizer(recently).await.map_err(|error| match error {
@@ -153,10 +153,10 @@ impl Round {
         if vote.leader_id != leader || !vote.committed {
             return Err(ReadError::NotLeader { leader: None });
         }
-        let asked = Instant::now();
-        confirm(&self.speaker, vote, membership.membership().get_joint_config()).await?;
+        let started = Instant::now();
+        confirm(&self.network, vote, membership.membership().get_joint_config()).await?;
         if let Some(lease) = self.timing.read_lease() {
-            *self.lease.lock() = Some((leader, asked + lease));
+            *self.lease.lock() = Some((leader, started + lease));
         }
         Ok(())
     }

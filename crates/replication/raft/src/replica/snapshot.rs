@@ -25,7 +25,7 @@ use crate::type_config::{SnapshotMeta, TypeConfig};
 
 type EngineSnapshot = alias::SnapshotOf<TypeConfig, SnapshotData>;
 
-/// What the engine handles as a snapshot.
+/// The engine's snapshot type.
 #[derive(Debug)]
 pub(crate) enum SnapshotData {
     /// The snapshot is finished and verified, and has its name.
@@ -76,8 +76,8 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             Ok(snapshot) => snapshot,
             Err(error) if error.is_disk_full() => {
                 // The log is kept instead. For the engine, an empty snapshot changes nothing.
-                tracing::warn!(%shard, %error, "no room for a snapshot, trying again later");
-                make_room(shard, &self.log).await;
+                tracing::warn!(%shard, %error, "not enough free disk space for a snapshot; retrying later");
+                free_disk_space(shard, &self.log).await;
                 let meta = SnapshotMeta::default();
                 return Ok(EngineSnapshot { meta, snapshot: SnapshotData::Deferred });
             }
@@ -88,11 +88,12 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     }
 }
 
-/// Makes the log release its spare files if there is no room for a snapshot. Without a snapshot, the log could not be purged.
-pub(crate) async fn make_room(shard: ShardId, log: &RaftLog) {
+/// Releases the log's spare files when there is no disk space for a snapshot. Without a snapshot, the log could not be
+/// purged.
+pub(crate) async fn free_disk_space(shard: ShardId, log: &RaftLog) {
     let log = log.clone();
     if let Ok(Err(error)) = file_work(move || log.release_spares()).await {
-        tracing::warn!(%shard, %error, "the raft log keeps its reserve");
+        tracing::warn!(%shard, %error, "cannot release the Raft log's spare segments");
     }
 }
 
@@ -111,7 +112,7 @@ pub(crate) async fn install(kind: MachineKind, data: SnapshotData) -> io::Result
         match data {
             SnapshotData::Stored(snapshot) => machine_of(&mut snapshot.chunks()),
             SnapshotData::Received(writer) => writer.finish_into(machine_of).map(|(_, machine)| machine),
-            SnapshotData::Deferred => Err(io::Error::other("a snapshot that was not built")),
+            SnapshotData::Deferred => Err(io::Error::other("cannot install a snapshot that was not built")),
         }
     };
     file_work(restore).await.map_err(io::Error::other)?

@@ -15,7 +15,7 @@ use crate::replica::Replica;
 pub enum RaftRole {
     Leader,
     Follower,
-    /// Also a leader that no majority answers.
+    /// Also a leader that has lost its quorum.
     Candidate,
     /// Follows without a vote.
     Learner,
@@ -41,7 +41,7 @@ pub struct ReplicaStatus {
     /// The greatest term known.
     pub term: Term,
     pub leader: Option<NodeId>,
-    /// While the members are changing, these are the voters of both sets.
+    /// In a joint configuration, these are the voters of both sets.
     pub voters: BTreeSet<ReplicaId>,
     pub learners: BTreeSet<ReplicaId>,
     /// Whether the latest membership is known to be committed, and has one set of voters.
@@ -68,12 +68,12 @@ pub struct ReplicaStatus {
     pub batches_in_flight: usize,
     /// The number of keys; zero for the metadata shard.
     pub keys: usize,
-    /// What is wrong with the replica. A damaged one may still run.
+    /// The replica's failure, if any. A damaged replica may still run.
     pub failure: Option<ReplicaError>,
 }
 
 impl Replica {
-    /// Returns an error if a majority of the shard's replicas is lost for good.
+    /// Returns an error if a majority of the shard's replicas is permanently lost.
     pub(crate) fn loss(&self) -> Option<ReplicaError> {
         self.lost_majority.lock().clone().map(ReplicaError::MajorityLost)
     }
@@ -89,7 +89,7 @@ impl Replica {
     }
 
     pub fn status(&self) -> ReplicaStatus {
-        let (mut status, followers) = self.told_by_engine();
+        let (mut status, followers) = self.engine_status();
         status.lags = self.lags(status.applied);
         let follower = |(id, matched): (ReplicaId, Option<LogIndex>)| FollowerStatus {
             node: id.node(),
@@ -103,16 +103,18 @@ impl Replica {
     /// Counts the missing log entries, and a snapshot if the follower needs one first.
     fn missing_bytes(&self, follower: ReplicaId, matched: Option<LogIndex>) -> u64 {
         let entries = self.log.shard(self.shard).bytes_after(matched).ok().flatten();
-        entries.unwrap_or_else(|| self.speaker.passages.bytes_left(follower) + self.log.bytes_of(self.shard))
+        entries.unwrap_or_else(|| {
+            self.network.snapshot_transfers.bytes_left(follower) + self.log.bytes_of(self.shard)
+        })
     }
 
     /// Returns the status without `lags` and `followers`, and how much of this leader's log each follower has.
-    fn told_by_engine(&self) -> (ReplicaStatus, BTreeMap<NodeId, (ReplicaId, Option<LogIndex>)>) {
+    fn engine_status(&self) -> (ReplicaStatus, BTreeMap<NodeId, (ReplicaId, Option<LogIndex>)>) {
         let log_bytes = self.log.bytes_of(self.shard);
         let (waiting_bytes, batches_in_flight) = self.proposals.load();
         let keys = self.cell.read(StateMachine::key_count);
         let diverged = self.divergence().map(|divergence| divergence.error());
-        let obstacle = diverged.or_else(|| self.loss()).or_else(|| self.endless_change());
+        let obstacle = diverged.or_else(|| self.loss()).or_else(|| self.stuck_change());
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let index = |id: Option<crate::type_config::LogId>| id.map(|id| LogIndex::new(id.index));
@@ -120,7 +122,7 @@ impl Replica {
         let others = metrics.replication.iter().flatten().filter(|(id, _)| **id != metrics.id);
         let mut followers = BTreeMap::new();
         for (id, matched) in others {
-            // If a node has a learner, that is its latest replica. The voter beside it will go soon, or has gone.
+            // If a node has a learner, that is its latest replica. The node's voter is gone, or will be soon.
             if membership.non_write_voter_ids().any(|learner| learner == *id)
                 || !followers.contains_key(&id.node())
             {

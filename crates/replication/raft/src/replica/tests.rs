@@ -120,14 +120,15 @@ fn damaged_messages_are_refused_or_whole() {
         entries: entries(),
     };
     let (vote, last) = (Some(vote_to_wire(&vote)), Some(log_id_to_wire(log_id(6))));
-    let ask = wire::VoteRequest { target: None, vote, last, leadership_transfer: true, transfer_from: vote };
+    let vote_request =
+        wire::VoteRequest { target: None, vote, last, leadership_transfer: true, transfer_from: vote };
     let transferred = wire::transfer_leader_response::VoteChanged { expected: vote, actual: vote };
     let transferred = wire::transfer_leader_response::Result::VoteChanged(transferred);
     let valid = vec![
         append_to_wire(append, None).encode_to_vec(),
         append_result_to_wire(Ok(Some(log_id(6)))).encode_to_vec(),
         append_result_to_wire(conflict()).encode_to_vec(),
-        ask.encode_to_vec(),
+        vote_request.encode_to_vec(),
         wire::VoteResponse { vote, granted: true, last, remembered: None }.encode_to_vec(),
         wire::TransferLeaderResponse { result: Some(transferred) }.encode_to_vec(),
     ];
@@ -136,8 +137,8 @@ fn damaged_messages_are_refused_or_whole() {
         passes(bytes, append_result_from_wire, append_result_to_wire);
         passes(
             bytes,
-            |ask| vote_request_from_wire(ask, Vote::new(1, 1.into())),
-            |ask| vote_request_to_wire(ask, wire::Target::default()),
+            |vote_request| vote_request_from_wire(vote_request, Vote::new(1, 1.into())),
+            |vote_request| vote_request_to_wire(vote_request, wire::Target::default()),
         );
         passes(bytes, vote_response_from_wire, |response| vote_response_to_wire(response, None));
         passes(bytes, transfer_response_from_wire, transfer_response_to_wire);

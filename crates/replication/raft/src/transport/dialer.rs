@@ -7,7 +7,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 /// How long sent data may stay unacknowledged before the kernel ends the connection.
 #[cfg(target_os = "linux")]
-const UNHEARD_MAX: std::time::Duration = std::time::Duration::from_secs(3);
+const TCP_USER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
 
 /// A stream of bytes in both directions.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -21,7 +21,7 @@ pub trait Dialer: Send + Sync + 'static {
     /// Connects to `host:port`. A caller may give up and call again at any time: a slow name lookup continues meanwhile.
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Connection>>;
 
-    /// Makes the node at that address prove its identity over a connection, which may lead through another node.
+    /// Authenticates the node at that address over a connection, which may be relayed through another node.
     fn secure(&self, _address: String, connection: Connection) -> BoxFuture<'static, io::Result<Connection>> {
         Box::pin(std::future::ready(Ok(connection)))
     }
@@ -31,8 +31,9 @@ pub trait Dialer: Send + Sync + 'static {
         true
     }
 
-    /// Whether a connection ends by itself soon after data stops getting through, however much data is still in flight.
-    fn notices_silence(&self) -> bool {
+    /// Whether a connection closes by itself soon after data stops getting through, however much data is still in
+    /// flight.
+    fn detects_stalls(&self) -> bool {
         true
     }
 }
@@ -47,10 +48,10 @@ impl Dialer for TcpDialer {
             let stream = rivermark_dial::connect(&address).await?;
             // Messages between nodes are small, and the next one often waits for the answer.
             stream.set_nodelay(true)?;
-            // On a slow line, pings wait behind other data although something arrives all the time. The kernel can tell that
-            // from a dead connection.
+            // On a slow link, pings wait behind other data although bytes keep arriving. The kernel can distinguish
+            // that from a dead connection.
             #[cfg(target_os = "linux")]
-            socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(UNHEARD_MAX))?;
+            socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(TCP_USER_TIMEOUT))?;
             Ok(Box::new(stream) as Connection)
         })
     }

@@ -1,8 +1,8 @@
 //! Sends the heartbeats of all shards that this node leads over one stream to each peer.
 //!
-//! All leaders on a node send their heartbeats at the same time ([`crate::ticker`]), and reads of several shards often need one together.
-//! Before a message is sent, all tasks that are ready run once, and their heartbeats join it. The peer answers for each shard as
-//! soon as it can, so a shard that is held up there does not hold up the others.
+//! All leaders on a node send their heartbeats at the same time ([`crate::ticker`]), and reads of several shards often
+//! need one together. Before a message is sent, all ready tasks run once, and their heartbeats join it. The peer
+//! responds for each shard as soon as it can, so a stalled shard does not delay the others.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use rivermark_types::NodeId;
 use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
 use rivermark_wire::raft as wire;
-use rivermark_wire::raft::heartbeat_answer::Result as Told;
+use rivermark_wire::raft::heartbeat_answer::Result as HeartbeatResult;
 use rivermark_wire::raft::raft_client::RaftClient;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::UnboundedReceiverStream;
@@ -22,7 +22,7 @@ use crate::clocks::Clocks;
 use crate::runtime::spawn;
 use crate::transport::Peers;
 
-struct Waiting {
+struct QueuedHeartbeat {
     request: wire::AppendRequest,
     reply: Reply,
 }
@@ -33,15 +33,15 @@ type Reply = oneshot::Sender<Result<wire::AppendResponse, Status>>;
 pub(crate) struct Heartbeats {
     peers: Arc<Peers>,
     clocks: Arc<Clocks>,
-    lines: Mutex<BTreeMap<NodeId, mpsc::UnboundedSender<Waiting>>>,
+    streams: Mutex<BTreeMap<NodeId, mpsc::UnboundedSender<QueuedHeartbeat>>>,
 }
 
 impl Heartbeats {
     pub(crate) fn new(peers: Arc<Peers>, clocks: Arc<Clocks>) -> Self {
-        Self { peers, clocks, lines: Mutex::default() }
+        Self { peers, clocks, streams: Mutex::default() }
     }
 
-    /// Sends a heartbeat and awaits the answer.
+    /// Sends a heartbeat and awaits the response.
     ///
     /// # Errors
     /// The peer was not reached, did not answer in time, or does not host the shard.
@@ -49,48 +49,48 @@ impl Heartbeats {
         &self,
         peer: NodeId,
         request: wire::AppendRequest,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<wire::AppendResponse, Status> {
         let (reply, answer) = oneshot::channel();
-        let line = self.lines.lock().entry(peer).or_insert_with(|| self.open(peer)).clone();
+        let stream = self.streams.lock().entry(peer).or_insert_with(|| self.open(peer)).clone();
         let ended = || Status::cancelled("the node is shutting down");
-        line.send(Waiting { request, reply }).map_err(|_| ended())?;
-        match tokio::time::timeout(patience, answer).await {
+        stream.send(QueuedHeartbeat { request, reply }).map_err(|_| ended())?;
+        match tokio::time::timeout(timeout, answer).await {
             Ok(answered) => answered.unwrap_or_else(|_| Err(ended())),
-            Err(_) => Err(Status::deadline_exceeded("the peer did not answer a heartbeat in time")),
+            Err(_) => Err(Status::deadline_exceeded("heartbeat timed out")),
         }
     }
 
     /// Starts the task that sends to a peer. It ends when `self` is dropped, because `self` holds the sender.
-    fn open(&self, peer: NodeId) -> mpsc::UnboundedSender<Waiting> {
+    fn open(&self, peer: NodeId) -> mpsc::UnboundedSender<QueuedHeartbeat> {
         let (sender, waiting) = mpsc::unbounded_channel();
         let (peers, clocks) = (Arc::clone(&self.peers), Arc::clone(&self.clocks));
-        spawn(Line { peers, clocks, peer, waiting, asked: Asked::default() }.run());
+        spawn(PeerStream { peers, clocks, peer, waiting, in_flight: InFlight::default() }.run());
         sender
     }
 }
 
 /// The stream to one peer.
-struct Line {
+struct PeerStream {
     peers: Arc<Peers>,
     clocks: Arc<Clocks>,
     peer: NodeId,
-    waiting: mpsc::UnboundedReceiver<Waiting>,
-    asked: Asked,
+    waiting: mpsc::UnboundedReceiver<QueuedHeartbeat>,
+    in_flight: InFlight,
 }
 
-impl Line {
+impl PeerStream {
     async fn run(mut self) {
         while let Some(first) = self.waiting.recv().await {
             let first = self.message(first).await;
             let (messages, outgoing) = mpsc::unbounded_channel();
             // This cannot fail, because the receiver still exists.
             let _ = messages.send(first);
-            let broke = match self.connect(outgoing).await {
+            let failure = match self.connect(outgoing).await {
                 Ok(responses) => self.exchange(&messages, responses).await,
                 Err(status) => status,
             };
-            self.asked.fail(&broke);
+            self.in_flight.fail(&failure);
         }
     }
 
@@ -120,10 +120,10 @@ impl Line {
                 }
                 response = responses.message() => match response {
                     Ok(Some(response)) => {
-                        self.clocks.hear(self.peer, response.clock_ms);
-                        response.answers.into_iter().for_each(|answer| self.asked.answered(answer));
+                        self.clocks.record_peer_time(self.peer, response.clock_ms);
+                        response.answers.into_iter().for_each(|answer| self.in_flight.answered(answer));
                     }
-                    Ok(None) => return Status::unavailable("the peer ended the stream of heartbeats"),
+                    Ok(None) => return Status::unavailable("the peer closed the heartbeat stream"),
                     Err(status) => return status,
                 },
             }
@@ -131,45 +131,45 @@ impl Line {
     }
 
     /// Makes a message of the first heartbeat and all others that are waiting once the tasks that are ready have run.
-    async fn message(&mut self, first: Waiting) -> wire::HeartbeatRequest {
+    async fn message(&mut self, first: QueuedHeartbeat) -> wire::HeartbeatRequest {
         tokio::task::yield_now().await;
-        self.asked.forget_impatient();
-        let mut beats = vec![self.asked.number(first)];
+        self.in_flight.drop_abandoned();
+        let mut beats = vec![self.in_flight.number(first)];
         while let Ok(waiting) = self.waiting.try_recv() {
-            beats.push(self.asked.number(waiting));
+            beats.push(self.in_flight.number(waiting));
         }
         wire::HeartbeatRequest { beats, clock_ms: self.clocks.own_ms() }
     }
 }
 
-/// The heartbeats that have not been answered yet, by their numbers.
+/// The heartbeats in flight, by number.
 #[derive(Default)]
-struct Asked {
+struct InFlight {
     last: u64,
     replies: BTreeMap<u64, Reply>,
 }
 
-impl Asked {
-    fn number(&mut self, waiting: Waiting) -> wire::Heartbeat {
+impl InFlight {
+    fn number(&mut self, waiting: QueuedHeartbeat) -> wire::Heartbeat {
         self.last += 1;
         self.replies.insert(self.last, waiting.reply);
         wire::Heartbeat { number: self.last, append: Some(waiting.request) }
     }
 
-    /// Forgets heartbeats whose answer nobody waits for any more. Otherwise they would pile up if the peer never answers.
-    fn forget_impatient(&mut self) {
+    /// Drops heartbeats whose sender has stopped waiting. Otherwise they would pile up if the peer never responds.
+    fn drop_abandoned(&mut self) {
         self.replies.retain(|_, reply| !reply.is_closed());
     }
 
     fn answered(&mut self, answer: wire::HeartbeatAnswer) {
         let Some(reply) = self.replies.remove(&answer.number) else { return };
-        let told = match answer.result {
-            Some(Told::Response(response)) => Ok(response),
-            Some(Told::Refused(reason)) => Err(Status::unavailable(reason)),
-            None => Err(Status::internal("an answer without result")),
+        let result = match answer.result {
+            Some(HeartbeatResult::Response(response)) => Ok(response),
+            Some(HeartbeatResult::Refused(reason)) => Err(Status::unavailable(reason)),
+            None => Err(Status::internal("heartbeat response has no result")),
         };
-        // This fails if nobody waits for the answer any more.
-        let _ = reply.send(told);
+        // This fails if the sender has stopped waiting.
+        let _ = reply.send(result);
     }
 
     fn fail(&mut self, status: &Status) {
@@ -183,33 +183,35 @@ impl Asked {
 mod tests {
     use super::*;
 
-    fn answer(number: u64, result: Told) -> wire::HeartbeatAnswer {
+    fn answer(number: u64, result: HeartbeatResult) -> wire::HeartbeatAnswer {
         wire::HeartbeatAnswer { number, result: Some(result) }
     }
 
     #[test]
-    fn answers_find_who_asked_in_any_order_and_a_broken_stream_tells_the_rest() {
-        let mut asked = Asked::default();
+    fn responses_match_requests_in_any_order_and_a_broken_stream_fails_the_rest() {
+        let mut in_flight = InFlight::default();
         let mut answers = Vec::new();
         for number in 1..=4 {
             let (reply, answer) = oneshot::channel();
             assert_eq!(
-                asked.number(Waiting { request: wire::AppendRequest::default(), reply }).number,
+                in_flight.number(QueuedHeartbeat { request: wire::AppendRequest::default(), reply }).number,
                 number
             );
             answers.push(answer);
         }
-        // Nobody waits for the first answer any more.
+        // The first sender stops waiting.
         drop(answers.remove(0));
-        asked.answered(answer(4, Told::Refused("not here".to_owned())));
-        asked.answered(answer(2, Told::Response(wire::AppendResponse::default())));
-        asked.answered(answer(2, Told::Refused("twice".to_owned())));
-        asked.answered(answer(1, Told::Response(wire::AppendResponse::default())));
-        asked.fail(&Status::unavailable("broke"));
-        let mut told = answers.iter_mut().map(|answer| answer.try_recv().expect("each is told"));
-        assert!(told.next().is_some_and(|second| second.is_ok()));
-        assert!(told.next().is_some_and(|third| third.is_err_and(|status| status.message() == "broke")));
-        assert!(told.next().is_some_and(|fourth| fourth.is_err_and(|status| status.message() == "not here")));
-        assert!(asked.replies.is_empty());
+        in_flight.answered(answer(4, HeartbeatResult::Refused("not here".to_owned())));
+        in_flight.answered(answer(2, HeartbeatResult::Response(wire::AppendResponse::default())));
+        in_flight.answered(answer(2, HeartbeatResult::Refused("twice".to_owned())));
+        in_flight.answered(answer(1, HeartbeatResult::Response(wire::AppendResponse::default())));
+        in_flight.fail(&Status::unavailable("broke"));
+        let mut results = answers.iter_mut().map(|answer| answer.try_recv().expect("each gets a result"));
+        assert!(results.next().is_some_and(|second| second.is_ok()));
+        assert!(results.next().is_some_and(|third| third.is_err_and(|status| status.message() == "broke")));
+        assert!(
+            results.next().is_some_and(|fourth| fourth.is_err_and(|status| status.message() == "not here"))
+        );
+        assert!(in_flight.replies.is_empty());
     }
 }

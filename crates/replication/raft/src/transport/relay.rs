@@ -1,8 +1,8 @@
-//! Finds a way to another node: directly, or through a third node if the network between the two is cut.
+//! Connects to another node: directly, or relayed through a third node if the network between the two is cut.
 //!
-//! The third node only forwards bytes. The two ends talk to each other, and prove their identities to each other, as they do over
-//! a direct connection. A node forwards only to nodes of its own cluster. Once the direct way is open again, the connection ends,
-//! and a new one is made.
+//! The relay only forwards bytes. The two ends talk to and authenticate each other as they do over a direct connection.
+//! A node relays only to nodes of its own cluster. Once a direct connection is possible again, the relayed one is
+//! closed and replaced.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -25,82 +25,82 @@ use tonic::{Status, Streaming};
 use crate::runtime::spawn;
 use crate::transport::dialer::{Connection, Dialer};
 
-/// How long only the direct way is tried.
+/// How long only a direct connection is tried.
 const HEAD_START: Duration = Duration::from_millis(300);
 /// The limit for one direct attempt. If its first packet is lost, a new attempt is faster than the retransmission.
-const ATTEMPT_MAX: Duration = Duration::from_millis(600);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(600);
 /// The pause between direct attempts. Some networks reject them at once.
 const PAUSE: Duration = Duration::from_millis(50);
-/// How long a third node may take to connect.
-const DETOUR_MAX: Duration = Duration::from_millis(1_500);
-/// How often a connection through a third node checks whether the direct way is open again.
-const LOOK_INTERVAL: Duration = Duration::from_secs(3);
+/// How long a relay may take to connect.
+const RELAY_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// How often a relayed connection checks whether a direct one is possible again.
+const DIRECT_PROBE_INTERVAL: Duration = Duration::from_secs(3);
 const PART_BYTES_MAX: usize = 64 * 1024;
 const PARTS_AHEAD: usize = 8;
 
-pub(crate) struct Roads {
+pub(crate) struct RelayDialer {
     own: NodeId,
     dialer: Arc<dyn Dialer>,
     /// The low half of the cluster's id.
     cluster: Arc<AtomicU64>,
-    /// Channels that only use the direct way.
-    straight: Mutex<BTreeMap<NodeId, Channel>>,
-    /// The number of connections through third nodes, by the node they lead to.
-    detours: Mutex<BTreeMap<NodeId, usize>>,
+    /// Channels that never use a relay.
+    direct: Mutex<BTreeMap<NodeId, Channel>>,
+    /// The number of relayed connections to each node.
+    relayed_peers: Mutex<BTreeMap<NodeId, usize>>,
 }
 
-impl Roads {
+impl RelayDialer {
     pub(crate) fn new(own: NodeId, dialer: Arc<dyn Dialer>, cluster: Arc<AtomicU64>) -> Self {
-        Self { own, dialer, cluster, straight: Mutex::default(), detours: Mutex::default() }
+        Self { own, dialer, cluster, direct: Mutex::default(), relayed_peers: Mutex::default() }
     }
 
     pub(crate) fn dialer(&self) -> &dyn Dialer {
         &*self.dialer
     }
 
-    /// Remembers a direct channel, over which the node can be asked to forward bytes to others.
-    pub(crate) fn know(&self, node: NodeId, straight: Channel) {
-        self.straight.lock().insert(node, straight);
+    /// Registers a direct channel, over which the node can be asked to relay to others.
+    pub(crate) fn register(&self, node: NodeId, direct: Channel) {
+        self.direct.lock().insert(node, direct);
     }
 
     pub(crate) fn forget(&self, node: NodeId) {
-        self.straight.lock().remove(&node);
+        self.direct.lock().remove(&node);
     }
 
-    /// Returns the nodes that can only be reached through others at present.
-    pub(crate) fn detours(&self) -> Vec<NodeId> {
-        self.detours.lock().keys().copied().collect()
+    /// Returns the nodes that can currently be reached only through a relay.
+    pub(crate) fn relayed_peers(&self) -> Vec<NodeId> {
+        self.relayed_peers.lock().keys().copied().collect()
     }
 
-    pub(crate) async fn reach_straight(&self, address: String) -> io::Result<Connection> {
+    pub(crate) async fn connect_direct(&self, address: String) -> io::Result<Connection> {
         let connection = self.dialer.connect(address.clone()).await?;
         self.dialer.secure(address, connection).await
     }
 
-    /// Connects to a node in any way that works. Has no time limit of its own.
-    pub(crate) async fn reach(self: Arc<Self>, node: NodeId, address: String) -> io::Result<Connection> {
-        let connection = match self.attempt(&address, HEAD_START).await {
+    /// Connects to a node directly or through a relay. Has no timeout of its own.
+    pub(crate) async fn connect(self: Arc<Self>, node: NodeId, address: String) -> io::Result<Connection> {
+        let connection = match self.try_direct(&address, HEAD_START).await {
             Some(connected) => connected?,
             None => tokio::select! {
-                connected = self.insist(&address) => connected?,
-                connection = self.detour(node, &address) => connection,
+                connected = self.retry_direct(&address) => connected?,
+                connection = self.connect_via_relay(node, &address) => connection,
             },
         };
         self.dialer.secure(address, connection).await
     }
 
-    /// Tries the direct way once. Returns `None` if there was no answer. A refusal is an answer: it comes from the machine
-    /// itself, and no other way leads to a process that has ended.
-    async fn attempt(&self, address: &str, patience: Duration) -> Option<io::Result<Connection>> {
-        let connected = tokio::time::timeout(patience, self.dialer.connect(address.to_owned())).await.ok()?;
+    /// Tries a direct connection once. Returns `None` if there was no response. A refused connection is a response: it
+    /// comes from the machine itself, and no relay can reach a process that has exited.
+    async fn try_direct(&self, address: &str, timeout: Duration) -> Option<io::Result<Connection>> {
+        let connected = tokio::time::timeout(timeout, self.dialer.connect(address.to_owned())).await.ok()?;
         let is_answer = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
         (connected.is_ok() || connected.as_ref().is_err_and(is_answer)).then_some(connected)
     }
 
-    /// Tries the direct way until there is an answer.
-    async fn insist(&self, address: &str) -> io::Result<Connection> {
+    /// Retries a direct connection until there is a response.
+    async fn retry_direct(&self, address: &str) -> io::Result<Connection> {
         loop {
-            if let Some(connected) = self.attempt(address, ATTEMPT_MAX).await {
+            if let Some(connected) = self.try_direct(address, ATTEMPT_TIMEOUT).await {
                 return connected;
             }
             tokio::time::sleep(PAUSE).await;
@@ -108,25 +108,25 @@ impl Roads {
     }
 
     /// Connects through the first other node that reaches `to`. Never returns if none does.
-    async fn detour(self: &Arc<Self>, to: NodeId, address: &str) -> Connection {
+    async fn connect_via_relay(self: &Arc<Self>, to: NodeId, address: &str) -> Connection {
         let others: Vec<_> =
-            self.straight.lock().iter().map(|(node, channel)| (*node, channel.clone())).collect();
-        // This node knows its own address too, but is no way around anything.
+            self.direct.lock().iter().map(|(node, channel)| (*node, channel.clone())).collect();
+        // This node knows its own address too, but cannot be its own relay.
         let others = others.into_iter().filter(|(node, _)| ![to, self.own].contains(node));
-        let mut asked: FuturesUnordered<_> =
-            others.map(|(via, channel)| self.ask(via, channel, to)).collect();
-        while let Some(answer) = asked.next().await {
-            if let Ok((via, parts, answers)) = answer {
-                tracing::info!(%to, %via, "the node is reached through another one: the network between the two is cut");
+        let mut attempts: FuturesUnordered<_> =
+            others.map(|(via, channel)| self.open_relay(via, channel, to)).collect();
+        while let Some(answer) = attempts.next().await {
+            if let Ok((via, parts, responses)) = answer {
+                tracing::info!(%to, %via, "cannot connect to peer directly; relaying through another node");
                 let (near, far) = tokio::io::duplex(PART_BYTES_MAX);
-                spawn(Arc::clone(self).carry(to, address.to_owned(), Box::new(far), parts, answers));
+                spawn(Arc::clone(self).forward(to, address.to_owned(), Box::new(far), parts, responses));
                 return Box::new(near);
             }
         }
         std::future::pending().await
     }
 
-    async fn ask(
+    async fn open_relay(
         &self,
         via: NodeId,
         channel: Channel,
@@ -139,38 +139,38 @@ impl Roads {
         // This cannot fail, because the receiver still exists.
         let _ = parts.send(first).await;
         let mut client = RaftClient::new(channel);
-        let asking = client.relay(ReceiverStream::new(outgoing));
-        let late = || Status::deadline_exceeded("no connection through that node in time");
-        let answers = tokio::time::timeout(DETOUR_MAX, asking).await.map_err(|_| late())??;
-        Ok((via, parts, answers.into_inner()))
+        let call = client.relay(ReceiverStream::new(outgoing));
+        let late = || Status::deadline_exceeded("relay connection timed out");
+        let responses = tokio::time::timeout(RELAY_TIMEOUT, call).await.map_err(|_| late())??;
+        Ok((via, parts, responses.into_inner()))
     }
 
-    /// Forwards bytes until either end closes the connection or the direct way is open again.
-    async fn carry(
+    /// Forwards bytes until either end closes the connection or a direct connection is possible again.
+    async fn forward(
         self: Arc<Self>,
         to: NodeId,
         address: String,
         connection: Connection,
         parts: mpsc::Sender<wire::RelayPart>,
-        answers: Streaming<wire::RelayPart>,
+        responses: Streaming<wire::RelayPart>,
     ) {
-        *self.detours.lock().entry(to).or_default() += 1;
+        *self.relayed_peers.lock().entry(to).or_default() += 1;
         let is_open = async {
             loop {
-                tokio::time::sleep(LOOK_INTERVAL).await;
-                if let Some(Ok(_)) = self.attempt(&address, ATTEMPT_MAX).await {
+                tokio::time::sleep(DIRECT_PROBE_INTERVAL).await;
+                if let Some(Ok(_)) = self.try_direct(&address, ATTEMPT_TIMEOUT).await {
                     return;
                 }
             }
         };
         tokio::select! {
-            () = pump(connection, parts, answers) => {}
-            () = is_open => tracing::info!(%to, "the straight way to the node is open again"),
+            () = pump(connection, parts, responses) => {}
+            () = is_open => tracing::info!(%to, "direct connection to peer restored"),
         }
-        let mut detours = self.detours.lock();
-        let left = detours.remove(&to).map_or(0, |count| count - 1);
+        let mut relayed_peers = self.relayed_peers.lock();
+        let left = relayed_peers.remove(&to).map_or(0, |count| count - 1);
         if left > 0 {
-            detours.insert(to, left);
+            relayed_peers.insert(to, left);
         }
     }
 }
@@ -179,7 +179,7 @@ impl Roads {
 pub(crate) async fn pump(
     connection: Connection,
     parts: mpsc::Sender<wire::RelayPart>,
-    mut answers: Streaming<wire::RelayPart>,
+    mut responses: Streaming<wire::RelayPart>,
 ) {
     let (mut read, mut write) = tokio::io::split(connection);
     let out = async {
@@ -192,7 +192,7 @@ pub(crate) async fn pump(
         }
     };
     let back = async {
-        while let Ok(Some(part)) = answers.message().await {
+        while let Ok(Some(part)) = responses.message().await {
             if write.write_all(&part.bytes).await.is_err() || write.flush().await.is_err() {
                 return;
             }

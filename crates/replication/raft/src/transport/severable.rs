@@ -1,4 +1,4 @@
-//! Connections that can be ended from outside.
+//! Connections that can be reset from outside.
 
 use std::io;
 use std::pin::Pin;
@@ -16,11 +16,11 @@ struct Severable {
     end: Option<BoxFuture<'static, ()>>,
 }
 
-/// Wraps a connection so that it is reset when `ends` changes. Only a read notices that, but HTTP/2 is always reading.
-pub(crate) fn severable(connection: Connection, mut ends: watch::Receiver<()>) -> Connection {
+/// Wraps a connection so that it is reset when `reset` changes. Only a read notices that, but HTTP/2 is always reading.
+pub(crate) fn severable(connection: Connection, mut reset: watch::Receiver<()>) -> Connection {
     let end = async move {
-        if ends.changed().await.is_err() {
-            // Nobody is left who could end the connection.
+        if reset.changed().await.is_err() {
+            // The sender is gone, so the connection can no longer be reset.
             std::future::pending::<()>().await;
         }
     };
@@ -80,15 +80,15 @@ mod tests {
     #[tokio::test]
     async fn it_carries_bytes_until_it_is_severed() {
         let (near, mut far) = tokio::io::duplex(64);
-        let ends = watch::Sender::new(());
-        let mut connection = severable(Box::new(near), ends.subscribe());
+        let reset = watch::Sender::new(());
+        let mut connection = severable(Box::new(near), reset.subscribe());
         far.write_all(b"hello").await.expect("there is room");
         let mut read = [0; 5];
         connection.read_exact(&mut read).await.expect("nobody severed it");
         assert_eq!(&read, b"hello");
         let reading = tokio::spawn(async move { connection.read_u8().await });
         tokio::task::yield_now().await;
-        ends.send_replace(());
+        reset.send_replace(());
         let ended = reading.await.expect("no panic").expect_err("severed while it was waited for");
         assert_eq!(ended.kind(), io::ErrorKind::ConnectionReset);
     }

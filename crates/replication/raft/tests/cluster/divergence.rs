@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use rivermark_raft::{ReplicaError, ReplicaStatus, Timing};
 
-use crate::lost_disks::{SHARD, all_ways, copy, led_at_home, lose_disk, wait_until_whole};
+use crate::lost_disks::{
+    SHARD, all_directions, copy, lose_disk, wait_for_preferred_leader, wait_until_fully_replicated,
+};
 use crate::support::{Cluster, Links, Session, add, length, wait};
 
 const LIMIT: Duration = Duration::from_secs(30);
@@ -26,7 +28,7 @@ struct Fork {
 impl Fork {
     fn new() -> Self {
         let mut cluster = Cluster::start(3, 1, 3);
-        let restored = led_at_home(&cluster);
+        let restored = wait_for_preferred_leader(&cluster);
         Session::new(1).write(&cluster, SHARD, b"common");
         cluster.wait_until_equal(SHARD);
         let (witness, absent) = (restored % 3 + 1, (restored + 1) % 3 + 1);
@@ -43,7 +45,7 @@ impl Fork {
         self.cluster.start_node(self.restored);
     }
 
-    /// Has a write acknowledged in a new term, and stops both nodes. Returns the term.
+    /// Commits a write in a new term, and stops both nodes. Returns the term.
     fn write_first_history(&mut self, session: u64) -> u64 {
         self.start_with(self.witness);
         Session::new(session).write(&self.cluster, SHARD, b"precious");
@@ -53,7 +55,7 @@ impl Fork {
         term
     }
 
-    /// Restores the copy, and has another write acknowledged. Returns the term.
+    /// Restores the copy, and commits another write. Returns the term.
     fn begin_second_history(&mut self) -> u64 {
         std::fs::remove_dir_all(self.cluster.data_dir(self.restored)).unwrap();
         copy(&self.cluster.directory.path().join("copy"), &self.cluster.data_dir(self.restored));
@@ -74,7 +76,7 @@ impl Fork {
         let file = wait("the witness reports the loss", LIMIT, || node.lost_files().pop());
         assert_eq!(file.shard, SHARD);
         assert!(contains(&file.path, "precious") && !contains(&file.path, "common"));
-        wait_until_whole(&self.cluster);
+        wait_until_fully_replicated(&self.cluster);
         assert_eq!(length(&self.cluster, SHARD), entries);
         let files = self.cluster.running().flat_map(|running| running.node.lost_files());
         assert_eq!(files.collect::<Vec<_>>(), [file]);
@@ -86,7 +88,7 @@ fn contains(file: &Path, value: &str) -> bool {
 }
 
 #[test]
-fn entries_with_equal_ids_are_told_apart_after_a_term_was_reused() {
+fn entries_with_equal_ids_are_distinguished_after_a_term_was_reused() {
     let mut fork = Fork::new();
     assert_eq!(fork.write_first_history(2), fork.begin_second_history(), "the term is reused");
     fork.assert_the_loss_is_saved(2);
@@ -154,17 +156,17 @@ fn a_replica_whose_lost_entries_are_in_its_snapshot_keeps_its_data() {
     });
     lose_disk(&mut fork.cluster, fork.witness);
     fork.cluster.start_node(fork.witness);
-    wait_until_whole(&fork.cluster);
+    wait_until_fully_replicated(&fork.cluster);
 }
 
 #[test]
 fn an_ordinary_failover_saves_the_uncommitted_tail_and_reports_no_loss() {
     let links = Links::new();
     let mut cluster = Cluster::start_linked(&links);
-    let leader = led_at_home(&cluster);
+    let leader = wait_for_preferred_leader(&cluster);
     Session::new(1).write(&cluster, SHARD, b"common");
     cluster.wait_until_equal(SHARD);
-    links.hold(all_ways(leader));
+    links.hold(all_directions(leader));
     let replica = cluster.node(leader).node.replica(SHARD).unwrap();
     let before = replica.status().last_log;
     drop(replica.submit(Session::new(2).part(&[add(b"never acknowledged")])));
@@ -172,9 +174,9 @@ fn an_ordinary_failover_saves_the_uncommitted_tail_and_reports_no_loss() {
     drop(replica);
     cluster.stop(leader);
     Session::new(3).write(&cluster, SHARD, b"later");
-    all_ways(leader).into_iter().for_each(|way| links.let_go(way));
+    all_directions(leader).into_iter().for_each(|direction| links.release(direction));
     cluster.start_node(leader);
-    wait_until_whole(&cluster);
+    wait_until_fully_replicated(&cluster);
 
     assert_eq!(length(&cluster, SHARD), 2);
     let node = &cluster.node(leader).node;
@@ -187,7 +189,7 @@ fn an_ordinary_failover_saves_the_uncommitted_tail_and_reports_no_loss() {
 #[test]
 fn an_idle_shard_commits_empty_entries_only_while_a_voter_is_down() {
     let mut cluster = Cluster::start(3, 1, 3);
-    let leader = led_at_home(&cluster);
+    let leader = wait_for_preferred_leader(&cluster);
     Session::new(1).write(&cluster, SHARD, b"first");
     std::thread::sleep(Duration::from_secs(2));
     let replica = cluster.node(leader).node.replica(SHARD).unwrap();

@@ -8,10 +8,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use rivermark_fs::{CrashOptions, SimulatedFileSystem};
-use rivermark_raft::{EncodedPart, FatalError, ProposeError, RaftRole, Scrub};
+use rivermark_raft::{EncodedPart, FatalError, ProposeError, RaftRole, ScrubOptions};
 use rivermark_types::ShardId;
 
-use crate::support::{Cluster, Running, Session, add, length, wait};
+use crate::support::{Cluster, RunningNode, Session, add, length, wait};
 
 const SHARD: ShardId = ShardId::new(1);
 
@@ -19,7 +19,7 @@ fn single_node_on(disk: &SimulatedFileSystem) -> Cluster {
     let mut cluster = Cluster::prepare(1, 1, 1);
     cluster.fs = Arc::new(disk.clone());
     cluster.start_node(1);
-    cluster.wait_until_led();
+    cluster.wait_for_leaders();
     cluster
 }
 
@@ -42,7 +42,7 @@ fn a_failed_sync_stops_the_node() {
 }
 
 #[test]
-fn a_payload_nobody_understands_stops_the_node() {
+fn an_undecodable_payload_stops_the_node() {
     let cluster = single_node_on(&SimulatedFileSystem::new());
     let running = cluster.node(1);
     let fatal = running.node.fatal();
@@ -55,13 +55,13 @@ fn a_payload_nobody_understands_stops_the_node() {
 }
 
 #[test]
-fn a_power_cut_takes_nothing_acknowledged() {
+fn a_power_cut_loses_no_acknowledged_write() {
     let mut disk = SimulatedFileSystem::new();
     let mut cluster = single_node_on(&disk);
     cluster.snapshot_log_bytes = 64 << 10;
     cluster.kill(1);
     cluster.start_node(1);
-    cluster.wait_until_led();
+    cluster.wait_for_leaders();
     let mut session = Session::new(1);
     let value = vec![b'x'; 4 << 10];
     for round in 1..=3u64 {
@@ -72,19 +72,19 @@ fn a_power_cut_takes_nothing_acknowledged() {
         cluster.kill(1);
         cluster.fs = Arc::new(disk.clone());
         cluster.start_node(1);
-        cluster.wait_until_led();
+        cluster.wait_for_leaders();
         assert_eq!(length(&cluster, SHARD), round as i64 * 20, "after cut {round}");
     }
 }
 
 /// Returns the shards whose replicas on this node are out of service.
-fn out_of_service(running: &Running) -> Vec<ShardId> {
+fn out_of_service(running: &RunningNode) -> Vec<ShardId> {
     let statuses = running.node.statuses().into_iter();
     statuses.filter(|status| status.role == RaftRole::Stopped).map(|status| status.shard).collect()
 }
 
-/// Waits until a damaged replica has been rebuilt, votes again, and holds the same as the others.
-fn wait_until_healed(cluster: &Cluster, node: u64, entries: i64) {
+/// Waits until a damaged replica has been rebuilt, votes again, and has the same state as the others.
+fn wait_until_rebuilt(cluster: &Cluster, node: u64, entries: i64) {
     let running = cluster.node(node);
     let counters = running.node.scrub_counters();
     wait("the replica is rebuilt", Duration::from_secs(30), || {
@@ -104,7 +104,7 @@ fn cluster_with_a_damaged_log() -> (Cluster, Session, u64) {
     let mut session = Session::new(1);
     session.write(&cluster, SHARD, MARK);
     cluster.wait_until_equal(SHARD);
-    let leader = cluster.led_by(SHARD);
+    let leader = cluster.wait_for_leader(SHARD);
     let damaged = (1..=3).find(|id| *id != leader).unwrap();
     // An orderly shutdown marks the end of the log. Otherwise the damage would look like a torn write.
     cluster.stop(damaged);
@@ -117,7 +117,7 @@ fn a_replica_found_damaged_at_the_start_is_rebuilt_from_its_peers() {
     let (mut cluster, mut session, damaged) = cluster_with_a_damaged_log();
     cluster.start_node(damaged);
     session.write(&cluster, SHARD, b"meanwhile");
-    wait_until_healed(&cluster, damaged, 2);
+    wait_until_rebuilt(&cluster, damaged, 2);
 }
 
 /// In the opposite order, a crash in between would leave a voter that has forgotten which candidate it voted for.
@@ -129,31 +129,31 @@ fn a_damaged_log_stays_until_the_number_of_its_successor_is_on_disk() {
     let in_the_way = folder.join("replicas.tmp");
     std::fs::create_dir_all(in_the_way.join("taken")).unwrap();
     cluster.start_node(damaged);
-    let told = || cluster.node(damaged).node.statuses().into_iter().find_map(|status| status.failure);
+    let failure = || cluster.node(damaged).node.statuses().into_iter().find_map(|status| status.failure);
     wait("it says what is in the way", Duration::from_secs(20), || {
-        told()?.to_string().contains("replicas.tmp").then_some(())
+        failure()?.to_string().contains("replicas.tmp").then_some(())
     });
     let mut damaged_mark = MARK.to_vec();
     damaged_mark[0] ^= 1;
     assert!(find(&damaged_mark, &folder.join("log")).is_some(), "the old log is gone");
     std::fs::remove_dir_all(in_the_way).unwrap();
-    wait_until_healed(&cluster, damaged, 1);
+    wait_until_rebuilt(&cluster, damaged, 1);
 }
 
 #[test]
-fn damage_found_while_running_is_healed() {
+fn damage_found_while_running_is_repaired() {
     let mut cluster = Cluster::prepare(3, 1, 3);
-    cluster.scrub = Scrub { bytes_per_second: 1 << 30, interval: Duration::from_millis(200) };
+    cluster.scrub = ScrubOptions { bytes_per_second: 1 << 30, interval: Duration::from_millis(200) };
     (1..=3).for_each(|id| cluster.start_node(id));
-    cluster.wait_until_led();
+    cluster.wait_for_leaders();
     let mut session = Session::new(1);
     session.write(&cluster, SHARD, MARK);
     cluster.wait_until_equal(SHARD);
     // Damage matters most on the leader.
-    let damaged = cluster.led_by(SHARD);
+    let damaged = cluster.wait_for_leader(SHARD);
     flip_a_bit_of(MARK, &cluster.data_dir(damaged).join("log"));
     session.write(&cluster, SHARD, b"meanwhile");
-    wait_until_healed(&cluster, damaged, 2);
+    wait_until_rebuilt(&cluster, damaged, 2);
 
     // A damaged snapshot is replaced by one of the machine in memory.
     let running = cluster.node(damaged);
@@ -165,7 +165,7 @@ fn damage_found_while_running_is_healed() {
         (counters.snapshot_damage.load(Relaxed) > found).then_some(())
     });
     let passes = counters.passes.load(Relaxed);
-    wait("it is sound again", Duration::from_secs(20), || {
+    wait("it is valid again", Duration::from_secs(20), || {
         (counters.passes.load(Relaxed) > passes + 2).then_some(())
     });
     assert_eq!(counters.rebuilt.load(Relaxed), rebuilt, "nothing had to be fetched");
@@ -190,19 +190,20 @@ fn a_shard_with_a_damaged_majority_refuses_and_says_why() {
     cluster.start_node(1);
     cluster.start_node(2);
     wait("each tells of the other", Duration::from_secs(20), || {
-        let told = [1, 2].map(|id| {
+        let failures = [1, 2].map(|id| {
             let statuses = cluster.node(id).node.statuses();
             let of_shard = statuses.iter().find(|status| status.shard == SHARD)?;
             Some(of_shard.failure.as_ref()?.to_string())
         });
-        told.iter()
-            .all(|told| told.as_ref().is_some_and(|t| t.contains("its replica is damaged too")))
+        failures
+            .iter()
+            .all(|failure| failure.as_ref().is_some_and(|t| t.contains("its replica is damaged too")))
             .then_some(())
     });
-    let sound = cluster.node(3);
-    let replica = sound.node.replica(SHARD).expect("its log is sound");
-    let answer =
-        sound.block_on(async { tokio::time::timeout(Duration::from_secs(2), replica.read_barrier()).await });
+    let healthy = cluster.node(3);
+    let replica = healthy.node.replica(SHARD).expect("its log is intact");
+    let answer = healthy
+        .block_on(async { tokio::time::timeout(Duration::from_secs(2), replica.read_barrier()).await });
     assert!(!matches!(answer, Ok(Ok(()))), "one of three may not decide");
     assert!(
         out_of_service(cluster.node(1)).contains(&SHARD) && out_of_service(cluster.node(2)).contains(&SHARD)

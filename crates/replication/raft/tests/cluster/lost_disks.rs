@@ -1,5 +1,5 @@
-//! Nodes that come back with an empty folder, an old one or that of another node. What was acknowledged is still there, or the
-//! shard refuses everything until a node that has it is back.
+//! Nodes that come back with an empty directory, an old one or that of another node. Acknowledged writes survive, or
+//! the shard refuses all requests until a node that has them is back.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 use std::path::Path;
@@ -9,11 +9,11 @@ use rivermark_cluster::Command;
 use rivermark_stream::Machine;
 use rivermark_types::{NodeId, ShardId};
 
-use crate::support::{Cluster, Links, Session, Way, length, wait, wait_or_show};
+use crate::support::{Cluster, Direction, Links, Session, length, wait, wait_or_show};
 
 pub const SHARD: ShardId = ShardId::new(1);
 /// Enough time for several elections.
-const LONG_ENOUGH: Duration = Duration::from_millis(2500);
+const SEVERAL_ELECTIONS: Duration = Duration::from_millis(2500);
 
 /// Kills a node and removes its folder.
 pub fn lose_disk(cluster: &mut Cluster, node: u64) {
@@ -22,7 +22,7 @@ pub fn lose_disk(cluster: &mut Cluster, node: u64) {
 }
 
 /// Waits until every node has a replica that votes, and no former replicas are left.
-pub fn wait_until_whole(cluster: &Cluster) {
+pub fn wait_until_fully_replicated(cluster: &Cluster) {
     wait_or_show("every node votes", Duration::from_secs(30), || {
         let shards = [ShardId::METADATA, SHARD];
         let statuses: Vec<_> = cluster.running().flat_map(|running| running.node.statuses()).collect();
@@ -50,13 +50,13 @@ fn a_node_that_lost_its_disk_votes_again_by_itself() {
         session.write(&cluster, SHARD, b"without it");
         cluster.start_node(2);
         session.write(&cluster, SHARD, b"with it");
-        wait_until_whole(&cluster);
+        wait_until_fully_replicated(&cluster);
         assert_eq!(length(&cluster, SHARD), 1 + round * 2);
     }
     assert_ne!(
         cluster.node(2).node.session_seed(),
         seed,
-        "its sessions would be taken for those of its former life"
+        "its sessions would be taken for those of its earlier incarnation"
     );
 
     // Its vote counts: without another node, the remaining two still have a majority.
@@ -71,7 +71,7 @@ fn an_empty_folder_does_not_vote_away_what_its_node_acknowledged() {
     let mut session = Session::new(1);
     session.write(&cluster, SHARD, b"first");
     cluster.wait_until_equal(SHARD);
-    let leader = cluster.led_by(SHARD);
+    let leader = cluster.wait_for_leader(SHARD);
     let [lost, away] = [1, 2, 3].into_iter().filter(|id| *id != leader).collect::<Vec<_>>()[..] else {
         panic!()
     };
@@ -81,15 +81,15 @@ fn an_empty_folder_does_not_vote_away_what_its_node_acknowledged() {
     cluster.kill(leader);
     cluster.start_node(lost);
     cluster.start_node(away);
-    std::thread::sleep(LONG_ENOUGH);
+    std::thread::sleep(SEVERAL_ELECTIONS);
     assert_eq!(cluster.leader(SHARD), None, "nobody who answers has the last write");
     cluster.start_node(leader);
-    wait_until_whole(&cluster);
+    wait_until_fully_replicated(&cluster);
     assert_eq!(length(&cluster, SHARD), 2);
 }
 
 #[test]
-fn nodes_that_lost_their_disks_found_no_cluster_while_one_is_away() {
+fn nodes_that_lost_their_disks_do_not_bootstrap_while_one_is_down() {
     let mut cluster = Cluster::start(3, 1, 3);
     Session::new(1).write(&cluster, SHARD, b"first");
     cluster.wait_until_equal(SHARD);
@@ -98,26 +98,26 @@ fn nodes_that_lost_their_disks_found_no_cluster_while_one_is_away() {
     lose_disk(&mut cluster, 3);
     cluster.start_node(2);
     cluster.start_node(3);
-    std::thread::sleep(LONG_ENOUGH);
+    std::thread::sleep(SEVERAL_ELECTIONS);
     for id in [2, 3] {
         assert_eq!(cluster.node(id).node.topology().borrow().cluster_id(), None);
-        let obstacles = cluster.node(id).node.founding_waits_for();
+        let obstacles = cluster.node(id).node.bootstrap_blockers();
         assert!(obstacles[0].starts_with("node 1 has not answered"), "{obstacles:?}");
     }
     // This is the only node left that knows anything, and it must not decide alone.
     cluster.start_node(1);
-    std::thread::sleep(LONG_ENOUGH);
+    std::thread::sleep(SEVERAL_ELECTIONS);
     assert_eq!(cluster.leader(SHARD), None);
     let replica = cluster.node(1).node.replica(SHARD).expect("its data is where it was");
     assert_eq!(replica.with_machine(|machine: &Machine| machine.key_count()), 1);
     wait("it says what is lost", Duration::from_secs(10), || {
-        let told = replica.status().failure?.to_string();
-        told.contains("lost for good, those on nodes 2, 3").then_some(())
+        let message = replica.status().failure?.to_string();
+        message.contains("lost for good, those on nodes 2, 3").then_some(())
     });
 }
 
 /// Waits until the preferred node leads. Otherwise leadership could move there during the test.
-pub fn led_at_home(cluster: &Cluster) -> u64 {
+pub fn wait_for_preferred_leader(cluster: &Cluster) -> u64 {
     wait("the preferred node leads", Duration::from_secs(30), || {
         let preferred = cluster.node(1).node.topology().borrow().replicas(SHARD).first()?.get();
         // After the bootstrap, a candidate with a greater id can still win the same term. It recognizes no leader until then.
@@ -142,17 +142,17 @@ pub fn copy(from: &Path, to: &Path) {
 }
 
 /// Returns all connections between a node and the others.
-pub fn all_ways(node: u64) -> Vec<Way> {
+pub fn all_directions(node: u64) -> Vec<Direction> {
     let others = (1..=3).filter(|other| *other != node);
     let pairs = others.flat_map(|other| [(node, other), (other, node)]);
-    pairs.flat_map(|(by, to)| [Way::Requests { by, to }, Way::Answers { by, to }]).collect()
+    pairs.flat_map(|(by, to)| [Direction::Requests { by, to }, Direction::Responses { by, to }]).collect()
 }
 
 #[test]
 fn a_folder_put_back_from_a_copy_does_not_vote_away_what_was_acknowledged_since() {
     let links = Links::new();
     let mut cluster = Cluster::start_linked(&links);
-    let leader = led_at_home(&cluster);
+    let leader = wait_for_preferred_leader(&cluster);
     let mut session = Session::new(1);
     session.write(&cluster, SHARD, b"first");
     cluster.wait_until_equal(SHARD);
@@ -165,32 +165,32 @@ fn a_folder_put_back_from_a_copy_does_not_vote_away_what_was_acknowledged_since(
     cluster.start_node(copied);
     session.write(&cluster, SHARD, b"on all");
     cluster.wait_until_equal(SHARD);
-    // The node that will be away must first learn how much of the log the others have, and save that.
+    // The node that will be down must first learn and persist the others' ack watermarks.
     std::thread::sleep(Duration::from_secs(5));
     wait(
         "the preferred node leads again, should an election have come between",
         Duration::from_secs(30),
         || (cluster.leader(SHARD) == Some(leader)).then_some(()),
     );
-    links.hold(all_ways(away));
+    links.hold(all_directions(away));
     session.write(&cluster, SHARD, b"on two of three");
 
     lose_disk(&mut cluster, copied);
     copy(&kept, &cluster.data_dir(copied));
     cluster.kill(leader);
-    // The only witness must remember through a crash of its own.
+    // The only witness must keep its watermarks through a crash of its own.
     cluster.kill(away);
-    all_ways(away).into_iter().for_each(|way| links.let_go(way));
+    all_directions(away).into_iter().for_each(|direction| links.release(direction));
     cluster.start_node(away);
     cluster.start_node(copied);
-    std::thread::sleep(LONG_ENOUGH);
+    std::thread::sleep(SEVERAL_ELECTIONS);
     assert_eq!(cluster.leader(SHARD), None, "nobody who answers has the last write");
     cluster.start_node(leader);
-    wait_until_whole(&cluster);
+    wait_until_fully_replicated(&cluster);
     assert_eq!(length(&cluster, SHARD), 3);
     assert!(
         cluster.node(copied).node.statuses().iter().any(|status| status.id.number() > 0),
-        "it began anew"
+        "it was rebuilt"
     );
 }
 
@@ -202,7 +202,7 @@ fn folders_copied_at_different_moments_begin_no_second_history() {
     for id in 1..=3 {
         session.write(&cluster, SHARD, b"before a copy");
         cluster.wait_until_equal(SHARD);
-        // The node must first learn how much of the log the others have, and save that.
+        // The node must first learn and persist the others' ack watermarks.
         std::thread::sleep(Duration::from_secs(5));
         cluster.stop(id);
         copy(&cluster.data_dir(id), &copies.join(id.to_string()));
@@ -213,14 +213,14 @@ fn folders_copied_at_different_moments_begin_no_second_history() {
         copy(&copies.join(id.to_string()), &cluster.data_dir(id));
     }
     [1, 2].into_iter().for_each(|id| cluster.start_node(id));
-    std::thread::sleep(LONG_ENOUGH);
+    std::thread::sleep(SEVERAL_ELECTIONS);
     assert_eq!(cluster.leader(SHARD), None, "the two older copies lack the last write");
     cluster.start_node(3);
     let newest = wait("the replica starts", Duration::from_secs(10), || cluster.node(3).node.replica(SHARD));
     wait_or_show("it says what is lost", Duration::from_secs(20), || {
         assert_eq!(cluster.leader(SHARD), None);
-        let told = newest.status().failure.map(|failure| failure.to_string()).unwrap_or_default();
-        if told.contains("lost for good, those on nodes 1, 2") { Ok(()) } else { Err(told) }
+        let message = newest.status().failure.map(|failure| failure.to_string()).unwrap_or_default();
+        if message.contains("lost for good, those on nodes 1, 2") { Ok(()) } else { Err(message) }
     });
 }
 
@@ -238,7 +238,7 @@ fn a_folder_of_another_cluster_takes_part_in_nothing() {
     [1, 3, 4].into_iter().for_each(|id| std::fs::remove_dir_all(cluster.data_dir(id)).unwrap());
 
     (1..=4).for_each(|id| cluster.start_node(id));
-    cluster.wait_until_led();
+    cluster.wait_for_leaders();
     let mut session = Session::new(1);
     session.write(&cluster, SHARD, b"first");
     cluster.wait_until_equal(SHARD);
@@ -247,7 +247,7 @@ fn a_folder_of_another_cluster_takes_part_in_nothing() {
     // Its log looks longer than any other, and a leader has to be elected.
     [1, 3, 4].into_iter().for_each(|id| cluster.kill(id));
     [2, 4].into_iter().for_each(|id| cluster.start_node(id));
-    std::thread::sleep(LONG_ENOUGH);
+    std::thread::sleep(SEVERAL_ELECTIONS);
     assert_eq!(cluster.leader(SHARD), None);
     [1, 3].into_iter().for_each(|id| cluster.start_node(id));
     session.write(&cluster, SHARD, b"second");
@@ -258,22 +258,22 @@ fn a_folder_of_another_cluster_takes_part_in_nothing() {
     assert!(fatal.unwrap().to_string().contains("Keep this directory"));
     lose_disk(&mut cluster, 2);
     cluster.start_node(2);
-    wait_until_whole(&cluster);
+    wait_until_fully_replicated(&cluster);
 }
 
 #[test]
-fn a_copy_with_more_of_the_log_than_others_is_not_elected_if_they_know_what_it_forgot() {
+fn a_copy_with_the_longest_log_is_not_elected_if_it_is_behind_its_watermark() {
     let links = Links::new();
     let mut cluster = Cluster::start_linked(&links);
-    let leader = led_at_home(&cluster);
+    let leader = wait_for_preferred_leader(&cluster);
     let mut session = Session::new(1);
     session.write(&cluster, SHARD, b"first");
     cluster.wait_until_equal(SHARD);
     let [copied, slow] = [1, 2, 3].into_iter().filter(|id| *id != leader).collect::<Vec<_>>()[..] else {
         panic!()
     };
-    // Log entries take minutes on this line, but messages about how much of the log the others have use another connection.
-    links.slow_down(Way::Requests { by: leader, to: slow }, 50_000);
+    // Log entries take minutes on this link, but ack watermarks use another connection.
+    links.slow_down(Direction::Requests { by: leader, to: slow }, 50_000);
     (0..4).for_each(|_| session.write(&cluster, SHARD, &vec![b'v'; 1 << 20]));
     let kept = cluster.directory.path().join("copy");
     cluster.stop(copied);
@@ -281,24 +281,24 @@ fn a_copy_with_more_of_the_log_than_others_is_not_elected_if_they_know_what_it_f
     cluster.start_node(copied);
     session.write(&cluster, SHARD, b"after the copy");
     std::thread::sleep(Duration::from_secs(3));
-    assert_eq!(cluster.led_by(SHARD), leader);
+    assert_eq!(cluster.wait_for_leader(SHARD), leader);
 
     lose_disk(&mut cluster, copied);
     copy(&kept, &cluster.data_dir(copied));
     cluster.kill(leader);
     cluster.start_node(copied);
-    std::thread::sleep(LONG_ENOUGH);
+    std::thread::sleep(SEVERAL_ELECTIONS);
     assert_eq!(cluster.leader(SHARD), None, "nobody who answers has the last write");
-    links.slow_down(Way::Requests { by: leader, to: slow }, 1 << 30);
+    links.slow_down(Direction::Requests { by: leader, to: slow }, 1 << 30);
     cluster.start_node(leader);
-    wait_until_whole(&cluster);
+    wait_until_fully_replicated(&cluster);
     assert_eq!(length(&cluster, SHARD), 6);
 }
 
 #[test]
 fn a_node_that_a_shard_has_left_does_not_vote_for_one_that_missed_it() {
     let mut cluster = Cluster::start(4, 1, 3);
-    let leader = led_at_home(&cluster);
+    let leader = wait_for_preferred_leader(&cluster);
     let mut session = Session::new(1);
     session.write(&cluster, SHARD, b"first");
     let hosts = cluster.node(1).node.topology().borrow().replicas(SHARD).to_vec();
@@ -322,7 +322,7 @@ fn a_node_that_a_shard_has_left_does_not_vote_for_one_that_missed_it() {
     // As far as the node that was away knows, it and the node that the shard has left are two of three voters.
     [leader, free].into_iter().for_each(|id| cluster.kill(id));
     cluster.start_node(missed);
-    std::thread::sleep(LONG_ENOUGH);
+    std::thread::sleep(SEVERAL_ELECTIONS);
     assert_eq!(cluster.leader(SHARD), None, "nobody who answers has the last write");
     [leader, free].into_iter().for_each(|id| cluster.start_node(id));
     wait("the shard is whole", Duration::from_secs(30), || {
@@ -334,25 +334,25 @@ fn a_node_that_a_shard_has_left_does_not_vote_for_one_that_missed_it() {
 
 /// Otherwise a replica that waits to be rebuilt would keep the shard without writes.
 #[test]
-fn a_leader_whose_handover_failed_resigns() {
+fn a_leader_whose_transfer_failed_steps_down() {
     let links = Links::new();
     let cluster = Cluster::start_linked(&links);
-    let leader = led_at_home(&cluster);
+    let leader = wait_for_preferred_leader(&cluster);
     let running = cluster.node(leader);
     let replica = running.node.replica(SHARD).unwrap();
-    let ways = all_ways(leader);
+    let directions = all_directions(leader);
     let mut session = Session::new(7);
-    wait("a handover begins that nobody hears of", Duration::from_secs(60), || {
-        ways.iter().for_each(|way| links.let_go(*way));
+    wait("a leadership transfer begins that reaches no follower", Duration::from_secs(60), || {
+        directions.iter().for_each(|direction| links.release(*direction));
         session.write(&cluster, SHARD, b"before");
         cluster.wait_until_equal(SHARD);
-        links.hold(ways.clone());
+        links.hold(directions.clone());
         running.block_on(replica.transfer_leadership(NodeId::new(leader % 3 + 1))).ok()
     });
     wait("it resigns", Duration::from_secs(20), || {
         (!replica.leadership().borrow().is_local_leader).then_some(())
     });
-    ways.into_iter().for_each(|way| links.let_go(way));
+    directions.into_iter().for_each(|direction| links.release(direction));
     session.write(&cluster, SHARD, b"after");
     cluster.wait_until_equal(SHARD);
 }

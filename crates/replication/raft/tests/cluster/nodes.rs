@@ -1,4 +1,4 @@
-//! What healthy nodes do: founding, writing and reading, failover, restart, handover, balance, routers.
+//! Healthy nodes: bootstrap, writes and reads, failover, restart, leadership transfer, balancing, routers.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use rivermark_raft::{ProposeError, ReadError, Role};
 use rivermark_stream::Machine;
 use rivermark_types::{GroupName, NodeId, ShardId};
 
-use crate::support::{Cluster, Links, Session, Way, add, key, length, wait};
+use crate::support::{Cluster, Direction, Links, Session, add, key, length, wait};
 
 const SHARD: ShardId = ShardId::new(1);
 
@@ -27,7 +27,7 @@ fn a_single_node_serves() {
     assert!(cluster.node(1).sink.effects.lock().contains(&(SHARD, Effect::EntriesAdded(key()))));
     cluster.kill(1);
     cluster.start_node(1);
-    cluster.wait_until_led();
+    cluster.wait_for_leaders();
     assert_eq!(length(&cluster, SHARD), 10, "recovered from disk");
     session.write(&cluster, SHARD, b"v");
     assert_eq!(length(&cluster, SHARD), 11);
@@ -77,7 +77,7 @@ fn acknowledged_writes_survive_the_leaders_death() {
             session.write(&cluster, *shard, b"before");
         }
     }
-    let leader = cluster.led_by(SHARD);
+    let leader = cluster.wait_for_leader(SHARD);
     cluster.kill(leader);
     let died = Instant::now();
     let session = sessions.get_mut(&SHARD).unwrap();
@@ -100,7 +100,7 @@ fn acknowledged_writes_survive_the_leaders_death() {
     // Even if all nodes die at once, everything is still there.
     (1..=3).for_each(|id| cluster.kill(id));
     (1..=3).for_each(|id| cluster.start_node(id));
-    cluster.wait_until_led();
+    cluster.wait_for_leaders();
     assert_eq!(length(&cluster, SHARD), 101);
     assert_eq!(length(&cluster, ShardId::new(2)), 51);
     sessions.get_mut(&SHARD).unwrap().write(&cluster, SHARD, b"again");
@@ -147,7 +147,7 @@ fn followers_and_minorities_refuse() {
 }
 
 #[test]
-fn leaders_spread_and_hand_over() {
+fn leaders_are_balanced_and_transferred() {
     let cluster = Cluster::start(3, 3, 3);
     let balanced = |cluster: &Cluster| {
         let leaders: Option<Vec<u64>> = cluster.shards().map(|shard| cluster.leader(shard)).collect();
@@ -159,15 +159,15 @@ fn leaders_spread_and_hand_over() {
 
     let mut session = Session::new(5);
     session.write(&cluster, SHARD, b"v");
-    let leader = cluster.led_by(SHARD);
+    let leader = cluster.wait_for_leader(SHARD);
     let running = cluster.node(leader);
-    let handing = Instant::now();
-    let all = running.block_on(running.node.hand_over_leadership(Duration::from_secs(3)));
-    let handed = handing.elapsed();
-    assert!(all, "everything was handed over");
+    let started = Instant::now();
+    let all = running.block_on(running.node.transfer_all_leadership(Duration::from_secs(3)));
+    let elapsed = started.elapsed();
+    assert!(all, "all leadership was transferred");
     session.write(&cluster, SHARD, b"v");
-    println!("handed over in {handed:?}, next write after {:?}", handing.elapsed());
-    assert!(handing.elapsed() < Duration::from_secs(1));
+    println!("transferred in {elapsed:?}, next write after {:?}", started.elapsed());
+    assert!(started.elapsed() < Duration::from_secs(1));
     assert_ne!(cluster.leader(SHARD), Some(leader));
     assert!(running.sink.lost.lock().contains(&SHARD));
     assert_eq!(length(&cluster, SHARD), 2);
@@ -183,8 +183,8 @@ fn routers_and_metadata() {
         let leaders_known = cluster
             .shards()
             .all(|shard| router.node.leader_of(shard).map(NodeId::get) == cluster.leader(shard));
-        let is_founded = topology.stream_shards().filter(|shard| shard.is_founded).count() == 2;
-        (topology.nodes().len() == 3 && is_founded && leaders_known).then_some(())
+        let is_bootstrapped = topology.stream_shards().filter(|shard| shard.is_bootstrapped).count() == 2;
+        (topology.nodes().len() == 3 && is_bootstrapped && leaders_known).then_some(())
     });
     assert!(router.node.replica(SHARD).is_none() && router.node.statuses().is_empty());
 
@@ -218,10 +218,10 @@ fn shards_live_only_where_the_topology_says() {
     let mut session = Session::new(1);
     session.write(&cluster, SHARD, b"v");
 
-    // The shard moves to a node that never had it, and then returns. It must not be founded a second time there.
-    let founder = cluster.led_by(SHARD);
-    assert_ne!(founder, 4);
-    for (moves, (from, to)) in (1..).zip([(founder, 4), (4, founder)]) {
+    // The shard moves to a node that never had it, and then returns. It must not be bootstrapped a second time there.
+    let initial_host = cluster.wait_for_leader(SHARD);
+    assert_ne!(initial_host, 4);
+    for (moves, (from, to)) in (1..).zip([(initial_host, 4), (4, initial_host)]) {
         let command = Command::SetReplicas { shard: SHARD, replicas: vec![NodeId::new(to)] };
         let proposer = cluster.node(to);
         proposer.block_on(proposer.node.propose_metadata(command)).unwrap();
@@ -241,7 +241,7 @@ fn a_follower_is_replaced_by_another_node() {
     let mut session = Session::new(1);
     session.write(&cluster, SHARD, b"v");
     cluster.wait_until_equal(SHARD);
-    let leader = cluster.led_by(SHARD);
+    let leader = cluster.wait_for_leader(SHARD);
     let removed = [2, 3, 4].into_iter().find(|id| *id != leader).unwrap();
     let replicas: Vec<NodeId> =
         [leader, 1, 2, 3, 4].into_iter().filter(|id| *id != removed).map(NodeId::new).collect();
@@ -268,7 +268,7 @@ fn a_shard_that_left_and_returned_while_a_node_was_down_takes_it_back() {
     let mut session = Session::new(1);
     session.write(&cluster, SHARD, b"v");
     cluster.wait_until_equal(SHARD);
-    let leader = cluster.led_by(SHARD);
+    let leader = cluster.wait_for_leader(SHARD);
     let [stays, away] = [2, 3, 4].into_iter().filter(|id| *id != leader).collect::<Vec<_>>()[..] else {
         panic!()
     };
@@ -297,33 +297,35 @@ fn a_shard_that_left_and_returned_while_a_node_was_down_takes_it_back() {
 }
 
 #[test]
-fn a_cut_between_two_nodes_is_gone_around() {
-    let links = Links::that_break();
+fn a_cut_link_between_two_nodes_is_relayed() {
+    let links = Links::breaking_when_held();
     let mut cluster = Cluster::prepare(3, 1, 3);
     cluster.links = Some(links.clone());
     (1..=3).for_each(|id| cluster.start_node(id));
-    cluster.wait_until_led();
+    cluster.wait_for_leaders();
     let mut session = Session::new(1);
     session.write(&cluster, SHARD, b"first");
     cluster.wait_until_equal(SHARD);
-    let leader = cluster.led_by(SHARD);
+    let leader = cluster.wait_for_leader(SHARD);
     let cut_off = (1..=3).find(|id| *id != leader).unwrap();
-    let ways = [(leader, cut_off), (cut_off, leader)]
-        .map(|(by, to)| [Way::Requests { by, to }, Way::Answers { by, to }])
+    let directions = [(leader, cut_off), (cut_off, leader)]
+        .map(|(by, to)| [Direction::Requests { by, to }, Direction::Responses { by, to }])
         .concat();
-    links.hold(ways.clone());
+    links.hold(directions.clone());
     for _ in 0..20 {
         session.write(&cluster, SHARD, b"around the cut");
     }
     cluster.wait_until_equal(SHARD);
-    let detours = || [leader, cut_off].map(|id| cluster.node(id).node.detours().len());
-    assert_ne!(detours(), [0, 0], "the third node carries what they say");
-    wait("the one whom all hear leads", Duration::from_secs(15), || {
+    let relayed_peers = || [leader, cut_off].map(|id| cluster.node(id).node.relayed_peers().len());
+    assert_ne!(relayed_peers(), [0, 0], "the third node relays their messages");
+    wait("the node that reaches both leads", Duration::from_secs(15), || {
         let third = cluster.leader(SHARD)?;
         (![leader, cut_off].contains(&third)).then_some(())
     });
-    ways.into_iter().for_each(|way| links.let_go(way));
-    wait("they speak to each other again", Duration::from_secs(15), || (detours() == [0, 0]).then_some(()));
+    directions.into_iter().for_each(|direction| links.release(direction));
+    wait("they connect directly again", Duration::from_secs(15), || {
+        (relayed_peers() == [0, 0]).then_some(())
+    });
     session.write(&cluster, SHARD, b"last");
     cluster.wait_until_equal(SHARD);
     assert_eq!(length(&cluster, SHARD), 22);

@@ -7,7 +7,7 @@ use rivermark_raft::{Replica, Timing};
 use rivermark_stream::Machine;
 use rivermark_types::ShardId;
 
-use crate::support::{Cluster, Links, Session, Way, add, wait};
+use crate::support::{Cluster, Direction, Links, Session, add, wait};
 
 const SHARD: ShardId = ShardId::new(1);
 
@@ -24,8 +24,8 @@ fn led_cluster(links: &Links, timing: Timing) -> (Cluster, u64) {
     (cluster, leader)
 }
 
-/// A leader is cut off while answers from its followers are in flight. The followers elect another leader, which accepts a write.
-/// Then the old answers arrive one after the other. They do not say who leads now.
+/// A leader is cut off while responses from its followers are in flight. The followers elect another leader, which
+/// accepts a write. Then the old responses arrive one after another. They prove nothing about who leads now.
 #[test]
 fn late_answers_do_not_confirm_a_read() {
     let links = Links::new();
@@ -35,14 +35,18 @@ fn late_answers_do_not_confirm_a_read() {
     cluster.wait_until_equal(SHARD);
 
     let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
-    links.hold(others.iter().map(|to| Way::Answers { by: leader, to: *to }));
+    links.hold(others.iter().map(|to| Direction::Responses { by: leader, to: *to }));
     let old = cluster.node(leader);
     let old_replica = old.node.replica(SHARD).unwrap();
     let _unanswered = old_replica.submit(session.part(&[add(b"during")]));
     std::thread::sleep(Duration::from_millis(100));
     links.hold(others.iter().flat_map(|other| {
         let (by, to) = (leader, *other);
-        [Way::Requests { by, to }, Way::Requests { by: to, to: by }, Way::Answers { by: to, to: by }]
+        [
+            Direction::Requests { by, to },
+            Direction::Requests { by: to, to: by },
+            Direction::Responses { by: to, to: by },
+        ]
     }));
     let new = wait("the others have a leader", Duration::from_secs(15), || {
         others.iter().copied().find(|id| cluster.leads(*id, SHARD))
@@ -58,7 +62,7 @@ fn late_answers_do_not_confirm_a_read() {
     });
     for other in others {
         std::thread::sleep(Duration::from_millis(50));
-        links.let_go(Way::Answers { by: leader, to: other });
+        links.release(Direction::Responses { by: leader, to: other });
     }
     let read = old.block_on(read).unwrap();
     let is_current = digest(&old_replica) == digest(&new.node.replica(SHARD).unwrap());
@@ -76,7 +80,7 @@ fn a_lease_serves_reads_until_it_ends() {
     let read = || cluster.node(leader).block_on(replica.read_barrier());
     wait("the leader is confirmed", Duration::from_secs(10), || read().ok());
     let others = (1..=3).filter(|id| *id != leader);
-    links.hold(others.map(|to| Way::Requests { by: leader, to }));
+    links.hold(others.map(|to| Direction::Requests { by: leader, to }));
     assert_eq!(read(), Ok(()), "the others have promised to elect nobody");
     std::thread::sleep(Duration::from_millis(2_100));
     assert!(read().is_err(), "they may have elected another by now");

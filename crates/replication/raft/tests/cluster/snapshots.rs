@@ -21,11 +21,11 @@ fn cluster_that_left_a_follower_behind() -> (Cluster, Session, u64) {
     cluster.snapshot_log_bytes = 256 << 10;
     cluster.compare_every = Duration::from_millis(200);
     (1..=3).for_each(|id| cluster.start_node(id));
-    cluster.wait_until_led();
+    cluster.wait_for_leaders();
     let mut session = Session::new(1);
     session.write(&cluster, SHARD, b"first");
     cluster.wait_until_equal(SHARD);
-    let leader = cluster.led_by(SHARD);
+    let leader = cluster.wait_for_leader(SHARD);
     let follower = (1..=3).find(|id| *id != leader).unwrap();
     let had = cluster.node(follower).node.replica(SHARD).unwrap().status().last_log;
     cluster.kill(follower);
@@ -55,14 +55,14 @@ fn a_follower_that_was_away_too_long_gets_a_snapshot() {
     // All nodes restart from their snapshots and the rest of the log.
     (1..=3).for_each(|id| cluster.kill(id));
     (1..=3).for_each(|id| cluster.start_node(id));
-    cluster.wait_until_led();
+    cluster.wait_for_leaders();
     assert_eq!(length(&cluster, SHARD), WRITES + 1);
     session.write(&cluster, SHARD, b"again");
     cluster.wait_until_equal(SHARD);
 }
 
 #[test]
-fn a_replica_that_holds_something_else_stops_and_keeps_its_data() {
+fn an_inconsistent_replica_stops_and_keeps_its_data() {
     if std::env::var_os(ALONE).is_none() {
         let test = std::thread::current().name().unwrap().to_owned();
         let mut alone = Command::new(std::env::current_exe().unwrap());
@@ -78,9 +78,9 @@ fn a_replica_that_holds_something_else_stops_and_keeps_its_data() {
         statuses.filter(|status| status.shard == SHARD).find(|status| status.role == RaftRole::Stopped)
     });
     let failure = stopped.failure.unwrap();
-    assert!(matches!(failure, ReplicaError::Contradicts(_)), "{failure}");
-    let told = failure.to_string();
-    assert!(told.contains("it holds something else than most replicas"), "{told}");
+    assert!(matches!(failure, ReplicaError::Inconsistent(_)), "{failure}");
+    let message = failure.to_string();
+    assert!(message.contains("differs from that of most replicas"), "{message}");
     assert!(cluster.data_dir(follower).join("snapshots").join(SHARD.to_string()).exists());
 
     // It does not come back by itself, and the others continue.

@@ -7,26 +7,26 @@ use rivermark_fs::OsFileSystem;
 use rivermark_store::{NodeIdentity, ReplicaNumbers};
 use rivermark_types::{NodeId, UnixMillis};
 
-use crate::lost_disks::{SHARD, led_at_home, lose_disk, wait_until_whole};
-use crate::support::{Cluster, Links, Session, Way, length, wait};
+use crate::lost_disks::{SHARD, lose_disk, wait_for_preferred_leader, wait_until_fully_replicated};
+use crate::support::{Cluster, Direction, Links, Session, length, wait};
 
-/// Nodes try to follow a peer again at least once a second.
-const FOLLOWED_WITHIN: Duration = Duration::from_secs(2);
+/// Nodes reconnect to a peer at least once a second.
+const RECONNECT_WITHIN: Duration = Duration::from_secs(2);
 
 #[test]
 fn a_node_that_gets_its_disk_back_leaves_no_learner_behind() {
     let links = Links::new();
     let mut cluster = Cluster::start_linked(&links);
-    let leader = led_at_home(&cluster);
+    let leader = wait_for_preferred_leader(&cluster);
     Session::new(1).write(&cluster, SHARD, b"first");
     cluster.wait_until_equal(SHARD);
     let node = leader % 3 + 1;
     let unmounted = cluster.directory.path().join("unmounted");
     cluster.stop(node);
     std::fs::rename(cluster.data_dir(node), &unmounted).unwrap();
-    // The empty folder is taken in, but not filled.
-    let ways = [leader, node % 3 + 1].map(|by| Way::Requests { by, to: node });
-    links.hold(ways);
+    // The empty directory's replica is added as a learner, but does not catch up.
+    let directions = [leader, node % 3 + 1].map(|by| Direction::Requests { by, to: node });
+    links.hold(directions);
     cluster.start_node(node);
     wait("it is a learner", Duration::from_secs(20), || {
         cluster.leader_replica(SHARD)?.learners().contains(&NodeId::new(node)).then_some(())
@@ -34,15 +34,15 @@ fn a_node_that_gets_its_disk_back_leaves_no_learner_behind() {
 
     lose_disk(&mut cluster, node);
     std::fs::rename(&unmounted, cluster.data_dir(node)).unwrap();
-    ways.into_iter().for_each(|way| links.let_go(way));
+    directions.into_iter().for_each(|direction| links.release(direction));
     cluster.start_node(node);
-    wait_until_whole(&cluster);
+    wait_until_fully_replicated(&cluster);
 }
 
 #[test]
 fn a_leader_whose_followers_have_no_disks_says_what_is_lost() {
     let mut cluster = Cluster::start(3, 1, 3);
-    let leader = led_at_home(&cluster);
+    let leader = wait_for_preferred_leader(&cluster);
     Session::new(1).write(&cluster, SHARD, b"first");
     let followers = [leader % 3 + 1, (leader + 1) % 3 + 1];
     followers.into_iter().for_each(|node| lose_disk(&mut cluster, node));
@@ -53,16 +53,16 @@ fn a_leader_whose_followers_have_no_disks_says_what_is_lost() {
     });
 }
 
-/// Such a folder counts as a founder, and may hold votes, but its identity names no cluster.
+/// Such a directory counts as an initial member, and may hold votes, but its identity names no cluster.
 #[test]
-fn a_folder_from_an_unfinished_founding_takes_part_in_no_other_cluster() {
+fn a_folder_from_an_unfinished_bootstrap_takes_part_in_no_other_cluster() {
     let mut cluster = Cluster::start(3, 1, 3);
     Session::new(1).write(&cluster, SHARD, b"first");
     lose_disk(&mut cluster, 2);
     let folder = cluster.data_dir(2);
     let mut identity =
         NodeIdentity::open(&OsFileSystem, &folder, NodeId::new(2), UnixMillis::new(0)).unwrap();
-    let numbers = ReplicaNumbers { folder: 7, founders: vec![5, 7, 9], ..ReplicaNumbers::default() };
+    let numbers = ReplicaNumbers { folder: 7, initial_folders: vec![5, 7, 9], ..ReplicaNumbers::default() };
     numbers.save(&OsFileSystem, &folder, &mut identity).unwrap();
     cluster.start_node(2);
     let fatal = cluster.node(2).node.fatal();
@@ -70,7 +70,7 @@ fn a_folder_from_an_unfinished_founding_takes_part_in_no_other_cluster() {
         cluster.node(2).block_on(async { tokio::time::timeout(Duration::from_secs(10), fatal).await });
     assert!(fatal.unwrap().to_string().contains("but nodes 1, 3 belong to cluster"));
     assert_eq!(length(&cluster, SHARD), 1);
-    // Node 2 still answers, but nothing that it says about leaders may count.
-    std::thread::sleep(FOLLOWED_WITHIN);
+    // Node 2 still responds, but the leaders that it reports must be ignored.
+    std::thread::sleep(RECONNECT_WITHIN);
     assert!(!cluster.node(1).node.peers_up().borrow().contains(&NodeId::new(2)));
 }

@@ -1,12 +1,12 @@
-//! The readers of one group that are blocked on one stream, and whose turn it is.
+//! The readers of one group that are blocked on one stream, and the order in which they wake.
 //!
-//! What a reader can take depends on what it asked for. New entries are for all readers. A reader with CLAIM
-//! also takes pending entries that have been idle for as long as it asked, and takes those first. So the
-//! readers with the same CLAIM form a line, and the lines share the new entries. Among the readers that can get
-//! something, those that came first wake first.
+//! The entries that a reader can take depend on its options. All readers can take new entries. A reader with CLAIM also
+//! takes pending entries that have been idle for its minimum time, and takes those first. So readers with the same
+//! CLAIM form a line, and the lines share the new entries. Among the readers that can get an entry, those that arrived
+//! first wake first.
 //!
-//! Readers that wake run their commands at the same time, in any order. So a reader that could take what is
-//! kept for one before it must not wake until that one is served.
+//! Woken readers run their commands concurrently, in any order. So a reader that could take entries reserved for an
+//! earlier reader must not wake until that one is served.
 
 use std::collections::{BTreeMap, btree_map};
 
@@ -24,10 +24,10 @@ pub(super) struct GroupQueue {
     waiting: BTreeMap<Claim, BTreeMap<WaiterId, u64>>,
     granted: BTreeMap<WaiterId, Grant>,
     /// When the passing of time may let one of the readers claim an entry.
-    pub look_at: Option<UnixMillis>,
+    pub recheck_at: Option<UnixMillis>,
 }
 
-/// Entries that are kept for a reader that was woken.
+/// Entries that are reserved for a woken reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Grant {
     claim: Claim,
@@ -36,27 +36,27 @@ pub(super) struct Grant {
 
 /// The readers to wake.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Chosen {
-    /// All readers, and nothing is kept for them, because the group was deleted.
+pub(super) enum WakeSet {
+    /// All readers, with nothing reserved, because the group was deleted.
     Everyone(Vec<WaiterId>),
     /// These readers, in this order.
     Granted(Vec<(WaiterId, Grant)>),
 }
 
-/// How many entries are kept for other readers.
+/// How many entries are reserved for other readers.
 #[derive(Clone, Copy, Debug, Default)]
-struct Held {
-    /// Kept for readers that take only new entries.
+struct ReservedCounts {
+    /// Reserved for readers that take only new entries.
     new: u64,
-    /// Kept for readers with CLAIM, which may take new and pending entries.
+    /// Reserved for readers with CLAIM, which may take new and pending entries.
     any: u64,
 }
 
 /// The readers of one line that have not been considered yet.
 struct Line<'a> {
     claim: Claim,
-    /// How many entries these readers could take, including those that are kept for others.
-    there: u64,
+    /// How many entries these readers could take, including those reserved for others.
+    available: u64,
     next: Option<(WaiterId, u64)>,
     rest: btree_map::Iter<'a, WaiterId, u64>,
 }
@@ -91,27 +91,27 @@ impl GroupQueue {
         self.waiting.keys().copied().flatten()
     }
 
-    /// Chooses the readers to wake. `there` returns how many entries there are for a CLAIM, or `None` if the
-    /// group was deleted.
-    pub fn choose(&self, there: impl Fn(Claim) -> Option<u64>) -> Chosen {
+    /// Chooses the readers to wake. `available` returns the number of available entries for a CLAIM, or `None` if the group
+    /// was deleted.
+    pub fn choose(&self, available: impl Fn(Claim) -> Option<u64>) -> WakeSet {
         if self.waiting.is_empty() {
-            return Chosen::Granted(Vec::new());
+            return WakeSet::Granted(Vec::new());
         }
-        let Some(new) = there(None) else {
-            return Chosen::Everyone(self.waiting.values().flat_map(BTreeMap::keys).copied().collect());
+        let Some(new) = available(None) else {
+            return WakeSet::Everyone(self.waiting.values().flat_map(BTreeMap::keys).copied().collect());
         };
         let mut lines: Vec<Line<'_>> = self
             .waiting
             .iter()
             .map(|(claim, readers)| {
-                let there = if claim.is_some() { there(*claim).unwrap_or(new) } else { new };
-                Line::new(*claim, there, readers)
+                let available = if claim.is_some() { available(*claim).unwrap_or(new) } else { new };
+                Line::new(*claim, available, readers)
             })
             .collect();
         let mut held = self.held();
         let mut chosen = Vec::new();
         loop {
-            // The number of kept entries only rises, so a line whose first reader must wait is done.
+            // The number of reserved entries only grows, so a line whose first reader must wait is done.
             lines.retain(|line| line.may_wake(held.from(line.claim, new)));
             let Some(line) = lines.iter_mut().min_by_key(|line| line.next) else { break };
             if let Some((id, count)) = line.take() {
@@ -120,26 +120,27 @@ impl GroupQueue {
                 chosen.push((id, grant));
             }
         }
-        Chosen::Granted(chosen)
+        WakeSet::Granted(chosen)
     }
 
-    fn held(&self) -> Held {
-        let mut held = Held::default();
+    fn held(&self) -> ReservedCounts {
+        let mut held = ReservedCounts::default();
         self.granted.values().for_each(|grant| held.add(*grant));
         held
     }
 }
 
 impl<'a> Line<'a> {
-    fn new(claim: Claim, there: u64, readers: &'a BTreeMap<WaiterId, u64>) -> Self {
+    fn new(claim: Claim, available: u64, readers: &'a BTreeMap<WaiterId, u64>) -> Self {
         let mut rest = readers.iter();
         let next = rest.next().map(copied);
-        Self { claim, there, next, rest }
+        Self { claim, available, next, rest }
     }
 
-    /// Whether there is something for the next reader, and it cannot take what is kept for others even if it is faster.
+    /// Whether an entry is available for the next reader, and it cannot take entries reserved for others even if it is
+    /// faster.
     fn may_wake(&self, held: u64) -> bool {
-        let free = self.there.saturating_sub(held);
+        let free = self.available.saturating_sub(held);
         self.next.is_some_and(|(_, count)| free > 0 && (held == 0 || count <= free))
     }
 
@@ -152,14 +153,14 @@ fn copied((id, count): (&WaiterId, &u64)) -> (WaiterId, u64) {
     (*id, *count)
 }
 
-impl Held {
+impl ReservedCounts {
     fn add(&mut self, grant: Grant) {
         let held = if grant.claim.is_some() { &mut self.any } else { &mut self.new };
         *held = held.saturating_add(grant.count);
     }
 
-    /// How many of the entries that such a reader sees are kept for others. Readers without CLAIM cannot take
-    /// more than the new ones.
+    /// How many of the entries that such a reader sees are reserved for others. Readers without CLAIM cannot take more
+    /// than the new ones.
     fn from(self, claim: Claim, new: u64) -> u64 {
         let of_new = if claim.is_some() { self.new.min(new) } else { self.new };
         of_new.saturating_add(self.any)

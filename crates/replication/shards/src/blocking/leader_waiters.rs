@@ -1,8 +1,8 @@
-//! The place where blocked readers of a shard wait while this node leads it.
+//! The blocked readers of a shard, which wait here while this node leads it.
 //!
-//! A reader is queued before the machine is looked at, and effects arrive after the machine shows them. So
-//! whatever makes a condition true, one of the two notices it. The room's own task notices what time alone
-//! makes true (CLAIM). When this node no longer leads, all readers in the room are sent to the new leader.
+//! A reader is queued before the machine is checked, and effects arrive after they are visible in the machine. So
+//! whatever makes a condition true, one of the two detects it. A background task detects conditions that become true
+//! through time alone (CLAIM). When this node loses leadership, all readers are redirected to the new leader.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -19,48 +19,48 @@ use tokio::time::Instant;
 
 use super::waiters::{MachineView, WaiterId, Waiters};
 use crate::counters::Counters;
-use crate::endpoint::{Notice, Place, WaitCondition, WaitControl, WaitEvent};
+use crate::endpoint::{TaggedWaitEvent, WaitCondition, WaitControl, WaitEvent, WaitGuard};
 
-const GRANT: Duration = Duration::from_millis(GRANT_MS_MAX);
+const GRANT_TIMEOUT: Duration = Duration::from_millis(GRANT_MS_MAX);
 
 /// While readers wait for an instant, the clock is read at least this often, because it may have been set forward.
-const CLOCK_TRUSTED: Duration = Duration::from_secs(1);
+const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The blocked readers of one shard that this node leads.
 ///
-/// The machine's lock is always taken before the room's. Apply holds neither when it brings effects.
-pub(crate) struct WaitingRoom {
+/// The machine's lock is always taken before `state`. Apply holds neither when it delivers effects.
+pub(crate) struct LeaderWaiters {
     /// Gone when the replica was removed from this node. No reader is left then.
     replica: Weak<Replica>,
     leadership: watch::Receiver<Leadership>,
-    state: Mutex<RoomState>,
-    /// Notified when the room's task has something to look at.
+    state: Mutex<State>,
+    /// Notified when the background task has something to check.
     wanted: Notify,
     counters: Arc<Counters>,
 }
 
 #[derive(Default)]
-struct RoomState {
+struct State {
     waiters: Waiters,
     /// Where to send the events of each reader, and the tag to send with them.
-    listeners: HashMap<WaiterId, (u64, mpsc::UnboundedSender<Notice>)>,
+    listeners: HashMap<WaiterId, (u64, mpsc::UnboundedSender<TaggedWaitEvent>)>,
 }
 
-impl WaitingRoom {
-    /// The task of the room ends with the replica.
+impl LeaderWaiters {
+    /// The background task ends with the replica.
     pub fn open(replica: &Arc<Replica>, counters: Arc<Counters>) -> Arc<Self> {
-        let room = Arc::new(Self {
+        let this = Arc::new(Self {
             replica: Arc::downgrade(replica),
             leadership: replica.leadership(),
             state: Mutex::default(),
             wanted: Notify::new(),
             counters,
         });
-        tokio::spawn(Arc::clone(&room).run());
-        room
+        tokio::spawn(Arc::clone(&this).run());
+        this
     }
 
-    /// Whether this is the room of this replica, and not of one that it replaced.
+    /// Whether these waiters belong to this replica, and not to one that it replaced.
     pub fn is_of(&self, replica: &Arc<Replica>) -> bool {
         self.replica.as_ptr() == Arc::as_ptr(replica)
     }
@@ -70,19 +70,19 @@ impl WaitingRoom {
         self.state.lock().waiters.blocking_keys(None)
     }
 
-    /// Lets a reader wait, or sends it to the leader.
+    /// Queues a reader, or redirects it to the leader.
     pub fn enter(
         self: &Arc<Self>,
         replica: &Replica,
         condition: WaitCondition,
         tag: u64,
-        events: mpsc::UnboundedSender<Notice>,
-    ) -> Place {
+        events: mpsc::UnboundedSender<TaggedWaitEvent>,
+    ) -> WaitGuard {
         // This must be read before the reader is queued. Then a reader that enters while this node leads misses no effect.
         let leadership = *self.leadership.borrow();
         if !leadership.is_local_leader {
             let _ = events.send((tag, WaitEvent::Moved { leader: leadership.leader }));
-            return Place::none();
+            return WaitGuard::none();
         }
         self.counters.waiters.increase();
         let waiter = self.with_view(replica, |state, view| {
@@ -92,16 +92,16 @@ impl WaitingRoom {
         });
         // There may be new grants.
         self.wanted.notify_one();
-        // This must be read after the reader was queued. If this node no longer leads by then, the room may
-        // have been emptied before.
+        // This must be read after the reader was queued. If this node has lost leadership by then, the other readers
+        // may already have been redirected.
         if !self.leadership.borrow().is_local_leader {
-            self.send_away();
+            self.redirect_all();
         }
         let control: Arc<dyn WaitControl> = Arc::clone(self) as Arc<dyn WaitControl>;
-        Place::new(control, waiter)
+        WaitGuard::new(control, waiter)
     }
 
-    /// Notes the effects of a batch. The room's task looks at them.
+    /// Records the effects of a batch. The background task evaluates them.
     pub fn affected_by(&self, effects: &[Effect]) {
         let mut state = self.state.lock();
         if state.waiters.is_empty() {
@@ -113,18 +113,18 @@ impl WaitingRoom {
         }
     }
 
-    /// Evaluates effects, ends overdue grants, and empties the room when this node no longer leads.
+    /// Evaluates effects, expires overdue grants, and redirects all readers when this node loses leadership.
     async fn run(self: Arc<Self>) {
         let mut leadership = self.leadership.clone();
         let mut term = leadership.borrow_and_update().term;
         loop {
-            let next = self.next_look();
+            let next = self.next_recheck();
             tokio::select! {
                 () = self.wanted.notified() => {}
                 changed = leadership.changed() => {
                     let now: Leadership = *leadership.borrow_and_update();
                     if !now.is_local_leader || now.term != term || changed.is_err() {
-                        self.send_away();
+                        self.redirect_all();
                     }
                     term = now.term;
                     if changed.is_err() {
@@ -133,31 +133,31 @@ impl WaitingRoom {
                 }
                 () = sleep_until(next) => {}
             }
-            self.look();
+            self.check();
         }
     }
 
-    /// When to look even if nothing happens, because a grant ends or an entry may become claimable.
-    fn next_look(&self) -> Option<Instant> {
+    /// When to recheck even if nothing happens, because a grant expires or an entry may become claimable.
+    fn next_recheck(&self) -> Option<Instant> {
         let (overdue, claimable) = {
             let waiters = &self.state.lock().waiters;
-            (waiters.next_overdue(), waiters.next_look())
+            (waiters.next_overdue(), waiters.next_recheck())
         };
         let claimable = claimable.zip(self.replica.upgrade()).map(|(at, replica)| {
-            Instant::now() + Duration::from_millis(at.since_ms(replica.now())).min(CLOCK_TRUSTED)
+            Instant::now() + Duration::from_millis(at.since_ms(replica.now())).min(CLOCK_POLL_INTERVAL)
         });
         overdue.into_iter().chain(claimable).min()
     }
 
-    fn look(&self) {
+    fn check(&self) {
         let Some(replica) = self.replica.upgrade() else { return };
         let is_wanted = {
-            // This may take the machine's lock, so it must come before the room's.
+            // This may take the machine's lock, so it must come before locking `state`.
             let now = replica.now();
             let waiters = &self.state.lock().waiters;
             waiters.is_dirty()
                 || waiters.next_overdue().is_some_and(|at| at <= Instant::now())
-                || waiters.next_look().is_some_and(|at| at <= now)
+                || waiters.next_recheck().is_some_and(|at| at <= now)
         };
         if !is_wanted {
             return;
@@ -165,7 +165,7 @@ impl WaitingRoom {
         self.with_view(&replica, |state, view| {
             let mut woken = state.waiters.evaluate(view, grant_until());
             woken.extend(state.waiters.expire(Instant::now(), view, grant_until()));
-            woken.extend(state.waiters.look_again(view.now, view, grant_until()));
+            woken.extend(state.waiters.recheck(view.now, view, grant_until()));
             ((), woken)
         });
     }
@@ -174,18 +174,18 @@ impl WaitingRoom {
     fn with_view<T>(
         &self,
         replica: &Replica,
-        change: impl FnOnce(&mut RoomState, &View<'_>) -> (T, Vec<WaiterId>),
+        change: impl FnOnce(&mut State, &View<'_>) -> (T, Vec<WaiterId>),
     ) -> T {
         let now = replica.now();
         replica.with_machine(|machine: &Machine| {
             let mut state = self.state.lock();
             let (result, woken) = change(&mut state, &View { machine, now });
-            self.tell(&state, &woken);
+            self.send_wakeups(&state, &woken);
             result
         })
     }
 
-    fn tell(&self, state: &RoomState, woken: &[WaiterId]) {
+    fn send_wakeups(&self, state: &State, woken: &[WaiterId]) {
         for waiter in woken {
             if let Some((tag, events)) = state.listeners.get(waiter) {
                 self.counters.wakes.increase();
@@ -194,8 +194,8 @@ impl WaitingRoom {
         }
     }
 
-    /// Empties the room, because this node does not lead.
-    pub fn send_away(&self) {
+    /// Redirects all readers, because this node does not lead.
+    pub fn redirect_all(&self) {
         let leader = self.leadership.borrow().leader;
         let mut state = self.state.lock();
         state.waiters.clear();
@@ -208,7 +208,7 @@ impl WaitingRoom {
     }
 }
 
-impl WaitControl for WaitingRoom {
+impl WaitControl for LeaderWaiters {
     fn rearm(&self, waiter: WaiterId) {
         let Some(replica) = self.replica.upgrade() else { return };
         self.with_view(&replica, |state, view| ((), state.waiters.rearm(waiter, view, grant_until())));
@@ -228,7 +228,7 @@ impl WaitControl for WaitingRoom {
 }
 
 fn grant_until() -> Instant {
-    Instant::now() + GRANT
+    Instant::now() + GRANT_TIMEOUT
 }
 
 async fn sleep_until(at: Option<Instant>) {
@@ -259,13 +259,8 @@ impl MachineView for View<'_> {
         }
     }
 
-    fn look_again_at(
-        &self,
-        key: &StreamKey,
-        group: &GroupName,
-        claim_min_idle_ms: u64,
-    ) -> Option<UnixMillis> {
-        self.machine.look_again_at(self.now, &condition_of(key, group, Some(claim_min_idle_ms)))
+    fn recheck_at(&self, key: &StreamKey, group: &GroupName, claim_min_idle_ms: u64) -> Option<UnixMillis> {
+        self.machine.recheck_at(self.now, &condition_of(key, group, Some(claim_min_idle_ms)))
     }
 }
 

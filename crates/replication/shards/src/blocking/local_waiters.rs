@@ -1,10 +1,10 @@
-//! The blocked readers of groups among this node's clients, in the order in which they began to wait.
+//! The blocked group readers among this node's clients, in the order in which they started waiting.
 //!
-//! The leader wakes blocked readers in order. But a wake takes a moment, in which a reader that has just arrived
-//! could take the entry. So a newcomer first calls the reader that has waited longest on this node. That one
-//! submits its command again, and the newcomer submits its own command right after it.
+//! The leader wakes blocked readers in order. But a wakeup takes a moment, in which a new reader could take the entry.
+//! So a new reader first notifies the reader that has waited longest on this node. That one resubmits its command, and
+//! the new reader submits its own command right after it.
 //!
-//! The readers of other nodes are unknown here, and a newcomer may still overtake them.
+//! Readers on other nodes are unknown here, and a new reader may still overtake them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -15,50 +15,50 @@ use rivermark_commands::command::{GroupReadFrom, XReadGroup};
 use rivermark_types::{GroupName, StreamKey};
 use tokio::sync::{Notify, oneshot};
 
-/// The blocked readers of a node. Without blocked readers, a look at them costs one lock.
+/// The blocked readers of a node. If there are none, checking for them costs one lock.
 #[derive(Debug, Default)]
-pub struct Turns {
+pub struct LocalWaiters {
     readers: Mutex<Readers>,
 }
 
-/// The place of a blocked reader, which is given up when this is dropped.
-pub struct Turn<'a> {
-    turns: &'a Turns,
+/// A blocked reader's position in the queue, which is removed on drop.
+pub struct LocalWaiter<'a> {
+    waiters: &'a LocalWaiters,
     read: &'a XReadGroup,
-    id: TurnId,
+    id: LocalWaiterId,
     called: Arc<Notify>,
 }
 
 /// A reader with a lower id has waited longer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct TurnId(u64);
+struct LocalWaiterId(u64);
 
 #[derive(Debug, Default)]
 struct Readers {
-    last: TurnId,
-    all: BTreeMap<TurnId, Reader>,
-    by_group: BTreeMap<(StreamKey, GroupName), BTreeSet<TurnId>>,
+    last: LocalWaiterId,
+    all: BTreeMap<LocalWaiterId, Reader>,
+    by_group: BTreeMap<(StreamKey, GroupName), BTreeSet<LocalWaiterId>>,
 }
 
 #[derive(Debug, Default)]
 struct Reader {
-    /// Whether its command is under way. Until that finds nothing, the reader does not count as waiting.
+    /// Whether its command is in flight. Until that finds nothing, the reader does not count as waiting.
     is_reading: bool,
-    /// Those that let this reader go first. They go on when these are dropped.
-    newcomers: Vec<oneshot::Sender<Infallible>>,
+    /// The new readers that yield to this one. They proceed when these senders are dropped.
+    new_readers: Vec<oneshot::Sender<Infallible>>,
     called: Arc<Notify>,
 }
 
-impl Turns {
+impl LocalWaiters {
     /// Whether a reader on this node waits for entries that this command could take.
-    pub fn is_awaited(&self, read: &XReadGroup) -> bool {
+    pub fn has_waiter_for(&self, read: &XReadGroup) -> bool {
         self.readers.lock().first(read, None).is_some()
     }
 
     /// Returns when the reader that has waited longest on this node has submitted its command again, or is gone.
-    /// Returns at once if nobody waits.
-    pub async fn let_first(&self, read: &XReadGroup) {
-        let called = self.readers.lock().call(read);
+    /// Returns immediately if nobody waits.
+    pub async fn yield_to_oldest(&self, read: &XReadGroup) {
+        let called = self.readers.lock().notify_oldest(read);
         if let Some(submitted) = called {
             // The sender is dropped, and never sends.
             let _ = submitted.await;
@@ -66,48 +66,48 @@ impl Turns {
     }
 
     /// Queues a reader that found nothing behind all others.
-    pub fn join<'a>(&'a self, read: &'a XReadGroup) -> Turn<'a> {
+    pub fn join<'a>(&'a self, read: &'a XReadGroup) -> LocalWaiter<'a> {
         let (id, called) = self.readers.lock().join(read);
-        Turn { turns: self, read, id, called }
+        LocalWaiter { waiters: self, read, id, called }
     }
 }
 
-impl Turn<'_> {
-    /// Resolves when a newcomer lets this reader go first. The reader must then submit its command.
+impl LocalWaiter<'_> {
+    /// Resolves when a new reader yields to this one. This reader must then submit its command.
     pub async fn called(&self) {
         loop {
             self.called.notified().await;
-            // The newcomer may have gone on already, because the leader woke this reader at the same time.
-            if self.turns.readers.lock().is_called(self.id) {
+            // The new reader may have proceeded already, because the leader woke this reader at the same time.
+            if self.waiters.readers.lock().is_notified(self.id) {
                 return;
             }
         }
     }
 
-    /// The reader has submitted its command, so the newcomers may submit theirs.
+    /// The reader has submitted its command, so the new readers may submit theirs.
     pub fn submitted(&self) {
-        self.turns.readers.lock().submitted(self.id);
+        self.waiters.readers.lock().submitted(self.id);
     }
 
-    /// The command found nothing, and the reader waits on in its old place.
-    pub fn wait_on(&self) {
-        self.turns.readers.lock().wait_on(self.id);
+    /// The command found nothing, and the reader resumes waiting at its old position.
+    pub fn rearm(&self) {
+        self.waiters.readers.lock().rearm(self.id);
     }
 
     /// Whether another reader on this node waits for entries that this one could take.
     pub fn is_shared(&self) -> bool {
-        self.turns.readers.lock().first(self.read, Some(self.id)).is_some()
+        self.waiters.readers.lock().first(self.read, Some(self.id)).is_some()
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for LocalWaiter<'_> {
     fn drop(&mut self) {
-        self.turns.readers.lock().leave(self.id, self.read);
+        self.waiters.readers.lock().leave(self.id, self.read);
     }
 }
 
 impl Readers {
-    fn join(&mut self, read: &XReadGroup) -> (TurnId, Arc<Notify>) {
+    fn join(&mut self, read: &XReadGroup) -> (LocalWaiterId, Arc<Notify>) {
         self.last.0 += 1;
         let reader = Reader::default();
         let called = Arc::clone(&reader.called);
@@ -118,7 +118,7 @@ impl Readers {
         (self.last, called)
     }
 
-    fn leave(&mut self, id: TurnId, read: &XReadGroup) {
+    fn leave(&mut self, id: LocalWaiterId, read: &XReadGroup) {
         self.all.remove(&id);
         for group in groups(read) {
             if let Some(queue) = self.by_group.get_mut(&group) {
@@ -130,40 +130,41 @@ impl Readers {
         }
     }
 
-    /// The reader that has waited longest for what this command could take, apart from `own`.
-    fn first(&self, read: &XReadGroup, own: Option<TurnId>) -> Option<TurnId> {
+    /// The reader that has waited longest for entries that this command could take, apart from `own`.
+    fn first(&self, read: &XReadGroup, own: Option<LocalWaiterId>) -> Option<LocalWaiterId> {
         if self.all.is_empty() {
             return None;
         }
-        let is_waiting =
-            |id: &TurnId| Some(*id) != own && self.all.get(id).is_some_and(|reader| !reader.is_reading);
+        let is_waiting = |id: &LocalWaiterId| {
+            Some(*id) != own && self.all.get(id).is_some_and(|reader| !reader.is_reading)
+        };
         let firsts =
             groups(read).filter_map(|group| self.by_group.get(&group)?.iter().copied().find(is_waiting));
         firsts.min()
     }
 
-    /// Calls the first reader on behalf of a newcomer. Returns what the newcomer must wait for.
-    fn call(&mut self, read: &XReadGroup) -> Option<oneshot::Receiver<Infallible>> {
+    /// Notifies the oldest waiter on behalf of a new reader. Returns the channel that the new reader must wait on.
+    fn notify_oldest(&mut self, read: &XReadGroup) -> Option<oneshot::Receiver<Infallible>> {
         let first = self.first(read, None)?;
         let reader = self.all.get_mut(&first)?;
-        let (newcomer, submitted) = oneshot::channel();
-        reader.newcomers.push(newcomer);
+        let (new_reader, submitted) = oneshot::channel();
+        reader.new_readers.push(new_reader);
         reader.called.notify_one();
         Some(submitted)
     }
 
-    fn is_called(&self, id: TurnId) -> bool {
-        self.all.get(&id).is_some_and(|reader| !reader.newcomers.is_empty())
+    fn is_notified(&self, id: LocalWaiterId) -> bool {
+        self.all.get(&id).is_some_and(|reader| !reader.new_readers.is_empty())
     }
 
-    fn submitted(&mut self, id: TurnId) {
+    fn submitted(&mut self, id: LocalWaiterId) {
         if let Some(reader) = self.all.get_mut(&id) {
             reader.is_reading = true;
-            reader.newcomers.clear();
+            reader.new_readers.clear();
         }
     }
 
-    fn wait_on(&mut self, id: TurnId) {
+    fn rearm(&mut self, id: LocalWaiterId) {
         if let Some(reader) = self.all.get_mut(&id) {
             reader.is_reading = false;
         }
@@ -207,10 +208,10 @@ mod tests {
     }
 
     #[test]
-    fn whoever_has_waited_longest_for_the_same_entries_goes_first() {
+    fn the_oldest_waiter_for_the_same_entries_goes_first() {
         let waiting = [("g", "a"), ("g", "b"), ("h", "a"), ("g", "ab"), ("g", "a")];
-        // The readers whose command is under way, the newcomer, and who goes before it.
-        for (reading, newcomer, expected) in [
+        // The readers whose command is in flight, the new reader, and the reader that it yields to.
+        for (reading, new_reader, expected) in [
             (&[][..], ("g", "a"), Some(1)),
             (&[], ("g", "b"), Some(2)),
             (&[], ("g", "ba"), Some(1)),
@@ -227,9 +228,9 @@ mod tests {
             for (group, streams) in waiting {
                 readers.join(&read(group, streams));
             }
-            reading.iter().for_each(|id| readers.submitted(TurnId(*id)));
-            let first = readers.first(&read(newcomer.0, newcomer.1), None);
-            assert_eq!(first, expected.map(TurnId), "{newcomer:?} while {reading:?} read");
+            reading.iter().for_each(|id| readers.submitted(LocalWaiterId(*id)));
+            let first = readers.first(&read(new_reader.0, new_reader.1), None);
+            assert_eq!(first, expected.map(LocalWaiterId), "{new_reader:?} while {reading:?} read");
         }
     }
 
@@ -241,49 +242,49 @@ mod tests {
         readers.submitted(first);
         assert_eq!(readers.first(&read, None), Some(second));
         assert_eq!(readers.first(&read, Some(second)), None, "a reader does not wait for itself");
-        readers.wait_on(first);
+        readers.rearm(first);
         assert_eq!(readers.first(&read, None), Some(first));
     }
 
     #[test]
-    fn a_newcomer_goes_on_when_the_first_has_submitted_or_left() {
+    fn a_new_reader_proceeds_when_the_oldest_waiter_has_submitted_or_left() {
         let read = read("g", "a");
-        let ends: [fn(&mut Readers, TurnId, &XReadGroup); 2] =
+        let ends: [fn(&mut Readers, LocalWaiterId, &XReadGroup); 2] =
             [|readers, id, _| readers.submitted(id), |readers, id, read| readers.leave(id, read)];
         for end in ends {
             let mut readers = Readers::default();
             let first = readers.join(&read).0;
-            let mut submitted = readers.call(&read).expect("a reader waits");
-            assert!(readers.is_called(first));
+            let mut submitted = readers.notify_oldest(&read).expect("a reader waits");
+            assert!(readers.is_notified(first));
             assert_eq!(submitted.try_recv(), Err(oneshot::error::TryRecvError::Empty));
             end(&mut readers, first, &read);
-            assert!(!readers.is_called(first));
+            assert!(!readers.is_notified(first));
             assert_eq!(submitted.try_recv(), Err(oneshot::error::TryRecvError::Closed));
         }
     }
 
     #[test]
-    fn nothing_is_left_of_readers_that_left() {
-        let (turns, read) = (Turns::default(), read("g", "aab"));
-        let turn = turns.join(&read);
-        assert!(turns.is_awaited(&read));
-        assert!(!turn.is_shared());
-        let other = turns.join(&read);
-        assert!(turn.is_shared() && other.is_shared());
-        drop((turn, other));
-        assert!(!turns.is_awaited(&read));
-        assert!(turns.readers.lock().by_group.is_empty());
+    fn dropped_waiters_leave_no_state() {
+        let (waiters, read) = (LocalWaiters::default(), read("g", "aab"));
+        let waiter = waiters.join(&read);
+        assert!(waiters.has_waiter_for(&read));
+        assert!(!waiter.is_shared());
+        let other = waiters.join(&read);
+        assert!(waiter.is_shared() && other.is_shared());
+        drop((waiter, other));
+        assert!(!waiters.has_waiter_for(&read));
+        assert!(waiters.readers.lock().by_group.is_empty());
     }
 
     #[tokio::test]
-    async fn nobody_waits_for_a_reader_that_is_not_there() {
-        let (turns, read) = (Turns::default(), read("g", "a"));
-        turns.let_first(&read).await;
-        let turn = turns.join(&read);
-        let ((), ()) = tokio::join!(turns.let_first(&read), async {
-            turn.called().await;
-            turn.submitted();
+    async fn yielding_returns_immediately_without_a_waiter() {
+        let (waiters, read) = (LocalWaiters::default(), read("g", "a"));
+        waiters.yield_to_oldest(&read).await;
+        let waiter = waiters.join(&read);
+        let ((), ()) = tokio::join!(waiters.yield_to_oldest(&read), async {
+            waiter.called().await;
+            waiter.submitted();
         });
-        turns.let_first(&read).await;
+        waiters.yield_to_oldest(&read).await;
     }
 }

@@ -12,8 +12,8 @@ use crate::endpoint::{WaitCondition, WaiterId};
 #[derive(Debug, Default)]
 pub(super) struct Queues {
     by_key: BTreeMap<StreamKey, KeyQueues>,
-    /// The `look_at` of every group queue.
-    looks: BTreeSet<(UnixMillis, StreamKey, GroupName)>,
+    /// The `recheck_at` of every group queue.
+    rechecks: BTreeSet<(UnixMillis, StreamKey, GroupName)>,
 }
 
 /// The readers of one key, in order.
@@ -24,7 +24,7 @@ struct KeyQueues {
 }
 
 impl Queues {
-    /// Queues a reader for everything that its condition names. The id decides its place.
+    /// Queues a reader foreverything that its condition names. The id determines its position.
     pub fn insert(&mut self, id: WaiterId, condition: &WaitCondition) {
         match condition {
             WaitCondition::Entries(streams) => {
@@ -52,7 +52,7 @@ impl Queues {
                     if let Some(queues) = self.by_key.get_mut(key) {
                         queues.entries.remove(&id);
                     }
-                    self.forget_if_empty(key);
+                    self.remove_if_empty(key);
                 }
             }
             WaitCondition::Group(wait) => {
@@ -60,23 +60,23 @@ impl Queues {
                     if self.group(key, &wait.group).is_some() {
                         self.group_mut(key, &wait.group).remove(id, wait.claim_min_idle_ms);
                     }
-                    self.forget_if_empty(key);
+                    self.remove_if_empty(key);
                 }
             }
         }
     }
 
-    /// Keeps entries of a group for a reader.
+    /// Reserves entries of a group for a reader.
     pub fn hold(&mut self, id: WaiterId, key: &StreamKey, group: &GroupName, grant: Grant) {
         self.group_mut(key, group).hold(id, grant);
     }
 
-    /// Frees the entries that were kept for a reader.
+    /// Releases the entries that were reserved for a reader.
     pub fn release(&mut self, id: WaiterId, key: &StreamKey, group: &GroupName) {
         if self.group(key, group).is_some() {
             self.group_mut(key, group).release(id);
         }
-        self.forget_if_empty(key);
+        self.remove_if_empty(key);
     }
 
     /// Whether a reader waits for the key.
@@ -97,44 +97,47 @@ impl Queues {
         self.by_key.get(key).map(|queues| queues.groups.keys().cloned().collect()).unwrap_or_default()
     }
 
-    /// The readers that wait for entries of the key after an id for which `is_there` holds.
-    pub fn readers_of_entries(&self, key: &StreamKey, is_there: impl Fn(EntryId) -> bool) -> Vec<WaiterId> {
+    /// The readers that wait for entries of the key after an id for which `is_available` holds.
+    pub fn readers_of_entries(
+        &self,
+        key: &StreamKey,
+        is_available: impl Fn(EntryId) -> bool,
+    ) -> Vec<WaiterId> {
         let readers = self.by_key.get(key).into_iter().flat_map(|queues| &queues.entries);
-        readers.filter(|(_, after)| is_there(**after)).map(|(id, _)| *id).collect()
+        readers.filter(|(_, after)| is_available(**after)).map(|(id, _)| *id).collect()
     }
 
-    /// Sets when to look at the queue of a group again, which is the earliest time that `look_at` returns for a
-    /// waiting CLAIM.
+    /// Schedules the next recheck of a group's queue, at the earliest time that `recheck_at` returns for a waiting CLAIM.
     pub fn schedule(
         &mut self,
         key: &StreamKey,
         group: &GroupName,
-        look_at: impl Fn(u64) -> Option<UnixMillis>,
+        recheck_at: impl Fn(u64) -> Option<UnixMillis>,
     ) {
         let Some(queue) = self.by_key.get_mut(key).and_then(|queues| queues.groups.get_mut(group)) else {
             return;
         };
-        let look_at = queue.claims().filter_map(look_at).min();
-        let before = std::mem::replace(&mut queue.look_at, look_at);
-        if before == look_at {
+        let recheck_at = queue.claims().filter_map(recheck_at).min();
+        let before = std::mem::replace(&mut queue.recheck_at, recheck_at);
+        if before == recheck_at {
             return;
         }
         if let Some(before) = before {
-            self.looks.remove(&(before, key.clone(), group.clone()));
+            self.rechecks.remove(&(before, key.clone(), group.clone()));
         }
-        if let Some(look_at) = look_at {
-            self.looks.insert((look_at, key.clone(), group.clone()));
+        if let Some(recheck_at) = recheck_at {
+            self.rechecks.insert((recheck_at, key.clone(), group.clone()));
         }
     }
 
-    /// The queues that must be looked at by `now`.
+    /// The queues that are due for a recheck at `now`.
     pub fn due(&self, now: UnixMillis) -> Vec<(StreamKey, GroupName)> {
-        let due = self.looks.iter().take_while(|(at, ..)| *at <= now);
+        let due = self.rechecks.iter().take_while(|(at, ..)| *at <= now);
         due.map(|(_, key, group)| (key.clone(), group.clone())).collect()
     }
 
-    pub fn next_look(&self) -> Option<UnixMillis> {
-        self.looks.first().map(|(at, ..)| *at)
+    pub fn next_recheck(&self) -> Option<UnixMillis> {
+        self.rechecks.first().map(|(at, ..)| *at)
     }
 
     /// The number of keys with readers, and how many of them have readers of a group.
@@ -150,12 +153,12 @@ impl Queues {
         self.by_key.entry(key.clone()).or_default().groups.entry(group.clone()).or_default()
     }
 
-    fn forget_if_empty(&mut self, key: &StreamKey) {
-        let Self { by_key, looks } = self;
+    fn remove_if_empty(&mut self, key: &StreamKey) {
+        let Self { by_key, rechecks } = self;
         let Some(of_key) = by_key.get_mut(key) else { return };
         of_key.groups.retain(|group, queue| {
-            if let Some(look_at) = queue.look_at.filter(|_| queue.is_empty()) {
-                looks.remove(&(look_at, key.clone(), group.clone()));
+            if let Some(recheck_at) = queue.recheck_at.filter(|_| queue.is_empty()) {
+                rechecks.remove(&(recheck_at, key.clone(), group.clone()));
             }
             !queue.is_empty()
         });

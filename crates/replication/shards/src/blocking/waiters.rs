@@ -1,5 +1,5 @@
-//! The blocked readers of one shard, in the order in which they came. This code is pure: `waiting_room` brings
-//! the time and the machine, and wakes the readers.
+//! The blocked readers of one shard, in arrival order. This code is pure: `LeaderWaiters` supplies the time and the
+//! machine, and wakes the readers.
 //!
 //! - Readers of entries (XREAD) wake whenever one of their streams has an entry after their id. All of them wake together.
 //! - Readers of a group (XREADGROUP) wake first come, first served, and only as many as there are entries for.
@@ -7,14 +7,14 @@
 //!   ([`Waiters::cancel`]), found nothing ([`Waiters::rearm`]), or took too long ([`Waiters::expire`]). Other
 //!   readers do not wake for granted entries.
 //! - Readers with CLAIM also wake when pending entries have been idle for long enough
-//!   ([`Waiters::look_again`]). Only the clock can tell.
+//!   ([`Waiters::recheck`]). Only the clock can tell.
 //! - When a group is deleted, all its readers wake and learn it by running their commands again.
 //!
 //! Invariant after each call: if the condition of a waiting reader holds and the grants leave something for it,
 //! then it or a reader before it could take what is granted to another.
 //!
-//! Being woken is no promise. The reader runs its command again, and comes back if another one was faster. It
-//! keeps its place, because the [`WaiterId`] decides the place and only rises.
+//! A wakeup guarantees nothing. The reader runs its command again, and comes back if another one was faster. It keeps
+//! its position, because that is determined by the [`WaiterId`], which only increases.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,12 +22,12 @@ use rivermark_commands::Effect;
 use rivermark_types::{DatabaseIndex, EntryId, GroupName, StreamKey, UnixMillis};
 use tokio::time::Instant;
 
-use super::group_queue::Chosen;
+use super::group_queue::WakeSet;
 use super::wait_queues::Queues;
 pub use crate::endpoint::WaiterId;
 use crate::endpoint::{GroupWait, WaitCondition};
 
-/// What waiters must know of a shard's machine.
+/// The view of a shard's machine that waiters need.
 pub trait MachineView {
     /// Whether the stream has a live entry with a greater id.
     fn has_entries_after(&self, key: &StreamKey, after: EntryId) -> bool;
@@ -38,8 +38,7 @@ pub trait MachineView {
     fn deliverable(&self, key: &StreamKey, group: &GroupName, claim_min_idle_ms: Option<u64>) -> Option<u64>;
 
     /// When [`Self::deliverable`] may rise for this CLAIM just because time passes. Later than the present.
-    fn look_again_at(&self, key: &StreamKey, group: &GroupName, claim_min_idle_ms: u64)
-    -> Option<UnixMillis>;
+    fn recheck_at(&self, key: &StreamKey, group: &GroupName, claim_min_idle_ms: u64) -> Option<UnixMillis>;
 }
 
 #[derive(Debug, Default)]
@@ -49,7 +48,7 @@ pub struct Waiters {
     queues: Queues,
     /// The keys with effects since the last [`Self::evaluate`].
     dirty: BTreeSet<StreamKey>,
-    /// When the grants end.
+    /// When the grants expire.
     overdue: BTreeSet<(Instant, WaiterId)>,
 }
 
@@ -64,7 +63,7 @@ enum State {
     Waiting,
     /// The reader was woken and holds no grant.
     Woken,
-    /// The reader was woken, and entries of this stream are kept for it until then.
+    /// The reader was woken, and entries of this stream are reserved for it until this instant.
     Granted(StreamKey, Instant),
 }
 
@@ -80,10 +79,11 @@ impl Waiters {
         let id = WaiterId(self.last_id);
         self.waiters.insert(id, Waiter { condition, state: State::Waiting });
         self.enqueue(id);
-        (id, self.look(id, machine, grant_until))
+        (id, self.check(id, machine, grant_until))
     }
 
-    /// A woken reader found nothing. It waits on in its old place, and its grant becomes free. Returns the readers to wake.
+    /// A woken reader found nothing. It resumes waiting at its old position, and its grant is released. Returns the
+    /// readers to wake.
     pub fn rearm(&mut self, id: WaiterId, machine: &impl MachineView, grant_until: Instant) -> Vec<WaiterId> {
         match self.waiters.get(&id) {
             None => return Vec::new(),
@@ -93,7 +93,7 @@ impl Waiters {
         self.release(id);
         self.waiters.get_mut(&id).expect("looked up above").state = State::Waiting;
         self.enqueue(id);
-        self.look(id, machine, grant_until)
+        self.check(id, machine, grant_until)
     }
 
     /// The reader was served, or is gone. Returns the readers to wake, because its grant becomes free.
@@ -108,10 +108,10 @@ impl Waiters {
         let Some(Waiter { condition: WaitCondition::Group(wait), .. }) = self.waiters.remove(&id) else {
             return Vec::new();
         };
-        self.look_at_group(&wait, machine, grant_until)
+        self.check_group(&wait, machine, grant_until)
     }
 
-    /// Notes an effect of a command. Costs little for keys without readers.
+    /// Records an effect of a command. Cheap for keys without readers.
     pub fn affected_by(&mut self, effect: &Effect) {
         match effect {
             Effect::EntriesAdded(key)
@@ -135,7 +135,7 @@ impl Waiters {
         !self.dirty.is_empty()
     }
 
-    /// Returns the readers to wake after the noted effects.
+    /// Returns the readers to wake after the recorded effects.
     pub fn evaluate(&mut self, machine: &impl MachineView, grant_until: Instant) -> Vec<WaiterId> {
         let mut woken = Vec::new();
         for key in std::mem::take(&mut self.dirty) {
@@ -166,7 +166,7 @@ impl Waiters {
             };
             let wait = wait.clone();
             self.release(id);
-            woken.extend(self.look_at_group(&wait, machine, grant_until));
+            woken.extend(self.check_group(&wait, machine, grant_until));
         }
         woken
     }
@@ -177,7 +177,7 @@ impl Waiters {
     }
 
     /// Returns the readers to wake because time has passed.
-    pub fn look_again(
+    pub fn recheck(
         &mut self,
         now: UnixMillis,
         machine: &impl MachineView,
@@ -190,9 +190,9 @@ impl Waiters {
         woken
     }
 
-    /// When to call [`Self::look_again`].
-    pub fn next_look(&self) -> Option<UnixMillis> {
-        self.queues.next_look()
+    /// When to call [`Self::recheck`].
+    pub fn next_recheck(&self) -> Option<UnixMillis> {
+        self.queues.next_recheck()
     }
 
     /// Removes and returns all readers. Their ids are not used again.
@@ -218,7 +218,7 @@ impl Waiters {
     }
 
     /// Returns the readers to wake after something about the waiting reader `id` has changed.
-    fn look(&mut self, id: WaiterId, machine: &impl MachineView, grant_until: Instant) -> Vec<WaiterId> {
+    fn check(&mut self, id: WaiterId, machine: &impl MachineView, grant_until: Instant) -> Vec<WaiterId> {
         match &self.waiters[&id].condition {
             WaitCondition::Entries(streams) => {
                 if streams.iter().any(|(key, after)| machine.has_entries_after(key, *after)) {
@@ -229,12 +229,12 @@ impl Waiters {
             }
             WaitCondition::Group(wait) => {
                 let wait = wait.clone();
-                self.look_at_group(&wait, machine, grant_until)
+                self.check_group(&wait, machine, grant_until)
             }
         }
     }
 
-    fn look_at_group(
+    fn check_group(
         &mut self,
         wait: &GroupWait,
         machine: &impl MachineView,
@@ -247,7 +247,7 @@ impl Waiters {
         woken
     }
 
-    /// Wakes readers of one group in order while the grants leave something, and notes when to look again for the others.
+    /// Wakes readers of one group in order while ungranted entries remain, and schedules a recheck for the others.
     fn grant(
         &mut self,
         key: &StreamKey,
@@ -258,13 +258,13 @@ impl Waiters {
     ) {
         let Some(queue) = self.queues.group(key, group) else { return };
         match queue.choose(|claim| machine.deliverable(key, group, claim)) {
-            Chosen::Everyone(ids) => {
+            WakeSet::Everyone(ids) => {
                 for id in ids {
                     self.wake(id, State::Woken);
                     woken.push(id);
                 }
             }
-            Chosen::Granted(chosen) => {
+            WakeSet::Granted(chosen) => {
                 for (id, grant) in chosen {
                     self.queues.hold(id, key, group, grant);
                     self.overdue.insert((until, id));
@@ -273,7 +273,7 @@ impl Waiters {
                 }
             }
         }
-        self.queues.schedule(key, group, |claim| machine.look_again_at(key, group, claim));
+        self.queues.schedule(key, group, |claim| machine.recheck_at(key, group, claim));
     }
 
     /// Removes a reader from all queues.

@@ -1,5 +1,5 @@
-//! Blocked readers from the router's side. A wait stands at the leader of each of its shards and moves with the
-//! leadership, until it is served, times out or is dropped.
+//! The router's side of blocked readers. A wait is registered at the leader of each of its shards and follows
+//! leadership changes, until it is served, times out or is dropped.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,16 +9,15 @@ use rivermark_types::{NodeId, ShardId};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::client::leader_tracker::{LeaderTracker, Seeker};
+use crate::client::leader_tracker::{LeaderSearch, LeaderTracker};
 use crate::counters::Counters;
 use crate::endpoint::{Registration, WaitCondition, WaitEvent};
 
 /// Why a wait returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wake {
-    /// A condition held a moment ago, so the whole command must run again. If it finds nothing, call
-    /// [`Wait::woken`] again. If it is served, drop the [`Wait`] soon, because entries of a group are kept for
-    /// it.
+    /// A condition held a moment ago, so the whole command must run again. If it finds nothing, call [`Wait::woken`]
+    /// again. If it is served, drop the [`Wait`] soon, because entries of a group are reserved for it.
     Woken,
     TimedOut,
     /// The deadline passed while a shard had no leader.
@@ -28,9 +27,9 @@ pub enum Wake {
     NotUnderstood(ShardId),
 }
 
-/// A blocked read. It keeps its place in every queue until it is dropped, which ends it at once.
+/// A blocked read. It keeps its position in every queue until it is dropped, which cancels it immediately.
 pub struct Wait {
-    parked: Vec<Parked>,
+    parked: Vec<ShardWait>,
     deadline: Option<Instant>,
     counters: Arc<Counters>,
 }
@@ -42,8 +41,8 @@ impl Wait {
         counters: Arc<Counters>,
     ) -> Self {
         counters.waits.add(conditions.len() as u64);
-        let parked: Vec<Parked> =
-            conditions.into_iter().map(|(tracker, condition)| Parked::new(tracker, condition)).collect();
+        let parked: Vec<ShardWait> =
+            conditions.into_iter().map(|(tracker, condition)| ShardWait::new(tracker, condition)).collect();
         Self { parked, deadline, counters }
     }
 
@@ -80,12 +79,12 @@ impl Drop for Wait {
 }
 
 /// The part of a wait that belongs to one shard.
-struct Parked {
+struct ShardWait {
     tracker: Arc<LeaderTracker>,
     condition: WaitCondition,
-    seeker: Seeker,
-    believed: watch::Receiver<Option<NodeId>>,
-    /// `None` while it stands at no leader.
+    search: LeaderSearch,
+    presumed_leader: watch::Receiver<Option<NodeId>>,
+    /// `None` while it is not registered at any leader.
     registration: Option<Registration>,
     /// Whether it was woken and not rearmed since.
     woken: bool,
@@ -93,11 +92,11 @@ struct Parked {
     pause: Option<Duration>,
 }
 
-impl Parked {
+impl ShardWait {
     fn new(tracker: Arc<LeaderTracker>, condition: WaitCondition) -> Self {
-        let seeker = Seeker::new(&tracker);
-        let believed = tracker.subscribe();
-        Self { tracker, condition, seeker, believed, registration: None, woken: false, pause: None }
+        let search = LeaderSearch::new(&tracker);
+        let presumed_leader = tracker.subscribe();
+        Self { tracker, condition, search, presumed_leader, registration: None, woken: false, pause: None }
     }
 
     fn rearm(&mut self) {
@@ -108,19 +107,19 @@ impl Parked {
         }
     }
 
-    /// Returns [`Wake::Woken`] or [`Wake::NotUnderstood`]. Every await here may be cancelled and begun again,
-    /// because `self` keeps what was learned.
+    /// Returns [`Wake::Woken`] or [`Wake::NotUnderstood`]. Cancel-safe at every await, because all progress is stored
+    /// in `self`.
     async fn woken(&mut self) -> Wake {
         loop {
             if let Some(pause) = self.pause {
                 tokio::select! {
                     () = sleep(pause) => {}
-                    Ok(()) = self.believed.changed() => self.follow(),
+                    Ok(()) = self.presumed_leader.changed() => self.follow(),
                 }
                 self.pause = None;
             }
             if self.registration.is_none()
-                && let Some(endpoint) = self.tracker.endpoint(self.seeker.target())
+                && let Some(endpoint) = self.tracker.endpoint(self.search.target())
             {
                 let registration =
                     Registration::new(&*endpoint, self.tracker.shard(), self.condition.clone());
@@ -128,7 +127,7 @@ impl Parked {
             }
             let event = tokio::select! {
                 event = event_of(self.registration.as_mut()) => event,
-                Ok(()) = self.believed.changed() => {
+                Ok(()) = self.presumed_leader.changed() => {
                     self.follow();
                     continue;
                 }
@@ -136,16 +135,16 @@ impl Parked {
             match event {
                 WaitEvent::Woken => {
                     self.woken = true;
-                    self.seeker.succeeded(&self.tracker);
+                    self.search.succeeded(&self.tracker);
                     return Wake::Woken;
                 }
                 WaitEvent::Moved { leader } => {
                     self.registration = None;
-                    self.pause = self.seeker.refused(&self.tracker, leader);
+                    self.pause = self.search.refused(&self.tracker, leader);
                 }
                 WaitEvent::Unreachable => {
                     self.registration = None;
-                    self.pause = self.seeker.unreachable(&self.tracker);
+                    self.pause = self.search.unreachable(&self.tracker);
                 }
                 WaitEvent::NotUnderstood => {
                     self.registration = None;
@@ -157,10 +156,10 @@ impl Parked {
 
     /// Moves to the leader that another source named, if it is another one.
     fn follow(&mut self) {
-        let believed = *self.believed.borrow_and_update();
-        if let Some(leader) = believed.filter(|leader| *leader != self.seeker.target()) {
+        let presumed_leader = *self.presumed_leader.borrow_and_update();
+        if let Some(leader) = presumed_leader.filter(|leader| *leader != self.search.target()) {
             self.registration = None;
-            self.seeker.follow(leader);
+            self.search.follow(leader);
         }
     }
 }

@@ -1,8 +1,9 @@
 //! Answers the callers of a session, and keeps the submissions that its shard has deferred.
 //!
-//! A shard refuses a command for a reserved key, and skips the rest of the session until the router has acknowledged that. So
-//! the session drains, and everything that was deferred returns here. Submissions of other origins go back to the front of the
-//! intake. Those of the command's origin are parked until the stream has arrived, together with all that follow them.
+//! A shard rejects a command for a reserved key, and skips the rest of the session until the router has acknowledged
+//! that. So the session drains, and all deferred submissions return here. Those of other origins go back to the front
+//! of the intake. Those of the command's origin are parked until the stream has arrived, together with all that follow
+//! them.
 //!
 //! Invariant: the submissions of an origin enter the window in their order.
 
@@ -14,7 +15,7 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use rivermark_commands::codec::{Reader, decode_command};
-use rivermark_commands::command::ParcelId;
+use rivermark_commands::command::MessageId;
 use rivermark_commands::{Outcome, Rejection};
 use tokio::time::Instant;
 
@@ -23,17 +24,18 @@ use super::submitted::{Reply, Unavailable};
 use super::window::{Caller, Submission};
 
 /// Resolves when a move has no reservation any more, or with false if it makes no progress.
-pub(super) type WatchReservation = Box<dyn Fn(ParcelId) -> BoxFuture<'static, bool> + Send>;
+pub(super) type WatchReservation = Box<dyn Fn(MessageId) -> BoxFuture<'static, bool> + Send>;
 
 pub(super) struct Backlog {
     intake: Arc<Intake>,
-    /// What has returned while the session drains, by sequence number, with the move that it waits for.
-    returned: BTreeMap<u64, (Submission<Reply>, Option<ParcelId>)>,
-    /// For each origin that waits, the move and at least one submission. They take no room in the intake, or they could
-    /// crowd out other keys; each connection has a bound of its own.
-    parked: Vec<(ParcelId, Vec<Submission<Reply>>)>,
+    /// The submissions that were returned while the session drains, by sequence number, each with the move that it
+    /// waits for.
+    returned: BTreeMap<u64, (Submission<Reply>, Option<MessageId>)>,
+    /// For each waiting origin, the move and at least one submission. They do not count against the intake's capacity,
+    /// or they could crowd out other keys; each connection has its own limit.
+    parked: Vec<(MessageId, Vec<Submission<Reply>>)>,
     watch: WatchReservation,
-    watches: FuturesUnordered<BoxFuture<'static, (ParcelId, bool)>>,
+    watches: FuturesUnordered<BoxFuture<'static, (MessageId, bool)>>,
 }
 
 impl Backlog {
@@ -58,7 +60,7 @@ impl Backlog {
                 return taken;
             }
             self.intake.settle(taken.iter().map(Submission::size));
-            let free: Vec<_> = taken.into_iter().filter_map(|one| self.sift(one, None)).collect();
+            let free: Vec<_> = taken.into_iter().filter_map(|one| self.skip_or_park(one, None)).collect();
             if !free.is_empty() {
                 self.intake.count(&free);
                 return free;
@@ -103,7 +105,7 @@ impl Backlog {
                 continue;
             };
             let blocker = match own[applied] {
-                Outcome::Rejected(Rejection::Reserved(parcel)) => Some(parcel),
+                Outcome::Rejected(Rejection::Reserved(message_id)) => Some(message_id),
                 _ => None,
             };
             own.truncate(applied);
@@ -113,20 +115,20 @@ impl Backlog {
         }
     }
 
-    /// Goes on after the session has drained or ended. `withdrawn` was in its window behind what has returned.
+    /// Continues after the session has drained or ended. `withdrawn` was in its window behind the returned submissions.
     pub(super) fn resume(&mut self, withdrawn: Vec<Submission<Reply>>) {
         self.intake.settle(withdrawn.iter().map(Submission::size));
         let returned = std::mem::take(&mut self.returned).into_values();
         let all = returned.chain(withdrawn.into_iter().map(|submission| (submission, None)));
-        let free = all.filter_map(|(submission, blocker)| self.sift(submission, blocker)).collect();
+        let free = all.filter_map(|(submission, blocker)| self.skip_or_park(submission, blocker)).collect();
         self.intake.put_back(free);
     }
 
     /// Skips or parks a submission. Returns it if it may be sent.
-    fn sift(
+    fn skip_or_park(
         &mut self,
         submission: Submission<Reply>,
-        blocker: Option<ParcelId>,
+        blocker: Option<MessageId>,
     ) -> Option<Submission<Reply>> {
         let origin = &submission.caller.origin;
         if origin.has_failed() {
@@ -135,12 +137,12 @@ impl Backlog {
             self.parked.iter_mut().find(|(_, of)| of[0].caller.origin == *origin)
         {
             parked.push(submission);
-        } else if let Some(parcel) = blocker {
-            if self.parked.iter().all(|(watched, _)| *watched != parcel) {
-                let ended = (self.watch)(parcel);
-                self.watches.push(Box::pin(async move { (parcel, ended.await) }));
+        } else if let Some(message_id) = blocker {
+            if self.parked.iter().all(|(watched, _)| *watched != message_id) {
+                let ended = (self.watch)(message_id);
+                self.watches.push(Box::pin(async move { (message_id, ended.await) }));
             }
-            self.parked.push((parcel, vec![submission]));
+            self.parked.push((message_id, vec![submission]));
         } else {
             return Some(submission);
         }
@@ -153,20 +155,23 @@ impl Backlog {
 
     /// Resolves when parked submissions have gone back to the intake, or were refused.
     pub(super) async fn unpark(&mut self) -> Option<()> {
-        let (parcel, has_ended) = self.watches.next().await?;
-        let mut woken: Vec<_> =
-            self.parked.extract_if(.., |(watched, _)| *watched == parcel).flat_map(|(_, of)| of).collect();
+        let (message_id, has_ended) = self.watches.next().await?;
+        let mut woken: Vec<_> = self
+            .parked
+            .extract_if(.., |(watched, _)| *watched == message_id)
+            .flat_map(|(_, of)| of)
+            .collect();
         if has_ended {
-            // The time for finding a leader begins again.
+            // The timeout for finding a leader restarts.
             woken.iter_mut().for_each(|submission| submission.since = Instant::now());
             self.intake.put_back(woken);
         } else {
-            woken.into_iter().for_each(|one| one.caller.refuse(one.count, Rejection::Reserved(parcel)));
+            woken.into_iter().for_each(|one| one.caller.refuse(one.count, Rejection::Reserved(message_id)));
         }
         Some(())
     }
 
-    /// Refuses all that is kept here.
+    /// Fails all submissions that are kept here.
     pub(super) fn close(&mut self, error: &Unavailable) {
         let returned = std::mem::take(&mut self.returned).into_values().map(|(submission, _)| submission);
         for submission in returned.chain(self.parked.drain(..).flat_map(|(_, of)| of)) {

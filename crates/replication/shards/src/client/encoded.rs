@@ -5,8 +5,8 @@ use rivermark_types::limits::{BATCH_BYTES_TARGET, BATCH_COMMANDS_MAX, COMMAND_BY
 
 use super::submitted::Unavailable;
 
-/// Room for a few ordinary commands.
-const FIRST_BYTES: usize = 512;
+/// Initial capacity, enough for a few ordinary commands.
+const INITIAL_CAPACITY: usize = 512;
 
 /// Encoded commands that fit into one part.
 #[derive(Debug, Default)]
@@ -32,10 +32,11 @@ impl EncodedCommands {
         let Piece { bytes, count } = &mut self.open;
         let start = bytes.len();
         if start == 0 {
-            bytes.reserve(FIRST_BYTES);
+            bytes.reserve(INITIAL_CAPACITY);
         }
         codec::encode_command(command, bytes);
-        // A piece of a backup must hold the largest entry and more. The service that takes it in has a limit for that.
+        // A backup chunk must be able to hold the largest entry plus overhead. The service that receives it enforces
+        // its own limit.
         if bytes.len() - start > COMMAND_BYTES_MAX && !matches!(command, Command::Load(_)) {
             bytes.truncate(start);
             bytes.shrink_to_fit();
@@ -111,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_that_is_too_large_takes_the_others_with_it() {
+    fn an_oversized_command_fails_the_whole_submission() {
         let commands = vec![Command::FlushAll, of_bytes(COMMAND_BYTES_MAX + 1), Command::FlushAll];
         assert_eq!(counts(commands), Err(Unavailable::CommandTooLarge));
     }

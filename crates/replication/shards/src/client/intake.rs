@@ -1,4 +1,4 @@
-//! The submissions to a shard that wait for its session, and the bounds at which callers must wait.
+//! The queue of submissions for a shard's session, and the limits at which it applies backpressure.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,11 +11,11 @@ use tokio::time::Instant;
 
 use super::encoded::{EncodedCommands, Piece};
 use super::origin::Origin;
-use super::submitted::{ClientOptions, Reply, Submitted};
+use super::submitted::{ClientOptions, Reply, SubmitFuture};
 use super::window::{Caller, Submission};
 use crate::counters::Counters;
 
-/// A part is given up when its oldest caller has waited too long, so callers that came much later must not share it.
+/// A part times out with its oldest caller, so callers that arrived much later must not share it.
 const PART_SPAN_MAX: Duration = Duration::from_millis(250);
 
 /// Callers fill it, and the session's task empties it.
@@ -23,7 +23,7 @@ pub(super) struct Intake {
     queue: Mutex<Queue>,
     /// Notified when the task has something to take.
     filled: Notify,
-    /// Notified when callers in [`Self::room`] should look again.
+    /// Notified when callers in [`Self::room`] should recheck.
     drained: Notify,
     options: ClientOptions,
     counters: Arc<Counters>,
@@ -63,10 +63,10 @@ impl Intake {
     }
 
     /// Queues commands. The session keeps the order of the calls.
-    pub(super) fn submit(&self, origin: &Origin, commands: EncodedCommands) -> Submitted {
+    pub(super) fn submit(&self, origin: &Origin, commands: EncodedCommands) -> SubmitFuture {
         let pieces = match commands.into_pieces() {
             Ok(pieces) => pieces,
-            Err(error) => return Submitted::failed(error),
+            Err(error) => return SubmitFuture::failed(error),
         };
         let since = Instant::now();
         let mut queue = self.queue.lock();
@@ -80,8 +80,8 @@ impl Intake {
             queue.submissions.push_back(Submission { commands, count, caller, since });
             replied
         });
-        let Some(first) = replies.next() else { return Submitted::done() };
-        let submitted = Submitted::queued(first, replies.collect());
+        let Some(first) = replies.next() else { return SubmitFuture::done() };
+        let submitted = SubmitFuture::queued(first, replies.collect());
         drop(queue);
         self.filled.notify_one();
         submitted
@@ -128,7 +128,7 @@ impl Intake {
         self.queue.lock().submissions.drain(..).map(Caller::from).collect()
     }
 
-    /// Counts submissions again that were settled without an answer.
+    /// Counts submissions again that were released without an answer.
     pub(super) fn count(&self, submissions: &[Submission<Reply>]) {
         let (commands, bytes) = total(submissions.iter().map(Submission::size));
         self.counters.queued_commands.add(commands);
@@ -138,14 +138,14 @@ impl Intake {
         queue.bytes += bytes;
     }
 
-    /// Puts settled submissions in front of the others.
+    /// Puts released submissions back at the front of the queue.
     pub(super) fn put_back(&self, submissions: Vec<Submission<Reply>>) {
         self.count(&submissions);
         let mut queue = self.queue.lock();
         submissions.into_iter().rev().for_each(|submission| queue.submissions.push_front(submission));
     }
 
-    /// Makes room, because submissions of these sizes are answered or put aside now.
+    /// Releases the capacity of submissions of these sizes, because they have been answered or set aside.
     pub(super) fn settle(&self, sizes: impl Iterator<Item = (u32, u64)>) {
         let (commands, bytes) = total(sizes);
         self.counters.queued_commands.subtract(commands);

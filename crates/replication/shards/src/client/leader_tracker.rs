@@ -1,8 +1,7 @@
-//! The leader of a shard as far as this node knows, and which node to ask next when that was wrong.
+//! Tracks the presumed leader of a shard, and picks the next node to try when that guess is wrong.
 //!
-//! The knowledge has three sources: the leadership of a local replica, hints in refusals, and successful
-//! requests. It is only a guess. Every endpoint checks for itself whether it leads, so a wrong guess costs a
-//! round trip.
+//! The guess has three sources: the leadership of a local replica, hints in refusals, and successful requests. Every
+//! endpoint checks for itself whether it leads, so a wrong guess only costs a round trip.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,36 +17,36 @@ use crate::counters::Counters;
 use crate::endpoint::LeaderEndpoint;
 
 /// If a leader has not answered for this long, the other replicas are asked about it.
-pub(crate) const SILENCE_SUSPECT: Duration = Duration::from_millis(500);
+pub(crate) const LEADER_SILENCE_TIMEOUT: Duration = Duration::from_millis(500);
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
 
-/// What the router half knows of the cluster. Simulations and tests bring closures of their own.
-pub struct Directory {
+/// The router half's view of the cluster. Simulations and tests supply their own closures.
+pub struct ShardDirectory {
     /// The replicas of a shard. The preferred leader comes first.
     pub replicas: Box<dyn Fn(ShardId) -> Vec<NodeId> + Send + Sync>,
     /// The best guess at the leader of a shard.
     pub leader: Box<dyn Fn(ShardId) -> Option<NodeId> + Send + Sync>,
     /// The leaders of a shard, as this node learns of them. `None` if it does not.
     pub leaders: Box<dyn Fn(ShardId) -> Option<BoxStream<'static, Option<NodeId>>> + Send + Sync>,
-    /// Explains to people why a shard has no leader.
-    pub obstacle: Box<dyn Fn(ShardId) -> String + Send + Sync>,
-    /// The way to a node. `None` if the topology does not contain the node.
+    /// A human-readable reason why a shard has no leader.
+    pub no_leader_reason: Box<dyn Fn(ShardId) -> String + Send + Sync>,
+    /// The endpoint of a node. `None` if the topology does not contain the node.
     pub endpoint: Box<dyn Fn(NodeId) -> Option<Arc<dyn LeaderEndpoint>> + Send + Sync>,
 }
 
-/// The supposed leader of one shard, which all requests of this node to the shard share.
+/// The presumed leader of one shard, shared by all of this node's requests to the shard.
 pub struct LeaderTracker {
     shard: ShardId,
-    directory: Arc<Directory>,
-    believed: watch::Sender<Option<NodeId>>,
+    directory: Arc<ShardDirectory>,
+    presumed_leader: watch::Sender<Option<NodeId>>,
     counters: Arc<Counters>,
 }
 
 impl LeaderTracker {
-    pub fn new(shard: ShardId, directory: Arc<Directory>, counters: Arc<Counters>) -> Self {
-        let believed = watch::Sender::new((directory.leader)(shard));
-        Self { shard, directory, believed, counters }
+    pub fn new(shard: ShardId, directory: Arc<ShardDirectory>, counters: Arc<Counters>) -> Self {
+        let presumed_leader = watch::Sender::new((directory.leader)(shard));
+        Self { shard, directory, presumed_leader, counters }
     }
 
     pub(crate) fn shard(&self) -> ShardId {
@@ -56,12 +55,12 @@ impl LeaderTracker {
 
     /// The error for callers that found no leader.
     pub(crate) fn unavailable(&self) -> Unavailable {
-        Unavailable::NoLeader { shard: self.shard, reason: (self.directory.obstacle)(self.shard) }
+        Unavailable::NoLeader { shard: self.shard, reason: (self.directory.no_leader_reason)(self.shard) }
     }
 
-    /// Follows changes of the supposed leader.
+    /// Subscribes to changes of the presumed leader.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Option<NodeId>> {
-        self.believed.subscribe()
+        self.presumed_leader.subscribe()
     }
 
     pub(crate) fn endpoint(&self, node: NodeId) -> Option<Arc<dyn LeaderEndpoint>> {
@@ -74,9 +73,9 @@ impl LeaderTracker {
 
     /// `node` led a moment ago, according to itself or to a local replica.
     pub(crate) fn learned(&self, node: NodeId) {
-        let changed = self.believed.send_if_modified(|believed| {
-            let changed = *believed != Some(node);
-            *believed = Some(node);
+        let changed = self.presumed_leader.send_if_modified(|presumed_leader| {
+            let changed = *presumed_leader != Some(node);
+            *presumed_leader = Some(node);
             changed
         });
         if changed {
@@ -84,30 +83,30 @@ impl LeaderTracker {
         }
     }
 
-    /// `node` refused. The caller tries the node that the refusal named, but only success changes the supposed
-    /// leader. Otherwise two nodes with outdated hints would send all callers back and forth.
-    fn doubted(&self, node: NodeId) {
-        self.believed.send_if_modified(|believed| {
-            let wrong = *believed == Some(node);
+    /// `node` refused a request. The caller tries the node that the refusal named, but only a success changes the
+    /// presumed leader. Otherwise two nodes with stale hints would send all callers back and forth.
+    fn invalidate(&self, node: NodeId) {
+        self.presumed_leader.send_if_modified(|presumed_leader| {
+            let wrong = *presumed_leader == Some(node);
             if wrong {
-                *believed = None;
+                *presumed_leader = None;
             }
             wrong
         });
     }
 
-    /// `silent` has not answered for long. Asks the other replicas who leads, and believes the first one that
+    /// `silent` has not responded for a long time. Asks the other replicas who leads, and accepts the first answer that
     /// names another node.
     pub(crate) fn suspect(self: &Arc<Self>, silent: NodeId) -> BoxFuture<'static, ()> {
         let tracker = Arc::clone(self);
         Box::pin(async move {
             let others =
                 (tracker.directory.replicas)(tracker.shard).into_iter().filter(|node| *node != silent);
-            let mut asked: FuturesUnordered<_> = others
+            let mut lookups: FuturesUnordered<_> = others
                 .filter_map(|node| tracker.endpoint(node))
                 .map(|endpoint| endpoint.find_leader(tracker.shard))
                 .collect();
-            while let Some(answer) = asked.next().await {
+            while let Some(answer) = lookups.next().await {
                 if let Some(leader) = answer.filter(|leader| *leader != silent) {
                     return tracker.learned(leader);
                 }
@@ -116,24 +115,24 @@ impl LeaderTracker {
     }
 }
 
-/// The search of one caller for the leader.
+/// One caller's search for the leader.
 #[derive(Debug)]
-pub(crate) struct Seeker {
+pub(crate) struct LeaderSearch {
     target: NodeId,
     /// The number of nodes that were asked since the last pause or success.
     hops: usize,
     backoff: Duration,
     /// How often the target refused without naming a leader.
-    nameless: u32,
+    refusals_without_hint: u32,
 }
 
-impl Seeker {
+impl LeaderSearch {
     pub(crate) fn new(tracker: &LeaderTracker) -> Self {
-        let believed = *tracker.believed.borrow();
-        let target = believed
+        let presumed_leader = *tracker.presumed_leader.borrow();
+        let target = presumed_leader
             .or_else(|| (tracker.directory.leader)(tracker.shard))
             .or_else(|| (tracker.directory.replicas)(tracker.shard).first().copied());
-        Self { target: target.unwrap_or_default(), hops: 0, backoff: BACKOFF_MIN, nameless: 0 }
+        Self { target: target.unwrap_or_default(), hops: 0, backoff: BACKOFF_MIN, refusals_without_hint: 0 }
     }
 
     /// The node to ask.
@@ -157,16 +156,16 @@ impl Seeker {
         if hint == Some(self.target) {
             return Some(self.pause());
         }
-        tracker.doubted(self.target);
+        tracker.invalidate(self.target);
         let named = hint
             .or_else(|| (tracker.directory.leader)(tracker.shard))
             .filter(|leader| *leader != self.target && *leader != NodeId::default());
         match named {
             Some(leader) => self.hop(tracker, leader),
             None => {
-                // This is most likely a new leader that no quorum has answered yet. It is asked again, but not for ever.
-                self.nameless += 1;
-                if self.nameless.is_multiple_of(2) {
+                // This is most likely a new leader that no quorum has acknowledged yet. It is retried, but not forever.
+                self.refusals_without_hint += 1;
+                if self.refusals_without_hint.is_multiple_of(2) {
                     self.target = self.next_replica(tracker);
                 }
                 Some(self.pause())
@@ -176,7 +175,7 @@ impl Seeker {
 
     /// The target cannot be reached, or its answer was useless. Returns how long to wait before the next node is asked.
     pub(crate) fn unreachable(&mut self, tracker: &LeaderTracker) -> Option<Duration> {
-        tracker.doubted(self.target);
+        tracker.invalidate(self.target);
         let guess = (tracker.directory.leader)(tracker.shard).filter(|leader| *leader != self.target);
         let next = guess.unwrap_or_else(|| self.next_replica(tracker));
         self.hop(tracker, next)
@@ -189,7 +188,7 @@ impl Seeker {
 
     fn hop(&mut self, tracker: &LeaderTracker, next: NodeId) -> Option<Duration> {
         self.target = next;
-        self.nameless = 0;
+        self.refusals_without_hint = 0;
         self.hops += 1;
         (self.hops > (tracker.directory.replicas)(tracker.shard).len()).then(|| self.pause())
     }
@@ -210,7 +209,7 @@ impl Seeker {
 
     fn reset(&mut self) {
         self.hops = 0;
-        self.nameless = 0;
+        self.refusals_without_hint = 0;
         self.backoff = BACKOFF_MIN;
     }
 }

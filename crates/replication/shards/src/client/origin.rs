@@ -1,4 +1,4 @@
-//! Ties together the submissions that must not overtake each other: those of one connection.
+//! Groups the submissions that must not overtake each other: those of one connection.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

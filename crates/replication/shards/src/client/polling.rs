@@ -1,4 +1,4 @@
-//! Waits for something that another shard does, by asking again and again.
+//! Polls with backoff for the completion of work on another shard.
 
 use std::time::Duration;
 
@@ -15,19 +15,22 @@ pub fn pause_after(waited: Duration) -> Duration {
     (waited / 4).clamp(PAUSE_MIN, PAUSE_MAX)
 }
 
-/// Asks until the outcome is not `Waiting`, or until there was no progress for `timeout`. `ask` is told how long the wait has
-/// lasted.
+/// Calls `attempt` until the outcome is not `Waiting`, or until there has been no progress for `timeout`. `attempt` receives
+/// the time waited so far.
 ///
 /// # Errors
-/// Those of `ask`.
-pub async fn poll<F>(timeout: Duration, mut ask: impl FnMut(Duration) -> F) -> Result<Outcome, Unavailable>
+/// Those of `attempt`.
+pub async fn poll<F>(
+    timeout: Duration,
+    mut attempt: impl FnMut(Duration) -> F,
+) -> Result<Outcome, Unavailable>
 where
     F: Future<Output = Result<Outcome, Unavailable>>,
 {
     let began = Instant::now();
     let (mut last_progress, mut deadline) = (0, began + timeout);
     loop {
-        match ask(began.elapsed()).await? {
+        match attempt(began.elapsed()).await? {
             Outcome::Waiting { progress } if progress != last_progress => {
                 (last_progress, deadline) = (progress, Instant::now() + timeout);
             }

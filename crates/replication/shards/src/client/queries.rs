@@ -4,18 +4,18 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use rivermark_commands::command::ParcelId;
+use rivermark_commands::command::MessageId;
 use rivermark_commands::{Outcome, Query};
 use rivermark_types::NodeId;
 use tokio::time::{sleep, timeout};
 
-use super::leader_tracker::{LeaderTracker, SILENCE_SUSPECT, Seeker};
+use super::leader_tracker::{LEADER_SILENCE_TIMEOUT, LeaderSearch, LeaderTracker};
 use super::polling::poll;
 use super::submitted::{ClientOptions, Unavailable};
 use crate::counters::Counters;
 use crate::endpoint::Refusal;
 
-/// Asks until a leader answers. A query changes nothing, so every failure may be retried.
+/// Retries until a leader answers. A query changes nothing, so every failure may be retried.
 pub(super) async fn query(
     tracker: Arc<LeaderTracker>,
     queries: Arc<[Query]>,
@@ -23,13 +23,13 @@ pub(super) async fn query(
     counters: Arc<Counters>,
 ) -> Result<Vec<Outcome>, Unavailable> {
     let arrived = Arc::default();
-    let asking = ask(&tracker, &queries, &counters, &arrived);
-    tokio::pin!(asking);
+    let in_flight = query_leader(&tracker, &queries, &counters, &arrived);
+    tokio::pin!(in_flight);
     loop {
         let before = arrived.load(Ordering::Relaxed);
-        match timeout(options.patience(), &mut asking).await {
+        match timeout(options.retry_timeout(), &mut in_flight).await {
             Ok(answer) => return answer,
-            // An answer that still arrives over a slow line is not a failure.
+            // An answer that is still arriving over a slow link is not a failure.
             Err(_) if arrived.load(Ordering::Relaxed) > before => {}
             Err(_) => return Err(tracker.unavailable()),
         }
@@ -39,29 +39,33 @@ pub(super) async fn query(
 /// Waits until a move has no reservation at the tracker's shard any more. False if the move makes no progress.
 pub(super) async fn reservation_ends(
     tracker: Arc<LeaderTracker>,
-    parcel: ParcelId,
+    message_id: MessageId,
     options: ClientOptions,
     counters: Arc<Counters>,
 ) -> bool {
-    let ask = |_| {
-        let asked =
-            query(Arc::clone(&tracker), [Query::Reservation(parcel)].into(), options, Arc::clone(&counters));
-        async { Ok(asked.await?.pop().unwrap_or(Outcome::Nil)) }
+    let attempt = |_| {
+        let response = query(
+            Arc::clone(&tracker),
+            [Query::Reservation(message_id)].into(),
+            options,
+            Arc::clone(&counters),
+        );
+        async { Ok(response.await?.pop().unwrap_or(Outcome::Nil)) }
     };
-    poll(options.patience(), ask).await == Ok(Outcome::Done)
+    poll(options.retry_timeout(), attempt).await == Ok(Outcome::Done)
 }
 
-async fn ask(
+async fn query_leader(
     tracker: &Arc<LeaderTracker>,
     queries: &Arc<[Query]>,
     counters: &Counters,
     arrived: &Arc<AtomicU64>,
 ) -> Result<Vec<Outcome>, Unavailable> {
-    let mut believed = tracker.subscribe();
-    let mut seeker = Seeker::new(tracker);
+    let mut presumed_leader = tracker.subscribe();
+    let mut search = LeaderSearch::new(tracker);
     loop {
         counters.queries.increase();
-        let answer = match tracker.endpoint(seeker.target()) {
+        let answer = match tracker.endpoint(search.target()) {
             Some(endpoint) => endpoint.query(tracker.shard(), Arc::clone(queries), Arc::clone(arrived)),
             None => Box::pin(std::future::ready(Err(Refusal::Unreachable))),
         };
@@ -69,42 +73,42 @@ async fn ask(
         let answer = loop {
             tokio::select! {
                 answer = &mut answer => break Some(answer),
-                _ = believed.changed() => {
-                    let leader = *believed.borrow_and_update();
-                    if let Some(leader) = leader.filter(|leader| *leader != seeker.target()) {
-                        seeker.follow(leader);
+                _ = presumed_leader.changed() => {
+                    let leader = *presumed_leader.borrow_and_update();
+                    if let Some(leader) = leader.filter(|leader| *leader != search.target()) {
+                        search.follow(leader);
                         break None;
                     }
                 }
-                () = silence(tracker, seeker.target()) => {}
+                () = probe_after_silence(tracker, search.target()) => {}
             }
         };
         let pause = match answer {
             None => continue,
             Some(Ok(outcomes)) => {
-                seeker.succeeded(tracker);
+                search.succeeded(tracker);
                 return Ok(outcomes);
             }
-            Some(Err(Refusal::NotLeader { leader })) => seeker.refused(tracker, leader),
+            Some(Err(Refusal::NotLeader { leader })) => search.refused(tracker, leader),
             Some(Err(Refusal::Malformed)) => return Err(Unavailable::NotUnderstood(tracker.shard())),
-            Some(Err(Refusal::Overloaded | Refusal::OutcomeUnknown)) => seeker.busy(),
+            Some(Err(Refusal::Overloaded | Refusal::OutcomeUnknown)) => search.busy(),
             Some(Err(Refusal::ShuttingDown | Refusal::Unreachable | Refusal::LinkBroken)) => {
-                seeker.unreachable(tracker)
+                search.unreachable(tracker)
             }
         };
         let Some(pause) = pause else { continue };
         tokio::select! {
             () = sleep(pause) => {}
-            _ = believed.changed() => {
-                let leader = *believed.borrow_and_update();
-                leader.into_iter().for_each(|leader| seeker.follow(leader));
+            _ = presumed_leader.changed() => {
+                let leader = *presumed_leader.borrow_and_update();
+                leader.into_iter().for_each(|leader| search.follow(leader));
             }
         }
     }
 }
 
-/// Returns after a long silence, when the other replicas were asked for the leader.
-async fn silence(tracker: &Arc<LeaderTracker>, silent: NodeId) {
-    sleep(SILENCE_SUSPECT).await;
+/// Returns after a long silence, once the other replicas have been asked for the leader.
+async fn probe_after_silence(tracker: &Arc<LeaderTracker>, silent: NodeId) {
+    sleep(LEADER_SILENCE_TIMEOUT).await;
     tracker.suspect(silent).await;
 }

@@ -18,7 +18,7 @@ use tokio::time::{Instant, Sleep};
 
 use super::backlog::Backlog;
 use super::intake::Intake;
-use super::leader_tracker::{LeaderTracker, SILENCE_SUSPECT, Seeker};
+use super::leader_tracker::{LEADER_SILENCE_TIMEOUT, LeaderSearch, LeaderTracker};
 use super::queries::reservation_ends;
 use super::session_ids::SessionIds;
 use super::submitted::{ClientOptions, Reply, Unavailable};
@@ -56,48 +56,48 @@ impl Drop for Session {
 /// How many parts the task sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pace {
-    /// The leader takes parts, so several may be under way.
+    /// The leader takes parts, so several may be in flight.
     Streaming,
-    /// The last answer was a refusal. One part finds out whether the target leads.
+    /// The last answer was a refusal. A single part probes whether the target leads.
     Probing,
     /// Nothing is sent before this instant.
     Pausing(Instant),
 }
 
-type Answered = BoxFuture<'static, (Attempt, ProposeAnswer)>;
+type AnswerFuture = BoxFuture<'static, (Attempt, ProposeAnswer)>;
 
 struct Task {
     tracker: Arc<LeaderTracker>,
     ids: SessionIds,
     intake: Arc<Intake>,
-    patience: Duration,
+    retry_timeout: Duration,
     counters: Arc<Counters>,
     window: Window<Reply>,
     backlog: Backlog,
-    seeker: Seeker,
+    search: LeaderSearch,
     pace: Pace,
-    under_way: FuturesUnordered<Answered>,
-    /// Changes of the supposed leader, including those that this session found.
-    believed: watch::Receiver<Option<NodeId>>,
+    in_flight: FuturesUnordered<AnswerFuture>,
+    /// Changes of the presumed leader, including those that this session found.
+    presumed_leader: watch::Receiver<Option<NodeId>>,
     /// The leaders that this node's replicas see, or that other nodes report.
     local_leaders: Option<BoxStream<'static, Option<NodeId>>>,
     /// The latest of `local_leaders`.
-    told: Option<NodeId>,
+    reported_leader: Option<NodeId>,
     /// Set while other replicas are asked about a silent leader.
-    inquiry: Option<BoxFuture<'static, ()>>,
+    leader_lookup: Option<BoxFuture<'static, ()>>,
     /// When the window last sent or received something.
     active: Instant,
-    /// Rings when something is due, or earlier, because it is not moved back.
-    alarm: Pin<Box<Sleep>>,
+    /// Fires when something is due, or earlier, because it is never postponed.
+    timer: Pin<Box<Sleep>>,
 }
 
-enum Happened {
+enum SessionEvent {
     Answer(Attempt, ProposeAnswer),
     Filled,
     LocalLeader(Option<Option<NodeId>>),
-    Believed,
-    Inquired,
-    Alarm,
+    PresumedLeaderChanged,
+    LeaderLookupDone,
+    Timer,
 }
 
 impl Task {
@@ -109,26 +109,26 @@ impl Task {
         counters: Arc<Counters>,
     ) -> Self {
         counters.sessions.increase();
-        let (now, to_ask) = (Instant::now(), (Arc::clone(&tracker), Arc::clone(&counters)));
-        let watch = move |parcel| {
-            reservation_ends(Arc::clone(&to_ask.0), parcel, options, Arc::clone(&to_ask.1)).boxed()
+        let (now, shared) = (Instant::now(), (Arc::clone(&tracker), Arc::clone(&counters)));
+        let watch = move |message_id| {
+            reservation_ends(Arc::clone(&shared.0), message_id, options, Arc::clone(&shared.1)).boxed()
         };
         Self {
             backlog: Backlog::new(Arc::clone(&intake), Box::new(watch)),
             window: Window::new(ids.next()),
-            seeker: Seeker::new(&tracker),
+            search: LeaderSearch::new(&tracker),
             pace: Pace::Streaming,
-            under_way: FuturesUnordered::new(),
-            believed: tracker.subscribe(),
+            in_flight: FuturesUnordered::new(),
+            presumed_leader: tracker.subscribe(),
             local_leaders: tracker.local_leaders(),
-            told: None,
-            inquiry: None,
+            reported_leader: None,
+            leader_lookup: None,
             active: now,
-            alarm: Box::pin(tokio::time::sleep_until(now + REFRESH)),
+            timer: Box::pin(tokio::time::sleep_until(now + REFRESH)),
             tracker,
             ids,
             intake,
-            patience: options.patience(),
+            retry_timeout: options.retry_timeout(),
             counters,
         }
     }
@@ -136,41 +136,41 @@ impl Task {
     async fn run(mut self) {
         while !self.intake.is_closed() {
             self.send();
-            self.set_alarm();
+            self.set_timer();
             match self.next().await {
-                Happened::Answer(attempt, answer) => {
+                SessionEvent::Answer(attempt, answer) => {
                     self.answered(attempt, answer);
-                    while let Some(Some((attempt, answer))) = self.under_way.next().now_or_never() {
+                    while let Some(Some((attempt, answer))) = self.in_flight.next().now_or_never() {
                         self.answered(attempt, answer);
                     }
                 }
                 // Other tasks that are ready run first, and what they submit joins the part.
-                Happened::Filled => tokio::task::yield_now().await,
-                Happened::LocalLeader(Some(leader)) => self.told(leader),
-                Happened::LocalLeader(None) => self.local_leaders = None,
-                Happened::Believed => {
-                    let believed = *self.believed.borrow_and_update();
-                    believed.into_iter().for_each(|leader| self.led_by(leader));
+                SessionEvent::Filled => tokio::task::yield_now().await,
+                SessionEvent::LocalLeader(Some(leader)) => self.leader_reported(leader),
+                SessionEvent::LocalLeader(None) => self.local_leaders = None,
+                SessionEvent::PresumedLeaderChanged => {
+                    let presumed_leader = *self.presumed_leader.borrow_and_update();
+                    presumed_leader.into_iter().for_each(|leader| self.switch_to(leader));
                 }
-                Happened::Inquired => {
-                    self.inquiry = None;
+                SessionEvent::LeaderLookupDone => {
+                    self.leader_lookup = None;
                     self.active = Instant::now();
                 }
-                Happened::Alarm => self.alarm_rang(),
+                SessionEvent::Timer => self.timer_fired(),
             }
         }
         self.close();
     }
 
-    async fn next(&mut self) -> Happened {
+    async fn next(&mut self) -> SessionEvent {
         tokio::select! {
-            Some((attempt, answer)) = self.under_way.next() => Happened::Answer(attempt, answer),
-            () = self.intake.filled() => Happened::Filled,
-            Some(()) = self.backlog.unpark(), if self.backlog.has_parked() => Happened::Filled,
-            leader = next_of(&mut self.local_leaders) => Happened::LocalLeader(leader),
-            Ok(()) = self.believed.changed() => Happened::Believed,
-            () = done(&mut self.inquiry) => Happened::Inquired,
-            () = &mut self.alarm => Happened::Alarm,
+            Some((attempt, answer)) = self.in_flight.next() => SessionEvent::Answer(attempt, answer),
+            () = self.intake.filled() => SessionEvent::Filled,
+            Some(()) = self.backlog.unpark(), if self.backlog.has_parked() => SessionEvent::Filled,
+            leader = next_of(&mut self.local_leaders) => SessionEvent::LocalLeader(leader),
+            Ok(()) = self.presumed_leader.changed() => SessionEvent::PresumedLeaderChanged,
+            () = done(&mut self.leader_lookup) => SessionEvent::LeaderLookupDone,
+            () = &mut self.timer => SessionEvent::Timer,
         }
     }
 
@@ -215,11 +215,11 @@ impl Task {
         let count = part.count;
         let mut encoded = Vec::with_capacity(part.commands.len() + PART_HEADER_BYTES);
         part.encode(&mut encoded);
-        let answer = match self.tracker.endpoint(self.seeker.target()) {
+        let answer = match self.tracker.endpoint(self.search.target()) {
             Some(endpoint) => endpoint.propose(self.tracker.shard(), encoded.into(), count),
             None => Box::pin(std::future::ready(Err(Refusal::Unreachable))),
         };
-        self.under_way.push(Box::pin(answer.map(move |answer| (attempt, answer))));
+        self.in_flight.push(Box::pin(answer.map(move |answer| (attempt, answer))));
     }
 
     fn answered(&mut self, attempt: Attempt, answer: ProposeAnswer) {
@@ -241,24 +241,24 @@ impl Task {
                 let unknown = self.window.renew(self.ids.next());
                 self.backlog.fail(unknown, &Unavailable::OutcomeUnknown);
                 self.backlog.resume(self.window.withdraw());
-                self.under_way.clear();
+                self.in_flight.clear();
                 self.pace = Pace::Probing;
             }
             Step::Retry(refusal) => {
-                let asked = self.seeker.target();
+                let previous_target = self.search.target();
                 let pause = match refusal {
                     Refusal::Malformed => return self.not_understood(),
-                    Refusal::NotLeader { leader } => self.seeker.refused(&self.tracker, leader),
+                    Refusal::NotLeader { leader } => self.search.refused(&self.tracker, leader),
                     // The target led when it took the part, and knows best whether it still does.
-                    Refusal::OutcomeUnknown => self.seeker.refused(&self.tracker, None),
-                    Refusal::Overloaded => self.seeker.busy(),
+                    Refusal::OutcomeUnknown => self.search.refused(&self.tracker, None),
+                    Refusal::Overloaded => self.search.busy(),
                     Refusal::ShuttingDown | Refusal::Unreachable | Refusal::LinkBroken => {
-                        self.seeker.unreachable(&self.tracker)
+                        self.search.unreachable(&self.tracker)
                     }
                 };
-                if self.seeker.target() != asked {
+                if self.search.target() != previous_target {
                     self.window.give_up();
-                    self.under_way.clear();
+                    self.in_flight.clear();
                 }
                 self.pace = pause.map_or(Pace::Probing, |pause| Pace::Pausing(Instant::now() + pause));
             }
@@ -268,65 +268,69 @@ impl Task {
     fn leader_answered(&mut self) {
         self.pace = Pace::Streaming;
         self.active = Instant::now();
-        self.seeker.succeeded(&self.tracker);
+        self.search.succeeded(&self.tracker);
     }
 
-    /// The leader would refuse the part again and again, and nothing after the part can be applied without it.
-    /// So all parts are answered, and the next command begins a new session.
+    /// The leader would refuse the part every time, and nothing after the part can be applied without it. So all parts
+    /// are answered, and the next command starts a new session.
     fn not_understood(&mut self) {
         self.end_parts(Instant::now(), Unavailable::NotUnderstood(self.tracker.shard()));
-        self.under_way.clear();
+        self.in_flight.clear();
         self.pace = Pace::Probing;
     }
 
-    /// Tells the other sessions of this node. A repeated message is no news, and may be outdated.
-    fn told(&mut self, leader: Option<NodeId>) {
-        if std::mem::replace(&mut self.told, leader) == leader {
+    /// Passes a reported leader on to this node's other sessions. A repeated report is ignored, because it may be
+    /// stale.
+    fn leader_reported(&mut self, leader: Option<NodeId>) {
+        if std::mem::replace(&mut self.reported_leader, leader) == leader {
             return;
         }
         if let Some(leader) = leader {
             self.tracker.learned(leader);
-            self.led_by(leader);
+            self.switch_to(leader);
         }
     }
 
-    /// If another node leads than the one that was asked, goes there at once and does not wait for the old one.
-    fn led_by(&mut self, leader: NodeId) {
-        if leader != self.seeker.target() {
+    /// If the leader is not the current target, switches to it immediately without waiting for the old one.
+    fn switch_to(&mut self, leader: NodeId) {
+        if leader != self.search.target() {
             self.window.give_up();
-            self.under_way.clear();
-            self.seeker.follow(leader);
+            self.in_flight.clear();
+            self.search.follow(leader);
             self.pace = Pace::Probing;
         } else if matches!(self.pace, Pace::Pausing(_)) {
             self.pace = Pace::Probing;
         }
     }
 
-    /// The alarm is only moved to an earlier instant, so a busy session never touches it.
-    fn set_alarm(&mut self) {
+    /// The timer is only ever moved earlier, so a busy session never touches it.
+    fn set_timer(&mut self) {
         let mut at = self.active + REFRESH;
         if let Some(oldest) = self.window.oldest() {
-            at = at.min(oldest + self.patience);
+            at = at.min(oldest + self.retry_timeout);
         }
-        if self.window.outstanding() > 0 && self.inquiry.is_none() {
-            at = at.min(self.active + SILENCE_SUSPECT);
+        if self.window.outstanding() > 0 && self.leader_lookup.is_none() {
+            at = at.min(self.active + LEADER_SILENCE_TIMEOUT);
         }
         if let Pace::Pausing(until) = self.pace {
             at = at.min(until);
         }
-        if at < self.alarm.deadline() || self.alarm.is_elapsed() {
-            self.alarm.as_mut().reset(at);
+        if at < self.timer.deadline() || self.timer.is_elapsed() {
+            self.timer.as_mut().reset(at);
         }
     }
 
-    fn alarm_rang(&mut self) {
+    fn timer_fired(&mut self) {
         let now = Instant::now();
-        if let Some(limit) = now.checked_sub(self.patience) {
+        if let Some(limit) = now.checked_sub(self.retry_timeout) {
             self.expire(limit);
         }
         let silent_for = now - self.active;
-        if self.window.outstanding() > 0 && silent_for >= SILENCE_SUSPECT && self.inquiry.is_none() {
-            self.inquiry = Some(self.tracker.suspect(self.seeker.target()));
+        if self.window.outstanding() > 0
+            && silent_for >= LEADER_SILENCE_TIMEOUT
+            && self.leader_lookup.is_none()
+        {
+            self.leader_lookup = Some(self.tracker.suspect(self.search.target()));
         }
         if silent_for >= REFRESH {
             self.active = now;
@@ -381,9 +385,9 @@ async fn next_of(leaders: &mut Option<BoxStream<'static, Option<NodeId>>>) -> Op
     }
 }
 
-async fn done(inquiry: &mut Option<BoxFuture<'static, ()>>) {
-    match inquiry {
-        Some(inquiry) => inquiry.await,
+async fn done(leader_lookup: &mut Option<BoxFuture<'static, ()>>) {
+    match leader_lookup {
+        Some(leader_lookup) => leader_lookup.await,
         None => std::future::pending().await,
     }
 }

@@ -1,4 +1,4 @@
-//! Session ids that no other node gives out, and that this node has not given out before.
+//! Session ids that no other node issues, and that this node has not issued before.
 
 use rivermark_types::SessionId;
 

@@ -59,7 +59,7 @@ impl ClientOptions {
         Self { retry_ms_max, queue_bytes_max: 64 << 20, queue_commands_max: 256 << 10 }
     }
 
-    pub(super) fn patience(&self) -> Duration {
+    pub(super) fn retry_timeout(&self) -> Duration {
         Duration::from_millis(self.retry_ms_max)
     }
 }
@@ -67,12 +67,12 @@ impl ClientOptions {
 /// A future of the outcomes of submitted commands.
 #[derive(Debug)]
 #[must_use = "without it the outcomes are lost"]
-pub struct Submitted {
-    state: Pieces,
+pub struct SubmitFuture {
+    state: SubmitState,
     outcomes: Vec<Outcome>,
 }
 
-/// The way back to the caller of a submission.
+/// The reply channel to the caller of a submission.
 #[derive(Debug)]
 pub(super) struct Reply {
     sender: oneshot::Sender<Result<Vec<Outcome>, Unavailable>>,
@@ -82,7 +82,7 @@ pub(super) struct Reply {
 }
 
 impl Reply {
-    pub(super) fn new(origin: &Origin) -> (Self, Replied) {
+    pub(super) fn new(origin: &Origin) -> (Self, ReplyReceiver) {
         let (sender, replied) = oneshot::channel();
         (Self { sender, origin: origin.clone(), applied: Vec::new() }, replied)
     }
@@ -95,8 +95,8 @@ impl Reply {
         let _ = self.sender.send(Ok(outcomes));
     }
 
-    /// Gives up on the `count` commands that remain. An error stands for all commands, so after some were applied it must not
-    /// deny that.
+    /// Fails the `count` remaining commands. An error applies to all commands, so once some were applied it must not
+    /// claim otherwise.
     pub(super) fn fail(self, count: u32, error: Unavailable) {
         if error != Unavailable::OutcomeUnknown && !self.applied.is_empty() {
             return self.refuse(count, Rejection::Skipped);
@@ -113,50 +113,50 @@ impl Reply {
     }
 }
 
-pub(super) type Replied = oneshot::Receiver<Result<Vec<Outcome>, Unavailable>>;
+pub(super) type ReplyReceiver = oneshot::Receiver<Result<Vec<Outcome>, Unavailable>>;
 
 #[derive(Debug)]
-enum Pieces {
+enum SubmitState {
     /// In the order of submission. `first` is awaited.
     Queued {
-        first: Replied,
-        rest: std::vec::IntoIter<Replied>,
+        first: ReplyReceiver,
+        rest: std::vec::IntoIter<ReplyReceiver>,
     },
     Failed(Unavailable),
     Done,
 }
 
-impl Submitted {
-    pub(super) fn queued(first: Replied, rest: Vec<Replied>) -> Self {
-        Self { state: Pieces::Queued { first, rest: rest.into_iter() }, outcomes: Vec::new() }
+impl SubmitFuture {
+    pub(super) fn queued(first: ReplyReceiver, rest: Vec<ReplyReceiver>) -> Self {
+        Self { state: SubmitState::Queued { first, rest: rest.into_iter() }, outcomes: Vec::new() }
     }
 
     pub(super) fn done() -> Self {
-        Self { state: Pieces::Done, outcomes: Vec::new() }
+        Self { state: SubmitState::Done, outcomes: Vec::new() }
     }
 
     pub(super) fn failed(error: Unavailable) -> Self {
-        Self { state: Pieces::Failed(error), outcomes: Vec::new() }
+        Self { state: SubmitState::Failed(error), outcomes: Vec::new() }
     }
 }
 
-impl Future for Submitted {
+impl Future for SubmitFuture {
     type Output = Result<Vec<Outcome>, Unavailable>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         loop {
             let this = &mut *self;
             let (first, rest) = match &mut this.state {
-                Pieces::Queued { first, rest } => (first, rest),
-                Pieces::Failed(error) => return Poll::Ready(Err(error.clone())),
-                Pieces::Done => return Poll::Ready(Ok(Vec::new())),
+                SubmitState::Queued { first, rest } => (first, rest),
+                SubmitState::Failed(error) => return Poll::Ready(Err(error.clone())),
+                SubmitState::Done => return Poll::Ready(Ok(Vec::new())),
             };
             // If the client ended without an answer, it may have sent the command.
             let answer = ready!(Pin::new(&mut *first).poll(context));
             let outcomes = match answer {
                 Ok(Ok(outcomes)) => outcomes,
                 Ok(Err(error)) if this.outcomes.is_empty() => return Poll::Ready(Err(error)),
-                // The error would stand for the earlier pieces too, which were applied.
+                // The error would also apply to the earlier pieces, which were applied.
                 _ => return Poll::Ready(Err(Unavailable::OutcomeUnknown)),
             };
             if this.outcomes.is_empty() {

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use crate::endpoint::{ProposeAnswer, Refusal};
 
-/// One sending of one part. Never repeated.
+/// One transmission of one part. Never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Attempt(u64);
 
@@ -65,14 +65,14 @@ struct Pending<R> {
     /// Empty when the callers were told that the outcome is unknown. The part then only keeps its place in the sequence.
     callers: Vec<Caller<R>>,
     since: Instant,
-    /// Set while the part is under way.
+    /// Set while the part is in flight.
     attempt: Option<Attempt>,
-    /// Set if an earlier sending was, or may still be, applied.
+    /// Set if an earlier attempt was, or may still be, applied.
     in_doubt: bool,
     sent_before: bool,
 }
 
-/// What `session` must do about an answer.
+/// The action that `session` must take for an answer.
 #[derive(Debug)]
 pub(super) enum Step<R> {
     /// Nothing, because the attempt was abandoned before.
@@ -136,7 +136,7 @@ impl<R> Window<R> {
         self.parts.drain(..).flat_map(Pending::into_submissions).collect()
     }
 
-    /// The number of parts under way.
+    /// The number of parts in flight.
     pub(super) fn outstanding(&self) -> usize {
         self.parts.iter().filter(|part| part.attempt.is_some()).count()
     }
@@ -154,7 +154,7 @@ impl<R> Window<R> {
         let (mut commands, mut callers) = (Vec::new(), Vec::with_capacity(submissions.len()));
         for Submission { commands: own, count, caller, .. } in submissions {
             callers.push(Caller { count, bytes: own.len() as u64, reply: caller });
-            // The bytes of an only submission need no copy.
+            // The bytes of a sole submission need no copy.
             if own.len() == bytes {
                 commands = own;
             } else {
@@ -184,7 +184,7 @@ impl<R> Window<R> {
         }
     }
 
-    /// Returns the next part to send, and whether it was sent before. `None` if `outstanding_max` parts are under way.
+    /// Returns the next part to send, and whether it was sent before. `None` if `outstanding_max` parts are in flight.
     pub(super) fn send_next(&mut self, outstanding_max: usize) -> Option<(Attempt, Part, bool)> {
         if self.outstanding() >= outstanding_max {
             return None;
@@ -232,11 +232,11 @@ impl<R> Window<R> {
                 self.parts[at].attempt = None;
                 Step::Renew
             }
-            // The part that begins the session is still under way, or must be sent again.
+            // The part that begins the session is still in flight, or must be sent again.
             Ok(PartOutcome::SessionUnknown) => self.missed(at, self.parts[0].first_sequence),
             Err(refusal) => {
                 self.parts[at].attempt = None;
-                self.parts[at].in_doubt |= refusal.leaves_doubt();
+                self.parts[at].in_doubt |= refusal.is_in_doubt();
                 self.give_up_from(at + 1);
                 Step::Retry(refusal)
             }
@@ -257,7 +257,7 @@ impl<R> Window<R> {
         Step::Resend
     }
 
-    /// No longer waits for the parts under way.
+    /// Abandons the parts in flight.
     pub(super) fn give_up(&mut self) {
         self.give_up_from(0);
     }
@@ -271,8 +271,8 @@ impl<R> Window<R> {
     /// Goes on in a new session, because the machine does not know this one. Returns the callers whose commands
     /// may have been applied in the old session. The other commands keep their order.
     ///
-    /// Parts under way in the old session are lost with it. Of a session that it does not know, the machine
-    /// only takes the first command, and that one is not under way.
+    /// Parts in flight in the old session are lost with it. Of a session that it does not know, the machine
+    /// only takes the first command, and that one is not in flight.
     pub(super) fn renew(&mut self, session: SessionId) -> Vec<Caller<R>> {
         let mut unknown = Vec::new();
         for mut part in std::mem::take(&mut self.parts) {
@@ -300,8 +300,8 @@ impl<R> Window<R> {
         let later_needs = self.parts.range(expired..).any(Pending::may_be_applied);
         for part in self.parts.range_mut(..expired) {
             let certain = !later_needs && !part.may_be_applied();
-            let told = if certain { &mut not_applied } else { &mut unknown };
-            told.append(&mut part.callers);
+            let failed = if certain { &mut not_applied } else { &mut unknown };
+            failed.append(&mut part.callers);
         }
         if expired > 0 && !later_needs {
             self.parts.drain(..expired);

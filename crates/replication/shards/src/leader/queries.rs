@@ -1,4 +1,4 @@
-//! Answers queries from a replica's machine, without holding up others: heavy ones on another thread, from a copy.
+//! Answers queries from a replica's machine without blocking other work: heavy ones run on another thread, on a copy.
 
 use rivermark_commands::command::{FirstEntry, MoveWatermarks};
 use rivermark_commands::{Outcome, Query};
@@ -11,8 +11,8 @@ use tokio::task::{consume_budget, spawn_blocking};
 use crate::counters::Counters;
 use crate::endpoint::{QueryAnswer, Refusal};
 
-/// Heavy reads take turns, so that they leave processors to everything else.
-static HEAVY: Semaphore = Semaphore::const_new(1);
+/// Heavy reads run one at a time, to leave CPU foreverything else.
+static HEAVY_READS: Semaphore = Semaphore::const_new(1);
 
 pub(super) async fn answer(replica: &Replica, queries: &[Query], counters: &Counters) -> QueryAnswer {
     let Some((Query::MoveWatermarks, queries)) = queries.split_last() else {
@@ -28,13 +28,13 @@ pub(super) async fn answer(replica: &Replica, queries: &[Query], counters: &Coun
 async fn answer_each(replica: &Replica, queries: &[Query], counters: &Counters) -> QueryAnswer {
     let now = replica.now();
     let (mut room, mut first) = match queries.last() {
-        Some(Query::Portion(first)) => (LIGHT_ANSWERS_BYTES_MAX, *first),
+        Some(Query::ReadBatch(first)) => (LIGHT_ANSWERS_BYTES_MAX, *first),
         _ => (usize::MAX, FirstEntry::Always),
     };
     let mut outcomes = Vec::with_capacity(queries.len());
     // The machine is released after each query, so that writes need not wait for a series of them.
     for query in queries {
-        let weight = replica.with_machine(|machine: &Machine| machine.weigh(now, query));
+        let weight = replica.with_machine(|machine: &Machine| machine.estimate_bytes(now, query));
         if weight > room && first == FirstEntry::IfItFits {
             outcomes.push(Outcome::Integer(i64::try_from(weight).unwrap_or(i64::MAX)));
             break;
@@ -45,12 +45,12 @@ async fn answer_each(replica: &Replica, queries: &[Query], counters: &Counters) 
         let (lookups, outcome) = if weight <= LIGHT_ANSWERS_BYTES_MAX {
             replica.with_machine(|machine: &Machine| read(machine, query))
         } else {
-            let _turn = HEAVY.acquire().await;
-            let (copy, asked) = (replica.with_machine(Machine::clone), query.clone());
-            let reading = spawn_blocking(move || (read(&copy, &asked), copy));
+            let _permit = HEAVY_READS.acquire().await;
+            let (copy, owned_query) = (replica.with_machine(Machine::clone), query.clone());
+            let reading = spawn_blocking(move || (read(&copy, &owned_query), copy));
             let (answered, copy) = reading.await.map_err(|_| Refusal::ShuttingDown)?;
             replica.with_machine(|machine: &Machine| machine.adopt_index(&copy, query));
-            // It may be all that is left of large streams.
+            // The copy may hold the last reference to large streams.
             spawn_blocking(move || drop(copy));
             answered
         };

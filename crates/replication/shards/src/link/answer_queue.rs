@@ -1,4 +1,4 @@
-//! The answers that wait for the link to a peer. Short ones overtake long ones, which go piece by piece.
+//! The answers that are queued for the link to a peer. Short ones overtake long ones, which are sent in chunks.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -10,7 +10,7 @@ use futures_util::Stream;
 use parking_lot::Mutex;
 use rivermark_commands::Outcome;
 use rivermark_commands::outcome::GroupFull;
-use rivermark_types::limits::{LINK_ANSWERS_BYTES_MAX, LINK_MESSAGE_BYTES_TARGET, LINK_PIECE_BYTES_MAX};
+use rivermark_types::limits::{LINK_ANSWERS_BYTES_MAX, LINK_CHUNK_BYTES_MAX, LINK_MESSAGE_BYTES_TARGET};
 use rivermark_wire::peer as wire;
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
@@ -19,25 +19,25 @@ use tonic::Status;
 use super::messages;
 use crate::endpoint::Refusal;
 
-const ANSWER_BYTES_ABOUT: usize = 32;
+const ANSWER_BYTES_ESTIMATE: usize = 32;
 
 #[derive(Default)]
 pub(super) struct AnswerQueue {
     state: Mutex<State>,
-    /// Notified when the peer has gone.
+    /// Notified when the peer has disconnected.
     pub abandoned: Notify,
 }
 
 #[derive(Default)]
 struct State {
-    short: Waiting,
-    long: Waiting,
-    taker: Option<Waker>,
+    short: Fifo,
+    long: Fifo,
+    waker: Option<Waker>,
     closed: bool,
 }
 
 #[derive(Default)]
-struct Waiting {
+struct Fifo {
     answers: VecDeque<wire::Answer>,
     /// The size of the pieces among them.
     bytes: usize,
@@ -50,12 +50,12 @@ enum Length {
 }
 
 impl State {
-    fn waiting(&mut self, length: Length) -> &mut Waiting {
+    fn fifo(&mut self, length: Length) -> &mut Fifo {
         if length == Length::Long { &mut self.long } else { &mut self.short }
     }
 }
 
-impl Waiting {
+impl Fifo {
     fn pop(&mut self) -> Option<wire::Answer> {
         self.answers.pop_front().inspect(|answer| self.bytes -= piece_bytes(answer))
     }
@@ -77,9 +77,9 @@ impl AnswerQueue {
 
     /// The answer to queries. A peer that does not read its answers must not fill this node's memory.
     pub async fn push_outcomes(&self, tag: u64, outcomes: Vec<Outcome>) {
-        let is_long = outcomes.iter().map(bulk_bytes).sum::<usize>() > LINK_PIECE_BYTES_MAX;
+        let is_long = outcomes.iter().map(bulk_bytes).sum::<usize>() > LINK_CHUNK_BYTES_MAX;
         let length = if is_long { Length::Long } else { Length::Short };
-        if self.state.lock().waiting(length).bytes >= LINK_ANSWERS_BYTES_MAX {
+        if self.state.lock().fifo(length).bytes >= LINK_ANSWERS_BYTES_MAX {
             return self.refuse(tag, Refusal::Overloaded);
         }
         let encode = move || messages::encode_outcomes(&outcomes);
@@ -94,26 +94,26 @@ impl AnswerQueue {
         if state.closed {
             return;
         }
-        let waiting = state.waiting(length);
+        let fifo = state.fifo(length);
         for answer in answers {
-            waiting.bytes += piece_bytes(&answer);
-            waiting.answers.push_back(answer);
+            fifo.bytes += piece_bytes(&answer);
+            fifo.answers.push_back(answer);
         }
-        if let Some(taker) = state.taker.take() {
-            taker.wake();
+        if let Some(waker) = state.waker.take() {
+            waker.wake();
         }
     }
 
     pub fn close(&self) {
         let mut state = self.state.lock();
         state.closed = true;
-        if let Some(taker) = state.taker.take() {
-            taker.wake();
+        if let Some(waker) = state.waker.take() {
+            waker.wake();
         }
     }
 }
 
-/// The answers of a link. A message is made when the link can carry one.
+/// The response stream of a link. A message is assembled when the link is ready to send one.
 pub struct Answers(pub(super) Arc<AnswerQueue>);
 
 impl Stream for Answers {
@@ -125,7 +125,7 @@ impl Stream for Answers {
         while bytes < LINK_MESSAGE_BYTES_TARGET
             && let Some(answer) = state.short.pop()
         {
-            bytes += piece_bytes(&answer) + ANSWER_BYTES_ABOUT;
+            bytes += piece_bytes(&answer) + ANSWER_BYTES_ESTIMATE;
             answers.push(answer);
         }
         answers.extend(state.long.pop());
@@ -135,7 +135,7 @@ impl Stream for Answers {
         if state.closed {
             return Poll::Ready(None);
         }
-        state.taker = Some(context.waker().clone());
+        state.waker = Some(context.waker().clone());
         Poll::Pending
     }
 }
@@ -147,8 +147,8 @@ impl Drop for Answers {
 }
 
 fn pieces(tag: u64, mut payload: Bytes) -> impl Iterator<Item = wire::Answer> {
-    (0..payload.len().div_ceil(LINK_PIECE_BYTES_MAX).max(1)).map(move |_| {
-        let bytes = payload.split_to(payload.len().min(LINK_PIECE_BYTES_MAX));
+    (0..payload.len().div_ceil(LINK_CHUNK_BYTES_MAX).max(1)).map(move |_| {
+        let bytes = payload.split_to(payload.len().min(LINK_CHUNK_BYTES_MAX));
         let piece = wire::Piece { bytes, last: payload.is_empty() };
         wire::Answer { tag, answer: Some(wire::answer::Answer::Piece(piece)) }
     })
@@ -161,7 +161,7 @@ fn piece_bytes(answer: &wire::Answer) -> usize {
     }
 }
 
-/// The memory of those lists in the outcome of a query that can be long.
+/// The memory used by the potentially long lists in a query's outcome.
 fn bulk_bytes(outcome: &Outcome) -> usize {
     let of_group = |group: &GroupFull| size_of_val(group) + size_of_val(&group.pending[..]);
     match outcome {

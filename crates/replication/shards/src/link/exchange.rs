@@ -1,5 +1,5 @@
-//! The requests of a link: those that wait for the connection, and those that wait for their answers. There are
-//! no sockets here. `link` connects, and [`Requests`] is what a connection sends.
+//! The requests of a link: those that are queued for the connection, and those that await their answers. There are no
+//! sockets here. `link` connects, and [`Requests`] is the stream that a connection sends.
 
 use std::collections::{HashMap, VecDeque};
 use std::pin::Pin;
@@ -19,7 +19,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::messages;
-use crate::endpoint::{Notice, ProposeAnswer, QueryAnswer, Refusal, WaitEvent};
+use crate::endpoint::{ProposeAnswer, QueryAnswer, Refusal, TaggedWaitEvent, WaitEvent};
 
 /// The requests to one peer and their answers, over successive connections.
 #[derive(Default)]
@@ -35,53 +35,53 @@ struct State {
     /// Requests that no connection has taken yet.
     outgoing: VecDeque<wire::Request>,
     pending: HashMap<u64, Pending>,
-    /// Rises with every connection. The stream of an earlier connection takes nothing more.
+    /// Incremented forevery connection. The stream of an earlier connection takes no more requests.
     connection: u64,
-    /// Set while the stream of the present connection waits for requests.
-    taker: Option<Waker>,
+    /// Set while the stream of the current connection waits for requests.
+    waker: Option<Waker>,
     /// No connection is tried before this instant.
     down_until: Option<Instant>,
     closed: bool,
 }
 
 struct Pending {
-    awaits: Awaits,
+    target: ReplyTarget,
     taken: bool,
 }
 
 /// Where the answer to a request goes.
-pub(super) enum Awaits {
+pub(super) enum ReplyTarget {
     Propose { reply: oneshot::Sender<ProposeAnswer>, pieces: Vec<Bytes> },
     Query { reply: oneshot::Sender<QueryAnswer>, pieces: Vec<Bytes>, arrived: Arc<AtomicU64> },
-    Wait { tag: u64, events: mpsc::UnboundedSender<Notice> },
+    Wait { tag: u64, events: mpsc::UnboundedSender<TaggedWaitEvent> },
     Leader { reply: oneshot::Sender<Option<NodeId>> },
 }
 
 impl Exchange {
     /// Queues a request, or refuses it if the peer could not be reached a moment ago. Returns its tag.
-    pub(super) fn send(&self, shard: ShardId, verb: wire::request::Verb, awaits: Awaits) -> u64 {
+    pub(super) fn send(&self, shard: ShardId, verb: wire::request::Verb, target: ReplyTarget) -> u64 {
         let mut state = self.state.lock();
         state.last_tag += 1;
         let tag = state.last_tag;
         if state.closed || state.down_until.is_some_and(|until| Instant::now() < until) {
             drop(state);
-            awaits.fail(Refusal::Unreachable);
+            target.fail(Refusal::Unreachable);
             return tag;
         }
-        state.pending.insert(tag, Pending { awaits, taken: false });
+        state.pending.insert(tag, Pending { target, taken: false });
         self.enqueue(&mut state, shard, tag, verb);
         tag
     }
 
     fn enqueue(&self, state: &mut State, shard: ShardId, tag: u64, verb: wire::request::Verb) {
         state.outgoing.push_back(wire::Request { tag, shard: shard.get(), verb: Some(verb) });
-        match state.taker.take() {
-            Some(taker) => taker.wake(),
+        match state.waker.take() {
+            Some(waker) => waker.wake(),
             None => self.wanted.notify_one(),
         }
     }
 
-    /// Lets the reader with this tag wait on at the peer.
+    /// Resumes the wait of the reader with this tag at the peer.
     pub(super) fn rearm(&self, shard: ShardId, tag: u64) {
         let mut state = self.state.lock();
         if state.pending.contains_key(&tag) {
@@ -117,7 +117,7 @@ impl Exchange {
         }
     }
 
-    /// Returns when the link is no longer held.
+    /// Returns when the link has been dropped.
     pub(super) async fn closed(&self) {
         while !self.is_closed() {
             self.wanted.notified().await;
@@ -136,16 +136,16 @@ impl Exchange {
             state.connection += 1;
             state.outgoing.clear();
             state.down_until = Some(Instant::now() + down_for);
-            if let Some(taker) = state.taker.take() {
-                taker.wake();
+            if let Some(waker) = state.waker.take() {
+                waker.wake();
             }
             std::mem::take(&mut state.pending)
         };
         // Requests fail in the order in which they were made.
         let mut pending: Vec<(u64, Pending)> = pending.into_iter().collect();
         pending.sort_unstable_by_key(|(tag, _)| *tag);
-        for (_, Pending { awaits, taken }) in pending {
-            awaits.fail(if taken { Refusal::LinkBroken } else { Refusal::Unreachable });
+        for (_, Pending { target, taken }) in pending {
+            target.fail(if taken { Refusal::LinkBroken } else { Refusal::Unreachable });
         }
     }
 
@@ -154,14 +154,14 @@ impl Exchange {
         let mut state = self.state.lock();
         // The caller has given up.
         let Some(pending) = state.pending.get_mut(&answer.tag) else { return };
-        let ended = match answer.answer {
+        let final_answer = match answer.answer {
             Some(Answer::Piece(piece)) => {
-                if let Awaits::Query { arrived, .. } = &pending.awaits {
+                if let ReplyTarget::Query { arrived, .. } = &pending.target {
                     arrived.fetch_add(1, Ordering::Relaxed);
                 }
-                let pieces = match &mut pending.awaits {
-                    Awaits::Propose { pieces, .. } | Awaits::Query { pieces, .. } => pieces,
-                    Awaits::Wait { .. } | Awaits::Leader { .. } => return,
+                let pieces = match &mut pending.target {
+                    ReplyTarget::Propose { pieces, .. } | ReplyTarget::Query { pieces, .. } => pieces,
+                    ReplyTarget::Wait { .. } | ReplyTarget::Leader { .. } => return,
                 };
                 if !piece.last {
                     return pieces.push(piece.bytes);
@@ -169,31 +169,31 @@ impl Exchange {
                 if !pieces.is_empty() {
                     pieces.push(piece.bytes);
                     let (pieces, pending) = (std::mem::take(pieces), state.pending.remove(&answer.tag));
-                    // Joining and decoding a long answer here would hold up those behind it.
+                    // Concatenating and decoding a long answer here would delay those behind it.
                     spawn_blocking(move || {
-                        pending.map(|pending| pending.awaits.end(Ended::Payload(join(pieces))))
+                        pending.map(|pending| pending.target.complete(FinalAnswer::Payload(join(pieces))))
                     });
                     return;
                 }
-                Ended::Payload(piece.bytes)
+                FinalAnswer::Payload(piece.bytes)
             }
-            Some(Answer::Refusal(refusal)) => Ended::Refused(messages::refusal_from_wire(&refusal)),
+            Some(Answer::Refusal(refusal)) => FinalAnswer::Refused(messages::refusal_from_wire(&refusal)),
             Some(Answer::Woken(_)) => {
-                if let Awaits::Wait { tag, events } = &pending.awaits {
+                if let ReplyTarget::Wait { tag, events } = &pending.target {
                     let _ = events.send((*tag, WaitEvent::Woken));
                 }
                 return;
             }
             Some(Answer::Moved(moved)) => {
-                Ended::Refused(Refusal::NotLeader { leader: messages::leader_from_wire(moved.leader) })
+                FinalAnswer::Refused(Refusal::NotLeader { leader: messages::leader_from_wire(moved.leader) })
             }
-            Some(Answer::Leader(leader)) => Ended::Leader(messages::leader_from_wire(leader.leader)),
+            Some(Answer::Leader(leader)) => FinalAnswer::Leader(messages::leader_from_wire(leader.leader)),
             None => return,
         };
         let pending = state.pending.remove(&answer.tag);
         drop(state);
         if let Some(pending) = pending {
-            pending.awaits.end(ended);
+            pending.target.complete(final_answer);
         }
     }
 }
@@ -204,15 +204,15 @@ fn join(pieces: Vec<Bytes>) -> Bytes {
     whole.into()
 }
 
-enum Ended {
+enum FinalAnswer {
     Payload(Bytes),
     Refused(Refusal),
     Leader(Option<NodeId>),
 }
 
-impl Awaits {
+impl ReplyTarget {
     /// Whether the answer is no longer awaited.
-    fn is_given_up(&self) -> bool {
+    fn is_abandoned(&self) -> bool {
         match self {
             Self::Propose { reply, .. } => reply.is_closed(),
             Self::Query { reply, .. } => reply.is_closed(),
@@ -221,22 +221,24 @@ impl Awaits {
         }
     }
 
-    fn end(self, ended: Ended) {
-        match (self, ended) {
-            (Self::Propose { reply, .. }, Ended::Payload(payload)) => {
+    fn complete(self, final_answer: FinalAnswer) {
+        match (self, final_answer) {
+            (Self::Propose { reply, .. }, FinalAnswer::Payload(payload)) => {
                 let outcome = messages::decode_part_outcome(&payload);
                 let _ = reply.send(outcome.map_err(|_| Refusal::OutcomeUnknown));
             }
-            (Self::Query { reply, .. }, Ended::Payload(payload)) => {
+            (Self::Query { reply, .. }, FinalAnswer::Payload(payload)) => {
                 let outcomes = messages::decode_outcomes(&payload);
                 let _ = reply.send(outcomes.map_err(|_| Refusal::OutcomeUnknown));
             }
-            (Self::Leader { reply }, Ended::Leader(leader)) => {
+            (Self::Leader { reply }, FinalAnswer::Leader(leader)) => {
                 let _ = reply.send(leader);
             }
-            (awaits, Ended::Refused(refusal)) => awaits.fail(refusal),
+            (target, FinalAnswer::Refused(refusal)) => target.fail(refusal),
             // The answer does not fit the request, so the peer cannot be understood.
-            (awaits, Ended::Payload(_) | Ended::Leader(_)) => awaits.fail(Refusal::OutcomeUnknown),
+            (target, FinalAnswer::Payload(_) | FinalAnswer::Leader(_)) => {
+                target.fail(Refusal::OutcomeUnknown)
+            }
         }
     }
 
@@ -263,7 +265,7 @@ impl Awaits {
     }
 }
 
-/// The requests of one connection. A message is made when the connection can carry one.
+/// The request stream of one connection. A message is assembled when the connection is ready to send one.
 pub(super) struct Requests {
     exchange: Arc<Exchange>,
     connection: u64,
@@ -294,7 +296,7 @@ impl Stream for Requests {
             && let Some(request) = state.outgoing.pop_front()
         {
             match state.pending.get_mut(&request.tag) {
-                Some(pending) if !pending.taken && pending.awaits.is_given_up() => {
+                Some(pending) if !pending.taken && pending.target.is_abandoned() => {
                     state.pending.remove(&request.tag);
                     continue;
                 }
@@ -305,7 +307,7 @@ impl Stream for Requests {
             requests.push(request);
         }
         if requests.is_empty() && hello.is_none() {
-            state.taker = Some(context.waker().clone());
+            state.waker = Some(context.waker().clone());
             return Poll::Pending;
         }
         Poll::Ready(Some(wire::LinkRequest { hello, requests }))
@@ -317,8 +319,8 @@ fn payload_bytes(request: &wire::Request) -> usize {
     match &request.verb {
         Some(Verb::Propose(propose)) => propose.part.len(),
         Some(Verb::Query(query)) => query.queries.len(),
-        _ => REQUEST_BYTES_ABOUT,
+        _ => REQUEST_BYTES_ESTIMATE,
     }
 }
 
-const REQUEST_BYTES_ABOUT: usize = 64;
+const REQUEST_BYTES_ESTIMATE: usize = 64;

@@ -1,4 +1,4 @@
-//! Translates between the types of the path and the messages of a link.
+//! Converts between this module's types and the wire messages of a link.
 
 use bytes::Bytes;
 use rivermark_commands::batch::PartOutcome;
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_come_back_as_they_were_sent() {
+    fn conditions_round_trip() {
         let group = |bound| {
             WaitCondition::Group(GroupWait {
                 group: GroupName::new(Bytes::from_static(b"g")),
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn conditions_nobody_sends_are_refused() {
+    fn malformed_conditions_are_rejected() {
         assert_eq!(condition_from_wire(wire::Wait { condition: None }), Err(Malformed));
         let mut wait = condition_to_wire(&WaitCondition::Entries(vec![(key(3, "s"), EntryId::MAX)]));
         let Some(wire::wait::Condition::Entries(entries)) = &mut wait.condition else { unreachable!() };
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_keep_their_doubt() {
+    fn refusals_round_trip_and_unknown_reasons_are_in_doubt() {
         for refusal in [
             Refusal::NotLeader { leader: None },
             Refusal::NotLeader { leader: Some(NodeId::new(7)) },
@@ -195,6 +195,6 @@ mod tests {
         }
         // A reason of a later version.
         let later = wire::Refusal { reason: 99, leader: 0 };
-        assert!(refusal_from_wire(&later).leaves_doubt());
+        assert!(refusal_from_wire(&later).is_in_doubt());
     }
 }

@@ -1,8 +1,8 @@
-//! The other end of a link: takes the requests of a peer in the order in which they were sent, and gives them
-//! to this node's host.
+//! The server end of a link: receives a peer's requests in the order in which they were sent, and passes them to this
+//! node's host.
 //!
-//! Everything that belongs to a peer ends with its link. Its blocked readers leave their queues, and answers to
-//! its proposals are dropped, because its sessions ask again.
+//! All state of a peer ends with its link. Its blocked readers leave their queues, and answers to its proposals are
+//! dropped, because its sessions retry.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,9 +19,9 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::answer_queue::{AnswerQueue, Answers};
 use super::messages;
-use crate::endpoint::{LeaderEndpoint, Notice, Place, Refusal, WaitEvent};
+use crate::endpoint::{LeaderEndpoint, Refusal, TaggedWaitEvent, WaitEvent, WaitGuard};
 
-/// What the service must know of its node.
+/// Information about the local node that the service needs.
 pub struct PeerOptions {
     /// Links that are meant for another node are refused.
     pub node: NodeId,
@@ -72,14 +72,14 @@ impl Peer for PeerService {
         let hello = first.hello.as_ref().ok_or_else(|| Status::invalid_argument("no hello"))?;
         check_hello(hello, self.options.node, (self.options.cluster_id)())?;
         let queue = Arc::new(AnswerQueue::default());
-        let (events, notices) = mpsc::unbounded_channel();
-        let served = Served {
+        let (events, wait_events) = mpsc::unbounded_channel();
+        let handler = LinkHandler {
             host: Arc::clone(&self.host),
             queue: Arc::clone(&queue),
-            places: HashMap::new(),
+            guards: HashMap::new(),
             events,
         };
-        tokio::spawn(served.run(first, requests, notices));
+        tokio::spawn(handler.run(first, requests, wait_events));
         Ok(Response::new(Answers(queue)))
     }
 
@@ -91,43 +91,43 @@ impl Peer for PeerService {
     }
 }
 
-/// The link of one peer, seen from this side.
-struct Served {
+/// Serves the link of one peer.
+struct LinkHandler {
     host: Arc<dyn LeaderEndpoint>,
     queue: Arc<AnswerQueue>,
-    /// The peer's blocked readers by tag. Dropping a place gives it up.
-    places: HashMap<u64, Place>,
-    events: mpsc::UnboundedSender<Notice>,
+    /// The peer's blocked readers by tag. Dropping a guard cancels the wait.
+    guards: HashMap<u64, WaitGuard>,
+    events: mpsc::UnboundedSender<TaggedWaitEvent>,
 }
 
-impl Served {
+impl LinkHandler {
     async fn run(
         mut self,
         first: wire::LinkRequest,
         mut requests: Streaming<wire::LinkRequest>,
-        mut notices: mpsc::UnboundedReceiver<Notice>,
+        mut wait_events: mpsc::UnboundedReceiver<TaggedWaitEvent>,
     ) {
-        self.take_all(first).await;
+        self.handle_all(first).await;
         loop {
             tokio::select! {
                 message = requests.message() => match message {
-                    Ok(Some(message)) => self.take_all(message).await,
+                    Ok(Some(message)) => self.handle_all(message).await,
                     Ok(None) | Err(_) => break,
                 },
-                Some((tag, event)) = notices.recv() => self.notice(tag, event),
+                Some((tag, event)) = wait_events.recv() => self.forward_wait_event(tag, event),
                 () = self.queue.abandoned.notified() => break,
             }
         }
         self.queue.close();
     }
 
-    async fn take_all(&mut self, message: wire::LinkRequest) {
+    async fn handle_all(&mut self, message: wire::LinkRequest) {
         for request in message.requests {
-            self.take(request).await;
+            self.handle(request).await;
         }
     }
 
-    async fn take(&mut self, request: wire::Request) {
+    async fn handle(&mut self, request: wire::Request) {
         use wire::request::Verb;
         let tag = request.tag;
         let shard = ShardId::new(request.shard);
@@ -136,17 +136,17 @@ impl Served {
             Some(Verb::Query(query)) => self.query(tag, shard, &query),
             Some(Verb::Wait(wait)) => match messages::condition_from_wire(wait) {
                 Ok(condition) => {
-                    let place = self.host.park(shard, condition, tag, self.events.clone());
-                    self.places.insert(tag, place);
+                    let guard = self.host.park(shard, condition, tag, self.events.clone());
+                    self.guards.insert(tag, guard);
                 }
                 Err(messages::Malformed) => self.queue.refuse(tag, Refusal::Malformed),
             },
             Some(Verb::Rearm(_)) => {
-                if let Some(place) = self.places.get(&tag) {
-                    place.rearm();
+                if let Some(guard) = self.guards.get(&tag) {
+                    guard.rearm();
                 }
             }
-            Some(Verb::Cancel(_)) => drop(self.places.remove(&tag)),
+            Some(Verb::Cancel(_)) => drop(self.guards.remove(&tag)),
             Some(Verb::FindLeader(_)) => {
                 let leader = self.host.find_leader(shard);
                 let queue = Arc::clone(&self.queue);
@@ -163,7 +163,7 @@ impl Served {
     async fn propose(&self, tag: u64, shard: ShardId, propose: wire::Propose) {
         // Only a single command, such as a long transaction, makes a part this large.
         let is_heavy = propose.part.len() > 2 * BATCH_BYTES_TARGET;
-        let Some(propose) = perform(is_heavy, move || Some(propose).filter(is_sound)).await else {
+        let Some(propose) = offload_if(is_heavy, move || Some(propose).filter(is_valid)).await else {
             return self.queue.refuse(tag, Refusal::Malformed);
         };
         let answer = self.host.propose(shard, propose.part, propose.count);
@@ -173,7 +173,7 @@ impl Served {
                 Ok(outcome) => {
                     queue.push_payload(
                         tag,
-                        perform(is_heavy, move || messages::encode_part_outcome(&outcome)).await,
+                        offload_if(is_heavy, move || messages::encode_part_outcome(&outcome)).await,
                     );
                 }
                 Err(refusal) => queue.refuse(tag, refusal),
@@ -195,21 +195,21 @@ impl Served {
         });
     }
 
-    fn notice(&mut self, tag: u64, event: WaitEvent) {
+    fn forward_wait_event(&mut self, tag: u64, event: WaitEvent) {
         let answer = match event {
-            WaitEvent::Woken if !self.places.contains_key(&tag) => return,
+            WaitEvent::Woken if !self.guards.contains_key(&tag) => return,
             WaitEvent::Woken => wire::answer::Answer::Woken(wire::Woken {}),
             WaitEvent::Moved { leader } => {
-                self.places.remove(&tag);
+                self.guards.remove(&tag);
                 let leader = messages::leader_to_wire(leader);
                 wire::answer::Answer::Moved(wire::Moved { leader })
             }
             WaitEvent::Unreachable => {
-                self.places.remove(&tag);
+                self.guards.remove(&tag);
                 wire::answer::Answer::Moved(wire::Moved { leader: 0 })
             }
             WaitEvent::NotUnderstood => {
-                self.places.remove(&tag);
+                self.guards.remove(&tag);
                 return self.queue.refuse(tag, Refusal::Malformed);
             }
         };
@@ -218,20 +218,20 @@ impl Served {
 }
 
 /// The machine relies on parts that can be decoded.
-fn is_sound(propose: &wire::Propose) -> bool {
+fn is_valid(propose: &wire::Propose) -> bool {
     let mut reader = Reader::new(&propose.part);
     Part::decode(&mut reader).is_ok_and(|part| part.count == propose.count && part.check().is_ok())
         && reader.finish().is_ok()
 }
 
 /// Heavy work is done on another thread.
-async fn perform<T: Send + 'static>(is_heavy: bool, work: impl FnOnce() -> T + Send + 'static) -> T {
+async fn offload_if<T: Send + 'static>(is_heavy: bool, work: impl FnOnce() -> T + Send + 'static) -> T {
     if !is_heavy {
         return work();
     }
     match spawn_blocking(work).await {
         Ok(done) => done,
-        // The runtime is going down, and takes this task with it.
+        // The runtime is shutting down, and will drop this task.
         Err(_) => std::future::pending().await,
     }
 }

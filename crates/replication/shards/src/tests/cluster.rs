@@ -12,7 +12,7 @@ use rivermark_commands::outcome::StreamClaims;
 use rivermark_commands::query::{Direction, XRange};
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_fs::OsFileSystem;
-use rivermark_raft::{InitialCluster, NodeOptions, RaftNode, Role, Scrub, TcpDialer, Timing};
+use rivermark_raft::{InitialCluster, NodeOptions, RaftNode, Role, ScrubOptions, TcpDialer, Timing};
 use rivermark_tests::SystemClock;
 use rivermark_tests::ports::free_ports;
 use rivermark_types::{ConsumerName, EntryId, GroupName, NodeId, ShardId};
@@ -30,7 +30,7 @@ use crate::{ClientOptions, Counters, PeerService, ShardClients, ShardHost, Wake}
 const NODES: u64 = 3;
 const SHARD: ShardId = ShardId::new(1);
 
-struct Running {
+struct TestNode {
     raft: Arc<RaftNode>,
     clients: Arc<ShardClients>,
     counters: Arc<Counters>,
@@ -39,14 +39,14 @@ struct Running {
 
 struct Cluster {
     _directory: TempDir,
-    nodes: Vec<Option<Running>>,
+    nodes: Vec<Option<TestNode>>,
 }
 
 impl Cluster {
     fn start() -> Self {
         let directory = tempfile::tempdir().expect("a folder");
         let rpc_ports: [u16; NODES as usize] = free_ports();
-        let founders: Vec<Node> = (1..=NODES)
+        let initial_nodes: Vec<Node> = (1..=NODES)
             .zip(rpc_ports)
             .map(|(id, rpc_port)| Node {
                 id: NodeId::new(id),
@@ -57,7 +57,7 @@ impl Cluster {
                 state: NodeState::Active,
             })
             .collect();
-        let initial = InitialCluster { nodes: founders, shards: 1, replication: 3 };
+        let initial = InitialCluster { nodes: initial_nodes, shards: 1, replication: 3 };
         let nodes = (1..=NODES).map(|id| Some(launch(id, &initial, &directory))).collect();
         let cluster = Self { _directory: directory, nodes };
         // Leadership stays where it is once the preferred node leads.
@@ -68,23 +68,23 @@ impl Cluster {
         cluster
     }
 
-    fn node(&self, id: u64) -> &Running {
+    fn node(&self, id: u64) -> &TestNode {
         self.nodes[id as usize - 1].as_ref().expect("alive")
     }
 
-    fn alive(&self) -> impl Iterator<Item = &Running> {
+    fn alive(&self) -> impl Iterator<Item = &TestNode> {
         self.nodes.iter().flatten()
     }
 
     fn leader(&self) -> Option<u64> {
-        let leads = |running: &&Running| {
+        let leads = |running: &&TestNode| {
             running.raft.replica(SHARD).is_some_and(|replica| replica.leadership().borrow().is_local_leader)
         };
         self.alive().find(leads).map(|running| running.raft.node_id().get())
     }
 
     fn kill(&mut self, id: u64) {
-        let Running { raft, clients, runtime, .. } = self.nodes[id as usize - 1].take().expect("alive");
+        let TestNode { raft, clients, runtime, .. } = self.nodes[id as usize - 1].take().expect("alive");
         drop((raft, clients));
         runtime.shutdown_timeout(Duration::from_secs(5));
     }
@@ -101,7 +101,7 @@ impl Cluster {
     }
 }
 
-fn launch(id: u64, initial: &InitialCluster, directory: &TempDir) -> Running {
+fn launch(id: u64, initial: &InitialCluster, directory: &TempDir) -> TestNode {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let runtime = runtime.expect("a runtime");
     let counters = Arc::new(Counters::default());
@@ -122,7 +122,7 @@ fn launch(id: u64, initial: &InitialCluster, directory: &TempDir) -> Running {
         timing: Timing::default(),
         log: rivermark_raft_log::Options { segment_bytes: 4 << 20, ..Default::default() },
         snapshot_log_bytes: 64 << 20,
-        scrub: Scrub::OFF,
+        scrub: ScrubOptions::OFF,
         compare_every: Duration::ZERO,
         streams: rivermark_stream::STREAMS,
         effect_sink: Arc::clone(&host) as _,
@@ -145,7 +145,7 @@ fn launch(id: u64, initial: &InitialCluster, directory: &TempDir) -> Running {
         let clients = ShardClients::of_node(&raft, &host, ClientOptions::new(15_000), Arc::clone(&counters));
         (raft, clients)
     });
-    Running { raft, clients, counters, runtime }
+    TestNode { raft, clients, counters, runtime }
 }
 
 async fn values(clients: &ShardClients) -> Vec<u64> {
@@ -165,20 +165,20 @@ async fn values(clients: &ShardClients) -> Vec<u64> {
 /// Submits numbers in order until it is told to stop, with several in flight at a time. Returns how many it submitted, and
 /// the longest wait for an outcome.
 async fn load(clients: Arc<ShardClients>, mut stop: tokio::sync::watch::Receiver<bool>) -> (u64, Duration) {
-    let mut under_way = std::collections::VecDeque::new();
+    let mut in_flight = std::collections::VecDeque::new();
     let (mut next, mut longest) = (0, Duration::ZERO);
     loop {
         let stopping = *stop.borrow_and_update();
-        if stopping && under_way.is_empty() {
+        if stopping && in_flight.is_empty() {
             return (next, longest);
         }
-        if !stopping && under_way.len() < 32 {
+        if !stopping && in_flight.len() < 32 {
             clients.room(SHARD).await;
-            under_way.push_back((Instant::now(), clients.submit(SHARD, vec![add(next)])));
+            in_flight.push_back((Instant::now(), clients.submit(SHARD, vec![add(next)])));
             next += 1;
             continue;
         }
-        let (since, answer) = under_way.pop_front().expect("not empty");
+        let (since, answer) = in_flight.pop_front().expect("not empty");
         let outcomes = answer.await.expect("no error in a failover");
         assert!(matches!(outcomes[..], [Outcome::EntryId(_)]), "{outcomes:?}");
         longest = longest.max(since.elapsed());
@@ -186,7 +186,7 @@ async fn load(clients: Arc<ShardClients>, mut stop: tokio::sync::watch::Receiver
 }
 
 #[test]
-fn a_dying_leader_loses_nothing_doubles_nothing_and_shows_no_error() {
+fn a_leader_crash_causes_no_loss_duplicate_or_error() {
     let mut cluster = Cluster::start();
     let leader = cluster.leader().expect("one leads");
     let survivor = leader % NODES + 1;
@@ -288,7 +288,7 @@ fn blocked_readers_outlive_their_leader() {
             assert_eq!(read.expect("served")[0].read.entries.len(), 1);
         }
     });
-    cluster.wait("an empty room", || (parked() == 0).then_some(()));
+    cluster.wait("empty wait queue", || (parked() == 0).then_some(()));
     // Each reader wakes once, and some wake once more, because they came before the new leader had begun or before it saw a
     // grant. If every entry woke all readers, there would be 210 wakes.
     let wakes: u64 = cluster.alive().map(|running| running.counters.wakes.get()).sum();
@@ -296,7 +296,7 @@ fn blocked_readers_outlive_their_leader() {
 }
 
 #[test]
-fn a_reader_who_claims_is_woken_by_time_alone_and_by_the_next_leader() {
+fn a_claiming_reader_is_woken_by_time_alone_and_by_the_next_leader() {
     const IDLE_MS: u64 = 4000;
     let mut cluster = Cluster::start();
     let running = cluster.node(1);

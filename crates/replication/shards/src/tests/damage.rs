@@ -70,7 +70,7 @@ fn check_request(request: wire::Request) {
 }
 
 #[test]
-fn damaged_requests_are_refused_or_whole() {
+fn damaged_requests_are_rejected_or_round_trip() {
     let request = |(tag, verb)| wire::Request { tag, shard: 1, verb: Some(verb) };
     let all: Vec<wire::Request> = (1..).zip(verbs()).map(request).collect();
     let hello = wire::Hello { from_node: 1, to_node: 2, cluster_id: vec![7; 16].into() };
@@ -86,7 +86,7 @@ fn damaged_requests_are_refused_or_whole() {
 }
 
 #[test]
-fn damaged_answers_are_refused_or_whole() {
+fn damaged_answers_are_rejected_or_round_trip() {
     let outcomes = [Outcome::Integer(7), Outcome::Bytes(Bytes::from_static(b"bytes")), Outcome::Done];
     let piece = |bytes| Answer::Piece(wire::Piece { bytes, last: true });
     let answers = [

@@ -20,9 +20,9 @@ use rivermark_types::{DatabaseIndex, EntryId, NodeId, ShardId, StreamKey, UnixMi
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::WatchStream;
 
-use crate::Directory;
+use crate::ShardDirectory;
 use crate::endpoint::{
-    LeaderEndpoint, Notice, Place, ProposeAnswer, QueryAnswer, Refusal, WaitCondition, WaitEvent,
+    LeaderEndpoint, ProposeAnswer, QueryAnswer, Refusal, TaggedWaitEvent, WaitCondition, WaitEvent, WaitGuard,
 };
 
 pub(super) const NODES: u64 = 3;
@@ -30,7 +30,7 @@ pub(super) const NODES: u64 = 3;
 /// What a leader does with a part. A node that does not lead refuses the part, unless the script says that the request is
 /// lost or refused, which can happen at any node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Turn {
+pub(super) enum LeaderAction {
     Apply,
     RefuseNameless,
     RefuseAndMove,
@@ -53,13 +53,13 @@ pub(super) struct Cluster {
 struct State {
     machine: Machine,
     stamp: u64,
-    script: VecDeque<(Turn, u8)>,
+    script: VecDeque<(LeaderAction, u8)>,
     kept: Vec<Part>,
     proposals: u64,
 }
 
 impl Cluster {
-    pub(super) fn new(script: impl IntoIterator<Item = (Turn, u8)>) -> Arc<Self> {
+    pub(super) fn new(script: impl IntoIterator<Item = (LeaderAction, u8)>) -> Arc<Self> {
         let state = State {
             machine: Machine::new(Settings {
                 block_entries_max: BLOCK_ENTRIES_DEFAULT,
@@ -74,15 +74,15 @@ impl Cluster {
         Arc::new(Self { state: Mutex::new(state), leader: watch::Sender::new(Some(NodeId::new(1))) })
     }
 
-    pub(super) fn directory(self: &Arc<Self>, has_replica: bool) -> Directory {
+    pub(super) fn directory(self: &Arc<Self>, has_replica: bool) -> ShardDirectory {
         let (cluster, watched) = (Arc::clone(self), Arc::clone(self));
-        Directory {
+        ShardDirectory {
             replicas: Box::new(|_| (1..=NODES).map(NodeId::new).collect()),
             leader: Box::new(|_| None),
             leaders: Box::new(move |_| {
                 has_replica.then(|| WatchStream::new(watched.leader.subscribe()).boxed_leaders())
             }),
-            obstacle: Box::new(|_| "the script has none".to_owned()),
+            no_leader_reason: Box::new(|_| "the script has none".to_owned()),
             endpoint: Box::new(move |node| {
                 Some(Arc::new(Endpoint { cluster: Arc::clone(&cluster), node }) as Arc<dyn LeaderEndpoint>)
             }),
@@ -102,8 +102,8 @@ impl Cluster {
         self.state.lock().proposals
     }
 
-    fn is_next(&self, turn: Turn) -> bool {
-        self.state.lock().script.front().is_some_and(|(next, _)| *next == turn)
+    fn is_next(&self, action: LeaderAction) -> bool {
+        self.state.lock().script.front().is_some_and(|(next, _)| *next == action)
     }
 
     /// Applies everything that is still in the log, as a last leader would.
@@ -162,52 +162,52 @@ impl Endpoint {
         self.cluster.set_leader(Some(next));
     }
 
-    fn turn(&self, part: Part) -> Option<ProposeAnswer> {
+    fn handle_part(&self, part: Part) -> Option<ProposeAnswer> {
         let mut state = self.cluster.state.lock();
         state.proposals += 1;
-        let (turn, dice) = state.script.pop_front().unwrap_or((Turn::Apply, 0));
+        let (action, dice) = state.script.pop_front().unwrap_or((LeaderAction::Apply, 0));
         if dice % 3 == 1 && !state.kept.is_empty() {
             let at = dice as usize % state.kept.len();
             state.apply_kept(at);
         }
         if !self.leads() {
             let leader = *self.cluster.leader.borrow();
-            return Some(Err(match turn {
-                Turn::Unreachable => Refusal::Unreachable,
-                Turn::RefuseAndMove => {
+            return Some(Err(match action {
+                LeaderAction::Unreachable => Refusal::Unreachable,
+                LeaderAction::RefuseAndMove => {
                     Refusal::NotLeader { leader: Some(NodeId::new(u64::from(dice) % NODES + 1)) }
                 }
                 _ => Refusal::NotLeader { leader },
             }));
         }
-        Some(match turn {
-            Turn::Apply => Ok(state.apply(part)),
-            Turn::RefuseNameless => Err(Refusal::NotLeader { leader: None }),
-            Turn::RefuseAndMove => {
+        Some(match action {
+            LeaderAction::Apply => Ok(state.apply(part)),
+            LeaderAction::RefuseNameless => Err(Refusal::NotLeader { leader: None }),
+            LeaderAction::RefuseAndMove => {
                 self.move_on();
                 Err(Refusal::NotLeader { leader: *self.cluster.leader.borrow() })
             }
-            Turn::ApplyAndForget => {
+            LeaderAction::ApplyAndForget => {
                 state.apply(part);
                 Err(Refusal::OutcomeUnknown)
             }
-            Turn::ApplyAndBreak => {
+            LeaderAction::ApplyAndBreak => {
                 state.apply(part);
                 self.move_on();
                 Err(Refusal::LinkBroken)
             }
-            Turn::KeepForLater => {
+            LeaderAction::KeepForLater => {
                 state.kept.push(part);
                 Err(Refusal::OutcomeUnknown)
             }
-            Turn::KeepAndHang => {
+            LeaderAction::KeepAndHang => {
                 state.kept.push(part);
                 self.move_on();
                 return None;
             }
-            Turn::Unreachable => Err(Refusal::Unreachable),
-            Turn::Overloaded => Err(Refusal::Overloaded),
-            Turn::Malformed => Err(Refusal::Malformed),
+            LeaderAction::Unreachable => Err(Refusal::Unreachable),
+            LeaderAction::Overloaded => Err(Refusal::Overloaded),
+            LeaderAction::Malformed => Err(Refusal::Malformed),
         })
     }
 }
@@ -216,9 +216,9 @@ impl LeaderEndpoint for Endpoint {
     fn propose(&self, _: ShardId, part: Bytes, count: u32) -> BoxFuture<'static, ProposeAnswer> {
         let part = Part::decode(&mut Reader::new(&part)).expect("the client encodes parts");
         assert_eq!(part.count, count);
-        part.check().expect("and sound ones");
+        part.check().expect("the part is valid");
         let delay = Duration::from_millis(1 + part.first_sequence % 3);
-        match self.turn(part) {
+        match self.handle_part(part) {
             Some(answer) => tokio::time::sleep(delay).map(|()| answer).boxed(),
             None => std::future::pending().boxed(),
         }
@@ -236,15 +236,21 @@ impl LeaderEndpoint for Endpoint {
         std::future::ready(answer).boxed()
     }
 
-    fn park(&self, _: ShardId, _: WaitCondition, tag: u64, events: mpsc::UnboundedSender<Notice>) -> Place {
+    fn park(
+        &self,
+        _: ShardId,
+        _: WaitCondition,
+        tag: u64,
+        events: mpsc::UnboundedSender<TaggedWaitEvent>,
+    ) -> WaitGuard {
         let leader = *self.cluster.leader.borrow();
         let event = match self.leads() {
-            true if self.cluster.is_next(Turn::Malformed) => WaitEvent::NotUnderstood,
+            true if self.cluster.is_next(LeaderAction::Malformed) => WaitEvent::NotUnderstood,
             true => WaitEvent::Woken,
             false => WaitEvent::Moved { leader },
         };
         events.send((tag, event)).expect("listened to");
-        Place::none()
+        WaitGuard::none()
     }
 
     fn find_leader(&self, _: ShardId) -> BoxFuture<'static, Option<NodeId>> {

@@ -22,8 +22,8 @@ use tonic::transport::{Endpoint, Server};
 use super::leaders::{add, key};
 use crate::counters::Counters;
 use crate::endpoint::{
-    LeaderEndpoint, Notice, Place, ProposeAnswer, QueryAnswer, Refusal, Registration, WaitCondition,
-    WaitControl, WaitEvent, WaiterId,
+    LeaderEndpoint, ProposeAnswer, QueryAnswer, Refusal, Registration, TaggedWaitEvent, WaitCondition,
+    WaitControl, WaitEvent, WaitGuard, WaiterId,
 };
 use crate::link::peer::{PeerOptions, PeerService};
 use crate::link::{LinkOptions, Links};
@@ -35,7 +35,7 @@ const CLUSTER: u128 = 77;
 #[derive(Default)]
 struct Host {
     seen: Mutex<Vec<String>>,
-    waits: Mutex<Vec<(u64, mpsc::UnboundedSender<Notice>)>>,
+    waits: Mutex<Vec<(u64, mpsc::UnboundedSender<TaggedWaitEvent>)>>,
 }
 
 struct Control(Arc<Host>);
@@ -65,9 +65,9 @@ impl Host {
     }
 }
 
-struct Scripted(Arc<Host>);
+struct ScriptedEndpoint(Arc<Host>);
 
-impl LeaderEndpoint for Scripted {
+impl LeaderEndpoint for ScriptedEndpoint {
     fn propose(&self, shard: ShardId, part: Bytes, _: u32) -> BoxFuture<'static, ProposeAnswer> {
         let part = Part::decode(&mut Reader::new(&part)).expect("checked by the service");
         self.0.note(format!("propose {shard} {}", part.first_sequence));
@@ -95,12 +95,12 @@ impl LeaderEndpoint for Scripted {
         _: ShardId,
         condition: WaitCondition,
         tag: u64,
-        events: mpsc::UnboundedSender<Notice>,
-    ) -> Place {
+        events: mpsc::UnboundedSender<TaggedWaitEvent>,
+    ) -> WaitGuard {
         self.0.note(format!("park {condition:?}"));
         let mut waits = self.0.waits.lock();
         waits.push((tag, events));
-        Place::new(Arc::new(Control(Arc::clone(&self.0))), WaiterId(waits.len() as u64))
+        WaitGuard::new(Arc::new(Control(Arc::clone(&self.0))), WaiterId(waits.len() as u64))
     }
 
     fn find_leader(&self, _: ShardId) -> BoxFuture<'static, Option<NodeId>> {
@@ -126,7 +126,7 @@ async fn peers(to_node: u64, cluster_id: u128) -> Peers {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound");
     let service = PeerService::new(
-        Arc::new(Scripted(Arc::clone(&host))),
+        Arc::new(ScriptedEndpoint(Arc::clone(&host))),
         PeerOptions {
             node: NodeId::new(2),
             cluster_id: Box::new(|| Some(CLUSTER)),
@@ -180,13 +180,13 @@ async fn proposals_arrive_in_order_and_are_answered() {
 }
 
 #[tokio::test]
-async fn a_part_that_does_not_decode_goes_no_further() {
+async fn an_undecodable_part_is_rejected() {
     let peers = peers(2, CLUSTER).await;
     let link = peers.links.to(NodeId::new(2));
     let whole = part(1, 1);
     for bytes in [whole.slice(..whole.len() - 1), Bytes::from_static(b"\xff\xff"), Bytes::new()] {
         let refused = link.propose(SHARD, bytes, 1).await.expect_err("malformed");
-        assert!(!refused.leaves_doubt());
+        assert!(!refused.is_in_doubt());
     }
     assert!(link.propose(SHARD, whole, 2).await.is_err(), "the count is wrong");
     assert_eq!(peers.host.seen.lock().len(), 0);
@@ -234,7 +234,7 @@ async fn waits_are_woken_rearmed_moved_and_cancelled() {
 }
 
 #[tokio::test]
-async fn what_was_under_way_when_the_link_broke_is_in_doubt() {
+async fn requests_in_flight_when_the_link_breaks_are_in_doubt() {
     let mut peers = peers(2, CLUSTER).await;
     let link = peers.links.to(NodeId::new(2));
     let sent = link.propose(SHARD, part(3, 1), 1);
@@ -243,7 +243,7 @@ async fn what_was_under_way_when_the_link_broke_is_in_doubt() {
     peers.host.saw("park Entries([])").await;
     // The process dies, so its sockets close.
     peers.server.take().expect("running").shutdown_background();
-    assert_eq!(timeout(Duration::from_secs(5), sent).await.expect("told"), Err(Refusal::LinkBroken));
+    assert_eq!(timeout(Duration::from_secs(5), sent).await.expect("answered"), Err(Refusal::LinkBroken));
     assert_eq!(wait.event().await, WaitEvent::Unreachable);
     // The other end no longer keeps the place of the reader.
     peers.host.saw("cancel 1").await;

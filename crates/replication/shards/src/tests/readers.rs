@@ -1,4 +1,4 @@
-//! Readers that come, wake, read and leave at random. The test checks the waiters by what the readers themselves know.
+//! Readers that arrive, wake, read and leave at random. The test checks the waiters against the readers' own view.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -55,7 +55,7 @@ fn actions() -> impl Strategy<Value = Vec<Action>> {
     prop::collection::vec(action, 1..80)
 }
 
-/// What the readers know: which of them wait, and which were woken and until when entries are held for them.
+/// The readers' view: which of them wait, and which were woken and until when entries are reserved for them.
 struct Readers {
     waiters: Waiters,
     streams: Streams,
@@ -123,8 +123,8 @@ impl Readers {
                 self.streams.now += ms;
                 let mut woken = self.waiters.expire(self.now, &self.streams, self.now + GRANT);
                 let now = UnixMillis::new(self.streams.now);
-                if self.waiters.next_look().is_some_and(|at| at <= now) {
-                    woken.extend(self.waiters.look_again(now, &self.streams, self.now + GRANT));
+                if self.waiters.next_recheck().is_some_and(|at| at <= now) {
+                    woken.extend(self.waiters.recheck(now, &self.streams, self.now + GRANT));
                 }
                 woken
             }

@@ -4,27 +4,28 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use rivermark_commands::command::{
-    Carrier, Lane, MemoryCheck, Message, ParcelId, Reservation, Transfer, XAdd,
+    DeliveryPath, InboxMessage, MemoryCheck, MessageId, OutboxCommand, Reservation, ShardPair, XAdd,
 };
 use rivermark_commands::{Command, Outcome, Rejection};
 use rivermark_types::ShardId;
 use tokio::time::{Instant, sleep};
 
 use super::leaders::{Cluster, add, key};
-use super::session::{SHARD, clients, run, turns};
+use super::session::{SHARD, clients, leader_script, run};
 use crate::{Origin, ShardClients};
 
-fn move_number(number: u64) -> ParcelId {
-    ParcelId { lane: Lane { from: ShardId::new(2), to: SHARD }, number }
+fn move_number(number: u64) -> MessageId {
+    MessageId { shard_pair: ShardPair { from: ShardId::new(2), to: SHARD }, number }
 }
 
-async fn deliver(clients: &ShardClients, number: u64, message: Message) {
-    let transfer = Transfer::Deliver { parcel: move_number(number), message, carrier: Carrier::Courier };
+async fn deliver(clients: &ShardClients, number: u64, message: InboxMessage) {
+    let transfer =
+        OutboxCommand::Deliver { message_id: move_number(number), message, via: DeliveryPath::OutboxRelay };
     clients.propose(SHARD, transfer.into()).await.expect("there is a leader");
 }
 
-fn reservation() -> Message {
-    Message::Reserve(Reservation { key: key("target"), bytes: 0, memory: MemoryCheck::Skip })
+fn reservation() -> InboxMessage {
+    InboxMessage::Reserve(Reservation { key: key("target"), bytes: 0, memory: MemoryCheck::Skip })
 }
 
 fn add_to_target() -> Command {
@@ -38,7 +39,7 @@ proptest! {
     /// A burst is an origin, which of its commands go to the reserved key, and whether a reservation begins or ends after it.
     #[test]
     fn each_origin_keeps_its_order_whatever_leaders_and_moves_do(
-        script in turns(),
+        script in leader_script(),
         bursts in prop::collection::vec((0usize..3, prop::collection::vec(prop::bool::weighted(0.2), 1..6), any::<bool>(), 0u64..4), 1..20),
     ) {
         run(async move {
@@ -54,12 +55,12 @@ proptest! {
                 let commands: Vec<_> = is_for_target.iter().map(command).collect();
                 answers.push((commands.len(), clients.submit_from(&origins[origin], SHARD, commands.into())));
                 if toggles_now {
-                    deliver(&clients, toggles / 2, if toggles % 2 == 0 { reservation() } else { Message::Cancel }).await;
+                    deliver(&clients, toggles / 2, if toggles % 2 == 0 { reservation() } else { InboxMessage::Cancel }).await;
                     toggles += 1;
                 }
                 sleep(Duration::from_millis(pause_ms)).await;
             }
-            deliver(&clients, toggles / 2, Message::Cancel).await;
+            deliver(&clients, toggles / 2, InboxMessage::Cancel).await;
             for (count, answer) in answers {
                 let outcomes = answer.await.expect("there always is a leader in the end");
                 assert_eq!(outcomes.len(), count);
@@ -76,7 +77,7 @@ proptest! {
 }
 
 #[test]
-fn a_stream_that_never_arrives_holds_up_only_those_who_need_it() {
+fn a_stream_that_never_arrives_blocks_only_origins_that_need_it() {
     run(async {
         let cluster = Cluster::new([]);
         let (clients, origin, began) = (clients(&cluster, true), Origin::default(), Instant::now());

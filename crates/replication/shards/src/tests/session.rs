@@ -8,7 +8,7 @@ use rivermark_types::ShardId;
 use rivermark_types::limits::{BATCH_COMMANDS_MAX, COMMAND_BYTES_MAX, SESSION_IDLE_MS_MAX};
 use tokio::time::{Instant, sleep};
 
-use super::leaders::{Cluster, Turn, add, key};
+use super::leaders::{Cluster, LeaderAction, add, key};
 use crate::blocking::waits::Wake;
 use crate::endpoint::WaitCondition;
 use crate::{ClientOptions, ShardClients, Unavailable};
@@ -19,7 +19,7 @@ pub(super) fn clients(cluster: &Arc<Cluster>, has_replica: bool) -> Arc<ShardCli
     ShardClients::new(cluster.directory(has_replica), 1 << 20, ClientOptions::new(15_000), Arc::default())
 }
 
-/// Runs with paused time, so that sleeps end at once when nothing else can happen.
+/// Runs with paused time, so that sleeps end immediately when nothing else can happen.
 pub(super) fn run(test: impl Future<Output = ()>) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
@@ -29,19 +29,19 @@ pub(super) fn run(test: impl Future<Output = ()>) {
     runtime.block_on(test);
 }
 
-pub(super) fn turns() -> impl Strategy<Value = Vec<(Turn, u8)>> {
-    let turn = prop_oneof![
-        6 => Just(Turn::Apply),
-        1 => Just(Turn::RefuseNameless),
-        1 => Just(Turn::RefuseAndMove),
-        1 => Just(Turn::ApplyAndForget),
-        1 => Just(Turn::ApplyAndBreak),
-        1 => Just(Turn::KeepForLater),
-        1 => Just(Turn::KeepAndHang),
-        1 => Just(Turn::Unreachable),
-        1 => Just(Turn::Overloaded),
+pub(super) fn leader_script() -> impl Strategy<Value = Vec<(LeaderAction, u8)>> {
+    let action = prop_oneof![
+        6 => Just(LeaderAction::Apply),
+        1 => Just(LeaderAction::RefuseNameless),
+        1 => Just(LeaderAction::RefuseAndMove),
+        1 => Just(LeaderAction::ApplyAndForget),
+        1 => Just(LeaderAction::ApplyAndBreak),
+        1 => Just(LeaderAction::KeepForLater),
+        1 => Just(LeaderAction::KeepAndHang),
+        1 => Just(LeaderAction::Unreachable),
+        1 => Just(LeaderAction::Overloaded),
     ];
-    prop::collection::vec((turn, any::<u8>()), 0..60)
+    prop::collection::vec((action, any::<u8>()), 0..60)
 }
 
 proptest! {
@@ -50,7 +50,7 @@ proptest! {
     /// Whatever leaders do, each command is applied once and in the order of submission, and every caller gets its outcome.
     #[test]
     fn every_command_is_applied_once_and_in_order(
-        script in turns(),
+        script in leader_script(),
         bursts in prop::collection::vec((1u64..40, 0u64..6), 1..12),
         has_replica: bool,
     ) {
@@ -83,11 +83,11 @@ proptest! {
         });
     }
 
-    /// Errors are true even if there is no leader for longer than commands wait: refused commands were not applied, and
-    /// answered ones were applied once and in order.
+    /// Errors are accurate even if there is no leader for longer than the timeout: refused commands were not applied,
+    /// and answered ones were applied once and in order.
     #[test]
-    fn errors_tell_the_truth(
-        script in turns(),
+    fn errors_report_accurately_what_was_applied(
+        script in leader_script(),
         bursts in prop::collection::vec((1u64..10, 0u64..9_000, 0u8..4), 1..12),
     ) {
         run(async move {
@@ -131,7 +131,7 @@ fn no_leader() -> Unavailable {
 }
 
 #[test]
-fn what_was_never_taken_is_reported_as_not_applied() {
+fn a_command_that_no_leader_accepted_is_reported_as_not_applied() {
     run(async {
         let cluster = Cluster::new([]);
         cluster.set_leader(None);
@@ -147,9 +147,9 @@ fn what_was_never_taken_is_reported_as_not_applied() {
 }
 
 #[test]
-fn what_may_have_been_applied_is_reported_as_such_and_not_repeated() {
+fn a_command_in_doubt_is_reported_as_unknown_and_not_repeated() {
     run(async {
-        let cluster = Cluster::new([(Turn::KeepForLater, 0)]);
+        let cluster = Cluster::new([(LeaderAction::KeepForLater, 0)]);
         let clients = clients(&cluster, true);
         let first = clients.submit(SHARD, vec![add(1)]);
         sleep(Duration::from_millis(10)).await;
@@ -165,9 +165,9 @@ fn what_may_have_been_applied_is_reported_as_such_and_not_repeated() {
 }
 
 #[test]
-fn a_silent_leader_is_left_for_the_one_others_name() {
+fn a_silent_leader_is_replaced_by_the_one_that_other_replicas_report() {
     run(async {
-        let cluster = Cluster::new([(Turn::KeepAndHang, 0)]);
+        let cluster = Cluster::new([(LeaderAction::KeepAndHang, 0)]);
         let clients = clients(&cluster, false);
         let began = Instant::now();
         clients.submit(SHARD, vec![add(1)]).await.expect("another leads");
@@ -178,9 +178,9 @@ fn a_silent_leader_is_left_for_the_one_others_name() {
 }
 
 #[test]
-fn a_local_replica_tells_of_the_new_leader_at_once() {
+fn a_local_replica_reports_the_new_leader_immediately() {
     run(async {
-        let cluster = Cluster::new([(Turn::KeepAndHang, 0)]);
+        let cluster = Cluster::new([(LeaderAction::KeepAndHang, 0)]);
         let clients = clients(&cluster, true);
         let began = Instant::now();
         clients.submit(SHARD, vec![add(1)]).await.expect("another leads");
@@ -207,7 +207,7 @@ fn an_idle_session_is_kept_alive() {
 }
 
 #[test]
-fn a_forgotten_session_is_replaced_without_a_word() {
+fn an_expired_session_is_replaced_transparently() {
     run(async {
         let cluster = Cluster::new([]);
         let clients = clients(&cluster, true);
@@ -215,7 +215,7 @@ fn a_forgotten_session_is_replaced_without_a_word() {
         cluster.pass(Duration::from_millis(SESSION_IDLE_MS_MAX * 2));
         let answers: Vec<_> = (2..20).map(|number| clients.submit(SHARD, vec![add(number)])).collect();
         for answer in answers {
-            answer.await.expect("never sent before, so sent anew");
+            answer.await.expect("never sent before, so sent in the new session");
         }
         assert_eq!(clients.counters().sessions.get(), 2);
         assert_eq!(cluster.values(), (1..20).collect::<Vec<_>>());
@@ -223,9 +223,10 @@ fn a_forgotten_session_is_replaced_without_a_word() {
 }
 
 #[test]
-fn a_forgotten_session_leaves_doubt_about_what_was_sent() {
+fn an_expired_session_leaves_sent_commands_in_doubt() {
     run(async {
-        let script = [(Turn::Apply, 0), (Turn::ApplyAndForget, 0), (Turn::Overloaded, 0)];
+        let script =
+            [(LeaderAction::Apply, 0), (LeaderAction::ApplyAndForget, 0), (LeaderAction::Overloaded, 0)];
         let cluster = Cluster::new(script);
         let clients = clients(&cluster, true);
         clients.submit(SHARD, vec![add(1)]).await.expect("applied");
@@ -240,9 +241,9 @@ fn a_forgotten_session_leaves_doubt_about_what_was_sent() {
 }
 
 #[test]
-fn what_a_leader_does_not_understand_is_not_sent_again() {
+fn a_part_that_the_leader_does_not_understand_is_not_resent() {
     run(async {
-        let cluster = Cluster::new([(Turn::Apply, 0), (Turn::Malformed, 0)]);
+        let cluster = Cluster::new([(LeaderAction::Apply, 0), (LeaderAction::Malformed, 0)]);
         let clients = clients(&cluster, true);
         clients.submit(SHARD, vec![add(1)]).await.expect("applied");
         let refused = clients.submit(SHARD, vec![add(2)]).await;
@@ -253,7 +254,7 @@ fn what_a_leader_does_not_understand_is_not_sent_again() {
 }
 
 #[test]
-fn a_full_queue_holds_callers_back() {
+fn a_full_queue_applies_backpressure() {
     run(async {
         let cluster = Cluster::new([]);
         cluster.set_leader(None);
@@ -318,7 +319,7 @@ fn a_transaction_may_fill_a_log_entry() {
 }
 
 #[test]
-fn the_outcomes_of_a_long_transaction_are_soon_forgotten() {
+fn the_outcomes_of_a_long_transaction_are_released_promptly() {
     run(async {
         let cluster = Cluster::new([]);
         let clients = clients(&cluster, true);
@@ -333,7 +334,7 @@ fn the_outcomes_of_a_long_transaction_are_soon_forgotten() {
 }
 
 #[test]
-fn submissions_made_while_parts_are_under_way_join_into_one() {
+fn submissions_are_batched_while_parts_are_in_flight() {
     run(async {
         let cluster = Cluster::new([]);
         let clients = clients(&cluster, true);
@@ -375,7 +376,7 @@ fn queries_and_waits_follow_the_leader() {
 #[test]
 fn a_wait_that_the_leader_does_not_understand_ends_at_once() {
     run(async {
-        let cluster = Cluster::new([(Turn::Malformed, 0)]);
+        let cluster = Cluster::new([(LeaderAction::Malformed, 0)]);
         let clients = clients(&cluster, false);
         let started = Instant::now();
         for deadline in [None, Some(started + Duration::from_secs(60))] {
@@ -388,9 +389,9 @@ fn a_wait_that_the_leader_does_not_understand_ends_at_once() {
 }
 
 #[test]
-fn the_end_of_the_clients_answers_everyone() {
+fn dropping_the_clients_answers_every_caller() {
     run(async {
-        let cluster = Cluster::new([(Turn::KeepAndHang, 0)]);
+        let cluster = Cluster::new([(LeaderAction::KeepAndHang, 0)]);
         cluster.set_leader(Some(1));
         let clients = clients(&cluster, false);
         let sent = clients.submit(SHARD, vec![add(1)]);

@@ -42,7 +42,7 @@ impl MachineView for Streams {
         Some(stream.last - group.cursor + claimable as u64)
     }
 
-    fn look_again_at(&self, key: &StreamKey, group: &GroupName, claim: u64) -> Option<UnixMillis> {
+    fn recheck_at(&self, key: &StreamKey, group: &GroupName, claim: u64) -> Option<UnixMillis> {
         let group = self.all.get(key)?.groups.get(group)?;
         // Like the machine: the oldest pending entry decides, or else what is delivered from now on. If that is held for
         // others, look again soon.
@@ -119,19 +119,19 @@ fn soon() -> Instant {
 
 fn effect(waiters: &mut Waiters, streams: &Streams, effect: &Effect) -> Vec<u64> {
     waiters.affected_by(effect);
-    names(waiters.evaluate(streams, soon()))
+    ids_of(waiters.evaluate(streams, soon()))
 }
 
-fn names(woken: Vec<WaiterId>) -> Vec<u64> {
+fn ids_of(woken: Vec<WaiterId>) -> Vec<u64> {
     woken.into_iter().map(|id| id.0).collect()
 }
 
 #[test]
-fn readers_of_entries_wake_together_when_something_new_is_there() {
+fn xread_waiters_wake_together_on_new_entries() {
     let (mut waiters, mut streams) = (Waiters::default(), Streams::default());
     for (stream, ms) in [(0, 0), (0, 5), (1, 0), (0, 1)] {
         let (_, woken) = waiters.register(after(stream, ms), &streams, soon());
-        assert_eq!(names(woken), NOBODY);
+        assert_eq!(ids_of(woken), NOBODY);
     }
     streams.add(&key(0), 2);
     assert_eq!(effect(&mut waiters, &streams, &Effect::EntriesAdded(key(0))), [1, 4]);
@@ -142,17 +142,17 @@ fn readers_of_entries_wake_together_when_something_new_is_there() {
 }
 
 #[test]
-fn whoever_comes_late_wakes_at_once() {
+fn a_reader_wakes_immediately_if_entries_are_available() {
     let (mut waiters, mut streams) = (Waiters::default(), grouped(1));
     streams.add(&key(0), 1);
-    assert_eq!(names(waiters.register(after(0, 0), &streams, soon()).1), [1]);
-    assert_eq!(names(waiters.register(of_group(&[0], None), &streams, soon()).1), [2]);
+    assert_eq!(ids_of(waiters.register(after(0, 0), &streams, soon()).1), [1]);
+    assert_eq!(ids_of(waiters.register(of_group(&[0], None), &streams, soon()).1), [2]);
     // The entry is reserved for the second reader.
-    assert_eq!(names(waiters.register(of_group(&[0], None), &streams, soon()).1), NOBODY);
+    assert_eq!(ids_of(waiters.register(of_group(&[0], None), &streams, soon()).1), NOBODY);
 }
 
 #[test]
-fn readers_of_a_group_wake_in_order_and_only_as_many_as_there_is_something_for() {
+fn group_readers_wake_in_order_and_only_for_available_entries() {
     // The COUNT of each waiting reader, the number of added entries, and the readers that wake.
     for (counts, entries, expected) in [
         (&[None, None, None][..], 100, &[1][..]),
@@ -179,22 +179,22 @@ fn readers_of_a_group_wake_in_order_and_only_as_many_as_there_is_something_for()
 }
 
 #[test]
-fn what_a_served_reader_left_wakes_the_next() {
+fn a_released_grant_wakes_the_next_reader() {
     let (mut waiters, mut streams) = (Waiters::default(), grouped(1));
     let all: Vec<WaiterId> =
         (0..3).map(|_| waiters.register(of_group(&[0], Some(10)), &streams, soon()).0).collect();
     streams.add(&key(0), 5);
     assert_eq!(effect(&mut waiters, &streams, &Effect::EntriesAdded(key(0))), [1]);
     // The first reader leaves without reading, as after a disconnect.
-    assert_eq!(names(waiters.cancel(all[0], &streams, soon())), [2]);
+    assert_eq!(ids_of(waiters.cancel(all[0], &streams, soon())), [2]);
     let WaitCondition::Group(wait) = of_group(&[0], Some(10)) else { unreachable!() };
     assert_eq!(streams.take(&wait), 5);
-    assert_eq!(names(waiters.cancel(all[1], &streams, soon())), NOBODY);
+    assert_eq!(ids_of(waiters.cancel(all[1], &streams, soon())), NOBODY);
     assert_eq!(waiters.len(), 1);
 }
 
 #[test]
-fn who_was_beaten_to_it_keeps_its_place() {
+fn a_reader_that_loses_a_race_keeps_its_position() {
     let (mut waiters, mut streams) = (Waiters::default(), grouped(1));
     let first = waiters.register(of_group(&[0], None), &streams, soon()).0;
     waiters.register(of_group(&[0], None), &streams, soon());
@@ -203,13 +203,13 @@ fn who_was_beaten_to_it_keeps_its_place() {
     // A reader that did not block takes the entry.
     let WaitCondition::Group(wait) = of_group(&[0], None) else { unreachable!() };
     streams.take(&wait);
-    assert_eq!(names(waiters.rearm(first, &streams, soon())), NOBODY);
+    assert_eq!(ids_of(waiters.rearm(first, &streams, soon())), NOBODY);
     streams.add(&key(0), 1);
     assert_eq!(effect(&mut waiters, &streams, &Effect::EntriesAdded(key(0))), [1]);
 }
 
 #[test]
-fn who_does_not_read_in_time_holds_nobody_up() {
+fn an_expired_grant_does_not_block_other_readers() {
     let (mut waiters, mut streams) = (Waiters::default(), grouped(1));
     let now = Instant::now();
     let until = now + Duration::from_secs(1);
@@ -217,16 +217,16 @@ fn who_does_not_read_in_time_holds_nobody_up() {
     waiters.register(of_group(&[0], None), &streams, until);
     streams.add(&key(0), 1);
     waiters.affected_by(&Effect::EntriesAdded(key(0)));
-    assert_eq!(names(waiters.evaluate(&streams, until)), [1]);
+    assert_eq!(ids_of(waiters.evaluate(&streams, until)), [1]);
     assert_eq!(waiters.next_overdue(), Some(until));
-    assert_eq!(names(waiters.expire(now, &streams, until)), NOBODY);
-    assert_eq!(names(waiters.expire(until, &streams, until + Duration::from_secs(1))), [2]);
+    assert_eq!(ids_of(waiters.expire(now, &streams, until)), NOBODY);
+    assert_eq!(ids_of(waiters.expire(until, &streams, until + Duration::from_secs(1))), [2]);
     // The first reader comes back after all, and waits again in its old place.
-    assert_eq!(names(waiters.rearm(first, &streams, until)), NOBODY);
+    assert_eq!(ids_of(waiters.rearm(first, &streams, until)), NOBODY);
 }
 
 #[test]
-fn the_end_of_a_group_wakes_all_its_readers_and_nobody_else() {
+fn deleting_a_group_wakes_exactly_its_readers() {
     for (index, end) in
         [Effect::KeyRemoved(key(0)), Effect::GroupRemoved(key(0), group(0)), Effect::Flushed(None)]
             .into_iter()
@@ -240,12 +240,12 @@ fn the_end_of_a_group_wakes_all_its_readers_and_nobody_else() {
         streams.all.remove(&key(0));
         assert_eq!(effect(&mut waiters, &streams, &end), [1, 2], "case {index}");
         // If the group does not exist, there is nothing to wait for.
-        assert_eq!(names(waiters.register(of_group(&[0], None), &streams, soon()).1), [5]);
+        assert_eq!(ids_of(waiters.register(of_group(&[0], None), &streams, soon()).1), [5]);
     }
 }
 
 #[test]
-fn a_flush_of_one_database_is_not_the_others() {
+fn flushing_one_database_does_not_affect_others() {
     let (mut waiters, mut streams) = (Waiters::default(), grouped(2));
     waiters.register(of_group(&[0], None), &streams, soon());
     waiters.register(of_group(&[1], None), &streams, soon());
@@ -255,7 +255,7 @@ fn a_flush_of_one_database_is_not_the_others() {
 }
 
 #[test]
-fn nothing_is_left_behind() {
+fn cancelled_waiters_leave_no_state() {
     let (mut waiters, mut streams) = (Waiters::default(), grouped(2));
     streams.add(&key(1), 1);
     let ids: Vec<WaiterId> = [after(0, 0), of_group(&[0, 1], None), of_group(&[0], Some(1)), after(1, 0)]

@@ -74,16 +74,16 @@ pub(super) struct Disk {
 }
 
 /// Whether the power is cut during the current operation.
-enum Turn {
+enum PowerCheck {
     Normal,
-    Last,
+    CutNow,
 }
 
 fn power_is_off() -> io::Error {
     io::Error::other("simulated disk: power is off")
 }
 
-fn take(count: &mut u64) -> io::Result<()> {
+fn inject_fault(count: &mut u64) -> io::Result<()> {
     if *count == 0 {
         return Ok(());
     }
@@ -160,22 +160,22 @@ impl Disk {
     }
 
     /// Counts an operation that changes the disk, and cuts the power if it is due.
-    fn turn(&mut self) -> io::Result<Turn> {
+    fn count_operation(&mut self) -> io::Result<PowerCheck> {
         self.operations += 1;
         match self.power {
             Power::Off => Err(power_is_off()),
             Power::CutAt(n) if self.operations >= n => {
                 self.power = Power::Off;
-                Ok(Turn::Last)
+                Ok(PowerCheck::CutNow)
             }
-            Power::On | Power::CutAt(_) => Ok(Turn::Normal),
+            Power::On | Power::CutAt(_) => Ok(PowerCheck::Normal),
         }
     }
 
-    fn whole_turn(&mut self) -> io::Result<()> {
-        match self.turn()? {
-            Turn::Normal => Ok(()),
-            Turn::Last => Err(power_is_off()),
+    fn begin_atomic_operation(&mut self) -> io::Result<()> {
+        match self.count_operation()? {
+            PowerCheck::Normal => Ok(()),
+            PowerCheck::CutNow => Err(power_is_off()),
         }
     }
 
@@ -206,7 +206,7 @@ impl Disk {
     }
 
     pub(super) fn create(&mut self, path: &Path) -> io::Result<InodeId> {
-        self.whole_turn()?;
+        self.begin_atomic_operation()?;
         if self.names.contains_key(path) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
@@ -226,14 +226,14 @@ impl Disk {
     }
 
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
-        self.whole_turn()?;
+        self.begin_atomic_operation()?;
         let inode = self.open(from)?;
         self.change_name(NameChange::Rename { from: from.to_path_buf(), to: to.to_path_buf(), inode });
         Ok(())
     }
 
     pub(super) fn remove(&mut self, path: &Path) -> io::Result<()> {
-        self.whole_turn()?;
+        self.begin_atomic_operation()?;
         self.open(path)?;
         self.change_name(NameChange::Remove { path: path.to_path_buf() });
         Ok(())
@@ -245,7 +245,7 @@ impl Disk {
     }
 
     pub(super) fn sync_directory(&mut self, directory: &Path) -> io::Result<()> {
-        self.whole_turn()?;
+        self.begin_atomic_operation()?;
         let (durable, rest) =
             std::mem::take(&mut self.unsynced_names).into_iter().partition(|change| change.is_in(directory));
         self.unsynced_names = rest;
@@ -266,18 +266,18 @@ impl Disk {
     }
 
     pub(super) fn write(&mut self, id: InodeId, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let turn = self.turn()?;
-        take(&mut self.faults.writes)?;
+        let power = self.count_operation()?;
+        inject_fault(&mut self.faults.writes)?;
         let offset = offset as usize;
         self.change(id, Change::Write { offset, bytes: bytes.to_vec() }, offset + bytes.len())?;
-        match turn {
-            Turn::Normal => Ok(()),
-            Turn::Last => Err(power_is_off()),
+        match power {
+            PowerCheck::Normal => Ok(()),
+            PowerCheck::CutNow => Err(power_is_off()),
         }
     }
 
     pub(super) fn set_length(&mut self, id: InodeId, length: u64) -> io::Result<()> {
-        self.whole_turn()?;
+        self.begin_atomic_operation()?;
         self.change(id, Change::Length(length as usize), length as usize)
     }
 
@@ -294,7 +294,7 @@ impl Disk {
 
     pub(super) fn read(&mut self, id: InodeId, offset: u64, into: &mut [u8]) -> io::Result<()> {
         self.check_power()?;
-        take(&mut self.faults.reads)?;
+        inject_fault(&mut self.faults.reads)?;
         let offset = offset as usize;
         let bytes = self.inode(id).current.get(offset..offset + into.len());
         into.copy_from_slice(bytes.ok_or(io::ErrorKind::UnexpectedEof)?);
@@ -307,8 +307,8 @@ impl Disk {
     }
 
     pub(super) fn sync(&mut self, id: InodeId) -> io::Result<()> {
-        self.whole_turn()?;
-        let fault = take(&mut self.faults.syncs);
+        self.begin_atomic_operation()?;
+        let fault = inject_fault(&mut self.faults.syncs);
         if self.ignores_syncs {
             return fault;
         }
@@ -367,7 +367,7 @@ impl Disk {
         self.rebuilt(names, contents)
     }
 
-    pub(super) fn settled(&self) -> Self {
+    pub(super) fn synced_copy(&self) -> Self {
         let contents = self.inodes.iter().map(|(id, inode)| (*id, inode.current.clone())).collect();
         self.rebuilt(self.names.clone(), contents)
     }

@@ -33,7 +33,7 @@ fn synced_bytes_survive_and_unsynced_ones_do_not() {
 }
 
 #[test]
-fn what_a_dead_process_wrote_is_read_but_not_yet_durable() {
+fn writes_of_a_dead_process_are_readable_but_not_durable() {
     let (fs, file) = disk_with_file(b"durable");
     file.write_all_at(b"DUR", 0).unwrap();
     let next = fs.end_process();
@@ -88,7 +88,7 @@ fn power_is_cut_at_the_chosen_operation() {
 }
 
 #[test]
-fn a_failed_sync_loses_what_it_covered() {
+fn a_failed_sync_loses_its_writes() {
     let (fs, file) = disk_with_file(b"abcd");
     fs.fail_next_syncs(1);
     file.write_all_at(b"X", 0).unwrap();

@@ -8,7 +8,7 @@ use crate::segment::Segment;
 
 /// Returns the corruption of every shard that lost records in segment `from` or later. `segments` starts with that
 /// one and contains each segment's synced bytes. Every shard's state must have been written again after the damage.
-pub(crate) fn hit_shards(
+pub(crate) fn affected_shards(
     from: u64,
     segments: impl Iterator<Item = Result<(Arc<Segment>, Vec<u8>), StorageError>>,
 ) -> Result<Vec<Corruption>, StorageError> {

@@ -6,10 +6,10 @@ use super::RecoveredShard;
 use crate::entry::ShardLogState;
 use crate::error::Corruption;
 use crate::hard_state::HardState;
-use crate::index::{Place, ShardIndex};
+use crate::index::{EntryLocation, ShardIndex};
 use crate::record::{Frame, Record};
 
-/// A valid frame and the place where it was found.
+/// A valid frame and its location.
 #[derive(Debug, Clone)]
 pub(super) struct FoundFrame {
     pub(super) frame: Frame,
@@ -18,7 +18,7 @@ pub(super) struct FoundFrame {
     pub(super) hard_state: Option<HardState>,
 }
 
-/// Tracks the shard's state and its own frame numbering. A distrusted shard ignores everything except being forgotten.
+/// Tracks the shard's state and its own frame numbering. A corrupt shard ignores every record except `Forget`.
 #[derive(Debug, Default)]
 pub(super) struct ReplayedShard {
     pub(super) index: ShardIndex,
@@ -63,14 +63,14 @@ impl ReplayedShard {
             Record::Entry(id) => {
                 let small = |value: u64| u32::try_from(value).expect("ids and offsets stay below 2^32");
                 let (segment, offset) = (small(found.segment), small(found.offset));
-                self.index.append_stored(id, Place { segment, offset, length: frame.payload_length });
+                self.index.append_stored(id, EntryLocation { segment, offset, length: frame.payload_length });
             }
             record => self.index.apply(record),
         }
         None
     }
 
-    pub(super) fn distrust(&mut self, shard: ShardId, segment: u64, offset: u64, reason: &'static str) {
+    pub(super) fn mark_corrupt(&mut self, shard: ShardId, segment: u64, offset: u64, reason: &'static str) {
         if self.index.corruption.is_none() {
             self.index.apply(Record::Forget);
             self.index.hard.corrupt = true;

@@ -67,7 +67,7 @@ fn appenders_share_syncs_and_lose_nothing() {
 }
 
 #[test]
-fn what_waits_for_its_sync_does_not_count_as_durable() {
+fn unsynced_entries_are_not_durable() {
     let fs = SimulatedFileSystem::new();
     let (log, _) = open(&fs, small(WriterMode::Manual));
     let shard = shard(1);
@@ -92,7 +92,7 @@ fn what_waits_for_its_sync_does_not_count_as_durable() {
 }
 
 #[test]
-fn the_last_handle_may_die_in_a_callback() {
+fn the_last_handle_may_be_dropped_in_a_callback() {
     let fs = SimulatedFileSystem::new();
     let (log, _) = open(&fs, options());
     let (sender, receiver) = mpsc::channel();

@@ -101,12 +101,12 @@ fn damage_while_running_is_noticed_by_reads() {
 
 /// Scrubbing a log that is in use must find the same corrupt shards as its next recovery.
 #[test]
-fn scrubbing_finds_whom_damage_hit() {
+fn scrubbing_finds_the_affected_shards() {
     let (fs, images) = closed_log();
     let corrupt = |log: &RaftLog| -> Vec<bool> {
         (0..3).map(|raw| log.shard(shard(raw)).corruption().is_some()).collect()
     };
-    let (mut hits, mut mended) = (0, 0);
+    let (mut hits, mut repaired) = (0, 0);
     let bytes = segment_files(&fs).into_iter().flat_map(|path| {
         let end = used(&fs, &path);
         (0..40).chain(HEADER_BYTES..end).step_by(7).map(move |byte| (path.clone(), byte))
@@ -119,25 +119,25 @@ fn scrubbing_finds_whom_damage_hit() {
         disk.flip_bit(&path, byte * 8 + byte % 8);
         let context = format!("{} byte {byte}", path.display());
         let scrubbed = log.scrub(&mut |_| true).expect("the disk works");
-        mended += scrubbed.mended_headers;
+        repaired += scrubbed.repaired_headers;
         let found: Vec<bool> =
             (0..3).map(|raw| scrubbed.corruptions.iter().any(|c| c.shard == Some(shard(raw)))).collect();
-        assert_eq!(corrupt(&log), [false; 3], "{context}: who looks decides nothing");
+        assert_eq!(corrupt(&log), [false; 3], "{context}: scrubbing only reports");
         let (log, _) =
             open(&disk.crash(CrashOptions { seed: 0, unsynced: Unsynced::Kept }), small(WriterMode::Inline));
         assert_eq!(found, corrupt(&log), "{context}: {scrubbed:?}");
         check(&log, &images, &context);
         hits += usize::from(found.contains(&true));
     }
-    assert!(hits > 100 && mended > 5, "{hits} flips hit a shard, {mended} a header");
+    assert!(hits > 100 && repaired > 5, "{hits} flips hit a shard, {repaired} a header");
 }
 
 #[test]
-fn a_distrusted_shard_stays_so_until_it_is_forgotten() {
+fn a_shard_marked_corrupt_stays_corrupt_until_it_is_forgotten() {
     let (fs, images) = closed_log();
     let (log, _) = open(&fs, small(WriterMode::Inline));
     let place = Corruption { shard: Some(shard(1)), segment: 1, offset: 4096, reason: "decayed" };
-    log.shard(shard(1)).distrust(place, OnDurable::ignore()).expect("the log takes it");
+    log.shard(shard(1)).mark_corrupt(place, OnDurable::ignore()).expect("the log takes it");
     assert_eq!(check(&log, &images, "at once"), 1);
     let (log, _) =
         open(&fs.crash(CrashOptions { seed: 0, unsynced: Unsynced::Lost }), small(WriterMode::Inline));
@@ -193,34 +193,34 @@ fn damage_stays_known_until_the_shard_is_forgotten() {
     let first = segment_files(&fs).remove(0);
     // A bit inside the first entry of shard 0, which follows two votes.
     fs.flip_bit(&first, (HEADER_BYTES + 2 * 64 + 70) * 8);
-    for life in 0..3 {
+    for restart in 0..3 {
         let (log, recovered) = open(&fs, small(WriterMode::Inline));
         assert!(!recovered.corruptions.is_empty());
         assert_eq!(
             check(&log, &images, "repeated"),
             1,
-            "life {life}: the others are cleared by their numbering"
+            "restart {restart}: the others are cleared by their numbering"
         );
         let error = log.shard(shard(0)).append(Vec::new(), OnDurable::ignore()).unwrap_err();
         assert!(matches!(error, LogError::Corrupt(_)));
     }
     let (log, _) = open(&fs, small(WriterMode::Inline));
     log.shard(shard(0)).forget(OnDurable::ignore()).unwrap();
-    let mut reborn = Tracked::new(log.shard(shard(0)));
-    reborn.perform(&Step::Append { term: 9, count: 1, length: 10 }).unwrap();
-    let stranger = log.shard(shard(77));
-    assert!(stranger.corruption().is_some(), "what was lost may have been its vote");
-    stranger.forget(OnDurable::ignore()).unwrap();
-    assert_eq!(Image::of(&stranger).unwrap(), Image::default());
-    drop((log, stranger));
+    let mut rebuilt = Tracked::new(log.shard(shard(0)));
+    rebuilt.perform(&Step::Append { term: 9, count: 1, length: 10 }).unwrap();
+    let unknown_shard = log.shard(shard(77));
+    assert!(unknown_shard.corruption().is_some(), "what was lost may have been its vote");
+    unknown_shard.forget(OnDurable::ignore()).unwrap();
+    assert_eq!(Image::of(&unknown_shard).unwrap(), Image::default());
+    drop((log, unknown_shard));
     let (log, _) = open(&fs, small(WriterMode::Inline));
-    assert_eq!(Image::of(&log.shard(shard(0))).unwrap(), *reborn.image());
+    assert_eq!(Image::of(&log.shard(shard(0))).unwrap(), *rebuilt.image());
     assert_eq!(check(&log, &images[1..1], ""), 0);
     assert!(log.shard(shard(77)).corruption().is_none());
 }
 
 #[test]
-fn missing_and_cut_segments_are_damage() {
+fn missing_and_truncated_segments_are_damage() {
     let (fs, images) = closed_log();
     let files = segment_files(&fs);
     assert!(files.len() >= 2, "{files:?}");
@@ -228,10 +228,10 @@ fn missing_and_cut_segments_are_damage() {
         let disk = fs.copy();
         disk.truncate_file(path, length);
         let context = format!("{} cut to {length}", path.display());
-        for life in 0..3 {
+        for restart in 0..3 {
             let (log, recovered) = open(&disk, small(WriterMode::Manual));
-            assert!(check(&log, &images, &context) > 0, "{context} life {life}");
-            assert!(!recovered.corruptions.is_empty(), "{context} life {life}");
+            assert!(check(&log, &images, &context) > 0, "{context} restart {restart}");
+            assert!(!recovered.corruptions.is_empty(), "{context} restart {restart}");
         }
     }
     let disk = fs.copy();

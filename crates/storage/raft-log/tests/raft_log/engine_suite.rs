@@ -176,7 +176,7 @@ async fn conforms_on_a_simulated_disk() {
 }
 
 #[tokio::test]
-async fn no_leader_has_a_committed_entry_replaced() {
+async fn a_leader_cannot_replace_a_committed_entry() {
     let (_, mut storage, _) = Builder(Disk::Simulated).build().await.unwrap();
     let log = storage.log().clone();
     let entries = (1..=5).map(|index| entry(log.shard(), 1, index, 10)).collect();
@@ -191,7 +191,7 @@ async fn no_leader_has_a_committed_entry_replaced() {
 }
 
 #[tokio::test]
-async fn entries_in_the_place_of_purged_ones_are_another_history() {
+async fn replacing_purged_entries_is_a_conflicting_history() {
     let (_, mut storage, _) = Builder(Disk::Simulated).build().await.unwrap();
     let log = storage.log().clone();
     log.purge(id(1, 5), OnDurable::ignore()).unwrap();

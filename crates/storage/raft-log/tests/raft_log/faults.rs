@@ -44,7 +44,7 @@ fn a_failed_sync_stops_the_log_for_good() {
         log.shard(shard(2)).save_vote(vote(1), on_durable).unwrap();
         fault(&fs, 1);
         log.commit_waiting();
-        assert_eq!(errors.load(Ordering::SeqCst), 1, "every waiter is told");
+        assert_eq!(errors.load(Ordering::SeqCst), 1, "every waiter is notified");
         assert_stopped(&log);
         log.commit_waiting();
         log.close();
@@ -58,7 +58,7 @@ fn a_failed_sync_stops_the_log_for_good() {
 }
 
 #[test]
-fn a_full_disk_stops_the_log_and_recovers_with_room() {
+fn a_full_disk_stops_the_log_which_recovers_with_free_space() {
     let fs = SimulatedFileSystem::new();
     fs.set_capacity_bytes(Some(3 * 6144 + 100));
     let (log, _) = open(&fs, small(WriterMode::Inline));
@@ -122,7 +122,7 @@ fn reads_are_bounded_by_bytes_and_never_empty() {
 }
 
 #[test]
-fn closing_commits_what_waits_and_marks_the_end() {
+fn closing_commits_queued_operations_and_marks_the_end() {
     let fs = SimulatedFileSystem::new();
     let (log, _) = open(&fs, small(WriterMode::Manual));
     let mut tracked = Tracked::new(log.shard(shard(1)));

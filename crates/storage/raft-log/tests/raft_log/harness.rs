@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use rivermark_fs::{FileSystem, SimulatedFileSystem};
 use rivermark_raft_log::{
-    LeaderId, LogEntry, LogError, LogId, OnDurable, Options, RaftLog, Recovered, SegmentPreparation,
+    LeaderId, LogEntry, LogError, LogId, OnDurable, Options, RaftLog, RecoveryReport, SegmentPreparation,
     ShardLog, Vote, WriterMode,
 };
 use rivermark_types::{LogIndex, ReplicaId, ShardId, Term};
@@ -27,14 +27,14 @@ pub fn small(writer: WriterMode) -> Options {
     }
 }
 
-pub fn open(fs: &SimulatedFileSystem, options: Options) -> (RaftLog, Recovered) {
+pub fn open(fs: &SimulatedFileSystem, options: Options) -> (RaftLog, RecoveryReport) {
     try_open(fs, options).expect("the log opens")
 }
 
 pub fn try_open(
     fs: &SimulatedFileSystem,
     options: Options,
-) -> Result<(RaftLog, Recovered), rivermark_raft_log::OpenError> {
+) -> Result<(RaftLog, RecoveryReport), rivermark_raft_log::OpenError> {
     RaftLog::open(Arc::new(fs.clone()), DIRECTORY, options)
 }
 
@@ -122,7 +122,7 @@ pub struct Tracked {
 
 impl Tracked {
     pub fn new(log: ShardLog) -> Self {
-        let images = vec![Image::of(&log).expect("a sound shard")];
+        let images = vec![Image::of(&log).expect("a healthy shard")];
         Self { log, images, acknowledged: Arc::default() }
     }
 
@@ -196,7 +196,7 @@ impl Tracked {
             self.images[acknowledged],
             self.image(),
         );
-        if let Some(committed) = log.committed().expect("a sound shard") {
+        if let Some(committed) = log.committed().expect("a healthy shard") {
             let holds = |i: &Image| {
                 i.purged.is_some_and(|purged| purged.index >= committed.index)
                     || i.entries.values().any(|e| e.0 == committed)

@@ -37,7 +37,7 @@ fn survives(length: usize) -> bool {
 }
 
 #[test]
-fn what_a_dead_process_left_unsynced_is_synced_before_the_log_moves_on() {
+fn unsynced_frames_of_a_dead_process_are_synced_before_rotation() {
     let moved_on = (1000..1460).step_by(16).filter(|length| survives(*length)).count();
     assert!(moved_on > 0, "no length left too little room in the segment");
 }

@@ -69,17 +69,17 @@ impl Cache {
     /// # Errors
     /// Another process has the cache open, or not even an empty cache can be created.
     pub fn open(directory: &Path) -> Result<Self, CacheError> {
-        std::fs::create_dir_all(directory).map_err(StorageError::at("create folder", directory))?;
+        std::fs::create_dir_all(directory).map_err(StorageError::at("create directory", directory))?;
         let mut marker = MarkerFile::open(directory)?;
         let found = marker.read()?;
         // If sled crashes the process while opening or verifying, the next start finds this marker and wipes the cache.
-        marker.write(Marker::Unproven)?;
+        marker.write(Marker::Unverified)?;
         let wiped = |reason: &str| CacheOrigin::Wiped { reason: reason.to_owned() };
         let kept = match found {
-            Some(Marker::Sound { batch }) => {
-                Database::open_sound(directory, batch).map_err(|reason| wiped(&reason))
+            Some(Marker::Valid { batch }) => {
+                Database::open_verified(directory, batch).map_err(|reason| wiped(&reason))
             }
-            Some(Marker::Unproven) => Err(wiped("an earlier process did not prove it sound")),
+            Some(Marker::Unverified) => Err(wiped("an earlier process stopped before verifying it")),
             None if trusted::exists(directory) => Err(wiped("its marker file is missing or damaged")),
             None => Err(CacheOrigin::Created),
         };
@@ -88,16 +88,16 @@ impl Cache {
             Err(origin) => (Database::create_empty(directory)?, origin),
         };
         if let CacheOrigin::Wiped { reason } = &origin {
-            tracing::warn!(directory = %directory.display(), reason, "cache wiped");
+            tracing::warn!(directory = %directory.display(), reason, "discarded the on-disk cache; it will be rebuilt");
         }
-        marker.write(Marker::Sound { batch: database.batch() })?;
+        marker.write(Marker::Valid { batch: database.batch() })?;
 
         let (requests, received) = mpsc::sync_channel(QUEUE_LENGTH);
         let writer = Writer::new(database.clone(), marker, received);
         let writer = std::thread::Builder::new()
             .name("cache-writer".to_owned())
             .spawn(move || writer.run())
-            .map_err(StorageError::at("start the writer of", directory))?;
+            .map_err(StorageError::at("start the writer thread for", directory))?;
         let directory = directory.to_owned();
         Ok(Self { directory, origin, database, requests: Some(requests), writer: Some(writer) })
     }
@@ -153,7 +153,7 @@ impl Cache {
 
     fn unseal(&self, key: &[u8], stored: &[u8]) -> Result<Bytes, CacheError> {
         let value = unseal(key, stored).map(Bytes::copy_from_slice);
-        value.ok_or_else(|| CacheError::damaged(&self.directory, "checksum of a value"))
+        value.ok_or_else(|| CacheError::damaged(&self.directory, "value checksum mismatch"))
     }
 }
 
@@ -221,5 +221,5 @@ fn check_sizes(change: &Change) -> Result<(), CacheError> {
 /// Makes the names in a folder durable.
 pub(super) fn sync_directory(directory: &Path) -> Result<(), StorageError> {
     let synced = std::fs::File::open(directory).and_then(|folder| folder.sync_all());
-    synced.map_err(StorageError::at("sync folder", directory))
+    synced.map_err(StorageError::at("sync directory", directory))
 }

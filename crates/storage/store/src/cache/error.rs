@@ -13,7 +13,7 @@ pub enum CacheError {
     #[error(transparent)]
     Corruption(#[from] Corruption),
     /// sled returned an error or panicked.
-    #[error("{operation} the cache: {what}")]
+    #[error("cannot {operation} the cache: {what}")]
     Database {
         /// A verb, such as "open".
         operation: &'static str,
@@ -21,7 +21,7 @@ pub enum CacheError {
         what: String,
     },
     /// A key or value exceeds its limit.
-    #[error("{what} of {bytes} bytes exceeds {bytes_max}")]
+    #[error("{what} of {bytes} bytes exceeds the limit of {bytes_max}")]
     TooLarge {
         /// Either "a cache key" or "a cache value".
         what: &'static str,
@@ -31,10 +31,10 @@ pub enum CacheError {
         bytes_max: usize,
     },
     /// An earlier write failed, so the cache accepts no more writes.
-    #[error("the cache takes no writes: {0}")]
+    #[error("the cache is read-only after a failed write: {0}")]
     Stopped(Arc<CacheError>),
-    /// The writer thread has ended without answering.
-    #[error("the cache's writer is gone")]
+    /// The writer thread has ended without replying.
+    #[error("the cache's writer thread has stopped")]
     WriterGone,
 }
 

@@ -18,16 +18,16 @@ const MAGIC: [u8; 8] = *b"RVMKCACH";
 const VERSION: u32 = 1;
 /// Magic, version, state, batch, CRC32C.
 const LENGTH: usize = 8 + 4 + 4 + 8 + 4;
-const STATE_UNPROVEN: u32 = 0;
-const STATE_SOUND: u32 = 1;
+const STATE_UNVERIFIED: u32 = 0;
+const STATE_VALID: u32 = 1;
 
 /// The content of the marker file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Marker {
     /// The cache is being opened and verified.
-    Unproven,
+    Unverified,
     /// Everything up to this batch is durable.
-    Sound {
+    Valid {
         /// Must equal the batch number stored in sled.
         batch: u64,
     },
@@ -49,7 +49,7 @@ impl MarkerFile {
         file.try_lock().map_err(|error| {
             let source = match error {
                 TryLockError::WouldBlock => {
-                    io::Error::new(io::ErrorKind::WouldBlock, "another process has it")
+                    io::Error::new(io::ErrorKind::WouldBlock, "locked by another process")
                 }
                 TryLockError::Error(error) => error,
             };
@@ -78,8 +78,8 @@ impl MarkerFile {
 
 fn encode(marker: Marker) -> Vec<u8> {
     let (state, batch) = match marker {
-        Marker::Unproven => (STATE_UNPROVEN, 0),
-        Marker::Sound { batch } => (STATE_SOUND, batch),
+        Marker::Unverified => (STATE_UNVERIFIED, 0),
+        Marker::Valid { batch } => (STATE_VALID, batch),
     };
     let mut bytes = Vec::with_capacity(LENGTH);
     bytes.extend_from_slice(&MAGIC);
@@ -98,8 +98,8 @@ pub(super) fn decode(bytes: &[u8; LENGTH]) -> Option<Marker> {
     }
     let mut fields = &body[MAGIC.len()..];
     match (fields.get_u32_le(), fields.get_u32_le(), fields.get_u64_le()) {
-        (VERSION, STATE_UNPROVEN, _) => Some(Marker::Unproven),
-        (VERSION, STATE_SOUND, batch) => Some(Marker::Sound { batch }),
+        (VERSION, STATE_UNVERIFIED, _) => Some(Marker::Unverified),
+        (VERSION, STATE_VALID, batch) => Some(Marker::Valid { batch }),
         _ => None,
     }
 }

@@ -50,7 +50,7 @@ fn assert_wiped_and_usable(folder: &TempDir, context: &str) {
 }
 
 #[test]
-fn what_was_put_is_there_after_reopening() {
+fn entries_survive_reopening() {
     let (folder, ..) = filled();
     for _ in 0..3 {
         let cache = Cache::open(folder.path()).unwrap();
@@ -182,12 +182,12 @@ fn a_database_behind_the_marker_wipes() {
 }
 
 #[test]
-fn an_open_that_never_came_back_wipes() {
+fn an_interrupted_open_wipes() {
     let (folder, ..) = filled();
     let mut marker = MarkerFile::open(folder.path()).unwrap();
-    marker.write(Marker::Unproven).unwrap();
+    marker.write(Marker::Unverified).unwrap();
     drop(marker);
-    assert_wiped_and_usable(&folder, "unproven");
+    assert_wiped_and_usable(&folder, "unverified");
 }
 
 #[test]
@@ -231,19 +231,19 @@ fn garbage_in_the_files_of_sled_wipes() {
 #[test]
 fn flipped_bytes_of_the_database_never_show() {
     let (folder, database, marker) = filled();
-    let sound = (fs::read(&database).unwrap(), fs::read(&marker).unwrap());
+    let original = (fs::read(&database).unwrap(), fs::read(&marker).unwrap());
     let configuration = fs::read(folder.path().join("sled/conf")).unwrap();
-    let used = sound.0.iter().rposition(|byte| *byte != 0).unwrap();
+    let used = original.0.iter().rposition(|byte| *byte != 0).unwrap();
     let expected = entries(&Cache::open(folder.path()).unwrap(), "");
     let mut wiped = 0;
     for byte in (0..=used).step_by(used / 60 + 1) {
         let _ = fs::remove_dir_all(folder.path().join("sled"));
         fs::create_dir(folder.path().join("sled")).unwrap();
         fs::write(folder.path().join("sled/conf"), &configuration).unwrap();
-        fs::write(&database, &sound.0).unwrap();
-        fs::write(&marker, &sound.1).unwrap();
+        fs::write(&database, &original.0).unwrap();
+        fs::write(&marker, &original.1).unwrap();
         let file = fs::File::options().write(true).open(&database).unwrap();
-        file.write_all_at(&[sound.0[byte] ^ 0x04], byte as u64).unwrap();
+        file.write_all_at(&[original.0[byte] ^ 0x04], byte as u64).unwrap();
         drop(file);
         let cache = Cache::open(folder.path()).unwrap();
         let found = entries(&cache, "");
@@ -256,9 +256,9 @@ fn flipped_bytes_of_the_database_never_show() {
 }
 
 #[test]
-fn a_handle_that_is_still_closing_does_not_cost_the_cache() {
+fn a_handle_that_is_still_closing_does_not_wipe_the_cache() {
     let (folder, _, _) = filled();
-    let closing = Database::open_sound(folder.path(), 3).expect("three batches were written");
+    let closing = Database::open_verified(folder.path(), 3).expect("three batches were written");
     let closes = std::thread::spawn(move || {
         std::thread::sleep(Duration::from_millis(200));
         drop(closing);

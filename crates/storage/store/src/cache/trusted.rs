@@ -30,8 +30,8 @@ const _: () = assert!(
 const BATCH_KEY: &[u8] = &[0];
 const USER_PREFIX: u8 = 1;
 const CRC_LENGTH: usize = 4;
-const UNLOCKED_WITHIN: Duration = Duration::from_secs(5);
-const UNLOCKED_INTERVAL: Duration = Duration::from_millis(10);
+const UNLOCK_TIMEOUT: Duration = Duration::from_secs(5);
+const UNLOCK_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Clone)]
 pub(super) struct Database {
@@ -51,7 +51,7 @@ pub(super) fn exists(directory: &Path) -> bool {
 /// Opens a database that an earlier handle in this process may still have locked: sled's threads unlock the
 /// file some time after the last handle is dropped. The marker file keeps other processes out.
 fn open_unlocked(config: &sled::Config) -> Result<sled::Db, CacheError> {
-    let deadline = Instant::now() + UNLOCKED_WITHIN;
+    let deadline = Instant::now() + UNLOCK_TIMEOUT;
     loop {
         let is_locked = |error: &sled::Error| error.to_string().contains("could not acquire lock");
         let opened = guard("open", || match config.open() {
@@ -60,7 +60,7 @@ fn open_unlocked(config: &sled::Config) -> Result<sled::Db, CacheError> {
         })?;
         match opened {
             Some(db) => return Ok(db),
-            None => std::thread::sleep(UNLOCKED_INTERVAL),
+            None => std::thread::sleep(UNLOCK_POLL_INTERVAL),
         }
     }
 }
@@ -68,16 +68,16 @@ fn open_unlocked(config: &sled::Config) -> Result<sled::Db, CacheError> {
 impl Database {
     /// Opens the database and verifies all values, and that its last batch is `batch`. The error is the
     /// reason why it cannot be trusted.
-    pub(super) fn open_sound(directory: &Path, batch: u64) -> Result<Self, String> {
+    pub(super) fn open_verified(directory: &Path, batch: u64) -> Result<Self, String> {
         let folder = directory.join(FOLDER);
         if !folder.join("db").exists() {
             return Err("its data file is missing".to_owned());
         }
         let database = Self::open(&folder, batch).map_err(|error| error.to_string())?;
-        let proven = database.guarded("verify", |db| {
+        let verified = database.guarded("verify", |db| {
             let found = db.get(BATCH_KEY)?;
             if found.as_deref() != Some(&batch.to_le_bytes()) {
-                return Ok(Err("its last batch is not the one its marker names"));
+                return Ok(Err("its last batch does not match its marker file"));
             }
             for item in db.iter() {
                 let (key, stored) = item?;
@@ -87,7 +87,7 @@ impl Database {
             }
             Ok(Ok(()))
         });
-        match proven {
+        match verified {
             Ok(Ok(())) => Ok(database),
             Ok(Err(reason)) => {
                 database.discard();

@@ -41,7 +41,7 @@ impl Writer {
             if self.failure.is_none()
                 && let Err(error) = self.write(&changes)
             {
-                tracing::warn!(%error, "cache stopped");
+                tracing::warn!(%error, "cache write failed; the on-disk cache is read-only until the next start");
                 self.failure = Some(Arc::new(error));
             }
             for request in waiting {
@@ -59,7 +59,7 @@ impl Writer {
         let batch = self.last_batch + 1;
         self.database.write(changes, batch)?;
         // The marker must follow the data: if it came first, it could name a batch that was never written.
-        self.marker.write(Marker::Sound { batch })?;
+        self.marker.write(Marker::Valid { batch })?;
         self.last_batch = batch;
         Ok(())
     }

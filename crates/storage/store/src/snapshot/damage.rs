@@ -93,7 +93,7 @@ fn seal(bytes: &mut [u8]) {
 }
 
 #[test]
-fn damaged_files_are_refused_or_whole() {
+fn damaged_files_are_rejected_or_round_trip() {
     let chunks = || vec(vec(any::<u8>(), 0..20), 0..4);
     let valid = (vec(any::<u8>(), 0..10), chunks()).prop_map(|(meta, chunks)| encode(&meta, &chunks));
     decoder(&format!("{CORPUS}snapshot"), valid, |bytes| {

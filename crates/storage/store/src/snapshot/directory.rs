@@ -59,7 +59,7 @@ impl SnapshotStore {
                     shards.insert(shard, ShardFiles::scan(&fs, &folder)?);
                 }
                 None => {
-                    tracing::warn!(path = %folder.display(), "unknown name among the snapshots, left alone")
+                    tracing::warn!(path = %folder.display(), "ignoring unknown file in the snapshot directory")
                 }
             }
         }
@@ -77,7 +77,7 @@ impl SnapshotStore {
         covered: LogIndex,
         meta: &[u8],
     ) -> Result<SnapshotWriter, StoreError> {
-        check_size("a snapshot's meta", meta.len(), SNAPSHOT_META_BYTES_MAX)?;
+        check_size("snapshot metadata", meta.len(), SNAPSHOT_META_BYTES_MAX)?;
         create_directory(&*self.0.fs, &self.folder(shard))?;
         let sequence = {
             let mut shards = self.0.shards.lock();
@@ -123,12 +123,12 @@ impl SnapshotStore {
             if files.finished.len() == 1 {
                 // The removal of the replaced ones must be durable first. Otherwise a crash could make one of
                 // them the latest.
-                self.0.fs.sync_directory(&folder).map_err(StorageError::at("sync folder", &folder))?;
+                self.0.fs.sync_directory(&folder).map_err(StorageError::at("sync directory", &folder))?;
             }
             remove_if_present(&*self.0.fs, &self.path(FileIdentity { shard, rank: *rank }))?;
             files.finished.remove(0);
         }
-        self.0.fs.sync_directory(&folder).map_err(StorageError::at("sync folder", &folder))
+        self.0.fs.sync_directory(&folder).map_err(StorageError::at("sync directory", &folder))
     }
 
     /// Gives a complete, durable and verified file its final name, and removes the files it replaces. Returns
@@ -151,7 +151,7 @@ impl SnapshotStore {
         // Add it before the sync: even if the sync fails, the folder now contains this name.
         files.finished.push(identity.rank);
         let folder = self.folder(identity.shard);
-        fs.sync_directory(&folder).map_err(StorageError::at("sync folder", &folder))?;
+        fs.sync_directory(&folder).map_err(StorageError::at("sync directory", &folder))?;
         // Remove the replaced files only now: before the sync, a crash could lose both the new name and the old file.
         let latest = files.finished.len() - 1;
         let mut position = 0;
@@ -168,7 +168,7 @@ impl SnapshotStore {
         match remove_if_present(&*self.0.fs, &self.path(identity)) {
             Ok(()) => true,
             Err(error) => {
-                tracing::warn!(%error, "replaced snapshot not removed");
+                tracing::warn!(%error, "could not remove a superseded snapshot");
                 false
             }
         }
@@ -197,7 +197,7 @@ impl ShardFiles {
                 files.finished.push(rank);
                 files.last_sequence = files.last_sequence.max(rank.sequence);
             } else {
-                tracing::warn!(path = %path.display(), "unknown name among the snapshots, left alone");
+                tracing::warn!(path = %path.display(), "ignoring unknown file in the snapshot directory");
             }
         }
         files.finished.sort();

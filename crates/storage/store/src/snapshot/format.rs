@@ -55,8 +55,8 @@ impl Rank {
     pub(super) fn parse(stem: &str) -> Option<Self> {
         let (covered, sequence) = stem.split_once('-')?;
         let number = |text: &str| {
-            let sound = text.len() == Self::DIGITS && text.bytes().all(|byte| byte.is_ascii_digit());
-            if sound { text.parse::<u64>().ok() } else { None }
+            let is_valid = text.len() == Self::DIGITS && text.bytes().all(|byte| byte.is_ascii_digit());
+            if is_valid { text.parse::<u64>().ok() } else { None }
         };
         Some(Self { covered: LogIndex::new(number(covered)?), sequence: number(sequence)? })
     }
@@ -110,7 +110,7 @@ pub(super) fn header_length(path: &Path, fixed: &[u8]) -> Result<usize, Corrupti
     let meta_offset = HEADER_FIXED_LENGTH - 4;
     let meta_length = (&fixed[meta_offset..]).get_u32_le() as usize;
     if meta_length > SNAPSHOT_META_BYTES_MAX {
-        return Err(Corruption::new(path, meta_offset as u64, "meta length"));
+        return Err(Corruption::new(path, meta_offset as u64, "invalid metadata length"));
     }
     Ok(HEADER_FIXED_LENGTH + meta_length + CRC_LENGTH)
 }
@@ -124,13 +124,13 @@ pub(super) fn decode_header(path: &Path, header: &[u8], expected: FileIdentity) 
     let covered = LogIndex::new(fields.get_u64_le());
     let found = FileIdentity { shard, rank: Rank { covered, sequence: fields.get_u64_le() } };
     if crc.get_u32_le() != crc32c::crc32c_append(found.seed(), body) {
-        return Err(Corruption::new(path, 0, "checksum of the header").into());
+        return Err(Corruption::new(path, 0, "header checksum mismatch").into());
     }
     if version != VERSION {
         return Err(StorageError::unknown_version(path).into());
     }
     if found != expected {
-        return Err(Corruption::new(path, 0, "header of another snapshot").into());
+        return Err(Corruption::new(path, 0, "the header belongs to another snapshot").into());
     }
     Ok(Bytes::copy_from_slice(&body[HEADER_FIXED_LENGTH..]))
 }

@@ -61,7 +61,7 @@ impl Snapshot {
         path: &Path,
         identity: FileIdentity,
     ) -> Result<Self, StoreError> {
-        let length = file.length().map_err(StorageError::at("measure", path))?;
+        let length = file.length().map_err(StorageError::at("stat", path))?;
         let fixed = read(&*file, path, 0, HEADER_FIXED_LENGTH)?;
         let header_length = format::header_length(path, &fixed)?;
         // Check this before allocating memory for the header.
@@ -74,12 +74,14 @@ impl Snapshot {
         let footer_offset = length.saturating_sub(FOOTER_LENGTH as u64);
         let footer = read(&*file, path, footer_offset, FOOTER_LENGTH)?;
         let footer = Footer::decode(&footer, identity)
-            .ok_or_else(|| Corruption::new(path, footer_offset, "footer"))?;
+            .ok_or_else(|| Corruption::new(path, footer_offset, "invalid footer"))?;
         let expected_length = footer
             .chunk_area_length()
             .and_then(|area| area.checked_add((header_length + FOOTER_LENGTH) as u64));
         if expected_length != Some(length) {
-            return Err(Corruption::new(path, footer_offset, "length of the file").into());
+            return Err(
+                Corruption::new(path, footer_offset, "the file length does not match the footer").into()
+            );
         }
         let chunks_offset = header_length as u64;
         Ok(Self(Arc::new(Inner { file, path: path.to_owned(), identity, meta, footer, chunks_offset })))
@@ -168,7 +170,7 @@ impl Chunks {
         if self.state == ChunksState::Verified {
             return Ok(());
         }
-        Err(Corruption::new(&self.snapshot.0.path, self.offset, "a chunk that could not be read").into())
+        Err(Corruption::new(&self.snapshot.0.path, self.offset, "unreadable chunk").into())
     }
 
     fn read_next(&mut self) -> Result<Option<Bytes>, StoreError> {
@@ -177,7 +179,12 @@ impl Chunks {
         let end = chunks_offset + area_length;
         if self.number == footer.chunk_count {
             if self.offset != end || self.crc != footer.chunks_crc {
-                return Err(Corruption::new(path, self.offset, "checksum of all chunks").into());
+                return Err(Corruption::new(
+                    path,
+                    self.offset,
+                    "the chunks do not match the footer checksum",
+                )
+                .into());
             }
             return Ok(None);
         }
@@ -185,10 +192,10 @@ impl Chunks {
         let body_offset = self.offset + CHUNK_PREFIX_LENGTH as u64;
         let (length, crc) = format::decode_chunk_prefix(&prefix)
             .filter(|(length, _)| body_offset + *length as u64 <= end)
-            .ok_or_else(|| Corruption::new(path, self.offset, "length of a chunk"))?;
+            .ok_or_else(|| Corruption::new(path, self.offset, "invalid chunk length"))?;
         let chunk = read(&**file, path, body_offset, length)?;
         if identity.chunk_crc(self.number, &chunk) != crc {
-            return Err(Corruption::new(path, self.offset, "checksum of a chunk").into());
+            return Err(Corruption::new(path, self.offset, "chunk checksum mismatch").into());
         }
         self.offset = body_offset + length as u64;
         self.number += 1;

@@ -66,7 +66,7 @@ fn reread(fs: &SimulatedFileSystem) -> Result<Option<Snapshot>, StoreError> {
 }
 
 #[test]
-fn what_was_written_is_read_after_a_restart() {
+fn a_snapshot_survives_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let fs: SharedFileSystem = Arc::new(OsFileSystem);
     let store = SnapshotStore::open(Arc::clone(&fs), directory.path()).unwrap();
@@ -219,7 +219,7 @@ fn exchanged_chunks_are_detected() {
 }
 
 #[test]
-fn bytes_that_went_bad_while_writing_are_found_before_the_name_is_given() {
+fn corruption_during_writing_is_detected_before_the_rename() {
     let (fs, store) = simulated();
     write(&store, OLD).unwrap();
     let mut writer = store.writer(SHARD, LogIndex::new(NEW.0), b"").unwrap();
@@ -233,7 +233,7 @@ fn bytes_that_went_bad_while_writing_are_found_before_the_name_is_given() {
 }
 
 #[test]
-fn who_takes_a_snapshots_content_cannot_spare_it_the_check() {
+fn finish_into_always_verifies_all_chunks() {
     type Take = fn(&mut Chunks) -> Result<usize, StoreError>;
     let all: Take = |chunks| chunks.try_fold(0, |bytes, chunk| Ok(bytes + chunk?.len()));
     let nothing: Take = |_| Ok(0);
@@ -350,7 +350,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn any_chunks_come_back(
+    fn chunks_round_trip(
         meta in prop::collection::vec(any::<u8>(), 0..300),
         chunks in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..3000), 0..12),
     ) {

@@ -4,7 +4,7 @@ use std::io::IoSlice;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use rivermark_fs::{File, SteadySync};
+use rivermark_fs::{File, IncrementalSync};
 use rivermark_types::limits::SNAPSHOT_CHUNK_BYTES_MAX;
 
 use super::directory::SnapshotStore;
@@ -22,7 +22,7 @@ pub struct SnapshotWriter {
     /// Offset of the next chunk.
     offset: u64,
     footer: Footer,
-    steady: SteadySync,
+    syncer: IncrementalSync,
     progress: Progress,
 }
 
@@ -47,8 +47,8 @@ impl SnapshotWriter {
         let footer = Footer { chunk_count: 0, content_bytes: 0, chunks_crc: 0 };
         let header = identity.encode_header(meta);
         let offset = header.len() as u64;
-        let (steady, progress) = (SteadySync::default(), Progress::Writing);
-        let mut writer = Self { store, file, temporary, identity, offset, footer, steady, progress };
+        let (syncer, progress) = (IncrementalSync::default(), Progress::Writing);
+        let mut writer = Self { store, file, temporary, identity, offset, footer, syncer, progress };
         writer.write(&mut [IoSlice::new(&header)], 0)?;
         Ok(writer)
     }
@@ -102,7 +102,11 @@ impl SnapshotWriter {
         let snapshot = Snapshot::open(&**self.store.fs(), &self.temporary, self.identity)?;
         snapshot.drop_cached().map_err(StoreError::from)?;
         if snapshot.footer() != self.footer {
-            let differs = Corruption::new(&self.temporary, self.offset, "footer read back");
+            let differs = Corruption::new(
+                &self.temporary,
+                self.offset,
+                "the footer read back differs from the one written",
+            );
             return Err(StoreError::from(differs).into());
         }
         let mut chunks = snapshot.chunks();
@@ -125,7 +129,7 @@ impl SnapshotWriter {
         }
         let bytes = parts.iter().map(|part| part.len() as u64).sum();
         let written = self.file.write_all_vectored_at(parts, offset);
-        written.and_then(|()| self.steady.wrote(&*self.file, bytes)).map_err(|error| {
+        written.and_then(|()| self.syncer.record_write(&*self.file, bytes)).map_err(|error| {
             self.progress = Progress::Failed;
             StorageError::at("write", &self.temporary)(error).into()
         })
@@ -137,7 +141,7 @@ impl Drop for SnapshotWriter {
         if self.progress != Progress::Renamed
             && let Err(error) = self.store.fs().remove(&self.temporary)
         {
-            tracing::warn!(path = %self.temporary.display(), %error, "unfinished snapshot not removed");
+            tracing::warn!(path = %self.temporary.display(), %error, "could not remove an unfinished snapshot");
         }
     }
 }

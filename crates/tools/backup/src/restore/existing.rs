@@ -1,4 +1,4 @@
-//! What a restore does about streams that the cluster already has.
+//! How a restore handles streams that the cluster already has.
 //!
 //! A restore that skips them must tell them from its own half-loaded streams when it continues, and their contents cannot show
 //! that: a stream whose pending entries were acknowledged after the backup looks exactly like one that still lacks those records.
@@ -9,8 +9,8 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use rivermark_types::StreamKey;
 
 use crate::catalog::encoded;
-use crate::loads::{Target, in_calls};
-use crate::remote::Remote;
+use crate::loads::{Target, split_into_calls};
+use crate::remote::RemoteCluster;
 
 const CHECKS_IN_FLIGHT: usize = 64;
 
@@ -35,7 +35,8 @@ impl Mode {
         }
     }
 
-    /// The id under which the cluster lists the restore. It differs by mode, so that a restore continues in the mode it began in.
+    /// The id under which the cluster lists the restore. It differs by mode, so that a restore resumes in its original
+    /// mode.
     pub fn restore_id(self, choice_id: u64) -> u64 {
         match self {
             Self::Exclusive => choice_id,
@@ -52,7 +53,7 @@ pub(crate) fn stream_restore_id(backup: u64, source: &StreamKey, target: &Stream
 
 /// The first of the targets that exists.
 pub(crate) async fn first_existing<'a>(
-    remote: &Remote,
+    remote: &RemoteCluster,
     targets: &'a [Target<'_>],
 ) -> anyhow::Result<Option<&'a StreamKey>> {
     for keys in keys_in_calls(targets) {
@@ -64,7 +65,7 @@ pub(crate) async fn first_existing<'a>(
 }
 
 /// For each target, whether it exists.
-pub(crate) async fn which_exist(remote: &Remote, targets: &[Target<'_>]) -> anyhow::Result<Vec<bool>> {
+pub(crate) async fn which_exist(remote: &RemoteCluster, targets: &[Target<'_>]) -> anyhow::Result<Vec<bool>> {
     let mut found = Vec::with_capacity(targets.len());
     for keys in keys_in_calls(targets) {
         found.extend(check(remote, &keys).await?);
@@ -73,11 +74,11 @@ pub(crate) async fn which_exist(remote: &Remote, targets: &[Target<'_>]) -> anyh
 }
 
 fn keys_in_calls<'a>(targets: &'a [Target<'_>]) -> impl Iterator<Item = Vec<&'a StreamKey>> {
-    in_calls(targets.iter().map(|target| &target.key), |key| key.name().len())
+    split_into_calls(targets.iter().map(|target| &target.key), |key| key.name().len())
 }
 
 /// Nodes only count keys, so each key takes a call of its own unless all or none of them exist.
-async fn check(remote: &Remote, keys: &[&StreamKey]) -> anyhow::Result<Vec<bool>> {
+async fn check(remote: &RemoteCluster, keys: &[&StreamKey]) -> anyhow::Result<Vec<bool>> {
     let count = remote.count(keys.iter().copied().map(encoded).collect()).await?;
     if count == 0 || count == keys.len() as u64 {
         return Ok(vec![count > 0; keys.len()]);

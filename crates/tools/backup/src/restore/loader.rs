@@ -5,19 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::ensure;
 use rivermark_cluster::Command;
 use rivermark_commands::command::Load;
-use rivermark_output::remark;
+use rivermark_output::say_err;
 use rivermark_types::StreamKey;
 
 use crate::chain::Chain;
-use crate::loads::{LOAD_BYTES_TARGET, Target, in_calls};
+use crate::loads::{LOAD_BYTES_TARGET, Target, split_into_calls};
 use crate::progress::Progress;
-use crate::remote::Remote;
+use crate::remote::RemoteCluster;
 use crate::report::stream_name;
 use crate::restore::existing::{Mode, stream_restore_id, which_exist};
 
 /// Keeps track of the streams that were not loaded, or not completely.
 pub(crate) struct Loader<'a> {
-    remote: &'a Remote,
+    remote: &'a RemoteCluster,
     chain: &'a Chain,
     mode: Mode,
     /// The streams that the cluster lists as half-loaded, with their ids. Always empty in [`Mode::Exclusive`].
@@ -25,18 +25,18 @@ pub(crate) struct Loader<'a> {
     /// The streams that exist and were left unchanged.
     pub skipped: BTreeSet<StreamKey>,
     /// The streams that a client changed while they were loaded.
-    disturbed: BTreeSet<StreamKey>,
+    modified: BTreeSet<StreamKey>,
 }
 
 impl<'a> Loader<'a> {
-    pub fn new(remote: &'a Remote, chain: &'a Chain, mode: Mode) -> Self {
+    pub fn new(remote: &'a RemoteCluster, chain: &'a Chain, mode: Mode) -> Self {
         Self {
             remote,
             chain,
             mode,
             half_loaded: BTreeMap::new(),
             skipped: BTreeSet::new(),
-            disturbed: BTreeSet::new(),
+            modified: BTreeSet::new(),
         }
     }
 
@@ -71,12 +71,12 @@ impl<'a> Loader<'a> {
         let bytes = |next: &anyhow::Result<(&Target<'_>, Load)>| {
             next.as_ref().map_or(0, |(_, load)| load.key.name().len() + load.records.len())
         };
-        for call in in_calls(loads, bytes) {
+        for call in split_into_calls(loads, bytes) {
             let mut loads = Vec::new();
             for next in call {
                 let (target, load) = next?;
                 progress.advance(load.records.len() as u64);
-                if !self.disturbed.contains(&load.key) {
+                if !self.modified.contains(&load.key) {
                     self.before_load(target, &load).await?;
                     loads.push(load);
                 }
@@ -86,17 +86,18 @@ impl<'a> Loader<'a> {
             }
         }
         drop(progress);
-        for key in &self.disturbed {
-            remark!("changed by a client during the restore: {}", stream_name(key));
+        for key in &self.modified {
+            say_err!("changed by a client during the restore: {}", stream_name(key));
         }
         ensure!(
-            self.disturbed.is_empty(),
-            "all streams are complete but those named above. Stop their clients, and rename or delete them first"
+            self.modified.is_empty(),
+            "all streams were restored except those listed above. Stop their clients, and rename or delete them first"
         );
         Ok(())
     }
 
-    /// Lists a stream as half-loaded before it can be. A stream that takes a single load is whole or absent.
+    /// Registers a stream as half-loaded before its first partial load. A stream that takes a single load is complete
+    /// or absent.
     async fn before_load(&mut self, target: &Target<'_>, load: &Load) -> anyhow::Result<()> {
         if self.mode == Mode::SkipExisting && !is_last(load) && !self.half_loaded.contains_key(&load.key) {
             let id = self.id_of(target);
@@ -108,13 +109,13 @@ impl<'a> Loader<'a> {
 
     async fn after_load(&mut self, load: &Load, is_accepted: bool) -> anyhow::Result<()> {
         match (is_accepted, self.half_loaded.get(&load.key)) {
-            (true, Some(id)) if is_last(load) && !self.disturbed.contains(&load.key) => {
+            (true, Some(id)) if is_last(load) && !self.modified.contains(&load.key) => {
                 self.remote.propose(&Command::EndRestore(*id)).await?;
             }
             (true, _) => {}
             // A client has created the stream since the check, and the only load has changed nothing.
             (false, None) if self.mode == Mode::SkipExisting => drop(self.skipped.insert(load.key.clone())),
-            (false, _) => drop(self.disturbed.insert(load.key.clone())),
+            (false, _) => drop(self.modified.insert(load.key.clone())),
         }
         Ok(())
     }
@@ -125,13 +126,13 @@ fn is_last(load: &Load) -> bool {
 }
 
 pub(crate) async fn find_progress<'a, 'b: 'a>(
-    remote: &Remote,
+    remote: &RemoteCluster,
     targets: impl Iterator<Item = &'a mut Target<'b>>,
 ) -> anyhow::Result<()> {
-    for targets in in_calls(targets, |target| target.key.name().len()) {
+    for targets in split_into_calls(targets, |target| target.key.name().len()) {
         let probes: Vec<Load> = targets.iter().map(|target| target.probe()).collect();
         for (target, held) in targets.into_iter().zip(remote.load(&probes).await?) {
-            // If something else is in the way, the loads find that out again and report it.
+            // If the key holds a conflicting stream, the loads detect that again and report it.
             target.held = held.unwrap_or(0);
         }
     }

@@ -1,4 +1,4 @@
-//! Files and loads that are not what they should be.
+//! Damaged and mismatched files and loads.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -15,7 +15,7 @@ fn sample(id: u64) -> Vec<u8> {
     back_up(&machine_after(commands::prelude()), id, None)
 }
 
-fn refusal(files: &[Vec<u8>]) -> String {
+fn error_message(files: &[Vec<u8>]) -> String {
     checked(files).err().expect("it is refused").to_string()
 }
 
@@ -25,51 +25,51 @@ fn machines() -> impl Strategy<Value = Machine> {
 }
 
 #[test]
-fn a_file_that_ends_anywhere_else_says_where() {
+fn a_truncated_or_extended_file_reports_the_offset() {
     let file = sample(1);
     for length in 0..file.len() {
-        let said = refusal(&[file[..length].to_vec()]);
-        assert!(said.starts_with(&format!("FILE is cut off after {length} bytes")), "{said}");
+        let message = error_message(&[file[..length].to_vec()]);
+        assert!(message.starts_with(&format!("FILE is truncated after {length} bytes")), "{message}");
     }
-    let said = refusal(&[file.repeat(2)]);
+    let message = error_message(&[file.repeat(2)]);
     assert!(
-        said.starts_with(&format!("FILE is damaged at byte {}: other bytes follow", file.len())),
-        "{said}"
+        message.starts_with(&format!("FILE is damaged at byte {}: unexpected data after", file.len())),
+        "{message}"
     );
 }
 
 #[test]
-fn every_changed_byte_is_found_at_or_after_the_place_that_is_named() {
+fn every_changed_byte_is_at_or_after_the_reported_offset() {
     let file = sample(1);
     for at in 8..file.len() {
         let mut changed = file.clone();
         changed[at] ^= 1 << (at % 8);
-        let said = refusal(&[changed]);
-        let named = said
+        let message = error_message(&[changed]);
+        let named = message
             .strip_prefix("FILE is damaged at byte ")
             .and_then(|rest| rest.split(':').next()?.parse::<usize>().ok());
         assert!(
             named.is_some_and(|named| named <= at && (named > 0) == (at >= PREAMBLE_BYTES)),
-            "byte {at}: {said}"
+            "byte {at}: {message}"
         );
     }
 }
 
 #[test]
-fn foreign_newer_and_spliced_files_are_told_apart() {
-    assert!(refusal(&[b"SQLite format 3".to_vec()]).starts_with("FILE is not a Rivermark backup"));
-    assert!(refusal(&[b"REDIS0011".to_vec()]).contains("`rivermark import FILE`"));
+fn foreign_newer_and_spliced_files_have_distinct_errors() {
+    assert!(error_message(&[b"SQLite format 3".to_vec()]).starts_with("FILE is not a Rivermark backup"));
+    assert!(error_message(&[b"REDIS0011".to_vec()]).contains("`rivermark import FILE`"));
     let mut newer = sample(1);
     newer[8] = 2;
     let checksum = crc32c::crc32c(&newer[..20]);
     newer[20..24].copy_from_slice(&checksum.to_le_bytes());
-    assert!(refusal(&[newer]).starts_with("FILE has format version 2"));
+    assert!(error_message(&[newer]).starts_with("FILE has format version 2"));
     let spliced = [&sample(1)[..PREAMBLE_BYTES], &sample(2)[PREAMBLE_BYTES..]].concat();
-    assert!(refusal(&[spliced]).starts_with("FILE is damaged at byte 24"));
+    assert!(error_message(&[spliced]).starts_with("FILE is damaged at byte 24"));
 }
 
 #[test]
-fn a_chain_names_what_is_missing_and_refuses_what_is_not_its_own() {
+fn a_chain_reports_missing_files_and_rejects_unrelated_ones() {
     let (machine, full) = (machine_after([]), sample(1));
     let [second, sibling] = [2, 3].map(|id| back_up(&machine, id, Some(&full)));
     let third = back_up(&machine, 4, Some(&second));
@@ -78,8 +78,8 @@ fn a_chain_names_what_is_missing_and_refuses_what_is_not_its_own() {
         missing.as_deref(),
         Some("the incremental backup 0000000000000002 of 1970-01-01 00:00:00 UTC")
     );
-    assert!(refusal(&[sample(9), second.clone()]).contains("does not build on"));
-    assert!(refusal(&[full, second, sibling]).contains("does not build on"));
+    assert!(error_message(&[sample(9), second.clone()]).contains("does not build on"));
+    assert!(error_message(&[full, second, sibling]).contains("does not build on"));
 }
 
 #[test]

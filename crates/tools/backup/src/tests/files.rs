@@ -25,7 +25,7 @@ fn a_file_appears_when_it_is_complete_and_only_for_its_owner() -> anyhow::Result
     }
     for (path, expected) in [
         (path, "add --replace"),
-        (folder.path().into(), "is a folder"),
+        (folder.path().into(), "is a directory"),
         (folder.path().join("a/b"), "cannot write"),
     ] {
         assert!(

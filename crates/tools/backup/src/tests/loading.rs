@@ -1,4 +1,4 @@
-//! What a shard does with loads that meet something unexpected.
+//! How a shard handles loads that conflict with its state.
 
 use rivermark_commands::Rejection;
 use rivermark_commands::command::{GroupRef, GroupStart, XGroupCreate};
@@ -31,7 +31,7 @@ fn a_load_neither_replaces_a_stream_nor_leaves_a_gap() {
 }
 
 #[test]
-fn a_group_that_a_client_has_created_does_not_pass_for_a_missing_block() {
+fn a_group_created_by_a_client_is_not_mistaken_for_a_missing_block() {
     let [first, second] = two_loads();
     let target = GroupRef { key: key_of(0), group: GroupName::new("early".into()) };
     let create =
@@ -44,7 +44,7 @@ fn a_group_that_a_client_has_created_does_not_pass_for_a_missing_block() {
 }
 
 #[test]
-fn a_stream_whose_deadline_has_passed_goes_with_its_last_load() {
+fn an_expired_stream_is_deleted_by_its_last_load() {
     for (deadline, keys) in [(NOW.get(), 0), (NOW.get() + 1, 1)] {
         let [first, second] = two_loads();
         let loads = [first, Load { deadline: Some(UnixMillis::new(deadline)), ..second }];

@@ -1,4 +1,4 @@
-//! What comes out of a chain is what went into its last backup.
+//! Restoring a chain reproduces the state at its last backup.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -9,7 +9,7 @@ use rivermark_types::EntryId;
 use rivermark_types::limits::{BATCH_BYTES_TARGET, COMMAND_BYTES_MAX};
 
 use super::*;
-use crate::catalog::{Catalog, LISTED_SPANS_MAX, Listed, decode_listing, listings};
+use crate::catalog::{Catalog, LISTED_SPANS_MAX, ListedStream, decode_listing, listings};
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 128, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
@@ -35,7 +35,7 @@ proptest! {
             other => panic!("{other:?}"),
         };
         first.iter().for_each(|one| _ = accept(one));
-        // A node that was given up on may still propose what it had.
+        // A node that timed out may still propose the loads that it had received.
         loads(&chain, 100, &mut accept).iter().chain(first).for_each(|one| _ = accept(one));
         prop_assert_eq!(contents(&copy), contents(&machine));
     }
@@ -66,7 +66,7 @@ fn an_incremental_backup_is_about_as_large_as_the_change() {
 }
 
 #[test]
-fn a_stream_made_again_with_the_same_ids_is_not_taken_for_the_old_one() {
+fn a_recreated_stream_with_the_same_ids_is_not_mistaken_for_the_old_one() {
     let [old, new] = [b"a", b"b"]
         .map(|middle| machine_after((0..12).map(|at| xadd(0, if at == 4 { middle } else { b"-" }))));
     let full = back_up(&old, 1, None);
@@ -99,7 +99,7 @@ fn a_stream_with_any_number_of_spans_is_listed_whole() {
     for (count, frames) in
         [(0, 1), (LISTED_SPANS_MAX, 1), (LISTED_SPANS_MAX + 1, 1), (10 * LISTED_SPANS_MAX, 2)]
     {
-        let listed = Listed { spans: vec![one.spans[0]; count], ..one.clone() };
+        let listed = ListedStream { spans: vec![one.spans[0]; count], ..one.clone() };
         let (written, mut read) = (listings([&listed]), Catalog::default());
         written
             .iter()

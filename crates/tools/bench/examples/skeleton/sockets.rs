@@ -55,12 +55,12 @@ impl Sockets {
     }
 
     /// Waits until something happens, and returns the connections that have new input.
-    pub fn receive(&mut self, patience: Option<Duration>) -> Result<Vec<usize>> {
+    pub fn receive(&mut self, timeout: Option<Duration>) -> Result<Vec<usize>> {
         let (mut events, mut filled) = (Vec::with_capacity(256), Vec::new());
         epoll::wait(
             &self.poll,
             spare_capacity(&mut events),
-            patience.map(Timespec::try_from).transpose()?.as_ref(),
+            timeout.map(Timespec::try_from).transpose()?.as_ref(),
         )?;
         for number in events.into_iter().map(|event| event.data.u64()).filter(|number| *number != BELL) {
             if number == LISTENER {

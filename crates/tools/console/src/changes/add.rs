@@ -41,7 +41,7 @@ pub async fn plan(visit: &Visit<'_>, form: &Parameters) -> Result<Plan, Failure>
     }
     fields.retain(|pair| *pair != Default::default());
     let work = match &target {
-        None => Err("name the stream".to_owned()),
+        None => Err("enter a stream name".to_owned()),
         Some(_) if fields.is_empty() => Err("fill in at least one field".to_owned()),
         Some(target) => Ok(Work::Command(target.clone(), xadd(target, &occasion, &fields))),
     };
@@ -72,7 +72,7 @@ pub fn xadd(target: &Target, occasion: &str, fields: &[(Text, Text)]) -> Vec<Tex
     words("XADD", &target.whole(), ["IDMP", "console", &id, "*"].map(Text::of).into_iter().chain(fields))
 }
 
-/// Says which groups get a new entry.
+/// Describes which groups receive a new entry.
 pub async fn receivers(visit: &Visit<'_>, target: &Target) -> Block {
     let every = "Every group of the stream gets new entries";
     Block::Text(match visit.user.groups(target.whole().groups()).await {

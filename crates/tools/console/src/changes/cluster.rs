@@ -9,7 +9,10 @@ use crate::visit::{Action, Visit};
 
 pub async fn plan(action: Action, visit: &Visit<'_>) -> Result<Plan, Failure> {
     let number = |name| {
-        visit.query.number(name, 0..=u32::MAX as usize)?.ok_or_else(|| format!("the link lacks `{name}`"))
+        visit
+            .query
+            .number(name, 0..=u32::MAX as usize)?
+            .ok_or_else(|| format!("the URL has no `{name}` parameter"))
     };
     let (node, cluster) = (number("node")? as u64, visit.backend.cluster().await);
     let replicas =
@@ -21,7 +24,7 @@ pub async fn plan(action: Action, visit: &Visit<'_>) -> Result<Plan, Failure> {
                 Some(lag) => {
                     format!("node {node} is {} behind the leader", counted(lag, "log entry", "log entries"))
                 }
-                None => format!("it is unknown how far behind node {node} is"),
+                None => format!("the replication lag of node {node} is unknown"),
             };
         let meaning = format!(
             "{meaning}. It takes over once it has caught up. Leaders stay evenly spread over the nodes"
@@ -38,7 +41,7 @@ pub async fn plan(action: Action, visit: &Visit<'_>) -> Result<Plan, Failure> {
         (
             Operation::Drain { node },
             meaning,
-            Confirmation::Typing("the number of the node", node.to_string()),
+            Confirmation::TypedText("the node id", node.to_string()),
             format!("Drain node {node}"),
         )
     };
@@ -55,7 +58,7 @@ pub async fn plan(action: Action, visit: &Visit<'_>) -> Result<Plan, Failure> {
             ],
         )
     });
-    let moves = Grid::new(["Shard", "Now on", "Then on", "Then led by"].map(Heading::text), rows);
+    let moves = Grid::new(["Shard", "Current nodes", "New nodes", "New leader"].map(Heading::text), rows);
     let (parameters, work) = (visit.query.without(&["do"]), Ok(Work::Operation(operation)));
     Ok(Plan {
         target: None,

@@ -50,12 +50,12 @@ pub async fn plan(action: Action, visit: &Visit<'_>) -> Result<Plan, Failure> {
         let row = detail.groups.iter().find(|row| row.group == *group);
         preview.push(moving(row.ok_or_else(|| Failure::no_group(&target.stream, group))?, above));
         let work = Work::command("XGROUP SETID", &target, [below.to_string()]);
-        (Confirmation::Typing("the name of the group", name(group)), action.label().to_owned(), work)
+        (Confirmation::TypedText("the name of the group", name(group)), action.label().to_owned(), work)
     } else {
         preview.extend(trimming(&detail, above));
         let button = format!("Trim {}", counted(detail.row.entries - above, "entry", "entries"));
         (
-            Confirmation::Typing("the name of the stream", name(&target.stream)),
+            Confirmation::TypedText("the name of the stream", name(&target.stream)),
             button,
             Work::command("XTRIM", &target, ["MINID", &from]),
         )
@@ -73,7 +73,7 @@ pub async fn plan(action: Action, visit: &Visit<'_>) -> Result<Plan, Failure> {
 fn moving(row: &GroupRow, above: u64) -> Block {
     let (effect, tone) = match above.checked_sub(row.undelivered) {
         Some(0) => ("Nothing is repeated or skipped".to_owned(), Tone::Good),
-        Some(again) => (counted(again, "entry comes again", "entries come again"), Tone::Warn),
+        Some(again) => (counted(again, "entry is redelivered", "entries are redelivered"), Tone::Warn),
         None => (counted(row.undelivered - above, "entry is skipped", "entries are skipped"), Tone::Bad),
     };
     Block::Text(spans![Span::Badge(effect, tone), " Pending entries stay pending."])
@@ -81,12 +81,14 @@ fn moving(row: &GroupRow, above: u64) -> Block {
 
 fn trimming(detail: &Detail, kept: u64) -> Vec<Block> {
     let gone = counted(detail.row.entries - kept, "entry", "entries");
-    let mut blocks =
-        vec![Block::Text(spans![format!("This deletes {gone} for good, and keeps {}.", words::count(kept))])];
-    let mut losers: Vec<&GroupRow> = detail.groups.iter().filter(|row| row.undelivered > kept).collect();
-    losers.sort_by_key(|row| Reverse(row.undelivered));
-    if let Some(worst) = losers.first() {
-        let groups = counted(losers.len() as u64, "group has", "groups have");
+    let mut blocks = vec![Block::Text(spans![format!(
+        "This permanently deletes {gone} and keeps {}.",
+        words::count(kept)
+    )])];
+    let mut affected: Vec<&GroupRow> = detail.groups.iter().filter(|row| row.undelivered > kept).collect();
+    affected.sort_by_key(|row| Reverse(row.undelivered));
+    if let Some(worst) = affected.first() {
+        let groups = counted(affected.len() as u64, "group has", "groups have");
         let warning = format!("{groups} not read up to {} of them", words::count(worst.undelivered - kept));
         let safe = worst.last_delivered_id.0.successor().unwrap_or(EntryId::MAX).to_string();
         let safe = Action::Trim.href(Target::of(worst).whole().parameters().with("from", safe));
@@ -98,8 +100,8 @@ fn trimming(detail: &Detail, kept: u64) -> Vec<Block> {
         let row = |row: &&GroupRow| {
             Row::new(&row.group, [spans![Target::of(row).link()], spans![row.undelivered - kept]])
         };
-        let headings = [Heading::wide("Group"), Heading::figure("Would never get")];
-        blocks.push(Block::Grid(Grid::new(headings, losers.iter().take(GROUPS_SHOWN).map(row))));
+        let headings = [Heading::wide("Group"), Heading::numeric("Unread entries lost")];
+        blocks.push(Block::Grid(Grid::new(headings, affected.iter().take(GROUPS_SHOWN).map(row))));
     } else if !detail.groups.is_empty() {
         blocks.push(Block::Text(spans![Span::Badge("All groups have read them".to_owned(), Tone::Good)]));
     }

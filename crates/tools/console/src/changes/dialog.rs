@@ -23,7 +23,7 @@ impl<'a> Dialog<'a> {
             Action::Add => add::plan(visit, form).await,
             Action::Move | Action::Trim => cut::plan(action, visit).await,
             Action::Lead | Action::Drain => cluster::plan(action, visit).await,
-            Action::SendAgain | Action::GiveBack | Action::Hand | Action::Acknowledge => {
+            Action::SendAgain | Action::GiveBack | Action::Reassign | Action::Acknowledge => {
                 pending::plan(action, visit, form).await
             }
         }?;
@@ -44,15 +44,15 @@ impl<'a> Dialog<'a> {
         };
         let typed = self.form.word("confirm").unwrap_or_default();
         match &offer.confirmation {
-            Confirmation::Tick(_) if typed.is_empty() => {
+            Confirmation::Checkbox(_) if typed.is_empty() => {
                 Err("nothing was changed: tick the box to confirm".to_owned())
             }
-            Confirmation::Typing(what, value) if typed != value.trim() => {
+            Confirmation::TypedText(what, value) if typed != value.trim() => {
                 Err(format!("nothing was changed: type {what} to confirm"))
             }
             _ => Ok(()),
         }?;
-        let mut run = Run { visit, lines: Vec::new() };
+        let mut run = CommandRunner { visit, lines: Vec::new() };
         let result = match offer.work.as_ref().map_err(String::clone)? {
             Work::Command(target, command) => {
                 Banner::new(Tone::Good, self.result(target, run.command(target, command).await?))
@@ -62,12 +62,12 @@ impl<'a> Dialog<'a> {
         };
         let mut page = Page { banners: vec![result], ..self.empty_page("Back") };
         if !run.lines.is_empty() {
-            page.sections.push(Section::new("The same in a terminal", [Block::Code(run.lines.join("\n"))]));
+            page.sections.push(Section::new("Equivalent commands", [Block::Code(run.lines.join("\n"))]));
         }
         Ok(Some(page))
     }
 
-    fn empty_page(&self, way_out: &str) -> Page {
+    fn empty_page(&self, exit_label: &str) -> Page {
         let (subtitle, back) = match &self.plan.target {
             Some(target) if target.group.is_some() => {
                 (spans!["Group ", target.link(), " of ", target.stream_label()], target.href())
@@ -75,7 +75,7 @@ impl<'a> Dialog<'a> {
             Some(target) => (spans!["Stream ", target.link()], target.href()),
             None => (spans![], "./".to_owned()),
         };
-        Page { subtitle, actions: spans![Span::link(way_out, back)], ..Page::dialog(self.action.label()) }
+        Page { subtitle, actions: spans![Span::link(exit_label, back)], ..Page::dialog(self.action.label()) }
     }
 
     fn result(&self, target: &Target, reply: Reply) -> Line {
@@ -87,7 +87,7 @@ impl<'a> Dialog<'a> {
         };
         spans![match self.action {
             Action::GiveBack => format!("Gave {entries} back."),
-            Action::Hand => format!("Handed {entries} over."),
+            Action::Reassign => format!("Handed {entries} over."),
             Action::Acknowledge => format!("Acknowledged {entries}."),
             Action::Trim => format!("Trimmed {entries}."),
             _ => "Moved the group.".to_owned(),
@@ -98,8 +98,8 @@ impl<'a> Dialog<'a> {
 fn form(action: Action, offer: Offer, token: &str) -> Form {
     let confirmation = match offer.confirmation {
         Confirmation::Button => None,
-        Confirmation::Tick(label) => Some(Input::new("checkbox", "confirm", label)),
-        Confirmation::Typing(what, value) => {
+        Confirmation::Checkbox(label) => Some(Input::new("checkbox", "confirm", label)),
+        Confirmation::TypedText(what, value) => {
             Some(Input::new("text", "confirm", &format!("To confirm, type {what}: {value}")))
         }
     };
@@ -109,13 +109,13 @@ fn form(action: Action, offer: Offer, token: &str) -> Form {
     if action == Action::Add { form.choice("More fields", "more") } else { form }
 }
 
-/// Runs commands, and keeps a line for the terminal of each.
-struct Run<'a> {
+/// Runs commands, and records the equivalent shell command for each.
+struct CommandRunner<'a> {
     visit: &'a Visit<'a>,
     lines: Vec<String>,
 }
 
-impl Run<'_> {
+impl CommandRunner<'_> {
     async fn command(&mut self, target: &Target, command: &[Text]) -> Result<Reply, Failure> {
         self.lines.push(shell::line(&self.visit.backend.redis_cli(), target.db, command));
         self.visit.user.run(target.db, command).await

@@ -1,5 +1,5 @@
-//! The changes that the console can make. Each is first a `plan`: what it would do, and how the user must confirm it.
-//! The [`dialog`] shows the plan, and makes it again from the submitted form before it runs.
+//! The changes that the console can make. Each starts as a `plan`: a preview of its effect, and the confirmation that
+//! it requires. The [`dialog`] shows the plan, and rebuilds it from the submitted form before it runs.
 
 pub mod dialog;
 

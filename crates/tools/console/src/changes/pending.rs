@@ -1,4 +1,4 @@
-//! The changes of pending entries.
+//! Actions on pending entries.
 
 use rivermark_inspect::{EntriesRequest, Failure, Id, Parameters, Text};
 use rivermark_types::limits::IDEMPOTENT_PAIRS_DEFAULT;
@@ -9,7 +9,7 @@ use crate::html::{Block, Input, counted, sentence};
 use crate::views::tables;
 use crate::visit::{Action, Target, Visit};
 
-/// As many as a stream remembers of one idempotent producer.
+/// The number of ids that a stream remembers for one idempotent producer.
 const ENTRIES_MAX: usize = IDEMPOTENT_PAIRS_DEFAULT as usize;
 
 pub async fn plan(action: Action, visit: &Visit<'_>, form: &Parameters) -> Result<Plan, Failure> {
@@ -41,7 +41,7 @@ pub async fn plan(action: Action, visit: &Visit<'_>, form: &Parameters) -> Resul
                 ["FAIL", "IDS", &ids.len().to_string()].map(Text::of).into_iter().chain(listed),
             )),
         ),
-        Action::Hand => {
+        Action::Reassign => {
             let consumer = form.text("consumer").filter(|name| !name.0.is_empty());
             inputs.push(
                 Input::new("text", "consumer", "Consumer")
@@ -55,11 +55,11 @@ pub async fn plan(action: Action, visit: &Visit<'_>, form: &Parameters) -> Resul
                 "the consumer is not notified. It gets the entries when it reads its own pending entries, with the id `0`",
                 format!("Hand {entries} over"),
                 rest.map(|rest| Work::command("XCLAIM", &target, rest))
-                    .ok_or_else(|| "name the consumer".to_owned()),
+                    .ok_or_else(|| "enter a consumer name".to_owned()),
             )
         }
         _ => {
-            confirmation = Confirmation::Tick("These entries need no further processing");
+            confirmation = Confirmation::Checkbox("These entries need no further processing");
             (
                 "this group will not see the entries again. They stay in the stream",
                 format!("Acknowledge {entries}"),

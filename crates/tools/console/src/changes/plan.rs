@@ -15,20 +15,20 @@ pub struct Plan {
 }
 
 pub struct Offer {
-    /// Fixes what the preview was about.
+    /// Pins the change to the state that was previewed.
     pub parameters: Parameters,
     pub inputs: Vec<Input>,
     pub confirmation: Confirmation,
     pub button: String,
-    /// The error says what the form still lacks.
+    /// The error names the input that is still missing.
     pub work: Result<Work, String>,
 }
 
 pub enum Confirmation {
     Button,
-    Tick(&'static str),
-    /// What to type, and its value.
-    Typing(&'static str, String),
+    Checkbox(&'static str),
+    /// A description of the text to type, and the text itself.
+    TypedText(&'static str, String),
 }
 
 pub enum Work {

@@ -1,4 +1,4 @@
-//! A figure over the last hour, as SVG.
+//! A chart of one value over the last hour, as SVG.
 
 use askama::Template;
 use askama::filters::HtmlSafe;

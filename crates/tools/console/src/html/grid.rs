@@ -33,9 +33,9 @@ pub struct Row {
 
 /// A table to which the script adds new rows at the top.
 pub struct Feed {
-    /// The script asks for what came after this.
+    /// The script requests the entries after this id.
     pub newest: String,
-    /// How many entries are new, if the rows are only those.
+    /// The number of new entries, if the rows contain only new ones.
     pub added: Option<u64>,
 }
 
@@ -50,7 +50,7 @@ impl Heading {
         Self { label: label.to_owned(), ..Self::default() }
     }
 
-    pub fn figure(label: &str) -> Self {
+    pub fn numeric(label: &str) -> Self {
         Self { class: "num", ..Self::text(label) }
     }
 

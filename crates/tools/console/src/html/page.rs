@@ -1,4 +1,4 @@
-//! A page: a title, banners that say what matters most, figures, and sections with the details.
+//! A page: a title, banners with the most important messages, tiles with statistics, and sections with the details.
 
 use askama::Template;
 
@@ -23,7 +23,7 @@ pub struct Page {
 
 pub struct Banner {
     pub tone: Tone,
-    /// Screen readers speak it when it changes, so it should not contain figures that move.
+    /// Screen readers announce it when it changes, so it should not contain numbers that change often.
     pub headline: Line,
     pub lines: Vec<Line>,
     pub commands: Vec<String>,
@@ -49,7 +49,7 @@ pub enum Block {
     /// Links to further rows.
     Footer(Line),
     Code(String),
-    /// With a sentence that says the same.
+    /// With a caption that describes it in words.
     Chart(Chart, String),
     Grid(Grid),
     /// A table that opens when its label is clicked.
@@ -57,7 +57,7 @@ pub enum Block {
     Form(Form),
 }
 
-/// A page within what all pages have in common.
+/// A page with the header and footer that all pages share.
 #[derive(Template)]
 #[template(path = "page.html", whitespace = "minimize")]
 pub struct Frame {
@@ -67,7 +67,7 @@ pub struct Frame {
     pub tabs: Vec<(&'static str, &'static str)>,
     pub account: Line,
     pub account_forms: Vec<Form>,
-    /// Links to the other nodes, for when this one stops answering.
+    /// Links to the other nodes, for when this one stops responding.
     pub elsewhere: Line,
 }
 

@@ -1,4 +1,4 @@
-//! Running text.
+//! Inline text.
 
 use askama::Template;
 use askama::filters::HtmlSafe;
@@ -42,19 +42,19 @@ pub enum Span {
     Text(String),
     Muted(String),
     Code(String),
-    /// The text, and where it leads.
+    /// The text and the URL.
     Link(String, String),
     /// A link to a change.
     Button(String, String),
     Badge(String, Tone),
-    /// For machines, and for people. The script adds the local time.
+    /// The machine-readable and the displayed time. The script adds the local time.
     Time(String, String),
     /// The name and the value of a field.
     Field(String, String),
     /// Selects the entry with this id.
     Checkbox(String),
     Sparkline(Chart),
-    /// A share in percent, beside the figure that it illustrates.
+    /// A percentage, shown beside the number that it illustrates.
     Bar(u64),
 }
 
@@ -94,7 +94,7 @@ impl From<GroupState> for Span {
     }
 }
 
-/// What is unknown is a dash.
+/// An unknown value is shown as a dash.
 impl<T: Into<Self>> From<Option<T>> for Span {
     fn from(known: Option<T>) -> Self {
         known.map_or_else(|| Self::Muted("–".to_owned()), Into::into)
@@ -144,7 +144,7 @@ pub fn listed(noun: &str, items: &[impl ToString]) -> String {
     }
 }
 
-/// Turns a message of the node into a sentence. What it has in backticks becomes code.
+/// Formats a message from the node as a sentence. Text in backticks becomes code.
 pub fn sentence(message: &str) -> Line {
     let mut text = format!("{}.", message.trim_end_matches('.'));
     if let Some(first) = text.get_mut(..1) {

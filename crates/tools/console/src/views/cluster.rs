@@ -1,4 +1,4 @@
-//! The first page: whether all is well. Its part about nodes needs no login, like `/v1/status`.
+//! The start page: the health of the cluster. Its part about nodes needs no login, like `/v1/status`.
 
 use std::cmp::Reverse;
 
@@ -42,7 +42,7 @@ pub async fn page(backend: &dyn Backend, visit: Result<Visit<'_>, Failure>) -> P
     page.sections.extend([
         nodes(&cluster, may_operate && is_unlocked).aside(unlock.unwrap_or_default()),
         shards(&cluster, may_operate && is_unlocked),
-        lately(events.chain(losses.unwrap_or_default()).collect(), now),
+        recent_events(events.chain(losses.unwrap_or_default()).collect(), now),
     ]);
     page
 }
@@ -51,7 +51,7 @@ pub async fn page(backend: &dyn Backend, visit: Result<Visit<'_>, Failure>) -> P
 async fn add_streams(page: &mut Page, visit: &Visit<'_>) -> Result<Vec<(u64, Line)>, Failure> {
     let top_groups = |sort| visit.user.groups(ListRequest { sort, limit: ROWS, ..ListRequest::default() });
     let top_streams = visit.user.streams(ListRequest { limit: ROWS, ..ListRequest::default() });
-    let (streams, groups, losers) =
+    let (streams, groups, groups_with_losses) =
         join!(top_streams, top_groups(GroupColumn::State), top_groups(GroupColumn::LastLost));
     let (streams, mut groups) = (streams?, groups?);
     page.banners.extend(
@@ -70,12 +70,12 @@ async fn add_streams(page: &mut Page, visit: &Visit<'_>) -> Result<Vec<(u64, Lin
     }
     let busiest = Section::new("Busiest streams", [Block::Grid(tables::streams(&streams.rows, visit.now))]);
     page.sections.push(busiest.aside(spans![Span::link("All streams", "streams")]));
-    let losses = losers?.rows.into_iter().filter_map(|row| {
+    let losses = groups_with_losses?.rows.into_iter().filter_map(|row| {
         let (target, lost) = (Target::of(&row), counted(row.lost, "entry", "entries"));
         Some((
             row.last_lost_at?,
             spans![
-                format!("Trimming took {lost} of {} that were unread by ", target.stream_label()),
+                format!("Trimming removed {lost} of {} that were unread by ", target.stream_label()),
                 target.link()
             ],
         ))
@@ -105,7 +105,7 @@ fn nodes(cluster: &Cluster, may_operate: bool) -> Section {
     let row =
         |node: &Node| {
             let (state, tone) = match (node.is_up, node.is_draining) {
-                (false, _) => ("no answer", Tone::Bad),
+                (false, _) => ("unreachable", Tone::Bad),
                 (true, true) => ("draining", Tone::Warn),
                 (true, false) => ("up", Tone::Good),
             };
@@ -122,7 +122,7 @@ fn nodes(cluster: &Cluster, may_operate: bool) -> Section {
             Row::new(node.id, cells)
         };
     let headings = ["Node", "State", "Clients", "Version", "Address"].map(Heading::text);
-    let headings = headings.into_iter().chain(may_operate.then(|| Heading::figure("Action")));
+    let headings = headings.into_iter().chain(may_operate.then(|| Heading::numeric("Action")));
     Section::new(
         "Nodes",
         [Block::grid_or(Grid::new(headings, cluster.nodes.iter().map(row)), "No node is known yet.")],
@@ -149,14 +149,14 @@ fn shards(cluster: &Cluster, may_operate: bool) -> Section {
 fn replica(shard: &Shard, node: u64, may_operate: bool) -> Line {
     let Some(replica) = shard.replicas.iter().find(|replica| replica.node == node) else { return spans![] };
     let (role, tone) = match (&*replica.role, replica.lag) {
-        ("leader", _) => ("leads".to_owned(), Tone::Good),
+        ("leader", _) => ("leader".to_owned(), Tone::Good),
         ("follower", Some(lag)) if replica.is_behind => {
             (format!("lags by {}", words::count(lag)), Tone::Warn)
         }
         ("follower" | "candidate", _) if shard.leader.is_none() => ("no leader".to_owned(), Tone::Warn),
-        ("follower", _) => ("follows".to_owned(), Tone::Plain),
+        ("follower", _) => ("follower".to_owned(), Tone::Plain),
         ("learner", _) => ("catching up".to_owned(), Tone::Warn),
-        ("unreachable", _) => ("no answer".to_owned(), Tone::Bad),
+        ("unreachable", _) => ("unreachable".to_owned(), Tone::Bad),
         (other, _) => (other.to_owned(), Tone::Bad),
     };
     let mut line = spans![Span::Badge(role, tone), " "];
@@ -165,7 +165,7 @@ fn replica(shard: &Shard, node: u64, may_operate: bool) -> Line {
     line
 }
 
-fn lately(mut events: Vec<(u64, Line)>, now: u64) -> Section {
+fn recent_events(mut events: Vec<(u64, Line)>, now: u64) -> Section {
     events.sort_by_key(|(at, _)| Reverse(*at));
     let grid = |events: &[(u64, Line)]| {
         let rows = events.iter().map(|(at, what)| Row::new(at, [spans![Span::time(*at, now)], what.clone()]));
@@ -176,5 +176,5 @@ fn lately(mut events: Vec<(u64, Line)>, now: u64) -> Section {
     blocks.extend(
         (!earlier.is_empty()).then(|| Block::Folded(format!("{} earlier", earlier.len()), grid(earlier))),
     );
-    Section::new("Lately", blocks)
+    Section::new("Recent events", blocks)
 }

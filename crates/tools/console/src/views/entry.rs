@@ -12,7 +12,7 @@ const SHOWN_FIELDS_MAX: usize = 200;
 const NEIGHBOURS: usize = 4;
 
 fn id(visit: &Visit<'_>) -> Result<Id, Failure> {
-    Ok(visit.query.span("at")?.ok_or_else(|| "the link lacks `at`, the id of the entry".to_owned())?.0)
+    Ok(visit.query.span("at")?.ok_or_else(|| "the URL has no `at` parameter (the entry id)".to_owned())?.0)
 }
 
 pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
@@ -56,7 +56,7 @@ fn fields(target: &Target, entry: &Entry, switched: Option<usize>) -> Vec<Sectio
             if is_text { (value::text(value), "Hex") } else { (value::hex(&value.0), "Text") };
         let mut blocks = vec![Block::Code(shown)];
         if *bytes > value.0.len() as u64 {
-            blocks.push(Block::Text(spans!["This is only the beginning. The download has the whole value."]));
+            blocks.push(Block::Text(spans!["The value is truncated here. Download it to see all of it."]));
         }
         sections.push(Section::new(&name(field), blocks).aside(spans![
             Span::Muted(words::bytes(*bytes)),

@@ -1,18 +1,18 @@
-//! What surrounds every page: the tabs, the login, and news of lost nodes.
+//! The frame around every page: the tabs, the login, and a warning about unreachable nodes.
 
 use rivermark_inspect::words;
 
 use super::verdict;
-use crate::gate::{Admitted, Gate};
+use crate::gate::{Gate, Principal};
 use crate::html::{Banner, Form, Frame, Line, Page, Span, Tone, name, sentence, spans};
-use crate::login::by_way_of;
+use crate::login::link_with_next;
 
-pub fn around(mut page: Page, gate: &Gate, admitted: Option<&Admitted>, here: &str) -> Frame {
+pub fn wrap(mut page: Page, gate: &Gate, principal: Option<&Principal>, here: &str) -> Frame {
     let peers = gate.backend.peers();
     let lost: Vec<u64> = peers.iter().filter(|peer| !peer.is_up).map(|peer| peer.id).collect();
     if !lost.is_empty() && !matches!(page.tab, "" | "./") {
-        let banner = Banner::new(Tone::Warn, sentence(&verdict::silent(&lost)));
-        page.banners.insert(0, banner.line(spans![Span::link("See what that means", "./")]));
+        let banner = Banner::new(Tone::Warn, sentence(&verdict::unresponsive(&lost)));
+        page.banners.insert(0, banner.line(spans![Span::link("See the cluster status", "./")]));
     }
     let elsewhere = peers.iter().map(|peer| {
         Span::Link(
@@ -20,32 +20,32 @@ pub fn around(mut page: Page, gate: &Gate, admitted: Option<&Admitted>, here: &s
             format!("//{}/{here}", peer.http_address),
         )
     });
-    let may = |command| admitted.is_some_and(|admitted| admitted.user.may(command, 0, b""));
+    let may = |command| principal.is_some_and(|principal| principal.user.may(command, 0, b""));
     let mut tabs =
         vec![("Cluster", "./"), ("Streams", "streams"), ("Groups", "groups"), ("Failed", "failed")];
     tabs.extend((may("slowlog|get") || may("info")).then_some(("Slow", "slow")));
     tabs.extend(may("acl|list").then_some(("Users", "users")));
-    let (account, account_forms) = account(&page, gate, admitted, here);
+    let (account, account_forms) = account(&page, gate, principal, here);
     Frame { page, node: gate.policy.node, tabs, account, account_forms, elsewhere: Line(elsewhere.collect()) }
 }
 
-fn account(page: &Page, gate: &Gate, admitted: Option<&Admitted>, here: &str) -> (Line, Vec<Form>) {
+fn account(page: &Page, gate: &Gate, principal: Option<&Principal>, here: &str) -> (Line, Vec<Form>) {
     let (mut spans, mut forms) = (Vec::new(), Vec::new());
-    let ticket = admitted.and_then(|admitted| admitted.ticket.as_ref());
-    let token = ticket.map(|ticket| gate.seal.token(ticket)).unwrap_or_default();
+    let ticket = principal.and_then(|principal| principal.ticket.as_ref());
+    let token = ticket.map(|ticket| gate.signer.token(ticket)).unwrap_or_default();
     let unlocked_ms = ticket.map_or(0, |ticket| ticket.locks_at.saturating_sub(gate.backend.now()));
-    spans.extend(admitted.map(|admitted| Span::Muted(name(&admitted.user.name()))));
+    spans.extend(principal.map(|principal| Span::Muted(name(&principal.user.name()))));
     if unlocked_ms > 0 && !gate.policy.is_read_only {
         spans.push(Span::Badge(format!("unlocked for {}", words::duration(unlocked_ms)), Tone::Warn));
         let next = if page.refresh_ms.is_some() { here } else { "" };
-        forms.push(Form::post(&by_way_of("lock", next), &token).button("Lock"));
+        forms.push(Form::post(&link_with_next("lock", next), &token).button("Lock"));
     } else if page.offers_changes() {
-        spans.push(Span::Button("Allow changes".to_owned(), by_way_of("unlock", here)));
+        spans.push(Span::Button("Allow changes".to_owned(), link_with_next("unlock", here)));
     }
     if ticket.is_some() {
         forms.push(Form::post("logout", &token).button("Log out"));
     } else if !here.starts_with("login") {
-        spans.push(Span::Button("Log in".to_owned(), by_way_of("login", here)));
+        spans.push(Span::Button("Log in".to_owned(), link_with_next("login", here)));
     }
     (Line(spans), forms)
 }

@@ -72,7 +72,7 @@ fn consumers(group: &GroupRow, now: u64) -> Section {
     };
     let headings = [Heading::wide("Consumer")]
         .into_iter()
-        .chain(["Pending", "Last seen", "Last got entries"].map(Heading::figure));
+        .chain(["Pending", "Last seen", "Last active"].map(Heading::numeric));
     let grid = Grid::new(headings, group.consumer_rows.iter().take(CONSUMERS_SHOWN).map(row));
     let mut section = Section::new("Consumers", [Block::grid_or(grid, "The group has no consumers.")]);
     if group.consumers > CONSUMERS_SHOWN as u64 {

@@ -55,7 +55,7 @@ pub async fn groups(visit: &Visit<'_>) -> Result<Page, Failure> {
         Grid { headings: list.sortable(tables::group_columns()), ..tables::groups(visit, &listing.rows) };
     let is_filtered = *visit.query != Parameters::default();
     let if_empty =
-        if is_filtered { "No group matches." } else { "No group is in use. XGROUP CREATE makes one." };
+        if is_filtered { "No group matches." } else { "No group is in use. Create one with XGROUP CREATE." };
     let mut section = list.section(Block::grid_or(grid, if_empty), &listing);
     if abandoned > 0 {
         let label = format!("Show {}", counted(abandoned, "abandoned group", "abandoned groups"));

@@ -1,10 +1,10 @@
-//! Slow commands, and users with their latest refusals.
+//! Slow commands, and users with their latest ACL denials.
 
 use std::cmp::Reverse;
 
 use rivermark_inspect::Failure;
 
-use crate::backend::{NodeLogs, Refused, SlowCommand, Timing, UserRow};
+use crate::backend::{AclDenial, NodeLogs, SlowCommand, Timing, UserRow};
 use crate::html::{Block, Grid, Heading, Page, Row, Section, Span, Tone, listed, name, sentence, spans};
 use crate::visit::Visit;
 
@@ -12,8 +12,8 @@ const ROWS: usize = 50;
 
 type Logs = [(u64, Option<NodeLogs>)];
 
-/// The greatest items of all nodes, each with its node.
-fn greatest<T>(logs: &Logs, items: fn(&NodeLogs) -> &Vec<T>, size: fn(&T) -> u64) -> Vec<(u64, &T)> {
+/// The largest items across all nodes, each with its node.
+fn largest<T>(logs: &Logs, items: fn(&NodeLogs) -> &Vec<T>, size: fn(&T) -> u64) -> Vec<(u64, &T)> {
     let all = logs.iter().flat_map(|(node, logs)| logs.iter().flat_map(items).map(|item| (*node, item)));
     let mut all: Vec<(u64, &T)> = all.collect();
     all.sort_by_key(|(_, item)| Reverse(size(item)));
@@ -22,8 +22,9 @@ fn greatest<T>(logs: &Logs, items: fn(&NodeLogs) -> &Vec<T>, size: fn(&T) -> u64
 }
 
 fn section(title: &str, logs: &Logs, block: Block) -> Section {
-    let silent: Vec<u64> = logs.iter().filter(|(_, logs)| logs.is_none()).map(|(node, _)| *node).collect();
-    let aside = (!silent.is_empty()).then(|| spans!["No figures from ", listed("node", &silent)]);
+    let unresponsive: Vec<u64> =
+        logs.iter().filter(|(_, logs)| logs.is_none()).map(|(node, _)| *node).collect();
+    let aside = (!unresponsive.is_empty()).then(|| spans!["No data from ", listed("node", &unresponsive)]);
     Section::new(title, [block]).aside(aside.unwrap_or_default())
 }
 
@@ -37,7 +38,7 @@ pub async fn slow(visit: &Visit<'_>) -> Result<Page, Failure> {
     page.subtitle =
         sentence("commands that took longer than `slowlog-log-slower-than`, including disk and quorum");
     if visit.user.may("slowlog|get", 0, b"") {
-        let grid = slowest(&greatest(&logs, |logs| &logs.slow, |command| command.micros), visit.now);
+        let grid = slowest(&largest(&logs, |logs| &logs.slow, |command| command.micros), visit.now);
         page.sections.push(section(
             "Slowest on all nodes",
             &logs,
@@ -45,9 +46,9 @@ pub async fn slow(visit: &Visit<'_>) -> Result<Page, Failure> {
         ));
     }
     if visit.user.may("info", 0, b"") {
-        let grid = timings(&greatest(&logs, |logs| &logs.timings, |timing| timing.p99_micros));
+        let grid = timings(&largest(&logs, |logs| &logs.timings, |timing| timing.p99_micros));
         page.sections.push(section(
-            "Durations of all calls",
+            "Latency by command",
             &logs,
             Block::grid_or(grid, "No command has run yet."),
         ));
@@ -67,7 +68,7 @@ fn slowest(commands: &[(u64, &SlowCommand)], now: u64) -> Grid {
         Row::new(command.micros, cells)
     });
     let [time, node, client] = ["Time", "Node", "Client"].map(Heading::text);
-    Grid::new([Heading::figure("Took"), time, node, client, Heading::wide("Command")], rows)
+    Grid::new([Heading::numeric("Took"), time, node, client, Heading::wide("Command")], rows)
 }
 
 fn timings(timings: &[(u64, &Timing)]) -> Grid {
@@ -85,7 +86,7 @@ fn timings(timings: &[(u64, &Timing)]) -> Grid {
         Row::new(format!("{node} {}", timing.command), cells)
     });
     Grid::new(
-        [Heading::text("Command")].into_iter().chain(["Node", "Calls", "p50", "p99"].map(Heading::figure)),
+        [Heading::text("Command")].into_iter().chain(["Node", "Calls", "p50", "p99"].map(Heading::numeric)),
         rows,
     )
 }
@@ -96,19 +97,17 @@ pub async fn users(visit: &Visit<'_>) -> Result<Page, Failure> {
     let headings =
         ["User", "State", "Password"].map(Heading::text).into_iter().chain([Heading::wide("Rules")]);
     page.sections.push(Section::new(
-        "Rights",
+        "Permissions",
         [Block::Grid(Grid::new(headings, visit.user.users()?.iter().map(user)))],
     ));
     if visit.user.may("acl|log", 0, b"") {
         let logs = visit.user.logs().await;
-        let refusals = greatest(&logs, |logs| &logs.refusals, |refused| refused.at);
-        let headings = ["Time", "Node", "User", "Count"]
-            .map(Heading::text)
-            .into_iter()
-            .chain([Heading::wide("Refused")]);
+        let refusals = largest(&logs, |logs| &logs.refusals, |refused| refused.at);
+        let headings =
+            ["Time", "Node", "User", "Count"].map(Heading::text).into_iter().chain([Heading::wide("Denied")]);
         let grid =
             Grid::new(headings, refusals.iter().map(|(node, refused)| refusal(*node, refused, visit.now)));
-        page.sections.push(section("Latest refusals", &logs, Block::grid_or(grid, "Nothing was refused.")));
+        page.sections.push(section("Recent denials", &logs, Block::grid_or(grid, "Nothing was denied.")));
     }
     Ok(page)
 }
@@ -129,7 +128,7 @@ fn user(user: &UserRow) -> Row {
     )
 }
 
-fn refusal(node: u64, refused: &Refused, now: u64) -> Row {
+fn refusal(node: u64, refused: &AclDenial, now: u64) -> Row {
     let what = match &*refused.reason {
         "auth" => spans!["login"],
         reason => spans![reason, " ", Span::Code(name(&refused.object))],

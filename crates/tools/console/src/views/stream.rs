@@ -1,4 +1,4 @@
-//! One stream: its figures, its groups, and its entries as they arrive.
+//! One stream: its statistics, its groups, and its entries as they arrive.
 
 use rivermark_inspect::peek::Detail;
 use rivermark_inspect::{EntriesRequest, Failure, Id, Parameters, link, words};
@@ -62,7 +62,7 @@ fn tiles(detail: &Detail, now: u64) -> Vec<Tile> {
     let row = &detail.row;
     vec![
         Tile::new("Entries", row.entries, spans![words::bytes(row.bytes)]),
-        Tile::new("Added per second", row.added_per_second.map(words::rate), spans![row.added, " in all"]),
+        Tile::new("Added per second", row.added_per_second.map(words::rate), spans![row.added, " in total"]),
         edge("Oldest entry", detail.first_id),
         edge("Last added", (row.added > 0).then_some(row.last_id)),
     ]
@@ -77,7 +77,7 @@ async fn entries(
 ) -> Result<Section, Failure> {
     let (to, newest) = (visit.query.span("to")?.map(|(_, last)| last), detail.row.last_id);
     newest.check_position(&visit.query.word("to").unwrap_or_default())?;
-    // A leader that is behind the browser has a new stream of the same name.
+    // If the leader is behind the browser, the stream was recreated under the same name.
     let after = after.filter(|after| detail.row.entries > 0 && (*after <= newest || detail.leader.is_none()));
     // Entries that arrive after `detail` was read are left to the next refresh, so that its count stays exact.
     let request = EntriesRequest { to: to.or(Some(newest)), ..target.entries() };

@@ -6,17 +6,17 @@ use super::value;
 use crate::html::{Chart, Grid, Heading, Line, Row, Span, Tone, counted, name, spans};
 use crate::visit::{Target, Visit};
 
-/// A small chart has room for every third minute.
+/// A sparkline has space for one point every three minutes.
 const SPARKLINE_POINTS_MAX: usize = 20;
 
 pub fn stream_columns() -> [(StreamColumn, Heading); 7] {
     [
         (StreamColumn::Stream, Heading::wide("Stream")),
-        (StreamColumn::Entries, Heading::figure("Entries")),
-        (StreamColumn::Bytes, Heading::figure("Size")),
-        (StreamColumn::Rate, Heading::figure("Added/s")),
-        (StreamColumn::LastAdded, Heading::figure("Last added")),
-        (StreamColumn::Backlog, Heading::figure("Backlog")),
+        (StreamColumn::Entries, Heading::numeric("Entries")),
+        (StreamColumn::Bytes, Heading::numeric("Size")),
+        (StreamColumn::Rate, Heading::numeric("Added/s")),
+        (StreamColumn::LastAdded, Heading::numeric("Last added")),
+        (StreamColumn::Backlog, Heading::numeric("Backlog")),
         (StreamColumn::State, Heading::wide("Worst group")),
     ]
 }
@@ -57,11 +57,11 @@ pub fn group_columns() -> [(GroupColumn, Heading); 8] {
         (GroupColumn::Group, Heading::wide("Group")),
         (GroupColumn::Stream, Heading::wide("Stream")),
         (GroupColumn::State, Heading::text("State")),
-        (GroupColumn::Undelivered, Heading::figure("Undelivered")),
-        (GroupColumn::Pending, Heading::figure("Pending")),
-        (GroupColumn::Failed, Heading::figure("Failed")),
-        (GroupColumn::Wait, Heading::figure("Longest wait")),
-        (GroupColumn::Consumers, Heading::figure("Consumers alive")),
+        (GroupColumn::Undelivered, Heading::numeric("Undelivered")),
+        (GroupColumn::Pending, Heading::numeric("Pending")),
+        (GroupColumn::Failed, Heading::numeric("Failed")),
+        (GroupColumn::Wait, Heading::numeric("Longest wait")),
+        (GroupColumn::Consumers, Heading::numeric("Consumers alive")),
     ]
 }
 
@@ -124,8 +124,8 @@ pub fn pending(visit: &Visit<'_>, target: &Target, entries: &[Entry]) -> Grid {
     let headings = [
         Heading::text("Id"),
         Heading::text("Consumer"),
-        Heading::figure("Idle"),
-        Heading::figure("Deliveries"),
+        Heading::numeric("Idle"),
+        Heading::numeric("Deliveries"),
         Heading::wide("Fields"),
     ];
     Grid::new(headings, entries.iter().map(row))

@@ -1,4 +1,4 @@
-//! Says in a few sentences whether all is well, and what to do if it is not.
+//! Summarizes health in a few sentences, with advice if something is wrong.
 
 use std::cmp::Reverse;
 
@@ -16,8 +16,8 @@ fn waits_long(undelivered_at: Option<u64>, pending_at: Option<u64>, now: u64) ->
     exceeds(undelivered_at, UNDELIVERED_MS_MAX) || exceeds(pending_at, PENDING_MS_MAX)
 }
 
-pub fn silent(nodes: &[u64]) -> String {
-    format!("{} {} not answer", listed("node", nodes), if nodes.len() == 1 { "does" } else { "do" })
+pub fn unresponsive(nodes: &[u64]) -> String {
+    format!("{} {} not responding", listed("node", nodes), if nodes.len() == 1 { "is" } else { "are" })
 }
 
 fn shards(ids: &[u32], one: &str, many: &str) -> String {
@@ -25,7 +25,7 @@ fn shards(ids: &[u32], one: &str, many: &str) -> String {
 }
 
 /// How many more of its nodes a shard can lose; negative if it has lost its majority.
-fn spare(shard: &Shard) -> i64 {
+fn failures_tolerated(shard: &Shard) -> i64 {
     let voters =
         shard.replicas.iter().filter(|replica| matches!(&*replica.role, "leader" | "follower" | "candidate"));
     voters.count() as i64 - (shard.replicas.len() as i64 / 2 + 1)
@@ -35,34 +35,35 @@ pub fn of_cluster(cluster: &Cluster, now: u64) -> Banner {
     let ids = |is: fn(&Shard) -> bool| -> Vec<u32> {
         cluster.shards.iter().filter(|shard| is(shard)).map(|shard| shard.id).collect()
     };
-    let (stopped, at_risk) = (ids(|shard| spare(shard) < 0), ids(|shard| spare(shard) == 0));
-    let electing = ids(|shard| spare(shard) >= 0 && shard.leader.is_none());
+    let (stopped, at_risk) =
+        (ids(|shard| failures_tolerated(shard) < 0), ids(|shard| failures_tolerated(shard) == 0));
+    let electing = ids(|shard| failures_tolerated(shard) >= 0 && shard.leader.is_none());
     let lost: Vec<u64> = cluster.nodes.iter().filter(|node| !node.is_up).map(|node| node.id).collect();
     let (tone, health, meaning) = match cluster.health {
         _ if cluster.shards.is_empty() => {
             (Tone::Warn, "starting", "This node has been waiting for the others since ")
         }
-        "healthy" => (Tone::Good, "healthy", "Nothing has been wrong since "),
+        "healthy" => (Tone::Good, "healthy", "No problems since "),
         "degraded" if stopped.is_empty() => {
-            (Tone::Warn, "degraded", "All streams are still reachable. The trouble began at ")
+            (Tone::Warn, "degraded", "All streams are still reachable. The problem began at ")
         }
         _ => (Tone::Bad, "down", "The outage began at "),
     };
-    let cause = if lost.is_empty() { String::new() } else { format!(": {}", silent(&lost)) };
+    let cause = if lost.is_empty() { String::new() } else { format!(": {}", unresponsive(&lost)) };
     let mut banner = Banner::new(tone, spans![format!("The cluster is {health}{cause}.")]);
     banner.lines.push(spans![meaning, Span::time(cluster.since, now), "."]);
     let mut say = |text: String| banner.lines.push(sentence(&text));
     if !stopped.is_empty() {
-        say(format!("{} no commands without a majority of nodes", shards(&stopped, "takes", "take")));
+        say(format!("{} no commands without a majority of nodes", shards(&stopped, "accepts", "accept")));
     }
     if !electing.is_empty() {
         say(format!("{} a leader", shards(&electing, "is electing", "are electing")));
     }
-    match cluster.shards.iter().map(spare).min() {
-        _ if cluster.nodes.len() == 1 => say("with a single node, any failure stops it".to_owned()),
+    match cluster.shards.iter().map(failures_tolerated).min() {
+        _ if cluster.nodes.len() == 1 => say("with a single node, any failure stops the cluster".to_owned()),
         _ if !at_risk.is_empty() => say(format!("{} at the next failure", shards(&at_risk, "stops", "stop"))),
-        Some(spare @ 1..) => {
-            say(format!("it would survive the loss of {}", counted(spare.unsigned_abs(), "node", "nodes")))
+        Some(count @ 1..) => {
+            say(format!("it would survive the loss of {}", counted(count.unsigned_abs(), "node", "nodes")))
         }
         _ => {}
     }
@@ -84,7 +85,7 @@ pub fn of_cluster(cluster: &Cluster, now: u64) -> Banner {
 /// The lost node that the most stopped shards need. Among equals, the one seen last has the least to catch up on.
 fn most_needed(cluster: &Cluster) -> Option<u64> {
     let needs = |node: u64| {
-        let stopped = cluster.shards.iter().filter(|shard| spare(shard) < 0);
+        let stopped = cluster.shards.iter().filter(|shard| failures_tolerated(shard) < 0);
         stopped.filter(|shard| shard.replicas.iter().any(|replica| replica.node == node)).count()
     };
     let lost = cluster.nodes.iter().filter(|node| !node.is_up && needs(node.id) > 0);
@@ -123,16 +124,17 @@ pub fn of_groups(totals: &Totals, now: u64) -> Option<Banner> {
     }
     let fine = Banner::new(Tone::Good, spans!["Consumers are keeping up."]);
     (totals.groups_in(GroupState::Ok) > 0)
-        .then(|| fine.line(spans!["No group in use has stopped, falls behind or loses entries."]))
+        .then(|| fine.line(spans!["No active group has stopped, is falling behind or is losing entries."]))
 }
 
 pub fn of_group(row: &GroupRow, now: u64) -> Banner {
     let since = Span::from(row.stalled_at.map(|at| Span::time(at, now)));
     let is_late = waits_long(row.oldest_undelivered_at, row.oldest_pending_at, now);
     let (headline, advice) = match row.state {
-        GroupState::Stopped => {
-            (spans!["Stopped since ", since, "."], "Nobody reads or acknowledges. Restart the consumers.")
-        }
+        GroupState::Stopped => (
+            spans!["Stopped since ", since, "."],
+            "No consumer is reading or acknowledging entries. Restart the consumers.",
+        ),
         GroupState::Losing => (
             spans!["Entries are trimmed before this group gets them."],
             "Keep more entries, or add consumers.",
@@ -159,7 +161,7 @@ pub fn of_group(row: &GroupRow, now: u64) -> Banner {
     let done = row.done_in_ms.map(|ms| format!(", done in {}", words::duration(ms))).unwrap_or_default();
     let (consumers, waiting) = (
         counted(row.consumers, "consumer", "consumers"),
-        counted(row.backlog(), "entry waits", "entries wait"),
+        counted(row.backlog(), "entry waiting", "entries waiting"),
     );
     let tone = if row.state == GroupState::Ok && (row.failed > 0 || is_late) {
         Tone::Warn
@@ -173,13 +175,17 @@ pub fn of_group(row: &GroupRow, now: u64) -> Banner {
 
 pub fn of_gaps(gaps: &[Gap], now: u64) -> Option<Banner> {
     let missing = gaps.iter().filter(|gap| gap.as_of.is_none());
-    let mut lines: Vec<Line> =
-        missing.map(|gap| spans![format!("Shard {} has no figures: {}.", gap.shard, gap.reason)]).collect();
-    let headline =
-        if lines.is_empty() { "These figures may be out of date." } else { "Some streams are missing here." };
+    let mut lines: Vec<Line> = missing
+        .map(|gap| spans![format!("No statistics for shard {}: {}.", gap.shard, gap.reason)])
+        .collect();
+    let headline = if lines.is_empty() {
+        "These statistics may be out of date."
+    } else {
+        "Some streams are missing here."
+    };
     let stale: Vec<u32> = gaps.iter().filter(|gap| gap.as_of.is_some()).map(|gap| gap.shard).collect();
     if !stale.is_empty() {
-        let mut line = spans![format!("No leader answers for {}.", listed("shard", &stale))];
+        let mut line = spans![format!("No leader is responding for {}.", listed("shard", &stale))];
         // A replica that has never applied a change has no time.
         if let Some(at) = gaps.iter().filter_map(|gap| gap.as_of).filter(|at| *at > 0).min() {
             line.0.extend([" The data is shown as of ".into(), Span::time(at, now), ".".into()]);
@@ -204,7 +210,7 @@ mod tests {
     use super::*;
     use crate::backend::{Node, Replica};
 
-    fn said(health: &'static str, lost: &[u64]) -> String {
+    fn banner_text(health: &'static str, lost: &[u64]) -> String {
         let replica = |node: u64| {
             let role = if lost.contains(&node) { "unreachable" } else { "follower" };
             Replica { node, role: role.to_owned(), ..Replica::default() }
@@ -233,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn the_verdict_names_the_cost_of_the_next_failure_and_the_cure() {
+    fn the_verdict_names_the_impact_of_the_next_failure_and_the_fix() {
         for (health, lost, expected) in [
             ("healthy", &[][..], "survive the loss of 1 node"),
             ("degraded", &[2], "Shards 1 and 3 stop at the next failure."),
@@ -241,9 +247,9 @@ mod tests {
             ("degraded", &[4], "Shard 2 stops at"),
             ("down", &[2, 3, 4], "Bring back node 3 first"),
             // A leader takes a moment to notice that it has lost its majority.
-            ("degraded", &[3, 4], "is down: nodes 3 and 4 do not answer"),
+            ("degraded", &[3, 4], "is down: nodes 3 and 4 are not responding"),
         ] {
-            assert!(said(health, lost).contains(expected), "{}", said(health, lost));
+            assert!(banner_text(health, lost).contains(expected), "{}", banner_text(health, lost));
         }
     }
 }

@@ -14,18 +14,20 @@ use crate::arguments::ImportArguments;
 use crate::databases::Databases;
 use crate::fault::{Fault, Result};
 use crate::inventory::Inventory;
-use crate::model::{Counters, Entry, Group, Key, Members, Moment, Name, Pending, Stream, Summary, local_ms};
+use crate::model::{
+    ApproxTime, Counters, Entry, Group, GroupDetails, Key, Name, Pending, Stream, Summary, local_ms,
+};
 use crate::paging::{Order, Page, PageRequest};
 use crate::progress::{note, size, time};
 
 const READ_BUFFER_BYTES: usize = 1 << 20;
 
-type Stored = rivermark_rdb::Stream<'static, NodeLocation>;
+type StoredStream = rivermark_rdb::Stream<'static, NodeLocation>;
 
 pub(crate) struct Dump {
     pub path: PathBuf,
     file: File,
-    streams: BTreeMap<Key, (Stored, Option<Moment>)>,
+    streams: BTreeMap<Key, (StoredStream, Option<ApproxTime>)>,
     pub inventory: Inventory,
     opened_ms: i64,
 }
@@ -55,19 +57,19 @@ impl Dump {
         let metadata = path.metadata().with_context(|| format!("cannot read {name}"))?;
         ensure!(
             metadata.is_file(),
-            "{name} is not a regular file: name the RDB file itself, such as dump.rdb"
+            "{name} is not a regular file: specify the RDB file itself, such as dump.rdb"
         );
         let file = File::open(&path).with_context(|| format!("cannot read {name}"))?;
         note(&format!("Reading {name} ({}).", size(metadata.len() as f64)));
         let (mut streams, mut inventory) = (BTreeMap::new(), Inventory::default());
         let visit = |Record { database, key, deadline, value }| {
             let key = Key { database: database.try_into().unwrap_or(u32::MAX), name: Name(key) };
-            let deadline = deadline.map(moment);
+            let deadline = deadline.map(approx_time);
             match value {
                 _ if !databases.selects(key.database) => drop(inventory.other_databases.insert(key.database)),
                 _ if !arguments.selects(&key.name.0) => {}
                 Value::Other(kind) => inventory.add_other(key, kind),
-                Value::Stream(_) if is_over(deadline) => inventory.expired.push(key),
+                Value::Stream(_) if has_expired(deadline) => inventory.expired.push(key),
                 Value::Stream(mut stream) => {
                     stream.groups.sort_by(|one, other| one.name.cmp(&other.name));
                     streams.insert(key, (stream, deadline));
@@ -76,13 +78,15 @@ impl Dump {
         };
         let info =
             rivermark_rdb::scan(BufReader::with_capacity(READ_BUFFER_BYTES, &file), metadata.len(), visit)
-                .map_err(|error| anyhow!("{name} {error}. {}", cure(&error)))?;
+                .map_err(|error| anyhow!("{name} {error}. {}", advice(&error)))?;
         if let Some(saved) = info.saved {
-            let age = time((local_ms() - moment(saved).ms).max(0) as f64 / 1000.0);
-            note(&format!("It was saved {age} ago, and lacks the writes since."));
+            let age = time((local_ms() - approx_time(saved).ms).max(0) as f64 / 1000.0);
+            note(&format!("The file was saved {age} ago, and does not contain later writes."));
         }
-        if info.is_of_cluster {
-            note("It has the keys of one node of a cluster. Import the file of each other primary as well.");
+        if info.is_from_cluster {
+            note(
+                "The file has the keys of only one cluster node. Import the other primaries' files as well.",
+            );
         }
         inventory.streams = streams.keys().cloned().collect();
         Ok(Self { path, file, streams, inventory, opened_ms: local_ms() })
@@ -92,8 +96,8 @@ impl Dump {
         self.unexpired(key).is_some()
     }
 
-    fn unexpired(&self, key: &Key) -> Option<&(Stored, Option<Moment>)> {
-        self.streams.get(key).filter(|(_, deadline)| !is_over(*deadline))
+    fn unexpired(&self, key: &Key) -> Option<&(StoredStream, Option<ApproxTime>)> {
+        self.streams.get(key).filter(|(_, deadline)| !has_expired(*deadline))
     }
 
     pub fn stream(&self, key: &Key) -> Option<Stream> {
@@ -132,11 +136,11 @@ impl Dump {
         let is_forward = request.order == Order::OldestFirst;
         let (mut entries, mut bytes) = (Vec::new(), 0);
         while let Some(node) = if is_forward { nodes.next() } else { nodes.next_back() } {
-            let mut of_node = self.entries(node)?;
+            let mut node_entries = self.entries(node)?;
             if !is_forward {
-                of_node.reverse();
+                node_entries.reverse();
             }
-            for entry in of_node.into_iter().filter(|entry| request.span.contains(&entry.id)) {
+            for entry in node_entries.into_iter().filter(|entry| request.span.contains(&entry.id)) {
                 bytes += entry.bytes();
                 entries.push(entry);
                 if entries.len() >= request.count || bytes >= request.bytes {
@@ -151,22 +155,24 @@ impl Dump {
         let (mut bytes, name) = (vec![0; node.bytes as usize], self.path.display());
         let read = self.file.read_exact_at(&mut bytes, node.offset);
         read.map_err(|error| Fault::Refused(format!("cannot read {name}: {error}")))?;
-        let entries = node.entries(&bytes).map_err(|_| Fault::Refused(format!("{name} has changed")))?;
+        let entries =
+            node.entries(&bytes).map_err(|_| Fault::Refused(format!("{name} changed during the import")))?;
         Ok(entries.into_iter().map(|(id, fields)| Entry { id, fields }).collect())
     }
 
-    pub fn members(&self, key: &Key, name: &Name) -> Members {
+    pub fn group_details(&self, key: &Key, name: &Name) -> GroupDetails {
         let groups = self.streams.get(key).map_or(&[][..], |(stored, _)| &stored.groups);
         let Ok(index) = groups.binary_search_by_key(&&name.0[..], |group| &group.name) else {
-            return Members::default();
+            return GroupDetails::default();
         };
         let group = &groups[index];
         let consumers: Vec<Name> =
             group.consumers.iter().map(|consumer| Name(consumer.name.to_vec())).collect();
         let owned = group.pending.iter().map(|pending| {
-            let (owner, delivered) = (consumers[pending.consumer].clone(), moment(pending.delivery_time));
-            // The target takes no time in the future, which a clock that is ahead has written.
-            let delivered = Some(Moment { ms: delivered.ms.min(self.opened_ms), ..delivered });
+            let (owner, delivered) =
+                (consumers[pending.consumer].clone(), approx_time(pending.delivery_time));
+            // The target accepts no delivery time in the future, which a server with a fast clock may have written.
+            let delivered = Some(ApproxTime { ms: delivered.ms.min(self.opened_ms), ..delivered });
             (pending.id, Pending { owner, delivered, deliveries: pending.delivery_count })
         });
         let released = group.released.iter().map(|released| {
@@ -175,28 +181,28 @@ impl Dump {
                 Pending { owner: Name(Vec::new()), delivered: None, deliveries: released.delivery_count },
             )
         });
-        Members { pending: owned.chain(released).collect(), consumers: consumers.into_iter().collect() }
+        GroupDetails { pending: owned.chain(released).collect(), consumers: consumers.into_iter().collect() }
     }
 }
 
-fn moment(time: UnixMillis) -> Moment {
-    Moment { ms: time.get().try_into().unwrap_or(i64::MAX), uncertainty_ms: 0 }
+fn approx_time(time: UnixMillis) -> ApproxTime {
+    ApproxTime { ms: time.get().try_into().unwrap_or(i64::MAX), uncertainty_ms: 0 }
 }
 
-fn is_over(deadline: Option<Moment>) -> bool {
+fn has_expired(deadline: Option<ApproxTime>) -> bool {
     deadline.is_some_and(|deadline| deadline.ms <= local_ms())
 }
 
-fn cure(error: &FileError) -> &'static str {
+fn advice(error: &FileError) -> &'static str {
     match error {
-        FileError::Foreign => {
-            "Unpack a compressed file first. A backup of Rivermark needs `rivermark restore`. For an append-only file, \
-             start a redis-server on a copy of it, and import from there"
+        FileError::NotRdb => {
+            "If it is compressed, decompress it first. For a Rivermark backup, use `rivermark restore`. For an \
+             append-only file, start a redis-server on a copy of it, and import from there"
         }
         FileError::Unreadable(_) | FileError::Truncated | FileError::Damaged { .. } => {
-            "Use another copy of it"
+            "Use another copy of the file"
         }
-        FileError::SlotImport => "Save it again when the migration is over",
+        FileError::SlotImport => "Save it again when the migration has finished",
         FileError::UnknownType { .. } | FileError::AppendOnly => {
             "Start a redis-server on a copy of the data directory, and import from there"
         }

@@ -1,7 +1,8 @@
-//! Decides whether the source still has the history that was copied.
+//! Detects events at which the source may have lost data that was already copied.
 //!
-//! Data that is missing at the source was deleted by a program, or lost by the server. The import mirrors only the first. It tells
-//! them apart by what INFO says about each node.
+//! Data that is missing at the source was either deleted by an application or lost by the server. The import mirrors
+//! only deletions. It tells the two apart by each node's INFO: the run ID, the replication ID and the command
+//! statistics.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,19 +17,19 @@ const LOSSY_COMMANDS: [&str; 7] =
 /// Counts the events at which the source may have lost data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Epoch {
-    /// Restarts, failovers and flushes.
-    pub history: u64,
-    /// Evictions and migrations. They can go on all day, and lose only whole keys.
-    pub displacements: u64,
+    /// Incremented by each restart, failover and flush.
+    pub generation: u64,
+    /// Incremented by evictions and migrations. They can happen continuously, and lose only whole keys.
+    pub key_losses: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Identity {
-    process: Option<String>,
+    run_id: Option<String>,
     /// Changes when a replica is promoted, or loads another data set.
-    replication: Option<String>,
+    replication_id: Option<String>,
     calls: [Option<String>; LOSSY_COMMANDS.len()],
-    displacements: [Option<String>; 2],
+    key_losses: [Option<String>; 2],
 }
 
 impl Identity {
@@ -41,58 +42,61 @@ impl Identity {
                 .filter(|calls| !calls.starts_with("calls=0,"))
         };
         Self {
-            process: field("run_id"),
-            replication: field("master_replid"),
+            run_id: field("run_id"),
+            replication_id: field("master_replid"),
             calls: LOSSY_COMMANDS.map(calls),
-            displacements: [field("evicted_keys"), calls("migrate")],
+            key_losses: [field("evicted_keys"), calls("migrate")],
         }
     }
 }
 
 #[derive(Debug, Default)]
-pub(super) struct History {
+pub(super) struct LossDetector {
     pub epoch: Epoch,
-    /// What began the current history.
+    /// The event that started the current generation.
     pub cause: String,
     nodes: BTreeMap<Address, Identity>,
-    pub leaders: BTreeSet<Address>,
+    pub primaries: BTreeSet<Address>,
 }
 
-impl History {
-    /// Takes in all nodes that can have keys.
-    pub fn survey(&mut self, leaders: BTreeMap<Address, Identity>) {
-        if self.leaders.is_empty() {
-            self.nodes.clone_from(&leaders);
+impl LossDetector {
+    /// Records the complete set of nodes that can have keys.
+    pub fn observe_primaries(&mut self, primaries: BTreeMap<Address, Identity>) {
+        if self.primaries.is_empty() {
+            self.nodes.clone_from(&primaries);
         }
-        if let Some(gone) = self.leaders.iter().find(|node| !leaders.contains_key(node)) {
-            self.begin(format!("{gone} is no longer a primary"));
+        if let Some(gone) = self.primaries.iter().find(|node| !primaries.contains_key(node)) {
+            self.start_generation(format!("{gone} is no longer a primary"));
         }
-        self.leaders = leaders.keys().cloned().collect();
-        leaders.into_iter().for_each(|(node, identity)| self.observe(node, identity));
+        self.primaries = primaries.keys().cloned().collect();
+        primaries.into_iter().for_each(|(node, identity)| self.observe(node, identity));
     }
 
     pub fn observe(&mut self, node: Address, now: Identity) {
-        // The user may have named a node by another address than its cluster does.
+        // The user may have given a different address for a node than its cluster announces.
         let is_same =
-            |leader: &&Address| self.nodes.get(leader).is_some_and(|known| known.process == now.process);
-        let alias = self.leaders.iter().filter(|_| !self.leaders.contains(&node)).find(is_same);
+            |primary: &&Address| self.nodes.get(primary).is_some_and(|before| before.run_id == now.run_id);
+        let alias = self.primaries.iter().filter(|_| !self.primaries.contains(&node)).find(is_same);
         let node = alias.cloned().unwrap_or(node);
         let Some(before) = self.nodes.insert(node.clone(), now.clone()) else {
-            return self.begin(format!("{node} has become a primary"));
+            return self.start_generation(format!("{node} has become a primary"));
         };
         let run = (0..LOSSY_COMMANDS.len()).rev().find(|index| before.calls[*index] != now.calls[*index]);
-        if before.process != now.process {
-            self.begin(format!("{node} has restarted, or was replaced"));
-        } else if before.replication != now.replication {
-            self.begin(format!("{node} has a new replication id"));
+        if before.run_id != now.run_id {
+            self.start_generation(format!("{node} has restarted, or was replaced"));
+        } else if before.replication_id != now.replication_id {
+            self.start_generation(format!("{node} has a new replication ID"));
         } else if let Some(index) = run {
-            self.begin(format!("{node} has run {}", LOSSY_COMMANDS[index].replace('|', " ").to_uppercase()));
+            self.start_generation(format!(
+                "{node} has run {}",
+                LOSSY_COMMANDS[index].replace('|', " ").to_uppercase()
+            ));
         }
-        self.epoch.displacements += u64::from(before.displacements != now.displacements);
+        self.epoch.key_losses += u64::from(before.key_losses != now.key_losses);
     }
 
-    pub fn begin(&mut self, cause: String) {
-        self.epoch.history += 1;
+    pub fn start_generation(&mut self, cause: String) {
+        self.epoch.generation += 1;
         self.cause = cause;
     }
 }
@@ -108,9 +112,9 @@ mod tests {
     }
 
     #[test]
-    fn each_event_that_can_lose_data_begins_an_epoch() {
+    fn each_event_that_can_lose_data_starts_an_epoch() {
         let first = "run_id:a master_replid:r evicted_keys:0 cmdstat_flushdb:calls=1,usec=5";
-        for (from, to, history, displacements, cause) in [
+        for (from, to, generation, key_losses, cause) in [
             ("keys:0", "keys:0 cmdstat_flushall:calls=0,usec=0,rejected_calls=1", 0, 0, ""),
             (
                 "usec=5",
@@ -120,30 +124,30 @@ mod tests {
                 "old:1 has run CONFIG RESETSTAT",
             ),
             ("run_id:a", "run_id:b", 1, 0, "old:1 has restarted"),
-            ("replid:r", "replid:s", 1, 0, "old:1 has a new replication id"),
+            ("replid:r", "replid:s", 1, 0, "old:1 has a new replication ID"),
             ("calls=1", "calls=2", 1, 0, "old:1 has run FLUSHDB"),
             ("keys:0", "keys:7", 0, 1, ""),
         ] {
-            let mut known = History::default();
-            known.survey([node(1, first), node(2, "")].into());
+            let mut detector = LossDetector::default();
+            detector.observe_primaries([node(1, first), node(2, "")].into());
             for _ in 0..2 {
-                known.survey([node(1, &first.replace(from, to)), node(2, "")].into());
-                assert_eq!(known.epoch, Epoch { history, displacements }, "{to}");
-                assert!(known.cause.starts_with(cause), "{}", known.cause);
+                detector.observe_primaries([node(1, &first.replace(from, to)), node(2, "")].into());
+                assert_eq!(detector.epoch, Epoch { generation, key_losses }, "{to}");
+                assert!(detector.cause.starts_with(cause), "{}", detector.cause);
             }
         }
     }
 
     #[test]
-    fn a_node_that_comes_or_goes_begins_an_epoch() {
-        let mut known = History::default();
-        known.survey([node(1, "run_id:a"), node(2, "run_id:b")].into());
-        known.survey([node(1, "run_id:a")].into());
+    fn an_added_or_removed_primary_starts_an_epoch() {
+        let mut detector = LossDetector::default();
+        detector.observe_primaries([node(1, "run_id:a"), node(2, "run_id:b")].into());
+        detector.observe_primaries([node(1, "run_id:a")].into());
         let (alias, identity) = node(9, "run_id:a");
-        known.observe(alias, identity);
-        assert_eq!((known.epoch.history, &known.cause[..]), (1, "old:2 is no longer a primary"));
+        detector.observe(alias, identity);
+        assert_eq!((detector.epoch.generation, &detector.cause[..]), (1, "old:2 is no longer a primary"));
         let (address, identity) = node(3, "run_id:c");
-        known.observe(address, identity);
-        assert_eq!((known.epoch.history, &known.cause[..]), (2, "old:3 has become a primary"));
+        detector.observe(address, identity);
+        assert_eq!((detector.epoch.generation, &detector.cause[..]), (2, "old:3 has become a primary"));
     }
 }

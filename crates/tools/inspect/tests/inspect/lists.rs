@@ -1,26 +1,26 @@
 //! Rates, and lists that are merged from several shards.
 
-use rivermark_inspect::{ListRequest, Parameters, Sight, select};
+use rivermark_inspect::{ListRequest, Parameters, Visibility, select};
 
 use crate::{MINUTE, Replica};
 
 #[test]
-fn rates_do_not_depend_on_how_often_somebody_asks() {
+fn rates_do_not_depend_on_the_scan_interval() {
     let mut replica = Replica::with("XADD old * f v; XADD brief * f v; PEXPIRE brief 50");
-    assert_eq!(replica.walk().totals().added_per_second, None);
+    assert_eq!(replica.scan().totals().added_per_second, None);
     for step in 1..200 {
-        let totals = replica.after(100).run("XADD s * f v").walk().totals();
+        let totals = replica.after(100).run("XADD s * f v").scan().totals();
         assert_eq!((totals.streams, totals.added_per_second), (2, (step >= 10).then_some(10.0)));
     }
-    assert_eq!(replica.after(MINUTE).run("RENAME s t").walk().totals().added_per_second, Some(0.0));
+    assert_eq!(replica.after(MINUTE).run("RENAME s t").scan().totals().added_per_second, Some(0.0));
 }
 
 #[test]
 fn only_the_thousand_busiest_streams_have_a_history() {
     let mut replica = Replica::with("XADD idle * f v");
-    replica.walk();
+    replica.scan();
     let busy: String = (0..2000).map(|number| format!("XADD s{} * f v;", number / 2)).collect();
-    let table = replica.after(MINUTE).run(&busy).run("XADD slow * f v").walk();
+    let table = replica.after(MINUTE).run(&busy).run("XADD slow * f v").scan();
     table.close_minute();
     let rows = table.streams().map(|stream| stream.row());
     let mut without: Vec<String> =
@@ -30,7 +30,7 @@ fn only_the_thousand_busiest_streams_have_a_history() {
 }
 
 #[test]
-fn pages_of_several_shards_are_slices_of_one_order_of_what_the_user_may_see() {
+fn pages_across_shards_follow_one_order_of_the_visible_rows() {
     let commands = |shard: usize| -> String {
         (shard..900)
             .step_by(3)
@@ -38,7 +38,7 @@ fn pages_of_several_shards_are_slices_of_one_order_of_what_the_user_may_see() {
             .collect()
     };
     let mut replicas = [0, 1, 2].map(|shard| Replica::with(&commands(shard)));
-    let may = |_: Sight, _: u8, name: &[u8]| !name.ends_with(b"7");
+    let may = |_: Visibility, _: u8, name: &[u8]| !name.ends_with(b"7");
     let visible = (0..900u64).filter(|number| number % 10 != 7);
     let mut expected: Vec<(u64, String)> =
         visible.map(|number| (1 + number % 4, format!("s{number}"))).collect();
@@ -47,7 +47,7 @@ fn pages_of_several_shards_are_slices_of_one_order_of_what_the_user_may_see() {
         for (page, slice) in expected.chunks(200).enumerate() {
             let query = format!("sort=entries&limit=200&offset={}&reverse={reverse}", page * 200);
             let request = ListRequest::parse(&Parameters::parse(query.as_bytes())).expect("valid");
-            let parts = replicas.iter_mut().map(|replica| select::streams(replica.walk(), &request, &may));
+            let parts = replicas.iter_mut().map(|replica| select::streams(replica.scan(), &request, &may));
             let listing = select::merge(&request, parts.collect(), Vec::new(), 0);
             assert_eq!(
                 (listing.matched, listing.totals.entries),
@@ -63,10 +63,10 @@ fn pages_of_several_shards_are_slices_of_one_order_of_what_the_user_may_see() {
 }
 
 #[test]
-fn values_that_are_no_times_are_counted_once_a_worker_asks_for_their_field() {
+fn invalid_times_are_counted_once_their_field_is_queried() {
     let mut replica = Replica::with("XADD jobs 1 run_at soon; XADD jobs 2 run_at 5; XADD jobs 3 other x");
     let counts = |replica: &mut Replica| {
-        let table = replica.walk();
+        let table = replica.scan();
         (table.streams().next().expect("a stream").row().invalid_times, table.totals().invalid_times)
     };
     assert_eq!(counts(&mut replica), (None, 0));

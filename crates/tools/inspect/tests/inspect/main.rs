@@ -1,4 +1,4 @@
-//! The survey of a real machine, on a clock that the tests move.
+//! Statistics of a real machine, on a clock that the tests advance.
 
 mod lists;
 mod peeking;
@@ -7,7 +7,7 @@ mod states;
 
 use rivermark_commands::command::Settings;
 use rivermark_commands::{Batch, Command, PartBuilder};
-use rivermark_inspect::{GroupRow, Table, Walk};
+use rivermark_inspect::{GroupRow, StatsScan, Table};
 use rivermark_protocol::commands::resolve;
 use rivermark_protocol::{Parsed, Request};
 use rivermark_stream::Machine;
@@ -52,15 +52,15 @@ impl Replica {
         self
     }
 
-    fn walk(&mut self) -> &mut Table {
-        let mut walk = Walk::begin(ShardId::new(1), self.table.as_ref(), UnixMillis::new(self.now));
-        while walk.step(&self.machine) {}
-        let table = walk.finish();
+    fn scan(&mut self) -> &mut Table {
+        let mut scan = StatsScan::begin(ShardId::new(1), self.table.as_ref(), UnixMillis::new(self.now));
+        while scan.step(&self.machine) {}
+        let table = scan.finish();
         self.table.insert(table)
     }
 
-    /// The only group, after a walk.
+    /// The only group, after a scan.
     fn group(&mut self) -> GroupRow {
-        self.walk().streams().flat_map(|stream| stream.groups()).next().expect("a group").clone()
+        self.scan().streams().flat_map(|stream| stream.groups()).next().expect("a group").clone()
     }
 }

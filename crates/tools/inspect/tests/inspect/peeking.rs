@@ -1,16 +1,16 @@
 //! Reading entries.
 
 use rivermark_inspect::peek::Peek;
-use rivermark_inspect::{Entries, EntriesRequest, Failure, Parameters, Sight, Text};
+use rivermark_inspect::{Entries, EntriesRequest, Failure, Parameters, Text, Visibility};
 use rivermark_types::UnixMillis;
 
 use crate::Replica;
 
-fn peek(replica: &mut Replica, query: &str, sights: &[Sight]) -> Result<Entries, Failure> {
-    replica.walk();
-    let (table, now) = (replica.table.as_ref().expect("walked"), UnixMillis::new(replica.now));
+fn peek(replica: &mut Replica, query: &str, visible: &[Visibility]) -> Result<Entries, Failure> {
+    replica.scan();
+    let (table, now) = (replica.table.as_ref().expect("scanned"), UnixMillis::new(replica.now));
     let request = EntriesRequest::parse(&Parameters::parse(query.as_bytes()).with("stream", "s"))?;
-    Peek { machine: &replica.machine, table, now, may: &|sight, _, _| sights.contains(&sight) }
+    Peek { machine: &replica.machine, table, now, may: &|visibility, _, _| visible.contains(&visibility) }
         .entries(&request)
 }
 
@@ -29,7 +29,7 @@ fn entries_come_in_the_order_that_the_request_implies() {
         ("group=g&from=2", &[2, 3], false),
         ("group=g&failed", &[1], false),
     ] {
-        let found = peek(&mut replica, query, &Sight::ALL).expect(query);
+        let found = peek(&mut replica, query, &Visibility::ALL).expect(query);
         let found_ids: Vec<u64> = found.entries.iter().map(|entry| entry.id.0.ms).collect();
         assert_eq!((&found_ids[..], found.more), (ids, more), "{query}");
     }
@@ -37,23 +37,26 @@ fn entries_come_in_the_order_that_the_request_implies() {
 
 #[test]
 fn clipping_keeps_characters_whole_and_repeated_names_apart() {
-    let found = peek(&mut Replica::with("XADD s 1 f äää f abc g x"), "bytes-max=3&fields-max=2", &Sight::ALL);
+    let found =
+        peek(&mut Replica::with("XADD s 1 f äää f abc g x"), "bytes-max=3&fields-max=2", &Visibility::ALL);
     let entry = &found.expect("allowed").entries[0];
     assert_eq!(entry.fields, ["ä", "abc"].map(|value| (Text::of("f"), Text::of(value))));
     assert_eq!((&entry.value_bytes[..], entry.fields_left_out), (&[6, 3][..], 1));
 }
 
 #[test]
-fn an_answer_stops_growing_at_four_mebibytes() {
+fn a_response_stops_growing_at_four_mebibytes() {
     let mut replica = Replica::with(&format!("XADD s * f {};", "x".repeat(2 << 20)).repeat(3));
-    let found = peek(&mut replica, "", &Sight::ALL).expect("allowed");
+    let found = peek(&mut replica, "", &Visibility::ALL).expect("allowed");
     assert_eq!((found.entries.len(), found.more), (2, true));
 }
 
 #[test]
-fn each_part_needs_its_own_right() {
+fn each_part_needs_its_own_permission() {
     let mut replica = Replica::with("XADD s 1 f v; XGROUP CREATE s g 0; XREADGROUP GROUP g c STREAMS s >");
-    assert!(peek(&mut replica, "group=g", &[Sight::Pending]).expect("allowed").entries[0].fields.is_empty());
-    assert_eq!(peek(&mut replica, "group=g", &[Sight::Entries]), Err(Failure::may_not_run("xpending")));
-    assert_eq!(peek(&mut replica, "", &[]), peek(replica.run("DEL s"), "", &Sight::ALL));
+    assert!(
+        peek(&mut replica, "group=g", &[Visibility::Pending]).expect("allowed").entries[0].fields.is_empty()
+    );
+    assert_eq!(peek(&mut replica, "group=g", &[Visibility::Entries]), Err(Failure::may_not_run("xpending")));
+    assert_eq!(peek(&mut replica, "", &[]), peek(replica.run("DEL s"), "", &Visibility::ALL));
 }

@@ -10,7 +10,7 @@ fn query_of(path: &str) -> Parameters {
 }
 
 #[test]
-fn a_damaged_query_is_refused_or_survives_another_trip() {
+fn a_damaged_query_is_rejected_or_round_trips() {
     let valid = "stream=(%[0-9A-F]{2}|[a-z+]){0,9}&db=1?[0-5]&group=g(&from=2026-02-09T10:00&id=5-1|&sort=wait&state=ok)";
     rivermark_fuzz::decoder(CORPUS, valid.prop_map(String::into_bytes), |query| {
         if let Ok(request) = EntriesRequest::parse(&Parameters::parse(query)) {
@@ -23,7 +23,7 @@ fn a_damaged_query_is_refused_or_survives_another_trip() {
 }
 
 #[test]
-fn a_refusal_says_what_a_parameter_takes() {
+fn errors_name_the_valid_values() {
     let list = |query| ListRequest::<GroupColumn>::parse(&query_of(query));
     for (valid, invalid, hint) in [
         ("?limit=100000", "?limit=100001", "from 0 to 100000"),
@@ -46,7 +46,7 @@ fn a_time_can_be_typed_as_the_page_shows_it() {
 }
 
 #[test]
-fn bytes_that_are_no_text_are_base64_in_json() {
+fn binary_values_are_base64_in_json() {
     let (texts, json) = ([Text::of("ä\n"), Text::of(b"\xff")], r#"["ä\n",{"base64":"/w=="}]"#);
     assert_eq!(serde_json::to_string(&texts).expect("plain data"), json);
     assert_eq!(serde_json::from_str::<[Text; 2]>(json).expect("valid"), texts);

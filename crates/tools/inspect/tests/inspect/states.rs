@@ -1,4 +1,4 @@
-//! The figures and the state of a group over time.
+//! The statistics and the state of a group over time.
 
 use rivermark_inspect::GroupState::{Abandoned, Behind, Losing, Ok, Stopped};
 
@@ -18,9 +18,9 @@ fn a_group_stops_after_a_minute_and_is_abandoned_after_a_day() {
     assert_eq!(replica.after(3000 * MINUTE).group().state, Ok);
     assert_eq!(replica.run(ADD).after(MINUTE - 1).group().state, Ok);
     assert_eq!(replica.after(1).group().state, Stopped);
-    assert_eq!(replica.after(1439 * MINUTE - 1).walk().totals().undelivered, 1);
+    assert_eq!(replica.after(1439 * MINUTE - 1).scan().totals().undelivered, 1);
     assert_eq!(replica.after(1).group().state, Abandoned);
-    assert_eq!(replica.walk().totals().undelivered, 0);
+    assert_eq!(replica.scan().totals().undelivered, 0);
     assert_eq!(replica.run(READ).group().state, Ok);
 }
 
@@ -35,7 +35,7 @@ fn a_long_job_gets_a_quarter_of_an_hour_and_its_acknowledgement_is_progress() {
 }
 
 #[test]
-fn a_reader_without_acknowledgements_is_not_stopped_at_first_sight() {
+fn a_noack_reader_is_not_stopped_on_the_first_scan() {
     assert_eq!(waiting(5).after(5 * MINUTE).run(READ_NOACK).group().state, Ok);
 }
 
@@ -49,7 +49,7 @@ fn consumers_that_only_appear_do_not_hide_that_a_group_has_stopped() {
 }
 
 #[test]
-fn ids_that_are_no_times_wait_from_when_they_are_first_seen() {
+fn ids_that_are_not_timestamps_wait_from_when_they_are_first_seen() {
     for id in ["7", "1770000000000000"] {
         let mut replica = waiting(0);
         let first = replica.run(&format!("XADD s {id} f v")).group();
@@ -76,14 +76,14 @@ fn only_entries_that_are_trimmed_unread_are_lost() {
 #[test]
 fn a_group_falls_behind_and_catches_up() {
     let mut replica = waiting(0);
-    replica.walk();
+    replica.scan();
     for minute in 1..=70 {
-        replica.after(MINUTE).run(&ADD.repeat(2)).run(READ_NOACK).walk().close_minute();
+        replica.after(MINUTE).run(&ADD.repeat(2)).run(READ_NOACK).scan().close_minute();
         assert_eq!(replica.group().state, if minute < 10 { Ok } else { Behind });
     }
     assert_eq!(replica.group().history, (11..=70).map(f64::from).collect::<Vec<_>>());
     assert_eq!(replica.after(10_000).run(&READ_NOACK.repeat(10)).group().done_in_ms, Some(MINUTE));
-    replica.walk().close_minute();
+    replica.scan().close_minute();
     assert_eq!(replica.group().state, Ok);
 }
 

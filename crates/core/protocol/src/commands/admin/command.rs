@@ -78,22 +78,22 @@ pub(crate) fn list(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
 
 /// `COMMAND GETKEYS command [argument ...]`
 pub(crate) fn get_keys(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
-    let (_, keys) = keys_told(&arguments)?;
+    let (_, keys) = command_and_keys(&arguments)?;
     reply(Frame::Array(keys.into_iter().map(Frame::Bulk).collect()))
 }
 
 /// `COMMAND GETKEYSANDFLAGS command [argument ...]`
 pub(crate) fn get_keys_and_flags(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
-    let (spec, keys) = keys_told(&arguments)?;
-    let with_flags = |(place, key)| {
-        let flags = access(spec.access_of_key(place));
+    let (spec, keys) = command_and_keys(&arguments)?;
+    let with_flags = |(position, key)| {
+        let flags = access(spec.access_of_key(position));
         Frame::Array(vec![Frame::Bulk(key), flags])
     };
     reply(Frame::Array(keys.into_iter().enumerate().map(with_flags).collect()))
 }
 
 /// Returns the command in the arguments, and its keys.
-fn keys_told(arguments: &Arguments<'_>) -> Result<(&'static CommandSpec, Vec<Bytes>), ReplyError> {
+fn command_and_keys(arguments: &Arguments<'_>) -> Result<(&'static CommandSpec, Vec<Bytes>), ReplyError> {
     let request = Request::from_arguments(arguments.request().iter().skip(arguments.position()));
     let spec = match resolve::resolve(&request) {
         Ok(spec) => spec,

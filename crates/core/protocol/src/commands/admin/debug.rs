@@ -19,7 +19,8 @@ pub(crate) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> 
         (b"LOG", 1) => debug(DebugCommand::Log(arguments.bytes()?)),
         (b"PROTOCOL", 1) => protocol(&mut arguments).map(Parsed::Reply),
         (b"SET-CLOCK-SKEW", 1) => debug(DebugCommand::ClockSkew(skew_ms(&mut arguments)?)),
-        // Keys always expire: a deadline passes as soon as the shard's leader stamps a batch with a later time.
+        // Expiry cannot be disabled: a key expires as soon as the shard's leader proposes a batch with a later
+        // timestamp.
         (b"SET-ACTIVE-EXPIRE", 1) => match arguments.integer()? {
             0 => Err(ReplyError::ExpiryAlwaysOn),
             _ => Ok(Parsed::Reply(Frame::OK)),

@@ -167,9 +167,9 @@ pub(crate) fn get_redirection(_: Arguments<'_>) -> Result<Parsed, ReplyError> {
 
 /// `CLIENT CACHING YES|NO`
 pub(crate) fn caching(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
-    let answer =
+    let choice =
         [("YES", Switch::On), ("NO", Switch::Off)].into_iter().find(|(word, _)| arguments.option(word, 0));
-    client(ClientCommand::Caching(answer.map(|(_, switch)| switch)))
+    client(ClientCommand::Caching(choice.map(|(_, switch)| switch)))
 }
 
 pub(crate) fn help(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {

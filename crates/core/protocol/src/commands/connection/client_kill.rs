@@ -4,7 +4,7 @@ use rivermark_types::ConnectionId;
 
 use super::client::kind;
 use crate::commands::args::Arguments;
-use crate::commands::parsed::{ClientCommand, ClientKill, ConnectionCommand, Myself, Parsed};
+use crate::commands::parsed::{CallerPolicy, ClientCommand, ClientKill, ConnectionCommand, Parsed};
 use crate::reply_error::ReplyError;
 
 pub(crate) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
@@ -23,7 +23,7 @@ fn filters(arguments: &mut Arguments<'_>) -> Result<ClientKill, ReplyError> {
         kind: None,
         user: None,
         age_s_min: None,
-        myself: Myself::Skip,
+        caller: CallerPolicy::Skip,
     };
     while arguments.left() > 0 {
         if arguments.option("ID", 1) {
@@ -43,7 +43,7 @@ fn filters(arguments: &mut Arguments<'_>) -> Result<ClientKill, ReplyError> {
         } else if arguments.option("USER", 1) {
             kill.user = Some(arguments.bytes()?);
         } else if arguments.option("SKIPME", 1) {
-            kill.myself = skip_me(arguments)?;
+            kill.caller = skip_me(arguments)?;
         } else {
             return Err(ReplyError::Syntax);
         }
@@ -51,11 +51,11 @@ fn filters(arguments: &mut Arguments<'_>) -> Result<ClientKill, ReplyError> {
     Ok(kill)
 }
 
-fn skip_me(arguments: &mut Arguments<'_>) -> Result<Myself, ReplyError> {
+fn skip_me(arguments: &mut Arguments<'_>) -> Result<CallerPolicy, ReplyError> {
     if arguments.option("YES", 0) {
-        Ok(Myself::Skip)
+        Ok(CallerPolicy::Skip)
     } else if arguments.option("NO", 0) {
-        Ok(Myself::Include)
+        Ok(CallerPolicy::Include)
     } else {
         Err(ReplyError::Syntax)
     }

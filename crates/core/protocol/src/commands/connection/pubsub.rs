@@ -1,4 +1,4 @@
-//! Subscriptions, and what PUBSUB says about them. The only channels are those of Sentinel's events.
+//! Subscriptions and PUBSUB. The only channels are those of Sentinel's events.
 
 use bytes::Bytes;
 use rivermark_types::glob::glob_matches;
@@ -37,7 +37,7 @@ pub(crate) fn unsubscribe_from_patterns(mut arguments: Arguments<'_>) -> Result<
     Ok(Parsed::Connection(ConnectionCommand::Unsubscribe(Topic::Pattern, names(&mut arguments)?)))
 }
 
-/// A program that subscribes to a channel of its own would wait forever, so it gets the error of a missing command.
+/// A client that subscribes to any other channel would wait forever, so it gets the unknown-command error.
 fn subscription(topic: Topic, mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     let names = names(&mut arguments)?;
     if !names.iter().all(|name| names_event(topic, name)) {

@@ -1,7 +1,7 @@
 //! `RENAME|RENAMENX key newkey`, `COPY source destination [DB n] [REPLACE]`, `DUMP key`,
 //! `RESTORE key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ n]`
 
-use rivermark_commands::command::{CopyKey, Deadline, Occupied, Rename, Restore};
+use rivermark_commands::command::{CopyKey, Deadline, IfExists, Rename, Restore};
 use rivermark_commands::{Command, Query};
 use rivermark_types::{DatabaseIndex, StreamKey};
 
@@ -10,24 +10,24 @@ use crate::commands::parsed::Parsed;
 use crate::reply_error::ReplyError;
 
 pub(crate) fn rename(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
-    renamed(arguments, Occupied::Replace)
+    renamed(arguments, IfExists::Replace)
 }
 
 pub(crate) fn rename_if_free(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
-    renamed(arguments, Occupied::Keep)
+    renamed(arguments, IfExists::Keep)
 }
 
-fn renamed(mut arguments: Arguments<'_>, occupied: Occupied) -> Result<Parsed, ReplyError> {
+fn renamed(mut arguments: Arguments<'_>, if_exists: IfExists) -> Result<Parsed, ReplyError> {
     let (from, to) = (arguments.key()?, arguments.key()?);
-    Ok(Parsed::Command(Command::Rename(Rename { from, to, occupied })))
+    Ok(Parsed::Command(Command::Rename(Rename { from, to, if_exists })))
 }
 
 pub(crate) fn copy(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     let (from, name) = (arguments.key()?, arguments.bytes()?);
-    let (mut database, mut occupied) = (arguments.database(), Occupied::Keep);
+    let (mut database, mut if_exists) = (arguments.database(), IfExists::Keep);
     while arguments.left() > 0 {
         if arguments.option("REPLACE", 0) {
-            occupied = Occupied::Replace;
+            if_exists = IfExists::Replace;
         } else if arguments.option("DB", 1) {
             let index = arguments.integer()?;
             let index = u8::try_from(index).ok().and_then(DatabaseIndex::new);
@@ -40,7 +40,7 @@ pub(crate) fn copy(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     if from == to {
         return Err(ReplyError::SameKey);
     }
-    Ok(Parsed::Command(Command::Copy(CopyKey { from, to, occupied })))
+    Ok(Parsed::Command(Command::Copy(CopyKey { from, to, if_exists })))
 }
 
 pub(crate) fn dump(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
@@ -50,10 +50,10 @@ pub(crate) fn dump(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
 /// IDLETIME and FREQ are validated as in Redis, but have no effect, because neither is tracked.
 pub(crate) fn restore(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     let (key, ttl, payload) = (arguments.key()?, arguments.text()?, arguments.bytes()?);
-    let (mut occupied, mut absolute, mut idle, mut frequency) = (Occupied::Keep, false, false, false);
+    let (mut if_exists, mut absolute, mut idle, mut frequency) = (IfExists::Keep, false, false, false);
     while arguments.left() > 0 {
         if arguments.option("REPLACE", 0) {
-            occupied = Occupied::Replace;
+            if_exists = IfExists::Replace;
         } else if arguments.option("ABSTTL", 0) {
             absolute = true;
         } else if !frequency && arguments.option("IDLETIME", 1) {
@@ -77,5 +77,5 @@ pub(crate) fn restore(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError
         ms if absolute => Some(Deadline::AtUnixMs(ms)),
         ms => Some(Deadline::InMs(ms)),
     };
-    Ok(Parsed::Command(Command::Restore(Restore { key, deadline, payload, occupied })))
+    Ok(Parsed::Command(Command::Restore(Restore { key, deadline, payload, if_exists })))
 }

@@ -3,7 +3,7 @@
 use rivermark_types::KeyPosition;
 
 use crate::commands::args::Arguments;
-use crate::commands::parsed::{Parsed, ScanRequest, ScanTypes, Walk};
+use crate::commands::parsed::{KeyspaceScan, Parsed, ScanRequest, ScanTypes};
 use crate::reply_error::ReplyError;
 
 const COUNT_DEFAULT: u64 = 10;
@@ -32,7 +32,7 @@ pub(crate) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> 
             return Err(ReplyError::Syntax);
         }
     }
-    Ok(Parsed::Walk(Walk::Scan(scan)))
+    Ok(Parsed::KeyspaceScan(KeyspaceScan::Scan(scan)))
 }
 
 fn cursor(text: &[u8]) -> Option<u64> {

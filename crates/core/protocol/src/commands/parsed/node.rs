@@ -110,7 +110,7 @@ pub enum Save {
 pub struct Shutdown {
     /// SAVE or NOSAVE.
     pub save: ShutdownSave,
-    /// NOW: don't hand over leadership first.
+    /// NOW: don't transfer leadership first.
     pub now: bool,
     /// FORCE: shut down even if saving fails.
     pub force: bool,
@@ -154,7 +154,7 @@ pub enum DebugCommand {
     /// For this long, the node starts no command of any client.
     Sleep(Duration),
     Object(StreamKey),
-    /// DEBUG SET-CLOCK-SKEW: an offset in milliseconds for the clock that stamps commands.
+    /// DEBUG SET-CLOCK-SKEW: an offset in milliseconds for the clock that timestamps commands.
     ClockSkew(i64),
     /// DEBUG LOG: contains a line for the node's log.
     Log(Bytes),

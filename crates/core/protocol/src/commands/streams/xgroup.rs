@@ -15,7 +15,7 @@ pub(super) fn create(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError>
     let mut missing_key = MissingKey::Keep;
     let mut entries_read = None;
     // Redis accepts at most eight words, counting repeated options.
-    let most = arguments.request().len() <= 8;
+    let is_within_limit = arguments.request().len() <= 8;
     while arguments.left() > 0 {
         if arguments.option("MKSTREAM", 0) {
             missing_key = MissingKey::Create;
@@ -23,7 +23,7 @@ pub(super) fn create(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError>
             entries_read = entries_read_option(&mut arguments)?;
         }
     }
-    if !most {
+    if !is_within_limit {
         return Err(arguments.subcommand_syntax());
     }
     let start = match start {

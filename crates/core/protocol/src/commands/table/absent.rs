@@ -1,6 +1,5 @@
-//! The Redis commands that are not supported, and why. They return `unknown command`, like a Redis that is
-//! older than the command, so that clients use the same fallback as for an old Redis. Rules for users may name
-//! them all the same.
+//! The Redis commands that are not supported, and why. They return `unknown command`, like a Redis that is older than
+//! the command, so that clients use the same fallback as for an old Redis. ACL rules may still name them.
 
 /// Groups of commands by their full names, and why they are not supported.
 #[rustfmt::skip]
@@ -54,8 +53,8 @@ pub(super) const ABSENT: &[(&[&str], &str)] = &[
             "ts.get", "ts.incrby", "ts.info", "ts.madd", "ts.mget", "ts.mrange", "ts.mrevrange", "ts.nrange",
             "ts.nrevrange", "ts.queryindex", "ts.querylabels", "ts.range", "ts.read", "ts.revrange",
         ],
-        "These commands, which Redis 8 has as modules, are about other types of values: documents, filters, \
-         sketches and time series, and search in them.",
+        "These commands, which Redis 8 has as modules, are for other data types (documents, filters, \
+         sketches and time series) and for search.",
     ),
     (
         &[
@@ -71,14 +70,14 @@ pub(super) const ABSENT: &[(&[&str], &str)] = &[
         &[
             "publish", "spublish", "ssubscribe", "sunsubscribe",
         ],
-        "Streams take the place of messages that nobody stores: XREAD with BLOCK reaches every reader and loses \
-         nothing. For the same reason, there are no notifications about keys.",
+        "Streams replace fire-and-forget messages: XREAD with BLOCK reaches every reader and loses \
+         nothing. For the same reason, there are no keyspace notifications.",
     ),
     (
         &[
             "cluster|migration", "migrate", "trimslots",
         ],
-        "Nodes move shards by themselves (`rivermark cluster`). Use DUMP and RESTORE to copy streams between \
+        "Nodes move shards automatically (`rivermark cluster`). Use DUMP and RESTORE to copy streams between \
          clusters.",
     ),
     (
@@ -101,7 +100,7 @@ pub(super) const ABSENT: &[(&[&str], &str)] = &[
             "cluster|meet", "cluster|replicate", "cluster|reset", "cluster|saveconfig", "cluster|set-config-epoch",
             "cluster|setslot",
         ],
-        "The cluster decides which node holds what, and its operators can change that with `rivermark cluster`.",
+        "The cluster places slots and replicas itself, and operators can change the placement with `rivermark cluster`.",
     ),
     (
         &[
@@ -109,7 +108,7 @@ pub(super) const ABSENT: &[(&[&str], &str)] = &[
             "sentinel|is-master-down-by-addr", "sentinel|monitor", "sentinel|pending-scripts", "sentinel|remove",
             "sentinel|reset", "sentinel|set", "sentinel|simulate-failure",
         ],
-        "There is nothing to monitor or to configure: the nodes elect their leaders by themselves.",
+        "There is nothing to monitor or to configure: the nodes elect their own leaders.",
     ),
     (
         &[
@@ -123,12 +122,12 @@ pub(super) const ABSENT: &[(&[&str], &str)] = &[
             "cluster|slot-stats", "hotkeys", "hotkeys|get", "hotkeys|help", "hotkeys|reset", "hotkeys|start",
             "hotkeys|stop",
         ],
-        "Accesses to single keys and slots are not counted.",
+        "There are no access statistics per key or slot.",
     ),
     (
         &[
             "module|load", "module|loadex", "module|unload",
         ],
-        "There is no interface for modules.",
+        "There is no module API.",
     ),
 ];

@@ -17,7 +17,7 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ),
     ("xclaim", "Arguments are checked before the key is looked up."),
     ("xdel", "Like XACK."),
-    ("xrange", "A range of more than 256 MiB is refused, not cut short: use COUNT."),
+    ("xrange", "A range of more than 256 MiB is refused, not truncated: use COUNT."),
     (
         "xread",
         "Streams on several shards can be read together: the part of each shard is atomic, the whole is \
@@ -25,35 +25,35 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ),
     (
         "xreadgroup",
-        "Like XREAD. All shards are asked whether the group exists before any entry is delivered.",
+        "Like XREAD. The group's existence is checked on all shards before any entry is delivered.",
     ),
     ("xrevrange", "Like XRANGE."),
     (
         "xsetid",
-        "With FORCE before it, MAXDELETEDID may be greater than the last id, as it can be in a stream of Redis 7.0. \
+        "With FORCE before it, MAXDELETEDID may be greater than the last id, as Redis 7.0 allows. \
          `rivermark import` uses that.",
     ),
     ("xgroup|create", "Arguments are checked before the key is looked up."),
     (
         "xgroup|setid",
-        "Wakes waiting readers, because there are entries for them at once if the group goes back. \
+        "Wakes blocked readers, because moving the group back makes entries available to them. \
          Arguments are checked before the key is looked up.",
     ),
     (
         "xinfo|stream",
-        "With FULL, more than 256 MiB are refused, not cut short: use COUNT. `radix-tree-keys` and \
+        "With FULL, more than 256 MiB are refused, not truncated: use COUNT. `radix-tree-keys` and \
          `radix-tree-nodes` count blocks of entries.",
     ),
     ("xrangebyscore", "This command is Rivermark's own. Redis does not have it."),
     (
         "xtrim",
-        "A block that a trim has emptied is removed, so later trims with `~` can end at other entries.",
+        "A block that a trim has emptied is removed, so later trims with `~` can stop at different entries than in Redis.",
     ),
     // Keys, and their memory.
     ("copy", "Like RENAME. DB accepts any database."),
     (
         "dbsize",
-        "Returns the sum over all shards. They are asked together, but do not count at the same moment.",
+        "Returns the sum over all shards. They are queried in parallel, so the sum is not a point-in-time count.",
     ),
     ("del", "Keys on several shards are deleted shard by shard: each part is atomic, the whole is not."),
     (
@@ -64,13 +64,16 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ("exists", "Keys on several shards are looked up shard by shard."),
     ("flushall", "Deletes the keys shard by shard. ASYNC and SYNC do the same."),
     ("flushdb", "Like FLUSHALL."),
-    ("keys", "Asks shard by shard, and returns the keys in no particular order."),
+    ("keys", "Queries each shard, and returns the keys in no particular order."),
     ("memory|doctor", "The report has its own wording, and is about what Rivermark measures."),
     (
         "memory|malloc-stats",
         "Replies like a Redis without jemalloc, because the allocator has no statistics.",
     ),
-    ("memory|purge", "Refused: the allocator returns unused memory by itself, and cannot be told to."),
+    (
+        "memory|purge",
+        "Refused: the allocator returns unused memory automatically, and has no call to force it.",
+    ),
     (
         "memory|stats",
         "Has fewer fields, only those that are measured. `total.allocated` is the resident memory.",
@@ -95,7 +98,7 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ),
     ("restore-asking", "Like RESTORE."),
     ("scan", "The cursor must be a decimal number. An empty string is an error."),
-    ("touch", "Like EXISTS, because there is no time of last access to change."),
+    ("touch", "Like EXISTS, because there is no last access time to update."),
     ("unlink", "Like DEL, which frees the memory at once."),
     // Connections and transactions.
     ("asking", "Has no effect, because any node answers for any key."),
@@ -112,7 +115,7 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     (
         "client|list",
         "Lists only connections of this node. `argv-mem`, `rbs`, `rbp` and `io-thread` are missing, because \
-         there are no such figures.",
+         there are no such statistics.",
     ),
     (
         "client|no-evict",
@@ -122,7 +125,7 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
         "client|no-touch",
         "CLIENT LIST shows it, but it has no other effect: accesses to keys are not tracked.",
     ),
-    ("client|pause", "Holds back only the clients of this node."),
+    ("client|pause", "Pauses only the clients of this node."),
     ("client|tracking", "ON is accepted only with OPTIN, and without REDIRECT: keys are not tracked."),
     ("client|unblock", "Finds only connections of this node."),
     (
@@ -144,11 +147,11 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     // Users.
     (
         "acl|deluser",
-        "Deletes the users from the whole cluster. A waiting read gets the reply NOAUTH before its \
+        "Deletes the users from the whole cluster. A blocked read gets the reply NOAUTH before its \
          connection is closed.",
     ),
     ("acl|load", "Refused: users are stored by the cluster, not in a file."),
-    ("acl|log", "Has only what this node refused."),
+    ("acl|log", "Lists only the denials on this node."),
     ("acl|save", "Like ACL LOAD."),
     (
         "acl|setuser",
@@ -217,22 +220,23 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ),
     (
         "debug",
-        "Has only HELP, LOG, OBJECT, PROTOCOL, SET-CLOCK-SKEW, SLEEP and SET-ACTIVE-EXPIRE 1. SLEEP holds \
-         back the clients of this node but not its replicas, because the other nodes would elect new \
+        "Has only HELP, LOG, OBJECT, PROTOCOL, SET-CLOCK-SKEW, SLEEP and SET-ACTIVE-EXPIRE 1. SLEEP pauses \
+         the clients of this node but not its replicas, because the other nodes would elect new \
          leaders.",
     ),
     (
         "failover",
-        "Refused, as in Redis Cluster: each shard elects its leader, and SHUTDOWN hands leadership over.",
+        "Refused, as in Redis Cluster: each shard elects its leader, and SHUTDOWN transfers leadership.",
     ),
     (
         "info",
-        "Has only what is measured. RDB stands for snapshots, AOF for the log, and `used_memory` for \
-         resident memory. The number of keys is that of the cluster, and all else is about this node. XREAD looks up each key once, where Redis does so twice.",
+        "Has only the fields that are measured. RDB stands for snapshots, AOF for the log, and `used_memory` for \
+         resident memory. The key count is cluster-wide, and everything else is about this node. XREAD \
+         looks up each key once, where Redis does so twice.",
     ),
     (
         "lastsave",
-        "Returns the time of the last SAVE or BGSAVE, or of the start. Replicas also take snapshots when \
+        "Returns the time of the last SAVE or BGSAVE, or the node's start time. Replicas also take snapshots when \
          their log has grown.",
     ),
     (
@@ -282,11 +286,11 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     ("sentinel|replicas", "Is always empty, as in ROLE: every node is a master."),
     ("sentinel|sentinels", "Lists the other nodes, but no routers."),
     ("sentinel|slaves", "Like SENTINEL REPLICAS."),
-    ("save", "Takes snapshots of this node's replicas while the node goes on serving."),
+    ("save", "Takes snapshots of this node's replicas while the node keeps serving requests."),
     (
         "shutdown",
-        "Like SIGTERM: the node hands its leadership over, answers the requests in flight and exits. NOW \
-         does not wait until others lead. ABORT is refused once the shutdown has begun.",
+        "Like SIGTERM: the node transfers leadership, completes the requests in flight and exits. NOW \
+         does not wait for the transfer. ABORT is refused once the shutdown has begun.",
     ),
     ("slaveof", "Like REPLICAOF."),
     (

@@ -11,7 +11,7 @@ const READONLY: CommandFlags = CommandFlags::READONLY;
 const FAST_READ: CommandFlags = CommandFlags::READONLY.with(CommandFlags::FAST);
 const DENYOOM: CommandFlags = CommandFlags::DENYOOM;
 const NONDETERMINISTIC: &[&str] = &["nondeterministic_output"];
-const OF_EVERY_NODE: &[&str] =
+const PER_NODE: &[&str] =
     &["nondeterministic_output", "request_policy:all_shards", "response_policy:special"];
 const SUM_OF_SHARDS: &[&str] = &["request_policy:multi_shard", "response_policy:agg_sum"];
 
@@ -169,7 +169,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
 ];
 
 const MEMORY: &[CommandSpec] = &[
-    memory("memory|doctor", 2, memory::doctor).tips(OF_EVERY_NODE).doc(
+    memory("memory|doctor", 2, memory::doctor).tips(PER_NODE).doc(
         "4.0.0",
         "O(1)",
         "Returns a report about problems with the node's memory.",
@@ -179,7 +179,7 @@ const MEMORY: &[CommandSpec] = &[
         "O(1)",
         "Lists the subcommands.",
     ),
-    memory("memory|malloc-stats", 2, memory::allocator_stats).tips(OF_EVERY_NODE).doc(
+    memory("memory|malloc-stats", 2, memory::allocator_stats).tips(PER_NODE).doc(
         "4.0.0",
         "O(1)",
         "Returns the statistics of the allocator, of which there are none.",
@@ -187,7 +187,7 @@ const MEMORY: &[CommandSpec] = &[
     memory("memory|purge", 2, memory::purge)
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
         .doc("4.0.0", "O(1)", "Refused: the allocator returns unused memory by itself."),
-    memory("memory|stats", 2, memory::stats).tips(OF_EVERY_NODE).doc(
+    memory("memory|stats", 2, memory::stats).tips(PER_NODE).doc(
         "4.0.0",
         "O(N) for N connections",
         "Returns what the node uses its memory for.",

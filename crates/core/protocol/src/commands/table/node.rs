@@ -4,16 +4,16 @@ use super::super::connection;
 use super::super::spec::{AclCategories, CommandFlags, CommandGroup, CommandSpec, Parse};
 use crate::commands::admin::{cluster, command, config, debug, latency, module, node, save, shutdown};
 
-const OPERATOR_FOLLOWING: CommandFlags =
+const FAILOVER_FLAGS: CommandFlags =
     CommandFlags::ADMIN.with(CommandFlags::NOSCRIPT).with(CommandFlags::STALE);
 const ANYTIME: CommandFlags = CommandFlags::LOADING.with(CommandFlags::STALE);
 const STALE: CommandFlags = CommandFlags::STALE;
 const FAST: CommandFlags = CommandFlags::FAST;
-const SAVES: CommandFlags =
+const SAVE_FLAGS: CommandFlags =
     CommandFlags::ADMIN.with(CommandFlags::NOSCRIPT).with(CommandFlags::NO_ASYNC_LOADING);
-const REPLICATES: CommandFlags = SAVES.with(STALE);
-const OPERATOR: CommandFlags = ANYTIME.with(CommandFlags::ADMIN);
-const OPERATOR_OWN: CommandFlags = OPERATOR.with(CommandFlags::NOSCRIPT);
+const REPLICAOF_FLAGS: CommandFlags = SAVE_FLAGS.with(STALE);
+const ADMIN_ONLY: CommandFlags = ANYTIME.with(CommandFlags::ADMIN);
+const ADMIN_NO_SCRIPT: CommandFlags = ADMIN_ONLY.with(CommandFlags::NOSCRIPT);
 const NONDETERMINISTIC: &[&str] = &["nondeterministic_output"];
 const ANY_ORDER: &[&str] = &["nondeterministic_output_order"];
 const ALL_NODES: &[&str] = &["request_policy:all_nodes", "response_policy:all_succeeded"];
@@ -24,21 +24,21 @@ const fn row(name: &'static str, arity: i32, flags: CommandFlags, parse: Parse) 
     CommandSpec::new(name, arity, CommandGroup::Server, parse).flags(flags)
 }
 
-const fn of_cluster(name: &'static str, arity: i32, parse: Parse) -> CommandSpec {
+const fn cluster_row(name: &'static str, arity: i32, parse: Parse) -> CommandSpec {
     CommandSpec::new(name, arity, CommandGroup::Cluster, parse).flags(STALE)
 }
 
-const fn about_commands(name: &'static str, arity: i32, parse: Parse) -> CommandSpec {
+const fn command_row(name: &'static str, arity: i32, parse: Parse) -> CommandSpec {
     row(name, arity, ANYTIME, parse).also(AclCategories::CONNECTION)
 }
 
 pub(super) const COMMANDS: &[CommandSpec] = &[
-    row("bgrewriteaof", 1, SAVES, save::rewrite).doc(
+    row("bgrewriteaof", 1, SAVE_FLAGS, save::rewrite).doc(
         "1.0.0",
         "O(1)",
         "Takes snapshots, so that the log before them can be purged.",
     ),
-    row("bgsave", -1, SAVES, save::background).doc(
+    row("bgsave", -1, SAVE_FLAGS, save::background).doc(
         "1.0.0",
         "O(1)",
         "Starts to take snapshots of the node's replicas.",
@@ -46,7 +46,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("cluster", -2, CommandGroup::Cluster, super::super::container)
         .doc("3.0.0", "Depends on the subcommand", "Describes the cluster.")
         .subcommands(CLUSTER),
-    about_commands("command", -1, command::all).tips(ANY_ORDER).subcommands(COMMAND).doc(
+    command_row("command", -1, command::all).tips(ANY_ORDER).subcommands(COMMAND).doc(
         "2.8.13",
         "O(N) for N commands",
         "Describes every command.",
@@ -54,16 +54,12 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("config", -2, CommandGroup::Server, super::super::container)
         .doc("2.0.0", "Depends on the subcommand", "Reads and changes parameters.")
         .subcommands(CONFIG),
-    row("debug", -2, OPERATOR_OWN, debug::parse).doc(
+    row("debug", -2, ADMIN_NO_SCRIPT, debug::parse).doc(
         "1.0.0",
         "Depends on the subcommand",
         "Helps to test clients, if `enable-debug-command` allows it.",
     ),
-    row("failover", -1, OPERATOR_FOLLOWING, node::failover).doc(
-        "6.2.0",
-        "O(1)",
-        "Refused: leaders are elected.",
-    ),
+    row("failover", -1, FAILOVER_FLAGS, node::failover).doc("6.2.0", "O(1)", "Refused: leaders are elected."),
     row("info", -1, ANYTIME, node::info)
         .also(AclCategories::DANGEROUS)
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
@@ -83,12 +79,12 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     CommandSpec::new("module", -2, CommandGroup::Server, super::super::container)
         .doc("4.0.0", "Depends on the subcommand", "Describes modules, of which there are none.")
         .subcommands(MODULE),
-    row("monitor", 1, OPERATOR_OWN, connection::monitor).doc(
+    row("monitor", 1, ADMIN_NO_SCRIPT, connection::monitor).doc(
         "1.0.0",
         "O(1)",
         "Shows the commands of this node's clients while they run.",
     ),
-    row("replicaof", 3, REPLICATES, node::replica_of).doc(
+    row("replicaof", 3, REPLICAOF_FLAGS, node::replica_of).doc(
         "5.0.0",
         "O(1)",
         "Refused: replicas follow the leader of their shard.",
@@ -96,7 +92,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     row("role", 1, ANYTIME.with(FAST).with(CommandFlags::NOSCRIPT), node::role)
         .also(AclCategories::ADMIN.with(AclCategories::DANGEROUS))
         .doc("2.8.12", "O(1)", "Returns the node's role in replication."),
-    row("save", 1, SAVES.with(CommandFlags::NO_MULTI), save::foreground).doc(
+    row("save", 1, SAVE_FLAGS.with(CommandFlags::NO_MULTI), save::foreground).doc(
         "1.0.0",
         "O(N) for N keys and blocks of entries",
         "Takes snapshots of the node's replicas.",
@@ -104,11 +100,11 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     row(
         "shutdown",
         -1,
-        OPERATOR_OWN.with(CommandFlags::NO_MULTI).with(CommandFlags::ALLOW_BUSY),
+        ADMIN_NO_SCRIPT.with(CommandFlags::NO_MULTI).with(CommandFlags::ALLOW_BUSY),
         shutdown::parse,
     )
     .doc("1.0.0", "O(1); with SAVE, the same as SAVE", "Stops this node."),
-    row("slaveof", 3, REPLICATES, node::replica_of).doc(
+    row("slaveof", 3, REPLICAOF_FLAGS, node::replica_of).doc(
         "1.0.0",
         "O(1)",
         "Refused: replicas follow the leader of their shard.",
@@ -132,61 +128,61 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
 ];
 
 const CLUSTER: &[CommandSpec] = &[
-    of_cluster("cluster|countkeysinslot", 3, cluster::count_keys_in_slot).doc(
+    cluster_row("cluster|countkeysinslot", 3, cluster::count_keys_in_slot).doc(
         "3.0.0",
         "O(N) for N keys in the slot",
         "Returns the number of keys in a slot.",
     ),
-    of_cluster("cluster|getkeysinslot", 4, cluster::keys_in_slot).tips(NONDETERMINISTIC).doc(
+    cluster_row("cluster|getkeysinslot", 4, cluster::keys_in_slot).tips(NONDETERMINISTIC).doc(
         "3.0.0",
         "O(N) for N keys returned",
         "Returns keys in a slot.",
     ),
-    of_cluster("cluster|help", 2, cluster::help).flags(ANYTIME).doc(
+    cluster_row("cluster|help", 2, cluster::help).flags(ANYTIME).doc(
         "5.0.0",
         "O(1)",
         "Lists the subcommands.",
     ),
-    of_cluster("cluster|info", 2, cluster::info).tips(NONDETERMINISTIC).doc(
+    cluster_row("cluster|info", 2, cluster::info).tips(NONDETERMINISTIC).doc(
         "3.0.0",
         "O(1)",
         "Describes the cluster.",
     ),
-    of_cluster("cluster|keyslot", 3, cluster::key_slot).doc(
+    cluster_row("cluster|keyslot", 3, cluster::key_slot).doc(
         "3.0.0",
         "O(N) for N bytes in the key",
         "Returns the slot of a key.",
     ),
-    of_cluster("cluster|links", 2, cluster::links).tips(NONDETERMINISTIC).doc(
+    cluster_row("cluster|links", 2, cluster::links).tips(NONDETERMINISTIC).doc(
         "7.0.0",
         "O(N) for N nodes",
         "Describes the node's links to its peers.",
     ),
-    of_cluster("cluster|myid", 2, cluster::my_id).doc("3.0.0", "O(1)", "Returns the node's id."),
-    of_cluster("cluster|myshardid", 2, cluster::my_shard_id).tips(NONDETERMINISTIC).doc(
+    cluster_row("cluster|myid", 2, cluster::my_id).doc("3.0.0", "O(1)", "Returns the node's id."),
+    cluster_row("cluster|myshardid", 2, cluster::my_shard_id).tips(NONDETERMINISTIC).doc(
         "7.2.0",
         "O(1)",
         "Returns the id of the shard that the node is listed under.",
     ),
-    of_cluster("cluster|nodes", 2, cluster::nodes).tips(NONDETERMINISTIC).doc(
+    cluster_row("cluster|nodes", 2, cluster::nodes).tips(NONDETERMINISTIC).doc(
         "3.0.0",
         "O(N) for N nodes",
         "Describes the nodes.",
     ),
-    of_cluster("cluster|replicas", 3, cluster::replicas)
+    cluster_row("cluster|replicas", 3, cluster::replicas)
         .flags(STALE.with(CommandFlags::ADMIN))
         .tips(NONDETERMINISTIC)
         .doc("5.0.0", "O(N) for N nodes", "Describes the nodes that follow a node."),
-    of_cluster("cluster|shards", 2, cluster::shards).tips(NONDETERMINISTIC).doc(
+    cluster_row("cluster|shards", 2, cluster::shards).tips(NONDETERMINISTIC).doc(
         "7.0.0",
         "O(N) for N nodes",
         "Returns the shards with their slots and nodes.",
     ),
-    of_cluster("cluster|slaves", 3, cluster::replicas)
+    cluster_row("cluster|slaves", 3, cluster::replicas)
         .flags(STALE.with(CommandFlags::ADMIN))
         .tips(NONDETERMINISTIC)
         .doc("3.0.0", "O(N) for N nodes", "Does the same as CLUSTER REPLICAS, which is its new name."),
-    of_cluster("cluster|slots", 2, cluster::slots).tips(NONDETERMINISTIC).doc(
+    cluster_row("cluster|slots", 2, cluster::slots).tips(NONDETERMINISTIC).doc(
         "3.0.0",
         "O(N) for N nodes",
         "Returns the ranges of slots with their nodes.",
@@ -194,33 +190,29 @@ const CLUSTER: &[CommandSpec] = &[
 ];
 
 const COMMAND: &[CommandSpec] = &[
-    about_commands("command|count", 2, command::count).doc(
-        "2.8.13",
-        "O(1)",
-        "Returns the number of commands.",
-    ),
-    about_commands("command|docs", -2, command::docs).tips(ANY_ORDER).doc(
+    command_row("command|count", 2, command::count).doc("2.8.13", "O(1)", "Returns the number of commands."),
+    command_row("command|docs", -2, command::docs).tips(ANY_ORDER).doc(
         "7.0.0",
         "O(N) for N commands",
         "Returns the documentation of commands.",
     ),
-    about_commands("command|getkeys", -3, command::get_keys).doc(
+    command_row("command|getkeys", -3, command::get_keys).doc(
         "2.8.13",
         "O(N) for N arguments",
         "Returns the keys of a command.",
     ),
-    about_commands("command|getkeysandflags", -3, command::get_keys_and_flags).doc(
+    command_row("command|getkeysandflags", -3, command::get_keys_and_flags).doc(
         "7.0.0",
         "O(N) for N arguments",
         "Returns the keys of a command and what it does with them.",
     ),
-    about_commands("command|help", 2, command::help).doc("5.0.0", "O(1)", "Lists the subcommands."),
-    about_commands("command|info", -2, command::info).tips(ANY_ORDER).doc(
+    command_row("command|help", 2, command::help).doc("5.0.0", "O(1)", "Lists the subcommands."),
+    command_row("command|info", -2, command::info).tips(ANY_ORDER).doc(
         "2.8.13",
         "O(N) for N commands",
         "Describes commands.",
     ),
-    about_commands("command|list", -2, command::list).tips(ANY_ORDER).doc(
+    command_row("command|list", -2, command::list).tips(ANY_ORDER).doc(
         "7.0.0",
         "O(N) for N commands",
         "Returns the names of commands.",
@@ -228,23 +220,23 @@ const COMMAND: &[CommandSpec] = &[
 ];
 
 const CONFIG: &[CommandSpec] = &[
-    row("config|get", -3, OPERATOR_OWN, config::get).doc(
+    row("config|get", -3, ADMIN_NO_SCRIPT, config::get).doc(
         "2.0.0",
         "O(N) for N parameters",
         "Returns the parameters that match, with their values.",
     ),
     row("config|help", 2, ANYTIME, config::help).doc("5.0.0", "O(1)", "Lists the subcommands."),
-    row("config|resetstat", 2, OPERATOR_OWN, config::reset_statistics).tips(ALL_NODES).doc(
+    row("config|resetstat", 2, ADMIN_NO_SCRIPT, config::reset_statistics).tips(ALL_NODES).doc(
         "2.0.0",
         "O(1)",
         "Resets the counters of INFO to zero.",
     ),
-    row("config|rewrite", 2, OPERATOR_OWN, config::rewrite).tips(ALL_NODES).doc(
+    row("config|rewrite", 2, ADMIN_NO_SCRIPT, config::rewrite).tips(ALL_NODES).doc(
         "2.8.0",
         "O(1)",
         "Writes the configuration to its file.",
     ),
-    row("config|set", -4, OPERATOR_OWN, config::set).tips(ALL_NODES).doc(
+    row("config|set", -4, ADMIN_NO_SCRIPT, config::set).tips(ALL_NODES).doc(
         "2.0.0",
         "O(N) for N parameters",
         "Sets all given parameters, or none.",
@@ -252,33 +244,33 @@ const CONFIG: &[CommandSpec] = &[
 ];
 
 const LATENCY: &[CommandSpec] = &[
-    row("latency|doctor", 2, OPERATOR_OWN, latency::doctor).tips(LATENCY_TIPS).doc(
+    row("latency|doctor", 2, ADMIN_NO_SCRIPT, latency::doctor).tips(LATENCY_TIPS).doc(
         "2.8.13",
         "O(1)",
         "Returns a report about slow events.",
     ),
-    row("latency|graph", 3, OPERATOR_OWN, latency::graph).tips(LATENCY_TIPS).doc(
+    row("latency|graph", 3, ADMIN_NO_SCRIPT, latency::graph).tips(LATENCY_TIPS).doc(
         "2.8.13",
         "O(1)",
         "Returns a graph of an event's latencies.",
     ),
     row("latency|help", 2, ANYTIME, latency::help).doc("2.8.13", "O(1)", "Lists the subcommands."),
-    row("latency|histogram", -2, OPERATOR_OWN, latency::histogram).tips(LATENCY_TIPS).doc(
+    row("latency|histogram", -2, ADMIN_NO_SCRIPT, latency::histogram).tips(LATENCY_TIPS).doc(
         "7.0.0",
         "O(N) for N commands",
         "Returns the distribution of how long commands take.",
     ),
-    row("latency|history", 3, OPERATOR_OWN, latency::history).tips(LATENCY_TIPS).doc(
+    row("latency|history", 3, ADMIN_NO_SCRIPT, latency::history).tips(LATENCY_TIPS).doc(
         "2.8.13",
         "O(1)",
         "Returns the time and latency of each sample of an event.",
     ),
-    row("latency|latest", 2, OPERATOR_OWN, latency::latest).tips(LATENCY_TIPS).doc(
+    row("latency|latest", 2, ADMIN_NO_SCRIPT, latency::latest).tips(LATENCY_TIPS).doc(
         "2.8.13",
         "O(1)",
         "Returns the latest sample of each event.",
     ),
-    row("latency|reset", -2, OPERATOR_OWN, latency::reset).tips(ALL_NODES).doc(
+    row("latency|reset", -2, ADMIN_NO_SCRIPT, latency::reset).tips(ALL_NODES).doc(
         "2.8.13",
         "O(1)",
         "Deletes the samples of events.",
@@ -293,14 +285,14 @@ const MODULE: &[CommandSpec] = &[
 ];
 
 const SLOWLOG: &[CommandSpec] = &[
-    row("slowlog|get", -2, OPERATOR, node::slow_log_get)
+    row("slowlog|get", -2, ADMIN_ONLY, node::slow_log_get)
         .tips(&["request_policy:all_nodes", "nondeterministic_output"])
         .doc("2.2.12", "O(N) for N entries returned", "Returns the latest entries of the slow log."),
     row("slowlog|help", 2, ANYTIME, node::slow_log_help).doc("6.2.0", "O(1)", "Lists the subcommands."),
-    row("slowlog|len", 2, OPERATOR, node::slow_log_length)
+    row("slowlog|len", 2, ADMIN_ONLY, node::slow_log_length)
         .tips(&["request_policy:all_nodes", "response_policy:agg_sum", "nondeterministic_output"])
         .doc("2.2.12", "O(1)", "Returns the number of entries in the slow log."),
-    row("slowlog|reset", 2, OPERATOR, node::slow_log_reset).tips(ALL_NODES).doc(
+    row("slowlog|reset", 2, ADMIN_ONLY, node::slow_log_reset).tips(ALL_NODES).doc(
         "2.2.12",
         "O(1)",
         "Empties the slow log.",

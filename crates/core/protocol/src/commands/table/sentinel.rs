@@ -6,15 +6,15 @@ use crate::commands::admin::sentinel;
 use crate::commands::connection::pubsub;
 
 const ANYTIME: CommandFlags = CommandFlags::LOADING.with(CommandFlags::STALE);
-const ABOUT_CHANNELS: CommandFlags = ANYTIME.with(CommandFlags::PUBSUB);
-const SUBSCRIPTION: CommandFlags = ABOUT_CHANNELS.with(CommandFlags::NOSCRIPT);
+const PUBSUB_FLAGS: CommandFlags = ANYTIME.with(CommandFlags::PUBSUB);
+const SUBSCRIPTION: CommandFlags = PUBSUB_FLAGS.with(CommandFlags::NOSCRIPT);
 const PER_CONNECTION: &str = "O(N) for N connections";
 
 const fn channel_row(name: &'static str, arity: i32, flags: CommandFlags, parse: Parse) -> CommandSpec {
     CommandSpec::new(name, arity, CommandGroup::PubSub, parse).flags(flags).also(AclCategories::PUBSUB)
 }
 
-/// A real Sentinel has these as commands for operators. Here they say no more than CLUSTER SLOTS, and have its flags.
+/// In a real Sentinel, these are admin commands. Here they reveal no more than CLUSTER SLOTS, and have its flags.
 const fn row(name: &'static str, arity: i32, parse: Parse) -> CommandSpec {
     CommandSpec::new(name, arity, CommandGroup::Sentinel, parse).flags(CommandFlags::STALE)
 }
@@ -49,7 +49,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
 ];
 
 const PUBSUB: &[CommandSpec] = &[
-    channel_row("pubsub|channels", -2, ABOUT_CHANNELS, pubsub::channels).doc(
+    channel_row("pubsub|channels", -2, PUBSUB_FLAGS, pubsub::channels).doc(
         "2.8.0",
         PER_CONNECTION,
         "Returns the channels that have subscribers.",
@@ -59,22 +59,22 @@ const PUBSUB: &[CommandSpec] = &[
         "O(1)",
         "Lists the subcommands.",
     ),
-    channel_row("pubsub|numpat", 2, ABOUT_CHANNELS, pubsub::patterns).doc(
+    channel_row("pubsub|numpat", 2, PUBSUB_FLAGS, pubsub::patterns).doc(
         "2.8.0",
         PER_CONNECTION,
         "Returns the number of patterns that have subscribers.",
     ),
-    channel_row("pubsub|numsub", -2, ABOUT_CHANNELS, pubsub::subscribers).doc(
+    channel_row("pubsub|numsub", -2, PUBSUB_FLAGS, pubsub::subscribers).doc(
         "2.8.0",
         PER_CONNECTION,
         "Returns the number of subscribers of each channel.",
     ),
-    channel_row("pubsub|shardchannels", -2, ABOUT_CHANNELS, pubsub::shard_channels).doc(
+    channel_row("pubsub|shardchannels", -2, PUBSUB_FLAGS, pubsub::shard_channels).doc(
         "7.0.0",
         "O(1)",
         "Returns the channels of shards, of which there are none.",
     ),
-    channel_row("pubsub|shardnumsub", -2, ABOUT_CHANNELS, pubsub::shard_subscribers).doc(
+    channel_row("pubsub|shardnumsub", -2, PUBSUB_FLAGS, pubsub::shard_subscribers).doc(
         "7.0.0",
         "O(N) for N channels",
         "Returns the number of subscribers of each channel of a shard, which is 0.",

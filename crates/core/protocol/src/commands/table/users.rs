@@ -4,8 +4,8 @@ use super::super::spec::{CommandFlags, CommandGroup, CommandSpec, Parse};
 use crate::commands::admin::acl;
 
 const ANYTIME: CommandFlags = CommandFlags::LOADING.with(CommandFlags::STALE);
-const OWN: CommandFlags = ANYTIME.with(CommandFlags::NOSCRIPT);
-const OPERATOR: CommandFlags = OWN.with(CommandFlags::ADMIN);
+const NO_SCRIPT: CommandFlags = ANYTIME.with(CommandFlags::NOSCRIPT);
+const ADMIN_ONLY: CommandFlags = NO_SCRIPT.with(CommandFlags::ADMIN);
 
 const fn row(name: &'static str, arity: i32, flags: CommandFlags, parse: Parse) -> CommandSpec {
     CommandSpec::new(name, arity, CommandGroup::Server, parse).flags(flags)
@@ -17,59 +17,63 @@ pub(super) const COMMANDS: &[CommandSpec] =
         .subcommands(ACL)];
 
 const ACL: &[CommandSpec] = &[
-    row("acl|cat", -2, OWN, acl::categories).doc(
+    row("acl|cat", -2, NO_SCRIPT, acl::categories).doc(
         "6.0.0",
         "O(N) for N commands",
         "Returns the categories of commands, or the commands of a category.",
     ),
-    row("acl|deluser", -3, OPERATOR, acl::delete_users).doc(
+    row("acl|deluser", -3, ADMIN_ONLY, acl::delete_users).doc(
         "6.0.0",
         "O(1) for each user",
         "Deletes users and ends their connections.",
     ),
-    row("acl|dryrun", -4, OPERATOR, acl::dry_run).doc(
+    row("acl|dryrun", -4, ADMIN_ONLY, acl::dry_run).doc(
         "7.0.0",
         "O(1)",
         "Returns whether a user may run a command, without running it.",
     ),
-    row("acl|genpass", -2, OWN, acl::generate_password).doc("6.0.0", "O(1)", "Returns a random password."),
-    row("acl|getuser", 3, OPERATOR, acl::get_user).doc(
+    row("acl|genpass", -2, NO_SCRIPT, acl::generate_password).doc(
+        "6.0.0",
+        "O(1)",
+        "Returns a random password.",
+    ),
+    row("acl|getuser", 3, ADMIN_ONLY, acl::get_user).doc(
         "6.0.0",
         "O(N) for N rules of the user",
         "Returns the rights of a user and the hashes of its passwords.",
     ),
     row("acl|help", 2, ANYTIME, acl::help).doc("6.0.0", "O(1)", "Lists the subcommands."),
-    row("acl|list", 2, OPERATOR, acl::list).doc(
+    row("acl|list", 2, ADMIN_ONLY, acl::list).doc(
         "6.0.0",
         "O(N) for N users",
         "Returns all users, each with the rules that define it.",
     ),
-    row("acl|load", 2, OPERATOR, acl::no_file).doc(
+    row("acl|load", 2, ADMIN_ONLY, acl::no_file).doc(
         "6.0.0",
         "O(1)",
         "Refused: users are stored by the cluster, not in a file.",
     ),
-    row("acl|log", -2, OPERATOR, acl::log).doc(
+    row("acl|log", -2, ADMIN_ONLY, acl::log).doc(
         "6.0.0",
         "O(N) for N entries returned",
         "Returns what this node refused and to whom, or clears that list.",
     ),
-    row("acl|save", 2, OPERATOR, acl::no_file).doc(
+    row("acl|save", 2, ADMIN_ONLY, acl::no_file).doc(
         "6.0.0",
         "O(1)",
         "Refused: users are stored by the cluster, not in a file.",
     ),
-    row("acl|setuser", -3, OPERATOR, acl::set_user).doc(
+    row("acl|setuser", -3, ADMIN_ONLY, acl::set_user).doc(
         "6.0.0",
         "O(N) for N rules",
         "Creates or changes a user.",
     ),
-    row("acl|users", 2, OPERATOR, acl::users).doc(
+    row("acl|users", 2, ADMIN_ONLY, acl::users).doc(
         "6.0.0",
         "O(N) for N users",
         "Returns the names of all users.",
     ),
-    row("acl|whoami", 2, OWN, acl::who_am_i).doc(
+    row("acl|whoami", 2, NO_SCRIPT, acl::who_am_i).doc(
         "6.0.0",
         "O(1)",
         "Returns the name of the user that the connection is logged in as.",

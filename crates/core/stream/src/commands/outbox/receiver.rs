@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use rivermark_commands::command::{
-    Carrier, Lane, MemoryCheck, Message, Occupied, ParcelId, Reservation, Transaction,
+    DeliveryPath, IfExists, InboxMessage, MemoryCheck, MessageId, Reservation, ShardPair, Transaction,
 };
 use rivermark_commands::{Outcome, Rejection};
 
@@ -14,89 +14,100 @@ use crate::commands::{Change, integer, transaction};
 
 pub(super) fn deliver(
     change: &mut Change<'_>,
-    parcel: ParcelId,
-    message: &Message,
-    carrier: Carrier,
+    message_id: MessageId,
+    message: &InboxMessage,
+    via: DeliveryPath,
 ) -> Outcome {
-    let is_cancel = *message == Message::Cancel;
-    let inbox = &mut change.transfers.inbox;
-    if inbox.has(parcel) {
-        if is_cancel && change.transfers.reservations.remove(parcel) {
+    let is_cancel = *message == InboxMessage::Cancel;
+    let inbox = &mut change.cross_shard.inbox;
+    if inbox.has(message_id) {
+        if is_cancel && change.cross_shard.reservations.remove(message_id) {
             apply_all_queued(change);
         }
-        return repeated(change, parcel, message, carrier);
+        return duplicate_outcome(change, message_id, message, via);
     }
-    if inbox.next_of(parcel.lane) == parcel
-        && let Some(outcome) = apply(change, parcel, message)
+    if inbox.next_of(message_id.shard_pair) == message_id
+        && let Some(outcome) = apply(change, message_id, message)
     {
-        apply_queued(change, parcel.lane);
-        return for_carrier(change, parcel, message, outcome, carrier);
+        apply_queued(change, message_id.shard_pair);
+        return return_or_keep(change, message_id, message, outcome, via);
     }
-    if is_cancel || !change.transfers.inbox.is_queued(parcel) {
-        change.transfers.inbox.enqueue(parcel, message);
+    if is_cancel || !change.cross_shard.inbox.is_queued(message_id) {
+        change.cross_shard.inbox.enqueue(message_id, message);
     }
     Outcome::Waiting { progress: 0 }
 }
 
-pub(super) fn receive(change: &mut Change<'_>, parcel: ParcelId, part: &Bytes, carrier: Carrier) -> Outcome {
-    let message = Message::Part(part.clone());
-    if change.transfers.inbox.has(parcel) {
-        return repeated(change, parcel, &message, carrier);
+pub(super) fn receive(
+    change: &mut Change<'_>,
+    message_id: MessageId,
+    part: &Bytes,
+    via: DeliveryPath,
+) -> Outcome {
+    let message = InboxMessage::Part(part.clone());
+    if change.cross_shard.inbox.has(message_id) {
+        return duplicate_outcome(change, message_id, &message, via);
     }
-    let Some(outcome) = apply(change, parcel, &message) else {
-        change.transfers.inbox.enqueue(parcel, &message);
+    let Some(outcome) = apply(change, message_id, &message) else {
+        change.cross_shard.inbox.enqueue(message_id, &message);
         return Outcome::Nil;
     };
-    apply_queued(change, parcel.lane);
-    for_carrier(change, parcel, &message, outcome, carrier)
+    apply_queued(change, message_id.shard_pair);
+    return_or_keep(change, message_id, &message, outcome, via)
 }
 
 /// The outcome of a message that was applied before.
-fn repeated(change: &mut Change<'_>, parcel: ParcelId, message: &Message, carrier: Carrier) -> Outcome {
-    match (message, carrier) {
-        (Message::Part(_), Carrier::Router) => {
-            change.transfers.receipts.remove(&parcel).map_or(Outcome::Nil, |receipt| receipt.outcome)
+fn duplicate_outcome(
+    change: &mut Change<'_>,
+    message_id: MessageId,
+    message: &InboxMessage,
+    via: DeliveryPath,
+) -> Outcome {
+    match (message, via) {
+        (InboxMessage::Part(_), DeliveryPath::Router) => {
+            change.cross_shard.receipts.remove(&message_id).map_or(Outcome::Nil, |receipt| receipt.outcome)
         }
-        (Message::Reserve(_), _) => match change.transfers.reservations.key_of(parcel).cloned() {
+        (InboxMessage::Reserve(_), _) => match change.cross_shard.reservations.key_of(message_id).cloned() {
             Some(key) => Outcome::Integer(change.exists(&key).into()),
-            // The reason is not kept. The router begins again, and learns it if it still holds.
+            // The reason is not stored. The router starts over, and gets it again if it still applies.
             None => Outcome::Rejected(Rejection::MoveContended),
         },
         _ => Outcome::Nil,
     }
 }
 
-/// Only the router has a use for the outcome of a part.
-fn for_carrier(
+/// Only the router needs the outcome of a part. If the outbox relay delivered the part, the outcome is kept for the
+/// router.
+fn return_or_keep(
     change: &mut Change<'_>,
-    parcel: ParcelId,
-    message: &Message,
+    message_id: MessageId,
+    message: &InboxMessage,
     outcome: Outcome,
-    carrier: Carrier,
+    via: DeliveryPath,
 ) -> Outcome {
-    if carrier == Carrier::Router || !matches!(message, Message::Part(_)) {
+    if via == DeliveryPath::Router || !matches!(message, InboxMessage::Part(_)) {
         return outcome;
     }
-    change.transfers.keep_receipt(parcel, outcome, change.stamp);
+    change.cross_shard.keep_receipt(message_id, outcome, change.stamp);
     Outcome::Nil
 }
 
-/// Applies a message and notes that, unless it must wait for a reserved key.
-fn apply(change: &mut Change<'_>, parcel: ParcelId, message: &Message) -> Option<Outcome> {
+/// Applies a message and records it as applied, unless it must wait for a reserved key.
+fn apply(change: &mut Change<'_>, message_id: MessageId, message: &InboxMessage) -> Option<Outcome> {
     let outcome = match message {
-        Message::Part(part) => match Transaction::unpack(part) {
-            Ok(part) if change.transfers.reservations.blocking_transaction(&part).is_some() => return None,
+        InboxMessage::Part(part) => match Transaction::unpack(part) {
+            Ok(part) if change.cross_shard.reservations.blocking_transaction(&part).is_some() => return None,
             Ok(part) => transaction::apply(change, &part),
             Err(_) => Outcome::Rejected(Rejection::PayloadInvalid),
         },
-        Message::Reserve(reservation) => reserve(change, parcel, reservation),
-        Message::Cancel => Outcome::Nil,
+        InboxMessage::Reserve(reservation) => reserve(change, message_id, reservation),
+        InboxMessage::Cancel => Outcome::Nil,
     };
-    change.transfers.inbox.add(parcel);
+    change.cross_shard.inbox.add(message_id);
     Some(outcome)
 }
 
-fn reserve(change: &mut Change<'_>, parcel: ParcelId, reservation: &Reservation) -> Outcome {
+fn reserve(change: &mut Change<'_>, message_id: MessageId, reservation: &Reservation) -> Outcome {
     let Reservation { key, bytes, memory } = reservation;
     if !change.bounds.own(std::iter::once(key)) {
         return Outcome::Rejected(Rejection::ForeignSlot);
@@ -107,42 +118,44 @@ fn reserve(change: &mut Change<'_>, parcel: ParcelId, reservation: &Reservation)
     {
         return Outcome::Rejected(rejection);
     }
-    let transfers = &mut *change.transfers;
-    if !transfers.leases.let_move(key, change.stamp) || !transfers.reservations.insert(parcel, key, *bytes) {
+    let cross_shard = &mut *change.cross_shard;
+    if !cross_shard.leases.admit_move(key, change.stamp)
+        || !cross_shard.reservations.insert(message_id, key, *bytes)
+    {
         return Outcome::Rejected(Rejection::MoveContended);
     }
     Outcome::Integer(change.exists(key).into())
 }
 
-fn apply_queued(change: &mut Change<'_>, lane: Lane) {
-    while let Some((parcel, message)) = change.transfers.inbox.head(lane) {
-        let Some(outcome) = apply(change, parcel, &message) else { return };
-        for_carrier(change, parcel, &message, outcome, Carrier::Courier);
+fn apply_queued(change: &mut Change<'_>, shard_pair: ShardPair) {
+    while let Some((message_id, message)) = change.cross_shard.inbox.head(shard_pair) {
+        let Some(outcome) = apply(change, message_id, &message) else { return };
+        return_or_keep(change, message_id, &message, outcome, DeliveryPath::OutboxRelay);
     }
 }
 
 fn apply_all_queued(change: &mut Change<'_>) {
-    for lane in change.transfers.inbox.queued_lanes() {
-        apply_queued(change, lane);
+    for shard_pair in change.cross_shard.inbox.queued_pairs() {
+        apply_queued(change, shard_pair);
     }
 }
 
 pub(super) fn receive_piece(
     change: &mut Change<'_>,
-    parcel: ParcelId,
+    message_id: MessageId,
     index: u64,
     piece: &[u8],
-    occupied: Occupied,
+    if_exists: IfExists,
 ) -> Outcome {
-    let is_reserved = change.transfers.reservations.key_of(parcel).is_some();
-    if !is_reserved && change.transfers.inbox.has(parcel) {
-        return change.transfers.outcome_of_move(parcel);
+    let is_reserved = change.cross_shard.reservations.key_of(message_id).is_some();
+    if !is_reserved && change.cross_shard.inbox.has(message_id) {
+        return change.cross_shard.outcome_of_move(message_id);
     }
-    let arriving = change.transfers.inbox.arriving.entry(parcel).or_default();
+    let arriving = change.cross_shard.inbox.arriving.entry(message_id).or_default();
     let complete = if index == arriving.pieces { arriving.push(piece) } else { Ok(None) };
     let outcome = match complete {
         Ok(None) => return integer(arriving.pieces),
-        Ok(Some((key, _))) if !is_reserved && occupied == Occupied::Keep && change.exists(&key) => {
+        Ok(Some((key, _))) if !is_reserved && if_exists == IfExists::Keep && change.exists(&key) => {
             Outcome::Rejected(Rejection::KeyExists)
         }
         Ok(Some((key, stream))) => {
@@ -151,13 +164,13 @@ pub(super) fn receive_piece(
         }
         Err(_) => Outcome::Rejected(Rejection::PayloadInvalid),
     };
-    change.transfers.inbox.arriving.remove(&parcel);
-    if change.transfers.reservations.remove(parcel) {
-        change.transfers.note_moved(parcel);
+    change.cross_shard.inbox.arriving.remove(&message_id);
+    if change.cross_shard.reservations.remove(message_id) {
+        change.cross_shard.record_move(message_id);
     } else {
-        change.transfers.inbox.add(parcel);
+        change.cross_shard.inbox.add(message_id);
     }
-    change.transfers.end_move(parcel, outcome.clone());
+    change.cross_shard.end_move(message_id, outcome.clone());
     apply_all_queued(change);
     outcome
 }

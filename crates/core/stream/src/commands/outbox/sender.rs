@@ -4,14 +4,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rivermark_commands::command::{
-    Lane, MemoryCheck, Move, MoveKind, MoveTarget, Occupied, ParcelId, Reservation, Transaction,
+    IfExists, MemoryCheck, MessageId, Move, MoveKind, MoveTarget, Reservation, ShardPair, Transaction,
 };
 use rivermark_commands::{Effect, Outcome, Rejection};
 use rivermark_types::{ShardId, Slot, StreamKey};
 
 use crate::commands::rename::put;
 use crate::commands::{Change, integer, transaction};
-use crate::outbox::outgoing::{LeavingStream, Parcel, PendingMove};
+use crate::outbox::outgoing::{LeavingStream, OutboxMessage, PendingMove};
 
 pub(super) fn post(
     change: &mut Change<'_>,
@@ -20,7 +20,7 @@ pub(super) fn post(
     others: &[(ShardId, Bytes)],
 ) -> Outcome {
     if let Some((to, _)) =
-        others.iter().find(|(to, _)| change.transfers.outbox.is_full(Lane { from, to: *to }))
+        others.iter().find(|(to, _)| change.cross_shard.outbox.is_full(ShardPair { from, to: *to }))
     {
         return Outcome::Rejected(Rejection::OutboxFull(*to));
     }
@@ -29,69 +29,85 @@ pub(super) fn post(
         refusal => return refusal,
     };
     // Copied, because a part that has to wait would keep the whole log entry in memory.
-    let owe = |(to, part): &(ShardId, Bytes)| {
-        change.transfers.outbox.post(Lane { from, to: *to }, Parcel::Part(Bytes::copy_from_slice(part)))
+    let enqueue = |(to, part): &(ShardId, Bytes)| {
+        change
+            .cross_shard
+            .outbox
+            .post(ShardPair { from, to: *to }, OutboxMessage::Part(Bytes::copy_from_slice(part)))
     };
-    Outcome::Posted { numbers: others.iter().map(owe).collect(), own }
+    Outcome::Posted { numbers: others.iter().map(enqueue).collect(), own }
 }
 
-pub(super) fn begin_move(change: &mut Change<'_>, lane: Lane, moved: &Move, memory: MemoryCheck) -> Outcome {
+pub(super) fn begin_move(
+    change: &mut Change<'_>,
+    shard_pair: ShardPair,
+    moved: &Move,
+    memory: MemoryCheck,
+) -> Outcome {
     let Some(bytes) = size_of_source(change, moved) else { return Outcome::Rejected(Rejection::NoSuchKey) };
-    if !change.transfers.leases.let_move(&moved.from, change.stamp) {
+    if !change.cross_shard.leases.admit_move(&moved.from, change.stamp) {
         return Outcome::Rejected(Rejection::MoveContended);
     }
     let moved = detached(moved);
     let reservation = Reservation { key: moved.to.clone(), bytes, memory };
-    let number =
-        change.transfers.outbox.post(lane, Parcel::Move(Arc::new(PendingMove { moved, reservation })));
+    let number = change
+        .cross_shard
+        .outbox
+        .post(shard_pair, OutboxMessage::Move(Arc::new(PendingMove { moved, reservation })));
     change.effects.push(Effect::StreamPosted);
     Outcome::Posted { numbers: vec![number], own: Vec::new() }
 }
 
-pub(super) fn decide(change: &mut Change<'_>, parcel: ParcelId, target: &MoveTarget) -> Outcome {
-    let moved = match change.transfers.outbox.get(parcel) {
-        Some(Parcel::Move(pending)) => pending.moved.clone(),
-        Some(Parcel::Stream(_)) => return Outcome::Done,
-        _ => return change.transfers.receipts.get(&parcel).map_or(Outcome::Nil, |kept| kept.outcome.clone()),
+pub(super) fn decide(change: &mut Change<'_>, message_id: MessageId, target: &MoveTarget) -> Outcome {
+    let moved = match change.cross_shard.outbox.get(message_id) {
+        Some(OutboxMessage::Move(pending)) => pending.moved.clone(),
+        Some(OutboxMessage::Stream(_)) => return Outcome::Done,
+        _ => {
+            return change
+                .cross_shard
+                .receipts
+                .get(&message_id)
+                .map_or(Outcome::Nil, |kept| kept.outcome.clone());
+        }
     };
     let (next, outcome) = match check(change, &moved, target).and_then(|()| take(change, moved)) {
         Ok(stream) => {
-            change.transfers.note_moved(parcel);
+            change.cross_shard.record_move(message_id);
             (stream, Outcome::Done)
         }
-        Err(rejection) => (Parcel::Cancel, Outcome::Rejected(rejection)),
+        Err(rejection) => (OutboxMessage::Cancel, Outcome::Rejected(rejection)),
     };
-    change.transfers.outbox.remove(parcel);
-    change.transfers.outbox.insert(parcel, next);
-    change.transfers.keep_receipt(parcel, outcome.clone(), change.stamp);
+    change.cross_shard.outbox.remove(message_id);
+    change.cross_shard.outbox.insert(message_id, next);
+    change.cross_shard.keep_receipt(message_id, outcome.clone(), change.stamp);
     change.effects.push(Effect::StreamPosted);
     outcome
 }
 
-/// A move has a reservation by now, so it must not wait for another one: two moves in opposite directions would deadlock. It
-/// is cancelled instead, and its router begins again.
+/// A move has a reservation by now, so it must not wait for another one: two moves in opposite directions would
+/// deadlock. It is cancelled instead, and its router starts over.
 fn check(change: &mut Change<'_>, moved: &Move, target: &MoveTarget) -> Result<(), Rejection> {
     if let MoveTarget::Refused(rejection) = target {
         return Err(rejection.clone());
     }
-    let is_reserved = change.transfers.reservations.of_key(&moved.from).is_some();
-    if is_reserved || !change.transfers.leases.let_move(&moved.from, change.stamp) {
+    let is_reserved = change.cross_shard.reservations.of_key(&moved.from).is_some();
+    if is_reserved || !change.cross_shard.leases.admit_move(&moved.from, change.stamp) {
         return Err(Rejection::MoveContended);
     }
     if !change.exists(&moved.from) {
         return Err(Rejection::NoSuchKey);
     }
-    match (target, moved.occupied) {
-        (MoveTarget::Exists, Occupied::Keep) => Err(Rejection::KeyExists),
+    match (target, moved.if_exists) {
+        (MoveTarget::Exists, IfExists::Keep) => Err(Rejection::KeyExists),
         _ => Ok(()),
     }
 }
 
-pub(super) fn post_stream(change: &mut Change<'_>, lane: Lane, moved: &Move) -> Outcome {
+pub(super) fn post_stream(change: &mut Change<'_>, shard_pair: ShardPair, moved: &Move) -> Outcome {
     let own = size_of_source(change, moved).map(integer).into_iter().collect();
     take(change, detached(moved)).map_or_else(Outcome::Rejected, |stream| {
         change.effects.push(Effect::StreamPosted);
-        Outcome::Posted { numbers: vec![change.transfers.outbox.post(lane, stream)], own }
+        Outcome::Posted { numbers: vec![change.cross_shard.outbox.post(shard_pair, stream)], own }
     })
 }
 
@@ -107,8 +123,9 @@ fn detached(moved: &Move) -> Move {
     Move { from: moved.from.detached(), to: moved.to.detached(), ..*moved }
 }
 
-/// A renamed stream loses its key at once. If it kept it until it has arrived, what is added meanwhile would be lost.
-fn take(change: &mut Change<'_>, moved: Move) -> Result<Parcel, Rejection> {
+/// A renamed stream loses its key at once. If it kept the key until it has arrived, entries added meanwhile would be
+/// lost.
+fn take(change: &mut Change<'_>, moved: Move) -> Result<OutboxMessage, Rejection> {
     let stream = match moved.kind {
         MoveKind::Rename => {
             let taken = change.keyspace.take(&moved.from);
@@ -117,21 +134,27 @@ fn take(change: &mut Change<'_>, moved: Move) -> Result<Parcel, Rejection> {
         MoveKind::Copy => change.keyspace.get(&moved.from).map(|stream| stream.copied(change.version())),
     };
     let stream = stream.ok_or(Rejection::NoSuchKey)?;
-    Ok(Parcel::Stream(Arc::new(LeavingStream { moved, stream })))
+    Ok(OutboxMessage::Stream(Arc::new(LeavingStream { moved, stream })))
 }
 
-pub(super) fn settle(change: &mut Change<'_>, parcel: ParcelId, rejection: Option<&Rejection>) -> Outcome {
-    let Some(Parcel::Stream(leaving)) = change.transfers.outbox.remove(parcel) else { return Outcome::Done };
+pub(super) fn acknowledge(
+    change: &mut Change<'_>,
+    message_id: MessageId,
+    rejection: Option<&Rejection>,
+) -> Outcome {
+    let Some(OutboxMessage::Stream(leaving)) = change.cross_shard.outbox.remove(message_id) else {
+        return Outcome::Done;
+    };
     let mut rejection = rejection.cloned();
     if rejection.is_some() && leaving.moved.kind == MoveKind::Rename {
         let mut key = leaving.moved.from.clone();
-        while change.exists(&key) || change.transfers.reservations.of_key(&key).is_some() {
+        while change.exists(&key) || change.cross_shard.reservations.of_key(&key).is_some() {
             key = displaced(&key);
             rejection = Some(Rejection::Displaced(key.clone()));
         }
         put(change, &key, leaving.stream.clone());
     }
-    change.transfers.end_move(parcel, rejection.map_or(Outcome::Done, Outcome::Rejected));
+    change.cross_shard.end_move(message_id, rejection.map_or(Outcome::Done, Outcome::Rejected));
     Outcome::Done
 }
 

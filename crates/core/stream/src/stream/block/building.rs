@@ -1,4 +1,4 @@
-//! A block of entries that another server packed, text by text.
+//! Builds a block, string by string, from entries that another server packed.
 
 use rivermark_commands::varint::put_varint;
 use rivermark_types::EntryId;
@@ -6,7 +6,7 @@ use rivermark_types::EntryId;
 use super::{Block, DELETED, SAME_FIELDS};
 use crate::stream::listpack;
 
-/// A block being made. What it is given need not make sense: [`Self::finish`] tells.
+/// A block under construction. Its input may be invalid: [`Self::finish`] checks it.
 #[derive(Debug)]
 pub(crate) struct BlockBuilder(Block);
 
@@ -16,7 +16,7 @@ impl BlockBuilder {
         Self(Block::empty(first, 0))
     }
 
-    /// Begins an entry, whose texts follow: so many pairs, or values alone if its fields are those of the first.
+    /// Begins an entry, whose strings follow: this many pairs, or only values if it has the first entry's fields.
     pub fn begin(&mut self, id: EntryId, is_deleted: bool, pairs: Option<u32>) {
         let Block { first, last, live, deleted, packed, .. } = &mut self.0;
         let count = if is_deleted { deleted } else { live };
@@ -30,7 +30,7 @@ impl BlockBuilder {
         }
     }
 
-    /// Adds a text to the entry begun last.
+    /// Adds a string to the entry begun last.
     pub fn text(&mut self, text: &[u8]) {
         put_varint(&mut self.0.packed, text.len() as u64);
         self.0.packed.extend_from_slice(text);
@@ -41,12 +41,12 @@ impl BlockBuilder {
         self.0.live
     }
 
-    /// The block, which as a listpack had so many bytes; `None` if its entries are out of order, or one lacks a text.
+    /// Returns the block, given its size as a listpack; `None` if its entries are out of order, or one lacks a string.
     pub fn finish(self, listpack_bytes: usize) -> Option<Block> {
         let Self(mut block) = self;
         let counters =
             listpack::integer_bytes(block.live.into()) + listpack::integer_bytes(block.deleted.into());
         block.listpack_bytes = u32::try_from(listpack_bytes).ok()?.saturating_sub(counters);
-        block.is_sound().then_some(block)
+        block.is_valid().then_some(block)
     }
 }

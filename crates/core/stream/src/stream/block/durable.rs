@@ -45,17 +45,17 @@ impl Block {
             packed: Bytes::decode(reader)?.to_vec(),
             fingerprint: OnceLock::new(),
         };
-        if block.is_sound() { Ok(block) } else { Err(DecodeError::Invalid("block")) }
+        if block.is_valid() { Ok(block) } else { Err(DecodeError::Invalid("block")) }
     }
 
     /// Whether the packed bytes are in order and agree with the counters.
-    pub fn is_sound(&self) -> bool {
-        let mut walk = self.all();
+    pub fn is_valid(&self) -> bool {
+        let mut cursor = self.all();
         let (mut live, mut deleted) = (0u32, 0u32);
         let mut previous: Option<EntryId> = None;
         loop {
-            let known = walk.rest.first().is_none_or(|header| header & !(DELETED | SAME_FIELDS) == 0);
-            let Some(entry) = walk.next() else { break };
+            let known = cursor.rest.first().is_none_or(|header| header & !(DELETED | SAME_FIELDS) == 0);
+            let Some(entry) = cursor.next() else { break };
             let ascends = previous.is_none_or(|previous| previous < entry.id);
             if !known || !ascends || entry.pairs == 0 {
                 return false;
@@ -67,7 +67,7 @@ impl Block {
             }
             previous = Some(entry.id);
         }
-        walk.rest.is_empty()
+        cursor.rest.is_empty()
             && previous == Some(self.last)
             && live > 0
             && (live, deleted) == (self.live, self.deleted)

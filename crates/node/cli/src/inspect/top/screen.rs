@@ -1,4 +1,4 @@
-//! Fetches what one screen of `top` shows, and words it.
+//! Fetches and formats one screen of `top`.
 
 use std::time::{Duration, Instant};
 
@@ -12,14 +12,14 @@ use serde::Serialize;
 
 use super::cluster::{Cluster, NodeRow, node_table};
 use super::commands::{self, CommandRow, Reading, command_table};
-use super::view_state::{COMMAND_ORDERS, Choice, NODE_ORDERS};
+use super::view_state::{COMMAND_ORDERS, NODE_ORDERS, ViewState};
 use crate::client::Client;
 use crate::inspect::arguments::{Selection, View};
 use crate::inspect::table::{self, Table, or_unknown};
 
 /// Rates over a shorter time would jump.
 const READINGS_APART_MIN: Duration = Duration::from_millis(500);
-const READING_MAX: Duration = Duration::from_secs(2);
+const METRICS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Only the chosen view has rows. Streams and groups always have their totals.
 #[derive(Serialize)]
@@ -35,18 +35,18 @@ pub(super) struct Screen {
     nodes_left_out: Vec<u64>,
 }
 
-pub(super) struct Screens<'a> {
+pub(super) struct ScreenFetcher<'a> {
     client: &'a Client,
     selection: &'a Selection,
     last_reading: Option<(Instant, Reading)>,
 }
 
-impl<'a> Screens<'a> {
+impl<'a> ScreenFetcher<'a> {
     pub(super) fn new(client: &'a Client, selection: &'a Selection) -> Self {
         Self { client, selection, last_reading: None }
     }
 
-    pub(super) async fn fetch(&mut self, choice: &Choice) -> anyhow::Result<Screen> {
+    pub(super) async fn fetch(&mut self, choice: &ViewState) -> anyhow::Result<Screen> {
         let (client, view, limit) = (self.client, choice.view, self.selection.limit);
         let streams = self.path::<StreamColumn>(choice, View::Streams);
         let groups = self.path::<GroupColumn>(choice, View::Groups);
@@ -75,7 +75,7 @@ impl<'a> Screens<'a> {
         Ok(Screen { view, cluster, streams, groups, commands, nodes, nodes_left_out })
     }
 
-    fn path<C: Column>(&self, choice: &Choice, view: View) -> String {
+    fn path<C: Column>(&self, choice: &ViewState, view: View) -> String {
         let pattern = choice.pattern.clone().filter(|_| matches!(choice.view, View::Groups | View::Streams));
         let request =
             ListRequest { pattern, reverse: choice.reverse, ..self.selection.request(C::default()) };
@@ -87,15 +87,19 @@ impl<'a> Screens<'a> {
     }
 }
 
-/// The node that the user named is asked at that address, because the one it advertises may be of an inner network. The
-/// others get no password, which metrics do not need.
+/// The node that the user named is queried at that address, because the one it advertises may be on a private network.
+/// The others get no password, which metrics do not need.
 async fn read_commands(client: &Client, cluster: &Cluster) -> anyhow::Result<Reading> {
     let named = client.ask::<serde_json::Value>("/v1/node").await?["node"]["id"].as_u64();
     let readings = cluster.serving().map(async |(id, address)| {
         let metrics = if named == Some(id) {
             client.get("/metrics").await.ok()?
         } else {
-            http_get(address, "/metrics", READING_MAX).await.ok().filter(|(status, _)| status.is_success())?.1
+            http_get(address, "/metrics", METRICS_TIMEOUT)
+                .await
+                .ok()
+                .filter(|(status, _)| status.is_success())?
+                .1
         };
         Some((id, commands::parse(&String::from_utf8_lossy(&metrics))))
     });
@@ -103,7 +107,7 @@ async fn read_commands(client: &Client, cluster: &Cluster) -> anyhow::Result<Rea
 }
 
 impl Screen {
-    pub(super) fn lacks_rows(&self) -> bool {
+    pub(super) fn has_missing_shards(&self) -> bool {
         self.streams.gaps.iter().chain(&self.groups.gaps).any(|gap| gap.as_of.is_none())
     }
 
@@ -133,10 +137,9 @@ impl Screen {
                 count(groups.failed)
             ),
         ];
-        let left_out = self
-            .nodes_left_out
-            .iter()
-            .map(|id| format!("the commands of node {id} are missing: it cannot be reached from here"));
+        let left_out = self.nodes_left_out.iter().map(|id| {
+            format!("command statistics of node {id} are missing: it is unreachable from this machine")
+        });
         let notes = self.cluster.findings().chain(self.groups.gaps.iter().map(table::gap)).chain(left_out);
         lines.extend(notes.map(|note| format!("- {note}")));
         lines

@@ -1,4 +1,4 @@
-//! What `top` shows, and how keys change that.
+//! The view, sort order and filter of `top`, and the keys that change them.
 
 use std::cmp::Reverse;
 
@@ -11,7 +11,7 @@ use super::cluster::NodeRow;
 use super::commands::CommandRow;
 use crate::inspect::arguments::{TopArguments, View};
 
-/// The name of a column that `top` sorts by itself, and the figure of which the greatest comes first.
+/// The name of a column that `top` sorts locally, and its sort key, in descending order.
 type Order<Row> = (&'static str, fn(&Row) -> Option<u64>);
 
 pub(super) const COMMAND_ORDERS: &[Order<CommandRow>] = &[
@@ -30,7 +30,7 @@ pub(super) const NODE_ORDERS: &[Order<NodeRow>] = &[
     ("leads", |row| Some(row.leads.len() as u64)),
 ];
 
-pub(super) struct Choice {
+pub(super) struct ViewState {
     pub(super) view: View,
     /// An index into the columns of the view.
     pub(super) column: usize,
@@ -41,7 +41,7 @@ pub(super) struct Choice {
     pub(super) quits: bool,
 }
 
-impl Choice {
+impl ViewState {
     pub(super) fn of(arguments: &TopArguments) -> anyhow::Result<Self> {
         let TopArguments { view, sort, selection, .. } = arguments;
         let mut choice = Self { reverse: selection.reverse, ..Self::new(*view, selection.pattern.clone()) };
@@ -105,8 +105,8 @@ impl Choice {
         limit: usize,
     ) -> Vec<Row> {
         rows.retain(|row| self.pattern.iter().all(|pattern| glob_matches(&pattern.0, name(row).as_bytes())));
-        let (_, figure) = orders[self.column];
-        rows.sort_by_key(|row| Reverse(figure(row)));
+        let (_, sort_key) = orders[self.column];
+        rows.sort_by_key(|row| Reverse(sort_key(row)));
         if self.reverse {
             rows.reverse();
         }
@@ -142,7 +142,7 @@ mod tests {
             ("/a*\n", View::Groups, "/ filter: a*"),
             ("c/a\n\x1b", View::Commands, "sort: rate  / filter"),
         ] {
-            let mut choice = Choice::new(View::Groups, None);
+            let mut choice = ViewState::new(View::Groups, None);
             for key in keys.chars() {
                 choice.press(KeyEvent::from(match key {
                     '\n' => KeyCode::Enter,

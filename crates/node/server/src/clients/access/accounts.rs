@@ -1,4 +1,4 @@
-//! The users of the cluster at one version, compiled for this node.
+//! The cluster's users at one topology epoch, compiled for this node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,8 +13,8 @@ use rivermark_types::DatabaseIndex;
 #[derive(Debug)]
 pub struct Account {
     name: Bytes,
-    /// The epoch at which the user was made. A user of the same name that is made later is another one. Zero
-    /// for `default`, which is always the same user.
+    /// The epoch at which the user was created. A user that is later created with the same name is a different user.
+    /// Zero for `default`, which is always the same user.
     created: u64,
     /// The epoch of the latest change; zero if there was none.
     revision: u64,
@@ -24,7 +24,7 @@ pub struct Account {
 }
 
 impl Account {
-    fn of_record(name: &Bytes, record: &UserRecord) -> Self {
+    fn from_record(name: &Bytes, record: &UserRecord) -> Self {
         let created = if name == DEFAULT_USER { 0 } else { record.created };
         Self { created, revision: record.revision, ..Self::new(name.clone(), &record.user) }
     }
@@ -72,13 +72,13 @@ impl Account {
     }
 
     /// Whether any password is accepted (`nopass`).
-    pub fn asks_no_password(&self) -> bool {
-        self.passwords == Passwords::NotAsked
+    pub fn is_nopass(&self) -> bool {
+        self.passwords == Passwords::NoPass
     }
 
-    /// Whether a new connection may act as this user without a login. Only asked of `default`.
+    /// Whether a new connection may act as this user without authenticating. Only meaningful for `default`.
     pub fn is_open(&self) -> bool {
-        self.is_enabled() && self.asks_no_password()
+        self.is_enabled() && self.is_nopass()
     }
 
     /// Whether a client may log in with this password.
@@ -89,39 +89,39 @@ impl Account {
 
 #[derive(Debug)]
 pub struct Accounts {
-    version: u64,
+    epoch: u64,
     users: Users,
     by_name: BTreeMap<Bytes, Arc<Account>>,
     default: Arc<Account>,
 }
 
 impl Accounts {
-    /// Compiles the users. Accounts of `former` whose user has not changed are reused.
+    /// Compiles the users. Accounts in `former` whose user has not changed are reused.
     pub fn compile(users: &Users, initial_default: &User, former: Option<&Self>) -> Self {
         let compiled = |name: &Bytes, record: &UserRecord| {
             let unchanged =
                 former.filter(|former| former.users.get(name).is_some_and(|known| *known == *record));
             let same = unchanged.and_then(|former| former.by_name.get(name));
-            same.cloned().unwrap_or_else(|| Arc::new(Account::of_record(name, record)))
+            same.cloned().unwrap_or_else(|| Arc::new(Account::from_record(name, record)))
         };
         let by_name: BTreeMap<_, _> =
             users.iter().map(|(name, record)| (name.clone(), compiled(name, record))).collect();
         let default = by_name.get(DEFAULT_USER).cloned();
         let default = default
             .unwrap_or_else(|| Arc::new(Account::new(Bytes::from_static(DEFAULT_USER), initial_default)));
-        Self { version: users.version(), users: users.clone(), by_name, default }
+        Self { epoch: users.version(), users: users.clone(), by_name, default }
     }
 
     pub(super) fn at_epoch(self, epoch: u64) -> Self {
-        Self { version: epoch, ..self }
+        Self { epoch, ..self }
     }
 
-    /// An epoch at which the cluster had these users.
-    pub fn version(&self) -> u64 {
-        self.version
+    /// A topology epoch at which the cluster had these users.
+    pub fn epoch(&self) -> u64 {
+        self.epoch
     }
 
-    /// The user that every connection begins as.
+    /// The user that every connection starts as.
     pub fn default_user(&self) -> &Arc<Account> {
         &self.default
     }
@@ -130,8 +130,8 @@ impl Accounts {
         if name == DEFAULT_USER { Some(&self.default) } else { self.by_name.get(name) }
     }
 
-    /// The same user as it is now. `None` if it was deleted, even if another one has its name.
-    pub fn present(&self, account: &Account) -> Option<&Arc<Account>> {
+    /// The current account of the same user. `None` if the user was deleted, even if its name has been reused.
+    pub fn current(&self, account: &Account) -> Option<&Arc<Account>> {
         self.get(&account.name).filter(|now| now.created == account.created)
     }
 }
@@ -170,34 +170,34 @@ mod tests {
     }
 
     #[test]
-    fn a_user_made_again_is_another() {
+    fn a_recreated_user_is_a_different_user() {
         let mut machine = cluster();
         set(&mut machine, "bob", User::default());
         let first = compile(&machine, None);
         let bob = first.get(b"bob").expect("just made");
         set(&mut machine, "bob", User { login: Login::Enabled, ..User::default() });
         let second = compile(&machine, Some(&first));
-        assert!(second.present(bob).is_some_and(|now| now.login == Login::Enabled));
+        assert!(second.current(bob).is_some_and(|now| now.login == Login::Enabled));
         machine.apply(&Command::RemoveUsers([Bytes::from_static(b"bob")].into()));
-        assert!(compile(&machine, Some(&second)).present(bob).is_none());
+        assert!(compile(&machine, Some(&second)).current(bob).is_none());
         set(&mut machine, "bob", User::default());
         let again = compile(&machine, Some(&second));
-        assert!(again.present(bob).is_none() && again.get(b"bob").is_some());
+        assert!(again.current(bob).is_none() && again.get(b"bob").is_some());
     }
 
     #[test]
-    fn default_is_there_before_and_after_it_is_changed() {
+    fn default_user_exists_before_and_after_a_change() {
         let mut machine = cluster();
         let before = compile(&machine, None);
         assert!(before.default_user().is_open() && before.default_user().permissions().is_unrestricted());
         set(&mut machine, "default", User::default());
         let after = compile(&machine, Some(&before));
         assert!(!after.default_user().is_open());
-        assert!(after.present(before.default_user()).is_some(), "it is the same user");
+        assert!(after.current(before.default_user()).is_some(), "it is the same user");
     }
 
     #[test]
-    fn what_did_not_change_is_not_compiled_again() {
+    fn unchanged_users_are_not_recompiled() {
         let mut machine = cluster();
         set(&mut machine, "bob", User::default());
         let before = compile(&machine, None);

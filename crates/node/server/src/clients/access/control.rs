@@ -1,4 +1,4 @@
-//! The cluster's users as this node knows them, and whether they may do what they ask for.
+//! This node's view of the cluster's users, and the permission checks against it.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,15 +19,15 @@ use super::denied::log_subject;
 use super::log::{AclLog, Attempt, Context, Reason};
 use super::users_known::UsersKnown;
 use crate::clients::Client;
-use crate::cluster::handle::ClusterView;
+use crate::cluster::handle::ClusterHandle;
 use crate::process::clock::unix_ms;
 
-/// Invariant: [`Self::accounts_of`] a topology are never older than that topology's users. So whatever is dispatched
-/// after the node learned of a change is judged by it.
+/// Invariant: the result of [`Self::accounts_of`] is never older than the users of the topology passed to it. So every
+/// request that is dispatched after the node learned of a change is checked against that change.
 pub struct Access {
     config: Arc<Config>,
-    cluster: Arc<ClusterView>,
-    /// The user `default` as long as the cluster keeps no definition of it.
+    cluster: Arc<ClusterHandle>,
+    /// The user `default` for as long as the cluster stores no definition of it.
     initial_default: User,
     accounts: RwLock<Arc<Accounts>>,
     /// ACL LOG.
@@ -35,7 +35,7 @@ pub struct Access {
 }
 
 impl Access {
-    pub fn new(config: Arc<Config>, cluster: Arc<ClusterView>) -> Self {
+    pub fn new(config: Arc<Config>, cluster: Arc<ClusterHandle>) -> Self {
         let mut initial_default = User::initial_default();
         if let Some(clear) = config.requirepass.get().reveal() {
             initial_default.passwords = Passwords::AnyOf(vec![password::hash(clear.as_bytes())]);
@@ -45,20 +45,20 @@ impl Access {
         Self { config, cluster, initial_default, accounts, log: AclLog::default() }
     }
 
-    /// The user `default` as long as the cluster keeps no definition of it.
+    /// The user `default` for as long as the cluster stores no definition of it.
     pub fn initial_default(&self) -> &User {
         &self.initial_default
     }
 
-    /// The topology by which a request is judged, and whether users may be judged by it.
-    pub fn judged_by(&self) -> (Arc<Topology>, UsersKnown) {
-        // This must come first: a topology that was read before it could still be the old one.
+    /// The topology to check a request against, and whether its users are recent enough to authenticate against.
+    pub fn auth_snapshot(&self) -> (Arc<Topology>, UsersKnown) {
+        // This must come first: a topology that was read earlier could still be stale.
         let users = if self.cluster.raft.has_caught_up() { UsersKnown::Yes } else { UsersKnown::No };
         (self.cluster.topology(), users)
     }
 
-    /// Whether `sentinel-open` lets anybody run the command with this full name. Clients send some of these to every server
-    /// before anything else, and give up if one fails.
+    /// Whether `sentinel-open` allows unauthenticated clients to run the command with this full name. Clients send some
+    /// of these to every server before anything else, and give up if one fails.
     pub fn is_open_to_all(&self, command: &str) -> bool {
         const COMMANDS: [&str; 9] = [
             "client|setinfo",
@@ -74,7 +74,7 @@ impl Access {
         self.config.sentinel_open && (command.starts_with("sentinel|") || COMMANDS.contains(&command))
     }
 
-    /// The users now.
+    /// The current users.
     pub fn accounts(&self) -> Arc<Accounts> {
         self.accounts_of(&self.cluster.topology())
     }
@@ -82,15 +82,15 @@ impl Access {
     /// The users of a topology, or of a later one.
     pub fn accounts_of(&self, topology: &Topology) -> Arc<Accounts> {
         // The users' own version can go back, if the metadata shard has lost changes. The epoch cannot.
-        let version = topology.epoch();
+        let epoch = topology.epoch();
         let known = Arc::clone(&self.accounts.read());
-        if known.version() >= version {
+        if known.epoch() >= epoch {
             return known;
         }
         let mut accounts = self.accounts.write();
-        if accounts.version() < version {
+        if accounts.epoch() < epoch {
             *accounts = Arc::new(
-                Accounts::compile(topology.users(), &self.initial_default, Some(&accounts)).at_epoch(version),
+                Accounts::compile(topology.users(), &self.initial_default, Some(&accounts)).at_epoch(epoch),
             );
         }
         Arc::clone(&accounts)
@@ -99,7 +99,7 @@ impl Access {
     /// Whether a user may run a request. Costs next to nothing for a user that may do everything.
     ///
     /// # Errors
-    /// The user may not, and the log has the attempt.
+    /// Permission is denied. The attempt has been recorded in the ACL log.
     pub fn authorise(
         &self,
         client: &Client,
@@ -111,37 +111,41 @@ impl Access {
     ) -> Result<(), Denial> {
         account.permissions().check(spec, request, database).inspect_err(|denial| {
             let (reason, object) = log_subject(*denial, spec, request);
-            self.note(
+            self.record(
                 client,
-                Attempt { reason, context, object: cut(object), username: account.name().clone() },
+                Attempt { reason, context, object: truncated(object), username: account.name().clone() },
             );
         })
     }
 
-    /// Notes a login that failed; `command` is the word that was to log in.
-    pub fn note_failed_login(&self, client: &Client, username: &Bytes, command: &Bytes, context: Context) {
-        let (object, username) = (cut(command), cut(username));
-        self.note(client, Attempt { reason: Reason::Auth, context, object, username });
+    /// Records a failed login; `command` is the command name as the client sent it.
+    pub fn record_failed_login(&self, client: &Client, username: &Bytes, command: &Bytes, context: Context) {
+        let (object, username) = (truncated(command), truncated(username));
+        self.record(client, Attempt { reason: Reason::Auth, context, object, username });
     }
 
-    /// Notes what the console has refused.
-    pub fn note_from_console(&self, address: SocketAddr, username: &[u8], reason: Reason, object: &[u8]) {
-        let attempt =
-            Attempt { reason, context: Context::TopLevel, object: cut(object), username: cut(username) };
+    /// Records a request that the console denied.
+    pub fn record_console_denial(&self, address: SocketAddr, username: &[u8], reason: Reason, object: &[u8]) {
+        let attempt = Attempt {
+            reason,
+            context: Context::TopLevel,
+            object: truncated(object),
+            username: truncated(username),
+        };
         // Client libraries expect the numbers of CLIENT LIST in this line.
         let client = format!(
             "id=0 addr={address} fd=-1 name=console age=0 idle=0 db=0 sub=0 psub=0 multi=-1 qbuf=0 qbuf-free=0 \
              argv-mem=0 obl=0 oll=0 omem=0 tot-mem=0"
         );
-        self.log.note(attempt, unix_ms(), client, self.config.acllog_max_len.get());
+        self.log.record(attempt, unix_ms(), client, self.config.acllog_max_len.get());
     }
 
-    fn note(&self, client: &Client, attempt: Attempt) {
-        self.log.note(attempt, unix_ms(), client.line(), self.config.acllog_max_len.get());
+    fn record(&self, client: &Client, attempt: Attempt) {
+        self.log.record(attempt, unix_ms(), client.line(), self.config.acllog_max_len.get());
     }
 }
 
-/// The part of a client's text that the log keeps, in memory of its own.
-fn cut(text: &[u8]) -> Bytes {
+/// Copies the prefix of client-supplied text that the ACL log keeps.
+fn truncated(text: &[u8]) -> Bytes {
     Bytes::copy_from_slice(&text[..text.len().min(ACL_LOG_TEXT_BYTES_MAX)])
 }

@@ -1,4 +1,4 @@
-//! How a client is told that its user may not run a request.
+//! Error replies for requests that the user has no permission to run.
 
 use bytes::Bytes;
 use rivermark_acl::Denial;
@@ -8,7 +8,7 @@ use rivermark_protocol::{ReplyError, Request};
 use super::accounts::Account;
 use super::log::Reason;
 
-/// The reply to a request that was denied when it came.
+/// The reply to a request that was denied on arrival.
 pub fn denied(denial: Denial, account: &Account, spec: &'static CommandSpec) -> ReplyError {
     match denial {
         Denial::Command => {
@@ -19,7 +19,7 @@ pub fn denied(denial: Denial, account: &Account, spec: &'static CommandSpec) -> 
     }
 }
 
-/// The reply to a request that MULTI queued and EXEC denied, because the user's rights had changed meanwhile.
+/// The reply to a request that MULTI queued and EXEC denied, because the user's permissions had changed in between.
 pub fn denied_by_exec(denial: Denial) -> ReplyError {
     let reason: &'static [u8] = match denial {
         Denial::Command => b"no permission to execute the command or subcommand",
@@ -30,7 +30,7 @@ pub fn denied_by_exec(denial: Denial) -> ReplyError {
 }
 
 /// ACL DRYRUN's reply.
-pub fn denied_in_trial(denial: Denial, user: &[u8], spec: &CommandSpec, request: &Request) -> Bytes {
+pub fn denied_in_dry_run(denial: Denial, user: &[u8], spec: &CommandSpec, request: &Request) -> Bytes {
     let (what, object, kind): (&[u8], &[u8], &[u8]) = match denial {
         Denial::Command => (b"run", spec.name.as_bytes(), b"command"),
         Denial::Key(index) => (b"access", request.get(index).unwrap_or_default(), b"key"),

@@ -1,4 +1,5 @@
-//! ACL LOG: what this node refused, newest first. As in Redis, similar refusals within a minute share one entry.
+//! ACL LOG: the requests that this node denied, newest first. As in Redis, similar denials within a minute share one
+//! entry.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -6,8 +7,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-/// Refusals that are further apart get entries of their own.
-const LIKE_WITHIN_MS: u64 = 60_000;
+/// Denials that are further apart get separate entries.
+const GROUPING_WINDOW_MS: u64 = 60_000;
 /// How many of the newest entries are searched for a similar one.
 const SEARCHED_ENTRIES: usize = 10;
 
@@ -23,7 +24,7 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// All reasons, in the order of the counts of the log.
+    /// All reasons, in the order of the log's counters.
     pub const ALL: [Self; 4] = [Self::Command, Self::Key, Self::Auth, Self::Database];
 
     /// The name in ACL LOG.
@@ -59,7 +60,7 @@ impl Context {
 pub struct Attempt {
     pub reason: Reason,
     pub context: Context,
-    /// The name of the command, the key, or the command that was meant to log in.
+    /// The command name, the key, or the command that attempted the login.
     pub object: Bytes,
     /// The user who tried.
     pub username: Bytes,
@@ -68,15 +69,15 @@ pub struct Attempt {
 #[derive(Clone, Debug)]
 pub struct Entry {
     pub attempt: Attempt,
-    /// How many similar refusals the entry stands for.
+    /// How many similar denials the entry represents.
     pub count: u64,
-    /// The connection of the latest refusal, as CLIENT LIST shows it.
+    /// The connection of the latest denial, as CLIENT LIST shows it.
     pub client: String,
     /// Counts the entries of this node from zero.
     pub id: u64,
-    /// The Unix time of the first refusal.
+    /// The Unix time of the first denial.
     pub created_ms: u64,
-    /// The Unix time of the latest refusal.
+    /// The Unix time of the latest denial.
     pub updated_ms: u64,
 }
 
@@ -88,13 +89,15 @@ pub struct AclLog {
 }
 
 impl AclLog {
-    /// Adds a refusal, and keeps the newest `entries_max` entries. `client` is the connection as CLIENT LIST shows it.
-    pub fn note(&self, attempt: Attempt, now_ms: u64, client: String, entries_max: usize) {
+    /// Records a denial, and keeps the newest `entries_max` entries. `client` is the connection as CLIENT LIST shows
+    /// it.
+    pub fn record(&self, attempt: Attempt, now_ms: u64, client: String, entries_max: usize) {
         self.counts[attempt.reason as usize].fetch_add(1, Ordering::Relaxed);
         let mut entries = self.entries.lock();
-        let like =
-            |entry: &Entry| entry.attempt == attempt && now_ms.abs_diff(entry.updated_ms) <= LIKE_WITHIN_MS;
-        let found = entries.iter().take(SEARCHED_ENTRIES).position(like);
+        let is_similar = |entry: &Entry| {
+            entry.attempt == attempt && now_ms.abs_diff(entry.updated_ms) <= GROUPING_WINDOW_MS
+        };
+        let found = entries.iter().take(SEARCHED_ENTRIES).position(is_similar);
         let entry = match found.and_then(|at| entries.remove(at)) {
             Some(entry) => Entry { count: entry.count + 1, client, updated_ms: now_ms, ..entry },
             None => Entry {
@@ -138,36 +141,36 @@ mod tests {
         }
     }
 
-    fn shown(log: &AclLog) -> Vec<(String, u64)> {
+    fn summary(log: &AclLog) -> Vec<(String, u64)> {
         let text = |entry: &Entry| String::from_utf8_lossy(&entry.attempt.object).into_owned();
         log.newest(usize::MAX).iter().map(|entry| (text(entry), entry.count)).collect()
     }
 
     #[test]
-    fn like_refusals_are_one_entry_and_the_newest_is_first() {
+    fn similar_denials_share_an_entry_and_the_newest_is_first() {
         let log = AclLog::default();
         for (object, now_ms) in [("xadd", 0), ("xlen", 1), ("xadd", 60_000), ("xadd", 120_001)] {
-            log.note(attempt(object), now_ms, String::new(), 128);
+            log.record(attempt(object), now_ms, String::new(), 128);
         }
         let expected = [("xadd", 1), ("xadd", 2), ("xlen", 1)];
-        assert_eq!(shown(&log), expected.map(|(object, count)| (object.to_owned(), count)));
+        assert_eq!(summary(&log), expected.map(|(object, count)| (object.to_owned(), count)));
         let newest = log.newest(2);
         assert_eq!((newest[0].id, newest[1].id), (2, 0));
         assert_eq!((newest[1].created_ms, newest[1].updated_ms), (0, 60_000));
         assert_eq!(log.count(Reason::Command), 4);
         log.reset();
-        assert_eq!((shown(&log).len(), log.count(Reason::Command)), (0, 4));
+        assert_eq!((summary(&log).len(), log.count(Reason::Command)), (0, 4));
     }
 
     #[test]
     fn the_log_is_bounded() {
         let log = AclLog::default();
         for (number, expected) in [(0, 1), (1, 2), (2, 3), (3, 3), (4, 3)] {
-            log.note(attempt(&number.to_string()), 0, String::new(), 3);
-            assert_eq!(shown(&log).len(), expected);
+            log.record(attempt(&number.to_string()), 0, String::new(), 3);
+            assert_eq!(summary(&log).len(), expected);
         }
-        assert_eq!(shown(&log)[0].0, "4");
-        log.note(attempt("x"), 0, String::new(), 0);
-        assert_eq!(shown(&log), []);
+        assert_eq!(summary(&log)[0].0, "4");
+        log.record(attempt("x"), 0, String::new(), 0);
+        assert_eq!(summary(&log), []);
     }
 }

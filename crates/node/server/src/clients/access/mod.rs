@@ -1,4 +1,4 @@
-//! Who may do what on this node: the cluster's users compiled, who is logged in, and what was refused.
+//! Access control on this node: the cluster's compiled users, authentication, permission checks and the ACL log.
 
 mod accounts;
 mod control;
@@ -10,7 +10,7 @@ mod users_known;
 
 pub use accounts::{Account, Accounts};
 pub use control::Access;
-pub use denied::{denied, denied_by_exec, denied_in_trial, log_subject};
+pub use denied::{denied, denied_by_exec, denied_in_dry_run, log_subject};
 pub use log::{AclLog, Attempt, Context, Entry, Reason};
 pub use permit::Permit;
 pub use retire::retire_connections_of_deleted_users;

@@ -1,4 +1,5 @@
-//! A request that waits and is tried again. Each attempt is judged by the rights that its user has then.
+//! Permission checks for a request that blocks and is retried. Each attempt is checked against the user's current
+//! permissions.
 
 use std::sync::Arc;
 
@@ -34,10 +35,10 @@ impl Permit {
     /// Whether the request is still allowed.
     ///
     /// # Errors
-    /// The user has lost the right, or was deleted.
+    /// The user has lost the permission, or was deleted.
     pub fn renew(&self, access: &Access, client: &Client) -> Result<(), ReplyError> {
         let accounts = access.accounts();
-        let account = accounts.present(&self.account).ok_or(ReplyError::AuthenticationRequired)?;
+        let account = accounts.current(&self.account).ok_or(ReplyError::AuthenticationRequired)?;
         let allowed =
             access.authorise(client, account, self.spec, &self.request, self.database, Context::TopLevel);
         allowed.map_err(|denial| denied(denial, account, self.spec))

@@ -1,4 +1,4 @@
-//! Ends the connections of users that were deleted, even if they are idle.
+//! Closes the connections of deleted users, even if they are idle.
 
 use std::sync::Arc;
 
@@ -6,24 +6,24 @@ use tokio_util::sync::CancellationToken;
 
 use super::control::Access;
 use crate::clients::Clients;
-use crate::cluster::handle::ClusterView;
+use crate::cluster::handle::ClusterHandle;
 
 /// Runs until the node stops.
 pub async fn retire_connections_of_deleted_users(
-    cluster: Arc<ClusterView>,
+    cluster: Arc<ClusterHandle>,
     access: Arc<Access>,
     clients: Arc<Clients>,
     stopping: CancellationToken,
 ) {
     let mut topology = cluster.watch_topology();
-    let mut version = 0;
+    let mut seen_epoch = 0;
     loop {
         let epoch = topology.borrow_and_update().epoch();
-        if epoch > version {
-            version = epoch;
+        if epoch > seen_epoch {
+            seen_epoch = epoch;
             let accounts = access.accounts();
             for client in clients.all() {
-                if accounts.present(&client.account()).is_none() {
+                if accounts.current(&client.account()).is_none() {
                     client.retire();
                 }
             }

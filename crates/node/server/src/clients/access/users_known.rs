@@ -1,9 +1,9 @@
-//! Whether a node that has just started knows who its users are.
+//! Tracks whether a node that has just started knows the cluster's users.
 
 use rivermark_protocol::ReplyError;
 
-/// Whether this node knows the cluster's users as of some time after its start. Who connects before that does not count as
-/// logged in: the cluster may ask for a password.
+/// Whether this node knows the cluster's users as of some time after its start. A client that connects before then does
+/// not count as authenticated, because the cluster may require a password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UsersKnown {
     /// The node has caught up with its cluster.
@@ -12,7 +12,7 @@ pub enum UsersKnown {
 }
 
 impl UsersKnown {
-    /// Refuses what only the present users can decide.
+    /// Guards an operation that depends on the current users.
     ///
     /// # Errors
     /// They are not known yet.

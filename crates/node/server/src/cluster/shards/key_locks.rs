@@ -1,4 +1,4 @@
-//! Lets the clients of this node take turns at a key, first come, first served.
+//! Per-key FIFO locks for the clients of this node.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

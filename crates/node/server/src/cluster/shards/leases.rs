@@ -3,25 +3,25 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use rivermark_commands::command::{Scope, Transfer};
+use rivermark_commands::command::{OutboxCommand, Scope};
 use rivermark_commands::{Command, Outcome};
 use rivermark_shards::{ShardClients, Unavailable};
 use rivermark_types::ShardId;
 use rivermark_types::limits::MOVE_LEASE_MS;
 use tokio::time::Instant;
 
-/// A lease that took longer to get is asked for again, so that the request has time under it.
-const ACQUIRED_WITHIN: Duration = Duration::from_millis(MOVE_LEASE_MS / 2);
-/// After so many rounds the request goes ahead anyway. Its end shows whether the lease has held.
+/// A lease that took longer to acquire is requested again, so that enough of it is left for the request.
+const ACQUIRE_TIME_MAX: Duration = Duration::from_millis(MOVE_LEASE_MS / 2);
+/// After this many rounds the request proceeds anyway. The release shows whether the lease held.
 const ROUNDS_MAX: u32 = 3;
 
-/// A lease at each of some shards. If it is dropped without being released, it runs out.
+/// A lease on each of several shards. If it is dropped without being released, it expires.
 pub struct MoveLease {
     id: u64,
     shards: Vec<ShardId>,
 }
 
-/// Why there is no lease. Nothing has been changed.
+/// Why a lease could not be acquired. Nothing has been changed.
 pub enum LeaseError {
     /// A stream did not arrive in time.
     Refused(Outcome),
@@ -38,20 +38,25 @@ impl MoveLease {
         for _ in 0..ROUNDS_MAX {
             let began = Instant::now();
             let granted =
-                join_all(scopes.iter().map(|(shard, scope)| lease.ask(clients, *shard, scope))).await;
+                join_all(scopes.iter().map(|(shard, scope)| lease.acquire_at(clients, *shard, scope))).await;
             if let Some(error) = granted.into_iter().find_map(Result::err) {
                 lease.release_later(clients);
                 return Err(error);
             }
-            if began.elapsed() < ACQUIRED_WITHIN {
+            if began.elapsed() < ACQUIRE_TIME_MAX {
                 break;
             }
         }
         Ok(lease)
     }
 
-    async fn ask(&self, clients: &ShardClients, shard: ShardId, scope: &Scope) -> Result<(), LeaseError> {
-        let lease = Transfer::Lease { shard, id: self.id, scope: scope.clone() };
+    async fn acquire_at(
+        &self,
+        clients: &ShardClients,
+        shard: ShardId,
+        scope: &Scope,
+    ) -> Result<(), LeaseError> {
+        let lease = OutboxCommand::Lease { shard, id: self.id, scope: scope.clone() };
         match clients.propose(shard, lease.into()).await {
             Ok(Outcome::Done) => Ok(()),
             Ok(refusal) => Err(LeaseError::Refused(refusal)),
@@ -59,12 +64,12 @@ impl MoveLease {
         }
     }
 
-    /// Ends the lease at one shard. The outcome is `Done` if it has held.
+    /// Releases the lease at one shard. The outcome is `Done` if it held.
     pub fn release_at(&self, shard: ShardId) -> Command {
-        Transfer::Release { shard, id: self.id }.into()
+        OutboxCommand::Release { shard, id: self.id }.into()
     }
 
-    /// Ends the lease everywhere, ahead of whatever this node submits next.
+    /// Releases the lease at all shards, ahead of whatever this node submits next.
     pub fn release_later(self, clients: &ShardClients) {
         for shard in &self.shards {
             drop(clients.submit(*shard, vec![self.release_at(*shard)]));

@@ -1,7 +1,7 @@
-//! Asks shards so that RENAME and COPY look like a single step.
+//! Queries shards in such a way that RENAME and COPY appear atomic.
 //!
-//! A query for a reserved key is asked again when the stream has arrived. Shards answer at different moments, so they also say
-//! how far their moves had come, and all are asked again if one may show a move that another does not.
+//! A query for a reserved key is retried when the stream has arrived. Shards answer at different moments, so they also
+//! report the progress of their moves, and all are queried again if one may reflect a move that another does not.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use rivermark_types::{ShardId, versions};
 
 use super::leases::{LeaseError, MoveLease};
 
-/// After so many attempts that moves have spoiled, the reads take a lease.
+/// After this many attempts have been invalidated by moves, the reads take a lease.
 const ATTEMPTS_WITHOUT_LEASE: u32 = 3;
 
 /// The outcomes of one shard's queries.
@@ -37,26 +37,26 @@ impl Reads {
     }
 
     /// Returns the answers of each part. If a stream does not arrive in time, the rejection stays among them.
-    pub async fn ask(&self, clients: &ShardClients) -> Vec<Answers> {
+    pub async fn execute(&self, clients: &ShardClients) -> Vec<Answers> {
         for _ in 0..ATTEMPTS_WITHOUT_LEASE {
             let (answers, is_consistent) = self.attempt(clients).await;
             if answers.iter().any(Result::is_err) {
                 return answers;
             }
             let reserved = answers.iter().flatten().flatten().find_map(|outcome| match outcome {
-                Outcome::Rejected(Rejection::Reserved(parcel)) => Some(*parcel),
+                Outcome::Rejected(Rejection::Reserved(message_id)) => Some(*message_id),
                 _ => None,
             });
             match reserved {
                 None if is_consistent => return answers,
-                Some(parcel) if !clients.reservation_ends(parcel).await => return answers,
+                Some(message_id) if !clients.reservation_ends(message_id).await => return answers,
                 _ => {}
             }
         }
-        Box::pin(self.ask_under_lease(clients)).await
+        Box::pin(self.execute_under_lease(clients)).await
     }
 
-    async fn ask_under_lease(&self, clients: &ShardClients) -> Vec<Answers> {
+    async fn execute_under_lease(&self, clients: &ShardClients) -> Vec<Answers> {
         let scopes: Vec<_> = self.parts.iter().map(|(shard, queries)| (*shard, scope_of(queries))).collect();
         match MoveLease::acquire(clients, &scopes).await {
             Ok(lease) => {
@@ -74,8 +74,8 @@ impl Reads {
     }
 
     async fn attempt(&self, clients: &ShardClients) -> (Vec<Answers>, bool) {
-        let asked = self.parts.iter().map(|(shard, queries)| clients.query(*shard, Arc::clone(queries)));
-        let mut answers = join_all(asked).await;
+        let futures = self.parts.iter().map(|(shard, queries)| clients.query(*shard, Arc::clone(queries)));
+        let mut answers = join_all(futures).await;
         if !self.has_watermarks {
             return (answers, true);
         }
@@ -90,7 +90,7 @@ impl Reads {
 }
 
 fn scope_of(queries: &[Query]) -> Scope {
-    let is_marker = |query: &Query| matches!(query, Query::Portion(_) | Query::MoveWatermarks);
+    let is_marker = |query: &Query| matches!(query, Query::ReadBatch(_) | Query::MoveWatermarks);
     if queries.iter().any(|query| !is_marker(query) && query.keys().next().is_none()) {
         return Scope::All;
     }

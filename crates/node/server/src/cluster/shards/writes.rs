@@ -1,11 +1,12 @@
-//! Proposes a command to all shards that it concerns, and makes one truthful reply of what became of it there.
+//! Proposes a command to all shards that it involves, and joins their results into one reply that accurately reports
+//! what was applied.
 
 use futures_util::future::join_all;
 use rivermark_commands::command::Scope;
 use rivermark_commands::{Command, Outcome};
 use rivermark_protocol::ReplyError;
-use rivermark_router::slices::{Interrupted, in_slices, needs_slices};
-use rivermark_router::{Incomplete, PartEnd, Plan};
+use rivermark_router::slices::{SliceError, in_slices, needs_slices};
+use rivermark_router::{IncompleteWrite, PartResult, Plan};
 use rivermark_shards::{ShardClients, Unavailable};
 use rivermark_types::{ShardId, versions};
 
@@ -46,16 +47,16 @@ pub async fn propose(
         (shard, part_end(ended))
     };
     join.join_writes(join_all(parts.into_iter().map(run)).await).map_err(|incomplete| match incomplete {
-        Incomplete::NotApplied(error) => reply_error(error),
-        Incomplete::Partial(reached) => partly_applied(&reached),
+        IncompleteWrite::NotApplied(error) => reply_error(error),
+        IncompleteWrite::Partial(reached) => partly_applied(&reached),
     })
 }
 
-fn part_end(ended: Result<Outcome, Unavailable>) -> PartEnd<Unavailable> {
+fn part_end(ended: Result<Outcome, Unavailable>) -> PartResult<Unavailable> {
     match ended {
-        Ok(outcome) => PartEnd::Outcome(outcome),
-        Err(Unavailable::OutcomeUnknown) => PartEnd::Unknown,
-        Err(error) => PartEnd::NotApplied(error),
+        Ok(outcome) => PartResult::Outcome(outcome),
+        Err(Unavailable::OutcomeUnknown) => PartResult::Unknown,
+        Err(error) => PartResult::NotApplied(error),
     }
 }
 
@@ -100,7 +101,7 @@ pub async fn propose_in_slices(
 ) -> Result<Outcome, Unavailable> {
     let ended = in_slices(command, version, |slice| clients.propose(shard, slice)).await;
     ended.map_err(|interrupted| match interrupted {
-        Interrupted::AtOnce(error) => error,
-        Interrupted::Midway => Unavailable::OutcomeUnknown,
+        SliceError::FirstSlice(error) => error,
+        SliceError::PartlyApplied => Unavailable::OutcomeUnknown,
     })
 }

@@ -7,16 +7,16 @@ use rivermark_types::{DatabaseIndex, ShardId};
 
 use super::*;
 
-/// Plays a connection from a script, and logs what the pipeline makes it do.
+/// Simulates a connection from a script, and logs the actions that the pipeline returns.
 ///
 /// In scripts and logs, requests are letters: `k` has a known reply, `w` is XADD, `t` XADD with ACKED, `c` XACK, `d` DEL, `r`
 /// reads, and `a` is a task that runs alone. Capitals go to another shard.
-struct Played {
+struct ScriptedConnection {
     pipeline: Pipeline,
     input: VecDeque<char>,
     run: String,
     held: Option<char>,
-    under_way: VecDeque<String>,
+    in_flight: VecDeque<String>,
     unsent: usize,
     reply_bytes: usize,
     /// The requests that a pause holds back.
@@ -42,7 +42,7 @@ fn kind(request: char, order: PipelineOrder) -> Kind {
         't' => write("XADD s ACKED MAXLEN 1 * f v"),
         'd' => write("DEL s"),
         'r' => Kind::Query(Footprint::of_read([shard].into_iter(), order)),
-        'a' => Kind::Alone,
+        'a' => Kind::Exclusive,
         _ => panic!("no request: {request}"),
     }
 }
@@ -50,12 +50,12 @@ fn kind(request: char, order: PipelineOrder) -> Kind {
 /// The log of a script whose every request is answered with so many bytes: `ww?` when two writes go to the shards, `a!` when
 /// a task begins, `kk` when known replies are ready, `>2` when two replies are written, and `close`.
 fn play(script: &str, reply_bytes: usize) -> String {
-    let mut played = Played {
+    let mut connection = ScriptedConnection {
         pipeline: Pipeline::new(false),
         input: VecDeque::new(),
         run: String::new(),
         held: None,
-        under_way: VecDeque::new(),
+        in_flight: VecDeque::new(),
         unsent: 0,
         reply_bytes,
         paused: "",
@@ -65,19 +65,19 @@ fn play(script: &str, reply_bytes: usize) -> String {
         log: Vec::new(),
     };
     for word in script.split_whitespace() {
-        played.happen(word);
-        if !played.go_on() {
+        connection.handle(word);
+        if !connection.run_until_wait() {
             break;
         }
     }
-    played.log.join(" ")
+    connection.log.join(" ")
 }
 
-impl Played {
-    fn happen(&mut self, word: &str) {
+impl ScriptedConnection {
+    fn handle(&mut self, word: &str) {
         let event = match word {
             "answered" => {
-                let run = self.under_way.pop_front().expect("something is under way");
+                let run = self.in_flight.pop_front().expect("something is in flight");
                 return self.answer(&run);
             }
             "strict" => return self.order = PipelineOrder::Strict,
@@ -88,10 +88,10 @@ impl Played {
             "unpause" => Event::GateOpened,
             "room" => Event::GateOpened,
             "takes-replies" => Event::SocketWritable,
-            "left" => Event::Left,
-            "stop" => Event::End(Ending::Drain),
-            "malformed" => Event::End(Ending::Linger),
-            "kill" => Event::End(Ending::Now),
+            "left" => Event::InputClosed,
+            "stop" => Event::End(CloseMode::Drain),
+            "malformed" => Event::End(CloseMode::Linger),
+            "kill" => Event::End(CloseMode::Now),
             requests => {
                 self.input.extend(requests.chars());
                 Event::Input
@@ -107,12 +107,12 @@ impl Played {
     }
 
     /// Carries out what the pipeline decides until it waits. False if the connection is closed.
-    fn go_on(&mut self) -> bool {
+    fn run_until_wait(&mut self) -> bool {
         loop {
             match self.pipeline.next(self.unsent, self.unsent == 0) {
                 Action::Decode => match self.input.pop_front() {
                     Some(request) => self.place(request),
-                    None => self.pipeline.observe(Event::Starved),
+                    None => self.pipeline.observe(Event::NeedsInput),
                 },
                 Action::Retry => {
                     let held = self.held.take().expect("a request is held back");
@@ -124,11 +124,11 @@ impl Played {
                     self.answer(&run);
                     self.log.push(run);
                 }
-                Action::Start if !self.has_room => self.pipeline.observe(Event::NoRoom),
+                Action::Start if !self.has_room => self.pipeline.observe(Event::Backpressure),
                 Action::Start => {
                     self.pipeline.observe(Event::Started);
                     self.log.push(format!("{}?", self.run));
-                    self.under_way.push_back(std::mem::take(&mut self.run));
+                    self.in_flight.push_back(std::mem::take(&mut self.run));
                 }
                 Action::Write if !self.takes_replies => self.pipeline.observe(Event::SocketFull),
                 Action::Write => {
@@ -150,7 +150,7 @@ impl Played {
             (false, _) => self.held = Some(request),
             (true, 'a') => {
                 self.log.push("a!".to_owned());
-                self.under_way.push_back("a".to_owned());
+                self.in_flight.push_back("a".to_owned());
             }
             (true, _) => self.run.push(request),
         }
@@ -159,12 +159,12 @@ impl Played {
     fn answer(&mut self, run: &str) {
         let (requests, bytes) = (run.len(), run.len() * self.reply_bytes);
         self.unsent += bytes;
-        self.pipeline.observe(Event::Answered { requests, bytes });
+        self.pipeline.observe(Event::Completion { requests, bytes });
     }
 }
 
 #[test]
-fn large_requests_are_under_way_a_few_at_a_time() {
+fn few_large_requests_are_in_flight_at_a_time() {
     let mut pipeline = Pipeline::new(true);
     for (bytes, next) in [(CONNECTION_BYTES_IN_FLIGHT_MAX - 1, Action::Decode), (1, Action::Wait)] {
         pipeline.observe(Event::Decoded(bytes));
@@ -172,7 +172,7 @@ fn large_requests_are_under_way_a_few_at_a_time() {
         pipeline.observe(Event::Started);
         assert_eq!(pipeline.next(0, true), next);
     }
-    pipeline.observe(Event::Answered { requests: 1, bytes: 5 });
+    pipeline.observe(Event::Completion { requests: 1, bytes: 5 });
     assert_eq!(pipeline.next(0, true), Action::Decode);
 }
 
@@ -219,7 +219,7 @@ fn a_connection_ends_when_its_client_has_the_last_reply() {
 }
 
 #[test]
-fn a_client_that_leaves_replies_untaken_is_not_served_further() {
+fn a_client_that_does_not_read_replies_is_throttled() {
     let script = "takes-nothing k k takes-replies";
     assert_eq!(play(script, 1), "k k >2");
     assert_eq!(play(script, CONNECTION_OUTPUT_BYTES_MAX), "k >1 k >1");
@@ -231,20 +231,20 @@ fn a_client_that_wants_no_replies_is_served_without_writing() {
 }
 
 #[test]
-fn large_answers_are_asked_for_one_by_one() {
+fn large_answers_are_fetched_one_by_one() {
     let reads = "r".repeat(18);
     let log = play(&format!("{reads} answered answered answered"), CONNECTION_OUTPUT_BYTES_MAX);
     assert_eq!(log, format!("{}? >16 r? >1 r? >1", "r".repeat(16)));
 }
 
 #[test]
-fn the_socket_is_read_while_there_is_use_for_its_bytes() {
+fn the_socket_is_read_only_while_input_is_wanted() {
     let mut pipeline = Pipeline::new(false);
     assert!(pipeline.wants_input(0, 0) && pipeline.wants_input(CONNECTION_INPUT_BYTES_MAX, 0));
     assert!(!pipeline.wants_input(CONNECTION_INPUT_BYTES_MAX, CONNECTION_OUTPUT_BYTES_MAX));
     pipeline.observe(Event::Input);
     assert!(pipeline.wants_input(0, 0) && !pipeline.wants_input(CONNECTION_INPUT_BYTES_MAX, 0));
-    pipeline.observe(Event::End(Ending::Drain));
+    pipeline.observe(Event::End(CloseMode::Drain));
     assert!(!pipeline.wants_input(0, 0));
 }
 
@@ -280,10 +280,10 @@ fn a_failure_concerns_the_requests_that_were_received_before_it() {
     // The second request had begun to arrive, and the third had not.
     for is_behind in [true, true, false] {
         pipeline.observe(Event::Decoded(10));
-        assert_eq!((pipeline.is_behind_failure(), pipeline.ending()), (is_behind, Ending::No));
+        assert_eq!((pipeline.is_behind_failure(), pipeline.close_mode()), (is_behind, CloseMode::No));
     }
     pipeline.observe(Event::WriteFailed { unread: CONNECTION_INPUT_BYTES_MAX - 1 });
-    assert_eq!(pipeline.ending(), Ending::No);
+    assert_eq!(pipeline.close_mode(), CloseMode::No);
     pipeline.observe(Event::WriteFailed { unread: CONNECTION_INPUT_BYTES_MAX });
-    assert_eq!(pipeline.ending(), Ending::Linger);
+    assert_eq!(pipeline.close_mode(), CloseMode::Linger);
 }

@@ -5,14 +5,14 @@ use rivermark_commands::{Outcome, Query};
 use rivermark_protocol::RedisVersion;
 
 use super::{Lines, lines};
-use crate::cluster::handle::ClusterView;
+use crate::cluster::handle::ClusterHandle;
 use crate::cluster::shards::Shards;
 use crate::health::history::HealthHistory;
-use crate::process::shutdown_signals::Lifetime;
+use crate::process::shutdown_signals::ShutdownSignals;
 
-/// Every node takes writes for every key, and that is what clients look for when they ask for the role. CLUSTER
-/// SHARDS shows the replicas of shards.
-pub(super) fn replication(lifetime: &Lifetime, cluster: &ClusterView) -> Lines {
+/// Every node accepts writes forevery key, which is what clients want to know when they check the role. CLUSTER SHARDS
+/// shows the replicas of each shard.
+pub(super) fn replication(lifetime: &ShutdownSignals, cluster: &ClusterHandle) -> Lines {
     lines([
         ("role", "master".to_owned()),
         ("connected_slaves", "0".to_owned()),
@@ -24,27 +24,27 @@ pub(super) fn replication(lifetime: &Lifetime, cluster: &ClusterView) -> Lines {
     ])
 }
 
-/// The state of the cluster at the last look, which was a few seconds ago at most. INFO must not wait for nodes
-/// that do not answer.
+/// The cluster's health at the last check, which was at most a few seconds ago. INFO must not wait for unresponsive
+/// nodes.
 pub(super) fn health(history: &HealthHistory) -> Lines {
-    let mut told = lines([("cluster_enabled", "1".to_owned())]);
-    let Some((health, lasts, findings)) = history.latest() else { return told };
-    told.extend(lines([
+    let mut section = lines([("cluster_enabled", "1".to_owned())]);
+    let Some((health, lasts, findings)) = history.latest() else { return section };
+    section.extend(lines([
         ("cluster_health", health.name().to_owned()),
         ("cluster_health_seconds", lasts.as_secs().to_string()),
         ("cluster_findings", findings.len().to_string()),
     ]));
-    told.extend(findings.into_iter().enumerate().map(|(number, finding)| {
+    section.extend(findings.into_iter().enumerate().map(|(number, finding)| {
         // A line break would end the line of INFO.
         let what = finding.what.replace(char::is_control, " ");
         (format!("cluster_finding{number}"), what)
     }));
-    told
+    section
 }
 
 /// Counts the keys of all shards. Empty while a shard cannot be reached, because INFO must answer even then.
 pub(super) async fn keyspace(shards: &Shards, version: RedisVersion) -> Lines {
-    let Ok(Outcome::KeyspaceCounts(counts)) = shards.ask(Query::KeyspaceCounts).await else {
+    let Ok(Outcome::KeyspaceCounts(counts)) = shards.query(Query::KeyspaceCounts).await else {
         return Vec::new();
     };
     let newer = if version.has_newer_fields() { ",subexpiry=0" } else { "" };

@@ -42,7 +42,7 @@ pub(super) fn stats(telemetry: &Telemetry, clients: &Clients, denied: &AclLog, c
         ("total_error_replies", stats.total_errors().to_string()),
         ("total_reads_processed", stats.reads.get().to_string()),
         ("total_writes_processed", stats.writes.get().to_string()),
-        ("client_output_buffer_limit_disconnections", stats.slow_readers_cut_off.get().to_string()),
+        ("client_output_buffer_limit_disconnections", stats.slow_client_disconnects.get().to_string()),
     ])
 }
 
@@ -57,7 +57,7 @@ pub(super) fn command_stats(stats: &Stats) -> Lines {
         );
         (format!("cmdstat_{name}"), value)
     };
-    stats.asked().into_iter().map(line).collect()
+    stats.called_or_rejected().into_iter().map(line).collect()
 }
 
 pub(super) fn error_stats(stats: &Stats) -> Lines {
@@ -68,9 +68,9 @@ pub(super) fn error_stats(stats: &Stats) -> Lines {
 pub(super) fn latency_stats(stats: &Stats) -> Lines {
     let line = |(name, stats): (&'static str, &CommandStats)| {
         let durations = stats.durations()?;
-        let told =
+        let percentiles =
             PERCENTILES.map(|percent| format!("p{percent}={:.3}", durations.percentile(percent) as f64));
-        Some((format!("latency_percentiles_usec_{name}"), told.join(",")))
+        Some((format!("latency_percentiles_usec_{name}"), percentiles.join(",")))
     };
     stats.called().into_iter().filter_map(line).collect()
 }

@@ -7,14 +7,14 @@ use rivermark_shards::ShardHost;
 
 use super::{Lines, lines};
 use crate::clients::Clients;
-use crate::cluster::handle::ClusterView;
+use crate::cluster::handle::ClusterHandle;
 use crate::node::saves::Saves;
 use crate::process::clock::unix_time;
-use crate::process::shutdown_signals::Lifetime;
+use crate::process::shutdown_signals::ShutdownSignals;
 use crate::process::usage;
 use crate::process::version::VERSION;
 
-pub(super) fn server(config: &Config, lifetime: &Lifetime, cluster: &ClusterView) -> Lines {
+pub(super) fn server(config: &Config, lifetime: &ShutdownSignals, cluster: &ClusterHandle) -> Lines {
     let uptime = lifetime.started.elapsed().as_secs();
     let (seconds, micros) = unix_time();
     let file = config.file.as_ref().map(|file| file.display().to_string());
@@ -47,15 +47,20 @@ pub(super) fn server(config: &Config, lifetime: &Lifetime, cluster: &ClusterView
     lines
 }
 
-pub(super) fn clients(config: &Config, clients: &Clients, cluster: &ClusterView, host: &ShardHost) -> Lines {
+pub(super) fn clients(
+    config: &Config,
+    clients: &Clients,
+    cluster: &ClusterHandle,
+    host: &ShardHost,
+) -> Lines {
     let (keys, group_keys) = host.blocking_keys();
     let all = clients.all();
-    let shown: Vec<_> = all.iter().map(|client| client.shown()).collect();
-    let watching = shown.iter().filter(|shown| shown.watched > 0).count();
-    let watched: usize = shown.iter().map(|shown| shown.watched).sum();
-    let tracking = shown.iter().filter(|shown| shown.tracking.is_some()).count();
-    let subscribers = shown.iter().filter(|shown| !shown.subscriptions.is_empty()).count();
-    let monitors = shown.iter().filter(|shown| shown.monitors).count();
+    let info: Vec<_> = all.iter().map(|client| client.info()).collect();
+    let watching = info.iter().filter(|info| info.watched > 0).count();
+    let watched: usize = info.iter().map(|info| info.watched).sum();
+    let tracking = info.iter().filter(|info| info.tracking.is_some()).count();
+    let subscribers = info.iter().filter(|info| !info.subscriptions.is_empty()).count();
+    let monitors = info.iter().filter(|info| info.monitors).count();
     lines([
         ("connected_clients", all.len().to_string()),
         ("cluster_connections", cluster.raft.peers_up().borrow().len().to_string()),
@@ -71,7 +76,7 @@ pub(super) fn clients(config: &Config, clients: &Clients, cluster: &ClusterView,
     ])
 }
 
-/// Resident memory counts as used, because the allocator does not tell which part of it is free.
+/// Resident memory is reported as used, because the allocator does not report how much of it is free.
 pub(super) fn memory(config: &Config, clients: &Clients, stored: u64) -> Lines {
     let (resident, peak, system) = (usage::resident_bytes(), usage::peak_bytes(), usage::system_bytes());
     let of_clients: usize = clients.all().iter().map(|client| client.memory_bytes()).sum();
@@ -96,8 +101,8 @@ pub(super) fn memory(config: &Config, clients: &Clients, stored: u64) -> Lines {
 }
 
 /// Snapshots are shown as what Redis calls RDB, and the log as what it calls AOF.
-pub(super) fn persistence(cluster: &ClusterView, saves: &Saves) -> Lines {
-    let saves = saves.told();
+pub(super) fn persistence(cluster: &ClusterHandle, saves: &Saves) -> Lines {
+    let saves = saves.status();
     let statuses = cluster.raft.statuses();
     let uncovered: u64 = cluster.raft.replicas().iter().map(|replica| replica.changes_since_snapshot()).sum();
     let log_bytes: u64 = statuses.iter().map(|replica| replica.log_bytes).sum();
@@ -105,16 +110,16 @@ pub(super) fn persistence(cluster: &ClusterView, saves: &Saves) -> Lines {
     let loading = !cluster.raft.has_caught_up();
     let flag = |is: bool| u8::from(is).to_string();
     let status = if saves.last_failed { "err" } else { "ok" };
-    // A failed write or sync of the log stops the node. So a node that answers has had none.
+    // A failed write or sync of the log stops the node, so a node that responds has had none.
     lines([
         ("loading", flag(loading)),
         ("async_loading", "0".to_owned()),
         ("rdb_changes_since_last_save", uncovered.to_string()),
-        ("rdb_bgsave_in_progress", flag(saves.under_way.is_some())),
+        ("rdb_bgsave_in_progress", flag(saves.running_for.is_some())),
         ("rdb_last_save_time", saves.last_unix_s.to_string()),
         ("rdb_last_bgsave_status", status.to_owned()),
         ("rdb_last_bgsave_time_sec", seconds(saves.last_took)),
-        ("rdb_current_bgsave_time_sec", seconds(saves.under_way)),
+        ("rdb_current_bgsave_time_sec", seconds(saves.running_for)),
         ("aof_enabled", "1".to_owned()),
         ("aof_rewrite_in_progress", "0".to_owned()),
         ("aof_rewrite_scheduled", "0".to_owned()),
@@ -125,7 +130,7 @@ pub(super) fn persistence(cluster: &ClusterView, saves: &Saves) -> Lines {
 }
 
 pub(super) fn cpu() -> Lines {
-    let (user, system) = usage::processor_time();
+    let (user, system) = usage::cpu_time();
     lines([
         ("used_cpu_sys", format!("{:.6}", system.as_secs_f64())),
         ("used_cpu_user", format!("{:.6}", user.as_secs_f64())),
@@ -147,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_for_people() {
+    fn human_readable_sizes() {
         for (bytes, text) in
             [(0, "0B"), (1023, "1023B"), (1024, "1.00K"), (1 << 20, "1.00M"), (3 << 29, "1.50G")]
         {

@@ -6,25 +6,26 @@
 use std::collections::BTreeSet;
 
 use crate::health::Finding;
-use crate::health::status::{ClusterStatus, Membership, NodeStatus, ReplicaLine, ShardStatus};
+use crate::health::status::{ClusterStatus, Membership, NodeStatus, ReplicaReport, ShardStatus};
 
 /// A shard with fewer replicas needs all of them anyway.
 const REPLICAS_MIN: usize = 3;
 
 /// For a shard that has a leader, and whose replicas have no other findings.
-pub(super) fn of_shard(shard: &ShardStatus) -> Option<Finding> {
+pub(super) fn check_shard(shard: &ShardStatus) -> Option<Finding> {
     let id = shard.id;
     // Earlier releases do not report enough, and a cluster that has both is degraded anyway.
-    let is_reported = |replica: &ReplicaLine| replica.membership.is_some();
+    let is_reported = |replica: &ReplicaReport| replica.membership.is_some();
     if shard.replicas.len() < REPLICAS_MIN || !shard.replicas.iter().all(is_reported) {
         return None;
     }
     if !is_membership_settled(shard) {
-        let what = format!("shard {id} is changing its members");
-        let advice = "this ends within moments if its nodes answer; do not stop another node until then";
+        let what = format!("shard {id} has a membership change in progress");
+        let advice =
+            "this takes only a moment if its nodes are reachable; do not stop another node until then";
         return Some(Finding::new("membership-changing", what, advice));
     }
-    let follows = |replica: &ReplicaLine| {
+    let follows = |replica: &ReplicaReport| {
         replica.role == "follower"
             && replica.term == Some(shard.term)
             && replica.matched.is_some_and(|matched| matched > 0)
@@ -47,13 +48,13 @@ pub fn is_membership_settled(shard: &ShardStatus) -> bool {
 }
 
 /// Two followers that cannot reach each other work as long as their leader lives, and cannot elect the next one.
-pub(super) fn of_links(status: &ClusterStatus) -> Vec<Finding> {
+pub(super) fn check_links(status: &ClusterStatus) -> Vec<Finding> {
     let share_a_shard = |one: u64, other: u64| {
         let holds = |shard: &ShardStatus, node| shard.replicas.iter().any(|replica| replica.node == node);
         let mut redundant = status.shards.iter().filter(|shard| shard.replicas.len() >= REPLICAS_MIN);
         redundant.any(|shard| holds(shard, one) && holds(shard, other))
     };
-    let of_node = |node: &NodeStatus| {
+    let check_node = |node: &NodeStatus| {
         let id = node.id;
         let is_cut_off = |other: &&NodeStatus| {
             other.reachable && node.disconnected_from.contains(&other.id) && share_a_shard(id, other.id)
@@ -64,13 +65,13 @@ pub(super) fn of_links(status: &ClusterStatus) -> Vec<Finding> {
             "this is normal for a moment after a restart; otherwise check the network between the two";
         Some(Finding::new("disconnected", what, advice).on(id))
     };
-    status.nodes.iter().filter_map(of_node).collect()
+    status.nodes.iter().filter_map(check_node).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::health::checks::judge;
+    use crate::health::checks::check_health;
 
     fn ids(text: &str) -> BTreeSet<String> {
         text.split_whitespace().map(str::to_owned).collect()
@@ -87,7 +88,7 @@ mod tests {
         status
     }
 
-    fn line(status: &mut ClusterStatus, node: usize) -> &mut ReplicaLine {
+    fn line(status: &mut ClusterStatus, node: usize) -> &mut ReplicaReport {
         &mut status.shards[0].replicas[node - 1]
     }
 
@@ -97,8 +98,8 @@ mod tests {
 
     #[test]
     fn a_cluster_is_healthy_only_if_any_one_node_may_die() {
-        type Spoil = fn(&mut ClusterStatus);
-        let cases: [(&str, &str, Spoil); 13] = [
+        type Fault = fn(&mut ClusterStatus);
+        let cases: [(&str, &str, Fault); 13] = [
             ("settled", "", |_| {}),
             ("a joint membership", "membership-changing", |s| known(s, 1).voters = ids("1 2 3 3'")),
             ("a follower counts on the lost replica", "membership-changing", |s| {
@@ -122,10 +123,11 @@ mod tests {
             }),
             ("an earlier release", "", |s| (line(s, 2).membership, line(s, 2).term) = (None, None)),
         ];
-        for (case, expected, spoil) in cases {
+        for (case, expected, inject) in cases {
             let mut status = settled();
-            spoil(&mut status);
-            let kinds: Vec<String> = judge(&status).1.into_iter().map(|finding| finding.kind).collect();
+            inject(&mut status);
+            let kinds: Vec<String> =
+                check_health(&status).1.into_iter().map(|finding| finding.kind).collect();
             assert_eq!(kinds.join(" "), expected, "{case}");
         }
     }

@@ -1,4 +1,4 @@
-//! Logins, and the view of the cluster that needs none.
+//! Console logins, and the cluster overview, which needs no login.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -33,10 +33,10 @@ struct NodeBackend(Arc<Node>);
 
 impl NodeBackend {
     fn account(&self, name: &[u8]) -> Result<Option<Arc<Account>>, Failure> {
-        let (topology, users) = self.0.access.judged_by();
+        let (topology, users) = self.0.access.auth_snapshot();
         users.check().map_err(|_| {
-            let message = "this node has not reached its cluster since it started, so it cannot check logins: \
-                           wait, or use another node";
+            let message = "this node has not reached its cluster since it started, so it cannot check logins: try \
+                again later, or use another node";
             Failure::Unavailable(message.to_owned())
         })?;
         Ok(self.0.access.accounts_of(&topology).get(name).cloned())
@@ -47,7 +47,7 @@ impl NodeBackend {
             id: node.id,
             is_up: node.reachable,
             is_draining: node.is_draining,
-            seen_at: self.0.lookout.events.seen_at(node.id),
+            seen_at: self.0.health_monitor.events.seen_at(node.id),
             resp_address: if node.resp_address.is_empty() {
                 node.resp_tls_address
             } else {
@@ -101,7 +101,7 @@ impl Backend for NodeBackend {
 
     fn log_in(&self, name: &[u8], password: &[u8], address: SocketAddr) -> Result<Box<dyn User>, Failure> {
         let Some(account) = self.account(name)?.filter(|account| account.accepts(password)) else {
-            self.0.access.note_from_console(address, name, Reason::Auth, b"AUTH");
+            self.0.access.record_console_denial(address, name, Reason::Auth, b"AUTH");
             return Err(Failure::NotLoggedIn(
                 "wrong user name or password, or the user is disabled".to_owned(),
             ));
@@ -110,7 +110,7 @@ impl Backend for NodeBackend {
     }
 
     async fn cluster(&self) -> Cluster {
-        let status = self.0.lookout.gather().await;
+        let status = self.0.health_monitor.cluster_status().await;
         let findings = status.findings.into_iter();
         let findings = findings.filter(|finding| !matches!(&*finding.kind, "node-unreachable" | "no-leader"));
         Cluster {
@@ -119,7 +119,7 @@ impl Backend for NodeBackend {
             findings: findings.map(|finding| (finding.what, finding.advice)).collect(),
             nodes: status.nodes.into_iter().map(|node| self.describe(node)).collect(),
             shards: status.shards.into_iter().map(describe_shard).collect(),
-            events: self.0.lookout.events.latest(),
+            events: self.0.health_monitor.events.latest(),
         }
     }
 }

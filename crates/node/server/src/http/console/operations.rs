@@ -9,12 +9,12 @@ use rivermark_console::backend::Operation;
 use rivermark_inspect::Failure;
 use rivermark_types::{NodeId, ShardId};
 
-use crate::cluster::handle::ClusterView;
+use crate::cluster::handle::ClusterHandle;
 use crate::node::Node;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-pub(super) fn plan(cluster: &ClusterView, operation: Operation) -> Result<Vec<Move>, Failure> {
+pub(super) fn plan(cluster: &ClusterHandle, operation: Operation) -> Result<Vec<Move>, Failure> {
     let topology = cluster.topology();
     let plan = match operation {
         Operation::Lead { shard, node } => {
@@ -37,22 +37,23 @@ pub(super) async fn start(node: &Arc<Node>, operation: Operation) -> Result<(), 
     tokio::spawn(async move {
         if let Some(Err(failure)) = node.lifetime.stopping.run_until_cancelled(drain(&node, drained)).await {
             let what =
-                format!("draining node {drained} stopped: {}. Drain it again to continue", failure.message());
+                format!("failed to drain node {drained}: {}. Drain it again to resume", failure.message());
             tracing::warn!("{what}");
-            node.lookout.events.note(what);
+            node.health_monitor.events.note(what);
         }
     });
     Ok(())
 }
 
-/// Moves one replica at a time. Each move is planned anew, so that `undrain` and other changes are respected.
+/// Moves one replica at a time. The plan is recomputed before each move, so that `undrain` and other changes are
+/// respected.
 async fn drain(node: &Node, drained: NodeId) -> Result<(), Failure> {
     let is_draining =
         || node.cluster.topology().node(drained).is_some_and(|node| node.state == NodeState::Draining);
     while is_draining() {
         let next = plan(&node.cluster, Operation::Drain { node: drained.get() })?.into_iter().next();
         let Some(Move { shard, replicas }) = next else {
-            node.lookout.events.note(format!("node {drained} is drained and holds no replicas"));
+            node.health_monitor.events.note(format!("node {drained} is drained and holds no replicas"));
             break;
         };
         change(&node.cluster, Command::SetReplicas { shard, replicas }).await?;
@@ -64,13 +65,15 @@ async fn drain(node: &Node, drained: NodeId) -> Result<(), Failure> {
 }
 
 async fn is_settled(node: &Node, shard: ShardId) -> bool {
-    node.lookout.gather().await.shards.iter().filter(|line| line.id == shard.get()).all(|line| {
-        line.leader.is_some()
-            && line.replicas.iter().all(|replica| matches!(&*replica.role, "leader" | "follower"))
-    })
+    node.health_monitor.cluster_status().await.shards.iter().filter(|line| line.id == shard.get()).all(
+        |line| {
+            line.leader.is_some()
+                && line.replicas.iter().all(|replica| matches!(&*replica.role, "leader" | "follower"))
+        },
+    )
 }
 
-async fn change(cluster: &ClusterView, command: Command) -> Result<(), Failure> {
+async fn change(cluster: &ClusterHandle, command: Command) -> Result<(), Failure> {
     let outcome = cluster.change(command).await.map_err(|error| Failure::Unavailable(error.to_string()))?;
     outcome.map(drop).map_err(|rejection| Failure::Invalid(rejection.to_string()))
 }

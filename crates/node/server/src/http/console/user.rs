@@ -1,4 +1,4 @@
-//! What a user of the console reads and changes, under the rights that a connection of that user would have.
+//! A console user's reads and changes, with the permissions that a connection of that user would have.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -19,25 +19,25 @@ use rivermark_types::DatabaseIndex;
 
 use super::operations;
 use crate::clients::access::{Account, log_subject};
-use crate::inspect::Inquiry;
+use crate::inspect::ClusterQuery;
 use crate::node::Node;
 
 pub(super) struct ConsoleUser {
     node: Arc<Node>,
-    inquiry: Inquiry,
+    query: ClusterQuery,
     address: SocketAddr,
 }
 
 impl ConsoleUser {
     pub fn boxed(node: &Arc<Node>, account: Arc<Account>, address: SocketAddr) -> Box<dyn User> {
-        let inquiry = Inquiry { responder: Arc::clone(&node.responder), account };
-        Box::new(Self { node: Arc::clone(node), inquiry, address })
+        let query = ClusterQuery { responder: Arc::clone(&node.responder), account };
+        Box::new(Self { node: Arc::clone(node), query, address })
     }
 
     fn admit(&self, spec: &CommandSpec, request: &Request, database: DatabaseIndex) -> Result<(), Failure> {
-        if let Err(denial) = self.inquiry.account.permissions().check(spec, request, database) {
+        if let Err(denial) = self.query.account.permissions().check(spec, request, database) {
             let (reason, object) = log_subject(denial, spec, request);
-            self.node.access.note_from_console(self.address, &self.name().0, reason, object);
+            self.node.access.record_console_denial(self.address, &self.name().0, reason, object);
             return Err(Failure::may_not_run(spec.name));
         }
         if spec.flags.contains(CommandFlags::DENYOOM) {
@@ -58,44 +58,44 @@ impl ConsoleUser {
 #[tonic::async_trait]
 impl User for ConsoleUser {
     fn name(&self) -> Text {
-        Text(self.inquiry.account.name().clone())
+        Text(self.query.account.name().clone())
     }
 
     fn fingerprint(&self) -> Vec<u8> {
         let cluster = self.node.cluster.topology().cluster_id().unwrap_or_default();
-        [&cluster.to_be_bytes()[..], &self.inquiry.account.fingerprint()].concat()
+        [&cluster.to_be_bytes()[..], &self.query.account.fingerprint()].concat()
     }
 
     fn needs_password(&self) -> bool {
-        !self.inquiry.account.asks_no_password()
+        !self.query.account.is_nopass()
     }
 
     fn is_unrestricted(&self) -> bool {
-        self.inquiry.account.permissions().is_unrestricted()
+        self.query.account.permissions().is_unrestricted()
     }
 
     fn may(&self, command: &str, db: u8, stream: &[u8]) -> bool {
-        DatabaseIndex::new(db).is_some_and(|database| self.inquiry.account.may(command, database, stream))
+        DatabaseIndex::new(db).is_some_and(|database| self.query.account.may(command, database, stream))
     }
 
     async fn streams(&self, request: ListRequest<StreamColumn>) -> Result<Listing<StreamRow>, Failure> {
-        self.inquiry.streams(request).await
+        self.query.streams(request).await
     }
 
     async fn groups(&self, request: ListRequest<GroupColumn>) -> Result<Listing<GroupRow>, Failure> {
-        self.inquiry.groups(request).await
+        self.query.groups(request).await
     }
 
     async fn detail(&self, request: DetailRequest) -> Result<Detail, Failure> {
-        self.inquiry.detail(request).await
+        self.query.detail(request).await
     }
 
     async fn entries(&self, request: EntriesRequest) -> Result<Entries, Failure> {
-        self.inquiry.entries(request).await
+        self.query.entries(request).await
     }
 
     async fn logs(&self) -> Vec<(u64, Option<NodeLogs>)> {
-        self.inquiry.logs().await
+        self.query.logs().await
     }
 
     fn users(&self) -> Result<Vec<UserRow>, Failure> {
@@ -113,7 +113,7 @@ impl User for ConsoleUser {
             UserRow {
                 name: Text::of(name),
                 is_enabled: user.login == Login::Enabled,
-                needs_password: user.passwords != Passwords::NotAsked,
+                needs_password: user.passwords != Passwords::NoPass,
                 rules: Text::of(rules.collect::<Vec<_>>().join(&b' ')),
             }
         });

@@ -3,7 +3,7 @@
 use yasna::tags::TAG_UTCTIME;
 use yasna::{ASN1Result, Tag, parse_der};
 
-/// Seconds since 1970. `None` if the bytes are no X.509 certificate.
+/// Seconds since 1970. `None` if the bytes are not an X.509 certificate.
 pub fn expiry(certificate: &[u8]) -> Option<i64> {
     let signed = elements(elements(certificate).ok()?.first()?).ok()?;
     let has_version = tag(signed.first()?).ok()? == Tag::context(0);

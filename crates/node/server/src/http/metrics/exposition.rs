@@ -1,4 +1,4 @@
-//! The text format of Prometheus, which has all samples of a series together, below its kind and its meaning.
+//! The Prometheus text format, which groups all samples of a series below its HELP and TYPE lines.
 
 use std::borrow::Cow;
 use std::fmt::{Display, Write};
@@ -74,7 +74,7 @@ impl Exposition {
     }
 }
 
-/// Prometheus has times in seconds, and zero for none.
+/// Prometheus timestamps are in seconds; zero stands for none.
 pub fn timestamp(unix_ms: Option<u64>) -> f64 {
     unix_ms.unwrap_or(0) as f64 / 1000.0
 }
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn samples_stand_together_under_their_help_and_type() {
+    fn samples_are_grouped_under_their_help_and_type() {
         let mut exposition = Exposition::default();
         exposition.add("rivermark_stream_keys", &[("shard", "1")], 5);
         exposition.add("rivermark_uptime_seconds", &[], 1.5);

@@ -1,5 +1,5 @@
-//! The series of streams and groups, from the survey's last walk. Only a shard's leader reports them, so sums over nodes
-//! count everything once.
+//! The series of streams and groups, from the latest statistics scan. Only a shard's leader reports them, so sums over
+//! nodes count everything once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,92 +19,92 @@ pub fn add(
     tables: &BTreeMap<ShardId, Arc<Table>>,
     led: &BTreeSet<ShardId>,
     config: &Config,
-    told: &mut Exposition,
+    out: &mut Exposition,
 ) {
     let patterns: Vec<&[u8]> = config.metrics_streams.0.iter().map(String::as_bytes).collect();
-    let mut rows = Rows { room: config.metrics_rows_max, left_out: 0 };
+    let mut rows = Rows { remaining: config.metrics_rows_max, left_out: 0 };
     for (shard, table) in tables {
         let is_led = led.contains(shard);
         if is_led {
-            totals(*shard, table.totals(), told);
+            totals(*shard, table.totals(), out);
         }
         if patterns.is_empty() {
             continue;
         }
-        for surveyed in table.streams() {
-            let name = surveyed.key().name();
+        for stats in table.streams() {
+            let name = stats.key().name();
             if !patterns.iter().any(|pattern| glob_matches(pattern, name)) {
                 continue;
             }
             if rows.admit(name.len(), is_led) {
-                stream(&surveyed.row(), told);
+                stream(&stats.row(), out);
             }
-            let admitted =
-                surveyed.groups().filter(|row| rows.admit(name.len().max(row.group.0.len()), is_led));
-            admitted.for_each(|row| group(row, told));
+            let admitted = stats.groups().filter(|row| rows.admit(name.len().max(row.group.0.len()), is_led));
+            admitted.for_each(|row| group(row, out));
         }
     }
-    told.add("rivermark_metrics_rows_left_out", &[], rows.left_out);
+    out.add("rivermark_metrics_rows_left_out", &[], rows.left_out);
 }
 
 struct Rows {
-    room: usize,
+    remaining: usize,
     left_out: usize,
 }
 
 impl Rows {
-    /// Rows of shards that this node follows take room too. Otherwise the choice would change with every election.
+    /// Rows of shards that this node follows count against the limit too. Otherwise the selection would change with
+    /// every election.
     fn admit(&mut self, name_bytes: usize, is_led: bool) -> bool {
-        let fits = self.room > 0 && name_bytes <= NAME_BYTES_MAX;
-        self.room -= usize::from(fits);
+        let fits = self.remaining > 0 && name_bytes <= NAME_BYTES_MAX;
+        self.remaining -= usize::from(fits);
         self.left_out += usize::from(is_led && !fits);
         is_led && fits
     }
 }
 
-fn totals(shard: ShardId, totals: &Totals, told: &mut Exposition) {
+fn totals(shard: ShardId, totals: &Totals, out: &mut Exposition) {
     let number = shard.to_string();
     let shard = ("shard", number.as_str());
-    told.add("rivermark_undelivered_entries", &[shard], totals.undelivered);
-    told.add("rivermark_pending_entries", &[shard], totals.pending);
-    told.add("rivermark_failed_entries", &[shard], totals.failed);
-    told.add("rivermark_invalid_time_entries", &[shard], totals.invalid_times);
-    told.add(
+    out.add("rivermark_undelivered_entries", &[shard], totals.undelivered);
+    out.add("rivermark_pending_entries", &[shard], totals.pending);
+    out.add("rivermark_failed_entries", &[shard], totals.failed);
+    out.add("rivermark_invalid_time_entries", &[shard], totals.invalid_times);
+    out.add(
         "rivermark_oldest_undelivered_timestamp_seconds",
         &[shard],
         timestamp(totals.oldest_undelivered_at),
     );
-    told.add("rivermark_oldest_pending_timestamp_seconds", &[shard], timestamp(totals.oldest_pending_at));
+    out.add("rivermark_oldest_pending_timestamp_seconds", &[shard], timestamp(totals.oldest_pending_at));
     for state in GroupState::ALL {
-        told.add("rivermark_groups", &[shard, ("state", state.name())], totals.groups_in(state));
+        out.add("rivermark_groups", &[shard, ("state", state.name())], totals.groups_in(state));
     }
 }
 
-fn stream(row: &StreamRow, told: &mut Exposition) {
+fn stream(row: &StreamRow, out: &mut Exposition) {
     let (db, stream) = (format!("db{}", row.db), label(&row.stream.0));
     let labels = [("db", &*db), ("stream", &*stream)];
-    told.add("redis_stream_length", &labels, row.entries);
-    told.add("redis_stream_groups", &labels, row.groups);
-    told.add("redis_stream_entries_added_total", &labels, row.added);
-    told.add("redis_stream_last_generated_id", &labels, row.last_id.0.ms);
-    told.add("rivermark_stream_bytes", &labels, row.bytes);
-    told.add("rivermark_stream_invalid_time_entries", &labels, row.invalid_times.unwrap_or(0));
+    out.add("redis_stream_length", &labels, row.entries);
+    out.add("redis_stream_groups", &labels, row.groups);
+    out.add("redis_stream_entries_added_total", &labels, row.added);
+    out.add("redis_stream_last_generated_id", &labels, row.last_id.0.ms);
+    out.add("rivermark_stream_bytes", &labels, row.bytes);
+    out.add("rivermark_stream_invalid_time_entries", &labels, row.invalid_times.unwrap_or(0));
 }
 
-fn group(row: &GroupRow, told: &mut Exposition) {
+fn group(row: &GroupRow, out: &mut Exposition) {
     let (db, stream, group) = (format!("db{}", row.db), label(&row.stream.0), label(&row.group.0));
     let labels = [("db", &*db), ("stream", &*stream), ("group", &*group)];
-    told.add("redis_stream_group_lag", &labels, row.undelivered);
-    told.add("redis_stream_group_messages_pending", &labels, row.pending);
-    told.add("redis_stream_group_consumers", &labels, row.consumers);
-    told.add("redis_stream_group_last_delivered_id", &labels, row.last_delivered_id.0.ms);
-    told.add("rivermark_group_failed_entries", &labels, row.failed);
-    told.add(
+    out.add("redis_stream_group_lag", &labels, row.undelivered);
+    out.add("redis_stream_group_messages_pending", &labels, row.pending);
+    out.add("redis_stream_group_consumers", &labels, row.consumers);
+    out.add("redis_stream_group_last_delivered_id", &labels, row.last_delivered_id.0.ms);
+    out.add("rivermark_group_failed_entries", &labels, row.failed);
+    out.add(
         "rivermark_group_oldest_undelivered_timestamp_seconds",
         &labels,
         timestamp(row.oldest_undelivered_at),
     );
-    told.add("rivermark_group_oldest_pending_timestamp_seconds", &labels, timestamp(row.oldest_pending_at));
+    out.add("rivermark_group_oldest_pending_timestamp_seconds", &labels, timestamp(row.oldest_pending_at));
 }
 
 /// A label must be UTF-8, and two names must never share one. So a name that only looks escaped is escaped too.
@@ -134,7 +134,7 @@ mod tests {
     #[test]
     fn the_choice_of_rows_does_not_depend_on_who_leads() {
         for leads_first in [false, true] {
-            let mut rows = Rows { room: 2, left_out: 0 };
+            let mut rows = Rows { remaining: 2, left_out: 0 };
             assert_eq!(rows.admit(1, leads_first), leads_first);
             let admitted = [NAME_BYTES_MAX + 1, NAME_BYTES_MAX, 1].map(|bytes| rows.admit(bytes, true));
             assert_eq!((admitted, rows.left_out), ([false, true, false], 2));

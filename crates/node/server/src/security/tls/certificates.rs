@@ -1,4 +1,4 @@
-//! The present certificates of this node.
+//! This node's current certificates.
 //!
 //! They are read at the start, and again on SIGHUP or when a file has changed. Files that cannot be used are
 //! reported and change nothing. New connections get the new certificates, and open ones stay as they are.
@@ -23,11 +23,11 @@ use super::node_verifier::NodeVerifier;
 use super::pem::{Contents, Files, Material};
 
 /// How often the files are checked.
-const LOOKED_AT_EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The protocol of the RPC port inside TLS.
 const HTTP2: &[u8] = b"h2";
 
-/// The certificates in force, and their files.
+/// The active certificates, and their files.
 pub struct Certificates {
     files: Files,
     auth_clients: AuthClients,
@@ -36,7 +36,7 @@ pub struct Certificates {
     has_plain_port: bool,
     current: RwLock<Current>,
     /// The latest error in the files, so that it is not logged at every check.
-    complaint: Mutex<Option<String>>,
+    last_error: Mutex<Option<String>>,
 }
 
 struct Current {
@@ -66,14 +66,14 @@ impl Certificates {
             (Files::of(config), config.tls_auth_clients, config.tls_cluster);
         let contents = files.read()?;
         let current = RwLock::new(make(&files, contents, auth_clients, between_nodes)?);
-        let complaint = Mutex::default();
+        let last_error = Mutex::default();
         Ok(Some(Arc::new(Self {
             files,
             auth_clients,
             between_nodes,
             has_plain_port: config.port != 0,
             current,
-            complaint,
+            last_error,
         })))
     }
 
@@ -102,7 +102,7 @@ impl Certificates {
         self.current.read().nodes.as_ref().map(|nodes| Arc::clone(&nodes.dialing))
     }
 
-    /// Reads the files again. Returns whether there is something new, which is then in force.
+    /// Reloads the files. Returns whether they have changed, in which case the new certificates are active.
     ///
     /// # Errors
     /// Those of [`Self::load`]. Everything stays as it was.
@@ -120,33 +120,35 @@ impl Certificates {
     pub async fn follow(self: Arc<Self>, stopping: CancellationToken) {
         let mut hangups = match signal(SignalKind::hangup()) {
             Ok(hangups) => hangups,
-            Err(error) => return tracing::error!(%error, "certificates will not be read again"),
+            Err(error) => {
+                return tracing::error!(%error, "cannot install the SIGHUP handler; TLS certificates will not be reloaded");
+            }
         };
-        let mut looks = interval(LOOKED_AT_EVERY);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = interval(POLL_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            let asked = tokio::select! {
+            let is_requested = tokio::select! {
                 _ = hangups.recv() => true,
-                _ = looks.tick() => false,
+                _ = ticks.tick() => false,
                 () = stopping.cancelled() => return,
             };
             let own = Arc::clone(&self);
             if let Ok(outcome) = tokio::task::spawn_blocking(move || own.reload()).await {
-                self.report(asked, outcome);
+                self.report(is_requested, outcome);
             }
         }
     }
 
     /// Files are often replaced one after the other, so those that do not match now may match at the next check.
-    fn report(&self, asked: bool, outcome: Result<bool, TlsError>) {
-        let complaint = outcome.as_ref().err().map(ToString::to_string);
-        let is_news = std::mem::replace(&mut *self.complaint.lock(), complaint.clone()) != complaint;
+    fn report(&self, is_requested: bool, outcome: Result<bool, TlsError>) {
+        let last_error = outcome.as_ref().err().map(ToString::to_string);
+        let is_new_error = std::mem::replace(&mut *self.last_error.lock(), last_error.clone()) != last_error;
         match outcome {
-            Ok(true) => tracing::info!("new certificates are in force"),
-            Ok(false) if asked => tracing::info!("the certificates have not changed"),
+            Ok(true) => tracing::info!("reloaded the TLS certificates"),
+            Ok(false) if is_requested => tracing::info!("the TLS certificates have not changed"),
             Ok(false) => {}
-            Err(error) if asked || is_news => {
-                tracing::error!(%error, "the former certificates stay in force");
+            Err(error) if is_requested || is_new_error => {
+                tracing::error!(%error, "failed to reload the TLS certificates; keeping the previous ones");
             }
             Err(_) => {}
         }

@@ -1,6 +1,6 @@
 //! Connections to other nodes over mutual TLS.
 //!
-//! The other node must show a certificate that the CA signed for the host of its advertised RPC address
+//! The other node must present a certificate that the CA signed for the host of its advertised RPC address
 //! (`advertise-rpc-address`). The host must be among the subject's alternative names, as a DNS name or an IP
 //! address.
 
@@ -17,17 +17,17 @@ use tokio_rustls::TlsConnector;
 
 use super::certificates::Certificates;
 
-/// Uses the certificates that are in force when it connects.
+/// Uses the certificates that are active when it connects.
 pub struct TlsDialer {
     certificates: Arc<Certificates>,
     /// The latest error for each address, so that each is logged once.
-    complaints: Arc<Mutex<BTreeMap<String, String>>>,
+    last_errors: Arc<Mutex<BTreeMap<String, String>>>,
 }
 
 impl TlsDialer {
     /// Only for nodes with `tls-cluster`.
     pub fn new(certificates: Arc<Certificates>) -> Self {
-        Self { certificates, complaints: Arc::default() }
+        Self { certificates, last_errors: Arc::default() }
     }
 }
 
@@ -37,18 +37,18 @@ impl Dialer for TlsDialer {
     }
 
     fn secure(&self, address: String, connection: Connection) -> BoxFuture<'static, io::Result<Connection>> {
-        let (config, complaints) = (self.certificates.for_dialing(), Arc::clone(&self.complaints));
+        let (config, last_errors) = (self.certificates.for_dialing(), Arc::clone(&self.last_errors));
         Box::pin(async move {
             let config = config.ok_or_else(|| io::Error::other("tls-cluster is off"))?;
             let secured = handshake(&address, connection, config).await;
-            let told = secured.as_ref().err().map(ToString::to_string);
-            let mut complaints = complaints.lock();
-            let before = match told.clone() {
-                Some(told) => complaints.insert(address.clone(), told),
-                None => complaints.remove(&address),
+            let message = secured.as_ref().err().map(ToString::to_string);
+            let mut last_errors = last_errors.lock();
+            let before = match message.clone() {
+                Some(message) => last_errors.insert(address.clone(), message),
+                None => last_errors.remove(&address),
             };
-            if let Some(error) = told.filter(|told| before.as_ref() != Some(told)) {
-                tracing::warn!(node = address, error, "no TLS connection to a node");
+            if let Some(error) = message.filter(|message| before.as_ref() != Some(message)) {
+                tracing::warn!(node = address, error, "TLS handshake with peer failed");
             }
             secured
         })
@@ -61,7 +61,7 @@ async fn handshake(
     config: Arc<ClientConfig>,
 ) -> io::Result<Connection> {
     let invalid = || {
-        let what = format!("{address}: no name that TLS knows");
+        let what = format!("{address}: not a valid TLS server name");
         io::Error::new(io::ErrorKind::InvalidInput, what)
     };
     let (host, _) = address.rsplit_once(':').ok_or_else(invalid)?;

@@ -1,8 +1,7 @@
 //! The handshakes of one listener, bounded in number and time.
 //!
-//! A handshake costs far more than the bytes that ask for it. If [`TLS_HANDSHAKES_MAX`] of them are under way,
-//! further connections wait in the listener's queue. Each handshake ends within [`TLS_HANDSHAKE_MS_MAX`],
-//! successfully or not.
+//! A handshake costs far more than the bytes that trigger it. If [`TLS_HANDSHAKES_MAX`] of them are in flight, further
+//! connections wait in the listener's queue. Each handshake ends within [`TLS_HANDSHAKE_MS_MAX`], successfully or not.
 
 use std::io;
 use std::net::SocketAddr;
@@ -27,7 +26,7 @@ pub struct Handshakes {
     refusals: Arc<LogThrottle<Refusal>>,
 }
 
-/// The permission for one handshake.
+/// A permit for one handshake.
 pub struct HandshakePermit {
     _permit: OwnedSemaphorePermit,
     refusals: Arc<LogThrottle<Refusal>>,
@@ -52,9 +51,9 @@ impl HandshakePermit {
         if let Some(refusal) = Refusal::of(error)
             && let Some(suppressed) = self.refusals.admit(refusal, Instant::now())
         {
-            tracing::warn!(%peer, %error, suppressed, "TLS handshake failed: {}", refusal.cause_and_cure());
+            tracing::warn!(%peer, %error, suppressed, "TLS handshake failed: {}", refusal.explanation());
         } else {
-            tracing::debug!(%peer, %error, "no TLS connection");
+            tracing::debug!(%peer, %error, "TLS connection not established");
         }
     }
 }
@@ -76,7 +75,7 @@ pub async fn perform<S: AsyncRead + AsyncWrite + Unpin>(
             None
         }
         Err(_) => {
-            tracing::debug!(%peer, "no TLS connection: the handshake took too long");
+            tracing::debug!(%peer, "TLS handshake timed out");
             None
         }
     }

@@ -1,4 +1,4 @@
-//! Decides who may speak as a node.
+//! Decides which certificates may act as a node.
 //!
 //! Clients and nodes have certificates of the same CA, but a client must not be able to vote. So the
 //! certificate of a node must be valid for servers as well as for clients, whereas those of clients are valid

@@ -49,7 +49,7 @@ impl Refusal {
         }
     }
 
-    pub(super) fn cause_and_cure(self) -> &'static str {
+    pub(super) fn explanation(self) -> &'static str {
         match self {
             Self::Missing => {
                 "the client sent no certificate. Give it one, or set tls-auth-clients to optional if it is not a node"
@@ -70,7 +70,7 @@ impl Refusal {
                  node also serverAuth"
             }
             Self::CaCertificate => {
-                "the client certificate is that of a CA. Issue one with basicConstraints=CA:FALSE for the client"
+                "the client certificate is a CA certificate. Issue one with basicConstraints=CA:FALSE for the client"
             }
             Self::Invalid => {
                 "the client certificate is invalid or unsupported. Issue it again as X.509 version 3, with SHA-256 and \

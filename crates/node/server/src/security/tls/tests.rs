@@ -1,4 +1,4 @@
-//! Files that can and cannot be used, and who gets in with what.
+//! Valid and invalid certificate files, and which certificates are accepted.
 
 use std::fs;
 use std::path::PathBuf;
@@ -90,7 +90,7 @@ impl Authority {
     }
 }
 
-/// Whether both sides come to a connection: the accepting one, and the dialing one by what it can say.
+/// Whether the handshake succeeds on the accepting side, and on the dialing side as far as that can tell.
 async fn connects(
     accepting: Arc<ServerConfig>,
     dialing: Arc<ClientConfig>,
@@ -106,7 +106,7 @@ async fn connects(
 }
 
 #[tokio::test]
-async fn nodes_let_nodes_in_and_nobody_else() {
+async fn nodes_accept_only_node_certificates() {
     let (authority, foreign) = (Authority::new(), Authority::new());
     let node = authority.node();
     let accepting = || node.for_nodes().expect("tls-cluster");
@@ -125,13 +125,13 @@ async fn nodes_let_nodes_in_and_nobody_else() {
     assert!(connects(accepting(), authority.dialing(Some("stranger")), "localhost").await.is_err());
     assert!(connects(accepting(), authority.dialing(None), "localhost").await.is_err());
     assert_eq!(connects(accepting(), authority.dialing(Some("any")), "localhost").await, Ok(()));
-    // And a node does not believe a stranger that answers.
+    // A dialing node also rejects a server of another CA.
     let pretender = foreign.node().for_nodes().expect("tls-cluster");
     assert!(connects(pretender, node.for_dialing().expect("tls-cluster"), "localhost").await.is_err());
 }
 
 #[tokio::test]
-async fn clients_are_asked_for_what_the_configuration_says() {
+async fn client_certificates_are_required_as_configured() {
     let authority = Authority::new();
     authority.sign("node", "localhost", &[ServerAuth]);
     authority.sign("client", "a-client", &[ClientAuth]);
@@ -156,7 +156,7 @@ async fn clients_are_asked_for_what_the_configuration_says() {
 }
 
 #[test]
-fn an_error_names_the_file_to_mend() {
+fn an_error_names_the_file_to_fix() {
     let authority = Authority::new();
     authority.sign("node", "localhost", &[]);
     authority.sign("other", "localhost", &[]);
@@ -184,20 +184,20 @@ fn an_error_names_the_file_to_mend() {
 fn new_files_replace_old_ones_and_broken_ones_do_not() {
     let authority = Authority::new();
     let node = authority.node();
-    let in_force = |before: &Arc<ServerConfig>| Arc::ptr_eq(before, &node.for_clients());
+    let is_active = |before: &Arc<ServerConfig>| Arc::ptr_eq(before, &node.for_clients());
     let first = node.for_clients();
     assert!(!node.reload().expect("they are as they were"));
-    assert!(in_force(&first));
+    assert!(is_active(&first));
     let key = fs::read_to_string(authority.path("node.key")).expect("a key");
     authority.sign("node", "localhost", &[]);
     let new_key = fs::read_to_string(authority.path("node.key")).expect("a key");
     // Halfway through a renewal: the certificate is new, the key is not.
     authority.put("node.key", &key);
     node.reload().expect_err("they are not a pair");
-    assert!(in_force(&first));
+    assert!(is_active(&first));
     authority.put("node.key", &new_key);
     assert!(node.reload().expect("a pair"));
-    assert!(!in_force(&first));
+    assert!(!is_active(&first));
 }
 
 /// Made by `openssl x509 -req` of OpenSSL 3.0, without extensions.

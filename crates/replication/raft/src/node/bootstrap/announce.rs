@@ -1,7 +1,7 @@
-//! Tells the cluster what only this node knows: that the cluster now exists, which shards have found their first leader, and
-//! where this node can be reached.
+//! Records in the metadata the facts that only this node knows: that the cluster now exists, which shards have elected
+//! their first leader, and this node's addresses.
 //!
-//! Each step compares what the topology says with what is true, and may be repeated.
+//! Each step compares the topology with the actual state, and is idempotent.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use rivermark_cluster::command::{Bootstrap, UpdateNode};
 use rivermark_cluster::topology::FIRST_VERSION;
 use rivermark_cluster::{Command, Machine, Node, Outcome, Topology};
 use rivermark_store::{ClusterId, ReplicaNumbers};
+use rivermark_types::versions::PROTOCOL_VERSION;
 use rivermark_types::{NodeId, ShardId};
 
 use crate::node::cluster_view::ClusterView;
@@ -17,7 +18,6 @@ use crate::node::data_directory::DataFolder;
 use crate::node::hosted::HostedReplicas;
 use crate::node::metadata::MetadataProposer;
 use crate::node::options::InitialCluster;
-use crate::node::peers::node_info::SPOKEN;
 
 pub(crate) struct Announcer {
     pub(crate) node: NodeId,
@@ -35,7 +35,7 @@ impl Announcer {
         self.bootstrap(topology).await;
         self.supersede_lost_topology().await;
         self.announce_addresses(topology).await;
-        self.mark_founded(topology).await;
+        self.mark_bootstrapped(topology).await;
     }
 
     /// Creates the cluster if this node is the first leader of the metadata shard.
@@ -44,26 +44,30 @@ impl Announcer {
             return;
         }
         let Some(replica) = self.hosted.get(ShardId::METADATA) else { return };
-        if replica.with_machine(is_founded) || !replica.is_leader() {
+        if replica.with_machine(has_cluster) || !replica.is_leader() {
             return;
         }
         let InitialCluster { nodes, shards, replication } = (*self.initial).clone();
-        // A founding that the first release began has no list of founders, from which the id would follow.
+        // A bootstrap begun by the first release has no list of initial members from which to derive the id.
         let cluster_id = self.folder.cluster().map_or_else(|| ReplicaNumbers::draw().into(), ClusterId::get);
-        // The node that decided on the founding has heard all the others, and none of them speaks less than it does.
-        let version = nodes.iter().filter_map(|node| self.view.peers.speaks(node.id)).fold(SPOKEN, u32::min);
+        // The node that decided to bootstrap has heard from all the others, and none supports a lower version than it
+        // does.
+        let version = nodes
+            .iter()
+            .filter_map(|node| self.view.peers.protocol_version(node.id))
+            .fold(PROTOCOL_VERSION, u32::min);
         let bootstrap = Bootstrap { cluster_id, nodes, shards, replication };
         let command = match version {
             ..=FIRST_VERSION => Command::Bootstrap(bootstrap),
             _ => Command::BootstrapAt { bootstrap, version },
         };
         match self.metadata.propose_here(&command).await {
-            Ok(outcome) => tracing::info!(?outcome, "bootstrap"),
-            Err(error) => tracing::warn!(%error, "bootstrap, trying again"),
+            Ok(outcome) => tracing::info!(?outcome, "applied the cluster bootstrap command"),
+            Err(error) => tracing::warn!(%error, "cannot commit the cluster bootstrap; retrying"),
         }
     }
 
-    /// Tells the cluster where this node can be reached, if that has changed.
+    /// Records this node's addresses in the topology if they have changed.
     async fn announce_addresses(&self, topology: &Topology) {
         let Some(own) = &self.advertised else { return };
         let Some(known) = topology.node(self.node) else { return };
@@ -75,33 +79,39 @@ impl Announcer {
             return;
         }
         if let Err(error) = self.metadata.propose(&update_node(own)).await {
-            tracing::warn!(%error, "this node's new addresses are not known yet, trying again");
+            tracing::warn!(%error, "cannot record this node's new addresses in the topology; retrying");
         }
     }
 
-    /// Makes the metadata shard's topology prevail over one from a history that the shard has lost with a restored directory.
+    /// Makes the metadata shard's topology win over one from a history that the shard lost when a directory was
+    /// restored.
     ///
-    /// Nodes take the topology with the greatest epoch, so the leader raises its own past that one. Only a change does that, and
-    /// removing and restoring its own HTTP address is one that every release understands.
+    /// Nodes adopt the topology with the greatest epoch, so the leader raises its epoch past the other one. Only a
+    /// change raises the epoch, and every release understands removing and restoring the leader's own HTTP address.
     async fn supersede_lost_topology(&self) {
         let Some(replica) = self.hosted.get(ShardId::METADATA).filter(|replica| replica.is_leader()) else {
             return;
         };
         let implied = self.view.implied_epoch();
         let current = || replica.with_machine(|machine: &Machine| machine.topology());
-        // Earlier releases drop what they do not know from the topologies that they pass on.
-        if current().epoch() >= implied || current().cluster_id().is_none() || !self.view.peers.speak_alike()
+        // Earlier releases drop unknown fields from the topologies that they forward.
+        if current().epoch() >= implied
+            || current().cluster_id().is_none()
+            || !self.view.peers.all_on_same_version()
         {
             return;
         }
         // A follower may have applied an entry before this leader did.
-        let Ok(Ok(mut epoch)) =
-            self.metadata.propose_here(&Command::nothing()).await.map(Outcome::into_result)
+        let Ok(Ok(mut epoch)) = self.metadata.propose_here(&Command::noop()).await.map(Outcome::into_result)
         else {
             return;
         };
         let Some(own) = current().node(self.node).cloned().filter(|_| epoch < implied) else { return };
-        tracing::warn!(epoch, implied, "a topology with lost changes is in circulation; superseding it");
+        tracing::warn!(
+            epoch,
+            implied,
+            "nodes hold a topology with changes that the metadata shard has lost; raising the epoch to supersede it"
+        );
         let http_address = if own.http_address.is_empty() { own.rpc_address.clone() } else { String::new() };
         let changed = Node { http_address, ..own.clone() };
         while epoch < implied {
@@ -114,16 +124,16 @@ impl Announcer {
         }
     }
 
-    /// Tells the cluster which shards have found their first leader, if it is this node.
-    async fn mark_founded(&self, topology: &Topology) {
+    /// Marks the new shards that this node leads as bootstrapped.
+    async fn mark_bootstrapped(&self, topology: &Topology) {
         let leads = |shard: &ShardId| self.hosted.get(*shard).is_some_and(|replica| replica.is_leader());
-        let new = topology.shards().values().filter(|shard| !shard.is_founded);
-        let founded: BTreeSet<ShardId> = new.map(|shard| shard.id).filter(leads).collect();
-        if founded.is_empty() {
+        let new = topology.shards().values().filter(|shard| !shard.is_bootstrapped);
+        let bootstrapped: BTreeSet<ShardId> = new.map(|shard| shard.id).filter(leads).collect();
+        if bootstrapped.is_empty() {
             return;
         }
-        if let Err(error) = self.metadata.propose(&Command::MarkFounded(founded)).await {
-            tracing::warn!(%error, "founded shards are not known as such yet, trying again");
+        if let Err(error) = self.metadata.propose(&Command::MarkBootstrapped(bootstrapped)).await {
+            tracing::warn!(%error, "cannot mark shards as bootstrapped; retrying");
         }
     }
 }
@@ -138,6 +148,6 @@ fn update_node(node: &Node) -> Command {
     })
 }
 
-fn is_founded(machine: &Machine) -> bool {
+fn has_cluster(machine: &Machine) -> bool {
     machine.topology().cluster_id().is_some()
 }

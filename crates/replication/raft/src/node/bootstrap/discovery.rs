@@ -1,7 +1,7 @@
 //! Finds out which process is which node, where it is, and whether this process may be the node that it claims to be.
 //!
-//! The topology's addresses come first. Others are probed only while a node does not answer there, so a cluster in which
-//! every node answers sends no probes. [`rules`] decides, and this file asks and acts.
+//! The topology's addresses come first. Others are probed only while a node does not respond there, so a cluster in
+//! which every node is reachable sends no probes. [`rules`] decides, and this file probes and acts.
 
 pub(crate) mod contacts;
 pub(crate) mod probe;
@@ -23,12 +23,12 @@ use crate::error::FatalError;
 use crate::mutants::{self, Mutant};
 use crate::node::bootstrap::discovery::contacts::{CallGuard, Contacts};
 use crate::node::bootstrap::discovery::probe::probe;
-use crate::node::bootstrap::discovery::rules::{CallerInfo, LocalIdentity, Offer, PeerIdentity, Witness};
+use crate::node::bootstrap::discovery::rules::{CallerInfo, LocalIdentity, Offer, PeerIdentity, ProbeResult};
 use crate::node::cluster_view::ClusterView;
 use crate::node::data_directory::DataFolder;
 use crate::node::lifetime::Lifetime;
 use crate::node::options::{InitialCluster, Role};
-use crate::ticker::Beat;
+use crate::ticker::Ticker;
 use crate::transport::Peers;
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -85,7 +85,7 @@ impl Discovery {
         }));
     }
 
-    /// What this node sends when it begins to follow a peer.
+    /// Returns the request with which this node starts watching a peer.
     pub(crate) fn request_to(&self, peer: NodeId) -> wire::WatchTopologyRequest {
         let topology = self.view.topology();
         let are_members = [self.own.node, peer].iter().all(|node| topology.node(*node).is_some());
@@ -97,7 +97,8 @@ impl Discovery {
         }
     }
 
-    /// Registers a process that begins to follow this one. Also returns the address of another process that answers for its id.
+    /// Registers a process that starts watching this one. Also returns the address of any other process that runs with
+    /// its node id.
     pub(crate) async fn accept(
         &self,
         request: wire::WatchTopologyRequest,
@@ -116,21 +117,22 @@ impl Discovery {
         (Some(guard), self.duplicate_of(&caller).await)
     }
 
-    /// The stream from a machine that has lost its power stays open for a moment, so only a new answer proves a duplicate.
+    /// The stream from a machine that has lost power stays open for a moment, so only a fresh response proves a
+    /// duplicate.
     async fn duplicate_of(&self, caller: &CallerInfo) -> Option<String> {
-        if !self.view.peers.follows_other_process(caller.node, caller.process) {
+        if !self.view.peers.is_connected_to_other_process(caller.node, caller.process) {
             return None;
         }
         let recorded = self.view.topology().node(caller.node)?.rpc_address.clone();
         let found = probe(&self.peers, &recorded).await?;
         if found.process == caller.process {
-            self.view.peers.hear_process(caller.node, found.process);
+            self.view.peers.record_process(caller.node, found.process);
             return None;
         }
         found.answers_for(caller.node, self.cluster()).then_some(recorded)
     }
 
-    /// Checks that no other process answers for this node's id at the address that the topology has for it.
+    /// Checks that no other process runs with this node's id at the address in the topology.
     ///
     /// # Errors
     /// One does.
@@ -142,10 +144,10 @@ impl Discovery {
         }
     }
 
-    /// Whether this process answers at an address.
+    /// Whether this process responds at an address.
     ///
     /// # Errors
-    /// Another process answers there for this node's id.
+    /// Another process responds there with this node's id.
     async fn answers_at(&self, address: &str) -> Result<bool, FatalError> {
         match probe(&self.peers, address).await {
             Some(found) if found.process == self.own.process => Ok(true),
@@ -154,7 +156,7 @@ impl Discovery {
         }
     }
 
-    /// A member that reaches its peers and is called by none may advertise an address that is not its own.
+    /// A member that reaches its peers but is contacted by none may be advertising the wrong address.
     async fn check_own_address(&self) -> Result<(), FatalError> {
         let topology = self.view.topology();
         let is_called = self.contacts.callers().iter().any(|caller| topology.node(caller.node).is_some());
@@ -167,7 +169,7 @@ impl Discovery {
         Ok(())
     }
 
-    /// Returns the cause and the cure if nobody can reach this node at the address that it advertises.
+    /// Returns the cause and the fix if this node is unreachable at its advertised address.
     pub(crate) fn address_problem(&self) -> Option<String> {
         self.is_address_wrong.load(Ordering::Relaxed).then(|| rules::wrong_address(&self.own))
     }
@@ -196,17 +198,17 @@ impl Discovery {
         decision.is_ok()
     }
 
-    /// Withdraws what a peer has offered.
+    /// Discards a peer's offer.
     pub(crate) fn forget_offer(&self, peer: NodeId) {
         self.contacts.set_offer(peer, None);
         self.contacts.set_refusal(peer, None);
     }
 
     /// Runs until the node stops.
-    pub(crate) async fn run(self: Arc<Self>, beat: Beat) {
+    pub(crate) async fn run(self: Arc<Self>, ticker: Ticker) {
         let mut stopping = self.lifetime.stopping();
         let rounds = async {
-            let mut ticks = beat.ticks(INTERVAL);
+            let mut ticks = ticker.ticks(INTERVAL);
             loop {
                 ticks.tick().await;
                 self.find_moved_nodes().await;
@@ -240,7 +242,7 @@ impl Discovery {
         let found: BTreeMap<NodeId, String> = join_all(searches).await.into_iter().flatten().collect();
         if found != before {
             for (node, address) in found.iter().filter(|(node, address)| before.get(node) != Some(address)) {
-                tracing::info!(%node, address, "found the node at a new address");
+                tracing::info!(%node, address, "found peer at a new address");
             }
             self.contacts.set_overrides(found);
             self.update_addresses();
@@ -257,11 +259,11 @@ impl Discovery {
         };
         let suspects = self.suspects();
         let answers = join_all(suspects.iter().map(|(_, address)| probe(&self.peers, address))).await;
-        let witnesses = suspects.iter().zip(&answers).filter_map(|((expected, address), identity)| {
+        let probe_results = suspects.iter().zip(&answers).filter_map(|((expected, address), identity)| {
             let (expected, is_configured) = (*expected, self.is_configured(address));
-            Some(Witness { expected, address, is_configured, identity: identity.as_ref()? })
+            Some(ProbeResult { expected, address, is_configured, identity: identity.as_ref()? })
         });
-        let conflicts = rules::conflicts(&self.own, cluster, &witnesses.collect::<Vec<_>>());
+        let conflicts = rules::conflicts(&self.own, cluster, &probe_results.collect::<Vec<_>>());
         let before = self.contacts.set_conflicts(conflicts.clone());
         for conflict in &conflicts {
             if before.iter().all(|known| known.cluster != conflict.cluster) {
@@ -280,13 +282,14 @@ impl Discovery {
         rules::has_majority(self.own.node, &self.view.topology(), &self.view.peers.up().borrow())
     }
 
-    /// The processes that may belong to another cluster: callers that this node does not follow, and, while its own cluster
-    /// does not answer, its initial nodes.
+    /// The processes that may belong to another cluster: callers that this node is not watching and, while its own
+    /// cluster is unreachable, its initial nodes.
     fn suspects(&self) -> BTreeSet<(NodeId, String)> {
         let states = &self.view.peers;
         let callers = self.contacts.callers().into_iter().filter(|caller| {
             caller.is_member
-                && (!states.is_up(caller.node) || states.follows_other_process(caller.node, caller.process))
+                && (!states.is_up(caller.node)
+                    || states.is_connected_to_other_process(caller.node, caller.process))
         });
         let mut suspects: BTreeSet<_> =
             callers.filter_map(|caller| Some((caller.node, caller.address?))).collect();

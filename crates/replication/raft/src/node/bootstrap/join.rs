@@ -1,10 +1,12 @@
-//! Takes replicas into their shards.
+//! Joins new replicas to their shards.
 //!
-//! A replica that begins after its shard was founded is in no membership. Its node asks the shard's leader to take it in. The
-//! leader fills it, and gives it the vote of the replica that the node had before ([`crate::replica::membership`]).
+//! A replica that starts after its shard was bootstrapped is in no membership. Its node asks the shard's leader to add
+//! it. The leader replicates the log to it, and gives it the vote of the node's previous replica
+//! ([`crate::replica::membership`]).
 //!
-//! A node that gets its former disk back will never run the learner that its empty folder asked for. Only the node knows that,
-//! because to a leader such a learner looks like a successor that is about to begin. So the node has it removed.
+//! A node that gets its former disk back will never run the learner that was added for its empty directory. Only the
+//! node knows that, because to a leader such a learner looks like a successor that is about to start. So the node
+//! requests its removal.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,29 +20,29 @@ use tonic::Code;
 use crate::node::cluster_view::ClusterView;
 use crate::node::data_directory::DataFolder;
 use crate::node::hosted::HostedReplicas;
-use crate::node::rpc::caller::Caller;
+use crate::node::rpc::caller::RpcCaller;
 use crate::replica::Replica;
 
 /// How long to wait before a leader is asked again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// How long an answer may take. A change of membership takes two rounds of a quorum.
-const ANSWER_MAX: Duration = Duration::from_secs(10);
+/// A membership change takes two quorum round trips.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a node asks of a shard's leader.
+/// The arguments of a join request to a shard's leader.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Joining {
-    /// The number of the replica to be taken in.
+pub(crate) struct JoinArgs {
+    /// The number of the replica to add.
     pub(crate) successor: u64,
-    /// Whether the node has another replica, which knows what it has promised, and will remove it.
+    /// Whether the node has another replica, whose votes and acknowledgements are intact, and will remove it.
     pub(crate) gives_up: bool,
     /// The number of a learner on the node that it will never run. It is named, so that a request which arrives late cannot
     /// remove a later successor.
     pub(crate) abandoned: Option<u64>,
 }
 
-/// Has this node's replicas taken into their shards.
+/// Joins this node's replicas to their shards.
 pub(crate) struct Joiner {
-    pub(crate) caller: Caller,
+    pub(crate) caller: RpcCaller,
     pub(crate) view: Arc<ClusterView>,
     pub(crate) folder: Arc<DataFolder>,
     pub(crate) hosted: Arc<HostedReplicas>,
@@ -48,104 +50,104 @@ pub(crate) struct Joiner {
 
 impl Joiner {
     /// The replicas that run here, belong here, and are not members of their shards.
-    pub(crate) fn outside(&self) -> Vec<Arc<Replica>> {
+    pub(crate) fn unjoined(&self) -> Vec<Arc<Replica>> {
         let topology = self.view.topology();
         let is_placed = |shard| topology.replicas(shard).contains(&self.caller.node);
-        self.hosted.retain_outside(|shard| {
-            is_placed(shard) && self.hosted.get(shard).is_none_or(|replica| self.is_outside(&replica))
+        self.hosted.retain_unjoined(|shard| {
+            is_placed(shard) && self.hosted.get(shard).is_none_or(|replica| self.is_unjoined(&replica))
         });
         let mut replicas = self.hosted.all();
-        replicas.retain(|replica| is_placed(replica.shard()) && self.is_outside(replica));
+        replicas.retain(|replica| is_placed(replica.shard()) && self.is_unjoined(replica));
         replicas
     }
 
-    /// Whether a replica is not a member of its shard, according to its own log or to the leader. The log alone does not tell: a
-    /// replica that was removed is not sent the log entry that says so, and its shard may have returned to this node since. A
-    /// replica that is about to found its shard is not outside.
-    fn is_outside(&self, replica: &Replica) -> bool {
+    /// Whether a replica is not a member of its shard, according to its own log or to the leader. The log alone is not
+    /// enough: a removed replica is not sent the log entry that removes it, and its shard may have returned to this
+    /// node since. False for a replica that is about to bootstrap its shard.
+    fn is_unjoined(&self, replica: &Replica) -> bool {
         let (members, _) = replica.members();
         let shard = replica.shard();
-        let is_founded = self.view.topology().shard(shard).is_some_and(|shard| shard.is_founded);
-        let is_founding = !is_founded && replica.id.number() == 0 && members.is_empty();
-        !is_founding
-            && (!members.contains(replica.id)
-                || self.hosted.is_dismissed(shard, self.folder.replica_id(shard)))
+        let is_bootstrapped = self.view.topology().shard(shard).is_some_and(|shard| shard.is_bootstrapped);
+        let is_bootstrapping = !is_bootstrapped && replica.id.number() == 0 && members.is_empty();
+        !is_bootstrapping
+            && (!members.contains(replica.id) || self.hosted.is_removed(shard, self.folder.replica_id(shard)))
     }
 
-    /// Has a replica taken in by its shard's leader. Until the leader has sent the membership to the replica, this may happen
-    /// more than once.
-    pub(crate) async fn enter(self: Arc<Self>, replica: Arc<Replica>) {
+    /// Asks the shard's leader to add a replica. This may be repeated until the leader has sent the membership to the
+    /// replica.
+    pub(crate) async fn request_join(self: Arc<Self>, replica: Arc<Replica>) {
         let (shard, successor) = (replica.shard(), replica.id.number());
-        let joined = self.join(shard, Joining { successor, gives_up: false, abandoned: None }).await;
+        let joined = self.join(shard, JoinArgs { successor, gives_up: false, abandoned: None }).await;
         // An earlier request may have succeeded before this one was refused.
         if let Err(reason) = joined
-            && self.is_outside(&replica)
-            && self.hosted.note_outside(shard, &reason)
+            && self.is_unjoined(&replica)
+            && self.hosted.note_unjoined(shard, &reason)
         {
-            tracing::info!(%shard, reason, "the replica waits to be taken into its shard");
+            tracing::info!(%shard, reason, "the replica is waiting to join its shard");
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
 
-    /// The sound replicas that have a learner beside them on this node, each with that learner.
+    /// The healthy replicas whose shard also has a learner on this node, each with that learner.
     pub(crate) fn abandoned(&self) -> Vec<(Arc<Replica>, ReplicaId)> {
-        let sound = self.hosted.all().into_iter().filter(|replica| !self.hosted.is_damaged(replica.shard()));
-        sound
+        let healthy =
+            self.hosted.all().into_iter().filter(|replica| !self.hosted.is_damaged(replica.shard()));
+        healthy
             .filter_map(|replica| replica.members().0.learner_beside(replica.id).map(|id| (replica, id)))
             .collect()
     }
 
-    /// Has an abandoned learner removed. While it is a member, this node cannot be handed the shard's leadership, and does not
-    /// count when a damaged replica of another node asks for leave.
-    pub(crate) async fn withdraw(self: Arc<Self>, replica: Arc<Replica>, learner: ReplicaId) {
+    /// Removes an abandoned learner. While it is a member, leadership of the shard cannot be transferred to this node,
+    /// and this node does not count when a damaged replica on another node requests its removal.
+    pub(crate) async fn remove_abandoned(self: Arc<Self>, replica: Arc<Replica>, learner: ReplicaId) {
         let shard = replica.shard();
         let withdrawn = if replica.is_leader() {
             replica.remove_learner(learner).await.map_err(|error| error.to_string())
         } else {
             let (successor, abandoned) = (replica.id.number(), Some(learner.number()));
-            self.join(shard, Joining { successor, gives_up: false, abandoned }).await
+            self.join(shard, JoinArgs { successor, gives_up: false, abandoned }).await
         };
         if let Err(reason) = withdrawn {
-            tracing::debug!(%shard, %learner, reason, "the abandoned learner stays for now");
+            tracing::debug!(%shard, %learner, reason, "cannot remove the abandoned learner yet");
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
 
-    /// Asks the shard's leader to take in a replica of this node, and then the other nodes that hold the shard, because the
+    /// Asks the shard's leader to add a replica of this node, and then the other nodes that host the shard, because the
     /// leader may be about to change.
     ///
     /// # Errors
-    /// Says why nobody did, for people.
-    pub(crate) async fn join(&self, shard: ShardId, joining: Joining) -> Result<(), String> {
+    /// Each node's human-readable reason for refusing.
+    pub(crate) async fn join(&self, shard: ShardId, args: JoinArgs) -> Result<(), String> {
         let known = self.view.leaders.leader_of(shard);
         let others = self.view.placement(shard).into_iter().filter(|node| Some(*node) != known);
         let mut refusals = Vec::new();
         for node in known.into_iter().chain(others).filter(|node| *node != self.caller.node) {
-            match ask(&self.caller, shard, node, joining).await {
+            match send_join(&self.caller, shard, node, args).await {
                 Ok(()) => return Ok(()),
                 Err(reason) => refusals.push(format!("node {node}: {reason}")),
             }
         }
         if refusals.is_empty() {
-            refusals.push("no other node holds the shard".to_owned());
+            refusals.push("no other node hosts the shard".to_owned());
         }
         Err(refusals.join("; "))
     }
 }
 
 /// Like [`Joiner::join`], but asks only one node.
-pub(crate) async fn ask(
-    caller: &Caller,
+pub(crate) async fn send_join(
+    caller: &RpcCaller,
     shard: ShardId,
     node: NodeId,
-    joining: Joining,
+    args: JoinArgs,
 ) -> Result<(), String> {
-    let (channel, target) = caller.reach(shard, node).ok_or("its address is not known")?;
-    let Joining { successor, gives_up, abandoned } = joining;
+    let (channel, target) = caller.channel_to(shard, node).ok_or("address unknown")?;
+    let JoinArgs { successor, gives_up, abandoned } = args;
     let request = wire::JoinRequest { target: Some(target), successor, gives_up, abandoned };
     let mut client = RaftClient::new(channel);
-    let call = tokio::time::timeout(ANSWER_MAX, client.join(request)).await;
-    let response = call.map_err(|_| "it did not answer in time".to_owned())?;
+    let call = tokio::time::timeout(RESPONSE_TIMEOUT, client.join(request)).await;
+    let response = call.map_err(|_| "request timed out".to_owned())?;
     let response = response.map_err(|status| match status.code() {
         Code::Unimplemented => "it runs an earlier release: upgrade it".to_owned(),
         _ => status.message().to_owned(),
@@ -153,35 +155,35 @@ pub(crate) async fn ask(
     match response.into_inner().result {
         Some(Answer::Joined(_)) => Ok(()),
         Some(Answer::Refused(reason)) => Err(reason),
-        None => Err("it answered nothing".to_owned()),
+        None => Err("empty response".to_owned()),
     }
 }
 
-/// Does what another node has asked of a shard's leader. `placed` are the nodes that the shard belongs on.
+/// Handles another node's join request on the shard's leader. `placed` are the nodes that the shard is assigned to.
 ///
 /// # Errors
-/// Says why not, for people.
-pub(crate) async fn take_in(
+/// A human-readable reason for refusing.
+pub(crate) async fn handle_join(
     hosted: &HostedReplicas,
     shard: ShardId,
     placed: &[NodeId],
     node: NodeId,
-    joining: Joining,
+    args: JoinArgs,
 ) -> Result<(), String> {
     let Some(replica) = hosted.get(shard) else {
         let is_damaged = hosted.is_damaged(shard);
-        let reason = if is_damaged { "its replica is damaged too" } else { "it does not hold the shard" };
+        let reason = if is_damaged { "its replica is damaged too" } else { "it does not host the shard" };
         return Err(reason.to_owned());
     };
     if !placed.contains(&node) {
-        return Err(format!("the shard has no place on node {node}"));
+        return Err(format!("the shard is not assigned to node {node}"));
     }
     if let Some(loss) = replica.loss() {
         return Err(loss.to_string());
     }
-    if let Some(number) = joining.abandoned {
+    if let Some(number) = args.abandoned {
         return replica.remove_learner(ReplicaId::new(node, number)).await.map_err(|error| error.to_string());
     }
-    let successor = ReplicaId::new(node, joining.successor);
-    replica.admit(successor, joining.gives_up).await.map_err(|error| error.to_string())
+    let successor = ReplicaId::new(node, args.successor);
+    replica.admit(successor, args.gives_up).await.map_err(|error| error.to_string())
 }

@@ -16,69 +16,69 @@ use crate::clocks::{CLOCK_DIFFERENCE_MAX_MS, Clocks};
 use crate::node::cluster_view::ClusterView;
 use crate::node::hosted::HostedReplicas;
 use crate::node::lifetime::Lifetime;
-use crate::node::peers::node_info::NodeNews;
-use crate::replica::membership::lag_tracker::NOTED_EVERY;
-use crate::ticker::Beat;
+use crate::node::peers::node_info::NodeInfo;
+use crate::replica::membership::lag_tracker::LAG_SAMPLE_INTERVAL;
+use crate::ticker::Ticker;
 use crate::transport::Peers;
 
-/// How long nothing must have changed before a leader moves.
+/// How long the cluster must be stable before a leader moves.
 const STABLE_FOR: Duration = Duration::from_secs(2);
 
-/// How long a node goes on yielding after the reason for it is gone. Otherwise leaders would move each time that an unreliable
+/// How long a node keeps avoiding leadership after the reason is gone. Otherwise leaders would move each time a flaky
 /// link fails or recovers.
-const YIELDS_FOR: Duration = Duration::from_secs(10);
+const AVOIDANCE_HOLD: Duration = Duration::from_secs(10);
 
-pub(crate) struct Balance {
+pub(crate) struct LeaderBalancer {
     pub(crate) node: NodeId,
     pub(crate) view: Arc<ClusterView>,
     pub(crate) hosted: Arc<HostedReplicas>,
-    /// What this node tells its peers. Only `yields` is changed here.
-    pub(crate) news: watch::Sender<NodeNews>,
+    /// The info that this node reports to its peers. Only `avoids_leadership` is changed here.
+    pub(crate) info: watch::Sender<NodeInfo>,
     pub(crate) clocks: Arc<Clocks>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) lifetime: Arc<Lifetime>,
 }
 
-/// What must not change for a while before a leader moves.
+/// The state that must be stable before a leader moves.
 #[derive(PartialEq, Eq)]
-struct Seen {
+struct Observation {
     epoch: u64,
     may_lead: BTreeSet<NodeId>,
     leaders: BTreeMap<ShardId, NodeId>,
 }
 
-/// The nodes that answer and do not yield. If all of them yield, those that answer.
-fn may_lead(answering: BTreeSet<NodeId>, yielding: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-    let fit: BTreeSet<NodeId> = answering.difference(yielding).copied().collect();
-    if fit.is_empty() { answering } else { fit }
+/// Returns the reachable nodes that do not avoid leadership, or all reachable nodes if every one avoids it.
+fn may_lead(reachable: BTreeSet<NodeId>, avoiding: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    let fit: BTreeSet<NodeId> = reachable.difference(avoiding).copied().collect();
+    if fit.is_empty() { reachable } else { fit }
 }
 
-impl Balance {
+impl LeaderBalancer {
     /// Runs until the node stops.
-    pub(crate) async fn run(self, beat: Beat) {
+    pub(crate) async fn run(self, ticker: Ticker) {
         let mut stopping = self.lifetime.stopping();
-        let mut seen = self.look();
+        let mut observed = self.observe();
         let mut since = Instant::now();
         let mut targets = None;
         let mut last_reason: Option<Instant> = None;
-        let mut rounds = beat.ticks(NOTED_EVERY);
+        let mut rounds = ticker.ticks(LAG_SAMPLE_INTERVAL);
         loop {
             tokio::select! {
                 _ = stopping.wait_for(|stopping| *stopping) => return,
                 _ = rounds.tick() => {}
             }
-            // These notes tell who has caught up, and so who may lead or vote.
-            self.hosted.all().iter().for_each(|replica| replica.note_end());
-            if self.should_yield() {
+            // These samples show which replicas have caught up, and so may lead or vote.
+            self.hosted.all().iter().for_each(|replica| replica.sample_log_end());
+            if self.should_avoid_leadership() {
                 last_reason = Some(Instant::now());
             }
-            self.set_yields(last_reason.is_some_and(|at| at.elapsed() < YIELDS_FOR));
-            let now = self.look();
-            if now != seen {
-                (seen, since, targets) = (now, Instant::now(), None);
+            self.set_avoids_leadership(last_reason.is_some_and(|at| at.elapsed() < AVOIDANCE_HOLD));
+            let now = self.observe();
+            if now != observed {
+                (observed, since, targets) = (now, Instant::now(), None);
             } else if since.elapsed() >= STABLE_FOR {
                 let targets = targets.get_or_insert_with(|| {
-                    leader_targets(&self.view.topology(), &seen.leaders, &seen.may_lead)
+                    leader_targets(&self.view.topology(), &observed.leaders, &observed.may_lead)
                 });
                 if self.move_one(targets).await {
                     since = Instant::now();
@@ -87,47 +87,54 @@ impl Balance {
         }
     }
 
-    fn look(&self) -> Seen {
+    fn observe(&self) -> Observation {
         let topology = self.view.topology();
         let known = |shard: &ShardId| Some((*shard, self.view.leaders.leader_of(*shard)?));
         let leaders = topology.shards().keys().filter_map(known).collect();
-        let mut answering = self.view.peers.up().borrow().clone();
-        answering.insert(self.node);
-        let mut news = self.view.peers.news();
-        news.insert(self.node, self.news.borrow().clone());
-        let yielding = news.into_iter().filter(|(_, news)| news.yields).map(|(node, _)| node).collect();
-        Seen { epoch: topology.epoch(), may_lead: may_lead(answering, &yielding), leaders }
+        let mut reachable = self.view.peers.up().borrow().clone();
+        reachable.insert(self.node);
+        let mut info = self.view.peers.info();
+        info.insert(self.node, self.info.borrow().clone());
+        let avoiding =
+            info.into_iter().filter(|(_, info)| info.avoids_leadership).map(|(node, _)| node).collect();
+        Observation { epoch: topology.epoch(), may_lead: may_lead(reachable, &avoiding), leaders }
     }
 
-    /// Whether messages from this node take a detour, its clock is wrong, or its machine falls behind. It could lead all the
-    /// same, but other nodes would do it better.
-    fn should_yield(&self) -> bool {
+    /// Whether this node's messages are relayed, its clock is skewed, or its machine is overloaded. It could still
+    /// lead, but other nodes would do better.
+    fn should_avoid_leadership(&self) -> bool {
         let clock_is_wrong = self.clocks.ahead_ms().unsigned_abs() > CLOCK_DIFFERENCE_MAX_MS;
-        clock_is_wrong || self.lifetime.stands_back() || !self.peers.roads().detours().is_empty()
+        clock_is_wrong || self.lifetime.avoids_leadership() || !self.peers.relay().relayed_peers().is_empty()
     }
 
-    fn set_yields(&self, yields: bool) {
-        if self.news.send_if_modified(|told| std::mem::replace(&mut told.yields, yields) != yields) {
-            tracing::info!(yields, "whether this node leaves leading to others has changed");
+    fn set_avoids_leadership(&self, avoids_leadership: bool) {
+        if self.info.send_if_modified(|reported| {
+            std::mem::replace(&mut reported.avoids_leadership, avoids_leadership) != avoids_leadership
+        }) {
+            if avoids_leadership {
+                tracing::info!(yields = avoids_leadership, "avoiding leadership");
+            } else {
+                tracing::info!(yields = avoids_leadership, "accepting leadership again");
+            }
         }
     }
 
     /// Moves the first shard that is led here and should be led elsewhere. Returns whether there was one.
     async fn move_one(&self, targets: &[(ShardId, NodeId)]) -> bool {
-        if self.lifetime.is_handing_over() {
+        if self.lifetime.is_draining() {
             return false;
         }
-        // A leader that is cut off does not count as one, and so may be its own target.
+        // A leader without a quorum does not count as the leader, and so may be its own target.
         for &(shard, target) in targets.iter().filter(|(_, target)| *target != self.node) {
             let Some(replica) = self.hosted.get(shard).filter(|replica| replica.is_leader()) else {
                 continue;
             };
             match replica.transfer_leadership(target).await {
                 Ok(()) => {
-                    tracing::info!(%shard, %target, "leadership handed to where it belongs");
+                    tracing::info!(%shard, %target, "transferring leadership to balance leaders");
                     return true;
                 }
-                Err(error) => tracing::debug!(%shard, %target, %error, "leadership stays for now"),
+                Err(error) => tracing::debug!(%shard, %target, %error, "cannot transfer leadership yet"),
             }
         }
         false
@@ -139,15 +146,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nodes_that_yield_lead_only_if_there_is_no_other() {
+    fn nodes_that_avoid_leadership_lead_only_if_there_is_no_other() {
         let nodes = |ids: &[u64]| ids.iter().copied().map(NodeId::new).collect::<BTreeSet<_>>();
-        for (answering, yielding, expected) in [
+        for (reachable, avoiding, expected) in [
             (&[1, 2, 3][..], &[][..], &[1, 2, 3][..]),
             (&[1, 2, 3], &[2], &[1, 3]),
             (&[1, 2], &[3], &[1, 2]),
             (&[1, 2], &[1, 2, 3], &[1, 2]),
         ] {
-            assert_eq!(may_lead(nodes(answering), &nodes(yielding)), nodes(expected));
+            assert_eq!(may_lead(nodes(reachable), &nodes(avoiding)), nodes(expected));
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Looks at each replica at every beat: its election clock may have to run, a majority may not answer it, or its handover may
-//! have failed.
+//! Checks each replica on every tick: its election clock may have to run, it may have lost its quorum, or its
+//! leadership transfer may have failed.
 
 use std::sync::Arc;
 
@@ -12,14 +12,14 @@ use crate::node::leadership::{fast_failover, quorum_loss, transfer};
 use crate::replica::Replica;
 use crate::replica::leadership::Leadership;
 use crate::runtime::spawn;
-use crate::ticker::Beat;
+use crate::ticker::Ticker;
 use crate::timing::Timing;
 
-/// How many elections a replica waits for before it asks whether one can succeed.
-const ELECTIONS_AWAITED: u32 = 3;
+/// How many election timeouts a replica waits before it checks whether an election can succeed.
+const ELECTION_TIMEOUTS_MAX: u32 = 3;
 
-pub(crate) struct ElectionWatch {
-    pub(crate) beat: Beat,
+pub(crate) struct ElectionMonitor {
+    pub(crate) ticker: Ticker,
     pub(crate) timing: Timing,
     pub(crate) clocks: Arc<Clocks>,
     pub(crate) hosted: Arc<HostedReplicas>,
@@ -27,18 +27,19 @@ pub(crate) struct ElectionWatch {
     pub(crate) stopping: watch::Receiver<bool>,
 }
 
-impl ElectionWatch {
+impl ElectionMonitor {
     /// Runs until the node stops.
     pub(crate) async fn run(mut self) {
-        let mut beats = self.beat.heartbeats();
-        let patience = self.timing.election_max_ms * u64::from(ELECTIONS_AWAITED) / self.timing.heartbeat_ms;
-        let patience = u32::try_from(patience).unwrap_or(u32::MAX).max(1);
+        let mut ticks = self.ticker.heartbeats();
+        let timeout_ticks =
+            self.timing.election_max_ms * u64::from(ELECTION_TIMEOUTS_MAX) / self.timing.heartbeat_ms;
+        let timeout_ticks = u32::try_from(timeout_ticks).unwrap_or(u32::MAX).max(1);
         loop {
             tokio::select! {
-                _ = beats.tick() => {
-                    // This notices a wrong clock even if nothing else asks for the time.
+                _ = ticks.tick() => {
+                    // This detects clock skew even if nothing else reads the time.
                     self.clocks.now();
-                    self.hosted.all().into_iter().for_each(|replica| look_at(&self.leaders, replica, patience));
+                    self.hosted.all().into_iter().for_each(|replica| check_replica(&self.leaders, replica, timeout_ticks));
                 }
                 _ = self.stopping.wait_for(|stopping| *stopping) => return,
             }
@@ -46,24 +47,26 @@ impl ElectionWatch {
     }
 }
 
-/// `patience` is how many beats a replica may be without a leader before somebody looks into it.
-fn look_at(leaders: &Leaders, replica: Arc<Replica>, patience: u32) {
+/// `timeout_ticks` is the number of ticks without a leader after which a replica looks for the cause.
+fn check_replica(leaders: &Leaders, replica: Arc<Replica>, timeout_ticks: u32) {
     let Leadership { term, is_local_leader: leads, .. } = *replica.leadership().borrow();
-    if leads && replica.election_clock.has_handover_failed(term, patience.div_ceil(ELECTIONS_AWAITED)) {
-        spawn(transfer::resign(Arc::clone(&replica), term));
+    if leads
+        && replica.election_clock.has_transfer_failed(term, timeout_ticks.div_ceil(ELECTION_TIMEOUTS_MAX))
+    {
+        spawn(transfer::step_down(Arc::clone(&replica), term));
     }
-    replica.election_clock.note_majority(leads && !replica.hears_majority());
+    replica.election_clock.note_majority(leads && !replica.has_quorum_contact());
     leaders.set_cut_off(replica.shard(), replica.election_clock.is_cut_off());
     let is_needed = replica.election_clock.is_needed(leads);
     replica.raft.runtime_config().tick(is_needed);
     if !is_needed && !replica.election_clock.is_cut_off() {
         *replica.lost_majority.lock() = None;
     }
-    if replica.election_clock.has_been_cut_off_for(patience) {
-        spawn(quorum_loss::examine(Arc::clone(&replica)));
+    if replica.election_clock.has_been_cut_off_for(timeout_ticks) {
+        spawn(quorum_loss::check_quorum_loss(Arc::clone(&replica)));
     }
-    if replica.election_clock.has_been_silent_for(patience) {
-        spawn(quorum_loss::examine(Arc::clone(&replica)));
+    if replica.election_clock.has_been_silent_for(timeout_ticks) {
+        spawn(quorum_loss::check_quorum_loss(Arc::clone(&replica)));
         spawn(fast_failover::lead_as_learner(replica));
     }
 }

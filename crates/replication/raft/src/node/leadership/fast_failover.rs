@@ -1,17 +1,17 @@
-//! Has a shard elect another leader quickly when the process of its leader has ended.
+//! Fast failover: elects a new leader immediately when the leader's process has exited.
 //!
-//! A follower that hears nothing waits until the leader's lease is over before it campaigns, because the leader may only be slow.
-//! But if the leader's machine refuses connections, the process is gone, and waiting gains nothing. So the survivors ask each
-//! other how far their logs reach, and the one with the longest log campaigns at once. Its request is marked like that of a
-//! handover, so that voters grant it while the lease still runs.
+//! A follower that hears nothing waits for the leader's lease to expire before it campaigns, because the leader may
+//! only be slow. But if the leader's machine refuses connections, the process is gone, and waiting gains nothing. So
+//! the survivors compare their last log ids, and the one with the longest log campaigns immediately. Its vote request
+//! is marked as a leadership transfer, so that voters grant it although the lease has not expired.
 //!
-//! A learner campaigns only where no voter can win. That happens if a leader died after it had sent its first log entry to that
-//! learner alone, and the voter that would win needs the learner's vote, because the members were changing, but has less of the
-//! log. Such a learner hands its leadership over at once.
+//! A learner campaigns only if no voter can win. That happens if a leader died after sending its first log entry to
+//! that learner alone, and the voter that would win needs the learner's vote, because the membership was changing, but
+//! has a shorter log. Such a learner transfers its leadership immediately.
 //!
-//! If the evidence is wrong, only the time of the election is affected. A leader that still lives is deposed by a quorum like any
-//! other, and reads ask a quorum, not a clock. If nobody wins here, the lease ends, and the engine's own elections follow. Lease
-//! reads do rely on clocks, so with them the lease is always waited for.
+//! A false alarm affects only the timing of the election. A leader that is still alive is deposed by a quorum like any
+//! other, and reads rely on a quorum, not on a clock. If no candidate wins here, the lease expires, and the engine's
+//! own elections follow. Lease reads do rely on clocks, so with them followers always wait for the lease to expire.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -31,13 +31,13 @@ use crate::replica::{Replica, convert};
 use crate::runtime::spawn;
 use crate::type_config::{LogId, TypeConfig, Vote};
 
-/// How long the other replicas may take to say how far their logs reach.
-const ANSWER_MAX: Duration = Duration::from_millis(50);
+/// How long the other replicas may take to report their last log id.
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(50);
 /// How much later each further candidate begins than the one before it, so that votes are not split.
-const HEAD_START: Duration = Duration::from_millis(100);
+const CANDIDATE_STAGGER: Duration = Duration::from_millis(100);
 
 /// Whether a connection was refused, which means that the machine answers and nothing listens there.
-pub(crate) fn is_refusal(status: &Status) -> bool {
+pub(crate) fn is_connection_refused(status: &Status) -> bool {
     let mut source = std::error::Error::source(status);
     while let Some(error) = source {
         if let Some(error) = error.downcast_ref::<std::io::Error>()
@@ -50,15 +50,15 @@ pub(crate) fn is_refusal(status: &Status) -> bool {
     false
 }
 
-pub(crate) struct Succession {
+pub(crate) struct FastFailover {
     pub(crate) lease_reads: bool,
     pub(crate) hosted: Arc<HostedReplicas>,
     pub(crate) lifetime: Arc<Lifetime>,
 }
 
-impl Succession {
-    /// The process of node `gone` has ended. Has each shard that it led elect another leader now.
-    pub(crate) fn succeed(&self, gone: NodeId) {
+impl FastFailover {
+    /// Starts an election in each shard that was led by node `gone`, whose process has exited.
+    pub(crate) fn on_peer_exit(&self, gone: NodeId) {
         if self.lease_reads {
             return;
         }
@@ -74,34 +74,34 @@ impl Succession {
 async fn campaign_if_first(replica: Arc<Replica>, gone: NodeId, lifetime: Arc<Lifetime>) {
     let mut others = replica.voter_ids();
     let is_voter = others.remove(&replica.id);
-    if !is_voter || lifetime.is_handing_over() {
+    if !is_voter || lifetime.is_draining() {
         return;
     }
     others.retain(|other| other.node() != gone);
-    let Some(own) = position(&replica).await else { return };
+    let Some(own) = log_position(&replica).await else { return };
     let ahead = ahead_of(&replica, &others, &own).await;
-    if replica.speaker.check_memory(None).is_err() {
+    if replica.network.check_watermark(None).is_err() {
         return;
     }
     let mut leadership = replica.leadership();
     let settled = leadership.wait_for(|leadership| leadership.leader != Some(gone));
-    if tokio::time::timeout(HEAD_START * ahead, settled).await.is_ok() {
+    if tokio::time::timeout(CANDIDATE_STAGGER * ahead, settled).await.is_ok() {
         return;
     }
-    tracing::info!(shard = %replica.shard(), %gone, ahead, "the leader's process has ended: campaigning at once");
+    tracing::info!(shard = %replica.shard(), %gone, ahead, "the leader's process has exited; starting an election immediately");
     campaign(&replica, own.vote).await;
 }
 
-/// Campaigns although the lease of the leader may still run. The engine does so only if its vote is still `vote`.
+/// Campaigns although the leader's lease may not have expired. The engine does so only if its vote is still `vote`.
 async fn campaign(replica: &Replica, vote: Vote) {
     let request = TransferLeaderRequest::new(vote, replica.id, None);
     if let Err(error) = replica.raft.handle_transfer_leader(request).await {
-        tracing::debug!(shard = %replica.shard(), %error, "the engine is gone");
+        tracing::debug!(shard = %replica.shard(), %error, "the Raft engine has stopped");
     }
 }
 
-/// Whether a learner that hears of no leader must lead, because it has more of the log than every voter that answers, and they
-/// would elect it. Each answer says whether the voter would, and how far its own log reaches.
+/// Whether a learner without a leader must lead, because its log is ahead of that of every responding voter, and they
+/// would elect it. Each response has whether the voter would, and its last log id.
 fn is_needed(
     own: Option<LogId>,
     voters: &[BTreeSet<ReplicaId>],
@@ -112,35 +112,35 @@ fn is_needed(
     is_longest && is_majority(voters, &granted)
 }
 
-/// Has a replica that hears of no leader campaign if it is a learner and no voter can win, see [`is_needed`].
+/// Campaigns if this leaderless replica is a learner and no voter can win, see [`is_needed`].
 pub(crate) async fn lead_as_learner(replica: Arc<Replica>) {
     let (members, _) = replica.members();
     if mutants::is_on(Mutant::KeepLearnersOut) {
         return;
     }
-    if !members.learners.contains(&replica.id) || replica.speaker.check_memory(None).is_err() {
+    if !members.learners.contains(&replica.id) || replica.network.check_watermark(None).is_err() {
         return;
     }
-    let Some(own) = position(&replica).await else { return };
+    let Some(own) = log_position(&replica).await else { return };
     let vote = Vote::new(own.vote.leader_id.term + 1, replica.id);
     let voters: BTreeSet<ReplicaId> = members.voters.iter().flatten().copied().collect();
-    let answers = ask(&replica, &voters, VoteRequest::new(vote, own.last_log_id)).await;
+    let answers = pre_vote_all(&replica, &voters, VoteRequest::new(vote, own.last_log_id)).await;
     let answers: Vec<_> =
         answers.into_iter().map(|(voter, answer)| (voter, answer.vote_granted, answer.last_log_id)).collect();
     if !is_needed(own.last_log_id, &members.voters, &answers) {
         return;
     }
-    tracing::warn!(shard = %replica.shard(), "no voter has as much of the log as this learner: it leads until one has");
+    tracing::warn!(shard = %replica.shard(), "this learner's log is ahead of every voter's; campaigning to lead until a voter has caught up");
     campaign(&replica, own.vote).await;
 }
 
-/// A question that changes nothing, and whose answer tells how far a log reaches.
+/// A pre-vote request without side effects, whose response carries the last log id.
 fn question(replica: &Replica) -> VoteRequest<TypeConfig> {
     VoteRequest::new(replica.vote(), None)
 }
 
-/// This node's own answer to the question; `None` if the engine has ended.
-pub(crate) async fn position(replica: &Replica) -> Option<VoteResponse<TypeConfig>> {
+/// This replica's own vote and last log id; `None` if the engine has stopped.
+pub(crate) async fn log_position(replica: &Replica) -> Option<VoteResponse<TypeConfig>> {
     replica.raft.pre_vote(question(replica)).await.ok()
 }
 
@@ -148,29 +148,30 @@ pub(crate) async fn position(replica: &Replica) -> Option<VoteResponse<TypeConfi
 /// greater id.
 async fn ahead_of(replica: &Replica, others: &BTreeSet<ReplicaId>, own: &VoteResponse<TypeConfig>) -> u32 {
     let own = (own.last_log_id, replica.id);
-    let answers = ask(replica, others, question(replica)).await;
+    let answers = pre_vote_all(replica, others, question(replica)).await;
     let ahead = answers.into_iter().filter(|(other, answer)| (answer.last_log_id, *other) > own).count();
     u32::try_from(ahead).expect("a shard has few replicas")
 }
 
-/// Asks these replicas what they would answer a candidate. Leaves out those that do not answer in time.
-async fn ask(
+/// Sends a pre-vote request to these replicas. Omits those that do not respond in time.
+async fn pre_vote_all(
     replica: &Replica,
     others: &BTreeSet<ReplicaId>,
     question: VoteRequest<TypeConfig>,
 ) -> Vec<(ReplicaId, VoteResponse<TypeConfig>)> {
-    let asked = others.iter().map(|other| {
+    let calls = others.iter().map(|other| {
         let question =
-            convert::vote_request_to_wire(question.clone(), replica.speaker.reminding_target(*other));
+            convert::vote_request_to_wire(question.clone(), replica.network.target_with_watermark(*other));
         async move {
-            let mut client = RaftClient::new(replica.speaker.peers.control(other.node())?);
-            let answer = tokio::time::timeout(ANSWER_MAX, client.pre_vote(question)).await.ok()?.ok()?;
+            let mut client = RaftClient::new(replica.network.peers.control(other.node())?);
+            let answer =
+                tokio::time::timeout(RESPONSE_TIMEOUT, client.pre_vote(question)).await.ok()?.ok()?;
             let answer = answer.into_inner();
-            replica.speaker.check_memory(answer.remembered).ok()?;
+            replica.network.check_watermark(answer.remembered).ok()?;
             Some((*other, convert::vote_response_from_wire(answer).ok()?))
         }
     });
-    join_all(asked).await.into_iter().flatten().collect()
+    join_all(calls).await.into_iter().flatten().collect()
 }
 
 #[cfg(test)]
@@ -204,10 +205,10 @@ mod tests {
     struct NotConnected(#[source] io::Error);
 
     #[test]
-    fn a_refusal_is_told_from_other_failures_wherever_it_hides() {
+    fn a_refused_connection_is_recognised_in_the_error_chain() {
         let status = |kind| Status::from_error(Box::new(NotConnected(io::Error::from(kind))));
-        assert!(is_refusal(&status(io::ErrorKind::ConnectionRefused)));
-        assert!(!is_refusal(&status(io::ErrorKind::TimedOut)));
-        assert!(!is_refusal(&Status::unavailable("tcp connect error")));
+        assert!(is_connection_refused(&status(io::ErrorKind::ConnectionRefused)));
+        assert!(!is_connection_refused(&status(io::ErrorKind::TimedOut)));
+        assert!(!is_connection_refused(&Status::unavailable("tcp connect error")));
     }
 }

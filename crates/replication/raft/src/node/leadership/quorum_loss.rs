@@ -1,7 +1,8 @@
-//! Finds out why a shard has no leader: some of its nodes are away for a while, or a majority of its replicas is lost for good.
+//! Diagnoses a leaderless shard: some of its nodes are temporarily down, or a majority of its replicas is permanently
+//! lost.
 //!
-//! In both cases nobody is elected, and nobody deletes anything. But in the second one waiting does not help, and people have to
-//! know.
+//! In both cases no leader is elected and no data is deleted. But in the second, waiting does not help, and the
+//! operator has to know.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,9 +21,10 @@ use crate::replica::membership::members::is_majority;
 use crate::replica::{Replica, convert};
 
 /// How long a node may take to say whether it still has a replica.
-const ANSWER_MAX: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Describes the situation if the replicas in `gone` are gone for good. Returns `None` if the others can still elect a leader.
+/// Describes the loss if the replicas in `gone` are permanently lost. Returns `None` if the others can still elect a
+/// leader.
 fn loss(voters: &[BTreeSet<ReplicaId>], gone: &BTreeSet<ReplicaId>) -> Option<String> {
     let left = voters.iter().flatten().filter(|voter| !gone.contains(voter)).copied().collect();
     if is_majority(voters, &left) {
@@ -35,18 +37,19 @@ fn loss(voters: &[BTreeSet<ReplicaId>], gone: &BTreeSet<ReplicaId>) -> Option<St
     ))
 }
 
-/// Says why a shard placed on these nodes does not answer, as far as node `own` knows, to which the nodes in `up` answer.
-fn silence(own: NodeId, placed: &[NodeId], up: &BTreeSet<NodeId>) -> String {
-    let away = placed.iter().filter(|node| **node != own && !up.contains(node));
-    let away: Vec<String> = away.map(NodeId::to_string).collect();
-    match &away[..] {
+/// Explains why a shard placed on these nodes is unavailable, as seen from node `own`, which can reach the nodes in
+/// `up`.
+fn describe_unreachable(own: NodeId, placed: &[NodeId], up: &BTreeSet<NodeId>) -> String {
+    let down = placed.iter().filter(|node| **node != own && !up.contains(node));
+    let down: Vec<String> = down.map(NodeId::to_string).collect();
+    match &down[..] {
         [] => "no leader answered in time".to_owned(),
         [node] => format!("node {node} does not answer node {own}"),
-        _ => format!("nodes {} do not answer node {own}", away.join(", ")),
+        _ => format!("nodes {} do not answer node {own}", down.join(", ")),
     }
 }
 
-/// Says why a shard does not answer, as far as node `own` knows, for people.
+/// Returns a human-readable reason why a shard is unavailable, as seen from node `own`.
 pub(crate) fn why_leaderless(
     own: NodeId,
     view: &ClusterView,
@@ -55,20 +58,20 @@ pub(crate) fn why_leaderless(
 ) -> String {
     match hosted.get(shard).and_then(|replica| replica.loss()) {
         Some(loss) => format!("{loss}; {}", loss.advice()),
-        None => silence(own, &view.placement(shard), &view.peers.up().borrow()),
+        None => describe_unreachable(own, &view.placement(shard), &view.peers.up().borrow()),
     }
 }
 
 /// Asks the nodes of all voters whether they still have these replicas.
-pub(crate) async fn examine(replica: Arc<Replica>) {
+pub(crate) async fn check_quorum_loss(replica: Arc<Replica>) {
     let (members, _) = replica.members();
     let voters: BTreeSet<ReplicaId> = members.voters.iter().flatten().copied().collect();
     let others = voters.into_iter().filter(|voter| *voter != replica.id);
-    let asked = others.map(|voter| {
+    let probes = others.map(|voter| {
         let replica = &replica;
         async move { is_gone(replica, voter).await.then_some(voter) }
     });
-    let gone = join_all(asked).await.into_iter().flatten().collect();
+    let gone = join_all(probes).await.into_iter().flatten().collect();
     let found = loss(&members.voters, &gone);
     let mut known = replica.lost_majority.lock();
     if let Some(loss) = found.as_ref().filter(|found| known.as_ref() != Some(found)) {
@@ -78,11 +81,11 @@ pub(crate) async fn examine(replica: Arc<Replica>) {
 }
 
 async fn is_gone(replica: &Replica, voter: ReplicaId) -> bool {
-    // This question changes nothing, whatever the answer is.
-    let question = VoteRequest::new(replica.raft.metrics().borrow_watched().vote, None);
-    let question = convert::vote_request_to_wire(question, replica.speaker.target(voter));
-    let Some(channel) = replica.speaker.peers.control(voter.node()) else { return false };
-    let answer = tokio::time::timeout(ANSWER_MAX, RaftClient::new(channel).pre_vote(question)).await;
+    // This pre-vote has no side effects.
+    let request = VoteRequest::new(replica.raft.metrics().borrow_watched().vote, None);
+    let request = convert::vote_request_to_wire(request, replica.network.target(voter));
+    let Some(channel) = replica.network.peers.control(voter.node()) else { return false };
+    let answer = tokio::time::timeout(RESPONSE_TIMEOUT, RaftClient::new(channel).pre_vote(request)).await;
     matches!(answer, Ok(Err(status)) if status.code() == Code::DataLoss)
 }
 
@@ -91,12 +94,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_away_is_named() {
+    fn unreachable_nodes_are_named() {
         let nodes = |ids: &[u64]| ids.iter().copied().map(NodeId::new).collect::<Vec<_>>();
-        let told = |up: &[u64]| silence(NodeId::new(1), &nodes(&[1, 2, 3]), &nodes(up).into_iter().collect());
-        assert_eq!(told(&[]), "nodes 2, 3 do not answer node 1");
-        assert_eq!(told(&[3]), "node 2 does not answer node 1");
-        assert_eq!(told(&[2, 3]), "no leader answered in time");
+        let describe = |up: &[u64]| {
+            describe_unreachable(NodeId::new(1), &nodes(&[1, 2, 3]), &nodes(up).into_iter().collect())
+        };
+        assert_eq!(describe(&[]), "nodes 2, 3 do not answer node 1");
+        assert_eq!(describe(&[3]), "node 2 does not answer node 1");
+        assert_eq!(describe(&[2, 3]), "no leader answered in time");
     }
 
     #[test]

@@ -1,7 +1,7 @@
-//! A view of the disk that reads files and drops every change.
+//! A file system that reads real files and discards all writes.
 //!
-//! Opening a log repairs it and begins a session. A folder that is read for a backup may be the last copy of its data, or on
-//! a disk that cannot be written, so none of that may reach it. What was written cannot be read back.
+//! Opening a log repairs it and begins a session. A directory that is read for a backup may be the last copy of its
+//! data, or on a read-only disk, so those writes must not reach it. Written data cannot be read back.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -14,18 +14,18 @@ use parking_lot::Mutex;
 use rivermark_fs::{File, FileSystem, OsFileSystem};
 
 #[derive(Debug, Default)]
-pub(crate) struct Untouched {
-    /// Files under names that the disk does not have.
-    imagined: Mutex<BTreeMap<PathBuf, Arc<dyn File>>>,
+pub(crate) struct ReadOnlyOverlay {
+    /// Files that were created or renamed, and exist under that name only in the overlay.
+    virtual_files: Mutex<BTreeMap<PathBuf, Arc<dyn File>>>,
 }
 
 #[derive(Debug, Default)]
-struct UntouchedFile {
+struct OverlayFile {
     real: Option<std::fs::File>,
     length: AtomicU64,
 }
 
-impl FileSystem for Untouched {
+impl FileSystem for ReadOnlyOverlay {
     fn create_directory(&self, _: &Path) -> io::Result<()> {
         Ok(())
     }
@@ -39,22 +39,22 @@ impl FileSystem for Untouched {
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>> {
-        let file: Arc<dyn File> = Arc::new(UntouchedFile::default());
-        self.imagined.lock().insert(path.to_owned(), Arc::clone(&file));
+        let file: Arc<dyn File> = Arc::new(OverlayFile::default());
+        self.virtual_files.lock().insert(path.to_owned(), Arc::clone(&file));
         Ok(file)
     }
 
     fn open(&self, path: &Path) -> io::Result<Arc<dyn File>> {
-        if let Some(file) = self.imagined.lock().get(path) {
+        if let Some(file) = self.virtual_files.lock().get(path) {
             return Ok(Arc::clone(file));
         }
         let real = std::fs::File::open(path)?;
-        Ok(Arc::new(UntouchedFile { length: real.metadata()?.len().into(), real: Some(real) }))
+        Ok(Arc::new(OverlayFile { length: real.metadata()?.len().into(), real: Some(real) }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let file = self.open(from)?;
-        self.imagined.lock().insert(to.to_owned(), file);
+        self.virtual_files.lock().insert(to.to_owned(), file);
         Ok(())
     }
 
@@ -71,7 +71,7 @@ impl FileSystem for Untouched {
     }
 }
 
-impl File for UntouchedFile {
+impl File for OverlayFile {
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.length.fetch_max(offset + bytes.len() as u64, Ordering::Relaxed);
         Ok(())

@@ -14,7 +14,7 @@ use rivermark_types::{LogIndex, ShardId};
 
 use crate::codec::{Codec, decode_snapshot_meta};
 use crate::node::data_directory::LOG_FOLDER;
-use crate::node::offline::read_only_overlay::Untouched;
+use crate::node::offline::read_only_overlay::ReadOnlyOverlay;
 use crate::replica::convert::log_id_from_log;
 use crate::replica::data::check_history;
 use crate::replica::legacy_promise;
@@ -23,32 +23,32 @@ use crate::type_config::LogId;
 /// Applies the payload of a log entry to a machine.
 pub type ApplyPayload<'a> = dyn FnMut(&mut dyn StateMachine, &Bytes) -> Result<(), DecodeError> + 'a;
 
-pub struct StoppedFolder {
+pub struct OfflineReader {
     cluster: u128,
     log: RaftLog,
     snapshots: SnapshotStore,
 }
 
-/// How far a replica's history reaches. Replicas are ordered as in an election.
+/// The id of a replica's last log entry. Ordered as in an election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Reach(LogId);
+pub struct LogEnd(LogId);
 
-impl Reach {
+impl LogEnd {
     pub fn index(self) -> u64 {
         self.0.index
     }
 }
 
-impl StoppedFolder {
+impl OfflineReader {
     /// The caller makes sure that no node runs on the folder.
     ///
     /// # Errors
     /// It cannot be read, or belongs to no cluster.
     pub fn open(path: &Path) -> io::Result<Self> {
-        let fs: SharedFileSystem = Arc::new(Untouched::default());
+        let fs: SharedFileSystem = Arc::new(ReadOnlyOverlay::default());
         let identity = NodeIdentity::read(&*fs, path)?;
         let identity = identity.ok_or_else(|| {
-            io::Error::other("it is not the data folder of a node: it has no file `identity`")
+            io::Error::other("it is not a node's data directory: it has no `identity` file")
         })?;
         let cluster =
             identity.cluster.ok_or_else(|| io::Error::other("its node never joined a cluster"))?.get();
@@ -67,31 +67,31 @@ impl StoppedFolder {
         self.cluster
     }
 
-    /// The shards of which the folder has any trace. Some are named twice.
+    /// The shards that have any data in the directory. May contain duplicates.
     pub fn shards(&self) -> impl Iterator<Item = ShardId> {
         self.log
             .shards()
             .into_iter()
             .chain(self.snapshots.shards())
-            .filter(|shard| !legacy_promise::is_kept_of_another(*shard))
+            .filter(|shard| !legacy_promise::is_promise_shard(*shard))
     }
 
-    /// Returns `None` if the folder holds nothing of the shard.
+    /// Returns `None` if the directory has no data for the shard.
     ///
     /// # Errors
     /// The replica is damaged.
-    pub fn reach(&self, shard: ShardId) -> io::Result<Option<Reach>> {
+    pub fn log_end(&self, shard: ShardId) -> io::Result<Option<LogEnd>> {
         let logged = self.log.shard(shard).state().map_err(io::Error::other)?.last.map(log_id_from_log);
         let meta = self
             .snapshots
             .latest(shard)?
             .map(|snapshot| decode_snapshot_meta(snapshot.meta().clone()))
             .transpose()?;
-        Ok(logged.max(meta.and_then(|meta| meta.last_log_id)).map(Reach))
+        Ok(logged.max(meta.and_then(|meta| meta.last_log_id)).map(LogEnd))
     }
 
-    /// Whether `other` has a committed entry that this directory's log, which reaches further, does not have. A log that cannot
-    /// be read shows nothing.
+    /// Whether this directory's log, which ends later, lacks an entry that `other` has committed. False if a log cannot
+    /// be read.
     pub fn lacks_commit_of(&self, other: &Self, shard: ShardId) -> bool {
         let (own, other) = (self.log.shard(shard), other.log.shard(shard));
         let Ok(Some(committed)) = other.committed() else { return false };
@@ -99,8 +99,8 @@ impl StoppedFolder {
         match own.id_at(committed.index) {
             Ok(Some(id)) => id != committed || checksums.is_some_and(|(own, other)| own != other),
             _ => self
-                .reach(shard)
-                .is_ok_and(|reach| reach.is_some_and(|reach| reach.index() < committed.index.get())),
+                .log_end(shard)
+                .is_ok_and(|log_end| log_end.is_some_and(|log_end| log_end.index() < committed.index.get())),
         }
     }
 
@@ -124,7 +124,7 @@ impl StoppedFolder {
             }
             None => ((kind.empty)(), 0),
         };
-        let end = self.reach(shard)?.map_or(0, |reach| reach.index() + 1);
+        let end = self.log_end(shard)?.map_or(0, |log_end| log_end.index() + 1);
         while next < end {
             let stored = log
                 .read(LogIndex::new(next)..LogIndex::new(end), BATCH_BYTES_MAX)

@@ -1,56 +1,52 @@
-//! What nodes tell each other about themselves and their data folders.
+//! The information that nodes exchange about themselves and their data directories.
 
 use rivermark_types::NodeId;
 use rivermark_wire::raft as wire;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct NodeNews {
+pub(crate) struct NodeInfo {
     /// The cluster that the data folder belongs to.
     pub(crate) cluster: Option<u128>,
-    /// The number of the data folder, as long as the folder holds nothing.
-    pub(crate) holds_nothing: Option<u64>,
-    /// The folders that the cluster was founded with, if this node's folder is one of them. Otherwise empty.
+    /// The id of the data directory, as long as it is empty.
+    pub(crate) empty_directory: Option<u64>,
+    /// The directories that the cluster was bootstrapped with, if this node's directory is one of them. Otherwise
+    /// empty.
     pub(crate) founders: Vec<u64>,
-    /// The greatest version of [`SPOKEN`] that the node understands; zero for the first release, which does not say.
-    pub(crate) speaks: u32,
-    /// Whether shards should rather be led by other nodes.
-    pub(crate) yields: bool,
+    /// The greatest protocol version that the node supports; zero for the first release, which does not report one.
+    pub(crate) protocol_version: u32,
+    /// Whether the node prefers that other nodes lead its shards.
+    pub(crate) avoids_leadership: bool,
 }
 
-/// The version of what nodes of this release can tell each other. Version 1 added numbers of replicas, and
-/// [`rivermark_types::versions`] lists what later ones added. Raise it with every new message, command or setting that earlier releases do not
-/// understand, and with every change to the digests of machines.
-pub const SPOKEN: u32 = 4;
-
-/// Tells people that a node speaks too early a version.
-pub(crate) fn upgrade_it(node: NodeId) -> String {
+/// The error for a node whose version is too old.
+pub(crate) fn upgrade_required_error(node: NodeId) -> String {
     format!("node {node} runs an earlier release: upgrade it")
 }
 
-/// Tells people why a node is refused.
-pub(crate) fn too_early(node: NodeId) -> String {
-    format!("the cluster uses features of a later release, and {}", upgrade_it(node))
+/// The error for a node that is refused because the cluster's version is newer.
+pub(crate) fn version_too_old_error(node: NodeId) -> String {
+    format!("the cluster uses features of a later release, and {}", upgrade_required_error(node))
 }
 
-impl NodeNews {
+impl NodeInfo {
     pub(crate) fn from_wire(update: &wire::TopologyUpdate) -> Self {
         Self {
             cluster: <[u8; 16]>::try_from(&update.cluster[..]).ok().map(u128::from_be_bytes),
-            holds_nothing: (update.holds_nothing != 0).then_some(update.holds_nothing),
+            empty_directory: (update.holds_nothing != 0).then_some(update.holds_nothing),
             founders: update.founders.clone(),
-            speaks: update.speaks,
-            yields: update.yields,
+            protocol_version: update.speaks,
+            avoids_leadership: update.yields,
         }
     }
 
-    /// A message that has only the news in it.
+    /// Returns a message with only the node info set.
     pub(crate) fn into_wire(self) -> wire::TopologyUpdate {
         wire::TopologyUpdate {
             cluster: self.cluster.map_or_else(Vec::new, |cluster| cluster.to_be_bytes().to_vec()).into(),
-            holds_nothing: self.holds_nothing.unwrap_or_default(),
+            holds_nothing: self.empty_directory.unwrap_or_default(),
             founders: self.founders,
-            speaks: self.speaks,
-            yields: self.yields,
+            speaks: self.protocol_version,
+            yields: self.avoids_leadership,
             ..Default::default()
         }
     }
@@ -58,19 +54,21 @@ impl NodeNews {
 
 #[cfg(test)]
 mod tests {
+    use rivermark_types::versions::PROTOCOL_VERSION;
+
     use super::*;
 
     #[test]
-    fn news_arrive_as_they_were_sent() {
-        let news = NodeNews {
+    fn node_info_round_trips() {
+        let info = NodeInfo {
             cluster: Some(7 << 100),
-            holds_nothing: None,
+            empty_directory: None,
             founders: vec![7, 8],
-            speaks: SPOKEN,
-            yields: true,
+            protocol_version: PROTOCOL_VERSION,
+            avoids_leadership: true,
         };
-        for news in [news, NodeNews { holds_nothing: Some(9), ..NodeNews::default() }] {
-            assert_eq!(NodeNews::from_wire(&news.clone().into_wire()), news);
+        for info in [info, NodeInfo { empty_directory: Some(9), ..NodeInfo::default() }] {
+            assert_eq!(NodeInfo::from_wire(&info.clone().into_wire()), info);
         }
     }
 }

@@ -1,30 +1,31 @@
-//! Which peers answer, and what each of them last said about itself.
+//! Tracks which peers are reachable, and the info that each last reported.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use parking_lot::Mutex;
 use rivermark_types::NodeId;
+use rivermark_types::versions::PROTOCOL_VERSION;
 use tokio::sync::watch;
 
-use crate::node::peers::node_info::{NodeNews, SPOKEN, upgrade_it};
+use crate::node::peers::node_info::{NodeInfo, upgrade_required_error};
 
 #[derive(Debug, Default)]
 pub(crate) struct PeerStates {
     up: watch::Sender<BTreeSet<NodeId>>,
-    /// The epoch of the topology that each peer last told.
+    /// The topology epoch that each peer last reported.
     epochs: watch::Sender<BTreeMap<NodeId, u64>>,
-    news: Mutex<BTreeMap<NodeId, NodeNews>>,
-    /// The process that last answered for each peer. Zero for earlier releases.
+    info: Mutex<BTreeMap<NodeId, NodeInfo>>,
+    /// The id of each peer's last seen process. Zero for earlier releases.
     processes: Mutex<BTreeMap<NodeId, u64>>,
 }
 
 impl PeerStates {
-    /// Records whether a peer answers. Returns whether that has changed.
+    /// Records whether a peer is reachable. Returns whether that has changed.
     pub(crate) fn set_up(&self, peer: NodeId, is_up: bool) -> bool {
         self.up.send_if_modified(|up| if is_up { up.insert(peer) } else { up.remove(&peer) })
     }
 
-    /// The peers that answer.
+    /// Subscribes to the set of reachable peers.
     pub(crate) fn up(&self) -> watch::Receiver<BTreeSet<NodeId>> {
         self.up.subscribe()
     }
@@ -33,13 +34,13 @@ impl PeerStates {
         self.up.borrow().contains(&peer)
     }
 
-    /// Records the epoch that a peer told. It may be lower than before if the peer has restarted.
-    pub(crate) fn hear_epoch(&self, peer: NodeId, epoch: u64) {
+    /// Records the epoch that a peer reported. It may be lower than before if the peer has restarted.
+    pub(crate) fn record_epoch(&self, peer: NodeId, epoch: u64) {
         self.epochs.send_if_modified(|epochs| epochs.insert(peer, epoch) != Some(epoch));
     }
 
-    /// Waits until every peer that answers has told this epoch or a later one.
-    pub(crate) async fn know_epoch(&self, epoch: u64) {
+    /// Waits until every reachable peer has reported this epoch or a later one.
+    pub(crate) async fn wait_for_epoch(&self, epoch: u64) {
         let (mut up, mut epochs) = (self.up.subscribe(), self.epochs.subscribe());
         loop {
             {
@@ -58,51 +59,54 @@ impl PeerStates {
         }
     }
 
-    pub(crate) fn hear_process(&self, peer: NodeId, process: u64) {
+    pub(crate) fn record_process(&self, peer: NodeId, process: u64) {
         self.processes.lock().insert(peer, process);
     }
 
-    /// Whether a process other than this one answers for the peer at present.
-    pub(crate) fn follows_other_process(&self, peer: NodeId, process: u64) -> bool {
+    /// Whether the peer is currently connected as a process other than `process`.
+    pub(crate) fn is_connected_to_other_process(&self, peer: NodeId, process: u64) -> bool {
         self.is_up(peer) && self.processes.lock().get(&peer).is_some_and(|followed| *followed != process)
     }
 
-    pub(crate) fn hear_news(&self, peer: NodeId, news: NodeNews) {
-        self.news.lock().insert(peer, news);
+    pub(crate) fn record_info(&self, peer: NodeId, info: NodeInfo) {
+        self.info.lock().insert(peer, info);
     }
 
-    /// The latest news from each peer, whether or not it still answers.
-    pub(crate) fn news(&self) -> BTreeMap<NodeId, NodeNews> {
-        self.news.lock().clone()
+    /// The latest info from each peer, whether or not it is still reachable.
+    pub(crate) fn info(&self) -> BTreeMap<NodeId, NodeInfo> {
+        self.info.lock().clone()
     }
 
-    /// The version that a peer last said it speaks, whether or not it still answers.
-    pub(crate) fn speaks(&self, peer: NodeId) -> Option<u32> {
-        self.news.lock().get(&peer).map(|news| news.speaks)
+    /// The protocol version that a peer last reported, whether or not it is still reachable.
+    pub(crate) fn protocol_version(&self, peer: NodeId) -> Option<u32> {
+        self.info.lock().get(&peer).map(|info| info.protocol_version)
     }
 
-    /// The peers that answer and do not know that replicas have numbers.
-    pub(crate) fn of_first_release(&self) -> BTreeSet<NodeId> {
-        let news = self.news.lock();
-        let is_first = |peer: &&NodeId| news.get(peer).is_none_or(|news| news.speaks == 0);
+    /// The reachable peers that do not support replica numbers.
+    pub(crate) fn first_release_peers(&self) -> BTreeSet<NodeId> {
+        let info = self.info.lock();
+        let is_first = |peer: &&NodeId| info.get(peer).is_none_or(|info| info.protocol_version == 0);
         self.up.borrow().iter().filter(is_first).copied().collect()
     }
 
-    /// Checks that every peer that answers knows that replicas have numbers.
+    /// Checks that every reachable peer supports replica numbers.
     ///
     /// # Errors
-    /// Names a peer that does not, for people.
-    pub(crate) fn know_numbers(&self) -> Result<(), String> {
-        match self.of_first_release().first() {
-            Some(node) => Err(upgrade_it(*node)),
+    /// A human-readable message that names a peer that does not.
+    pub(crate) fn check_replica_number_support(&self) -> Result<(), String> {
+        match self.first_release_peers().first() {
+            Some(node) => Err(upgrade_required_error(*node)),
             None => Ok(()),
         }
     }
 
-    /// Whether all peers that answer speak the same version as this node.
-    pub(crate) fn speak_alike(&self) -> bool {
-        let news = self.news.lock();
-        self.up.borrow().iter().all(|peer| news.get(peer).is_some_and(|news| news.speaks == SPOKEN))
+    /// Whether all reachable peers have the same protocol version as this node.
+    pub(crate) fn all_on_same_version(&self) -> bool {
+        let info = self.info.lock();
+        self.up
+            .borrow()
+            .iter()
+            .all(|peer| info.get(peer).is_some_and(|info| info.protocol_version == PROTOCOL_VERSION))
     }
 }
 
@@ -115,31 +119,40 @@ mod tests {
     const PEER: NodeId = NodeId::new(2);
 
     #[test]
-    fn only_peers_that_answer_matter() {
+    fn only_reachable_peers_matter() {
         let peers = PeerStates::default();
-        assert!(peers.know_numbers().is_ok() && peers.speak_alike(), "nobody answers");
-        peers.hear_news(PEER, NodeNews::default());
-        assert!(peers.know_numbers().is_ok() && peers.speak_alike());
+        assert!(
+            peers.check_replica_number_support().is_ok() && peers.all_on_same_version(),
+            "nobody answers"
+        );
+        peers.record_info(PEER, NodeInfo::default());
+        assert!(peers.check_replica_number_support().is_ok() && peers.all_on_same_version());
         assert!(peers.set_up(PEER, true) && !peers.set_up(PEER, true));
-        assert_eq!(peers.of_first_release(), BTreeSet::from([PEER]));
-        assert!(peers.know_numbers().is_err_and(|reason| reason.contains("node 2")) && !peers.speak_alike());
-        peers.hear_news(PEER, NodeNews { speaks: SPOKEN + 1, ..NodeNews::default() });
-        assert!(peers.know_numbers().is_ok() && !peers.speak_alike(), "it runs a later release");
-        peers.hear_news(PEER, NodeNews { speaks: SPOKEN, ..NodeNews::default() });
-        assert!(peers.speak_alike());
+        assert_eq!(peers.first_release_peers(), BTreeSet::from([PEER]));
+        assert!(
+            peers.check_replica_number_support().is_err_and(|reason| reason.contains("node 2"))
+                && !peers.all_on_same_version()
+        );
+        peers.record_info(PEER, NodeInfo { protocol_version: PROTOCOL_VERSION + 1, ..NodeInfo::default() });
+        assert!(
+            peers.check_replica_number_support().is_ok() && !peers.all_on_same_version(),
+            "it runs a later release"
+        );
+        peers.record_info(PEER, NodeInfo { protocol_version: PROTOCOL_VERSION, ..NodeInfo::default() });
+        assert!(peers.all_on_same_version());
     }
 
     #[test]
-    fn an_epoch_is_known_once_every_peer_that_answers_has_told_it() {
+    fn an_epoch_is_known_once_every_reachable_peer_has_reported_it() {
         let peers = PeerStates::default();
-        let know = |epoch| peers.know_epoch(epoch).now_or_never().is_some();
+        let know = |epoch| peers.wait_for_epoch(epoch).now_or_never().is_some();
         assert!(know(7), "nobody answers");
         peers.set_up(PEER, true);
         assert!(!know(7));
-        peers.hear_epoch(PEER, 8);
+        peers.record_epoch(PEER, 8);
         assert!(know(7) && know(8) && !know(9));
-        // It has restarted, and knows less than before.
-        peers.hear_epoch(PEER, 3);
+        // It has restarted with an older topology.
+        peers.record_epoch(PEER, 3);
         assert!(!know(7));
         peers.set_up(PEER, false);
         assert!(know(7));

@@ -1,4 +1,5 @@
-//! What this node tells the nodes that follow it: the topology, the leaders of the shards hosted here, and news of itself.
+//! The stream that this node sends to its watchers: the topology, the leaders of the shards hosted here, and its node
+//! info.
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
@@ -10,9 +11,9 @@ use tokio::sync::watch;
 use crate::node::bootstrap::discovery::Discovery;
 use crate::node::cluster_view::ClusterView;
 use crate::node::leadership::leaders::KnownLeader;
-use crate::node::peers::node_info::NodeNews;
+use crate::node::peers::node_info::NodeInfo;
 
-/// Answers a process that begins to follow this one. It counts as a caller until the stream is dropped.
+/// Returns the stream for a process that starts watching this one. It counts as a caller until the stream is dropped.
 pub(crate) async fn updates(
     discovery: &Discovery,
     request: wire::WatchTopologyRequest,
@@ -21,7 +22,7 @@ pub(crate) async fn updates(
     let (guard, mut duplicate_at) = discovery.accept(request).await;
     let own = discovery.own.clone();
     let stopping = discovery.lifetime.stopping();
-    changes(&discovery.view, &discovery.folder.news, stopping, is_earlier_release).map(move |update| {
+    changes(&discovery.view, &discovery.folder.info, stopping, is_earlier_release).map(move |update| {
         let _registered = &guard;
         wire::TopologyUpdate {
             node: own.node.get(),
@@ -33,32 +34,32 @@ pub(crate) async fn updates(
     })
 }
 
-/// Returns a stream that begins with everything there is to tell, and continues with every change until the node stops.
+/// Returns a stream that starts with the current state, and continues with every change until the node stops.
 fn changes(
     view: &ClusterView,
-    news: &watch::Sender<NodeNews>,
+    info: &watch::Sender<NodeInfo>,
     stopping: watch::Receiver<bool>,
     is_earlier_release: bool,
 ) -> impl Stream<Item = wire::TopologyUpdate> + Send + use<> {
     let mut topology = view.follow_topology();
-    let mut leaders = view.leaders.first_hand();
+    let mut leaders = view.leaders.local();
     topology.mark_changed();
     leaders.mark_changed();
-    let state = (topology, leaders, news.subscribe(), stopping);
-    stream::unfold(state, move |(mut topology, mut leaders, mut news, mut stopping)| async move {
+    let state = (topology, leaders, info.subscribe(), stopping);
+    stream::unfold(state, move |(mut topology, mut leaders, mut info, mut stopping)| async move {
         tokio::select! {
             biased;
             _ = stopping.wait_for(|stopping| *stopping) => return None,
             changed = topology.changed() => changed.ok()?,
             changed = leaders.changed() => changed.ok()?,
-            changed = news.changed() => changed.ok()?,
+            changed = info.changed() => changed.ok()?,
         }
         // Each message has all three parts, because they are small.
         let encoded = encode(&topology.borrow_and_update(), is_earlier_release);
         let known = leaders.borrow_and_update().iter().map(leader_to_wire).collect();
-        let latest = news.borrow_and_update().clone();
+        let latest = info.borrow_and_update().clone();
         let update = wire::TopologyUpdate { topology: encoded, leaders: known, ..latest.into_wire() };
-        Some((update, (topology, leaders, news, stopping)))
+        Some((update, (topology, leaders, info, stopping)))
     })
     .boxed()
 }

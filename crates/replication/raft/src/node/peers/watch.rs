@@ -1,7 +1,7 @@
-//! Follows the other nodes. Each of them streams the topology that it knows, who leads its shards, and news of itself.
+//! Watches the other nodes. Each streams its topology, the leaders of its shards, and its node info.
 //!
-//! Every node follows every other one. That is how routers, and nodes without a replica of the metadata shard, learn the
-//! topology, how every node finds the leaders of shards that it does not host, and how it knows which nodes are up.
+//! Every node watches every other one. That is how routers, and nodes without a replica of the metadata shard, learn
+//! the topology, how every node finds the leaders of shards that it does not host, and how it knows which nodes are up.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,84 +19,84 @@ use tonic::Status;
 use crate::node::bootstrap::discovery::Discovery;
 use crate::node::bootstrap::discovery::probe::identity_from_wire;
 use crate::node::cluster_view::ClusterView;
-use crate::node::leadership::fast_failover::{Succession, is_refusal};
+use crate::node::leadership::fast_failover::{FastFailover, is_connection_refused};
 use crate::node::leadership::leaders::KnownLeader;
-use crate::node::peers::node_info::NodeNews;
+use crate::node::peers::node_info::NodeInfo;
 use crate::runtime::spawn;
 use crate::transport::Peers;
 
-/// A node that has just stopped answering is tried again at once and often, to find out whether it has ended or only the
-/// connection broke.
-const LOOK_INTERVAL: Duration = Duration::from_millis(5);
-const LOOK_FOR: Duration = Duration::from_millis(300);
+/// A peer that has just stopped responding is retried immediately and often, to find out whether its process exited or
+/// only the connection broke.
+const FAST_RETRY_INTERVAL: Duration = Duration::from_millis(5);
+const FAST_RETRY_PERIOD: Duration = Duration::from_millis(300);
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(1);
 
-pub(crate) struct Follower {
+pub(crate) struct PeerWatcher {
     pub(crate) node: NodeId,
     pub(crate) discovery: Arc<Discovery>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) view: Arc<ClusterView>,
-    pub(crate) succession: Succession,
+    pub(crate) fast_failover: FastFailover,
 }
 
-/// The tasks that follow peers, one for each. They end when this is dropped.
-pub(crate) struct Followed {
-    follower: Arc<Follower>,
+/// One watch task for each peer. The tasks are aborted on drop.
+pub(crate) struct PeerWatchTasks {
+    watcher: Arc<PeerWatcher>,
     tasks: BTreeMap<NodeId, JoinHandle<()>>,
 }
 
-impl Followed {
-    pub(crate) fn new(follower: Arc<Follower>) -> Self {
-        Self { follower, tasks: BTreeMap::new() }
+impl PeerWatchTasks {
+    pub(crate) fn new(watcher: Arc<PeerWatcher>) -> Self {
+        Self { watcher, tasks: BTreeMap::new() }
     }
 
-    /// Follows exactly the nodes that are known at present.
+    /// Starts and stops tasks to match the currently known nodes.
     pub(crate) fn update(&mut self) {
-        let follower = &self.follower;
-        follower.discovery.update_addresses();
-        let mut peers = follower.peers.nodes();
-        peers.retain(|node| *node != follower.node);
+        let watcher = &self.watcher;
+        watcher.discovery.update_addresses();
+        let mut peers = watcher.peers.nodes();
+        peers.retain(|node| *node != watcher.node);
         self.tasks.retain(|node, task| {
             let stays = peers.contains(node);
             if !stays {
                 task.abort();
-                follower.view.peers.set_up(*node, false);
+                watcher.view.peers.set_up(*node, false);
             }
             stays
         });
         for peer in peers {
-            self.tasks.entry(peer).or_insert_with(|| spawn(Arc::clone(follower).follow(peer)));
+            self.tasks.entry(peer).or_insert_with(|| spawn(Arc::clone(watcher).watch(peer)));
         }
     }
 }
 
-impl Drop for Followed {
+impl Drop for PeerWatchTasks {
     fn drop(&mut self) {
         self.tasks.values().for_each(JoinHandle::abort);
     }
 }
 
-impl Follower {
-    async fn follow(self: Arc<Self>, peer: NodeId) {
+impl PeerWatcher {
+    async fn watch(self: Arc<Self>, peer: NodeId) {
         let mut retry = RETRY_MIN;
         let mut lost_at: Option<Instant> = None;
         loop {
-            let ended = self.listen(peer).await;
+            let ended = self.receive_updates(peer).await;
             if let Err(status) = &ended {
-                tracing::debug!(%peer, %status, "not following");
+                tracing::debug!(%peer, %status, "cannot watch peer");
             }
             if self.view.peers.set_up(peer, false) {
-                tracing::info!(%peer, "lost sight of the node");
-                self.peers.give_up_bulk(peer);
+                tracing::info!(%peer, "lost connection to peer");
+                self.peers.disconnect_bulk(peer);
                 lost_at = Some(Instant::now());
                 retry = RETRY_MIN;
-            } else if lost_at.is_some() && ended.is_err_and(|status| is_refusal(&status)) {
+            } else if lost_at.is_some() && ended.is_err_and(|status| is_connection_refused(&status)) {
                 lost_at = None;
-                self.succession.succeed(peer);
+                self.fast_failover.on_peer_exit(peer);
             }
-            if lost_at.is_some_and(|at| at.elapsed() < LOOK_FOR) {
-                tokio::time::sleep(LOOK_INTERVAL).await;
+            if lost_at.is_some_and(|at| at.elapsed() < FAST_RETRY_PERIOD) {
+                tokio::time::sleep(FAST_RETRY_INTERVAL).await;
                 continue;
             }
             lost_at = None;
@@ -107,7 +107,7 @@ impl Follower {
         }
     }
 
-    async fn listen(&self, peer: NodeId) -> Result<(), Status> {
+    async fn receive_updates(&self, peer: NodeId) -> Result<(), Status> {
         let Some(channel) = self.peers.control(peer) else { return Ok(()) };
         let mut client = RaftClient::new(channel).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
         let opened = client.watch_topology(self.discovery.request_to(peer)).await;
@@ -117,20 +117,23 @@ impl Follower {
             let topology = decode_topology(peer, &update.topology);
             let identity = identity_from_wire(&update, topology.as_ref());
             if let Some(other) = identity.node.filter(|node| *node != peer) {
-                // Nobody calls a router, so this may be its only way to learn that the nodes have swapped addresses.
+                // No node calls a router, so this may be its only way to learn that the nodes have swapped addresses.
                 let own = self.view.topology().cluster_id();
                 let of_own_cluster = topology.filter(|topology| topology.cluster_id() == own);
                 of_own_cluster.into_iter().for_each(|topology| self.view.publish(Arc::new(topology)));
                 self.peers.disconnect(peer);
-                return Err(Status::failed_precondition(format!("node {other} answers at its address")));
+                return Err(Status::failed_precondition(format!(
+                    "the peer's address is in use by node {other}"
+                )));
             }
-            // The news come before the topology, because a node that hears of its cluster must not found another one.
-            let news = NodeNews::from_wire(&update);
-            let belongs = self.view.check_cluster_of_peer(news.cluster);
-            self.view.peers.hear_news(peer, news);
+            // The node info is recorded before the topology, because a node that learns of its cluster must not
+            // bootstrap another one.
+            let info = NodeInfo::from_wire(&update);
+            let belongs = self.view.check_cluster_of_peer(info.cluster);
+            self.view.peers.record_info(peer, info);
             if let Err(reason) = belongs.and_then(|()| self.view.admit(peer)) {
                 if !std::mem::replace(&mut is_refused, true) {
-                    tracing::error!(%peer, "refused the node: {reason}");
+                    tracing::error!(%peer, "rejected peer: {reason}");
                 }
                 self.view.peers.set_up(peer, false);
                 continue;
@@ -143,18 +146,18 @@ impl Follower {
                 self.discovery.lifetime.fail(self.discovery.duplicate(&update.duplicate_at));
                 return Ok(());
             }
-            // The epoch is recorded before the peer counts as up. Otherwise somebody could rely on what the peer knew before it
-            // restarted.
+            // The epoch is recorded before the peer counts as up. Otherwise a caller could rely on the epoch that the
+            // peer had before it restarted.
             let epoch = topology.as_ref().map_or(0, Topology::epoch);
             topology.into_iter().for_each(|topology| self.view.publish(Arc::new(topology)));
-            self.view.peers.hear_epoch(peer, epoch);
-            self.view.peers.hear_process(peer, identity.process);
+            self.view.peers.record_epoch(peer, epoch);
+            self.view.peers.record_process(peer, identity.process);
             if self.view.peers.set_up(peer, true) {
-                tracing::info!(%peer, "following the node");
+                tracing::info!(%peer, "connected to peer");
             }
             // Terms mean nothing until it is known which cluster they are from.
             if self.view.has_cluster() {
-                self.view.leaders.heard(update.leaders.into_iter().map(leader_from_wire));
+                self.view.leaders.record_remote(update.leaders.into_iter().map(leader_from_wire));
             }
         }
         Ok(())
@@ -171,6 +174,6 @@ fn leader_from_wire(known: wire::ShardLeader) -> (ShardId, KnownLeader) {
 fn decode_topology(peer: NodeId, encoded: &[u8]) -> Option<Topology> {
     let encoded = Some(encoded).filter(|encoded| !encoded.is_empty())?;
     Topology::decode(encoded)
-        .inspect_err(|error| tracing::warn!(%peer, %error, "topology not understood"))
+        .inspect_err(|error| tracing::warn!(%peer, %error, "cannot decode the peer's topology"))
         .ok()
 }

@@ -1,9 +1,9 @@
 //! Compares the replicas of a shard while they serve.
 //!
-//! Two replicas can only be compared at the same log index. So every replica is first told to watch. Then the leader proposes a
-//! checkpoint, which is a log entry that changes nothing. Each replica that watches takes an image of its machine exactly there,
-//! without copying anything. Finally, each is asked for the digest of its image, which it computes without holding up apply.
-//! Replicas that have applied the same log give the same digest.
+//! Replicas can only be compared at the same log index. So every replica first starts watching for a checkpoint. Then
+//! the leader proposes the checkpoint, a no-op log entry. Each watching replica takes an image of its state machine
+//! exactly there, without copying anything. Finally, each returns the digest of its image, which it computes without
+//! blocking apply. Replicas that have applied the same log return the same digest.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,16 +21,16 @@ use tokio::time::{Instant, sleep};
 
 use crate::node::cluster_view::ClusterView;
 use crate::node::hosted::HostedReplicas;
-use crate::node::rpc::caller::Caller;
+use crate::node::rpc::caller::RpcCaller;
 use crate::replica::Replica;
 use crate::type_config::Payload;
 
 /// How long a follower may take to reach the checkpoint.
-const APPLY_WITHIN: Duration = Duration::from_secs(10);
-const LEADER_WITHIN: Duration = Duration::from_secs(1);
+const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a node may take for one step. A digest reads the whole machine.
-const STEP_WITHIN: Duration = Duration::from_secs(60);
+const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The result of comparing the replicas of a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,14 +54,14 @@ impl Comparison {
 impl Replica {
     async fn propose_checkpoint(&self) -> Result<u64, String> {
         let payload = if self.shard == ShardId::METADATA {
-            Command::nothing().encode()
+            Command::noop().encode()
         } else {
             BatchBuilder::new(self.stamps.next()).finish()
         };
         match self.raft.client_write(Payload(payload)).await {
             Ok(response) => Ok(response.log_id.index),
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
-                Err("it does not lead the shard".to_owned())
+                Err("not the shard's leader".to_owned())
             }
             Err(error) => Err(error.to_string()),
         }
@@ -70,16 +70,16 @@ impl Replica {
     async fn digest_at(&self, index: u64) -> Result<u64, String> {
         let mut applied_next = self.cell.applied_next();
         let applied = async { applied_next.wait_for(|next| *next > index).await.is_ok() };
-        if !tokio::time::timeout(APPLY_WITHIN, applied).await.unwrap_or(false) {
-            return Err(format!("it has not applied log entry {index} in {} s", APPLY_WITHIN.as_secs()));
+        if !tokio::time::timeout(APPLY_TIMEOUT, applied).await.unwrap_or(false) {
+            return Err(format!("log entry {index} was not applied within {} s", APPLY_TIMEOUT.as_secs()));
         }
         self.cell.checkpoints.digest(index).await
     }
 }
 
-/// Compares replicas, wherever they are.
+/// Compares a shard's replicas across nodes.
 pub(crate) struct Comparer {
-    pub(crate) caller: Caller,
+    pub(crate) caller: RpcCaller,
     pub(crate) view: Arc<ClusterView>,
     pub(crate) hosted: Arc<HostedReplicas>,
 }
@@ -91,7 +91,7 @@ impl Comparer {
             join_all(nodes.iter().map(|node| self.step(*node, shard, Step::Watch(Watch {})))).await;
         let index = self.propose_checkpoint(shard, &nodes).await;
         let Ok(proposed) = index else {
-            let digests = nodes.into_iter().map(|node| (node, Err("not asked".to_owned()))).collect();
+            let digests = nodes.into_iter().map(|node| (node, Err("not compared".to_owned()))).collect();
             return Comparison { shard, index: index.map(LogIndex::new), digests };
         };
         let reads = nodes.iter().zip(watching).map(|(node, watching)| async move {
@@ -101,7 +101,7 @@ impl Comparer {
             };
             let digest = digest.and_then(|answer| match answer {
                 Answer::Digest(digest) => Ok(digest),
-                _ => Err("it answered something else".to_owned()),
+                _ => Err("unexpected response".to_owned()),
             });
             (*node, digest)
         });
@@ -109,9 +109,10 @@ impl Comparer {
         Comparison { shard, index: Ok(LogIndex::new(proposed)), digests }
     }
 
-    /// Has the leader propose a checkpoint. During a handover nobody leads for a moment, which is no finding.
+    /// Asks the leader to propose a checkpoint. Retries, because a shard is briefly leaderless during a leadership
+    /// transfer, which is not a problem to report.
     async fn propose_checkpoint(&self, shard: ShardId, nodes: &[NodeId]) -> Result<u64, String> {
-        let deadline = Instant::now() + LEADER_WITHIN;
+        let deadline = Instant::now() + LEADER_TIMEOUT;
         loop {
             match self.ask_for_checkpoint(shard, nodes).await {
                 Err(_) if Instant::now() < deadline => sleep(RETRY_INTERVAL).await,
@@ -128,41 +129,41 @@ impl Comparer {
         for node in known.into_iter().chain(others) {
             match self.step(node, shard, Step::Propose(Propose {})).await {
                 Ok(Answer::Proposed(index)) => return Ok(index),
-                Ok(_) => refusals.push(format!("node {node}: it answered something else")),
+                Ok(_) => refusals.push(format!("node {node}: unexpected response")),
                 Err(reason) => refusals.push(format!("node {node}: {reason}")),
             }
         }
         Err(refusals.join("; "))
     }
 
-    /// Has a node take one step of a comparison. The error is for people.
+    /// Runs one step of a comparison on a node. The error is human-readable.
     pub(crate) async fn step(&self, node: NodeId, shard: ShardId, step: Step) -> Result<Answer, String> {
         if node == self.caller.node {
             return take_step(&self.hosted, shard, step).await;
         }
-        let (channel, target) = self.caller.reach(shard, node).ok_or("its address is not known")?;
+        let (channel, target) = self.caller.channel_to(shard, node).ok_or("address unknown")?;
         let request = wire::CheckpointRequest { target: Some(target), step: Some(step) };
         let mut client = RaftClient::new(channel);
-        let call = tokio::time::timeout(STEP_WITHIN, client.checkpoint(request)).await;
-        let response = call.map_err(|_| "it did not answer in time".to_owned())?;
+        let call = tokio::time::timeout(STEP_TIMEOUT, client.checkpoint(request)).await;
+        let response = call.map_err(|_| "request timed out".to_owned())?;
         match response.map_err(|status| status.message().to_owned())?.into_inner().result {
             Some(Answer::Refused(reason)) => Err(reason),
             Some(answer) => Ok(answer),
-            None => Err("it answered nothing".to_owned()),
+            None => Err("empty response".to_owned()),
         }
     }
 }
 
-/// Takes one step of a comparison on this node. The error is for people.
+/// Runs one step of a comparison on this node. The error is human-readable.
 pub(crate) async fn take_step(hosted: &HostedReplicas, shard: ShardId, step: Step) -> Result<Answer, String> {
-    let replica = hosted.get(shard).ok_or("its replica does not run")?;
+    let replica = hosted.get(shard).ok_or("the replica is not running")?;
     match step {
         Step::Watch(Watch {}) => replica.cell.checkpoints.watch(),
         Step::Propose(Propose {}) => return replica.propose_checkpoint().await.map(Answer::Proposed),
         Step::Read(Read { index }) => return replica.digest_at(index).await.map(Answer::Digest),
         Step::Stop(Stop { index }) => {
-            let what = format!("at log entry {index} it holds something else than most replicas");
-            hosted.keep_out(shard, what).await;
+            let what = format!("its state at log entry {index} differs from that of most replicas");
+            hosted.fence(shard, what).await;
         }
     }
     Ok(Answer::Watching(Watching {}))

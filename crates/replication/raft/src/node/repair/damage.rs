@@ -1,4 +1,4 @@
-//! What a node knows about damage to its data.
+//! Records of damage to a node's data.
 
 use std::sync::atomic::AtomicU64;
 
@@ -6,7 +6,7 @@ use crate::error::ReplicaError;
 
 /// A replica that is out of service, or about to be replaced.
 #[derive(Clone, Debug)]
-pub(crate) struct Damaged {
+pub(crate) struct ReplicaDamage {
     /// Describes the damage.
     pub(crate) what: String,
     /// The number of the replica that will take its place; `None` if its data must be kept.
@@ -15,10 +15,10 @@ pub(crate) struct Damaged {
     pub(crate) obstacle: Option<String>,
 }
 
-impl Damaged {
+impl ReplicaDamage {
     pub(crate) fn error(&self) -> ReplicaError {
         if self.successor.is_none() {
-            return ReplicaError::Contradicts(self.what.clone());
+            return ReplicaError::Inconsistent(self.what.clone());
         }
         ReplicaError::Corrupt(match &self.obstacle {
             Some(obstacle) => format!("{}; cannot be rebuilt yet: {obstacle}", self.what),
@@ -27,7 +27,7 @@ impl Damaged {
     }
 }
 
-/// Counts what scrubbing and healing have done since the node started.
+/// Scrub and rebuild counters since the node started.
 #[derive(Debug, Default)]
 pub struct ScrubCounters {
     /// Complete passes over all data.
@@ -42,6 +42,6 @@ pub struct ScrubCounters {
     pub identity_damage: AtomicU64,
     /// How often the cache was found damaged.
     pub cache_damage: AtomicU64,
-    /// Damaged replicas whose data was removed, so that their peers fill them again.
+    /// Damaged replicas whose data was removed, to be rebuilt from their peers.
     pub rebuilt: AtomicU64,
 }

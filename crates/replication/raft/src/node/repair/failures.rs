@@ -1,6 +1,7 @@
-//! What happens when a replica fails: damage costs the node that one replica, anything else stops the node.
+//! Handles replica failures: damage takes only that replica out of service, and anything else stops the node.
 //!
-//! Replicas call these functions, and the node owns the replicas. So the functions refer to the replicas weakly.
+//! Replicas hold these callbacks, and the node owns the replicas. So the callbacks hold weak references to the
+//! replicas.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use crate::offload::file_work;
 use crate::replica::data::find_damage;
 use crate::runtime::spawn;
 
-/// Returns what a replica calls when its engine has ended.
+/// Returns the callback for a replica whose engine has stopped.
 pub(crate) fn on_fatal(
     hosted: &Arc<HostedReplicas>,
     lifetime: &Arc<Lifetime>,
@@ -28,18 +29,18 @@ pub(crate) fn on_fatal(
         let Some(hosted) = hosted.upgrade() else { return };
         let (lifetime, log, snapshots) = (Arc::clone(&lifetime), log.clone(), snapshots.clone());
         spawn(async move {
-            if let Err(error) = take_out(&hosted, log, snapshots, error).await {
+            if let Err(error) = take_out_of_service(&hosted, log, snapshots, error).await {
                 lifetime.fail(error);
             }
         });
     })
 }
 
-/// Takes the replica out of service if its data explains why its engine ended.
+/// Takes the replica out of service if its data explains why its engine stopped.
 ///
 /// # Errors
 /// Its data does not explain that, and the node must stop.
-async fn take_out(
+async fn take_out_of_service(
     hosted: &HostedReplicas,
     log: RaftLog,
     snapshots: SnapshotStore,
@@ -50,7 +51,7 @@ async fn take_out(
         return Err(failure.into());
     }
     if let Some(entry) = log.shard(shard).contradicted() {
-        hosted.keep_out(shard, LogError::Contradicted(entry).to_string()).await;
+        hosted.fence(shard, LogError::Contradicted(entry).to_string()).await;
         return Ok(());
     }
     match file_work(move || find_damage(&log.shard(shard), &snapshots)).await {
@@ -62,14 +63,13 @@ async fn take_out(
     }
 }
 
-/// Returns what a replica calls when it has found out that it forgot what it once acknowledged. It stops at once, and begins
-/// anew.
-pub(crate) fn on_forgotten(hosted: &Arc<HostedReplicas>) -> Arc<dyn Fn(ShardId) + Send + Sync> {
+/// Returns the callback for a replica that finds that it was rolled back. The replica stops immediately and is rebuilt.
+pub(crate) fn on_rollback(hosted: &Arc<HostedReplicas>) -> Arc<dyn Fn(ShardId) + Send + Sync> {
     let hosted = Arc::downgrade(hosted);
     Arc::new(move |shard| {
         let Some(hosted) = hosted.upgrade() else { return };
         let what =
-            "other replicas remember more of what it acknowledged: its folder was put back from a copy";
+            "it lacks log entries that it had acknowledged: its data directory was restored from a copy";
         spawn(async move {
             hosted.quarantine(shard, what.to_owned());
             hosted.stop(shard).await;

@@ -1,28 +1,28 @@
-//! Has replicas that cannot be trusted any more begin anew, without anyone's help.
+//! Rebuilds damaged replicas automatically.
 //!
-//! A replica whose log or snapshot is damaged may have forgotten votes that it gave and log entries that it acknowledged. If it
-//! continued as the same voter, it could vote twice in a term, or be counted for log entries that it has lost. So it ends for
-//! good, and its node begins another one, in this order:
+//! A replica whose log or snapshot is damaged may have lost votes that it cast and log entries that it acknowledged. If
+//! it continued as the same voter, it could vote twice in a term, or count towards a quorum for log entries that it has
+//! lost. So it is retired permanently, and its node starts a successor, in this order:
 //!
-//! 1. The shard's leader takes the successor in as a learner, and makes sure that a majority answers without the old replica
+//! 1. The shard's leader adds the successor as a learner, and checks that a majority responds without the old replica
 //!    ([`crate::replica::membership`]).
-//! 2. The successor's number is written down, and then the old replica's data is removed. After a crash in between, the
-//!    successor has the old log. That does no harm: nobody counts a learner, and the leader compares its log entry by entry.
-//! 3. The successor is filled, and takes over the old replica's vote.
+//! 2. The successor's number is persisted, and then the old replica's data is removed. After a crash in between, the
+//!    successor has the old log. That is safe: learners are in no quorum, and the leader compares the log entry by entry.
+//! 3. The successor catches up, and takes over the old replica's vote.
 //!
-//! A replica found damaged when it starts does not run in the meantime. One whose disk decayed while it ran still knows
-//! everything, and verifies what it reads. It runs until it may go, so that looking for damage never costs a shard its majority.
-//! Every step may be repeated after a crash.
+//! A replica that is found damaged at startup does not run in the meantime. One whose disk was corrupted while it ran
+//! still has all its state in memory, and verifies what it reads. It runs until its removal is granted, so that
+//! scrubbing never costs a shard its majority. Every step may be repeated after a crash.
 //!
-//! A replica that contradicts others is damaged in a way that nobody can name, and its data may be right. It stops, and does not
-//! begin anew.
+//! A replica that is inconsistent with others has damage of unknown origin, and its data may be the correct one. It
+//! stops, and is not rebuilt.
 //!
 //! A replica that has diverged from its leader ([`crate::replica::divergence`]) takes the same steps, and saves its entries
 //! before the second. The first one proves that a majority has the leader's history.
 //!
-//! The leader does not let a replica go if too few voters would be left. If the only replica of a shard is damaged when it
-//! starts, or a majority of them, nobody can let them go: the shard refuses everything rather than guess, and the status says
-//! why.
+//! The leader refuses a removal that would leave too few voters. If a shard's only replica, or a majority of its
+//! replicas, is damaged at startup, there is no leader to grant it: the shard refuses all requests rather than guess,
+//! and the status says why.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,27 +37,27 @@ use tokio::time::Instant;
 
 use crate::error::ReplicaError;
 use crate::mutants::{self, Mutant};
-use crate::node::bootstrap::join::{Joiner, Joining, ask};
+use crate::node::bootstrap::join::{JoinArgs, Joiner, send_join};
 use crate::node::cluster_view::ClusterView;
 use crate::node::data_directory::DataFolder;
 use crate::node::hosted::HostedReplicas;
-use crate::node::leadership::transfer::hand_over;
+use crate::node::leadership::transfer::transfer_one;
 use crate::node::repair::damage::ScrubCounters;
 use crate::replica::Replica;
 use crate::replica::divergence::history::Divergence;
 use crate::runtime::spawn;
-use crate::ticker::Beat;
+use crate::ticker::Ticker;
 
-/// How often to look for damaged replicas and for those outside their shards.
+/// How often to look for replicas that are damaged or have not joined their shards.
 const INTERVAL: Duration = Duration::from_millis(200);
 /// How long to wait before the leader is asked again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-/// Without an election, another replica takes over this quickly if it has caught up.
-const HAND_OVER_MAX: Duration = Duration::from_secs(1);
-/// How long the leader's permission counts. Later, the other replicas may have failed.
-const LEAVE_MAX: Duration = Duration::from_secs(1);
+/// A leadership transfer to a replica that has caught up needs no election timeout, and finishes within this time.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the leader's permission to remove a replica is valid. After that, the other replicas may have failed.
+const REMOVAL_GRANT_TTL: Duration = Duration::from_secs(1);
 
-pub(crate) struct Healer {
+pub(crate) struct ReplicaRebuilder {
     pub(crate) node: NodeId,
     pub(crate) view: Arc<ClusterView>,
     pub(crate) folder: Arc<DataFolder>,
@@ -66,45 +66,45 @@ pub(crate) struct Healer {
     pub(crate) counters: Arc<ScrubCounters>,
 }
 
-impl Healer {
-    /// Replaces damaged replicas and takes others into their shards, each in its own task, until the node stops.
-    pub(crate) async fn run(self: Arc<Self>, beat: Beat, mut stopping: watch::Receiver<bool>) {
-        let mut healing: BTreeMap<ShardId, JoinHandle<()>> = BTreeMap::new();
-        let mut rounds = beat.ticks(INTERVAL);
+impl ReplicaRebuilder {
+    /// Rebuilds damaged replicas and joins new ones to their shards, each in its own task, until the node stops.
+    pub(crate) async fn run(self: Arc<Self>, ticker: Ticker, mut stopping: watch::Receiver<bool>) {
+        let mut tasks: BTreeMap<ShardId, JoinHandle<()>> = BTreeMap::new();
+        let mut rounds = ticker.ticks(INTERVAL);
         loop {
-            healing.retain(|_, task| !task.is_finished());
+            tasks.retain(|_, task| !task.is_finished());
             let damaged = self.hosted.damaged();
             for (shard, _) in damaged.into_iter().filter(|(_, damaged)| damaged.successor.is_some()) {
-                healing.entry(shard).or_insert_with(|| spawn(Arc::clone(&self).heal(shard)));
+                tasks.entry(shard).or_insert_with(|| spawn(Arc::clone(&self).rebuild(shard)));
             }
             for replica in self.hosted.all().into_iter().filter(|replica| replica.divergence().is_some()) {
                 let shard = replica.shard();
-                healing.entry(shard).or_insert_with(|| spawn(Arc::clone(&self).resolve_divergence(replica)));
+                tasks.entry(shard).or_insert_with(|| spawn(Arc::clone(&self).resolve_divergence(replica)));
             }
-            for replica in self.joiner.outside() {
+            for replica in self.joiner.unjoined() {
                 let shard = replica.shard();
-                healing.entry(shard).or_insert_with(|| spawn(Arc::clone(&self.joiner).enter(replica)));
+                tasks.entry(shard).or_insert_with(|| spawn(Arc::clone(&self.joiner).request_join(replica)));
             }
             for (replica, learner) in self.joiner.abandoned() {
                 let shard = replica.shard();
-                healing
+                tasks
                     .entry(shard)
-                    .or_insert_with(|| spawn(Arc::clone(&self.joiner).withdraw(replica, learner)));
+                    .or_insert_with(|| spawn(Arc::clone(&self.joiner).remove_abandoned(replica, learner)));
             }
             tokio::select! {
                 _ = stopping.wait_for(|stopping| *stopping) => break,
                 _ = rounds.tick() => {}
             }
         }
-        healing.into_values().for_each(|task| task.abort());
+        tasks.into_values().for_each(|task| task.abort());
     }
 
-    async fn heal(self: Arc<Self>, shard: ShardId) {
-        // The replica may have contradicted others in the meantime, and then its data must be kept.
+    async fn rebuild(self: Arc<Self>, shard: ShardId) {
+        // The replica may have been found inconsistent in the meantime, and then its data must be kept.
         let Some(successor) = self.hosted.successor(shard) else { return };
         match self.replace(shard, successor).await {
             Ok(()) => {
-                tracing::info!(%shard, "the damaged replica's data is removed; its peers fill it again");
+                tracing::info!(%shard, "removed the damaged replica's data; rebuilding it from its peers");
                 self.counters.rebuilt.fetch_add(1, Ordering::Relaxed);
                 self.hosted.forget_damage(shard);
             }
@@ -129,17 +129,17 @@ impl Healer {
         if purged.is_some_and(|purged| purged.index >= index) {
             return Err("some of these entries exist only in its snapshot, so its data is kept".to_owned());
         }
-        self.view.peers.know_numbers()?;
-        // With a new number, the leader has to commit an entry. Another replica that has diverged answers its heartbeats until it
-        // finds out, but never takes its entries.
+        self.view.peers.check_replica_number_support()?;
+        // With a new number, the leader has to commit an entry. Another diverged replica responds to its heartbeats
+        // until it detects the divergence, but never accepts its entries.
         let successor = ReplicaNumbers::draw();
-        let joining = Joining { successor, gives_up: true, abandoned: None };
-        ask(&self.joiner.caller, shard, leader.replica.node(), joining).await?;
+        let args = JoinArgs { successor, gives_up: true, abandoned: None };
+        send_join(&self.joiner.caller, shard, leader.replica.node(), args).await?;
         if replica.divergence().is_none_or(|now| now.leader != leader) {
             return Ok(());
         }
-        // This keeps the replica from being started again meanwhile, and for good if its entries cannot be saved.
-        self.hosted.keep_out(shard, format!("it has diverged from its leader at log entry {index}")).await;
+        // This prevents the replica from restarting meanwhile, and permanently if its entries cannot be saved.
+        self.hosted.fence(shard, format!("it has diverged from its leader at log entry {index}")).await;
         let rebuilt = async {
             let saved = replica.save_entries(index, DropReason::Lost).await;
             match saved.map_err(|error| format!("cannot save its entries: {error}"))? {
@@ -147,51 +147,55 @@ impl Healer {
                     "the shard has lost acknowledged writes; saved them for `rivermark lost-writes`"),
                 None => tracing::warn!(%shard, "the entries that the shard has lost contain no writes"),
             }
-            begin_anew(&self.hosted, &self.folder, shard, successor).await.map_err(|error| error.to_string())
+            discard_replica(&self.hosted, &self.folder, shard, successor)
+                .await
+                .map_err(|error| error.to_string())
         };
         match rebuilt.await {
             Ok(()) => self.hosted.forget_damage(shard),
             Err(error) => {
                 let what =
                     format!("it has diverged from its leader, and {error}. Restart the node to try again");
-                self.hosted.keep_out(shard, what).await;
+                self.hosted.fence(shard, what).await;
             }
         }
         Ok(())
     }
 
     async fn replace(&self, shard: ShardId, successor: u64) -> Result<(), String> {
-        self.view.peers.know_numbers()?;
+        self.view.peers.check_replica_number_support()?;
         let is_placed_here = self.view.placement(shard).contains(&self.node);
-        let may_count = is_placed_here || !self.hosted.is_dismissed(shard, self.folder.replica_id(shard));
+        let may_count = is_placed_here || !self.hosted.is_removed(shard, self.folder.replica_id(shard));
         if may_count && !mutants::is_on(Mutant::SkipLeave) {
-            self.get_leave(shard, successor).await?;
+            self.request_removal(shard, successor).await?;
         }
-        begin_anew(&self.hosted, &self.folder, shard, successor).await.map_err(|error| error.to_string())
+        discard_replica(&self.hosted, &self.folder, shard, successor).await.map_err(|error| error.to_string())
     }
 
-    /// Returns once the replica may go. It must then go at once. If it leads, it first hands its leadership over.
-    async fn get_leave(&self, shard: ShardId, successor: u64) -> Result<(), String> {
+    /// Returns once the leader has granted the replica's removal, which must then follow immediately. If the replica
+    /// leads, it first transfers its leadership.
+    async fn request_removal(&self, shard: ShardId, successor: u64) -> Result<(), String> {
         let running = self.hosted.get(shard);
         if let Some(replica) = &running {
             replica.raft.runtime_config().elect(false);
-            hand_over(replica, &self.view.peers, Instant::now() + HAND_OVER_MAX).await;
+            transfer_one(replica, &self.view.peers, Instant::now() + TRANSFER_TIMEOUT).await;
         }
-        let asked = Instant::now();
-        let mut leave = self.joiner.join(shard, Joining { successor, gives_up: true, abandoned: None }).await;
-        if leave.is_ok() && asked.elapsed() > LEAVE_MAX {
-            leave = Err("the answer came too late".to_owned());
+        let requested_at = Instant::now();
+        let mut grant =
+            self.joiner.join(shard, JoinArgs { successor, gives_up: true, abandoned: None }).await;
+        if grant.is_ok() && requested_at.elapsed() > REMOVAL_GRANT_TTL {
+            grant = Err("the leader's response arrived too late".to_owned());
         }
-        if let (Some(replica), Err(_)) = (running, &leave) {
+        if let (Some(replica), Err(_)) = (running, &grant) {
             replica.raft.runtime_config().elect(true);
         }
-        leave
+        grant
     }
 }
 
-/// Ends this node's replica of a shard for good. The next one begins with an empty log, and its number is durable before the old
-/// log is removed.
-pub(crate) async fn begin_anew(
+/// Permanently retires this node's replica of a shard. The next one starts with an empty log, and its number is durable
+/// before the old log is removed.
+pub(crate) async fn discard_replica(
     hosted: &HostedReplicas,
     folder: &Arc<DataFolder>,
     shard: ShardId,

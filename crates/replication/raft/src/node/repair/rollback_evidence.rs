@@ -1,4 +1,4 @@
-//! Keeps the evidence against a data directory that was restored from a copy: what other replicas have acknowledged
+//! Maintains the evidence that exposes a data directory restored from a copy: the ack watermarks of other replicas
 //! ([`crate::replica::watermarks`]), and which leaders wrote this node's logs ([`crate::replica::divergence::histories`]).
 
 use std::collections::BTreeMap;
@@ -20,22 +20,22 @@ use crate::replica::convert::leader_to_log;
 use crate::replica::divergence::histories::Histories;
 use crate::replica::propose::queue::EncodedPart;
 use crate::replica::watermarks::Acknowledged;
-use crate::ticker::Beat;
+use crate::ticker::Ticker;
 use crate::type_config::LogId;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Records how far the members of the shards led here are, and saves the evidence, until the node stops.
+/// Records the replication progress of the shards led here, and persists the evidence, until the node stops.
 pub(crate) async fn run(
     hosted: Arc<HostedReplicas>,
     folder: Arc<DataFolder>,
     view: Arc<ClusterView>,
-    beat: Beat,
+    ticker: Ticker,
     mut stopping: watch::Receiver<bool>,
 ) {
-    let mut interval = beat.ticks(INTERVAL);
-    let memory = &folder.memory;
-    let mut saved = memory.encode();
+    let mut interval = ticker.ticks(INTERVAL);
+    let watermarks = &folder.watermarks;
+    let mut saved = watermarks.encode();
     let mut log_ends = BTreeMap::new();
     loop {
         tokio::select! {
@@ -45,23 +45,27 @@ pub(crate) async fn run(
         let replicas = hosted.all();
         for replica in &replicas {
             if let Some((leader, matched)) = replica.acknowledged() {
-                memory.learn(replica.shard(), leader, matched);
-                mark_time(replica, &view, &mut log_ends);
+                watermarks.learn(replica.shard(), leader, matched);
+                commit_marker_if_degraded(replica, &view, &mut log_ends);
             }
         }
-        let now = memory.encode();
-        if now != saved && folder.save_memory(now.clone()).await {
+        let now = watermarks.encode();
+        if now != saved && folder.save_watermarks(now.clone()).await {
             saved = now;
         }
         update_histories(&folder.histories, &replicas).await;
     }
 }
 
-/// Has an idle leader commit an empty entry while one of its voters is down.
+/// Commits an empty entry on an idle leader while one of its voters is down.
 ///
 /// A write can then be lost with a single directory, and if the power fails right after it, no replica may know that it was
 /// committed. These entries ensure that a copy which is more than a moment old also lacks something that is known to be.
-fn mark_time(leader: &Replica, view: &ClusterView, log_ends: &mut BTreeMap<ShardId, Option<LogIndex>>) {
+fn commit_marker_if_degraded(
+    leader: &Replica,
+    view: &ClusterView,
+    log_ends: &mut BTreeMap<ShardId, Option<LogIndex>>,
+) {
     let is_down = |voter: &ReplicaId| *voter != leader.id && !view.peers.is_up(voter.node());
     if leader.shard == ShardId::METADATA || !leader.voter_ids().iter().any(is_down) {
         log_ends.remove(&leader.shard);
@@ -70,7 +74,7 @@ fn mark_time(leader: &Replica, view: &ClusterView, log_ends: &mut BTreeMap<Shard
     let status = leader.status();
     let is_idle = log_ends.get(&leader.shard).is_none_or(|end| status.last_log <= *end);
     let mut end = status.last_log;
-    if is_idle && status.committed == end && leader.hears_majority() {
+    if is_idle && status.committed == end && leader.has_quorum_contact() {
         drop(leader.submit(EncodedPart::new(&PartBuilder::new(SessionId::NONE, 0, 0).finish())));
         end = end.map(|index| LogIndex::new(index.get() + 1));
     }

@@ -1,36 +1,36 @@
-//! Reads all durable data again, slowly, to find what has decayed while the peers still have intact copies.
+//! Slowly rereads all durable data, to find corruption while the peers still have intact copies.
 //!
 //! The log and the snapshots are verified as they would be when the node starts, and read from the disk rather than from the
-//! system's memory. What happens then depends on where the damage is:
+//! page cache. What happens then depends on where the damage is:
 //! * in a shard's log: the replica is rebuilt from its peers ([`crate::node::repair::rebuild`]);
 //! * in a snapshot: the machine in memory is intact, so a new snapshot replaces the damaged one. If that fails, the replica is
 //!   rebuilt;
-//! * in one copy of the node's identity: the copy is rewritten from what the node knows;
+//! * in one copy of the node's identity: the copy is rewritten from memory;
 //! * in the cache: it is wiped at the next start, and nothing depends on it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use rivermark_raft_log::Scrubbed;
+use rivermark_raft_log::ScrubReport;
 use rivermark_store::{SnapshotStore, StoreError};
 use rivermark_types::ShardId;
 use tokio::sync::watch;
 
 use crate::node::data_directory::DataFolder;
 use crate::node::hosted::HostedReplicas;
-use crate::node::options::Scrub;
+use crate::node::options::ScrubOptions;
 use crate::node::repair::damage::ScrubCounters;
 use crate::offload::file_work;
 
 /// How long it may take to replace a damaged snapshot.
-const RENEW_MAX: Duration = Duration::from_secs(120);
+const RENEW_TIMEOUT: Duration = Duration::from_secs(120);
 const RENEW_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a read that is ahead of its rate sleeps before it checks whether the node stops.
 const SLEEP_MAX: Duration = Duration::from_millis(100);
 
 /// Limits the rate of reads.
-struct Pace<'a> {
+struct RateLimiter<'a> {
     bytes_per_second: u64,
     started: Instant,
     bytes: u64,
@@ -38,7 +38,7 @@ struct Pace<'a> {
     stopping: watch::Receiver<bool>,
 }
 
-impl Pace<'_> {
+impl RateLimiter<'_> {
     /// Waits as long as reading these bytes may take. Returns false once the node stops.
     fn take(&mut self, bytes: u64) -> bool {
         self.bytes += bytes;
@@ -63,7 +63,7 @@ struct DamagedSnapshot {
 }
 
 pub(crate) struct Scrubber {
-    pub(crate) settings: Scrub,
+    pub(crate) settings: ScrubOptions,
     pub(crate) folder: Arc<DataFolder>,
     pub(crate) hosted: Arc<HostedReplicas>,
     pub(crate) counters: Arc<ScrubCounters>,
@@ -91,40 +91,41 @@ impl Scrubber {
     /// Reads everything once. Returns the snapshots that must be replaced.
     fn pass(&self) -> Vec<DamagedSnapshot> {
         let counters = &*self.counters;
-        let mut pace = Pace {
+        let mut limiter = RateLimiter {
             bytes_per_second: self.settings.bytes_per_second,
             started: Instant::now(),
             bytes: 0,
             counters,
             stopping: self.stopping.clone(),
         };
-        match self.folder.mend() {
+        match self.folder.repair_identity() {
             Ok(false) => {}
             Ok(true) => drop(counters.identity_damage.fetch_add(1, Ordering::Relaxed)),
-            Err(error) => tracing::warn!(%error, "the node's identity could not be examined"),
+            Err(error) => tracing::warn!(%error, "cannot scrub the node's identity files"),
         }
         if let Some(cache) = &self.folder.cache
             && let Some(Err(error)) = cache.scan(b"").find(Result::is_err)
         {
             counters.cache_damage.fetch_add(1, Ordering::Relaxed);
-            tracing::warn!(%error, "the cache is damaged; it is wiped at the next start");
+            tracing::warn!(%error, "the cache is damaged; it will be wiped at the next start");
         }
         if let Some(log) = &self.folder.log {
-            match log.scrub(&mut |bytes| pace.take(bytes)) {
-                Ok(scrubbed) => self.note(scrubbed),
-                Err(error) => tracing::warn!(%error, "the log could not be examined"),
+            match log.scrub(&mut |bytes| limiter.take(bytes)) {
+                Ok(scrubbed) => self.record_log_damage(scrubbed),
+                Err(error) => tracing::warn!(%error, "cannot scrub the Raft log"),
             }
         }
         let snapshots = &self.folder.snapshots;
         let shards = snapshots.shards().into_iter();
-        let damaged: Vec<_> = shards.filter_map(|shard| examine(snapshots, shard, &mut pace)).collect();
+        let damaged: Vec<_> =
+            shards.filter_map(|shard| verify_snapshot(snapshots, shard, &mut limiter)).collect();
         counters.snapshot_damage.fetch_add(damaged.len() as u64, Ordering::Relaxed);
         counters.passes.fetch_add(1, Ordering::Relaxed);
         damaged
     }
 
-    fn note(&self, scrubbed: Scrubbed) {
-        let places = scrubbed.damaged_places + scrubbed.mended_headers;
+    fn record_log_damage(&self, scrubbed: ScrubReport) {
+        let places = scrubbed.damaged_locations + scrubbed.repaired_headers;
         self.counters.log_damage.fetch_add(places, Ordering::Relaxed);
         for corruption in scrubbed.corruptions {
             if let Some(shard) = corruption.shard {
@@ -133,7 +134,8 @@ impl Scrubber {
         }
     }
 
-    /// Replaces a damaged snapshot by one of the machine in memory, or has the replica rebuilt.
+    /// Replaces a damaged snapshot with a new one of the in-memory state. If that fails, marks the replica for a
+    /// rebuild.
     async fn renew(&self, damaged: DamagedSnapshot) {
         let DamagedSnapshot { shard, what, sequence } = damaged;
         let renewing = async {
@@ -150,7 +152,7 @@ impl Scrubber {
             }
             false
         };
-        if tokio::time::timeout(RENEW_MAX, renewing).await.unwrap_or(false) {
+        if tokio::time::timeout(RENEW_TIMEOUT, renewing).await.unwrap_or(false) {
             tracing::info!(%shard, "a new snapshot replaced the damaged one");
         } else if !*self.stopping.borrow() {
             self.hosted.quarantine(shard, what);
@@ -159,14 +161,18 @@ impl Scrubber {
 }
 
 /// Verifies a shard's latest snapshot.
-fn examine(snapshots: &SnapshotStore, shard: ShardId, pace: &mut Pace<'_>) -> Option<DamagedSnapshot> {
+fn verify_snapshot(
+    snapshots: &SnapshotStore,
+    shard: ShardId,
+    limiter: &mut RateLimiter<'_>,
+) -> Option<DamagedSnapshot> {
     let mut sequence = None;
     let mut verify = || -> Result<(), StoreError> {
         let Some(snapshot) = snapshots.latest(shard)? else { return Ok(()) };
         sequence = Some(snapshot.sequence());
         snapshot.drop_cached()?;
         for chunk in snapshot.chunks() {
-            if !pace.take(chunk?.len() as u64) {
+            if !limiter.take(chunk?.len() as u64) {
                 break;
             }
         }
@@ -179,7 +185,7 @@ fn examine(snapshots: &SnapshotStore, shard: ShardId, pace: &mut Pace<'_>) -> Op
             Some(DamagedSnapshot { shard, what: corruption.to_string(), sequence })
         }
         Err(error) => {
-            tracing::warn!(%shard, %error, "a snapshot could not be examined");
+            tracing::warn!(%shard, %error, "cannot scrub a snapshot");
             None
         }
     }

@@ -1,4 +1,4 @@
-//! How this node calls others about a shard.
+//! Addresses this node's shard RPCs to other nodes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,17 +11,17 @@ use crate::replica::convert;
 use crate::transport::Peers;
 
 #[derive(Clone)]
-pub(crate) struct Caller {
+pub(crate) struct RpcCaller {
     pub(crate) node: NodeId,
     /// The low half of the cluster's id; zero until the cluster is known.
     pub(crate) cluster: Arc<AtomicU64>,
     pub(crate) peers: Arc<Peers>,
 }
 
-impl Caller {
-    /// Returns the channel to a node and what the call must begin with, or `None` if the node's address is not known. The
-    /// call is for whichever replica of the shard the node has.
-    pub(crate) fn reach(&self, shard: ShardId, node: NodeId) -> Option<(Channel, wire::Target)> {
+impl RpcCaller {
+    /// Returns the channel to a node and the target header for the call, or `None` if the node's address is unknown.
+    /// The call goes to whichever replica of the shard the node has.
+    pub(crate) fn channel_to(&self, shard: ShardId, node: NodeId) -> Option<(Channel, wire::Target)> {
         let channel = self.peers.control(node)?;
         let [from, to] = [self.node, node].map(|node| ReplicaId::new(node, 0));
         Some((

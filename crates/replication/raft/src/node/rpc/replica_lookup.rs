@@ -1,7 +1,7 @@
-//! Finds the replica that a message from another node is for.
+//! Looks up the replica that an incoming message is addressed to.
 //!
-//! A message that is meant for another node, another cluster, or a shard that this node does not host is refused before it
-//! reaches a replica, as is one from a second process with a peer's id. A vote or a log entry that went to the wrong place must not count anywhere.
+//! A message for another node, another cluster, or a shard that this node does not host is rejected before it reaches a
+//! replica, as is one from a second process with a peer's id. A misrouted vote or log entry must not count anywhere.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,7 +17,7 @@ use crate::node::hosted::HostedReplicas;
 use crate::replica::Replica;
 
 #[derive(Clone)]
-pub(crate) struct Addressees {
+pub(crate) struct ReplicaLookup {
     pub(crate) node: NodeId,
     /// The low half of the cluster's id; zero until the cluster is known.
     pub(crate) cluster: Arc<AtomicU64>,
@@ -26,7 +26,7 @@ pub(crate) struct Addressees {
     pub(crate) hosted: Arc<HostedReplicas>,
 }
 
-impl Addressees {
+impl ReplicaLookup {
     /// Returns the shard that a message is about if the message is for this node and comes from its cluster.
     pub(crate) fn shard(&self, target: Option<wire::Target>) -> Result<ShardId, Status> {
         let target = target.ok_or_else(|| Status::invalid_argument("the target is missing"))?;
@@ -38,7 +38,7 @@ impl Addressees {
         let own = self.cluster.load(Ordering::Relaxed);
         if own != 0 && target.cluster != own && !mutants::is_on(Mutant::IgnoreCluster) {
             let what = if target.cluster == 0 {
-                "the sender knows no cluster yet"
+                "the sender does not belong to a cluster yet"
             } else {
                 "this node belongs to another cluster"
             };
@@ -46,31 +46,36 @@ impl Addressees {
         }
         let sender = NodeId::new(target.from_node);
         self.view.admit(sender).map_err(Status::failed_precondition)?;
-        if self.view.peers.follows_other_process(sender, target.from_process) {
-            return Err(Status::failed_precondition(format!("another process answers for node {sender}")));
+        if self.view.peers.is_connected_to_other_process(sender, target.from_process) {
+            return Err(Status::failed_precondition(format!(
+                "another process is already running as node {sender}"
+            )));
         }
         Ok(ShardId::new(target.shard))
     }
 
-    /// Returns the replica that a message names. A message for an earlier replica of this node must not be answered by its
-    /// successor, which knows nothing of what the earlier one promised.
+    /// Returns the replica that a message is addressed to. A successor must not respond to a message for an earlier
+    /// replica on this node, because it knows nothing of that replica's votes and acknowledgements.
     pub(crate) fn replica(&self, target: Option<wire::Target>) -> Result<Arc<Replica>, Status> {
         let (number, remembered) = target.as_ref().map_or((0, None), |to| (to.to_replica, to.remembered));
         let shard = self.shard(target)?;
         let replica = self.hosted.get(shard).ok_or_else(|| self.not_hosted(shard))?;
         if replica.id.number() != number && !mutants::is_on(Mutant::AnswerForOthers) {
             let meant = ReplicaId::new(self.node, number);
-            let what = format!("replica {meant} of shard {} is gone; here is {}", replica.shard, replica.id);
+            let what = format!(
+                "replica {meant} of shard {} no longer exists; this node has replica {}",
+                replica.shard, replica.id
+            );
             return Err(Status::data_loss(what));
         }
-        replica.speaker.check_memory(remembered)?;
+        replica.network.check_watermark(remembered)?;
         Ok(replica)
     }
 
     fn not_hosted(&self, shard: ShardId) -> Status {
         let what = format!("node {} does not host shard {shard}", self.node);
-        // Others must learn whether a replica that was here will never come back. One that is damaged, or has forgotten
-        // something, still has its data while it waits for a successor.
+        // Peers must learn whether a former replica is permanently gone. A damaged or rolled-back replica still has its
+        // data while it waits for a successor.
         let is_gone = self.folder.has_lost(shard) || self.hosted.successor(shard).is_some();
         if is_gone { Status::data_loss(what) } else { Status::not_found(what) }
     }

@@ -1,4 +1,4 @@
-//! Answers the calls of other nodes: finds out which replica or part of the node a call is for, and passes it on.
+//! The Raft gRPC service: dispatches each call from another node to the right replica or component.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,17 +18,17 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::codec::decode_snapshot_meta;
 use crate::error::ProposeError;
 use crate::node::bootstrap::discovery::Discovery;
-use crate::node::bootstrap::join::{Joining, take_in};
+use crate::node::bootstrap::join::{JoinArgs, handle_join};
 use crate::node::cluster_view::ClusterView;
 use crate::node::metadata::MetadataProposer;
 use crate::node::peers::updates::updates;
 use crate::node::repair::comparison::take_step;
-use crate::node::rpc::heartbeat_handler::HeartbeatAnswers;
-use crate::node::rpc::replica_lookup::Addressees;
+use crate::node::rpc::heartbeat_handler::HeartbeatHandler;
+use crate::node::rpc::replica_lookup::ReplicaLookup;
 use crate::replica::divergence::history::History;
 use crate::replica::snapshot::SnapshotData;
 use crate::replica::snapshot::receiving::{contradiction, next_part, receive};
-use crate::replica::watermarks::Memory;
+use crate::replica::watermarks::AckWatermarks;
 use crate::replica::{Replica, convert};
 use crate::runtime::spawn;
 use crate::transport::dialer::Dialer;
@@ -44,9 +44,9 @@ const RESPONSES_AHEAD: usize = 16;
 
 #[derive(Clone)]
 pub(crate) struct Service {
-    pub(crate) addressees: Addressees,
-    pub(crate) heartbeats: HeartbeatAnswers,
-    pub(crate) memory: Arc<Memory>,
+    pub(crate) lookup: ReplicaLookup,
+    pub(crate) heartbeats: HeartbeatHandler,
+    pub(crate) watermarks: Arc<AckWatermarks>,
     pub(crate) snapshots: SnapshotStore,
     pub(crate) metadata: Arc<MetadataProposer>,
     pub(crate) view: Arc<ClusterView>,
@@ -72,7 +72,7 @@ impl RaftCalls for Service {
 
     async fn append(&self, request: Request<Streaming<wire::AppendRequest>>) -> Reply<Self::AppendStream> {
         // The call is answered before the first request has arrived completely, which may take long over a slow connection.
-        let responses = stream::once(take_appends(self.addressees.clone(), request.into_inner()));
+        let responses = stream::once(handle_appends(self.lookup.clone(), request.into_inner()));
         Ok(Response::new(Box::pin(responses.try_flatten())))
     }
 
@@ -88,23 +88,23 @@ impl RaftCalls for Service {
     async fn vote(&self, request: Request<wire::VoteRequest>) -> Reply<wire::VoteResponse> {
         let request = request.into_inner();
         let candidate = sender(request.target.as_ref());
-        let replica = self.addressees.replica(request.target)?;
-        let remembered = self.memory.of(replica.shard, candidate);
+        let replica = self.lookup.replica(request.target)?;
+        let remembered = self.watermarks.of(replica.shard, candidate);
         let request = convert::vote_request_from_wire(request, replica.vote())?;
         if request.leadership_transfer_from.is_none() {
             replica.may_vote().await;
         }
-        let response = replica.raft.vote(request).await.map_err(engine_gone)?;
+        let response = replica.raft.vote(request).await.map_err(engine_stopped)?;
         Ok(Response::new(convert::vote_response_to_wire(response, remembered)))
     }
 
     async fn pre_vote(&self, request: Request<wire::VoteRequest>) -> Reply<wire::VoteResponse> {
         let request = request.into_inner();
         let candidate = sender(request.target.as_ref());
-        let replica = self.addressees.replica(request.target)?;
-        let remembered = self.memory.of(replica.shard, candidate);
+        let replica = self.lookup.replica(request.target)?;
+        let remembered = self.watermarks.of(replica.shard, candidate);
         let request = convert::vote_request_from_wire(request, replica.vote())?;
-        let response = replica.raft.pre_vote(request).await.map_err(engine_gone)?;
+        let response = replica.raft.pre_vote(request).await.map_err(engine_stopped)?;
         Ok(Response::new(convert::vote_response_to_wire(response, remembered)))
     }
 
@@ -114,9 +114,9 @@ impl RaftCalls for Service {
     ) -> Reply<wire::SnapshotResponse> {
         let mut parts = request.into_inner();
         let Some(wire::snapshot_part::Part::Header(header)) = next_part(&mut parts).await? else {
-            return Err(Status::invalid_argument("a snapshot without header"));
+            return Err(Status::invalid_argument("the snapshot header is missing"));
         };
-        let replica = self.addressees.replica(header.target)?;
+        let replica = self.lookup.replica(header.target)?;
         let vote = convert::vote_from_wire(header.vote)?;
         let meta = decode_snapshot_meta(header.meta.clone());
         let meta = meta.map_err(|error| Status::invalid_argument(error.to_string()))?;
@@ -126,13 +126,13 @@ impl RaftCalls for Service {
         tracing::info!(shard = %replica.shard(), last = ?meta.last_log_id, "receiving snapshot");
         let writer = receive(self.snapshots.clone(), &replica, &meta, header.meta, parts).await?;
         if let Some(what) = contradiction(&replica, &meta) {
-            self.addressees.hosted.keep_out(replica.shard(), what.clone()).await;
+            self.lookup.hosted.fence(replica.shard(), what.clone()).await;
             return Err(Status::failed_precondition(what));
         }
         let snapshot = EngineSnapshot { meta, snapshot: SnapshotData::Received(Box::new(writer)) };
-        let response = replica.raft.install_full_snapshot(vote, snapshot).await.map_err(engine_gone)?;
+        let response = replica.raft.install_full_snapshot(vote, snapshot).await.map_err(engine_stopped)?;
         if response.vote == vote {
-            replica.speaker.histories.learn(replica.shard, replica.id, committed_history);
+            replica.network.histories.learn(replica.shard, replica.id, committed_history);
         }
         Ok(Response::new(wire::SnapshotResponse { vote: Some(convert::vote_to_wire(&response.vote)) }))
     }
@@ -142,8 +142,8 @@ impl RaftCalls for Service {
         request: Request<wire::TransferLeaderRequest>,
     ) -> Reply<wire::TransferLeaderResponse> {
         let request = request.into_inner();
-        let replica = self.addressees.replica(request.target)?;
-        let response = take_transfer(&replica, request).await?;
+        let replica = self.lookup.replica(request.target)?;
+        let response = handle_transfer(&replica, request).await?;
         Ok(Response::new(response))
     }
 
@@ -153,7 +153,7 @@ impl RaftCalls for Service {
     ) -> Reply<wire::ProposeMetadataResponse> {
         use wire::propose_metadata_response::{NotLeader, OutcomeUnknown, Overloaded, Result as R};
         let request = request.into_inner();
-        self.addressees.shard(request.target)?;
+        self.lookup.shard(request.target)?;
         let command = Command::decode(&request.command);
         let command = command.map_err(|error| Status::invalid_argument(error.to_string()))?;
         let result = match self.metadata.propose_here(&command).await {
@@ -168,11 +168,11 @@ impl RaftCalls for Service {
         Ok(Response::new(wire::ProposeMetadataResponse { result: Some(result) }))
     }
 
-    /// Only the first release makes this call. Its replica would come back under the id that it had, and vote as if it
-    /// remembered.
+    /// Only the first release makes this call. Its replica would come back with the same id, and vote as if it had kept
+    /// its state.
     async fn release(&self, request: Request<wire::ReleaseRequest>) -> Reply<wire::ReleaseResponse> {
-        self.addressees.shard(request.into_inner().target)?;
-        let reason = "a damaged replica is rebuilt once its node runs the release of the others: upgrade it";
+        self.lookup.shard(request.into_inner().target)?;
+        let reason = "a damaged replica cannot be rebuilt until its node runs the same release as the others: upgrade it";
         let result = wire::release_response::Result::Refused(reason.to_owned());
         Ok(Response::new(wire::ReleaseResponse { result: Some(result) }))
     }
@@ -181,10 +181,10 @@ impl RaftCalls for Service {
         use wire::join_response::{Joined, Result as R};
         let wire::JoinRequest { target, successor, gives_up, abandoned } = request.into_inner();
         let from = NodeId::new(target.as_ref().map_or(0, |target| target.from_node));
-        let shard = self.addressees.shard(target)?;
-        let (hosted, placed) = (&self.addressees.hosted, self.view.placement(shard));
-        let joining = Joining { successor, gives_up, abandoned };
-        let result = match take_in(hosted, shard, &placed, from, joining).await {
+        let shard = self.lookup.shard(target)?;
+        let (hosted, placed) = (&self.lookup.hosted, self.view.placement(shard));
+        let args = JoinArgs { successor, gives_up, abandoned };
+        let result = match handle_join(hosted, shard, &placed, from, args).await {
             Ok(()) => R::Joined(Joined {}),
             Err(reason) => R::Refused(reason),
         };
@@ -193,9 +193,9 @@ impl RaftCalls for Service {
 
     async fn checkpoint(&self, request: Request<wire::CheckpointRequest>) -> Reply<wire::CheckpointResponse> {
         let request = request.into_inner();
-        let shard = self.addressees.shard(request.target)?;
+        let shard = self.lookup.shard(request.target)?;
         let step = request.step.ok_or_else(|| Status::invalid_argument("the step is missing"))?;
-        let result = match take_step(&self.addressees.hosted, shard, step).await {
+        let result = match take_step(&self.lookup.hosted, shard, step).await {
             Ok(result) => result,
             Err(reason) => wire::checkpoint_response::Result::Refused(reason),
         };
@@ -204,8 +204,9 @@ impl RaftCalls for Service {
 
     async fn relay(&self, request: Request<Streaming<wire::RelayPart>>) -> Reply<Self::RelayStream> {
         let mut parts = request.into_inner();
-        let first = parts.message().await?.ok_or_else(|| Status::invalid_argument("nothing to carry"))?;
-        self.addressees.shard(first.target)?;
+        let first =
+            parts.message().await?.ok_or_else(|| Status::invalid_argument("the relay stream is empty"))?;
+        self.lookup.shard(first.target)?;
         let address = address_of(&self.view.topology(), NodeId::new(first.to_node))?;
         let connecting = self.dialer.connect(address);
         let connection = connecting.await.map_err(|error| Status::unavailable(error.to_string()))?;
@@ -223,13 +224,13 @@ impl RaftCalls for Service {
     }
 }
 
-/// Returns the answers to a stream of appends for one replica.
-async fn take_appends(
-    addressees: Addressees,
+/// Returns the responses to an append stream for one replica.
+async fn handle_appends(
+    lookup: ReplicaLookup,
     mut requests: Streaming<wire::AppendRequest>,
 ) -> Result<BoxedStream<wire::AppendResponse>, Status> {
     let Some(mut first) = requests.message().await? else { return Ok(Box::pin(stream::empty())) };
-    let replica = addressees.replica(first.target)?;
+    let replica = lookup.replica(first.target)?;
     let leader = convert::leader_to_log(convert::vote_from_wire(first.vote)?.leader_id);
     let log_end =
         replica.compare_history(leader, &History::from_wire(std::mem::take(&mut first.history))).await?;
@@ -238,7 +239,7 @@ async fn take_appends(
         Some(entry) if entry.log_id.index < log_end => receiver.compare_entries(&request).map(|()| request),
         _ => Ok(request),
     };
-    // If the input breaks off, it ends here, and what arrived before is answered.
+    // If the input stream fails, it ends here, and the earlier requests still get their responses.
     let requests = stream::once(std::future::ready(Ok(first)))
         .chain(requests)
         .map(move |request| request.and_then(convert::append_from_wire).and_then(&compare))
@@ -250,11 +251,11 @@ async fn take_appends(
         })
         .filter_map(|request| std::future::ready(request.ok()));
     let results = replica.raft.stream_append(requests);
-    let responses = results.map(|result| result.map(convert::append_result_to_wire).map_err(engine_gone));
+    let responses = results.map(|result| result.map(convert::append_result_to_wire).map_err(engine_stopped));
     Ok(Box::pin(responses))
 }
 
-async fn take_transfer(
+async fn handle_transfer(
     replica: &Replica,
     request: wire::TransferLeaderRequest,
 ) -> Result<wire::TransferLeaderResponse, Status> {
@@ -267,13 +268,13 @@ async fn take_transfer(
         return Ok(convert::transfer_response_to_wire(Ok(())));
     }
     let request = TransferLeaderRequest::new(from, replica.id, last);
-    let response = replica.raft.handle_transfer_leader(request).await.map_err(engine_gone)?;
+    let response = replica.raft.handle_transfer_leader(request).await.map_err(engine_stopped)?;
     Ok(convert::transfer_response_to_wire(response))
 }
 
 fn address_of(topology: &Topology, node: NodeId) -> Result<String, Status> {
     let known = topology.node(node).map(|node| node.rpc_address.clone());
-    known.ok_or_else(|| Status::not_found(format!("node {node} is not of this cluster")))
+    known.ok_or_else(|| Status::not_found(format!("node {node} is not a member of this cluster")))
 }
 
 /// Returns the replica that a message comes from.
@@ -281,6 +282,6 @@ fn sender(target: Option<&wire::Target>) -> ReplicaId {
     target.map_or(ReplicaId::default(), |from| ReplicaId::new(NodeId::new(from.from_node), from.from_replica))
 }
 
-fn engine_gone(error: impl std::fmt::Display) -> Status {
+fn engine_stopped(error: impl std::fmt::Display) -> Status {
     Status::unavailable(error.to_string())
 }

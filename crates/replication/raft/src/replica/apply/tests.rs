@@ -9,9 +9,9 @@ use rivermark_types::{DatabaseIndex, SessionId, StreamKey};
 use super::*;
 use crate::type_config::{LeaderId, Payload};
 
-struct Nobody;
+struct NoopSink;
 
-impl EffectSink for Nobody {
+impl EffectSink for NoopSink {
     fn effects(&self, _: ShardId, _: Vec<Effect>) {}
     fn tally(&self, _: ShardId, _: &Tally) {}
     fn leadership_lost(&self, _: ShardId) {}
@@ -27,24 +27,27 @@ fn entry(index: u64, steps: u64) -> Entry {
 }
 
 #[tokio::test]
-async fn a_replica_that_catches_up_takes_turns_with_other_tasks() {
+async fn a_replica_that_catches_up_yields_to_other_tasks() {
     let folder = tempfile::tempdir().expect("a folder");
     let fs: SharedFileSystem = Arc::new(OsFileSystem);
     let snapshots = SnapshotStore::open(Arc::clone(&fs), folder.path()).expect("opened");
     let options = Options { segment_bytes: 1 << 16, ..Options::default() };
     let (log, _) = RaftLog::open(fs, folder.path().join("log"), options).expect("opened");
-    let audience = Audience {
-        effects: Arc::new(Nobody),
+    let observers = Observers {
+        effects: Arc::new(NoopSink),
         metadata: Arc::new(|_| {}),
         leadership: Arc::new(|_, _, _| {}),
     };
     let cell = Arc::new(MachineCell::new(rivermark_stream::STREAMS));
     let applied = cell.applied_next();
-    let mut applier = Applier::new(ShardId::new(1), cell, snapshots, log, audience);
-    // The engine hands over each commit by itself, without a pause between them.
+    let mut applier = Applier::new(ShardId::new(1), cell, snapshots, log, observers);
+    // The engine passes each commit separately, without yielding between them.
     let mut applying = pin!(async {
         for index in 0..10 {
-            applier.apply(stream::iter([Ok((entry(index, TURN_STEPS / 4), None))])).await.expect("applied");
+            applier
+                .apply(stream::iter([Ok((entry(index, YIELD_BUDGET_STEPS / 4), None))]))
+                .await
+                .expect("applied");
         }
     });
     let mut pauses = Vec::new();

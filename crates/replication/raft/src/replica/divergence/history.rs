@@ -86,7 +86,7 @@ impl History {
 
     /// Adds the missing checksums, as far as `checksum` has them.
     pub(crate) fn sample(&mut self, mut checksum: impl FnMut(LeaderId, u64) -> Option<u32>) {
-        // Each founder writes the entry of term 0 by itself, so its content proves nothing.
+        // Each initial member writes the entry of term 0 by itself, so its content proves nothing.
         for (leader, run) in self.0.iter_mut().filter(|(leader, _)| leader.term.get() > 0) {
             let missing = run.sampled_end()..=run.last.min(run.first + CHECKSUMS_MAX - 1);
             run.checksums.extend(missing.map_while(|index| checksum(*leader, index)));
@@ -207,7 +207,7 @@ pub(crate) mod tests {
             ("only a later part is known", "1a 1b 1c", "- - - - 2x", None),
             ("only a part is known, and it conflicts", "- - - 1d", "- 2x", Some(1)),
             ("the checksums begin at different entries", "1a 1b 1c", "- 1b 1x", Some(2)),
-            ("founders wrote different first entries", "0a 1b", "0x 1b", None),
+            ("initial members wrote different first entries", "0a 1b", "0x 1b", None),
             ("nothing is known", "1a", "-", None),
         ] {
             assert_eq!(history(one).first_difference(&history(other)), expected, "{case}");

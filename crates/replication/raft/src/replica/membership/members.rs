@@ -1,8 +1,8 @@
-//! Decides how the members of a shard change.
+//! Plans a shard's membership changes.
 //!
-//! A voter leaves only in exchange for a successor, so that a write always takes a majority of all replicas that there should be.
-//! There is only one change at a time, and a new leader first finishes the change that an earlier one began, because a shard with
-//! two sets of voters needs a majority of each. Every step may be repeated.
+//! A voter leaves only in exchange for a successor, so that a write always needs a majority of the intended number of
+//! replicas. There is only one change at a time, and a new leader first finishes any change that an earlier one began,
+//! because a joint configuration needs a majority of each set of voters. Every step is idempotent.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use crate::type_config::Membership;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Members {
-    /// One set, or two while they are changing. The last one is the newer one.
+    /// One set, or two in a joint configuration. The last is the newer one.
     pub(crate) voters: Vec<BTreeSet<ReplicaId>>,
     pub(crate) learners: BTreeSet<ReplicaId>,
 }
@@ -63,12 +63,12 @@ pub(crate) fn is_majority(voters: &[BTreeSet<ReplicaId>], replicas: &BTreeSet<Re
 
 /// Returns the next step towards one voter on each node that the shard is placed on, or `None` if there is nothing to change now.
 ///
-/// A node's learner replaces the node's voter once the learner is filled. Voters on other nodes stay until every node that the
-/// shard is placed on has a voter.
+/// A node's learner replaces the node's voter once the learner has caught up. Voters on other nodes stay until every
+/// node that the shard is placed on has a voter.
 pub(crate) fn next_step(
     members: &Members,
     placed: &BTreeSet<NodeId>,
-    filled: &BTreeSet<ReplicaId>,
+    caught_up: &BTreeSet<ReplicaId>,
 ) -> Option<Step> {
     let voters = match &members.voters[..] {
         [voters] if !placed.is_empty() => voters,
@@ -76,8 +76,9 @@ pub(crate) fn next_step(
         _ => return Some(Step::Finish),
     };
     let on = |node: NodeId| move |replica: &&ReplicaId| replica.node() == node;
-    let best =
-        |node| members.learners.intersection(filled).find(on(node)).or_else(|| voters.iter().find(on(node)));
+    let best = |node| {
+        members.learners.intersection(caught_up).find(on(node)).or_else(|| voters.iter().find(on(node)))
+    };
     let mut wanted: BTreeSet<ReplicaId> = placed.iter().filter_map(|node| best(*node)).copied().collect();
     if wanted.len() < placed.len() {
         wanted.extend(voters.iter().filter(|voter| !placed.contains(&voter.node())));
@@ -90,18 +91,18 @@ pub(crate) fn next_step(
     (!spare.is_empty()).then_some(Step::Remove(spare))
 }
 
-/// Whether a node may give up what its replica knows. A majority of every set of voters must answer without this replica, and
-/// without those that may be given up at any moment, because a successor waits on their node.
-pub(crate) fn may_leave(members: &Members, asker: NodeId, answering: &BTreeSet<ReplicaId>) -> bool {
-    let stays = |voter: &&ReplicaId| voter.node() != asker && !members.has_successor_on(voter.node());
-    is_majority(&members.voters, &answering.iter().filter(stays).copied().collect())
+/// Whether a node may discard its replica's state. A majority of every set of voters must respond without this replica,
+/// and without those that may be discarded at any moment because a successor is waiting on their node.
+pub(crate) fn can_remove(members: &Members, requester: NodeId, responsive: &BTreeSet<ReplicaId>) -> bool {
+    let stays = |voter: &&ReplicaId| voter.node() != requester && !members.has_successor_on(voter.node());
+    is_majority(&members.voters, &responsive.iter().filter(stays).copied().collect())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Parses replicas as `docs/decisions/0015-a-lost-disk-is-a-dead-voter.md` writes them: `2` founded the shard on node 2, and
+    /// Parses replicas as `docs/decisions/0015-a-lost-disk-is-a-dead-voter.md` writes them: `2` is the initial replica on node 2, and
     /// `2'` came later.
     fn ids(text: &str) -> BTreeSet<ReplicaId> {
         let id = |word: &str| {
@@ -125,7 +126,7 @@ mod tests {
     fn a_leader_takes_one_step_after_the_other() {
         let replace = |voters| Some(Step::Replace(ids(voters)));
         let remove = |learners| Some(Step::Remove(ids(learners)));
-        for (case, now, placed, filled, step) in [
+        for (case, now, placed, caught_up, step) in [
             ("as it should be", "1 2 3", "1 2 3", "", None),
             ("an earlier leader died", "1 2 3 + 1 2' 3 | 2'", "1 2 3", "", Some(Step::Finish)),
             ("and the topology is not known", "1 2 3 + 1 2' 3", "", "", Some(Step::Finish)),
@@ -143,7 +144,7 @@ mod tests {
             ("it moved back meanwhile", "1 2 3 | 4", "1 2 3", "4", remove("4")),
             ("the only one moves", "1 | 2", "2", "2", replace("2")),
         ] {
-            assert_eq!(next_step(&members(now), &nodes(placed), &ids(filled)), step, "{case}: {now}");
+            assert_eq!(next_step(&members(now), &nodes(placed), &ids(caught_up)), step, "{case}: {now}");
         }
     }
 
@@ -169,8 +170,8 @@ mod tests {
     }
 
     #[test]
-    fn nobody_gives_up_what_a_majority_needs() {
-        for (case, now, asker, answering, may) in [
+    fn no_replica_is_removed_if_the_majority_needs_it() {
+        for (case, now, requester, responsive, may) in [
             ("one of three", "1 2 3", 2, "1 2 3", true),
             ("its successor waits already", "1 2 3 | 2'", 2, "1 2 3", true),
             ("another is away", "1 2 3", 2, "1 2", false),
@@ -183,7 +184,7 @@ mod tests {
             ("both sets count", "1 2 3 + 1 4 5", 3, "1 2 3", false),
             ("a learner gives up nothing", "1 2 3 | 4", 4, "1 2 3", true),
         ] {
-            let result = may_leave(&members(now), NodeId::new(asker), &ids(answering));
+            let result = can_remove(&members(now), NodeId::new(requester), &ids(responsive));
             assert_eq!(result, may, "{case}: {now}");
         }
     }

@@ -1,44 +1,45 @@
-//! Decides whether a batch waits for more commands, on a node that is short of processor time.
+//! Decides whether a batch lingers for more commands on a node that is short of CPU time.
 //!
-//! Clients that wait for each reply come back one after the other, and left alone they spread over several small batches. Each
-//! batch costs all replicas a wake-up, a sync and messages. So the next batch waits until it has as many commands as were with the
-//! leader when the last one was answered. That trades waiting for processor time, which only pays where that is what is missing.
+//! Clients that wait for each reply send their next commands one after another, which spreads them over several small
+//! batches. Each batch costs all replicas a wake-up, a sync and messages. So the next batch waits until it has as many
+//! commands as the leader held when the last one was answered. That trades latency for CPU time, which pays off only if
+//! the CPU is the bottleneck.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Fewer commands than this are together by chance, and nobody waits for that to happen again.
+/// Fewer commands than this coincide by chance, and are not worth waiting for.
 const EXPECTED_MIN: usize = 8;
 /// From this size on, a batch costs little besides its commands.
 const ENOUGH_BYTES: usize = 128 * 1024;
 /// Time for the batch in flight to be answered, and for its clients to come back.
-const COMMITS_AWAITED: u32 = 2;
-const PATIENCE_MAX: Duration = Duration::from_millis(10);
+const LINGER_COMMIT_TIMES: u32 = 2;
+const LINGER_MAX: Duration = Duration::from_millis(10);
 
 /// The parts that wait to be proposed.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Gathered {
+pub(crate) struct PendingParts {
     pub(crate) commands: usize,
     pub(crate) bytes: usize,
-    /// When the first of them came.
+    /// When the first of them arrived.
     pub(crate) since: Instant,
 }
 
-/// What the last answer says about the next batch.
+/// The expected size of the next batch, derived from the last completed one.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Expected {
+pub(crate) struct ExpectedBatch {
     /// The commands that were answered, in flight or waiting at that moment.
     pub(crate) commands: usize,
     /// How long the answered batch took.
     pub(crate) commit_time: Duration,
 }
 
-impl Expected {
-    /// Until when at most the parts wait for more. `None` if they should be proposed.
-    pub(crate) fn awaited_until(&self, gathered: Gathered, now: Instant) -> Option<Instant> {
-        let until = gathered.since + (self.commit_time * COMMITS_AWAITED).min(PATIENCE_MAX);
-        let is_enough = gathered.commands >= self.commands || gathered.bytes >= ENOUGH_BYTES;
+impl ExpectedBatch {
+    /// Returns the deadline until which the parts wait for more, or `None` if they should be proposed now.
+    pub(crate) fn linger_until(&self, pending: PendingParts, now: Instant) -> Option<Instant> {
+        let until = pending.since + (self.commit_time * LINGER_COMMIT_TIMES).min(LINGER_MAX);
+        let is_enough = pending.commands >= self.commands || pending.bytes >= ENOUGH_BYTES;
         (self.commands >= EXPECTED_MIN && !is_enough && now < until).then_some(until)
     }
 }
@@ -60,8 +61,8 @@ mod tests {
             ("nearly large enough", 16, 1, 5, ENOUGH_BYTES - 1, 0, Some(2)),
             ("large enough", 16, 1, 5, ENOUGH_BYTES, 0, None),
         ] {
-            let expected = Expected { commands: expected, commit_time: ms(commit_ms) };
-            let until = expected.awaited_until(Gathered { commands, bytes, since }, since + ms(waited_ms));
+            let expected = ExpectedBatch { commands: expected, commit_time: ms(commit_ms) };
+            let until = expected.linger_until(PendingParts { commands, bytes, since }, since + ms(waited_ms));
             assert_eq!(until, until_ms.map(|until| since + ms(until)), "{case}");
         }
     }

@@ -35,7 +35,7 @@ impl Replica {
         let (queue, until) = (&self.proposals, Instant::now() + limit);
         queue.state.lock().pauses.push(until);
         let pause = WritePause { queue: Arc::clone(queue), until };
-        while (queue.load().1 > 0 || queue.is_ticking.load(Ordering::Acquire)) && Instant::now() < until {
+        while (queue.load().1 > 0 || queue.is_expiring.load(Ordering::Acquire)) && Instant::now() < until {
             sleep(DRAIN_POLL_INTERVAL).await;
         }
         self.read_barrier().await?;

@@ -8,19 +8,19 @@ use tokio::time::Instant;
 /// How long a leader that may not propose yet waits before it tries again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What the next step depends on, apart from what [`Plan`] remembers.
+/// The inputs of the next decision, apart from the state in [`Plan`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Situation {
     pub(crate) now: Instant,
     pub(crate) leads: bool,
-    /// Whether a deadline of the machine has passed. Only looked up at a beat, and soon after a tick.
+    /// Whether a deadline of the machine has passed. Only checked at a heartbeat, and soon after an expiry batch.
     pub(crate) deadline_passed: bool,
     /// Whether an empty batch that makes deadlines take effect is in flight.
-    pub(crate) is_ticking: bool,
+    pub(crate) is_expiring: bool,
     /// Whether parts wait to be proposed.
     pub(crate) has_waiting: bool,
     /// Set if they should wait for more, until this time at most.
-    pub(crate) gathers_until: Option<Instant>,
+    pub(crate) linger_until: Option<Instant>,
     /// How many batches were proposed and are not decided yet.
     pub(crate) in_flight: usize,
     pub(crate) refusals: Option<Refusals>,
@@ -39,22 +39,22 @@ pub(crate) struct Refusals {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// Propose an empty batch, whose stamp makes the machine's deadlines take effect.
-    Tick,
-    /// Propose what waits, up to a full batch, under this number.
+    /// Propose an empty batch, whose timestamp makes the machine's deadlines take effect.
+    Expire,
+    /// Propose the waiting parts, up to a full batch, under this number.
     Propose(u64),
-    /// Put the refused batches from this number on back at the front of the queue, and give the earlier ones back to those
-    /// who submitted them.
+    /// Put the refused batches from this number on back at the front of the queue, and return the earlier ones to their
+    /// submitters.
     Retry { from: u64 },
-    /// Give all refused batches back to those who submitted them.
+    /// Return all refused batches to their submitters.
     GiveBack,
-    /// Answer everyone, because this node does not lead any more.
+    /// Answer all submitters, because this node no longer leads.
     Abandon,
     /// Wait until something changes, or at most until this time.
     Wait(Option<Instant>),
 }
 
-/// What the proposer remembers between its decisions.
+/// The proposer's state between decisions.
 #[derive(Debug)]
 pub(crate) struct Plan {
     /// How long a leader that may not propose keeps trying.
@@ -83,8 +83,8 @@ impl Plan {
             let is_idle = !at.has_waiting && at.in_flight == 0 && at.refusals.is_none();
             return if is_idle { Step::Wait(None) } else { Step::Abandon };
         }
-        if at.deadline_passed && !at.is_ticking {
-            return Step::Tick;
+        if at.deadline_passed && !at.is_expiring {
+            return Step::Expire;
         }
         if let Some(refusals) = at.refusals {
             // The engine may still accept a later batch, and then the refused ones cannot be proposed again.
@@ -101,8 +101,8 @@ impl Plan {
         if !at.has_waiting || at.in_flight >= in_flight_max {
             return Step::Wait(None);
         }
-        if at.gathers_until.is_some() {
-            return Step::Wait(at.gathers_until);
+        if at.linger_until.is_some() {
+            return Step::Wait(at.linger_until);
         }
         self.next_number += 1;
         Step::Propose(self.next_number - 1)
@@ -147,8 +147,8 @@ mod tests {
 
     const RETRY_MAX: Duration = Duration::from_millis(100);
 
-    /// Asks a new leader's plan one question after the other. Each row has a time in milliseconds, the situation, and the
-    /// expected step, in words as [`situation`] and [`told`] have them.
+    /// Runs a new leader's plan through a series of decisions. Each row has a time in milliseconds, the situation, and
+    /// the expected step, in the notation of [`situation`] and [`describe`].
     fn check(rows: &[(u64, &str, &str)]) {
         let (start, mut plan) = (Instant::now(), Plan::new(RETRY_MAX));
         for (ms, words, expected) in rows {
@@ -157,12 +157,12 @@ mod tests {
                 continue;
             }
             let step = plan.next(&situation(start + Duration::from_millis(*ms), words));
-            assert_eq!(told(step, start), *expected, "{ms} ms, {words}: {plan:?}");
+            assert_eq!(describe(step, start), *expected, "{ms} ms, {words}: {plan:?}");
         }
     }
 
     /// `waiting`, `2 in flight`, `3 accepted` (the greatest such number), `4 refused` (for the lease), `4 rejected` (for
-    /// another reason), `deadline`, `ticking`, `follower`, `gathering`.
+    /// another reason), `deadline`, `expiring`, `follower`, `gathering`.
     fn situation(now: Instant, words: &str) -> Situation {
         let has = |word: &str| words.split(", ").any(|given| given == word);
         let number =
@@ -172,18 +172,18 @@ mod tests {
             now,
             leads: !has("follower"),
             deadline_passed: has("deadline"),
-            is_ticking: has("ticking"),
+            is_expiring: has("expiring"),
             has_waiting: has("waiting"),
-            gathers_until: has("gathering").then(|| now + Duration::from_millis(2)),
+            linger_until: has("gathering").then(|| now + Duration::from_millis(2)),
             in_flight: number(" in flight").unwrap_or_default() as usize,
             refusals: refusals(" refused", true).or_else(|| refusals(" rejected", false)),
             accepted_up_to: number(" accepted"),
         }
     }
 
-    fn told(step: Step, start: Instant) -> String {
+    fn describe(step: Step, start: Instant) -> String {
         match step {
-            Step::Tick => "tick".to_owned(),
+            Step::Expire => "expire".to_owned(),
             Step::Propose(number) => format!("propose {number}"),
             Step::Retry { from } => format!("retry from {from}"),
             Step::GiveBack => "give back".to_owned(),
@@ -231,7 +231,7 @@ mod tests {
             (100, "1 refused", "retry from 0"),
             (110, "waiting", "propose 2"),
             (111, "2 refused", "give back"),
-            // Whoever comes next has the whole time again.
+            // The next batch gets the whole retry period again.
             (111, "waiting", "propose 3"),
             (112, "3 refused", "retry from 0"),
         ]);
@@ -306,15 +306,15 @@ mod tests {
     }
 
     #[test]
-    fn a_tick_waits_for_nothing_but_the_one_before_it() {
+    fn an_expiry_batch_waits_only_for_the_previous_one() {
         check(&[
-            (0, "deadline", "tick"),
-            (0, "deadline, ticking", "wait"),
-            (0, "deadline, ticking, waiting", "propose 0"),
-            (1, "deadline, waiting, 1 in flight", "tick"),
-            (1, "deadline, 0 refused", "tick"),
+            (0, "deadline", "expire"),
+            (0, "deadline, expiring", "wait"),
+            (0, "deadline, expiring, waiting", "propose 0"),
+            (1, "deadline, waiting, 1 in flight", "expire"),
+            (1, "deadline, 0 refused", "expire"),
             (1, "0 refused", "retry from 0"),
-            (2, "deadline, waiting", "tick"),
+            (2, "deadline, waiting", "expire"),
         ]);
     }
 
@@ -337,10 +337,10 @@ mod tests {
     }
 
     #[test]
-    fn gathering_holds_back_nothing_but_the_next_batch() {
+    fn lingering_delays_only_the_next_batch() {
         check(&[
             (0, "waiting, gathering", "wait until 2"),
-            (0, "waiting, gathering, deadline", "tick"),
+            (0, "waiting, gathering, deadline", "expire"),
             (0, "waiting, gathering, follower", "abandon"),
             (2, "waiting", "propose 0"),
         ]);

@@ -1,6 +1,6 @@
-//! The parts that wait to be proposed and the batches in flight, shared by those who submit and by the proposer.
+//! The parts that wait to be proposed and the batches in flight, shared by submitters and the proposer.
 //!
-//! Everyone who submitted a part is answered exactly once. A batch leaves `in_flight` when it has an outcome, when the engine
+//! Every submitted part is answered exactly once. A batch leaves `in_flight` when it has an outcome, when the engine
 //! refuses it, or when leadership is lost, whichever comes first.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use crate::error::ProposeError;
 use crate::replica::leadership::Leadership;
-use crate::replica::propose::linger::{Expected, Gathered};
+use crate::replica::propose::linger::{ExpectedBatch, PendingParts};
 use crate::replica::propose::plan::{BatchSize, Refusals, Situation};
 use crate::type_config::ClientWriteResult;
 
@@ -42,7 +42,7 @@ impl EncodedPart {
 
 type Reply = oneshot::Sender<Result<PartOutcome, ProposeError>>;
 
-struct Waiting {
+struct WaitingPart {
     part: EncodedPart,
     reply: Reply,
     since: Instant,
@@ -57,22 +57,22 @@ pub(crate) struct ProposeQueue {
     longest_commit_us: AtomicU64,
     pub(crate) commit_times: Mutex<SyncTimes>,
     /// Set while the batch that makes deadlines take effect is in flight.
-    pub(crate) is_ticking: Arc<AtomicBool>,
+    pub(crate) is_expiring: Arc<AtomicBool>,
 }
 
 #[derive(Default)]
 pub(crate) struct QueueState {
-    waiting: VecDeque<Waiting>,
+    waiting: VecDeque<WaitingPart>,
     /// Size of all waiting parts.
     bytes: usize,
     /// Number of commands in all waiting parts.
     commands: usize,
-    expected: Expected,
+    expected: ExpectedBatch,
     stopped: bool,
     /// The deadline of each [`super::pause::WritePause`].
     pub(super) pauses: Vec<Instant>,
     /// By the batch's number.
-    in_flight: BTreeMap<u64, Vec<Waiting>>,
+    in_flight: BTreeMap<u64, Vec<WaitingPart>>,
     /// By the batch's number. They stay here until all batches in flight are decided.
     refused: BTreeMap<u64, Refused>,
     /// The greatest number of a batch that the engine accepted.
@@ -81,7 +81,7 @@ pub(crate) struct QueueState {
 
 /// A batch that the engine refused. It is certainly not in the log.
 pub(crate) struct Refused {
-    batch: Vec<Waiting>,
+    batch: Vec<WaitingPart>,
     reason: ForwardReason,
     /// The leader according to the engine.
     leader: Option<NodeId>,
@@ -106,7 +106,7 @@ impl ProposeQueue {
             } else if full && !state.waiting.is_empty() {
                 Some(ProposeError::Overloaded)
             } else {
-                state.push_back(Waiting { part, reply, since: Instant::now() });
+                state.push_back(WaitingPart { part, reply, since: Instant::now() });
                 self.wake.notify_one();
                 return receiver;
             }
@@ -137,10 +137,10 @@ impl ProposeQueue {
         Duration::from_micros(self.longest_commit_us.swap(0, Ordering::Relaxed))
     }
 
-    /// Takes the engine's answer to a batch.
+    /// Handles the engine's result for a batch.
     pub(crate) fn complete(&self, number: u64, result: ClientWriteResult) {
         let mut state = self.state.lock();
-        // The batch is gone if leadership was lost in the meantime. Everyone has been answered then.
+        // The batch is gone if leadership was lost in the meantime. Its submitters have been answered then.
         let Some(batch) = state.in_flight.remove(&number) else { return };
         match result {
             Ok(response) => {
@@ -173,7 +173,8 @@ impl ProposeQueue {
         self.wake.notify_one();
     }
 
-    /// Answers everyone: with `error` if the part was certainly not applied, and with `OutcomeUnknown` if it is in flight.
+    /// Answers all submitters: with `error` if the part was certainly not applied, and with `OutcomeUnknown` if it is
+    /// in flight.
     pub(crate) fn abandon(&self, error: &ProposeError) {
         let (waiting, in_flight, refused) = {
             let mut state = self.state.lock();
@@ -186,7 +187,7 @@ impl ProposeQueue {
         answer_all(waiting.into(), error);
     }
 
-    /// Answers everyone, and refuses whatever is submitted later.
+    /// Answers all submitters, and refuses later submissions.
     pub(crate) fn stop(&self) {
         self.state.lock().stopped = true;
         self.abandon(&ProposeError::ShuttingDown);
@@ -194,15 +195,15 @@ impl ProposeQueue {
 }
 
 impl QueueState {
-    pub(crate) fn situation(&self, leads: bool, deadline_passed: bool, is_ticking: bool) -> Situation {
+    pub(crate) fn situation(&self, leads: bool, deadline_passed: bool, is_expiring: bool) -> Situation {
         let last_refused = self.refused.last_key_value();
         Situation {
             now: Instant::now(),
             leads,
             deadline_passed,
-            is_ticking,
+            is_expiring,
             has_waiting: !self.waiting.is_empty(),
-            gathers_until: None,
+            linger_until: None,
             in_flight: self.in_flight.len(),
             refusals: last_refused.map(|(last, _)| Refusals {
                 last: *last,
@@ -215,11 +216,11 @@ impl QueueState {
         }
     }
 
-    /// Until when the waiting parts would wait for more on a node that is short of processor time.
-    pub(crate) fn gathers_until(&self, now: Instant) -> Option<Instant> {
-        let gathered =
-            Gathered { commands: self.commands, bytes: self.bytes, since: self.waiting.front()?.since };
-        self.expected.awaited_until(gathered, now)
+    /// The deadline until which the waiting parts would linger on a node that is short of CPU time.
+    pub(crate) fn linger_until(&self, now: Instant) -> Option<Instant> {
+        let pending =
+            PendingParts { commands: self.commands, bytes: self.bytes, since: self.waiting.front()?.since };
+        self.expected.linger_until(pending, now)
     }
 
     /// Whether the last command came alone and was answered alone, so that none is likely to join the next.
@@ -230,10 +231,10 @@ impl QueueState {
     fn expect_again(&mut self, commit_time: Duration) {
         let in_flight: usize =
             self.in_flight.values().flatten().map(|waiting| waiting.part.count as usize).sum();
-        self.expected = Expected { commands: self.commands + in_flight, commit_time };
+        self.expected = ExpectedBatch { commands: self.commands + in_flight, commit_time };
     }
 
-    /// Moves what waits into one batch, as far as it fits, and returns the parts of that batch.
+    /// Moves as many waiting parts as fit into one batch, and returns them.
     pub(crate) fn take_batch(&mut self, number: u64) -> Vec<EncodedPart> {
         let (mut batch, mut parts, mut size) = (Vec::new(), Vec::new(), BatchSize::default());
         while let Some(next) = self.waiting.front()
@@ -257,19 +258,19 @@ impl QueueState {
         std::mem::take(&mut self.refused).into_values().collect()
     }
 
-    fn push_back(&mut self, waiting: Waiting) {
+    fn push_back(&mut self, waiting: WaitingPart) {
         self.bytes += waiting.part.bytes.len();
         self.commands += waiting.part.count as usize;
         self.waiting.push_back(waiting);
     }
 
-    fn push_front(&mut self, waiting: Waiting) {
+    fn push_front(&mut self, waiting: WaitingPart) {
         self.bytes += waiting.part.bytes.len();
         self.commands += waiting.part.count as usize;
         self.waiting.push_front(waiting);
     }
 
-    fn pop_front(&mut self) -> Option<Waiting> {
+    fn pop_front(&mut self) -> Option<WaitingPart> {
         let waiting = self.waiting.pop_front()?;
         self.bytes -= waiting.part.bytes.len();
         self.commands -= waiting.part.count as usize;
@@ -278,15 +279,15 @@ impl QueueState {
 }
 
 impl Refused {
-    /// Tells those who submitted the parts that these were not applied. `hint` is a leader worth asking if the engine named
+    /// Tells the submitters that their parts were not applied. `hint` is a leader worth asking if the engine named
     /// none.
     pub(crate) fn give_back(self, hint: Option<NodeId>) {
         answer_all(self.batch, &ProposeError::NotLeader { leader: self.leader.or(hint) });
     }
 }
 
-/// Nobody may be there to receive an answer: a client may have disconnected.
-fn answer(batch: Vec<Waiting>, answer: Option<Answer>) {
+/// A receiver may be gone, because its client has disconnected.
+fn answer(batch: Vec<WaitingPart>, answer: Option<Answer>) {
     let Some(Answer::Parts(outcomes)) = answer else {
         unreachable!("applying a batch gives an outcome for each part")
     };
@@ -296,7 +297,7 @@ fn answer(batch: Vec<Waiting>, answer: Option<Answer>) {
     }
 }
 
-fn answer_all(batch: Vec<Waiting>, error: &ProposeError) {
+fn answer_all(batch: Vec<WaitingPart>, error: &ProposeError) {
     for waiting in batch {
         let _ = waiting.reply.send(Err(error.clone()));
     }
@@ -350,14 +351,14 @@ mod tests {
         let given_back = queue.state.lock().settle_refused(Some(1));
         given_back.into_iter().for_each(|refused| refused.give_back(Some(NodeId::new(1))));
         assert_eq!(propose(&queue, 3), "cdefg");
-        let told: Vec<_> = answers.iter_mut().map(|answer| answer.try_recv().ok()).collect();
-        assert_eq!(told[..2], [Some(Err(not_leader(Some(1)))), Some(Err(not_leader(Some(1))))]);
-        assert!(told[2..].iter().all(Option::is_none), "the others wait for their outcome: {told:?}");
+        let results: Vec<_> = answers.iter_mut().map(|answer| answer.try_recv().ok()).collect();
+        assert_eq!(results[..2], [Some(Err(not_leader(Some(1)))), Some(Err(not_leader(Some(1))))]);
+        assert!(results[2..].iter().all(Option::is_none), "the others wait for their outcome: {results:?}");
         assert_eq!(queue.load(), (0, 1));
     }
 
     #[test]
-    fn everyone_is_told_what_is_known_when_leadership_is_lost() {
+    fn lost_leadership_answers_each_part_with_what_is_known() {
         let queue = ProposeQueue::default();
         let mut refused = submit(&queue, "a");
         propose(&queue, 0);

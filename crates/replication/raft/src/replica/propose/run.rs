@@ -1,4 +1,4 @@
-//! Carries out what [`crate::replica::propose::plan`] decides.
+//! Executes the steps that [`crate::replica::propose::plan`] chooses.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,36 +15,36 @@ use crate::replica::leadership::Leadership;
 use crate::replica::propose::plan::{Plan, Step};
 use crate::replica::propose::queue::{EncodedPart, ProposeQueue};
 use crate::replica::stamps::Stamps;
-use crate::ticker::Beat;
+use crate::ticker::Ticker;
 use crate::type_config::{ClientWriteResult, Completion, Payload};
 
-/// A batch removes only so many expired keys, and the rest should not wait for a beat each.
-const TICK_AGAIN_AFTER: Duration = Duration::from_millis(10);
+/// A batch removes a limited number of expired keys, and the following batches should not each wait for a heartbeat.
+const EXPIRY_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Turns what waits into log entries while this node leads.
+/// Converts waiting parts into log entries while this node leads.
 pub(crate) struct Proposer {
     pub(crate) shard: ShardId,
     pub(crate) raft: Raft,
     pub(crate) queue: Arc<ProposeQueue>,
     pub(crate) stamps: Arc<Stamps>,
     pub(crate) leadership: watch::Receiver<Leadership>,
-    /// When a leader sends heartbeats and looks at the machine's deadlines.
-    pub(crate) beat: Beat,
+    /// Determines when a leader sends heartbeats and checks the machine's deadlines.
+    pub(crate) ticker: Ticker,
     pub(crate) plan: Plan,
-    pub(crate) lacks_processor: Arc<AtomicBool>,
+    pub(crate) is_cpu_starved: Arc<AtomicBool>,
     pub(crate) stopping: watch::Receiver<bool>,
 }
 
 enum Wake {
     Work,
-    Beat,
+    Heartbeat,
     Deadlines,
     Leadership,
 }
 
 /// A step that is not done under the queue's lock.
 enum Work {
-    Tick,
+    Expire,
     Propose(u64, Vec<EncodedPart>),
     Wait(Option<Instant>),
 }
@@ -53,33 +53,33 @@ impl Proposer {
     /// Runs until the replica stops.
     pub(crate) async fn run(mut self) {
         let queue = Arc::clone(&self.queue);
-        let mut beats = self.beat.heartbeats();
-        let (mut look_again_at, mut tick_again_at) = (None, None);
+        let mut heartbeats = self.ticker.heartbeats();
+        let (mut wake_at, mut expire_again_at) = (None, None);
         loop {
             let leads = self.leadership.borrow().is_local_leader;
             let wake = tokio::select! {
                 _ = queue.wake.notified() => Wake::Work,
-                _ = beats.tick(), if leads => Wake::Beat,
+                _ = heartbeats.tick(), if leads => Wake::Heartbeat,
                 changed = self.leadership.changed() => if changed.is_ok() { Wake::Leadership } else { break },
-                _ = sleep_until(look_again_at) => Wake::Work,
-                _ = sleep_until(tick_again_at) => Wake::Deadlines,
+                _ = sleep_until(wake_at) => Wake::Work,
+                _ = sleep_until(expire_again_at) => Wake::Deadlines,
                 _ = self.stopping.wait_for(|stopping| *stopping) => break,
             };
             match wake {
                 Wake::Work if queue.state.lock().serves_one_client() => {}
                 // Tasks that are ready run first, so that what they submit joins the batch.
                 Wake::Work => tokio::task::yield_now().await,
-                Wake::Beat => self.send_heartbeats().await,
-                Wake::Deadlines => tick_again_at = None,
+                Wake::Heartbeat => self.send_heartbeats().await,
+                Wake::Deadlines => expire_again_at = None,
                 Wake::Leadership => self.plan.leadership_changed(),
             }
             let deadline_passed =
-                leads && matches!(wake, Wake::Beat | Wake::Deadlines) && self.stamps.deadline_passed();
+                leads && matches!(wake, Wake::Heartbeat | Wake::Deadlines) && self.stamps.deadline_passed();
             if deadline_passed {
-                tick_again_at = Some(Instant::now() + TICK_AGAIN_AFTER);
+                expire_again_at = Some(Instant::now() + EXPIRY_INTERVAL);
             }
             match self.advance(deadline_passed).await {
-                Ok(until) => look_again_at = until,
+                Ok(until) => wake_at = until,
                 Err(_) => break,
             }
         }
@@ -90,9 +90,9 @@ impl Proposer {
     async fn advance(&mut self, mut deadline_passed: bool) -> Result<Option<Instant>, ProposeError> {
         loop {
             match self.next_work(deadline_passed) {
-                Work::Tick => {
+                Work::Expire => {
                     deadline_passed = false;
-                    self.propose_tick().await;
+                    self.propose_expiry().await;
                 }
                 Work::Propose(number, parts) => self.propose(number, &parts).await?,
                 Work::Wait(until) => return Ok(until),
@@ -108,7 +108,7 @@ impl Proposer {
             let mut situation = state.situation(
                 leadership.is_local_leader,
                 deadline_passed,
-                self.queue.is_ticking.load(Ordering::Acquire),
+                self.queue.is_expiring.load(Ordering::Acquire),
             );
             if let Some(&until) = state.pauses.iter().max()
                 && situation.leads
@@ -116,11 +116,11 @@ impl Proposer {
             {
                 return Work::Wait(Some(until));
             }
-            if self.lacks_processor.load(Ordering::Relaxed) {
-                situation.gathers_until = state.gathers_until(situation.now);
+            if self.is_cpu_starved.load(Ordering::Relaxed) {
+                situation.linger_until = state.linger_until(situation.now);
             }
             match self.plan.next(&situation) {
-                Step::Tick => return Work::Tick,
+                Step::Expire => return Work::Expire,
                 Step::Propose(number) => return Work::Propose(number, state.take_batch(number)),
                 Step::Wait(until) => return Work::Wait(until),
                 Step::Retry { from } => {
@@ -144,30 +144,30 @@ impl Proposer {
 
     async fn propose(&self, number: u64, parts: &[EncodedPart]) -> Result<(), ProposeError> {
         let bytes = parts.iter().map(|part| part.bytes.len()).sum();
-        let mut builder = BatchBuilder::with_room(self.stamps.next(), bytes);
+        let mut builder = BatchBuilder::with_capacity(self.stamps.next(), bytes);
         parts.iter().for_each(|part| builder.push_encoded_part(&part.bytes));
         let (queue, proposed) = (Arc::clone(&self.queue), Instant::now());
         let completion = BatchCompletion { queue, number: Some(number), proposed };
         let completion = Completion::new(move |result| completion.complete(result));
         let request = self.raft.write(Payload(builder.finish())).responder(completion);
-        // If the engine is gone, it drops the completion, which answers everyone.
+        // If the Raft engine has stopped, it drops the completion, which answers all submitters.
         request.await.map(drop).map_err(|_| ProposeError::ShuttingDown)
     }
 
     /// Tells the followers that this node leads.
     async fn send_heartbeats(&self) {
         if self.raft.trigger().heartbeat().await.is_err() {
-            tracing::debug!(shard = %self.shard, "the engine is gone");
+            tracing::debug!(shard = %self.shard, "the Raft engine has stopped");
         }
     }
 
-    async fn propose_tick(&self) {
-        self.queue.is_ticking.store(true, Ordering::Release);
-        let flag = ClearOnDrop(Arc::clone(&self.queue.is_ticking));
+    async fn propose_expiry(&self) {
+        self.queue.is_expiring.store(true, Ordering::Release);
+        let flag = ClearOnDrop(Arc::clone(&self.queue.is_expiring));
         let completion = Completion::new(move |_| drop(flag));
         let batch = BatchBuilder::new(self.stamps.next()).finish();
         if self.raft.write(Payload(batch)).responder(completion).await.is_err() {
-            tracing::debug!(shard = %self.shard, "the engine is gone");
+            tracing::debug!(shard = %self.shard, "the Raft engine has stopped");
         }
     }
 }
@@ -180,7 +180,7 @@ impl Drop for ClearOnDrop {
     }
 }
 
-/// Reports what became of a batch, even if the engine drops it without an answer.
+/// Reports a batch's result, even if the engine drops it without one.
 struct BatchCompletion {
     queue: Arc<ProposeQueue>,
     /// Taken once the engine has answered.

@@ -12,7 +12,7 @@ const SAVE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Replica {
     /// Takes a snapshot that covers everything that the machine has applied by now, unless the latest one does so already.
-    pub(crate) async fn save(&self, patience: Duration) -> Result<(), ReplicaError> {
+    pub(crate) async fn save(&self, timeout: Duration) -> Result<(), ReplicaError> {
         let covered = || {
             let metrics = self.raft.data_metrics();
             let metrics = metrics.borrow_watched();
@@ -21,7 +21,7 @@ impl Replica {
         let (wanted, _) = covered();
         let failed = |what: String| ReplicaError::Failed(format!("shard {}: {what}", self.shard));
         let saving = async {
-            let mut asked_at = None;
+            let mut requested_at = None;
             loop {
                 let (_, snapshot) = covered();
                 if snapshot >= wanted {
@@ -29,14 +29,14 @@ impl Replica {
                 }
                 // The engine ignores requests while it builds a snapshot, and that one may be too old. So it is asked again once
                 // another snapshot is finished.
-                if asked_at != Some(snapshot) {
-                    asked_at = Some(snapshot);
+                if requested_at != Some(snapshot) {
+                    requested_at = Some(snapshot);
                     self.raft.trigger().snapshot().await.map_err(|fatal| failed(fatal.to_string()))?;
                 }
                 tokio::time::sleep(SAVE_POLL_INTERVAL).await;
             }
         };
-        let in_time = tokio::time::timeout(patience, saving).await;
-        in_time.unwrap_or_else(|_| Err(failed("no snapshot in time".to_owned())))
+        let in_time = tokio::time::timeout(timeout, saving).await;
+        in_time.unwrap_or_else(|_| Err(failed("timed out waiting for the snapshot".to_owned())))
     }
 }

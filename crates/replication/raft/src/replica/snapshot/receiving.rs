@@ -8,7 +8,7 @@ use tonic::{Status, Streaming};
 
 use crate::offload::file_work;
 use crate::replica::Replica;
-use crate::replica::snapshot::make_room;
+use crate::replica::snapshot::free_disk_space;
 use crate::type_config::{LogId, SnapshotMeta};
 
 /// Returns the next part, or `None` if the stream has ended or the part is empty.
@@ -25,7 +25,7 @@ async fn write<T: Send + 'static>(
 ) -> Result<T, Status> {
     let written = file_work(work).await.map_err(|error| Status::internal(error.to_string()))?;
     if written.as_ref().is_err_and(StoreError::is_disk_full) {
-        make_room(replica.shard, &replica.log).await;
+        free_disk_space(replica.shard, &replica.log).await;
     }
     written.map_err(|error| Status::internal(error.to_string()))
 }
@@ -51,7 +51,7 @@ pub(crate) async fn receive(
             }
             Some(Part::End(end)) => break end.chunk_count,
             Some(Part::Header(_)) | None => {
-                return Err(Status::invalid_argument("a snapshot broke off"));
+                return Err(Status::invalid_argument("the snapshot stream ended early"));
             }
         }
     };
@@ -61,12 +61,13 @@ pub(crate) async fn receive(
     Ok(writer)
 }
 
-/// Says how a snapshot contradicts what a replica has committed, if it does. The engine would end the whole node for that.
+/// Describes how a snapshot contradicts a replica's committed entries, if it does. The engine would stop the whole node
+/// for that.
 pub(crate) fn contradiction(replica: &Replica, meta: &SnapshotMeta) -> Option<String> {
     let committed = replica.raft.metrics().borrow_watched().local_committed?;
     is_other_history(meta.last_log_id?, committed).then(|| {
         format!(
-            "log entry {} is committed here, but the leader's snapshot has another history",
+            "log entry {} is committed here, but the leader's snapshot has a different history",
             committed.index
         )
     })
@@ -85,8 +86,8 @@ mod tests {
     #[test]
     fn a_later_leader_has_no_entry_below_what_is_committed() {
         let at = |(term, index)| LogId { leader_id: LeaderId { term, node_id: 1.into() }, index };
-        let judged =
+        let results =
             [(1, 5), (2, 9), (3, 10), (3, 9), (3, 5)].map(|end| is_other_history(at(end), at((2, 9))));
-        assert_eq!(judged, [false, false, false, true, true]);
+        assert_eq!(results, [false, false, false, true, true]);
     }
 }

@@ -11,15 +11,15 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::replica::apply::Raft;
-use crate::ticker::Beat;
+use crate::ticker::Ticker;
 
 /// How often a shard's log is measured.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long to wait for a requested snapshot before it is requested again. That does not disturb one that is still being built.
-const ASK_AGAIN_AFTER: Duration = Duration::from_secs(10);
+const RETRY_AFTER: Duration = Duration::from_secs(10);
 
-pub(crate) struct SnapshotKeeper {
+pub(crate) struct SnapshotScheduler {
     pub(crate) shard: ShardId,
     pub(crate) raft: Raft,
     pub(crate) log: RaftLog,
@@ -31,22 +31,23 @@ pub(crate) struct SnapshotKeeper {
     pub(crate) stopping: watch::Receiver<bool>,
 }
 
-impl SnapshotKeeper {
+impl SnapshotScheduler {
     /// Runs until the replica stops.
-    pub(crate) async fn run(mut self, beat: Beat) {
-        let mut interval = beat.ticks(CHECK_INTERVAL);
+    pub(crate) async fn run(mut self, ticker: Ticker) {
+        let mut interval = ticker.ticks(CHECK_INTERVAL);
         // This is the index that the last requested snapshot covers. A snapshot is not requested twice unless it does not come,
         // for example because the disk was full.
-        let mut asked_at = None;
-        let mut asked = Instant::now();
+        let mut requested_index = None;
+        let mut requested_at = Instant::now();
         loop {
             tokio::select! {
                 _ = interval.tick() => {}
                 _ = self.stopping.wait_for(|stopping| *stopping) => return,
             }
             let Some(log) = self.measure() else { continue };
-            if (asked_at <= log.snapshot || asked.elapsed() >= ASK_AGAIN_AFTER) && self.is_due(&log) {
-                (asked_at, asked) = (log.applied, Instant::now());
+            if (requested_index <= log.snapshot || requested_at.elapsed() >= RETRY_AFTER) && self.is_due(&log)
+            {
+                (requested_index, requested_at) = (log.applied, Instant::now());
                 if self.raft.trigger().snapshot().await.is_err() {
                     return;
                 }
@@ -59,12 +60,12 @@ impl SnapshotKeeper {
         }
     }
 
-    fn measure(&self) -> Option<Measured> {
+    fn measure(&self) -> Option<LogStats> {
         let state = self.shard_log.state().ok()?;
         let bytes = self.log.bytes_of(self.shard);
         let metrics = self.raft.data_metrics();
         let metrics = metrics.borrow_watched();
-        Some(Measured {
+        Some(LogStats {
             applied: metrics.last_applied.map(|id| id.index),
             snapshot: metrics.snapshot.map(|id| id.index),
             first: state.first?.index.get(),
@@ -75,7 +76,7 @@ impl SnapshotKeeper {
     }
 
     /// Whether the log has grown enough for a new snapshot, or keeps too many of the segments that all shards share.
-    fn is_due(&self, log: &Measured) -> bool {
+    fn is_due(&self, log: &LogStats) -> bool {
         if log.applied <= log.snapshot {
             return false;
         }
@@ -86,13 +87,13 @@ impl SnapshotKeeper {
             || self.pins_others(log)
     }
 
-    fn pins_others(&self, log: &Measured) -> bool {
+    fn pins_others(&self, log: &LogStats) -> bool {
         log.pinned >= self.log_bytes.saturating_mul(PINNED_FACTOR) && log.bytes < log.pinned / PINNED_FACTOR
     }
 
-    /// Returns the last index that may be purged. That is what the snapshot covers, except for a tail from which followers that
-    /// were briefly away can catch up.
-    fn purge_upto(&self, log: &Measured) -> Option<u64> {
+    /// Returns the last index that may be purged: the end of the snapshot, minus a tail from which followers that were
+    /// briefly down can catch up.
+    fn purge_upto(&self, log: &LogStats) -> Option<u64> {
         let snapshot = log.snapshot.filter(|snapshot| *snapshot >= log.first)?;
         if self.pins_others(log) {
             return Some(snapshot);
@@ -106,7 +107,7 @@ impl SnapshotKeeper {
 }
 
 /// The present size of a shard's log. For estimates, all log entries count as equally large.
-struct Measured {
+struct LogStats {
     applied: Option<u64>,
     snapshot: Option<u64>,
     first: u64,
@@ -116,7 +117,7 @@ struct Measured {
     pinned: u64,
 }
 
-impl Measured {
+impl LogStats {
     fn entries(&self) -> u64 {
         (self.last + 1).saturating_sub(self.first).max(1)
     }

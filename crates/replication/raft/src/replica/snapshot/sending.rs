@@ -1,4 +1,4 @@
-//! Sends a snapshot to a peer. The disk is read ahead of the network, and sending ends if the peer takes nothing more.
+//! Sends a snapshot to a peer. The disk is read ahead of the network, and the transfer is aborted if the peer stalls.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,46 +13,48 @@ use tokio::sync::mpsc;
 
 use crate::offload::file_work;
 
-/// How long a peer may take for a chunk, or to install the snapshot, before sending is given up.
+/// How long a peer may take for a chunk, or to install the snapshot, before the transfer is aborted.
 pub(crate) const SNAPSHOT_STALL_MAX: Duration = Duration::from_secs(60);
 /// How many chunks are read ahead of the network.
 pub(crate) const SNAPSHOT_CHUNKS_AHEAD: usize = 4;
 
 /// The snapshots that one replica is sending. For each receiver, there is the snapshot's size and how much of it was sent.
 #[derive(Default)]
-pub(crate) struct Passages(Mutex<BTreeMap<ReplicaId, (u64, Arc<AtomicU64>)>>);
+pub(crate) struct SnapshotTransfers(Mutex<BTreeMap<ReplicaId, (u64, Arc<AtomicU64>)>>);
 
-/// A snapshot that is being sent, until this is dropped.
-pub(crate) struct Passage {
-    passages: Arc<Passages>,
+/// Registers a snapshot transfer until it is dropped.
+pub(crate) struct SnapshotTransfer {
+    snapshot_transfers: Arc<SnapshotTransfers>,
     to: ReplicaId,
     sent: Arc<AtomicU64>,
 }
 
-impl Passages {
-    pub(crate) fn begin(self: &Arc<Self>, to: ReplicaId, bytes: u64) -> Passage {
+impl SnapshotTransfers {
+    pub(crate) fn begin(self: &Arc<Self>, to: ReplicaId, bytes: u64) -> SnapshotTransfer {
         let sent = Arc::default();
         self.0.lock().insert(to, (bytes, Arc::clone(&sent)));
-        Passage { passages: Arc::clone(self), to, sent }
+        SnapshotTransfer { snapshot_transfers: Arc::clone(self), to, sent }
     }
 
     /// Returns zero if no snapshot is being sent there.
     pub(crate) fn bytes_left(&self, to: ReplicaId) -> u64 {
-        let passages = self.0.lock();
-        passages.get(&to).map_or(0, |(bytes, sent)| bytes.saturating_sub(sent.load(Ordering::Relaxed)))
+        let snapshot_transfers = self.0.lock();
+        snapshot_transfers
+            .get(&to)
+            .map_or(0, |(bytes, sent)| bytes.saturating_sub(sent.load(Ordering::Relaxed)))
     }
 }
 
-impl Passage {
+impl SnapshotTransfer {
     /// Counts roughly how many bytes were passed to the connection.
     pub(crate) fn sent(&self) -> Arc<AtomicU64> {
         Arc::clone(&self.sent)
     }
 }
 
-impl Drop for Passage {
+impl Drop for SnapshotTransfer {
     fn drop(&mut self) {
-        self.passages.0.lock().remove(&self.to);
+        self.snapshot_transfers.0.lock().remove(&self.to);
     }
 }
 

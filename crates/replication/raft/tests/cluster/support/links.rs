@@ -18,16 +18,16 @@ const BUFFER_BYTES: usize = 64 << 10;
 
 /// One direction of the connections that a node opened to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Way {
+pub enum Direction {
     Requests { by: u64, to: u64 },
-    Answers { by: u64, to: u64 },
+    Responses { by: u64, to: u64 },
 }
 
-type Speeds = Arc<Mutex<BTreeMap<Way, u64>>>;
+type Speeds = Arc<Mutex<BTreeMap<Direction, u64>>>;
 
 #[derive(Clone)]
 pub struct Links {
-    held: Arc<watch::Sender<BTreeSet<Way>>>,
+    held: Arc<watch::Sender<BTreeSet<Direction>>>,
     /// The bytes per second of slow connections.
     speeds: Speeds,
     /// Whether nodes give up connections that are held back.
@@ -39,22 +39,22 @@ impl Links {
         Self { held: Arc::default(), speeds: Arc::default(), break_when_held: false }
     }
 
-    pub fn that_break() -> Self {
+    pub fn breaking_when_held() -> Self {
         Self { break_when_held: true, ..Self::new() }
     }
 
-    pub fn hold(&self, ways: impl IntoIterator<Item = Way>) {
-        self.held.send_modify(|held| held.extend(ways));
+    pub fn hold(&self, directions: impl IntoIterator<Item = Direction>) {
+        self.held.send_modify(|held| held.extend(directions));
     }
 
-    pub fn let_go(&self, way: Way) {
+    pub fn release(&self, direction: Direction) {
         self.held.send_modify(|held| {
-            held.remove(&way);
+            held.remove(&direction);
         });
     }
 
-    pub fn slow_down(&self, way: Way, bytes_per_second: u64) {
-        self.speeds.lock().insert(way, bytes_per_second);
+    pub fn slow_down(&self, direction: Direction, bytes_per_second: u64) {
+        self.speeds.lock().insert(direction, bytes_per_second);
     }
 
     /// Returns the dialer of the node `by`. `addresses` has the addresses of all nodes, beginning with node 1.
@@ -74,8 +74,8 @@ impl Dialer for LinkDialer {
         let to = 1 + self.addresses.iter().position(|known| *known == address).unwrap() as u64;
         let (by, links) = (self.by, self.links.clone());
         Box::pin(async move {
-            let (there, back) = (Way::Requests { by, to }, Way::Answers { by, to });
-            let is_open = |held: &BTreeSet<Way>| !held.contains(&there) && !held.contains(&back);
+            let (there, back) = (Direction::Requests { by, to }, Direction::Responses { by, to });
+            let is_open = |held: &BTreeSet<Direction>| !held.contains(&there) && !held.contains(&back);
             if links.break_when_held {
                 links.held.subscribe().wait_for(is_open).await.map_err(io::Error::other)?;
             }
@@ -98,16 +98,16 @@ impl Dialer for LinkDialer {
 async fn forward(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
-    way: Way,
-    mut held: watch::Receiver<BTreeSet<Way>>,
+    direction: Direction,
+    mut held: watch::Receiver<BTreeSet<Direction>>,
     speeds: Speeds,
 ) {
     let mut buffer = vec![0; BUFFER_BYTES];
     while let Ok(length @ 1..) = from.read(&mut buffer).await {
-        if held.wait_for(|held| !held.contains(&way)).await.is_err() {
+        if held.wait_for(|held| !held.contains(&direction)).await.is_err() {
             return;
         }
-        let speed = speeds.lock().get(&way).copied();
+        let speed = speeds.lock().get(&direction).copied();
         if let Some(speed) = speed {
             tokio::time::sleep(Duration::from_secs_f64(length as f64 / speed as f64)).await;
         }

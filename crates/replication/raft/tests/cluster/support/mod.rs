@@ -3,5 +3,5 @@
 mod links;
 mod nodes;
 
-pub use links::{Links, Way};
-pub use nodes::{Cluster, Running, Session, add, key, length, wait, wait_or_show};
+pub use links::{Direction, Links};
+pub use nodes::{Cluster, RunningNode, Session, add, key, length, wait, wait_or_show};

@@ -1,5 +1,5 @@
-//! Runs nodes in one process, each on its own runtime, connected over loopback. When a node's runtime is dropped, the node dies
-//! suddenly: it flushes nothing, tells nobody, and hands nothing over.
+//! Runs nodes in one process, each on its own runtime, connected over loopback. Dropping a node's runtime crashes the
+//! node: it flushes nothing, notifies no peer, and transfers no leadership.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
 use std::fmt::Debug;
@@ -16,7 +16,7 @@ use rivermark_commands::{Command, Effect, Fields, Outcome, PartBuilder, PartOutc
 use rivermark_fs::{OsFileSystem, SharedFileSystem};
 use rivermark_raft::{
     Dialer, EffectSink, EncodedPart, InitialCluster, NodeOptions, ProposeError, RaftNode, Replica, Role,
-    Scrub, TcpDialer, Timing,
+    ScrubOptions, TcpDialer, Timing,
 };
 use rivermark_stream::Machine;
 use rivermark_tests::SystemClock;
@@ -59,13 +59,13 @@ impl EffectSink for Sink {
     }
 }
 
-pub struct Running {
+pub struct RunningNode {
     pub node: Arc<RaftNode>,
     pub sink: Arc<Sink>,
     runtime: Runtime,
 }
 
-impl Running {
+impl RunningNode {
     pub fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
         self.runtime.block_on(future)
     }
@@ -82,13 +82,13 @@ pub struct Cluster {
     pub directory: TempDir,
     pub initial: InitialCluster,
     pub snapshot_log_bytes: u64,
-    pub scrub: Scrub,
+    pub scrub: ScrubOptions,
     pub compare_every: Duration,
     pub timing: Timing,
     /// The connections between the nodes. Without these, they use TCP.
     pub links: Option<Links>,
     pub fs: SharedFileSystem,
-    pub nodes: Vec<Option<Running>>,
+    pub nodes: Vec<Option<RunningNode>>,
 }
 
 pub const KEY: &str = "k";
@@ -100,7 +100,7 @@ impl Cluster {
         for id in 1..=count {
             cluster.start_node(id);
         }
-        cluster.wait_until_led();
+        cluster.wait_for_leaders();
         cluster
     }
 
@@ -109,7 +109,7 @@ impl Cluster {
         let mut cluster = Self::prepare(3, 1, 3);
         cluster.links = Some(links.clone());
         (1..=3).for_each(|id| cluster.start_node(id));
-        cluster.wait_until_led();
+        cluster.wait_for_leaders();
         cluster
     }
 
@@ -136,7 +136,7 @@ impl Cluster {
             directory: tempfile::tempdir().unwrap(),
             initial: InitialCluster { nodes, shards, replication },
             snapshot_log_bytes: 64 << 20,
-            scrub: Scrub::OFF,
+            scrub: ScrubOptions::OFF,
             compare_every: Duration::ZERO,
             timing: Timing::default(),
             links: None,
@@ -155,7 +155,7 @@ impl Cluster {
         self.nodes[id as usize - 1] = Some(running);
     }
 
-    pub fn launch(&self, id: u64, role: Role, data_dir: &Path, listen: Option<&str>) -> Running {
+    pub fn launch(&self, id: u64, role: Role, data_dir: &Path, listen: Option<&str>) -> RunningNode {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
         let sink = Arc::new(Sink::default());
@@ -198,7 +198,7 @@ impl Cluster {
             }
             node
         });
-        Running { node, sink, runtime }
+        RunningNode { node, sink, runtime }
     }
 
     fn dialer(&self, id: u64) -> Arc<dyn Dialer> {
@@ -206,17 +206,17 @@ impl Cluster {
         self.links.as_ref().map_or_else(|| Arc::new(TcpDialer) as _, |links| links.dialer(id, addresses()))
     }
 
-    pub fn node(&self, id: u64) -> &Running {
+    pub fn node(&self, id: u64) -> &RunningNode {
         self.nodes[id as usize - 1].as_ref().unwrap()
     }
 
-    pub fn running(&self) -> impl Iterator<Item = &Running> {
+    pub fn running(&self) -> impl Iterator<Item = &RunningNode> {
         self.nodes.iter().flatten()
     }
 
-    /// Lets a node die suddenly.
+    /// Crashes a node.
     pub fn kill(&mut self, id: u64) {
-        let Running { node, sink, runtime } = self.nodes[id as usize - 1].take().unwrap();
+        let RunningNode { node, sink, runtime } = self.nodes[id as usize - 1].take().unwrap();
         drop((node, sink));
         runtime.shutdown_timeout(Duration::from_secs(5));
     }
@@ -231,7 +231,7 @@ impl Cluster {
         (1..=self.initial.shards).map(ShardId::new)
     }
 
-    pub fn wait_until_led(&self) {
+    pub fn wait_for_leaders(&self) {
         wait("every shard has a leader", Duration::from_secs(15), || {
             self.shards().all(|shard| self.leader(shard).is_some()).then_some(())
         });
@@ -249,7 +249,7 @@ impl Cluster {
     }
 
     /// Like [`Self::leader`], but waits until there is one.
-    pub fn led_by(&self, shard: ShardId) -> u64 {
+    pub fn wait_for_leader(&self, shard: ShardId) -> u64 {
         wait("the shard has a leader", Duration::from_secs(15), || self.leader(shard))
     }
 
@@ -258,7 +258,7 @@ impl Cluster {
         self.node(leader).node.replica(shard)
     }
 
-    /// Waits until all running replicas of a shard hold the same.
+    /// Waits until all running replicas of a shard have the same state.
     pub fn wait_until_equal(&self, shard: ShardId) -> u64 {
         wait("replicas are equal", Duration::from_secs(15), || {
             let hosts = self

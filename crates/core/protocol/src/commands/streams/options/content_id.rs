@@ -14,21 +14,21 @@ const SEEDS: [u64; 2] = [0xd1b5_4a32_d192_ed03, 0xe703_7ed1_a0b4_28db];
 pub(crate) fn content_id(fields: &Fields) -> Bytes {
     let mut sums = [0u64; 2];
     for (field, value) in fields.iter() {
-        for (sum, lane) in sums.iter_mut().zip([0, 1]) {
-            *sum = sum.wrapping_add(hash(lane, &[field, value]));
+        for (sum, half) in sums.iter_mut().zip([0, 1]) {
+            *sum = sum.wrapping_add(hash(half, &[field, value]));
         }
     }
     let [low, high] = sums;
-    let [low, high] = [0, 1].map(|lane| hash(lane, &[&low.to_le_bytes(), &high.to_le_bytes()]));
+    let [low, high] = [0, 1].map(|half| hash(half, &[&low.to_le_bytes(), &high.to_le_bytes()]));
     Bytes::from([low.to_le_bytes(), high.to_le_bytes()].concat())
 }
 
 /// One of two independent hashes of the strings. It also depends on where each string ends.
-fn hash(lane: usize, strings: &[&[u8]]) -> u64 {
-    let mut state = SEEDS[lane];
+fn hash(half: usize, strings: &[&[u8]]) -> u64 {
+    let mut state = SEEDS[half];
     let mut mix = |word: u64| {
-        let product = u128::from(state ^ word) * u128::from(MULTIPLIERS[lane]);
-        state = ((product as u64) ^ ((product >> 64) as u64)).wrapping_add(SEEDS[lane]).rotate_left(29);
+        let product = u128::from(state ^ word) * u128::from(MULTIPLIERS[half]);
+        state = ((product as u64) ^ ((product >> 64) as u64)).wrapping_add(SEEDS[half]).rotate_left(29);
     };
     for string in strings {
         mix(string.len() as u64);
@@ -52,7 +52,7 @@ mod tests {
     }
 
     #[test]
-    fn order_of_pairs_does_not_count_but_all_else_does() {
+    fn only_the_order_of_pairs_is_ignored() {
         let base = id(&[("a", "1"), ("b", "2")]);
         assert_eq!(base.len(), 16);
         assert_eq!(id(&[("b", "2"), ("a", "1")]), base);

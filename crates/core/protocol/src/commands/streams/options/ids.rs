@@ -21,14 +21,14 @@ pub(crate) fn strict(text: &[u8]) -> Result<EntryId, ReplyError> {
 
 /// Parses the id of a single entry. A time must be exact to the millisecond or have a sequence number,
 /// because a day, for example, covers more than one entry.
-pub(crate) fn of_one_entry(text: &[u8]) -> Result<EntryId, ReplyError> {
+pub(crate) fn single_entry(text: &[u8]) -> Result<EntryId, ReplyError> {
     let time = || TimeId::parse(text).and_then(TimeId::exact);
     EntryId::parse(text, 0).ok().or_else(time).ok_or(ReplyError::InvalidEntryId)
 }
 
 /// Takes all remaining arguments, each as the id of a single entry.
-pub(crate) fn of_entries(arguments: &mut Arguments<'_>) -> Result<Vec<EntryId>, ReplyError> {
-    (0..arguments.left()).map(|_| of_one_entry(arguments.text()?)).collect()
+pub(crate) fn entry_list(arguments: &mut Arguments<'_>) -> Result<Vec<EntryId>, ReplyError> {
+    (0..arguments.left()).map(|_| single_entry(arguments.text()?)).collect()
 }
 
 /// Same as [`strict`], but also accepts `-` and `+`, the lowest and the highest id.

@@ -61,6 +61,6 @@ impl<'a> IdBlock<'a> {
     }
 
     pub fn parse(mut self) -> Result<Vec<EntryId>, ReplyError> {
-        (0..self.count).map(|_| ids::of_one_entry(self.ids.text()?)).collect()
+        (0..self.count).map(|_| ids::single_entry(self.ids.text()?)).collect()
     }
 }

@@ -1,4 +1,5 @@
-//! What this node has learned about other processes beyond the topology: who calls it, and who answers where.
+//! Facts about other processes that are not in the topology: incoming callers, and the addresses at which nodes
+//! respond.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ struct State {
     next_caller: u64,
     /// The first reason not to bootstrap that a caller gave. It outlasts the call, because the caller's cluster does.
     bootstrap_obstacle: Option<String>,
-    /// The addresses at which nodes answer that do not answer at their most trusted one.
+    /// Fallback addresses of nodes that do not respond at their most trusted one.
     overrides: BTreeMap<NodeId, String>,
     offers: BTreeMap<NodeId, Offer>,
     /// Why this node has not joined a peer's cluster.

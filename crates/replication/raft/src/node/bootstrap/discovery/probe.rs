@@ -1,4 +1,4 @@
-//! Asks the process at an address who it is.
+//! Asks the process at an address for its identity.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use rivermark_wire::raft as wire;
 use rivermark_wire::raft::raft_client::RaftClient;
 
 use crate::node::bootstrap::discovery::rules::PeerIdentity;
-use crate::node::peers::node_info::NodeNews;
+use crate::node::peers::node_info::NodeInfo;
 use crate::transport::Peers;
 
 /// A process that takes longer counts as absent.
@@ -34,7 +34,7 @@ pub(crate) fn identity_from_wire(update: &wire::TopologyUpdate, topology: Option
         node: (update.node != 0).then(|| NodeId::new(update.node)),
         process: update.process,
         address: Some(update.rpc_address.clone()).filter(|address| !address.is_empty()),
-        cluster: NodeNews::from_wire(update).cluster.or(topology.and_then(Topology::cluster_id)),
+        cluster: NodeInfo::from_wire(update).cluster.or(topology.and_then(Topology::cluster_id)),
         members: members.map(|node| (node.id, node.rpc_address.clone())).collect(),
     }
 }

@@ -1,4 +1,4 @@
-//! The rules for identity and addresses, as functions of what processes have answered. Decision 0026 gives the reasons.
+//! The rules for identity and addresses, as pure functions of probe results. Decision 0026 gives the reasons.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ pub(crate) struct LocalIdentity {
     pub(crate) address: String,
 }
 
-/// What the process at some address says about itself. Earlier releases send only `cluster` and `members`.
+/// The identity that a process reports. Earlier releases send only `cluster` and `members`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PeerIdentity {
     pub(crate) node: Option<NodeId>,
@@ -76,7 +76,7 @@ pub(crate) fn candidates(
     candidates
 }
 
-/// A process that follows this one.
+/// A process that watches this one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CallerInfo {
     pub(crate) node: NodeId,
@@ -98,7 +98,7 @@ impl CallerInfo {
             )),
             // An earlier release does not say whether it is a member. An initial node is asked directly.
             None if !initial.contains(&node) => Some(format!(
-                "node {node} calls this node and runs an earlier release: upgrade it, or add it to initial-nodes"
+                "node {node} contacted this node and runs an earlier release: upgrade it, or add it to initial-nodes"
             )),
             _ => None,
         }
@@ -119,13 +119,13 @@ pub(crate) struct Offer {
 /// the node has been reachable for so long that the members of its cluster would have called it.
 ///
 /// # Errors
-/// What the node waits for.
+/// The reason why the node keeps waiting.
 pub(crate) fn check_offer(offer: Offer, all: &[Offer], has_listened: bool) -> Result<(), String> {
     if offer.has_member && offer.is_configured {
         return Ok(());
     }
     if !has_listened {
-        return Err("waiting for other clusters to call".to_owned());
+        return Err("waiting in case other clusters contact this node".to_owned());
     }
     // A fork calls the original's nodes at the addresses that it has inherited, for as long as it has not replaced them.
     let is_credible = |offer: &Offer| offer.is_configured || !is_fork(offer.cluster);
@@ -152,8 +152,8 @@ pub struct ClusterConflict {
     pub(crate) is_majority: bool,
 }
 
-/// An answer to a probe.
-pub(crate) struct Witness<'a> {
+/// The response to a probe.
+pub(crate) struct ProbeResult<'a> {
     /// The node that was expected at the address.
     pub(crate) expected: NodeId,
     pub(crate) address: &'a str,
@@ -167,10 +167,10 @@ pub(crate) struct Witness<'a> {
 pub(crate) fn conflicts(
     own: &LocalIdentity,
     cluster: u128,
-    witnesses: &[Witness<'_>],
+    probe_results: &[ProbeResult<'_>],
 ) -> Vec<ClusterConflict> {
     let mut found: BTreeMap<u128, ClusterConflict> = BTreeMap::new();
-    for Witness { expected, address, is_configured, identity } in witnesses {
+    for ProbeResult { expected, address, is_configured, identity } in probe_results {
         let Some(other) = identity.cluster.filter(|other| *other != cluster) else { continue };
         let claims = identity.members.get(&own.node).is_some_and(|at| *is_configured || *at == own.address);
         if !claims || identity.is_displaced() {
@@ -184,7 +184,7 @@ pub(crate) fn conflicts(
     found.into_values().collect()
 }
 
-/// Whether this node and the peers that answer it are a majority of its topology.
+/// Whether this node and its reachable peers are a majority of its topology.
 pub(crate) fn has_majority(own: NodeId, topology: &Topology, up: &BTreeSet<NodeId>) -> bool {
     let present = topology.nodes().keys().filter(|node| **node == own || up.contains(node));
     present.count() * 2 > topology.nodes().len()
@@ -203,7 +203,7 @@ pub(crate) fn wrong_cluster(directory: &str, own: u128, conflict: &ClusterConfli
     )
 }
 
-/// The error of a process that stops because another one answers for its id.
+/// The error of a process that stops because another one runs with its node id.
 pub(crate) fn duplicate_node(node: NodeId, address: &str) -> String {
     format!(
         "node {node} is already running at {address}, and two processes must not share a node id. To move the node, stop that \
@@ -212,7 +212,7 @@ pub(crate) fn duplicate_node(node: NodeId, address: &str) -> String {
     )
 }
 
-/// The error of a member that nobody calls, and that does not answer its own probe.
+/// The error of a member that no peer contacts and that does not respond to its own probe.
 pub(crate) fn wrong_address(own: &LocalIdentity) -> String {
     format!(
         "node {} does not answer at {}, the RPC address that it advertises. If it has moved, correct its own entry in \
@@ -319,9 +319,9 @@ mod tests {
     fn only_a_cluster_that_lists_this_node_is_a_conflict() {
         let displaced = |id| PeerIdentity { address: Some("elsewhere".to_owned()), ..member(id, 8, 3) };
         let found = |own: &LocalIdentity, is_configured, peers: &[PeerIdentity]| {
-            let witness =
-                |identity| Witness { expected: NodeId::new(9), address: "a", is_configured, identity };
-            let found = conflicts(own, 7, &peers.iter().map(witness).collect::<Vec<_>>());
+            let probe_result =
+                |identity| ProbeResult { expected: NodeId::new(9), address: "a", is_configured, identity };
+            let found = conflicts(own, 7, &peers.iter().map(probe_result).collect::<Vec<_>>());
             found.iter().map(|conflict| conflict.is_majority).collect::<Vec<_>>()
         };
         for (case, peers, expected) in [
