@@ -62,30 +62,30 @@ pub struct Containers {
     random: StdRng,
 }
 
-/// A file system in a file, mounted at `folder`.
+/// A file system in a file, mounted at `directory`.
 struct Disk {
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 impl Disk {
-    fn make(folder: PathBuf) -> Result<Self> {
-        let image = folder.with_extension("img");
-        fs::create_dir_all(&folder)?;
+    fn make(directory: PathBuf) -> Result<Self> {
+        let image = directory.with_extension("img");
+        fs::create_dir_all(&directory)?;
         File::create(&image)?.set_len(DISK_MIB * 1024 * 1024)?;
         run(Command::new("mkfs.ext4").args(["-q", "-m", "0"]).arg(&image))?;
-        run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(&folder))?;
-        let disk = Self { folder };
+        run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(&directory))?;
+        let disk = Self { directory };
         disk.chown_to_node()?;
         Ok(disk)
     }
 
     /// Makes the image's user the owner of everything on the disk.
     fn chown_to_node(&self) -> Result<()> {
-        run(Command::new("chown").args(["--recursive", "10001:10001"]).arg(&self.folder)).map(drop)
+        run(Command::new("chown").args(["--recursive", "10001:10001"]).arg(&self.directory)).map(drop)
     }
 
     fn filler(&self) -> PathBuf {
-        self.folder.join("filler")
+        self.directory.join("filler")
     }
 
     /// Uses up all free space.
@@ -103,27 +103,27 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        if let Err(error) = run(Command::new("umount").arg(&self.folder)) {
+        if let Err(error) = run(Command::new("umount").arg(&self.directory)) {
             eprintln!("{error:#}");
         }
-        let _ = fs::remove_file(self.folder.with_extension("img"));
+        let _ = fs::remove_file(self.directory.with_extension("img"));
     }
 }
 
 impl Containers {
-    /// Starts the Compose cluster with this image, and with disks in `folder`.
+    /// Starts the Compose cluster with this image, and with disks in `directory`.
     ///
     /// # Errors
     /// If this process may not mount file systems.
-    pub fn start(image: &str, folder: &Path) -> Result<Self> {
-        let folder = folder.join("disks");
-        fs::create_dir_all(&folder)?;
-        let folder = folder.canonicalize()?;
+    pub fn start(image: &str, directory: &Path) -> Result<Self> {
+        let directory = directory.join("disks");
+        fs::create_dir_all(&directory)?;
+        let directory = directory.canonicalize()?;
         let disks =
-            (0..NODES).map(|node| Disk::make(folder.join(node.to_string()))).collect::<Result<_>>()?;
+            (0..NODES).map(|node| Disk::make(directory.join(node.to_string()))).collect::<Result<_>>()?;
         let changes = Overrides {
             file: Path::new(env!("CARGO_MANIFEST_DIR")).join("cluster/compose.yml"),
-            variables: vec![("CHAOS_DISKS".to_owned(), folder.display().to_string())],
+            variables: vec![("CHAOS_DISKS".to_owned(), directory.display().to_string())],
         };
         let compose = Compose::start_with_overrides(image, Some(changes));
         Ok(Self { compose, disks, image: image.to_owned(), next_id: 4, random: StdRng::seed_from_u64(0) })
@@ -136,7 +136,7 @@ impl Containers {
 
     fn lose_disk(&self, node: u16) -> Result<()> {
         self.docker(&["kill"], node)?;
-        Ok(directories::empty(&self.disks[usize::from(node)].folder)?)
+        Ok(directories::empty(&self.disks[usize::from(node)].directory)?)
     }
 
     /// Starts nodes that are down, and waits until all are healthy.
@@ -293,7 +293,7 @@ impl TestCluster for Containers {
                 .or_else(|_| self.slow_down(node, &format!("add dev eth0 root {RATE_LIMIT_QDISC}"))),
             FaultKind::Corruption => {
                 self.docker(&["stop", "--time", STOP_SECONDS], node)?;
-                println!("{}", damage(&self.disks[usize::from(node)].folder, &mut self.random));
+                println!("{}", damage(&self.disks[usize::from(node)].directory, &mut self.random));
                 Ok(())
             }
             FaultKind::DiskLost => self.lose_disk(node),
@@ -303,15 +303,15 @@ impl TestCluster for Containers {
                 self.docker(&["kill"], (node + 1) % NODES).map(drop)
             }
             FaultKind::DirectoryRestored => {
-                let folder = self.disks[usize::from(node)].folder.clone();
-                let copy = folder.with_extension("copy");
+                let directory = self.disks[usize::from(node)].directory.clone();
+                let copy = directory.with_extension("copy");
                 self.docker(&["stop", "--time", STOP_SECONDS], node)?;
-                directories::replace(&copy, &folder)?;
+                directories::replace(&copy, &directory)?;
                 self.start_all()?;
                 wait_until_rebuilt(self.compose.http_port(node))?;
                 sleep(COPY_AGE);
                 self.docker(&["kill"], node)?;
-                directories::replace(&folder, &copy)?;
+                directories::replace(&directory, &copy)?;
                 self.disks[usize::from(node)].chown_to_node()
             }
             FaultKind::DiskFull => {
@@ -360,9 +360,9 @@ impl TestCluster for Containers {
         serde_json::from_slice(&output.ok()?.stdout).ok()
     }
 
-    fn save_logs(&self, folder: &Path) -> Result<()> {
+    fn save_logs(&self, directory: &Path) -> Result<()> {
         for service in SERVICES {
-            let log = File::create(folder.join(format!("{service}.log")))?;
+            let log = File::create(directory.join(format!("{service}.log")))?;
             let mut logs = Command::new("docker");
             logs.arg("logs").arg(self.compose.container(service)).stdout(log.try_clone()?).stderr(log);
             logs.status()?;

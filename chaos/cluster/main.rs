@@ -71,29 +71,29 @@ fn main() -> Result<ExitCode> {
     let arguments = Arguments::parse();
     let faults_for = Duration::try_from_secs_f64(arguments.minutes * 60.0).context("--minutes")?;
     let seed = arguments.seed.unwrap_or_else(|| u64::from(rand::random::<u32>()));
-    let folder = arguments.out.join(seed.to_string());
+    let directory = arguments.out.join(seed.to_string());
     // Files from an earlier run with this seed could be mistaken for this run's.
-    if folder.exists() {
-        fs::remove_dir_all(&folder)?;
+    if directory.exists() {
+        fs::remove_dir_all(&directory)?;
     }
-    fs::create_dir_all(&folder)?;
+    fs::create_dir_all(&directory)?;
     println!("seed {seed}, {NODES} nodes, {SHARDS} shards, {:.0} s of faults", faults_for.as_secs_f64());
-    let report = run(seed, faults_for, arguments.image.as_deref(), &folder)?;
-    serde_json::to_writer_pretty(BufWriter::new(fs::File::create(folder.join("report.json"))?), &report)?;
-    println!("{report}\n{}", folder.join("report.html").display());
+    let report = run(seed, faults_for, arguments.image.as_deref(), &directory)?;
+    serde_json::to_writer_pretty(BufWriter::new(fs::File::create(directory.join("report.json"))?), &report)?;
+    println!("{report}\n{}", directory.join("report.html").display());
     Ok(if report.judgement.passed { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-fn start(image: Option<&str>, folder: &Path) -> Result<Box<dyn TestCluster>> {
+fn start(image: Option<&str>, directory: &Path) -> Result<Box<dyn TestCluster>> {
     Ok(match image {
-        Some(image) => Box::new(Containers::start(image, folder)?),
+        Some(image) => Box::new(Containers::start(image, directory)?),
         None => Box::new(Processes::start(NODES, SHARDS)),
     })
 }
 
-fn run(seed: u64, faults_for: Duration, image: Option<&str>, folder: &Path) -> Result<RunReport> {
-    let mut cluster = start(image, folder)?;
-    let recorder = Arc::new(Recorder::create(&folder.join("history.jsonl"))?);
+fn run(seed: u64, faults_for: Duration, image: Option<&str>, directory: &Path) -> Result<RunReport> {
+    let mut cluster = start(image, directory)?;
+    let recorder = Arc::new(Recorder::create(&directory.join("history.jsonl"))?);
     let ports: Arc<[u16]> = cluster.ports().into();
     let mut operator = Client::new(Arc::clone(&recorder), Arc::clone(&ports), 0);
     workload::prepare(ports[0], &mut operator)?;
@@ -123,12 +123,12 @@ fn run(seed: u64, faults_for: Duration, image: Option<&str>, folder: &Path) -> R
         findings.extend(found);
         findings.extend(differing_replicas(&*cluster));
     }
-    cluster.save_logs(folder)?;
+    cluster.save_logs(directory)?;
     drop(cluster);
     let history = recorder.take()?;
     if let Some(observation) = &observation {
         serde_json::to_writer(
-            BufWriter::new(fs::File::create(folder.join("observation.json"))?),
+            BufWriter::new(fs::File::create(directory.join("observation.json"))?),
             observation,
         )?;
     }
@@ -136,7 +136,7 @@ fn run(seed: u64, faults_for: Duration, image: Option<&str>, folder: &Path) -> R
     let judgement = verdict::evaluate(&history, observation.as_ref(), findings)?;
     let report = RunReport::new(seed, &history, nemesis.faults(), unsent, judgement)?;
     fs::write(
-        folder.join("report.html"),
+        directory.join("report.html"),
         page::render(&report, &history.calls()?, nemesis.faults(), &leaders),
     )?;
     Ok(report)

@@ -1,4 +1,4 @@
-//! Local processes. Faults are injected with signals and in data folders, and nodes can join and leave.
+//! Local processes. Faults are injected with signals and in data directories, and nodes can join and leave.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -46,14 +46,14 @@ impl Processes {
         Self { cluster, nodes, shards, extra_node: None, next_id: nodes + 1, random }
     }
 
-    fn folder(&self, node: u16) -> PathBuf {
+    fn directory(&self, node: u16) -> PathBuf {
         self.cluster.data().join(format!("node-{}", node + 1))
     }
 
     fn lose_disk(&mut self, node: u16) -> Result<()> {
         self.cluster.signal(node, Signal::KILL);
         self.cluster.wait_for_exit(node);
-        Ok(directories::empty(&self.folder(node))?)
+        Ok(directories::empty(&self.directory(node))?)
     }
 
     fn operate(&self, arguments: &[&str]) -> Result<()> {
@@ -92,7 +92,7 @@ impl TestCluster for Processes {
             FaultKind::Corruption => {
                 self.cluster.signal(node, Signal::TERM);
                 self.cluster.wait_for_exit(node);
-                println!("{}", damage(&self.folder(node), &mut self.random));
+                println!("{}", damage(&self.directory(node), &mut self.random));
             }
             FaultKind::DiskLost => self.lose_disk(node)?,
             FaultKind::RebuildInterrupted => {
@@ -104,13 +104,13 @@ impl TestCluster for Processes {
                 let copy = self.cluster.data().join("copy");
                 self.cluster.signal(node, Signal::TERM);
                 self.cluster.wait_for_exit(node);
-                directories::replace(&copy, &self.folder(node))?;
+                directories::replace(&copy, &self.directory(node))?;
                 self.cluster.restart(node);
                 wait_until_rebuilt(self.cluster.http_port(node))?;
                 sleep(COPY_AGE);
                 self.cluster.signal(node, Signal::KILL);
                 self.cluster.wait_for_exit(node);
-                directories::replace(&self.folder(node), &copy)?;
+                directories::replace(&self.directory(node), &copy)?;
             }
             FaultKind::AddNode => {
                 let extra_node = self.cluster.start_node(self.next_id);
@@ -152,11 +152,11 @@ impl TestCluster for Processes {
         (0..self.nodes).find_map(|node| self.cluster.doctor(node))
     }
 
-    fn save_logs(&self, folder: &Path) -> Result<()> {
+    fn save_logs(&self, directory: &Path) -> Result<()> {
         for entry in fs::read_dir(self.cluster.data())? {
             let path = entry?.path();
             if let (Some("log"), Some(name)) = (path.extension().and_then(|e| e.to_str()), path.file_name()) {
-                fs::copy(&path, folder.join(name))?;
+                fs::copy(&path, directory.join(name))?;
             }
         }
         Ok(())

@@ -41,12 +41,12 @@ pub enum FaultKind {
     /// The node is terminated. Before it is started again, one of its files is truncated or has a bit flipped.
     #[serde(rename = "decay")]
     Corruption,
-    /// The node is killed, and starts again with an empty folder.
+    /// The node is killed, and starts again with an empty directory.
     DiskLost,
     /// Like `DiskLost`, but another node is killed while the replicas are being rebuilt.
     #[serde(rename = "filling_interrupted")]
     RebuildInterrupted,
-    /// The node is killed, and starts again with an earlier copy of its folder.
+    /// The node is killed, and starts again with an earlier copy of its directory.
     #[serde(rename = "folder_put_back")]
     DirectoryRestored,
     /// The node's disk is full, while the cluster keeps writing.
@@ -91,8 +91,8 @@ pub trait TestCluster {
     /// Runs `rivermark doctor`, which compares the replicas. Returns `None` if no node responds.
     fn doctor(&self) -> Option<serde_json::Value>;
 
-    /// Copies the nodes' logs to a folder.
-    fn save_logs(&self, folder: &Path) -> Result<()>;
+    /// Copies the nodes' logs to a directory.
+    fn save_logs(&self, directory: &Path) -> Result<()>;
 }
 
 /// Waits until all replicas vote again. Before that, a fault of another node would leave a shard without its

@@ -33,7 +33,7 @@ pub enum FailoverKind {
     Transfer,
     /// `cluster remove-node`, which drains it, while a new node takes its place.
     Remove,
-    /// `kill -9`, then a restart with an empty folder until the node votes again.
+    /// `kill -9`, then a restart with an empty directory until the node votes again.
     LoseDisk,
 }
 

@@ -6,13 +6,13 @@ use crate::members::NODES_MAX;
 /// How often each fault may happen.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Faults {
-    /// A node loses its disk, and starts with an empty folder.
+    /// A node loses its disk, and starts with an empty directory.
     pub lost: u8,
     /// A disk is damaged while its node runs.
     pub damaged: u8,
-    /// A folder is replaced by an earlier copy. Copies are made at any time, one per node.
+    /// A directory is replaced by an earlier copy. Copies are made at any time, one per node.
     pub restored: u8,
-    /// A node is started with a folder of another cluster.
+    /// A node is started with a directory of another cluster.
     pub swapped: u8,
     /// The topology moves a replica to another node. The shard then has one replica fewer than there are
     /// nodes.

@@ -26,7 +26,7 @@ pub struct Watermark {
     pub len: u8,
 }
 
-/// The contents of the node's folder.
+/// The contents of the node's directory.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Disk {
     pub number: u8,

@@ -43,7 +43,7 @@ impl Protocol {
         emit(step, emptied, Ok(()));
     }
 
-    /// The node starts with an empty folder.
+    /// The node starts with an empty directory.
     pub fn start_empty(&self, node: &mut Node) {
         node.remove_log();
         (node.health, node.successor) = (Health::Healthy, None);

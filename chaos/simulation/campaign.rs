@@ -91,7 +91,7 @@ pub fn run(arguments: &CampaignArguments) -> Result<ExitCode> {
 }
 
 fn simulate(arguments: &CampaignArguments, seed: u64) -> Result<Option<FailedSeed>> {
-    let folder = arguments.out.join(seed.to_string());
+    let directory = arguments.out.join(seed.to_string());
     let (code, output) = run_one(arguments, seed, arguments.mutant)?;
     if arguments.twice && code.is_some() {
         let (_, again) = run_one(arguments, seed, arguments.mutant)?;
@@ -103,7 +103,7 @@ fn simulate(arguments: &CampaignArguments, seed: u64) -> Result<Option<FailedSee
         return Ok(None);
     }
     if code == Some(0) {
-        let _ = std::fs::remove_dir_all(folder);
+        let _ = std::fs::remove_dir_all(directory);
         return Ok(None);
     }
     let kind = code.map_or(Some(FailureKind::Liveness), FailureKind::of_code).unwrap_or(FailureKind::Crash);
@@ -123,16 +123,16 @@ fn run_one(
     seed: u64,
     mutant: Option<Mutant>,
 ) -> Result<(Option<i32>, String)> {
-    let folder = arguments.out.join(seed.to_string());
-    std::fs::create_dir_all(&folder)?;
-    let output = folder.join("verdict.txt");
+    let directory = arguments.out.join(seed.to_string());
+    std::fs::create_dir_all(&directory)?;
+    let output = directory.join("verdict.txt");
     let mut command = Command::new(std::env::current_exe()?);
-    command.args(["one", "--seed", &seed.to_string(), "--out"]).arg(&folder);
+    command.args(["one", "--seed", &seed.to_string(), "--out"]).arg(&directory);
     if let Some(mutant) = mutant.and_then(|mutant| mutant.to_possible_value()) {
         command.args(["--mutant", mutant.get_name()]);
     }
     command.stdout(std::fs::File::create(&output)?);
-    command.stderr(std::fs::File::create(folder.join("stderr.txt"))?).stdin(Stdio::null());
+    command.stderr(std::fs::File::create(directory.join("stderr.txt"))?).stdin(Stdio::null());
     let status = command.status().context("starting a simulation")?;
     let has_hung = status.signal() == Some(Signal::XCPU.as_raw());
     let code = (!has_hung).then(|| status.code().unwrap_or(FailureKind::Crash as i32));

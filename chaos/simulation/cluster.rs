@@ -28,7 +28,7 @@ pub const RESP_PORT: u16 = 6379;
 pub const RPC_PORT: u16 = 16379;
 /// The port for operators' tools.
 pub const HTTP_PORT: u16 = 8379;
-pub const DATA_FOLDER: &str = "/data";
+pub const DATA_DIRECTORY: &str = "/data";
 /// How long nodes retry a command: less than the time that clients wait.
 pub const RETRY_MS_MAX: u64 = 4_000;
 const KIB: u64 = 1024;
@@ -129,7 +129,7 @@ impl Machine {
         });
         Config {
             node_id: self.id,
-            data_dir: DATA_FOLDER.into(),
+            data_dir: DATA_DIRECTORY.into(),
             bind: unspecified,
             port: RESP_PORT,
             rpc_address: SocketAddr::new(unspecified, rpc_port),

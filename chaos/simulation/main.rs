@@ -122,8 +122,8 @@ fn one(arguments: OneArguments) -> Result<ExitCode> {
         return Ok(ExitCode::from(FailureKind::Crash as u8));
     };
     outcome.failure = panicked.or(outcome.failure);
-    if let Some(folder) = out {
-        outcome.save(&folder).with_context(|| format!("writing to {}", folder.display()))?;
+    if let Some(directory) = out {
+        outcome.save(&directory).with_context(|| format!("writing to {}", directory.display()))?;
     }
     println!("{outcome}");
     Ok(outcome.failure.map_or(ExitCode::SUCCESS, |failure| ExitCode::from(failure.kind as u8)))

@@ -73,15 +73,15 @@ pub struct Outcome {
 
 impl Outcome {
     /// Writes the history, the trials, the final state and the faults to files in a directory.
-    pub fn save(&self, folder: &Path) -> io::Result<()> {
-        fs::create_dir_all(folder)?;
-        self.history.write(BufWriter::new(fs::File::create(folder.join("history.jsonl"))?))?;
-        let observation = BufWriter::new(fs::File::create(folder.join("observation.json"))?);
+    pub fn save(&self, directory: &Path) -> io::Result<()> {
+        fs::create_dir_all(directory)?;
+        self.history.write(BufWriter::new(fs::File::create(directory.join("history.jsonl"))?))?;
+        let observation = BufWriter::new(fs::File::create(directory.join("observation.json"))?);
         serde_json::to_writer_pretty(observation, &self.observation)?;
         let trials: Vec<String> =
             self.trials.iter().map(|trial| format!("trial {}\n{trial}", trial.name)).collect();
-        fs::write(folder.join("trials.txt"), trials.concat())?;
-        fs::write(folder.join("faults.txt"), self.faults.join("\n") + "\n")
+        fs::write(directory.join("trials.txt"), trials.concat())?;
+        fs::write(directory.join("faults.txt"), self.faults.join("\n") + "\n")
     }
 }
 

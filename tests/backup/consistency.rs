@@ -154,7 +154,7 @@ fn replicas_of_different_ages_give_complete_transactions_or_a_warning() -> io::R
     stop_and_copy(&format!("{TRANSACTION} \n XADD {{b}}old * f v \n SAVE"), "early");
     stop_and_copy(&format!("{TRANSACTION} \n RENAME {{b}}old {{a}}new \n {TRANSACTION}"), "logged");
     stop_and_copy("SAVE", "saved");
-    // The later folder loses one shard, which therefore comes from the early one.
+    // The later directory loses one shard, which therefore comes from the early one.
     let back_up = |later: &str, stale_shard: u32, expected: &str| -> io::Result<(String, String)> {
         let name = format!("{later}{stale_shard}");
         copy(&operator.path(later), &operator.path(&format!("{name}.d")));

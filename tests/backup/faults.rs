@@ -171,11 +171,11 @@ fn offline_backups_use_the_most_recent_intact_replica() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The files below a folder, and when each was last changed.
-fn files(folder: &Path) -> BTreeMap<PathBuf, SystemTime> {
+/// The files below a directory, and when each was last changed.
+fn files(directory: &Path) -> BTreeMap<PathBuf, SystemTime> {
     let below = |path: PathBuf| match path.metadata().expect("readable") {
         found if found.is_dir() => files(&path),
         found => BTreeMap::from([(path, found.modified().expect("a time"))]),
     };
-    folder.read_dir().expect("a directory").flatten().map(|entry| entry.path()).flat_map(below).collect()
+    directory.read_dir().expect("a directory").flatten().map(|entry| entry.path()).flat_map(below).collect()
 }

@@ -1,4 +1,4 @@
-//! Runs the program as an operator would, in a folder for backups.
+//! Runs the program as an operator would, in a directory for backups.
 
 use std::path::PathBuf;
 use std::process::{Command, Stdio};

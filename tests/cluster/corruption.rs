@@ -66,8 +66,8 @@ impl CorruptionTest {
         self.write(20);
         self.cluster.signal(VICTIM, Signal::TERM);
         self.cluster.wait_for_exit(VICTIM);
-        let folder = self.cluster.data().join(format!("node-{}", VICTIM + 1));
-        let what = damage(&folder, &mut self.random);
+        let directory = self.cluster.data().join(format!("node-{}", VICTIM + 1));
+        let what = damage(&directory, &mut self.random);
         self.write(5);
         let log = self.cluster.data().join(format!("node-{}.log", VICTIM + 1));
         let log_offset = fs::read_to_string(&log).expect("the node's log").len();

@@ -34,12 +34,12 @@ fn all_nodes_killed_under_load_lose_nothing_acknowledged() {
 #[test]
 fn a_quorum_syncs_before_the_reply() {
     let cluster = Cluster::start(3, 3);
-    let folder = TempDir::new().expect("a temporary directory");
+    let directory = TempDir::new().expect("a temporary directory");
     let mut tracers: Vec<Child> = (0..3)
         .map(|node| {
             Command::new("strace")
                 .args(["-f", "-ttt", "-T", "-e", "trace=fdatasync,fsync", "-o"])
-                .arg(folder.path().join(node.to_string()))
+                .arg(directory.path().join(node.to_string()))
                 .args(["-p", &cluster.pid(node).to_string()])
                 .stderr(Stdio::null())
                 .spawn()
@@ -61,7 +61,7 @@ fn a_quorum_syncs_before_the_reply() {
         let _ = kill_process(Pid::from_child(tracer), Signal::INT);
         let _ = tracer.wait();
     }
-    let synced: Vec<Vec<f64>> = (0..3).map(|node| sync_ends(&folder, node)).collect();
+    let synced: Vec<Vec<f64>> = (0..3).map(|node| sync_ends(&directory, node)).collect();
     for (sent, replied) in writes {
         let nodes = synced.iter().filter(|ends| ends.iter().any(|end| sent < *end && *end < replied)).count();
         assert!(
@@ -77,8 +77,8 @@ fn now() -> f64 {
 }
 
 /// When each successful sync of a node returned, in seconds since 1970.
-fn sync_ends(folder: &TempDir, node: u16) -> Vec<f64> {
-    let trace = fs::read_to_string(folder.path().join(node.to_string())).expect("strace wrote its trace");
+fn sync_ends(directory: &TempDir, node: u16) -> Vec<f64> {
+    let trace = fs::read_to_string(directory.path().join(node.to_string())).expect("strace wrote its trace");
     let mut ends = Vec::new();
     for line in trace.lines().filter(|line| line.contains(" = 0 <")) {
         let start: f64 = line.split_whitespace().nth(1).and_then(|t| t.parse().ok()).expect("a timestamp");

@@ -14,44 +14,45 @@ const PADDING_BYTES: usize = 1 << 20;
 /// More than a node's recycled log segments can hold.
 const WRITES_MAX: u64 = 600;
 
-/// A node's data folder, on its own disk.
+/// A node's data directory, on its own disk.
 struct SmallDisk {
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 impl SmallDisk {
     /// Moves a stopped node's data to its own disk. The error says why this machine cannot do that.
-    fn mount(folder: PathBuf) -> Result<Self, String> {
-        let moved = folder.with_extension("moved");
-        fs::rename(&folder, &moved).expect("the directory is ours");
-        fs::create_dir(&folder).expect("the directory is ours");
+    fn mount(directory: PathBuf) -> Result<Self, String> {
+        let moved = directory.with_extension("moved");
+        fs::rename(&directory, &moved).expect("the directory is ours");
+        fs::create_dir(&directory).expect("the directory is ours");
         let size = format!("size={DISK_MIB}m");
-        let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(&folder).output();
+        let mounted =
+            Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(&directory).output();
         let result = match mounted {
             Ok(output) if output.status.success() => Ok(()),
             Ok(output) => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
             Err(error) => Err(error.to_string()),
         };
-        let disk = result.map(|()| Self { folder: folder.clone() });
-        let copied = Command::new("cp").arg("-a").arg(moved.join(".")).arg(&folder).status();
+        let disk = result.map(|()| Self { directory: directory.clone() });
+        let copied = Command::new("cp").arg("-a").arg(moved.join(".")).arg(&directory).status();
         assert!(copied.expect("cp runs").success(), "the data fits");
         disk
     }
 
     fn fill(&self) {
-        let mut filler = File::create(self.folder.join("filler")).expect("the disk is ours");
+        let mut filler = File::create(self.directory.join("filler")).expect("the disk is ours");
         let block = vec![1; 64 << 10];
         while filler.write_all(&block).is_ok() {}
     }
 
     fn free_space(&self) {
-        fs::remove_file(self.folder.join("filler")).expect("it was filled");
+        fs::remove_file(self.directory.join("filler")).expect("it was filled");
     }
 }
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        let _ = Command::new("umount").arg("-l").arg(&self.folder).status();
+        let _ = Command::new("umount").arg("-l").arg(&self.directory).status();
     }
 }
 

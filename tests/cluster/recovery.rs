@@ -85,8 +85,8 @@ fn wait_until_healthy(cluster: &Cluster) {
 }
 
 /// The size of the largest snapshot of any node. Replicas are copied as snapshots.
-fn largest_snapshot(folder: &Path) -> u64 {
-    let files = fs::read_dir(folder).into_iter().flatten().flatten().map(|file| file.path());
+fn largest_snapshot(directory: &Path) -> u64 {
+    let files = fs::read_dir(directory).into_iter().flatten().flatten().map(|file| file.path());
     let size = |path: &Path| fs::metadata(path).map_or(0, |found| found.len());
     files
         .map(|path| match path.extension() {

@@ -51,8 +51,8 @@ fn nodes_that_trust_certificates_fail_over_like_others() {
     }
 }
 
-/// Creates a CA that no node trusts, and a node certificate signed by it, in `folder`.
-fn create_foreign_authority(folder: &Path) {
+/// Creates a CA that no node trusts, and a node certificate signed by it, in `directory`.
+fn create_foreign_authority(directory: &Path) {
     let mut params = CertificateParams::new(Vec::new()).expect("no names");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key")).expect("a CA");
@@ -60,7 +60,7 @@ fn create_foreign_authority(folder: &Path) {
     params.extended_key_usages = vec![ServerAuth, ClientAuth];
     let key = KeyPair::generate().expect("a key");
     let certificate = params.signed_by(&key, &issuer).expect("signed");
-    let put = |name: &str, text: String| fs::write(folder.join(name), text).expect("written");
+    let put = |name: &str, text: String| fs::write(directory.join(name), text).expect("written");
     put("foreign-ca.crt", issuer.pem());
     put("foreign.crt", certificate.pem());
     put("foreign.key", key.serialize_pem());
@@ -69,10 +69,10 @@ fn create_foreign_authority(folder: &Path) {
 #[test]
 fn only_nodes_with_a_certificate_from_the_ca_can_join() {
     let mut cluster = Cluster::start_tls(3, 1);
-    let folder = cluster.data().join("tls");
-    create_foreign_authority(&folder);
+    let directory = cluster.data().join("tls");
+    create_foreign_authority(&directory);
     let use_files = |certificate: &str, authority: &str| {
-        let file = |name: String| toml::Value::from(folder.join(name).to_string_lossy().into_owned());
+        let file = |name: String| toml::Value::from(directory.join(name).to_string_lossy().into_owned());
         let files = [
             ("tls-cert-file", file(format!("{certificate}.crt"))),
             ("tls-key-file", file(format!("{certificate}.key"))),

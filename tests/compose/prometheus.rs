@@ -23,12 +23,12 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 struct Prometheus {
     child: Child,
     port: u16,
-    _folder: tempfile::TempDir,
+    _directory: tempfile::TempDir,
 }
 
 impl Prometheus {
     fn start(compose: &Compose) -> Self {
-        let folder = tempfile::tempdir().expect("a directory");
+        let directory = tempfile::tempdir().expect("a directory");
         let mount = Regex::new(r"- (\S+):/etc/prometheus/(\S+):ro").expect("a pattern");
         let interval = Regex::new(r"_interval: \d+s").expect("a pattern");
         for mounted in mount.captures_iter(&deployed("docker-compose.yml")) {
@@ -37,13 +37,13 @@ impl Prometheus {
                 text = text
                     .replace(&format!("{service}:8379"), &format!("127.0.0.1:{}", compose.http_port(index)));
             }
-            fs::write(folder.path().join(&mounted[2]), text).expect("written");
+            fs::write(directory.path().join(&mounted[2]), text).expect("written");
         }
         let [port] = free_ports();
         let mut command = Command::new("prometheus");
         command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=data", "--log.level=warn"]);
-        command.arg(format!("--web.listen-address=127.0.0.1:{port}")).current_dir(&folder);
-        Self { child: command.spawn().expect("prometheus is installed"), port, _folder: folder }
+        command.arg(format!("--web.listen-address=127.0.0.1:{port}")).current_dir(&directory);
+        Self { child: command.spawn().expect("prometheus is installed"), port, _directory: directory }
     }
 
     /// Waits until a query has a result.

@@ -22,7 +22,7 @@ pub struct Cluster {
     restarted: Vec<Child>,
     /// The process id of each node.
     pids: Vec<u32>,
-    folder: TempDir,
+    directory: TempDir,
     /// The program that nodes run.
     program: PathBuf,
 }
@@ -57,9 +57,9 @@ impl Cluster {
 
     fn prepare(nodes: u16, tls: bool, program: PathBuf) -> Self {
         let offsets: Vec<u16> = (0..nodes).flat_map(|n| [n, n + 1000, n + 2000, n + 10_000]).collect();
-        let folder = TempDir::new().expect("a temporary directory");
+        let directory = TempDir::new().expect("a temporary directory");
         let (base, dev, restarted, pids) = (free_base(&offsets), None, Vec::new(), Vec::new());
-        Self { base, nodes, tls, dev, restarted, pids, folder, program }
+        Self { base, nodes, tls, dev, restarted, pids, directory, program }
     }
 
     /// Like [`start`](Self::start), with a different build than the one under test.
@@ -69,11 +69,12 @@ impl Cluster {
         cluster
     }
 
-    /// Starts a cluster at the port and with the data of an earlier one. The data is in the subfolder `data`
-    /// of `folder`.
-    pub fn resume(folder: TempDir, base: u16, nodes: u16, shards: u16) -> Self {
+    /// Starts a cluster at the port and with the data of an earlier one. The data is in the subdirectory `data`
+    /// of `directory`.
+    pub fn resume(directory: TempDir, base: u16, nodes: u16, shards: u16) -> Self {
         let (dev, restarted, pids) = (None, Vec::new(), Vec::new());
-        let mut cluster = Self { base, nodes, tls: false, dev, restarted, pids, folder, program: binary() };
+        let mut cluster =
+            Self { base, nodes, tls: false, dev, restarted, pids, directory, program: binary() };
         cluster.run_dev(shards);
         cluster
     }
@@ -91,7 +92,7 @@ impl Cluster {
         let log = fs::File::options()
             .create(true)
             .append(true)
-            .open(self.folder.path().join("dev.log"))
+            .open(self.directory.path().join("dev.log"))
             .expect("a log file");
         let mut dev = Command::new(&self.program)
             .args(["dev", "--format", "json", "--nodes", &self.nodes.to_string()])
@@ -114,7 +115,7 @@ impl Cluster {
         match ready.recv_timeout(Duration::from_secs(60)).ok().and_then(|report| pids_of(&report)) {
             Some(pids) => self.pids = pids,
             None => {
-                let tail = tail(&self.folder.path().join("dev.log"));
+                let tail = tail(&self.directory.path().join("dev.log"));
                 panic!("the cluster was not ready within a minute:\n{tail}");
             }
         }
@@ -385,9 +386,9 @@ impl Cluster {
         }
     }
 
-    /// The folder that contains the nodes' data folders.
+    /// The directory that contains the nodes' data directories.
     pub fn data(&self) -> PathBuf {
-        self.folder.path().join("data")
+        self.directory.path().join("data")
     }
 }
 

@@ -24,16 +24,16 @@ pub fn all_vote(status: &serde_json::Value) -> bool {
 
 /// Flips a bit in some file or, now and then, truncates a file. Every kind of file is equally likely. Returns a
 /// description of the damage.
-pub fn damage(folder: &Path, random: &mut StdRng) -> String {
+pub fn damage(directory: &Path, random: &mut StdRng) -> String {
     let mut files = Vec::new();
-    collect(folder, &mut files);
-    let kinds: BTreeSet<String> = files.iter().map(|file| kind(folder, file)).collect();
+    collect(directory, &mut files);
+    let kinds: BTreeSet<String> = files.iter().map(|file| kind(directory, file)).collect();
     let kinds: Vec<String> = kinds.into_iter().collect();
     let chosen = kinds.choose(random).expect("there are files");
-    files.retain(|file| kind(folder, file) == *chosen);
+    files.retain(|file| kind(directory, file) == *chosen);
     let path = files.choose(random).expect("the kind has files");
     let file = File::options().read(true).write(true).open(path).expect("a file of the node");
-    let name = path.strip_prefix(folder).expect("inside").display();
+    let name = path.strip_prefix(directory).expect("inside").display();
     let bytes = fs::read(path).expect("a file of the node");
     if random.random_bool(0.15) {
         let length = random.random_range(0..bytes.len());
@@ -63,8 +63,8 @@ fn choose_offset(bytes: &[u8], random: &mut StdRng) -> usize {
     }
 }
 
-fn collect(folder: &Path, files: &mut Vec<PathBuf>) {
-    for entry in fs::read_dir(folder).expect("a directory of the node") {
+fn collect(directory: &Path, files: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(directory).expect("a directory of the node") {
         let path = entry.expect("an entry").path();
         if path.is_dir() {
             collect(&path, files);
@@ -75,9 +75,9 @@ fn collect(folder: &Path, files: &mut Vec<PathBuf>) {
     files.sort();
 }
 
-/// The top folder, and the file's extension or, without one, its name.
-fn kind(folder: &Path, file: &Path) -> String {
-    let inside = file.strip_prefix(folder).expect("inside");
+/// The top directory, and the file's extension or, without one, its name.
+fn kind(directory: &Path, file: &Path) -> String {
+    let inside = file.strip_prefix(directory).expect("inside");
     let top = inside.components().next().expect("a name").as_os_str().to_string_lossy().into_owned();
     let last = file.extension().or(file.file_name()).expect("a name").to_string_lossy();
     format!("{top} {last}")

@@ -19,9 +19,9 @@ struct Step {
 
 #[test]
 fn every_version_of_streams_is_answered_in_both_protocols() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("protocol/versions");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("protocol/versions");
     let mut scripts: Vec<_> =
-        fs::read_dir(folder).expect("the scripts").map(|file| file.expect("a file").path()).collect();
+        fs::read_dir(directory).expect("the scripts").map(|file| file.expect("a file").path()).collect();
     scripts.sort();
     assert!(scripts.len() >= 12, "{scripts:?}");
     let cluster = Cluster::start(3, 3);

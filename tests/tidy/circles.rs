@@ -27,12 +27,12 @@ type Module = Vec<String>;
 
 /// What each module of a crate imports from others of it.
 fn imports(crate_name: &str) -> BTreeMap<Module, BTreeSet<Module>> {
-    let folder = format!("{}/src", crate_named(crate_name).directory());
-    let sources = rust_files(&folder);
+    let directory = format!("{}/src", crate_named(crate_name).directory());
+    let sources = rust_files(&directory);
     let is_program = |source: &&Source| source.path.ends_with("/main.rs") && sources.len() > 1;
     let sources = sources.iter().filter(|source| !source.is_test() && !is_program(source));
     let of_module: BTreeMap<Module, &Source> =
-        sources.map(|source| (module(&source.path[folder.len() + 1..]), source)).collect();
+        sources.map(|source| (module(&source.path[directory.len() + 1..]), source)).collect();
     let known = |path: &[String]| {
         (1..=path.len()).rev().map(|length| path[..length].to_vec()).find(|path| of_module.contains_key(path))
     };

@@ -28,11 +28,11 @@ pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("tests/ has a parent").to_owned()
 }
 
-/// Every Rust file below a folder of the repository, sorted.
-pub fn rust_files(folder: &str) -> Vec<Source> {
+/// Every Rust file below a directory of the repository, sorted.
+pub fn rust_files(directory: &str) -> Vec<Source> {
     let root = root();
     let mut found = Vec::new();
-    collect(&root.join(folder), &mut found);
+    collect(&root.join(directory), &mut found);
     found.sort();
     found
         .into_iter()
@@ -43,9 +43,9 @@ pub fn rust_files(folder: &str) -> Vec<Source> {
         .collect()
 }
 
-fn collect(folder: &Path, found: &mut Vec<PathBuf>) {
-    let Ok(entries) = fs::read_dir(folder) else { return };
-    for path in entries.map(|entry| entry.expect("a readable folder").path()) {
+fn collect(directory: &Path, found: &mut Vec<PathBuf>) {
+    let Ok(entries) = fs::read_dir(directory) else { return };
+    for path in entries.map(|entry| entry.expect("a readable directory").path()) {
         if path.is_dir() && path.file_name().is_none_or(|name| name != "target") {
             collect(&path, found);
         } else if path.extension().is_some_and(|extension| extension == "rs") {

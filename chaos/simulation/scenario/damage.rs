@@ -8,7 +8,7 @@ use rivermark_fs::{FileSystem, SimulatedFileSystem, Unsynced};
 use rivermark_raft::{ReplicaError, ReplicaStatus};
 
 use super::{ScenarioResult, random_machines, wait, wait_for};
-use crate::cluster::{ClusterSpec, DATA_FOLDER, POLL_INTERVAL};
+use crate::cluster::{ClusterSpec, DATA_DIRECTORY, POLL_INTERVAL};
 use crate::world::{Repair, World};
 
 /// How often the power fails while a node rebuilds its replicas.
@@ -92,8 +92,8 @@ struct Flip {
 
 /// Flips a bit in every snapshot.
 fn damage_snapshots(world: &mut World, disk: &SimulatedFileSystem) -> Vec<Flip> {
-    let list = |folder: &Path| disk.list(folder).unwrap_or_default();
-    let shards = list(&Path::new(DATA_FOLDER).join("snapshots"));
+    let list = |directory: &Path| disk.list(directory).unwrap_or_default();
+    let shards = list(&Path::new(DATA_DIRECTORY).join("snapshots"));
     let flip = |path: PathBuf| {
         let bits = 8 * disk.file_bytes(&path).filter(|bytes| !bytes.is_empty())?.len() as u64;
         let bit = world.random.random_range(0..bits);
@@ -105,7 +105,7 @@ fn damage_snapshots(world: &mut World, disk: &SimulatedFileSystem) -> Vec<Flip> 
 
 /// Overwrites a range of the oldest segment. Its end is spared, because damage there looks like a torn write.
 fn damage_log(world: &mut World, disk: &SimulatedFileSystem) {
-    let files = disk.list(&Path::new(DATA_FOLDER).join("log")).expect("the node has a log");
+    let files = disk.list(&Path::new(DATA_DIRECTORY).join("log")).expect("the node has a log");
     let oldest = files.iter().find(|path| path.extension().is_some_and(|extension| extension == "log"));
     let oldest = oldest.expect("a log has a segment");
     let bytes = disk.file_bytes(oldest).expect("it is listed");

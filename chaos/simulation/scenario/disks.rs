@@ -30,7 +30,7 @@ fn restart_with(world: &mut World, index: usize, disk: Disk, what: &str) -> Disk
     former
 }
 
-/// Nodes start with empty folders, because their disks are not mounted, and later get their disks back. They are either a
+/// Nodes start with empty directories, because their disks are not mounted, and later get their disks back. They are either a
 /// minority, or all nodes but one.
 pub(super) fn start_without_disks(world: &mut World, spec: ClusterSpec) -> ScenarioResult {
     let is_majority = world.random.random_bool(0.6);

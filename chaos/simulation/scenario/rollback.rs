@@ -18,7 +18,7 @@ use tokio::time::sleep;
 
 use super::{SETTLE_TIME, ScenarioResult, expect, is_healthy, leaders, random_machines, replicas, wait};
 use crate::client::Connection;
-use crate::cluster::{ClusterSpec, DATA_FOLDER};
+use crate::cluster::{ClusterSpec, DATA_DIRECTORY};
 use crate::final_checks::{ask, get_json};
 use crate::workload::STREAMS;
 use crate::world::{CLIENTS, Repair, World};
@@ -98,7 +98,7 @@ fn check_files(world: &mut World, witness: usize, lost: &[Added], must_be_report
             .iter()
             .any(|finding| finding.kind == "writes-lost" && finding.what.contains(&*path.to_string_lossy()))
     };
-    let (disk, directory) = (world.machines[witness].files(), Path::new(DATA_FOLDER).join("dropped"));
+    let (disk, directory) = (world.machines[witness].files(), Path::new(DATA_DIRECTORY).join("dropped"));
     let files = disk.list(&directory).unwrap_or_default();
     for Added { key, id, value } in lost {
         if !files.iter().any(|path| contains(&disk, path, value) && (!must_be_reported || is_reported(path)))

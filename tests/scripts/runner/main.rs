@@ -33,9 +33,9 @@ fn main() -> ExitCode {
     // Every script empties the servers it runs against.
     arguments.test_threads = Some(1);
     let servers = Servers::default();
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts");
     let updates = std::env::var_os("UPDATE_SCRIPTS").is_some();
-    let trials = files(&folder).and_then(|files| {
+    let trials = files(&directory).and_then(|files| {
         let trials = files.into_iter().map(|(name, path)| match updates {
             true => Ok(vec![update_of(&name, path, &servers)]),
             false => trials_of(&name, &path, &servers),
@@ -55,9 +55,9 @@ fn main() -> ExitCode {
 }
 
 /// The scripts, by `<command>/<name>`, in order.
-fn files(folder: &Path) -> Result<Vec<(String, PathBuf)>> {
+fn files(directory: &Path) -> Result<Vec<(String, PathBuf)>> {
     let mut found = Vec::new();
-    for command in std::fs::read_dir(folder).with_context(|| folder.display().to_string())? {
+    for command in std::fs::read_dir(directory).with_context(|| directory.display().to_string())? {
         let command = command?.path();
         if !command.is_dir() {
             continue;
@@ -65,7 +65,7 @@ fn files(folder: &Path) -> Result<Vec<(String, PathBuf)>> {
         for file in std::fs::read_dir(&command)? {
             let path = file?.path();
             if path.extension().is_some_and(|extension| extension == EXTENSION) {
-                let name = path.strip_prefix(folder)?.with_extension("");
+                let name = path.strip_prefix(directory)?.with_extension("");
                 found.push((name.display().to_string(), path));
             }
         }

@@ -129,17 +129,17 @@ mod tests {
 
     #[test]
     fn failing_inputs_are_found_and_saved() {
-        let folder = std::env::temp_dir().join(format!("rivermark-fuzz-{}", std::process::id()));
-        let corpus = folder.to_str().expect("a name in UTF-8");
+        let directory = std::env::temp_dir().join(format!("rivermark-fuzz-{}", std::process::id()));
+        let corpus = directory.to_str().expect("a name in UTF-8");
         let valid = || vec(any::<u8>(), 0..20).prop_map(|bytes| [vec![bytes.len() as u8], bytes].concat());
         let decode = |decode: fn(&[u8])| catch_unwind(|| crate::decoder(corpus, valid(), decode)).is_ok();
         assert!(decode(|bytes| drop(bytes.to_vec())));
-        assert!(!folder.exists());
+        assert!(!directory.exists());
         assert!(!decode(unchecked_decoder));
-        let kept: Vec<_> = std::fs::read_dir(&folder).expect("a saved input").collect();
+        let kept: Vec<_> = std::fs::read_dir(&directory).expect("a saved input").collect();
         assert_eq!(kept.len(), 1);
         let greedy = |_: &[u8]| drop(std::hint::black_box(vec![0u8; 64 << 20]));
         assert!(!decode(greedy), "out of proportion");
-        std::fs::remove_dir_all(&folder).expect("the directory exists");
+        std::fs::remove_dir_all(&directory).expect("the directory exists");
     }
 }

@@ -5,7 +5,7 @@
 //! mutates them in the ways that matter: numbers become huge, lists end early, parts are repeated, two encodings are
 //! spliced. Where there is a checksum, the test recomputes it over the mutated bytes before they are decoded.
 //!
-//! Every input that ever broke a decoder stays in the `corpus` folder of its crate and is tried first.
+//! Every input that ever broke a decoder stays in the `corpus` directory of its crate and is tried first.
 //! docs/testing.md explains how to look for more.
 
 mod damage;

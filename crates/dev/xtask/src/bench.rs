@@ -18,7 +18,7 @@ use crate::servers::{
     NATS_PORT, NatsSync, REDIS_PORT, REPLICATED_REDIS_PORT, SKELETON_PORT, Server, rivermark_target,
     start_cluster, start_nats, start_rabbitmq, start_redis, start_replicated_redis, start_skeleton,
 };
-use crate::workspace::{Profile, build, built, cargo, remove_folder, root, target_directory};
+use crate::workspace::{Profile, build, built, cargo, remove_directory, root, target_directory};
 
 #[derive(Args)]
 pub struct BenchArguments {
@@ -75,7 +75,7 @@ pub fn run(arguments: &BenchArguments) -> Result<()> {
     let generator = if all_use_resp { binary.clone() } else { build_example("peers", &["--all-features"])? };
     println!("measuring {}, {build_kind}", binary.display());
     let data = target_directory().join("bench-data");
-    remove_folder(&data)?;
+    remove_directory(&data)?;
     let mut peers = Peers::default();
     if arguments.against.contains(&Peer::Redis) {
         peers.start_redis(&data)?;

@@ -42,9 +42,9 @@ fn arguments_for(mut arguments: Vec<OsString>) -> Vec<OsString> {
 /// A test program that cargo built.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TestProgram {
-    /// The folder of its package, in which its tests run.
-    pub folder: PathBuf,
-    /// The name of the package's folder, followed by the target's name if that differs: `stream`, `stream
+    /// The directory of its package, in which its tests run.
+    pub directory: PathBuf,
+    /// The name of the package's directory, followed by the target's name if that differs: `stream`, `stream
     /// model`.
     pub name: String,
     pub executable: PathBuf,
@@ -81,28 +81,28 @@ impl BuildOutput {
         }
         let executable = message["executable"].as_str()?;
         if message["profile"]["test"] == true {
-            let folder = Path::new(message["manifest_path"].as_str()?).parent()?;
-            let package = folder.file_name()?.to_str()?;
+            let directory = Path::new(message["manifest_path"].as_str()?).parent()?;
+            let package = directory.file_name()?.to_str()?;
             let target = message["target"]["name"].as_str()?;
             let is_own = message["target"]["kind"][0] == "lib" || target == package || target == "rivermark";
             let name = if is_own { package.to_owned() } else { format!("{package} {target}") };
             let executable = executable.into();
-            self.tests.push(TestProgram { folder: folder.to_owned(), name, executable });
+            self.tests.push(TestProgram { directory: directory.to_owned(), name, executable });
         }
         None
     }
 }
 
-/// Builds and lints targets of the package or workspace in a folder. `targets` are cargo's own arguments,
+/// Builds and lints targets of the package or workspace in a directory. `targets` are cargo's own arguments,
 /// such as `--workspace --test tidy`.
 ///
 /// # Errors
 /// If something does not compile. The error has the messages of the compiler and of cargo.
-pub fn build_and_lint(folder: &Path, targets: &[&str]) -> Result<BuildOutput> {
-    let mut command = cargo(folder);
+pub fn build_and_lint(directory: &Path, targets: &[&str]) -> Result<BuildOutput> {
+    let mut command = cargo(directory);
     command.args(["build", "--message-format", "json-diagnostic-rendered-ansi"]).args(targets);
     command.env("RUSTC_WORKSPACE_WRAPPER", std::env::current_exe()?);
-    command.env(COMPILER_VARIABLE, clippy_driver(folder)?);
+    command.env(COMPILER_VARIABLE, clippy_driver(directory)?);
     if std::env::var_os("CI").is_some() {
         // CI never builds on top of this.
         command.env("CARGO_INCREMENTAL", "0");
@@ -140,12 +140,12 @@ fn echo_and_keep_errors(stderr: impl Read) -> String {
 /// The command that runs a test program as cargo would.
 pub fn run_tests(program: &TestProgram) -> Command {
     let mut command = Command::new(&program.executable);
-    command.current_dir(&program.folder).env("CARGO_MANIFEST_DIR", &program.folder).arg("--quiet");
+    command.current_dir(&program.directory).env("CARGO_MANIFEST_DIR", &program.directory).arg("--quiet");
     command
 }
 
-fn clippy_driver(folder: &Path) -> Result<PathBuf> {
-    let found = Command::new("rustc").args(["--print", "sysroot"]).current_dir(folder).output()?;
+fn clippy_driver(directory: &Path) -> Result<PathBuf> {
+    let found = Command::new("rustc").args(["--print", "sysroot"]).current_dir(directory).output()?;
     let compiler = Path::new(String::from_utf8(found.stdout)?.trim()).join("bin/clippy-driver");
     if !compiler.is_file() {
         bail!("clippy is missing: `rustup component add clippy` installs it");

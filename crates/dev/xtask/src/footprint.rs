@@ -13,7 +13,7 @@ use crate::prerequisites::ensure_debian_program;
 use crate::servers::{
     REDIS_PORT, RIVERMARK_PORT, info, rivermark_target, start_redis, start_rivermark, xadds,
 };
-use crate::workspace::{Profile, build, remove_folder, target_directory};
+use crate::workspace::{Profile, build, remove_directory, target_directory};
 
 #[derive(Args)]
 pub struct FootprintArguments {
@@ -76,12 +76,12 @@ pub fn run(arguments: &FootprintArguments) -> Result<()> {
     if is_wanted(Footprint::Disk) {
         println!("disk, 50x32: {:.2} bytes written per byte of payload and replica", disk(&binary, &data)?);
     }
-    remove_folder(&data)
+    remove_directory(&data)
 }
 
 /// The share of a core that all nodes use together.
 fn idle(binary: &Path, data: &Path, shards: u16) -> Result<f64> {
-    remove_folder(data)?;
+    remove_directory(data)?;
     let _cluster = start_rivermark(binary, data, NODES, shards)?;
     std::thread::sleep(SETTLE_TIME);
     let used = || -> Result<f64> {
@@ -102,13 +102,13 @@ fn memory(binary: &Path, data: &Path, entries: u64) -> Result<(u64, u64)> {
     ensure_debian_program("redis-server", "redis-server").map_err(anyhow::Error::msg)?;
     let fill = ["--streams", "1", "--maxlen", "100000000", "--fill", &entries.to_string()];
     let resident = |port| number::<u64>(&info(port, "memory")?, "used_memory_rss");
-    remove_folder(data)?;
+    remove_directory(data)?;
     let redis = {
         let _server = start_redis(data, REDIS_PORT)?;
         load(binary, &format!("redis=127.0.0.1:{REDIS_PORT}"), "1x1", 1, &fill)?;
         resident(REDIS_PORT)?
     };
-    remove_folder(data)?;
+    remove_directory(data)?;
     let _cluster = start_rivermark(binary, data, NODES, 3)?;
     load(binary, &rivermark_target(NODES), "1x1", 1, &fill)?;
     let nodes: Vec<u64> = node_ports().map(resident).collect::<Result<_>>()?;
@@ -118,7 +118,7 @@ fn memory(binary: &Path, data: &Path, entries: u64) -> Result<(u64, u64)> {
 /// Bytes written for each replica and byte of payload. They are counted on the disk that holds the data, so
 /// other programs' writes to that disk are included.
 fn disk(binary: &Path, data: &Path) -> Result<f64> {
-    remove_folder(data)?;
+    remove_directory(data)?;
     let _cluster = start_rivermark(binary, data, NODES, 3)?;
     load(binary, &rivermark_target(NODES), "50x32", DISK_WARM_UP_SECONDS, &[])?;
     let counters = || -> Result<(u64, u64)> {
@@ -155,8 +155,8 @@ fn number<T: std::str::FromStr>(reply: &str, name: &str) -> Result<T> {
 }
 
 /// The seventh field of the disk's statistics (Documentation/block/stat.rst).
-fn sectors_written(folder: &Path) -> Result<u64> {
-    let device = std::fs::metadata(folder)?.dev();
+fn sectors_written(directory: &Path) -> Result<u64> {
+    let device = std::fs::metadata(directory)?.dev();
     let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
     let file = format!("/sys/dev/block/{major}:{minor}/stat");
     let statistics = std::fs::read_to_string(&file)

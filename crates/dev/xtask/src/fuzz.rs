@@ -70,7 +70,7 @@ const CLUSTER_BYTES_MAX: u64 = 4 << 30;
 /// Lets tests that compare replies keep their clusters' data in memory, if it fits. Otherwise they
 /// would spend most of their time waiting for the disk, which is not what they test.
 pub fn in_memory(tests: &mut Command) -> &mut Command {
-    let folder = Path::new("/dev/shm");
-    let free = rustix::fs::statvfs(folder).map_or(0, |found| found.f_bavail * found.f_frsize);
-    if free >= CLUSTER_BYTES_MAX { tests.env("TMPDIR", folder) } else { tests }
+    let directory = Path::new("/dev/shm");
+    let free = rustix::fs::statvfs(directory).map_or(0, |found| found.f_bavail * found.f_frsize);
+    if free >= CLUSTER_BYTES_MAX { tests.env("TMPDIR", directory) } else { tests }
 }

@@ -10,7 +10,7 @@ use clap::Args;
 use plotters::prelude::*;
 
 use crate::servers::{rivermark_target, start_rivermark};
-use crate::workspace::{Profile, build, remove_folder, root, target_directory};
+use crate::workspace::{Profile, build, remove_directory, root, target_directory};
 
 #[derive(Args)]
 pub struct GrowthArguments {
@@ -79,8 +79,8 @@ const DIMENSIONS: &[Dimension] = &[
 /// Measures each step on a new cluster, prints a table, and draws the results in docs/growth.
 pub fn run(arguments: &GrowthArguments) -> Result<()> {
     let binary = arguments.binary.clone().map_or_else(|| build(Profile::Release, "rivermark"), Ok)?;
-    let folder = root().join("docs/growth");
-    std::fs::create_dir_all(&folder)?;
+    let directory = root().join("docs/growth");
+    std::fs::create_dir_all(&directory)?;
     let mut table =
         "| what grows | measured | size: rate per second (relative to the first) |\n|---|---|---|\n"
             .to_owned();
@@ -96,7 +96,7 @@ pub fn run(arguments: &GrowthArguments) -> Result<()> {
         let first = rates.first().map_or(1.0, |(_, rate)| *rate);
         let cells = rates.iter().map(|(step, rate)| format!("{step}: {rate:.0} ({:.2})", rate / first));
         writeln!(table, "| {} | {} | {} |", growth.name, growth.unit, cells.collect::<Vec<_>>().join(", "))?;
-        draw(&folder.join(format!("{}.svg", growth.name)), growth, &rates)?;
+        draw(&directory.join(format!("{}.svg", growth.name)), growth, &rates)?;
     }
     println!("\n{table}");
     Ok(())
@@ -104,7 +104,7 @@ pub fn run(arguments: &GrowthArguments) -> Result<()> {
 
 fn measure(binary: &Path, growth: &Dimension, step: u64) -> Result<f64> {
     let data = target_directory().join("growth-data");
-    remove_folder(&data)?;
+    remove_directory(&data)?;
     let shards = if growth.name == "shards" { u16::try_from(step)? } else { 3 };
     let _cluster = start_rivermark(binary, &data, 3, shards)?;
     let bench = growth.bench.replace('N', &step.to_string());

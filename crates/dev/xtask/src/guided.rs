@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail};
 
 use crate::prerequisites::succeeds;
 use crate::servers::{rivermark_target, start_rivermark};
-use crate::workspace::{cargo_with_flags, remove_folder, root, static_target, target_directory};
+use crate::workspace::{cargo_with_flags, remove_directory, root, static_target, target_directory};
 
 /// The loads that the first build serves, as arguments of `rivermark bench`.
 const LOADS: [&str; 3] = [
@@ -37,23 +37,23 @@ pub fn run() -> Result<()> {
 /// # Errors
 /// If a build or the load fails, or the tools that merge profiles are missing and cannot be installed.
 pub fn build() -> Result<PathBuf> {
-    let folder = target_directory().join("guided");
+    let directory = target_directory().join("guided");
     build_with_profile(
-        &folder,
-        |flag| build_shipped(&folder, &[&[flag], SPLIT_FUNCTIONS].concat()),
-        |instrumented| serve_loads(instrumented, &folder.join("data")),
+        &directory,
+        |flag| build_shipped(&directory, &[&[flag], SPLIT_FUNCTIONS].concat()),
+        |instrumented| serve_loads(instrumented, &directory.join("data")),
     )
 }
 
 /// Builds an instrumented program with `compile`, runs it with `train`, and builds it again with the recorded profile.
 pub fn build_with_profile(
-    folder: &Path,
+    directory: &Path,
     compile: impl Fn(&str) -> Result<PathBuf>,
     train: impl Fn(&Path) -> Result<()>,
 ) -> Result<PathBuf> {
     let merger = profile_merger()?;
-    let (raw_profiles, profile) = (folder.join("counts"), folder.join("profile"));
-    remove_folder(&raw_profiles)?;
+    let (raw_profiles, profile) = (directory.join("counts"), directory.join("profile"));
+    remove_directory(&raw_profiles)?;
     train(&compile(&format!("-Cprofile-generate={}", raw_profiles.display()))?)?;
     if !Command::new(merger).arg("merge").arg("-o").arg(&profile).arg(&raw_profiles).status()?.success() {
         bail!("llvm-profdata could not merge the profiles");
@@ -63,25 +63,25 @@ pub fn build_with_profile(
 
 /// Builds the program with the profile of everything that is shipped, and with more flags for the compiler.
 /// Returns its path.
-pub fn build_shipped(folder: &Path, flags: &[&str]) -> Result<PathBuf> {
-    build_as_shipped("rivermark", "rivermark", folder, flags)
+pub fn build_shipped(directory: &Path, flags: &[&str]) -> Result<PathBuf> {
+    build_as_shipped("rivermark", "rivermark", directory, flags)
 }
 
 /// Like [`build_shipped`], for any program of the workspace.
-pub fn build_as_shipped(package: &str, program: &str, folder: &Path, flags: &[&str]) -> Result<PathBuf> {
+pub fn build_as_shipped(package: &str, program: &str, directory: &Path, flags: &[&str]) -> Result<PathBuf> {
     let mut command = cargo_with_flags(&root(), flags);
     command.args(["build", "--profile", "shipped", "--package", package, "--bin", program]);
-    if !command.arg("--target-dir").arg(folder).status()?.success() {
+    if !command.arg("--target-dir").arg(directory).status()?.success() {
         bail!("cannot build {program} with {flags:?}");
     }
-    let mut path = folder.to_owned();
+    let mut path = directory.to_owned();
     path.extend(static_target());
     Ok(path.join("shipped").join(program))
 }
 
 /// Runs the loads on a cluster. Its nodes write their profiles as they exit.
 fn serve_loads(program: &Path, data: &Path) -> Result<()> {
-    remove_folder(data)?;
+    remove_directory(data)?;
     let _cluster = start_rivermark(program, data, 3, 3)?;
     let target = rivermark_target(3);
     for load in LOADS {

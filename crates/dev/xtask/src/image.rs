@@ -9,7 +9,7 @@ use clap::{Args, ValueEnum};
 
 use crate::guided::{self, build_shipped};
 use crate::prerequisites::{has_program, succeeds};
-use crate::workspace::{Profile, build, remove_folder, root, static_target, target_directory};
+use crate::workspace::{Profile, build, remove_directory, root, static_target, target_directory};
 
 #[derive(Args)]
 pub struct ImageArguments {
@@ -61,11 +61,11 @@ pub fn has_compose() -> bool {
     has_program("docker-compose")
 }
 
-/// Lays out the image's root folder with the binary in it, and builds the image.
+/// Lays out the image's root directory with the binary in it, and builds the image.
 pub fn build_image(binary: &Path, tag: &str) -> Result<()> {
     let context = target_directory().join("image");
-    remove_folder(&context)?;
-    // A volume that is mounted on one of these folders takes its owner, since the node does not run as root.
+    remove_directory(&context)?;
+    // A volume that is mounted on one of these directories takes its owner, since the node does not run as root.
     std::fs::create_dir_all(context.join("data"))?;
     std::fs::create_dir_all(context.join("secret"))?;
     let configuration = context.join("etc/rivermark");

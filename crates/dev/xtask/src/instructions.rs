@@ -13,7 +13,7 @@ use clap::Args;
 
 use crate::prerequisites::ensure_debian_program;
 use crate::servers::{RIVERMARK_PORT, start_cluster, xadds};
-use crate::workspace::{Profile, build, remove_folder, root, target_directory};
+use crate::workspace::{Profile, build, remove_directory, root, target_directory};
 
 /// Time for leadership to settle.
 const SETTLE_TIME: Duration = Duration::from_secs(10);
@@ -43,13 +43,13 @@ pub fn run(arguments: &InstructionsArguments) -> Result<()> {
     let (profile, shape) =
         if arguments.files { (Profile::Dev, "1x1") } else { (Profile::Release, &*arguments.shape) };
     let binary = arguments.binary.clone().map_or_else(|| build(profile, "rivermark"), Ok)?;
-    let folder = target_directory().join("instructions");
-    remove_folder(&folder)?;
-    std::fs::create_dir_all(&folder)?;
+    let directory = target_directory().join("instructions");
+    remove_directory(&directory)?;
+    std::fs::create_dir_all(&directory)?;
     let mut dev = Command::new("valgrind");
     dev.args(["--tool=callgrind", "--trace-children=yes", "--instr-atstart=no", "--quiet"]);
-    dev.arg(format!("--callgrind-out-file={}/%p", folder.display())).arg(&binary).arg("dev");
-    let cluster = start_cluster(dev, &folder.join("data"), 3, 1)?;
+    dev.arg(format!("--callgrind-out-file={}/%p", directory.display())).arg(&binary).arg("dev");
+    let cluster = start_cluster(dev, &directory.join("data"), 3, 1)?;
     std::thread::sleep(SETTLE_TIME);
     let leader = leader(&binary)?;
     let port = RIVERMARK_PORT + u16::try_from(leader)?;
@@ -75,7 +75,7 @@ pub fn run(arguments: &InstructionsArguments) -> Result<()> {
     let commands = xadds(port)? - before;
     control("--dump=load")?;
     let profiles =
-        cluster.node_pids.iter().map(|pid| std::fs::read_to_string(folder.join(format!("{pid}.1"))));
+        cluster.node_pids.iter().map(|pid| std::fs::read_to_string(directory.join(format!("{pid}.1"))));
     let profiles: Vec<String> =
         profiles.collect::<Result<_, _>>().context("reading what callgrind counted")?;
     if arguments.files {

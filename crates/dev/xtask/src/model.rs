@@ -44,9 +44,9 @@ pub fn step() -> Step {
 
 /// The model needs no library, so the compiler alone can build it, optimised, within seconds.
 fn build() -> Result<PathBuf> {
-    let folder = target_directory().join("model");
-    std::fs::create_dir_all(&folder)?;
-    let program = folder.join("rivermark-model");
+    let directory = target_directory().join("model");
+    std::fs::create_dir_all(&directory)?;
+    let program = directory.join("rivermark-model");
     let mut compiler = Command::new("rustc");
     compiler.args(["--edition", "2024", "-O", "-o"]).arg(&program).arg(root().join("chaos/model/main.rs"));
     if !compiler.status()?.success() {

@@ -16,7 +16,7 @@ use clap::{Args, ValueEnum};
 use crate::guided;
 use crate::image::has_container_engine;
 use crate::prerequisites::succeeds;
-use crate::workspace::{remove_folder, root, target_directory};
+use crate::workspace::{remove_directory, root, target_directory};
 
 use self::trial::DebianImage;
 
@@ -54,7 +54,7 @@ struct Packaging {
     /// Where packages are laid out before packing.
     staging: PathBuf,
     /// Where the finished packages go.
-    folder: PathBuf,
+    directory: PathBuf,
     /// The image's name once it is loaded.
     image: String,
     /// The compression level, from 0 to 9. Trials use a low one to save time.
@@ -95,35 +95,35 @@ pub fn run(arguments: &PackageArguments) -> Result<()> {
     if arguments.trial {
         succeeds("docker", &["rmi", "--force", &packaging.image]);
     }
-    remove_folder(&packaging.staging)
+    remove_directory(&packaging.staging)
 }
 
 impl Packaging {
     fn begin(binary: &Path, is_trial: bool) -> Result<Self> {
         let staging = target_directory().join("packaging");
-        let (folder, image, effort) = if is_trial {
+        let (directory, image, effort) = if is_trial {
             (staging.join("package"), "rivermark-trial".to_owned(), 1)
         } else {
             (target_directory().join("package"), format!("rivermark:{VERSION}"), 6)
         };
-        for folder in [&staging, &folder] {
-            remove_folder(folder)?;
-            std::fs::create_dir_all(folder)?;
+        for directory in [&staging, &directory] {
+            remove_directory(directory)?;
+            std::fs::create_dir_all(directory)?;
         }
         let program = staging.join("rivermark");
         run_tool(Command::new("strip").arg("-o").arg(&program).arg(binary))?;
         let epoch = std::env::var("SOURCE_DATE_EPOCH").or_else(|_| {
             output_of(Command::new("git").args(["log", "-1", "--format=%ct"]).current_dir(root()))
         })?;
-        Ok(Self { program, staging, folder, image, effort, epoch: epoch.trim().to_owned() })
+        Ok(Self { program, staging, directory, image, effort, epoch: epoch.trim().to_owned() })
     }
 
     fn write_checksums(&self) -> Result<()> {
         let mut names: Vec<_> =
-            std::fs::read_dir(&self.folder)?.map(|entry| Ok(entry?.file_name())).collect::<Result<_>>()?;
+            std::fs::read_dir(&self.directory)?.map(|entry| Ok(entry?.file_name())).collect::<Result<_>>()?;
         names.sort();
-        let sums = output_of(Command::new("sha256sum").args(names).current_dir(&self.folder))?;
-        Ok(std::fs::write(self.folder.join("SHA256SUMS"), sums)?)
+        let sums = output_of(Command::new("sha256sum").args(names).current_dir(&self.directory))?;
+        Ok(std::fs::write(self.directory.join("SHA256SUMS"), sums)?)
     }
 }
 

@@ -10,7 +10,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::workspace::{Profile, built_in, cargo, remove_folder, root, target_directory};
+use crate::workspace::{Profile, built_in, cargo, remove_directory, root, target_directory};
 
 /// Names a directory that the tests use instead of `target/releases`.
 const VARIABLE: &str = "RIVERMARK_RELEASES";
@@ -109,12 +109,12 @@ impl Releases {
             source.display()
         );
         fs::rename(built_in(target, Profile::Release, PROGRAM), self.executable(commit))?;
-        remove_folder(&scratch)
+        remove_directory(&scratch)
     }
 
     /// Writes the files of a commit into a directory. Unlike a worktree, this leaves no trace in `.git`.
     fn export(&self, commit: &str, directory: &Path) -> Result<()> {
-        remove_folder(directory)?;
+        remove_directory(directory)?;
         fs::create_dir_all(directory)?;
         let archive = directory.with_extension("tar");
         output(git(&self.repository).args(["archive", "--output"]).arg(&archive).arg(commit))?;

@@ -48,18 +48,18 @@ impl Drop for Server {
 }
 
 /// Starts a redis-server that syncs every write.
-pub fn start_redis(folder: &Path, port: u16) -> Result<Server> {
-    start_redis_with(folder, port, &[])
+pub fn start_redis(directory: &Path, port: u16) -> Result<Server> {
+    start_redis_with(directory, port, &[])
 }
 
 /// Starts a redis-server with two replicas, each of which syncs every write, and waits until the replicas
 /// follow.
-pub fn start_replicated_redis(folder: &Path, port: u16) -> Result<Vec<Server>> {
-    let mut servers = vec![start_redis(&folder.join("primary"), port)?];
+pub fn start_replicated_redis(directory: &Path, port: u16) -> Result<Vec<Server>> {
+    let mut servers = vec![start_redis(&directory.join("primary"), port)?];
     let primary = port.to_string();
     for number in 1..=2 {
         let follow = ["--replicaof", "127.0.0.1", &primary];
-        servers.push(start_redis_with(&folder.join(format!("replica-{number}")), port + number, &follow)?);
+        servers.push(start_redis_with(&directory.join(format!("replica-{number}")), port + number, &follow)?);
     }
     wait_until("timed out waiting for the replicas of redis-server", || {
         info(port, "replication").is_ok_and(|reply| reply.matches("state=online").count() == 2)
@@ -67,14 +67,14 @@ pub fn start_replicated_redis(folder: &Path, port: u16) -> Result<Vec<Server>> {
     Ok(servers)
 }
 
-fn start_redis_with(folder: &Path, port: u16, more: &[&str]) -> Result<Server> {
-    std::fs::create_dir_all(folder)?;
+fn start_redis_with(directory: &Path, port: u16, more: &[&str]) -> Result<Server> {
+    std::fs::create_dir_all(directory)?;
     let child = Command::new("redis-server")
         .args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""])
         .args(["--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0"])
         .args(more)
         .arg("--dir")
-        .arg(folder)
+        .arg(directory)
         .stdout(Stdio::null())
         .spawn()
         .context("starting redis-server")?;
@@ -84,9 +84,9 @@ fn start_redis_with(folder: &Path, port: u16, more: &[&str]) -> Result<Server> {
 }
 
 /// Starts a skeleton of the write path. Returns it and the host:port of each node, separated by commas.
-pub fn start_skeleton(program: &Path, folder: &Path, port: u16, flags: &str) -> Result<(Server, String)> {
+pub fn start_skeleton(program: &Path, directory: &Path, port: u16, flags: &str) -> Result<(Server, String)> {
     let mut command = Command::new(program);
-    command.args(["--port", &port.to_string(), "--data-dir"]).arg(folder).args(flags.split(' '));
+    command.args(["--port", &port.to_string(), "--data-dir"]).arg(directory).args(flags.split(' '));
     let server = Server { child: command.spawn().context("starting a skeleton")?, node_pids: Vec::new() };
     let addresses = [0, 1, 2].map(|node| format!("127.0.0.1:{}", port + node));
     wait_until("timed out waiting for a skeleton", || {
@@ -99,7 +99,7 @@ pub fn start_skeleton(program: &Path, folder: &Path, port: u16, flags: &str) -> 
 /// separated by commas.
 pub fn start_nats(
     program: &Path,
-    folder: &Path,
+    directory: &Path,
     port: u16,
     nodes: u16,
     sync: NatsSync,
@@ -109,7 +109,7 @@ pub fn start_nats(
         (0..nodes).map(|node| format!("nats-route://127.0.0.1:{}", client(node) + 1)).collect();
     let mut servers = Vec::new();
     for node in 0..nodes {
-        let data = folder.join(node.to_string());
+        let data = directory.join(node.to_string());
         std::fs::create_dir_all(&data)?;
         let interval = if sync == NatsSync::Always { "sync_interval: always" } else { "" };
         let mut configuration = format!(
@@ -135,18 +135,18 @@ pub fn start_nats(
 }
 
 /// Starts three RabbitMQ nodes from the `PATH`. Returns them and the host:port of each, separated by commas.
-pub fn start_rabbitmq(folder: &Path) -> Result<(Vec<Server>, String)> {
+pub fn start_rabbitmq(directory: &Path) -> Result<(Vec<Server>, String)> {
     let spawn = |command: &mut Command| {
         command.env("ERL_EPMD_ADDRESS", "127.0.0.1").env("ERL_EPMD_PORT", RABBITMQ_PORT.to_string());
-        let child = command.env("HOME", folder).stdin(Stdio::null()).stdout(Stdio::null()).spawn();
+        let child = command.env("HOME", directory).stdin(Stdio::null()).stdout(Stdio::null()).spawn();
         let child = child.context("RabbitMQ 4 is missing: put `rabbitmq-server` and `epmd` on the PATH")?;
         anyhow::Ok(Server { child, node_pids: Vec::new() })
     };
-    std::fs::create_dir_all(folder)?;
+    std::fs::create_dir_all(directory)?;
     // If the nodes started epmd, it would become a daemon and outlive them.
     let (mut servers, mut addresses) = (vec![spawn(&mut Command::new("epmd"))?], Vec::new());
     for node in 1..=3 {
-        let (port, file) = (RABBITMQ_PORT + 2 * node, folder.join(format!("{node}.conf")));
+        let (port, file) = (RABBITMQ_PORT + 2 * node, directory.join(format!("{node}.conf")));
         let mut configuration =
             format!("listeners.tcp.1 = 127.0.0.1:{port}\ndistribution.listener.interface = 127.0.0.1\n");
         for known in 1..=node {
@@ -159,8 +159,8 @@ pub fn start_rabbitmq(folder: &Path) -> Result<(Vec<Server>, String)> {
             .env("RABBITMQ_NODENAME", format!("n{node}@localhost"))
             .env("RABBITMQ_DIST_PORT", (port + 1).to_string())
             .env("RABBITMQ_CONFIG_FILE", file)
-            .env("RABBITMQ_ENABLED_PLUGINS_FILE", folder.join("plugins"))
-            .envs([("RABBITMQ_MNESIA_BASE", folder), ("RABBITMQ_LOG_BASE", folder)]);
+            .env("RABBITMQ_ENABLED_PLUGINS_FILE", directory.join("plugins"))
+            .envs([("RABBITMQ_MNESIA_BASE", directory), ("RABBITMQ_LOG_BASE", directory)]);
         servers.insert(0, spawn(&mut command)?);
         wait_until("timed out waiting for rabbitmq-server", || {
             TcpStream::connect(("127.0.0.1", port)).is_ok()
@@ -213,18 +213,18 @@ pub fn rivermark_target(nodes: u16) -> String {
 }
 
 /// Starts a cluster and waits until it is ready.
-pub fn start_rivermark(binary: &Path, folder: &Path, nodes: u16, shards: u16) -> Result<Server> {
+pub fn start_rivermark(binary: &Path, directory: &Path, nodes: u16, shards: u16) -> Result<Server> {
     let mut dev = Command::new(binary);
     dev.arg("dev");
-    start_cluster(dev, folder, nodes, shards)
+    start_cluster(dev, directory, nodes, shards)
 }
 
 /// Like [`start_rivermark`], with a command that ends in `rivermark dev` and may already have options.
-pub fn start_cluster(mut dev: Command, folder: &Path, nodes: u16, shards: u16) -> Result<Server> {
+pub fn start_cluster(mut dev: Command, directory: &Path, nodes: u16, shards: u16) -> Result<Server> {
     let mut child = dev
         .args(["--format", "json", "--port", &RIVERMARK_PORT.to_string()])
         .args(["--nodes", &nodes.to_string(), "--shards", &shards.to_string(), "--data-dir"])
-        .arg(folder)
+        .arg(directory)
         .stdout(Stdio::piped())
         .spawn()
         .context("starting rivermark dev")?;

@@ -85,15 +85,20 @@ pub fn run(arguments: &SimulateArguments) -> Result<()> {
 
 /// Reuses the profile of an earlier build, which is less accurate only where the code has changed.
 fn build_guided() -> Result<PathBuf> {
-    let folder = target_directory().join("guided-simulation");
+    let directory = target_directory().join("guided-simulation");
     let compile = |flag: &str| {
-        build_as_shipped("rivermark-chaos", PROGRAM, &folder, &[flag, "-Ctarget-cpu=native", "-Cdebuginfo=0"])
+        build_as_shipped(
+            "rivermark-chaos",
+            PROGRAM,
+            &directory,
+            &[flag, "-Ctarget-cpu=native", "-Cdebuginfo=0"],
+        )
     };
-    let profile = folder.join("profile");
+    let profile = directory.join("profile");
     if profile.exists() {
         return compile(&format!("-Cprofile-use={}", profile.display()));
     }
-    build_with_profile(&folder, compile, |instrumented| {
+    build_with_profile(&directory, compile, |instrumented| {
         // A failing seed is as good for profiling as any other.
         Command::new(instrumented)
             .args(["many", "--seeds", SEEDS, "--out"])

@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 
 use crate::servers::{RIVERMARK_PORT, start_rivermark};
-use crate::workspace::{Profile, build, remove_folder, target_directory};
+use crate::workspace::{Profile, build, remove_directory, target_directory};
 
 #[derive(Args)]
 pub struct SoakArguments {
@@ -38,7 +38,7 @@ const DISK_MIB_MAX: u64 = 1024;
 pub fn run(arguments: &SoakArguments) -> Result<()> {
     let binary = build(Profile::Release, "rivermark")?;
     let data = target_directory().join("soak-data");
-    remove_folder(&data)?;
+    remove_directory(&data)?;
     let cluster = start_rivermark(&binary, &data, 3, 3)?;
     let mut connection = BufReader::new(TcpStream::connect(("127.0.0.1", RIVERMARK_PORT))?);
     let (mut written, mut reported) = (0, 0);
@@ -106,14 +106,14 @@ fn resident_mib(pid: u32) -> Result<u64> {
     Ok(line.split_whitespace().nth(1).context("the line holds a number")?.parse::<u64>()? / 1024)
 }
 
-fn disk_mib(folder: &Path) -> Result<u64> {
+fn disk_mib(directory: &Path) -> Result<u64> {
     let mut bytes = 0;
-    let mut folders = vec![folder.to_owned()];
-    while let Some(folder) = folders.pop() {
-        for entry in std::fs::read_dir(folder)? {
+    let mut directories = vec![directory.to_owned()];
+    while let Some(directory) = directories.pop() {
+        for entry in std::fs::read_dir(directory)? {
             let entry = entry?;
             match entry.metadata() {
-                Ok(metadata) if metadata.is_dir() => folders.push(entry.path()),
+                Ok(metadata) if metadata.is_dir() => directories.push(entry.path()),
                 Ok(metadata) => bytes += metadata.len(),
                 // Removed in the meantime.
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}

@@ -9,7 +9,7 @@ use clap::Args;
 
 use crate::prerequisites::{INSTALL_TIMEOUT, ensure_python};
 use crate::timeout::succeeds_within;
-use crate::workspace::{Profile, build, remove_folder, root, target_directory};
+use crate::workspace::{Profile, build, remove_directory, root, target_directory};
 
 #[derive(Args)]
 pub struct ClientsArguments {
@@ -37,10 +37,10 @@ pub fn run(arguments: &ClientsArguments) -> Result<()> {
     if arguments.quick {
         command.arg("--quick");
     } else {
-        let (list, folder) =
+        let (list, directory) =
             (root().join("tests/clients/suites/more-sources.txt"), downloads().join("more-sources"));
         let fetch = ["download", "--no-deps", "--no-binary", "coredis", "--dest"];
-        download(Path::new(command.get_program()), &list, &folder, |pip| pip.args(fetch).arg(&folder))
+        download(Path::new(command.get_program()), &list, &directory, |pip| pip.args(fetch).arg(&directory))
             .map_err(|reason| anyhow!(reason))?;
         command.args(arguments.libraries.iter().map(|library| format!("--library={library}")));
     }
@@ -62,7 +62,7 @@ pub fn prepare(binary: &Path) -> Result<Command, String> {
     let python = ensure_python(&target_directory().join("python"), &clients.join("requirements.txt"))?;
     let downloads = downloads();
     let (packages, sources) = (downloads.join("packages"), downloads.join("sources"));
-    // A folder of their own keeps their pytest plugins away from our own tests.
+    // A directory of their own keeps their pytest plugins away from our own tests.
     let install = ["install", "--no-deps", "--target"];
     download(&python, &suites.join("requirements.txt"), &packages, |pip| pip.args(install).arg(&packages))?;
     let fetch = ["download", "--no-deps", "--no-binary", ":all:", "--no-build-isolation", "--dest"];
@@ -75,22 +75,22 @@ pub fn prepare(binary: &Path) -> Result<Command, String> {
     Ok(command)
 }
 
-/// Fills a folder with the packages of a list, unless an earlier run did so with the same list.
+/// Fills a directory with the packages of a list, unless an earlier run did so with the same list.
 fn download(
     python: &Path,
     list: &Path,
-    folder: &Path,
+    directory: &Path,
     task: impl FnOnce(&mut Command) -> &mut Command,
 ) -> Result<(), String> {
-    let failed = |error: std::io::Error| format!("cannot download into {}: {error}", folder.display());
+    let failed = |error: std::io::Error| format!("cannot download into {}: {error}", directory.display());
     let wanted = std::fs::read(list).map_err(failed)?;
     // Written last, so that an interrupted download starts over.
-    let done = folder.join("list.txt");
+    let done = directory.join("list.txt");
     if std::fs::read(&done).is_ok_and(|present| present == wanted) {
         return Ok(());
     }
-    remove_folder(folder).map_err(|error| error.to_string())?;
-    std::fs::create_dir_all(folder).map_err(failed)?;
+    remove_directory(directory).map_err(|error| error.to_string())?;
+    std::fs::create_dir_all(directory).map_err(failed)?;
     let mut pip = Command::new(python);
     task(pip.args(["-m", "pip", "--quiet", "--disable-pip-version-check"]));
     if !succeeds_within(pip.args(["--require-hashes", "-r"]).arg(list), INSTALL_TIMEOUT) {

@@ -127,8 +127,8 @@ pub fn run(arguments: &TestArguments) -> Result<()> {
     if !builds.is_empty() {
         println!("\n=== build");
         let start = Instant::now();
-        let found = builds.iter().try_fold(BuildOutput::default(), |mut all, (folder, targets)| {
-            all.extend(build_and_lint(folder, targets)?);
+        let found = builds.iter().try_fold(BuildOutput::default(), |mut all, (directory, targets)| {
+            all.extend(build_and_lint(directory, targets)?);
             anyhow::Ok(all)
         });
         let errors = found.as_ref().err().map(|error| format!("{error:#}")).unwrap_or_default();
@@ -142,7 +142,7 @@ pub fn run(arguments: &TestArguments) -> Result<()> {
     plan.finish(&mut std::io::stdout(), |failed| arguments.command_to_repeat(failed))
 }
 
-/// The builds that the wanted steps need, each as a folder and arguments of cargo: everything at once, or no
+/// The builds that the wanted steps need, each as a directory and arguments of cargo: everything at once, or no
 /// more than necessary.
 fn builds(arguments: &TestArguments, root: &Path) -> Vec<(PathBuf, Vec<&'static str>)> {
     let wants_all = |word: &String| word == "unit" || word == "clippy";
@@ -171,14 +171,14 @@ fn builds(arguments: &TestArguments, root: &Path) -> Vec<(PathBuf, Vec<&'static 
     let entries = |directory: PathBuf| {
         std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
     };
-    for folder in entries(root.join("crates")).flat_map(entries).chain([root.join("chaos")]) {
-        let name = folder.file_name().unwrap_or_default().to_string_lossy().into_owned();
+    for directory in entries(root.join("crates")).flat_map(entries).chain([root.join("chaos")]) {
+        let name = directory.file_name().unwrap_or_default().to_string_lossy().into_owned();
         if !arguments.wants(&format!("unit {name}")) {
             continue;
         }
         builds.push(match LARGE.iter().find(|(large, _)| *large == name) {
             Some((_, package)) => (root.to_owned(), vec!["-p", package, "-p", WITH_ALL_FEATURES, "--tests"]),
-            None => (folder, vec!["--tests"]),
+            None => (directory, vec!["--tests"]),
         });
     }
     builds
@@ -293,7 +293,7 @@ fn leave_out(test: &str, reason: String, command: &mut Command, plan: &Plan) {
 }
 
 fn clients(arguments: &TestArguments, root: &Path, plan: &Plan) -> Vec<Step> {
-    let folder = root.join("tests/clients");
+    let directory = root.join("tests/clients");
     let mut steps = Vec::new();
     if arguments.wants("clients python") {
         // Tests that run Debian's redis-cli, redis-benchmark or node-redis skip themselves if it is missing.
@@ -312,7 +312,9 @@ fn clients(arguments: &TestArguments, root: &Path, plan: &Plan) -> Vec<Step> {
         match python(root) {
             Ok(python) => {
                 let mut command = Command::new(python);
-                command.args(["-m", "pytest", "-q", "-p", "no:cacheprovider", "--durations=10"]).arg(&folder);
+                command
+                    .args(["-m", "pytest", "-q", "-p", "no:cacheprovider", "--durations=10"])
+                    .arg(&directory);
                 // Each worker has a cluster of its own.
                 command.args(["--numprocesses", TESTS_AT_ONCE, "--dist", "worksteal"]);
                 command.env("RIVERMARK_BIN", binary()).env("PYTHONDONTWRITEBYTECODE", "1");
@@ -333,7 +335,9 @@ fn clients(arguments: &TestArguments, root: &Path, plan: &Plan) -> Vec<Step> {
     if arguments.wants("clients ioredis") {
         if npm_is_reachable() {
             let mut command = Command::new("sh");
-            command.args(["-c", "npm ci --silent && npm test --silent"]).current_dir(folder.join("ioredis"));
+            command
+                .args(["-c", "npm ci --silent && npm test --silent"])
+                .current_dir(directory.join("ioredis"));
             command.env("RIVERMARK_BIN", binary());
             steps.push(Step { name: "clients ioredis".to_owned(), command });
         } else {
@@ -348,10 +352,11 @@ fn browser(root: &Path) -> Result<Step, String> {
     ensure_debian_program("chromium", "chromium")?;
     ensure_debian_program("chromedriver", "chromium-driver")?;
     ensure_debian_program("redis-cli", "redis-tools")?;
-    let folder = root.join("tests/console");
-    let python = ensure_python(&target_directory().join("python-console"), &folder.join("requirements.txt"))?;
+    let directory = root.join("tests/console");
+    let python =
+        ensure_python(&target_directory().join("python-console"), &directory.join("requirements.txt"))?;
     let mut command = Command::new(python);
-    command.args(["-m", "pytest", "-q", "-p", "no:cacheprovider"]).arg(folder);
+    command.args(["-m", "pytest", "-q", "-p", "no:cacheprovider"]).arg(directory);
     command.env("RIVERMARK_BIN", binary()).env("PYTHONDONTWRITEBYTECODE", "1");
     Ok(Step { name: "browser".to_owned(), command })
 }

@@ -39,10 +39,10 @@ pub fn target_directory() -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from)
 }
 
-/// Removes a folder and its contents, if it exists.
-pub fn remove_folder(folder: &Path) -> Result<()> {
-    if folder.exists() {
-        std::fs::remove_dir_all(folder)?;
+/// Removes a directory and its contents, if it exists.
+pub fn remove_directory(directory: &Path) -> Result<()> {
+    if directory.exists() {
+        std::fs::remove_dir_all(directory)?;
     }
     Ok(())
 }
@@ -105,12 +105,12 @@ pub fn built(profile: Profile, program: &str) -> PathBuf {
     built_in(target_directory(), profile, program)
 }
 
-/// Like [`built`], with another folder for cargo's output.
+/// Like [`built`], with another directory for cargo's output.
 pub fn built_in(mut path: PathBuf, profile: Profile, program: &str) -> PathBuf {
-    let folder = match profile {
+    let directory = match profile {
         Profile::Release => "release",
         Profile::Dev => "debug",
     };
     path.extend(static_target());
-    path.join(folder).join(program)
+    path.join(directory).join(program)
 }

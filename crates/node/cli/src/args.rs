@@ -107,7 +107,7 @@ pub enum Action {
     ManPages {
         /// Directory to write to; created if it does not exist
         #[arg(value_name = "DIR")]
-        folder: PathBuf,
+        directory: PathBuf,
     },
 }
 

@@ -117,8 +117,8 @@ fn perform(action: Action) -> anyhow::Result<ExitCode> {
             manual::print_completions(shell);
             Ok(ExitCode::SUCCESS)
         }
-        Action::ManPages { folder } => {
-            manual::write_pages(&folder)?;
+        Action::ManPages { directory } => {
+            manual::write_pages(&directory)?;
             Ok(ExitCode::SUCCESS)
         }
     }

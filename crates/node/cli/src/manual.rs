@@ -19,14 +19,14 @@ pub fn print_completions(shell: Shell) {
     rivermark_output::write(&script);
 }
 
-/// Writes a page for each command to a folder.
+/// Writes a page for each command to a directory.
 ///
 /// # Errors
-/// The folder cannot be written.
-pub fn write_pages(folder: &Path) -> anyhow::Result<()> {
-    std::fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
+/// The directory cannot be written.
+pub fn write_pages(directory: &Path) -> anyhow::Result<()> {
+    std::fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))?;
     for (name, page) in pages()? {
-        let path = folder.join(name);
+        let path = directory.join(name);
         std::fs::write(&path, page).with_context(|| format!("cannot write {}", path.display()))?;
     }
     Ok(())

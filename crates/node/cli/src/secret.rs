@@ -67,15 +67,15 @@ mod tests {
 
     #[test]
     fn a_secret_is_created_once_and_readable_only_by_its_owner() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = folder.path().join("cluster-secret");
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("cluster-secret");
         run(Some(&path)).expect("it can be written");
         let secret = fs::read_to_string(&path).expect("readable");
         assert_eq!((secret.trim_end().len(), check(&secret)), (64, Ok(())));
         assert_eq!(fs::metadata(&path).expect("there").permissions().mode() & 0o777, 0o600);
         run(Some(&path)).expect("it is there already");
         assert_eq!(fs::read_to_string(&path).expect("readable"), secret);
-        assert_eq!(fs::read_dir(folder.path()).expect("readable").count(), 1, "no draft is left");
-        run(Some(&folder.path().join("missing/secret"))).expect_err("no such folder");
+        assert_eq!(fs::read_dir(directory.path()).expect("readable").count(), 1, "no draft is left");
+        run(Some(&directory.path().join("missing/secret"))).expect_err("no such directory");
     }
 }

@@ -58,7 +58,7 @@ pub enum StartError {
     /// Another process is running with this node's id.
     #[error(transparent)]
     Duplicate(FatalError),
-    /// The data folder belongs to another node, or is damaged.
+    /// The data directory belongs to another node, or is damaged.
     #[error(transparent)]
     Identity(#[from] IdentityError),
     #[error(transparent)]
@@ -140,7 +140,7 @@ pub enum FatalError {
     /// A write or sync of the log failed, and the log has stopped.
     #[error(transparent)]
     Log(#[from] LogFailed),
-    /// The data folder belongs to another cluster than the peers, or its identity cannot be written.
+    /// The data directory belongs to another cluster than the peers, or its identity cannot be written.
     #[error("{0}")]
     Identity(String),
     /// This node does not support the cluster's version.

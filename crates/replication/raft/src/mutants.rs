@@ -30,7 +30,7 @@ pub enum Mutant {
     RemoveLogFirst,
     /// A damaged replica removes its data without its leader's permission.
     SkipLeave,
-    /// A node neither refuses messages of another cluster, nor stops if its folder belongs to one.
+    /// A node neither refuses messages of another cluster, nor stops if its directory belongs to one.
     IgnoreCluster,
     /// A cluster bootstraps without waiting for a minority of initial nodes that have not responded.
     FoundByMajority,

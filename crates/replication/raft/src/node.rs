@@ -47,7 +47,7 @@ use crate::node::bootstrap::discovery::Discovery;
 use crate::node::bootstrap::discovery::rules::LocalIdentity;
 use crate::node::bootstrap::join::Joiner;
 use crate::node::cluster_view::ClusterView;
-use crate::node::data_directory::DataFolder;
+use crate::node::data_directory::DataDirectory;
 use crate::node::hosted::HostedReplicas;
 use crate::node::hosting::HostingController;
 use crate::node::leadership::balance::LeaderBalancer;
@@ -86,7 +86,7 @@ pub struct RaftNode {
     clocks: Arc<Clocks>,
     peers: Arc<Peers>,
     view: Arc<ClusterView>,
-    folder: Arc<DataFolder>,
+    directory: Arc<DataDirectory>,
     hosted: Arc<HostedReplicas>,
     lifetime: Arc<Lifetime>,
     metadata: Arc<MetadataProposer>,
@@ -99,7 +99,7 @@ pub struct RaftNode {
 }
 
 impl RaftNode {
-    /// Opens the data folder and starts the replicas that this node hosts. They elect leaders and serve as soon as peers can
+    /// Opens the data directory and starts the replicas that this node hosts. They elect leaders and serve as soon as peers can
     /// reach the routes of [`Self::grpc_routes`].
     ///
     /// # Errors
@@ -107,8 +107,8 @@ impl RaftNode {
     pub fn start(options: NodeOptions) -> BoxFuture<'static, Result<Arc<Self>, StartError>> {
         Box::pin(async move {
             options.check()?;
-            let (folder, topology) = DataFolder::open(&options).await?;
-            let node = Self::new(options, folder, topology);
+            let (directory, topology) = DataDirectory::open(&options).await?;
+            let node = Self::new(options, directory, topology);
             let watcher = Arc::new(node.watcher());
             node.discovery.update_addresses();
             // A copy of a running node must stop before its replicas vote.
@@ -123,9 +123,9 @@ impl RaftNode {
         })
     }
 
-    fn new(options: NodeOptions, folder: DataFolder, topology: Option<Topology>) -> Self {
+    fn new(options: NodeOptions, directory: DataDirectory, topology: Option<Topology>) -> Self {
         let (node, timing) = (options.node_id, options.timing);
-        let view = Arc::new(ClusterView::new(node, folder.cluster(), topology));
+        let view = Arc::new(ClusterView::new(node, directory.cluster(), topology));
         let hosted = Arc::new(HostedReplicas::new(Arc::clone(&view.leaders)));
         let lifetime = Arc::new(Lifetime::default());
         let peers = Arc::new(Peers::new(node, Arc::clone(&options.dialer), view.id()));
@@ -138,7 +138,7 @@ impl RaftNode {
             stopping: lifetime.stopping(),
         };
         let comparer = Comparer { caller, view: Arc::clone(&view), hosted: Arc::clone(&hosted) };
-        let (initial, folder) = (Arc::new(options.initial.clone()), Arc::new(folder));
+        let (initial, directory) = (Arc::new(options.initial.clone()), Arc::new(directory));
         let discovery = Discovery {
             own: LocalIdentity {
                 node,
@@ -153,7 +153,7 @@ impl RaftNode {
             contacts: Arc::default(),
             peers: Arc::clone(&peers),
             view: Arc::clone(&view),
-            folder: Arc::clone(&folder),
+            directory: Arc::clone(&directory),
             lifetime: Arc::clone(&lifetime),
         };
         Self {
@@ -163,7 +163,7 @@ impl RaftNode {
             clocks: Arc::new(Clocks::new(Arc::clone(&options.clock))),
             peers,
             view,
-            folder,
+            directory,
             hosted,
             lifetime,
             metadata: Arc::new(metadata),
@@ -192,32 +192,32 @@ impl RaftNode {
 
     /// Returns `None` on a router, which hosts nothing.
     fn hosting(&self) -> Option<HostingController> {
-        let (node, log) = (self.options.node_id, self.folder.log.as_ref()?);
+        let (node, log) = (self.options.node_id, self.directory.log.as_ref()?);
         let starter = ReplicaStarter {
             context: self.replica_context(log),
             initial: Arc::clone(&self.initial),
             view: Arc::clone(&self.view),
-            folder: Arc::clone(&self.folder),
+            directory: Arc::clone(&self.directory),
             hosted: Arc::clone(&self.hosted),
         };
         let bootstrapper = Bootstrapper {
             node,
             initial: Arc::clone(&self.initial),
-            folder: Arc::clone(&self.folder),
+            directory: Arc::clone(&self.directory),
             starter,
             blockers: Arc::clone(&self.bootstrap_blockers),
         };
         Some(HostingController {
             node,
             view: Arc::clone(&self.view),
-            folder: Arc::clone(&self.folder),
+            directory: Arc::clone(&self.directory),
             hosted: Arc::clone(&self.hosted),
             bootstrapper,
         })
     }
 
     fn replica_context(&self, log: &RaftLog) -> ReplicaContext {
-        let (options, snapshots) = (&self.options, &self.folder.snapshots);
+        let (options, snapshots) = (&self.options, &self.directory.snapshots);
         let (view, leaders) = (Arc::clone(&self.view), Arc::clone(&self.view.leaders));
         ReplicaContext {
             node: options.node_id,
@@ -249,8 +249,8 @@ impl RaftNode {
                 peers: Arc::clone(&self.peers),
                 heartbeats: Arc::new(Heartbeats::new(Arc::clone(&self.peers), Arc::clone(&self.clocks))),
                 cluster: self.view.id(),
-                watermarks: Arc::clone(&self.folder.watermarks),
-                histories: Arc::clone(&self.folder.histories),
+                watermarks: Arc::clone(&self.directory.watermarks),
+                histories: Arc::clone(&self.directory.histories),
                 quorum_evidence: Arc::default(),
                 snapshot_transfers: Arc::default(),
                 was_rolled_back: Arc::default(),
@@ -274,7 +274,7 @@ impl RaftNode {
             spawn(Arc::new(self.rebuilder()).run(self.ticker, stopping())),
             spawn(rollback_evidence::run(
                 Arc::clone(&self.hosted),
-                Arc::clone(&self.folder),
+                Arc::clone(&self.directory),
                 Arc::clone(&self.view),
                 self.ticker,
                 stopping(),
@@ -294,13 +294,13 @@ impl RaftNode {
             advertised: hosting.as_ref().map(|_| self.options.advertised.clone()),
             view: Arc::clone(&self.view),
             initial: Arc::clone(&self.initial),
-            folder: Arc::clone(&self.folder),
+            directory: Arc::clone(&self.directory),
             hosted: Arc::clone(&self.hosted),
             metadata: Arc::clone(&self.metadata),
         };
         Reconciler {
             view: Arc::clone(&self.view),
-            folder: Arc::clone(&self.folder),
+            directory: Arc::clone(&self.directory),
             discovery: Arc::clone(&self.discovery),
             watch_tasks: PeerWatchTasks::new(watcher),
             hosting,
@@ -314,7 +314,7 @@ impl RaftNode {
             node: self.options.node_id,
             view: Arc::clone(&self.view),
             hosted: Arc::clone(&self.hosted),
-            info: self.folder.info.clone(),
+            info: self.directory.info.clone(),
             clocks: Arc::clone(&self.clocks),
             peers: Arc::clone(&self.peers),
             lifetime: Arc::clone(&self.lifetime),
@@ -335,7 +335,7 @@ impl RaftNode {
     fn scrubber(&self) -> Scrubber {
         Scrubber {
             settings: self.options.scrub,
-            folder: Arc::clone(&self.folder),
+            directory: Arc::clone(&self.directory),
             hosted: Arc::clone(&self.hosted),
             counters: Arc::clone(&self.scrub_counters),
             stopping: self.lifetime.stopping(),
@@ -346,13 +346,13 @@ impl RaftNode {
         let joiner = Joiner {
             caller: self.comparer.caller.clone(),
             view: Arc::clone(&self.view),
-            folder: Arc::clone(&self.folder),
+            directory: Arc::clone(&self.directory),
             hosted: Arc::clone(&self.hosted),
         };
         ReplicaRebuilder {
             node: self.options.node_id,
             view: Arc::clone(&self.view),
-            folder: Arc::clone(&self.folder),
+            directory: Arc::clone(&self.directory),
             hosted: Arc::clone(&self.hosted),
             joiner: Arc::new(joiner),
             counters: Arc::clone(&self.scrub_counters),
@@ -370,7 +370,7 @@ impl RaftNode {
                 }
             }
             self.hosted.stop_all().await;
-            if let Some(log) = self.folder.log.clone()
+            if let Some(log) = self.directory.log.clone()
                 && let Err(error) = file_work(move || log.close()).await
             {
                 tracing::error!(%error, "cannot close the Raft log");

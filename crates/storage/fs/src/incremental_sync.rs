@@ -42,10 +42,10 @@ mod tests {
     #[test]
     fn unsynced_bytes_stay_bounded() {
         let fs = SimulatedFileSystem::new();
-        let (folder, path) = (Path::new("/data"), Path::new("/data/large"));
-        fs.create_directory(folder).expect("a new folder");
+        let (directory, path) = (Path::new("/data"), Path::new("/data/large"));
+        fs.create_directory(directory).expect("a new directory");
         let file = fs.create(path).expect("a new file");
-        fs.sync_directory(folder).expect("its names are durable");
+        fs.sync_directory(directory).expect("its names are durable");
         let mut syncer = IncrementalSync::default();
         let chunk = vec![7; 700 * 1024];
         for number in 0..10 {

@@ -7,12 +7,12 @@
 //!
 //! Both keep this contract:
 //! * written bytes are durable only after [`File::sync_data`] has returned;
-//! * a created, renamed or removed name is durable only after [`FileSystem::sync_directory`] on its folder;
+//! * a created, renamed or removed name is durable only after [`FileSystem::sync_directory`] on its directory;
 //! * after a failed sync, nothing is known about the bytes written since the last good one: the caller must
 //!   stop.
 
 mod background;
-mod folders;
+mod directories;
 mod incremental_sync;
 mod os;
 mod simulated;
@@ -23,18 +23,18 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub use background::spawn_in_background;
-pub use folders::create_durably;
+pub use directories::create_durably;
 pub use incremental_sync::IncrementalSync;
 pub use os::OsFileSystem;
 pub use simulated::{CrashOptions, SimulatedFileSystem, Unsynced};
 
 pub type SharedFileSystem = Arc<dyn FileSystem>;
 
-/// Operations on names and folders.
+/// Operations on names and directories.
 pub trait FileSystem: Debug + Send + Sync + 'static {
-    /// Creates a folder and its missing parents; no error if it exists.
+    /// Creates a directory and its missing parents; no error if it exists.
     fn create_directory(&self, path: &Path) -> io::Result<()>;
-    /// The files and folders in a folder, sorted by path.
+    /// The files and directories in a directory, sorted by path.
     fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>>;
     /// Creates a file for reading and writing; an error if it exists.
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>>;
@@ -43,7 +43,7 @@ pub trait FileSystem: Debug + Send + Sync + 'static {
     /// Renames a file. Another file with the new name is replaced.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     fn remove(&self, path: &Path) -> io::Result<()>;
-    /// Makes the names in a folder durable.
+    /// Makes the names in a directory durable.
     fn sync_directory(&self, path: &Path) -> io::Result<()>;
     /// Makes everything durable on the file system that holds a directory (syncfs). Only file systems with permissions need it.
     fn sync_file_system(&self, _directory: &Path) -> io::Result<()> {

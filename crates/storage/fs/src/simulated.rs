@@ -1,13 +1,13 @@
 //! A disk in memory that can crash.
 //!
 //! Each file keeps its synced content apart from the writes made since, and each name change waits for a sync
-//! of its folder. [`SimulatedFileSystem::crash`] returns the disk that a power cut would leave: each unsynced
+//! of its directory. [`SimulatedFileSystem::crash`] returns the disk that a power cut would leave: each unsynced
 //! write is kept, lost or torn at page or sector boundaries, and each unsynced name change is kept or lost. A
 //! seed decides which, so the same seed gives the same disk. Operations that change the disk are counted, and
 //! the power can be cut at any of them, so a test can visit every crash point.
 //!
 //! As on Linux, the pages covered by a failed sync count as clean afterwards: a later sync succeeds without
-//! making them durable. Two things are not modelled: unsynced folders (a folder is durable once created), and
+//! making them durable. Two things are not modelled: unsynced directories (a directory is durable once created), and
 //! reordering of anything smaller than a 512-byte sector.
 
 mod disk;

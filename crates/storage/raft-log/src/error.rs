@@ -14,7 +14,7 @@ use crate::entry::LogId;
 pub struct StorageError {
     /// Completes the sentence "cannot ...".
     pub operation: &'static str,
-    /// The file or folder concerned.
+    /// The file or directory concerned.
     pub path: PathBuf,
     pub source: io::Error,
 }

@@ -94,7 +94,7 @@ pub(crate) struct LogInit {
     pub(crate) unreadable: Vec<PathBuf>,
 }
 
-/// Recovers the log from the files in its folder.
+/// Recovers the log from the files in its directory.
 pub(crate) fn recover(
     fs: &SharedFileSystem,
     directory: &Path,

@@ -198,7 +198,7 @@ impl SegmentPool {
     fn retire_one(&self, path: &PathBuf, spare: Option<PathBuf>) -> Result<Option<PathBuf>, StorageError> {
         let usable = match self.fs.open(path) {
             Ok(file) => file.length().map_err(StorageError::at("stat", path))? == self.segment_bytes,
-            // An earlier attempt got this far; only the folder still has to be synced.
+            // An earlier attempt got this far; only the directory still has to be synced.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                 self.fs.sync_directory(&self.directory).map_err(StorageError::at("sync", &self.directory))?;
                 return Ok(None);
@@ -290,8 +290,8 @@ mod tests {
 
     #[test]
     fn an_awaited_segment_is_fully_allocated_on_a_real_disk() {
-        let folder = tempfile::tempdir().unwrap();
-        let segment = pool(Arc::new(OsFileSystem), folder.path().to_owned()).take_urgently(1).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let segment = pool(Arc::new(OsFileSystem), directory.path().to_owned()).take_urgently(1).unwrap();
         assert!(std::fs::metadata(&segment.path).unwrap().blocks() * 512 >= SEGMENT_BYTES);
     }
 }

@@ -22,7 +22,7 @@ use crate::shared::Shared;
 use crate::writer::Writer;
 
 /// The durable log of all shards of a node. Clones are handles to the same log. It closes when the last
-/// handle is dropped, counting the shards' handles. Only one process at a time may open a folder.
+/// handle is dropped, counting the shards' handles. Only one process at a time may open a directory.
 #[derive(Debug, Clone)]
 pub struct RaftLog {
     pub(crate) handle: Arc<Handle>,
@@ -43,7 +43,7 @@ impl RaftLog {
     ) -> Result<(Self, RecoveryReport), OpenError> {
         options.check()?;
         let directory: PathBuf = directory.into();
-        // The folder's name must survive a power cut just as its content does.
+        // The directory's name must survive a power cut just as its content does.
         create_durably(&*fs, &directory).map_err(StorageError::at("create", &directory))?;
         let pool = SegmentPool::new(Arc::clone(&fs), directory.clone(), &options);
         let found = recovery::recover(&fs, &directory, &pool)?;

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 pub struct StorageError {
     /// A verb, such as "open".
     pub operation: &'static str,
-    /// The file or folder concerned.
+    /// The file or directory concerned.
     pub path: PathBuf,
     pub source: io::Error,
 }
@@ -70,7 +70,7 @@ impl StorageError {
     }
 
     /// The file is intact but has a format this build does not know. That is not damage: an older build runs
-    /// on a newer folder.
+    /// on a newer directory.
     pub(crate) fn unknown_version(path: &Path) -> Self {
         let source = io::Error::new(
             io::ErrorKind::Unsupported,

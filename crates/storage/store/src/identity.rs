@@ -1,9 +1,9 @@
-//! The identity of a data folder: the node and cluster it belongs to, and the number of the node's current start.
+//! The identity of a data directory: the node and cluster it belongs to, and the number of the node's current start.
 //!
 //! Invariant: when [`NodeIdentity::open`] returns, its incarnation is durable and greater than that of every
-//! earlier start on this folder, so anything derived from (node, incarnation) is unique. The incarnation is
-//! also at least the time of the start in milliseconds, so that a node that lost its folder does not count
-//! from one again. A folder that belongs to another node is rejected: if two nodes used the same id, one of
+//! earlier start on this directory, so anything derived from (node, incarnation) is unique. The incarnation is
+//! also at least the time of the start in milliseconds, so that a node that lost its directory does not count
+//! from one again. A directory that belongs to another node is rejected: if two nodes used the same id, one of
 //! them could vote twice.
 //!
 //! There are two copies of the file, because its content cannot be recovered from anywhere else: a damaged
@@ -11,7 +11,7 @@
 //! differ, the newer incarnation was never used.
 //!
 //! If there is no file at all, this is the node's first start. Damage to both copies is an error, never a
-//! first start. Whether the folder of a node that the cluster still knows has been emptied is for the cluster
+//! first start. Whether the directory of a node that the cluster still knows has been emptied is for the cluster
 //! to check, by node id.
 
 use std::fmt;
@@ -26,7 +26,7 @@ use crate::replace::{create_directory, read_file, repair_copies};
 
 const FILE_NAMES: [&str; 2] = ["identity", "identity-copy"];
 const MAGIC: [u8; 8] = *b"RVMKIDEN";
-/// The layout of both versions is the same. Version 2 marks a folder that also numbers its replicas.
+/// The layout of both versions is the same. Version 2 marks a directory that also numbers its replicas.
 const VERSIONS: [u32; 2] = [1, 2];
 /// Magic, version, cluster, node, incarnation, CRC32C.
 const LENGTH: usize = 8 + 4 + 16 + 8 + 8 + 4;
@@ -35,7 +35,7 @@ const LENGTH: usize = 8 + 4 + 16 + 8 + 8 + 4;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(u128);
 
-/// The identity stored in a data folder.
+/// The identity stored in a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeIdentity {
     /// `None` until the node has joined a cluster.
@@ -43,15 +43,15 @@ pub struct NodeIdentity {
     pub node: NodeId,
     /// The number of the node's current start, greater than that of any earlier one.
     pub incarnation: u64,
-    /// Whether the folder stores the numbers of the replicas it has held ([`crate::ReplicaNumbers`]). The
-    /// first release does not know these numbers and rejects such a folder.
+    /// Whether the directory stores the numbers of the replicas it has held ([`crate::ReplicaNumbers`]). The
+    /// first release does not know these numbers and rejects such a directory.
     pub has_replica_numbers: bool,
 }
 
-/// Why a node cannot use a data folder.
+/// Why a node cannot use a data directory.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    /// The folder belongs to another node.
+    /// The directory belongs to another node.
     #[error("{} belongs to node {found}, not to the configured node {configured}", path.display())]
     OtherNode {
         /// The identity file.
@@ -61,7 +61,7 @@ pub enum IdentityError {
         /// The node that tried to start.
         configured: NodeId,
     },
-    /// The folder belongs to another cluster.
+    /// The directory belongs to another cluster.
     #[error("{} belongs to cluster {found}, not to cluster {peer_cluster}", path.display())]
     OtherCluster {
         /// The identity file.
@@ -93,10 +93,10 @@ impl fmt::Display for ClusterId {
 }
 
 impl NodeIdentity {
-    /// Starts `node` on the folder and raises its incarnation durably.
+    /// Starts `node` on the directory and raises its incarnation durably.
     ///
     /// # Errors
-    /// [`IdentityError::OtherNode`] if the folder belongs to another node. Also fails if both copies are
+    /// [`IdentityError::OtherNode`] if the directory belongs to another node. Also fails if both copies are
     /// damaged or a file cannot be read or written.
     pub fn open(
         fs: &dyn FileSystem,
@@ -160,7 +160,7 @@ impl NodeIdentity {
         )
     }
 
-    /// Stores durably that the folder numbers its replicas.
+    /// Stores durably that the directory numbers its replicas.
     ///
     /// # Errors
     /// A file cannot be written.
@@ -187,7 +187,7 @@ impl NodeIdentity {
         repair_copies(fs, copies, (self, &self.encode()), |path| Self::read_copy(fs, path))
     }
 
-    /// Reads a folder's identity without starting the node; `None` before the first start.
+    /// Reads a directory's identity without starting the node; `None` before the first start.
     ///
     /// # Errors
     /// A file cannot be read, or there is damage and no intact copy.
@@ -268,27 +268,28 @@ mod tests {
 
     #[test]
     fn every_start_counts_and_keeps_the_cluster_once_there_is_one() {
-        let directory = tempfile::tempdir().unwrap();
-        let folder = directory.path().join("data");
-        assert_eq!(NodeIdentity::read(&OsFileSystem, &folder).unwrap(), None);
+        let parent = tempfile::tempdir().unwrap();
+        let directory = parent.path().join("data");
+        assert_eq!(NodeIdentity::read(&OsFileSystem, &directory).unwrap(), None);
         for (incarnation, cluster) in [(1, None), (2, None), (3, Some(CLUSTER))] {
-            let mut identity = NodeIdentity::open(&OsFileSystem, &folder, NODE, UnixMillis::new(0)).unwrap();
+            let mut identity =
+                NodeIdentity::open(&OsFileSystem, &directory, NODE, UnixMillis::new(0)).unwrap();
             assert_eq!(
                 identity,
                 NodeIdentity { cluster, node: NODE, incarnation, has_replica_numbers: false }
             );
             if incarnation > 1 {
-                identity.join(&OsFileSystem, &folder, CLUSTER).unwrap();
-                let refused = identity.join(&OsFileSystem, &folder, ClusterId::new(1));
+                identity.join(&OsFileSystem, &directory, CLUSTER).unwrap();
+                let refused = identity.join(&OsFileSystem, &directory, ClusterId::new(1));
                 assert!(matches!(refused, Err(IdentityError::OtherCluster { found: CLUSTER, .. })));
             }
-            assert_eq!(NodeIdentity::read(&OsFileSystem, &folder).unwrap(), Some(identity));
+            assert_eq!(NodeIdentity::read(&OsFileSystem, &directory).unwrap(), Some(identity));
         }
         assert_eq!(CLUSTER.to_string(), "0123456789abcdef0011223344556677");
     }
 
     #[test]
-    fn a_node_that_lost_its_folder_does_not_count_from_the_start_again() {
+    fn a_node_that_lost_its_directory_does_not_count_from_the_start_again() {
         let start_at = |fs: &SimulatedFileSystem, now| {
             let identity = NodeIdentity::open(fs, Path::new("/node"), NODE, UnixMillis::new(now));
             identity.unwrap().incarnation
@@ -299,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_of_another_node_is_refused_and_unchanged() {
+    fn a_directory_of_another_node_is_refused_and_unchanged() {
         let fs = SimulatedFileSystem::new();
         start(&fs).unwrap();
         let refused = NodeIdentity::open(&fs, Path::new("/node"), NodeId::new(8), UnixMillis::new(0));

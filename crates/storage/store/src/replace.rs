@@ -1,7 +1,7 @@
 //! Small files that are always replaced as a whole.
 //!
 //! The order makes this safe: first the bytes are made durable under a temporary name, then the file is
-//! renamed, then the folder is synced. If the file were renamed first, a power cut could leave an empty file
+//! renamed, then the directory is synced. If the file were renamed first, a power cut could leave an empty file
 //! under the final name.
 
 use std::ffi::OsString;
@@ -13,7 +13,7 @@ use rivermark_fs::FileSystem;
 
 use crate::error::{Corruption, StorageError, StoreError};
 
-/// Makes `bytes` the durable content of `path`, whose folder must exist. A crash leaves either the old
+/// Makes `bytes` the durable content of `path`, whose directory must exist. A crash leaves either the old
 /// content or the new one.
 pub(crate) fn replace_file(fs: &dyn FileSystem, path: &Path, bytes: &[u8]) -> Result<(), StorageError> {
     let temporary = temporary_name(path);
@@ -22,8 +22,8 @@ pub(crate) fn replace_file(fs: &dyn FileSystem, path: &Path, bytes: &[u8]) -> Re
     file.write_all_at(bytes, 0).map_err(StorageError::at("write", &temporary))?;
     file.sync_data().map_err(StorageError::at("sync", &temporary))?;
     fs.rename(&temporary, path).map_err(StorageError::at("rename", path))?;
-    let folder = path.parent().unwrap_or(Path::new("."));
-    fs.sync_directory(folder).map_err(StorageError::at("sync directory", folder))
+    let directory = path.parent().unwrap_or(Path::new("."));
+    fs.sync_directory(directory).map_err(StorageError::at("sync directory", directory))
 }
 
 /// Reads a whole file, which is corrupt unless its length is in `lengths`. Returns `None` if there is no such file.
@@ -69,7 +69,7 @@ pub(crate) fn repair_copies<T: PartialEq>(
     Ok(is_repaired)
 }
 
-/// Creates a folder and its missing parents durably.
+/// Creates a directory and its missing parents durably.
 pub(crate) fn create_directory(fs: &dyn FileSystem, path: &Path) -> Result<(), StorageError> {
     rivermark_fs::create_durably(fs, path).map_err(StorageError::at("create directory", path))
 }

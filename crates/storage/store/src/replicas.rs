@@ -24,28 +24,28 @@ use crate::replace::{read_file, repair_copies};
 const FILE_NAMES: [&str; 2] = ["replicas", "replicas-copy"];
 const MAGIC: [u8; 8] = *b"RVMKREPL";
 const VERSION: u32 = 1;
-/// Magic, version, folder, two counts, CRC32C.
+/// Magic, version, directory, two counts, CRC32C.
 const LENGTH_MIN: usize = 8 + 4 + 8 + 4 + 4 + 4;
 const LENGTH_MAX: usize = 1 << 20;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaNumbers {
-    /// Identifies the folder among all folders that the cluster's nodes have ever had. Zero if the first
+    /// Identifies the directory among all directories that the cluster's nodes have ever had. Zero if the first
     /// release made it.
-    pub folder: u64,
+    pub directory: u64,
     /// The directory numbers of all initial nodes if the cluster was bootstrapped with this directory, otherwise empty.
-    pub initial_folders: Vec<u64>,
+    pub initial_directories: Vec<u64>,
     /// The numbers of the replicas that were rebuilt, or added after their shard was bootstrapped.
     pub numbers: BTreeMap<ShardId, u64>,
 }
 
 impl ReplicaNumbers {
-    /// Draws a random number from a range so large that no other replica or folder will have it.
+    /// Draws a random number from a range so large that no other replica or directory will have it.
     pub fn draw() -> u64 {
         rand::random_range(1..=ReplicaId::NUMBER_MAX)
     }
 
-    /// Reads the numbers when a node starts. An empty folder gets a number of its own.
+    /// Reads the numbers when a node starts. An empty directory gets a number of its own.
     ///
     /// # Errors
     /// A file cannot be read or written, a required file is missing, or both copies are damaged.
@@ -55,7 +55,7 @@ impl ReplicaNumbers {
         identity: &mut NodeIdentity,
         is_log_empty: bool,
     ) -> Result<Self, IdentityError> {
-        let empty = || Self { folder: Self::draw(), ..Self::default() };
+        let empty = || Self { directory: Self::draw(), ..Self::default() };
         let numbers = match Self::read(fs, directory)? {
             // Only the log was lost. The votes and acknowledgements of its replicas are lost with it, so the directory
             // counts as a new one.
@@ -74,7 +74,7 @@ impl ReplicaNumbers {
 
     /// Whether the cluster was bootstrapped with this directory.
     pub fn is_initial(&self) -> bool {
-        self.initial_folders.contains(&self.folder)
+        self.initial_directories.contains(&self.directory)
     }
 
     /// The id of the cluster that was bootstrapped with this directory. It is derived from the initial nodes'
@@ -82,7 +82,7 @@ impl ReplicaNumbers {
     /// mistaken for an initial directory of another cluster if the bootstrap never completes.
     pub fn bootstrapped_cluster(&self) -> Option<ClusterId> {
         // This is FNV-1a. The standard hasher may differ between builds.
-        let bytes = self.initial_folders.iter().flat_map(|folder| folder.to_le_bytes());
+        let bytes = self.initial_directories.iter().flat_map(|directory| directory.to_le_bytes());
         let hash = bytes.fold(0x6c62_272e_07bb_0142_62b8_2175_6295_c58d_u128, |hash, byte| {
             (hash ^ u128::from(byte)).wrapping_mul(0x0100_0000_0000_0000_0000_013b)
         });
@@ -98,12 +98,12 @@ impl ReplicaNumbers {
         self.numbers.get(&shard).copied().or(is_first.then_some(0))
     }
 
-    /// Sets the number of the folder's next replica of a shard.
+    /// Sets the number of the directory's next replica of a shard.
     pub fn set(&mut self, shard: ShardId, number: u64) {
         self.numbers.insert(shard, number);
     }
 
-    /// Stores the numbers durably and marks the folder so that earlier releases reject it.
+    /// Stores the numbers durably and marks the directory so that earlier releases reject it.
     ///
     /// # Errors
     /// A file cannot be read or written.
@@ -151,9 +151,9 @@ impl ReplicaNumbers {
         let count = |length: usize| u32::try_from(length).expect("a cluster has few nodes and shards");
         let mut bytes = MAGIC.to_vec();
         bytes.put_u32_le(VERSION);
-        bytes.put_u64_le(self.folder);
-        bytes.put_u32_le(count(self.initial_folders.len()));
-        self.initial_folders.iter().for_each(|folder| bytes.put_u64_le(*folder));
+        bytes.put_u64_le(self.directory);
+        bytes.put_u32_le(count(self.initial_directories.len()));
+        self.initial_directories.iter().for_each(|directory| bytes.put_u64_le(*directory));
         bytes.put_u32_le(count(self.numbers.len()));
         for (shard, number) in &self.numbers {
             bytes.put_u32_le(shard.get());
@@ -184,9 +184,9 @@ impl ReplicaNumbers {
     }
 
     fn take(fields: &mut &[u8]) -> Result<Self, TryGetError> {
-        let mut numbers = Self { folder: fields.try_get_u64_le()?, ..Self::default() };
+        let mut numbers = Self { directory: fields.try_get_u64_le()?, ..Self::default() };
         for _ in 0..fields.try_get_u32_le()? {
-            numbers.initial_folders.push(fields.try_get_u64_le()?);
+            numbers.initial_directories.push(fields.try_get_u64_le()?);
         }
         for _ in 0..fields.try_get_u32_le()? {
             numbers.numbers.insert(ShardId::new(fields.try_get_u32_le()?), fields.try_get_u64_le()?);
@@ -203,33 +203,34 @@ mod tests {
 
     use super::*;
 
-    const FOLDER: &str = "/node";
+    const DIRECTORY: &str = "/node";
     const SHARD: ShardId = ShardId::new(3);
 
     /// Starts a node on this disk and returns its identity and numbers.
     fn start(fs: &SimulatedFileSystem, is_log_empty: bool) -> (NodeIdentity, ReplicaNumbers) {
-        let folder = Path::new(FOLDER);
+        let directory = Path::new(DIRECTORY);
         let mut identity =
-            NodeIdentity::open(fs, folder, NodeId::new(7), UnixMillis::new(0)).expect("a valid identity");
-        let numbers = ReplicaNumbers::open(fs, folder, &mut identity, is_log_empty).expect("valid numbers");
+            NodeIdentity::open(fs, directory, NodeId::new(7), UnixMillis::new(0)).expect("a valid identity");
+        let numbers =
+            ReplicaNumbers::open(fs, directory, &mut identity, is_log_empty).expect("valid numbers");
         (identity, numbers)
     }
 
     fn bootstrap(fs: &SimulatedFileSystem) -> ReplicaNumbers {
         let (mut identity, mut numbers) = start(fs, true);
-        numbers.initial_folders = vec![numbers.folder, 5];
-        numbers.save(fs, Path::new(FOLDER), &mut identity).expect("written");
-        identity.join(fs, Path::new(FOLDER), ClusterId::new(9)).expect("written");
+        numbers.initial_directories = vec![numbers.directory, 5];
+        numbers.save(fs, Path::new(DIRECTORY), &mut identity).expect("written");
+        identity.join(fs, Path::new(DIRECTORY), ClusterId::new(9)).expect("written");
         numbers
     }
 
     #[test]
-    fn an_empty_folder_gets_a_stable_and_unique_number() {
+    fn an_empty_directory_gets_a_stable_and_unique_number() {
         let fs = SimulatedFileSystem::new();
         let (identity, first) = start(&fs, true);
-        assert!(identity.has_replica_numbers && first.folder != 0 && !first.is_initial());
+        assert!(identity.has_replica_numbers && first.directory != 0 && !first.is_initial());
         assert_eq!(start(&fs, true).1, first);
-        assert_ne!(start(&SimulatedFileSystem::new(), true).1.folder, first.folder);
+        assert_ne!(start(&SimulatedFileSystem::new(), true).1.directory, first.directory);
     }
 
     #[test]
@@ -245,10 +246,14 @@ mod tests {
     }
 
     #[test]
-    fn only_initial_folders_know_the_cluster_id() {
-        let cluster = |folder, initial_folders: &[u64]| {
-            ReplicaNumbers { folder, initial_folders: initial_folders.to_vec(), ..ReplicaNumbers::default() }
-                .bootstrapped_cluster()
+    fn only_initial_directories_know_the_cluster_id() {
+        let cluster = |directory, initial_directories: &[u64]| {
+            ReplicaNumbers {
+                directory,
+                initial_directories: initial_directories.to_vec(),
+                ..ReplicaNumbers::default()
+            }
+            .bootstrapped_cluster()
         };
         assert!(cluster(5, &[5, 7]).is_some());
         assert_eq!(cluster(5, &[5, 7]), cluster(7, &[5, 7]));
@@ -257,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_lost_its_log_is_no_longer_initial() {
+    fn a_directory_that_lost_its_log_is_no_longer_initial() {
         let fs = SimulatedFileSystem::new();
         let initial = bootstrap(&fs);
         assert_eq!(start(&fs, false).1, initial);
@@ -266,17 +271,17 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_of_the_first_release_is_unchanged_until_a_replica_is_rebuilt() {
+    fn a_directory_of_the_first_release_is_unchanged_until_a_replica_is_rebuilt() {
         let fs = SimulatedFileSystem::new();
-        let folder = Path::new(FOLDER);
+        let directory = Path::new(DIRECTORY);
         let mut identity =
-            NodeIdentity::open(&fs, folder, NodeId::new(7), UnixMillis::new(0)).expect("a valid identity");
-        identity.join(&fs, folder, ClusterId::new(9)).expect("written");
+            NodeIdentity::open(&fs, directory, NodeId::new(7), UnixMillis::new(0)).expect("a valid identity");
+        identity.join(&fs, directory, ClusterId::new(9)).expect("written");
         let (mut identity, mut numbers) = start(&fs, false);
         assert_eq!((identity.has_replica_numbers, &numbers), (false, &ReplicaNumbers::default()));
-        assert!(!numbers.repair(&fs, folder).expect("nothing to write"));
+        assert!(!numbers.repair(&fs, directory).expect("nothing to write"));
         numbers.numbers.insert(SHARD, 17);
-        numbers.save(&fs, folder, &mut identity).expect("written");
+        numbers.save(&fs, directory, &mut identity).expect("written");
         let (identity, again) = start(&fs, false);
         assert_eq!((identity.has_replica_numbers, again), (true, numbers));
     }
@@ -285,8 +290,8 @@ mod tests {
     fn one_damaged_copy_is_repaired_and_two_are_rejected() {
         let fs = SimulatedFileSystem::new();
         let numbers = ReplicaNumbers { numbers: [(SHARD, 17)].into(), ..bootstrap(&fs) };
-        numbers.repair(&fs, Path::new(FOLDER)).expect("written");
-        let paths = FILE_NAMES.map(|name| Path::new(FOLDER).join(name));
+        numbers.repair(&fs, Path::new(DIRECTORY)).expect("written");
+        let paths = FILE_NAMES.map(|name| Path::new(DIRECTORY).join(name));
         for bit in 0..numbers.encode().len() as u64 * 8 {
             let damaged = fs.copy();
             for path in &paths {
@@ -294,7 +299,7 @@ mod tests {
                 assert_eq!(start(&damaged, false).1, numbers, "bit {bit} of {}", path.display());
             }
             paths.iter().for_each(|path| damaged.flip_bit(path, bit));
-            let read = ReplicaNumbers::read(&damaged, Path::new(FOLDER));
+            let read = ReplicaNumbers::read(&damaged, Path::new(DIRECTORY));
             assert!(matches!(read, Err(StoreError::Corruption(_))), "bit {bit}: {read:?}");
         }
     }
@@ -309,7 +314,7 @@ mod tests {
             for seed in 0..10 {
                 let fs = rehearsal.copy();
                 fs.cut_power_at(first + cut);
-                let is_saved = after.repair(&fs, Path::new(FOLDER)).is_ok();
+                let is_saved = after.repair(&fs, Path::new(DIRECTORY)).is_ok();
                 let found = start(&fs.crash(CrashOptions::random(seed)), false).1;
                 assert!(found == after || !is_saved && found == before, "cut at {cut}, seed {seed}");
             }
@@ -320,7 +325,7 @@ mod tests {
     fn damaged_numbers_with_a_valid_checksum_are_rejected_or_round_trip() {
         let valid = (0..4u64).prop_map(|count| {
             let numbers = (0..count).map(|at| (ShardId::new(at as u32), at + 1)).collect();
-            ReplicaNumbers { folder: count, initial_folders: (0..count).collect(), numbers }.encode()
+            ReplicaNumbers { directory: count, initial_directories: (0..count).collect(), numbers }.encode()
         });
         let corpus = concat!(env!("CARGO_MANIFEST_DIR"), "/corpus/replicas");
         rivermark_fuzz::decoder(corpus, valid, |bytes| {

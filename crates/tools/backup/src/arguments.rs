@@ -38,12 +38,12 @@ pub struct BackupArguments {
     pub(crate) mib_per_second: u32,
     /// Read the data directory of a stopped node instead of a running cluster. Repeat it for every surviving directory
     #[arg(long = "folder", value_name = "DIR", conflicts_with = "since")]
-    pub(crate) folders: Vec<PathBuf>,
+    pub(crate) directories: Vec<PathBuf>,
     /// Leave out shards that are missing or damaged in all data directories
-    #[arg(long, requires = "folders")]
+    #[arg(long, requires = "directories")]
     pub(crate) partial: bool,
     /// Check a backup or a chain of them without a cluster, and list its streams
-    #[arg(long, conflicts_with_all = ["since", "replace", "folders"])]
+    #[arg(long, conflicts_with_all = ["since", "replace", "directories"])]
     pub(crate) verify: bool,
     #[command(flatten)]
     pub cluster: ClusterArguments,

@@ -13,7 +13,7 @@ use rivermark_output::{say, say_err};
 
 use crate::arguments::BackupArguments;
 use crate::destination::Destination;
-use crate::folders::Folders;
+use crate::directories::Directories;
 use crate::live::read_cluster;
 use crate::reader::BackupFile;
 use crate::remote::{ConnectFuture, RemoteCluster};
@@ -33,8 +33,8 @@ pub fn backup<'a>(
     Box::pin(async move {
         match &arguments.files[..] {
             files if arguments.verify => verify(files),
-            [path] if arguments.folders.is_empty() => back_up_cluster(path, arguments, connecting).await,
-            [path] => back_up_folders(path, arguments),
+            [path] if arguments.directories.is_empty() => back_up_cluster(path, arguments, connecting).await,
+            [path] => back_up_directories(path, arguments),
             _ => bail!("specify exactly one output file; only --verify accepts several"),
         }
     })
@@ -83,12 +83,12 @@ async fn back_up_cluster(
     Ok(())
 }
 
-fn back_up_folders(path: &Path, arguments: &BackupArguments) -> anyhow::Result<()> {
+fn back_up_directories(path: &Path, arguments: &BackupArguments) -> anyhow::Result<()> {
     let started = Instant::now();
     let destination = Destination::open(path, arguments.replace)?;
-    let folders = Folders::open(&arguments.folders, arguments.partial)?;
+    let directories = Directories::open(&arguments.directories, arguments.partial)?;
     let mut writer = begin(destination, None)?;
-    let source = folders.read(&mut writer)?;
+    let source = directories.read(&mut writer)?;
     finish(&mut writer, &source, started)
 }
 

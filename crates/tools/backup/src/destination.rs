@@ -52,12 +52,12 @@ impl Destination {
         ensure!(replace || existing.is_none(), "{name} exists: choose another name, or add --replace");
         // A symbolic link stays, and the file behind it is replaced.
         let path = path.canonicalize().or_else(|_| std::path::absolute(path)).with_context(failed)?;
-        let (file, temporary) = match anonymous_file(folder_of(&path)) {
+        let (file, temporary) = match anonymous_file(directory_of(&path)) {
             Ok(file) => (file, None),
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(error).with_context(failed),
             Err(_) => {
                 let (file, temporary) =
-                    hidden_temporary().tempfile_in(folder_of(&path)).with_context(failed)?.into_parts();
+                    hidden_temporary().tempfile_in(directory_of(&path)).with_context(failed)?.into_parts();
                 (file, Some(temporary))
             }
         };
@@ -80,11 +80,11 @@ impl Destination {
         let link = |name: &Path| Ok(linkat(CWD, &open_file, CWD, name, AtFlags::SYMLINK_FOLLOW)?);
         match (temporary, replace) {
             (None, false) => link(&path)?,
-            (None, true) => hidden_temporary().make_in(folder_of(&path), link)?.persist(&path)?,
+            (None, true) => hidden_temporary().make_in(directory_of(&path), link)?.persist(&path)?,
             (Some(temporary), false) => temporary.persist_noclobber(&path)?,
             (Some(temporary), true) => temporary.persist(&path)?,
         }
-        File::open(folder_of(&path))?.sync_all()
+        File::open(directory_of(&path))?.sync_all()
     }
 }
 
@@ -105,7 +105,7 @@ impl Write for Destination {
     }
 }
 
-fn folder_of(path: &Path) -> &Path {
+fn directory_of(path: &Path) -> &Path {
     path.parent().unwrap_or(path)
 }
 
@@ -115,16 +115,16 @@ fn hidden_temporary() -> Builder<'static, 'static> {
     builder
 }
 
-fn anonymous_file(folder: &Path) -> io::Result<File> {
+fn anonymous_file(directory: &Path) -> io::Result<File> {
     #[cfg(target_os = "linux")]
     if Path::new(OPEN_FILES).exists() {
         use rustix::fs::{Mode, OFlags, open};
         return Ok(open(
-            folder,
+            directory,
             OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC,
             Mode::RUSR | Mode::WUSR,
         )?
         .into());
     }
-    folder.metadata().and(Err(io::ErrorKind::Unsupported.into()))
+    directory.metadata().and(Err(io::ErrorKind::Unsupported.into()))
 }

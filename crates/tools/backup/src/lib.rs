@@ -6,7 +6,7 @@
 //! * Without sockets or files: `cutting.rs` turns streams into pieces, and `loads.rs` turns spans into commands.
 //! * The file: `frame.rs`, `writer.rs`, `reader.rs`, `chain.rs`, `destination.rs`.
 //! * On a node: `service.rs` and `export.rs`. `remote.rs` and `capture.rs` call them.
-//! * The commands: `backup.rs` (from `live.rs` or `folders.rs`), `verify.rs`, `restore.rs` (with `existing.rs` and `loader.rs`).
+//! * The commands: `backup.rs` (from `live.rs` or `directories.rs`), `verify.rs`, `restore.rs` (with `existing.rs` and `loader.rs`).
 
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
@@ -17,8 +17,8 @@ mod capture;
 mod catalog;
 mod chain;
 mod destination;
+mod directories;
 mod export;
-mod folders;
 mod frame;
 mod in_memory;
 mod live;

@@ -54,10 +54,12 @@ fn repository() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..")
 }
 
-/// Returns the lines of all scripts in a folder and its subfolders.
-fn lines(folder: &Path) -> Vec<String> {
+/// Returns the lines of all scripts in a directory and its subdirectories.
+fn lines(directory: &Path) -> Vec<String> {
     let mut lines = Vec::new();
-    for entry in std::fs::read_dir(folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display())) {
+    for entry in
+        std::fs::read_dir(directory).unwrap_or_else(|error| panic!("{}: {error}", directory.display()))
+    {
         let path = entry.expect("a readable directory").path();
         if path.is_dir() {
             lines.extend(self::lines(&path));

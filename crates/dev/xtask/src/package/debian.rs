@@ -25,7 +25,7 @@ pub fn build(packaging: &Packaging) -> Result<PathBuf> {
     let architecture = output_of(Command::new("dpkg").arg("--print-architecture"))?.trim().to_owned();
     place_control(&tree, &architecture)?;
     normalize_modes(&tree)?;
-    let file = packaging.folder.join(format!("rivermark_{}_{architecture}.deb", version(VERSION)));
+    let file = packaging.directory.join(format!("rivermark_{}_{architecture}.deb", version(VERSION)));
     let mut pack = Command::new("dpkg-deb");
     // With as many threads as cores, the compressed file would differ from machine to machine.
     pack.args(["--root-owner-group", "--threads-max=1", "-Zxz"]).arg(format!("-z{}", packaging.effort));
@@ -98,7 +98,7 @@ fn template_unit(unit: &str) -> Result<String> {
     replace_once(&unit, "/etc/rivermark/rivermark.toml", "/etc/rivermark/node-%i.toml")
 }
 
-/// The sample configuration, with the service's data folder and the secret that the package generates.
+/// The sample configuration, with the service's data directory and the secret that the package generates.
 fn service_configuration(sample: &str) -> Result<String> {
     let sample =
         replace_once(sample, "\ndata-dir = \"rivermark-data\"\n", "\ndata-dir = \"/var/lib/rivermark\"\n")?;
@@ -147,7 +147,7 @@ mod tests {
         let source = |name: &str| std::fs::read_to_string(root().join("deploy").join(name)).expect(name);
         let unit = template_unit(&source("systemd/rivermark.service")).expect("the unit names both");
         assert!(unit.contains("--config /etc/rivermark/node-%i.toml\n"), "{unit}");
-        service_configuration(&source("rivermark.toml")).expect("the sample names its folder");
+        service_configuration(&source("rivermark.toml")).expect("the sample names its directory");
         replace_once("a a", "a", "b").expect_err("twice");
     }
 }

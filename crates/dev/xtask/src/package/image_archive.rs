@@ -12,7 +12,8 @@ use crate::image::build_image;
 
 pub fn build(packaging: &Packaging) -> Result<PathBuf> {
     build_image(&packaging.program, &packaging.image)?;
-    let archive = packaging.folder.join(format!("rivermark-{VERSION}-image-{}.tar", std::env::consts::ARCH));
+    let archive =
+        packaging.directory.join(format!("rivermark-{VERSION}-image-{}.tar", std::env::consts::ARCH));
     run_tool(Command::new("docker").args(["save", &packaging.image, "--output"]).arg(&archive))?;
     run_tool(Command::new("gzip").arg("--no-name").arg(&archive))?;
     let file = archive.with_extension("tar.gz");

@@ -9,7 +9,7 @@ use super::contents::{lay_out, normalize_modes, place};
 use super::{Packaging, VERSION, output_of, run_tool};
 use crate::workspace::root;
 
-/// The name of the folder inside the tarball, and of the tarball itself without its extension.
+/// The name of the directory inside the tarball, and of the tarball itself without its extension.
 pub fn name() -> String {
     format!("rivermark-{VERSION}-linux-{}", std::env::consts::ARCH)
 }
@@ -29,7 +29,7 @@ pub fn build(packaging: &Packaging) -> Result<PathBuf> {
         place(&std::fs::read(&source)?, &tree.join("share/doc/rivermark").join(name), 0o644)?;
     }
     normalize_modes(&tree)?;
-    let file = packaging.folder.join(format!("{}.tar.gz", name()));
+    let file = packaging.directory.join(format!("{}.tar.gz", name()));
     let files =
         output_of(Command::new("find").args([&name(), "-type", "f"]).current_dir(&packaging.staging))?;
     let mut files: Vec<&str> = files.lines().collect();
@@ -37,7 +37,7 @@ pub fn build(packaging: &Packaging) -> Result<PathBuf> {
     let mut tar = Command::new("tar");
     tar.args(["--create", "--gzip", "--owner=0", "--group=0", "--numeric-owner"]);
     tar.arg(format!("--mtime=@{}", packaging.epoch)).arg("--file").arg(&file);
-    // Only files: if the archive contained folders, unpacking it would change the owner and mode of existing
+    // Only files: if the archive contained directories, unpacking it would change the owner and mode of existing
     // ones.
     run_tool(tar.arg("--directory").arg(&packaging.staging).args(files))?;
     Ok(file)

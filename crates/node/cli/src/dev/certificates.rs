@@ -1,6 +1,6 @@
 //! A CA for a cluster on one machine, with certificates for the nodes and one for clients.
 //!
-//! They are only valid for the loopback names of this machine, for as long as the data folder lives.
+//! They are only valid for the loopback names of this machine, for as long as the data directory lives.
 
 use std::fs;
 use std::io::Write;
@@ -13,12 +13,12 @@ use rcgen::{
     KeyUsagePurpose,
 };
 
-const FOLDER: &str = "tls";
+const DIRECTORY: &str = "tls";
 const NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// The paths of the files.
 pub(super) struct Certificates {
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 pub(super) struct Pair {
@@ -29,18 +29,18 @@ pub(super) struct Pair {
 impl Certificates {
     /// Returns the certificates in the data directory. If any of them is missing, regenerates all of them.
     pub(super) fn prepare(data_dir: &Path, nodes: u16) -> anyhow::Result<Self> {
-        let own = Self { folder: data_dir.join(FOLDER) };
+        let own = Self { directory: data_dir.join(DIRECTORY) };
         let pairs = (1..=u64::from(nodes)).map(|id| own.node(id)).chain([own.client()]);
         let mut wanted = pairs.flat_map(|pair| [pair.certificate, pair.key]).chain([own.authority()]);
         if !wanted.all(|path| path.is_file()) {
             own.make(nodes)
-                .with_context(|| format!("cannot create certificates in {}", own.folder.display()))?;
+                .with_context(|| format!("cannot create certificates in {}", own.directory.display()))?;
         }
         Ok(own)
     }
 
     pub(super) fn authority(&self) -> PathBuf {
-        self.folder.join("ca.crt")
+        self.directory.join("ca.crt")
     }
 
     pub(super) fn node(&self, id: u64) -> Pair {
@@ -53,14 +53,14 @@ impl Certificates {
 
     fn pair(&self, name: &str) -> Pair {
         Pair {
-            certificate: self.folder.join(format!("{name}.crt")),
-            key: self.folder.join(format!("{name}.key")),
+            certificate: self.directory.join(format!("{name}.crt")),
+            key: self.directory.join(format!("{name}.key")),
         }
     }
 
     fn make(&self, nodes: u16) -> anyhow::Result<()> {
         use ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
-        fs::create_dir_all(&self.folder)?;
+        fs::create_dir_all(&self.directory)?;
         let mut params = named("Rivermark development CA", &[])?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
@@ -74,7 +74,7 @@ impl Certificates {
         let mut params = named("Rivermark client", &[])?;
         params.extended_key_usages = vec![ClientAuth];
         sign(params, &authority, &self.client())?;
-        write_secret(&self.folder.join("ca.key"), &authority.key().serialize_pem())?;
+        write_secret(&self.directory.join("ca.key"), &authority.key().serialize_pem())?;
         fs::write(self.authority(), authority.pem())?;
         Ok(())
     }
@@ -110,14 +110,14 @@ mod tests {
 
     #[test]
     fn certificates_are_regenerated_only_if_one_is_missing() {
-        let folder = tempfile::TempDir::new().expect("a folder");
+        let directory = tempfile::TempDir::new().expect("a directory");
         let read = |path: PathBuf| fs::read(path).expect("a file");
-        let made = Certificates::prepare(folder.path(), 2).expect("made");
+        let made = Certificates::prepare(directory.path(), 2).expect("made");
         let first = read(made.node(2).certificate);
-        Certificates::prepare(folder.path(), 2).expect("there");
+        Certificates::prepare(directory.path(), 2).expect("there");
         assert_eq!(read(made.node(2).certificate), first);
         fs::remove_file(made.client().key).expect("it was there");
-        Certificates::prepare(folder.path(), 2).expect("made again");
+        Certificates::prepare(directory.path(), 2).expect("made again");
         assert_ne!(read(made.node(2).certificate), first);
     }
 }

@@ -7,18 +7,18 @@ use anyhow::bail;
 use rivermark_server::process::data_lock;
 
 const REDIS_FILES: [&str; 3] = ["dump.rdb", "appendonlydir", "appendonly.aof"];
-/// `rivermark dev` has a folder for each node.
+/// `rivermark dev` has a directory for each node.
 const FIRST_DEV_NODE: &str = "node-1";
 
 /// # Errors
 /// The directory contains Redis files, and no node has used it before.
-pub fn refuse(folder: &Path) -> anyhow::Result<()> {
-    let has = |name: &&str| folder.join(name).exists();
+pub fn refuse(directory: &Path) -> anyhow::Result<()> {
+    let has = |name: &&str| directory.join(name).exists();
     match REDIS_FILES.into_iter().find(has) {
         Some(name) if ![data_lock::FILE, FIRST_DEV_NODE].iter().any(has) => bail!(
             "{} contains Redis data ({name}), which Rivermark does not load. Choose another --data-dir, and copy the \
              streams with `rivermark import redis://HOST:PORT` or `rivermark import dump.rdb`",
-            folder.display()
+            directory.display()
         ),
         _ => Ok(()),
     }

@@ -8,16 +8,16 @@ use rivermark_tests::ports::free_ports;
 use crate::process::Server;
 use crate::shell::{Running, run};
 
-pub fn server_line(folder: &Path, [port, rpc, http]: [u16; 3]) -> String {
-    let folder = folder.display();
+pub fn server_line(directory: &Path, [port, rpc, http]: [u16; 3]) -> String {
+    let directory = directory.display();
     format!(
-        "rivermark server --data-dir {folder} --port {port} --rpc-address 127.0.0.1:{rpc} --http-address 127.0.0.1:{http}"
+        "rivermark server --data-dir {directory} --port {port} --rpc-address 127.0.0.1:{rpc} --http-address 127.0.0.1:{http}"
     )
 }
 
 #[test]
 fn each_wrong_address_in_initial_nodes_is_explained() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let [port, rpc, http, mistyped, unused, other_port, other_rpc, other_http] = free_ports();
     let stranger = Server::start();
     let nodes = [mistyped, unused, stranger.port, other_rpc, other_rpc].into_iter().zip(1..).map(|(rpc, id)| {
@@ -25,7 +25,7 @@ fn each_wrong_address_in_initial_nodes_is_explained() {
     });
     let nodes = nodes.collect::<Vec<_>>().join(",");
     let start = |id: &str, ports| {
-        let server = server_line(&folder.path().join(id), ports);
+        let server = server_line(&directory.path().join(id), ports);
         Running::start(&format!("RIVERMARK_INITIAL_NODES='[{nodes}]' exec {server} --node-id {id} 2>&1"))
     };
     let (_other, mut node) = (start("5", [other_port, other_rpc, other_http]), start("1", [port, rpc, http]));
@@ -44,15 +44,15 @@ fn each_wrong_address_in_initial_nodes_is_explained() {
 
 #[test]
 fn a_redis_directory_is_refused_unless_a_node_has_used_it() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (ports, dump) = (free_ports(), folder.path().join("dump.rdb"));
-    let server = server_line(folder.path(), ports);
+    let directory = tempfile::tempdir().expect("a directory");
+    let (ports, dump) = (free_ports(), directory.path().join("dump.rdb"));
+    let server = server_line(directory.path(), ports);
     std::fs::write(&dump, "REDIS0011").expect("written");
-    let dev = format!("rivermark dev --port {} --data-dir {}", ports[0], folder.path().display());
+    let dev = format!("rivermark dev --port {} --data-dir {}", ports[0], directory.path().display());
     for line in [&server, &dev] {
         run(&format!("timeout 20 {line}")).ends(1, "`rivermark import redis://");
     }
-    assert_eq!(folder.path().read_dir().expect("readable").count(), 1);
+    assert_eq!(directory.path().read_dir().expect("readable").count(), 1);
 
     std::fs::remove_file(&dump).expect("removed");
     Running::start(&format!("exec {server} 2>&1")).until("listening");
@@ -62,8 +62,8 @@ fn a_redis_directory_is_refused_unless_a_node_has_used_it() {
 
 #[test]
 fn clients_cannot_take_the_last_open_files() {
-    let (folder, ports) = (tempfile::tempdir().expect("a folder"), free_ports());
-    let server = server_line(folder.path(), ports);
+    let (directory, ports) = (tempfile::tempdir().expect("a directory"), free_ports());
+    let server = server_line(directory.path(), ports);
     run(&format!("ulimit -n 63; timeout 20 {server}"))
         .ends(1, "at least 64: raise the limit with `ulimit -n 10256`");
 
@@ -82,10 +82,10 @@ fn clients_cannot_take_the_last_open_files() {
 
 #[test]
 fn an_unknown_log_level_is_answered_with_the_known_ones() {
-    let (folder, ports) = (tempfile::tempdir().expect("a folder"), free_ports());
-    let (server, levels) = (server_line(folder.path(), ports), "error, warn, info, debug or trace");
+    let (directory, ports) = (tempfile::tempdir().expect("a directory"), free_ports());
+    let (server, levels) = (server_line(directory.path(), ports), "error, warn, info, debug or trace");
     run(&format!("timeout 20 {server} --log-level notice")).ends(1, levels);
-    let dev = format!("rivermark dev --port {} --data-dir {}", ports[0], folder.path().display());
+    let dev = format!("rivermark dev --port {} --data-dir {}", ports[0], directory.path().display());
     run(&format!("timeout 20 {dev} --log-level notice")).ends(2, levels);
     Running::start(&format!("RUST_LOG=notice exec {server} 2>&1")).until(levels);
 }

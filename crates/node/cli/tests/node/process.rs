@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A node with a data folder of its own.
+/// A node with a data directory of its own.
 pub struct Server {
     child: Child,
     pub port: u16,
@@ -29,7 +29,7 @@ impl Server {
 
     /// Does the same as `start`, with more flags.
     pub fn start_with(flags: &[&str]) -> Self {
-        let data = tempfile::tempdir().expect("a folder");
+        let data = tempfile::tempdir().expect("a directory");
         let [port, rpc, http] = free_ports();
         let mut arguments = vec![
             "server".to_owned(),

@@ -32,8 +32,8 @@ impl CommandOutput {
 
 /// A bash with `pipefail` that finds the `rivermark` under test.
 pub fn bash(line: &str) -> Command {
-    let folder = Path::new(env!("CARGO_BIN_EXE_rivermark")).parent().expect("a folder");
-    let path = format!("{}:{}", folder.display(), std::env::var("PATH").unwrap_or_default());
+    let directory = Path::new(env!("CARGO_BIN_EXE_rivermark")).parent().expect("a directory");
+    let path = format!("{}:{}", directory.display(), std::env::var("PATH").unwrap_or_default());
     let mut command = Command::new("bash");
     command.args(["-o", "pipefail", "-c", line]).env_clear().env("PATH", path).stdin(Stdio::null());
     command

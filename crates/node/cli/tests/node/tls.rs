@@ -28,7 +28,7 @@ struct TlsServer {
     server: Server,
     port: u16,
     issuer: CertifiedIssuer<'static, KeyPair>,
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
 impl TlsServer {
@@ -36,12 +36,12 @@ impl TlsServer {
         let mut params = CertificateParams::new(Vec::new()).expect("no names");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key")).expect("a CA");
-        let folder = tempfile::tempdir().expect("a folder");
-        fs::write(folder.path().join("ca.crt"), issuer.pem()).expect("written");
-        sign(&issuer, &folder, "node");
-        sign(&issuer, &folder, "client");
+        let directory = tempfile::tempdir().expect("a directory");
+        fs::write(directory.path().join("ca.crt"), issuer.pem()).expect("written");
+        sign(&issuer, &directory, "node");
+        sign(&issuer, &directory, "client");
         let [port] = free_ports();
-        let path = |name: &str| folder.path().join(name).display().to_string();
+        let path = |name: &str| directory.path().join(name).display().to_string();
         let mut all = vec![
             format!("--tls-port={port}"),
             format!("--tls-cert-file={}", path("node.crt")),
@@ -50,11 +50,11 @@ impl TlsServer {
         ];
         all.extend(flags.iter().map(|flag| (*flag).to_owned()));
         let all: Vec<&str> = all.iter().map(String::as_str).collect();
-        Self { server: Server::start_with(&all), port, issuer, folder }
+        Self { server: Server::start_with(&all), port, issuer, directory }
     }
 
     fn renew(&self) {
-        sign(&self.issuer, &self.folder, "node");
+        sign(&self.issuer, &self.directory, "node");
     }
 
     fn raw(&self) -> TcpStream {
@@ -95,17 +95,17 @@ impl TlsServer {
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.directory.path().join(name)
     }
 }
 
-fn sign(issuer: &CertifiedIssuer<'_, KeyPair>, folder: &tempfile::TempDir, name: &str) {
+fn sign(issuer: &CertifiedIssuer<'_, KeyPair>, directory: &tempfile::TempDir, name: &str) {
     let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).expect("a name");
     params.extended_key_usages = vec![ServerAuth, ClientAuth];
     let key = KeyPair::generate().expect("a key");
     let certificate = params.signed_by(&key, issuer).expect("signed");
-    fs::write(folder.path().join(format!("{name}.key")), key.serialize_pem()).expect("written");
-    fs::write(folder.path().join(format!("{name}.crt")), certificate.pem()).expect("written");
+    fs::write(directory.path().join(format!("{name}.key")), key.serialize_pem()).expect("written");
+    fs::write(directory.path().join(format!("{name}.crt")), certificate.pem()).expect("written");
 }
 
 fn ask(client: &mut BufReader<TlsStream>, command: &str) -> String {
@@ -337,8 +337,8 @@ fn certificates_are_reloaded_without_a_restart() {
 #[test]
 fn the_terminal_verifies_the_node_and_metrics_show_when_its_certificate_expires() {
     let node = TlsServer::start(&["--port=0"]);
-    let (folder, http) = (node.folder.path().display(), node.server.http);
-    let streams = |flags: &str| run(&format!("cd {folder}; rivermark streams {flags}"));
+    let (directory, http) = (node.directory.path().display(), node.server.http);
+    let streams = |flags: &str| run(&format!("cd {directory}; rivermark streams {flags}"));
     let at = node.server.address_flag();
     streams(&format!("{at} --cacert ca.crt --cert client.crt --key client.key")).printed();
     streams(&format!("{at} --cacert ca.crt")).ends(2, "--cert");

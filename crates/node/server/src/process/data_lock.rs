@@ -10,24 +10,24 @@ use rustix::io::Errno;
 
 pub const FILE: &str = "lock";
 
-/// Holds the folder until this is dropped. The kernel releases it when the process ends, for whatever reason.
+/// Holds the directory until this is dropped. The kernel releases it when the process ends, for whatever reason.
 #[derive(Debug)]
 pub struct DataLock {
     _file: File,
 }
 
 impl DataLock {
-    /// Locks a folder, and creates it if it is missing.
+    /// Locks a directory, and creates it if it is missing.
     ///
     /// # Errors
-    /// Another process holds the folder, or it cannot be written.
-    pub fn take(folder: &Path) -> anyhow::Result<Self> {
+    /// Another process holds the directory, or it cannot be written.
+    pub fn take(directory: &Path) -> anyhow::Result<Self> {
         // Later code cannot tell which parent directories are new, so their entries are synced here.
-        if !folder.is_dir() {
-            create_durably(&OsFileSystem, folder)
-                .with_context(|| format!("cannot create {}", folder.display()))?;
+        if !directory.is_dir() {
+            create_durably(&OsFileSystem, directory)
+                .with_context(|| format!("cannot create {}", directory.display()))?;
         }
-        let path = folder.join(FILE);
+        let path = directory.join(FILE);
         let file = File::options()
             .create(true)
             .truncate(false)
@@ -36,7 +36,7 @@ impl DataLock {
             .with_context(|| format!("cannot open {}", path.display()))?;
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(Self { _file: file }),
-            Err(Errno::WOULDBLOCK) => bail!("{} is in use by another process", folder.display()),
+            Err(Errno::WOULDBLOCK) => bail!("{} is in use by another process", directory.display()),
             Err(error) => Err(error).with_context(|| format!("cannot lock {}", path.display())),
         }
     }
@@ -48,8 +48,8 @@ mod tests {
 
     #[test]
     fn the_lock_is_exclusive_and_released_on_drop() {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let data = folder.path().join("data");
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let data = directory.path().join("data");
         let held = DataLock::take(&data).expect("nobody holds it");
         let refused = DataLock::take(&data).expect_err("it is held");
         assert!(refused.to_string().ends_with("is in use by another process"), "{refused}");

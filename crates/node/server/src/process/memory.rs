@@ -41,7 +41,7 @@ const VERSIONS: [Version; 2] = [
 ];
 
 struct ControlGroup {
-    folder: PathBuf,
+    directory: PathBuf,
     version: &'static Version,
 }
 
@@ -62,12 +62,12 @@ fn measure(groups: &[ControlGroup], read: Read<'_>) -> Option<RealMemory> {
     let total = number_after(&machine, "MemTotal:")? * 1024;
     let available_bytes = number_after(&machine, "MemAvailable:")? * 1024;
     let mut least = RealMemory { limit_bytes: total, available_bytes };
-    for ControlGroup { folder, version } in groups {
-        let number = |file| read(&folder.join(file)).trim().parse::<u64>().ok();
+    for ControlGroup { directory, version } in groups {
+        let number = |file| read(&directory.join(file)).trim().parse::<u64>().ok();
         // Without a limit, version 1 shows a huge number and version 2 the word `max`.
         let lowest = version.limit_files.iter().copied().filter_map(number).min();
         let Some(limit) = lowest.filter(|limit| *limit < total) else { continue };
-        let details = read(&folder.join("memory.stat"));
+        let details = read(&directory.join("memory.stat"));
         let cached = version.cache_lines.iter().filter_map(|name| number_after(&details, name)).sum();
         let used = number(version.usage_file).unwrap_or(0).saturating_sub(cached);
         least.limit_bytes = least.limit_bytes.min(limit);
@@ -85,7 +85,7 @@ fn control_groups(read: Read<'_>) -> Vec<ControlGroup> {
         let Some(own) = memberships.lines().find_map(|line| version.membership(line)) else { continue };
         for (root, mount_point) in mounts.lines().filter_map(|line| version.mount(line)) {
             let paths = own.strip_prefix(root).into_iter().flat_map(Path::ancestors);
-            groups.extend(paths.map(|path| ControlGroup { folder: mount_point.join(path), version }));
+            groups.extend(paths.map(|path| ControlGroup { directory: mount_point.join(path), version }));
         }
     }
     groups

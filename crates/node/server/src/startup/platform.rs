@@ -19,7 +19,7 @@ use crate::security::tls::{Certificates, TlsDialer};
 
 /// Comparing replicas reads whole machines, so it must be rare.
 const COMPARE_EVERY: Duration = Duration::from_secs(600);
-const CACHE_FOLDER: &str = "cache";
+const CACHE_DIRECTORY: &str = "cache";
 const MIB: u64 = 1024 * 1024;
 
 pub struct Listeners {
@@ -120,7 +120,7 @@ pub fn dialer(
 fn open_cache(config: &Config) -> Option<Arc<Cache>> {
     // The cache's database panics on some kinds of damage. In that case the cache is deleted.
     let _guard = ReexecOnPanic::begin();
-    match Cache::open(&config.data_dir.join(CACHE_FOLDER)) {
+    match Cache::open(&config.data_dir.join(CACHE_DIRECTORY)) {
         Ok(cache) => Some(Arc::new(cache)),
         Err(error) => {
             tracing::warn!(%error, "cannot open the startup cache; starting without it");

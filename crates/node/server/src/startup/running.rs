@@ -15,6 +15,6 @@ pub struct Running {
     pub services: TaskTracker,
     /// Ends the listener for the other nodes, which is stopped last.
     pub rpc_closing: CancellationToken,
-    /// Held to the end. `None` where no other process could use the folder.
+    /// Held to the end. `None` where no other process could use the directory.
     pub data_lock: Option<DataLock>,
 }

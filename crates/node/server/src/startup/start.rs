@@ -32,7 +32,7 @@ use crate::startup::shutdown::{self, StopReason};
 /// Starts a node on this machine.
 ///
 /// # Errors
-/// An address is in use, or the data folder cannot be used.
+/// An address is in use, or the data directory cannot be used.
 pub async fn start(config: Config) -> anyhow::Result<Running> {
     tracing::info!(version = crate::process::version::VERSION, config = %config.redacted(), "starting");
     for variable in Config::unknown_variables() {
@@ -65,11 +65,11 @@ pub async fn start(config: Config) -> anyhow::Result<Running> {
     Ok(Running { data_lock: Some(data_lock), ..running })
 }
 
-/// Starts a node on any platform. No other process may use its data folder. The future is boxed so that the
+/// Starts a node on any platform. No other process may use its data directory. The future is boxed so that the
 /// calling crate does not compile this one again.
 ///
 /// # Errors
-/// The data folder cannot be used.
+/// The data directory cannot be used.
 pub fn start_on(
     platform: Platform,
     listeners: Listeners,

@@ -37,7 +37,7 @@ impl RaftNode {
     /// Returns a number that differs between all starts of all nodes, with its lowest [`crate::SESSION_SEED_FREE_BITS`] bits
     /// zero. Session ids made by adding to it are unique in the cluster.
     pub fn session_seed(&self) -> u64 {
-        session_seed(self.options.node_id, self.folder.incarnation())
+        session_seed(self.options.node_id, self.directory.incarnation())
     }
 
     /// Subscribes to the cluster's topology. Until one is known, it is empty and has epoch zero.
@@ -74,20 +74,20 @@ impl RaftNode {
             node: self.options.node_id,
             cluster: self.view.id(),
             view: Arc::clone(&self.view),
-            folder: Arc::clone(&self.folder),
+            directory: Arc::clone(&self.directory),
             hosted: Arc::clone(&self.hosted),
         };
         let heartbeats = HeartbeatHandler {
             lookup: lookup.clone(),
-            watermarks: Arc::clone(&self.folder.watermarks),
+            watermarks: Arc::clone(&self.directory.watermarks),
             clocks: Arc::clone(&self.clocks),
             timeout: self.options.timing.election_max(),
         };
         let service = Service {
             lookup,
             heartbeats,
-            watermarks: Arc::clone(&self.folder.watermarks),
-            snapshots: self.folder.snapshots.clone(),
+            watermarks: Arc::clone(&self.directory.watermarks),
+            snapshots: self.directory.snapshots.clone(),
             metadata: Arc::clone(&self.metadata),
             view: Arc::clone(&self.view),
             discovery: Arc::clone(&self.discovery),
@@ -186,7 +186,7 @@ impl RaftNode {
 
     /// Returns this node's files of acknowledged writes that their shards have lost.
     pub fn lost_files(&self) -> Vec<LostFile> {
-        self.folder.histories.dropped.lost()
+        self.directory.histories.dropped.lost()
     }
 
     /// Whether the node has begun to shut down.
@@ -211,12 +211,12 @@ impl RaftNode {
 
     /// Returns how long the log's current write has lasted, or zero if it is idle.
     pub fn log_busy_for(&self) -> Duration {
-        self.folder.log.as_ref().map_or(Duration::ZERO, RaftLog::busy_for)
+        self.directory.log.as_ref().map_or(Duration::ZERO, RaftLog::busy_for)
     }
 
     /// Returns how often the log has been synced.
     pub fn log_syncs(&self) -> u64 {
-        self.folder.log.as_ref().map_or(0, |log| log.counters().syncs)
+        self.directory.log.as_ref().map_or(0, |log| log.counters().syncs)
     }
 
     /// While this is set, the leaders on this node wait a moment for fuller batches.
@@ -237,12 +237,12 @@ impl RaftNode {
 
     /// Returns the longest sync of the log since the last call, or zero if there was none.
     pub fn take_longest_sync(&self) -> Duration {
-        self.folder.log.as_ref().map_or(Duration::ZERO, RaftLog::take_longest_sync)
+        self.directory.log.as_ref().map_or(Duration::ZERO, RaftLog::take_longest_sync)
     }
 
     /// Returns how long the syncs of the log took. A router has no log.
     pub fn sync_times(&self) -> Option<rivermark_raft_log::SyncTimes> {
-        self.folder.log.as_ref().map(|log| log.counters().sync_times)
+        self.directory.log.as_ref().map(|log| log.counters().sync_times)
     }
 
     /// Takes a snapshot of each replica of this node, including that of the metadata shard. Returns the number of replicas once

@@ -28,7 +28,7 @@ pub(crate) struct ClusterView {
 }
 
 impl ClusterView {
-    /// `home` is the cluster of the data folder. `topology` is the one that the node knew before it was last stopped.
+    /// `home` is the cluster of the data directory. `topology` is the one that the node knew before it was last stopped.
     pub(crate) fn new(own: NodeId, home: Option<ClusterId>, topology: Option<Topology>) -> Self {
         let topology = topology.map(|topology| as_forked(Arc::new(topology), home.map(ClusterId::get)));
         Self {

@@ -1,4 +1,4 @@
-//! The node's data folder: its identity, the numbers of its replicas, the log, the snapshots and the cache.
+//! The node's data directory: its identity, the numbers of its replicas, the log, the snapshots and the cache.
 //!
 //! The locks on the numbers and on the identity are always taken in this order.
 
@@ -28,10 +28,10 @@ use crate::replica::divergence::histories::Histories;
 use crate::replica::legacy_promise;
 use crate::replica::watermarks::AckWatermarks;
 
-pub(crate) const LOG_FOLDER: &str = "log";
+pub(crate) const LOG_DIRECTORY: &str = "log";
 const TOPOLOGY_CACHE_KEY: &[u8] = b"topology";
 
-pub(crate) struct DataFolder {
+pub(crate) struct DataDirectory {
     node: NodeId,
     fs: SharedFileSystem,
     path: PathBuf,
@@ -48,8 +48,8 @@ pub(crate) struct DataFolder {
     pub(crate) info: watch::Sender<NodeInfo>,
 }
 
-impl DataFolder {
-    /// Opens the folder. Also returns the latest topology in the cache, if there is one.
+impl DataDirectory {
+    /// Opens the directory. Also returns the latest topology in the cache, if there is one.
     pub(crate) async fn open(options: &NodeOptions) -> Result<(Self, Option<Topology>), StartError> {
         let (fs, path, cache) = (Arc::clone(&options.fs), options.data_dir.clone(), options.cache.clone());
         let node = options.node_id;
@@ -61,7 +61,7 @@ impl DataFolder {
             let snapshots = SnapshotStore::open(Arc::clone(&fs), &path)?;
             let (mut log, mut numbers) = (None, ReplicaNumbers::default());
             if let Some(log_options) = log_options {
-                let (opened, is_empty) = open_log(&fs, path.join(LOG_FOLDER), log_options)?;
+                let (opened, is_empty) = open_log(&fs, path.join(LOG_DIRECTORY), log_options)?;
                 numbers = ReplicaNumbers::open(&*fs, &path, &mut identity, is_empty)?;
                 log = Some(opened);
             }
@@ -103,7 +103,7 @@ impl DataFolder {
         self.joined().or_else(|| self.numbers.lock().bootstrapped_cluster())
     }
 
-    /// The folder's cluster, once it is known to exist.
+    /// The directory's cluster, once it is known to exist.
     pub(crate) fn joined(&self) -> Option<ClusterId> {
         self.identity.lock().cluster
     }
@@ -113,7 +113,8 @@ impl DataFolder {
         if self.joined() == Some(cluster) {
             return Ok(());
         }
-        self.change(move |folder| folder.identity.lock().join(&*folder.fs, &folder.path, cluster)).await
+        self.change(move |directory| directory.identity.lock().join(&*directory.fs, &directory.path, cluster))
+            .await
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -127,7 +128,7 @@ impl DataFolder {
 
     /// Persists the ids of the directories that the cluster is bootstrapped with.
     pub(crate) async fn set_initial_members(self: &Arc<Self>, founders: Vec<u64>) -> Result<(), FatalError> {
-        self.change_numbers(move |numbers| numbers.initial_folders = founders).await
+        self.change_numbers(move |numbers| numbers.initial_directories = founders).await
     }
 
     /// See [`ReplicaNumbers::of`]. `holds_data` is true if the replica may have voted or acknowledged anything.
@@ -135,7 +136,7 @@ impl DataFolder {
         self.numbers.lock().of(shard, holds_data, began_here)
     }
 
-    /// The folder's latest replica of a shard.
+    /// The directory's latest replica of a shard.
     pub(crate) fn replica_id(&self, shard: ShardId) -> ReplicaId {
         ReplicaId::new(self.node, self.replica_number(shard, true, true).unwrap_or_default())
     }
@@ -189,9 +190,9 @@ impl DataFolder {
 
     /// Persists encoded [`AckWatermarks`]. Returns whether it succeeded.
     pub(crate) async fn save_watermarks(self: &Arc<Self>, encoded: Bytes) -> bool {
-        let folder = Arc::clone(self);
+        let directory = Arc::clone(self);
         let saving = file_work(move || {
-            save_ack_watermarks(&*folder.fs, &folder.path, &encoded)
+            save_ack_watermarks(&*directory.fs, &directory.path, &encoded)
                 .inspect_err(|error| tracing::warn!(%error, "cannot save the progress of other replicas"))
         });
         matches!(saving.await, Ok(Ok(())))
@@ -218,11 +219,11 @@ impl DataFolder {
         self: &Arc<Self>,
         change: impl FnOnce(&mut ReplicaNumbers) + Send + 'static,
     ) -> Result<(), FatalError> {
-        self.change(move |folder| {
-            let mut numbers = folder.numbers.lock();
+        self.change(move |directory| {
+            let mut numbers = directory.numbers.lock();
             let mut changed = numbers.clone();
             change(&mut changed);
-            changed.save(&*folder.fs, &folder.path, &mut folder.identity.lock())?;
+            changed.save(&*directory.fs, &directory.path, &mut directory.identity.lock())?;
             *numbers = changed;
             Ok(())
         })
@@ -234,8 +235,8 @@ impl DataFolder {
         self: &Arc<Self>,
         change: impl FnOnce(&Self) -> Result<(), IdentityError> + Send + 'static,
     ) -> Result<(), FatalError> {
-        let folder = Arc::clone(self);
-        let changed = file_work(move || change(&folder)).await;
+        let directory = Arc::clone(self);
+        let changed = file_work(move || change(&directory)).await;
         let failed = |error: &dyn std::error::Error| FatalError::Identity(error.to_string());
         changed.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
         self.update_info();
@@ -288,11 +289,12 @@ fn holds_data(log: &RaftLog, shard: ShardId) -> bool {
 
 fn info(identity: &NodeIdentity, numbers: &ReplicaNumbers, log: Option<&RaftLog>) -> NodeInfo {
     let holds_data = log.is_none_or(|log| log.shards().into_iter().any(|shard| holds_data(log, shard)));
-    let is_unused = identity.cluster.is_none() && numbers.folder != 0 && numbers.initial_folders.is_empty();
+    let is_unused =
+        identity.cluster.is_none() && numbers.directory != 0 && numbers.initial_directories.is_empty();
     NodeInfo {
         cluster: identity.cluster.or(numbers.bootstrapped_cluster()).map(ClusterId::get),
-        empty_directory: (is_unused && !holds_data).then_some(numbers.folder),
-        founders: if numbers.is_initial() { numbers.initial_folders.clone() } else { Vec::new() },
+        empty_directory: (is_unused && !holds_data).then_some(numbers.directory),
+        founders: if numbers.is_initial() { numbers.initial_directories.clone() } else { Vec::new() },
         protocol_version: PROTOCOL_VERSION,
         avoids_leadership: false,
     }

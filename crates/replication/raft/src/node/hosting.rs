@@ -15,14 +15,14 @@ use rivermark_types::{NodeId, ShardId};
 use crate::error::{FatalError, StartError};
 use crate::node::bootstrap::bootstrapper::Bootstrapper;
 use crate::node::cluster_view::ClusterView;
-use crate::node::data_directory::DataFolder;
+use crate::node::data_directory::DataDirectory;
 use crate::node::hosted::HostedReplicas;
 use crate::node::repair::rebuild::discard_replica;
 
 pub(crate) struct HostingController {
     pub(crate) node: NodeId,
     pub(crate) view: Arc<ClusterView>,
-    pub(crate) folder: Arc<DataFolder>,
+    pub(crate) directory: Arc<DataDirectory>,
     pub(crate) hosted: Arc<HostedReplicas>,
     pub(crate) bootstrapper: Bootstrapper,
 }
@@ -31,11 +31,11 @@ impl HostingController {
     /// Starts the replicas that have data on disk, and resumes an interrupted cluster bootstrap.
     pub(crate) async fn resume(&self) -> Result<(), StartError> {
         let failed = |shard| move |source| StartError::Replica { shard, source };
-        for shard in self.folder.shards_with_data() {
+        for shard in self.directory.shards_with_data() {
             self.bootstrapper.starter.start(shard).await.map_err(failed(shard))?;
         }
-        let is_bootstrapping = self.folder.info.borrow().empty_directory.is_none();
-        if is_bootstrapping && self.folder.joined().is_none() {
+        let is_bootstrapping = self.directory.info.borrow().empty_directory.is_none();
+        if is_bootstrapping && self.directory.joined().is_none() {
             self.bootstrapper.bootstrap_metadata().await.map_err(failed(ShardId::METADATA))?;
         }
         Ok(())
@@ -53,7 +53,7 @@ impl HostingController {
             replica.note_members();
             let (shard, placed) = (replica.shard(), topology.replicas(replica.shard()));
             let is_unwanted = !placed.contains(&self.node);
-            if is_unwanted && self.hosted.is_removed(shard, self.folder.replica_id(shard)) {
+            if is_unwanted && self.hosted.is_removed(shard, self.directory.replica_id(shard)) {
                 self.retire(shard).await;
             } else {
                 is_moving |= replica.reconcile_placement(placed, &legacy_nodes).await;
@@ -73,7 +73,7 @@ impl HostingController {
             let initial_members = self
                 .bootstrapper
                 .members(shard.id)
-                .filter(|_| !shard.is_bootstrapped && self.folder.is_initial_member())
+                .filter(|_| !shard.is_bootstrapped && self.directory.is_initial_member())
                 .filter(|members| BTreeSet::from_iter(members) == BTreeSet::from_iter(&shard.replicas));
             if let (Some(replica), Some(initial_members)) = (started, initial_members) {
                 replica.initialize(&initial_members).await;
@@ -91,7 +91,9 @@ impl HostingController {
             return;
         }
         tracing::info!(%shard, "removing the replica: its shard has moved off this node");
-        if let Err(error) = discard_replica(&self.hosted, &self.folder, shard, ReplicaNumbers::draw()).await {
+        if let Err(error) =
+            discard_replica(&self.hosted, &self.directory, shard, ReplicaNumbers::draw()).await
+        {
             tracing::error!(%shard, %error, "cannot remove the replica's data");
         }
     }

@@ -25,7 +25,7 @@ pub struct NodeOptions {
     pub node_id: NodeId,
     pub role: Role,
     pub fs: SharedFileSystem,
-    /// The folder for the identity, log, snapshots and cache.
+    /// The directory for the identity, log, snapshots and cache.
     pub data_dir: PathBuf,
     /// The wall clock.
     pub clock: Arc<dyn Clock>,

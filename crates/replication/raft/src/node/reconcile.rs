@@ -14,7 +14,7 @@ use crate::error::FatalError;
 use crate::node::bootstrap::announce::Announcer;
 use crate::node::bootstrap::discovery::Discovery;
 use crate::node::cluster_view::ClusterView;
-use crate::node::data_directory::DataFolder;
+use crate::node::data_directory::DataDirectory;
 use crate::node::hosting::HostingController;
 use crate::node::lifetime::Lifetime;
 use crate::node::peers::node_info::version_too_old_error;
@@ -28,7 +28,7 @@ const STEP_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) struct Reconciler {
     pub(crate) view: Arc<ClusterView>,
-    pub(crate) folder: Arc<DataFolder>,
+    pub(crate) directory: Arc<DataDirectory>,
     pub(crate) discovery: Arc<Discovery>,
     pub(crate) watch_tasks: PeerWatchTasks,
     /// `None` on a router.
@@ -47,14 +47,14 @@ impl Reconciler {
         loop {
             let current = Arc::clone(&topology.borrow_and_update());
             self.watch_tasks.update();
-            let is_moving = match self.update_folder(&current).await {
+            let is_moving = match self.update_directory(&current).await {
                 Ok(is_moving) => is_moving,
                 Err(error) => return self.lifetime.fail(error),
             };
             self.announcer.run(&current).await;
             if current.epoch() > cached_epoch {
                 cached_epoch = current.epoch();
-                self.folder.cache_topology(&current).await;
+                self.directory.cache_topology(&current).await;
             }
             let is_bootstrapped = current.cluster_id().is_some()
                 && current.shards().values().all(|shard| shard.is_bootstrapped);
@@ -71,7 +71,7 @@ impl Reconciler {
 
     /// Brings the data directory and its replicas in line with the topology. Returns whether replicas of shards led
     /// here are being moved.
-    async fn update_folder(&self, topology: &Topology) -> Result<bool, FatalError> {
+    async fn update_directory(&self, topology: &Topology) -> Result<bool, FatalError> {
         if !topology.admits(PROTOCOL_VERSION) {
             return Err(FatalError::Outdated(version_too_old_error(self.announcer.node)));
         }
@@ -84,12 +84,12 @@ impl Reconciler {
         // The directory must belong to the cluster before a metadata replica can be removed from it. Otherwise the node
         // would bootstrap a new cluster at its next start.
         if let Some(cluster) = topology.cluster_id() {
-            self.folder.join(ClusterId::new(cluster)).await?;
+            self.directory.join(ClusterId::new(cluster)).await?;
         }
         let is_moving = match &self.hosting {
             Some(hosting) => hosting.follow(topology).await?,
             None => false,
         };
-        self.folder.log_failure().map_or(Ok(is_moving), |failure| Err(failure.into()))
+        self.directory.log_failure().map_or(Ok(is_moving), |failure| Err(failure.into()))
     }
 }

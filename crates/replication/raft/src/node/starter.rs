@@ -8,7 +8,7 @@ use rivermark_types::{ReplicaId, ShardId};
 use crate::error::ReplicaError;
 use crate::mutants::{self, Mutant};
 use crate::node::cluster_view::ClusterView;
-use crate::node::data_directory::DataFolder;
+use crate::node::data_directory::DataDirectory;
 use crate::node::hosted::HostedReplicas;
 use crate::node::options::InitialCluster;
 use crate::replica::{Replica, ReplicaContext};
@@ -17,7 +17,7 @@ pub(crate) struct ReplicaStarter {
     pub(crate) context: ReplicaContext,
     pub(crate) initial: Arc<InitialCluster>,
     pub(crate) view: Arc<ClusterView>,
-    pub(crate) folder: Arc<DataFolder>,
+    pub(crate) directory: Arc<DataDirectory>,
     pub(crate) hosted: Arc<HostedReplicas>,
 }
 
@@ -49,9 +49,9 @@ impl ReplicaStarter {
     /// bootstrapped gets a new one. Returns `None` if it must wait, because a peer of the first release does not
     /// support replica numbers.
     async fn number_of(&self, shard: ShardId) -> Result<Option<u64>, ReplicaError> {
-        let holds_data = self.folder.holds_data(shard) || mutants::is_on(Mutant::ReuseReplicaIds);
+        let holds_data = self.directory.holds_data(shard) || mutants::is_on(Mutant::ReuseReplicaIds);
         let began_here = self.initial.initial_replicas(shard).contains(&self.context.node);
-        if let Some(known) = self.folder.replica_number(shard, holds_data, began_here) {
+        if let Some(known) = self.directory.replica_number(shard, holds_data, began_here) {
             return Ok(Some(known));
         }
         if let Err(reason) = self.view.peers.check_replica_number_support() {
@@ -59,7 +59,7 @@ impl ReplicaStarter {
             return Ok(None);
         }
         let number = ReplicaNumbers::draw();
-        self.folder.set_replica_number(shard, number).await?;
+        self.directory.set_replica_number(shard, number).await?;
         Ok(Some(number))
     }
 }

@@ -1,4 +1,4 @@
-//! Makes topologies for the tests of this folder.
+//! Makes topologies for the tests of this directory.
 
 use std::sync::Arc;
 

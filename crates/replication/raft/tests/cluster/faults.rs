@@ -124,9 +124,9 @@ fn a_replica_found_damaged_at_the_start_is_rebuilt_from_its_peers() {
 #[test]
 fn a_damaged_log_stays_until_the_number_of_its_successor_is_on_disk() {
     let (mut cluster, _, damaged) = cluster_with_a_damaged_log();
-    let folder = cluster.data_dir(damaged);
+    let directory = cluster.data_dir(damaged);
     // This prevents a file from being written there.
-    let in_the_way = folder.join("replicas.tmp");
+    let in_the_way = directory.join("replicas.tmp");
     std::fs::create_dir_all(in_the_way.join("taken")).unwrap();
     cluster.start_node(damaged);
     let failure = || cluster.node(damaged).node.statuses().into_iter().find_map(|status| status.failure);
@@ -135,7 +135,7 @@ fn a_damaged_log_stays_until_the_number_of_its_successor_is_on_disk() {
     });
     let mut damaged_mark = MARK.to_vec();
     damaged_mark[0] ^= 1;
-    assert!(find(&damaged_mark, &folder.join("log")).is_some(), "the old log is gone");
+    assert!(find(&damaged_mark, &directory.join("log")).is_some(), "the old log is gone");
     std::fs::remove_dir_all(in_the_way).unwrap();
     wait_until_rebuilt(&cluster, damaged, 1);
 }

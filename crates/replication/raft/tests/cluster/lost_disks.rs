@@ -15,7 +15,7 @@ pub const SHARD: ShardId = ShardId::new(1);
 /// Enough time for several elections.
 const SEVERAL_ELECTIONS: Duration = Duration::from_millis(2500);
 
-/// Kills a node and removes its folder.
+/// Kills a node and removes its directory.
 pub fn lose_disk(cluster: &mut Cluster, node: u64) {
     cluster.kill(node);
     std::fs::remove_dir_all(cluster.data_dir(node)).unwrap();
@@ -66,7 +66,7 @@ fn a_node_that_lost_its_disk_votes_again_by_itself() {
 }
 
 #[test]
-fn an_empty_folder_does_not_vote_away_what_its_node_acknowledged() {
+fn an_empty_directory_does_not_vote_away_what_its_node_acknowledged() {
     let mut cluster = Cluster::start(3, 1, 3);
     let mut session = Session::new(1);
     session.write(&cluster, SHARD, b"first");
@@ -149,7 +149,7 @@ pub fn all_directions(node: u64) -> Vec<Direction> {
 }
 
 #[test]
-fn a_folder_put_back_from_a_copy_does_not_vote_away_what_was_acknowledged_since() {
+fn a_directory_restored_from_a_copy_does_not_vote_away_what_was_acknowledged_since() {
     let links = Links::new();
     let mut cluster = Cluster::start_linked(&links);
     let leader = wait_for_preferred_leader(&cluster);
@@ -195,7 +195,7 @@ fn a_folder_put_back_from_a_copy_does_not_vote_away_what_was_acknowledged_since(
 }
 
 #[test]
-fn folders_copied_at_different_moments_begin_no_second_history() {
+fn directories_copied_at_different_moments_begin_no_second_history() {
     let mut cluster = Cluster::start(3, 1, 3);
     let mut session = Session::new(1);
     let copies = cluster.directory.path().join("copies");
@@ -225,8 +225,8 @@ fn folders_copied_at_different_moments_begin_no_second_history() {
 }
 
 #[test]
-fn a_folder_of_another_cluster_takes_part_in_nothing() {
-    // Shard 1 is placed on nodes 2, 3 and 4. Node 4 holds no metadata, so when it starts, only its folder says which cluster it
+fn a_directory_of_another_cluster_takes_part_in_nothing() {
+    // Shard 1 is placed on nodes 2, 3 and 4. Node 4 holds no metadata, so when it starts, only its directory says which cluster it
     // belongs to.
     let mut cluster = Cluster::start(4, 1, 3);
     let mut session = Session::new(1);
@@ -317,7 +317,7 @@ fn a_node_that_a_shard_has_left_does_not_vote_for_one_that_missed_it() {
     });
     session.write(&cluster, SHARD, b"without both");
     let moved = cluster.node(free).node.replica(SHARD).unwrap().status().id;
-    assert_ne!(moved.number(), 0, "a copy of the folder from before the move would use this id again");
+    assert_ne!(moved.number(), 0, "a copy of the directory from before the move would use this id again");
 
     // As far as the node that was away knows, it and the node that the shard has left are two of three voters.
     [leader, free].into_iter().for_each(|id| cluster.kill(id));

@@ -55,15 +55,16 @@ fn a_leader_whose_followers_have_no_disks_says_what_is_lost() {
 
 /// Such a directory counts as an initial member, and may hold votes, but its identity names no cluster.
 #[test]
-fn a_folder_from_an_unfinished_bootstrap_takes_part_in_no_other_cluster() {
+fn a_directory_from_an_unfinished_bootstrap_takes_part_in_no_other_cluster() {
     let mut cluster = Cluster::start(3, 1, 3);
     Session::new(1).write(&cluster, SHARD, b"first");
     lose_disk(&mut cluster, 2);
-    let folder = cluster.data_dir(2);
+    let directory = cluster.data_dir(2);
     let mut identity =
-        NodeIdentity::open(&OsFileSystem, &folder, NodeId::new(2), UnixMillis::new(0)).unwrap();
-    let numbers = ReplicaNumbers { folder: 7, initial_folders: vec![5, 7, 9], ..ReplicaNumbers::default() };
-    numbers.save(&OsFileSystem, &folder, &mut identity).unwrap();
+        NodeIdentity::open(&OsFileSystem, &directory, NodeId::new(2), UnixMillis::new(0)).unwrap();
+    let numbers =
+        ReplicaNumbers { directory: 7, initial_directories: vec![5, 7, 9], ..ReplicaNumbers::default() };
+    numbers.save(&OsFileSystem, &directory, &mut identity).unwrap();
     cluster.start_node(2);
     let fatal = cluster.node(2).node.fatal();
     let fatal =

@@ -44,7 +44,7 @@ struct Cluster {
 
 impl Cluster {
     fn start() -> Self {
-        let directory = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a directory");
         let rpc_ports: [u16; NODES as usize] = free_ports();
         let initial_nodes: Vec<Node> = (1..=NODES)
             .zip(rpc_ports)
@@ -107,7 +107,7 @@ fn launch(id: u64, initial: &InitialCluster, directory: &TempDir) -> TestNode {
     let counters = Arc::new(Counters::default());
     let address = initial.nodes[id as usize - 1].rpc_address.clone();
     let data_dir = directory.path().join(id.to_string());
-    std::fs::create_dir_all(&data_dir).expect("a folder");
+    std::fs::create_dir_all(&data_dir).expect("a directory");
     let host = ShardHost::new(Arc::clone(&counters));
     let options = NodeOptions {
         node_id: NodeId::new(id),

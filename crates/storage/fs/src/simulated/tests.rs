@@ -43,7 +43,7 @@ fn writes_of_a_dead_process_are_readable_but_not_durable() {
 }
 
 #[test]
-fn names_need_their_folder_synced() {
+fn names_need_their_directory_synced() {
     let (fs, _) = disk_with_file(b"a");
     let renamed = Path::new("/data/renamed");
     fs.rename(Path::new(PATH), renamed).unwrap();

@@ -159,10 +159,10 @@ impl StoreBuilder<Types, LogStorage<Types, Codec>, Machine, Option<tempfile::Tem
                 (None, Arc::new(SimulatedFileSystem::new()), "/log".into(), small(WriterMode::Inline))
             }
             Disk::Real => {
-                let folder = tempfile::tempdir().expect("a temporary folder");
-                let path = folder.path().join("log");
+                let directory = tempfile::tempdir().expect("a temporary directory");
+                let path = directory.path().join("log");
                 let options = Options { segment_bytes: 64 * 1024, ..Options::default() };
-                (Some(folder), Arc::new(OsFileSystem), path, options)
+                (Some(directory), Arc::new(OsFileSystem), path, options)
             }
         };
         let (log, _) = RaftLog::open(fs, directory, options).expect("the log opens");

@@ -40,7 +40,7 @@ pub fn try_open(
 
 /// The log's segment files, including one that was only prepared.
 pub fn segment_files(fs: &SimulatedFileSystem) -> Vec<PathBuf> {
-    let paths = fs.list(Path::new(DIRECTORY)).expect("the folder lists");
+    let paths = fs.list(Path::new(DIRECTORY)).expect("the directory lists");
     paths.into_iter().filter(|path| path.extension().is_some_and(|e| e == "log")).collect()
 }
 

@@ -94,9 +94,9 @@ fn forgetting_a_shard_frees_it() {
 
 #[test]
 fn background_preparation_recycles_on_a_real_disk() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let options = Options { segment_bytes: 64 * 1024, spare_segments_max: 4, ..Options::default() };
-    let open = || RaftLog::open(Arc::new(OsFileSystem), folder.path(), options.clone()).unwrap().0;
+    let open = || RaftLog::open(Arc::new(OsFileSystem), directory.path(), options.clone()).unwrap().0;
     let log = open();
     let mut tracked = Tracked::new(log.shard(ShardId::new(1)));
     for _ in 0..60 {
@@ -109,7 +109,7 @@ fn background_preparation_recycles_on_a_real_disk() {
     let log = open();
     assert_eq!(Image::of(&log.shard(ShardId::new(1))).unwrap(), image);
     // Recycling continues in the background.
-    let files = || std::fs::read_dir(folder.path()).unwrap().count();
+    let files = || std::fs::read_dir(directory.path()).unwrap().count();
     let deadline = std::time::Instant::now() + std::time::Duration::from_secs(10);
     while files() > 7 {
         assert!(std::time::Instant::now() < deadline, "{} files", files());

@@ -63,7 +63,7 @@ pub struct CacheScan<'a> {
 }
 
 impl Cache {
-    /// Opens the cache in `directory`, creating the folder if necessary. If the existing cache cannot be
+    /// Opens the cache in `directory`, creating the directory if necessary. If the existing cache cannot be
     /// trusted, it is replaced by an empty one.
     ///
     /// # Errors
@@ -218,8 +218,8 @@ fn check_sizes(change: &Change) -> Result<(), CacheError> {
     }
 }
 
-/// Makes the names in a folder durable.
+/// Makes the names in a directory durable.
 pub(super) fn sync_directory(directory: &Path) -> Result<(), StorageError> {
-    let synced = std::fs::File::open(directory).and_then(|folder| folder.sync_all());
+    let synced = std::fs::File::open(directory).and_then(|file| file.sync_all());
     synced.map_err(StorageError::at("sync directory", directory))
 }

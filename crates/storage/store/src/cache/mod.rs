@@ -9,7 +9,7 @@
 //! the cache is wiped and starts empty. Losing it must therefore cost nothing but time: never keep the only
 //! copy of anything here.
 //!
-//! sled opens real files, so the cache needs a folder of the operating system and cannot use the `FileSystem`
+//! sled opens real files, so the cache needs a directory of the operating system and cannot use the `FileSystem`
 //! trait. Simulations run without it.
 
 mod cache;

@@ -14,7 +14,7 @@ use super::cache::sync_directory;
 use super::error::CacheError;
 use crate::error::StorageError;
 
-const FOLDER: &str = "sled";
+const DIRECTORY: &str = "sled";
 /// Memory for sled's own page cache. The default is a gigabyte.
 const MEMORY_BYTES_MAX: u64 = 16 << 20;
 /// sled stores a leaf larger than a quarter of this in a separate file, which is never synced.
@@ -43,9 +43,9 @@ pub(super) struct Database {
     batch: u64,
 }
 
-/// Whether the cache's folder contains a database.
+/// Whether the cache's directory contains a database.
 pub(super) fn exists(directory: &Path) -> bool {
-    directory.join(FOLDER).exists()
+    directory.join(DIRECTORY).exists()
 }
 
 /// Opens a database that an earlier handle in this process may still have locked: sled's threads unlock the
@@ -69,11 +69,11 @@ impl Database {
     /// Opens the database and verifies all values, and that its last batch is `batch`. The error is the
     /// reason why it cannot be trusted.
     pub(super) fn open_verified(directory: &Path, batch: u64) -> Result<Self, String> {
-        let folder = directory.join(FOLDER);
-        if !folder.join("db").exists() {
+        let sled_directory = directory.join(DIRECTORY);
+        if !sled_directory.join("db").exists() {
             return Err("its data file is missing".to_owned());
         }
-        let database = Self::open(&folder, batch).map_err(|error| error.to_string())?;
+        let database = Self::open(&sled_directory, batch).map_err(|error| error.to_string())?;
         let verified = database.guarded("verify", |db| {
             let found = db.get(BATCH_KEY)?;
             if found.as_deref() != Some(&batch.to_le_bytes()) {
@@ -102,26 +102,26 @@ impl Database {
 
     /// Removes any existing database and creates an empty one, durably.
     pub(super) fn create_empty(directory: &Path) -> Result<Self, CacheError> {
-        let folder = directory.join(FOLDER);
-        remove_all(&folder).map_err(StorageError::at("remove", &folder))?;
-        let database = Self::open(&folder, 0)?;
+        let sled_directory = directory.join(DIRECTORY);
+        remove_all(&sled_directory).map_err(StorageError::at("remove", &sled_directory))?;
+        let database = Self::open(&sled_directory, 0)?;
         database.write(&[], 0)?;
-        // sled does not sync its other files or any folder.
-        let conf = folder.join("conf");
+        // sled does not sync its other files or any directory.
+        let conf = sled_directory.join("conf");
         File::open(&conf).and_then(|file| file.sync_all()).map_err(StorageError::at("sync", &conf))?;
-        sync_directory(&folder)?;
+        sync_directory(&sled_directory)?;
         sync_directory(directory)?;
         Ok(database)
     }
 
-    fn open(folder: &Path, batch: u64) -> Result<Self, CacheError> {
+    fn open(sled_directory: &Path, batch: u64) -> Result<Self, CacheError> {
         let config = sled::Config::new()
-            .path(folder)
+            .path(sled_directory)
             .segment_size(SEGMENT_BYTES)
             .cache_capacity(MEMORY_BYTES_MAX)
             .flush_every_ms(None);
         let db = open_unlocked(&config)?;
-        let path = folder.join("db");
+        let path = sled_directory.join("db");
         let file = File::open(&path).map_err(StorageError::at("open", &path))?;
         Ok(Self { db, file: Arc::new(file), path, batch })
     }

@@ -1,4 +1,4 @@
-//! A node's snapshots. Each shard has a folder: `snapshots/<shard>/<covered>-<sequence>.snapshot`.
+//! A node's snapshots. Each shard has a directory: `snapshots/<shard>/<covered>-<sequence>.snapshot`.
 //!
 //! The latest snapshot is the one that covers the most, not the one finished last: a snapshot built here and
 //! one received from a peer may finish in either order, and the log is purged up to the one that covers more.
@@ -19,7 +19,7 @@ use super::writer::{SnapshotWriter, check_size};
 use crate::error::{StorageError, StoreError};
 use crate::replace::{create_directory, remove_if_present, temporary_name};
 
-const FOLDER: &str = "snapshots";
+const DIRECTORY: &str = "snapshots";
 const EXTENSION: &str = "snapshot";
 
 /// All snapshots of a node. Clones share the same state. All methods may be called from any thread, and they
@@ -34,7 +34,7 @@ struct Inner {
     shards: Mutex<BTreeMap<ShardId, ShardFiles>>,
 }
 
-/// The files in a shard's folder.
+/// The files in a shard's directory.
 #[derive(Debug, Default)]
 struct ShardFiles {
     /// Finished snapshots in ascending order. The last is the latest; the others are waiting for removal.
@@ -44,22 +44,22 @@ struct ShardFiles {
 }
 
 impl SnapshotStore {
-    /// Opens the `snapshots` folder inside `directory`, creating it if necessary, and removes unfinished
+    /// Opens the `snapshots` directory inside `directory`, creating it if necessary, and removes unfinished
     /// files. It does not read the snapshots yet.
     ///
     /// # Errors
-    /// A folder cannot be created or listed, or a file in it cannot be removed.
+    /// A directory cannot be created or listed, or a file in it cannot be removed.
     pub fn open(fs: SharedFileSystem, directory: &Path) -> Result<Self, StorageError> {
-        let directory = directory.join(FOLDER);
+        let directory = directory.join(DIRECTORY);
         create_directory(&*fs, &directory)?;
         let mut shards = BTreeMap::new();
-        for folder in list(&fs, &directory)? {
-            match parse_shard(&folder) {
+        for shard_directory in list(&fs, &directory)? {
+            match parse_shard(&shard_directory) {
                 Some(shard) => {
-                    shards.insert(shard, ShardFiles::scan(&fs, &folder)?);
+                    shards.insert(shard, ShardFiles::scan(&fs, &shard_directory)?);
                 }
                 None => {
-                    tracing::warn!(path = %folder.display(), "ignoring unknown file in the snapshot directory")
+                    tracing::warn!(path = %shard_directory.display(), "ignoring unknown file in the snapshot directory")
                 }
             }
         }
@@ -78,7 +78,7 @@ impl SnapshotStore {
         meta: &[u8],
     ) -> Result<SnapshotWriter, StoreError> {
         check_size("snapshot metadata", meta.len(), SNAPSHOT_META_BYTES_MAX)?;
-        create_directory(&*self.0.fs, &self.folder(shard))?;
+        create_directory(&*self.0.fs, &self.shard_directory(shard))?;
         let sequence = {
             let mut shards = self.0.shards.lock();
             let files = shards.entry(shard).or_default();
@@ -118,17 +118,23 @@ impl SnapshotStore {
     pub fn remove(&self, shard: ShardId) -> Result<(), StorageError> {
         let mut shards = self.0.shards.lock();
         let Some(files) = shards.get_mut(&shard) else { return Ok(()) };
-        let folder = self.folder(shard);
+        let shard_directory = self.shard_directory(shard);
         while let Some(rank) = files.finished.first() {
             if files.finished.len() == 1 {
                 // The removal of the replaced ones must be durable first. Otherwise a crash could make one of
                 // them the latest.
-                self.0.fs.sync_directory(&folder).map_err(StorageError::at("sync directory", &folder))?;
+                self.0
+                    .fs
+                    .sync_directory(&shard_directory)
+                    .map_err(StorageError::at("sync directory", &shard_directory))?;
             }
             remove_if_present(&*self.0.fs, &self.path(FileIdentity { shard, rank: *rank }))?;
             files.finished.remove(0);
         }
-        self.0.fs.sync_directory(&folder).map_err(StorageError::at("sync directory", &folder))
+        self.0
+            .fs
+            .sync_directory(&shard_directory)
+            .map_err(StorageError::at("sync directory", &shard_directory))
     }
 
     /// Gives a complete, durable and verified file its final name, and removes the files it replaces. Returns
@@ -148,10 +154,10 @@ impl SnapshotStore {
         let path = self.path(identity);
         fs.rename(temporary, &path).map_err(StorageError::at("rename", &path))?;
         on_rename();
-        // Add it before the sync: even if the sync fails, the folder now contains this name.
+        // Add it before the sync: even if the sync fails, the directory now contains this name.
         files.finished.push(identity.rank);
-        let folder = self.folder(identity.shard);
-        fs.sync_directory(&folder).map_err(StorageError::at("sync directory", &folder))?;
+        let shard_directory = self.shard_directory(identity.shard);
+        fs.sync_directory(&shard_directory).map_err(StorageError::at("sync directory", &shard_directory))?;
         // Remove the replaced files only now: before the sync, a crash could lose both the new name and the old file.
         let latest = files.finished.len() - 1;
         let mut position = 0;
@@ -178,19 +184,19 @@ impl SnapshotStore {
         &self.0.fs
     }
 
-    fn folder(&self, shard: ShardId) -> PathBuf {
+    fn shard_directory(&self, shard: ShardId) -> PathBuf {
         self.0.directory.join(shard.to_string())
     }
 
     fn path(&self, identity: FileIdentity) -> PathBuf {
-        self.folder(identity.shard).join(format!("{}.{EXTENSION}", identity.rank))
+        self.shard_directory(identity.shard).join(format!("{}.{EXTENSION}", identity.rank))
     }
 }
 
 impl ShardFiles {
-    fn scan(fs: &SharedFileSystem, folder: &Path) -> Result<Self, StorageError> {
+    fn scan(fs: &SharedFileSystem, shard_directory: &Path) -> Result<Self, StorageError> {
         let mut files = Self::default();
-        for path in list(fs, folder)? {
+        for path in list(fs, shard_directory)? {
             if path.extension() == Some(OsStr::new("tmp")) {
                 remove_if_present(&**fs, &path)?;
             } else if let Some(rank) = parse_rank(&path) {
@@ -205,12 +211,12 @@ impl ShardFiles {
     }
 }
 
-fn list(fs: &SharedFileSystem, folder: &Path) -> Result<Vec<PathBuf>, StorageError> {
-    fs.list(folder).map_err(StorageError::at("list", folder))
+fn list(fs: &SharedFileSystem, shard_directory: &Path) -> Result<Vec<PathBuf>, StorageError> {
+    fs.list(shard_directory).map_err(StorageError::at("list", shard_directory))
 }
 
-fn parse_shard(folder: &Path) -> Option<ShardId> {
-    let name = folder.file_name()?.to_str()?;
+fn parse_shard(shard_directory: &Path) -> Option<ShardId> {
+    let name = shard_directory.file_name()?.to_str()?;
     let shard = ShardId::new(name.parse().ok()?);
     // Accept only the canonical name: `07` and `+7` are not shard 7.
     (shard.to_string() == name).then_some(shard)

@@ -129,18 +129,18 @@ fn a_damaged_snapshot_is_removed_before_a_shorter_one_replaces_it() {
 fn unfinished_writers_leave_nothing() {
     let (fs, store) = simulated();
     write(&store, OLD).unwrap();
-    let folder = root().join("snapshots/3");
+    let directory = root().join("snapshots/3");
     let mut dropped = store.writer(SHARD, LogIndex::new(NEW.0), b"").unwrap();
     dropped.push_chunk(b"gone").unwrap();
-    assert_eq!(fs.list(&folder).unwrap().len(), 2);
+    assert_eq!(fs.list(&directory).unwrap().len(), 2);
     drop(dropped);
-    assert_eq!(fs.list(&folder).unwrap().len(), 1);
+    assert_eq!(fs.list(&directory).unwrap().len(), 1);
 
     let _killed = store.writer(SHARD, LogIndex::new(NEW.0), b"").unwrap();
     let after = fs.crash(CrashOptions { seed: 0, unsynced: Unsynced::Kept });
-    assert_eq!(after.list(&folder).unwrap().len(), 2);
+    assert_eq!(after.list(&directory).unwrap().len(), 2);
     assert_is(&reread(&after).unwrap().unwrap(), OLD);
-    assert_eq!(after.list(&folder).unwrap().len(), 1);
+    assert_eq!(after.list(&directory).unwrap().len(), 1);
 }
 
 #[test]

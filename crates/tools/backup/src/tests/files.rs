@@ -9,8 +9,8 @@ use crate::destination::Destination;
 
 #[test]
 fn a_file_appears_when_it_is_complete_and_only_for_its_owner() -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
-    let path = folder.path().join("a backup");
+    let directory = tempfile::tempdir()?;
+    let path = directory.path().join("a backup");
     for (replace, before, text) in [(false, None, "first"), (true, Some("first"), "second")] {
         Destination::open(&path, replace)?.write_all(b"abandoned")?;
         let mut destination = Destination::open(&path, replace)?;
@@ -19,14 +19,14 @@ fn a_file_appears_when_it_is_complete_and_only_for_its_owner() -> anyhow::Result
         destination.publish()?;
         assert_eq!(fs::read_to_string(&path)?, text);
         assert_eq!(
-            (path.metadata()?.permissions().mode() & 0o777, folder.path().read_dir()?.count()),
+            (path.metadata()?.permissions().mode() & 0o777, directory.path().read_dir()?.count()),
             (0o600, 1)
         );
     }
     for (path, expected) in [
         (path, "add --replace"),
-        (folder.path().into(), "is a directory"),
-        (folder.path().join("a/b"), "cannot write"),
+        (directory.path().into(), "is a directory"),
+        (directory.path().join("a/b"), "cannot write"),
     ] {
         assert!(
             Destination::open(&path, false).is_err_and(|error| error.to_string().contains(expected)),
@@ -38,13 +38,13 @@ fn a_file_appears_when_it_is_complete_and_only_for_its_owner() -> anyhow::Result
 
 #[test]
 fn a_chain_has_a_limit_and_does_not_overwrite_itself() -> anyhow::Result<()> {
-    let folder = tempfile::tempdir()?;
+    let directory = tempfile::tempdir()?;
     let write = |position: usize| -> anyhow::Result<_> {
-        let (path, id) = (folder.path().join(position.to_string()), position as u64);
+        let (path, id) = (directory.path().join(position.to_string()), position as u64);
         fs::write(&path, finished(Writer::new(Vec::new(), id, (1..id).map(|id| (id, NOW)).collect())?))?;
         Ok(path)
     };
-    let (new, last_but_one) = (folder.path().join("new"), write(CHAIN_FILES_MAX - 1)?);
+    let (new, last_but_one) = (directory.path().join("new"), write(CHAIN_FILES_MAX - 1)?);
     open_base(&last_but_one, &new)?;
     assert!(
         open_base(&write(CHAIN_FILES_MAX)?, &new)

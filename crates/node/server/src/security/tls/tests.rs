@@ -18,9 +18,9 @@ use super::Certificates;
 use super::certificates::provider;
 use super::refusal::Refusal;
 
-/// A CA and the folder its certificates are put in.
+/// A CA and the directory its certificates are put in.
 struct Authority {
-    folder: TempDir,
+    directory: TempDir,
     issuer: CertifiedIssuer<'static, KeyPair>,
 }
 
@@ -29,7 +29,7 @@ impl Authority {
         let mut params = CertificateParams::new(Vec::new()).expect("no names");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key")).expect("a CA");
-        let own = Self { folder: TempDir::new().expect("a folder"), issuer };
+        let own = Self { directory: TempDir::new().expect("a directory"), issuer };
         own.put("ca.crt", &own.issuer.pem());
         own
     }
@@ -39,7 +39,7 @@ impl Authority {
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.directory.path().join(name)
     }
 
     fn sign(&self, name: &str, host: &str, usages: &[ExtendedKeyUsagePurpose]) {

@@ -14,7 +14,7 @@ use rivermark_types::versions::PROTOCOL_VERSION;
 use rivermark_types::{NodeId, ShardId};
 
 use crate::node::cluster_view::ClusterView;
-use crate::node::data_directory::DataFolder;
+use crate::node::data_directory::DataDirectory;
 use crate::node::hosted::HostedReplicas;
 use crate::node::metadata::MetadataProposer;
 use crate::node::options::InitialCluster;
@@ -24,7 +24,7 @@ pub(crate) struct Announcer {
     /// `None` on a router.
     pub(crate) advertised: Option<Node>,
     pub(crate) initial: Arc<InitialCluster>,
-    pub(crate) folder: Arc<DataFolder>,
+    pub(crate) directory: Arc<DataDirectory>,
     pub(crate) view: Arc<ClusterView>,
     pub(crate) hosted: Arc<HostedReplicas>,
     pub(crate) metadata: Arc<MetadataProposer>,
@@ -49,7 +49,8 @@ impl Announcer {
         }
         let InitialCluster { nodes, shards, replication } = (*self.initial).clone();
         // A bootstrap begun by the first release has no list of initial members from which to derive the id.
-        let cluster_id = self.folder.cluster().map_or_else(|| ReplicaNumbers::draw().into(), ClusterId::get);
+        let cluster_id =
+            self.directory.cluster().map_or_else(|| ReplicaNumbers::draw().into(), ClusterId::get);
         // The node that decided to bootstrap has heard from all the others, and none supports a lower version than it
         // does.
         let version = nodes

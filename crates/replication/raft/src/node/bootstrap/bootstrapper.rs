@@ -17,7 +17,7 @@ use rivermark_types::{NodeId, ShardId};
 use crate::error::{FatalError, ReplicaError};
 use crate::mutants::{self, Mutant};
 use crate::node::bootstrap::discovery::Discovery;
-use crate::node::data_directory::DataFolder;
+use crate::node::data_directory::DataDirectory;
 use crate::node::options::InitialCluster;
 use crate::node::peers::node_info::{NodeInfo, upgrade_required_error};
 use crate::node::starter::ReplicaStarter;
@@ -37,29 +37,29 @@ enum Decision {
 /// start a bootstrap although all initial nodes are empty.
 fn decide(
     own: NodeId,
-    folder: u64,
+    directory: u64,
     initial: &BTreeSet<NodeId>,
     reported: &BTreeMap<NodeId, NodeInfo>,
     veto: Option<String>,
 ) -> Decision {
-    if let Some(decided_by) = reported.values().find(|info| info.founders.contains(&folder)) {
+    if let Some(decided_by) = reported.values().find(|info| info.founders.contains(&directory)) {
         return Decision::Bootstrap(decided_by.founders.clone());
     }
-    let folder_of = |node: &NodeId| match reported.get(node) {
-        _ if *node == own => Ok(folder),
+    let directory_of = |node: &NodeId| match reported.get(node) {
+        _ if *node == own => Ok(directory),
         None => Err(format!("node {node} has not answered yet")),
         Some(NodeInfo { protocol_version: ..PROTOCOL_VERSION, .. }) => Err(upgrade_required_error(*node)),
         Some(NodeInfo { empty_directory, .. }) => empty_directory
             .ok_or_else(|| format!("node {node} holds data, and its cluster has no leader yet")),
     };
-    let (folders, obstacles): (Vec<_>, Vec<_>) =
-        initial.iter().map(folder_of).chain(veto.map(Err)).partition(Result::is_ok);
+    let (directories, obstacles): (Vec<_>, Vec<_>) =
+        initial.iter().map(directory_of).chain(veto.map(Err)).partition(Result::is_ok);
     match initial.first() {
         _ if !obstacles.is_empty() => Decision::Wait(obstacles.into_iter().filter_map(Result::err).collect()),
         Some(first) if *first != own => {
             Decision::Wait(vec![format!("node {first} is about to bootstrap the cluster")])
         }
-        _ => Decision::Bootstrap(folders.into_iter().flatten().collect()),
+        _ => Decision::Bootstrap(directories.into_iter().flatten().collect()),
     }
 }
 
@@ -67,7 +67,7 @@ fn decide(
 pub(crate) struct Bootstrapper {
     pub(crate) node: NodeId,
     pub(crate) initial: Arc<InitialCluster>,
-    pub(crate) folder: Arc<DataFolder>,
+    pub(crate) directory: Arc<DataDirectory>,
     pub(crate) starter: ReplicaStarter,
     /// Human-readable reasons why this node is waiting. Empty if it is not.
     pub(crate) blockers: Arc<Mutex<Vec<String>>>,
@@ -83,8 +83,8 @@ impl Bootstrapper {
     /// Takes part in bootstrapping the cluster once that has been decided. Until then, records what blocks it.
     pub(crate) async fn try_bootstrap(&self, discovery: &Discovery) -> Result<(), FatalError> {
         let mut initial = self.initial.node_ids();
-        let folder = self.folder.info.borrow().empty_directory.filter(|_| initial.contains(&self.node));
-        let Some(folder) = folder else {
+        let directory = self.directory.info.borrow().empty_directory.filter(|_| initial.contains(&self.node));
+        let Some(directory) = directory else {
             self.blockers.lock().clear();
             return Ok(());
         };
@@ -94,13 +94,13 @@ impl Bootstrapper {
         }
         let listening = (!discovery.has_listened()).then(|| LISTENING.to_owned());
         let veto = discovery.contacts.bootstrap_obstacle().or(listening);
-        match decide(self.node, folder, &initial, &reported, veto) {
+        match decide(self.node, directory, &initial, &reported, veto) {
             Decision::Bootstrap(founders) => {
                 tracing::info!("bootstrapping a new cluster: all initial nodes are empty");
-                self.folder.set_initial_members(founders).await?;
+                self.directory.set_initial_members(founders).await?;
                 self.starter
                     .view
-                    .set_cluster_id(self.folder.cluster().expect("an initial node knows its cluster"));
+                    .set_cluster_id(self.directory.cluster().expect("an initial node knows its cluster"));
                 let started = self.bootstrap_metadata().await;
                 started.map_err(|source| FatalError::Replica { shard: ShardId::METADATA, source })
             }
@@ -132,20 +132,20 @@ mod tests {
     /// `reported` has a word for each of the nodes 1, 2, …: `e7` means that its directory 7 is empty, `f7,8,9` lists the
     /// directories that its cluster was bootstrapped with, and `data` means that it has other data. `old` reports
     /// nothing, like the first release, and `-` is unreachable.
-    fn decide_on(own: u64, folder: u64, reported: &str) -> Decision {
-        let numbers = |text: &str| text.split(',').map(|part| part.parse().expect("a folder")).collect();
+    fn decide_on(own: u64, directory: u64, reported: &str) -> Decision {
+        let numbers = |text: &str| text.split(',').map(|part| part.parse().expect("a directory")).collect();
         let known = || NodeInfo { protocol_version: PROTOCOL_VERSION, ..NodeInfo::default() };
         let info = |word: &str| match word.split_at(1) {
             ("-", _) => None,
             ("o", _) => Some(NodeInfo::default()),
-            ("e", folder) => Some(NodeInfo { empty_directory: folder.parse().ok(), ..known() }),
+            ("e", directory) => Some(NodeInfo { empty_directory: directory.parse().ok(), ..known() }),
             ("f", founders) => Some(NodeInfo { founders: numbers(founders), ..known() }),
             _ => Some(known()),
         };
         let nodes = (1..).map(NodeId::new).zip(reported.split(' '));
         let initial = nodes.clone().map(|(node, _)| node).collect();
         let reported = nodes.filter_map(|(node, word)| Some((node, info(word)?))).collect();
-        decide(NodeId::new(own), folder, &initial, &reported, None)
+        decide(NodeId::new(own), directory, &initial, &reported, None)
     }
 
     #[test]
@@ -160,20 +160,20 @@ mod tests {
 
     #[test]
     fn a_cluster_is_bootstrapped_only_if_every_node_is_empty() {
-        let found = |folders: &[u64]| Decision::Bootstrap(folders.to_vec());
-        for (case, own, folder, reported, decision) in [
+        let found = |directories: &[u64]| Decision::Bootstrap(directories.to_vec());
+        for (case, own, directory, reported, decision) in [
             ("a node alone", 1, 7, "e7", Some(found(&[7]))),
             ("all are new", 1, 7, "e7 e8 e9", Some(found(&[7, 8, 9]))),
             ("the first decides", 2, 8, "e7 e8 e9", None),
             ("and tells the others", 2, 8, "f7,8,9 e8 e9", Some(found(&[7, 8, 9]))),
             ("any initial node passes the decision on", 3, 9, "- f7,8,9 e9", Some(found(&[7, 8, 9]))),
-            ("this folder came later", 2, 5, "f7,8,9 e5 e9", None),
+            ("this directory came later", 2, 5, "f7,8,9 e5 e9", None),
             ("one is away", 1, 7, "e7 e8 -", None),
             ("two of three lost their disks", 1, 7, "e7 e8 data", None),
             ("and the one that decides did", 1, 5, "e5 f7,8,9 e9", None),
             ("an earlier release", 1, 7, "e7 e8 old", None),
         ] {
-            match (decide_on(own, folder, reported), decision) {
+            match (decide_on(own, directory, reported), decision) {
                 (Decision::Wait(obstacles), None) => assert_eq!(obstacles.len(), 1, "{case}: {obstacles:?}"),
                 (found, decision) => assert_eq!(Some(found), decision, "{case}: {reported}"),
             }

@@ -25,7 +25,7 @@ use crate::node::bootstrap::discovery::contacts::{CallGuard, Contacts};
 use crate::node::bootstrap::discovery::probe::probe;
 use crate::node::bootstrap::discovery::rules::{CallerInfo, LocalIdentity, Offer, PeerIdentity, ProbeResult};
 use crate::node::cluster_view::ClusterView;
-use crate::node::data_directory::DataFolder;
+use crate::node::data_directory::DataDirectory;
 use crate::node::lifetime::Lifetime;
 use crate::node::options::{InitialCluster, Role};
 use crate::ticker::Ticker;
@@ -45,13 +45,13 @@ pub(crate) struct Discovery {
     pub(crate) contacts: Arc<Contacts>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) view: Arc<ClusterView>,
-    pub(crate) folder: Arc<DataFolder>,
+    pub(crate) directory: Arc<DataDirectory>,
     pub(crate) lifetime: Arc<Lifetime>,
 }
 
 impl Discovery {
     fn cluster(&self) -> Option<u128> {
-        self.folder.cluster().map(ClusterId::get).or(self.view.topology().cluster_id())
+        self.directory.cluster().map(ClusterId::get).or(self.view.topology().cluster_id())
     }
 
     /// Must be called when the node is about to answer calls.
@@ -271,8 +271,8 @@ impl Discovery {
                 tracing::error!(%cluster, ?nodes, "another cluster has this node as a member");
             }
             if conflict.is_majority && !self.has_majority() && self.listened_for() >= CONFLICT_GRACE {
-                let directory = self.folder.path().display().to_string();
-                return Err(FatalError::Identity(rules::wrong_cluster(&directory, cluster, conflict)));
+                let path = self.directory.path().display().to_string();
+                return Err(FatalError::Identity(rules::wrong_cluster(&path, cluster, conflict)));
             }
         }
         Ok(())

@@ -18,7 +18,7 @@ use rivermark_wire::raft::raft_client::RaftClient;
 use tonic::Code;
 
 use crate::node::cluster_view::ClusterView;
-use crate::node::data_directory::DataFolder;
+use crate::node::data_directory::DataDirectory;
 use crate::node::hosted::HostedReplicas;
 use crate::node::rpc::caller::RpcCaller;
 use crate::replica::Replica;
@@ -44,7 +44,7 @@ pub(crate) struct JoinArgs {
 pub(crate) struct Joiner {
     pub(crate) caller: RpcCaller,
     pub(crate) view: Arc<ClusterView>,
-    pub(crate) folder: Arc<DataFolder>,
+    pub(crate) directory: Arc<DataDirectory>,
     pub(crate) hosted: Arc<HostedReplicas>,
 }
 
@@ -70,7 +70,8 @@ impl Joiner {
         let is_bootstrapped = self.view.topology().shard(shard).is_some_and(|shard| shard.is_bootstrapped);
         let is_bootstrapping = !is_bootstrapped && replica.id.number() == 0 && members.is_empty();
         !is_bootstrapping
-            && (!members.contains(replica.id) || self.hosted.is_removed(shard, self.folder.replica_id(shard)))
+            && (!members.contains(replica.id)
+                || self.hosted.is_removed(shard, self.directory.replica_id(shard)))
     }
 
     /// Asks the shard's leader to add a replica. This may be repeated until the leader has sent the membership to the

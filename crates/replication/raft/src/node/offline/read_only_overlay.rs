@@ -32,7 +32,7 @@ impl FileSystem for ReadOnlyOverlay {
 
     fn list(&self, directory: &Path) -> io::Result<Vec<PathBuf>> {
         match OsFileSystem.list(directory) {
-            // Some programs leave out empty folders when they copy.
+            // Some programs leave out empty directories when they copy.
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
             listed => listed,
         }

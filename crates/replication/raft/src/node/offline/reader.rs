@@ -1,4 +1,4 @@
-//! Reads the machines in the data folder of a stopped node, without changing the folder.
+//! Reads the machines in the data directory of a stopped node, without changing the directory.
 
 use std::io;
 use std::path::Path;
@@ -13,7 +13,7 @@ use rivermark_types::limits::BATCH_BYTES_MAX;
 use rivermark_types::{LogIndex, ShardId};
 
 use crate::codec::{Codec, decode_snapshot_meta};
-use crate::node::data_directory::LOG_FOLDER;
+use crate::node::data_directory::LOG_DIRECTORY;
 use crate::node::offline::read_only_overlay::ReadOnlyOverlay;
 use crate::replica::convert::log_id_from_log;
 use crate::replica::data::check_history;
@@ -40,7 +40,7 @@ impl LogEnd {
 }
 
 impl OfflineReader {
-    /// The caller makes sure that no node runs on the folder.
+    /// The caller makes sure that no node runs on the directory.
     ///
     /// # Errors
     /// It cannot be read, or belongs to no cluster.
@@ -59,7 +59,7 @@ impl OfflineReader {
             ..Options::default()
         };
         let (log, _) =
-            RaftLog::open(Arc::clone(&fs), path.join(LOG_FOLDER), options).map_err(io::Error::other)?;
+            RaftLog::open(Arc::clone(&fs), path.join(LOG_DIRECTORY), options).map_err(io::Error::other)?;
         Ok(Self { cluster, log, snapshots: SnapshotStore::open(fs, path).map_err(io::Error::other)? })
     }
 

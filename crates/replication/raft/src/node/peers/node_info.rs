@@ -5,7 +5,7 @@ use rivermark_wire::raft as wire;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct NodeInfo {
-    /// The cluster that the data folder belongs to.
+    /// The cluster that the data directory belongs to.
     pub(crate) cluster: Option<u128>,
     /// The id of the data directory, as long as it is empty.
     pub(crate) empty_directory: Option<u64>,

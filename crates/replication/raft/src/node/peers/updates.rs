@@ -22,7 +22,7 @@ pub(crate) async fn updates(
     let (guard, mut duplicate_at) = discovery.accept(request).await;
     let own = discovery.own.clone();
     let stopping = discovery.lifetime.stopping();
-    changes(&discovery.view, &discovery.folder.info, stopping, is_earlier_release).map(move |update| {
+    changes(&discovery.view, &discovery.directory.info, stopping, is_earlier_release).map(move |update| {
         let _registered = &guard;
         wire::TopologyUpdate {
             node: own.node.get(),

@@ -39,7 +39,7 @@ use crate::error::ReplicaError;
 use crate::mutants::{self, Mutant};
 use crate::node::bootstrap::join::{JoinArgs, Joiner, send_join};
 use crate::node::cluster_view::ClusterView;
-use crate::node::data_directory::DataFolder;
+use crate::node::data_directory::DataDirectory;
 use crate::node::hosted::HostedReplicas;
 use crate::node::leadership::transfer::transfer_one;
 use crate::node::repair::damage::ScrubCounters;
@@ -60,7 +60,7 @@ const REMOVAL_GRANT_TTL: Duration = Duration::from_secs(1);
 pub(crate) struct ReplicaRebuilder {
     pub(crate) node: NodeId,
     pub(crate) view: Arc<ClusterView>,
-    pub(crate) folder: Arc<DataFolder>,
+    pub(crate) directory: Arc<DataDirectory>,
     pub(crate) hosted: Arc<HostedReplicas>,
     pub(crate) joiner: Arc<Joiner>,
     pub(crate) counters: Arc<ScrubCounters>,
@@ -147,7 +147,7 @@ impl ReplicaRebuilder {
                     "the shard has lost acknowledged writes; saved them for `rivermark lost-writes`"),
                 None => tracing::warn!(%shard, "the entries that the shard has lost contain no writes"),
             }
-            discard_replica(&self.hosted, &self.folder, shard, successor)
+            discard_replica(&self.hosted, &self.directory, shard, successor)
                 .await
                 .map_err(|error| error.to_string())
         };
@@ -165,11 +165,13 @@ impl ReplicaRebuilder {
     async fn replace(&self, shard: ShardId, successor: u64) -> Result<(), String> {
         self.view.peers.check_replica_number_support()?;
         let is_placed_here = self.view.placement(shard).contains(&self.node);
-        let may_count = is_placed_here || !self.hosted.is_removed(shard, self.folder.replica_id(shard));
+        let may_count = is_placed_here || !self.hosted.is_removed(shard, self.directory.replica_id(shard));
         if may_count && !mutants::is_on(Mutant::SkipLeave) {
             self.request_removal(shard, successor).await?;
         }
-        discard_replica(&self.hosted, &self.folder, shard, successor).await.map_err(|error| error.to_string())
+        discard_replica(&self.hosted, &self.directory, shard, successor)
+            .await
+            .map_err(|error| error.to_string())
     }
 
     /// Returns once the leader has granted the replica's removal, which must then follow immediately. If the replica
@@ -197,14 +199,14 @@ impl ReplicaRebuilder {
 /// before the old log is removed.
 pub(crate) async fn discard_replica(
     hosted: &HostedReplicas,
-    folder: &Arc<DataFolder>,
+    directory: &Arc<DataDirectory>,
     shard: ShardId,
     successor: u64,
 ) -> Result<(), ReplicaError> {
     hosted.stop(shard).await;
     if mutants::is_on(Mutant::RemoveLogFirst) {
-        folder.remove_replica(shard).await?;
+        directory.remove_replica(shard).await?;
     }
-    folder.set_replica_number(shard, successor).await?;
-    folder.remove_replica(shard).await
+    directory.set_replica_number(shard, successor).await?;
+    directory.remove_replica(shard).await
 }

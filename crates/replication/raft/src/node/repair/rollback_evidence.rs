@@ -12,7 +12,7 @@ use rivermark_types::{LogIndex, ReplicaId, SessionId, ShardId};
 use tokio::sync::watch;
 
 use crate::node::cluster_view::ClusterView;
-use crate::node::data_directory::DataFolder;
+use crate::node::data_directory::DataDirectory;
 use crate::node::hosted::HostedReplicas;
 use crate::offload::file_work;
 use crate::replica::Replica;
@@ -28,13 +28,13 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Records the replication progress of the shards led here, and persists the evidence, until the node stops.
 pub(crate) async fn run(
     hosted: Arc<HostedReplicas>,
-    folder: Arc<DataFolder>,
+    directory: Arc<DataDirectory>,
     view: Arc<ClusterView>,
     ticker: Ticker,
     mut stopping: watch::Receiver<bool>,
 ) {
     let mut interval = ticker.ticks(INTERVAL);
-    let watermarks = &folder.watermarks;
+    let watermarks = &directory.watermarks;
     let mut saved = watermarks.encode();
     let mut log_ends = BTreeMap::new();
     loop {
@@ -50,10 +50,10 @@ pub(crate) async fn run(
             }
         }
         let now = watermarks.encode();
-        if now != saved && folder.save_watermarks(now.clone()).await {
+        if now != saved && directory.save_watermarks(now.clone()).await {
             saved = now;
         }
-        update_histories(&folder.histories, &replicas).await;
+        update_histories(&directory.histories, &replicas).await;
     }
 }
 

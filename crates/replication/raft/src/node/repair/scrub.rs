@@ -17,7 +17,7 @@ use rivermark_store::{SnapshotStore, StoreError};
 use rivermark_types::ShardId;
 use tokio::sync::watch;
 
-use crate::node::data_directory::DataFolder;
+use crate::node::data_directory::DataDirectory;
 use crate::node::hosted::HostedReplicas;
 use crate::node::options::ScrubOptions;
 use crate::node::repair::damage::ScrubCounters;
@@ -64,7 +64,7 @@ struct DamagedSnapshot {
 
 pub(crate) struct Scrubber {
     pub(crate) settings: ScrubOptions,
-    pub(crate) folder: Arc<DataFolder>,
+    pub(crate) directory: Arc<DataDirectory>,
     pub(crate) hosted: Arc<HostedReplicas>,
     pub(crate) counters: Arc<ScrubCounters>,
     pub(crate) stopping: watch::Receiver<bool>,
@@ -98,24 +98,24 @@ impl Scrubber {
             counters,
             stopping: self.stopping.clone(),
         };
-        match self.folder.repair_identity() {
+        match self.directory.repair_identity() {
             Ok(false) => {}
             Ok(true) => drop(counters.identity_damage.fetch_add(1, Ordering::Relaxed)),
             Err(error) => tracing::warn!(%error, "cannot scrub the node's identity files"),
         }
-        if let Some(cache) = &self.folder.cache
+        if let Some(cache) = &self.directory.cache
             && let Some(Err(error)) = cache.scan(b"").find(Result::is_err)
         {
             counters.cache_damage.fetch_add(1, Ordering::Relaxed);
             tracing::warn!(%error, "the cache is damaged; it will be wiped at the next start");
         }
-        if let Some(log) = &self.folder.log {
+        if let Some(log) = &self.directory.log {
             match log.scrub(&mut |bytes| limiter.take(bytes)) {
                 Ok(scrubbed) => self.record_log_damage(scrubbed),
                 Err(error) => tracing::warn!(%error, "cannot scrub the Raft log"),
             }
         }
-        let snapshots = &self.folder.snapshots;
+        let snapshots = &self.directory.snapshots;
         let shards = snapshots.shards().into_iter();
         let damaged: Vec<_> =
             shards.filter_map(|shard| verify_snapshot(snapshots, shard, &mut limiter)).collect();
@@ -145,7 +145,7 @@ impl Scrubber {
                     return false;
                 }
                 tokio::time::sleep(RENEW_POLL_INTERVAL).await;
-                match self.folder.snapshots.latest(shard) {
+                match self.directory.snapshots.latest(shard) {
                     Ok(Some(latest)) if Some(latest.sequence()) != sequence => return true,
                     _ => {}
                 }

@@ -12,7 +12,7 @@ use tonic::Status;
 
 use crate::mutants::{self, Mutant};
 use crate::node::cluster_view::ClusterView;
-use crate::node::data_directory::DataFolder;
+use crate::node::data_directory::DataDirectory;
 use crate::node::hosted::HostedReplicas;
 use crate::replica::Replica;
 
@@ -22,7 +22,7 @@ pub(crate) struct ReplicaLookup {
     /// The low half of the cluster's id; zero until the cluster is known.
     pub(crate) cluster: Arc<AtomicU64>,
     pub(crate) view: Arc<ClusterView>,
-    pub(crate) folder: Arc<DataFolder>,
+    pub(crate) directory: Arc<DataDirectory>,
     pub(crate) hosted: Arc<HostedReplicas>,
 }
 
@@ -76,7 +76,7 @@ impl ReplicaLookup {
         let what = format!("node {} does not host shard {shard}", self.node);
         // Peers must learn whether a former replica is permanently gone. A damaged or rolled-back replica still has its
         // data while it waits for a successor.
-        let is_gone = self.folder.has_lost(shard) || self.hosted.successor(shard).is_some();
+        let is_gone = self.directory.has_lost(shard) || self.hosted.successor(shard).is_some();
         if is_gone { Status::data_loss(what) } else { Status::not_found(what) }
     }
 }

@@ -28,11 +28,11 @@ fn entry(index: u64, steps: u64) -> Entry {
 
 #[tokio::test]
 async fn a_replica_that_catches_up_yields_to_other_tasks() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let directory = tempfile::tempdir().expect("a directory");
     let fs: SharedFileSystem = Arc::new(OsFileSystem);
-    let snapshots = SnapshotStore::open(Arc::clone(&fs), folder.path()).expect("opened");
+    let snapshots = SnapshotStore::open(Arc::clone(&fs), directory.path()).expect("opened");
     let options = Options { segment_bytes: 1 << 16, ..Options::default() };
-    let (log, _) = RaftLog::open(fs, folder.path().join("log"), options).expect("opened");
+    let (log, _) = RaftLog::open(fs, directory.path().join("log"), options).expect("opened");
     let observers = Observers {
         effects: Arc::new(NoopSink),
         metadata: Arc::new(|_| {}),

@@ -31,40 +31,42 @@ const LOCK_FILE: &str = "lock";
 /// Appended to the name of a stream that was moving between shards, if another stream has that name and no reservation.
 const MOVING_SUFFIX: &[u8] = b".moving";
 
-struct Folder {
+struct Directory {
     name: String,
     data: OfflineReader,
-    /// Keeps a node from starting on the folder meanwhile.
+    /// Keeps a node from starting on the directory meanwhile.
     _lock: Option<File>,
 }
 
-pub(crate) struct Folders {
-    folders: Vec<Folder>,
+pub(crate) struct Directories {
+    directories: Vec<Directory>,
     may_be_partial: bool,
     missing_shards: Vec<u32>,
-    /// The index of the folder from which each shard is read.
+    /// The index of the directory from which each shard is read.
     sources: BTreeMap<ShardId, usize>,
 }
 
-impl Folders {
+impl Directories {
     pub fn open(paths: &[PathBuf], may_be_partial: bool) -> anyhow::Result<Self> {
-        let open =
-            |path: &PathBuf| Folder::open(path).with_context(|| format!("cannot back up {}", path.display()));
-        let folders: Vec<Folder> = paths.iter().map(open).collect::<Result<_, _>>()?;
-        if let Some(other) = folders.iter().find(|folder| folder.data.cluster() != folders[0].data.cluster())
+        let open = |path: &PathBuf| {
+            Directory::open(path).with_context(|| format!("cannot back up {}", path.display()))
+        };
+        let directories: Vec<Directory> = paths.iter().map(open).collect::<Result<_, _>>()?;
+        if let Some(other) =
+            directories.iter().find(|directory| directory.data.cluster() != directories[0].data.cluster())
         {
-            bail!("{} and {} belong to different clusters", folders[0].name, other.name);
+            bail!("{} and {} belong to different clusters", directories[0].name, other.name);
         }
-        Ok(Self { folders, may_be_partial, missing_shards: Vec::new(), sources: BTreeMap::new() })
+        Ok(Self { directories, may_be_partial, missing_shards: Vec::new(), sources: BTreeMap::new() })
     }
 
     /// Adds all streams to `writer`. The moment is that of the latest change in any shard.
     pub fn read(mut self, writer: &mut Writer<Destination>) -> anyhow::Result<BackupSource> {
         let metadata = self.machine::<rivermark_cluster::Machine>(ShardId::METADATA, METADATA)?;
         let topology = metadata.map_or_else(Topology::default, |machine| (*machine.topology()).clone());
-        let topology = topology.forked_as(self.folders[0].data.cluster()).unwrap_or(topology);
+        let topology = topology.forked_as(self.directories[0].data.cluster()).unwrap_or(topology);
         let mut shards: BTreeSet<ShardId> =
-            self.folders.iter().flat_map(|folder| folder.data.shards()).collect();
+            self.directories.iter().flat_map(|directory| directory.data.shards()).collect();
         shards.extend(topology.shards().keys());
         shards.remove(&ShardId::METADATA);
         let (mut moment, mut ledger, mut present) = (UnixMillis::default(), Ledger::default(), Vec::new());
@@ -117,50 +119,56 @@ impl Folders {
         shard: ShardId,
         mut apply: impl FnMut(&mut Machine, &Batch),
     ) -> anyhow::Result<Machine> {
-        let folder = &self.folders[self.sources[&shard]];
-        let replayed = folder.data.replay(shard, STREAMS, &mut |machine, payload| {
+        let directory = &self.directories[self.sources[&shard]];
+        let replayed = directory.data.replay(shard, STREAMS, &mut |machine, payload| {
             let machine: &mut dyn Any = machine;
             apply(machine.downcast_mut().expect("the kind makes this machine"), &Batch::decode(payload)?);
             Ok(())
         });
-        Ok(*downcast(replayed.with_context(|| format!("cannot read shard {shard} in {}", folder.name))?))
+        Ok(*downcast(replayed.with_context(|| format!("cannot read shard {shard} in {}", directory.name))?))
     }
 
     /// Returns `None` if the shard is left out.
     fn machine<M: Any>(&mut self, shard: ShardId, kind: MachineKind) -> anyhow::Result<Option<Box<M>>> {
-        let report_unusable = |folder: &Folder, error: &io::Error| {
-            say_err!("shard {shard}: cannot use {}: {error}", folder.name)
+        let report_unusable = |directory: &Directory, error: &io::Error| {
+            say_err!("shard {shard}: cannot use {}: {error}", directory.name)
         };
-        let log_end = |folder: &Folder| {
-            folder.data.log_end(shard).inspect_err(|error| report_unusable(folder, error)).ok()?
+        let log_end = |directory: &Directory| {
+            directory.data.log_end(shard).inspect_err(|error| report_unusable(directory, error)).ok()?
         };
         let mut replicas: Vec<_> = self
-            .folders
+            .directories
             .iter()
             .enumerate()
-            .filter_map(|(index, folder)| Some((log_end(folder)?, index, folder)))
+            .filter_map(|(index, directory)| Some((log_end(directory)?, index, directory)))
             .collect();
         replicas.sort_by_key(|(log_end, ..)| std::cmp::Reverse(*log_end));
-        for (log_end, index, folder) in replicas {
-            match folder
+        for (log_end, index, directory) in replicas {
+            match directory
                 .data
                 .replay(shard, kind, &mut |machine, payload| machine.apply_payload(payload).map(drop))
             {
                 Ok(machine) => {
-                    say_err!("shard {shard}: read from {} up to log entry {}", folder.name, log_end.index());
-                    for other in
-                        self.folders.iter().filter(|other| folder.data.lacks_commit_of(&other.data, shard))
+                    say_err!(
+                        "shard {shard}: read from {} up to log entry {}",
+                        directory.name,
+                        log_end.index()
+                    );
+                    for other in self
+                        .directories
+                        .iter()
+                        .filter(|other| directory.data.lacks_commit_of(&other.data, shard))
                     {
                         say_err!(
                             "warning: shard {shard}: {} has committed writes that {} lacks. Back it up separately to save them",
                             other.name,
-                            folder.name
+                            directory.name
                         );
                     }
                     self.sources.insert(shard, index);
                     return Ok(Some(downcast(machine)));
                 }
-                Err(error) => report_unusable(folder, &error),
+                Err(error) => report_unusable(directory, &error),
             }
         }
         ensure!(
@@ -173,7 +181,7 @@ impl Folders {
     }
 }
 
-impl Folder {
+impl Directory {
     fn open(path: &Path) -> anyhow::Result<Self> {
         path.read_dir()?;
         let lock = match File::open(path.join(LOCK_FILE)) {

@@ -5,14 +5,14 @@ use std::path::Path;
 
 use crate::FileSystem;
 
-/// Creates a folder and its missing parents durably.
+/// Creates a directory and its missing parents durably.
 ///
 /// # Errors
-/// A folder cannot be created, or the names in its parent cannot be synced.
+/// A directory cannot be created, or the names in its parent cannot be synced.
 pub fn create_durably(fs: &dyn FileSystem, path: &Path) -> io::Result<()> {
     let missing = path.ancestors().take_while(|ancestor| is_missing(fs, ancestor)).count();
     fs.create_directory(path)?;
-    // The folder itself counts as missing even if it exists, because the process that created it may have
+    // The directory itself counts as missing even if it exists, because the process that created it may have
     // died before syncing its name.
     for created in path.ancestors().take(missing.max(1)) {
         let Some(parent) = created.parent() else { break };
@@ -25,9 +25,9 @@ pub fn create_durably(fs: &dyn FileSystem, path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn is_missing(fs: &dyn FileSystem, folder: &Path) -> bool {
-    !folder.as_os_str().is_empty()
-        && fs.list(folder).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
+fn is_missing(fs: &dyn FileSystem, directory: &Path) -> bool {
+    !directory.as_os_str().is_empty()
+        && fs.list(directory).is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
 }
 
 #[cfg(test)]
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
     use crate::{File, OsFileSystem};
 
-    /// The real file system. It also records which folders are synced, and cannot sync those named `unreadable`.
+    /// The real file system. It also records which directories are synced, and cannot sync those named `unreadable`.
     #[derive(Debug, Default)]
     struct RecordingFileSystem(Mutex<Vec<PathBuf>>);
 
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn every_folder_that_was_missing_has_its_name_synced() {
+    fn every_directory_that_was_missing_has_its_name_synced() {
         let root = tempfile::tempdir().unwrap();
         let root = root.path();
         let synced = |path: &Path| {
