@@ -45,6 +45,7 @@ use rivermark_types::{LogIndex, NodeId, ReplicaId, ShardId, UnixMillis};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use crate::clocks::Clocks;
 use crate::codec::Codec;
@@ -114,7 +115,7 @@ pub struct Replica {
     pub(crate) stamps: Arc<Stamps>,
     leadership: watch::Receiver<Leadership>,
     reads: Arc<ReadQueue>,
-    stopping: watch::Sender<bool>,
+    stopping: CancellationToken,
     tasks: Mutex<Vec<JoinHandle<()>>>,
     pub(crate) election_clock: ElectionClock,
     pub(crate) lag_tracker: Mutex<LagTracker>,
@@ -122,6 +123,13 @@ pub struct Replica {
     leader_committed: AtomicU64,
     /// Before this time, the replica votes only for the targets of leadership transfers.
     votes_from: Instant,
+}
+
+/// No task outlives its owner, even if that was never shut down.
+impl Drop for Replica {
+    fn drop(&mut self) {
+        self.stopping.cancel();
+    }
 }
 
 impl Replica {
@@ -175,7 +183,7 @@ impl Replica {
             stamps: Arc::new(stamps),
             leadership: leadership_receiver,
             reads: Arc::default(),
-            stopping: watch::Sender::new(false),
+            stopping: CancellationToken::new(),
             tasks: Mutex::default(),
             election_clock: ElectionClock::default(),
             lag_tracker: Mutex::default(),
@@ -193,7 +201,7 @@ impl Replica {
         leadership: watch::Sender<Leadership>,
     ) {
         let (shard, raft) = (self.shard, &self.raft);
-        let stopping = || self.stopping.subscribe();
+        let stopping = || self.stopping.clone();
         let leadership = LeadershipTask {
             shard,
             raft: raft.clone(),
@@ -361,7 +369,7 @@ impl Replica {
 
     /// Stops the tasks and the engine. Pending proposals are answered now.
     pub(crate) async fn stop(&self) {
-        self.stopping.send_replace(true);
+        self.stopping.cancel();
         let tasks = std::mem::take(&mut *self.tasks.lock());
         for task in tasks {
             if let Err(error) = task.await {

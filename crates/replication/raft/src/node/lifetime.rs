@@ -6,6 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use crate::error::FatalError;
 
@@ -15,21 +16,28 @@ const AVOID_LEADERSHIP_FOR: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
 pub(crate) struct Lifetime {
-    stopping: watch::Sender<bool>,
+    stopping: CancellationToken,
     /// See [`Self::begin_draining`].
     is_draining: AtomicBool,
     avoiding_since: Mutex<Option<Instant>>,
     fatal: watch::Sender<Option<FatalError>>,
 }
 
+/// No task outlives its owner, even if that was never shut down.
+impl Drop for Lifetime {
+    fn drop(&mut self) {
+        self.stopping.cancel();
+    }
+}
+
 impl Lifetime {
-    /// Becomes true when the node stops. Every loop of the node ends then.
-    pub(crate) fn stopping(&self) -> watch::Receiver<bool> {
-        self.stopping.subscribe()
+    /// Cancelled when the node stops. Every loop of the node ends then.
+    pub(crate) fn stopping(&self) -> CancellationToken {
+        self.stopping.clone()
     }
 
     pub(crate) fn stop(&self) {
-        self.stopping.send_replace(true);
+        self.stopping.cancel();
     }
 
     /// From now on, the node neither campaigns nor accepts leadership.

@@ -10,8 +10,8 @@ use rivermark_commands::Answer;
 use rivermark_types::{NodeId, ReplicaId, ShardId};
 use rivermark_wire::raft as wire;
 use rivermark_wire::raft::raft_client::RaftClient;
-use tokio::sync::watch;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 
 use crate::error::ProposeError;
@@ -36,7 +36,7 @@ pub(crate) struct MetadataProposer {
     pub(crate) hosted: Arc<HostedReplicas>,
     /// How long a leader that may not propose yet keeps trying.
     pub(crate) lease_retry_max: Duration,
-    pub(crate) stopping: watch::Receiver<bool>,
+    pub(crate) stopping: CancellationToken,
 }
 
 impl MetadataProposer {
@@ -51,7 +51,7 @@ impl MetadataProposer {
     }
 
     async fn propose_at(&self, node: NodeId, command: &Command) -> Result<Outcome, ProposeError> {
-        if *self.stopping.borrow() {
+        if self.stopping.is_cancelled() {
             return Err(ProposeError::ShuttingDown);
         }
         if node == self.caller.node {

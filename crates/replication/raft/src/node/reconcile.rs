@@ -41,7 +41,7 @@ impl Reconciler {
     /// Runs until the node stops.
     pub(crate) async fn run(mut self, ticker: Ticker) {
         let mut topology = self.view.follow_topology();
-        let mut stopping = self.lifetime.stopping();
+        let stopping = self.lifetime.stopping();
         let mut cached_epoch = 0;
         let mut rounds = ticker.ticks(INTERVAL);
         loop {
@@ -60,7 +60,7 @@ impl Reconciler {
                 && current.shards().values().all(|shard| shard.is_bootstrapped);
             let is_at_rest = is_bootstrapped && !is_moving;
             tokio::select! {
-                _ = stopping.wait_for(|stopping| *stopping) => return,
+                () = stopping.cancelled() => return,
                 // This cannot fail, because `view` holds the sender.
                 _ = topology.changed() => {}
                 _ = rounds.tick(), if is_at_rest => {}

@@ -7,6 +7,7 @@ use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
 use rivermark_types::{ReplicaId, ShardId, Term};
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use crate::error::{FatalError, ReplicaError};
 use crate::replica::apply::{MachineCell, Observers, Raft};
@@ -20,12 +21,12 @@ pub(crate) struct LeadershipTask {
     pub(crate) observers: Observers,
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) on_fatal: Arc<dyn Fn(FatalError) + Send + Sync>,
-    pub(crate) stopping: watch::Receiver<bool>,
+    pub(crate) stopping: CancellationToken,
 }
 
 impl LeadershipTask {
     /// Runs until the replica stops or its engine does.
-    pub(crate) async fn run(mut self) {
+    pub(crate) async fn run(self) {
         let mut metrics = self.raft.server_metrics();
         loop {
             let (leadership, members) = {
@@ -44,13 +45,13 @@ impl LeadershipTask {
             self.publish(leadership, &members);
             tokio::select! {
                 changed = metrics.changed() => if changed.is_err() { break },
-                _ = self.stopping.wait_for(|stopping| *stopping) => break,
+                () = self.stopping.cancelled() => break,
             }
         }
         // The term is read in advance. Publishing while `leadership` is borrowed would be a deadlock.
         let term = self.leadership.borrow().term;
         self.publish(Leadership { term, leader: None, is_local_leader: false }, &BTreeSet::new());
-        if !*self.stopping.borrow() {
+        if !self.stopping.is_cancelled() {
             let reason = match &self.raft.metrics().borrow_watched().running_state {
                 Ok(()) => "the Raft engine stopped unexpectedly".to_owned(),
                 Err(fatal) => fatal.to_string(),

@@ -14,8 +14,9 @@ use openraft::LinearizerOption;
 use openraft::errors::{LinearizableReadError, RaftError};
 use parking_lot::Mutex;
 use rivermark_types::ReplicaId;
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use crate::error::ReadError;
 use crate::replica::apply::{MachineCell, Raft};
@@ -71,19 +72,19 @@ impl ReadQueue {
 pub(crate) struct Reader {
     pub(crate) queue: Arc<ReadQueue>,
     pub(crate) round: Arc<Round>,
-    pub(crate) stopping: watch::Receiver<bool>,
+    pub(crate) stopping: CancellationToken,
 }
 
 impl Reader {
     /// Runs until the replica stops.
-    pub(crate) async fn run(mut self) {
+    pub(crate) async fn run(self) {
         let queue = Arc::clone(&self.queue);
         let mut rounds = FuturesUnordered::new();
         loop {
             tokio::select! {
                 _ = queue.wake.notified() => {}
                 Some(()) = rounds.next() => {}
-                _ = self.stopping.wait_for(|stopping| *stopping) => break,
+                () = self.stopping.cancelled() => break,
             }
             if rounds.len() >= ROUNDS_MAX {
                 continue;

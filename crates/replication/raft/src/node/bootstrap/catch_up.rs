@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rivermark_cluster::{Command, Outcome};
-use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use crate::node::cluster_view::ClusterView;
 use crate::node::metadata::MetadataProposer;
@@ -21,11 +21,11 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 pub(crate) async fn run(
     view: Arc<ClusterView>,
     metadata: Arc<MetadataProposer>,
-    mut stopping: watch::Receiver<bool>,
+    stopping: CancellationToken,
 ) {
     tokio::select! {
         () = catch_up(&view, &metadata) => {}
-        _ = stopping.wait_for(|stopping| *stopping) => {}
+        () = stopping.cancelled() => {}
     }
 }
 

@@ -206,7 +206,7 @@ impl Discovery {
 
     /// Runs until the node stops.
     pub(crate) async fn run(self: Arc<Self>, ticker: Ticker) {
-        let mut stopping = self.lifetime.stopping();
+        let stopping = self.lifetime.stopping();
         let rounds = async {
             let mut ticks = ticker.ticks(INTERVAL);
             loop {
@@ -219,7 +219,7 @@ impl Discovery {
         };
         tokio::select! {
             () = rounds => {}
-            _ = stopping.wait_for(|stopping| *stopping) => {}
+            () = stopping.cancelled() => {}
         }
     }
 

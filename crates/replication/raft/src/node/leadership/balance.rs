@@ -56,7 +56,7 @@ fn may_lead(reachable: BTreeSet<NodeId>, avoiding: &BTreeSet<NodeId>) -> BTreeSe
 impl LeaderBalancer {
     /// Runs until the node stops.
     pub(crate) async fn run(self, ticker: Ticker) {
-        let mut stopping = self.lifetime.stopping();
+        let stopping = self.lifetime.stopping();
         let mut observed = self.observe();
         let mut since = Instant::now();
         let mut targets = None;
@@ -64,7 +64,7 @@ impl LeaderBalancer {
         let mut rounds = ticker.ticks(LAG_SAMPLE_INTERVAL);
         loop {
             tokio::select! {
-                _ = stopping.wait_for(|stopping| *stopping) => return,
+                () = stopping.cancelled() => return,
                 _ = rounds.tick() => {}
             }
             // These samples show which replicas have caught up, and so may lead or vote.

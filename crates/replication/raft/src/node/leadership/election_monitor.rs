@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use crate::clocks::Clocks;
 use crate::node::hosted::HostedReplicas;
@@ -24,12 +24,12 @@ pub(crate) struct ElectionMonitor {
     pub(crate) clocks: Arc<Clocks>,
     pub(crate) hosted: Arc<HostedReplicas>,
     pub(crate) leaders: Arc<Leaders>,
-    pub(crate) stopping: watch::Receiver<bool>,
+    pub(crate) stopping: CancellationToken,
 }
 
 impl ElectionMonitor {
     /// Runs until the node stops.
-    pub(crate) async fn run(mut self) {
+    pub(crate) async fn run(self) {
         let mut ticks = self.ticker.heartbeats();
         let timeout_ticks =
             self.timing.election_max_ms * u64::from(ELECTION_TIMEOUTS_MAX) / self.timing.heartbeat_ms;
@@ -41,7 +41,7 @@ impl ElectionMonitor {
                     self.clocks.now();
                     self.hosted.all().into_iter().for_each(|replica| check_replica(&self.leaders, replica, timeout_ticks));
                 }
-                _ = self.stopping.wait_for(|stopping| *stopping) => return,
+                () = self.stopping.cancelled() => return,
             }
         }
     }

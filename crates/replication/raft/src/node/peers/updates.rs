@@ -7,6 +7,7 @@ use rivermark_cluster::Topology;
 use rivermark_types::ShardId;
 use rivermark_wire::raft as wire;
 use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use crate::node::bootstrap::discovery::Discovery;
 use crate::node::cluster_view::ClusterView;
@@ -38,7 +39,7 @@ pub(crate) async fn updates(
 fn changes(
     view: &ClusterView,
     info: &watch::Sender<NodeInfo>,
-    stopping: watch::Receiver<bool>,
+    stopping: CancellationToken,
     is_earlier_release: bool,
 ) -> impl Stream<Item = wire::TopologyUpdate> + Send + use<> {
     let mut topology = view.follow_topology();
@@ -46,10 +47,10 @@ fn changes(
     topology.mark_changed();
     leaders.mark_changed();
     let state = (topology, leaders, info.subscribe(), stopping);
-    stream::unfold(state, move |(mut topology, mut leaders, mut info, mut stopping)| async move {
+    stream::unfold(state, move |(mut topology, mut leaders, mut info, stopping)| async move {
         tokio::select! {
             biased;
-            _ = stopping.wait_for(|stopping| *stopping) => return None,
+            () = stopping.cancelled() => return None,
             changed = topology.changed() => changed.ok()?,
             changed = leaders.changed() => changed.ok()?,
             changed = info.changed() => changed.ok()?,

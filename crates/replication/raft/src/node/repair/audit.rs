@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rivermark_types::NodeId;
 use rivermark_wire::raft::checkpoint_request::{Step, Stop};
-use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use crate::node::repair::comparison::{Comparer, Comparison};
 
@@ -30,14 +30,14 @@ fn inconsistent_replicas(replicas: usize, digests: &[(NodeId, u64)]) -> Vec<Node
 }
 
 /// Runs until the node stops. Pauses for at least `every` between rounds; zero disables the audit.
-pub(crate) async fn run(comparer: Arc<Comparer>, every: Duration, mut stopping: watch::Receiver<bool>) {
+pub(crate) async fn run(comparer: Arc<Comparer>, every: Duration, stopping: CancellationToken) {
     if every.is_zero() {
         return;
     }
     let mut pause = every;
     loop {
         tokio::select! {
-            _ = stopping.wait_for(|stopping| *stopping) => return,
+            () = stopping.cancelled() => return,
             _ = tokio::time::sleep(pause) => {}
         }
         let mut worked = Duration::ZERO;

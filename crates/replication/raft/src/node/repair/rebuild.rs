@@ -31,9 +31,9 @@ use std::time::Duration;
 
 use rivermark_store::{DropReason, ReplicaNumbers};
 use rivermark_types::{NodeId, ShardId};
-use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use crate::error::ReplicaError;
 use crate::mutants::{self, Mutant};
@@ -68,7 +68,7 @@ pub(crate) struct ReplicaRebuilder {
 
 impl ReplicaRebuilder {
     /// Rebuilds damaged replicas and joins new ones to their shards, each in its own task, until the node stops.
-    pub(crate) async fn run(self: Arc<Self>, ticker: Ticker, mut stopping: watch::Receiver<bool>) {
+    pub(crate) async fn run(self: Arc<Self>, ticker: Ticker, stopping: CancellationToken) {
         let mut tasks: BTreeMap<ShardId, JoinHandle<()>> = BTreeMap::new();
         let mut rounds = ticker.ticks(INTERVAL);
         loop {
@@ -92,7 +92,7 @@ impl ReplicaRebuilder {
                     .or_insert_with(|| spawn(Arc::clone(&self.joiner).remove_abandoned(replica, learner)));
             }
             tokio::select! {
-                _ = stopping.wait_for(|stopping| *stopping) => break,
+                () = stopping.cancelled() => break,
                 _ = rounds.tick() => {}
             }
         }

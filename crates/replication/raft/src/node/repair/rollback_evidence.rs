@@ -9,7 +9,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use rivermark_commands::PartBuilder;
 use rivermark_raft_log::LeaderId;
 use rivermark_types::{LogIndex, ReplicaId, SessionId, ShardId};
-use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use crate::node::cluster_view::ClusterView;
 use crate::node::data_directory::DataDirectory;
@@ -31,7 +31,7 @@ pub(crate) async fn run(
     directory: Arc<DataDirectory>,
     view: Arc<ClusterView>,
     ticker: Ticker,
-    mut stopping: watch::Receiver<bool>,
+    stopping: CancellationToken,
 ) {
     let mut interval = ticker.ticks(INTERVAL);
     let watermarks = &directory.watermarks;
@@ -39,7 +39,7 @@ pub(crate) async fn run(
     let mut log_ends = BTreeMap::new();
     loop {
         tokio::select! {
-            _ = stopping.wait_for(|stopping| *stopping) => return,
+            () = stopping.cancelled() => return,
             _ = interval.tick() => {}
         }
         let replicas = hosted.all();

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use rivermark_raft_log::ScrubReport;
 use rivermark_store::{SnapshotStore, StoreError};
 use rivermark_types::ShardId;
-use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use crate::node::data_directory::DataDirectory;
 use crate::node::hosted::HostedReplicas;
@@ -35,7 +35,7 @@ struct RateLimiter<'a> {
     started: Instant,
     bytes: u64,
     counters: &'a ScrubCounters,
-    stopping: watch::Receiver<bool>,
+    stopping: CancellationToken,
 }
 
 impl RateLimiter<'_> {
@@ -44,7 +44,7 @@ impl RateLimiter<'_> {
         self.bytes += bytes;
         self.counters.bytes.fetch_add(bytes, Ordering::Relaxed);
         let due = Duration::from_secs_f64(self.bytes as f64 / self.bytes_per_second as f64);
-        while !*self.stopping.borrow() {
+        while !self.stopping.is_cancelled() {
             let ahead = due.saturating_sub(self.started.elapsed());
             if ahead.is_zero() {
                 return true;
@@ -67,7 +67,7 @@ pub(crate) struct Scrubber {
     pub(crate) directory: Arc<DataDirectory>,
     pub(crate) hosted: Arc<HostedReplicas>,
     pub(crate) counters: Arc<ScrubCounters>,
-    pub(crate) stopping: watch::Receiver<bool>,
+    pub(crate) stopping: CancellationToken,
 }
 
 impl Scrubber {
@@ -76,10 +76,10 @@ impl Scrubber {
         if self.settings.bytes_per_second == 0 {
             return;
         }
-        let mut stopping = self.stopping.clone();
+        let stopping = self.stopping.clone();
         loop {
             tokio::select! {
-                _ = stopping.wait_for(|stopping| *stopping) => return,
+                () = stopping.cancelled() => return,
                 _ = tokio::time::sleep(self.settings.interval) => {}
             }
             let reading = Arc::clone(&self);
@@ -154,7 +154,7 @@ impl Scrubber {
         };
         if tokio::time::timeout(RENEW_TIMEOUT, renewing).await.unwrap_or(false) {
             tracing::info!(%shard, "a new snapshot replaced the damaged one");
-        } else if !*self.stopping.borrow() {
+        } else if !self.stopping.is_cancelled() {
             self.hosted.quarantine(shard, what);
         }
     }

@@ -8,6 +8,7 @@ use rivermark_commands::BatchBuilder;
 use rivermark_types::ShardId;
 use tokio::sync::watch;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use crate::error::ProposeError;
 use crate::replica::apply::Raft;
@@ -32,7 +33,7 @@ pub(crate) struct Proposer {
     pub(crate) ticker: Ticker,
     pub(crate) plan: Plan,
     pub(crate) is_cpu_starved: Arc<AtomicBool>,
-    pub(crate) stopping: watch::Receiver<bool>,
+    pub(crate) stopping: CancellationToken,
 }
 
 enum Wake {
@@ -63,7 +64,7 @@ impl Proposer {
                 changed = self.leadership.changed() => if changed.is_ok() { Wake::Leadership } else { break },
                 _ = sleep_until(wake_at) => Wake::Work,
                 _ = sleep_until(expire_again_at) => Wake::Deadlines,
-                _ = self.stopping.wait_for(|stopping| *stopping) => break,
+                () = self.stopping.cancelled() => break,
             };
             match wake {
                 Wake::Work if queue.state.lock().serves_one_client() => {}

@@ -7,8 +7,8 @@ use rivermark_raft_log::{RaftLog, ShardLog};
 use rivermark_store::SnapshotStore;
 use rivermark_types::limits::LOG_TAIL_BYTES;
 use rivermark_types::{NodeId, ShardId};
-use tokio::sync::watch;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use crate::replica::apply::Raft;
 use crate::ticker::Ticker;
@@ -28,12 +28,12 @@ pub(crate) struct SnapshotScheduler {
     /// How many bytes of log are worth a snapshot if the last one is small.
     pub(crate) log_bytes: u64,
     pub(crate) node: NodeId,
-    pub(crate) stopping: watch::Receiver<bool>,
+    pub(crate) stopping: CancellationToken,
 }
 
 impl SnapshotScheduler {
     /// Runs until the replica stops.
-    pub(crate) async fn run(mut self, ticker: Ticker) {
+    pub(crate) async fn run(self, ticker: Ticker) {
         let mut interval = ticker.ticks(CHECK_INTERVAL);
         // This is the index that the last requested snapshot covers. A snapshot is not requested twice unless it does not come,
         // for example because the disk was full.
@@ -42,7 +42,7 @@ impl SnapshotScheduler {
         loop {
             tokio::select! {
                 _ = interval.tick() => {}
-                _ = self.stopping.wait_for(|stopping| *stopping) => return,
+                () = self.stopping.cancelled() => return,
             }
             let Some(log) = self.measure() else { continue };
             if (requested_index <= log.snapshot || requested_at.elapsed() >= RETRY_AFTER) && self.is_due(&log)
