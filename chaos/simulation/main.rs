@@ -29,10 +29,9 @@ mod trials;
 mod workload;
 mod world;
 
-use std::io;
-use std::panic;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::{io, panic};
 
 use anyhow::{Context, Result};
 use clap::Parser;
@@ -98,7 +97,7 @@ fn one(arguments: OneArguments) -> Result<ExitCode> {
         PANIC.lock().get_or_insert_with(|| info.to_string());
         report(info);
     }));
-    rivermark_raft::run_file_work_inline();
+    rivermark_raft::disable_offloading();
     let log: Option<Targets> = log.map(|filter| filter.parse()).transpose().context("reading --log")?;
     determinism::begin(seed);
     let simulating = std::thread::Builder::new().stack_size(STACK_BYTES).spawn(move || {

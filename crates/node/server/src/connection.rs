@@ -39,7 +39,7 @@ use crate::clients::monitors::MonitorHandle;
 use crate::clients::reply_budget::Share;
 use crate::clients::sentinel::Subscriber;
 use crate::connection::close_signals::CloseSignals;
-use crate::connection::offload::offload;
+use crate::connection::offload::poll_offloaded;
 use crate::connection::pipeline::{Action, CloseMode, Event, Pipeline};
 use crate::connection::run::{FinishedRun, Run};
 use crate::connection::stream::ClientStream;
@@ -134,7 +134,7 @@ impl Connection {
                 let is_over = |it: &Self| !it.has_long_transaction() && !it.pipeline.has_task();
                 (self.serve_until(is_over).await, self)
             });
-            let Some((flow, connection)) = offload(transaction).await else { return };
+            let Some((flow, connection)) = poll_offloaded(transaction).await else { return };
             self = connection;
             if flow.is_break() {
                 break;

@@ -48,6 +48,7 @@ pub trait AsyncRuntime: Debug + Sized + 'static {
         Self::new(2).block_on(future)
     }
 
+    #[expect(clippy::disallowed_methods, reason = "the trait asks for it")]
     fn spawn_blocking<F, T>(work: F) -> impl Future<Output = io::Result<T>> + Send
     where
         F: FnOnce() -> T + Send + 'static,

@@ -50,7 +50,9 @@ pub use node::options::{InitialCluster, NodeOptions, Role, SNAPSHOT_LOG_BYTES_DE
 pub use node::repair::comparison::Comparison;
 pub use node::repair::damage::ScrubCounters;
 pub use node::session_seed::SESSION_SEED_FREE_BITS;
-pub use offload::{file_work, is_file_work_inline, run_file_work_inline};
+pub use offload::{
+    disable_offloading, drop_in_background, is_offloading_disabled, offload, offload_detached,
+};
 pub use replica::Replica;
 pub use replica::apply::EffectSink;
 pub use replica::leadership::Leadership;

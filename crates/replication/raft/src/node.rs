@@ -65,7 +65,7 @@ use crate::node::repair::scrub::Scrubber;
 use crate::node::repair::{audit, failures, rollback_evidence};
 use crate::node::rpc::caller::RpcCaller;
 use crate::node::starter::ReplicaStarter;
-use crate::offload::file_work;
+use crate::offload::offload;
 use crate::replica::ReplicaContext;
 use crate::replica::apply::Observers;
 use crate::replica::network::ReplicaNetwork;
@@ -371,7 +371,7 @@ impl RaftNode {
             }
             self.hosted.stop_all().await;
             if let Some(log) = self.directory.log.clone()
-                && let Err(error) = file_work(move || log.close()).await
+                && let Err(error) = offload(move || log.close()).await
             {
                 tracing::error!(%error, "cannot close the Raft log");
             }

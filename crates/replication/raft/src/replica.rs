@@ -51,7 +51,7 @@ use crate::clocks::Clocks;
 use crate::codec::Codec;
 use crate::error::{FatalError, ProposeError, ReadError, ReplicaError};
 use crate::mutants::{self, Mutant};
-use crate::offload::file_work;
+use crate::offload::offload;
 use crate::replica::apply::{Applier, MachineCell, Observers, Raft};
 use crate::replica::data::{check_history, find_damage};
 use crate::replica::divergence::history::Divergence;
@@ -158,7 +158,7 @@ impl Replica {
             Ok(raft) => raft,
             Err(fatal) => {
                 let (log, snapshots) = (shard_log, context.snapshots);
-                let found = file_work(move || find_damage(&log, &snapshots)).await;
+                let found = offload(move || find_damage(&log, &snapshots)).await;
                 return Err(match found {
                     Ok(Some(what)) => ReplicaError::Corrupt(what),
                     Ok(None) | Err(_) => ReplicaError::Failed(fatal.to_string()),

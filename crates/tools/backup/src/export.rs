@@ -10,7 +10,7 @@ use rivermark_cluster::versions;
 use rivermark_commands::Outcome;
 use rivermark_commands::command::{MessageId, OutboxCommand, Scope, ShardPair};
 use rivermark_raft::mutants::{self, Mutant};
-use rivermark_raft::{RaftNode, Replica, is_file_work_inline};
+use rivermark_raft::{RaftNode, Replica, is_offloading_disabled};
 use rivermark_stream::{Machine, OutboxMessage};
 use rivermark_types::limits::MOVE_LEASE_MS;
 use rivermark_types::{ShardId, UnixMillis};
@@ -81,7 +81,7 @@ impl Export {
         if mutants::is_on(Mutant::SkipCompletion) {
             incoming.clear();
         }
-        if is_file_work_inline() {
+        if is_offloading_disabled() {
             return self.send_inline(image, incoming, known).await;
         }
         let (runtime, Self { mut requests, out, .. }) = (Handle::current(), self);

@@ -13,7 +13,7 @@ use futures_util::future::join;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use rivermark_output::say_err;
-use rivermark_raft::file_work;
+use rivermark_raft::offload;
 use rivermark_types::UnixMillis;
 use rivermark_wire::backup as wire;
 use rivermark_wire::backup::export_response::Part;
@@ -100,7 +100,7 @@ async fn read_images<W: Write + Send + 'static>(
             read += piece.uncompressed_bytes();
             let writer = Arc::clone(writer);
             // A slow pipe must not keep this thread from answering the nodes' pings.
-            let written = file_work(move || writer.lock().add(&piece)).await?;
+            let written = offload(move || writer.lock().add(&piece)).await?;
             progress.advance(written.map_err(|error| anyhow::anyhow!("cannot write {name}: {error}"))?);
         }
         anyhow::Ok(())

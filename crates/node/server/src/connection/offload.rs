@@ -5,8 +5,8 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use rivermark_raft::offload;
 use tokio::sync::Notify;
-use tokio::task::spawn_blocking;
 
 #[derive(Default)]
 struct NotifyWaker(Notify);
@@ -19,12 +19,12 @@ impl Wake for NotifyWaker {
 
 /// Polls the future on the blocking thread pool. Unlike `block_on`, it occupies no thread while the future is pending,
 /// which a client could prolong forever. Returns `None` if the runtime is shutting down.
-pub async fn offload<T: Send + 'static>(mut future: BoxFuture<'static, T>) -> Option<T> {
+pub async fn poll_offloaded<T: Send + 'static>(mut future: BoxFuture<'static, T>) -> Option<T> {
     let woken = Arc::new(NotifyWaker::default());
     loop {
         let waker = Waker::from(Arc::clone(&woken));
         let poll = move || (future.poll_unpin(&mut Context::from_waker(&waker)), future);
-        match spawn_blocking(poll).await.ok()? {
+        match offload(poll).await.ok()? {
             (Poll::Ready(output), _) => return Some(output),
             (Poll::Pending, rest) => future = rest,
         }
@@ -43,7 +43,7 @@ mod tests {
     #[tokio::test]
     async fn the_runtime_makes_progress_while_the_future_blocks_its_thread() {
         let ((began, has_begun), (release, released)) = (oneshot::channel(), std::sync::mpsc::channel());
-        let work = tokio::spawn(offload(Box::pin(async move {
+        let work = tokio::spawn(poll_offloaded(Box::pin(async move {
             tokio::time::sleep(Duration::from_millis(1)).await;
             tokio::task::yield_now().await;
             began.send(()).unwrap();

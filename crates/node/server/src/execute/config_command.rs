@@ -9,6 +9,7 @@ use rivermark_commands::Command;
 use rivermark_config::{Config, NodeSetting, plain, rewrite};
 use rivermark_protocol::commands::parsed::UserChange;
 use rivermark_protocol::{Frame, ReplyError};
+use rivermark_raft::offload;
 use rivermark_router::ApplyReport;
 use rivermark_types::glob::glob_matches;
 use rivermark_types::limits::{DATABASES, REQUEST_BYTES_MAX};
@@ -207,7 +208,7 @@ fn as_partly_applied(error: ReplyError) -> ReplyError {
 pub async fn rewrite(config: &Config) -> Result<Frame, ReplyError> {
     let Some(file) = config.file.clone() else { return Err(ReplyError::NoConfigFile) };
     let config = config.clone();
-    let written = tokio::task::spawn_blocking(move || rewrite::rewrite(&file, &config));
+    let written = offload(move || rewrite::rewrite(&file, &config));
     let written = written.await.map_err(internal)?;
     written.map_err(|error| ReplyError::ConfigFileNotWritten(error.to_string().into()))?;
     Ok(Frame::OK)

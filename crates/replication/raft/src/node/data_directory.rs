@@ -22,7 +22,7 @@ use crate::error::{FatalError, ReplicaError, StartError};
 use crate::mutants::{self, Mutant};
 use crate::node::options::{NodeOptions, Role};
 use crate::node::peers::node_info::NodeInfo;
-use crate::offload::file_work;
+use crate::offload::offload;
 use crate::replica::data::remove_data;
 use crate::replica::divergence::histories::Histories;
 use crate::replica::legacy_promise;
@@ -90,7 +90,7 @@ impl DataDirectory {
                 topology,
             ))
         };
-        file_work(open).await.map_err(|error| StartError::Options(error.to_string()))?
+        offload(open).await.map_err(|error| StartError::Options(error.to_string()))?
     }
 
     /// The number of the node's current start.
@@ -191,7 +191,7 @@ impl DataDirectory {
     /// Persists encoded [`AckWatermarks`]. Returns whether it succeeded.
     pub(crate) async fn save_watermarks(self: &Arc<Self>, encoded: Bytes) -> bool {
         let directory = Arc::clone(self);
-        let saving = file_work(move || {
+        let saving = offload(move || {
             save_ack_watermarks(&*directory.fs, &directory.path, &encoded)
                 .inspect_err(|error| tracing::warn!(%error, "cannot save the progress of other replicas"))
         });
@@ -202,7 +202,7 @@ impl DataDirectory {
     pub(crate) async fn cache_topology(&self, topology: &Topology) {
         let Some(cache) = self.cache.clone() else { return };
         let encoded = topology.encode();
-        let writing = file_work(move || {
+        let writing = offload(move || {
             cache.put(TOPOLOGY_CACHE_KEY, encoded).or_else(|error| {
                 // Without a cached topology, the node asks its peers when it starts. An old one would bring back users that
                 // have been deleted since.
@@ -236,7 +236,7 @@ impl DataDirectory {
         change: impl FnOnce(&Self) -> Result<(), IdentityError> + Send + 'static,
     ) -> Result<(), FatalError> {
         let directory = Arc::clone(self);
-        let changed = file_work(move || change(&directory)).await;
+        let changed = offload(move || change(&directory)).await;
         let failed = |error: &dyn std::error::Error| FatalError::Identity(error.to_string());
         changed.map_err(|error| failed(&error))?.map_err(|error| failed(&error))?;
         self.update_info();

@@ -33,7 +33,7 @@ use rivermark_types::{ReplicaId, ShardId, UnixMillis};
 use tokio::sync::watch;
 
 use crate::mutants::{self, Mutant};
-use crate::offload::{drop_in_background, file_work};
+use crate::offload::{drop_in_background, offload};
 use crate::replica::checkpoints::Checkpoints;
 use crate::replica::leadership::Leadership;
 use crate::replica::mutant_faults;
@@ -208,7 +208,7 @@ impl Applier {
                 applied
             }
             Attempt::Heavy(mut copy) => {
-                let (applied, copy) = file_work(move || (copy.apply_payload(&payload), copy)).await?;
+                let (applied, copy) = offload(move || (copy.apply_payload(&payload), copy)).await?;
                 applied.inspect(|_| self.cell.replace(copy)).map_err(invalid)?
             }
         };

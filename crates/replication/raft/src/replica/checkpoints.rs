@@ -12,7 +12,7 @@ use rivermark_commands::Image;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use crate::offload::{drop_in_background, file_work};
+use crate::offload::{drop_in_background, offload};
 
 /// How long a replica watches for checkpoints after a watch request.
 const WATCH_FOR: Duration = Duration::from_secs(60);
@@ -56,7 +56,7 @@ impl Checkpoints {
     pub(crate) async fn digest(&self, index: u64) -> Result<u64, String> {
         let image = self.take(index).ok_or("the replica skipped the checkpoint by installing a snapshot")?;
         let permit = DIGEST_PERMITS.acquire().await;
-        let digesting = file_work(move || {
+        let digesting = offload(move || {
             let (_permit, began) = (permit, Instant::now());
             (image.digest(), began.elapsed())
         });

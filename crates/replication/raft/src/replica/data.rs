@@ -4,7 +4,7 @@ use rivermark_raft_log::{OnDurable, ShardLog};
 use rivermark_store::{SnapshotStore, StoreError};
 
 use crate::error::ReplicaError;
-use crate::offload::file_work;
+use crate::offload::offload;
 
 /// Describes the damage to a shard's log and snapshot, if there is any. Reads the whole snapshot.
 pub(crate) fn find_damage(log: &ShardLog, snapshots: &SnapshotStore) -> Option<String> {
@@ -39,6 +39,6 @@ pub(crate) async fn remove_data(log: ShardLog, snapshots: SnapshotStore) -> Resu
     log.forget(on_durable)?;
     durable.await?;
     let failed = |error: &dyn std::fmt::Display| ReplicaError::Failed(error.to_string());
-    let removing = file_work(move || snapshots.remove(log.shard())).await;
+    let removing = offload(move || snapshots.remove(log.shard())).await;
     removing.map_err(|error| failed(&error))?.map_err(|error| failed(&error))
 }

@@ -24,7 +24,7 @@ use rivermark_types::{LogIndex, ShardId};
 use tonic::Status;
 
 use crate::codec::Codec;
-use crate::offload::file_work;
+use crate::offload::offload;
 use crate::replica::Replica;
 use crate::replica::convert::{leader_to_log, log_id_from_log};
 use crate::replica::divergence::histories::LogSummary;
@@ -160,7 +160,7 @@ impl Replica {
                 .filter_map(|entry| entry.and_then(|entry| payload_with_writes(shard, entry)).transpose());
             histories.dropped.save(range, writes).map_err(io::Error::other)
         };
-        file_work(save).await?
+        offload(save).await?
     }
 }
 

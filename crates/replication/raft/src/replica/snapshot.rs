@@ -20,7 +20,7 @@ use rivermark_store::{Chunks, Snapshot, SnapshotStore, SnapshotWriter, StoreErro
 use rivermark_types::{LogIndex, ShardId};
 
 use crate::codec::{decode_snapshot_meta, encode_snapshot_meta};
-use crate::offload::{background_work, file_work};
+use crate::offload::{offload, offload_low_priority};
 use crate::type_config::{SnapshotMeta, TypeConfig};
 
 type EngineSnapshot = alias::SnapshotOf<TypeConfig, SnapshotData>;
@@ -72,7 +72,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             }
             writer.finish()
         };
-        let snapshot = match background_work("snapshot", build).await? {
+        let snapshot = match offload_low_priority("snapshot", build).await? {
             Ok(snapshot) => snapshot,
             Err(error) if error.is_disk_full() => {
                 // The log is kept instead. For the engine, an empty snapshot changes nothing.
@@ -92,7 +92,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
 /// purged.
 pub(crate) async fn free_disk_space(shard: ShardId, log: &RaftLog) {
     let log = log.clone();
-    if let Ok(Err(error)) = file_work(move || log.release_spares()).await {
+    if let Ok(Err(error)) = offload(move || log.release_spares()).await {
         tracing::warn!(%shard, %error, "cannot release the Raft log's spare segments");
     }
 }
@@ -115,11 +115,11 @@ pub(crate) async fn install(kind: MachineKind, data: SnapshotData) -> io::Result
             SnapshotData::Deferred => Err(io::Error::other("cannot install a snapshot that was not built")),
         }
     };
-    file_work(restore).await.map_err(io::Error::other)?
+    offload(restore).await.map_err(io::Error::other)?
 }
 
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> io::Result<T> {
-    file_work(work).await.map_err(io::Error::other)?.map_err(io::Error::from)
+    offload(work).await.map_err(io::Error::other)?.map_err(io::Error::from)
 }

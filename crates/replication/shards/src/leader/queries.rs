@@ -2,11 +2,11 @@
 
 use rivermark_commands::command::{FirstEntry, MoveWatermarks};
 use rivermark_commands::{Outcome, Query};
-use rivermark_raft::Replica;
+use rivermark_raft::{Replica, drop_in_background, offload};
 use rivermark_stream::Machine;
 use rivermark_types::limits::LIGHT_ANSWERS_BYTES_MAX;
 use tokio::sync::Semaphore;
-use tokio::task::{consume_budget, spawn_blocking};
+use tokio::task::consume_budget;
 
 use crate::counters::Counters;
 use crate::endpoint::{QueryAnswer, Refusal};
@@ -47,11 +47,11 @@ async fn answer_each(replica: &Replica, queries: &[Query], counters: &Counters) 
         } else {
             let _permit = HEAVY_READS.acquire().await;
             let (copy, owned_query) = (replica.with_machine(Machine::clone), query.clone());
-            let reading = spawn_blocking(move || (read(&copy, &owned_query), copy));
+            let reading = offload(move || (read(&copy, &owned_query), copy));
             let (answered, copy) = reading.await.map_err(|_| Refusal::ShuttingDown)?;
             replica.with_machine(|machine: &Machine| machine.adopt_index(&copy, query));
             // The copy may hold the last reference to large streams.
-            spawn_blocking(move || drop(copy));
+            drop_in_background(copy);
             answered
         };
         counters.count(&lookups);

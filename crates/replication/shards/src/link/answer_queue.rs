@@ -10,10 +10,10 @@ use futures_util::Stream;
 use parking_lot::Mutex;
 use rivermark_commands::Outcome;
 use rivermark_commands::outcome::GroupFull;
+use rivermark_raft::offload;
 use rivermark_types::limits::{LINK_ANSWERS_BYTES_MAX, LINK_CHUNK_BYTES_MAX, LINK_MESSAGE_BYTES_TARGET};
 use rivermark_wire::peer as wire;
 use tokio::sync::Notify;
-use tokio::task::spawn_blocking;
 use tonic::Status;
 
 use super::messages;
@@ -83,7 +83,7 @@ impl AnswerQueue {
             return self.refuse(tag, Refusal::Overloaded);
         }
         let encode = move || messages::encode_outcomes(&outcomes);
-        match if is_long { spawn_blocking(encode).await } else { Ok(encode()) } {
+        match if is_long { offload(encode).await } else { Ok(encode()) } {
             Ok(payload) => self.push_all(length, pieces(tag, payload)),
             Err(_) => self.refuse(tag, Refusal::ShuttingDown),
         }

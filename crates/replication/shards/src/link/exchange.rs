@@ -11,11 +11,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::Stream;
 use parking_lot::Mutex;
+use rivermark_raft::offload_detached;
 use rivermark_types::limits::LINK_MESSAGE_BYTES_TARGET;
 use rivermark_types::{NodeId, ShardId};
 use rivermark_wire::peer as wire;
 use tokio::sync::{Notify, mpsc, oneshot};
-use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 use super::messages;
@@ -170,8 +170,10 @@ impl Exchange {
                     pieces.push(piece.bytes);
                     let (pieces, pending) = (std::mem::take(pieces), state.pending.remove(&answer.tag));
                     // Concatenating and decoding a long answer here would delay those behind it.
-                    spawn_blocking(move || {
-                        pending.map(|pending| pending.target.complete(FinalAnswer::Payload(join(pieces))))
+                    offload_detached(move || {
+                        if let Some(pending) = pending {
+                            pending.target.complete(FinalAnswer::Payload(join(pieces)));
+                        }
                     });
                     return;
                 }

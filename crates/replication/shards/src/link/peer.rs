@@ -9,12 +9,12 @@ use std::sync::Arc;
 
 use rivermark_commands::batch::Part;
 use rivermark_commands::codec::Reader;
+use rivermark_raft::offload;
 use rivermark_types::limits::{BATCH_BYTES_TARGET, PEER_MESSAGE_BYTES_MAX};
 use rivermark_types::{NodeId, ShardId};
 use rivermark_wire::peer as wire;
 use rivermark_wire::peer::peer_server::{Peer, PeerServer};
 use tokio::sync::mpsc;
-use tokio::task::spawn_blocking;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::answer_queue::{AnswerQueue, Answers};
@@ -229,7 +229,7 @@ async fn offload_if<T: Send + 'static>(is_heavy: bool, work: impl FnOnce() -> T 
     if !is_heavy {
         return work();
     }
-    match spawn_blocking(work).await {
+    match offload(work).await {
         Ok(done) => done,
         // The runtime is shutting down, and will drop this task.
         Err(_) => std::future::pending().await,

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use rivermark_config::{AuthClients, Config};
+use rivermark_raft::offload;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::CertificateDer;
 use rustls::server::WebPkiClientVerifier;
@@ -133,7 +134,7 @@ impl Certificates {
                 () = stopping.cancelled() => return,
             };
             let own = Arc::clone(&self);
-            if let Ok(outcome) = tokio::task::spawn_blocking(move || own.reload()).await {
+            if let Ok(outcome) = offload(move || own.reload()).await {
                 self.report(is_requested, outcome);
             }
         }

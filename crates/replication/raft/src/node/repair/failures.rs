@@ -12,7 +12,7 @@ use rivermark_types::ShardId;
 use crate::error::FatalError;
 use crate::node::hosted::HostedReplicas;
 use crate::node::lifetime::Lifetime;
-use crate::offload::file_work;
+use crate::offload::offload;
 use crate::replica::data::find_damage;
 use crate::runtime::spawn;
 
@@ -54,7 +54,7 @@ async fn take_out_of_service(
         hosted.fence(shard, LogError::Contradicted(entry).to_string()).await;
         return Ok(());
     }
-    match file_work(move || find_damage(&log.shard(shard), &snapshots)).await {
+    match offload(move || find_damage(&log.shard(shard), &snapshots)).await {
         Ok(Some(what)) => {
             hosted.quarantine(shard, what);
             Ok(())

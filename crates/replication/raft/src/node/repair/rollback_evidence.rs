@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use crate::node::cluster_view::ClusterView;
 use crate::node::data_directory::DataDirectory;
 use crate::node::hosted::HostedReplicas;
-use crate::offload::file_work;
+use crate::offload::offload;
 use crate::replica::Replica;
 use crate::replica::convert::leader_to_log;
 use crate::replica::divergence::histories::Histories;
@@ -96,7 +96,7 @@ async fn update_histories(histories: &Arc<Histories>, replicas: &[Arc<Replica>])
         }
         histories.update(&outdated)
     };
-    if let Ok(Err(error)) = file_work(update).await {
+    if let Ok(Err(error)) = offload(update).await {
         tracing::warn!(%error, "cannot save the history of the logs");
     }
 }

@@ -21,7 +21,7 @@ use crate::node::data_directory::DataDirectory;
 use crate::node::hosted::HostedReplicas;
 use crate::node::options::ScrubOptions;
 use crate::node::repair::damage::ScrubCounters;
-use crate::offload::file_work;
+use crate::offload::offload;
 
 /// How long it may take to replace a damaged snapshot.
 const RENEW_TIMEOUT: Duration = Duration::from_secs(120);
@@ -83,7 +83,7 @@ impl Scrubber {
                 _ = tokio::time::sleep(self.settings.interval) => {}
             }
             let reading = Arc::clone(&self);
-            let Ok(damaged) = file_work(move || reading.pass()).await else { return };
+            let Ok(damaged) = offload(move || reading.pass()).await else { return };
             futures_util::future::join_all(damaged.into_iter().map(|damaged| self.renew(damaged))).await;
         }
     }

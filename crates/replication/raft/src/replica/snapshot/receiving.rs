@@ -6,7 +6,7 @@ use rivermark_types::LogIndex;
 use rivermark_wire::raft as wire;
 use tonic::{Status, Streaming};
 
-use crate::offload::file_work;
+use crate::offload::offload;
 use crate::replica::Replica;
 use crate::replica::snapshot::free_disk_space;
 use crate::type_config::{LogId, SnapshotMeta};
@@ -23,7 +23,7 @@ async fn write<T: Send + 'static>(
     replica: &Replica,
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> Result<T, Status> {
-    let written = file_work(work).await.map_err(|error| Status::internal(error.to_string()))?;
+    let written = offload(work).await.map_err(|error| Status::internal(error.to_string()))?;
     if written.as_ref().is_err_and(StoreError::is_disk_full) {
         free_disk_space(replica.shard, &replica.log).await;
     }

@@ -11,7 +11,7 @@ use rivermark_types::ReplicaId;
 use rivermark_wire::raft as wire;
 use tokio::sync::mpsc;
 
-use crate::offload::file_work;
+use crate::offload::offload;
 
 /// How long a peer may take for a chunk, or to install the snapshot, before the transfer is aborted.
 pub(crate) const SNAPSHOT_STALL_MAX: Duration = Duration::from_secs(60);
@@ -77,7 +77,7 @@ pub(crate) async fn send_parts(
     }
     let (mut chunks, mut chunk_count) = (snapshot.chunks(), 0);
     loop {
-        let Ok((next, rest)) = file_work(move || (chunks.next(), chunks)).await else { return Ok(()) };
+        let Ok((next, rest)) = offload(move || (chunks.next(), chunks)).await else { return Ok(()) };
         let Some(chunk) = next else { break };
         if !send(Part::Chunk(chunk?)).await {
             return Ok(());
