@@ -6,6 +6,8 @@
 //! and snapshots). It may continue if it only needs the information (`UnknownFields::Skip`, for topologies sent to
 //! routers).
 
+use rivermark_commands::varint::{put_varint, take_varint};
+
 use crate::invariants::Violation;
 
 /// The first byte of every encoding. It is raised only if older readers could not even find the fields.
@@ -107,8 +109,9 @@ impl<'a> Reader<'a> {
         if self.rest.is_empty() {
             return Ok(None);
         }
-        let tag = take_varint(&mut self.rest)?;
-        let len = usize::try_from(take_varint(&mut self.rest)?).map_err(|_| DecodeError::Malformed)?;
+        let tag = take_varint(&mut self.rest).ok_or(DecodeError::Malformed)?;
+        let len = usize::try_from(take_varint(&mut self.rest).ok_or(DecodeError::Malformed)?)
+            .map_err(|_| DecodeError::Malformed)?;
         let (content, rest) = self.rest.split_at_checked(len).ok_or(DecodeError::Malformed)?;
         self.rest = rest;
         Ok(Some((tag, Field { content, unknown: self.unknown, depth: self.depth })))
@@ -138,7 +141,7 @@ pub(crate) struct Field<'a> {
 impl<'a> Field<'a> {
     pub(crate) fn number(self) -> Result<u64, DecodeError> {
         let mut rest = self.content;
-        let value = take_varint(&mut rest)?;
+        let value = take_varint(&mut rest).ok_or(DecodeError::Malformed)?;
         if rest.is_empty() { Ok(value) } else { Err(DecodeError::Malformed) }
     }
 
@@ -165,29 +168,4 @@ impl<'a> Field<'a> {
         }
         Ok(Reader { rest: self.content, unknown: self.unknown, depth: self.depth + 1 })
     }
-}
-
-fn put_varint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push((value as u8) | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
-}
-
-fn take_varint(rest: &mut &[u8]) -> Result<u64, DecodeError> {
-    let mut value = 0u64;
-    for shift in (0..u64::BITS).step_by(7) {
-        let (&byte, after) = rest.split_first().ok_or(DecodeError::Malformed)?;
-        *rest = after;
-        let bits = u64::from(byte & 0x7f);
-        if shift == 63 && bits > 1 {
-            return Err(DecodeError::Malformed);
-        }
-        value |= bits << shift;
-        if byte & 0x80 == 0 {
-            return Ok(value);
-        }
-    }
-    Err(DecodeError::Malformed)
 }
