@@ -52,7 +52,7 @@ const MAP: &[(&str, &[&str])] = &[
     ),
     ("import", &["output", "dial", "input", "rdb", "types"]),
     ("inspect", &["types", "commands", "stream", "output"]),
-    ("console", &["types", "inspect"]),
+    ("console", &["types", "inspect", "output"]),
     ("oracle", &["types"]),
     ("fuzz", &[]),
     ("xtask", &[]),

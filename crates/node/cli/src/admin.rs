@@ -7,7 +7,7 @@ use anyhow::{Context, bail};
 use comfy_table::{Table, presets};
 use rivermark_config::Config;
 use rivermark_input::{ConnectionArguments, HttpAddress, TlsFiles};
-use rivermark_inspect::words::{duration, utc};
+use rivermark_output::human::{duration, utc};
 use rivermark_output::say;
 use rivermark_server::health::checks::check_health;
 use rivermark_server::health::doctor::DoctorReport;

@@ -10,7 +10,7 @@ use rivermark_commands::command::{
     InboxMessage, MissingKey, NewEntryId, OutboxCommand, Step, Transaction, XAdd,
 };
 use rivermark_commands::{Batch, Command, DecodeError};
-use rivermark_inspect::words::utc;
+use rivermark_output::human::utc;
 use rivermark_output::{printable, say, say_err};
 use rivermark_store::DroppedEntries;
 use rivermark_types::{DatabaseIndex, SessionId, ShardId};

@@ -8,8 +8,7 @@ use anyhow::{Context, bail, ensure};
 use futures_util::future::LocalBoxFuture;
 use parking_lot::Mutex;
 use rivermark_cluster::Command;
-use rivermark_inspect::words;
-use rivermark_output::{say, say_err};
+use rivermark_output::{human, say, say_err};
 
 use crate::arguments::BackupArguments;
 use crate::destination::Destination;
@@ -116,7 +115,7 @@ fn begin(destination: Destination, base: Option<&BackupFile>) -> anyhow::Result<
 fn finish(writer: &mut Writer<Destination>, source: &BackupSource, started: Instant) -> anyhow::Result<()> {
     let is_named = writer.out.is_named();
     let published = writer.finish(source).and_then(|bytes| writer.out.publish().map(|()| bytes));
-    let size = words::bytes(published.with_context(|| format!("cannot write {}", writer.out.name))?);
+    let size = human::bytes(published.with_context(|| format!("cannot write {}", writer.out.name))?);
     let report = format!(
         "backed up {}; {}\nwrote {size} to {} in {:.1} s",
         totals(writer.catalog.streams()),

@@ -6,8 +6,7 @@ use std::path::PathBuf;
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use parking_lot::Mutex;
-use rivermark_inspect::words;
-use rivermark_output::printable;
+use rivermark_output::{human, printable};
 use rivermark_stream::backup::StreamValidator;
 
 use crate::catalog::{ListedStream, PieceLocation, Span};
@@ -60,7 +59,7 @@ impl Chain {
         let mut earlier = self.latest().summary.earlier.iter().enumerate();
         let (position, (id, moment)) = earlier.find(|(position, _)| !self.files.contains_key(position))?;
         let kind = if position == 0 { "full" } else { "incremental" };
-        Some(format!("the {kind} backup {id:016x} of {} UTC", words::utc(moment.get())))
+        Some(format!("the {kind} backup {id:016x} of {} UTC", human::utc(moment.get())))
     }
 
     pub fn records(&self, span: &Span) -> anyhow::Result<Bytes> {

@@ -4,8 +4,7 @@ use std::io::{IsTerminal, stderr};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use rivermark_inspect::words;
-use rivermark_output::write_stderr;
+use rivermark_output::{human, write_stderr};
 
 const SHOWN_EVERY: Duration = Duration::from_millis(100);
 const CLEAR_LINE: &str = "\r\x1b[K";
@@ -34,11 +33,11 @@ impl Progress {
             let share = (*done * 100)
                 .checked_div(self.total)
                 .map_or_else(String::new, |share| format!("{} %, ", share.min(99)));
-            let rate = words::bytes((*done as f64 / self.started.elapsed().as_secs_f64()) as u64);
+            let rate = human::bytes((*done as f64 / self.started.elapsed().as_secs_f64()) as u64);
             write_stderr(format_args!(
                 "{CLEAR_LINE}{}: {share}{}, {rate}/s",
                 self.activity,
-                words::bytes(*done)
+                human::bytes(*done)
             ));
         }
     }

@@ -2,14 +2,13 @@
 
 use rivermark_cluster::{ClusterSettings, Setting, Topology};
 use rivermark_commands::command::StreamTotals;
-use rivermark_inspect::words;
-use rivermark_output::{printable, say_err};
+use rivermark_output::{human, printable, say_err};
 use rivermark_types::StreamKey;
 
 use crate::catalog::ListedStream;
 
 pub(crate) fn counted(count: u64, one: &str, many: &str) -> String {
-    format!("{} {}", words::count(count), if count == 1 { one } else { many })
+    format!("{} {}", human::count(count), if count == 1 { one } else { many })
 }
 
 /// `2 streams with 1,200 entries, 1 group, 3 consumers and 40 pending entries`.

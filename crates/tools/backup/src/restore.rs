@@ -16,8 +16,7 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use rivermark_cluster::command::SetUser;
 use rivermark_cluster::{Command, Setting, Topology};
-use rivermark_inspect::words;
-use rivermark_output::{say, say_err};
+use rivermark_output::{human, say, say_err};
 use rivermark_types::StreamKey;
 use rivermark_types::glob::glob_matches;
 
@@ -100,7 +99,7 @@ async fn run(arguments: &RestoreArguments, connecting: ConnectFuture<'_>) -> any
     report_skipped(&loader.skipped, interrupted.is_some());
     say!(
         "the data is as of {} UTC; the restore took {:.1} s",
-        words::utc(latest.summary.moment.get()),
+        human::utc(latest.summary.moment.get()),
         started.elapsed().as_secs_f64()
     );
     warn_of_missing(&latest.summary.missing_shards);
@@ -263,7 +262,7 @@ fn report_skipped(skipped: &BTreeSet<StreamKey>, was_interrupted: bool) {
         say!("  already exists: {}", stream_name(key));
     }
     if skipped.len() > SKIPPED_NAMES_MAX {
-        say!("  and {} more", words::count((skipped.len() - SKIPPED_NAMES_MAX) as u64));
+        say!("  and {} more", human::count((skipped.len() - SKIPPED_NAMES_MAX) as u64));
     }
 }
 

@@ -2,8 +2,7 @@
 
 use std::path::PathBuf;
 
-use rivermark_inspect::words;
-use rivermark_output::{printable, say};
+use rivermark_output::{human, printable, say};
 use rivermark_stream::backup::Outline;
 
 use crate::catalog::ListedStream;
@@ -21,7 +20,7 @@ pub(crate) fn verify(paths: &[PathBuf]) -> anyhow::Result<()> {
     }
     for file in chain.files() {
         let kind = if file.summary.earlier.is_empty() { "full" } else { "incremental" };
-        let (moment, size) = (words::utc(file.summary.moment.get()), words::bytes(file.bytes()));
+        let (moment, size) = (human::utc(file.summary.moment.get()), human::bytes(file.bytes()));
         say!("{}: {kind} backup {:016x} of {moment} UTC, {size}", file.name, file.id());
     }
     warn_of_missing(&latest.summary.missing_shards);
@@ -38,11 +37,11 @@ fn list(mut streams: Vec<&ListedStream>) {
     say!("{:>13} {:>7} {:>9} {:>9}  {:19}  stream", "entries", "groups", "pending", "size", "expires (UTC)");
     for listed in streams {
         let Outline { totals, deadline, .. } = listed.outline;
-        let [entries, groups, pending] = [totals.entries, totals.groups, totals.pending].map(words::count);
-        let expires = deadline.map_or_else(|| "never".to_owned(), |deadline| words::utc(deadline.get()));
+        let [entries, groups, pending] = [totals.entries, totals.groups, totals.pending].map(human::count);
+        let expires = deadline.map_or_else(|| "never".to_owned(), |deadline| human::utc(deadline.get()));
         say!(
             "{entries:>13} {groups:>7} {pending:>9} {:>9}  {expires:19}  {}",
-            words::bytes(listed.bytes()),
+            human::bytes(listed.bytes()),
             stream_name(&listed.key)
         );
     }

@@ -7,18 +7,19 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, Method, StatusCode};
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use futures_util::future::BoxFuture;
-use rivermark_inspect::{Failure, Parameters, link, words};
+use rivermark_inspect::{Failure, Parameters, link};
+use rivermark_output::human;
 
 use crate::backend::{Backend, Policy, Remote, User};
 use crate::changes::dialog::Dialog;
 use crate::gate::{Gate, Principal};
 use crate::html::{Banner, Page, Span, Tone, sentence, spans};
-use crate::login::link_with_next;
+use crate::json;
+use crate::login::{self, link_with_next};
 use crate::origin::Origin;
 use crate::ticket::{Signer, Ticket};
 use crate::views::{cluster, entry, frame, group, lists, logs, stream};
 use crate::visit::Visit;
-use crate::{json, login};
 
 const FORM_BYTES_MAX: usize = 4_000_000;
 /// Limits the memory that a request without a login can use.
@@ -187,7 +188,7 @@ impl BrowserRequest<'_> {
         let max = if self.principal.is_ok() { FORM_BYTES_MAX } else { LOGIN_BYTES_MAX };
         let body = to_bytes(body, max).await;
         let form = Parameters::parse(&body.map_err(|_| {
-            format!("the form is larger than {}: send large entries with a client", words::bytes(max as u64))
+            format!("the form is larger than {}: send large entries with a client", human::bytes(max as u64))
         })?);
         let token = form.word("token").unwrap_or_default();
         let has_valid_token =

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use rivermark_output::human;
 use rivermark_types::EntryId;
 
 use crate::entries::{Pages, total_bytes};
@@ -9,7 +10,7 @@ use crate::fault::Result;
 use crate::job::Job;
 use crate::model::{Key, Stream};
 use crate::plan::Conflict;
-use crate::progress::{Counts, size};
+use crate::progress::Counts;
 use crate::report::{Findings, Report, Verdict, print};
 use crate::{discover, mirror, read};
 
@@ -47,7 +48,7 @@ pub(crate) async fn run(job: &Job<'_>) -> anyhow::Result<Verdict> {
     if let Some(error) = &job.target_error {
         print(&format!("The target could not be checked: {error:#}."));
     }
-    print(&format!("Would copy {} ({}). Nothing was written.", report.totals(), size(bytes as f64)));
+    print(&format!("Would copy {} ({}). Nothing was written.", report.totals(), human::bytes(bytes as u64)));
     Ok(if report.left_alone.is_empty() && report.failed.is_empty() {
         Verdict::Equal
     } else {

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::io::{IsTerminal, stderr};
 use std::time::{Duration, Instant};
 
-use rivermark_output::{say_err, write_stderr};
+use rivermark_output::{human, say_err, write_stderr};
 
 const ERASE_LINE: &str = "\r\x1b[K";
 
@@ -101,7 +101,7 @@ impl Progress {
 }
 
 fn statistics(task: &Task, done: Counts, elapsed: Duration) -> String {
-    let streams = format!("{}/{}", number(done.streams), counted(task.total.streams, "stream"));
+    let streams = format!("{}/{}", human::count(done.streams), counted(task.total.streams, "stream"));
     if task.total.entries == 0 || done.entries == 0 {
         return format!(": {streams}");
     }
@@ -111,28 +111,16 @@ fn statistics(task: &Task, done: Counts, elapsed: Duration) -> String {
         " {}%: {streams}, {}, {}/s, {} left",
         (entries * 100 / task.total.entries).min(99),
         counted(entries, "entry"),
-        size(done.bytes as f64 / seconds),
+        human::bytes((done.bytes as f64 / seconds) as u64),
         time(left)
     )
-}
-
-fn number(value: u64) -> String {
-    if value < 1000 { value.to_string() } else { format!("{},{:03}", number(value / 1000), value % 1000) }
 }
 
 pub(crate) fn counted(count: u64, noun: &str) -> String {
     match (count, noun.strip_suffix("ry")) {
         (1, _) => format!("1 {noun}"),
-        (_, Some(stem)) => format!("{} {stem}ries", number(count)),
-        (_, None) => format!("{} {noun}s", number(count)),
-    }
-}
-
-pub(crate) fn size(bytes: f64) -> String {
-    match bytes {
-        ..1e6 => format!("{:.1} kB", bytes / 1e3),
-        1e6..1e9 => format!("{:.1} MB", bytes / 1e6),
-        _ => format!("{:.1} GB", bytes / 1e9),
+        (_, Some(stem)) => format!("{} {stem}ries", human::count(count)),
+        (_, None) => format!("{} {noun}s", human::count(count)),
     }
 }
 
@@ -154,7 +142,7 @@ mod tests {
         let task = Task { start: Instant::now(), total, resumed: 1_000_000 };
         let done = Counts { streams: 3, entries: 200_000, bytes: 30_000_000 };
         let line = statistics(&task, done, Duration::from_secs(2));
-        assert_eq!(line, " 60%: 3/20 streams, 1,200,000 entries, 15.0 MB/s, 8.0 s left");
+        assert_eq!(line, " 60%: 3/20 streams, 1,200,000 entries, 15 MB/s, 8.0 s left");
         assert_eq!(statistics(&task, Counts::default(), Duration::ZERO), ": 0/20 streams");
     }
 }

@@ -7,7 +7,6 @@
 pub mod peek;
 mod permissions;
 pub mod select;
-pub mod words;
 
 mod entry;
 mod parameters;

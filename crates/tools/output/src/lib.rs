@@ -4,6 +4,8 @@
 //! A closed pipe only drops the output. It must neither interrupt a change to a cluster nor turn a failed check into a
 //! success. Commands that only print check [`is_closed`] and exit.
 
+pub mod human;
+
 use std::fmt::{Arguments, Write as _};
 use std::io::{self, ErrorKind, Write};
 use std::sync::OnceLock;

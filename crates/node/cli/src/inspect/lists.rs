@@ -4,8 +4,8 @@ use std::io::{IsTerminal, stdout};
 
 use crossterm::cursor::MoveTo;
 use crossterm::terminal::{Clear, ClearType};
-use rivermark_inspect::words::count;
 use rivermark_inspect::{GroupColumn, GroupRow, ListRequest, Listing, StreamRow, Text};
+use rivermark_output::human::count;
 use rivermark_output::{is_closed, say, say_err};
 use rivermark_types::glob::glob_matches;
 use serde::Serialize;

@@ -3,8 +3,8 @@
 use std::io::{IsTerminal, stdout};
 use std::time::Duration;
 
-use rivermark_inspect::words::{bytes, utc};
 use rivermark_inspect::{Delivery, Entries, EntriesRequest, Entry, Id};
+use rivermark_output::human::{bytes, utc};
 use rivermark_output::{is_closed, say, say_err, write};
 use rivermark_types::glob::glob_matches;
 use rivermark_types::{EntryId, TimeId};

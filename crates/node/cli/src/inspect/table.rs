@@ -3,8 +3,8 @@
 use std::fmt;
 
 use comfy_table::{CellAlignment, presets};
-use rivermark_inspect::words::{bytes, count, duration, rate, utc};
 use rivermark_inspect::{Gap, GroupRow, Listing, StreamRow};
+use rivermark_output::human::{bytes, count, duration, rate, utc};
 use rivermark_output::printable;
 use serde::Serialize;
 

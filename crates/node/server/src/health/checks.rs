@@ -4,6 +4,7 @@ mod redundancy;
 
 use std::collections::BTreeSet;
 
+use rivermark_output::human;
 use rivermark_raft::CLOCK_DIFFERENCE_MAX_MS;
 use rivermark_types::ShardId;
 
@@ -180,16 +181,12 @@ fn check_replica(shard: u32, replica: &ReplicaReport) -> Option<Finding> {
 fn describe_lag(replica: &ReplicaReport) -> String {
     let entries = format!("{} log entries remaining", replica.lag.unwrap_or_default());
     let Some(bytes) = replica.missing_bytes.filter(|bytes| *bytes > 0) else { return entries };
-    let entries = format!("{entries}, {}", megabytes(bytes));
+    let entries = format!("{entries}, {}", human::bytes(bytes));
     match replica.bytes_per_second {
         None => entries,
         Some(0) => format!("{entries}, and it is not catching up"),
-        Some(speed) => format!("{entries}: {} s at {}/s", bytes.div_ceil(speed), megabytes(speed)),
+        Some(speed) => format!("{entries}: {} s at {}/s", bytes.div_ceil(speed), human::bytes(speed)),
     }
-}
-
-fn megabytes(bytes: u64) -> String {
-    format!("{:.1} MB", bytes as f64 / 1e6)
 }
 
 #[cfg(test)]
@@ -293,7 +290,7 @@ pub(crate) mod tests {
                 status.shards[0].replicas[1].lag = Some(5_000);
             }),
             (
-                "shard 1 on node 2 is behind, 3 log entries remaining, 30.0 MB: 15 s at 2.0 MB/s",
+                "shard 1 on node 2 is behind, 3 log entries remaining, 30 MB: 15 s at 2.0 MB/s",
                 Health::Degraded,
                 |status| {
                     let replica = &mut status.shards[0].replicas[1];
@@ -302,7 +299,7 @@ pub(crate) mod tests {
                 },
             ),
             (
-                "shard 1 on node 2 is behind, 3 log entries remaining, 0.5 MB, and it is not catching up",
+                "shard 1 on node 2 is behind, 3 log entries remaining, 500 kB, and it is not catching up",
                 Health::Degraded,
                 |status| {
                     let replica = &mut status.shards[0].replicas[1];

@@ -256,7 +256,7 @@ mod tests {
         assert_eq!(check(10, true, 41_000).1, 0);
         let (health, for_ms, changes, findings) = check(18, true, 33_000);
         assert_eq!((health, for_ms, findings[0].for_ms), (Health::Degraded, 8_000, 8_000));
-        let behind = "shard 1 on node 3 is behind, 33000 log entries remaining, 33.0 MB: 33 s at 1.0 MB/s";
+        let behind = "shard 1 on node 3 is behind, 33000 log entries remaining, 33 MB: 33 s at 1.0 MB/s";
         assert_eq!(changes, ["begun: node 2 is unreachable".to_owned(), format!("begun: {behind}")]);
         let (_, for_ms, changes, _) = check(22, false, 2_000);
         assert_eq!((for_ms, changes), (12_000, vec!["over: node 2 is unreachable".to_owned()]));

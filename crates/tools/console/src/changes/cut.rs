@@ -4,7 +4,8 @@
 use std::cmp::Reverse;
 
 use rivermark_inspect::peek::Detail;
-use rivermark_inspect::{Failure, GroupRow, Id, words};
+use rivermark_inspect::{Failure, GroupRow, Id};
+use rivermark_output::human;
 use rivermark_types::EntryId;
 
 use super::plan::{Confirmation, Offer, Plan, Work};
@@ -83,13 +84,13 @@ fn trimming(detail: &Detail, kept: u64) -> Vec<Block> {
     let gone = counted(detail.row.entries - kept, "entry", "entries");
     let mut blocks = vec![Block::Text(spans![format!(
         "This permanently deletes {gone} and keeps {}.",
-        words::count(kept)
+        human::count(kept)
     )])];
     let mut affected: Vec<&GroupRow> = detail.groups.iter().filter(|row| row.undelivered > kept).collect();
     affected.sort_by_key(|row| Reverse(row.undelivered));
     if let Some(worst) = affected.first() {
         let groups = counted(affected.len() as u64, "group has", "groups have");
-        let warning = format!("{groups} not read up to {} of them", words::count(worst.undelivered - kept));
+        let warning = format!("{groups} not read up to {} of them", human::count(worst.undelivered - kept));
         let safe = worst.last_delivered_id.0.successor().unwrap_or(EntryId::MAX).to_string();
         let safe = Action::Trim.href(Target::of(worst).whole().parameters().with("from", safe));
         blocks.push(Block::Text(spans![

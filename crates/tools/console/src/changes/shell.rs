@@ -1,13 +1,14 @@
 //! A command as a line that is safe to paste into a shell.
 
-use rivermark_inspect::{Text, words};
+use rivermark_inspect::Text;
+use rivermark_output::human;
 
 const LINE_BYTES_MAX: usize = 4096;
 
 pub fn line(redis_cli: &str, db: u8, command: &[Text]) -> String {
     let bytes: usize = command.iter().map(|word| word.0.len()).sum();
     if bytes > LINE_BYTES_MAX {
-        return format!("# {} with {}, which is too long to show", command[0], words::bytes(bytes as u64));
+        return format!("# {} with {}, which is too long to show", command[0], human::bytes(bytes as u64));
     }
     let is_plain = command.iter().all(|word| word.to_string().as_bytes() == word.0);
     let mut line = vec![redis_cli.to_owned()];

@@ -2,7 +2,8 @@
 
 use askama::Template;
 use askama::filters::HtmlSafe;
-use rivermark_inspect::{GroupState, Text, words};
+use rivermark_inspect::{GroupState, Text};
+use rivermark_output::human;
 
 use super::chart::Chart;
 
@@ -84,7 +85,7 @@ impl From<&str> for Span {
 
 impl From<u64> for Span {
     fn from(count: u64) -> Self {
-        if count == 0 { Self::Muted("0".to_owned()) } else { Self::Text(words::count(count)) }
+        if count == 0 { Self::Muted("0".to_owned()) } else { Self::Text(human::count(count)) }
     }
 }
 
@@ -108,7 +109,7 @@ impl Span {
 
     /// Today's times have no date.
     pub fn time(at: u64, now: u64) -> Self {
-        let utc = words::utc(at);
+        let utc = human::utc(at);
         let today = utc.split_once(' ').filter(|_| at / DAY_MS == now / DAY_MS);
         Self::Time(
             format!("{}Z", utc.replace(' ', "T")),
@@ -118,8 +119,8 @@ impl Span {
 
     pub fn ago(at: u64, now: u64) -> Self {
         match at.saturating_sub(now) {
-            ahead @ 5000.. => format!("in {}", words::duration(ahead)).into(),
-            _ => format!("{} ago", words::duration(now.saturating_sub(at))).into(),
+            ahead @ 5000.. => format!("in {}", human::duration(ahead)).into(),
+            _ => format!("{} ago", human::duration(now.saturating_sub(at))).into(),
         }
     }
 }
@@ -132,7 +133,7 @@ pub fn name(name: &Text) -> String {
 
 /// `1 entry`, `2 entries`.
 pub fn counted(count: u64, one: &str, many: &str) -> String {
-    format!("{} {}", words::count(count), if count == 1 { one } else { many })
+    format!("{} {}", human::count(count), if count == 1 { one } else { many })
 }
 
 /// `node 1`, `nodes 1, 2 and 3`.

@@ -3,7 +3,8 @@
 use std::cmp::Reverse;
 
 use futures_util::join;
-use rivermark_inspect::{Failure, GroupColumn, GroupState, ListRequest, Parameters, Totals, words};
+use rivermark_inspect::{Failure, GroupColumn, GroupState, ListRequest, Parameters, Totals};
+use rivermark_output::human;
 
 use super::{lists, tables, verdict};
 use crate::backend::{Backend, Cluster, Node, Shard};
@@ -88,14 +89,14 @@ fn tiles(streams: &Totals, groups: &Totals) -> Vec<Tile> {
     vec![
         Tile::new(
             "Entries per second",
-            streams.added_per_second.map(words::rate),
+            streams.added_per_second.map(human::rate),
             spans!["added to all streams"],
         ),
         Tile::new("Backlog", groups.undelivered + groups.pending, spans![groups.pending, " of them pending"]),
         Tile::new("Streams", streams.streams, spans!["with ", all_groups]),
         Tile::new(
             "Stored",
-            words::bytes(streams.bytes),
+            human::bytes(streams.bytes),
             spans!["in ", counted(streams.entries, "entry", "entries")],
         ),
     ]
@@ -151,7 +152,7 @@ fn replica(shard: &Shard, node: u64, may_operate: bool) -> Line {
     let (role, tone) = match (&*replica.role, replica.lag) {
         ("leader", _) => ("leader".to_owned(), Tone::Good),
         ("follower", Some(lag)) if replica.is_behind => {
-            (format!("lags by {}", words::count(lag)), Tone::Warn)
+            (format!("lags by {}", human::count(lag)), Tone::Warn)
         }
         ("follower" | "candidate", _) if shard.leader.is_none() => ("no leader".to_owned(), Tone::Warn),
         ("follower", _) => ("follower".to_owned(), Tone::Plain),

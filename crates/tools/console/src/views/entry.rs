@@ -1,7 +1,8 @@
 //! One entry with its neighbours, and its values as downloads.
 
 use futures_util::try_join;
-use rivermark_inspect::{EntriesRequest, Entry, Failure, Id, Text, link, words};
+use rivermark_inspect::{EntriesRequest, Entry, Failure, Id, Text, link};
+use rivermark_output::human;
 
 use super::{tables, value, verdict};
 use crate::html::{Banner, Block, Page, Section, Span, Tone, counted, name, spans};
@@ -59,7 +60,7 @@ fn fields(target: &Target, entry: &Entry, switched: Option<usize>) -> Vec<Sectio
             blocks.push(Block::Text(spans!["The value is truncated here. Download it to see all of it."]));
         }
         sections.push(Section::new(&name(field), blocks).aside(spans![
-            Span::Muted(words::bytes(*bytes)),
+            Span::Muted(human::bytes(*bytes)),
             Span::link(
                 other,
                 link("stream", &here.clone().with_all("switch", (!is_switched).then(|| place.to_string())))

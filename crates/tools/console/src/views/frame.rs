@@ -1,6 +1,6 @@
 //! The frame around every page: the tabs, the login, and a warning about unreachable nodes.
 
-use rivermark_inspect::words;
+use rivermark_output::human;
 
 use super::verdict;
 use crate::gate::{Gate, Principal};
@@ -36,7 +36,7 @@ fn account(page: &Page, gate: &Gate, principal: Option<&Principal>, here: &str) 
     let unlocked_ms = ticket.map_or(0, |ticket| ticket.locks_at.saturating_sub(gate.backend.now()));
     spans.extend(principal.map(|principal| Span::Muted(name(&principal.user.name()))));
     if unlocked_ms > 0 && !gate.policy.is_read_only {
-        spans.push(Span::Badge(format!("unlocked for {}", words::duration(unlocked_ms)), Tone::Warn));
+        spans.push(Span::Badge(format!("unlocked for {}", human::duration(unlocked_ms)), Tone::Warn));
         let next = if page.refresh_ms.is_some() { here } else { "" };
         forms.push(Form::post(&link_with_next("lock", next), &token).button("Lock"));
     } else if page.offers_changes() {

@@ -2,8 +2,9 @@
 
 use futures_util::future::join_all;
 use rivermark_inspect::{
-    ConsumerRow, Entries, EntriesRequest, Failure, GroupColumn, GroupRow, ListRequest, link, words,
+    ConsumerRow, Entries, EntriesRequest, Failure, GroupColumn, GroupRow, ListRequest, link,
 };
+use rivermark_output::human;
 
 use super::{tables, verdict};
 use crate::html::{
@@ -38,13 +39,13 @@ pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
         Tile::new("Undelivered", row.undelivered, spans!["not read yet"]),
         Tile::new("Pending", row.pending, spans!["read, not acknowledged"]),
         Tile::new("Failed", row.failed, spans!["delivered 5 times or more"]),
-        Tile::new("Longest wait", row.wait_ms.map(words::duration), spans!["of any of these"]),
+        Tile::new("Longest wait", row.wait_ms.map(human::duration), spans!["of any of these"]),
     ];
     if let Some(chart) = Chart::of(&row.history, row.backlog() as f64) {
         let caption = format!(
             "The backlog peaked at {}, and is {} now.",
-            words::count(chart.peak as u64),
-            words::count(row.backlog())
+            human::count(chart.peak as u64),
+            human::count(row.backlog())
         );
         page.sections.push(Section::new("", [Block::Chart(chart, caption)]));
     }

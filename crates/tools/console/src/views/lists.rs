@@ -1,6 +1,7 @@
 //! All streams and all groups, filtered, sorted and paged by the server.
 
-use rivermark_inspect::{Column, Failure, GroupState, ListRequest, Listing, Parameters, Text, link, words};
+use rivermark_inspect::{Column, Failure, GroupState, ListRequest, Listing, Parameters, Text, link};
+use rivermark_output::human;
 
 use super::{tables, verdict};
 use crate::html::{Block, Form, Grid, Heading, Input, Page, Section, Span, counted, sentence, spans};
@@ -17,7 +18,7 @@ pub async fn streams(visit: &Visit<'_>) -> Result<Page, Failure> {
         return Ok(page);
     }
     let (entries, bytes) =
-        (counted(listing.totals.entries, "entry", "entries"), words::bytes(listing.totals.bytes));
+        (counted(listing.totals.entries, "entry", "entries"), human::bytes(listing.totals.bytes));
     page.subtitle =
         spans![counted(listing.matched, "stream", "streams"), format!(" with {entries} in {bytes}")];
     page.actions.0.extend(add_anywhere(visit).filter(|_| listing.gaps.is_empty()));
@@ -48,7 +49,7 @@ pub async fn groups(visit: &Visit<'_>) -> Result<Page, Failure> {
         .groups
         .iter()
         .rev()
-        .map(|(state, count)| format!("{} {}", words::count(*count), state.name()));
+        .map(|(state, count)| format!("{} {}", human::count(*count), state.name()));
     page.subtitle = spans![states.collect::<Vec<_>>().join(" · ")];
     let list = List { path: "groups", query: visit.query, request: &request };
     let grid =
@@ -133,7 +134,7 @@ impl<C: Column> List<'_, C> {
             link(self.path, &self.query.without(&["offset"]).with("offset", offset.to_string()))
         };
         let end = (offset + listing.rows.len()) as u64;
-        let [first, last, all] = [offset as u64 + 1, end, listing.matched].map(words::count);
+        let [first, last, all] = [offset as u64 + 1, end, listing.matched].map(human::count);
         let mut pager = spans![Span::Muted(if listing.rows.is_empty() {
             String::new()
         } else {

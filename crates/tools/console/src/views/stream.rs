@@ -1,7 +1,8 @@
 //! One stream: its statistics, its groups, and its entries as they arrive.
 
 use rivermark_inspect::peek::Detail;
-use rivermark_inspect::{EntriesRequest, Failure, Id, Parameters, link, words};
+use rivermark_inspect::{EntriesRequest, Failure, Id, Parameters, link};
+use rivermark_output::human;
 
 use super::{tables, verdict};
 use crate::html::{Block, Chart, Feed, Form, Input, Page, Row, Section, Span, Tile, counted, spans};
@@ -34,7 +35,7 @@ pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
     page.banners.extend(verdict::of_invalid_times(row.invalid_times.unwrap_or(0), example));
     page.tiles = tiles(&detail, visit.now);
     if let Some(chart) = Chart::of(&row.history, row.added_per_second.unwrap_or(0.0)) {
-        let caption = format!("Entries added per second peaked at {}.", words::rate(chart.peak));
+        let caption = format!("Entries added per second peaked at {}.", human::rate(chart.peak));
         page.sections.push(Section::new("", [Block::Chart(chart, caption)]));
     }
     if !detail.groups.is_empty() {
@@ -44,7 +45,7 @@ pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
             link("groups", &Parameters::default().with("stream", &row.stream).with("db", row.db.to_string()));
         section.aside.0.extend(
             (detail.groups.len() > GROUPS_SHOWN)
-                .then(|| Span::Link(format!("All {}", words::count(row.groups)), all)),
+                .then(|| Span::Link(format!("All {}", human::count(row.groups)), all)),
         );
         page.sections.push(section);
     }
@@ -61,8 +62,8 @@ fn tiles(detail: &Detail, now: u64) -> Vec<Tile> {
     };
     let row = &detail.row;
     vec![
-        Tile::new("Entries", row.entries, spans![words::bytes(row.bytes)]),
-        Tile::new("Added per second", row.added_per_second.map(words::rate), spans![row.added, " in total"]),
+        Tile::new("Entries", row.entries, spans![human::bytes(row.bytes)]),
+        Tile::new("Added per second", row.added_per_second.map(human::rate), spans![row.added, " in total"]),
         edge("Oldest entry", detail.first_id),
         edge("Last added", (row.added > 0).then_some(row.last_id)),
     ]

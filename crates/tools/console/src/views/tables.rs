@@ -1,6 +1,7 @@
 //! Streams, groups and entries as tables.
 
-use rivermark_inspect::{Entry, GroupColumn, GroupRow, StreamColumn, StreamRow, words};
+use rivermark_inspect::{Entry, GroupColumn, GroupRow, StreamColumn, StreamRow};
+use rivermark_output::human;
 
 use super::value;
 use crate::html::{Chart, Grid, Heading, Line, Row, Span, Tone, counted, name, spans};
@@ -38,10 +39,10 @@ pub fn streams(rows: &[StreamRow], now: u64) -> Grid {
         let cells = [
             title,
             spans![row.entries],
-            spans![words::bytes(row.bytes)],
+            spans![human::bytes(row.bytes)],
             spans![
                 sparkline(&row.history, row.added_per_second.unwrap_or(0.0)),
-                row.added_per_second.map(words::rate)
+                row.added_per_second.map(human::rate)
             ],
             spans![row.last_added_at.map(|at| Span::ago(at, now))],
             spans![worst.map(|worst| worst.backlog)],
@@ -74,9 +75,9 @@ pub fn groups(visit: &Visit<'_>, rows: &[GroupRow]) -> Grid {
             spans![row.state, " ", sparkline(&row.history, row.backlog() as f64)],
             spans![row.undelivered],
             spans![row.pending],
-            spans![if row.failed > 0 { Span::Badge(words::count(row.failed), Tone::Warn) } else { 0.into() }],
-            spans![row.wait_ms.filter(|_| row.backlog() > 0).map(words::duration)],
-            spans![format!("{} of {}", words::count(row.consumers_alive), words::count(row.consumers))],
+            spans![if row.failed > 0 { Span::Badge(human::count(row.failed), Tone::Warn) } else { 0.into() }],
+            spans![row.wait_ms.filter(|_| row.backlog() > 0).map(human::duration)],
+            spans![format!("{} of {}", human::count(row.consumers_alive), human::count(row.consumers))],
         ];
         Row::new(format!("{} {}", target.stream_label(), row.group), cells)
     };
@@ -113,7 +114,7 @@ pub fn pending(visit: &Visit<'_>, target: &Target, entries: &[Entry]) -> Grid {
                     .consumer
                     .map_or_else(|| Span::Muted("given back".to_owned()), |consumer| name(&consumer).into())
             ],
-            spans![delivery.delivered_at.map(|at| words::duration(visit.now.saturating_sub(at)))],
+            spans![delivery.delivered_at.map(|at| human::duration(visit.now.saturating_sub(at)))],
             spans![
                 delivery.deliveries.map_or_else(|| Span::Badge("given up".to_owned(), Tone::Bad), Span::from)
             ],

@@ -1,6 +1,7 @@
 //! The values of fields as text, hex or indented JSON.
 
-use rivermark_inspect::{Text, words};
+use rivermark_inspect::Text;
+use rivermark_output::human;
 use serde::de::IgnoredAny;
 
 const BRIEF_HEX_BYTES: usize = 24;
@@ -14,7 +15,7 @@ pub fn brief(value: &Text, whole_bytes: u64) -> String {
         Some(text) => (text.to_owned(), text.len()),
         None => (format!("hex {}", hex(start)), start.len()),
     };
-    if shown as u64 == whole_bytes { text } else { format!("{text}… ({})", words::bytes(whole_bytes)) }
+    if shown as u64 == whole_bytes { text } else { format!("{text}… ({})", human::bytes(whole_bytes)) }
 }
 
 pub fn hex(bytes: &[u8]) -> String {

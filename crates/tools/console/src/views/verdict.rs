@@ -2,7 +2,8 @@
 
 use std::cmp::Reverse;
 
-use rivermark_inspect::{Gap, GroupRow, GroupState, Totals, words};
+use rivermark_inspect::{Gap, GroupRow, GroupState, Totals};
+use rivermark_output::human;
 
 use crate::backend::{Cluster, Shard};
 use crate::html::{Banner, Line, Span, Tone, counted, listed, sentence, spans};
@@ -156,9 +157,9 @@ pub fn of_group(row: &GroupRow, now: u64) -> Banner {
     let lost = if row.lost == 0 {
         "none lost".to_owned()
     } else {
-        format!("at least {} lost", words::count(row.lost))
+        format!("at least {} lost", human::count(row.lost))
     };
-    let done = row.done_in_ms.map(|ms| format!(", done in {}", words::duration(ms))).unwrap_or_default();
+    let done = row.done_in_ms.map(|ms| format!(", done in {}", human::duration(ms))).unwrap_or_default();
     let (consumers, waiting) = (
         counted(row.consumers, "consumer", "consumers"),
         counted(row.backlog(), "entry waiting", "entries waiting"),

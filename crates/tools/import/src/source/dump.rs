@@ -7,6 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
+use rivermark_output::human;
 use rivermark_rdb::{EntriesRead, FileError, NodeLocation, Record, Value};
 use rivermark_types::UnixMillis;
 
@@ -18,7 +19,7 @@ use crate::model::{
     ApproxTime, Counters, Entry, Group, GroupDetails, Key, Name, Pending, Stream, Summary, local_ms,
 };
 use crate::paging::{Order, Page, PageRequest};
-use crate::progress::{note, size, time};
+use crate::progress::{note, time};
 
 const READ_BUFFER_BYTES: usize = 1 << 20;
 
@@ -60,7 +61,7 @@ impl Dump {
             "{name} is not a regular file: specify the RDB file itself, such as dump.rdb"
         );
         let file = File::open(&path).with_context(|| format!("cannot read {name}"))?;
-        note(&format!("Reading {name} ({}).", size(metadata.len() as f64)));
+        note(&format!("Reading {name} ({}).", human::bytes(metadata.len())));
         let (mut streams, mut inventory) = (BTreeMap::new(), Inventory::default());
         let visit = |Record { database, key, deadline, value }| {
             let key = Key { database: database.try_into().unwrap_or(u32::MAX), name: Name(key) };

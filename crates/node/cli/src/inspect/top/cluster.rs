@@ -1,6 +1,6 @@
 //! The part of `/v1/status` that `top` shows.
 
-use rivermark_inspect::words::{count, duration};
+use rivermark_output::human::{count, duration};
 use serde::{Deserialize, Serialize};
 
 use crate::inspect::table::{Table, or_unknown};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use rivermark_inspect::words::{count, rate};
+use rivermark_output::human::{count, rate};
 use serde::Serialize;
 
 use crate::inspect::table::{Table, or_unknown};

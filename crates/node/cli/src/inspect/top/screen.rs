@@ -4,10 +4,10 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 use rivermark_dial::http::http_get;
-use rivermark_inspect::words::{bytes, count, rate};
 use rivermark_inspect::{
     Column, GroupColumn, GroupRow, GroupState, ListRequest, Listing, StreamColumn, StreamRow,
 };
+use rivermark_output::human::{bytes, count, rate};
 use serde::Serialize;
 
 use super::cluster::{Cluster, NodeRow, node_table};
