@@ -9,9 +9,8 @@ use std::thread::{JoinHandle, sleep};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use rivermark_chaos::Recorder;
 use serde::Serialize;
-
-use crate::recorder::Recorder;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);

@@ -3,8 +3,7 @@
 //! `cargo xtask chaos` builds the server and runs this; docs/consistency.md says what it covers. Start reading at
 //! [`run`].
 
-mod client;
-mod commands;
+mod clients;
 mod containers;
 mod directories;
 mod leaders;
@@ -12,36 +11,33 @@ mod nemesis;
 mod observation;
 mod page;
 mod processes;
-mod recorder;
 mod report;
 mod test_cluster;
-mod transaction;
 mod verdict;
-mod workload;
 
 use std::fs;
 use std::io::BufWriter;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use clap::Parser;
+use rivermark_chaos::{Client, Recorder, drain};
 use rivermark_oracle::Observation;
 use rivermark_oracle::observation::Healed;
 
-use crate::client::{Client, REPLY_TIMEOUT};
+use crate::clients::{LocalNodes, REPLY_TIMEOUT, RunningClients, STREAMS, WORKLOAD, runtime};
 use crate::containers::Containers;
 use crate::leaders::Observer;
 use crate::nemesis::Nemesis;
 use crate::processes::Processes;
-use crate::recorder::Recorder;
 use crate::report::RunReport;
 use crate::test_cluster::TestCluster;
-use crate::workload::{STREAMS, Workload};
 
 const NODES: u16 = 3;
 const SHARDS: u16 = 3;
@@ -94,11 +90,11 @@ fn start(image: Option<&str>, directory: &Path) -> Result<Box<dyn TestCluster>> 
 fn run(seed: u64, faults_for: Duration, image: Option<&str>, directory: &Path) -> Result<RunReport> {
     let mut cluster = start(image, directory)?;
     let recorder = Arc::new(Recorder::create(&directory.join("history.jsonl"))?);
-    let ports: Arc<[u16]> = cluster.ports().into();
-    let mut operator = Client::new(Arc::clone(&recorder), Arc::clone(&ports), 0);
-    workload::prepare(ports[0], &mut operator)?;
+    let (ports, runtime) = (cluster.ports(), runtime()?);
+    let mut operator = Client::new(Arc::clone(&recorder), Rc::new(LocalNodes(ports.clone())), 0);
+    runtime.block_on(WORKLOAD.prepare(&mut operator))?;
     let observer = Observer::start(&recorder, cluster.http_ports());
-    let clients = Workload::start(&recorder, &ports, seed);
+    let clients = RunningClients::start(Arc::clone(&recorder), LocalNodes(ports.clone()), seed)?;
     let mut nemesis = Nemesis::new(seed, NODES, cluster.kinds());
     let mut findings = Vec::new();
     let deadline = Instant::now() + faults_for;
@@ -111,14 +107,14 @@ fn run(seed: u64, faults_for: Duration, image: Option<&str>, directory: &Path) -
         Ok(Err(error)) => findings.push(format!("a fault could not be injected or healed: {error:#}")),
         Err(_) => findings.push("a node or the cluster did not recover after a fault".to_owned()),
     }
-    let (unsent, panicked) = clients.finish();
-    if panicked > 0 {
-        findings.push(format!("{panicked} clients panicked"));
-    }
+    let unsent = clients.finish().unwrap_or_else(|| {
+        findings.push("a client panicked".to_owned());
+        0
+    });
     let leaders = observer.finish();
     let mut observation = None;
     if has_recovered {
-        let (end, found) = read_final_state(&ports, &mut operator, healed_ns);
+        let (end, found) = runtime.block_on(read_final_state(&ports, &mut operator, healed_ns));
         observation = end;
         findings.extend(found);
         findings.extend(differing_replicas(&*cluster));
@@ -152,16 +148,17 @@ fn differing_replicas(cluster: &dyn TestCluster) -> Option<String> {
 }
 
 /// Drains the groups and reads the final state. Also returns any findings.
-fn read_final_state(ports: &[u16], operator: &mut Client, at_ns: u64) -> (Option<Observation>, Vec<String>) {
+async fn read_final_state(
+    ports: &[u16],
+    operator: &mut Client,
+    at_ns: u64,
+) -> (Option<Observation>, Vec<String>) {
     sleep(SETTLE_TIME);
     // Its connection is from before the faults.
     operator.drop_connection();
     let mut findings = Vec::new();
     for key in STREAMS {
-        match workload::drain(operator, key) {
-            Ok(drained) => println!("drained {drained} entries of {key}"),
-            Err(error) => findings.push(format!("{error:#}")),
-        }
+        findings.extend(drain(operator, key).await.err().map(|error| format!("{error:#}")));
     }
     if !findings.is_empty() {
         return (None, findings);

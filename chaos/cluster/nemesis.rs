@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
+use rivermark_chaos::Recorder;
 use serde::Serialize;
 
-use crate::recorder::Recorder;
 use crate::test_cluster::{FaultKind, TestCluster};
 
 /// A fault that was injected and repaired.

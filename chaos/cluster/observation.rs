@@ -6,14 +6,15 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, bail};
+use rivermark_chaos::GROUP;
+use rivermark_chaos::commands::{entries, field, id, pending_entry};
 use rivermark_oracle::Observation;
 use rivermark_oracle::observation::{Drained, FinalGroup, FinalPending, FinalStream};
 use rivermark_oracle::operation::Entry;
 use rivermark_tests::{Connection, Reply as Wire};
 use rivermark_types::EntryId;
 
-use crate::commands::{entries, field, id, pending_entry};
-use crate::workload::{GROUP, STREAMS};
+use crate::clients::STREAMS;
 
 const PAGE: &str = "1000";
 

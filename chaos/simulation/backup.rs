@@ -5,6 +5,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -12,6 +13,7 @@ use bytes::Bytes;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use rivermark_backup::InMemoryBackup;
+use rivermark_chaos::Recorder;
 use rivermark_commands::query::{Direction, XRange};
 use rivermark_commands::{Outcome, Query};
 use rivermark_oracle::{EventKind, History, Operation};
@@ -20,11 +22,9 @@ use rivermark_tests::Reply as Wire;
 use rivermark_types::{DatabaseIndex, EntryId, StreamKey};
 use tokio::time::{sleep, timeout};
 
-use crate::client::Connection;
+use crate::clients::{STREAMS, connect};
 use crate::final_checks::ask;
-use crate::history::Recorder;
 use crate::operator::{cluster_id, operator};
-use crate::workload::STREAMS;
 
 /// Backups cost CPU time, so only seeds that are multiples of this take them.
 const SEEDS_PER_BACKUP_SEED: u64 = 3;
@@ -38,7 +38,7 @@ const RESTORED_PREFIX: &str = "restored:";
 type EntryKey = (String, String);
 
 pub struct Backups {
-    recorder: Rc<Recorder>,
+    recorder: Arc<Recorder>,
     nodes: u64,
     cluster_id: u128,
     seed: u64,
@@ -51,7 +51,7 @@ impl Backups {
     ///
     /// # Errors
     /// If the first node does not reply.
-    pub async fn new(recorder: Rc<Recorder>, nodes: u64, seed: u64) -> Result<Option<Rc<Self>>> {
+    pub async fn new(recorder: Arc<Recorder>, nodes: u64, seed: u64) -> Result<Option<Rc<Self>>> {
         if !seed.is_multiple_of(SEEDS_PER_BACKUP_SEED) {
             return Ok(None);
         }
@@ -100,7 +100,7 @@ impl Backups {
         let restored =
             backup.restore(operator(self.cluster_id, self.nodes), &keys, RESTORED_PREFIX.as_bytes());
         restored.await.context("cannot restore into the repaired cluster")?;
-        let (contents, mut connection) = (backup.contents()?, Connection::open(1).await?);
+        let (contents, mut connection) = (backup.contents()?, connect(1).await?);
         let mut findings = Vec::new();
         for name in STREAMS {
             let copy = format!("{RESTORED_PREFIX}{name}");

@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use clap::ValueEnum;
 use parking_lot::Mutex;
+use rivermark_raft::mutants::Mutant;
 use rustix::process::Signal;
 
-use crate::mutant::Mutant;
 use crate::outcome::FailureKind;
 
 /// This many failures are printed in full; the rest are only named.

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use rivermark_chaos::commands::{entries, field, id, pending_entry};
+use rivermark_chaos::{Connection, GROUP};
 use rivermark_dial::http::get_over;
 use rivermark_oracle::Observation;
 use rivermark_oracle::observation::{Drained, FinalGroup, FinalPending, FinalStream, ReplicaDigest};
@@ -14,11 +16,9 @@ use rivermark_types::EntryId;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::client::Connection;
+use crate::clients::{STREAMS, connect};
 use crate::cluster::{ClusterSpec, HTTP_PORT, host};
-use crate::commands::{entries, field, id, pending_entry};
 use crate::network::SimulatedSocket;
-use crate::workload::{GROUP, STREAMS};
 
 const PAGE: &str = "1000";
 /// How long a healed cluster may take until doctor has no findings.
@@ -31,11 +31,10 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// # Errors
 /// If a node does not reply, or a group is missing.
 pub async fn observe(nodes: u64) -> Result<(Observation, Vec<String>)> {
-    let first = streams(&mut Connection::open(1).await?).await.context("node 1")?;
+    let first = streams(&mut connect(1).await?).await.context("node 1")?;
     let mut differences = Vec::new();
     for node in 2..=nodes {
-        let other =
-            streams(&mut Connection::open(node).await?).await.with_context(|| format!("node {node}"))?;
+        let other = streams(&mut connect(node).await?).await.with_context(|| format!("node {node}"))?;
         let differing = STREAMS.iter().filter(|key| first.get(**key) != other.get(**key));
         differences.extend(
             differing.map(|key| format!("nodes 1 and {node} return different final states for {key}")),
@@ -77,7 +76,7 @@ pub async fn check_without(
 }
 
 async fn write_and_read(node: u64) -> Result<BTreeMap<String, FinalStream>> {
-    let mut connection = Connection::open(node).await?;
+    let mut connection = connect(node).await?;
     for key in STREAMS {
         // In the same shard as the stream.
         ask(&mut connection, &["XADD", &format!("{{{key}}}:after"), "*", "f", "v"]).await?;

@@ -5,28 +5,21 @@
 
 mod backup;
 mod campaign;
-mod client;
+mod clients;
 mod cluster;
-#[path = "../cluster/commands.rs"]
-mod commands;
 mod copies;
 mod determinism;
 mod disk;
 mod final_checks;
 mod fingerprint;
-mod history;
 mod memory_limit;
-mod mutant;
 mod nemesis;
 mod network;
 mod operator;
 mod outcome;
 mod run;
 mod scenario;
-#[path = "../cluster/transaction.rs"]
-mod transaction;
 mod trials;
-mod workload;
 mod world;
 
 use std::path::PathBuf;
@@ -36,6 +29,7 @@ use std::{io, panic};
 use anyhow::{Context, Result};
 use clap::Parser;
 use parking_lot::Mutex;
+use rivermark_raft::mutants::{self, Mutant};
 use rustix::process::{Resource, Rlimit, setrlimit};
 use tracing_subscriber::Layer;
 use tracing_subscriber::filter::Targets;
@@ -43,7 +37,6 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::campaign::CampaignArguments;
-use crate::mutant::Mutant;
 use crate::outcome::{Failure, FailureKind};
 
 #[global_allocator]
@@ -105,9 +98,13 @@ fn one(arguments: OneArguments) -> Result<ExitCode> {
             let lines = tracing_subscriber::fmt::layer().with_writer(io::stderr).with_ansi(false);
             tracing_subscriber::registry().with(lines.with_filter(filter)).init();
         }
-        mutant.inspect(|mutant| mutant.switch_on());
+        if let Some(mutant) = mutant {
+            mutants::switch_on(mutant);
+        }
         run::simulate(seed, |machine| {
-            mutant.inspect(|mutant| mutant.prepare(machine));
+            if mutant == Some(Mutant::SkipFsync) {
+                machine.files().ignore_syncs();
+            }
         })
     });
     let ended = simulating.context("starting the simulation's thread")?.join();

@@ -6,10 +6,11 @@
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use rivermark_chaos::Connection;
 use rivermark_tests::Reply as Wire;
 use tokio::time::sleep;
 
-use crate::client::Connection;
+use crate::clients::connect;
 use crate::cluster::ClusterSpec;
 use crate::final_checks::ask;
 use crate::trials::hash_tag;
@@ -26,8 +27,8 @@ pub async fn check(spec: ClusterSpec) -> Result<Option<String>> {
     let keys: Vec<String> = (0..spec.shards).map(|shard| hash_tag(shard, spec.shards) + "memory").collect();
     for node in 1..=spec.nodes {
         // A node that is at its limit refuses its own clients before any shard does.
-        let mut client = Connection::open(node % spec.nodes + 1).await?;
-        let mut limited = Connection::open(node).await?;
+        let mut client = connect(node % spec.nodes + 1).await?;
+        let mut limited = connect(node).await?;
         for key in &keys {
             is_full(&mut client, key).await?;
         }

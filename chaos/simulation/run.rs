@@ -12,6 +12,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
+use rivermark_chaos::{Client, Nodes, Recorder, drain};
 use rivermark_oracle::keyspace::{self, PipelineOrder, Trial};
 use rivermark_oracle::observation::Healed;
 use rivermark_oracle::{History, Observation, Verdict, check};
@@ -19,15 +20,13 @@ use tokio::task::JoinSet;
 use turmoil::Builder;
 
 use crate::backup::Backups;
-use crate::client::{Client, REPLY_TIMEOUT};
+use crate::clients::{REPLY_TIMEOUT, STREAMS, SimulatedNodes, WORKLOAD};
 use crate::cluster::{ClusterSpec, Machine, name};
-use crate::history::Recorder;
 use crate::nemesis::Nemesis;
 use crate::operator::ReplicaMover;
 use crate::outcome::{Failure, FailureKind, Outcome};
 use crate::scenario::Scenario;
 use crate::trials::Trials;
-use crate::workload::{self, Actor, STREAMS};
 use crate::world::{CLIENTS, World};
 use crate::{determinism, final_checks, fingerprint, memory_limit};
 
@@ -100,7 +99,9 @@ struct Shared {
     stage: Cell<Stage>,
     /// When everything was repaired and clients had noticed it, on the history's clock.
     healed_ns: Cell<u64>,
-    recorder: RefCell<Option<Rc<Recorder>>>,
+    recorder: RefCell<Option<Arc<Recorder>>>,
+    /// When the history began, on the simulation's clock.
+    history_began: Cell<Duration>,
     trials: RefCell<Option<Rc<Trials>>>,
     observation: RefCell<Option<Observation>>,
     /// Nodes that should be down at the end.
@@ -116,6 +117,7 @@ pub fn simulate(seed: u64, prepare: impl Fn(&Machine)) -> Outcome {
         stage: Cell::new(Stage::Bootstrap),
         healed_ns: Cell::new(0),
         recorder: RefCell::default(),
+        history_began: Cell::default(),
         trials: RefCell::default(),
         observation: RefCell::default(),
         down: RefCell::default(),
@@ -139,7 +141,8 @@ pub fn simulate(seed: u64, prepare: impl Fn(&Machine)) -> Outcome {
     let mut world = World::new(sim, seed, machines, plan.latency_max);
     world.sim.client(CLIENTS, clients(Rc::clone(&shared), Rc::clone(&world.probe)));
     let stuck = drive(&mut world, &shared).err();
-    let history = shared.recorder.borrow().as_ref().map(|recorder| recorder.take()).unwrap_or_default();
+    let history =
+        shared.recorder.borrow().as_ref().and_then(|recorder| recorder.take().ok()).unwrap_or_default();
     let trials = shared.trials.take().map(|trials| trials.recorded()).unwrap_or_default();
     let observation = shared.observation.take();
     for text in
@@ -194,9 +197,8 @@ fn drive(world: &mut World, shared: &Shared) -> Result<(), String> {
             Stage::Faults if lasted < shared.plan.faults_for => nemesis.inject(world),
             Stage::Faults => {
                 world.heal();
-                let recorder = shared.recorder.borrow();
                 let noticed = world.now() + DETECTION_DELAY;
-                shared.healed_ns.set(recorder.as_ref().map_or(0, |recorder| recorder.at_ns(noticed)));
+                shared.healed_ns.set(noticed.saturating_sub(shared.history_began.get()).as_nanos() as u64);
                 shared.stage.set(Stage::Recovery);
                 since = world.now();
             }
@@ -217,27 +219,28 @@ fn drive(world: &mut World, shared: &Shared) -> Result<(), String> {
 
 /// The program in which all clients run.
 async fn clients(shared: Rc<Shared>, probe: Rc<Cell<Option<usize>>>) -> turmoil::Result {
-    let recorder = Rc::new(Recorder::new());
-    shared.recorder.replace(Some(Rc::clone(&recorder)));
+    shared.history_began.set(turmoil::sim_elapsed().unwrap_or_default());
+    let recorder = Arc::new(Recorder::in_memory());
+    shared.recorder.replace(Some(Arc::clone(&recorder)));
     let nodes = shared.plan.spec.nodes;
-    let mut operator = Client::new(Rc::clone(&recorder), nodes, 0);
-    workload::prepare(&mut operator).await?;
+    let network: Rc<dyn Nodes> = Rc::new(SimulatedNodes(nodes));
+    let mut operator = Client::new(Arc::clone(&recorder), Rc::clone(&network), 0);
+    WORKLOAD.prepare(&mut operator).await?;
     let mut mover = ReplicaMover::new(nodes, shared.plan.seed).await?;
-    let trials = Rc::new(Trials::new(Rc::clone(&recorder), shared.plan.spec, shared.plan.seed).await?);
+    let trials = Rc::new(Trials::new(Arc::clone(&recorder), shared.plan.spec, shared.plan.seed).await?);
     shared.trials.replace(Some(Rc::clone(&trials)));
-    let backups = Backups::new(Rc::clone(&recorder), nodes, shared.plan.seed).await?;
+    let backups = Backups::new(Arc::clone(&recorder), nodes, shared.plan.seed).await?;
     shared.stage.set(shared.plan.scenario.map_or(Stage::Faults, Stage::Scenario));
     let mut tasks = JoinSet::new();
-    for (number, (key, role)) in (0..).zip(workload::clients()) {
-        let mut actor = Actor::new(Rc::clone(&recorder), nodes, number, key, shared.plan.seed);
+    for mut actor in WORKLOAD.actors(&recorder, &network, shared.plan.seed) {
         let shared = Rc::clone(&shared);
         tasks.spawn_local(async move {
             while shared.stage.get() != Stage::Ending {
-                actor.step(role).await;
+                actor.step().await;
             }
         });
     }
-    tasks.spawn_local(run_probes(Rc::clone(&shared), Rc::clone(&recorder), probe));
+    tasks.spawn_local(run_probes(Rc::clone(&shared), Arc::clone(&recorder), probe));
     let trying = Rc::clone(&shared);
     tasks.spawn_local(
         Rc::clone(&trials).run(move || matches!(trying.stage.get(), Stage::Recovery | Stage::Ending)),
@@ -263,7 +266,7 @@ async fn clients(shared: Rc<Shared>, probe: Rc<Cell<Option<usize>>>) -> turmoil:
     // Its connection is from before the faults.
     operator.drop_connection();
     for key in STREAMS {
-        workload::drain(&mut operator, key).await?;
+        drain(&mut operator, key).await?;
     }
     run_final_checks(&shared, &trials, backups.as_deref()).await
 }
@@ -299,12 +302,13 @@ async fn run_final_checks(shared: &Shared, trials: &Trials, backups: Option<&Bac
 }
 
 /// Performs the single writes that a scenario requests, see [`World::probe`].
-async fn run_probes(shared: Rc<Shared>, recorder: Rc<Recorder>, probe: Rc<Cell<Option<usize>>>) {
+async fn run_probes(shared: Rc<Shared>, recorder: Arc<Recorder>, probe: Rc<Cell<Option<usize>>>) {
     let mut number = 0;
     while matches!(shared.stage.get(), Stage::Scenario(_)) {
         if let Some(index) = probe.get() {
             number += 1;
-            workload::probe(Rc::clone(&recorder), shared.plan.spec.nodes, index as u64, number).await;
+            let nodes = Rc::new(SimulatedNodes(shared.plan.spec.nodes));
+            WORKLOAD.probe(&mut Client::new(Arc::clone(&recorder), nodes, index as u64), number).await;
             probe.set(None);
         }
         tokio::time::sleep(TICK).await;

@@ -9,12 +9,14 @@ mod wire;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
 use futures_util::future::join_all;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
+use rivermark_chaos::Recorder;
 use rivermark_cluster::assign_slots;
 use rivermark_oracle::keyspace::{Action, Command, Key, Outcome, PipelineOrder, Trial};
 use rivermark_tests::Reply as Wire;
@@ -22,11 +24,9 @@ use rivermark_types::Slot;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::client::Connection;
+use crate::clients::{STREAMS, connect};
 use crate::cluster::ClusterSpec;
 use crate::final_checks::ask;
-use crate::history::Recorder;
-use crate::workload::STREAMS;
 use plans::{Plan, Script, TrialKind};
 use session::{Context, Session};
 use wire::Names;
@@ -45,7 +45,7 @@ const FINAL_READ_PAUSE: Duration = Duration::from_millis(200);
 
 /// All trials of a run.
 pub struct Trials {
-    recorder: Rc<Recorder>,
+    recorder: Arc<Recorder>,
     spec: ClusterSpec,
     /// The DUMP that RESTORE sends.
     dump: Rc<[u8]>,
@@ -72,8 +72,8 @@ pub fn hash_tag(shard: u32, shards: u32) -> String {
 impl Trials {
     /// # Errors
     /// If the first node does not serve.
-    pub async fn new(recorder: Rc<Recorder>, spec: ClusterSpec, seed: u64) -> Result<Self> {
-        let mut connection = Connection::open(1).await?;
+    pub async fn new(recorder: Arc<Recorder>, spec: ClusterSpec, seed: u64) -> Result<Self> {
+        let mut connection = connect(1).await?;
         ask(&mut connection, &["XADD", "template", "0-1", "payload", "0"]).await?;
         let Wire::Bulk(dump) = ask(&mut connection, &["DUMP", "template"]).await? else {
             bail!("DUMP returned no payload");
@@ -143,7 +143,7 @@ impl Trials {
         let name = format!("{number} ({kind:?}, database {database})");
         let trial = Trial { name, shards, pipeline_order, ..Trial::default() };
         let names = Names::new(number, &keys, shards, Rc::clone(&self.dump));
-        let context = Rc::new(Context::new(trial, names, database, Rc::clone(&self.recorder)));
+        let context = Rc::new(Context::new(trial, names, database, Arc::clone(&self.recorder)));
         self.started.borrow_mut().push(Rc::clone(&context));
         join_all(setup.into_iter().map(|script| self.run_script(&context, script))).await;
         self.pause(DELAY_MS_MAX).await;
@@ -196,7 +196,7 @@ impl Trials {
     /// # Errors
     /// If the cluster does not serve.
     pub async fn check_expiry(&self) -> Result<Option<String>> {
-        let mut connection = Connection::open(1).await?;
+        let mut connection = connect(1).await?;
         for context in self.expiring.take() {
             let exists = context.names.words(&Command::Exists(context.names.keys().collect()));
             match connection.command(&exists).await? {
@@ -224,7 +224,7 @@ impl Trials {
         if !is_flushed {
             return Ok(None);
         }
-        let left = ask(&mut Connection::open(1).await?, &[&["EXISTS"], STREAMS].concat()).await?;
+        let left = ask(&mut connect(1).await?, &[&["EXISTS"], STREAMS].concat()).await?;
         Ok((left != Wire::Integer(0)).then(|| format!("after FLUSHALL, EXISTS of {STREAMS:?} is {left:?}")))
     }
 

@@ -17,7 +17,7 @@ const EXCUSED: &[(&str, &str)] = &[
 
 /// The files that turn a workload's operations into commands.
 const WORKLOADS: &[&str] =
-    &["chaos/cluster/commands.rs", "chaos/simulation/workload.rs", "chaos/simulation/trials/wire.rs"];
+    &["chaos/workload/commands.rs", "chaos/workload/actor.rs", "chaos/simulation/trials/wire.rs"];
 
 /// The text of a file, without comments and tests.
 fn code(path: &str) -> String {

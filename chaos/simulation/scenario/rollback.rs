@@ -17,10 +17,9 @@ use rivermark_tests::Reply;
 use tokio::time::sleep;
 
 use super::{SETTLE_TIME, ScenarioResult, expect, is_healthy, leaders, random_machines, replicas, wait};
-use crate::client::Connection;
+use crate::clients::{STREAMS, connect};
 use crate::cluster::{ClusterSpec, DATA_DIRECTORY};
 use crate::final_checks::{ask, get_json};
-use crate::workload::STREAMS;
 use crate::world::{CLIENTS, Repair, World};
 
 /// After this time, a replica has saved that an entry is committed.
@@ -159,7 +158,7 @@ async fn missing(node: u64, added: Vec<Added>) -> Vec<Added> {
 
 async fn retry(node: u64, words: &[&str]) -> Reply {
     loop {
-        if let Ok(mut connection) = Connection::open(node).await
+        if let Ok(mut connection) = connect(node).await
             && let Ok(reply) = ask(&mut connection, words).await
         {
             return reply;

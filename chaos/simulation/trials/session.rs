@@ -2,15 +2,15 @@
 
 use std::cell::{Cell, RefCell};
 use std::io;
-use std::rc::Rc;
+use std::sync::Arc;
 
+use rivermark_chaos::{Connection, Nodes, Recorder};
 use rivermark_oracle::keyspace::{Command, Outcome, Request, Trial};
 use rivermark_tests::Reply as Wire;
 use rivermark_tests::resp::encode;
 
 use super::wire::{self, Names};
-use crate::client::Connection;
-use crate::history::Recorder;
+use crate::clients::SimulatedNodes;
 
 /// A trial sends no more after this many writes of unknown outcome, because each multiplies the orders to search.
 const UNKNOWN_WRITES_MAX: usize = 3;
@@ -20,13 +20,13 @@ pub struct Context {
     pub names: Names,
     database: u8,
     trial: RefCell<Trial>,
-    recorder: Rc<Recorder>,
+    recorder: Arc<Recorder>,
     last_ns: Cell<u64>,
     pipelines: Cell<u64>,
 }
 
 impl Context {
-    pub fn new(trial: Trial, names: Names, database: u8, recorder: Rc<Recorder>) -> Self {
+    pub fn new(trial: Trial, names: Names, database: u8, recorder: Arc<Recorder>) -> Self {
         let (last_ns, pipelines) = Default::default();
         Self { names, database, trial: RefCell::new(trial), recorder, last_ns, pipelines }
     }
@@ -150,7 +150,7 @@ impl<'a> Session<'a> {
 
     async fn connect(&mut self) -> Option<Connection> {
         self.watch = None;
-        let mut connection = Connection::open_any(self.nodes, self.home).await?;
+        let mut connection = SimulatedNodes(self.nodes).connect_any(self.home).await?;
         if self.context.database != 0 {
             let selected = connection.command(&["SELECT", &self.context.database.to_string()]).await;
             let Ok(Wire::Simple(_)) = selected else { return None };

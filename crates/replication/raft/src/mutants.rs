@@ -6,10 +6,13 @@
 use std::sync::atomic::{AtomicU8, Ordering};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "clap", derive(clap::ValueEnum))]
 #[repr(u8)]
 pub enum Mutant {
+    /// Data counts as durable although it was never synced. The simulated disk does this.
+    SkipFsync = 1,
     /// A leader counts a missing response from a follower as an acknowledgement.
-    AnswerBeforeCommit = 1,
+    AnswerBeforeCommit,
     /// After a restart, a node remembers the terms in its log, but not a vote that it cast later.
     ForgetVote,
     /// Repeated commands are not recognised, and take effect again.

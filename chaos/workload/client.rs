@@ -1,22 +1,23 @@
-//! A cluster client that records its operations in the history.
+//! A client that records its operations in the history.
 //!
 //! It prefers its home node and uses the others while that node is down. After an operation with an unknown outcome, it
 //! continues as a new process in the history, on a new connection.
 
+use std::rc::Rc;
 use std::sync::Arc;
-use std::thread::sleep;
 use std::time::Duration;
 
+use anyhow::bail;
 use rivermark_oracle::operation::Reply;
 use rivermark_oracle::{EventKind, Operation};
-use rivermark_tests::{Connection, Reply as Wire};
+use rivermark_tests::Reply as Wire;
+use tokio::time::sleep;
 
 use crate::commands;
+use crate::connection::{Connection, Nodes};
 use crate::recorder::Recorder;
 use crate::transaction::Transaction;
 
-/// How long a client waits for a reply: longer than any pause that the nemesis causes.
-pub const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,33 +33,34 @@ pub enum CallResult {
 
 pub struct Client {
     recorder: Arc<Recorder>,
-    ports: Arc<[u16]>,
-    home: usize,
+    nodes: Rc<dyn Nodes>,
+    home: u64,
     connection: Option<Connection>,
     process: u64,
     unsent: u64,
 }
 
 impl Client {
-    /// A client that prefers the node with the port at index `home`, which wraps around.
-    pub fn new(recorder: Arc<Recorder>, ports: Arc<[u16]>, home: usize) -> Self {
+    /// A client that prefers the node with index `home`, which wraps around.
+    pub fn new(recorder: Arc<Recorder>, nodes: Rc<dyn Nodes>, home: u64) -> Self {
         let process = recorder.new_process();
-        Self { recorder, home: home % ports.len(), ports, connection: None, process, unsent: 0 }
+        Self { recorder, nodes, home, connection: None, process, unsent: 0 }
     }
 
     /// Sends an operation, and records its invocation and completion.
     ///
     /// # Panics
     /// If it is not an operation that workloads send.
-    pub fn call(&mut self, operation: Operation) -> CallResult {
+    pub async fn call(&mut self, operation: Operation) -> CallResult {
         let words = commands::words(&operation).expect("workloads send only what commands.rs knows");
-        let Some(mut connection) = self.connection.take().or_else(|| self.connect()) else {
+        let kept = self.connection.take();
+        let Some(mut connection) = (if kept.is_some() { kept } else { self.connect().await }) else {
             self.unsent += 1;
-            sleep(RECONNECT_PAUSE);
+            sleep(RECONNECT_PAUSE).await;
             return CallResult::Unsent;
         };
         self.recorder.record(self.process, EventKind::Invoke { operation: operation.clone() });
-        let wire = match connection.command(&words) {
+        let wire = match connection.command(&words).await {
             Ok(wire) => wire,
             Err(error) => return self.give_up(error.to_string()),
         };
@@ -78,18 +80,39 @@ impl Client {
         CallResult::Reply(reply)
     }
 
+    /// Sends a command that does not belong in the history, and retries until it succeeds.
+    ///
+    /// # Errors
+    /// If the cluster refuses it.
+    pub async fn configure(&mut self, words: &[&str]) -> anyhow::Result<()> {
+        loop {
+            if let Some(mut connection) = self.connect().await
+                && let Ok(reply) = connection.command(words).await
+            {
+                match reply {
+                    Wire::Error(error) if commands::is_refusal(&error) => {
+                        bail!("{}: {error}", words.join(" "))
+                    }
+                    Wire::Error(_) => {}
+                    _ => return Ok(()),
+                }
+            }
+            sleep(RECONNECT_PAUSE).await;
+        }
+    }
+
     /// Adds an entry to each stream in one transaction, and records it. Without a connection, it does nothing.
-    pub fn transact(&mut self, first: &str, streams: &[&str], payload: &str) {
+    pub async fn transact(&mut self, first: &str, streams: &[&str], payload: &str) {
         let Some(mut connection) = self.connection.take() else { return };
         let transaction = Transaction::new(first, streams, payload, || self.recorder.new_process());
         for words in transaction.queued() {
-            if !matches!(connection.command(&words), Ok(Wire::Simple(_))) {
+            if !matches!(connection.command(&words).await, Ok(Wire::Simple(_))) {
                 return;
             }
         }
         let record = |process, event| self.recorder.record(process, event);
         transaction.begin(record);
-        let reply = connection.command(&["EXEC"]);
+        let reply = connection.command(&["EXEC"]).await;
         transaction.end(&reply, record);
         self.connection = reply.is_ok().then_some(connection);
     }
@@ -110,13 +133,7 @@ impl Client {
         CallResult::Unknown
     }
 
-    fn connect(&self) -> Option<Connection> {
-        (0..self.ports.len()).find_map(|step| {
-            let port = self.ports[(self.home + step) % self.ports.len()];
-            let mut connection = Connection::open(port).ok()?;
-            connection.stream().set_read_timeout(Some(REPLY_TIMEOUT)).ok()?;
-            // The container engine accepts connections even for containers that are down.
-            connection.command(&["PING"]).ok().filter(|reply| !reply.is_error()).map(|_| connection)
-        })
+    async fn connect(&self) -> Option<Connection> {
+        self.nodes.connect_any(self.home).await
     }
 }

@@ -1,6 +1,7 @@
 //! The workload: writers, readers and group workers on a few streams.
 
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -14,16 +15,13 @@ use rivermark_types::EntryId;
 use tokio::time::sleep;
 
 use crate::client::{CallResult, Client};
-use crate::history::Recorder;
+use crate::connection::Nodes;
+use crate::recorder::Recorder;
 use crate::transaction::TRANSACTION_EVERY;
 
-/// Enough streams that several shards have some.
-pub const STREAMS: &[&str] = &["orders", "payments", "clicks"];
 /// The only group of each stream.
 pub const GROUP: &str = "workers";
 const COUNT_MAX: usize = 20;
-/// The longest pause between a client's operations.
-const PACE_MS_MAX: u64 = 200;
 /// After one operation in this many, a client returns to its home node.
 const RECONNECT_ONE_IN: u32 = 30;
 /// After this many attempts, the outcome stays unknown.
@@ -37,7 +35,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// What a client does.
 #[derive(Clone, Copy, Debug)]
-pub enum Role {
+enum Role {
     /// Appends entries. About half of them are idempotent, and are sent again until their outcome is known.
     /// Some go to all streams in one transaction.
     Writer,
@@ -47,36 +45,80 @@ pub enum Role {
     Worker,
 }
 
-/// The clients of a run, as streams and roles.
-pub fn clients() -> impl Iterator<Item = (&'static str, Role)> {
-    let roles = [Role::Writer, Role::Writer, Role::Reader, Role::Worker, Role::Worker];
-    STREAMS.iter().flat_map(move |key| roles.map(|role| (*key, role)))
+/// The size of a run.
+#[derive(Clone, Copy, Debug)]
+pub struct Workload {
+    pub streams: &'static [&'static str],
+    /// Each stream also has a reader and two workers.
+    pub writers_per_stream: usize,
+    /// The longest pause between a client's operations.
+    pub pause_ms_max: u64,
+}
+
+impl Workload {
+    /// The clients of a run. Consecutive ones have different home nodes.
+    pub fn actors(self, recorder: &Arc<Recorder>, nodes: &Rc<dyn Nodes>, seed: u64) -> Vec<Actor> {
+        let writers = std::iter::repeat_n(Role::Writer, self.writers_per_stream);
+        let roles = writers.chain([Role::Reader, Role::Worker, Role::Worker]);
+        let clients = self.streams.iter().flat_map(|key| roles.clone().map(|role| (*key, role)));
+        let actor = |(number, (key, role)): (u64, (&str, Role))| Actor {
+            client: Client::new(Arc::clone(recorder), Rc::clone(nodes), number),
+            random: StdRng::seed_from_u64(seed ^ (number + 1).rotate_left(32)),
+            workload: self,
+            role,
+            key: key.to_owned(),
+            number,
+            iterations: 0,
+        };
+        (0..).zip(clients).map(actor).collect()
+    }
+
+    /// Creates the streams and groups, and makes the idempotence window longer than any retries in a run.
+    pub async fn prepare(self, client: &mut Client) -> Result<()> {
+        for key in self.streams {
+            let create = Operation::XgroupCreate {
+                key: (*key).to_owned(),
+                group: GROUP.to_owned(),
+                cursor: Cursor::At(EntryId::MIN),
+            };
+            let mut failures = 0;
+            loop {
+                match client.call(create.clone()).await {
+                    CallResult::Reply(_) => break,
+                    // The reply to the first attempt may have been lost.
+                    CallResult::Refused(error) if error.starts_with("BUSYGROUP") => break,
+                    other if failures == FAILURES_MAX => bail!("XGROUP CREATE {key}: {other:?}"),
+                    _ => failures += 1,
+                }
+                sleep(RETRY_PAUSE).await;
+            }
+            client.configure(&["XCFGSET", key, "IDMP-DURATION", "86400", "IDMP-MAXSIZE", "10000"]).await?;
+        }
+        Ok(())
+    }
+
+    /// Writes a single entry. `number` makes it unique.
+    pub async fn probe(self, client: &mut Client, number: u64) {
+        let (key, payload) = (self.streams[0].to_owned(), format!("visitor-{number}"));
+        client.call(Operation::Xadd { key, payload, idempotence: None, max_len: None }).await;
+    }
 }
 
 /// A client and its workload state.
 pub struct Actor {
-    client: Client,
+    pub client: Client,
     random: StdRng,
+    workload: Workload,
+    role: Role,
     key: String,
     number: u64,
     iterations: u64,
 }
 
 impl Actor {
-    pub fn new(recorder: Rc<Recorder>, nodes: u64, number: u64, key: &str, seed: u64) -> Self {
-        let random = StdRng::seed_from_u64(seed ^ (number + 1).rotate_left(32));
-        Self {
-            client: Client::new(recorder, nodes, number),
-            random,
-            key: key.to_owned(),
-            number,
-            iterations: 0,
-        }
-    }
-
     /// Runs one iteration, then pauses for a moment.
-    pub async fn step(&mut self, role: Role) {
-        match role {
+    pub async fn step(&mut self) {
+        match self.role {
             Role::Writer => self.write().await,
             Role::Reader => self.read().await,
             Role::Worker => self.work().await,
@@ -85,7 +127,7 @@ impl Actor {
         if self.random.random_ratio(1, RECONNECT_ONE_IN) {
             self.client.drop_connection();
         }
-        sleep(Duration::from_millis(self.random.random_range(0..PACE_MS_MAX))).await;
+        sleep(Duration::from_millis(self.random.random_range(0..self.workload.pause_ms_max))).await;
     }
 
     async fn write(&mut self) {
@@ -94,7 +136,7 @@ impl Actor {
         let producer = format!("producer-{}", self.number);
         let idempotence = self.random.random_bool(0.5).then_some(Idempotence { producer, number });
         if self.iterations.is_multiple_of(TRANSACTION_EVERY) {
-            return self.client.transact(&self.key, STREAMS, &payload).await;
+            return self.client.transact(&self.key, self.workload.streams, &payload).await;
         }
         let sends = if idempotence.is_some() { SENDS_MAX } else { 1 };
         for _ in 0..sends {
@@ -156,38 +198,6 @@ impl Actor {
             self.client.call(ack(&self.key, &taken)).await;
         }
     }
-}
-
-/// Creates the streams and groups, and makes the idempotence window longer than any retries in a run.
-pub async fn prepare(client: &mut Client) -> Result<()> {
-    for key in STREAMS {
-        let create = Operation::XgroupCreate {
-            key: (*key).to_owned(),
-            group: GROUP.to_owned(),
-            cursor: Cursor::At(EntryId::MIN),
-        };
-        let mut failures = 0;
-        loop {
-            match client.call(create.clone()).await {
-                CallResult::Reply(_) => break,
-                // The reply to the first attempt may have been lost.
-                CallResult::Refused(error) if error.starts_with("BUSYGROUP") => break,
-                other if failures == FAILURES_MAX => bail!("XGROUP CREATE {key}: {other:?}"),
-                _ => failures += 1,
-            }
-            sleep(RETRY_PAUSE).await;
-        }
-        client.configure(&["XCFGSET", key, "IDMP-DURATION", "86400", "IDMP-MAXSIZE", "10000"]).await?;
-    }
-    Ok(())
-}
-
-/// Writes a single entry through a node, as a new client. `number` makes the entry unique.
-pub async fn probe(recorder: Rc<Recorder>, nodes: u64, home: u64, number: u64) {
-    let (key, payload) = (STREAMS[0].to_owned(), format!("visitor-{number}"));
-    Client::new(recorder, nodes, home)
-        .call(Operation::Xadd { key, payload, idempotence: None, max_len: None })
-        .await;
 }
 
 /// Reads and acks the group's new entries until there are none left.
