@@ -78,7 +78,7 @@ impl Operation {
         let (id, node) = (NodeId::new(node.id), as_member(node));
         // A slow lookup must not use up the timeout of the handshake, which reuses its result.
         rivermark_dial::resolve(&node.rpc_address).await?;
-        let (speaks, other_cluster) = self.operator.probe_node(&node).await.map_err(|reason| {
+        let (protocol_version, other_cluster) = self.operator.probe_node(&node).await.map_err(|reason| {
             anyhow!(
                 "node {id} was not added: the handshake with its RPC address {} failed: {reason}. Give it the same \
                  `cluster-secret`, or `tls-cluster` and a certificate, as the other nodes, and pass a configuration \
@@ -92,7 +92,7 @@ impl Operation {
                  empty data-dir, and with nodes of this cluster as its initial-nodes"
             );
         }
-        if !self.operator.topology().await?.admits(speaks) {
+        if !self.operator.topology().await?.admits(protocol_version) {
             bail!(
                 "node {id} was not added: the cluster uses features of a newer release. Upgrade the node first"
             );

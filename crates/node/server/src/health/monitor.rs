@@ -184,7 +184,7 @@ impl HealthMonitor {
             version: VERSION.to_owned(),
             resp_address: addresses.resp_address,
             http_address: addresses.http_address,
-            speaks: PROTOCOL_VERSION,
+            protocol_version: PROTOCOL_VERSION,
         })
     }
 }

@@ -28,7 +28,7 @@ pub async fn try_version(cluster: &ClusterHandle, health_monitor: &HealthMonitor
     // Checking local knowledge first avoids querying the other nodes forevery request.
     let routers = health_monitor.routers.recent();
     let is_supported = |version: &u32| {
-        cluster.raft.all_support(*version) && routers.iter().all(|router| router.speaks >= *version)
+        cluster.raft.all_support(*version) && routers.iter().all(|router| router.protocol_version >= *version)
     };
     let candidates: Vec<u32> = (version..=PROTOCOL_VERSION).rev().filter(is_supported).collect();
     if candidates.is_empty() {
@@ -56,5 +56,5 @@ pub async fn try_version_for_keys(node: &Node, version: u32, keys: &[StreamKey])
 
 fn all_routers_support(statuses: &[StatusResponse], version: u32) -> bool {
     statuses.iter().any(|status| Duration::from_millis(status.uptime_ms) >= ROUTERS_KNOWN_AFTER)
-        && statuses.iter().flat_map(|status| &status.routers).all(|router| router.speaks >= version)
+        && statuses.iter().flat_map(|status| &status.routers).all(|router| router.protocol_version >= version)
 }

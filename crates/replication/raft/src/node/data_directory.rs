@@ -127,8 +127,11 @@ impl DataDirectory {
     }
 
     /// Persists the ids of the directories that the cluster is bootstrapped with.
-    pub(crate) async fn set_initial_members(self: &Arc<Self>, founders: Vec<u64>) -> Result<(), FatalError> {
-        self.change_numbers(move |numbers| numbers.initial_directories = founders).await
+    pub(crate) async fn set_initial_members(
+        self: &Arc<Self>,
+        initial_directories: Vec<u64>,
+    ) -> Result<(), FatalError> {
+        self.change_numbers(move |numbers| numbers.initial_directories = initial_directories).await
     }
 
     /// See [`ReplicaNumbers::of`]. `holds_data` is true if the replica may have voted or acknowledged anything.
@@ -294,7 +297,11 @@ fn info(identity: &NodeIdentity, numbers: &ReplicaNumbers, log: Option<&RaftLog>
     NodeInfo {
         cluster: identity.cluster.or(numbers.bootstrapped_cluster()).map(ClusterId::get),
         empty_directory: (is_unused && !holds_data).then_some(numbers.directory),
-        founders: if numbers.is_initial() { numbers.initial_directories.clone() } else { Vec::new() },
+        initial_directories: if numbers.is_initial() {
+            numbers.initial_directories.clone()
+        } else {
+            Vec::new()
+        },
         protocol_version: PROTOCOL_VERSION,
         avoids_leadership: false,
     }

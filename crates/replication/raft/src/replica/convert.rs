@@ -32,7 +32,7 @@ pub(crate) fn target(
         cluster,
         to_replica: to.number(),
         from_replica: from.number(),
-        remembered: None,
+        ack_watermark: None,
         from_process: process,
     }
 }
@@ -188,16 +188,16 @@ pub(crate) fn vote_request_from_wire(
     })
 }
 
-/// `remembered` is this node's ack watermark for the candidate.
+/// `ack_watermark` is this node's ack watermark for the candidate.
 pub(crate) fn vote_response_to_wire(
     response: VoteResponse<TypeConfig>,
-    remembered: Option<Watermark>,
+    ack_watermark: Option<Watermark>,
 ) -> wire::VoteResponse {
     wire::VoteResponse {
         vote: Some(vote_to_wire(&response.vote)),
         granted: response.vote_granted,
         last: response.last_log_id.map(log_id_to_wire),
-        remembered: remembered.map(watermark_to_wire),
+        ack_watermark: ack_watermark.map(watermark_to_wire),
     }
 }
 

@@ -37,16 +37,20 @@ impl Replica {
         (Members::of(latest.membership()), *latest.log_id())
     }
 
-    /// Adds a replica as a learner, which replaces any other learner of its node. If the node `gives_up` its current
+    /// Adds a replica as a learner, which replaces any other learner of its node. If it is to replace the node's current
     /// replica, that replica's votes and acknowledgements are still intact. Once this has returned, it may be removed
     /// within a second.
     ///
     /// # Errors
     /// Also fails if too few other voters would be left.
-    pub(crate) async fn admit(&self, successor: ReplicaId, gives_up: bool) -> Result<(), MembershipError> {
+    pub(crate) async fn admit(
+        &self,
+        successor: ReplicaId,
+        replaces_replica: bool,
+    ) -> Result<(), MembershipError> {
         let _guard = self.changing.lock().await;
         let (members, at) = self.members();
-        if gives_up {
+        if replaces_replica {
             self.check_removal(successor.node()).await?;
         }
         if !self.is_leader() {
@@ -65,7 +69,7 @@ impl Replica {
         ]);
         self.change(change, at).await?;
         tracing::info!(shard = %self.shard, %successor, "added a learner to the shard");
-        if gives_up { self.check_removal(successor.node()).await } else { Ok(()) }
+        if replaces_replica { self.check_removal(successor.node()).await } else { Ok(()) }
     }
 
     /// Removes a learner, unless it has been removed or promoted meanwhile.

@@ -67,18 +67,18 @@ impl ReplicaNetwork {
 
     /// Like [`Self::target`], with this node's ack watermark for that replica.
     pub(crate) fn target_with_watermark(&self, peer: ReplicaId) -> wire::Target {
-        let remembered = self.watermarks.of(self.shard, peer).map(convert::watermark_to_wire);
-        wire::Target { remembered, ..self.target(peer) }
+        let ack_watermark = self.watermarks.of(self.shard, peer).map(convert::watermark_to_wire);
+        wire::Target { ack_watermark, ..self.target(peer) }
     }
 
     /// Compares another node's ack watermark for this replica with the replica's log.
     ///
     /// # Errors
     /// This call or an earlier one has shown that the replica was rolled back.
-    pub(crate) fn check_watermark(&self, remembered: Option<wire::LogId>) -> Result<(), Status> {
-        let remembered = remembered.filter(|_| !mutants::is_on(Mutant::KeepSilent));
-        let remembered = remembered.map(convert::watermark_from_wire);
-        if remembered.is_some_and(|watermark| {
+    pub(crate) fn check_watermark(&self, ack_watermark: Option<wire::LogId>) -> Result<(), Status> {
+        let ack_watermark = ack_watermark.filter(|_| !mutants::is_on(Mutant::KeepSilent));
+        let ack_watermark = ack_watermark.map(convert::watermark_from_wire);
+        if ack_watermark.is_some_and(|watermark| {
             watermark.is_rolled_back_in(
                 &self.log.shard(self.shard),
                 &self.quorum_evidence,

@@ -274,7 +274,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let request = convert::vote_request_to_wire(request, self.target());
         let mut client = self.control()?;
         let response = self.within(RPCTypes::Vote, option.soft_ttl(), client.vote(request)).await?;
-        self.network.check_watermark(response.remembered).map_err(|status| rpc_error(&status))?;
+        self.network.check_watermark(response.ack_watermark).map_err(|status| rpc_error(&status))?;
         convert::vote_response_from_wire(response).map_err(|status| rpc_error(&status))
     }
 
@@ -288,7 +288,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         let response = self.within(RPCTypes::Vote, option.soft_ttl(), client.pre_vote(request)).await?;
         // This must precede the replica's vote for itself in a later term, after which it could no longer detect a
         // rollback.
-        self.network.check_watermark(response.remembered).map_err(|status| rpc_error(&status))?;
+        self.network.check_watermark(response.ack_watermark).map_err(|status| rpc_error(&status))?;
         convert::vote_response_from_wire(response).map_err(|status| rpc_error(&status))
     }
 

@@ -129,7 +129,7 @@ fn damaged_messages_are_refused_or_whole() {
         append_result_to_wire(Ok(Some(log_id(6)))).encode_to_vec(),
         append_result_to_wire(conflict()).encode_to_vec(),
         vote_request.encode_to_vec(),
-        wire::VoteResponse { vote, granted: true, last, remembered: None }.encode_to_vec(),
+        wire::VoteResponse { vote, granted: true, last, ack_watermark: None }.encode_to_vec(),
         wire::TransferLeaderResponse { result: Some(transferred) }.encode_to_vec(),
     ];
     decoder(&format!("{CORPUS}message"), select(valid), |bytes| {

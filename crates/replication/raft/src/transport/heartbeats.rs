@@ -134,11 +134,11 @@ impl PeerStream {
     async fn message(&mut self, first: QueuedHeartbeat) -> wire::HeartbeatRequest {
         tokio::task::yield_now().await;
         self.in_flight.drop_abandoned();
-        let mut beats = vec![self.in_flight.number(first)];
+        let mut heartbeats = vec![self.in_flight.number(first)];
         while let Ok(waiting) = self.waiting.try_recv() {
-            beats.push(self.in_flight.number(waiting));
+            heartbeats.push(self.in_flight.number(waiting));
         }
-        wire::HeartbeatRequest { beats, clock_ms: self.clocks.own_ms() }
+        wire::HeartbeatRequest { heartbeats, clock_ms: self.clocks.own_ms() }
     }
 }
 

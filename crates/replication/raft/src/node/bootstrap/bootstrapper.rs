@@ -42,8 +42,8 @@ fn decide(
     reported: &BTreeMap<NodeId, NodeInfo>,
     veto: Option<String>,
 ) -> Decision {
-    if let Some(decided_by) = reported.values().find(|info| info.founders.contains(&directory)) {
-        return Decision::Bootstrap(decided_by.founders.clone());
+    if let Some(decided_by) = reported.values().find(|info| info.initial_directories.contains(&directory)) {
+        return Decision::Bootstrap(decided_by.initial_directories.clone());
     }
     let directory_of = |node: &NodeId| match reported.get(node) {
         _ if *node == own => Ok(directory),
@@ -95,9 +95,9 @@ impl Bootstrapper {
         let listening = (!discovery.has_listened()).then(|| LISTENING.to_owned());
         let veto = discovery.contacts.bootstrap_obstacle().or(listening);
         match decide(self.node, directory, &initial, &reported, veto) {
-            Decision::Bootstrap(founders) => {
+            Decision::Bootstrap(initial_directories) => {
                 tracing::info!("bootstrapping a new cluster: all initial nodes are empty");
-                self.directory.set_initial_members(founders).await?;
+                self.directory.set_initial_members(initial_directories).await?;
                 self.starter
                     .view
                     .set_cluster_id(self.directory.cluster().expect("an initial node knows its cluster"));
@@ -139,7 +139,9 @@ mod tests {
             ("-", _) => None,
             ("o", _) => Some(NodeInfo::default()),
             ("e", directory) => Some(NodeInfo { empty_directory: directory.parse().ok(), ..known() }),
-            ("f", founders) => Some(NodeInfo { founders: numbers(founders), ..known() }),
+            ("f", initial_directories) => {
+                Some(NodeInfo { initial_directories: numbers(initial_directories), ..known() })
+            }
             _ => Some(known()),
         };
         let nodes = (1..).map(NodeId::new).zip(reported.split(' '));
@@ -154,7 +156,7 @@ mod tests {
         let veto = || Some("called".to_owned());
         let alone = decide(one, 7, &[one].into(), &BTreeMap::new(), veto());
         assert_eq!(alone, Decision::Wait(vec!["called".to_owned()]));
-        let decided = [(one, NodeInfo { founders: vec![7, 8], ..NodeInfo::default() })].into();
+        let decided = [(one, NodeInfo { initial_directories: vec![7, 8], ..NodeInfo::default() })].into();
         assert_eq!(decide(two, 8, &[one, two].into(), &decided, veto()), Decision::Bootstrap(vec![7, 8]));
     }
 

@@ -34,7 +34,7 @@ pub(crate) struct JoinArgs {
     /// The number of the replica to add.
     pub(crate) successor: u64,
     /// Whether the node has another replica, whose votes and acknowledgements are intact, and will remove it.
-    pub(crate) gives_up: bool,
+    pub(crate) replaces_replica: bool,
     /// The number of a learner on the node that it will never run. It is named, so that a request which arrives late cannot
     /// remove a later successor.
     pub(crate) abandoned: Option<u64>,
@@ -78,7 +78,7 @@ impl Joiner {
     /// replica.
     pub(crate) async fn request_join(self: Arc<Self>, replica: Arc<Replica>) {
         let (shard, successor) = (replica.shard(), replica.id.number());
-        let joined = self.join(shard, JoinArgs { successor, gives_up: false, abandoned: None }).await;
+        let joined = self.join(shard, JoinArgs { successor, replaces_replica: false, abandoned: None }).await;
         // An earlier request may have succeeded before this one was refused.
         if let Err(reason) = joined
             && self.is_unjoined(&replica)
@@ -106,7 +106,7 @@ impl Joiner {
             replica.remove_learner(learner).await.map_err(|error| error.to_string())
         } else {
             let (successor, abandoned) = (replica.id.number(), Some(learner.number()));
-            self.join(shard, JoinArgs { successor, gives_up: false, abandoned }).await
+            self.join(shard, JoinArgs { successor, replaces_replica: false, abandoned }).await
         };
         if let Err(reason) = withdrawn {
             tracing::debug!(%shard, %learner, reason, "cannot remove the abandoned learner yet");
@@ -144,8 +144,8 @@ pub(crate) async fn send_join(
     args: JoinArgs,
 ) -> Result<(), String> {
     let (channel, target) = caller.channel_to(shard, node).ok_or("address unknown")?;
-    let JoinArgs { successor, gives_up, abandoned } = args;
-    let request = wire::JoinRequest { target: Some(target), successor, gives_up, abandoned };
+    let JoinArgs { successor, replaces_replica, abandoned } = args;
+    let request = wire::JoinRequest { target: Some(target), successor, replaces_replica, abandoned };
     let mut client = RaftClient::new(channel);
     let call = tokio::time::timeout(RESPONSE_TIMEOUT, client.join(request)).await;
     let response = call.map_err(|_| "request timed out".to_owned())?;
@@ -186,5 +186,5 @@ pub(crate) async fn handle_join(
         return replica.remove_learner(ReplicaId::new(node, number)).await.map_err(|error| error.to_string());
     }
     let successor = ReplicaId::new(node, args.successor);
-    replica.admit(successor, args.gives_up).await.map_err(|error| error.to_string())
+    replica.admit(successor, args.replaces_replica).await.map_err(|error| error.to_string())
 }

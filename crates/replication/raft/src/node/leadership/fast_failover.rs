@@ -167,7 +167,7 @@ async fn pre_vote_all(
             let answer =
                 tokio::time::timeout(RESPONSE_TIMEOUT, client.pre_vote(question)).await.ok()?.ok()?;
             let answer = answer.into_inner();
-            replica.network.check_watermark(answer.remembered).ok()?;
+            replica.network.check_watermark(answer.ack_watermark).ok()?;
             Some((*other, convert::vote_response_from_wire(answer).ok()?))
         }
     });

@@ -11,7 +11,7 @@ pub(crate) struct NodeInfo {
     pub(crate) empty_directory: Option<u64>,
     /// The directories that the cluster was bootstrapped with, if this node's directory is one of them. Otherwise
     /// empty.
-    pub(crate) founders: Vec<u64>,
+    pub(crate) initial_directories: Vec<u64>,
     /// The greatest protocol version that the node supports; zero for the first release, which does not report one.
     pub(crate) protocol_version: u32,
     /// Whether the node prefers that other nodes lead its shards.
@@ -32,10 +32,10 @@ impl NodeInfo {
     pub(crate) fn from_wire(update: &wire::TopologyUpdate) -> Self {
         Self {
             cluster: <[u8; 16]>::try_from(&update.cluster[..]).ok().map(u128::from_be_bytes),
-            empty_directory: (update.holds_nothing != 0).then_some(update.holds_nothing),
-            founders: update.founders.clone(),
-            protocol_version: update.speaks,
-            avoids_leadership: update.yields,
+            empty_directory: (update.empty_directory != 0).then_some(update.empty_directory),
+            initial_directories: update.initial_directories.clone(),
+            protocol_version: update.protocol_version,
+            avoids_leadership: update.avoids_leadership,
         }
     }
 
@@ -43,10 +43,10 @@ impl NodeInfo {
     pub(crate) fn into_wire(self) -> wire::TopologyUpdate {
         wire::TopologyUpdate {
             cluster: self.cluster.map_or_else(Vec::new, |cluster| cluster.to_be_bytes().to_vec()).into(),
-            holds_nothing: self.empty_directory.unwrap_or_default(),
-            founders: self.founders,
-            speaks: self.protocol_version,
-            yields: self.avoids_leadership,
+            empty_directory: self.empty_directory.unwrap_or_default(),
+            initial_directories: self.initial_directories,
+            protocol_version: self.protocol_version,
+            avoids_leadership: self.avoids_leadership,
             ..Default::default()
         }
     }
@@ -63,7 +63,7 @@ mod tests {
         let info = NodeInfo {
             cluster: Some(7 << 100),
             empty_directory: None,
-            founders: vec![7, 8],
+            initial_directories: vec![7, 8],
             protocol_version: PROTOCOL_VERSION,
             avoids_leadership: true,
         };

@@ -133,7 +133,7 @@ impl ReplicaRebuilder {
         // With a new number, the leader has to commit an entry. Another diverged replica responds to its heartbeats
         // until it detects the divergence, but never accepts its entries.
         let successor = ReplicaNumbers::draw();
-        let args = JoinArgs { successor, gives_up: true, abandoned: None };
+        let args = JoinArgs { successor, replaces_replica: true, abandoned: None };
         send_join(&self.joiner.caller, shard, leader.replica.node(), args).await?;
         if replica.divergence().is_none_or(|now| now.leader != leader) {
             return Ok(());
@@ -184,7 +184,7 @@ impl ReplicaRebuilder {
         }
         let requested_at = Instant::now();
         let mut grant =
-            self.joiner.join(shard, JoinArgs { successor, gives_up: true, abandoned: None }).await;
+            self.joiner.join(shard, JoinArgs { successor, replaces_replica: true, abandoned: None }).await;
         if grant.is_ok() && requested_at.elapsed() > REMOVAL_GRANT_TTL {
             grant = Err("the leader's response arrived too late".to_owned());
         }

@@ -40,9 +40,9 @@ impl HeartbeatHandler {
             tokio::select! {
                 message = requests.message() => match message {
                     Ok(Some(message)) => {
-                        let from = message.beats.first().and_then(|heartbeat| heartbeat.append.as_ref()?.target.as_ref());
+                        let from = message.heartbeats.first().and_then(|heartbeat| heartbeat.append.as_ref()?.target.as_ref());
                         from.inspect(|from| clocks.record_peer_time(NodeId::new(from.from_node), message.clock_ms));
-                        in_flight.extend(message.beats.into_iter().map(|heartbeat| self.answer(heartbeat)));
+                        in_flight.extend(message.heartbeats.into_iter().map(|heartbeat| self.answer(heartbeat)));
                     }
                     Ok(None) | Err(_) => return,
                 },

@@ -57,7 +57,8 @@ impl ReplicaLookup {
     /// Returns the replica that a message is addressed to. A successor must not respond to a message for an earlier
     /// replica on this node, because it knows nothing of that replica's votes and acknowledgements.
     pub(crate) fn replica(&self, target: Option<wire::Target>) -> Result<Arc<Replica>, Status> {
-        let (number, remembered) = target.as_ref().map_or((0, None), |to| (to.to_replica, to.remembered));
+        let (number, ack_watermark) =
+            target.as_ref().map_or((0, None), |to| (to.to_replica, to.ack_watermark));
         let shard = self.shard(target)?;
         let replica = self.hosted.get(shard).ok_or_else(|| self.not_hosted(shard))?;
         if replica.id.number() != number && !mutants::is_on(Mutant::AnswerForOthers) {
@@ -68,7 +69,7 @@ impl ReplicaLookup {
             );
             return Err(Status::data_loss(what));
         }
-        replica.network.check_watermark(remembered)?;
+        replica.network.check_watermark(ack_watermark)?;
         Ok(replica)
     }
 

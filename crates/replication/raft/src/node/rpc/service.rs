@@ -89,23 +89,23 @@ impl RaftCalls for Service {
         let request = request.into_inner();
         let candidate = sender(request.target.as_ref());
         let replica = self.lookup.replica(request.target)?;
-        let remembered = self.watermarks.of(replica.shard, candidate);
+        let ack_watermark = self.watermarks.of(replica.shard, candidate);
         let request = convert::vote_request_from_wire(request, replica.vote())?;
         if request.leadership_transfer_from.is_none() {
             replica.may_vote().await;
         }
         let response = replica.raft.vote(request).await.map_err(engine_stopped)?;
-        Ok(Response::new(convert::vote_response_to_wire(response, remembered)))
+        Ok(Response::new(convert::vote_response_to_wire(response, ack_watermark)))
     }
 
     async fn pre_vote(&self, request: Request<wire::VoteRequest>) -> Reply<wire::VoteResponse> {
         let request = request.into_inner();
         let candidate = sender(request.target.as_ref());
         let replica = self.lookup.replica(request.target)?;
-        let remembered = self.watermarks.of(replica.shard, candidate);
+        let ack_watermark = self.watermarks.of(replica.shard, candidate);
         let request = convert::vote_request_from_wire(request, replica.vote())?;
         let response = replica.raft.pre_vote(request).await.map_err(engine_stopped)?;
-        Ok(Response::new(convert::vote_response_to_wire(response, remembered)))
+        Ok(Response::new(convert::vote_response_to_wire(response, ack_watermark)))
     }
 
     async fn install_snapshot(
@@ -179,11 +179,11 @@ impl RaftCalls for Service {
 
     async fn join(&self, request: Request<wire::JoinRequest>) -> Reply<wire::JoinResponse> {
         use wire::join_response::{Joined, Result as R};
-        let wire::JoinRequest { target, successor, gives_up, abandoned } = request.into_inner();
+        let wire::JoinRequest { target, successor, replaces_replica, abandoned } = request.into_inner();
         let from = NodeId::new(target.as_ref().map_or(0, |target| target.from_node));
         let shard = self.lookup.shard(target)?;
         let (hosted, placed) = (&self.lookup.hosted, self.view.placement(shard));
-        let args = JoinArgs { successor, gives_up, abandoned };
+        let args = JoinArgs { successor, replaces_replica, abandoned };
         let result = match handle_join(hosted, shard, &placed, from, args).await {
             Ok(()) => R::Joined(Joined {}),
             Err(reason) => R::Refused(reason),
