@@ -1,4 +1,6 @@
 //! The developer's commands. Continuous integration runs `cargo xtask test` and nothing else.
+//!
+//! Start at [`Command`], which lists them. Each has a module of its name.
 
 mod bench;
 mod chaos;
@@ -16,6 +18,7 @@ mod package;
 mod plan;
 mod prerequisites;
 mod proto;
+mod release_check;
 mod releases;
 mod servers;
 mod simulate;
@@ -42,11 +45,13 @@ enum Command {
     Clients(suites::ClientsArguments),
     /// Build earlier releases from their commits into target/releases, for the upgrade tests: docs/testing.md.
     Releases,
+    /// Check what only a release needs: the API documentation, and the licences and advisories of dependencies.
+    ReleaseCheck,
     /// Measure Rivermark beside redis-server or NATS, in one run: docs/performance.md.
     Bench(bench::BenchArguments),
     /// Measure throughput as shards, streams, connections and so on grow: docs/growth.
     Growth(growth::GrowthArguments),
-    /// Measure an idle cluster's processor time, and the memory and disk writes that entries take:
+    /// Measure an idle cluster's CPU time, and the memory and disk writes that entries take:
     /// docs/growth.
     Footprint(footprint::FootprintArguments),
     /// Count the instructions that a command takes, or the files that it passes.
@@ -57,12 +62,12 @@ enum Command {
     Proto,
     /// Build a container image of the program as it is shipped.
     Image(image::ImageArguments),
-    /// Make and try everything that is shipped, in target/package: a Debian package, a tarball, a container
+    /// Build and test everything that is shipped, in target/package: a Debian package, a tarball, a container
     /// image.
     Package(package::PackageArguments),
     /// Write five million small entries to trimmed streams, and check that memory and disk stay bounded.
     Soak(soak::SoakArguments),
-    /// Inject faults into real processes under load, and let the oracle judge: docs/consistency.md.
+    /// Inject faults into real processes under load, and check the history with the oracle: docs/consistency.md.
     Chaos(chaos::ChaosArguments),
     /// Measure how long clients wait when a leader dies or leaves, over many trials: docs/watching.md.
     Failover(failover::FailoverArguments),
@@ -72,7 +77,7 @@ enum Command {
     /// Search every order of events, within bounds, in a shard whose nodes lose their disks:
     /// docs/decisions/0015-a-lost-disk-is-a-dead-voter.md.
     Model(model::ModelArguments),
-    /// Inject faults into simulated nodes as seeds decide, and let the oracle judge: docs/consistency.md.
+    /// Inject faults into simulated nodes as seeds decide, and check the history with the oracle: docs/consistency.md.
     Simulate(simulate::SimulateArguments),
 }
 
@@ -82,6 +87,7 @@ fn main() -> anyhow::Result<()> {
         Command::Test(arguments) => test::run(&arguments),
         Command::Clients(arguments) => suites::run(&arguments),
         Command::Releases => releases::run(),
+        Command::ReleaseCheck => release_check::run(),
         Command::Bench(arguments) => bench::run(&arguments),
         Command::Growth(arguments) => growth::run(&arguments),
         Command::Footprint(arguments) => footprint::run(&arguments),
