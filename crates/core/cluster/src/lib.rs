@@ -9,16 +9,16 @@
 //! leaders and data with it.
 
 pub mod address;
-pub mod assignment;
-pub mod codec;
+mod assignment;
+mod codec;
 pub mod command;
 pub mod invariants;
-pub mod leaders;
-pub mod machine;
-pub mod outcome;
+mod leaders;
+mod machine;
+mod outcome;
 pub mod placement;
 pub mod settings;
-pub mod slots;
+mod slots;
 pub mod topology;
 pub mod users;
 

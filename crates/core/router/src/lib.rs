@@ -8,13 +8,13 @@
 //! NODES and INFO for cluster-aware clients, and [`sentinel`] chooses the master for Sentinel clients.
 
 pub mod cluster_view;
-pub mod node_name;
-pub mod observation;
-pub mod plan;
+mod node_name;
+mod observation;
+mod plan;
 pub mod redirect;
 pub mod sentinel;
 pub mod slices;
-pub mod transport;
+mod transport;
 
 pub use node_name::NodeName;
 pub use observation::Observation;

@@ -19,7 +19,7 @@ use rivermark_types::{ShardId, Slot, StreamKey};
 use join::Rule;
 
 pub use join::Join;
-pub use outbox::{StepsJoin, TransactionPlan, plan_move, plan_transaction};
+pub use outbox::{TransactionPlan, plan_move, plan_transaction};
 pub use sequence::GroupReadSequence;
 pub use writes::{ApplyReport, IncompleteWrite, PartResult};
 

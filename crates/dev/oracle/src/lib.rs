@@ -14,11 +14,11 @@
 pub mod builder;
 mod call;
 mod chain;
-pub mod checker;
+mod checker;
 mod evidence;
 pub mod history;
 mod id_text;
-pub mod invariants;
+mod invariants;
 pub mod keyspace;
 mod linearizable;
 pub mod model;

@@ -1,5 +1,5 @@
 //! Generates `deploy/rivermark.toml` and `docs/settings.md` from the settings: run `UPDATE_DOCS=1 cargo test -p
-//! rivermark --lib config`.
+//! rivermark-config`.
 
 use std::fmt::Write;
 use std::path::Path;

@@ -1,6 +1,6 @@
 //! A node's startup configuration, and the settings that CONFIG SET may change later.
 //!
-//! `settings.rs` has a row for each setting, and everything else is derived from the rows. The sources are the
+//! Start at `settings.rs`: it has a row for each setting, and everything else is derived from the rows. The sources are the
 //! defaults, the TOML file, `RIVERMARK_…` variables and flags; later ones win. Unknown keys in the file are
 //! refused. Otherwise a misspelt key would silently leave its setting at the default.
 
@@ -13,7 +13,7 @@ mod kinds;
 mod live;
 pub mod logs;
 mod node_setting;
-pub mod output_limits;
+mod output_limits;
 mod redis_version;
 pub mod rewrite;
 pub mod secret;

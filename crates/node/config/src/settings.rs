@@ -12,7 +12,7 @@
 //! - The type determines the possible values, and whether they are secret ([`Secret`]).
 //! - `Live<…>` may change while the node runs. Code that needs the value calls `config.the_name.get()` each time.
 //! - The calls after the default are methods of [`NodeSetting`].
-//! - After changing a row, `UPDATE_DOCS=1 cargo test -p rivermark --lib config` writes the sample file and the docs.
+//! - After changing a row, `UPDATE_DOCS=1 cargo test -p rivermark-config` writes the sample file and the docs.
 //!
 //! No setting here may influence what replicas apply. The settings of the cluster may, because they are replicated.
 

@@ -3,14 +3,14 @@
 //! A [`Client`] is the part of a connection that other tasks can see, and through which they can close or unblock it.
 //! Everything else belongs to the connection's own task (`ConnectionState`).
 
-pub mod access;
-pub mod connection_state;
+pub(crate) mod access;
+pub(crate) mod connection_state;
 mod io_stats;
 mod line;
-pub mod monitors;
-pub mod pauses;
-pub mod reply_budget;
-pub mod sentinel;
+pub(crate) mod monitors;
+pub(crate) mod pauses;
+pub(crate) mod reply_budget;
+pub(crate) mod sentinel;
 mod subscriptions;
 
 pub use io_stats::{BufferUsage, IoStats};
@@ -47,6 +47,7 @@ pub struct Client {
     peer: SocketAddr,
     local: SocketAddr,
     connected: Instant,
+    connection_bytes: usize,
     /// Buffer usage and bytes transferred.
     pub io_stats: IoStats,
     info: Mutex<ClientInfo>,
@@ -261,7 +262,7 @@ impl Clients {
     }
 
     /// Registers a new connection, which starts as the user `account`. Returns `None` if there are already `max`
-    /// connections.
+    /// connections. `connection_bytes` is the size of the state that the connection's own task keeps.
     pub fn enter(
         self: &Arc<Self>,
         max: usize,
@@ -269,6 +270,7 @@ impl Clients {
         peer: SocketAddr,
         local: SocketAddr,
         account: Arc<Account>,
+        connection_bytes: usize,
     ) -> Option<ClientRegistration> {
         let mut connected = self.connected.write();
         if connected.len() >= max {
@@ -282,6 +284,7 @@ impl Clients {
             peer,
             local,
             connected: Instant::now(),
+            connection_bytes,
             io_stats: IoStats::default(),
             info: Mutex::new(ClientInfo {
                 name: Bytes::new(),

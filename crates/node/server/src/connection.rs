@@ -1,20 +1,20 @@
 //! A client connection, which performs the actions that its [`Pipeline`] decides on.
 //!
-//! `requests` takes requests from the input to the shards and back, `transfer` moves bytes between the buffers and the
+//! `requests` takes requests from the input to the shards and back, `io` moves bytes between the buffers and the
 //! socket, and [`CloseSignals`] reports when another task wants the connection closed. An idle connection holds no buffer.
 
 mod close_signals;
 mod io;
-pub mod listener;
+pub(crate) mod listener;
 pub(crate) mod offload;
-pub mod order;
-pub mod pipeline;
+pub(crate) mod order;
+pub(crate) mod pipeline;
 pub(crate) mod read_batch;
-pub mod read_pace;
+pub(crate) mod read_pace;
 mod requests;
-pub mod run;
-pub mod stream;
-pub mod writes;
+pub(crate) mod run;
+pub(crate) mod stream;
+pub(crate) mod writes;
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

@@ -2,12 +2,12 @@
 
 pub mod checks;
 pub mod doctor;
-pub mod events;
-pub mod history;
-pub mod monitor;
-pub mod pressure;
-pub mod readiness;
-pub mod routers;
+pub(crate) mod events;
+pub(crate) mod history;
+pub(crate) mod monitor;
+pub(crate) mod pressure;
+pub(crate) mod readiness;
+pub(crate) mod routers;
 pub mod status;
 
 use serde::{Deserialize, Serialize};

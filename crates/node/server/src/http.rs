@@ -8,9 +8,9 @@
 
 mod activity;
 mod connection;
-pub mod console;
+pub(crate) mod console;
 mod incoming;
-pub mod metrics;
+pub(crate) mod metrics;
 #[cfg(test)]
 mod tests;
 

@@ -1,24 +1,35 @@
-//! The node as a library, and the rivermark binary.
+//! A Rivermark node: it serves Redis clients and operators on top of the replicated shards.
 //!
-//! The way of a request: [`net::connection`] decodes it and keeps replies in order, as [`net::pipeline`] decides.
-//! [`dispatch`] finds out what the request needs. [`net::run`] takes consecutive requests to the shards together,
-//! [`execute`] runs the others with the services of the [`node`] that they need, [`shards`] is the path to the shards'
-//! leaders, and [`reply`] writes the answers.
+//! Start at [`connection`] for the path of a request, and at [`startup::start`] for how a node is assembled. Each module imports
+//! only from those above it:
 //!
-//! [`start`] puts a node together, [`shutdown`] stops it, and [`dev`] runs a whole cluster on one machine.
+//! | module | contains |
+//! |---|---|
+//! | [`process`] | the clock, signals, sockets, open files, memory and disk space |
+//! | [`security`] | TLS and the cluster secret |
+//! | [`cluster`] | the metadata and the shards as requests use them, and the outbox relay |
+//! | [`clients`] | the registry of connections, their state and their permissions |
+//! | [`telemetry`] | command statistics, the latency monitor and the slow log |
+//! | [`health`] | status, health checks, readiness and `doctor` |
+//! | [`inspect`] | statistics of streams and groups |
+//! | [`node`] | the services above, put together |
+//! | [`execute`] | dispatch, and the handlers of commands |
+//! | [`connection`] | listeners, pipelining and the I/O of a connection |
+//! | [`http`] | probes, metrics and the console |
+//! | [`startup`] | start, background tasks, the RPC port and shutdown |
 
 // These macros panic at a closed pipe: use `rivermark_output`.
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
-pub mod clients;
-pub mod cluster;
-pub mod connection;
-pub mod execute;
+mod clients;
+mod cluster;
+mod connection;
+mod execute;
 pub mod health;
-pub mod http;
-pub mod inspect;
-pub mod node;
+mod http;
+mod inspect;
+mod node;
 pub mod process;
 pub mod security;
 pub mod startup;
-pub mod telemetry;
+mod telemetry;

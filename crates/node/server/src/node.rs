@@ -3,10 +3,10 @@
 //! Each service has one job, and a handler takes the services that it needs. Only the code that hands them out takes
 //! the whole [`Node`]: node startup, the listeners, and a connection's dispatcher.
 
-pub mod backup;
-pub mod memory_limit;
-pub mod saves;
-pub mod upgrade;
+pub(crate) mod backup;
+pub(crate) mod memory_limit;
+pub(crate) mod saves;
+pub(crate) mod upgrade;
 
 use std::sync::Arc;
 

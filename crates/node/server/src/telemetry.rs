@@ -1,10 +1,10 @@
 //! The node's measurements of client commands, which operators can inspect.
 
-pub mod durations;
-pub mod latency;
-pub mod rates;
-pub mod slow_log;
-pub mod stats;
+pub(crate) mod durations;
+pub(crate) mod latency;
+pub(crate) mod rates;
+pub(crate) mod slow_log;
+pub(crate) mod stats;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,6 +2,7 @@
 //!
 //! It declares the runtime traits under the paths that openraft imports, and implements them with tokio. It has only what
 //! openraft calls. `docs/decisions/0002-openraft.md` says how to replace it with the originals.
+//! Start at [`TokioRuntime`].
 
 mod cancel;
 pub mod instant;

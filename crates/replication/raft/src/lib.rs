@@ -5,27 +5,17 @@
 //!
 //! * [`node`]: the work that a node shares between its shards. It has four components: its view of the cluster
 //!   (`cluster_view.rs`), its data directory (`data_directory.rs`), the replicas it hosts (`hosted.rs`), and its
-//!   lifecycle (`lifetime.rs`). `node.rs` assembles them and gives each task the ones that it needs:
-//!   * `reconcile.rs` reacts to the topology. `bootstrapper.rs` bootstraps a cluster, `hosting.rs` starts and stops
-//!     replicas, `announce.rs` records this node's state in the metadata, and `catch_up.rs` brings the topology up to
-//!     date after a start.
-//!   * `peer_watch.rs` watches the other nodes, and `updates.rs` streams this node's state to them. `service.rs` serves
-//!     their RPCs.
-//!   * `balance.rs` spreads leaders, `leader_transfer.rs` transfers leadership away, and `fast_failover.rs` replaces
-//!     leaders whose process has exited.
-//!   * `join.rs` joins new replicas to their shards. `scrub.rs` looks for damage, `audit.rs` compares replicas, and
-//!     `rebuild.rs` rebuilds damaged ones.
-//!   * `version.rs` enables features that earlier releases do not support. `offline_reader.rs` reads the data directory
-//!     of a stopped node.
+//!   lifecycle (`lifetime.rs`). `node.rs` assembles them and gives each task the ones that it needs. `reconcile.rs` reacts to
+//!   the topology, and the other tasks are in `bootstrap/`, `peers/`, `leadership/`, `repair/` and `rpc/`. `offline/` reads the
+//!   data directory of a stopped node.
 //! * [`replica`]: one shard on this node. Writes go through `propose.rs` and `apply.rs`, linearizable reads through
-//!   `read.rs` and `confirm.rs`. `members.rs` plans membership changes, `watermarks.rs` detects replicas whose data
-//!   directory was restored from a copy, `divergence.rs` detects the lost writes if that fails, `snapshot_scheduler.rs`
-//!   keeps the log short, and `peer_client.rs` calls the other replicas.
+//!   `read.rs` and `confirm.rs`. `snapshot/` keeps the log short, `membership/` plans membership changes, `watermarks.rs`
+//!   detects replicas whose data directory was restored from a copy, and `divergence.rs` detects the lost writes if that fails.
 //! * [`transport`]: the connections to other nodes. `relay.rs` routes around a broken link, and `heartbeats.rs` sends the
 //!   heartbeats of all shards together.
 //!
 //! The consensus engine's types stay in this crate (`type_config.rs`). The state machines do not know about replication, and
-//! sockets, sessions and waiters belong to the server.
+//! sessions and waiters belong to the crate `rivermark_shards`.
 
 mod clocks;
 mod codec;

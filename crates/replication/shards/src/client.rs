@@ -3,7 +3,7 @@
 pub(crate) mod backlog;
 pub(crate) mod encoded;
 pub(crate) mod intake;
-pub mod leader_tracker;
+pub(crate) mod leader_tracker;
 pub(crate) mod origin;
 pub(crate) mod polling;
 pub(crate) mod queries;

@@ -1,24 +1,24 @@
-//! The path from the dispatch of a command to the leader of its shard.
+//! The path from the dispatch of a command to the leader of its shard. Start at [`ShardClients::submit`].
 //!
-//! The **router half** ([`ShardClients`]) runs on every node. It numbers commands in one session per shard and keeps
+//! The **router half** ([`client`]) runs on every node. It numbers commands in one session per shard and keeps
 //! several parts in flight. When the leader changes it resends parts, until each command is applied once and its caller
 //! is answered. Queries may always be retried, and the waits of blocked readers follow the leader. New readers of a
 //! group yield to the node's blocked readers ([`LocalWaiters`]).
 //!
-//! The **leader half** ([`ShardHost`]) runs on nodes with replicas. It proposes commands, answers queries
-//! behind the read barrier, and keeps blocked readers in queues, first come, first served ([`waiters`]).
+//! The **leader half** ([`leader`]) runs on nodes with replicas. It proposes commands, answers queries
+//! behind the read barrier, and keeps blocked readers in queues, first come, first served ([`blocking`]).
 //!
-//! [`LeaderEndpoint`] stands between the two. The host itself implements it for the shards that this node
+//! [`LeaderEndpoint`] stands between the two. [`ShardHost`] implements it for the shards that this node
 //! leads, and [`PeerLink`] for those of other nodes. At the other end of a link, [`PeerService`] calls the host
 //! there.
 //!
 //! Nothing here parses RESP or finds the shard of a key. Callers supply the shard and typed commands.
 
-pub(crate) mod blocking;
-pub mod client;
+mod blocking;
+mod client;
 pub mod counters;
-pub mod endpoint;
-pub mod leader;
+mod endpoint;
+mod leader;
 pub mod link;
 mod wiring;
 

@@ -3,7 +3,7 @@
 //! A stream's records are stored in *spans*, and spans in compressed *pieces*. The *catalog* at the end of a file lists every
 //! stream with the places of its spans, which may be in earlier files of its *chain*. Start at `catalog.rs`.
 //!
-//! * Without sockets or files: `cutting.rs` turns streams into pieces, and `loads.rs` turns spans into commands.
+//! * Without sockets or files: `packing.rs` turns streams into pieces, and `loads.rs` turns spans into commands.
 //! * The file: `frame.rs`, `writer.rs`, `reader.rs`, `chain.rs`, `destination.rs`.
 //! * On a node: `service.rs` and `export.rs`. `remote.rs` and `capture.rs` call them.
 //! * The commands: `backup.rs` (from `live.rs` or `directories.rs`), `verify.rs`, `restore.rs` (with `existing.rs` and `loader.rs`).

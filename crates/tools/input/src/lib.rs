@@ -1,5 +1,5 @@
 //! Parsers for values and files that users write. Settings, flags and variables share one parser for each kind, so that
-//! a text means the same everywhere. Each module stands alone; [`ConnectionArguments`] has the flags that all
+//! a text means the same everywhere. Each module stands alone. Start at [`ConnectionArguments`], the flags that all
 //! subcommands share.
 //!
 //! Times and sizes are parsed in `rivermark-types`, because the replicated machines need them too.

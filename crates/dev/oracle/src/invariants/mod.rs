@@ -1,18 +1,18 @@
 //! One promise per file. Each `check` takes the evidence and returns what contradicts the promise.
 
-pub mod acked_stays_acked;
-pub mod acknowledged_present;
-pub mod applied_once;
-pub mod cursor_forward;
-pub mod deleted_stays_deleted;
-pub mod delivered_at_least_once;
-pub mod delivery_counts;
-pub mod ids_increase;
-pub mod linearizable_reads;
-pub mod one_consumer;
-pub mod only_attempted;
-pub mod pending_exact;
-pub mod replicas_agree;
-pub mod responsive;
-pub mod tail_readers;
-pub mod whole_transactions;
+pub(crate) mod acked_stays_acked;
+pub(crate) mod acknowledged_present;
+pub(crate) mod applied_once;
+pub(crate) mod cursor_forward;
+pub(crate) mod deleted_stays_deleted;
+pub(crate) mod delivered_at_least_once;
+pub(crate) mod delivery_counts;
+pub(crate) mod ids_increase;
+pub(crate) mod linearizable_reads;
+pub(crate) mod one_consumer;
+pub(crate) mod only_attempted;
+pub(crate) mod pending_exact;
+pub(crate) mod replicas_agree;
+pub(crate) mod responsive;
+pub(crate) mod tail_readers;
+pub(crate) mod whole_transactions;

@@ -64,7 +64,7 @@ impl Client {
 
     /// The memory of the connection: its buffers, its queued commands and the connection itself.
     pub fn memory_bytes(&self) -> usize {
-        let own = size_of::<Self>() + size_of::<crate::connection::Connection>();
+        let own = size_of::<Self>() + self.connection_bytes;
         let queued = self.info.lock().queued_bytes;
         own + self.io_stats.input().capacity + self.io_stats.output().capacity + queued
     }

@@ -211,7 +211,7 @@ mod tests {
         let clients = Arc::<Clients>::default();
         let accounts = Accounts::compile(&Users::default(), &User::initial_default(), None);
         let account = || Arc::clone(accounts.default_user());
-        let enter = || clients.enter(2, Transport::Plain, PEER, PEER, account()).expect("there is room");
+        let enter = || clients.enter(2, Transport::Plain, PEER, PEER, account(), 0).expect("there is room");
         let (slow, quick) = (enter(), enter());
         let monitors = Arc::<Monitors>::default();
         let (_slow, quick) = (monitors.watch(&slow), monitors.watch(&quick));

@@ -1,7 +1,7 @@
 //! The cluster as the rest of the server uses it: its metadata, and the path to its shards.
 
-pub mod handle;
-pub mod outbox;
-pub mod reply;
-pub mod settings;
-pub mod shards;
+pub(crate) mod handle;
+pub(crate) mod outbox;
+pub(crate) mod reply;
+pub(crate) mod settings;
+pub(crate) mod shards;

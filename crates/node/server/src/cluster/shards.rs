@@ -2,8 +2,8 @@
 
 mod key_locks;
 mod leases;
-pub mod reads;
-pub mod writes;
+pub(crate) mod reads;
+pub(crate) mod writes;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -49,8 +49,9 @@ mod tests {
         let (address, stopping) = (([127, 0, 0, 1], 1).into(), CancellationToken::new());
         let accounts = Accounts::compile(&Users::default(), &User::initial_default(), None);
         let account = Arc::clone(accounts.default_user());
-        let client =
-            Arc::new(Clients::default()).enter(1, Transport::Plain, address, address, account).expect("room");
+        let client = Arc::new(Clients::default())
+            .enter(1, Transport::Plain, address, address, account, 0)
+            .expect("room");
         let (mut signals, mut close_mode) = (CloseSignals::new(&client, &stopping), CloseMode::No);
         for event in events.split(' ') {
             match event {

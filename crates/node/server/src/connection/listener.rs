@@ -109,7 +109,14 @@ fn admit(node: &Arc<Node>, stream: ClientStream, input: BytesMut, peer: SocketAd
     }
     let local = stream.socket().local_address().unwrap_or_else(|_| SocketAddr::new(node.config.bind, 0));
     let account = Arc::clone(node.access.accounts().default_user());
-    match node.clients.enter(node.config.maxclients.get(), stream.transport(), peer, local, account) {
+    match node.clients.enter(
+        node.config.maxclients.get(),
+        stream.transport(),
+        peer,
+        local,
+        account,
+        size_of::<Connection>(),
+    ) {
         Some(client) => {
             client.io_stats.set_descriptor(stream.socket().descriptor());
             tasks.spawn(Connection::new(Arc::clone(node), client, stream, input).serve());

@@ -78,10 +78,6 @@ impl Default for Run {
 }
 
 impl Run {
-    pub fn is_empty(&self) -> bool {
-        self.replies.is_empty()
-    }
-
     /// Adds a write. The run must have no queries.
     pub fn propose(
         &mut self,

@@ -1,5 +1,5 @@
 //! Stream inspection on a running node: [`StatsScanner`] keeps a table of statistics for each replica, the [`Responder`]
-//! serves requests from these replicas, and an [`ClusterQuery`] queries the right nodes and merges their responses.
+//! serves requests from these replicas, and a [`ClusterQuery`] queries the right nodes and merges their responses.
 
 mod cluster_query;
 mod logs;

@@ -2,7 +2,7 @@
 
 pub(crate) mod group_queue;
 pub(crate) mod leader_waiters;
-pub mod local_waiters;
+pub(crate) mod local_waiters;
 pub(crate) mod wait_queues;
-pub mod waiters;
-pub mod waits;
+pub(crate) mod waiters;
+pub(crate) mod waits;

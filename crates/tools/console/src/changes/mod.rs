@@ -1,7 +1,7 @@
 //! The changes that the console can make. Each starts as a `plan`: a preview of its effect, and the confirmation that
 //! it requires. The [`dialog`] shows the plan, and rebuilds it from the submitted form before it runs.
 
-pub mod dialog;
+pub(crate) mod dialog;
 
 mod add;
 mod cluster;

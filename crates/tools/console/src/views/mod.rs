@@ -1,13 +1,13 @@
 //! The pages that only read, and the tables that they share.
 
-pub mod cluster;
-pub mod entry;
-pub mod frame;
-pub mod group;
-pub mod lists;
-pub mod logs;
-pub mod stream;
-pub mod tables;
+pub(crate) mod cluster;
+pub(crate) mod entry;
+pub(crate) mod frame;
+pub(crate) mod group;
+pub(crate) mod lists;
+pub(crate) mod logs;
+pub(crate) mod stream;
+pub(crate) mod tables;
 
 mod value;
 mod verdict;

@@ -11,7 +11,7 @@ mod users_known;
 pub use accounts::{Account, Accounts};
 pub use control::Access;
 pub use denied::{denied, denied_by_exec, denied_in_dry_run, log_subject};
-pub use log::{AclLog, Attempt, Context, Entry, Reason};
+pub use log::{AclLog, Context, Entry, Reason};
 pub use permit::Permit;
 pub use retire::retire_connections_of_deleted_users;
 pub use users_known::UsersKnown;
