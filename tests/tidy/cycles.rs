@@ -1,12 +1,12 @@
-//! Which way imports go inside a crate. Files that import each other in a circle can only be understood together.
+//! Which way imports go inside a crate. Files that import each other in a cycle can only be understood together.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::crates::{Crate, crate_named, crates};
 use crate::sources::{Source, rust_files};
 
-/// How many files each circle of a crate has, the largest first. Crates that are not here have none. The numbers may only shrink.
-const CIRCLES: &[(&str, &[usize])] = &[
+/// How many files each cycle of a crate has, the largest first. Crates that are not here have none. The numbers may only shrink.
+const CYCLES: &[(&str, &[usize])] = &[
     ("acl", &[2]),
     ("cluster", &[3]),
     ("commands", &[3]),
@@ -18,9 +18,28 @@ const CIRCLES: &[(&str, &[usize])] = &[
     ("xtask", &[2]),
 ];
 
-/// The floors of a crate, from the lowest. Files import from their own floor and from those below it. What is on no floor is used
-/// by all of them.
-const FLOORS: &[(&str, &[&str])] = &[("raft", &["transport", "replica", "node"])];
+/// The layers of a crate, from the lowest. Files import from their own layer and from those below it. A module in no layer may be
+/// used by all of them, and imports from none.
+const LAYERS: &[(&str, &[&str])] = &[
+    ("raft", &["transport", "replica", "node"]),
+    (
+        "server",
+        &[
+            "process",
+            "security",
+            "cluster",
+            "clients",
+            "telemetry",
+            "health",
+            "inspect",
+            "node",
+            "execute",
+            "connection",
+            "http",
+            "startup",
+        ],
+    ),
+];
 
 /// A file's place in its crate: `["net", "listener"]`.
 type Module = Vec<String>;
@@ -93,7 +112,7 @@ fn expand<'t>(before: &[String], tree: &'t str, found: &mut Vec<Module>) -> &'t 
 }
 
 /// The sets of modules that import each other, directly or not, the largest first.
-fn circles(imports: &BTreeMap<Module, BTreeSet<Module>>) -> Vec<BTreeSet<&Module>> {
+fn cycles(imports: &BTreeMap<Module, BTreeSet<Module>>) -> Vec<BTreeSet<&Module>> {
     let reached: BTreeMap<&Module, BTreeSet<&Module>> = imports
         .keys()
         .map(|start| {
@@ -104,35 +123,35 @@ fn circles(imports: &BTreeMap<Module, BTreeSet<Module>>) -> Vec<BTreeSet<&Module
             (start, reached)
         })
         .collect();
-    let in_circle = |start: &&Module| -> BTreeSet<&Module> {
+    let in_cycle = |start: &&Module| -> BTreeSet<&Module> {
         reached[*start].iter().copied().filter(|module| reached[module].contains(*start)).collect()
     };
     let found: BTreeSet<_> =
-        imports.keys().map(|start| in_circle(&start)).filter(|circle| !circle.is_empty()).collect();
+        imports.keys().map(|start| in_cycle(&start)).filter(|cycle| !cycle.is_empty()).collect();
     let mut found: Vec<_> = found.into_iter().collect();
-    found.sort_by_key(|circle| std::cmp::Reverse(circle.len()));
+    found.sort_by_key(|cycle| std::cmp::Reverse(cycle.len()));
     found
 }
 
 #[test]
-fn circles_of_imports_only_shrink() {
+fn cycles_of_imports_only_shrink() {
     for Crate { name: crate_name, .. } in crates() {
         let imports = imports(&crate_name);
-        let circles = circles(&imports);
-        let sizes: Vec<usize> = circles.iter().map(BTreeSet::len).collect();
-        let listed = CIRCLES.iter().find(|(name, _)| *name == crate_name).map_or(&[][..], |(_, sizes)| sizes);
-        assert_eq!(sizes, listed, "files of {crate_name} import each other: {circles:#?}");
+        let cycles = cycles(&imports);
+        let sizes: Vec<usize> = cycles.iter().map(BTreeSet::len).collect();
+        let listed = CYCLES.iter().find(|(name, _)| *name == crate_name).map_or(&[][..], |(_, sizes)| sizes);
+        assert_eq!(sizes, listed, "files of {crate_name} import each other: {cycles:#?}");
     }
 }
 
 #[test]
-fn imports_go_down_from_floor_to_floor() {
-    for (crate_name, floors) in FLOORS {
-        let floor = |module: &Module| {
-            floors.iter().position(|floor| module.first().is_some_and(|first| first == floor))
+fn imports_follow_the_order_of_layers() {
+    for (crate_name, layers) in LAYERS {
+        let layer = |module: &Module| {
+            layers.iter().position(|layer| module.first().is_some_and(|first| first == layer))
         };
         for (module, imported) in imports(crate_name) {
-            let is_above = |other: &&Module| !module.is_empty() && floor(other) > floor(&module);
+            let is_above = |other: &&Module| !module.is_empty() && layer(other) > layer(&module);
             let above: Vec<_> = imported.iter().filter(is_above).collect();
             assert!(above.is_empty(), "{crate_name}: {module:?} must not import {above:?}");
         }

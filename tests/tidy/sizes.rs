@@ -1,6 +1,6 @@
 //! Files and functions stay readable.
 
-use crate::sources::{Source, rust_files};
+use crate::sources::all_rust_files;
 
 const FILE_LINES_MAX: usize = 700;
 /// Without its tests a file longer than this needs a reason here.
@@ -10,17 +10,10 @@ const FUNCTION_LINES_MAX: usize = 70;
 /// Files that may be longer, with the reason. The list only shrinks.
 const LONG_FILES: &[(&str, &str)] = &[];
 
-fn sources() -> Vec<Source> {
-    let mut sources = rust_files("crates");
-    sources.extend(rust_files("tests"));
-    sources.extend(rust_files("chaos"));
-    sources
-}
-
 #[test]
 fn files_are_short() {
     let mut found = Vec::new();
-    for source in sources() {
+    for source in all_rust_files() {
         let (all, own) = (source.text.lines().count(), source.without_tests().lines().count());
         let excused = source.is_test() || LONG_FILES.iter().any(|(path, _)| *path == source.path);
         if all > FILE_LINES_MAX || (own > FILE_LINES_SMELL && !excused) {
@@ -33,7 +26,7 @@ fn files_are_short() {
 #[test]
 fn functions_are_short() {
     let mut found = Vec::new();
-    for source in sources() {
+    for source in all_rust_files() {
         for (line, name, length) in functions(&source.text) {
             if length > FUNCTION_LINES_MAX {
                 found.push(format!("{}:{line}: {name} has {length} lines", source.path));
@@ -73,7 +66,7 @@ fn function_name(line: &str) -> Option<String> {
 #[test]
 fn module_maps_hold_no_code() {
     let mut found = Vec::new();
-    for source in sources() {
+    for source in all_rust_files() {
         if source.path.ends_with("/mod.rs") && !functions(&source.text).is_empty() {
             found.push(source.path);
         }

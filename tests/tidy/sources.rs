@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// A Rust file of the repository.
+/// A text file of the repository.
 pub struct Source {
     /// Path from the repository's root, with forward slashes.
     pub path: String,
@@ -30,9 +30,19 @@ pub fn root() -> PathBuf {
 
 /// Every Rust file below a directory of the repository, sorted.
 pub fn rust_files(directory: &str) -> Vec<Source> {
+    files(directory, "rs")
+}
+
+/// Every Rust file that was written by hand.
+pub fn all_rust_files() -> Vec<Source> {
+    ["crates", "tests", "chaos"].into_iter().flat_map(rust_files).collect()
+}
+
+/// Every file with this extension below a directory of the repository, sorted.
+pub fn files(directory: &str, extension: &str) -> Vec<Source> {
     let root = root();
     let mut found = Vec::new();
-    collect(&root.join(directory), &mut found);
+    collect(&root.join(directory), extension, &mut found);
     found.sort();
     found
         .into_iter()
@@ -43,12 +53,12 @@ pub fn rust_files(directory: &str) -> Vec<Source> {
         .collect()
 }
 
-fn collect(directory: &Path, found: &mut Vec<PathBuf>) {
+fn collect(directory: &Path, extension: &str, found: &mut Vec<PathBuf>) {
     let Ok(entries) = fs::read_dir(directory) else { return };
     for path in entries.map(|entry| entry.expect("a readable directory").path()) {
         if path.is_dir() && path.file_name().is_none_or(|name| name != "target") {
-            collect(&path, found);
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            collect(&path, extension, found);
+        } else if path.extension().is_some_and(|own| own == extension) {
             found.push(path);
         }
     }

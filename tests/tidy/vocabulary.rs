@@ -1,6 +1,8 @@
 //! One meaning per word: docs/vocabulary.md.
 
-use crate::sources::rust_files;
+use regex::Regex;
+
+use crate::sources::{all_rust_files, rust_files};
 
 /// A word that must not name a thing, where it may stand all the same, and what to say instead.
 struct Banned {
@@ -12,7 +14,7 @@ struct Banned {
 /// Code that writes or reads the words of Redis's protocol.
 const SPEAKS_REDIS: &[&str] = &[
     "crates/core/protocol/",
-    "crates/node/server/",
+    "crates/node/",
     "crates/core/router/",
     "crates/tools/import/src/source/",
     "tests/",
@@ -28,6 +30,50 @@ const BANNED: &[Banned] = &[
     Banned { word: "master", instead: "leader", allowed_in: SPEAKS_REDIS },
     Banned { word: "utils", instead: "the behaviour's name", allowed_in: &[] },
 ];
+
+/// Patterns of metaphors and paraphrases, each with the field's term.
+const NONSTANDARD: &[(&str, &str)] = &[
+    ("(?i)parcel", "outbox message"),
+    ("(?i)courier", "outbox relay"),
+    (r"\bBeat\b", "ticker"),
+    ("NodeNews|CommitNews", "node info, commit notification"),
+    ("(?i)lookout", "health monitor"),
+    (r"\bTurns\b", "local waiters"),
+    ("Healer", "rebuilder"),
+    ("(?i)succession", "failover"),
+    ("anew|Anew", "rebuild, re-exec or start over"),
+    ("SPOKEN", "protocol version"),
+    (r"\bRig\b", "test cluster"),
+    (r"\b(Told|Asked)\b|let (mut )?told\b", "a noun for what it holds"),
+    ("Speaker|Audience|Roads|Passages|Addressee|Untouched", "a noun for its role"),
+    ("(?i)patience", "timeout"),
+    ("(?i)folder", "directory"),
+];
+
+/// Released names and replies, which do not change.
+const RELEASED: &[&str] = &[
+    "--folder",
+    r#"long = "folder""#,
+    "folder = %",
+    "folder_put_back",
+    "Turns tracking for client-side caching on or off.",
+];
+
+#[test]
+fn the_code_uses_the_terms_of_the_field() {
+    let sources = all_rust_files();
+    let mut found = Vec::new();
+    for (pattern, instead) in NONSTANDARD {
+        let pattern = Regex::new(pattern).expect("a pattern");
+        let others = sources.iter().filter(|source| source.path != "tests/tidy/vocabulary.rs");
+        for source in others.filter(|source| pattern.is_match(&source.text)) {
+            let text = RELEASED.iter().fold(source.text.clone(), |text, name| text.replace(name, ""));
+            let words = pattern.find_iter(&text);
+            found.extend(words.map(|word| format!("{}: say {instead} for {}", source.path, word.as_str())));
+        }
+    }
+    assert!(found.is_empty(), "docs/vocabulary.md:\n{}", found.join("\n"));
+}
 
 #[test]
 fn words_have_one_meaning() {
