@@ -12,6 +12,7 @@ mod determinism;
 mod disk;
 mod final_checks;
 mod fingerprint;
+mod idempotence;
 mod memory_limit;
 mod nemesis;
 mod network;
@@ -20,6 +21,7 @@ mod outcome;
 mod run;
 mod scenario;
 mod trials;
+mod users;
 mod world;
 
 use std::path::PathBuf;

@@ -10,6 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use futures_util::future::join;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use rivermark_chaos::{Client, Nodes, Recorder, drain};
@@ -28,7 +29,7 @@ use crate::outcome::{Failure, FailureKind, Outcome};
 use crate::scenario::Scenario;
 use crate::trials::Trials;
 use crate::world::{CLIENTS, World};
-use crate::{determinism, final_checks, fingerprint, memory_limit};
+use crate::{determinism, final_checks, fingerprint, idempotence, memory_limit, users};
 
 /// The time resolution of the network, and of the clocks of all programs.
 const TICK: Duration = Duration::from_millis(2);
@@ -259,10 +260,15 @@ async fn clients(shared: Rc<Shared>, probe: Rc<Cell<Option<usize>>>) -> turmoil:
             }
         }
     });
+    let is_over = || matches!(shared.stage.get(), Stage::Recovery | Stage::Ending);
+    let (limited_users, copies) =
+        join(users::create(nodes, is_over), idempotence::copy_streams(shared.plan.spec, is_over)).await;
     while let Some(ended) = tasks.join_next().await {
         ended?;
     }
     tokio::time::sleep(SETTLE_TIME).await;
+    let found = [users::check(nodes, &limited_users).await?, idempotence::check(&copies).await?];
+    shared.findings.borrow_mut().extend(found.concat());
     // Its connection is from before the faults.
     operator.drop_connection();
     for key in STREAMS {

@@ -206,7 +206,14 @@ impl Planner<'_> {
     fn mixed(&mut self) -> Scripts {
         let setup = vec![self.fill(self.keys[0]), self.fill(self.keys[1])];
         let mut pipeline = || (0..self.random.random_range(1..=3)).map(|_| self.any_command()).collect();
-        (setup, (0..2).map(|_| pipelined((0..4).map(|_| pipeline()).collect())).collect())
+        let mut scripts: Vec<Script> =
+            (0..2).map(|_| pipelined((0..4).map(|_| pipeline()).collect())).collect();
+        if self.random.random() {
+            // The id of a deleted entry is used again.
+            let actions = [Action::Xdel(NAMED_ID_MAX), Action::XsetidForce(NAMED_ID_MAX - 1), self.add()];
+            scripts[0].pipelines[0] = actions.map(|action| Command::Stream(self.keys[0], action)).into();
+        }
+        (setup, scripts)
     }
 
     fn any_command(&mut self) -> Command {
@@ -251,6 +258,7 @@ impl Planner<'_> {
             Action::Xdelex(id),
             Action::Xackdel(id),
             Action::Xtrim(length),
+            Action::XtrimDelref(length),
             Action::Expire(form),
             Action::Expire(form),
             Action::ExpireNow,

@@ -91,6 +91,12 @@ impl Names {
             Action::Xdelex(entry) => words(&["XDELEX", key, "IDS", "1", &id(entry)]),
             Action::Xtrim(max_len) => words(&["XTRIM", key, "MAXLEN", &max_len.to_string()]),
             Action::Xsetid(last) => words(&["XSETID", key, &id(last)]),
+            Action::XtrimDelref(max_len) => {
+                words(&["XTRIM", key, "MAXLEN", "~", &max_len.to_string(), "DELREF"])
+            }
+            Action::XsetidForce(last) => {
+                words(&["XSETID", key, &id(last), "FORCE", "MAXDELETEDID", &id(last + 1)])
+            }
             Action::Expire(ExpireForm::Seconds) => words(&["EXPIRE", key, LONG_TTL]),
             Action::Expire(ExpireForm::Millis) => words(&["PEXPIRE", key, LONG_TTL]),
             Action::Expire(ExpireForm::AtSeconds) => words(&["EXPIREAT", key, FAR_UNIX_S]),

@@ -121,7 +121,10 @@ impl Keyspace {
             }
             (Action::Pttl, None) => Value::Integer(-2),
             (Action::Expire(_) | Action::ExpireNow, None) => flag(false),
-            (Action::Xsetid(_) | Action::XgroupCreate | Action::XgroupDestroy, None) => Value::Error,
+            (
+                Action::Xsetid(_) | Action::XsetidForce(_) | Action::XgroupCreate | Action::XgroupDestroy,
+                None,
+            ) => Value::Error,
             (_, None) => Stream::default().apply(action),
         }
     }
@@ -143,8 +146,20 @@ impl Stream {
             Action::Xdel(id) => flag(self.delete(id)),
             Action::Xdelex(id) => deletion(self.delete(id)),
             Action::Xtrim(max_len) => count(self.trim(max_len)),
-            Action::Xsetid(id) if self.entries.last().is_some_and(|(last, _)| *last > id) => Value::Error,
-            Action::Xsetid(id) => {
+            Action::XtrimDelref(max_len) => {
+                let removed: Vec<_> =
+                    self.entries.drain(..self.entries.len().saturating_sub(max_len)).collect();
+                for (id, _) in &removed {
+                    self.ack(*id);
+                }
+                count(removed.len())
+            }
+            Action::Xsetid(id) | Action::XsetidForce(id)
+                if self.entries.last().is_some_and(|(last, _)| *last > id) =>
+            {
+                Value::Error
+            }
+            Action::Xsetid(id) | Action::XsetidForce(id) => {
                 self.last_id = id;
                 Value::Ok
             }

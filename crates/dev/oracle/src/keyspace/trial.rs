@@ -34,6 +34,10 @@ pub enum Action {
     Xtrim(usize),
     /// The id must be greater than any that is deleted in the trial.
     Xsetid(u64),
+    /// With `~` and DELREF, which trims exactly and removes the entries from the pending list too.
+    XtrimDelref(usize),
+    /// Sets the last id back, below the greatest deleted one.
+    XsetidForce(u64),
     /// Sets a deadline that the trial does not reach.
     Expire(ExpireForm),
     /// Sets a deadline in the past.
