@@ -12,7 +12,6 @@ const CYCLES: &[(&str, &[usize])] = &[
     ("commands", &[3]),
     ("raft-log", &[2]),
     ("router", &[2]),
-    ("server", &[2]),
     ("store", &[4, 2]),
     ("types", &[2]),
     ("xtask", &[2]),

@@ -7,8 +7,8 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 
+use crate::measure::servers::{rivermark_target, start_rivermark};
 use crate::prerequisites::succeeds;
-use crate::servers::{rivermark_target, start_rivermark};
 use crate::workspace::{cargo_with_flags, remove_directory, root, static_target, target_directory};
 
 /// The loads that the first build serves, as arguments of `rivermark bench`.

@@ -1,18 +1,14 @@
 //! The developer's commands. Continuous integration runs `cargo xtask test` and nothing else.
 //!
-//! Start at [`Command`], which lists them. Each has a module of its name.
+//! Start at [`Command`], which lists them. Each has a module of its name, here or in [`measure`].
 
-mod bench;
 mod chaos;
 mod compile;
-mod failover;
-mod footprint;
 mod fuzz;
-mod growth;
 mod guided;
 mod image;
-mod instructions;
 mod linters;
+pub(crate) mod measure;
 mod model;
 mod package;
 mod plan;
@@ -20,15 +16,15 @@ mod prerequisites;
 mod proto;
 mod release_check;
 mod releases;
-mod servers;
 mod simulate;
-mod soak;
 mod suites;
 mod test;
 mod timeout;
 mod workspace;
 
 use clap::{Parser, Subcommand};
+
+use crate::measure::{bench, failover, footprint, growth, instructions, soak};
 
 /// Rivermark's developer commands.
 #[derive(Parser)]

@@ -199,7 +199,7 @@ impl RaftNode {
         self.peers.relay().relayed_peers()
     }
 
-    /// Returns how far this machine's clock is ahead of those of most nodes.
+    /// Returns the clock skew: how far this machine is ahead of the median of the nodes.
     pub fn clock_ahead_ms(&self) -> i64 {
         self.clocks.ahead_ms()
     }

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use plotters::prelude::*;
 
-use crate::servers::{rivermark_target, start_rivermark};
+use crate::measure::servers::{rivermark_target, start_rivermark};
 use crate::workspace::{Profile, build, remove_directory, root, target_directory};
 
 #[derive(Args)]

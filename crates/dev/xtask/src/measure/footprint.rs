@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
 
-use crate::prerequisites::ensure_debian_program;
-use crate::servers::{
+use crate::measure::servers::{
     REDIS_PORT, RIVERMARK_PORT, info, rivermark_target, start_redis, start_rivermark, xadds,
 };
+use crate::prerequisites::ensure_debian_program;
 use crate::workspace::{Profile, build, remove_directory, target_directory};
 
 #[derive(Args)]

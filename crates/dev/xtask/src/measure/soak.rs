@@ -9,7 +9,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 
-use crate::servers::{RIVERMARK_PORT, start_rivermark};
+use crate::measure::servers::{RIVERMARK_PORT, start_rivermark};
 use crate::workspace::{Profile, build, remove_directory, target_directory};
 
 #[derive(Args)]

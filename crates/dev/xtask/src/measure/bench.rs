@@ -13,11 +13,11 @@ use std::process::{Command, Stdio};
 use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
 
-use crate::prerequisites::{ensure_debian_program, ensure_python};
-use crate::servers::{
+use crate::measure::servers::{
     NATS_PORT, NatsSync, REDIS_PORT, REPLICATED_REDIS_PORT, SKELETON_PORT, Server, rivermark_target,
     start_cluster, start_nats, start_rabbitmq, start_redis, start_replicated_redis, start_skeleton,
 };
+use crate::prerequisites::{ensure_debian_program, ensure_python};
 use crate::workspace::{Profile, build, built, cargo, remove_directory, root, target_directory};
 
 #[derive(Args)]

@@ -11,8 +11,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 
+use crate::measure::servers::{RIVERMARK_PORT, start_cluster, xadds};
 use crate::prerequisites::ensure_debian_program;
-use crate::servers::{RIVERMARK_PORT, start_cluster, xadds};
 use crate::workspace::{Profile, build, remove_directory, root, target_directory};
 
 /// Time for leadership to settle.

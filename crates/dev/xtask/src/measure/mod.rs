@@ -1,0 +1,9 @@
+//! The commands that measure speed, memory and failover time, and the servers that they start.
+
+pub(crate) mod bench;
+pub(crate) mod failover;
+pub(crate) mod footprint;
+pub(crate) mod growth;
+pub(crate) mod instructions;
+pub(crate) mod servers;
+pub(crate) mod soak;

@@ -1,0 +1,179 @@
+//! The registry of all connections of this node.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use bytes::Bytes;
+use parking_lot::{Mutex, RwLock};
+use rivermark_protocol::commands::parsed::{CallerPolicy, ClientKill};
+use rivermark_protocol::{Protocol, RedisVersion};
+use rivermark_router::Transport;
+use rivermark_types::ConnectionId;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::reply_budget::ReplyBudget;
+use super::subscriptions::Subscriptions;
+use super::{Client, ClientInfo, IoStats};
+use crate::clients::access::Account;
+use crate::clients::pauses::Pauses;
+
+#[derive(Debug, Default)]
+pub struct Clients {
+    last_id: AtomicU64,
+    /// The value of `last_id` at the last CONFIG RESETSTAT.
+    counted_from: AtomicU64,
+    connected: RwLock<BTreeMap<ConnectionId, Arc<Client>>>,
+    /// CLIENT PAUSE.
+    pub pauses: Pauses,
+    pub reply_budget: Arc<ReplyBudget>,
+    redis_version: RedisVersion,
+}
+
+impl Clients {
+    pub fn new(redis_version: RedisVersion) -> Self {
+        Self { redis_version, ..Self::default() }
+    }
+
+    /// Registers a new connection, which starts as the user `account`. Returns `None` if there are already `max`
+    /// connections. `connection_bytes` is the size of the state that the connection's own task keeps.
+    pub fn enter(
+        self: &Arc<Self>,
+        max: usize,
+        transport: Transport,
+        peer: SocketAddr,
+        local: SocketAddr,
+        account: Arc<Account>,
+        connection_bytes: usize,
+    ) -> Option<ClientRegistration> {
+        let mut connected = self.connected.write();
+        if connected.len() >= max {
+            return None;
+        }
+        let id = ConnectionId::new(self.last_id.fetch_add(1, Ordering::Relaxed) + 1);
+        let client = Arc::new(Client {
+            id,
+            transport,
+            redis_version: self.redis_version,
+            peer,
+            local,
+            connected: Instant::now(),
+            connection_bytes,
+            io_stats: IoStats::default(),
+            info: Mutex::new(ClientInfo {
+                name: Bytes::new(),
+                library_name: Bytes::new(),
+                library_version: Bytes::new(),
+                database: 0,
+                queued: -1,
+                account,
+                command: "NULL",
+                commands: 0,
+                protocol: Protocol::Resp2,
+                watched: 0,
+                queued_bytes: 0,
+                monitors: false,
+                no_evict: false,
+                no_touch: false,
+                tracking: None,
+                subscriptions: Subscriptions::default(),
+            }),
+            killed: CancellationToken::new(),
+            retired: AtomicBool::new(false),
+            gone: AtomicBool::new(false),
+            blocked: AtomicBool::new(false),
+            unblock: Mutex::new(None),
+            unblocked: Notify::new(),
+            waited_us: AtomicU64::new(0),
+        });
+        connected.insert(id, Arc::clone(&client));
+        Some(ClientRegistration { client, clients: Arc::clone(self) })
+    }
+
+    pub fn get(&self, id: ConnectionId) -> Option<Arc<Client>> {
+        self.connected.read().get(&id).cloned()
+    }
+
+    /// Returns all connections, oldest first.
+    pub fn all(&self) -> Vec<Arc<Client>> {
+        self.connected.read().values().cloned().collect()
+    }
+
+    pub fn count(&self) -> usize {
+        self.connected.read().len()
+    }
+
+    /// The number of connections since the start of the node.
+    pub fn total(&self) -> u64 {
+        self.last_id.load(Ordering::Relaxed)
+    }
+
+    /// The number of connections since the last CONFIG RESETSTAT.
+    pub fn total_counted(&self) -> u64 {
+        self.total() - self.counted_from.load(Ordering::Relaxed)
+    }
+
+    /// CONFIG RESETSTAT.
+    pub fn reset_count(&self) {
+        self.counted_from.store(self.total(), Ordering::Relaxed);
+    }
+
+    /// The number of blocked connections.
+    pub fn blocked(&self) -> usize {
+        self.connected.read().values().filter(|client| client.is_blocked()).count()
+    }
+
+    /// Evicts clients whose unread replies use memory that other clients need. Returns how many were evicted.
+    pub fn enforce_reply_budget(&self, max: u64) -> u64 {
+        self.reply_budget.set_max(usize::try_from(max).unwrap_or(usize::MAX));
+        let evicted = self.reply_budget.select_evictions(|| {
+            let evictable = self.all().into_iter().filter(|client| !client.info.lock().no_evict);
+            evictable
+                .map(|client| (Arc::clone(&client), client.io_stats.output().capacity, client.idle()))
+                .collect()
+        });
+        for client in &evicted {
+            tracing::warn!(client = %client.peer, details = client.line(), "closing client: it is not reading its replies and maxmemory-clients is exceeded");
+            client.kill();
+        }
+        evicted.len() as u64
+    }
+
+    /// CLIENT KILL with filters. Returns how many connections it closed.
+    pub fn kill(&self, filter: &ClientKill, caller: ConnectionId) -> i64 {
+        let spared = |client: &Client| filter.caller == CallerPolicy::Skip && client.id == caller;
+        let matched: Vec<_> =
+            self.all().into_iter().filter(|client| !spared(client) && client.matches(filter)).collect();
+        matched.iter().for_each(|client| client.kill());
+        matched.len() as i64
+    }
+
+    /// CLIENT KILL with an address. Returns false if no connection has it.
+    pub fn kill_address(&self, address: &[u8]) -> bool {
+        let found = self.all().into_iter().find(|client| client.peer.to_string().as_bytes() == address);
+        found.inspect(|client| client.kill()).is_some()
+    }
+}
+
+/// A connection's entry in the registry, which is removed on drop.
+pub struct ClientRegistration {
+    client: Arc<Client>,
+    clients: Arc<Clients>,
+}
+
+impl std::ops::Deref for ClientRegistration {
+    type Target = Arc<Client>;
+
+    fn deref(&self) -> &Arc<Client> {
+        &self.client
+    }
+}
+
+impl Drop for ClientRegistration {
+    fn drop(&mut self) {
+        self.clients.connected.write().remove(&self.client.id);
+    }
+}
