@@ -17,8 +17,13 @@ fn cluster() -> Cluster {
     cluster
 }
 
-/// Repeats `stress` until node 2 has transferred leadership because of `resource`.
-fn assert_transfers_leadership(cluster: &Cluster, resource: &str, mut stress: impl FnMut() + Send) {
+/// Repeats `stress` until node 2 has transferred leadership because of `resource`, with a finding of this kind.
+fn assert_transfers_leadership(
+    cluster: &Cluster,
+    resource: &str,
+    kind: &str,
+    mut stress: impl FnMut() + Send,
+) {
     let (is_over, began) = (AtomicBool::new(false), Instant::now());
     scope(|threads| {
         threads.spawn(|| {
@@ -32,7 +37,7 @@ fn assert_transfers_leadership(cluster: &Cluster, resource: &str, mut stress: im
             let says_why = |line: &str| {
                 line.contains("transferring leadership to other nodes") && line.contains(resource)
             };
-            status["findings"].to_string().contains(&format!("{resource}-slow"))
+            status["findings"].to_string().contains(kind)
                 && status["nodes"][1]["leads"][0].is_null()
                 && log.is_ok_and(|log| log.lines().any(says_why))
         });
@@ -45,7 +50,7 @@ fn assert_transfers_leadership(cluster: &Cluster, resource: &str, mut stress: im
 fn a_throttled_cpu_transfers_leadership() {
     let cluster = cluster();
     let pid = Pid::from_raw(cluster.pid(1).cast_signed()).expect("a process");
-    assert_transfers_leadership(&cluster, "processor", || {
+    assert_transfers_leadership(&cluster, "CPU", "processor-slow", || {
         for (signal, ms) in [(Signal::STOP, 220), (Signal::CONT, 60)] {
             kill_process(pid, signal).expect("the node runs");
             sleep(Duration::from_millis(ms));
@@ -101,7 +106,7 @@ fn a_slow_disk_transfers_leadership() {
     let cluster = cluster();
     let strace = delay_syncs(cluster.pid(1), Duration::from_millis(500));
     let mut client = cluster.connect(0);
-    assert_transfers_leadership(&cluster, "disk", || {
+    assert_transfers_leadership(&cluster, "disk", "disk-slow", || {
         for stream in ["a", "b", "c"] {
             let reply = client.command(&["XADD", stream, "*", "n", "1"]).expect("an answer");
             assert!(!reply.is_error(), "{reply:?}");

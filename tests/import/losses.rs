@@ -28,7 +28,8 @@ fn a_source_that_restarts_empty_or_is_flushed_stops_the_import() {
             server.restart();
             old = Client::open(server.port());
         }
-        let printed = running.exits_with(2, &[&STOPPED[..], &[cause, r#"2 streams: "a", "b""#]].concat());
+        let printed =
+            running.exits_with(2, &[&STOPPED[..], &[cause, r#"2 streams is missing: "a", "b""#]].concat());
         assert!(!printed.contains("Start producers"));
         import(&old, &new, options).exits_with(2, &["No streams found"]);
         assert_eq!([new.number("XLEN a"), new.number("XLEN b")], [5, 5]);
@@ -68,7 +69,7 @@ fn entries_missing_from_an_older_snapshot_are_not_treated_as_deleted() {
     wait_until("the snapshot is loaded", || !Client::open(old.port).send("XLEN s").is_error());
     Client::open(old.port).fill("s", 4..=9);
     link.route_to(old.port);
-    running.exits_with(2, &[&STOPPED[..], &[r#"1 stream: "s""#]].concat());
+    running.exits_with(2, &[&STOPPED[..], &[r#"1 stream is missing: "s""#]].concat());
     import(&old, &new, "").exits_with(1, &[r#"Left alone: "s""#]);
     assert_eq!([new.number("XLEN s"), new.send("XRANGE s 2 3").items().len() as i64], [3, 2]);
 }
