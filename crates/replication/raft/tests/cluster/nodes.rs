@@ -12,6 +12,7 @@ use rivermark_raft::{ProposeError, ReadError, Role};
 use rivermark_stream::Machine;
 use rivermark_types::{GroupName, NodeId, ShardId};
 
+use crate::lost_disks::wait_for_preferred_leader;
 use crate::support::{Cluster, Direction, Links, Session, add, key, length, wait};
 
 const SHARD: ShardId = ShardId::new(1);
@@ -113,10 +114,7 @@ fn followers_and_minorities_refuse() {
     let mut session = Session::new(3);
     session.write(&cluster, SHARD, b"v");
     // Until the preferred node leads, leadership may still move there.
-    let preferred = cluster.node(1).node.topology().borrow().replicas(SHARD)[0].get();
-    let leader = wait("the preferred node leads", Duration::from_secs(15), || {
-        cluster.leader(SHARD).filter(|leader| *leader == preferred)
-    });
+    let leader = wait_for_preferred_leader(&cluster);
     let follower = (1..=3).find(|id| *id != leader).unwrap();
     let running = cluster.node(follower);
     let replica = running.node.replica(SHARD).unwrap();
@@ -144,6 +142,23 @@ fn followers_and_minorities_refuse() {
         1,
         "stale reads are the caller's choice"
     );
+}
+
+#[test]
+fn a_leader_without_a_quorum_refuses_writes_behind_one_that_cannot_commit() {
+    let mut cluster = Cluster::start(3, 1, 3);
+    let leader = wait_for_preferred_leader(&cluster);
+    let mut session = Session::new(3);
+    session.write(&cluster, SHARD, b"v");
+    (1..=3).filter(|id| *id != leader).for_each(|id| cluster.kill(id));
+    let running = cluster.node(leader);
+    let replica = running.node.replica(SHARD).unwrap();
+    // The lease is still valid, so this one is appended.
+    let mut appended = replica.submit(session.part(&[add(b"x")]));
+    std::thread::sleep(Duration::from_millis(700));
+    let answer = running.block_on(replica.submit(session.part(&[add(b"y")]))).unwrap();
+    assert_eq!(answer, Err(ProposeError::NotLeader { leader: None }));
+    assert!(!matches!(appended.try_recv(), Ok(Ok(_))), "no quorum has it");
 }
 
 #[test]

@@ -57,6 +57,9 @@ fn check_replica(leaders: &Leaders, replica: Arc<Replica>, timeout_ticks: u32) {
     }
     replica.election_clock.note_majority(leads && !replica.has_quorum_contact());
     leaders.set_cut_off(replica.shard(), replica.election_clock.is_cut_off());
+    if replica.election_clock.is_cut_off() {
+        replica.proposals.refuse_behind_in_flight();
+    }
     let is_needed = replica.election_clock.is_needed(leads);
     replica.raft.runtime_config().tick(is_needed);
     if !is_needed && !replica.election_clock.is_cut_off() {

@@ -176,15 +176,25 @@ impl ProposeQueue {
     /// Answers all submitters: with `error` if the part was certainly not applied, and with `OutcomeUnknown` if it is
     /// in flight.
     pub(crate) fn abandon(&self, error: &ProposeError) {
-        let (waiting, in_flight, refused) = {
+        let (in_flight, unproposed) = {
             let mut state = self.state.lock();
-            (state.bytes, state.commands) = (0, 0);
-            let refused = std::mem::take(&mut state.refused);
-            (std::mem::take(&mut state.waiting), std::mem::take(&mut state.in_flight), refused)
+            (std::mem::take(&mut state.in_flight), state.take_unproposed())
         };
-        refused.into_values().for_each(|refused| answer_all(refused.batch, error));
         in_flight.into_values().for_each(|batch| answer_all(batch, &ProposeError::OutcomeUnknown));
-        answer_all(waiting.into(), error);
+        answer_all(unproposed, error);
+    }
+
+    /// For a leader that has lost its quorum. Its batches in flight cannot commit, so the parts behind them would never be
+    /// answered, and their clients would get an unknown outcome for what is certainly not in the log.
+    pub(crate) fn refuse_behind_in_flight(&self) {
+        let unproposed = {
+            let mut state = self.state.lock();
+            if state.in_flight.is_empty() {
+                return;
+            }
+            state.take_unproposed()
+        };
+        answer_all(unproposed, &ProposeError::NotLeader { leader: None });
     }
 
     /// Answers all submitters, and refuses later submissions.
@@ -195,6 +205,13 @@ impl ProposeQueue {
 }
 
 impl QueueState {
+    /// Removes the parts that are certainly not in the log: those that the engine refused, and those that wait.
+    fn take_unproposed(&mut self) -> Vec<WaitingPart> {
+        (self.bytes, self.commands) = (0, 0);
+        let refused = std::mem::take(&mut self.refused).into_values().flat_map(|refused| refused.batch);
+        refused.chain(std::mem::take(&mut self.waiting)).collect()
+    }
+
     pub(crate) fn situation(&self, leads: bool, deadline_passed: bool, is_expiring: bool) -> Situation {
         let last_refused = self.refused.last_key_value();
         Situation {
@@ -373,6 +390,23 @@ mod tests {
         // The engine's late answer changes nothing.
         refuse(&queue, 1, None);
         assert!(queue.state.lock().refused.is_empty());
+    }
+
+    #[test]
+    fn a_lost_quorum_refuses_only_the_parts_behind_a_batch_in_flight() {
+        let queue = ProposeQueue::default();
+        let mut in_flight = submit(&queue, "a");
+        queue.refuse_behind_in_flight();
+        assert_eq!(propose(&queue, 0), "a");
+        let mut refused = submit(&queue, "b");
+        propose(&queue, 1);
+        refuse(&queue, 1, None);
+        let mut waiting = submit(&queue, "c");
+        queue.refuse_behind_in_flight();
+        assert_eq!(refused.try_recv(), Ok(Err(not_leader(None))));
+        assert_eq!(waiting.try_recv(), Ok(Err(not_leader(None))));
+        assert!(in_flight.try_recv().is_err(), "it may still commit");
+        assert_eq!(queue.load(), (0, 1));
     }
 
     #[test]

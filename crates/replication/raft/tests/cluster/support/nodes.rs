@@ -59,6 +59,8 @@ impl EffectSink for Sink {
     }
 }
 
+const BLOCK_TIMEOUT: Duration = Duration::from_secs(60);
+
 pub struct RunningNode {
     pub node: Arc<RaftNode>,
     pub sink: Arc<Sink>,
@@ -66,8 +68,13 @@ pub struct RunningNode {
 }
 
 impl RunningNode {
+    /// # Panics
+    /// If the future hangs.
+    #[track_caller]
     pub fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
-        self.runtime.block_on(future)
+        self.runtime
+            .block_on(async { tokio::time::timeout(BLOCK_TIMEOUT, future).await })
+            .expect("a result in time")
     }
 
     pub fn spawn<T: Send + 'static>(
