@@ -29,6 +29,9 @@ pub struct CampaignArguments {
     /// The first seed.
     #[arg(long, default_value_t = 1)]
     first: u64,
+    /// The distance between two seeds.
+    #[arg(long, default_value_t = 1)]
+    stride: u64,
     /// Run only these seeds.
     #[arg(long, value_delimiter = ',')]
     only: Vec<u64>,
@@ -55,7 +58,9 @@ struct FailedSeed {
 pub fn run(arguments: &CampaignArguments) -> Result<ExitCode> {
     let started = Instant::now();
     let deadline = arguments.minutes.map(|minutes| started + Duration::from_secs_f64(minutes * 60.0));
-    let range: Vec<u64> = (arguments.first..arguments.first.saturating_add(arguments.seeds)).collect();
+    let range: Vec<u64> = (0..arguments.seeds)
+        .map_while(|index| arguments.first.checked_add(index.checked_mul(arguments.stride)?))
+        .collect();
     let seeds = if arguments.only.is_empty() { &range } else { &arguments.only };
     let (next, failed) = (AtomicU64::new(0), Mutex::new(Vec::<FailedSeed>::new()));
     let work = || -> Result<()> {

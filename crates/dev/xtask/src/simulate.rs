@@ -15,24 +15,28 @@ const PROGRAM: &str = "rivermark-simulation";
 const SEEDS: &str = "46";
 /// Each mutant must be found within this many seeds. The search ends at the first seed that finds it.
 const MUTANT_SEEDS: &str = "1000";
-/// Each mutant with the seed at which its search begins, which is known to find it.
-const MUTANTS: [(&str, &str); 16] = [
-    ("skip-fsync", "9"),
-    ("answer-before-commit", "4"),
-    ("forget-vote", "22"),
-    ("drop-sessions", "8"),
-    ("half-snapshot", "4"),
-    ("skip-completion", "3"),
-    ("keep-silent", "177"),
-    ("reuse-replica-ids", "2"),
-    ("answer-for-others", "7"),
-    ("remove-log-first", "411"),
-    ("skip-leave", "16"),
-    ("leave-changes-half-done", "1"),
-    ("keep-learners-out", "56"),
-    ("ignore-cluster", "26"),
-    ("found-by-majority", "121"),
-    ("count-starts-from-one", "31"),
+const EVERY_SEED: &str = "1";
+/// Seeds that are this far apart have the same scenario.
+const SAME_SCENARIO: &str = "50";
+/// Each mutant with the seed at which its search begins, and the distance to the next one. Most changes to the product change
+/// what a seed does, so a mutant that only one scenario finds is searched in that scenario.
+const MUTANTS: [(&str, &str, &str); 16] = [
+    ("skip-fsync", "11", EVERY_SEED),
+    ("answer-before-commit", "4", EVERY_SEED),
+    ("forget-vote", "22", EVERY_SEED),
+    ("drop-sessions", "11", EVERY_SEED),
+    ("half-snapshot", "4", EVERY_SEED),
+    ("skip-completion", "3", EVERY_SEED),
+    ("keep-silent", "177", EVERY_SEED),
+    ("reuse-replica-ids", "2", EVERY_SEED),
+    ("answer-for-others", "7", EVERY_SEED),
+    ("remove-log-first", "461", SAME_SCENARIO),
+    ("skip-leave", "16", SAME_SCENARIO),
+    ("leave-changes-half-done", "1", SAME_SCENARIO),
+    ("keep-learners-out", "56", SAME_SCENARIO),
+    ("ignore-cluster", "26", SAME_SCENARIO),
+    ("found-by-majority", "121", SAME_SCENARIO),
+    ("count-starts-from-one", "31", SAME_SCENARIO),
 ];
 
 #[derive(Args)]
@@ -123,8 +127,8 @@ pub fn steps() -> Vec<Step> {
         step("simulation", &["--seeds", SEEDS]),
         step("simulation of found bugs", &["--only", &regression_seeds().join(",")]),
     ];
-    steps.extend(MUTANTS.map(|(mutant, first)| {
-        let search = ["--mutant", mutant, "--first", first, "--seeds", MUTANT_SEEDS];
+    steps.extend(MUTANTS.map(|(mutant, first, stride)| {
+        let search = ["--mutant", mutant, "--first", first, "--stride", stride, "--seeds", MUTANT_SEEDS];
         step(&format!("simulation finds {mutant}"), &search)
     }));
     steps
