@@ -34,8 +34,10 @@ pub enum PlacementError {
         node: NodeId,
     },
     /// A draining node takes no replicas and no leadership.
-    #[error("node {0} is draining")]
+    #[error("node {0} is drained or draining: run `rivermark cluster undrain {0}` first")]
     Draining(NodeId),
+    #[error("node {0} cannot replace itself: name the old node and the new one")]
+    SameNode(NodeId),
     /// Only a node with a replica of the shard can lead it.
     #[error("node {node} has no replica of shard {shard}")]
     NotAReplica {
@@ -50,6 +52,31 @@ pub enum PlacementError {
 /// # Errors
 /// The node is unknown, or a shard already has a replica on every other active node.
 pub fn moves_off(topology: &Topology, node: NodeId) -> Result<Vec<Move>, PlacementError> {
+    evacuate(topology, node, None)
+}
+
+/// Moves every replica from one node to another. If that one already has a replica of a shard, the replica moves as in
+/// [`moves_off`], so that no shard is left with fewer.
+///
+/// # Errors
+/// A node is unknown, both are the same, the second one is draining, or no node can take a replica.
+pub fn moves_between(topology: &Topology, from: NodeId, to: NodeId) -> Result<Vec<Move>, PlacementError> {
+    topology.node(from).ok_or(PlacementError::NodeUnknown(from))?;
+    let target = topology.node(to).ok_or(PlacementError::NodeUnknown(to))?;
+    if from == to {
+        return Err(PlacementError::SameNode(to));
+    }
+    if target.state == NodeState::Draining {
+        return Err(PlacementError::Draining(to));
+    }
+    evacuate(topology, from, Some(to))
+}
+
+fn evacuate(
+    topology: &Topology,
+    node: NodeId,
+    preferred: Option<NodeId>,
+) -> Result<Vec<Move>, PlacementError> {
     topology.node(node).ok_or(PlacementError::NodeUnknown(node))?;
     let mut replica_counts = replica_counts(topology);
     replica_counts.remove(&node);
@@ -58,35 +85,13 @@ pub fn moves_off(topology: &Topology, node: NodeId) -> Result<Vec<Move>, Placeme
         let target = replica_counts
             .iter()
             .filter(|(target, _)| !shard.replicas.contains(target))
-            .min_by_key(|(target, count)| (**count, **target))
+            .min_by_key(|(target, count)| (Some(**target) != preferred, **count, **target))
             .map(|(target, _)| *target)
             .ok_or(PlacementError::NoEligibleNode { shard: shard.id, node })?;
         *replica_counts.get_mut(&target).expect("chosen among these") += 1;
         moves.push(Move { shard: shard.id, replicas: replaced(&shard.replicas, node, target) });
     }
     Ok(moves)
-}
-
-/// Moves every replica from one node to another.
-///
-/// # Errors
-/// A node is unknown, or the second one is draining.
-pub fn moves_between(topology: &Topology, from: NodeId, to: NodeId) -> Result<Vec<Move>, PlacementError> {
-    topology.node(from).ok_or(PlacementError::NodeUnknown(from))?;
-    let target = topology.node(to).ok_or(PlacementError::NodeUnknown(to))?;
-    if target.state == NodeState::Draining {
-        return Err(PlacementError::Draining(to));
-    }
-    let moves = topology.shards_on(from).map(|shard| {
-        let replicas = if shard.replicas.contains(&to) {
-            // The second node already has a replica of this shard, so the shard loses one.
-            shard.replicas.iter().copied().filter(|node| *node != from).collect()
-        } else {
-            replaced(&shard.replicas, from, to)
-        };
-        Move { shard: shard.id, replicas }
-    });
-    Ok(moves.collect())
 }
 
 /// Balances the replicas over the active nodes, with the fewest moves after which the numbers of any two
@@ -220,6 +225,24 @@ mod tests {
         execute(&mut machine, moves);
         apply(&mut machine, Command::RemoveNode(NodeId::new(2)));
         assert_eq!(spread(&machine), (4, 4));
+    }
+
+    #[test]
+    fn replacing_a_node_leaves_no_shard_with_fewer_replicas() {
+        let [two, three, four] = [2, 3, 4].map(NodeId::new);
+        let topology = cluster(3, 3, 0).topology();
+        let refused = moves_between(&topology, two, three);
+        assert!(matches!(refused, Err(PlacementError::NoEligibleNode { .. })), "{refused:?}");
+        assert_eq!(moves_between(&topology, two, two), Err(PlacementError::SameNode(two)));
+
+        let topology = cluster(4, 8, 0).topology();
+        assert!(topology.shards_on(three).any(|shard| shard.replicas.contains(&four)));
+        for Move { replicas, .. } in moves_between(&topology, three, four).expect("a plan") {
+            assert!(
+                replicas.len() == 3 && replicas.contains(&four) && !replicas.contains(&three),
+                "{replicas:?}"
+            );
+        }
     }
 
     #[test]
