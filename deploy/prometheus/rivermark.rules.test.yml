@@ -213,7 +213,7 @@ tests:
           - exp_labels: { severity: critical, instance: "a" }
             exp_annotations:
               summary: "The disk of a has less than 1 GB left"
-              description: "The node stops at 128 MiB. Free some disk space, and it resumes automatically."
+              description: "The node stops when it cannot allocate its next log segment, and resumes once 128 MiB are free. Free some disk space."
 
   - interval: 1m
     input_series:

@@ -117,7 +117,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The disk of {{ $labels.instance }} has less than 1 GB left"
-          description: "The node stops at 128 MiB. Free some disk space, and it resumes automatically."
+          description: "The node stops when it cannot allocate its next log segment, and resumes once 128 MiB are free. Free some disk space."
 
       - alert: RivermarkMemoryShort
         expr: rivermark_resident_memory_bytes > 0.85 * rivermark_memory_limit_bytes or rivermark_stored_bytes > 0.85 * (rivermark_maxmemory_bytes > 0)

@@ -320,7 +320,7 @@ mod tests {
             assert!(parse_flags(&flags).is_ok(), "{flags:?}");
         }
         for (flags, reason) in [
-            (["--port", "many"], "`many` is not an integer from 0 to 65535"),
+            (["--port", "many"], "`many` is invalid: use an integer from 0 to 65535"),
             (["--node-id", "0"], "must be at least 1"),
             (["--role", "boss"], "expected `replica` or `router`"),
         ] {

@@ -22,8 +22,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
-const NO_NODE: &str =
-    "no node responds at that address; --address takes a node's HTTP address, by default port 8379";
+const NO_NODE: &str = "no node responds at that address; use a node's HTTP address, by default port 8379";
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Where a node listens, according to its configuration file.
@@ -178,7 +177,7 @@ impl Client {
             return get_as(login, stream, &address, &path).await.context(NO_NODE);
         };
         let name = ServerName::try_from(self.address.host.clone())?;
-        let advice = "TLS failed; the node needs a certificate for this host, signed by the CA in --cacert";
+        let advice = "TLS failed; the node needs a certificate for this host, signed by the CA in --cacert (use http:// if it has none)";
         let stream = tls.connect(name, stream).await.context(advice)?;
         get_as(login, stream, &address, &path)
             .await

@@ -23,7 +23,7 @@ mod server;
 use std::process::ExitCode;
 
 use rivermark_import::ImportArguments;
-use rivermark_output::say_err;
+use rivermark_output::{say_err, with_causes};
 use rivermark_server::health::Health;
 use rivermark_server::process::sighup;
 
@@ -51,7 +51,7 @@ fn main() -> ExitCode {
     match performed {
         Ok(code) => code,
         Err(error) => {
-            say_err!("rivermark: {error:#}");
+            say_err!("rivermark: {}", with_causes(&*error));
             ExitCode::FAILURE
         }
     }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{anyhow, bail};
 use rivermark_cluster::placement::{self, Move};
 use rivermark_cluster::{Command, Node, NodeState};
 use rivermark_config::{Config, InitialNode, Role};
@@ -239,8 +239,12 @@ impl Operation {
 pub async fn operator(client: &Client, connection: &ConnectionArguments) -> anyhow::Result<AdminClient> {
     let config = connection.config_file().map_err(anyhow::Error::msg)?;
     let status = status(client).await?;
-    let cluster_id = u128::from_str_radix(&status.cluster_id, 16)
-        .with_context(|| format!("{} has not joined a cluster", client.address()))?;
+    let cluster_id = u128::from_str_radix(&status.cluster_id, 16).map_err(|_| {
+        anyhow!(
+            "{} has not joined a cluster yet: `rivermark health` shows what it is waiting for",
+            client.address()
+        )
+    })?;
     let nodes: BTreeMap<NodeId, String> =
         status.nodes.iter().map(|node| (NodeId::new(node.id), node.rpc_address.clone())).collect();
     resolve_ahead(&status).await;

@@ -7,6 +7,7 @@ use rivermark_config::{Config, logs};
 use rivermark_server::process::disk::{self, WaitOutcome};
 use rivermark_server::process::open_files;
 use rivermark_server::startup::start;
+use rivermark_types::limits::DISK_FREE_BYTES_MIN;
 use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 
 use crate::args::ServerArguments;
@@ -26,7 +27,7 @@ pub fn run(arguments: &ServerArguments) -> anyhow::Result<ExitCode> {
     open_files::raise_limit(&config)?;
     let data_dir = config.data_dir.clone();
     if arguments.await_disk_room && disk::is_full(&data_dir) {
-        tracing::error!(target: LOG_TARGET, folder = %data_dir.display(), "the disk is full: waiting for free space before starting the node");
+        tracing::error!(target: LOG_TARGET, folder = %data_dir.display(), "the disk is full: waiting for {} MiB of free space before starting the node", DISK_FREE_BYTES_MIN >> 20);
         if on_one_thread(disk::wait(&data_dir))?? == WaitOutcome::Stopped {
             return Ok(ExitCode::SUCCESS);
         }
@@ -38,7 +39,7 @@ pub fn run(arguments: &ServerArguments) -> anyhow::Result<ExitCode> {
     runtime.shutdown_background();
     match ended {
         Err(error) if disk::is_full(&data_dir) => {
-            tracing::error!(target: LOG_TARGET, reason = format!("{error:#}"), "the node stopped with a full disk; restarting");
+            tracing::error!(target: LOG_TARGET, reason = rivermark_output::with_causes(&*error), "the node stopped with a full disk; restarting");
             Err(disk::reexec_and_wait())
         }
         ended => ended.map(|()| ExitCode::SUCCESS),

@@ -16,7 +16,7 @@ pub enum ConfigError {
         /// The cause, and how to fix it.
         reason: String,
     },
-    #[error("{place}: {reason}; expected `key = value` with strings in quotes, as in deploy/rivermark.toml")]
+    #[error("{place}: {reason}; write `key = value` with strings in quotes, as in deploy/rivermark.toml")]
     Syntax {
         /// Where the parser stopped.
         place: Location,

@@ -53,7 +53,7 @@ fn whole_number(
                 _ => "argument couldn't be parsed into an integer",
             };
             Err(InvalidValue::new(
-                format!("`{text}` is not an integer{}{alternative}", describe_bounds(low, high)),
+                format!("`{text}` is invalid: use an integer{}{alternative}", describe_bounds(low, high)),
                 reply,
             ))
         }
@@ -304,14 +304,14 @@ mod tests {
     #[test]
     fn errors_describe_the_valid_values() {
         for (name, text, part) in [
-            ("port", "99999", "`99999` is not an integer from 0 to 65535"),
-            ("port", "many", "`many` is not an integer from 0 to 65535"),
-            ("port", "1.0", "`1.0` is not an integer from 0 to 65535"),
+            ("port", "99999", "`99999` is invalid: use an integer from 0 to 65535"),
+            ("port", "many", "`many` is invalid: use an integer from 0 to 65535"),
+            ("port", "1.0", "`1.0` is invalid: use an integer from 0 to 65535"),
             ("node-id", "0", "must be at least 1"),
             ("slowlog-max-len", "100001", "must be at most 100000"),
-            ("maxmemory", "much", "`much` is not an integer from 0"),
-            ("maxmemory", "99999999999gb", "`99999999999gb` is not an integer from 0"),
-            ("timeout", "1k", "`1k` is not an integer from 0"),
+            ("maxmemory", "much", "`much` is invalid: use an integer from 0"),
+            ("maxmemory", "99999999999gb", "`99999999999gb` is invalid: use an integer from 0"),
+            ("timeout", "1k", "`1k` is invalid: use an integer from 0"),
             ("timeout", "1500ms", "or a duration in whole seconds"),
             ("heartbeat-ms", "1.0", "or a duration"),
             ("snapshot-log-mib", "1g", "or a size in whole MiB"),

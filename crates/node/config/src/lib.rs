@@ -162,7 +162,7 @@ mod tests {
                 "FILE:2: unknown setting `snapshot-log-mb`; did you mean `snapshot-log-mib`?",
             ),
             ("node_id = 3", "FILE:1: unknown setting `node_id`; did you mean `node-id`?"),
-            ("# a node\nport = \"many\"", "FILE:2: port: `many` is not an integer from 0 to 65535"),
+            ("# a node\nport = \"many\"", "FILE:2: port: `many` is invalid: use an integer from 0 to 65535"),
             ("node-id = 0", "FILE:1: node-id: must be at least 1"),
             ("port = 1\nport = 2", "FILE:2: duplicate key `port`"),
             ("[server]\nport = 1", "FILE:1: unexpected section [server]: put all keys at the top level"),

@@ -97,7 +97,7 @@ impl Destination {
         let name = &self.name;
         if error.kind() == ErrorKind::ConnectionRefused {
             // Every start and restart of a node causes this.
-            tracing::info!(suppressed, "cannot connect to {name}: {error}. Nothing listens there");
+            tracing::info!(suppressed, "cannot connect to {name}: {error}");
         } else {
             tracing::warn!(
                 suppressed,

@@ -39,8 +39,8 @@ pub enum LogFailed {
 
 /// Durable bytes of a shard are damaged or missing. They are never served, and the replica must be rebuilt.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("raft log of shard {} is corrupt in segment {segment} at {offset}: {reason}",
-    shard.map_or("unknown".into(), |shard| shard.to_string()))]
+#[error("the Raft log{} is corrupt in segment {segment} at byte {offset}: {reason}",
+    shard.map(|shard| format!(" of shard {shard}")).unwrap_or_default())]
 pub struct Corruption {
     /// `None` if the damage cannot be attributed to a shard.
     pub shard: Option<ShardId>,

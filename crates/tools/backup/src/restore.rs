@@ -31,7 +31,7 @@ use crate::report::{
 use crate::restore::existing::{Mode, first_existing};
 use crate::restore::loader::{Loader, find_progress};
 
-const UNFINISHED: &str = "the restore is unfinished; run the same command again to resume it";
+const UNFINISHED: &str = "the restore is unfinished (to resume it, run the same command again)";
 /// How many of the skipped streams are named.
 const SKIPPED_NAMES_MAX: usize = 20;
 

@@ -198,9 +198,13 @@ impl FromStr for Shape {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let (connections, pipeline) =
-            text.split_once('x').context("a shape must be CONNECTIONSxPIPELINE, such as 50x32")?;
-        let shape = Self { connections: connections.parse()?, pipeline: pipeline.parse()? };
+        let parse = |(connections, pipeline): (&str, &str)| {
+            Some(Self { connections: connections.parse().ok()?, pipeline: pipeline.parse().ok()? })
+        };
+        let shape = text
+            .split_once('x')
+            .and_then(parse)
+            .context("a shape must be CONNECTIONSxPIPELINE, such as 50x32")?;
         if shape.connections == 0 || shape.pipeline == 0 {
             bail!("a shape needs at least one connection and one command");
         }

@@ -30,7 +30,7 @@ impl Databases {
         }
         ensure!(
             from.len() == to.len(),
-            "{} source databases are selected, but {} target databases: list as many with --to-db as with --db",
+            "the numbers of source and target databases differ ({} and {}): list as many with --to-db as with --db",
             from.len(),
             to.len()
         );

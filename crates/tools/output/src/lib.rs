@@ -6,6 +6,7 @@
 
 pub mod human;
 
+use std::error::Error;
 use std::fmt::{Arguments, Write as _};
 use std::io::{self, ErrorKind, Write};
 use std::sync::OnceLock;
@@ -76,9 +77,32 @@ fn rearranges_text(character: char) -> bool {
     matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
+/// An error and its causes on one line. Many errors end with the text of their cause, which is then not repeated.
+pub fn with_causes(error: &dyn Error) -> String {
+    let causes = std::iter::successors(error.source(), |&cause| cause.source()).map(ToString::to_string);
+    causes.fold(
+        error.to_string(),
+        |text, cause| if text.ends_with(&cause) { text } else { format!("{text}: {cause}") },
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[derive(Debug, thiserror::Error)]
+    enum Failure {
+        #[error("cannot write a: {0}")]
+        Repeats(#[source] io::Error),
+        #[error("cannot start")]
+        Wraps(#[source] Box<Failure>),
+    }
+
+    #[test]
+    fn each_cause_is_printed_once() {
+        let error = Failure::Wraps(Box::new(Failure::Repeats(io::Error::other("disk full"))));
+        assert_eq!(with_causes(&error), "cannot start: cannot write a: disk full");
+    }
 
     #[test]
     fn text_stays_and_commands_for_the_terminal_are_escaped() {

@@ -2,7 +2,8 @@
 
 pub const EXAMPLES: &str = "\
 Examples:
-  rivermark dev                            three nodes on this machine; then: redis-cli XADD orders '*' item 1
+  rivermark dev                            three nodes on this machine; then:
+                                           redis-cli XADD orders '*' item 1
   rivermark server                         a single node, data in ./rivermark-data
   rivermark server --config node-1.toml    one node of a cluster
   rivermark cluster status                 leaders, lag and health
@@ -15,9 +16,9 @@ Examples:
   rivermark dev --nodes 5 --shards 8
   rivermark dev --tls                         prints the redis-cli line to use
 
-Node i (from 0) serves clients on port+i, other nodes on port+10000+i, HTTP on port+2000+i;
-with --tls, clients on port+1000+i too.
-If you restart it with the same data directory, the cluster resumes where it stopped. To see a failover,
+Node i (from 0) serves clients on port+i, other nodes on port+10000+i, HTTP on port+2000+i; \
+with --tls, clients on port+1000+i too. \
+If you restart it with the same data directory, the cluster resumes where it stopped. To see a failover, \
 kill one of the printed process ids: clients of the other nodes notice only a pause.";
 
 pub const SERVER_EXAMPLES: &str = "\
@@ -26,7 +27,7 @@ Examples:
   rivermark server --config /etc/rivermark.toml --log-level debug
   RIVERMARK_REQUIREPASS=secret rivermark server --bind 0.0.0.0
 
-All keys, units and defaults are listed in deploy/rivermark.toml. On SIGTERM, the node transfers its
+All keys, units and defaults are listed in deploy/rivermark.toml. On SIGTERM, the node transfers its \
 leadership, completes the requests in flight and exits with 0.";
 
 pub const STATUS_EXAMPLES: &str = "\
@@ -39,7 +40,7 @@ Examples:
   rivermark doctor
   rivermark doctor --address 10.0.0.2:8379 --format json | jq .findings
 
-Exits with 1 if it finds a problem. The replicas of a shard are compared at the same log index while the
+Exits with 1 if it finds a problem. The replicas of a shard are compared at the same log index while the \
 cluster keeps serving. To do so, each replica reads all of its data in memory.";
 
 pub const LOST_WRITES_EXAMPLES: &str = "\

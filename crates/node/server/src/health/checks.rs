@@ -19,12 +19,12 @@ pub fn check_health(status: &ClusterStatus) -> (Health, Vec<Finding>) {
     findings.extend(status.has_unfinished_restore.then(unfinished_restore));
     findings.extend(status.nodes.iter().filter_map(|node| refused_writes(node, &status.shards)));
     findings.extend(redundancy::check_links(status));
-    let versions: BTreeSet<&String> =
-        status.nodes.iter().filter(|node| node.reachable).map(|node| &node.version).collect();
+    let versions: BTreeSet<&str> =
+        status.nodes.iter().filter(|node| node.reachable).map(|node| node.version.as_str()).collect();
     if versions.len() > 1 {
         findings.push(Finding::new(
             "versions",
-            format!("nodes run different versions: {versions:?}"),
+            format!("nodes run different versions: {}", Vec::from_iter(versions).join(", ")),
             "finish the upgrade",
         ));
     }
@@ -140,7 +140,7 @@ fn check_shard(shard: &ShardStatus) -> Vec<Finding> {
     let mut findings = Vec::new();
     if shard.leader.is_none() {
         let what = format!("shard {} has no leader", shard.id);
-        let advice = "it cannot accept writes until a majority of its nodes are reachable";
+        let advice = "it cannot serve reads or writes until a majority of its replicas is available";
         findings.push(Finding::new("no-leader", what, advice));
     }
     let check_replica = |replica: &ReplicaReport| Some(check_replica(shard.id, replica)?.on(replica.node));
@@ -264,7 +264,7 @@ pub(crate) mod tests {
                     .push(OtherCluster { id: "7".to_owned(), addresses: vec!["a:1".to_owned()] });
             }),
             ("node 2 is unreachable", Health::Degraded, |status| status.nodes[1].reachable = false),
-            ("nodes run different versions: {\"1\", \"2\"}", Health::Degraded, |status| {
+            ("nodes run different versions: 1, 2", Health::Degraded, |status| {
                 status.nodes[1].version = "2".to_owned()
             }),
             ("node 2 is shutting down", Health::Degraded, |status| status.nodes[1].is_stopping = true),

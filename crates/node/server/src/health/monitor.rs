@@ -82,7 +82,10 @@ impl HealthMonitor {
                 pressure_findings(&self.cluster_status().await, self.cluster.id().get()).first()
                 && self.cluster.raft.avoid_leadership()
             {
-                tracing::warn!("{}, so it is transferring leadership to other nodes", reason.what);
+                tracing::warn!(
+                    "{}, so it is transferring leadership to other nodes where possible",
+                    reason.what
+                );
             }
         }
     }

@@ -54,7 +54,10 @@ pub async fn stop(running: Running, transfer: LeadershipTransfer) {
     rpc_closing.cancel();
     services.close();
     if timeout(shutdown_timeout, services.wait()).await.is_err() {
-        tracing::warn!(left = services.len(), "shutdown timed out waiting for background tasks");
+        tracing::warn!(
+            left = services.len(),
+            "shutdown timed out waiting for background tasks, such as open connections on the HTTP or RPC port"
+        );
     }
     drop(data_lock);
     tracing::info!("stopped");

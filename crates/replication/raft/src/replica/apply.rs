@@ -283,7 +283,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
         self.membership = meta.last_membership.clone();
         self.cell.applied_next.send_replace(meta.last_log_id.map_or(0, |id| id.index + 1));
         self.publish_metadata();
-        tracing::info!(shard = %self.shard, last = ?meta.last_log_id, "snapshot installed");
+        tracing::info!(shard = %self.shard, last = meta.last_log_id.map(|id| id.index), "snapshot installed");
         Ok(())
     }
 

@@ -72,7 +72,7 @@ impl LeadershipTask {
         });
         (self.observers.leadership)(self.shard, &leadership, members);
         if changed {
-            tracing::info!(shard = %self.shard, term = %leadership.term, leader = ?leadership.leader,
+            tracing::info!(shard = %self.shard, term = %leadership.term, leader = leadership.leader.map(tracing::field::display),
                 leads = leadership.is_local_leader, "leadership changed");
             if !leadership.is_local_leader {
                 self.observers.effects.leadership_lost(self.shard);

@@ -75,7 +75,7 @@ pub(crate) async fn check_quorum_loss(replica: Arc<Replica>) {
     let found = loss(&members.voters, &gone);
     let mut known = replica.lost_majority.lock();
     if let Some(loss) = found.as_ref().filter(|found| known.as_ref() != Some(found)) {
-        tracing::error!(shard = %replica.shard(), loss);
+        tracing::error!(shard = %replica.shard(), loss, "the shard has permanently lost its quorum");
     }
     *known = found;
 }

@@ -123,7 +123,7 @@ impl RaftCalls for Service {
         let history = History::from_wire(header.history);
         replica.compare_history(convert::leader_to_log(vote.leader_id), &history).await?;
         let committed_history = history.before(meta.last_log_id.map_or(0, |id| id.index + 1));
-        tracing::info!(shard = %replica.shard(), last = ?meta.last_log_id, "receiving snapshot");
+        tracing::info!(shard = %replica.shard(), last = meta.last_log_id.map(|id| id.index), "receiving snapshot");
         let writer = receive(self.snapshots.clone(), &replica, &meta, header.meta, parts).await?;
         if let Some(what) = contradiction(&replica, &meta) {
             self.lookup.hosted.fence(replica.shard(), what.clone()).await;
