@@ -1,6 +1,6 @@
 //! A cluster node. This file assembles and owns its components, and gives each task only the ones that it needs.
 //!
-//! Once all initial nodes have reported that they are empty, they bootstrap the metadata shard together ([`bootstrapper`]),
+//! Once all initial nodes have reported that they are empty, they bootstrap the metadata shard together ([`bootstrap`]),
 //! and its leader proposes Bootstrap. From then on, the topology determines which shards a node hosts. Every later start
 //! resumes from disk, and a shard with data is never bootstrapped again.
 

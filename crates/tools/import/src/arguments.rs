@@ -29,6 +29,7 @@ Exit status: 0 if both sides are equal, 1 if they are not, 2 if the import did n
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct ImportArguments {
+    #[allow(rustdoc::broken_intra_doc_links, reason = "this is the text of --help")]
     /// Server or RDB file to read: redis://[USER@]HOST[:PORT][/DB], rediss://… for TLS, or a path. For a cluster, any node
     #[arg(value_name = "SOURCE")]
     pub(crate) source: String,

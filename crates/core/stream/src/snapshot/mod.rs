@@ -1,6 +1,6 @@
 //! Converts a machine to chunks of bytes and back.
 //!
-//! A snapshot is taken by copying pointers ([`Machine::snapshot`]) and written out while apply continues. Its
+//! A snapshot is taken by copying pointers ([`crate::Machine::snapshot`]) and written out while apply continues. Its
 //! bytes are a sequence of records (`record.rs`), the same on every replica with the same state. They are cut
 //! into chunks of [`limits::SNAPSHOT_CHUNK_BYTES_MAX`] wherever that falls, so no value, however large, makes
 //! a chunk larger, and a chunk has no meaning by itself. The last record holds a hash of all others, which is

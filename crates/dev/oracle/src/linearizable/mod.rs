@@ -2,8 +2,8 @@
 //! what it did?
 //!
 //! Ids already order the adds ([`crate::chain`]), so the question is only where reads and removals go.
-//! [`schedule`] decides streams without removals exactly, in near-linear time. [`search`] decides those with
-//! removals, exactly too unless it reaches its bound on branching. [`windows`] looks at each read alone: it
+//! [`mod@schedule`] decides streams without removals exactly, in near-linear time. [`mod@search`] decides those with
+//! removals, exactly too unless it reaches its bound on branching. [`mod@windows`] looks at each read alone: it
 //! is weaker, but always finishes, and describes best what is wrong.
 
 mod config;

@@ -1,4 +1,4 @@
-//! `rivermark top`. [`choice`] holds the view state that keys change, [`screen`] fetches and formats the data, and this
+//! `rivermark top`. [`view_state`] holds the view state that keys change, [`screen`] fetches and formats the data, and this
 //! file owns the terminal.
 
 mod cluster;

@@ -1,7 +1,7 @@
 //! MULTI and EXEC.
 //!
 //! The commands that touch keys become one [`Transaction`]. Within one shard that is one command and one log entry, which is
-//! applied as a whole, or not at all if a watched key has changed. For several shards see [`across`]. Commands that need no
+//! applied as a whole, or not at all if a watched key has changed. For several shards see [`super::outbox`]. Commands that need no
 //! shard (PING, SELECT, CLIENT …) run in order when EXEC is dispatched, and their replies take their places among the others.
 
 use rivermark_commands::command::{Step, Transaction};

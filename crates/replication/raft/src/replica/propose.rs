@@ -7,7 +7,7 @@
 //!   as certainly not applied, because proposing it again would move it behind the later one.
 //! * A batch carries the leader's timestamp, which is never below one that the leader or the machine has seen.
 //! * Before a batch is closed, all tasks that are ready run once: on an idle machine that takes no time, on a busy one it makes
-//!   batches grow. Only a node that is short of CPU time waits for more ([`gather`]).
+//!   batches grow. Only a node that is short of CPU time waits for more ([`linger`]).
 //! * Every submitted part is answered exactly once: with an outcome, with a refusal that guarantees that the part
 //!   was not applied, or with `OutcomeUnknown`. When leadership is lost, batches in flight are answered `OutcomeUnknown` at
 //!   once, so that routers turn to the new leader without waiting for this node to learn the fate of its log entries.

@@ -48,9 +48,9 @@ impl Unavailable {
 pub struct ClientOptions {
     /// How long a command or query may wait for a leader.
     pub retry_ms_max: u64,
-    /// With this many unanswered bytes, [`ShardClients::room`] makes callers of the shard wait.
+    /// With this many unanswered bytes, [`crate::ShardClients::room`] makes callers of the shard wait.
     pub queue_bytes_max: u64,
-    /// With this many unanswered commands, [`ShardClients::room`] makes callers of the shard wait.
+    /// With this many unanswered commands, [`crate::ShardClients::room`] makes callers of the shard wait.
     pub queue_commands_max: u64,
 }
 
