@@ -119,6 +119,13 @@ fn random_changes_survive_a_broken_link_and_a_dead_node() {
     let load =
         Load::start(old.port, move |client, step| drop(client.send(&random_command(&mut random, step))));
     for breaks in 1..=2 {
+        // A break is only reported after progress, and the backlog of the last one may exceed the next allowance.
+        link.allow(i64::MAX);
+        old.run("XADD steady * f v");
+        let length = old.send("XLEN steady");
+        wait_until("progress", || {
+            (0..3).any(|node| Client::open(cluster.port(node)).send("XLEN steady") == length)
+        });
         link.allow(40_000);
         wait_until("a retry", || {
             running.printed().matches("Retrying: cannot reach the source").count() >= breaks

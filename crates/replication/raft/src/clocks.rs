@@ -157,7 +157,9 @@ mod tests {
         let own = Arc::new(AtomicU64::new(10_000));
         let clocks = Clocks::new(Arc::new(ManualClock(Arc::clone(&own))));
         [2, 3].into_iter().for_each(|node| clocks.record_peer_time(NodeId::new(node), 10_000));
-        let reported_at = clocks.state.lock().peers[&NodeId::new(3)].at;
+        // The real clock may have advanced between the two.
+        let reported_at = Instant::now();
+        clocks.state.lock().peers.values_mut().for_each(|reading| reading.at = reported_at);
         (own, clocks, reported_at)
     }
 
