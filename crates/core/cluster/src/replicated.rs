@@ -3,22 +3,29 @@
 use std::io;
 
 use bytes::Bytes;
-use rivermark_commands::{Answer, Applied, Image, MachineKind, Pieces, StateMachine, Tally};
+use rivermark_commands::{
+    Answer, Applied, ApplyError, Blobs, Image, MachineKind, Pieces, StateMachine, Tally,
+};
 use rivermark_types::limits::SNAPSHOT_CHUNK_BYTES_MAX;
 
 use crate::command::Command;
 use crate::machine::Machine;
 
 /// The machine of the metadata shard.
-pub const METADATA: MachineKind = MachineKind { empty: || Box::new(Machine::new()), restore };
+pub const METADATA: MachineKind =
+    MachineKind { empty: || Box::new(Machine::new()), restore, blocks_of: |_| None };
 
 impl StateMachine for Machine {
-    fn apply_payload(&mut self, payload: &Bytes) -> Result<Applied, rivermark_commands::DecodeError> {
+    fn apply_payload(&mut self, payload: &Bytes, _: &dyn Blobs) -> Result<Applied, ApplyError> {
         let undecodable = |_| rivermark_commands::DecodeError::Invalid("metadata command");
         let command = Command::decode(payload).map_err(undecodable)?;
         let answer = Answer::Encoded(self.apply(&command).encode());
         let (effects, tally) = (Vec::new(), Tally::default());
         Ok(Applied { answer, effects, tally, is_checkpoint: command.is_noop() })
+    }
+
+    fn fork(&self) -> Box<dyn StateMachine> {
+        Box::new(self.clone())
     }
 
     fn image(&self) -> Box<dyn Image> {

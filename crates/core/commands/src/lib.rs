@@ -13,12 +13,14 @@ pub mod outcome;
 pub mod query;
 pub mod varint;
 
+mod blobs;
 mod effect;
 mod request_keys;
 mod state_machine;
 mod tally;
 
 pub use batch::{Batch, Part, PartOutcome};
+pub use blobs::{BlobLocation, BlobResult, Blobs, CachedOnly, Footprint, FreshBlob, MissingBlob, NoBlobs};
 pub use codec::{BatchBuilder, DecodeError, PartBuilder};
 pub use command::Command;
 pub use effect::Effect;
@@ -26,5 +28,7 @@ pub use fields::{Entries, Fields};
 pub use outcome::{Outcome, Rejection};
 pub use query::Query;
 pub use request_keys::RequestKeys;
-pub use state_machine::{Answer, Applied, Attempt, DeferredDrop, Image, MachineKind, Pieces, StateMachine};
+pub use state_machine::{
+    Answer, Applied, ApplyError, Attempt, DeferredDrop, Image, MachineKind, Pieces, StateMachine,
+};
 pub use tally::Tally;

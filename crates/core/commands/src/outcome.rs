@@ -126,6 +126,10 @@ pub enum Rejection {
     Skipped,
     /// A move conflicted with another move or a lease, and was cancelled. Its router starts over.
     MoveContended,
+    /// A replica's host is low on disk space.
+    DiskShort,
+    /// No replica has an intact copy of the entries from the first id to the second.
+    EntriesDamaged(EntryId, EntryId),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

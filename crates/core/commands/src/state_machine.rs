@@ -6,9 +6,10 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rivermark_types::UnixMillis;
+use rivermark_types::{BlobId, BlobRef, Roots, StreamKey, UnixMillis};
 
 use crate::batch::PartOutcome;
+use crate::blobs::{BlobLocation, Blobs, Footprint, FreshBlob, MissingBlob};
 use crate::codec::DecodeError;
 use crate::effect::Effect;
 use crate::tally::Tally;
@@ -18,17 +19,20 @@ pub trait StateMachine: Any + Send + Sync {
     /// Applies the payload of a log entry.
     ///
     /// # Errors
-    /// This build does not know the payload. The replica must stop, because applying anything else would make it
-    /// diverge.
-    fn apply_payload(&mut self, payload: &Bytes) -> Result<Applied, DecodeError>;
+    /// See [`ApplyError`].
+    fn apply_payload(&mut self, payload: &Bytes, blobs: &dyn Blobs) -> Result<Applied, ApplyError>;
 
-    /// Applies a payload, unless that would block the thread and the machine's readers for long.
+    /// Applies a payload, unless that would block the thread and the machine's readers for long. `blobs` must keep what it
+    /// has once returned as cached.
     ///
     /// # Errors
     /// Those of [`Self::apply_payload`].
-    fn apply_or_fork(&mut self, payload: &Bytes) -> Result<Attempt, DecodeError> {
-        self.apply_payload(payload).map(|applied| Attempt::Applied { applied, steps: 1 })
+    fn apply_if_light(&mut self, payload: &Bytes, blobs: &dyn Blobs) -> Result<Attempt, ApplyError> {
+        self.apply_payload(payload, blobs).map(|applied| Attempt::Applied { applied, steps: 1 })
     }
+
+    /// A copy that shares memory with the machine until either changes.
+    fn fork(&self) -> Box<dyn StateMachine>;
 
     /// Values that the last payload removed and that are expensive to drop.
     fn take_discarded(&mut self) -> Vec<DeferredDrop> {
@@ -56,13 +60,57 @@ pub trait StateMachine: Any + Send + Sync {
     fn key_count(&self) -> usize {
         0
     }
+
+    fn footprint(&self) -> Footprint {
+        Footprint::default()
+    }
+
+    /// The id that was issued last.
+    fn last_blob(&self) -> BlobId {
+        BlobId::default()
+    }
+
+    /// Passes every fresh blob to `take`, stream by stream. A blob that streams share is passed once for each.
+    ///
+    /// # Errors
+    /// The first of `take`.
+    fn fresh_blobs(&self, _take: &mut dyn FnMut(FreshBlob) -> io::Result<()>) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Drops fresh blobs up to an id, which the host must have written out. It takes a short time: if there may be more, it
+    /// returns the key to continue from.
+    fn release_blobs(&mut self, _upto: BlobId, _from: Option<&StreamKey>) -> Option<StreamKey> {
+        None
+    }
+
+    fn roots(&self) -> Roots {
+        Roots::default()
+    }
+
+    /// `None` if the machine does not need the blob.
+    fn locate(&self, _blob: BlobRef, _blobs: &dyn Blobs) -> Option<BlobLocation> {
+        None
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ApplyError {
+    /// This build does not know the payload. The replica must stop, because applying anything else would make it diverge.
+    #[error(transparent)]
+    Unknown(#[from] DecodeError),
+    /// A part of the payload may have been applied, so the machine must be dropped.
+    #[error(transparent)]
+    Missing(#[from] MissingBlob),
 }
 
 pub enum Attempt {
     /// It took about this many steps.
     Applied { applied: Applied, steps: u64 },
-    /// Nothing was applied. The payload can be applied to this copy in the background, which then replaces the machine.
-    Heavy(Box<dyn StateMachine>),
+    /// Nothing was applied. The host should fetch these blobs and try again.
+    Needs(Vec<BlobRef>),
+    /// Nothing was applied. The payload can be applied to a fork in the background, which then replaces the machine.
+    Heavy,
 }
 
 /// A removed value that the host should drop off the apply path.
@@ -107,4 +155,6 @@ pub struct MachineKind {
     pub empty: fn() -> Box<dyn StateMachine>,
     /// Restores a machine from its image; fails if a piece cannot be read, or if the pieces are not a valid image.
     pub restore: fn(&mut Pieces<'_>) -> io::Result<Box<dyn StateMachine>>,
+    /// The blocks that a section lists; `None` if the blob is no section.
+    pub blocks_of: fn(&Bytes) -> Option<Vec<BlobRef>>,
 }

@@ -176,6 +176,8 @@ reply_errors! {
     ExecForbidden(reason) => "EXECABORT Transaction discarded because of: {}",
     ProtectedMode => "DENIED Rivermark is running in protected mode because no password is set for the default user. In this mode connections are only accepted from the loopback interface. Set a password, or set protected-mode to no, to accept others.",
     MemoryShort => "OOM A node's machine or container is short of memory: trim or delete streams, or give it more. 'rivermark cluster status' names the node",
+    DiskShort => "OOM A node's disk is nearly full: trim or delete streams, or give it more. 'rivermark cluster status' names the node",
+    EntriesDamaged(first, last) => "ERR entries {} to {} are damaged on every replica: restore or trim them",
     OutOfMemory => "OOM command not allowed when used memory > 'maxmemory'.",
     TooManyClients => "ERR max number of clients reached",
     ProtocolVersionNotAnInteger => "ERR Protocol version is not an integer or out of range",
@@ -349,6 +351,10 @@ impl From<&Rejection> for ReplyError {
             Rejection::OutboxFull(shard) => Self::OutboxFull(shard.to_string().into()),
             Rejection::ForeignSlot => Self::SlotNotServed,
             Rejection::MemoryShort => Self::MemoryShort,
+            Rejection::DiskShort => Self::DiskShort,
+            Rejection::EntriesDamaged(first, last) => {
+                Self::EntriesDamaged(first.to_string().into(), last.to_string().into())
+            }
             Rejection::OutOfMemory => Self::OutOfMemory,
             Rejection::Reserved(message) => Self::KeyReserved(message.shard_pair.from.to_string().into()),
             Rejection::Skipped => Self::Skipped,

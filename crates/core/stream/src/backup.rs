@@ -9,6 +9,7 @@ mod loading;
 mod outline;
 mod pruning;
 mod reading;
+mod salvage;
 
 pub use completion::CompletedShard;
 pub use ledger::Ledger;

@@ -1,7 +1,7 @@
 //! A shard's slots and memory limit. It refuses keys of other shards, and growth beyond the limit.
 
 use rivermark_commands::Rejection;
-use rivermark_commands::codec::wire_struct;
+use rivermark_commands::codec::{DecodeError, Reader, WireValue};
 use rivermark_commands::command::Bound;
 use rivermark_types::{Slot, StreamKey, UnixMillis};
 
@@ -12,10 +12,21 @@ pub struct Bounds {
     pub bytes_max: Option<u64>,
     /// Nothing may grow before this stamp.
     pub held_until: UnixMillis,
+    /// The same, for lack of disk space.
+    pub disk_held_until: UnixMillis,
 }
 
-wire_struct! {
-    Bounds { slots, bytes_max, held_until }
+/// The record of earlier releases. `disk_held_until` is in that of history.
+impl WireValue for Bounds {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.slots.encode(out);
+        (self.bytes_max, self.held_until).encode(out);
+    }
+
+    fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let (slots, (bytes_max, held_until)) = WireValue::decode(reader)?;
+        Ok(Self { slots, bytes_max, held_until, ..Self::default() })
+    }
 }
 
 impl Bounds {
@@ -28,6 +39,7 @@ impl Bounds {
             Bound::Slots(slots) => self.slots.clone_from(slots),
             Bound::Bytes(max) => self.bytes_max = *max,
             Bound::HoldMs(ms) => self.held_until = UnixMillis::new(stamp.get().saturating_add(*ms)),
+            Bound::DiskHoldMs(ms) => self.disk_held_until = UnixMillis::new(stamp.get().saturating_add(*ms)),
         }
     }
 
@@ -36,14 +48,15 @@ impl Bounds {
         self.slots.is_empty() || keys.all(|key| is_owned(key.slot()))
     }
 
-    /// Whether anything can be refused for lack of memory.
+    /// Whether anything can be refused for lack of memory or disk space.
     pub(crate) fn limit_memory(&self, stamp: UnixMillis) -> bool {
-        self.bytes_max.is_some() || stamp < self.held_until
+        self.bytes_max.is_some() || stamp < self.held_until.max(self.disk_held_until)
     }
 
     /// The rejection, if any, for commands that need memory while the shard stores `bytes`.
     pub(crate) fn shortage(&self, bytes: u64, stamp: UnixMillis) -> Option<Rejection> {
         let full = self.bytes_max.filter(|max| bytes > *max).map(|_| Rejection::OutOfMemory);
         full.or((stamp < self.held_until).then_some(Rejection::MemoryShort))
+            .or((stamp < self.disk_held_until).then_some(Rejection::DiskShort))
     }
 }

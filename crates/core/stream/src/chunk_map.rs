@@ -93,14 +93,31 @@ impl<K: Ord + Clone, V: Clone> ChunkMap<K, V> {
         self.runs.last_key_value().and_then(|(_, run)| run.last())
     }
 
-    pub fn last_mut(&mut self) -> Option<&mut V> {
-        let run = self.runs.last_entry()?.into_mut();
-        Arc::make_mut(run).last_mut().map(|(_, value)| value)
-    }
-
-    pub fn first_mut(&mut self) -> Option<&mut V> {
-        let run = self.runs.first_entry()?.into_mut();
-        Arc::make_mut(run).first_mut().map(|(_, value)| value)
+    /// Changes the values that match the predicate, from a key on. The runs without any stay shared with clones. After about
+    /// `seen_max` items it returns the key to continue from.
+    pub fn change_where(
+        &mut self,
+        from: Option<&K>,
+        seen_max: usize,
+        predicate: impl Fn(&V) -> bool,
+        mut change: impl FnMut(&mut V),
+    ) -> Option<K> {
+        let start =
+            from.and_then(|from| self.runs.range(..=from).next_back()).map(|(outer, _)| outer.clone());
+        let mut seen = 0;
+        for (outer, run) in
+            self.runs.range_mut((start.map_or(Bound::Unbounded, Bound::Included), Bound::Unbounded))
+        {
+            if seen >= seen_max {
+                return Some(outer.clone());
+            }
+            seen += run.len();
+            if run.iter().any(|(_, value)| predicate(value)) {
+                let values = Arc::make_mut(run).iter_mut().map(|(_, value)| value);
+                values.filter(|value| predicate(value)).for_each(&mut change);
+            }
+        }
+        None
     }
 
     /// Sets the value of `key` and returns the previous one.
@@ -176,6 +193,14 @@ impl<K: Ord + Clone, V: Clone> ChunkMap<K, V> {
             let start = run.partition_point(|(key, _)| key < from);
             run[start..].iter()
         })
+    }
+
+    /// Like [`Self::range_from`], for a key that does not outlive the call.
+    pub fn iter_from(&self, from: K) -> impl Iterator<Item = &(K, V)> {
+        let lower = self.runs.range(..=&from).next_back().map_or(&from, |(outer, _)| outer).clone();
+        self.runs
+            .range(lower..)
+            .flat_map(move |(_, run)| run[run.partition_point(|(key, _)| *key < from)..].iter())
     }
 
     fn append(&mut self, key: K, value: V) {

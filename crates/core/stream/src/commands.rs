@@ -6,9 +6,10 @@ mod load;
 mod outbox;
 pub(crate) mod rename;
 mod transaction;
+mod version;
 mod xack;
 mod xadd;
-mod xautoclaim;
+pub(crate) mod xautoclaim;
 mod xcfgset;
 mod xclaim;
 mod xdel;
@@ -19,6 +20,7 @@ mod xreadgroup;
 mod xsetid;
 mod xtrim;
 
+use rivermark_commands::BlobResult;
 use rivermark_commands::Tally;
 use rivermark_commands::command::{Command, Settings, Slice};
 use rivermark_commands::outcome::{Outcome, Rejection};
@@ -28,6 +30,7 @@ use crate::bounds::Bounds;
 use crate::effect::Effects;
 use crate::keyspace::{Keyspace, StreamMut, Watchers};
 use crate::outbox::CrossShardState;
+use crate::stream::blob::BlobContext;
 use crate::version::Version;
 
 /// The state that a transition may change, and the current stamp.
@@ -39,6 +42,7 @@ pub(crate) struct Change<'a> {
     pub settings: &'a mut Settings,
     pub effects: &'a mut Effects,
     pub tally: &'a mut Tally,
+    pub context: &'a BlobContext<'a>,
     pub stamp: UnixMillis,
 }
 
@@ -103,38 +107,38 @@ impl Change<'_> {
 }
 
 /// Applies one command. Neither before nor after it does any of its keys have a deadline at or before the stamp.
-pub(crate) fn apply(change: &mut Change<'_>, command: &Command) -> Outcome {
+pub(crate) fn apply(change: &mut Change<'_>, command: &Command) -> BlobResult<Outcome> {
     if change.keyspace.first_expired(change.stamp).is_some() {
         command.keys().for_each(|key| change.expire(key));
     }
-    match command {
-        Command::XAdd(arguments) => xadd::apply(change, arguments),
-        Command::XTrim(arguments) => xtrim::apply(change, arguments),
-        Command::XDel(arguments) => xdel::apply(change, arguments),
-        Command::XSetId(arguments) => xsetid::apply(change, arguments),
+    Ok(match command {
+        Command::XAdd(arguments) => xadd::apply(change, arguments)?,
+        Command::XTrim(arguments) => xtrim::apply(change, arguments)?,
+        Command::XDel(arguments) => xdel::apply(change, arguments)?,
+        Command::XSetId(arguments) => xsetid::apply(change, arguments)?,
         Command::XGroupCreate(arguments) => xgroup::create(change, arguments),
         Command::XGroupSetId(arguments) => xgroup::set_id(change, arguments),
         Command::XGroupDestroy(target) => xgroup::destroy(change, target),
         Command::XGroupCreateConsumer(target) => xgroup::create_consumer(change, target),
         Command::XGroupDelConsumer(target) => xgroup::delete_consumer(change, target),
-        Command::XReadGroup(arguments) => xreadgroup::apply(change, arguments),
+        Command::XReadGroup(arguments) => xreadgroup::apply(change, arguments)?,
         Command::XAck(arguments) => xack::apply(change, arguments),
-        Command::XClaim(arguments) => xclaim::apply(change, arguments),
-        Command::XAutoClaim(arguments) => xautoclaim::apply(change, arguments),
-        Command::XDelEx(arguments) => xdelex::delete(change, arguments),
-        Command::XAckDel(arguments) => xdelex::acknowledge(change, arguments),
-        Command::XNack(arguments) => xnack::apply(change, arguments),
+        Command::XClaim(arguments) => xclaim::apply(change, arguments)?,
+        Command::XAutoClaim(arguments) => xautoclaim::apply(change, arguments)?,
+        Command::XDelEx(arguments) => xdelex::delete(change, arguments)?,
+        Command::XAckDel(arguments) => xdelex::acknowledge(change, arguments)?,
+        Command::XNack(arguments) => xnack::apply(change, arguments)?,
         Command::XCfgSet(arguments) => xcfgset::configure(change, arguments),
-        Command::XIdmpRecord(arguments) => xcfgset::record(change, arguments),
+        Command::XIdmpRecord(arguments) => xcfgset::record(change, arguments)?,
         Command::Rename(arguments) => rename::rename(change, arguments),
         Command::Copy(arguments) => rename::copy(change, arguments),
         Command::Restore(arguments) => rename::restore(change, arguments),
-        Command::Load(arguments) => load::apply(change, arguments),
+        Command::Load(arguments) => load::apply(change, arguments)?,
         Command::Slice(slice) => match &**slice {
             Slice::DeleteConsumer(target) => xgroup::delete_consumer_slice(change, target),
-            Slice::Trim { trim, from } => xtrim::apply_slice(change, trim, *from),
+            Slice::Trim { trim, from } => xtrim::apply_slice(change, trim, *from)?,
             Slice::Flush { database, from } => keys::flush_slice(change, *database, *from),
-            Slice::Read { read, progress } => xreadgroup::apply_slice(change, read, *progress),
+            Slice::Read { read, progress } => xreadgroup::apply_slice(change, read, *progress)?,
         },
         Command::Delete(keys) => keys::delete(change, keys),
         Command::Expire(arguments) => expire::expire(change, arguments),
@@ -149,13 +153,10 @@ pub(crate) fn apply(change: &mut Change<'_>, command: &Command) -> Outcome {
             change.bounds.set(bound, change.stamp);
             Outcome::Done
         }
-        Command::Version(version) => {
-            change.version.raise(*version);
-            Outcome::Done
-        }
-        Command::Transaction(transaction) => transaction::apply(change, transaction),
-        Command::Outbox(arguments) => outbox::apply(change, arguments),
-    }
+        Command::Version(version) => version::raise_version(change, *version)?,
+        Command::Transaction(transaction) => transaction::apply(change, transaction)?,
+        Command::Outbox(arguments) => outbox::apply(change, arguments)?,
+    })
 }
 
 /// An integer outcome, saturating at `i64::MAX`.

@@ -1,6 +1,7 @@
 //! Cheap estimates of the cost of commands and queries.
 //!
 //! The estimates only decide on which thread work is done and how many reads are answered at once, never what the result is.
+//! They read no cold blob, so the view must have [`rivermark_commands::CachedOnly`] blobs.
 //! A step is the work for one entry, pending entry, group or key: about a microsecond.
 
 use bytes::Bytes;
@@ -8,15 +9,15 @@ use rivermark_commands::command::{
     GroupReadFrom, InboxMessage, OutboxCommand, References, Slice, Step, Transaction, Trim, TrimKeep, XAdd,
     XReadGroup,
 };
-use rivermark_commands::query::{Direction, ReadFrom, XRangeByScore, XRead};
+use rivermark_commands::query::{ReadFrom, XRangeByScore, XRead};
 use rivermark_commands::{Batch, Command, Query};
 use rivermark_types::limits::{LIGHT_ANSWERS_BYTES_MAX, LIGHT_STEPS_MAX, SLICE_ENTRIES};
-use rivermark_types::{EntryId, GroupName, StreamKey};
+use rivermark_types::{EntryId, GroupName, StreamKey, versions};
 
 use crate::queries::View;
 use crate::sizes;
 use crate::stream::Stream;
-use crate::stream::block::Block;
+use crate::stream::entries::Span;
 use crate::stream::trim::{lowest_cursor, removed_max};
 
 /// How many bytes are decoded or copied in a step.
@@ -80,6 +81,10 @@ pub(crate) fn of_command(view: &View<'_>, command: &Command) -> u64 {
         Command::XClaim(claim) => claim.ids.len() as u64,
         Command::Delete(keys) => keys.len() as u64,
         Command::FlushDatabase(database) if !view.keyspace.has_only(*database) => view.keyspace.len() as u64,
+        // Renumbering visits every block.
+        Command::Version(version) if *version >= versions::HISTORY => {
+            (view.keyspace.memory_bytes() / STEP_BYTES) as u64
+        }
         Command::Transaction(transaction) => of_transaction(view, transaction),
         Command::Outbox(outbox_command) => match &**outbox_command {
             OutboxCommand::Post { own, .. } => of_transaction(view, own),
@@ -122,10 +127,7 @@ fn of_transaction(view: &View<'_>, transaction: &Transaction) -> u64 {
 fn of_trim(view: &View<'_>, key: &StreamKey, trim: &Trim) -> u64 {
     let Some(stream) = view.get(key) else { return 0 };
     let per_block = stream.length().div_ceil(stream.entries.block_count().max(1) as u64).max(1);
-    let below = |id| {
-        let blocks = stream.entries.blocks().take_while(|block| block.last() < id);
-        blocks.take(LIGHT_STEPS_MAX as usize + 1).count() as u64 * per_block
-    };
+    let below = |id| stream.entries.count_before(id, (LIGHT_STEPS_MAX + 1) * per_block, view.blobs);
     let excess = match trim.keep {
         TrimKeep::MaxLength(max) => stream.length().saturating_sub(max),
         TrimKeep::MinId(min) => below(min),
@@ -155,7 +157,7 @@ fn of_group_read(view: &View<'_>, read: &XReadGroup) -> u64 {
         Some(match from {
             GroupReadFrom::Pending(_) => pending,
             GroupReadFrom::New => {
-                stream.entries.count_after(group.last_id, wanted)
+                stream.entries.count_after(group.last_id, wanted, view.blobs)
                     + read.claim_min_idle_ms.map_or(0, |_| pending)
             }
         })
@@ -168,20 +170,14 @@ pub(crate) fn of_query(view: &View<'_>, query: &Query) -> usize {
     let of = |key, estimate: &dyn Fn(&Stream) -> usize| view.get(key).map_or(0, estimate);
     let at_most = |count: u64, available: usize| usize::try_from(count).unwrap_or(usize::MAX).min(available);
     match query {
-        Query::XRange(range) => of(&range.key, &|stream| {
-            let blocks = stream.entries.blocks_of(&range.start, &range.end);
-            match range.direction {
-                Direction::Forward => of_entries(stream, blocks, range.count),
-                Direction::Backward => of_entries(stream, blocks.rev(), range.count),
-            }
-        }),
-        Query::XRangeByScore(range) => of(&range.key, &|stream| of_scores(stream, range)),
+        Query::XRange(range) => of(&range.key, &|stream| of_entries(view, stream, range.into())),
+        Query::XRangeByScore(range) => of(&range.key, &|stream| of_scores(view, stream, range)),
         Query::XRead(read) => of_read(view, read),
         Query::XInfoStreamFull(info) => of(&info.key, &|stream| {
-            let count = if info.count == 0 { u64::MAX } else { info.count };
-            let groups = count.saturating_mul((stream.groups.len() * (sizes::GROUP + sizes::PENDING)) as u64);
-            of_entries(stream, stream.entries.blocks(), Some(count))
-                + at_most(groups, stream.groups.memory_bytes())
+            let span = Span::from(info);
+            let groups =
+                span.count.saturating_mul((stream.groups.len() * (sizes::GROUP + sizes::PENDING)) as u64);
+            of_entries(view, stream, span) + at_most(groups, stream.groups.memory_bytes())
         }),
         Query::XInfoGroups(key) => of(key, &|stream| stream.groups.len() * sizes::GROUP),
         Query::Dump(key) => of(key, &Stream::memory_bytes),
@@ -195,14 +191,12 @@ pub(crate) fn of_query(view: &View<'_>, query: &Query) -> usize {
 }
 
 /// The first read scans the whole stream to build an index.
-fn of_scores(stream: &Stream, range: &XRangeByScore) -> usize {
-    let estimate = |count| of_entries(stream, stream.entries.blocks(), count);
+fn of_scores(view: &View<'_>, stream: &Stream, range: &XRangeByScore) -> usize {
+    let estimate =
+        |count: Option<u64>| of_entries(view, stream, Span { count: count.unwrap_or(u64::MAX), ..Span::ALL });
     let Some(index) = stream.entries.index(&range.field) else { return estimate(None) };
-    let (mut found, enough) = (0, range.count.unwrap_or(u64::MAX).min(LIGHT_STEPS_MAX));
-    index.visit(range.start, range.end, |_| {
-        found += 1;
-        found < enough
-    });
+    let enough = range.count.unwrap_or(u64::MAX).min(LIGHT_STEPS_MAX);
+    let found = index.range(range.start..=range.end).take(enough as usize).count() as u64;
     estimate(if found < enough { Some(found) } else { range.count })
 }
 
@@ -211,22 +205,27 @@ fn of_read(view: &View<'_>, read: &XRead) -> usize {
     let of_stream = |(key, from): &(StreamKey, ReadFrom)| {
         let ReadFrom::After(after) = from else { return None };
         let stream = view.get(key).filter(|stream| stream.last_id > *after)?;
-        Some(of_entries(stream, stream.entries.blocks_of(after, &EntryId::MAX), count))
+        Some(of_entries(view, stream, Span::starting_at(after.successor()?, count.unwrap_or(u64::MAX))))
     };
     let bytes: usize = read.streams.iter().filter_map(of_stream).sum();
     read.budget.bytes.and_then(|max| usize::try_from(max).ok()).map_or(bytes, |max| bytes.min(max))
 }
 
-/// Once the response is known to be heavy, the rest is extrapolated from the stream's average entry size.
-fn of_entries<'a>(stream: &Stream, blocks: impl Iterator<Item = &'a Block>, count: Option<u64>) -> usize {
+/// Once the response is known to be heavy, or a section is not in memory, the rest is extrapolated from the stream's average
+/// entry size.
+fn of_entries(view: &View<'_>, stream: &Stream, span: Span) -> usize {
     let each = |bytes: usize, entries: usize| bytes / entries.max(1) + ENTRY_FRAME_BYTES;
-    let (mut bytes, mut left) = (0, count.unwrap_or(u64::MAX).min(stream.length()) as usize);
-    for block in blocks {
-        if left == 0 || bytes > LIGHT_ANSWERS_BYTES_MAX {
-            return bytes + left * each(stream.entries.memory_bytes(), stream.length() as usize);
-        }
-        let taken = left.min(block.live() as usize);
-        bytes += taken * each(block.memory_bytes(), block.live() as usize);
+    let (mut bytes, mut left) = (0, span.count.min(stream.length()) as usize);
+    let mut rows = stream.entries.blocks.rows(span.from, span.to, span.direction, view.blobs);
+    while left > 0
+        && let Some(row) = rows.next()
+    {
+        let Some(row) = row.ok().filter(|_| bytes <= LIGHT_ANSWERS_BYTES_MAX) else {
+            let rest = stream.entries.count_between(span.from, span.to, left as u64, view.blobs) as usize;
+            return bytes + rest * each(stream.entries.memory_bytes(), stream.length() as usize);
+        };
+        let taken = left.min(row.live as usize);
+        bytes += taken * each(row.bytes as usize, row.live as usize);
         left -= taken;
     }
     bytes

@@ -1,10 +1,17 @@
 //! Read-only views of the machine's streams and groups, for the crate `inspect`.
+//!
+//! If a blob is missing, entries end early and counts are too high. The caller learns of that from its [`Blobs`].
 
+use std::sync::Arc;
+
+use rivermark_commands::Blobs;
+use rivermark_commands::query::Direction;
 use rivermark_types::{ConsumerName, EntryId, GroupName, StreamKey, UnixMillis};
 
 use crate::machine::Machine;
 use crate::stream::Stream;
-use crate::stream::block::BlockEntry;
+use crate::stream::block::Block;
+use crate::stream::entries::{Finder, Span};
 pub use crate::stream::field_index::InvalidTimes;
 use crate::stream::group::{Group, Progress};
 use crate::stream::pending::{DELIVERY_COUNT_MAX, PendingRecord};
@@ -19,6 +26,7 @@ pub struct StreamView<'a> {
     pub last_id: EntryId,
     pub deadline: Option<UnixMillis>,
     stream: &'a Stream,
+    blobs: &'a dyn Blobs,
 }
 
 #[derive(Clone, Copy)]
@@ -31,6 +39,7 @@ pub struct GroupView<'a> {
     pub failed: u64,
     stream: &'a Stream,
     group: &'a Group,
+    blobs: &'a dyn Blobs,
 }
 
 pub struct ConsumerView<'a> {
@@ -48,23 +57,48 @@ pub struct PendingView<'a> {
     pub deliveries: Option<u64>,
 }
 
-pub struct EntryView<'a>(BlockEntry<'a>);
+pub struct EntryView {
+    pub id: EntryId,
+    block: Arc<Block>,
+    offset: usize,
+}
 
 impl Machine {
     /// The streams from a key on, in the order of keys, including expired ones that have not been removed yet.
-    pub fn views_from<'a>(&'a self, from: &'a StreamKey) -> impl Iterator<Item = StreamView<'a>> {
-        self.keyspace.streams().range_from(from).map(|(key, stream)| StreamView::of(key, stream))
+    pub fn views_from<'a>(
+        &'a self,
+        from: &'a StreamKey,
+        blobs: &'a dyn Blobs,
+    ) -> impl Iterator<Item = StreamView<'a>> {
+        self.keyspace.streams().range_from(from).map(move |(key, stream)| StreamView::of(key, stream, blobs))
     }
 
-    pub fn view_of<'a>(&'a self, key: &'a StreamKey, now: UnixMillis) -> Option<StreamView<'a>> {
-        self.keyspace.get(key).map(|stream| StreamView::of(key, stream)).filter(|view| view.exists_at(now))
+    pub fn view_of<'a>(
+        &'a self,
+        key: &'a StreamKey,
+        now: UnixMillis,
+        blobs: &'a dyn Blobs,
+    ) -> Option<StreamView<'a>> {
+        self.keyspace
+            .get(key)
+            .map(|stream| StreamView::of(key, stream, blobs))
+            .filter(|view| view.exists_at(now))
     }
 }
 
 impl<'a> StreamView<'a> {
-    fn of(key: &'a StreamKey, stream: &'a Stream) -> Self {
-        let Stream { entries_added: added, first_id, last_id, deadline, .. } = *stream;
-        Self { key, length: stream.length(), added, first_id, last_id, deadline, stream }
+    fn of(key: &'a StreamKey, stream: &'a Stream, blobs: &'a dyn Blobs) -> Self {
+        let Stream { entries_added: added, last_id, deadline, .. } = *stream;
+        Self {
+            key,
+            length: stream.length(),
+            added,
+            first_id: stream.first_id(),
+            last_id,
+            deadline,
+            stream,
+            blobs,
+        }
     }
 
     pub fn exists_at(&self, now: UnixMillis) -> bool {
@@ -82,39 +116,54 @@ impl<'a> StreamView<'a> {
 
     /// In the order of names.
     pub fn groups(self) -> impl ExactSizeIterator<Item = GroupView<'a>> {
-        self.stream.groups.iter().map(move |(name, group)| GroupView::of(self.stream, name, group))
+        self.stream.groups.iter().map(move |(name, group)| GroupView::of(self, name, group))
     }
 
     pub fn group(self, name: &'a GroupName) -> Option<GroupView<'a>> {
-        self.stream.group(name).map(|group| GroupView::of(self.stream, name, group))
+        self.stream.group(name).map(|group| GroupView::of(self, name, group))
     }
 
     /// The number of live entries above `id`.
     pub fn count_after(&self, id: EntryId) -> u64 {
-        self.stream.entries.count_after(id, u64::MAX)
+        self.stream.entries.count_after(id, u64::MAX, self.blobs)
     }
 
-    pub fn entry(self, id: EntryId) -> Option<EntryView<'a>> {
-        self.stream.entries.get(id).map(EntryView)
+    pub fn entry(self, id: EntryId) -> Option<EntryView> {
+        let mut finder = Finder::new(&self.stream.entries, self.blobs);
+        finder.locate(id).ok()?.map(|(block, offset)| EntryView { id, block: Arc::clone(block), offset })
     }
 
     /// The entries with `from <= id <= to`.
-    pub fn oldest_first(self, from: &'a EntryId, to: &'a EntryId) -> impl Iterator<Item = EntryView<'a>> {
-        self.stream.entries.range(from, to).map(EntryView)
-    }
-
-    /// The entries with `id <= to`.
-    pub fn newest_first(self, to: &'a EntryId) -> impl Iterator<Item = EntryView<'a>> {
-        let blocks = self.stream.entries.blocks_of(&EntryId::MIN, to).rev();
-        let entries = blocks.flat_map(|block| block.iter().collect::<Vec<_>>().into_iter().rev());
-        entries.filter(move |entry| entry.id <= *to).map(EntryView)
+    pub fn entries(
+        self,
+        from: EntryId,
+        to: EntryId,
+        direction: Direction,
+    ) -> impl Iterator<Item = EntryView> + 'a {
+        let rows = self.stream.entries.blocks.rows(from, to, direction, self.blobs);
+        rows.map_while(move |row| row.ok()?.block.get(self.blobs).ok()).flat_map(move |block| {
+            let mut offsets: Vec<_> = block.offsets().filter(|(id, _)| (from..=to).contains(id)).collect();
+            if direction == Direction::Backward {
+                offsets.reverse();
+            }
+            offsets.into_iter().map(move |(id, offset)| EntryView { id, block: Arc::clone(&block), offset })
+        })
     }
 }
 
 impl<'a> GroupView<'a> {
-    fn of(stream: &'a Stream, name: &'a GroupName, group: &'a Group) -> Self {
+    fn of(StreamView { stream, blobs, .. }: StreamView<'a>, name: &'a GroupName, group: &'a Group) -> Self {
         let (pending, failed) = (group.pending.len() as u64, group.pending.failed().len() as u64);
-        Self { name, cursor: group.last_id, entries_read: group.entries_read, pending, failed, stream, group }
+        Self {
+            name,
+            cursor: group.last_id,
+            entries_read: group.entries_read,
+            pending,
+            failed,
+            stream,
+            group,
+            blobs,
+        }
     }
 
     /// The first live entry after the cursor, and the number of such entries.
@@ -123,19 +172,23 @@ impl<'a> GroupView<'a> {
         if cursor >= stream.last_id || stream.length() == 0 {
             return None;
         }
-        if cursor < stream.first_id {
-            return Some((stream.first_id, stream.length()));
+        if cursor < stream.first_id() {
+            return Some((stream.first_id(), stream.length()));
         }
-        let first = stream.entries.range(&cursor.successor()?, &EntryId::MAX).next()?.id;
+        let (from, mut first) = (cursor.successor()?, None);
+        let visited = stream
+            .entries
+            .visit(Span::starting_at(from, 1), self.blobs, |entry| first.replace(entry.id).is_none());
+        let first = visited.map_or(Some(from), |()| first)?;
         // Clients can set the counters from which the lag follows to anything.
         let lag = self.group.lag(&Progress::of(stream)).filter(|lag| (1..stream.length()).contains(lag));
-        Some((first, lag.unwrap_or_else(|| stream.entries.count_after(cursor, u64::MAX))))
+        Some((first, lag.unwrap_or_else(|| stream.entries.count_after(cursor, u64::MAX, self.blobs))))
     }
 
     /// Whether only trimming can explain entries that are missing after the cursor.
     pub fn is_before_start(&self) -> bool {
         let Self { stream, cursor, .. } = *self;
-        let start = if stream.length() == 0 { stream.last_id } else { stream.first_id };
+        let start = if stream.length() == 0 { stream.last_id } else { stream.first_id() };
         cursor < start && stream.max_deleted_id <= cursor
     }
 
@@ -179,12 +232,8 @@ impl<'a> GroupView<'a> {
     }
 }
 
-impl<'a> EntryView<'a> {
-    pub fn id(&self) -> EntryId {
-        self.0.id
-    }
-
-    pub fn fields(&self) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
-        self.0.fields()
+impl EntryView {
+    pub fn fields(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        self.block.entry_at(self.offset).into_iter().flat_map(|entry| entry.fields())
     }
 }

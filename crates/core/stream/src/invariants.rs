@@ -1,5 +1,6 @@
 //! The invariants of a machine between batches. All kinds of tests check them, and apply relies on them.
 
+use rivermark_commands::Blobs;
 use rivermark_types::{EntryId, StreamKey, versions};
 
 use crate::machine::Machine;
@@ -19,7 +20,7 @@ pub struct Violation {
 ///
 /// # Errors
 /// The first [`Violation`] found.
-pub fn check(machine: &Machine) -> Result<(), Violation> {
+pub fn check(machine: &Machine, blobs: &dyn Blobs) -> Result<(), Violation> {
     let shard = |holds: bool, claim| holds.then_some(()).ok_or(Violation { claim, key: None });
     let keyspace = &machine.keyspace;
     shard(keyspace.streams().is_valid(), "the keyspace is ordered")?;
@@ -44,7 +45,7 @@ pub fn check(machine: &Machine) -> Result<(), Violation> {
             stream.version != 0 && stream.version <= keyspace.version(),
             "a key's version has been issued",
         )?;
-        check_stream(stream, &holds)?;
+        check_stream(stream, blobs, &holds)?;
         for group in stream.groups.values() {
             check_group(group, &holds)?;
         }
@@ -54,11 +55,11 @@ pub fn check(machine: &Machine) -> Result<(), Violation> {
 
 type Holds<'a> = &'a dyn Fn(bool, &'static str) -> Result<(), Violation>;
 
-fn check_stream(stream: &Stream, holds: Holds<'_>) -> Result<(), Violation> {
-    holds(stream.entries.is_valid(), "blocks are in order and counted")?;
-    let first = stream.entries.first().map_or(EntryId::MIN, |entry| entry.id);
-    holds(stream.first_id == first, "the first id is the first entry's")?;
-    let top = stream.entries.blocks().last().map_or(EntryId::MIN, |block| block.last());
+fn check_stream(stream: &Stream, blobs: &dyn Blobs, holds: Holds<'_>) -> Result<(), Violation> {
+    let is_valid = stream.entries.is_valid(blobs);
+    holds(is_valid.is_ok(), "the host has every cold blob")?;
+    holds(is_valid == Ok(true), "blocks are in order and counted")?;
+    let top = stream.entries.blocks.tail().map_or(EntryId::MIN, |tail| tail.last);
     let is_consistent = stream.idempotence.as_ref().is_none_or(|idempotence| idempotence.is_valid());
     holds(is_consistent, "idempotent ids and their entries agree")?;
     let bytes: usize = stream.groups.values().map(|group| group.memory_bytes()).sum();

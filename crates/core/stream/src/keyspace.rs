@@ -1,6 +1,6 @@
 //! All keys of the shard: their streams, deadlines, versions and counts.
 //!
-//! Invariants: `deadlines` holds exactly the keys whose stream has a deadline; `counts` and `bytes` agree with `streams`;
+//! Invariants: `deadlines` holds exactly the keys whose stream has a deadline; `counts` and `usage` agree with `streams`;
 //! no stream's version is above `version`. To keep them, deadlines and counts change only in this module.
 
 use std::ops::{Deref, DerefMut};
@@ -12,8 +12,8 @@ use rivermark_types::limits::{DATABASES, SLICE_ENTRIES};
 use rivermark_types::{DatabaseIndex, KeyPosition, StreamKey, UnixMillis};
 
 use crate::chunk_map::ChunkMap;
-use crate::sizes;
 use crate::stream::Stream;
+use crate::usage::Usage;
 
 /// Anything smaller is freed at once.
 const DISCARDED_BYTES_MIN: usize = 256 * 1024;
@@ -34,7 +34,9 @@ pub(crate) struct Keyspace {
     counts: [Counts; DATABASES as usize],
     /// The version handed out last.
     version: u64,
-    bytes: usize,
+    usage: Usage,
+    /// See [`rivermark_commands::Footprint::garbage`].
+    garbage: u64,
     /// How many keys this replica has removed. Not part of the replicated state.
     removed: u64,
     /// Values that the last batch removed and that are expensive to drop.
@@ -52,12 +54,16 @@ pub(crate) enum Watchers {
 pub(crate) struct StreamMut<'a> {
     stream: &'a mut Stream,
     version: &'a mut u64,
-    bytes: &'a mut usize,
+    usage: &'a mut Usage,
+    garbage: &'a mut u64,
+    cold_before: u64,
 }
 
 impl Drop for StreamMut<'_> {
     fn drop(&mut self) {
-        *self.bytes += self.stream.memory_bytes();
+        let usage = Usage::of(self.stream);
+        *self.usage += usage;
+        *self.garbage += self.cold_before.saturating_sub(usage.cold_bytes);
     }
 }
 
@@ -103,8 +109,10 @@ impl Keyspace {
         if let Some(indexes) = indexes {
             stream.entries.put_indexes(indexes);
         }
-        self.bytes -= stream.memory_bytes();
-        Some(StreamMut { stream, version: &mut self.version, bytes: &mut self.bytes })
+        let before = Usage::of(stream);
+        self.usage -= before;
+        let Self { version, usage, garbage, .. } = self;
+        Some(StreamMut { stream, version, usage, garbage, cold_before: before.cold_bytes })
     }
 
     /// Lets `act` change the stream of a key. Returns `None` if the key is missing and is not to be created.
@@ -144,7 +152,7 @@ impl Keyspace {
             self.deadlines.insert((deadline, key.clone()), ());
         }
         self.version = self.version.max(stream.version);
-        self.bytes += bytes_of(&key, &stream);
+        self.usage += Usage::with_key(&key, &stream);
         self.streams.insert(key, Arc::new(stream));
         true
     }
@@ -174,7 +182,8 @@ impl Keyspace {
 
     fn detach(&mut self, key: &StreamKey) -> Option<Arc<Stream>> {
         let stream = self.streams.remove(key)?;
-        self.bytes -= bytes_of(key, &stream);
+        self.usage -= Usage::with_key(key, &stream);
+        self.count_garbage(&stream);
         self.removed += 1;
         let counts = self.counts_mut(key);
         counts.keys -= 1;
@@ -258,11 +267,12 @@ impl Keyspace {
         let empty = Self {
             version: self.version,
             removed: self.removed + self.len() as u64,
+            garbage: self.garbage + self.usage.cold_bytes,
             discarded: std::mem::take(&mut self.discarded),
             ..Self::default()
         };
         let flushed = std::mem::replace(self, empty);
-        self.discard(flushed.bytes, Arc::new(flushed));
+        self.discard(flushed.usage.bytes, Arc::new(flushed));
     }
 
     pub fn len(&self) -> usize {
@@ -327,18 +337,48 @@ impl Keyspace {
             one.expiring += u64::from(stream.deadline.is_some());
         }
         counts == self.counts
-            && self.iter().map(|(key, stream)| bytes_of(key, stream)).sum::<usize>() == self.bytes
+            && self.iter().map(|(key, stream)| Usage::with_key(key, stream)).sum::<Usage>() == self.usage
     }
 
     pub fn memory_bytes(&self) -> usize {
-        self.bytes
+        self.usage.bytes
+    }
+
+    pub fn usage(&self) -> Usage {
+        self.usage
+    }
+
+    pub fn garbage(&self) -> u64 {
+        self.garbage
+    }
+
+    /// Counts the cold blobs of a stream that is dropped.
+    pub fn count_garbage(&mut self, stream: &Stream) {
+        self.garbage += Usage::of(stream).cold_bytes;
+    }
+
+    /// Changes the blobs of the streams that match the predicate, but not their entries. See [`ChunkMap::change_where`].
+    pub fn change_blobs(
+        &mut self,
+        from: Option<&StreamKey>,
+        seen_max: usize,
+        predicate: impl Fn(&Stream) -> bool,
+        mut change: impl FnMut(&mut Stream),
+    ) -> Option<StreamKey> {
+        self.streams.change_where(
+            from,
+            seen_max,
+            |stream| predicate(stream),
+            |shared| {
+                let stream = Arc::make_mut(shared);
+                self.usage -= Usage::of(stream);
+                change(stream);
+                self.usage += Usage::of(stream);
+            },
+        )
     }
 
     fn counts_mut(&mut self, key: &StreamKey) -> &mut Counts {
         &mut self.counts[usize::from(key.database().get())]
     }
-}
-
-fn bytes_of(key: &StreamKey, stream: &Stream) -> usize {
-    sizes::KEY + key.name().len() + stream.memory_bytes()
 }

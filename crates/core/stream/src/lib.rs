@@ -4,7 +4,7 @@
 //! replicas that apply the same batches hold the same state, byte for byte. Time arrives in the batch,
 //! stamped by the leader; XADD's `*` is resolved here from that stamp and the stream's last id.
 //!
-//! Start at [`Machine::apply`]. Commands, queries and their outcomes are defined in the crate `rivermark_commands`. The
+//! Start at [`Machine::try_apply`]. Commands, queries and their outcomes are defined in the crate `rivermark_commands`. The
 //! code that applies a command is in the file of `commands/` named after it, and reads are in `queries/`.
 
 pub mod backup;
@@ -19,17 +19,23 @@ mod commands;
 mod cost;
 mod digest;
 mod effect;
+mod history;
 mod keyspace;
+mod needs;
 mod queries;
+mod readiness;
 mod replicated;
 mod session;
 mod sizes;
 mod snapshot;
 mod stream;
+mod usage;
 mod version;
 
 pub use bounds::Bounds;
-pub use machine::{Applied, Machine, Readiness, WaitCondition};
+pub use machine::{Applied, Machine};
 pub use outbox::outgoing::{LeavingStream, OutboxMessage, PendingMove};
-pub use replicated::STREAMS;
+pub use outbox::pieces::StreamPieces;
+pub use readiness::{Readiness, WaitCondition};
+pub use replicated::{STREAMS, streams_with_sections_of};
 pub use snapshot::{Chunks, RdbError, RestoreError, Snapshot, SnapshotRestore, convert_dump};

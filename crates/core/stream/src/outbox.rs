@@ -3,23 +3,25 @@
 pub(crate) mod inbox;
 pub(crate) mod leases;
 pub(crate) mod outgoing;
-mod pieces;
+pub(crate) mod pieces;
 pub(crate) mod records;
 pub(crate) mod reservations;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use rivermark_commands::Outcome;
 use rivermark_commands::codec::WireValue;
 use rivermark_commands::command::{MessageId, MoveWatermarks, ShardPair};
-use rivermark_types::UnixMillis;
 use rivermark_types::limits::RECEIPT_MS_MAX;
+use rivermark_types::{StreamKey, UnixMillis};
 
 use self::inbox::Inbox;
 use self::leases::Leases;
 use self::reservations::Reservations;
 use crate::digest::Digest;
 use crate::outbox::outgoing::Outbox;
+use crate::stream::Stream;
 
 /// Expired receipts are removed whenever the stamp passes a multiple of this.
 const SWEEP_MS: u64 = 60_000;
@@ -50,6 +52,20 @@ impl CrossShardState {
     pub fn memory_bytes(&self) -> usize {
         let waiting = self.outbox.memory_bytes() + self.inbox.queued_bytes();
         waiting.saturating_add(self.reservations.memory_bytes())
+    }
+
+    /// The streams that are leaving or arriving, each with its new key.
+    pub fn streams(&self) -> impl Iterator<Item = (&StreamKey, &Stream)> {
+        let leaving = self.outbox.streams().map(|leaving| (&leaving.moved.to, &leaving.stream));
+        leaving.chain(self.inbox.streams())
+    }
+
+    /// Changes the blobs of those [`Self::streams`] that match the predicate, but not their entries.
+    pub fn change_blobs(&mut self, predicate: impl Fn(&Stream) -> bool, change: impl FnMut(&mut Stream)) {
+        let leaving = self.outbox.streams_mut().filter(|leaving| predicate(&leaving.stream));
+        let arriving = self.inbox.arriving.values_mut().filter_map(|arriving| arriving.stream.as_mut());
+        let arriving = arriving.map(|(_, stream)| stream).filter(|stream| predicate(stream));
+        leaving.map(|leaving| &mut Arc::make_mut(leaving).stream).chain(arriving).for_each(change);
     }
 
     /// Keeps an outcome for the router that will collect it.

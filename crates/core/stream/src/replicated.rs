@@ -5,29 +5,48 @@ use std::io;
 use bytes::Bytes;
 use rivermark_commands::command::Settings;
 use rivermark_commands::{
-    Answer, Applied, Attempt, Batch, DecodeError, DeferredDrop, Image, MachineKind, Pieces, StateMachine,
+    Answer, Applied, ApplyError, Attempt, Batch, BlobLocation, Blobs, DeferredDrop, Footprint, FreshBlob,
+    Image, MachineKind, Pieces, StateMachine,
 };
-use rivermark_types::UnixMillis;
+use rivermark_types::limits::SECTION_BLOCKS_MAX;
+use rivermark_types::{BlobId, BlobRef, Roots, StreamKey, UnixMillis};
 
-use crate::machine::{self, Machine};
+use crate::machine::{self, LightAttempt, Machine};
 use crate::snapshot::{Snapshot, SnapshotRestore};
+use crate::stream::section::blocks_of;
 
 /// The machines of shards that hold streams.
-pub const STREAMS: MachineKind =
-    MachineKind { empty: || Box::new(Machine::new(Settings::default())), restore };
+pub const STREAMS: MachineKind = streams_with_sections_of::<SECTION_BLOCKS_MAX>();
+
+/// For tests, whose streams are too short to fill sections of the usual size. All replicas must use the same.
+pub const fn streams_with_sections_of<const BLOCKS: usize>() -> MachineKind {
+    assert!(BLOCKS > 0 && BLOCKS <= SECTION_BLOCKS_MAX);
+    MachineKind {
+        empty: || Box::new(Machine { section_blocks_max: BLOCKS, ..Machine::new(Settings::default()) }),
+        restore: |pieces| Ok(Box::new(Machine { section_blocks_max: BLOCKS, ..restore(pieces)? })),
+        blocks_of,
+    }
+}
 
 impl StateMachine for Machine {
-    fn apply_payload(&mut self, payload: &Bytes) -> Result<Applied, DecodeError> {
+    fn apply_payload(&mut self, payload: &Bytes, blobs: &dyn Blobs) -> Result<Applied, ApplyError> {
         let batch = Batch::decode(payload)?;
-        Ok(replicated(&batch, self.apply(&batch)))
+        Ok(replicated(&batch, self.try_apply(&batch, blobs)?))
     }
 
-    fn apply_or_fork(&mut self, payload: &Bytes) -> Result<Attempt, DecodeError> {
+    fn apply_if_light(&mut self, payload: &Bytes, blobs: &dyn Blobs) -> Result<Attempt, ApplyError> {
         let batch = Batch::decode(payload)?;
-        Ok(match self.apply_if_light(&batch) {
-            Some((applied, steps)) => Attempt::Applied { applied: replicated(&batch, applied), steps },
-            None => Attempt::Heavy(Box::new(self.clone())),
+        Ok(match self.attempt(&batch, blobs)? {
+            LightAttempt::Applied(applied, steps) => {
+                Attempt::Applied { applied: replicated(&batch, applied), steps }
+            }
+            LightAttempt::Needs(missing) => Attempt::Needs(missing),
+            LightAttempt::Heavy => Attempt::Heavy,
         })
+    }
+
+    fn fork(&self) -> Box<dyn StateMachine> {
+        Box::new(self.clone())
     }
 
     fn take_discarded(&mut self) -> Vec<DeferredDrop> {
@@ -53,6 +72,30 @@ impl StateMachine for Machine {
     fn key_count(&self) -> usize {
         Self::key_count(self)
     }
+
+    fn footprint(&self) -> Footprint {
+        self.measure_footprint()
+    }
+
+    fn last_blob(&self) -> BlobId {
+        self.last_shared_blob()
+    }
+
+    fn fresh_blobs(&self, take: &mut dyn FnMut(FreshBlob) -> io::Result<()>) -> io::Result<()> {
+        self.visit_fresh(take)
+    }
+
+    fn release_blobs(&mut self, upto: BlobId, from: Option<&StreamKey>) -> Option<StreamKey> {
+        self.release(upto, from)
+    }
+
+    fn roots(&self) -> Roots {
+        self.collect_roots()
+    }
+
+    fn locate(&self, blob: BlobRef, blobs: &dyn Blobs) -> Option<BlobLocation> {
+        self.locate_blob(blob, blobs)
+    }
 }
 
 impl Image for Snapshot {
@@ -61,7 +104,7 @@ impl Image for Snapshot {
     }
 
     fn pieces(&self) -> Box<dyn Iterator<Item = Bytes> + '_> {
-        Box::new(self.chunks().map(Bytes::from))
+        Box::new(self.chunks())
     }
 }
 
@@ -70,11 +113,11 @@ fn replicated(batch: &Batch, applied: machine::Applied) -> Applied {
     Applied { answer: Answer::Parts(parts), effects, tally, is_checkpoint: batch.parts.is_empty() }
 }
 
-fn restore(pieces: &mut Pieces<'_>) -> io::Result<Box<dyn StateMachine>> {
+fn restore(pieces: &mut Pieces<'_>) -> io::Result<Machine> {
     let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
     let mut restore = SnapshotRestore::new();
     for piece in pieces {
         restore.push(&piece?).map_err(invalid)?;
     }
-    Ok(Box::new(restore.finish().map_err(invalid)?))
+    restore.finish().map_err(invalid)
 }

@@ -1,9 +1,10 @@
 //! One stream: its entries, its ids and counters, and its groups.
 //!
-//! Invariants: `first_id` is the first live entry's id, or 0-0 if there is none; no entry's id is above
-//! `last_id`. `entries_added` has no invariant, as XSETID can set it to anything.
+//! Invariant: no entry's id is above `last_id`. `entries_added` has no invariant, as XSETID can set it to anything.
 
+pub(crate) mod blob;
 pub(crate) mod block;
+pub(crate) mod blocks;
 pub(crate) mod consumer;
 pub(crate) mod entries;
 pub(crate) mod field_index;
@@ -12,16 +13,20 @@ pub(crate) mod groups;
 pub(crate) mod idempotence;
 pub(crate) mod listpack;
 pub(crate) mod pending;
+pub(crate) mod row;
+pub(crate) mod section;
 pub(crate) mod trim;
 
 use std::sync::Arc;
 
+use rivermark_commands::BlobResult;
 use rivermark_commands::command::{NewEntryId, Settings};
 use rivermark_commands::fields::Fields;
 use rivermark_commands::outcome::{Rejection, StreamHead};
 use rivermark_types::{EntryId, GroupName, UnixMillis, versions};
 
 use crate::sizes;
+use crate::stream::blob::BlobContext;
 use crate::stream::entries::EntryLog;
 use crate::stream::group::{Group, Progress};
 use crate::stream::groups::{GroupMut, Groups};
@@ -33,8 +38,6 @@ pub(crate) struct Stream {
     pub entries: EntryLog,
     /// The greatest id ever generated, or the one set by XSETID.
     pub last_id: EntryId,
-    /// The first live entry's id; 0-0 if the stream is empty.
-    pub first_id: EntryId,
     /// The greatest id ever deleted, or the one set by XSETID; 0-0 if there is none. Trimming does not count.
     pub max_deleted_id: EntryId,
     /// The number of entries ever added, or the one set by XSETID.
@@ -52,34 +55,31 @@ impl Stream {
         self.entries.length()
     }
 
-    /// Appends an entry and returns its id.
+    /// The first live entry's id; 0-0 if the stream is empty.
+    pub fn first_id(&self) -> EntryId {
+        self.entries.blocks.first_live().unwrap_or(EntryId::MIN)
+    }
+
+    /// Appends an entry with an id from [`Self::next_id`].
     pub fn add(
         &mut self,
-        id: &NewEntryId,
+        id: EntryId,
         fields: &Fields,
-        stamp: UnixMillis,
         settings: &Settings,
-    ) -> Result<EntryId, Rejection> {
-        let id = self.next_id(id, stamp)?;
-        self.entries.append(id, fields, settings);
-        if self.length() == 1 {
-            self.first_id = id;
-        }
+        context: &BlobContext<'_>,
+    ) -> BlobResult<()> {
         self.last_id = id;
         self.entries_added = self.entries_added.saturating_add(1);
-        Ok(id)
+        self.entries.append(id, fields, settings, context)
     }
 
     /// Deletes an entry as XDEL does, leaving a tombstone; false if there is no such entry.
-    pub fn delete(&mut self, id: EntryId) -> bool {
-        let deleted = self.entries.delete(id);
+    pub fn delete(&mut self, id: EntryId, context: &BlobContext<'_>) -> BlobResult<bool> {
+        let deleted = self.entries.delete(id, context)?;
         if deleted {
             self.max_deleted_id = self.max_deleted_id.max(id);
-            if id == self.first_id {
-                self.refresh_first_id();
-            }
         }
-        deleted
+        Ok(deleted)
     }
 
     /// The copy that COPY creates in a cluster of this version.
@@ -89,11 +89,6 @@ impl Stream {
         }
         let idempotence = self.idempotence.as_ref().map(|idempotence| Arc::new(idempotence.bounds()));
         Self { idempotence, ..self.clone() }
-    }
-
-    /// Must be called after entries were removed from the front.
-    pub fn refresh_first_id(&mut self) {
-        self.first_id = self.entries.first().map_or(EntryId::MIN, |entry| entry.id);
     }
 
     pub fn group(&self, name: &GroupName) -> Option<&Group> {
@@ -132,7 +127,7 @@ impl Stream {
             last_id: self.last_id,
             max_deleted_id: self.max_deleted_id,
             entries_added: self.entries_added,
-            first_id: self.first_id,
+            first_id: self.first_id(),
             idempotence: idempotence.info(now, settings),
         }
     }
@@ -142,7 +137,8 @@ impl Stream {
         sizes::STREAM + self.entries.memory_bytes() + self.groups.memory_bytes() + idempotence
     }
 
-    fn next_id(&self, wanted: &NewEntryId, stamp: UnixMillis) -> Result<EntryId, Rejection> {
+    /// The id that a new entry gets.
+    pub fn next_id(&self, wanted: &NewEntryId, stamp: UnixMillis) -> Result<EntryId, Rejection> {
         let last = self.last_id;
         let successor = last.successor().ok_or(Rejection::IdsExhausted)?;
         let id = match *wanted {
@@ -166,7 +162,7 @@ impl Progress {
         Self {
             length: stream.length(),
             entries_added: stream.entries_added,
-            first_id: stream.first_id,
+            first_id: stream.first_id(),
             last_id: stream.last_id,
             max_deleted_id: stream.max_deleted_id,
         }

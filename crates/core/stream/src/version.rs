@@ -19,6 +19,11 @@ impl Version {
         }
     }
 
+    /// Whether blobs have the same ids on all replicas, and may be cold.
+    pub fn has_history(self) -> bool {
+        self.0 >= versions::HISTORY
+    }
+
     pub fn raise(&mut self, version: u32) {
         self.0 = self.0.max(version).max(versions::MACHINE_VERSION);
     }

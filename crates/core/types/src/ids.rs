@@ -49,6 +49,10 @@ id! {
     /// execution. Zero means no session: such commands are applied each time they appear in the log.
     SessionId(u64)
 }
+id! {
+    /// One version of a block or a section. A shard's machine counts them upwards, so all replicas use the same ids.
+    BlobId(u64)
+}
 
 impl NodeId {
     /// The most bits that a node's id can have.

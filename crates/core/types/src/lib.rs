@@ -3,6 +3,7 @@
 //! Nothing here reads a clock, a socket or a file. Values of these types have been validated, so code that
 //! receives them need not check them again.
 
+mod blob;
 mod entry_id;
 pub mod glob;
 mod ids;
@@ -18,8 +19,9 @@ mod time;
 mod time_id;
 pub mod versions;
 
+pub use blob::{BlobRef, Roots, SectionRef};
 pub use entry_id::{EntryId, ParseEntryIdError};
-pub use ids::{ConnectionId, LogIndex, NodeId, SessionId, ShardId, Term};
+pub use ids::{BlobId, ConnectionId, LogIndex, NodeId, SessionId, ShardId, Term};
 pub use iso_time::IsoTime;
 pub use keys::{DatabaseIndex, KeyPosition, StreamKey};
 pub use names::{ConsumerName, GroupName};

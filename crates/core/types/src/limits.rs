@@ -76,6 +76,13 @@ pub const BLOCK_ENTRIES_DEFAULT: u32 = 100;
 /// The most bytes in a block, unless `stream-node-max-bytes` says otherwise.
 pub const BLOCK_BYTES_DEFAULT: u32 = 4096;
 
+/// The most blocks in a section.
+pub const SECTION_BLOCKS_MAX: usize = 256;
+/// A log entry that needs more cold entries than this is applied on a thread of its own, which reads them as it goes.
+pub const LIGHT_FETCH_BYTES_MAX: u64 = 16 * MIB as u64;
+/// When a group's read needs a block from the disk, this much of what follows is fetched with it.
+pub const READ_AHEAD_BYTES: u64 = 256 * KIB as u64;
+
 /// How long a stream remembers an idempotent id, unless `stream-idmp-duration` or XCFGSET says otherwise.
 pub const IDEMPOTENT_S_DEFAULT: u32 = 100;
 /// The greatest value of `stream-idmp-duration` and IDMP-DURATION.
@@ -101,6 +108,9 @@ pub const FIELD_INDEXES_MAX: usize = 8;
 /// A field index that is not read is dropped after this many changes of the stream, or after as many as it
 /// has entries if that is more.
 pub const FIELD_INDEX_UNREAD_CHANGES_MIN: u64 = 65_536;
+/// A field index may have this many entries, however small `history-memory` is. Reads of a field with more than either allows
+/// scan the stream.
+pub const FIELD_INDEX_ENTRIES_MIN: u64 = 65_536;
 /// The longest value that is read as a number or a time.
 pub const SCORE_BYTES_MAX: usize = 128;
 

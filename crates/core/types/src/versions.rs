@@ -5,7 +5,7 @@
 
 /// The protocol version of this release, which nodes report to each other. Raise it with every new message, command or setting
 /// that earlier releases do not understand, and with every change to the digests of machines.
-pub const PROTOCOL_VERSION: u32 = 4;
+pub const PROTOCOL_VERSION: u32 = 5;
 
 /// The first release, which added replica numbers.
 pub const FIRST: u32 = 1;
@@ -35,3 +35,5 @@ pub const DATABASE_RULES: u32 = 4;
 pub const TRIM_WITHIN_BLOCKS: u32 = 4;
 /// COPY keeps idempotent ids, and XIDMPRECORD counts them as added, as in Redis.
 pub const COPY_IDEMPOTENT_IDS: u32 = 4;
+/// Entries are stored in history files, and snapshots refer to them. Shards can be held for lack of disk space.
+pub const HISTORY: u32 = 5;

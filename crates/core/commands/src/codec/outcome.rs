@@ -72,6 +72,8 @@ wire_enum! {
         26 => Reserved(message_id),
         27 => Skipped,
         28 => MoveContended,
+        29 => DiskShort,
+        30 => EntriesDamaged(first, last),
     }
     Claimed { 0 => Entries(entries), 1 => Ids(ids) }
     KeyType { 0 => None, 1 => Stream }

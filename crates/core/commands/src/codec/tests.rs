@@ -298,7 +298,12 @@ fn plain_command() -> impl Strategy<Value = Command> {
         key().prop_map(Command::Persist),
         key().prop_map(|key| Command::FlushDatabase(key.database())),
         (key(), any::<Option<u64>>(), any::<u64>()).prop_flat_map(|(key, max, ms)| {
-            let bounds = [Bound::Slots(vec![(key.slot(), key.slot())]), Bound::Bytes(max), Bound::HoldMs(ms)];
+            let bounds = [
+                Bound::Slots(vec![(key.slot(), key.slot())]),
+                Bound::Bytes(max),
+                Bound::HoldMs(ms),
+                Bound::DiskHoldMs(ms),
+            ];
             proptest::sample::select(bounds.map(Command::Bound).to_vec())
         }),
         Just(Command::FlushAll),
@@ -493,6 +498,8 @@ fn rejection() -> impl Strategy<Value = Rejection> {
         Just(Rejection::PayloadInvalid),
         Just(Rejection::DumpTooLarge),
         Just(Rejection::RangeTooLarge),
+        Just(Rejection::DiskShort),
+        Just(Rejection::EntriesDamaged(EntryId::new(1, 2), EntryId::MAX)),
         Just(Rejection::IdleTimeNotTracked),
         Just(Rejection::AccessFrequencyNotTracked),
     ]

@@ -13,8 +13,10 @@ pub enum Bound {
     /// A replica's host is low on memory: such commands are refused for this many milliseconds. The hold expires,
     /// because that node may die.
     HoldMs(u64),
+    /// The same for a host that is low on disk space. Needs `versions::HISTORY`.
+    DiskHoldMs(u64),
 }
 
 wire_enum! {
-    Bound { 1 => Slots(ranges), 2 => Bytes(max), 3 => HoldMs(ms) }
+    Bound { 1 => Slots(ranges), 2 => Bytes(max), 3 => HoldMs(ms), 4 => DiskHoldMs(ms) }
 }

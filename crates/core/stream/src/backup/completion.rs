@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rivermark_commands::command::{InboxMessage, MessageId, Transaction};
-use rivermark_commands::{Command, Outcome, Tally};
+use rivermark_commands::{BlobResult, Blobs, Command, Outcome};
 use rivermark_types::UnixMillis;
 
 use crate::commands::rename::put;
 use crate::commands::{self, Change};
-use crate::effect::Effects;
 use crate::machine::Machine;
 use crate::outbox::outgoing::{LeavingStream, OutboxMessage};
 use crate::snapshot::Snapshot;
@@ -32,48 +31,59 @@ impl Machine {
 
     /// Applies `incoming`, the outbox messages that other shards have for this one, together with those that are queued here.
     /// Messages that were applied before are skipped. Undecided moves count as cancelled.
+    ///
+    /// # Errors
+    /// A blob is missing.
     pub fn complete(
         mut self,
         now: UnixMillis,
         mut incoming: BTreeMap<MessageId, OutboxMessage>,
-    ) -> CompletedShard {
+        blobs: &dyn Blobs,
+    ) -> BlobResult<CompletedShard> {
         for (id, message) in self.cross_shard.inbox.queued() {
             if let InboxMessage::Part(part) = message {
                 incoming.insert(id, OutboxMessage::Part(part.clone()));
             }
         }
-        let Self { keyspace, cross_shard, bounds, version, settings, last_stamp, .. } = &mut self;
-        let (effects, tally, stamp) = (&mut Effects::default(), &mut Tally::default(), now.max(*last_stamp));
-        let mut change = Change { keyspace, cross_shard, bounds, version, settings, effects, tally, stamp };
-        // These come first, because the parts for a reserved key wait for its stream, whatever their shard pair.
-        for (id, (key, _)) in std::mem::take(&mut change.cross_shard.reservations).iter() {
-            if let Some(OutboxMessage::Stream(leaving)) = incoming.get(&id) {
-                put(&mut change, key, leaving.stream.clone());
-            }
-        }
-        let mut displaced = Vec::new();
-        for (id, message) in incoming {
-            if change.cross_shard.inbox.has(id) {
-                // Its sender has not taken a rejected stream back yet, so this is the only copy.
-                if let OutboxMessage::Stream(leaving) = message
-                    && change.cross_shard.outcome_of_move(id) != Outcome::Done
-                {
-                    displaced.push(leaving);
-                }
-                continue;
-            }
-            match message {
-                // A running shard skips a part that it cannot decode, too.
-                OutboxMessage::Part(part) => {
-                    if let Ok(part) = Transaction::unpack(&part) {
-                        commands::apply(&mut change, &Command::Transaction(part));
-                    }
-                }
-                OutboxMessage::Stream(leaving) if change.exists(&leaving.moved.to) => displaced.push(leaving),
-                OutboxMessage::Stream(leaving) => put(&mut change, &leaving.moved.to, leaving.stream.clone()),
-                OutboxMessage::Move(_) | OutboxMessage::Cancel => {}
-            }
-        }
-        CompletedShard { snapshot: self.snapshot(), displaced }
+        let stamp = now.max(self.last_stamp);
+        let (displaced, ..) = self.change(stamp, blobs, |change, _| receive(change, incoming))?;
+        Ok(CompletedShard { snapshot: self.snapshot(), displaced })
     }
+}
+
+/// Returns the displaced streams.
+fn receive(
+    change: &mut Change<'_>,
+    incoming: BTreeMap<MessageId, OutboxMessage>,
+) -> BlobResult<Vec<Arc<LeavingStream>>> {
+    // These come first, because the parts for a reserved key wait for its stream, whatever their shard pair.
+    for (id, (key, _)) in std::mem::take(&mut change.cross_shard.reservations).iter() {
+        if let Some(OutboxMessage::Stream(leaving)) = incoming.get(&id) {
+            put(change, key, leaving.stream.clone());
+        }
+    }
+    let mut displaced = Vec::new();
+    for (id, message) in incoming {
+        if change.cross_shard.inbox.has(id) {
+            // Its sender has not taken a rejected stream back yet, so this is the only copy.
+            if let OutboxMessage::Stream(leaving) = message
+                && change.cross_shard.outcome_of_move(id) != Outcome::Done
+            {
+                displaced.push(leaving);
+            }
+            continue;
+        }
+        match message {
+            // A running shard skips a part that it cannot decode, too.
+            OutboxMessage::Part(part) => {
+                if let Ok(part) = Transaction::unpack(&part) {
+                    commands::apply(change, &Command::Transaction(part))?;
+                }
+            }
+            OutboxMessage::Stream(leaving) if change.exists(&leaving.moved.to) => displaced.push(leaving),
+            OutboxMessage::Stream(leaving) => put(change, &leaving.moved.to, leaving.stream.clone()),
+            OutboxMessage::Move(_) | OutboxMessage::Cancel => {}
+        }
+    }
+    Ok(displaced)
 }

@@ -10,6 +10,7 @@ use crate::snapshot::RestoreError;
 use crate::snapshot::record::tag;
 use crate::snapshot::stream_restore::StreamRestore;
 use crate::stream::Stream;
+use crate::stream::blob::BlobContext;
 
 /// Validates a stream's records as a shard would, without keeping its entries.
 #[derive(Debug)]
@@ -33,10 +34,12 @@ impl StreamValidator {
         if records.len() != count as usize {
             return Err(RestoreError::Contradiction("wrong number of records"));
         }
-        self.stream = extend(&StreamKey::lower_bound(KeyPosition::START), self.stream, &records)?;
+        let context = BlobContext::detached();
+        self.stream = extend(&StreamKey::lower_bound(KeyPosition::START), self.stream, &records, &context)?;
         // The last block stays, because the next one is checked against it.
-        while self.stream.entries.block_count() > 1 {
-            self.dropped_entries += u64::from(self.stream.entries.remove_first_block());
+        while let Some(summary) = self.stream.entries.blocks.first_summary() {
+            self.dropped_entries += summary.totals().live;
+            self.stream.entries.blocks.remove_first_section();
         }
         Ok(self)
     }
@@ -83,13 +86,18 @@ pub(crate) fn record_count(stream: &Stream) -> u64 {
     (idempotence + stream.entries.block_count()) as u64 + groups + consumers + pending
 }
 
-pub(crate) fn extend(key: &StreamKey, stream: Stream, records: &[Bytes]) -> Result<Stream, RestoreError> {
+pub(crate) fn extend(
+    key: &StreamKey,
+    stream: Stream,
+    records: &[Bytes],
+    context: &BlobContext<'_>,
+) -> Result<Stream, RestoreError> {
     let mut restore = StreamRestore::resume(key.clone(), stream);
     for record in records {
         let mut reader = Reader::new(record);
         match reader.byte()? {
             tag::STREAM => return Err(RestoreError::Contradiction("a stream within a stream")),
-            kind => restore.take(kind, &mut reader)?,
+            kind => restore.take(kind, &mut reader, context)?,
         }
         reader.finish()?;
     }

@@ -9,13 +9,14 @@ use std::collections::BTreeSet;
 use rivermark_commands::command::{
     DeliveryPath, InboxMessage, NewEntryId, OutboxCommand, ShardPair, Step, Transaction,
 };
-use rivermark_commands::{Batch, Command, Outcome, Part, PartBuilder, PartOutcome, Rejection};
+use rivermark_commands::{
+    Batch, BlobResult, Blobs, Command, Outcome, Part, PartBuilder, PartOutcome, Rejection,
+};
 use rivermark_types::ShardId;
 
 use super::ledger::Ledger;
 use super::outline::Outline;
 use crate::machine::{Applied, Machine};
-use crate::outbox::outgoing::OutboxMessage;
 
 const NOOP: Transaction = Transaction { watches: Vec::new(), steps: Vec::new() };
 
@@ -43,7 +44,10 @@ impl<'a> Pruner<'a> {
     }
 
     /// Applies the next batch of the log to `machine`, which began as the shard's snapshot.
-    pub fn apply(&mut self, machine: &mut Machine, batch: &Batch) {
+    ///
+    /// # Errors
+    /// A blob is missing.
+    pub fn apply(&mut self, machine: &mut Machine, batch: &Batch, blobs: &dyn Blobs) -> BlobResult<()> {
         self.in_snapshot.get_or_insert_with(|| self.ledger.pairs_with_orphans(self.shard, machine));
         let had_orphans = !self.in_log.is_empty();
         for command in batch.parts.iter().flat_map(Part::iter).flatten() {
@@ -52,13 +56,14 @@ impl<'a> Pruner<'a> {
         if !had_orphans && !self.in_log.is_empty() {
             self.copy = Some(machine.clone());
         }
-        let applied = machine.apply(batch);
+        let applied = machine.try_apply(batch, blobs)?;
         if let Some(mut copy) = self.copy.take() {
             let parts =
                 batch.parts.iter().zip(&applied.parts).map(|(part, outcome)| self.prune(part, outcome));
-            let repeated = copy.apply(&Batch { stamp: batch.stamp, parts: parts.collect() });
+            let repeated = copy.try_apply(&Batch { stamp: batch.stamp, parts: parts.collect() }, blobs)?;
             self.copy = (has_followed(&applied, &repeated) && sends_the_same(machine, &copy)).then_some(copy);
         }
+        Ok(())
     }
 
     pub fn finish(self, machine: Machine) -> PrunedShard {
@@ -192,10 +197,7 @@ fn has_no_new_rejection(original: &[Outcome], copy: &[Outcome]) -> bool {
 /// Other shards have received what the original sent, so an orphan must not have left with a stream.
 fn sends_the_same(original: &Machine, copy: &Machine) -> bool {
     fn leaving(machine: &Machine) -> impl Iterator<Item = Outline> {
-        machine.cross_shard.outbox.oldest(usize::MAX).filter_map(|(_, message)| match message {
-            OutboxMessage::Stream(leaving) => Some(Outline::of(&leaving.stream)),
-            _ => None,
-        })
+        machine.cross_shard.outbox.streams().map(|leaving| Outline::of(&leaving.stream))
     }
     original.cross_shard.outbox.next_ids() == copy.cross_shard.outbox.next_ids()
         && leaving(original).eq(leaving(copy))

@@ -1,7 +1,9 @@
 //! Iterates over the records of a snapshot's streams, each with a fingerprint by which a later backup recognises it.
 
-use rivermark_commands::Fields;
+use std::sync::Arc;
+
 use rivermark_commands::varint::put_varint;
+use rivermark_commands::{BlobResult, Blobs, Fields};
 use rivermark_types::StreamKey;
 use rivermark_types::limits::BATCH_BYTES_TARGET;
 
@@ -9,8 +11,10 @@ use super::outline::Outline;
 use crate::digest::Digest;
 use crate::outbox::outgoing::LeavingStream;
 use crate::snapshot::image::Snapshot;
-use crate::snapshot::record::{Record, stream_records};
+use crate::snapshot::record::Record;
+use crate::snapshot::stream_records::{group_records, head_records};
 use crate::stream::Stream;
+use crate::stream::blob::Blob;
 use crate::stream::block::Block;
 
 /// A record must fit into a command, and `stream-node-max-bytes` allows blocks that do not. Larger ones than this are split.
@@ -24,13 +28,19 @@ pub struct StreamImage<'a> {
 }
 
 pub struct StreamRecord<'a> {
-    record: Record<'a>,
+    content: Content<'a>,
     /// A hash of the contents.
     pub fingerprint: u64,
     /// About how many bytes it takes.
     pub bytes: usize,
     /// Whether it tends to change at other times than the record before it.
     pub is_boundary: bool,
+}
+
+enum Content<'a> {
+    Record(Record<'a>),
+    /// It is fetched only if it is written, and an earlier backup usually has it.
+    Block(Blob<Block>, &'a dyn Blobs),
 }
 
 impl Snapshot {
@@ -52,31 +62,27 @@ impl StreamImage<'_> {
         Outline::of(self.stream)
     }
 
-    pub fn records(&self) -> impl Iterator<Item = StreamRecord<'_>> {
-        let (mut scratch, mut blocks_seen) = (Vec::new(), 0);
+    /// Ends after an error.
+    pub fn records<'a>(&'a self, blobs: &'a dyn Blobs) -> impl Iterator<Item = BlobResult<StreamRecord<'a>>> {
+        let hashed = |mut scratch: Vec<u8>| move |record| Ok(StreamRecord::new(record, &mut scratch));
         // Trimming changes the first block, and adding the last one.
         let edges = [1, self.stream.entries.block_count()];
-        stream_records(&self.key, self.stream).skip(1).flat_map(move |record| {
-            blocks_seen += usize::from(matches!(record, Record::Block(_)));
-            let (whole, large) = match record {
-                Record::Block(block) if block.memory_bytes() > BLOCK_BYTES_MAX => (None, Some(block)),
-                Record::Block(block) => {
-                    let (fingerprint, bytes) = (block.fingerprint(), block.memory_bytes());
-                    (
-                        Some(StreamRecord {
-                            record,
-                            fingerprint,
-                            bytes,
-                            is_boundary: edges.contains(&blocks_seen),
-                        }),
-                        None,
-                    )
+        let blocks = (1..).zip(self.stream.entries.all_rows(blobs)).flat_map(move |(number, row)| {
+            let (whole, parts) = match row {
+                Ok(row) if row.bytes as usize <= BLOCK_BYTES_MAX => {
+                    let (fingerprint, bytes) = (row.block.reference().fingerprint, row.bytes as usize);
+                    let (content, is_boundary) = (Content::Block(row.block, blobs), edges.contains(&number));
+                    (Some(Ok(StreamRecord { content, fingerprint, bytes, is_boundary })), Vec::new())
                 }
-                _ => (Some(StreamRecord::new(record, &mut scratch)), None),
+                large => match large.and_then(|row| row.block.get(blobs)) {
+                    Ok(block) => (None, split(&block)),
+                    Err(missing) => (Some(Err(missing)), Vec::new()),
+                },
             };
-            // Boxed, because this is rare and would make the iterator large.
-            whole.into_iter().chain(large.map(|block| Box::new(split(block))).into_iter().flatten())
-        })
+            whole.into_iter().chain(parts.into_iter().map(Ok))
+        });
+        let head = head_records(&self.key, self.stream).skip(1).map(hashed(Vec::new()));
+        head.chain(blocks).chain(group_records(self.stream).map(hashed(Vec::new())))
     }
 }
 
@@ -87,15 +93,27 @@ impl<'a> StreamRecord<'a> {
         let mut digest = Digest::default();
         digest.update(scratch);
         let is_boundary = matches!(record, Record::Group(..));
-        Self { record, fingerprint: digest.value(), bytes: scratch.len(), is_boundary }
+        Self {
+            content: Content::Record(record),
+            fingerprint: digest.value(),
+            bytes: scratch.len(),
+            is_boundary,
+        }
     }
 
     /// Appends the record with its length.
-    pub fn write(&self, out: &mut Vec<u8>, scratch: &mut Vec<u8>) {
+    ///
+    /// # Errors
+    /// Its blob is missing.
+    pub fn write(&self, out: &mut Vec<u8>, scratch: &mut Vec<u8>) -> BlobResult<()> {
         scratch.clear();
-        self.record.encode(scratch);
+        match &self.content {
+            Content::Record(record) => record.encode(scratch),
+            Content::Block(block, blobs) => Record::Block(block.get(*blobs)?).encode(scratch),
+        }
         put_varint(out, scratch.len() as u64);
         out.extend_from_slice(scratch);
+        Ok(())
     }
 }
 
@@ -107,12 +125,12 @@ pub fn fingerprint<'a, 'b: 'a>(records: impl IntoIterator<Item = &'a StreamRecor
 }
 
 /// Packs the live entries of a block into smaller ones.
-fn split(block: &Block) -> impl Iterator<Item = StreamRecord<'_>> {
+fn split<'a>(block: &Block) -> Vec<StreamRecord<'a>> {
     let mut entries = block
         .iter()
         .map(|entry| (entry.id, Fields::from_pairs(entry.fields().collect::<Vec<_>>())))
         .peekable();
-    std::iter::from_fn(move || {
+    let parts = std::iter::from_fn(move || {
         let (id, fields) = entries.next()?;
         let mut part = Block::new(id, &fields, 0);
         while let Some((id, fields)) =
@@ -120,8 +138,10 @@ fn split(block: &Block) -> impl Iterator<Item = StreamRecord<'_>> {
         {
             part.push(id, &fields);
         }
-        let mut encoded = Vec::new();
-        let StreamRecord { fingerprint, bytes, .. } = StreamRecord::new(Record::Block(&part), &mut encoded);
-        Some(StreamRecord { record: Record::Encoded(encoded), fingerprint, bytes, is_boundary: true })
-    })
+        Some(StreamRecord {
+            is_boundary: true,
+            ..StreamRecord::new(Record::Block(Arc::new(part)), &mut Vec::new())
+        })
+    });
+    parts.collect()
 }

@@ -3,31 +3,29 @@
 //! The machine keeps no state about a restore. Its progress follows from the stream itself.
 
 use rivermark_commands::command::Load;
-use rivermark_commands::{Outcome, Rejection};
+use rivermark_commands::{BlobResult, Outcome, Rejection};
 
 use super::keys::remove;
 use super::{Change, integer};
 use crate::backup::{counters, empty_stream, extend, record_count, split_records, totals};
 use crate::stream::Stream;
 
-pub(super) fn apply(change: &mut Change<'_>, load: &Load) -> Outcome {
-    transition(change, load).map_or_else(Outcome::Rejected, integer)
-}
-
-fn transition(change: &mut Change<'_>, load: &Load) -> Result<u64, Rejection> {
-    let records = split_records(&load.records).map_err(|_| Rejection::PayloadInvalid)?;
+pub(super) fn apply(change: &mut Change<'_>, load: &Load) -> BlobResult<Outcome> {
+    let Ok(records) = split_records(&load.records) else {
+        return Ok(Outcome::Rejected(Rejection::PayloadInvalid));
+    };
     let end = load.position.saturating_add(records.len() as u64);
     let existing = change.keyspace.get(&load.key);
     let held = existing.map_or(0, record_count);
     if existing.is_some_and(|stream| counters(stream) != load.counters) {
-        return Err(Rejection::KeyExists);
+        return Ok(Outcome::Rejected(Rejection::KeyExists));
     }
     let adds_up = |stream: &Stream| load.totals.is_none_or(|expected| totals(stream) == expected);
     if held != load.position {
         return if held >= end && existing.is_some_and(adds_up) {
-            Ok(held)
+            Ok(integer(held))
         } else {
-            Err(Rejection::KeyExists)
+            Ok(Outcome::Rejected(Rejection::KeyExists))
         };
     }
     // The records go into a copy, which shares its contents, so that a bad one changes nothing.
@@ -39,9 +37,12 @@ fn transition(change: &mut Change<'_>, load: &Load) -> Result<u64, Rejection> {
         }
         None => empty_stream(load.counters),
     };
-    let mut stream = extend(&load.key, copy, &records).map_err(|_| Rejection::PayloadInvalid)?;
+    let mut stream = match extend(&load.key, copy, &records, change.context) {
+        Ok(stream) => stream,
+        Err(error) => return error.into_rejection(),
+    };
     if !adds_up(&stream) {
-        return Err(Rejection::KeyExists);
+        return Ok(Outcome::Rejected(Rejection::KeyExists));
     }
     stream.deadline = stream.deadline.or(load.deadline);
     if stream.deadline.is_some_and(|deadline| deadline <= change.stamp) {
@@ -50,5 +51,5 @@ fn transition(change: &mut Change<'_>, load: &Load) -> Result<u64, Rejection> {
         change.keyspace.put(&load.key, stream);
         change.effects.entry_added(&load.key);
     }
-    Ok(end)
+    Ok(integer(end))
 }

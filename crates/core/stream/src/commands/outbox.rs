@@ -4,14 +4,14 @@ mod receiver;
 mod sender;
 
 use rivermark_commands::command::{MessageId, OutboxCommand};
-use rivermark_commands::{Effect, Outcome, Rejection};
+use rivermark_commands::{BlobResult, Effect, Outcome, Rejection};
 
 use super::Change;
 use crate::outbox::outgoing::OutboxMessage;
 
-pub(super) fn apply(change: &mut Change<'_>, command: &OutboxCommand) -> Outcome {
-    match command {
-        OutboxCommand::Post { from, own, others } => sender::post(change, *from, own, others),
+pub(super) fn apply(change: &mut Change<'_>, command: &OutboxCommand) -> BlobResult<Outcome> {
+    Ok(match command {
+        OutboxCommand::Post { from, own, others } => sender::post(change, *from, own, others)?,
         OutboxCommand::BeginMove { shard_pair, moved, memory } => {
             sender::begin_move(change, *shard_pair, moved, *memory)
         }
@@ -21,13 +21,13 @@ pub(super) fn apply(change: &mut Change<'_>, command: &OutboxCommand) -> Outcome
             sender::acknowledge(change, *message_id, rejection.as_ref())
         }
         OutboxCommand::Deliver { message_id, message, via } => {
-            receiver::deliver(change, *message_id, message, *via)
+            receiver::deliver(change, *message_id, message, *via)?
         }
         OutboxCommand::Receive { message_id, part, via } => {
-            receiver::receive(change, *message_id, part, *via)
+            receiver::receive(change, *message_id, part, *via)?
         }
         OutboxCommand::ReceivePiece { message_id, index, piece, if_exists } => {
-            receiver::receive_piece(change, *message_id, *index, piece, *if_exists)
+            receiver::receive_piece(change, *message_id, *index, piece, *if_exists)?
         }
         OutboxCommand::Collect { message_id, .. } => collect(change, *message_id),
         OutboxCommand::Expedite(_) => {
@@ -41,7 +41,7 @@ pub(super) fn apply(change: &mut Change<'_>, command: &OutboxCommand) -> Outcome
         }
         OutboxCommand::Release { id, .. } if change.cross_shard.leases.release(*id) => Outcome::Done,
         OutboxCommand::Release { .. } => Outcome::Nil,
-    }
+    })
 }
 
 fn collect(change: &mut Change<'_>, message_id: MessageId) -> Outcome {

@@ -47,7 +47,7 @@ pub(super) fn restore(change: &mut Change<'_>, command: &Restore) -> Outcome {
     if command.if_exists == IfExists::Keep && change.keyspace.get(&command.key).is_some() {
         return Outcome::Rejected(Rejection::KeyExists);
     }
-    let Ok(mut stream) = undump(&command.payload) else {
+    let Ok(mut stream) = undump(&command.payload, change.context) else {
         return Outcome::Rejected(Rejection::PayloadInvalid);
     };
     let stamp = i64::try_from(change.stamp.get()).unwrap_or(i64::MAX);

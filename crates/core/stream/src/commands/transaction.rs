@@ -1,5 +1,6 @@
 //! EXEC: all steps are applied at once, or none.
 
+use rivermark_commands::BlobResult;
 use rivermark_commands::command::{Step, Transaction};
 use rivermark_commands::outcome::Outcome;
 
@@ -8,11 +9,11 @@ use crate::queries::{self, QuerySource, View};
 
 /// Runs the steps in order, unless a watched key has changed. As in Redis, a step that is refused does not
 /// stop the ones after it.
-pub(super) fn apply(change: &mut Change<'_>, transaction: &Transaction) -> Outcome {
+pub(super) fn apply(change: &mut Change<'_>, transaction: &Transaction) -> BlobResult<Outcome> {
     let unchanged =
         |(key, version): &(_, u64)| change.keyspace.get(key).map_or(0, |stream| stream.version) == *version;
     if !transaction.watches.iter().all(unchanged) {
-        return Outcome::WatchFailed;
+        return Ok(Outcome::WatchFailed);
     }
     let run = |step: &Step| match step {
         Step::Command(command) => super::apply(change, command),
@@ -21,6 +22,7 @@ pub(super) fn apply(change: &mut Change<'_>, transaction: &Transaction) -> Outco
                 keyspace: change.keyspace,
                 cross_shard: change.cross_shard,
                 settings: change.settings,
+                blobs: change.context.blobs,
                 now: change.stamp,
                 source: QuerySource::Transaction { version: change.version() },
             };
@@ -28,5 +30,5 @@ pub(super) fn apply(change: &mut Change<'_>, transaction: &Transaction) -> Outco
             queries::answer(&view, query)
         }
     };
-    Outcome::Transaction(transaction.steps.iter().map(run).collect())
+    transaction.steps.iter().map(run).collect::<BlobResult<_>>().map(Outcome::Transaction)
 }

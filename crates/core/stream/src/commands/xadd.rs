@@ -1,17 +1,18 @@
 //! XADD.
 
+use rivermark_commands::BlobResult;
 use rivermark_commands::command::{IdempotentId, NewEntryId, Settings, XAdd};
 use rivermark_commands::outcome::Outcome;
 use rivermark_types::{EntryId, UnixMillis};
 
 use super::Change;
 use crate::keyspace::StreamMut;
-use crate::stream::trim::trim;
+use crate::stream::trim::Trimmer;
 
 /// Adds an entry, then trims, which may remove the new entry itself (`MAXLEN 0`).
-pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> Outcome {
+pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> BlobResult<Outcome> {
     let version = change.version();
-    let Change { keyspace, settings, effects, stamp, .. } = change;
+    let Change { keyspace, settings, effects, context, stamp, .. } = change;
     // A new stream accepts every id that the grammar allows, so no empty stream is left behind.
     let added = keyspace.change(&command.key, command.missing_key, |mut stream: StreamMut<'_>| {
         let pair = match &command.id {
@@ -19,26 +20,26 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> Outcome {
             NewEntryId::Auto | NewEntryId::AutoSequence(_) | NewEntryId::Exact(_) => None,
         };
         if let Some(id) = pair.and_then(|pair| added_before(&mut stream, pair, *stamp, settings)) {
-            return Ok(id);
+            return Ok(Outcome::EntryId(id));
         }
-        let id = stream.add(&command.id, &command.fields, *stamp, settings)?;
+        let id = match stream.next_id(&command.id, *stamp) {
+            Ok(id) => id,
+            Err(rejection) => return Ok(Outcome::Rejected(rejection)),
+        };
+        stream.add(id, &command.fields, settings, context)?;
         if let Some(pair) = pair {
             let idempotence = stream.idempotence_mut();
             idempotence.insert(pair, id, settings);
             idempotence.added += 1;
         }
-        if let Some(wanted) = &command.trim {
-            trim(&mut stream, wanted, settings, version);
+        if let Some(trim) = &command.trim {
+            Trimmer { trim, settings, version, context }.trim(&mut stream)?;
         }
         stream.touch();
         effects.entry_added(&command.key);
-        Ok(id)
+        Ok(Outcome::EntryId(id))
     });
-    match added {
-        None => Outcome::Nil,
-        Some(Ok(id)) => Outcome::EntryId(id),
-        Some(Err(rejection)) => Outcome::Rejected(rejection),
-    }
+    added.unwrap_or(Ok(Outcome::Nil))
 }
 
 /// The entry that was already added under the idempotent id, even if it has been deleted since. Such a

@@ -1,5 +1,6 @@
 //! XAUTOCLAIM.
 
+use rivermark_commands::BlobResult;
 use rivermark_commands::command::XAutoClaim;
 use rivermark_commands::outcome::{AutoClaimed, Outcome};
 use rivermark_types::EntryId;
@@ -9,17 +10,17 @@ use super::xclaim::{Claim, count_deliveries, stream_to_claim};
 use crate::stream::pending::PendingRecord;
 
 /// How many pending records to look at for each entry wanted.
-const SCANNED_PER_COUNT: u64 = 10;
+pub(crate) const SCANNED_PER_COUNT: u64 = 10;
 
 /// Scans the group's pending entries from an id on, and claims those that have been idle for long enough.
-pub(super) fn apply(change: &mut Change<'_>, command: &XAutoClaim) -> Outcome {
+pub(super) fn apply(change: &mut Change<'_>, command: &XAutoClaim) -> BlobResult<Outcome> {
     let watchers = change.metadata_watchers();
-    let now = change.stamp;
+    let (now, blobs) = (change.stamp, change.context.blobs);
     let mut stream = match stream_to_claim(change, &command.target) {
         Ok(stream) => stream,
-        Err(rejection) => return Outcome::Rejected(rejection),
+        Err(rejection) => return Ok(Outcome::Rejected(rejection)),
     };
-    let mut claim = Claim::new(&mut stream, &command.target, now, command.reply);
+    let mut claim = Claim::new(&mut stream, &command.target, now, command.reply, blobs);
     let scan_max = usize::try_from(command.count.saturating_mul(SCANNED_PER_COUNT)).unwrap_or(usize::MAX);
     // Claiming replaces records in place, and deleting one does not change the order of the others, so the scan can
     // continue from the id where it stopped.
@@ -34,11 +35,11 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAutoClaim) -> Outcome {
         }
         scanned += 1;
         cursor = id.successor();
-        if claim.drop_if_deleted(id) {
+        if claim.drop_if_deleted(id)? {
             deleted.push(id);
             left -= 1;
         } else if record.is_idle_for(command.min_idle_ms, now) {
-            claim.take(id, Some(record));
+            claim.take(id, Some(record))?;
             left -= 1;
         }
     };
@@ -49,7 +50,7 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAutoClaim) -> Outcome {
     }
     drop(stream);
     count_deliveries(change, &claimed);
-    Outcome::AutoClaimed(AutoClaimed { cursor: next.unwrap_or(EntryId::MIN), claimed, deleted })
+    Ok(Outcome::AutoClaimed(AutoClaimed { cursor: next.unwrap_or(EntryId::MIN), claimed, deleted }))
 }
 
 fn next_pending(claim: &Claim<'_>, from: EntryId) -> Option<(EntryId, PendingRecord)> {

@@ -1,5 +1,6 @@
 //! XCFGSET and XIDMPRECORD, which concern the idempotent ids that a stream remembers.
 
+use rivermark_commands::BlobResult;
 use rivermark_commands::command::{XCfgSet, XIdmpRecord};
 use rivermark_commands::outcome::{Outcome, Rejection};
 use rivermark_types::versions;
@@ -18,17 +19,17 @@ pub(super) fn configure(change: &mut Change<'_>, command: &XCfgSet) -> Outcome {
 }
 
 /// XIDMPRECORD: makes an idempotent id stand for an existing entry.
-pub(super) fn record(change: &mut Change<'_>, command: &XIdmpRecord) -> Outcome {
+pub(super) fn record(change: &mut Change<'_>, command: &XIdmpRecord) -> BlobResult<Outcome> {
     let (watchers, version) = (change.metadata_watchers(), change.version());
     let Some(mut stream) = change.keyspace.get_mut(&command.key) else {
-        return Outcome::Rejected(Rejection::NoSuchKey);
+        return Ok(Outcome::Rejected(Rejection::NoSuchKey));
     };
-    if !stream.entries.contains(command.entry) {
-        return Outcome::Rejected(Rejection::NoSuchEntry);
+    if !stream.entries.contains(command.entry, change.context.blobs)? {
+        return Ok(Outcome::Rejected(Rejection::NoSuchEntry));
     }
     let idempotence = stream.idempotence_mut();
     idempotence.forget_old(change.stamp, change.settings);
-    match idempotence.find(&command.pair) {
+    Ok(match idempotence.find(&command.pair) {
         Some(entry) if entry == command.entry => Outcome::Done,
         Some(_) => Outcome::Rejected(Rejection::IdempotentIdTaken),
         None => {
@@ -37,5 +38,5 @@ pub(super) fn record(change: &mut Change<'_>, command: &XIdmpRecord) -> Outcome 
             stream.count_change(watchers);
             Outcome::Done
         }
-    }
+    })
 }

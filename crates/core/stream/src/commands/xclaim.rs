@@ -1,9 +1,9 @@
 //! XCLAIM, and the parts of claiming that it shares with XAUTOCLAIM.
 
-use rivermark_commands::Effect;
 use rivermark_commands::command::{ClaimReply, ConsumerRef, DeliveryTime, Force, XClaim};
 use rivermark_commands::fields::EntriesBuilder;
 use rivermark_commands::outcome::{Claimed, Outcome, Rejection};
+use rivermark_commands::{BlobResult, Blobs, Effect};
 use rivermark_types::{ConsumerName, EntryId, UnixMillis};
 
 use super::Change;
@@ -16,14 +16,14 @@ use crate::stream::groups::GroupMut;
 use crate::stream::pending::{DELIVERY_COUNT_MAX, PendingRecord};
 
 /// Assigns pending entries to the claiming consumer.
-pub(super) fn apply(change: &mut Change<'_>, command: &XClaim) -> Outcome {
+pub(super) fn apply(change: &mut Change<'_>, command: &XClaim) -> BlobResult<Outcome> {
     let watchers = change.metadata_watchers();
-    let now = change.stamp;
+    let (now, blobs) = (change.stamp, change.context.blobs);
     let mut stream = match stream_to_claim(change, &command.target) {
         Ok(stream) => stream,
-        Err(rejection) => return Outcome::Rejected(rejection),
+        Err(rejection) => return Ok(Outcome::Rejected(rejection)),
     };
-    let mut claim = Claim::new(&mut stream, &command.target, now, command.reply);
+    let mut claim = Claim::new(&mut stream, &command.target, now, command.reply, blobs);
     claim.delivery_time = delivery_time(command.delivery_time, now);
     claim.retry_count = command.retry_count;
     if let Some(id) = command.last_id
@@ -33,13 +33,13 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XClaim) -> Outcome {
         claim.changed = true;
     }
     for id in &command.ids {
-        if claim.drop_if_deleted(*id) {
+        if claim.drop_if_deleted(*id)? {
             continue;
         }
         match claim.group.pending.get(*id).copied() {
             Some(record) if !record.is_idle_for(command.min_idle_ms, now) => {}
-            Some(record) => claim.take(*id, Some(record)),
-            None if command.force == Force::Yes => claim.take(*id, None),
+            Some(record) => claim.take(*id, Some(record))?,
+            None if command.force == Force::Yes => claim.take(*id, None)?,
             None => {}
         }
     }
@@ -55,10 +55,10 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XClaim) -> Outcome {
         let ConsumerRef { key, group, .. } = command.target.clone();
         change.effects.push(Effect::GroupMoved(key, group));
     }
-    match claimed {
+    Ok(match claimed {
         Claimed::Entries(entries) => Outcome::Entries(entries),
         Claimed::Ids(ids) => Outcome::EntryIds(ids),
-    }
+    })
 }
 
 /// A claim with JUSTID delivers nothing.
@@ -108,12 +108,18 @@ pub(super) struct Claim<'a> {
 
 impl<'a> Claim<'a> {
     /// Creates the consumer if it is new, and records that it was seen, even if it gets nothing.
-    pub fn new(stream: &'a mut Stream, target: &ConsumerRef, now: UnixMillis, reply: ClaimReply) -> Self {
+    pub fn new(
+        stream: &'a mut Stream,
+        target: &ConsumerRef,
+        now: UnixMillis,
+        reply: ClaimReply,
+        blobs: &'a dyn Blobs,
+    ) -> Self {
         let Stream { entries, groups, .. } = stream;
         let mut group = groups.get_mut(&target.group).expect("the caller found the group");
         let (consumer, created) = seen(&mut group, &target.consumer, now);
         Self {
-            entries: Finder::new(entries),
+            entries: Finder::new(entries, blobs),
             group,
             consumer,
             now,
@@ -127,16 +133,16 @@ impl<'a> Claim<'a> {
     }
 
     /// Whether the entry no longer exists. If so, it is also removed from the pending entries.
-    pub fn drop_if_deleted(&mut self, id: EntryId) -> bool {
-        if self.entries.get(id).is_some() {
-            return false;
+    pub fn drop_if_deleted(&mut self, id: EntryId) -> BlobResult<bool> {
+        if self.entries.locate(id)?.is_some() {
+            return Ok(false);
         }
         self.changed |= self.group.acknowledge(id);
-        true
+        Ok(true)
     }
 
     /// Gives an existing entry to the consumer. `before` is its pending record, if it has one.
-    pub fn take(&mut self, id: EntryId, before: Option<PendingRecord>) {
+    pub fn take(&mut self, id: EntryId, before: Option<PendingRecord>) -> BlobResult<()> {
         let count = before.map_or(1, |record| record.delivery_count);
         let count = match (self.retry_count, self.reply) {
             (Some(count), _) => count,
@@ -149,9 +155,10 @@ impl<'a> Claim<'a> {
         match self.reply {
             ClaimReply::Ids => self.claimed_ids.push(id),
             ClaimReply::Entries => {
-                self.entries.get(id).expect("the caller found the entry").copy_to(&mut self.claimed_entries);
+                self.entries.get(id)?.expect("the caller found the entry").copy_to(&mut self.claimed_entries);
             }
         }
+        Ok(())
     }
 
     pub fn finish(self) -> Claimed {

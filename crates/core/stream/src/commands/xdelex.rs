@@ -1,5 +1,6 @@
 //! XDELEX and XACKDEL: deletion that takes groups' references into account.
 
+use rivermark_commands::BlobResult;
 use rivermark_commands::command::{References, XAckDel, XDelEx};
 use rivermark_commands::outcome::Outcome;
 use rivermark_types::EntryId;
@@ -14,31 +15,31 @@ const DELETED: i64 = 1;
 const REFERENCED: i64 = 2;
 
 /// XDELEX. The outcome has one result per entry.
-pub(super) fn delete(change: &mut Change<'_>, command: &XDelEx) -> Outcome {
-    let watchers = change.metadata_watchers();
+pub(super) fn delete(change: &mut Change<'_>, command: &XDelEx) -> BlobResult<Outcome> {
+    let (watchers, context) = (change.metadata_watchers(), change.context);
     let Some(mut stream) = change.keyspace.get_mut(&command.key) else {
-        return Outcome::Integers(vec![ABSENT; command.ids.len()]);
+        return Ok(Outcome::Integers(vec![ABSENT; command.ids.len()]));
     };
     let (mut touched, length) = (false, stream.length());
     let mut delete = |id: &EntryId| {
         if command.references == References::Acknowledged && stream.is_referenced(*id) {
-            return REFERENCED;
+            return Ok(REFERENCED);
         }
         let dropped = command.references == References::Drop && stream.drop_references(*id);
-        let deleted = stream.delete(*id);
+        let deleted = stream.delete(*id, context)?;
         touched |= dropped || deleted;
-        if deleted { DELETED } else { ABSENT }
+        Ok(if deleted { DELETED } else { ABSENT })
     };
-    let outcomes = command.ids.iter().map(&mut delete).collect();
+    let outcomes = command.ids.iter().map(&mut delete).collect::<BlobResult<_>>()?;
     count_change(stream, length, touched, watchers);
-    Outcome::Integers(outcomes)
+    Ok(Outcome::Integers(outcomes))
 }
 
 /// XACKDEL. The outcome has one result per entry. An entry that was pending but no longer existed counts as
 /// deleted.
-pub(super) fn acknowledge(change: &mut Change<'_>, command: &XAckDel) -> Outcome {
-    let watchers = change.metadata_watchers();
-    let absent = || Outcome::Integers(vec![ABSENT; command.ids.len()]);
+pub(super) fn acknowledge(change: &mut Change<'_>, command: &XAckDel) -> BlobResult<Outcome> {
+    let (watchers, context) = (change.metadata_watchers(), change.context);
+    let absent = || Ok(Outcome::Integers(vec![ABSENT; command.ids.len()]));
     let Some(mut stream) = change.look_up(&command.target.key) else { return absent() };
     if stream.group(&command.target.group).is_none() {
         return absent();
@@ -46,22 +47,22 @@ pub(super) fn acknowledge(change: &mut Change<'_>, command: &XAckDel) -> Outcome
     let (mut touched, length) = (false, stream.length());
     let mut acknowledge = |id: &EntryId| {
         if !stream.group_mut(&command.target.group).expect("the group was found above").acknowledge(*id) {
-            return ABSENT;
+            return Ok(ABSENT);
         }
         touched = true;
         match command.references {
-            References::Acknowledged if stream.is_referenced(*id) => return REFERENCED,
+            References::Acknowledged if stream.is_referenced(*id) => return Ok(REFERENCED),
             References::Drop => {
                 stream.drop_references(*id);
             }
             References::Keep | References::Acknowledged => {}
         }
-        stream.delete(*id);
-        DELETED
+        stream.delete(*id, context)?;
+        Ok(DELETED)
     };
-    let outcomes = command.ids.iter().map(&mut acknowledge).collect();
+    let outcomes = command.ids.iter().map(&mut acknowledge).collect::<BlobResult<_>>()?;
     count_change(stream, length, touched, watchers);
-    Outcome::Integers(outcomes)
+    Ok(Outcome::Integers(outcomes))
 }
 
 fn count_change(mut stream: StreamMut<'_>, length_before: u64, touched: bool, metadata_watchers: Watchers) {

@@ -7,21 +7,26 @@ use rivermark_commands::allowance::{
 use rivermark_commands::command::{Acknowledgement, GroupReadFrom, ReadProgress, Slice, XReadGroup};
 use rivermark_commands::fields::{Entries, EntriesBuilder};
 use rivermark_commands::outcome::{Delivery, Outcome, Rejection, StreamClaims, StreamEntries, StreamsRead};
+use rivermark_commands::{BlobResult, Blobs};
 use rivermark_types::limits::SLICE_ENTRIES;
 use rivermark_types::{EntryId, UnixMillis, versions};
 
 use super::Change;
 use crate::stream::Stream;
 use crate::stream::consumer::{ConsumerId, Created};
-use crate::stream::entries::Finder;
+use crate::stream::entries::{Finder, Span};
 use crate::stream::group::{Group, Progress};
 use crate::stream::pending::DELIVERY_COUNT_MAX;
 
-pub(super) fn apply(change: &mut Change<'_>, command: &XReadGroup) -> Outcome {
+pub(super) fn apply(change: &mut Change<'_>, command: &XReadGroup) -> BlobResult<Outcome> {
     read_streams(change, command, ReadProgress::START, u64::MAX)
 }
 
-pub(super) fn apply_slice(change: &mut Change<'_>, command: &XReadGroup, progress: ReadProgress) -> Outcome {
+pub(super) fn apply_slice(
+    change: &mut Change<'_>,
+    command: &XReadGroup,
+    progress: ReadProgress,
+) -> BlobResult<Outcome> {
     read_streams(change, command, progress, SLICE_ENTRIES)
 }
 
@@ -32,7 +37,7 @@ fn read_streams(
     command: &XReadGroup,
     mut progress: ReadProgress,
     mut quota: u64,
-) -> Outcome {
+) -> BlobResult<Outcome> {
     for (key, _) in &command.streams {
         let stream = change.keyspace.get(key);
         if progress.began.is_none() {
@@ -40,7 +45,7 @@ fn read_streams(
         }
         if stream.and_then(|stream| stream.group(&command.group)).is_none() {
             let rejection = Rejection::NoKeyOrGroupToRead(key.detached(), command.group.detached());
-            return Outcome::Rejected(rejection);
+            return Ok(Outcome::Rejected(rejection));
         }
     }
     let mut allowance = Allowance::resume(&command.budget, progress.kept_bytes);
@@ -48,7 +53,7 @@ fn read_streams(
     while let Some((_, from)) = command.streams.get(progress.stream as usize)
         && !allowance.is_over()
     {
-        let one = read_stream(change, command, progress, quota, &mut allowance);
+        let one = read_stream(change, command, progress, quota, &mut allowance)?;
         quota -= one.read.entries.len() as u64;
         // The allowance only has an estimate of this, which is up to twice as much.
         progress.kept_bytes = progress.kept_bytes.saturating_sub(one.read.entries.packed().len() as u64);
@@ -59,15 +64,15 @@ fn read_streams(
             claims.push(one);
         }
         if let Some(next) = next {
-            return Outcome::Unfinished { removed: 0, read: claims, next: Box::new(next) };
+            return Ok(Outcome::Unfinished { removed: 0, read: claims, next: Box::new(next) });
         }
         progress = ReadProgress { stream: progress.stream + 1, taken: 0, ..progress };
     }
     if claims.iter().any(|claims| !claims.deliveries.is_empty()) {
-        return Outcome::StreamsClaimed(claims);
+        return Ok(Outcome::StreamsClaimed(claims));
     }
     let streams = claims.into_iter().map(|claims| claims.read).collect();
-    Outcome::Streams(StreamsRead { streams, resolved: Vec::new() })
+    Ok(Outcome::Streams(StreamsRead { streams, resolved: Vec::new() }))
 }
 
 fn read_stream(
@@ -76,15 +81,15 @@ fn read_stream(
     progress: ReadProgress,
     quota: u64,
     allowance: &mut Allowance,
-) -> StreamClaims {
+) -> BlobResult<StreamClaims> {
     let (watchers, version) = (change.metadata_watchers(), change.version());
     let (key, from) = &command.streams[progress.stream as usize];
     let mut stream = change.keyspace.get_mut(key).expect("every key was found above");
     let mut read = Read::new(&mut stream, command, progress, quota, allowance, change.stamp);
     let created = read.created;
     match from {
-        GroupReadFrom::New => read.deliver(progress.began),
-        GroupReadFrom::Pending(after) => read.read_pending(*after),
+        GroupReadFrom::New => read.deliver(progress.began, change.context.blobs)?,
+        GroupReadFrom::Pending(after) => read.read_pending(*after, change.context.blobs)?,
     }
     let (entries, deliveries) = read.finish();
     change.tally.redelivered += match from {
@@ -96,7 +101,10 @@ fn read_stream(
     if created == Created::Yes || (is_change && !entries.is_empty()) {
         stream.count_change(watchers);
     }
-    StreamClaims { read: StreamEntries { index: progress.stream, key: key.detached(), entries }, deliveries }
+    Ok(StreamClaims {
+        read: StreamEntries { index: progress.stream, key: key.detached(), entries },
+        deliveries,
+    })
 }
 
 /// The slice that continues after `entries`, which were read from the stream that `progress` names.
@@ -163,20 +171,20 @@ impl<'a> Read<'a> {
     }
 
     /// Delivers entries that may be claimed, then new ones.
-    fn deliver(&mut self, began: Option<UnixMillis>) {
+    fn deliver(&mut self, began: Option<UnixMillis>, blobs: &dyn Blobs) -> BlobResult<()> {
         if let Some(min_idle_ms) = self.command.claim_min_idle_ms {
             // Later slices claim only what the first one could have, and nothing that it has delivered.
             let since = |began| min_idle_ms.max(1).saturating_add(self.now.since_ms(began));
-            self.claim(began.map_or(min_idle_ms, since));
+            self.claim(began.map_or(min_idle_ms, since), blobs)?;
         }
-        self.deliver_new();
+        self.deliver_new(blobs)
     }
 
     /// Claims pending entries of the whole group, longest idle first. Entries that no longer exist are
     /// skipped and stay pending.
-    fn claim(&mut self, min_idle_ms: u64) {
+    fn claim(&mut self, min_idle_ms: u64, blobs: &dyn Blobs) -> BlobResult<()> {
         let group = &self.stream.groups[&self.command.group];
-        let (mut claimed, mut finder) = (Vec::new(), Finder::new(&self.stream.entries));
+        let (mut claimed, mut finder) = (Vec::new(), Finder::new(&self.stream.entries, blobs));
         let idle_enough = |(_, record): &(EntryId, &crate::stream::pending::PendingRecord)| {
             record.is_idle_for(min_idle_ms, self.now)
         };
@@ -184,7 +192,7 @@ impl<'a> Read<'a> {
             if self.count == 0 {
                 break;
             }
-            let Some(entry) = finder.get(id) else { continue };
+            let Some(entry) = finder.get(id)? else { continue };
             let delivery =
                 Delivery { idle_ms: record.idle_ms(self.now), delivery_count: record.delivery_count };
             let head = head_bytes(&self.entries, self.head) + delivery_size(&delivery);
@@ -197,27 +205,28 @@ impl<'a> Read<'a> {
             claimed.push((id, record.delivery_count.saturating_add(1).min(DELIVERY_COUNT_MAX)));
         }
         if claimed.is_empty() {
-            return;
+            return Ok(());
         }
         let mut group = self.stream.group_mut(&self.command.group).expect("every group was found above");
         for (id, delivery_count) in claimed {
             group.assign(id, self.consumer, self.now, delivery_count);
         }
         group.consumers.get_mut(self.consumer).active_time = Some(self.now);
+        Ok(())
     }
 
-    fn deliver_new(&mut self) {
+    fn deliver_new(&mut self, blobs: &dyn Blobs) -> BlobResult<()> {
         let progress = Progress::of(self.stream);
         let Stream { entries, groups, .. } = &mut *self.stream;
         let mut group = groups.get_mut(&self.command.group).expect("every group was found above");
         let explicit = self.command.acknowledgement == Acknowledgement::Explicit;
         let claims = self.command.claim_min_idle_ms.is_some();
-        let Some(start) = group.last_id.successor() else { return };
+        let Some(start) = group.last_id.successor() else { return Ok(()) };
         let mut delivered = false;
-        for entry in entries.range(&start, &EntryId::MAX).take(self.count) {
+        entries.visit(Span::starting_at(start, self.count as u64), blobs, |entry| {
             let delivery = if claims { delivery_size(&Delivery::default()) } else { 0 };
-            if !self.allowance.take(&entry, head_bytes(&self.entries, self.head) + delivery) {
-                break;
+            if !self.allowance.take(entry, head_bytes(&self.entries, self.head) + delivery) {
+                return false;
             }
             entry.copy_to(&mut self.entries);
             if claims {
@@ -230,21 +239,23 @@ impl<'a> Read<'a> {
                 group.assign(entry.id, self.consumer, self.now, 1);
             }
             delivered = true;
-        }
+            true
+        })?;
         if delivered && explicit {
             group.consumers.get_mut(self.consumer).active_time = Some(self.now);
         }
+        Ok(())
     }
 
-    fn read_pending(&mut self, after: EntryId) {
+    fn read_pending(&mut self, after: EntryId, blobs: &dyn Blobs) -> BlobResult<()> {
         let Stream { entries, groups, .. } = &mut *self.stream;
         let mut group = groups.get_mut(&self.command.group).expect("every group was found above");
         let Group { pending, consumers, .. } = &mut *group;
-        let Some(start) = after.successor() else { return };
-        let mut entries = Finder::new(entries);
+        let Some(start) = after.successor() else { return Ok(()) };
+        let mut entries = Finder::new(entries, blobs);
         for (id, ()) in consumers.get(self.consumer).pending.range_from(&start).take(self.count) {
             let head = head_bytes(&self.entries, self.head);
-            match entries.get(*id) {
+            match entries.get(*id)? {
                 Some(entry) if self.allowance.take(&entry, head) => {
                     entry.copy_to(&mut self.entries);
                     pending.update(*id, |record| {
@@ -257,6 +268,7 @@ impl<'a> Read<'a> {
                 Some(_) | None => break,
             }
         }
+        Ok(())
     }
 }
 

@@ -1,5 +1,6 @@
 //! XSETID.
 
+use rivermark_commands::BlobResult;
 use rivermark_commands::command::XSetId;
 use rivermark_commands::outcome::{Outcome, Rejection};
 use rivermark_types::{EntryId, versions};
@@ -8,25 +9,25 @@ use super::Change;
 use crate::stream::Stream;
 
 /// Sets a stream's last id, and its counters if given.
-pub(super) fn apply(change: &mut Change<'_>, command: &XSetId) -> Outcome {
+pub(super) fn apply(change: &mut Change<'_>, command: &XSetId) -> BlobResult<Outcome> {
     let watchers = change.metadata_watchers();
     let supports_force = change.version() >= versions::FORCED_SET_ID;
     let Some(mut stream) = change.keyspace.get_mut(&command.key) else {
-        return Outcome::Rejected(Rejection::NoSuchKey);
+        return Ok(Outcome::Rejected(Rejection::NoSuchKey));
     };
     // MAXDELETEDID 0-0 keeps the current value.
     let max_deleted_id = command.max_deleted_id.filter(|id| *id != EntryId::MIN);
     if let Some(rejection) = refusal(&stream, command, max_deleted_id, supports_force) {
-        return Outcome::Rejected(rejection);
+        return Ok(Outcome::Rejected(rejection));
     }
     if supports_force {
-        stream.entries.drop_tombstones_after(command.last_id);
+        stream.entries.drop_tombstones_after(command.last_id, change.context)?;
     }
     stream.last_id = command.last_id;
     stream.entries_added = command.entries_added.unwrap_or(stream.entries_added);
     stream.max_deleted_id = max_deleted_id.unwrap_or(stream.max_deleted_id);
     stream.count_change(watchers);
-    Outcome::Done
+    Ok(Outcome::Done)
 }
 
 fn refusal(
@@ -43,7 +44,7 @@ fn refusal(
     if !is_forced && command.last_id < stream.max_deleted_id {
         return Some(Rejection::SetIdBelowMaxDeleted);
     }
-    let top = stream.entries.last().map(|entry| entry.id)?;
+    let top = stream.entries.last_live()?;
     if command.last_id < top {
         return Some(Rejection::SetIdBelowLastEntry);
     }

@@ -77,6 +77,14 @@ impl Inbox {
         self.queued.iter().map(|(message_id, message)| (*message_id, message))
     }
 
+    /// The streams that are arriving, each with its key.
+    pub fn streams(&self) -> impl Iterator<Item = (&StreamKey, &Stream)> {
+        self.arriving
+            .values()
+            .filter_map(|arriving| arriving.stream.as_ref())
+            .map(|(key, stream)| (key, stream))
+    }
+
     pub fn queued_pairs(&self) -> BTreeSet<ShardPair> {
         self.queued.keys().map(|message_id| message_id.shard_pair).collect()
     }

@@ -138,6 +138,23 @@ impl Outbox {
         self.memory_bytes
     }
 
+    pub fn streams(&self) -> impl Iterator<Item = &LeavingStream> {
+        self.oldest(usize::MAX).filter_map(|(_, message)| match message {
+            OutboxMessage::Stream(leaving) => Some(&**leaving),
+            _ => None,
+        })
+    }
+
+    /// The sizes of the streams must not change.
+    pub fn streams_mut(&mut self) -> impl Iterator<Item = &mut Arc<LeavingStream>> {
+        self.queues.values_mut().flat_map(|queue| queue.messages.values_mut()).filter_map(|message| {
+            match message {
+                OutboxMessage::Stream(leaving) => Some(leaving),
+                _ => None,
+            }
+        })
+    }
+
     /// The oldest messages of each shard pair, at most `count` of each.
     pub fn oldest(&self, count: usize) -> impl Iterator<Item = (MessageId, &OutboxMessage)> {
         self.queues.iter().flat_map(move |(&shard_pair, queue)| {

@@ -15,8 +15,10 @@ use crate::outbox::leases::Lease;
 use crate::outbox::outgoing::{LeavingStream, Outbox, OutboxMessage, PendingMove};
 use crate::outbox::{CrossShardState, Receipt};
 use crate::snapshot::RestoreError;
-use crate::snapshot::record::{Record, stream_records, tag};
+use crate::snapshot::record::{Record, tag};
+use crate::snapshot::stream_records::snapshot_records;
 use crate::stream::Stream;
+use crate::version::Version;
 
 #[derive(Default, PartialEq)]
 struct Sequences {
@@ -46,7 +48,10 @@ wire_struct! {
     Receipt { outcome, until }
 }
 
-pub(crate) fn cross_shard_records(cross_shard: &CrossShardState) -> impl Iterator<Item = Record<'_>> + Send {
+pub(crate) fn cross_shard_records(
+    cross_shard: &CrossShardState,
+    version: Version,
+) -> impl Iterator<Item = Record<'_>> {
     let CrossShardState { outbox, inbox, receipts, move_balance, .. } = cross_shard;
     let sequences = Sequences {
         next: outbox.next_ids(),
@@ -55,7 +60,7 @@ pub(crate) fn cross_shard_records(cross_shard: &CrossShardState) -> impl Iterato
         move_balance: *move_balance,
     };
     let sequences = (sequences != Sequences::default()).then(|| Record::of(tag::SEQUENCES, &sequences));
-    let outgoing = outbox.oldest(usize::MAX).flat_map(|(id, message)| {
+    let outgoing = outbox.oldest(usize::MAX).flat_map(move |(id, message)| {
         let (head, stream) = match message {
             OutboxMessage::Part(part) => (Record::of(tag::OUTBOX_PART, &(id, part.clone())), None),
             OutboxMessage::Move(pending) => {
@@ -64,15 +69,16 @@ pub(crate) fn cross_shard_records(cross_shard: &CrossShardState) -> impl Iterato
             OutboxMessage::Cancel => (Record::of(tag::OUTBOX_CANCEL, &id), None),
             OutboxMessage::Stream(leaving) => (
                 Record::of(tag::LEAVING, &(id, leaving.moved.clone())),
-                Some(stream_records(&leaving.moved.to, &leaving.stream)),
+                Some(snapshot_records(&leaving.moved.to, &leaving.stream, version)),
             ),
         };
         once(head).chain(stream.into_iter().flatten())
     });
-    let arriving = inbox.arriving.iter().flat_map(|(&message_id, arriving)| {
+    let arriving = inbox.arriving.iter().flat_map(move |(&message_id, arriving)| {
         let head =
             ArrivingHead { message_id, pieces: arriving.pieces, waiting: arriving.waiting.clone().into() };
-        let stream = arriving.stream.iter().flat_map(|(key, stream)| stream_records(key, stream));
+        let stream =
+            arriving.stream.iter().flat_map(move |(key, stream)| snapshot_records(key, stream, version));
         once(Record::of(tag::ARRIVING, &head)).chain(stream)
     });
     let receipts = receipts.iter().map(|(id, receipt)| Record::of(tag::RECEIPT, &(*id, receipt.clone())));

@@ -1,9 +1,9 @@
 //! The read-only view of a shard, and the dispatch of queries.
 
-use rivermark_commands::Tally;
 use rivermark_commands::command::Settings;
 use rivermark_commands::outcome::Outcome;
 use rivermark_commands::query::Query;
+use rivermark_commands::{BlobResult, Blobs, Tally};
 use rivermark_types::{StreamKey, UnixMillis};
 
 use super::{dump, keys, xinfo, xpending, xrange, xrangebyscore, xread};
@@ -17,6 +17,7 @@ pub(crate) struct View<'a> {
     pub keyspace: &'a Keyspace,
     pub cross_shard: &'a CrossShardState,
     pub settings: &'a Settings,
+    pub blobs: &'a dyn Blobs,
     pub now: UnixMillis,
     pub source: QuerySource,
 }
@@ -45,16 +46,16 @@ impl<'a> View<'a> {
     }
 }
 
-pub(crate) fn answer(view: &View<'_>, query: &Query) -> Outcome {
-    match query {
+pub(crate) fn answer(view: &View<'_>, query: &Query) -> BlobResult<Outcome> {
+    Ok(match query {
         Query::XLen(key) => integer(view.get(key).map_or(0, Stream::length)),
-        Query::XRange(arguments) => xrange::answer(view, arguments),
-        Query::XRangeByScore(arguments) => xrangebyscore::answer(view, arguments),
-        Query::XRead(arguments) => xread::answer(view, arguments),
+        Query::XRange(arguments) => xrange::answer(view, arguments)?,
+        Query::XRangeByScore(arguments) => xrangebyscore::answer(view, arguments)?,
+        Query::XRead(arguments) => xread::answer(view, arguments)?,
         Query::XPendingSummary(arguments) => xpending::summary(view, arguments),
         Query::XPendingRange(arguments) => xpending::range(view, arguments),
-        Query::XInfoStream(key) => xinfo::stream(view, key),
-        Query::XInfoStreamFull(arguments) => xinfo::stream_full(view, arguments),
+        Query::XInfoStream(key) => xinfo::stream(view, key)?,
+        Query::XInfoStreamFull(arguments) => xinfo::stream_full(view, arguments)?,
         Query::XInfoGroups(key) => xinfo::groups(view, key),
         Query::XInfoConsumers(arguments) => xinfo::consumers(view, arguments),
         Query::GroupsExist(arguments) => xread::groups_exist(view, arguments),
@@ -67,7 +68,7 @@ pub(crate) fn answer(view: &View<'_>, query: &Query) -> Outcome {
         Query::KeyspaceCounts => keys::keyspace_counts(view),
         Query::CountKeysInSlot(slot) => keys::count_in_slot(view, *slot),
         Query::KeysInSlot(arguments) => keys::keys_in_slot(view, arguments),
-        Query::Dump(key) => dump::answer(view, key),
+        Query::Dump(key) => dump::answer(view, key)?,
         Query::KeyProperty(arguments) => keys::property(view, arguments),
         Query::KeyVersions(keys) => keys::versions(view, keys),
         // No query is left unanswered, so there is no size to report.
@@ -80,5 +81,5 @@ pub(crate) fn answer(view: &View<'_>, query: &Query) -> Outcome {
         },
         Query::MoveWatermarks => Outcome::MoveWatermarks(view.cross_shard.watermarks()),
         Query::Receipt(message_id) => view.cross_shard.outcome_of_move(*message_id),
-    }
+    })
 }

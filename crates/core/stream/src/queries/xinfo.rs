@@ -1,42 +1,45 @@
 //! XINFO.
 
-use rivermark_commands::fields::{Entries, EntriesBuilder};
+use rivermark_commands::BlobResult;
 use rivermark_commands::outcome::{
     ConsumerFull, ConsumerInfo, GroupFull, GroupInfo, Outcome, PendingRecord, Rejection, StreamFull,
     StreamInfo,
 };
-use rivermark_commands::query::{Direction, XInfoConsumers, XInfoStreamFull};
+use rivermark_commands::query::{XInfoConsumers, XInfoStreamFull};
 use rivermark_types::limits::RANGE_BYTES_MAX;
 use rivermark_types::{ConsumerName, EntryId, GroupName, StreamKey};
 
 use super::View;
 use super::xpending::owner_name;
-use crate::stream::block::BlockEntry;
 use crate::stream::consumer::Consumer;
+use crate::stream::entries::Span;
 use crate::stream::group::{Group, Progress};
 use crate::stream::pending;
 
-pub(super) fn stream(view: &View<'_>, key: &StreamKey) -> Outcome {
-    let Some(stream) = view.get(key) else { return Outcome::Rejected(Rejection::NoSuchKey) };
-    Outcome::StreamInfo(Box::new(StreamInfo {
+pub(super) fn stream(view: &View<'_>, key: &StreamKey) -> BlobResult<Outcome> {
+    let Some(stream) = view.get(key) else { return Ok(Outcome::Rejected(Rejection::NoSuchKey)) };
+    let one = |span| stream.entries.read(span, usize::MAX, view.blobs).map(Option::unwrap_or_default);
+    Ok(Outcome::StreamInfo(Box::new(StreamInfo {
         head: stream.head(view.now, view.settings),
         groups: stream.groups.len() as u64,
-        first_entry: at_most_one(stream.entries.first()),
-        last_entry: at_most_one(stream.entries.last()),
-    }))
+        first_entry: one(Span::FIRST)?,
+        last_entry: one(Span::LAST)?,
+    })))
 }
 
-pub(super) fn stream_full(view: &View<'_>, query: &XInfoStreamFull) -> Outcome {
-    let Some(stream) = view.get(&query.key) else { return Outcome::Rejected(Rejection::NoSuchKey) };
-    let count = if query.count == 0 { u64::MAX } else { query.count };
-    let progress = Progress::of(stream);
-    let limit = usize::try_from(count).unwrap_or(usize::MAX);
+pub(super) fn stream_full(view: &View<'_>, query: &XInfoStreamFull) -> BlobResult<Outcome> {
+    let Some(stream) = view.get(&query.key) else { return Ok(Outcome::Rejected(Rejection::NoSuchKey)) };
+    let (span, progress) = (Span::from(query), Progress::of(stream));
+    let limit = usize::try_from(span.count).unwrap_or(usize::MAX);
     let groups =
         stream.groups.iter().map(|(name, group)| group_full(name, group, &progress, limit)).collect();
-    let direction = Direction::Forward;
-    let read = stream.entries.read(EntryId::MIN, EntryId::MAX, count, direction, RANGE_BYTES_MAX);
-    let Some(entries) = read else { return Outcome::Rejected(Rejection::RangeTooLarge) };
-    Outcome::StreamFull(Box::new(StreamFull { head: stream.head(view.now, view.settings), entries, groups }))
+    let read = stream.entries.read(span, RANGE_BYTES_MAX, view.blobs)?;
+    let Some(entries) = read else { return Ok(Outcome::Rejected(Rejection::RangeTooLarge)) };
+    Ok(Outcome::StreamFull(Box::new(StreamFull {
+        head: stream.head(view.now, view.settings),
+        entries,
+        groups,
+    })))
 }
 
 pub(super) fn groups(view: &View<'_>, key: &StreamKey) -> Outcome {
@@ -101,12 +104,4 @@ fn describe(id: EntryId, record: &pending::PendingRecord, consumer: ConsumerName
         delivery_time_ms: record.delivery_time.get(),
         delivery_count: record.delivery_count,
     }
-}
-
-fn at_most_one(entry: Option<BlockEntry<'_>>) -> Entries {
-    let mut out = EntriesBuilder::default();
-    if let Some(entry) = entry {
-        entry.copy_to(&mut out);
-    }
-    out.finish()
 }

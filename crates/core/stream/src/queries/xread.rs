@@ -4,13 +4,15 @@ use rivermark_commands::allowance::{Allowance, stream_head_bytes};
 use rivermark_commands::fields::{Entries, EntriesBuilder};
 use rivermark_commands::outcome::{Outcome, Rejection, StreamEntries, StreamsRead};
 use rivermark_commands::query::{GroupsExist, ReadFrom, XRead};
+use rivermark_commands::{BlobResult, Blobs};
 use rivermark_types::{EntryId, StreamKey};
 
 use super::View;
 use crate::stream::Stream;
+use crate::stream::entries::Span;
 
 /// Reads the entries above an id from each stream, and returns the ids after which to wait for more.
-pub(super) fn answer(view: &View<'_>, query: &XRead) -> Outcome {
+pub(super) fn answer(view: &View<'_>, query: &XRead) -> BlobResult<Outcome> {
     let mut allowance = Allowance::new(&query.budget);
     let mut read = StreamsRead::default();
     for (index, (key, from)) in (0u32..).zip(&query.streams) {
@@ -21,12 +23,12 @@ pub(super) fn answer(view: &View<'_>, query: &XRead) -> Outcome {
         if stream.last_id < start {
             continue;
         }
-        let entries = entries_from(stream, key, start, query, &mut allowance);
+        let entries = entries_from(stream, key, start, query, &mut allowance, view.blobs)?;
         if !entries.is_empty() {
             read.streams.push(StreamEntries { index, key: key.clone(), entries });
         }
     }
-    Outcome::Streams(read)
+    Ok(Outcome::Streams(read))
 }
 
 fn entries_from(
@@ -35,17 +37,18 @@ fn entries_from(
     start: EntryId,
     query: &XRead,
     allowance: &mut Allowance,
-) -> Entries {
+    blobs: &dyn Blobs,
+) -> BlobResult<Entries> {
     let mut out = EntriesBuilder::default();
-    let count = query.count.map_or(usize::MAX, |count| usize::try_from(count).unwrap_or(usize::MAX));
-    for entry in stream.entries.range(&start, &EntryId::MAX).take(count) {
+    stream.entries.visit(Span::starting_at(start, query.count.unwrap_or(u64::MAX)), blobs, |entry| {
         let head = if out.is_empty() { stream_head_bytes(key) } else { 0 };
-        if !allowance.take(&entry, head) {
-            break;
+        let fits = allowance.take(entry, head);
+        if fits {
+            entry.copy_to(&mut out);
         }
-        entry.copy_to(&mut out);
-    }
-    out.finish()
+        fits
+    })?;
+    Ok(out.finish())
 }
 
 pub(super) fn groups_exist(view: &View<'_>, query: &GroupsExist) -> Outcome {
@@ -62,7 +65,7 @@ fn resolve(stream: Option<&Stream>, from: ReadFrom) -> EntryId {
         (_, None) => EntryId::MIN,
         (ReadFrom::Last, Some(stream)) => stream.last_id,
         (ReadFrom::LastEntry, Some(stream)) => {
-            stream.entries.last().and_then(|entry| entry.id.predecessor()).unwrap_or(EntryId::MIN)
+            stream.entries.last_live().and_then(|id| id.predecessor()).unwrap_or(EntryId::MIN)
         }
     }
 }

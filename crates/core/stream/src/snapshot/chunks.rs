@@ -1,69 +1,80 @@
 //! Frames records and cuts them into chunks.
 
+use bytes::{Bytes, BytesMut};
+use rivermark_commands::varint::put_varint;
 use rivermark_types::limits::SNAPSHOT_CHUNK_BYTES_MAX;
 
 use super::record::{End, Record};
 use crate::digest::Digest;
 
-pub struct Chunks<'a> {
-    records: Option<Box<dyn Iterator<Item = Record<'a>> + Send + 'a>>,
+#[derive(Default)]
+pub(crate) struct Chunker {
     count: u64,
     digest: Digest,
     encoded: Vec<u8>,
+    length: Vec<u8>,
     /// Framed records that are not yet cut into chunks.
-    waiting: Vec<u8>,
+    waiting: BytesMut,
 }
 
-impl<'a> Chunks<'a> {
-    pub(crate) fn new(records: impl Iterator<Item = Record<'a>> + Send + 'a) -> Self {
-        Self {
-            records: Some(Box::new(records)),
-            count: 0,
-            digest: Digest::default(),
-            encoded: Vec::new(),
-            waiting: Vec::new(),
-        }
-    }
-
-    fn push(&mut self, record: &Record<'_>) {
-        self.encoded.clear();
-        record.encode(&mut self.encoded);
+impl Chunker {
+    pub fn push(&mut self, record: &Record<'_>) {
+        self.frame(record);
         self.count += 1;
         self.digest.update(&self.encoded);
-        self.frame();
     }
 
-    fn end(&mut self) {
+    /// Adds the record that follows all others.
+    pub fn end(&mut self) {
+        self.frame(&Record::End(&End { records: self.count, digest: self.digest.value() }));
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.waiting.len() >= SNAPSHOT_CHUNK_BYTES_MAX
+    }
+
+    /// The next chunk. Until the end, the chunker must be full.
+    pub fn take(&mut self) -> Option<Bytes> {
+        let chunk = self.waiting.split_to(self.waiting.len().min(SNAPSHOT_CHUNK_BYTES_MAX));
+        (!chunk.is_empty()).then(|| chunk.freeze())
+    }
+
+    fn frame(&mut self, record: &Record<'_>) {
         self.encoded.clear();
-        let end = End { records: self.count, digest: self.digest.value() };
-        Record::End(&end).encode(&mut self.encoded);
-        self.frame();
-    }
-
-    fn frame(&mut self) {
-        rivermark_commands::varint::put_varint(&mut self.waiting, self.encoded.len() as u64);
+        record.encode(&mut self.encoded);
+        self.length.clear();
+        put_varint(&mut self.length, self.encoded.len() as u64);
+        self.waiting.extend_from_slice(&self.length);
         self.waiting.extend_from_slice(&self.encoded);
     }
 }
 
-impl Iterator for Chunks<'_> {
-    type Item = Vec<u8>;
+pub struct Chunks<'a> {
+    records: Option<Box<dyn Iterator<Item = Record<'a>> + 'a>>,
+    chunker: Chunker,
+}
 
-    fn next(&mut self) -> Option<Vec<u8>> {
-        while self.waiting.len() < SNAPSHOT_CHUNK_BYTES_MAX {
-            let Some(records) = &mut self.records else { break };
+impl<'a> Chunks<'a> {
+    pub(crate) fn new(records: impl Iterator<Item = Record<'a>> + 'a) -> Self {
+        Self { records: Some(Box::new(records)), chunker: Chunker::default() }
+    }
+}
+
+impl Iterator for Chunks<'_> {
+    type Item = Bytes;
+
+    fn next(&mut self) -> Option<Bytes> {
+        while !self.chunker.is_full()
+            && let Some(records) = &mut self.records
+        {
             match records.next() {
-                Some(record) => self.push(&record),
+                Some(record) => self.chunker.push(&record),
                 None => {
                     self.records = None;
-                    self.end();
+                    self.chunker.end();
                 }
             }
         }
-        if self.waiting.is_empty() {
-            return None;
-        }
-        let rest = self.waiting.split_off(self.waiting.len().min(SNAPSHOT_CHUNK_BYTES_MAX));
-        Some(std::mem::replace(&mut self.waiting, rest))
+        self.chunker.take()
     }
 }

@@ -6,41 +6,47 @@
 use bytes::Bytes;
 use rivermark_commands::codec::{DecodeError, Reader};
 use rivermark_commands::varint::put_varint;
+use rivermark_commands::{BlobResult, Blobs};
 use rivermark_types::{DatabaseIndex, StreamKey};
 
 use super::error::RestoreError;
-use super::record::stream_records;
 use super::restore::frame;
+use super::stream_records::whole_records;
 use super::stream_restore::StreamRestore;
 use crate::digest::Digest;
+use crate::sizes;
 use crate::stream::Stream;
+use crate::stream::blob::BlobContext;
 
 /// Identifies a dump. The last byte is the version of the format.
 pub(super) const HEAD: [u8; 5] = *b"RMST\x01";
 const HASH_BYTES: usize = size_of::<u64>();
 
 /// The stream as bytes; `None` if they would exceed `bytes_max`.
-pub(crate) fn dump(stream: &Stream, bytes_max: usize) -> Option<Vec<u8>> {
+pub(crate) fn dump(stream: &Stream, bytes_max: usize, blobs: &dyn Blobs) -> BlobResult<Option<Vec<u8>>> {
+    if stream.entries.memory_bytes().saturating_sub(stream.entries.block_count() * sizes::BLOCK) > bytes_max {
+        return Ok(None);
+    }
     let key = StreamKey::new(DatabaseIndex::default(), Bytes::new());
     let bare = Stream { version: 1, deadline: None, ..stream.clone() };
     let mut out = HEAD.to_vec();
     let mut encoded = Vec::new();
-    for record in stream_records(&key, &bare) {
+    for record in whole_records(&key, &bare, blobs) {
         encoded.clear();
-        record.encode(&mut encoded);
+        record?.encode(&mut encoded);
         put_varint(&mut out, encoded.len() as u64);
         out.extend_from_slice(&encoded);
         if out.len() + HASH_BYTES > bytes_max {
-            return None;
+            return Ok(None);
         }
     }
     let hash = hash(&out);
     out.extend_from_slice(&hash);
-    Some(out)
+    Ok(Some(out))
 }
 
 /// Restores the stream from the bytes made by [`dump`].
-pub(crate) fn undump(payload: &Bytes) -> Result<Stream, RestoreError> {
+pub(crate) fn undump(payload: &Bytes, context: &BlobContext<'_>) -> Result<Stream, RestoreError> {
     let (records, found) = payload
         .len()
         .checked_sub(HASH_BYTES)
@@ -64,7 +70,7 @@ pub(crate) fn undump(payload: &Bytes) -> Result<Stream, RestoreError> {
         if first != (kind == super::record::tag::STREAM) {
             return Err(RestoreError::Contradiction("not exactly one stream"));
         }
-        restore.take(kind, &mut reader)?;
+        restore.take(kind, &mut reader, context)?;
         reader.finish()?;
         at += end;
     }

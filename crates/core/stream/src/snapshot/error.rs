@@ -1,6 +1,6 @@
 //! Errors of restoring a machine or a stream from records.
 
-use rivermark_commands::DecodeError;
+use rivermark_commands::{BlobResult, DecodeError, MissingBlob, Outcome, Rejection};
 
 /// The bytes are not a complete, undamaged snapshot. The restore cannot continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -14,4 +14,17 @@ pub enum RestoreError {
     DigestMismatch,
     #[error("snapshot is truncated")]
     Incomplete,
+    /// The records continue a stream that is cold.
+    #[error(transparent)]
+    Missing(#[from] MissingBlob),
+}
+
+impl RestoreError {
+    /// The outcome of a command that brought the records. A missing blob must not decide it: other replicas have the blob.
+    pub(crate) fn into_rejection(self) -> BlobResult<Outcome> {
+        match self {
+            Self::Missing(missing) => Err(missing),
+            _ => Ok(Outcome::Rejected(Rejection::PayloadInvalid)),
+        }
+    }
 }

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use rivermark_commands::command::Settings;
-use rivermark_types::{StreamKey, UnixMillis};
+use rivermark_types::{BlobId, StreamKey, UnixMillis};
 
 use super::chunks::Chunks;
-use super::record::{Record, Start, stream_records, tag};
+use super::record::{HistoryHead, Record, Start, tag};
+use super::stream_records::snapshot_records;
 use crate::bounds::Bounds;
 use crate::chunk_map::ChunkMap;
 use crate::digest::Digest;
@@ -26,6 +27,7 @@ pub struct Snapshot {
     cross_shard: CrossShardState,
     bounds: Bounds,
     version: Version,
+    last_blob: BlobId,
 }
 
 impl Machine {
@@ -42,11 +44,13 @@ impl Machine {
             cross_shard: self.cross_shard.clone(),
             bounds: self.bounds.clone(),
             version: self.version,
+            last_blob: self.last_blob,
         }
     }
 
     /// A hash of the whole state: streams and where their blocks end, groups, sessions, deadlines, settings, counters.
-    /// Machines with different states have the same digest only by chance. This scans the whole state.
+    /// Machines with different states have the same digest only by chance. With history, no cold blob is read:
+    /// their fingerprints stand for them.
     pub fn digest(&self) -> u64 {
         self.snapshot().digest()
     }
@@ -79,13 +83,16 @@ impl Snapshot {
         self.start.settings != Settings { block_entries_max, block_bytes_max, ..Settings::default() }
     }
 
-    fn records(&self) -> impl Iterator<Item = Record<'_>> + Send {
-        let streams = self.streams.iter().flat_map(|(key, stream)| stream_records(key, stream));
+    fn records(&self) -> impl Iterator<Item = Record<'_>> {
+        let streams =
+            self.streams.iter().flat_map(|(key, stream)| snapshot_records(key, stream, self.version));
         let sessions = self.sessions.iter().flat_map(|(id, session)| {
             let outcomes = session.outcomes.iter().map(Record::Outcome);
             std::iter::once(Record::Session(id, session)).chain(outcomes)
         });
         let settings = self.has_later_settings().then_some(Record::Settings(&self.start.settings));
+        let history =
+            HistoryHead { last_blob: self.last_blob.get(), disk_held_until: self.bounds.disk_held_until };
         std::iter::once(Record::Start(&self.start))
             .chain(settings)
             .chain(self.bounds.are_set().then(|| Record::of(tag::BOUNDS, &self.bounds)))
@@ -93,8 +100,9 @@ impl Snapshot {
                 (self.version != Version::default())
                     .then(|| Record::of(tag::CLUSTER_VERSION, &self.version.0)),
             )
+            .chain(self.version.has_history().then(|| Record::of(tag::HISTORY, &history)))
             .chain(streams)
             .chain(sessions)
-            .chain(cross_shard_records(&self.cross_shard))
+            .chain(cross_shard_records(&self.cross_shard, self.version))
     }
 }

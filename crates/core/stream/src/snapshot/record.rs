@@ -1,8 +1,10 @@
 //! The records of a snapshot. Each is preceded by its length, and its first byte is its tag.
 //!
 //! A record is followed by the records of everything that belongs to it: a stream by its idempotent ids, its
-//! blocks in order and its groups; a group by its consumers and its pending entries; a session by the
+//! blocks in order (with history: its sections and its tail) and its groups; a group by its consumers and its pending entries; a session by the
 //! outcomes it remembers.
+
+use std::sync::Arc;
 
 use bytes::Bytes;
 use rivermark_commands::codec::{DecodeError, Reader, WireValue, wire_struct};
@@ -17,6 +19,8 @@ use crate::stream::consumer::{Consumer, ConsumerId};
 use crate::stream::group::Group;
 use crate::stream::idempotence::Idempotence;
 use crate::stream::pending::PendingRecord;
+use crate::stream::row::Row;
+use crate::stream::section::Summary;
 
 /// The version of the records and of their order.
 pub(crate) const VERSION: u8 = 1;
@@ -52,6 +56,9 @@ pub(crate) mod tag {
     pub const RESERVATION: u8 = 24;
     pub const LEASE: u8 = 25;
     pub const WATERMARKS: u8 = 26;
+    pub const HISTORY: u8 = 27;
+    pub const SECTION: u8 = 28;
+    pub const TAIL: u8 = 29;
 }
 
 /// One record, borrowed from the state that it describes.
@@ -62,7 +69,10 @@ pub(crate) enum Record<'a> {
     Idempotence(&'a Idempotence),
     /// A producer, its id for the entry, and the entry.
     Pair(&'a Bytes, &'a Bytes, EntryId),
-    Block(&'a Block),
+    Block(Arc<Block>),
+    /// The key of a section among those of its stream, and its summary.
+    Section(EntryId, &'a Summary),
+    Tail(&'a Row),
     Group(&'a GroupName, &'a Group),
     Consumer(ConsumerId, &'a Consumer),
     /// An entry that a consumer has pending.
@@ -156,6 +166,12 @@ pub(crate) struct PairItem {
     pub entry: EntryId,
 }
 
+/// The shard-wide values that came with history.
+pub(crate) struct HistoryHead {
+    pub last_blob: u64,
+    pub disk_held_until: UnixMillis,
+}
+
 /// A session without its outcomes.
 pub(crate) struct SessionHead {
     pub id: SessionId,
@@ -174,6 +190,7 @@ wire_struct! {
     IdempotenceHead { duration_s, pairs_max, added, duplicates }
     PairItem { producer, id, entry }
     SessionHead { id, next, last_seen }
+    HistoryHead { last_blob, disk_held_until }
 }
 
 impl WireValue for Start {
@@ -203,64 +220,56 @@ impl Record<'_> {
 
     /// Appends the tag and the contents.
     pub fn encode(&self, out: &mut Vec<u8>) {
+        fn put(out: &mut Vec<u8>, tag: u8, contents: &impl WireValue) {
+            out.push(tag);
+            contents.encode(out);
+        }
         match self {
             Self::Start(start) => {
                 out.push(tag::START);
                 out.extend_from_slice(&MAGIC);
-                out.push(VERSION);
-                start.encode(out);
+                put(out, VERSION, *start);
             }
-            Self::Stream(key, stream) => {
-                out.push(tag::STREAM);
-                stream_head(key, stream).encode(out);
-            }
+            Self::Stream(key, stream) => put(out, tag::STREAM, &stream_head(key, stream)),
             Self::Block(block) => {
                 out.push(tag::BLOCK);
                 block.encode(out);
             }
-            Self::Group(name, group) => {
-                out.push(tag::GROUP);
-                group_head(name, group).encode(out);
+            Self::Section(key, summary) => {
+                put(out, tag::SECTION, key);
+                summary.encode(out);
             }
-            Self::Consumer(id, consumer) => {
-                out.push(tag::CONSUMER);
-                consumer_head(*id, consumer).encode(out);
-            }
+            Self::Tail(row) => put(out, tag::TAIL, *row),
+            Self::Group(name, group) => put(out, tag::GROUP, &group_head(name, group)),
+            Self::Consumer(id, consumer) => put(out, tag::CONSUMER, &consumer_head(*id, consumer)),
             Self::Settings(settings) => {
-                out.push(tag::SETTINGS);
                 let Settings { idempotent_s, idempotent_pairs_max, .. } = **settings;
-                SettingsTail { idempotent_s, idempotent_pairs_max }.encode(out);
+                put(out, tag::SETTINGS, &SettingsTail { idempotent_s, idempotent_pairs_max });
             }
-            Self::Idempotence(idempotence) => {
-                out.push(tag::IDEMPOTENCE);
-                idempotence_head(idempotence).encode(out);
-            }
+            Self::Idempotence(idempotence) => put(out, tag::IDEMPOTENCE, &idempotence_head(idempotence)),
             Self::Pair(producer, id, entry) => {
-                out.push(tag::PAIR);
-                PairItem { producer: Bytes::clone(producer), id: Bytes::clone(id), entry: *entry }
-                    .encode(out);
+                put(
+                    out,
+                    tag::PAIR,
+                    &PairItem { producer: Bytes::clone(producer), id: Bytes::clone(id), entry: *entry },
+                );
             }
             Self::Pending(id, consumer, record) => {
-                out.push(tag::PENDING);
-                pending_item(*id, *consumer, record).encode(out);
+                put(out, tag::PENDING, &pending_item(*id, *consumer, record))
             }
             Self::Unowned(id, record) => {
-                out.push(tag::UNOWNED);
-                UnownedItem { id: *id, delivery_count: record.delivery_count }.encode(out);
+                put(out, tag::UNOWNED, &UnownedItem { id: *id, delivery_count: record.delivery_count });
             }
             Self::Session(id, session) => {
-                out.push(tag::SESSION);
-                SessionHead { id: *id, next: session.next, last_seen: session.last_seen }.encode(out);
+                put(
+                    out,
+                    tag::SESSION,
+                    &SessionHead { id: *id, next: session.next, last_seen: session.last_seen },
+                );
             }
-            Self::Outcome(outcome) => {
-                out.push(tag::OUTCOME);
-                outcome.encode(out);
-            }
+            Self::Outcome(outcome) => put(out, tag::OUTCOME, *outcome),
             Self::Encoded(encoded) => out.extend_from_slice(encoded),
-            Self::End(end) => {
-                out.push(tag::END);
-                end.encode(out);
-            }
+            Self::End(end) => put(out, tag::END, *end),
         }
     }
 }
@@ -269,7 +278,7 @@ fn stream_head(key: &StreamKey, stream: &Stream) -> StreamHead {
     StreamHead {
         key: key.clone(),
         last_id: stream.last_id,
-        first_id: stream.first_id,
+        first_id: stream.first_id(),
         max_deleted_id: stream.max_deleted_id,
         entries_added: stream.entries_added,
         version: stream.version,
@@ -311,25 +320,4 @@ fn pending_item(id: EntryId, consumer: ConsumerId, record: &PendingRecord) -> Pe
         delivery_time: record.delivery_time,
         delivery_count: record.delivery_count,
     }
-}
-
-pub(crate) fn stream_records<'a>(
-    key: &'a StreamKey,
-    stream: &'a Stream,
-) -> impl Iterator<Item = Record<'a>> + Send {
-    let groups = stream.groups.iter().flat_map(|(name, group)| {
-        let consumers = group.consumers.iter().map(|(id, consumer)| Record::Consumer(id, consumer));
-        let pending = group.pending.iter().filter_map(|(id, record)| {
-            record.consumer().map(|consumer| Record::Pending(*id, consumer, record))
-        });
-        let unowned = group.pending.by_claim_order().take_while(|(_, record)| record.consumer().is_none());
-        let unowned = unowned.map(|(id, record)| Record::Unowned(id, record));
-        std::iter::once(Record::Group(name, group)).chain(consumers).chain(pending).chain(unowned)
-    });
-    let blocks = stream.entries.blocks().map(Record::Block);
-    let idempotence = stream.idempotence.iter().flat_map(|idempotence| {
-        let pairs = idempotence.pairs().map(|(producer, id, entry)| Record::Pair(producer, id, entry));
-        std::iter::once(Record::Idempotence(idempotence)).chain(pairs)
-    });
-    std::iter::once(Record::Stream(key, stream)).chain(idempotence).chain(blocks).chain(groups)
 }

@@ -4,6 +4,7 @@
 //! parse the same payload differently, and two replicas must not.
 
 use bytes::Bytes;
+use rivermark_commands::NoBlobs;
 use rivermark_rdb::{Element, EntriesRead, Group, Idempotence, Node, Stream, read};
 use rivermark_types::limits::{IDEMPOTENT_PAIRS_MAX, IDEMPOTENT_S_MAX, RESTORE_PAYLOAD_BYTES_MAX};
 use rivermark_types::{ConsumerName, DatabaseIndex, EntryId, GroupName, StreamKey};
@@ -14,6 +15,7 @@ use super::record::{
     ConsumerHead, GroupHead, IdempotenceHead, PairItem, PendingItem, StreamHead, UnownedItem,
 };
 use super::stream_restore::StreamRestore;
+use crate::stream::blob::BlobContext;
 use crate::stream::block::{Block, BlockBuilder};
 use crate::stream::pending::DELIVERY_COUNT_MAX;
 
@@ -54,13 +56,16 @@ fn converted(foreign: &Stream<'_>) -> Result<Bytes, RdbError> {
     for node in foreign.nodes.iter().rev() {
         blocks.extend(block(node, &mut ceiling)?);
     }
-    blocks.into_iter().rev().try_for_each(|block| restore.take_block(block)).map_err(malformed)?;
+    let context = BlobContext::detached();
+    blocks.into_iter().rev().try_for_each(|block| restore.take_block(block, &context)).map_err(malformed)?;
     if let Some(idempotence) = &foreign.idempotence {
         take_idempotence(&mut restore, idempotence)?;
     }
     foreign.groups.iter().try_for_each(|group| take_group(&mut restore, group)).map_err(malformed)?;
     let (_, stream) = restore.close().map_err(malformed)?.ok_or(RdbError::Malformed("no stream"))?;
-    dump(&stream, RESTORE_PAYLOAD_BYTES_MAX).map(Bytes::from).ok_or(RdbError::TooLarge)
+    let dumped =
+        dump(&stream, RESTORE_PAYLOAD_BYTES_MAX, &NoBlobs).map_err(|missing| malformed(missing.into()))?;
+    dumped.map(Bytes::from).ok_or(RdbError::TooLarge)
 }
 
 /// `None` if all entries are deleted: no block is kept for them.
@@ -153,8 +158,6 @@ fn copy(text: &[u8]) -> Bytes {
 fn malformed(error: RestoreError) -> RdbError {
     match error {
         RestoreError::Contradiction(what) => RdbError::Malformed(what),
-        RestoreError::Record(_) | RestoreError::DigestMismatch | RestoreError::Incomplete => {
-            RdbError::Malformed("a record")
-        }
+        _ => RdbError::Malformed("a record"),
     }
 }

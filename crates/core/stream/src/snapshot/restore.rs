@@ -6,10 +6,10 @@ use bytes::Bytes;
 use rivermark_commands::codec::{DecodeError, Reader, WireValue};
 use rivermark_commands::outcome::Outcome;
 use rivermark_commands::varint::take_varint;
-use rivermark_types::SessionId;
+use rivermark_types::{BlobId, EntryId, SessionId};
 
 use super::error::RestoreError;
-use super::record::{End, MAGIC, SessionHead, SettingsTail, Start, VERSION, tag};
+use super::record::{End, HistoryHead, MAGIC, SessionHead, SettingsTail, Start, VERSION, tag};
 use super::stream_restore::StreamRestore;
 use crate::bounds::Bounds;
 use crate::digest::Digest;
@@ -17,6 +17,9 @@ use crate::keyspace::Keyspace;
 use crate::machine::Machine;
 use crate::outbox::records::CrossShardRestore;
 use crate::session::{Session, Sessions};
+use crate::stream::blob::BlobContext;
+use crate::stream::row::Row;
+use crate::stream::section::Summary;
 use crate::version::Version;
 
 /// Builds a machine from a snapshot's chunks, in order.
@@ -30,6 +33,7 @@ pub struct SnapshotRestore {
     cross_shard: CrossShardRestore,
     bounds: Bounds,
     version: Version,
+    last_blob: BlobId,
     stream: StreamRestore,
     session: Option<(SessionId, Session)>,
     records: u64,
@@ -66,7 +70,7 @@ impl SnapshotRestore {
     pub fn finish(self) -> Result<Machine, RestoreError> {
         match self.start {
             Some(start) if self.ended && self.waiting.is_empty() => {
-                let Self { keyspace, sessions, cross_shard, bounds, version, .. } = self;
+                let Self { keyspace, sessions, cross_shard, bounds, version, last_blob, .. } = self;
                 let Start { settings, last_stamp, .. } = start;
                 Ok(Machine {
                     keyspace,
@@ -74,8 +78,9 @@ impl SnapshotRestore {
                     cross_shard: cross_shard.finish()?,
                     bounds,
                     version,
-                    settings,
                     last_stamp,
+                    last_blob,
+                    ..Machine::new(settings)
                 })
             }
             _ => Err(RestoreError::Incomplete),
@@ -102,9 +107,13 @@ impl SnapshotRestore {
             tag::SETTINGS => self.take_settings(&SettingsTail::decode(&mut reader)?)?,
             tag::BOUNDS => self.bounds = Bounds::decode(&mut reader)?,
             tag::CLUSTER_VERSION => self.version = Version(u32::decode(&mut reader)?),
+            tag::HISTORY | tag::SECTION | tag::TAIL => self.take_history(kind, &mut reader)?,
+            tag::BLOCK if self.version.has_history() => {
+                return Err(RestoreError::Contradiction("a block beside history"));
+            }
             tag::STREAM => {
                 self.close_stream()?;
-                self.stream.take(kind, &mut reader)?;
+                self.take_of_stream(kind, &mut reader)?;
                 let is_unknown = |version| version > self.keyspace.version();
                 if !self.cross_shard.expects_stream() && self.stream.version().is_none_or(is_unknown) {
                     return Err(RestoreError::Contradiction("a key version that was never issued"));
@@ -124,9 +133,39 @@ impl SnapshotRestore {
                 self.close_stream()?;
                 return self.cross_shard.take(record);
             }
-            tag => self.stream.take(tag, &mut reader)?,
+            tag => self.take_of_stream(tag, &mut reader)?,
         }
         Ok(reader.finish()?)
+    }
+
+    fn take_of_stream(&mut self, kind: u8, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
+        let context = BlobContext { last_id: self.last_blob.into(), ..BlobContext::detached() };
+        self.stream.take(kind, reader, &context)?;
+        self.last_blob = context.last_id.get();
+        Ok(())
+    }
+
+    /// Only a snapshot may refer to blobs. In a dump or a backup, a client could name those of another stream.
+    fn take_history(&mut self, kind: u8, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
+        let is_valid = match kind {
+            tag::HISTORY => {
+                let HistoryHead { last_blob, disk_held_until } = HistoryHead::decode(reader)?;
+                self.bounds.disk_held_until = disk_held_until;
+                std::mem::replace(&mut self.last_blob, BlobId::new(last_blob)) == BlobId::default()
+                    && last_blob < u64::MAX / 2
+            }
+            tag::SECTION => {
+                let (key, summary) = (EntryId::decode(reader)?, Summary::decode(reader)?);
+                summary.section.id() <= self.last_blob && self.stream.blocks()?.restore_section(key, summary)
+            }
+            _ => {
+                let tail = Row::decode(reader)?;
+                tail.block.id() <= self.last_blob && self.stream.blocks()?.restore_tail(tail)
+            }
+        };
+        (is_valid && self.version.has_history())
+            .then_some(())
+            .ok_or(RestoreError::Contradiction("a blob out of place"))
     }
 
     fn take_start(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {

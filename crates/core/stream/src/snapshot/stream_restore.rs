@@ -12,7 +12,9 @@ use super::record::{
 };
 use crate::chunk_map::ChunkMap;
 use crate::stream::Stream;
+use crate::stream::blob::BlobContext;
 use crate::stream::block::Block;
+use crate::stream::blocks::Blocks;
 use crate::stream::consumer::{Consumer, ConsumerId};
 use crate::stream::group::{Group, Progress};
 
@@ -23,6 +25,8 @@ const CONSUMER_NUMBERS_MAX: u64 = 1 << 48;
 #[derive(Debug, Default)]
 pub(crate) struct StreamRestore {
     stream: Option<(StreamKey, Stream)>,
+    /// What the stream's own record says.
+    first_id: EntryId,
     group: Option<(GroupName, Group)>,
 }
 
@@ -30,21 +34,26 @@ impl StreamRestore {
     /// Resumes a stream that [`Self::pause`] returned. Groups come in name order, so the last one is open.
     pub fn resume(key: StreamKey, mut stream: Stream) -> Self {
         let group = stream.groups.pop_last().map(|(name, group)| (name, Arc::unwrap_or_clone(group)));
-        Self { stream: Some((key, stream)), group }
+        Self { first_id: stream.first_id(), stream: Some((key, stream)), group }
     }
 
     /// Returns the stream as restored so far.
     pub fn pause(mut self) -> Result<Option<(StreamKey, Stream)>, RestoreError> {
-        self.stream.iter_mut().for_each(|(_, stream)| stream.refresh_first_id());
+        self.first_id = self.stream.as_ref().map_or(EntryId::MIN, |(_, stream)| stream.first_id());
         self.close()
     }
 
     /// Takes a record with this tag. The first record must be the stream's own, and the previous stream must
     /// have been closed.
-    pub fn take(&mut self, kind: u8, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
+    pub fn take(
+        &mut self,
+        kind: u8,
+        reader: &mut Reader<'_>,
+        context: &BlobContext<'_>,
+    ) -> Result<(), RestoreError> {
         match kind {
             tag::STREAM => self.take_stream(StreamHead::decode(reader)?),
-            tag::BLOCK => self.take_block(Block::decode(reader)?),
+            tag::BLOCK => self.take_block(Block::decode(reader)?, context),
             tag::GROUP => self.take_group(GroupHead::decode(reader)?),
             tag::CONSUMER => self.take_consumer(&ConsumerHead::decode(reader)?),
             tag::PENDING => self.take_pending(&PendingItem::decode(reader)?),
@@ -68,8 +77,11 @@ impl StreamRestore {
     pub fn close(&mut self) -> Result<Option<(StreamKey, Stream)>, RestoreError> {
         self.close_group()?;
         let Some((key, stream)) = self.stream.take() else { return Ok(None) };
-        let first = stream.entries.first().map_or(EntryId::MIN, |entry| entry.id);
-        if first != stream.first_id {
+        let blocks = &stream.entries.blocks;
+        if blocks.tail().map_or(blocks.first_summary().is_some(), |tail| tail.last > stream.last_id) {
+            return Err(RestoreError::Contradiction("a stream's last id does not match its entries"));
+        }
+        if stream.first_id() != self.first_id {
             return Err(RestoreError::Contradiction("a stream's first id does not match its entries"));
         }
         Ok(Some((key, stream)))
@@ -81,24 +93,30 @@ impl StreamRestore {
         }
         let stream = Stream {
             last_id: head.last_id,
-            first_id: head.first_id,
             max_deleted_id: head.max_deleted_id,
             entries_added: head.entries_added,
             version: head.version,
             deadline: head.deadline,
             ..Stream::default()
         };
+        self.first_id = head.first_id;
         self.stream = Some((head.key.detached(), stream));
         Ok(())
     }
 
-    pub fn take_block(&mut self, block: Block) -> Result<(), RestoreError> {
+    pub fn take_block(&mut self, block: Block, context: &BlobContext<'_>) -> Result<(), RestoreError> {
         let (_, stream) =
             self.stream.as_mut().ok_or(RestoreError::Contradiction("a block without a stream"))?;
-        if block.last() > stream.last_id || !stream.entries.restore_block(block) {
+        if block.last() > stream.last_id || !stream.entries.restore_block(block, context)? {
             return Err(RestoreError::Contradiction("a block out of order"));
         }
         Ok(())
+    }
+
+    pub fn blocks(&mut self) -> Result<&mut Blocks, RestoreError> {
+        let (_, stream) =
+            self.stream.as_mut().ok_or(RestoreError::Contradiction("a blob without a stream"))?;
+        Ok(&mut stream.entries.blocks)
     }
 
     pub fn take_group(&mut self, head: GroupHead) -> Result<(), RestoreError> {

@@ -21,10 +21,11 @@ use crate::sizes;
 use crate::stream::listpack;
 
 mod building;
+mod deleting;
 mod durable;
-mod truncating;
 
 pub(crate) use building::BlockBuilder;
+pub(crate) use deleting::Action;
 
 const DELETED: u8 = 1;
 const SAME_FIELDS: u8 = 2;
@@ -46,7 +47,7 @@ pub(crate) struct Block {
     /// The size of the entries in Redis's encoding, without the node's two counters.
     listpack_bytes: u32,
     packed: Vec<u8>,
-    /// Kept from one backup to the next, so that unchanged blocks need not be read. Every change clears it.
+    /// Computed when it is first needed. Every change clears it.
     fingerprint: OnceLock<u64>,
 }
 
@@ -107,6 +108,11 @@ impl Block {
         sizes::BLOCK + self.packed.len()
     }
 
+    /// Like [`Self::memory_bytes`], with the spare capacity.
+    pub fn allocated_bytes(&self) -> usize {
+        sizes::BLOCK + self.packed.capacity()
+    }
+
     /// The initial capacity of the block after this full one, so that it need not be reallocated as it grows.
     pub fn next_bytes(&self) -> usize {
         (self.packed.len() + self.packed.len() / 32).min(RESERVED_BYTES_MAX)
@@ -119,16 +125,22 @@ impl Block {
         if entries_max != 0 && self.live + self.deleted >= entries_max {
             return true;
         }
-        let bytes_max = match settings.block_bytes_max {
-            0 => LISTPACK_BYTES_MAX,
-            bytes => bytes.min(LISTPACK_BYTES_MAX),
-        };
         let counters =
             listpack::integer_bytes(i64::from(self.live)) + listpack::integer_bytes(i64::from(self.deleted));
-        let free = bytes_max.saturating_sub(self.listpack_bytes.saturating_add(counters)) as usize;
+        let free = listpack_bytes_max(settings).saturating_sub(self.listpack_bytes.saturating_add(counters))
+            as usize;
         // The packed fields are longer than their texts, and their length is known without a scan.
         fields.packed().len() >= free
             && fields.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() >= free
+    }
+
+    /// Whether this many entries certainly fit, given the sum of their [`listpack::entry_bytes_max`].
+    pub fn has_room_for(&self, entries: u64, bytes: u64, settings: &Settings) -> bool {
+        let entries = entries.saturating_add((self.live + self.deleted).into());
+        let counters = 2 * u64::from(listpack::integer_bytes(i64::MAX));
+        (settings.block_entries_max == 0 || entries <= settings.block_entries_max.into())
+            && bytes.saturating_add(u64::from(self.listpack_bytes) + counters)
+                < listpack_bytes_max(settings).into()
     }
 
     /// Appends an entry. `id` must be greater than the last.
@@ -145,83 +157,42 @@ impl Block {
         self.packed.shrink_to_fit();
     }
 
-    /// Whether the entry exists and is not deleted.
-    pub fn contains(&self, id: EntryId) -> bool {
-        self.find(id).is_some()
-    }
-
-    /// The live entry with this id.
-    pub fn find(&self, id: EntryId) -> Option<BlockEntry<'_>> {
-        if id < self.first || self.last < id {
-            return None;
-        }
-        self.iter().find(|entry| entry.id >= id).filter(|entry| entry.id == id)
-    }
-
     /// Live entries in order.
     pub fn iter(&self) -> impl Iterator<Item = BlockEntry<'_>> {
         self.all().filter(|entry| !entry.deleted)
     }
 
-    /// Marks an entry as deleted; false if there is no such live entry. The caller drops the block once
-    /// [`Self::live`] is zero.
-    pub fn delete(&mut self, id: EntryId) -> bool {
+    /// The ids of the first and the last live entry.
+    pub fn live_range(&self) -> (EntryId, EntryId) {
+        if self.deleted == 0 {
+            return (self.first, self.last);
+        }
+        let mut ids = self.iter().map(|entry| entry.id);
+        let first = ids.next().unwrap_or(self.first);
+        (first, ids.last().unwrap_or(first))
+    }
+
+    /// The id and the offset of each live entry, in order.
+    pub fn offsets(&self) -> impl Iterator<Item = (EntryId, usize)> {
+        self.live_with_offsets().map(|(entry, offset)| (entry.id, offset))
+    }
+
+    /// The entry at an offset from [`Self::offsets`].
+    pub fn entry_at(&self, offset: usize) -> Option<BlockEntry<'_>> {
         let mut cursor = self.all();
-        loop {
-            let at = self.packed.len() - cursor.rest.len();
-            match cursor.next() {
-                Some(entry) if entry.id < id => {}
-                Some(entry) if entry.id == id && !entry.deleted => {
-                    self.packed_mut()[at] |= DELETED;
-                    self.live -= 1;
-                    self.deleted += 1;
-                    return true;
-                }
-                _ => return false,
-            }
-        }
+        // The first entry has the names.
+        cursor.next();
+        cursor.rest = self.packed.get(offset..)?;
+        cursor.next()
     }
 
-    /// Marks live entries as deleted, from the front, until `filter` returns false. Returns how many were marked.
-    pub fn delete_front(&mut self, mut filter: impl FnMut(&BlockEntry<'_>) -> bool) -> u32 {
-        self.delete_where(|entry| if filter(entry) { Action::Delete } else { Action::Stop })
-    }
-
-    /// Marks the listed entries as deleted and calls `on_delete` for each that was live. Returns how many were.
-    /// `ids` must be sorted.
-    pub fn delete_listed(&mut self, ids: &[EntryId], mut on_delete: impl FnMut(&BlockEntry<'_>)) -> u32 {
-        self.delete_where(|entry| match ids.binary_search(&entry.id) {
-            Ok(_) => {
-                on_delete(entry);
-                Action::Delete
-            }
-            Err(at) if at == ids.len() => Action::Stop,
-            Err(_) => Action::Keep,
-        })
-    }
-
-    fn delete_where(&mut self, mut action: impl FnMut(&BlockEntry<'_>) -> Action) -> u32 {
-        let mut marks = Vec::new();
+    fn live_with_offsets(&self) -> impl Iterator<Item = (BlockEntry<'_>, usize)> {
         let mut cursor = self.all();
-        loop {
-            let at = self.packed.len() - cursor.rest.len();
-            let Some(entry) = cursor.next() else { break };
-            if entry.deleted {
-                continue;
-            }
-            match action(&entry) {
-                Action::Delete => marks.push(at),
-                Action::Keep => {}
-                Action::Stop => break,
-            }
-        }
-        for at in &marks {
-            self.packed_mut()[*at] |= DELETED;
-        }
-        let count = marks.len() as u32;
-        self.live -= count;
-        self.deleted += count;
-        count
+        let all = std::iter::from_fn(move || {
+            let offset = self.packed.len() - cursor.rest.len();
+            cursor.next().map(|entry| (entry, offset))
+        });
+        all.filter(|(entry, _)| !entry.deleted)
     }
 
     fn packed_mut(&mut self) -> &mut Vec<u8> {
@@ -274,19 +245,18 @@ pub(crate) mod unpacked {
     }
 }
 
-/// What to do with a live entry.
-enum Action {
-    Delete,
-    Keep,
-    /// Keep it and all entries after it.
-    Stop,
-}
-
 /// Whether an entry stores its field names or uses the first entry's.
 #[derive(Clone, Copy)]
 enum FieldNames {
     Own,
     Shared,
+}
+
+fn listpack_bytes_max(settings: &Settings) -> u32 {
+    match settings.block_bytes_max {
+        0 => LISTPACK_BYTES_MAX,
+        bytes => bytes.min(LISTPACK_BYTES_MAX),
+    }
 }
 
 /// The size of an entry in Redis's encoding: flags, id, fields, number of elements.

@@ -6,6 +6,9 @@
 //! [`EntryLog`](crate::stream::entries::EntryLog), which adds and removes all entries, keeps it up to date at the cost of one
 //! search per change.
 //!
+//! Trimming does not read cold blocks, so an index may keep entries that are gone. Reads skip them, and they are swept
+//! once they are half of the index.
+//!
 //! A stream has at most [`FIELD_INDEXES_MAX`] indexes. An index is dropped when it has not been read for as
 //! many changes of the stream as it has entries (and at least [`FIELD_INDEX_UNREAD_CHANGES_MIN`]). So a
 //! replica that is no longer the leader does not keep its indexes, and rebuilding one costs no more than was
@@ -14,6 +17,7 @@
 //! If an entry repeats a field, the first occurrence counts. An entry without the field is not in the index.
 //! One whose value is not a [`Score`] is only counted, so that operators learn of jobs that will never be due.
 
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -22,7 +26,10 @@ use rivermark_types::limits::{FIELD_INDEX_UNREAD_CHANGES_MIN, FIELD_INDEXES_MAX}
 use rivermark_types::{EntryId, Score};
 
 use crate::chunk_map::ChunkMap;
-use crate::stream::block::{Block, BlockEntry};
+use crate::stream::block::BlockEntry;
+
+/// The memory that an index takes for each entry.
+pub(crate) const PLACE_BYTES: usize = size_of::<((Score, EntryId), ())>();
 
 /// Live entries ordered by score, then id. Clones share their content until either side changes it.
 #[derive(Clone, Debug, Default)]
@@ -55,57 +62,64 @@ struct CachedIndex {
 }
 
 impl FieldIndex {
-    /// Builds the index of a field.
-    pub fn of<'a>(entries: impl Iterator<Item = BlockEntry<'a>>, field: &[u8]) -> Self {
-        let (mut index, mut places) = (Self::default(), Vec::new());
-        for (score, id) in entries.filter_map(|entry| place(&entry, field)) {
-            match score {
-                Some(score) => places.push((score, id)),
-                None => index.add(None, id),
-            }
-        }
+    /// Builds an index of entries with their scores.
+    pub fn of(mut places: Vec<(Option<Score>, EntryId)>) -> Self {
+        let mut index = Self::default();
         places.sort_unstable();
-        for place in places {
-            index.places.insert(place, ());
+        places.into_iter().for_each(|(score, id)| index.insert(score, id));
+        index
+    }
+
+    /// Ordered by score, then id.
+    pub fn range(&self, scores: RangeInclusive<Score>) -> impl Iterator<Item = (Score, EntryId)> {
+        let (start, end) = scores.into_inner();
+        self.places
+            .iter_from((start, EntryId::MIN))
+            .map(|(place, ())| *place)
+            .take_while(move |(score, _)| *score <= end)
+    }
+
+    /// `value` is `None` if the entry does not have the field.
+    pub fn add(&mut self, value: Option<&[u8]>, id: EntryId) {
+        if let Some(value) = value {
+            self.insert(Score::parse(value), id);
         }
-        index
     }
 
-    /// The index once some blocks have been replaced by others.
-    pub fn with_blocks_replaced(&self, field: &[u8], old: &[&Block], new: &[&Block]) -> Self {
-        let places = |blocks: &[&Block]| -> Vec<_> {
-            blocks.iter().flat_map(|block| block.iter()).filter_map(|entry| place(&entry, field)).collect()
+    pub fn remove(&mut self, field: &[u8], entry: &BlockEntry<'_>) {
+        match entry.value(field).map(Score::parse) {
+            Some(Some(score)) => self.places.remove(&(score, entry.id)),
+            Some(None) => self.invalid.remove(&entry.id),
+            None => None,
         };
-        let mut index = self.clone();
-        places(old).into_iter().for_each(|(score, id)| index.remove(score, id));
-        places(new).into_iter().for_each(|(score, id)| index.add(score, id));
-        index
     }
 
-    /// Calls `visit` for the entries with `start <= score <= end`, ordered by score, then id, until it
-    /// returns false.
-    pub fn visit(&self, start: Score, end: Score, mut visit: impl FnMut(EntryId) -> bool) {
-        let (from, to) = ((start, EntryId::MIN), (end, EntryId::MAX));
-        for ((_, id), ()) in self.places.range(&from, &to) {
-            if !visit(*id) {
-                break;
+    /// Forgets entries before the stream's first, where that is cheap or they have become many.
+    pub fn sweep(&mut self, first: Option<EntryId>, length: u64) {
+        let is_gone = |id: EntryId| first.is_none_or(|first| id < first);
+        while self.invalid.first().is_some_and(|(id, ())| is_gone(*id)) {
+            self.invalid.pop_first();
+        }
+        if self.places.len() as u64 > length.saturating_mul(2) {
+            let all = std::mem::take(&mut self.places);
+            for (place, ()) in all.iter().filter(|((_, id), ())| !is_gone(*id)) {
+                self.places.insert(*place, ());
             }
         }
     }
 
-    fn add(&mut self, score: Option<Score>, id: EntryId) {
+    /// Whether it is in order, and has all entries of another index.
+    pub fn includes(&self, other: &Self) -> bool {
+        self.places.is_valid()
+            && other.places.iter().all(|(place, ())| self.places.contains_key(place))
+            && other.invalid.iter().all(|(id, ())| self.invalid.contains_key(id))
+    }
+
+    fn insert(&mut self, score: Option<Score>, id: EntryId) {
         match score {
             Some(score) => self.places.insert((score, id), ()),
             None => self.invalid.insert(id, ()),
         };
-    }
-
-    fn remove(&mut self, score: Option<Score>, id: EntryId) {
-        let removed = match score {
-            Some(score) => self.places.remove(&(score, id)),
-            None => self.invalid.remove(&id),
-        };
-        debug_assert!(removed.is_some(), "an index holds every live entry with the field");
     }
 
     fn len(&self) -> usize {
@@ -113,16 +127,9 @@ impl FieldIndex {
     }
 }
 
-/// `None` if the entry does not have the field.
-fn place(entry: &BlockEntry<'_>, field: &[u8]) -> Option<(Option<Score>, EntryId)> {
-    entry.value(field).map(|value| (Score::parse(value), entry.id))
-}
-
 impl FieldIndexes {
-    /// The index of a field. If there is none yet, `make` builds it.
-    pub fn get(&self, field: &[u8], make: impl FnOnce() -> FieldIndex) -> Arc<FieldIndex> {
-        // Not under the lock, which a change of the stream needs while a copy is being read.
-        let index = self.find(field).unwrap_or_else(|| Arc::new(make()));
+    /// Keeps the index of a field as the one that was read last.
+    pub fn keep(&self, field: &[u8], index: &Arc<FieldIndex>) {
         let mut cached = self.lock();
         cached.retain(|one| one.field != field);
         let surplus = (cached.len() + 1).saturating_sub(FIELD_INDEXES_MAX);
@@ -130,10 +137,18 @@ impl FieldIndexes {
         // The name is copied, because a slice would keep a whole network buffer in memory.
         cached.push(CachedIndex {
             field: Bytes::copy_from_slice(field),
-            index: Arc::clone(&index),
+            index: Arc::clone(index),
             changes_unread: 0,
         });
-        index
+    }
+
+    pub fn drop_larger_than(&self, entries: u64) {
+        self.lock().retain(|one| one.index.len() as u64 <= entries);
+    }
+
+    /// Each with its field.
+    pub fn all(&self) -> Vec<(Bytes, Arc<FieldIndex>)> {
+        self.lock().iter().map(|one| (one.field.clone(), Arc::clone(&one.index))).collect()
     }
 
     pub fn find(&self, field: &[u8]) -> Option<Arc<FieldIndex>> {
@@ -153,19 +168,24 @@ impl FieldIndexes {
     pub fn added(&mut self, id: EntryId, fields: &Fields) {
         self.change(|field, index| {
             let value = fields.iter().find(|(name, _)| *name == field).map(|(_, value)| value);
-            if let Some(score) = value.map(Score::parse) {
-                Arc::make_mut(index).add(score, id);
+            if value.is_some() {
+                Arc::make_mut(index).add(value, id);
             }
         });
     }
 
-    /// Must be called for every entry that is removed.
+    /// Must be called for every entry that is removed, unless it is trimmed without being read.
     pub fn removed(&mut self, entry: &BlockEntry<'_>) {
         self.change(|field, index| {
-            if let Some(score) = entry.value(field).map(Score::parse) {
-                Arc::make_mut(index).remove(score, entry.id);
+            if entry.value(field).is_some() {
+                Arc::make_mut(index).remove(field, entry);
             }
         });
+    }
+
+    /// See [`FieldIndex::sweep`].
+    pub fn sweep(&mut self, first: Option<EntryId>, length: u64) {
+        self.cached().iter_mut().for_each(|one| Arc::make_mut(&mut one.index).sweep(first, length));
     }
 
     /// Whether there are no indexes, so that changes need not be reported.
@@ -181,23 +201,10 @@ impl FieldIndexes {
 
     /// Bytes in memory, without allocator overhead.
     pub fn memory_bytes(&self) -> usize {
-        let place_bytes = size_of::<((Score, EntryId), ())>();
         self.lock()
             .iter()
-            .map(|one| size_of::<CachedIndex>() + one.field.len() + one.index.len() * place_bytes)
+            .map(|one| size_of::<CachedIndex>() + one.field.len() + one.index.len() * PLACE_BYTES)
             .sum()
-    }
-
-    /// Whether each index equals the one [`FieldIndex::of`] builds from the entries.
-    pub fn are_valid<'a, E: Iterator<Item = BlockEntry<'a>>>(&self, entries: impl Fn() -> E) -> bool {
-        let cached = self.lock();
-        cached.len() <= FIELD_INDEXES_MAX
-            && cached.iter().all(|one| {
-                let rebuilt = FieldIndex::of(entries(), &one.field);
-                one.index.places.is_valid()
-                    && one.index.places.iter().eq(rebuilt.places.iter())
-                    && one.index.invalid.iter().eq(rebuilt.invalid.iter())
-            })
     }
 
     fn change(&mut self, mut update: impl FnMut(&[u8], &mut Arc<FieldIndex>)) {
@@ -235,8 +242,10 @@ mod tests {
     use rivermark_types::limits::{BLOCK_ENTRIES_DEFAULT, RANGE_BYTES_MAX};
 
     use super::*;
+    use crate::stream::blob::BlobContext;
     use crate::stream::block::unpacked;
-    use crate::stream::entries::EntryLog;
+    use crate::stream::entries::{EntryLog, ScoreRead};
+    use rivermark_commands::NoBlobs;
 
     fn score(value: u64) -> Score {
         Score::new(value as f64).expect("a number")
@@ -248,16 +257,38 @@ mod tests {
 
     /// Entry `n` of `count` has the score `count - n`.
     fn log_of(count: u64) -> EntryLog {
-        let mut log = EntryLog::default();
+        let (mut log, context) = (EntryLog::default(), BlobContext::detached());
         for n in 1..=count {
-            log.append(EntryId::new(n, 0), &fields("at", &(count - n).to_string()), &Settings::default());
+            log.append(
+                EntryId::new(n, 0),
+                &fields("at", &(count - n).to_string()),
+                &Settings::default(),
+                &context,
+            )
+            .expect("fresh");
         }
         log
     }
 
+    /// Its ids are above those of [`log_of`].
+    fn later_context() -> BlobContext<'static> {
+        BlobContext { last_id: rivermark_types::BlobId::new(1 << 32).into(), ..BlobContext::detached() }
+    }
+
     fn ids(log: &EntryLog, field: &str, start: Score, end: Score, count: u64) -> Vec<u64> {
-        let read = log.read_by_score(field.as_bytes(), start..=end, None, count, RANGE_BYTES_MAX);
-        read.expect("little is read").iter().map(|entry| entry.id.ms).collect()
+        let read = ScoreRead {
+            field: field.as_bytes(),
+            scores: start..=end,
+            only: None,
+            count,
+            bytes_max: RANGE_BYTES_MAX,
+        };
+        log.read_by_score(&read, &NoBlobs)
+            .expect("fresh")
+            .expect("little is read")
+            .iter()
+            .map(|entry| entry.id.ms)
+            .collect()
     }
 
     fn unpacked(act: impl FnOnce()) -> u64 {
@@ -273,10 +304,10 @@ mod tests {
             let mut log = log_of(count);
             let first = unpacked(|| assert_eq!(ids(&log, "at", score(0), score(0), 1), [count]));
             assert!(first >= count, "the first read scans the stream");
-            let newest = EntryId::new(count + 1, 0);
+            let (newest, context) = (EntryId::new(count + 1, 0), later_context());
             let changes = unpacked(|| {
-                log.append(newest, &fields("at", "5"), &Settings::default());
-                assert!(log.delete(newest));
+                log.append(newest, &fields("at", "5"), &Settings::default(), &context).expect("fresh");
+                assert_eq!(log.delete(newest, &context), Ok(true));
             });
             let again = unpacked(|| {
                 let middle = count / 2;
@@ -304,7 +335,11 @@ mod tests {
     #[test]
     fn an_oversized_result_is_refused_instead_of_truncated() {
         let log = log_of(10);
-        let bytes_of = |bytes_max| log.read_by_score(b"at", Score::MIN..=Score::MAX, None, 5, bytes_max);
+        let bytes_of = |bytes_max| {
+            let read =
+                ScoreRead { field: b"at", scores: Score::MIN..=Score::MAX, only: None, count: 5, bytes_max };
+            log.read_by_score(&read, &NoBlobs).expect("fresh")
+        };
         let bytes = bytes_of(RANGE_BYTES_MAX).expect("little is read").packed().len();
         assert!(bytes_of(bytes).is_some());
         assert!(bytes_of(bytes - 1).is_none());
@@ -312,7 +347,7 @@ mod tests {
 
     #[test]
     fn the_first_occurrence_counts_and_ties_go_by_id() {
-        let mut log = EntryLog::default();
+        let (mut log, context) = (EntryLog::default(), BlobContext::detached());
         let pairs: [&[(&str, &str)]; 5] = [
             &[("at", "2"), ("at", "1")],
             &[("x", "0"), ("at", "1")],
@@ -322,7 +357,8 @@ mod tests {
         ];
         for (n, pairs) in (1..).zip(pairs) {
             let pairs = pairs.iter().map(|(field, value)| (field.as_bytes(), value.as_bytes()));
-            log.append(EntryId::new(n, 0), &Fields::from_pairs(pairs), &Settings::default());
+            log.append(EntryId::new(n, 0), &Fields::from_pairs(pairs), &Settings::default(), &context)
+                .expect("fresh");
         }
         assert_eq!(ids(&log, "at", Score::MIN, Score::MAX, 9), [2, 4, 5, 1]);
         assert_eq!(ids(&log, "at", Score::MIN, Score::MAX, 2), [2, 4]);
@@ -346,11 +382,11 @@ mod tests {
     fn an_unread_index_is_dropped() {
         let mut log = log_of(10);
         let scans = |log: &EntryLog| unpacked(|| drop(ids(log, "at", Score::MAX, Score::MAX, 1))) > 0;
-        let settings = Settings::default();
+        let (settings, context) = (Settings::default(), later_context());
         let mut next = 11;
         let mut change = |log: &mut EntryLog, times: u64| {
             for _ in 0..times {
-                log.append(EntryId::new(next, 0), &fields("other", "1"), &settings);
+                log.append(EntryId::new(next, 0), &fields("other", "1"), &settings, &context).expect("fresh");
                 next += 1;
             }
         };
@@ -369,9 +405,9 @@ mod tests {
         let mut log = log_of(100);
         ids(&log, "at", score(0), score(0), 1);
         let copy = log.clone();
-        assert!(log.delete(EntryId::new(100, 0)));
+        assert_eq!(log.delete(EntryId::new(100, 0), &later_context()), Ok(true));
         assert_eq!(ids(&log, "at", score(0), score(1), 9), [99]);
         assert_eq!(ids(&copy, "at", score(0), score(1), 9), [100, 99]);
-        assert!(log.is_valid() && copy.is_valid());
+        assert_eq!((log.is_valid(&NoBlobs), copy.is_valid(&NoBlobs)), (Ok(true), Ok(true)));
     }
 }

@@ -5,6 +5,8 @@
 //! would have in Redis's encoding (listpack.c: a header, then elements encoded as numbers or strings, each
 //! followed by its length), although it uses a different encoding itself.
 
+use rivermark_commands::Fields;
+
 /// Bytes of a listpack's header and end mark.
 pub(crate) const EMPTY_BYTES: u32 = 7;
 
@@ -17,6 +19,13 @@ pub(crate) const fn integer_bytes(value: i64) -> u32 {
         -2_147_483_648..=2_147_483_647 => 5,
         _ => 9,
     })
+}
+
+/// An upper bound for an entry with these fields, whatever its id and its block.
+pub(crate) fn entry_bytes_max(fields: &Fields) -> u64 {
+    // Each string, the flags, the two halves of the id and two counts have a header and a length.
+    let elements = 2 * u64::from(fields.pairs()) + 5;
+    fields.packed().len() as u64 + elements * u64::from(integer_bytes(i64::MAX))
 }
 
 /// A string that reads as a number is stored as one.

@@ -3,11 +3,14 @@
 
 use std::collections::BTreeSet;
 
+use rivermark_commands::BlobResult;
 use rivermark_commands::command::{References, Settings, Trim, TrimKeep, TrimPrecision};
 use rivermark_types::limits::SLICE_ENTRIES;
 use rivermark_types::{EntryId, GroupName, versions};
 
 use crate::stream::Stream;
+use crate::stream::blob::BlobContext;
+use crate::stream::block::Action;
 use crate::stream::group::Group;
 
 /// How many full blocks of entries `~` may remove without LIMIT.
@@ -16,41 +19,166 @@ const BUDGET_BLOCKS: u64 = 100;
 const BUDGET_UNBOUNDED: u64 = 10_000;
 const BUDGET_MAX: u64 = 1_000_000;
 
-/// Trims a stream from the front and returns how many entries were removed. Trimming leaves no tombstones.
-pub(crate) fn trim(stream: &mut Stream, trim: &Trim, settings: &Settings, version: u32) -> u64 {
-    let budget = removed_max(trim, settings);
-    let removed = match trim.references {
-        References::Keep => trim_blocks(stream, trim, budget),
-        References::Drop | References::Acknowledged => {
-            trim_entries(stream, trim, version, budget, EntryId::MIN, u64::MAX).0
-        }
-    };
-    if removed > 0 {
-        stream.refresh_first_id();
-    }
-    removed
+/// A trim, and what it needs from the machine.
+#[derive(Clone, Copy)]
+pub(crate) struct Trimmer<'a> {
+    pub trim: &'a Trim,
+    pub settings: &'a Settings,
+    pub version: u32,
+    pub context: &'a BlobContext<'a>,
 }
 
-/// Looks at about [`SLICE_ENTRIES`] entries from an id on. Returns how many were removed and, if there is more, how and
-/// where to continue.
-pub(crate) fn trim_slice(
-    stream: &mut Stream,
-    trim: &Trim,
-    settings: &Settings,
-    version: u32,
-    from: EntryId,
-) -> (u64, Option<(Trim, EntryId)>) {
-    let budget = removed_max(trim, settings);
-    let (removed, next) = trim_entries(stream, trim, version, budget, from, SLICE_ENTRIES);
-    if removed > 0 {
-        stream.refresh_first_id();
+impl Trimmer<'_> {
+    /// Trims a stream from the front and returns how many entries were removed. Trimming leaves no tombstones.
+    pub fn trim(&self, stream: &mut Stream) -> BlobResult<u64> {
+        match self.trim.references {
+            References::Keep => self.trim_blocks(stream),
+            References::Drop | References::Acknowledged => {
+                Ok(self.trim_entries(stream, EntryId::MIN, u64::MAX)?.0)
+            }
+        }
     }
-    let precision = match trim.precision {
-        TrimPrecision::Exact => TrimPrecision::Exact,
-        TrimPrecision::Blocks { .. } => TrimPrecision::Blocks { limit: Some(budget - removed) },
-    };
-    // A limit of zero would mean none.
-    (removed, next.filter(|_| removed < budget).map(|next| (Trim { precision, ..*trim }, next)))
+
+    /// Looks at about [`SLICE_ENTRIES`] entries from an id on. Returns how many were removed and, if there is more, how and
+    /// where to continue.
+    pub fn trim_slice(
+        &self,
+        stream: &mut Stream,
+        from: EntryId,
+    ) -> BlobResult<(u64, Option<(Trim, EntryId)>)> {
+        let budget = removed_max(self.trim, self.settings);
+        let (removed, next) = self.trim_entries(stream, from, SLICE_ENTRIES)?;
+        let precision = match self.trim.precision {
+            TrimPrecision::Exact => TrimPrecision::Exact,
+            TrimPrecision::Blocks { .. } => TrimPrecision::Blocks { limit: Some(budget - removed) },
+        };
+        // A limit of zero would mean none.
+        Ok((removed, next.filter(|_| removed < budget).map(|next| (Trim { precision, ..*self.trim }, next))))
+    }
+
+    /// Whether no entry has to go, which is known without fetching anything.
+    fn is_satisfied(&self, stream: &Stream) -> bool {
+        match self.trim.keep {
+            TrimKeep::MaxLength(max) => stream.length() <= max,
+            TrimKeep::MinId(min) => stream.entries.blocks.first_live().is_none_or(|first| first >= min),
+        }
+    }
+
+    /// Whether a block or a section goes as a whole, given its live entries and its last id.
+    fn removes_all(&self, stream: &Stream, live: u64, last: EntryId) -> bool {
+        match self.trim.keep {
+            TrimKeep::MaxLength(max) => stream.length() - live >= max,
+            TrimKeep::MinId(min) => last < min,
+        }
+    }
+
+    /// Whether an entry goes, given the stream's length before that.
+    fn removes(&self, id: EntryId, length: u64) -> bool {
+        match self.trim.keep {
+            TrimKeep::MaxLength(max) => length > max,
+            TrimKeep::MinId(min) => id < min,
+        }
+    }
+
+    /// Removes whole blocks without reading them, and if trimming is exact, also entries at the front of one more block.
+    fn trim_blocks(&self, stream: &mut Stream) -> BlobResult<u64> {
+        let (budget, mut removed) = (removed_max(self.trim, self.settings), 0u64);
+        while !self.is_satisfied(stream) {
+            if let Some(summary) = stream.entries.blocks.first_summary()
+                && let live = summary.totals().live
+                && removed + live <= budget
+                && self.removes_all(stream, live, summary.last)
+            {
+                stream.entries.blocks.remove_first_section();
+                removed += live;
+                continue;
+            }
+            let Some(row) = stream.entries.all_rows(self.context.blobs).next().transpose()? else { break };
+            let live = u64::from(row.live);
+            if removed + live > budget {
+                break;
+            }
+            if self.removes_all(stream, live, row.last) {
+                stream.entries.remove_block(&row, self.context)?;
+                removed += live;
+                continue;
+            }
+            if self.trim.precision == TrimPrecision::Exact {
+                let mut lengths = (0..=stream.length()).rev();
+                removed += u64::from(stream.entries.delete_from_block(row, self.context, |entry| {
+                    if self.removes(entry.id, lengths.next().unwrap_or(0)) {
+                        Action::Delete
+                    } else {
+                        Action::Stop
+                    }
+                })?);
+            }
+            break;
+        }
+        if removed > 0 {
+            stream.entries.sweep_indexes();
+        }
+        Ok(removed)
+    }
+
+    /// Goes block by block but decides for each entry, since groups may refer to it: either they lose their
+    /// references, or the entry has to stay and is skipped. The first block that would not be removed whole is
+    /// the last one looked at, even if skipped entries leave the stream longer than wanted.
+    ///
+    /// Also returns where to continue, if it stops because it has looked at `seen_max` entries.
+    fn trim_entries(
+        &self,
+        stream: &mut Stream,
+        from: EntryId,
+        seen_max: u64,
+    ) -> BlobResult<(u64, Option<EntryId>)> {
+        let Self { trim, context, .. } = *self;
+        let within_blocks =
+            trim.precision == TrimPrecision::Exact || self.version >= versions::TRIM_WITHIN_BLOCKS;
+        let (budget, mut removed, mut seen) = (removed_max(trim, self.settings), 0u64, 0);
+        let (mut from, mut referrers) = (Some(from).filter(|_| !self.is_satisfied(stream)), None);
+        while let Some(start) = from
+            && !matches!(trim.keep, TrimKeep::MaxLength(max) if stream.length() <= max)
+            && let Some(row) = stream.entries.blocks.cursor(context.blobs).first_in(start, EntryId::MAX)?
+        {
+            let (first, last, live) = (row.first, row.last, u64::from(row.live));
+            let removes_block = self.removes_all(stream, live, last);
+            if removed + live > budget || !(removes_block || within_blocks) {
+                break;
+            }
+            if seen >= seen_max {
+                return Ok((removed, Some(first)));
+            }
+            seen += live;
+            let referrers = referrers.get_or_insert_with(|| Referrers::of(stream, first));
+            // Everything from here on has yet to be delivered.
+            if trim.references == References::Acknowledged && first > referrers.lowest_cursor {
+                break;
+            }
+            let (pending, length, mut gone) =
+                (referrers.pending_up_to(stream, last), stream.length(), Vec::new());
+            stream.entries.delete_from_block(row, context, |entry| {
+                let id = entry.id;
+                let is_referenced = || {
+                    id > referrers.lowest_cursor || pending.binary_search_by_key(&id, |(id, _)| *id).is_ok()
+                };
+                if !self.removes(id, length - gone.len() as u64) {
+                    Action::Stop
+                } else if trim.references == References::Drop || !is_referenced() {
+                    gone.push(id);
+                    Action::Delete
+                } else {
+                    Action::Keep
+                }
+            })?;
+            for (id, group) in pending.iter().filter(|(id, _)| gone.binary_search(id).is_ok()) {
+                stream.group_mut(group).expect("a trim removes no group").acknowledge(*id);
+            }
+            removed += gone.len() as u64;
+            from = last.successor().filter(|_| removes_block);
+        }
+        Ok((removed, None))
+    }
 }
 
 /// No entry above this id has been delivered to all groups.
@@ -65,103 +193,6 @@ pub(crate) fn removed_max(trim: &Trim, settings: &Settings) -> u64 {
         TrimPrecision::Blocks { limit: Some(limit) } => limit,
         TrimPrecision::Blocks { limit: None } => default_budget(settings),
     }
-}
-
-/// Removes whole blocks, and if trimming is exact, also entries at the front of one more block.
-fn trim_blocks(stream: &mut Stream, trim: &Trim, budget: u64) -> u64 {
-    let mut removed = 0u64;
-    while let Some(block) = stream.entries.first_block() {
-        let length = stream.length();
-        let live = u64::from(block.live());
-        let removes_block = match trim.keep {
-            TrimKeep::MaxLength(max) if length <= max => break,
-            TrimKeep::MaxLength(max) => length - live >= max,
-            TrimKeep::MinId(min) => block.last() < min,
-        };
-        if removed + live > budget {
-            break;
-        }
-        if removes_block {
-            removed += u64::from(stream.entries.remove_first_block());
-            continue;
-        }
-        if trim.precision == TrimPrecision::Exact {
-            let partly = stream.entries.delete_from_first_block(|id, length| match trim.keep {
-                TrimKeep::MaxLength(max) => length > max,
-                TrimKeep::MinId(min) => id < min,
-            });
-            removed += u64::from(partly);
-        }
-        break;
-    }
-    removed
-}
-
-/// Goes block by block but decides for each entry, since groups may refer to it: either they lose their
-/// references, or the entry has to stay and is skipped. The first block that would not be removed whole is
-/// the last one looked at, even if skipped entries leave the stream longer than wanted.
-///
-/// Also returns where to continue, if it stops because it has looked at `seen_max` entries.
-fn trim_entries(
-    stream: &mut Stream,
-    trim: &Trim,
-    version: u32,
-    budget: u64,
-    from: EntryId,
-    seen_max: u64,
-) -> (u64, Option<EntryId>) {
-    let within_blocks = trim.precision == TrimPrecision::Exact || version >= versions::TRIM_WITHIN_BLOCKS;
-    let (mut removed, mut seen) = (0u64, 0);
-    let mut from = Some(from);
-    let mut referrers = None;
-    while let Some(block) = from.and_then(|from| stream.entries.block_from(from)) {
-        let (first, last, live) = (block.first(), block.last(), u64::from(block.live()));
-        let length = stream.length();
-        let removes_block = match trim.keep {
-            TrimKeep::MaxLength(max) if length <= max => break,
-            TrimKeep::MaxLength(max) => length - live >= max,
-            TrimKeep::MinId(min) => last < min,
-        };
-        if removed + live > budget || !(removes_block || within_blocks) {
-            break;
-        }
-        if seen >= seen_max {
-            return (removed, Some(first));
-        }
-        seen += live;
-        let ids: Vec<EntryId> = block.iter().map(|entry| entry.id).collect();
-        let referrers = referrers.get_or_insert_with(|| Referrers::of(stream, first));
-        // Everything from here on has yet to be delivered.
-        if trim.references == References::Acknowledged && first > referrers.lowest_cursor {
-            break;
-        }
-        let pending = referrers.pending_up_to(stream, last);
-        let mut to_remove = Vec::with_capacity(ids.len());
-        for id in ids {
-            let enough = match trim.keep {
-                TrimKeep::MaxLength(max) => length - to_remove.len() as u64 <= max,
-                TrimKeep::MinId(min) => id >= min,
-            };
-            if enough {
-                break;
-            }
-            let is_referenced =
-                || id > referrers.lowest_cursor || pending.binary_search_by_key(&id, |(id, _)| *id).is_ok();
-            if trim.references == References::Drop || !is_referenced() {
-                to_remove.push(id);
-            }
-        }
-        for (id, group) in pending.iter().filter(|(id, _)| to_remove.binary_search(id).is_ok()) {
-            stream.group_mut(group).expect("a trim removes no group").acknowledge(*id);
-        }
-        stream.entries.delete_from_block(first, &to_remove);
-        removed += to_remove.len() as u64;
-        if !removes_block {
-            break;
-        }
-        from = last.successor();
-    }
-    (removed, None)
 }
 
 /// The pending entries of all groups, merged in id order. Looking up each entry in each group would cost entries ×

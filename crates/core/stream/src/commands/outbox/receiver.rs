@@ -7,7 +7,7 @@ use bytes::Bytes;
 use rivermark_commands::command::{
     DeliveryPath, IfExists, InboxMessage, MemoryCheck, MessageId, Reservation, ShardPair, Transaction,
 };
-use rivermark_commands::{Outcome, Rejection};
+use rivermark_commands::{BlobResult, Outcome, Rejection};
 
 use crate::commands::rename::put;
 use crate::commands::{Change, integer, transaction};
@@ -17,25 +17,25 @@ pub(super) fn deliver(
     message_id: MessageId,
     message: &InboxMessage,
     via: DeliveryPath,
-) -> Outcome {
+) -> BlobResult<Outcome> {
     let is_cancel = *message == InboxMessage::Cancel;
     let inbox = &mut change.cross_shard.inbox;
     if inbox.has(message_id) {
         if is_cancel && change.cross_shard.reservations.remove(message_id) {
-            apply_all_queued(change);
+            apply_all_queued(change)?;
         }
-        return duplicate_outcome(change, message_id, message, via);
+        return Ok(duplicate_outcome(change, message_id, message, via));
     }
     if inbox.next_of(message_id.shard_pair) == message_id
-        && let Some(outcome) = apply(change, message_id, message)
+        && let Some(outcome) = apply(change, message_id, message)?
     {
-        apply_queued(change, message_id.shard_pair);
-        return return_or_keep(change, message_id, message, outcome, via);
+        apply_queued(change, message_id.shard_pair)?;
+        return Ok(return_or_keep(change, message_id, message, outcome, via));
     }
     if is_cancel || !change.cross_shard.inbox.is_queued(message_id) {
         change.cross_shard.inbox.enqueue(message_id, message);
     }
-    Outcome::Waiting { progress: 0 }
+    Ok(Outcome::Waiting { progress: 0 })
 }
 
 pub(super) fn receive(
@@ -43,17 +43,17 @@ pub(super) fn receive(
     message_id: MessageId,
     part: &Bytes,
     via: DeliveryPath,
-) -> Outcome {
+) -> BlobResult<Outcome> {
     let message = InboxMessage::Part(part.clone());
     if change.cross_shard.inbox.has(message_id) {
-        return duplicate_outcome(change, message_id, &message, via);
+        return Ok(duplicate_outcome(change, message_id, &message, via));
     }
-    let Some(outcome) = apply(change, message_id, &message) else {
+    let Some(outcome) = apply(change, message_id, &message)? else {
         change.cross_shard.inbox.enqueue(message_id, &message);
-        return Outcome::Nil;
+        return Ok(Outcome::Nil);
     };
-    apply_queued(change, message_id.shard_pair);
-    return_or_keep(change, message_id, &message, outcome, via)
+    apply_queued(change, message_id.shard_pair)?;
+    Ok(return_or_keep(change, message_id, &message, outcome, via))
 }
 
 /// The outcome of a message that was applied before.
@@ -93,18 +93,24 @@ fn return_or_keep(
 }
 
 /// Applies a message and records it as applied, unless it must wait for a reserved key.
-fn apply(change: &mut Change<'_>, message_id: MessageId, message: &InboxMessage) -> Option<Outcome> {
+fn apply(
+    change: &mut Change<'_>,
+    message_id: MessageId,
+    message: &InboxMessage,
+) -> BlobResult<Option<Outcome>> {
     let outcome = match message {
         InboxMessage::Part(part) => match Transaction::unpack(part) {
-            Ok(part) if change.cross_shard.reservations.blocking_transaction(&part).is_some() => return None,
-            Ok(part) => transaction::apply(change, &part),
+            Ok(part) if change.cross_shard.reservations.blocking_transaction(&part).is_some() => {
+                return Ok(None);
+            }
+            Ok(part) => transaction::apply(change, &part)?,
             Err(_) => Outcome::Rejected(Rejection::PayloadInvalid),
         },
         InboxMessage::Reserve(reservation) => reserve(change, message_id, reservation),
         InboxMessage::Cancel => Outcome::Nil,
     };
     change.cross_shard.inbox.add(message_id);
-    Some(outcome)
+    Ok(Some(outcome))
 }
 
 fn reserve(change: &mut Change<'_>, message_id: MessageId, reservation: &Reservation) -> Outcome {
@@ -127,17 +133,21 @@ fn reserve(change: &mut Change<'_>, message_id: MessageId, reservation: &Reserva
     Outcome::Integer(change.exists(key).into())
 }
 
-fn apply_queued(change: &mut Change<'_>, shard_pair: ShardPair) {
+fn apply_queued(change: &mut Change<'_>, shard_pair: ShardPair) -> BlobResult<()> {
     while let Some((message_id, message)) = change.cross_shard.inbox.head(shard_pair) {
-        let Some(outcome) = apply(change, message_id, &message) else { return };
+        let Some(outcome) = apply(change, message_id, &message)? else { break };
         return_or_keep(change, message_id, &message, outcome, DeliveryPath::OutboxRelay);
     }
+    Ok(())
 }
 
-fn apply_all_queued(change: &mut Change<'_>) {
-    for shard_pair in change.cross_shard.inbox.queued_pairs() {
-        apply_queued(change, shard_pair);
-    }
+fn apply_all_queued(change: &mut Change<'_>) -> BlobResult<()> {
+    change
+        .cross_shard
+        .inbox
+        .queued_pairs()
+        .into_iter()
+        .try_for_each(|shard_pair| apply_queued(change, shard_pair))
 }
 
 pub(super) fn receive_piece(
@@ -146,15 +156,15 @@ pub(super) fn receive_piece(
     index: u64,
     piece: &[u8],
     if_exists: IfExists,
-) -> Outcome {
+) -> BlobResult<Outcome> {
     let is_reserved = change.cross_shard.reservations.key_of(message_id).is_some();
     if !is_reserved && change.cross_shard.inbox.has(message_id) {
-        return change.cross_shard.outcome_of_move(message_id);
+        return Ok(change.cross_shard.outcome_of_move(message_id));
     }
     let arriving = change.cross_shard.inbox.arriving.entry(message_id).or_default();
-    let complete = if index == arriving.pieces { arriving.push(piece) } else { Ok(None) };
+    let complete = if index == arriving.pieces { arriving.push(piece, change.context) } else { Ok(None) };
     let outcome = match complete {
-        Ok(None) => return integer(arriving.pieces),
+        Ok(None) => return Ok(integer(arriving.pieces)),
         Ok(Some((key, _))) if !is_reserved && if_exists == IfExists::Keep && change.exists(&key) => {
             Outcome::Rejected(Rejection::KeyExists)
         }
@@ -162,7 +172,7 @@ pub(super) fn receive_piece(
             put(change, &key, stream);
             Outcome::Done
         }
-        Err(_) => Outcome::Rejected(Rejection::PayloadInvalid),
+        Err(error) => error.into_rejection()?,
     };
     change.cross_shard.inbox.arriving.remove(&message_id);
     if change.cross_shard.reservations.remove(message_id) {
@@ -171,6 +181,6 @@ pub(super) fn receive_piece(
         change.cross_shard.inbox.add(message_id);
     }
     change.cross_shard.end_move(message_id, outcome.clone());
-    apply_all_queued(change);
-    outcome
+    apply_all_queued(change)?;
+    Ok(outcome)
 }

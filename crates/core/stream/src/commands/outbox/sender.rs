@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rivermark_commands::command::{
     IfExists, MemoryCheck, MessageId, Move, MoveKind, MoveTarget, Reservation, ShardPair, Transaction,
 };
-use rivermark_commands::{Effect, Outcome, Rejection};
+use rivermark_commands::{BlobResult, Effect, Outcome, Rejection};
 use rivermark_types::{ShardId, Slot, StreamKey};
 
 use crate::commands::rename::put;
@@ -18,15 +18,15 @@ pub(super) fn post(
     from: ShardId,
     own: &Transaction,
     others: &[(ShardId, Bytes)],
-) -> Outcome {
+) -> BlobResult<Outcome> {
     if let Some((to, _)) =
         others.iter().find(|(to, _)| change.cross_shard.outbox.is_full(ShardPair { from, to: *to }))
     {
-        return Outcome::Rejected(Rejection::OutboxFull(*to));
+        return Ok(Outcome::Rejected(Rejection::OutboxFull(*to)));
     }
-    let own = match transaction::apply(change, own) {
+    let own = match transaction::apply(change, own)? {
         Outcome::Transaction(outcomes) => outcomes,
-        refusal => return refusal,
+        refusal => return Ok(refusal),
     };
     // Copied, because a part that has to wait would keep the whole log entry in memory.
     let enqueue = |(to, part): &(ShardId, Bytes)| {
@@ -35,7 +35,7 @@ pub(super) fn post(
             .outbox
             .post(ShardPair { from, to: *to }, OutboxMessage::Part(Bytes::copy_from_slice(part)))
     };
-    Outcome::Posted { numbers: others.iter().map(enqueue).collect(), own }
+    Ok(Outcome::Posted { numbers: others.iter().map(enqueue).collect(), own })
 }
 
 pub(super) fn begin_move(
@@ -145,6 +145,7 @@ pub(super) fn acknowledge(
     let Some(OutboxMessage::Stream(leaving)) = change.cross_shard.outbox.remove(message_id) else {
         return Outcome::Done;
     };
+    change.keyspace.count_garbage(&leaving.stream);
     let mut rejection = rejection.cloned();
     if rejection.is_some() && leaving.moved.kind == MoveKind::Rename {
         let mut key = leaving.moved.from.clone();

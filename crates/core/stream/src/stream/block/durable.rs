@@ -1,4 +1,4 @@
-//! The form in which snapshots store a block: its fields, then the packed bytes unchanged.
+//! The form in which a block is stored and sent: its fields, then the packed bytes unchanged.
 
 use std::sync::OnceLock;
 
@@ -8,6 +8,10 @@ use rivermark_types::EntryId;
 
 use super::{Block, DELETED, SAME_FIELDS};
 use crate::digest::Digest;
+use crate::stream::blob::Content;
+
+/// The most bytes that the fields before the packed bytes take.
+const HEADER_BYTES_MAX: usize = 64;
 
 impl Block {
     pub fn encode(&self, out: &mut Vec<u8>) {
@@ -20,23 +24,13 @@ impl Block {
         out.extend_from_slice(&self.packed);
     }
 
-    /// A hash of everything that [`Self::encode`] writes.
-    pub fn fingerprint(&self) -> u64 {
-        *self.fingerprint.get_or_init(|| {
-            let mut digest = Digest::default();
-            // The other fields follow from the packed bytes.
-            digest.update(
-                [self.first.ms, self.first.seq, self.listpack_bytes.into()]
-                    .map(u64::to_le_bytes)
-                    .as_flattened(),
-            );
-            digest.update(&self.packed);
-            digest.value()
-        })
+    pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let block = Self::decode_trusted(reader)?;
+        if block.is_valid() { Ok(block) } else { Err(DecodeError::Invalid("block")) }
     }
 
-    pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let block = Self {
+    fn decode_trusted(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(Self {
             first: EntryId::decode(reader)?,
             last: EntryId::decode(reader)?,
             live: u32::decode(reader)?,
@@ -44,8 +38,7 @@ impl Block {
             listpack_bytes: u32::decode(reader)?,
             packed: Bytes::decode(reader)?.to_vec(),
             fingerprint: OnceLock::new(),
-        };
-        if block.is_valid() { Ok(block) } else { Err(DecodeError::Invalid("block")) }
+        })
     }
 
     /// Whether the packed bytes are in order and agree with the counters.
@@ -71,5 +64,32 @@ impl Block {
             && previous == Some(self.last)
             && live > 0
             && (live, deleted) == (self.live, self.deleted)
+    }
+}
+
+impl Content for Block {
+    /// A hash of everything that [`Block::encode`] writes.
+    fn fingerprint(&self) -> u64 {
+        *self.fingerprint.get_or_init(|| {
+            let mut digest = Digest::default();
+            // The other fields follow from the packed bytes.
+            digest.update(
+                [self.first.ms, self.first.seq, self.listpack_bytes.into()]
+                    .map(u64::to_le_bytes)
+                    .as_flattened(),
+            );
+            digest.update(&self.packed);
+            digest.value()
+        })
+    }
+
+    fn to_blob(&self) -> Bytes {
+        let mut out = Vec::with_capacity(HEADER_BYTES_MAX + self.packed.len());
+        self.encode(&mut out);
+        out.into()
+    }
+
+    fn from_blob(bytes: &Bytes) -> Option<Self> {
+        Self::decode_trusted(&mut Reader::new(bytes)).ok()
     }
 }

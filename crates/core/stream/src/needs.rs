@@ -1,0 +1,269 @@
+//! Finds the cold blobs that a batch may need, so that the host can fetch them before the machine is changed.
+//!
+//! The commands of a batch affect each other: a deletion moves the end of a later read. So `demand.rs` adds up what the batch
+//! does to each stream, whatever the order, and each range is widened by what the other commands may remove. A batch for which
+//! that does not work is applied to a fork, which reads as it goes. Like a cost, the result decides no outcome.
+
+mod demand;
+
+use std::collections::BTreeSet;
+
+use rivermark_commands::command::{References, TrimKeep, TrimPrecision};
+use rivermark_commands::query::Direction;
+use rivermark_commands::{Command, MissingBlob};
+use rivermark_types::limits::{
+    BATCH_COMMANDS_MAX, LIGHT_FETCH_BYTES_MAX, LIGHT_STEPS_MAX, READ_AHEAD_BYTES, SECTION_BLOCKS_MAX,
+};
+use rivermark_types::{BlobRef, EntryId};
+
+use self::demand::{Demand, Demands, PendingRead};
+use crate::queries::View;
+use crate::stream::Stream;
+use crate::stream::block::Block;
+use crate::stream::entries::Span;
+use crate::stream::group::Group;
+use crate::stream::row::Row;
+use crate::stream::section::ROW_BYTES;
+use crate::stream::trim::{lowest_cursor, removed_max};
+
+/// A longer trim would fetch much that it drops unread. This many is more than a batch can add.
+const TRIMMED_MAX: u64 = 2 * BATCH_COMMANDS_MAX as u64;
+/// A read with CLAIM skips any number of deleted entries, so it may need all that are idle.
+const IDLE_MAX: usize = 1024;
+
+pub(crate) enum Needs {
+    /// Those that are not in memory. Sections among them may list more.
+    Blobs(Vec<BlobRef>),
+    /// They are too many, or cannot be foreseen.
+    Unknown,
+}
+
+/// The view must have [`rivermark_commands::CachedOnly`] blobs.
+pub(crate) fn of_batch(view: &View<'_>, commands: &[Command]) -> Needs {
+    let is_cold = |stream: &Stream| stream.entries.blocks.totals().cold_bytes > 0;
+    // A refused stream returns from the outbox.
+    let has_cold = view.keyspace.usage().cold_bytes > 0
+        || commands.iter().any(|command| matches!(command, Command::Outbox(_)))
+            && view.cross_shard.streams().any(|(_, stream)| is_cold(stream));
+    if !has_cold {
+        return Needs::Blobs(Vec::new());
+    }
+    let Some(parts) = demand::delivered_parts(view, commands) else { return Needs::Unknown };
+    let Some(demands) = Demands::of(view, commands, &parts) else { return Needs::Unknown };
+    let mut search = Search { view, missing: BTreeSet::new(), bytes: 0, steps: 0 };
+    for (key, demand) in demands.by_key {
+        // The keyspace, not the view: a key that has expired may still be there.
+        if let Some(stream) = view.keyspace.get(key).filter(|stream| is_cold(stream))
+            && search.stream(stream, &demand).is_none()
+        {
+            return Needs::Unknown;
+        }
+    }
+    Needs::Blobs(search.missing.into_iter().collect())
+}
+
+/// Its methods return `None` once the needs are [`Needs::Unknown`].
+struct Search<'a> {
+    view: &'a View<'a>,
+    missing: BTreeSet<BlobRef>,
+    /// Of the cold blocks, in memory or not.
+    bytes: u64,
+    steps: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Depth {
+    Sections,
+    Blocks,
+    /// With read-ahead, if any is missing.
+    BlocksAndMore,
+}
+
+impl Search<'_> {
+    fn stream(&mut self, stream: &Stream, demand: &Demand<'_>) -> Option<()> {
+        if demand.reads_everything || demand.changes_groups && demand.depends_on_groups() {
+            return None;
+        }
+        let trimmed = self.trims(stream, demand)?;
+        let removed = demand.deleted.saturating_add(trimmed);
+        self.tail(stream, demand)?;
+        self.ids(stream, demand.ids.iter().flat_map(|ids| ids.iter().copied()))?;
+        for span in &demand.spans {
+            self.span(stream, Span { count: span.count.saturating_add(removed), ..*span }, Depth::Blocks)?;
+        }
+        for (name, count) in &demand.deliveries {
+            if let Some(from) = stream.group(name).and_then(|group| group.last_id.successor()) {
+                self.span(
+                    stream,
+                    Span::starting_at(from, count.saturating_add(removed)),
+                    Depth::BlocksAndMore,
+                )?;
+            }
+        }
+        let displaced = demand.reassigned.saturating_add(removed);
+        demand.pending_reads.iter().try_for_each(|(name, read)| match stream.group(name) {
+            Some(group) => self.pending(stream, group, read, displaced),
+            None => Some(()),
+        })
+    }
+
+    /// Returns an upper bound of how many entries they remove.
+    fn trims(&mut self, stream: &Stream, demand: &Demand<'_>) -> Option<u64> {
+        let (mut kept_excess, mut walked, mut budget, mut depth) = (0, 0u64, demand.deleted, Depth::Sections);
+        for (trim, times) in &demand.trims {
+            let excess = match trim.keep {
+                TrimKeep::MaxLength(max) => (stream.length() + demand.appended).saturating_sub(max),
+                TrimKeep::MinId(min) => stream.entries.count_before(min, u64::MAX, self.view.blobs),
+            };
+            let own_budget = removed_max(trim, self.view.settings).saturating_mul(*times);
+            if excess > 0 && (trim.precision == TrimPrecision::Exact || trim.references != References::Keep) {
+                depth = Depth::Blocks;
+            }
+            match trim.references {
+                References::Keep => {
+                    (kept_excess, budget) = (kept_excess.max(excess), budget.saturating_add(own_budget))
+                }
+                _ if excess == 0 => {}
+                References::Drop => walked = walked.saturating_add(excess.min(own_budget)),
+                References::Acknowledged => {
+                    // It skips what is pending, and ends at the first entry that a group has yet to get.
+                    let pending = stream.groups.values().map(|group| group.pending.len() as u64).sum();
+                    let delivered = stream.entries.count_between(
+                        EntryId::MIN,
+                        lowest_cursor(stream),
+                        u64::MAX,
+                        self.view.blobs,
+                    );
+                    let seen = excess.min(own_budget).saturating_add(pending).min(delivered);
+                    walked = walked.saturating_add(seen).saturating_add(demand.reassigned).saturating_add(1);
+                }
+            }
+        }
+        let trimmed = kept_excess.min(budget).saturating_add(walked);
+        if trimmed > TRIMMED_MAX {
+            return None;
+        }
+        if trimmed > 0 {
+            self.span(stream, Span::starting_at(EntryId::MIN, trimmed + demand.deleted + 1), depth)?;
+        }
+        Some(trimmed)
+    }
+
+    /// A full tail goes into the last section, and a deleted one is replaced from there.
+    fn tail(&mut self, stream: &Stream, demand: &Demand<'_>) -> Option<()> {
+        let tail = stream.entries.blocks.tail()?;
+        if demand.deleted > 0 {
+            let depth = if demand.changes_tail { Depth::Blocks } else { Depth::Sections };
+            return self.span(stream, Span { count: demand.deleted.saturating_add(1), ..Span::LAST }, depth);
+        }
+        if !demand.changes_tail {
+            return Some(());
+        }
+        let has_room = |block: &_| {
+            Block::has_room_for(block, demand.appended, demand.appended_bytes, self.view.settings)
+        };
+        let has_room = match tail.block.fresh() {
+            Some(block) => has_room(block),
+            None => tail.block.get(self.view.blobs).map_or(true, |block| has_room(&block)),
+        };
+        if has_room { self.block(tail).map(drop) } else { self.span(stream, Span::LAST, Depth::Blocks) }
+    }
+
+    fn pending(
+        &mut self,
+        stream: &Stream,
+        group: &Group,
+        read: &PendingRead<'_>,
+        displaced: u64,
+    ) -> Option<()> {
+        let widened = |count: u64| usize::try_from(count.saturating_add(displaced)).unwrap_or(usize::MAX);
+        match *read {
+            PendingRead::OfGroup { from, count } => self.ids(
+                stream,
+                group.pending.range(&from, &EntryId::MAX).take(widened(count)).map(|(id, _)| *id),
+            ),
+            PendingRead::OfConsumer { consumer, from, count } => {
+                let Some(consumer) = group.consumers.id(consumer) else { return Some(()) };
+                let own = group.consumers.get(consumer).pending.range_from(&from);
+                self.ids(stream, own.take(widened(count)).map(|(id, ())| *id))
+            }
+            PendingRead::Idle { min_idle_ms } => {
+                let now = self.view.now;
+                let idle = group
+                    .pending
+                    .by_claim_order()
+                    .take_while(|(_, record)| record.is_idle_for(min_idle_ms, now));
+                let idle: Vec<EntryId> = idle.take(IDLE_MAX + 1).map(|(id, _)| id).collect();
+                (idle.len() <= IDLE_MAX).then(|| self.ids(stream, idle.into_iter()))?
+            }
+        }
+    }
+
+    fn ids(&mut self, stream: &Stream, ids: impl Iterator<Item = EntryId>) -> Option<()> {
+        let (mut cursor, mut last) = (stream.entries.blocks.cursor(self.view.blobs), None::<Row>);
+        for id in ids {
+            self.step()?;
+            if last.as_ref().is_some_and(|row| row.overlaps(id, id)) {
+                continue;
+            }
+            match cursor.find(id) {
+                Ok(Some(row)) => drop(self.block(last.insert(row))?),
+                Ok(None) => {}
+                Err(MissingBlob(section)) => self.section(section)?,
+            }
+        }
+        Some(())
+    }
+
+    /// Includes the section of the row after the span, at which a trim looks, and into which a tail goes.
+    fn span(&mut self, stream: &Stream, span: Span, depth: Depth) -> Option<()> {
+        let (mut left, mut ahead) = (span.count, 0u64);
+        for row in stream.entries.blocks.rows(span.from, span.to, span.direction, self.view.blobs) {
+            self.step()?;
+            let row = match row {
+                Ok(_) if left == 0 && ahead == 0 => break,
+                Ok(row) => row,
+                Err(MissingBlob(section)) => return self.section(section),
+            };
+            let is_missing = depth != Depth::Sections && self.block(&row)?;
+            ahead = match left {
+                0 => ahead.saturating_sub(row.bytes.into()),
+                _ if is_missing && depth == Depth::BlocksAndMore => READ_AHEAD_BYTES,
+                _ => ahead,
+            };
+            // How many entries of a block at the beginning belong to the span is not known.
+            let is_whole = match span.direction {
+                Direction::Forward => span.from <= row.first_live,
+                Direction::Backward => row.last_live <= span.to,
+            };
+            left = left.saturating_sub(if is_whole { row.live.into() } else { 0 });
+        }
+        Some(())
+    }
+
+    /// Returns whether it is missing.
+    fn block(&mut self, row: &Row) -> Option<bool> {
+        if row.block.fresh().is_some() {
+            return Some(false);
+        }
+        let blob = row.block.reference();
+        let is_missing = self.view.blobs.cached(blob).is_none();
+        self.missing.extend(is_missing.then_some(blob));
+        self.count_bytes(row.bytes.into()).map(|()| is_missing)
+    }
+
+    fn section(&mut self, section: BlobRef) -> Option<()> {
+        let is_new = self.missing.insert(section);
+        self.count_bytes(if is_new { (SECTION_BLOCKS_MAX * ROW_BYTES) as u64 } else { 0 })
+    }
+
+    fn count_bytes(&mut self, bytes: u64) -> Option<()> {
+        self.bytes += bytes;
+        (self.bytes <= LIGHT_FETCH_BYTES_MAX).then_some(())
+    }
+
+    fn step(&mut self) -> Option<()> {
+        self.steps += 1;
+        (self.steps <= LIGHT_STEPS_MAX).then_some(())
+    }
+}

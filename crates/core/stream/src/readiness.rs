@@ -1,0 +1,102 @@
+//! Whether a blocked read would be served. No cold blob is read for that, so counts may be too high.
+
+use rivermark_commands::{Blobs, CachedOnly};
+use rivermark_types::limits::CLAIM_RECHECK_MS_MIN;
+use rivermark_types::{EntryId, GroupName, StreamKey, UnixMillis};
+
+use crate::machine::Machine;
+use crate::stream::Stream;
+use crate::stream::entries::Finder;
+use crate::stream::group::Group;
+
+/// The most available entries that are counted for a blocked read. The host never tries more waiting readers
+/// than this in one round.
+const AVAILABLE_COUNTED_MAX: u64 = 65_536;
+
+/// The most claimable entries that are counted. Each one takes a lookup in the stream.
+const CLAIMABLE_COUNTED_MAX: usize = 1024;
+
+/// What a blocked read of one stream waits for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum WaitCondition {
+    /// XREAD waits for entries above an id.
+    Entries { key: StreamKey, after: EntryId },
+    /// XREADGROUP `>` waits for entries above the group's cursor, or for the group to be removed.
+    Group { key: StreamKey, group: GroupName },
+    /// XREADGROUP `>` with CLAIM also waits for a pending entry that has been idle for long enough.
+    Claim { key: StreamKey, group: GroupName, min_idle_ms: u64 },
+}
+
+/// Whether a blocked read would be served now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Readiness {
+    Wait,
+    /// It would be served, or refused because the group is missing. If it would be refused, nothing is
+    /// available.
+    Ready {
+        /// The number of entries it could read, counted only up to a limit.
+        available: u64,
+    },
+}
+
+impl Machine {
+    pub fn readiness(&self, now: UnixMillis, condition: &WaitCondition, blobs: &dyn Blobs) -> Readiness {
+        let blobs = &CachedOnly(blobs);
+        let view = self.view(now, blobs);
+        let available = |key: &StreamKey, after: EntryId| {
+            view.get(key).map_or(0, |stream| stream.entries.count_after(after, AVAILABLE_COUNTED_MAX, blobs))
+        };
+        let (available, refused) = match condition {
+            WaitCondition::Entries { key, after } => (available(key, *after), false),
+            WaitCondition::Group { key, group } => {
+                match view.get(key).and_then(|stream| stream.group(group)) {
+                    Some(group) => (available(key, group.last_id), false),
+                    None => (0, true),
+                }
+            }
+            WaitCondition::Claim { key, group, min_idle_ms } => {
+                match view.get(key).and_then(|stream| Some((stream, stream.group(group)?))) {
+                    Some((stream, group)) => {
+                        let claimable = claimable(stream, group, *min_idle_ms, view.now, blobs);
+                        (available(key, group.last_id) + claimable, false)
+                    }
+                    None => (0, true),
+                }
+            }
+        };
+        if available > 0 || refused { Readiness::Ready { available } } else { Readiness::Wait }
+    }
+
+    /// When to call [`Self::readiness`] again even though no effect asks for it: time alone can make pending
+    /// entries claimable. `None` if time changes nothing. Until that instant, a later batch can end the wait
+    /// only with an effect. If nothing is ready then, call this again.
+    pub fn recheck_at(
+        &self,
+        now: UnixMillis,
+        condition: &WaitCondition,
+        blobs: &dyn Blobs,
+    ) -> Option<UnixMillis> {
+        let WaitCondition::Claim { key, group, min_idle_ms } = condition else { return None };
+        let blobs = &CachedOnly(blobs);
+        let view = self.view(now, blobs);
+        let stream = view.get(key)?;
+        let group = stream.group(group)?;
+        let mut finder = Finder::new(&stream.entries, blobs);
+        let oldest = group.pending.by_claim_order().find(|(id, _)| may_exist(&mut finder, *id));
+        let from = oldest.map_or(view.now, |(_, record)| record.delivery_time.min(view.now));
+        let soonest = view.now.get().saturating_add(CLAIM_RECHECK_MS_MIN);
+        Some(UnixMillis::new(from.get().saturating_add(*min_idle_ms).max(soonest)))
+    }
+}
+
+/// The number of entries that could be claimed, counted only up to a limit.
+fn claimable(stream: &Stream, group: &Group, min_idle_ms: u64, now: UnixMillis, blobs: &dyn Blobs) -> u64 {
+    let idle = group.pending.by_claim_order().take_while(|(_, record)| record.is_idle_for(min_idle_ms, now));
+    let mut finder = Finder::new(&stream.entries, blobs);
+    idle.filter(|(id, _)| may_exist(&mut finder, *id)).take(CLAIMABLE_COUNTED_MAX).count() as u64
+}
+
+/// An entry that is not in memory counts as there. The attempt that this causes fetches it.
+fn may_exist(finder: &mut Finder<'_>, id: EntryId) -> bool {
+    !matches!(finder.locate(id), Ok(None))
+}

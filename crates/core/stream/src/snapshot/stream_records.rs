@@ -1,0 +1,62 @@
+//! The records of one stream, in order.
+
+use rivermark_commands::{BlobResult, Blobs, NoBlobs};
+use rivermark_types::StreamKey;
+
+use super::record::Record;
+use crate::stream::Stream;
+use crate::version::Version;
+
+/// The records of a stream with all its entries.
+pub(crate) fn whole_records<'a>(
+    key: &'a StreamKey,
+    stream: &'a Stream,
+    blobs: &'a dyn Blobs,
+) -> impl Iterator<Item = BlobResult<Record<'a>>> {
+    let blocks = stream.entries.all_rows(blobs).map(|row| row?.block.get(blobs).map(Record::Block));
+    head_records(key, stream).map(Ok).chain(blocks).chain(group_records(stream).map(Ok))
+}
+
+/// The records of a stream in a snapshot. With history, they only refer to its entries.
+pub(crate) fn snapshot_records<'a>(
+    key: &'a StreamKey,
+    stream: &'a Stream,
+    version: Version,
+) -> Box<dyn Iterator<Item = Record<'a>> + 'a> {
+    if !version.has_history() {
+        return Box::new(
+            whole_records(key, stream, &NoBlobs)
+                .map(|record| record.expect("nothing is cold without history")),
+        );
+    }
+    let blocks = &stream.entries.blocks;
+    let sections = blocks.summaries().map(|(key, summary)| Record::Section(*key, summary));
+    Box::new(
+        head_records(key, stream)
+            .chain(sections)
+            .chain(blocks.tail().map(Record::Tail))
+            .chain(group_records(stream)),
+    )
+}
+
+/// The records before the entries.
+pub(crate) fn head_records<'a>(key: &'a StreamKey, stream: &'a Stream) -> impl Iterator<Item = Record<'a>> {
+    let idempotence = stream.idempotence.iter().flat_map(|idempotence| {
+        let pairs = idempotence.pairs().map(|(producer, id, entry)| Record::Pair(producer, id, entry));
+        std::iter::once(Record::Idempotence(idempotence)).chain(pairs)
+    });
+    std::iter::once(Record::Stream(key, stream)).chain(idempotence)
+}
+
+/// The records after the entries.
+pub(crate) fn group_records(stream: &Stream) -> impl Iterator<Item = Record<'_>> {
+    stream.groups.iter().flat_map(|(name, group)| {
+        let consumers = group.consumers.iter().map(|(id, consumer)| Record::Consumer(id, consumer));
+        let pending = group.pending.iter().filter_map(|(id, record)| {
+            record.consumer().map(|consumer| Record::Pending(*id, consumer, record))
+        });
+        let unowned = group.pending.by_claim_order().take_while(|(_, record)| record.consumer().is_none());
+        let unowned = unowned.map(|(id, record)| Record::Unowned(id, record));
+        std::iter::once(Record::Group(name, group)).chain(consumers).chain(pending).chain(unowned)
+    })
+}
