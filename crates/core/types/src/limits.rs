@@ -202,6 +202,9 @@ pub const DEBUG_SLEEP_S_MAX: u64 = 60;
 /// whose leader was ahead stands still until the other clocks have caught up.
 pub const DEBUG_CLOCK_SKEW_MS_MAX: u64 = 60 * 60 * 1000;
 
+/// How many history files a node keeps open.
+pub const HISTORY_FILES_OPEN_MAX: usize = 128;
+
 /// The largest chunk of a snapshot, both in its file and on its way to another node.
 pub const SNAPSHOT_CHUNK_BYTES_MAX: usize = MIB;
 /// The largest metadata of a snapshot: log position and membership.

@@ -51,6 +51,10 @@ pub trait FileSystem: Debug + Send + Sync + 'static {
     }
     /// How many bytes an unprivileged process can still write to the file system that holds `path`.
     fn available_bytes(&self, path: &Path) -> io::Result<u64>;
+    /// The size of the file system that holds `path`.
+    fn total_bytes(&self, _path: &Path) -> io::Result<u64> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 }
 
 /// One open file. Offsets and lengths are bytes.

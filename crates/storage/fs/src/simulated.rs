@@ -196,6 +196,10 @@ impl FileSystem for SimulatedFileSystem {
     fn available_bytes(&self, _path: &Path) -> io::Result<u64> {
         self.disk.lock().available_bytes()
     }
+
+    fn total_bytes(&self, _path: &Path) -> io::Result<u64> {
+        Ok(self.disk.lock().capacity_bytes.unwrap_or(u64::MAX))
+    }
 }
 
 #[cfg(test)]

@@ -58,18 +58,24 @@ impl CommittedLeader for leader_id_std::CommittedLeaderId<u64> {
 #[derive(Debug)]
 pub struct LogStorage<C, K> {
     log: ShardLog,
+    replays: bool,
     types: PhantomData<fn() -> (C, K)>,
 }
 
 impl<C, K> Clone for LogStorage<C, K> {
     fn clone(&self) -> Self {
-        Self::new(self.log.clone())
+        Self { log: self.log.clone(), ..*self }
     }
 }
 
 impl<C, K> LogStorage<C, K> {
     pub fn new(log: ShardLog) -> Self {
-        Self { log, types: PhantomData }
+        Self { log, replays: true, types: PhantomData }
+    }
+
+    /// Hides the commit index from an engine that starts. It then applies nothing until a leader tells it what is committed.
+    pub fn without_replay(self) -> Self {
+        Self { replays: false, ..self }
     }
 
     pub fn log(&self) -> &ShardLog {
@@ -203,7 +209,7 @@ where
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogIdOf<C>>, io::Error> {
-        Ok(self.log.committed()?.map(to_engine::<C>))
+        Ok(self.log.committed()?.filter(|_| self.replays).map(to_engine::<C>))
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<C>) -> Result<(), io::Error>

@@ -145,6 +145,18 @@ impl RaftLog {
         shared.segments.read().range(oldest..).map(|(_, segment)| segment.capacity).sum()
     }
 
+    /// The size of the log's files: its segments, the one that is kept ready, and the spares.
+    pub fn disk_bytes(&self) -> u64 {
+        let shared = &self.handle.shared;
+        let files = shared.segments.read().len() as u64 + 1 + shared.pool.counters().spares;
+        files * shared.options.segment_bytes
+    }
+
+    /// The size of the full segments that this shard keeps.
+    pub fn full_bytes_pinned_by(&self, shard: ShardId) -> u64 {
+        self.bytes_pinned_by(shard).saturating_sub(self.handle.shared.options.segment_bytes)
+    }
+
     /// Set if the log has stopped.
     pub fn failure(&self) -> Option<LogFailed> {
         self.handle.shared.queue.failed()

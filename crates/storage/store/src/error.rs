@@ -65,7 +65,7 @@ impl From<StoreError> for io::Error {
 
 impl StorageError {
     /// For `map_err`: adds the operation and the path to an I/O error.
-    pub(crate) fn at(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
+    pub fn at(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         move |source| Self { operation, path: path.to_owned(), source }
     }
 
@@ -81,7 +81,7 @@ impl StorageError {
 }
 
 impl Corruption {
-    pub(crate) fn new(path: &Path, offset: u64, what: &'static str) -> Self {
+    pub fn new(path: &Path, offset: u64, what: &'static str) -> Self {
         Self { path: path.to_owned(), offset, what }
     }
 }

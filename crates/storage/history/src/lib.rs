@@ -1,0 +1,29 @@
+//! History files: where a node keeps the entries of its streams. Start reading at [`ShardHistory`].
+//!
+//! This crate knows blobs as names and bytes, and nothing of streams or Raft. A shard's directory is a set of immutable files,
+//! each with the blobs of a range of ids. Ranges may overlap, and a blob may be in several files. Every blob is stored with its
+//! name, which includes a fingerprint of its bytes. So any file may be kept, and none can pass for another. Two rules are left
+//! to the caller:
+//!
+//! * before a snapshot is published, every blob that it needs is in a file;
+//! * garbage is collected only by the [roots](rivermark_types::Roots) of a durable snapshot.
+//!
+//! All methods do blocking I/O unless they say otherwise. The layout is described in `docs/formats.md`.
+
+mod cache;
+mod collect;
+mod file;
+mod frame;
+mod mark;
+mod scrub;
+mod shard;
+mod store;
+mod table;
+mod writer;
+
+pub use collect::Collection;
+pub use frame::{Frame, FrameSplitter};
+pub use mark::{BlocksOf, Marker};
+pub use shard::{Pin, ShardHistory};
+pub use store::{Counters, HistoryStore, Options};
+pub use writer::HistoryWriter;

@@ -1,0 +1,126 @@
+//! The history of all shards of a node, in `history/<shard>/`, and what they share.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use parking_lot::Mutex;
+use rivermark_fs::SharedFileSystem;
+use rivermark_store::StorageError;
+use rivermark_types::ShardId;
+
+use crate::cache::{ByteCache, FileCache, byte_cache, file_cache};
+use crate::shard::ShardHistory;
+
+const DIRECTORY: &str = "history";
+
+/// Only tests change the sizes. Replicas need not agree on them.
+#[derive(Clone, Copy, Debug)]
+pub struct Options {
+    /// A file takes no more frames once it has this size.
+    pub file_bytes: u64,
+    /// A frame takes no block that would make it larger than this, before compression.
+    pub frame_bytes: usize,
+    /// How many blobs a [`crate::Marker`] lists at a time.
+    pub window_blobs: usize,
+    /// A deliberate defect for the simulation: a frame is trusted to have the blob that the table says.
+    pub skips_names: bool,
+}
+
+/// Since the node started.
+#[derive(Debug, Default)]
+pub struct Counters {
+    /// Lookups of blobs that the cache answered.
+    pub cache_hits: AtomicU64,
+    /// Frames that were read for a blob.
+    pub cache_misses: AtomicU64,
+    pub written_bytes: AtomicU64,
+    /// The size of removed files.
+    pub collected_bytes: AtomicU64,
+    /// Files that were found damaged, and blobs that were found in no file.
+    pub damage_found: AtomicU64,
+}
+
+pub(crate) struct Shared {
+    pub fs: SharedFileSystem,
+    pub options: Options,
+    pub cache: ByteCache,
+    pub open_files: FileCache,
+    pub counters: Counters,
+    pub last_file_number: AtomicU64,
+}
+
+pub struct HistoryStore {
+    shared: Arc<Shared>,
+    directory: PathBuf,
+    shards: Mutex<BTreeMap<ShardId, Arc<ShardHistory>>>,
+}
+
+impl HistoryStore {
+    /// Lists the files in `history` inside `directory`, and removes unfinished ones. It reads none. Directories are created
+    /// with the first file, so that a node without history leaves no trace of it.
+    ///
+    /// # Errors
+    /// A directory cannot be listed, or a file cannot be removed.
+    pub fn open(
+        fs: SharedFileSystem,
+        directory: &Path,
+        options: Options,
+        cache_bytes: u64,
+    ) -> Result<Self, StorageError> {
+        let directory = directory.join(DIRECTORY);
+        let listed = match fs.list(&directory) {
+            Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+            listed => listed.map_err(StorageError::at("list", &directory))?,
+        };
+        let (cache, open_files, (counters, last_file_number)) =
+            (byte_cache(cache_bytes), file_cache(), Default::default());
+        let shared = Arc::new(Shared { fs, options, cache, open_files, counters, last_file_number });
+        let store = Self { shared, directory, shards: Mutex::default() };
+        for path in listed {
+            match path.file_name().and_then(|name| name.to_str()?.parse().ok()) {
+                Some(shard) => store.shard(ShardId::new(shard)).scan()?,
+                None => {
+                    tracing::warn!(path = %path.display(), "ignoring unknown file in the history directory")
+                }
+            }
+        }
+        Ok(store)
+    }
+
+    /// Does not block.
+    pub fn shard(&self, shard: ShardId) -> Arc<ShardHistory> {
+        let new = || {
+            Arc::new(ShardHistory::new(
+                Arc::clone(&self.shared),
+                shard,
+                self.directory.join(shard.to_string()),
+            ))
+        };
+        Arc::clone(self.shards.lock().entry(shard).or_insert_with(new))
+    }
+
+    /// Does not block.
+    pub fn shards(&self) -> Vec<Arc<ShardHistory>> {
+        self.shards.lock().values().cloned().collect()
+    }
+
+    pub fn options(&self) -> Options {
+        self.shared.options
+    }
+
+    pub fn counters(&self) -> &Counters {
+        &self.shared.counters
+    }
+
+    pub fn cached_bytes(&self) -> u64 {
+        self.shared.cache.weight()
+    }
+
+    /// Evicts what no longer fits.
+    pub fn set_cache_bytes(&self, bytes: u64) {
+        self.shared.cache.set_capacity(bytes);
+    }
+}
