@@ -10,7 +10,7 @@ const BACKUP_EXAMPLES: &str = "\
 Examples:
   rivermark backup sunday.backup
   rivermark backup --since sunday.backup monday.backup
-  rivermark backup - | aws s3 cp - s3://backups/sunday.backup
+  rivermark backup s3://backups/sunday.backup
   rivermark backup --verify sunday.backup monday.backup
   rivermark backup --folder /var/lib/rivermark rescued.backup";
 
@@ -18,13 +18,17 @@ const RESTORE_EXAMPLES: &str = "\
 Examples:
   rivermark restore sunday.backup
   rivermark restore sunday.backup monday.backup
+  rivermark restore s3://backups/sunday.backup
   rivermark restore --match 'orders:*' --into restored: sunday.backup
   rivermark restore --skip-existing sunday.backup";
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = BACKUP_EXAMPLES)]
 pub struct BackupArguments {
-    /// The file to write, or - for standard output. With --verify, the files to read
+    /// The file to write, s3://BUCKET/KEY, or - for standard output. With --verify, the files to read
+    ///
+    /// For a bucket, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION, or AWS_PROFILE, as for the AWS CLI. Set
+    /// AWS_ENDPOINT_URL for a store other than Amazon S3
     #[arg(value_name = "FILE", required = true)]
     pub(crate) files: Vec<PathBuf>,
     /// Write only what has changed since this backup
@@ -52,7 +56,10 @@ pub struct BackupArguments {
 #[derive(Clone, Debug, Args)]
 #[command(after_help = RESTORE_EXAMPLES)]
 pub struct RestoreArguments {
-    /// A full backup and the incremental ones that build on it, in any order; - for standard input
+    /// A full backup and the incremental ones that build on it, in any order: files, s3://BUCKET/KEY, or - for standard input
+    ///
+    /// For a bucket, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION, or AWS_PROFILE, as for the AWS CLI. Set
+    /// AWS_ENDPOINT_URL for a store other than Amazon S3
     #[arg(value_name = "FILE", required_unless_present = "abandon")]
     pub(crate) files: Vec<PathBuf>,
     /// Prefix the name of every stream. The cluster may then hold other streams, and keeps its users and settings

@@ -9,8 +9,10 @@ use futures_util::future::LocalBoxFuture;
 use parking_lot::Mutex;
 use rivermark_cluster::Command;
 use rivermark_output::{human, say, say_err};
+use rivermark_raft::offload;
 
 use crate::arguments::BackupArguments;
+use crate::bucket::is_url;
 use crate::destination::Destination;
 use crate::directories::Directories;
 use crate::live::read_cluster;
@@ -64,7 +66,8 @@ async fn back_up_cluster(
     {
         source.topology = latest;
     }
-    finish(&mut writer.lock(), &source, started)?;
+    // A slow bucket must not keep this thread from answering the nodes' pings.
+    let source = offload(move || finish(&mut writer.lock(), &source, started).map(|()| source)).await??;
     if !source.topology.unfinished_restores().is_empty() {
         say_err!(
             "this backup does not count as the cluster's last backup. Finish the restore, or abandon it with \
@@ -93,14 +96,16 @@ fn back_up_directories(path: &Path, arguments: &BackupArguments) -> anyhow::Resu
 
 /// Opens the backup that the one at `path` is to build on.
 pub(crate) fn open_base(since: &Path, path: &Path) -> anyhow::Result<BackupFile> {
-    let base = BackupFile::open(since)?;
+    let base = BackupFile::open(since, 1)?;
     let lineage = base.lineage();
     ensure!(
         lineage.len() < CHAIN_FILES_MAX,
         "{} ends a chain of {CHAIN_FILES_MAX} backups, which is the limit: make a full backup, without --since",
         base.name
     );
-    if path.is_file() && BackupFile::open(path).is_ok_and(|old| lineage.starts_with(&old.lineage())) {
+    if (path.is_file() || is_url(path))
+        && BackupFile::open(path, 1).is_ok_and(|old| lineage.starts_with(&old.lineage()))
+    {
         bail!("the new backup would build on {}, so it needs another name", path.display());
     }
     Ok(base)

@@ -24,7 +24,7 @@ pub(crate) struct Chain {
 
 impl Chain {
     pub fn open(paths: &[PathBuf]) -> anyhow::Result<Self> {
-        Self::of(paths.iter().map(|path| BackupFile::open(path)).collect::<Result<_, _>>()?)
+        Self::of(paths.iter().map(|path| BackupFile::open(path, paths.len())).collect::<Result<_, _>>()?)
     }
 
     /// The files may come in any order, and some may be missing.

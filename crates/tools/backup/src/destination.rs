@@ -9,12 +9,23 @@ use anyhow::{Context, ensure};
 use rustix::fs::{AtFlags, CWD, linkat};
 use tempfile::{Builder, TempPath};
 
+use crate::bucket::{Object, Upload, is_url};
+
 /// A node on the same disk would otherwise wait for one long sync at the end.
 const UNSYNCED_BYTES_MAX: usize = 4 << 20;
 const OPEN_FILES: &str = "/proc/self/fd";
 
 pub(crate) struct Destination {
     pub name: String,
+    output: Output,
+}
+
+enum Output {
+    Local(LocalFile),
+    Bucket(Upload),
+}
+
+struct LocalFile {
     file: File,
     /// `None` for a pipe or a device, which cannot be synced.
     unsynced: Option<usize>,
@@ -29,7 +40,7 @@ struct PendingName {
 }
 
 impl Destination {
-    /// `-` is standard output.
+    /// `-` is standard output, and `s3://…` an object in a bucket.
     pub fn open(path: &Path, replace: bool) -> anyhow::Result<Self> {
         if path == Path::new("-") {
             ensure!(
@@ -44,6 +55,10 @@ impl Destination {
         }
         let name = path.display().to_string();
         let failed = || format!("cannot write {}", path.display());
+        if is_url(path) {
+            let upload = Upload::begin(&name, Object::at(path, replace).with_context(failed)?);
+            return Ok(Self { output: Output::Bucket(upload.with_context(failed)?), name });
+        }
         let existing = path.metadata().ok();
         ensure!(!path.is_dir() && !name.ends_with('/'), "{name} is a directory: specify a file in it");
         if existing.as_ref().is_some_and(|existing| !existing.is_file()) {
@@ -65,15 +80,42 @@ impl Destination {
     }
 
     fn new(name: String, file: File, pending_name: Option<PendingName>) -> anyhow::Result<Self> {
-        Ok(Self { name, unsynced: file.metadata()?.is_file().then_some(0), file, pending_name })
+        let unsynced = file.metadata()?.is_file().then_some(0);
+        Ok(Self { name, output: Output::Local(LocalFile { file, unsynced, pending_name }) })
     }
 
     /// Whether the backup goes to a file of its own, and so certainly not to standard output.
     pub fn is_named(&self) -> bool {
-        self.pending_name.is_some()
+        !matches!(self.output, Output::Local(LocalFile { pending_name: None, .. }))
     }
 
     pub fn publish(&mut self) -> io::Result<()> {
+        match &mut self.output {
+            Output::Local(file) => file.publish(),
+            Output::Bucket(upload) => upload.complete(),
+        }
+    }
+
+    fn writer(&mut self) -> &mut dyn Write {
+        match &mut self.output {
+            Output::Local(file) => file,
+            Output::Bucket(upload) => upload,
+        }
+    }
+}
+
+impl Write for Destination {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.writer().write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.writer().flush()
+    }
+}
+
+impl LocalFile {
+    fn publish(&mut self) -> io::Result<()> {
         self.flush()?;
         let Some(PendingName { path, replace, temporary }) = self.pending_name.take() else { return Ok(()) };
         let open_file = format!("{OPEN_FILES}/{}", self.file.as_raw_fd());
@@ -88,7 +130,7 @@ impl Destination {
     }
 }
 
-impl Write for Destination {
+impl Write for LocalFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.unsynced >= Some(UNSYNCED_BYTES_MAX) {
             self.flush()?;

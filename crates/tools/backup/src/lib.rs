@@ -4,7 +4,7 @@
 //! stream with the places of its spans, which may be in earlier files of its *chain*. Start at `catalog.rs`.
 //!
 //! * Without sockets or files: `packing.rs` turns streams into pieces, and `loads.rs` turns spans into commands.
-//! * The file: `frame.rs`, `writer.rs`, `reader.rs`, `chain.rs`, `destination.rs`.
+//! * The file: `frame.rs`, `writer.rs`, `reader.rs`, `chain.rs`, `destination.rs`. `bucket/` keeps it in S3.
 //! * On a node: `service.rs` and `export.rs`. `remote.rs` and `capture.rs` call them.
 //! * The commands: `backup.rs` (from `live.rs` or `directories.rs`), `verify.rs`, `restore.rs` (with `existing.rs` and `loader.rs`).
 
@@ -13,6 +13,7 @@
 mod access;
 mod arguments;
 mod backup;
+mod bucket;
 mod capture;
 mod catalog;
 mod chain;

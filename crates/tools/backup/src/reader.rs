@@ -11,6 +11,7 @@ use bytes::{Buf, Bytes};
 use rivermark_cluster::Topology;
 use rivermark_types::UnixMillis;
 
+use crate::bucket::{Object, RangedReader, is_url};
 use crate::catalog::{Catalog, Summary, decode_listing, decoded};
 use crate::frame::{
     END_BYTES, FileError, HEADER_BYTES, Header, Kind, PREAMBLE_BYTES, decompress, read_preamble,
@@ -26,8 +27,15 @@ pub(crate) struct BackupFile {
 }
 
 impl BackupFile {
-    /// Reads only the two ends of the file. `-` is standard input.
-    pub fn open(path: &Path) -> anyhow::Result<Self> {
+    /// Reads only the two ends of the file. `-` is standard input, and `s3://…` an object in a bucket. `files` is how many are
+    /// read together, and so share the memory for buffers.
+    pub fn open(path: &Path, files: usize) -> anyhow::Result<Self> {
+        if is_url(path) {
+            let name = path.display().to_string();
+            let reader = Object::at(path, false).and_then(|object| Ok(RangedReader::open(object, files)?));
+            let reader = reader.with_context(|| format!("cannot read {name}"))?;
+            return Self::read_ends(name, reader.length(), Input::Bucket(Box::new(reader)));
+        }
         let (name, file) = if path == Path::new("-") {
             ensure!(
                 !io::stdin().is_terminal(),
@@ -43,11 +51,14 @@ impl BackupFile {
     }
 
     pub fn of(name: String, file: File) -> anyhow::Result<Self> {
-        let length = file.metadata()?.len();
+        Self::read_ends(name, file.metadata()?.len(), Input::Local(file))
+    }
+
+    fn read_ends(name: String, length: u64, input: Input) -> anyhow::Result<Self> {
         let read = || -> Result<Self, FileError> {
-            let mut frames = Frames { file, length, id: 0 };
+            let mut frames = Frames { input, length, id: 0 };
             frames.id = read_preamble(&frames.bytes(0, length.min(PREAMBLE_BYTES as u64) as usize)?)?;
-            let summary_offset = frames.summary_offset().ok_or_else(|| frames.first_error())?;
+            let summary_offset = frames.summary_offset()?.ok_or_else(|| frames.first_error())?;
             let (summary, listings_offset) = frames.unpack(summary_offset, Kind::Summary)?;
             let summary: Summary = decoded(&summary).map_err(|error| FileError::at(summary_offset, error))?;
             let topology =
@@ -122,8 +133,13 @@ fn seekable(mut file: File) -> anyhow::Result<File> {
     })
 }
 
+enum Input {
+    Local(File),
+    Bucket(Box<RangedReader>),
+}
+
 struct Frames {
-    file: File,
+    input: Input,
     length: u64,
     id: u64,
 }
@@ -134,9 +150,11 @@ impl Frames {
             return Err(FileError::Truncated(self.length));
         }
         let mut bytes = vec![0; count];
-        self.file
-            .read_exact_at(&mut bytes, offset)
-            .map_err(|error| FileError::Unreadable { offset, error })?;
+        let read = match &self.input {
+            Input::Local(file) => file.read_exact_at(&mut bytes, offset),
+            Input::Bucket(object) => object.read_exact_at(&mut bytes, offset),
+        };
+        read.map_err(|error| FileError::Unreadable { offset, error })?;
         Ok(bytes)
     }
 
@@ -161,9 +179,14 @@ impl Frames {
         Ok((decompress(&contents).map_err(|error| FileError::at(offset, error))?, next))
     }
 
-    fn summary_offset(&self) -> Option<u64> {
-        let (kind, contents, _) = self.frame(self.length.checked_sub(END_BYTES as u64)?).ok()?;
-        (&contents[..]).try_get_u64_le().ok().filter(|_| kind == Kind::End)
+    /// `None` if the file does not end as it should.
+    fn summary_offset(&self) -> Result<Option<u64>, FileError> {
+        match self.length.checked_sub(END_BYTES as u64).map(|offset| self.frame(offset)) {
+            Some(Ok((Kind::End, contents, _))) => Ok((&contents[..]).try_get_u64_le().ok()),
+            // A failed request says nothing about the file.
+            Some(Err(error @ FileError::Unreadable { .. })) => Err(error),
+            _ => Ok(None),
+        }
     }
 
     /// Explains why the file does not end as it should.

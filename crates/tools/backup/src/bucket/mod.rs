@@ -1,0 +1,18 @@
+//! Backups in a bucket of S3, or of a store with the same API.
+//!
+//! `object.rs` opens an `s3://` URL (`url.rs`) with what the environment says (`settings.rs`). `upload.rs` writes the object
+//! and `ranges.rs` reads it. Both block, as files do, while their requests run in the background (`background.rs`).
+
+mod background;
+mod failure;
+mod object;
+mod ranges;
+mod settings;
+mod transport;
+mod upload;
+mod url;
+
+pub(crate) use object::Object;
+pub(crate) use ranges::RangedReader;
+pub(crate) use upload::Upload;
+pub(crate) use url::is_url;

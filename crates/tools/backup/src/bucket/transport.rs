@@ -1,0 +1,168 @@
+//! The HTTP client under `object_store`. Its own has one timeout for requests of all sizes, quotes whole responses in
+//! errors, and cannot complete an upload only if the key is free.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use async_trait::async_trait;
+use http_body_util::{BodyExt, Limited};
+use hyper::header::{HeaderValue, IF_NONE_MATCH, RANGE};
+use hyper::{Method, Response, StatusCode};
+use object_store::ClientOptions;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody,
+    HttpService,
+};
+use reqwest::{Body, Client, ClientBuilder};
+use rivermark_input::pem;
+use rustls::{ClientConfig, RootCertStore};
+
+use crate::bucket::failure::{Failure, causes, root_cause};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Outside a cloud nothing answers at a metadata address, and users should soon hear that they lack credentials.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
+/// A request gets one more second for each of these bytes.
+const BYTES_PER_SECOND_MIN: u64 = 64 << 10;
+/// Joining the parts of a large object can take minutes.
+const COMPLETION_TIMEOUT: Duration = Duration::from_secs(600);
+const ERROR_BYTES_MAX: usize = 64 << 10;
+
+#[derive(Clone, Debug)]
+pub(super) struct Transport {
+    client: Client,
+    may_replace: bool,
+}
+
+impl Transport {
+    pub fn new(ca_bundle: Option<&Path>, may_replace: bool) -> anyhow::Result<Self> {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(match ca_bundle {
+            Some(path) => std::fs::read(path)
+                .and_then(|contents| pem::certificates(&contents))
+                .with_context(|| format!("cannot use {} (AWS_CA_BUNDLE)", path.display()))?,
+            None => rustls_native_certs::load_native_certs().certs,
+        });
+        Ok(Self { client: builder(roots)?.connect_timeout(CONNECT_TIMEOUT).build()?, may_replace })
+    }
+
+    /// A proxy would answer with the role of its own machine.
+    pub fn for_metadata() -> anyhow::Result<Self> {
+        let builder = builder(RootCertStore::empty())?.no_proxy();
+        let client = builder.connect_timeout(METADATA_TIMEOUT).read_timeout(METADATA_TIMEOUT).build()?;
+        Ok(Self { client, may_replace: true })
+    }
+
+    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, Failure> {
+        let server = request.uri().authority().map(ToString::to_string).unwrap_or_default();
+        let timeout = timeout(&request);
+        let request =
+            request.map(|body| body.as_bytes().cloned().map_or_else(|| Body::wrap(body), Body::from));
+        let mut request =
+            reqwest::Request::try_from(request).map_err(|error| Failure::Unexpected(root_cause(&error)))?;
+        *request.timeout_mut() = Some(timeout);
+        let response = self.client.execute(request).await.map_err(|error| broken(&server, &error))?;
+        let (head, body) = Response::<Body>::from(response).into_parts();
+        if head.status.is_success() {
+            let body = body.map_err(move |error| http_error(broken(&server, &error)));
+            return Ok(Response::from_parts(head, HttpResponseBody::new(body)));
+        }
+        let body = Limited::new(body, ERROR_BYTES_MAX).collect().await.unwrap_or_default().to_bytes();
+        let region = head.headers.get("x-amz-bucket-region").and_then(|region| region.to_str().ok());
+        Err(Failure::refused(server, head.status, region, &String::from_utf8_lossy(&body)))
+    }
+}
+
+#[async_trait]
+impl HttpService for Transport {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        if is_completion(&request) && !self.may_replace {
+            let mut conditional = request.clone();
+            conditional.headers_mut().insert(IF_NONE_MATCH, HeaderValue::from_static("*"));
+            match self.send(conditional).await {
+                // Such a store leaves only the check that the upload has just made.
+                Err(failure) if failure.has_status(StatusCode::NOT_IMPLEMENTED) => {}
+                result => return result.map_err(http_error),
+            }
+        }
+        self.send(request).await.map_err(http_error)
+    }
+}
+
+impl HttpConnector for Transport {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
+    }
+}
+
+fn builder(roots: RootCertStore) -> anyhow::Result<ClientBuilder> {
+    #[expect(deprecated, reason = "nodes use the same provider")]
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let tls = ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    Ok(Client::builder()
+        .tls_backend_preconfigured(tls)
+        // A redirect would take the session token to another host, for which the signature is not valid anyway.
+        .redirect(reqwest::redirect::Policy::none())
+        .user_agent(concat!("rivermark/", env!("CARGO_PKG_VERSION"))))
+}
+
+fn is_completion(request: &HttpRequest) -> bool {
+    request.method() == Method::POST
+        && request.uri().query().is_some_and(|query| query.starts_with("uploadId="))
+}
+
+fn timeout(request: &HttpRequest) -> Duration {
+    if is_completion(request) {
+        return COMPLETION_TIMEOUT;
+    }
+    let range_bytes = || {
+        let (first, last) =
+            request.headers().get(RANGE)?.to_str().ok()?.strip_prefix("bytes=")?.split_once('-')?;
+        last.parse::<u64>().ok()?.checked_sub(first.parse().ok()?)
+    };
+    let bytes = range_bytes().unwrap_or(request.body().content_length() as u64);
+    REQUEST_TIMEOUT + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN)
+}
+
+fn broken(server: &str, error: &reqwest::Error) -> Failure {
+    let (server, cause) = (server.to_owned(), root_cause(error));
+    if error.is_connect() && causes(error).any(|cause| cause.is::<rustls::Error>()) {
+        Failure::Tls { server, cause }
+    } else {
+        Failure::Unreachable {
+            server,
+            cause: if error.is_timeout() { "timed out".to_owned() } else { cause },
+        }
+    }
+}
+
+/// The kind decides whether `object_store` retries. All of our requests may be repeated.
+fn http_error(failure: Failure) -> HttpError {
+    HttpError::new(
+        if failure.is_transient() { HttpErrorKind::Request } else { HttpErrorKind::Unknown },
+        failure,
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn larger_requests_get_more_time() {
+        let seconds = |method: &str, uri: &str, range: &str, bytes: usize| {
+            let request = hyper::Request::builder().method(method).uri(uri).header(RANGE, range);
+            timeout(&request.body(vec![0; bytes].into()).unwrap()).as_secs()
+        };
+        assert_eq!(seconds("POST", "/key?uploads=", "", 0), 20);
+        assert_eq!(seconds("PUT", "/key?partNumber=1&uploadId=a", "", 8 << 20), 148);
+        assert_eq!(seconds("GET", "/key", "bytes=1048576-2097152", 0), 36);
+        assert_eq!(seconds("POST", "/key?uploadId=a", "", 100), 600);
+    }
+}
