@@ -1,6 +1,7 @@
 //! `rivermark backup` and `rivermark restore` with real clusters.
 
 mod benchmark;
+mod bucket;
 mod compare;
 mod consistency;
 mod contents;
@@ -9,4 +10,5 @@ mod faults;
 mod migration;
 mod operator;
 mod refusals;
+mod seaweedfs;
 mod unfinished;

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use crate::plan::Plan;
 use crate::timeout::succeeds_within;
+use crate::workspace::target_directory;
 
 /// A download that stalls must not block the run.
 pub const INSTALL_TIMEOUT: Duration = Duration::from_secs(300);
@@ -82,8 +84,13 @@ pub fn ensure_debian_package(
 /// # Errors
 /// Why the program is missing, as a sentence for the report.
 pub fn ensure_conda_program(directory: &Path, package: &str) -> Result<PathBuf, String> {
+    ensure_conda_package(directory, package, package)
+}
+
+/// Like [`ensure_conda_program`], for a program that is not named after its package.
+fn ensure_conda_package(directory: &Path, package: &str, program: &str) -> Result<PathBuf, String> {
     let environment = directory.join(package);
-    let program = environment.join("bin").join(package);
+    let program = environment.join("bin").join(program);
     if !program.exists() {
         println!("installing {package} from conda-forge");
         let mut create = Command::new("micromamba");
@@ -93,6 +100,36 @@ pub fn ensure_conda_program(directory: &Path, package: &str) -> Result<PathBuf, 
         }
     }
     Ok(program)
+}
+
+/// Tests that cannot do without one of these servers have it in their names.
+pub fn add_newest_servers(command: &mut Command, plan: &Plan) {
+    for (package, variable, tests) in [
+        ("redis-server", "RIVERMARK_TEST_REDIS", "newest_redis"),
+        ("valkey-server", "RIVERMARK_TEST_VALKEY", "valkey"),
+    ] {
+        match ensure_conda_program(&target_directory().join("conda"), package) {
+            Ok(program) => {
+                command.env(variable, program);
+            }
+            Err(reason) => leave_out(tests, reason, command, plan),
+        }
+    }
+}
+
+pub fn add_seaweedfs(command: &mut Command, plan: &Plan) {
+    match ensure_conda_package(&target_directory().join("conda"), "seaweedfs", "weed") {
+        Ok(program) => {
+            command.env("RIVERMARK_TEST_SEAWEEDFS", program);
+        }
+        Err(reason) => leave_out("seaweedfs", reason, command, plan),
+    }
+}
+
+/// Leaves out a test that cannot pass on this machine, and says so in the report.
+pub fn leave_out(test: &str, reason: String, command: &mut Command, plan: &Plan) {
+    plan.skip(test, reason);
+    command.args(["--skip", test]);
 }
 
 /// The Python of a virtual environment in which the packages of `requirements` are installed.

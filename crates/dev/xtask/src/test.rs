@@ -15,8 +15,8 @@ use crate::fuzz::in_memory;
 use crate::linters::{check_alerts, lint_python, python};
 use crate::plan::{Plan, Step};
 use crate::prerequisites::{
-    allow_open_files, ensure_conda_program, ensure_debian_package, ensure_debian_program, ensure_python,
-    npm_is_reachable, succeeds,
+    add_newest_servers, add_seaweedfs, allow_open_files, ensure_debian_package, ensure_debian_program,
+    ensure_python, leave_out, npm_is_reachable, succeeds,
 };
 use crate::workspace::{Profile, built, cargo, root, target_directory};
 use crate::{image, model, releases, simulate, suites};
@@ -235,6 +235,7 @@ fn black_box(arguments: &TestArguments, found: &BuildOutput, plan: &Plan) -> Vec
         }
         match *step {
             "cluster" => prepare_cluster(&mut command, plan),
+            "backup" => add_seaweedfs(&mut command, plan),
             "protocol" => {
                 add_newest_servers(&mut command, plan);
                 if let Err(reason) = allow_open_files(12_000) {
@@ -249,21 +250,6 @@ fn black_box(arguments: &TestArguments, found: &BuildOutput, plan: &Plan) -> Vec
         steps.push(Step { name: (*step).to_owned(), command });
     }
     steps
-}
-
-/// Tests that cannot do without one of these servers have it in their names.
-fn add_newest_servers(command: &mut Command, plan: &Plan) {
-    for (package, variable, tests) in [
-        ("redis-server", "RIVERMARK_TEST_REDIS", "newest_redis"),
-        ("valkey-server", "RIVERMARK_TEST_VALKEY", "valkey"),
-    ] {
-        match ensure_conda_program(&target_directory().join("conda"), package) {
-            Ok(program) => {
-                command.env(variable, program);
-            }
-            Err(reason) => leave_out(tests, reason, command, plan),
-        }
-    }
 }
 
 fn prepare_cluster(command: &mut Command, plan: &Plan) {
@@ -284,12 +270,6 @@ fn prepare_cluster(command: &mut Command, plan: &Plan) {
     if let Err(reason) = ensure_debian_program("redis-cli", "redis-tools") {
         leave_out("tls::", reason, command, plan);
     }
-}
-
-/// Leaves out a test that cannot pass on this machine, and says so in the report.
-fn leave_out(test: &str, reason: String, command: &mut Command, plan: &Plan) {
-    plan.skip(test, reason);
-    command.args(["--skip", test]);
 }
 
 fn clients(arguments: &TestArguments, root: &Path, plan: &Plan) -> Vec<Step> {
