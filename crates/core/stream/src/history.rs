@@ -59,27 +59,34 @@ impl Machine {
     }
 
     pub(crate) fn locate_blob(&self, blob: BlobRef, blobs: &dyn Blobs) -> Option<BlobLocation> {
-        let of_row = |row: &Row| (row.block.id() == blob.id).then_some((row.first_live, row.last));
-        self.streams_with_history().find_map(|(key, stream)| {
-            let blocks = &stream.entries.blocks;
-            let in_sections = || {
-                blocks.summaries().find_map(|(_, summary)| match summary.section.id() == blob.id {
-                    true => Some((summary.first_live, summary.last)),
-                    false if summary.may_list(blob.id) => {
-                        summary.section.get(blobs).ok()?.rows.iter().find_map(of_row)
-                    }
-                    false => None,
-                })
-            };
-            let (first, last) = blocks.tail().and_then(of_row).or_else(in_sections)?;
-            Some(BlobLocation { key: key.clone(), first, last })
-        })
+        self.streams_with_history().find_map(|(key, stream)| locate_in(key, stream, blob, blobs))
     }
 
     fn streams_with_history(&self) -> impl Iterator<Item = (&StreamKey, &Stream)> {
         let all = self.keyspace.iter().chain(self.cross_shard.streams());
         all.take(if self.version.has_history() { usize::MAX } else { 0 })
     }
+}
+
+pub(crate) fn locate_in(
+    key: &StreamKey,
+    stream: &Stream,
+    blob: BlobRef,
+    blobs: &dyn Blobs,
+) -> Option<BlobLocation> {
+    let of_row = |row: &Row| (row.block.id() == blob.id).then_some((row.first_live, row.last));
+    let blocks = &stream.entries.blocks;
+    let in_sections = || {
+        blocks.summaries().find_map(|(_, summary)| match summary.section.id() == blob.id {
+            true => Some((summary.first_live, summary.last)),
+            false if summary.may_list(blob.id) => {
+                summary.section.get(blobs).ok()?.rows.iter().find_map(of_row)
+            }
+            false => None,
+        })
+    };
+    let (first, last) = blocks.tail().and_then(of_row).or_else(in_sections)?;
+    Some(BlobLocation { key: key.clone(), first, last })
 }
 
 fn has_fresh(stream: &Stream) -> bool {

@@ -8,13 +8,13 @@ mod demand;
 
 use std::collections::BTreeSet;
 
-use rivermark_commands::command::{References, TrimKeep, TrimPrecision};
+use rivermark_commands::command::{References, Trim, TrimKeep, TrimPrecision};
 use rivermark_commands::query::Direction;
 use rivermark_commands::{Command, MissingBlob};
 use rivermark_types::limits::{
     BATCH_COMMANDS_MAX, LIGHT_FETCH_BYTES_MAX, LIGHT_STEPS_MAX, READ_AHEAD_BYTES, SECTION_BLOCKS_MAX,
 };
-use rivermark_types::{BlobRef, EntryId};
+use rivermark_types::{BlobRef, EntryId, GroupName};
 
 use self::demand::{Demand, Demands, PendingRead};
 use crate::queries::View;
@@ -26,7 +26,8 @@ use crate::stream::row::Row;
 use crate::stream::section::ROW_BYTES;
 use crate::stream::trim::{lowest_cursor, removed_max};
 
-/// A longer trim would fetch much that it drops unread. This many is more than a batch can add.
+/// How far apart the trims of a batch may end. All between is fetched, though much may be dropped unread. This many is more than
+/// a batch can add.
 const TRIMMED_MAX: u64 = 2 * BATCH_COMMANDS_MAX as u64;
 /// A read with CLAIM skips any number of deleted entries, so it may need all that are idle.
 const IDLE_MAX: usize = 1024;
@@ -79,12 +80,31 @@ enum Depth {
     BlocksAndMore,
 }
 
+/// The blocks at the front of a stream that all trims of a batch drop without reading them.
+#[derive(Clone, Copy)]
+struct Unread {
+    entries: u64,
+    below: EntryId,
+}
+
+impl Unread {
+    /// The stream has at least `length` entries when the trim is applied.
+    fn narrow(&mut self, trim: &Trim, budget: u64, length: u64) {
+        self.entries = self.entries.min(if trim.references == References::Keep { budget } else { 0 });
+        match trim.keep {
+            TrimKeep::MaxLength(max) => self.entries = self.entries.min(length.saturating_sub(max)),
+            TrimKeep::MinId(min) => self.below = self.below.min(min),
+        }
+    }
+}
+
 impl Search<'_> {
     fn stream(&mut self, stream: &Stream, demand: &Demand<'_>) -> Option<()> {
         if demand.reads_everything || demand.changes_groups && demand.depends_on_groups() {
             return None;
         }
-        let trimmed = self.trims(stream, demand)?;
+        let reassigned = demand.reassigned.saturating_add(self.delivered(stream, demand));
+        let trimmed = self.trims(stream, demand, reassigned)?;
         let removed = demand.deleted.saturating_add(trimmed);
         self.tail(stream, demand)?;
         self.ids(stream, demand.ids.iter().flat_map(|ids| ids.iter().copied()))?;
@@ -100,16 +120,33 @@ impl Search<'_> {
                 )?;
             }
         }
-        let displaced = demand.reassigned.saturating_add(removed);
+        let displaced = reassigned.saturating_add(removed);
         demand.pending_reads.iter().try_for_each(|(name, read)| match stream.group(name) {
             Some(group) => self.pending(stream, group, read, displaced),
             None => Some(()),
         })
     }
 
+    /// An upper bound of the entries that reads with `>` deliver. A read without COUNT usually finds few entries.
+    fn delivered(&self, stream: &Stream, demand: &Demand<'_>) -> u64 {
+        if demand.trims.is_empty() && demand.pending_reads.is_empty() {
+            return 0;
+        }
+        let of_group = |(name, count): (&&GroupName, &u64)| {
+            let group = stream.group(name)?;
+            let claims =
+                demand.pending_reads.iter().any(|(_, read)| matches!(read, PendingRead::Idle { .. }));
+            let claimable = if claims { group.pending.len() as u64 } else { 0 };
+            let undelivered = stream.entries.count_after(group.last_id, *count, self.view.blobs);
+            Some((undelivered + demand.appended + claimable).min(*count))
+        };
+        demand.deliveries.iter().filter_map(of_group).fold(0, u64::saturating_add)
+    }
+
     /// Returns an upper bound of how many entries they remove.
-    fn trims(&mut self, stream: &Stream, demand: &Demand<'_>) -> Option<u64> {
+    fn trims(&mut self, stream: &Stream, demand: &Demand<'_>, reassigned: u64) -> Option<u64> {
         let (mut kept_excess, mut walked, mut budget, mut depth) = (0, 0u64, demand.deleted, Depth::Sections);
+        let mut unread = Unread { entries: u64::MAX, below: EntryId::MAX };
         for (trim, times) in &demand.trims {
             let excess = match trim.keep {
                 TrimKeep::MaxLength(max) => (stream.length() + demand.appended).saturating_sub(max),
@@ -118,6 +155,13 @@ impl Search<'_> {
             let own_budget = removed_max(trim, self.view.settings).saturating_mul(*times);
             if excess > 0 && (trim.precision == TrimPrecision::Exact || trim.references != References::Keep) {
                 depth = Depth::Blocks;
+            }
+            if excess > 0 {
+                unread.narrow(
+                    trim,
+                    removed_max(trim, self.view.settings),
+                    stream.length().saturating_sub(demand.deleted),
+                );
             }
             match trim.references {
                 References::Keep => {
@@ -135,28 +179,59 @@ impl Search<'_> {
                         self.view.blobs,
                     );
                     let seen = excess.min(own_budget).saturating_add(pending).min(delivered);
-                    walked = walked.saturating_add(seen).saturating_add(demand.reassigned).saturating_add(1);
+                    walked = walked.saturating_add(seen).saturating_add(reassigned).saturating_add(1);
                 }
             }
         }
         let trimmed = kept_excess.min(budget).saturating_add(walked);
-        if trimmed > TRIMMED_MAX {
-            return None;
+        if trimmed == 0 {
+            return Some(0);
         }
-        if trimmed > 0 {
-            self.span(stream, Span::starting_at(EntryId::MIN, trimmed + demand.deleted + 1), depth)?;
+        if let Some((from, skipped)) = self.skip(stream, unread, kept_excess.saturating_add(walked))? {
+            let count = Some(trimmed.saturating_sub(skipped)).filter(|count| *count <= TRIMMED_MAX)?;
+            self.span(stream, Span::starting_at(from, count + demand.deleted + 1), depth)?;
         }
         Some(trimmed)
+    }
+
+    /// Passes over the sections and blocks that every trim drops unread, so that damaged ones can be trimmed. Returns the id
+    /// after them and their entries, unless that is all of the `excess`, or a section has to be fetched first.
+    fn skip(&mut self, stream: &Stream, unread: Unread, excess: u64) -> Option<Option<(EntryId, u64)>> {
+        let (blocks, mut from, mut skipped) = (&stream.entries.blocks, EntryId::MIN, 0);
+        let mut skips = |live: u64, last: EntryId| {
+            let after = last.successor().filter(|_| skipped + live <= unread.entries && last < unread.below);
+            after.inspect(|after| (from, skipped) = (*after, skipped + live)).is_some()
+        };
+        let mut rest = None;
+        for (_, summary) in blocks.summaries() {
+            self.step()?;
+            if !skips(summary.totals().live, summary.last) {
+                rest = Some(summary);
+                break;
+            }
+        }
+        let section = rest.map(|summary| summary.section.get(self.view.blobs));
+        match &section {
+            Some(Ok(section)) => _ = section.rows.iter().all(|row| skips(row.live.into(), row.last)),
+            Some(Err(_)) => {}
+            None => _ = blocks.tail().is_some_and(|tail| skips(tail.live.into(), tail.last)),
+        }
+        match section {
+            _ if skipped >= excess => Some(None),
+            Some(Err(MissingBlob(section))) => self.section(section).map(|()| None),
+            _ => Some(Some((from, skipped))),
+        }
     }
 
     /// A full tail goes into the last section, and a deleted one is replaced from there.
     fn tail(&mut self, stream: &Stream, demand: &Demand<'_>) -> Option<()> {
         let tail = stream.entries.blocks.tail()?;
+        let changes_tail = demand.changes_tail || demand.last_id.is_some_and(|id| id < tail.last);
         if demand.deleted > 0 {
-            let depth = if demand.changes_tail { Depth::Blocks } else { Depth::Sections };
+            let depth = if changes_tail { Depth::Blocks } else { Depth::Sections };
             return self.span(stream, Span { count: demand.deleted.saturating_add(1), ..Span::LAST }, depth);
         }
-        if !demand.changes_tail {
+        if !changes_tail {
             return Some(());
         }
         let has_room = |block: &_| {

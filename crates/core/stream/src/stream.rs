@@ -168,3 +168,11 @@ impl Progress {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_stream_stays_small_because_millions_are_in_memory() {
+        assert!(size_of::<super::Stream>() <= 240, "{}", size_of::<super::Stream>());
+    }
+}

@@ -1,9 +1,13 @@
 //! Measurements, not checks: `cargo test --release -p rivermark-stream --test measure -- --ignored
 //! --nocapture`.
 
+#[path = "support/fresh.rs"]
+mod fresh;
+
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use fresh::AllFresh;
 use rivermark_commands::command::*;
 use rivermark_commands::query::XRangeByScore;
 use rivermark_commands::{Batch, BatchBuilder, Command, Fields, PartBuilder, Query};

@@ -6,7 +6,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 use rivermark_commands::command::Settings;
-use rivermark_commands::{Batch, Command, PartBuilder, Query};
+use rivermark_commands::{Batch, Command, NoBlobs, PartBuilder, Query};
 use rivermark_protocol::commands::parse;
 use rivermark_protocol::resp::encode_request;
 use rivermark_protocol::{Authentication, Parsed, Request, RequestDecoder};
@@ -100,12 +100,13 @@ fn apply(machine: &mut Machine, command: &Command) {
     let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
     part.push(command);
     let batch = Batch { stamp: UnixMillis::new(6), parts: vec![part.finish()] };
-    machine.apply(&Batch::decode(&batch.encode()).expect("what was encoded decodes"));
-    assert_eq!(check(machine), Ok(()), "after {command:?}");
+    let batch = Batch::decode(&batch.encode()).expect("what was encoded decodes");
+    machine.try_apply(&batch, &NoBlobs).expect("nothing is cold");
+    assert_eq!(check(machine, &NoBlobs), Ok(()), "after {command:?}");
 }
 
 fn run_query(machine: &Machine, query: Query) {
-    machine.query(UnixMillis::new(7), &query);
+    machine.try_query(UnixMillis::new(7), &query, &NoBlobs).expect("nothing is cold");
 }
 
 #[test]

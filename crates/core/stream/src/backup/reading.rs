@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use rivermark_commands::varint::put_varint;
-use rivermark_commands::{BlobResult, Blobs, Fields};
-use rivermark_types::StreamKey;
+use rivermark_commands::{BlobLocation, BlobResult, Blobs, Fields};
 use rivermark_types::limits::BATCH_BYTES_TARGET;
+use rivermark_types::{BlobRef, StreamKey};
 
 use super::outline::Outline;
 use crate::digest::Digest;
+use crate::history::locate_in;
 use crate::outbox::outgoing::LeavingStream;
 use crate::snapshot::image::Snapshot;
 use crate::snapshot::record::Record;
@@ -62,7 +63,12 @@ impl StreamImage<'_> {
         Outline::of(self.stream)
     }
 
-    /// Ends after an error.
+    /// `None` if the stream does not need the blob.
+    pub fn locate(&self, blob: BlobRef, blobs: &dyn Blobs) -> Option<BlobLocation> {
+        locate_in(&self.key, self.stream, blob, blobs)
+    }
+
+    /// Only sections are fetched until a record is written. The caller must stop at the first error.
     pub fn records<'a>(&'a self, blobs: &'a dyn Blobs) -> impl Iterator<Item = BlobResult<StreamRecord<'a>>> {
         let hashed = |mut scratch: Vec<u8>| move |record| Ok(StreamRecord::new(record, &mut scratch));
         // Trimming changes the first block, and adding the last one.

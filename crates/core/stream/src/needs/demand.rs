@@ -22,19 +22,21 @@ const QUEUED_BYTES_MAX: usize = 64 * 1024;
 #[derive(Default)]
 pub(super) struct Demand<'a> {
     pub changes_tail: bool,
+    /// The lowest that XSETID sets.
+    pub last_id: Option<EntryId>,
     pub appended: u64,
     /// See [`listpack::entry_bytes_max`].
     pub appended_bytes: u64,
     /// Entries that are deleted by their ids.
     pub deleted: u64,
-    /// Entries that become pending, cease to be, or change their consumer, without being deleted.
+    /// Entries that become pending, cease to be, or change their consumer, without being deleted. Those of `deliveries` are not included.
     pub reassigned: u64,
     /// Each with how often it is repeated.
     pub trims: Vec<(Trim, u64)>,
     /// Entries that are looked up.
     pub ids: Vec<&'a [EntryId]>,
     pub spans: Vec<Span>,
-    /// How many new entries each group gets.
+    /// How many entries each group gets by reads with `>`.
     pub deliveries: BTreeMap<&'a GroupName, u64>,
     pub pending_reads: Vec<(&'a GroupName, PendingRead<'a>)>,
     /// A group or a consumer is created or removed, or a cursor is set.
@@ -108,7 +110,10 @@ impl<'a> Demands<'a> {
                 (demand.changes_groups, demand.appended) =
                     (true, demand.appended + load.records.len() as u64);
             }
-            Command::XSetId(set) => self.on(&set.key).changes_tail = true,
+            Command::XSetId(set) => {
+                let last_id = &mut self.on(&set.key).last_id;
+                *last_id = Some(last_id.map_or(set.last_id, |id| id.min(set.last_id)));
+            }
             Command::XTrim(trim) => self.on(&trim.key).trim(&trim.trim),
             Command::XDel(delete) => self.on(&delete.key).delete(&delete.ids),
             Command::XDelEx(delete) => self.on(&delete.key).delete(&delete.ids),
@@ -174,7 +179,7 @@ impl<'a> Demands<'a> {
             let demand = self.on(key);
             match *from {
                 GroupReadFrom::New => {
-                    let delivered = demand.reassign(count).deliveries.entry(&read.group).or_default();
+                    let delivered = demand.deliveries.entry(&read.group).or_default();
                     *delivered = delivered.saturating_add(count);
                     let idle = read.claim_min_idle_ms.map(|min_idle_ms| PendingRead::Idle { min_idle_ms });
                     demand.pending_reads.extend(idle.map(|idle| (&read.group, idle)));

@@ -7,16 +7,23 @@ use proptest::sample::select;
 use rivermark_commands::codec::PartBuilder;
 use rivermark_commands::command::*;
 use rivermark_commands::varint::put_varint;
-use rivermark_commands::{Batch, Command, Fields};
+use rivermark_commands::{
+    Batch, Command, Fields, NoBlobs, Outcome, PartOutcome, Query, Rejection, StateMachine,
+};
 use rivermark_fuzz::decoder;
-use rivermark_types::{ConsumerName, DatabaseIndex, EntryId, GroupName, SessionId, StreamKey, UnixMillis};
+use rivermark_types::{
+    ConsumerName, DatabaseIndex, EntryId, GroupName, SessionId, StreamKey, UnixMillis, versions,
+};
 
+use super::error::RestoreError;
 use super::record::{End, Record, tag};
 use super::restore::frame;
-use super::{SnapshotRestore, convert_dump, dump, undump};
+use super::{SnapshotRestore, convert_dump};
 use crate::Machine;
 use crate::digest::Digest;
 use crate::invariants::check;
+use crate::stream::Stream;
+use crate::stream::blob::BlobContext;
 
 const CORPUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/corpus/");
 
@@ -79,13 +86,43 @@ fn machine(taken: &[bool]) -> Machine {
         let session = if *by_session { SessionId::new(sequence as u64 + 1) } else { SessionId::NONE };
         let mut part = PartBuilder::new(session, 1, 0);
         part.push(command);
-        machine.apply(&Batch { stamp: UnixMillis::new(10), parts: vec![part.finish()] });
+        machine
+            .try_apply(&Batch { stamp: UnixMillis::new(10), parts: vec![part.finish()] }, &NoBlobs)
+            .expect("nothing is cold");
     }
     machine
 }
 
 fn machines() -> impl Strategy<Value = Machine> {
     vec(any::<bool>(), 0..12).prop_map(|taken| machine(&taken))
+}
+
+fn run(machine: &mut Machine, command: &Command) -> Vec<PartOutcome> {
+    let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
+    part.push(command);
+    let batch = Batch { stamp: UnixMillis::new(10), parts: vec![part.finish()] };
+    machine.try_apply(&batch, &NoBlobs).expect("nothing is cold").parts
+}
+
+/// Each block but the tail is a section.
+fn with_history(machine: Machine) -> Machine {
+    let mut machine = Machine { section_blocks_max: 1, ..machine };
+    run(&mut machine, &Command::Version(versions::HISTORY));
+    machine
+}
+
+fn dump(stream: &Stream) -> Option<Vec<u8>> {
+    super::dump(stream, usize::MAX, &NoBlobs).expect("nothing is cold")
+}
+
+fn undump(payload: &Bytes) -> Result<Stream, RestoreError> {
+    super::undump(payload, &BlobContext::detached())
+}
+
+fn with_hash(content: &[u8]) -> Bytes {
+    let mut digest = Digest::default();
+    digest.update(content);
+    [content, &digest.value().to_le_bytes()].concat().into()
 }
 
 fn encoded(machine: &Machine) -> Vec<u8> {
@@ -125,27 +162,68 @@ fn damaged_snapshots_are_refused_or_valid() {
     assert_eq!(seal(&encoded(&whole)), encoded(&whole), "sealing is what the writer does");
     decoder(&format!("{CORPUS}snapshot"), machines().prop_map(|machine| encoded(&machine)), |bytes| {
         let Some(machine) = restore(&seal(bytes)) else { return };
-        assert_eq!(check(&machine), Ok(()));
+        assert_eq!(check(&machine, &NoBlobs), Ok(()));
         let again = restore(&encoded(&machine)).expect("its own snapshot");
         assert_eq!(again.digest(), machine.digest());
     });
 }
 
 #[test]
+fn damaged_snapshots_with_history_are_refused_or_usable() {
+    let valid = machines().prop_map(|machine| encoded(&with_history(machine)));
+    decoder(&format!("{CORPUS}history"), valid, |bytes| {
+        let Some(machine) = restore(&seal(bytes)) else { return };
+        assert_eq!(restore(&encoded(&machine)).expect("its own snapshot").digest(), machine.digest());
+        drop((machine.roots(), machine.footprint()));
+        drop(machine.try_query(UnixMillis::new(10), &Query::XInfoGroups(key(0)), &NoBlobs));
+        let mut salvaged = machine;
+        salvaged.drop_missing_entries(&NoBlobs).expect("it reads nothing twice");
+        assert_eq!(check(&salvaged, &NoBlobs), Ok(()));
+    });
+}
+
+/// Otherwise a client could read the entries of any stream by naming its blobs.
+#[test]
+fn restore_and_load_refuse_records_that_refer_to_blobs() {
+    let mut machine = with_history(machine(&[false; 6]));
+    let stream = machine.keyspace.get(&key(0)).expect("the steps create it").clone();
+    let framed = |record: Record<'_>| {
+        let (mut body, mut out) = (Vec::new(), Vec::new());
+        record.encode(&mut body);
+        put_varint(&mut out, body.len() as u64);
+        [out, body].concat()
+    };
+    let blocks = &stream.entries.blocks;
+    let sections: Vec<u8> =
+        blocks.summaries().flat_map(|(key, summary)| framed(Record::Section(*key, summary))).collect();
+    let tail = framed(Record::Tail(blocks.tail().expect("it has entries")));
+    for records in [[&sections[..], &tail].concat(), sections, tail] {
+        let payload = with_hash(
+            &[&super::dump::HEAD[..], &framed(Record::Stream(&key(0), &stream)), &records].concat(),
+        );
+        assert!(matches!(undump(&payload), Err(RestoreError::Record(_))));
+        let restore = Restore { key: key(2), deadline: None, payload, if_exists: IfExists::Keep };
+        let (counters, records) = (crate::backup::counters(&stream), records.into());
+        let load = Load { key: key(2), counters, position: 0, records, deadline: None, totals: None };
+        for command in [Command::Restore(restore), Command::Load(load)] {
+            let refused = PartOutcome::Applied(vec![Outcome::Rejected(Rejection::PayloadInvalid)]);
+            assert_eq!(run(&mut machine, &command), [refused]);
+        }
+    }
+}
+
+#[test]
 fn damaged_dumps_are_refused_or_valid() {
     let valid = machines().prop_map(|machine| {
         let stream = machine.keyspace.get(&key(0)).cloned();
-        stream.and_then(|stream| dump(&stream, usize::MAX)).unwrap_or_default()
+        stream.and_then(|stream| dump(&stream)).unwrap_or_default()
     });
     decoder(&format!("{CORPUS}dump"), valid, |bytes| {
-        let content = &bytes[..bytes.len().saturating_sub(size_of::<u64>())];
-        let mut digest = Digest::default();
-        digest.update(content);
-        let sealed = Bytes::from([content, &digest.value().to_le_bytes()].concat());
+        let sealed = with_hash(&bytes[..bytes.len().saturating_sub(size_of::<u64>())]);
         let Ok(stream) = undump(&sealed) else { return };
         restore_stream(&mut machine(&[]), sealed);
-        let payload = Bytes::from(dump(&stream, usize::MAX).expect("unbounded"));
-        assert_eq!(undump(&payload).map(|stream| dump(&stream, usize::MAX)), Ok(Some(payload.to_vec())));
+        let payload = Bytes::from(dump(&stream).expect("unbounded"));
+        assert_eq!(undump(&payload).map(|stream| dump(&stream)), Ok(Some(payload.to_vec())));
     });
 }
 
@@ -170,7 +248,7 @@ fn damaged_redis_payloads_are_refused_or_valid() {
 fn restored_from_redis(payload: Bytes) -> Option<Machine> {
     let payload = convert_dump(&payload).ok()?;
     let stream = undump(&payload).ok()?;
-    assert_eq!(dump(&stream, usize::MAX).as_deref(), Some(&payload[..]));
+    assert_eq!(dump(&stream).as_deref(), Some(&payload[..]));
     let mut machine = machine(&[]);
     restore_stream(&mut machine, payload);
     Some(machine)
@@ -179,8 +257,6 @@ fn restored_from_redis(payload: Bytes) -> Option<Machine> {
 /// RESTORE, after which the machine must be valid.
 fn restore_stream(machine: &mut Machine, payload: Bytes) {
     let command = Restore { key: key(2), deadline: None, payload, if_exists: IfExists::Keep };
-    let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
-    part.push(&Command::Restore(command));
-    machine.apply(&Batch { stamp: UnixMillis::new(10), parts: vec![part.finish()] });
-    assert_eq!(check(machine), Ok(()));
+    run(machine, &Command::Restore(command));
+    assert_eq!(check(machine, &NoBlobs), Ok(()));
 }

@@ -44,7 +44,7 @@ impl Machine {
             cross_shard: self.cross_shard.clone(),
             bounds: self.bounds.clone(),
             version: self.version,
-            last_blob: self.last_blob,
+            last_blob: self.last_shared_blob(),
         }
     }
 
@@ -93,6 +93,8 @@ impl Snapshot {
         let settings = self.has_later_settings().then_some(Record::Settings(&self.start.settings));
         let history =
             HistoryHead { last_blob: self.last_blob.get(), disk_held_until: self.bounds.disk_held_until };
+        // A hold may reach the log before the version does.
+        let needs_history = self.version.has_history() || history.disk_held_until != UnixMillis::default();
         std::iter::once(Record::Start(&self.start))
             .chain(settings)
             .chain(self.bounds.are_set().then(|| Record::of(tag::BOUNDS, &self.bounds)))
@@ -100,7 +102,7 @@ impl Snapshot {
                 (self.version != Version::default())
                     .then(|| Record::of(tag::CLUSTER_VERSION, &self.version.0)),
             )
-            .chain(self.version.has_history().then(|| Record::of(tag::HISTORY, &history)))
+            .chain(needs_history.then(|| Record::of(tag::HISTORY, &history)))
             .chain(streams)
             .chain(sessions)
             .chain(cross_shard_records(&self.cross_shard, self.version))

@@ -147,13 +147,15 @@ impl SnapshotRestore {
 
     /// Only a snapshot may refer to blobs. In a dump or a backup, a client could name those of another stream.
     fn take_history(&mut self, kind: u8, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
+        let has_history = self.version.has_history();
         let is_valid = match kind {
             tag::HISTORY => {
                 let HistoryHead { last_blob, disk_held_until } = HistoryHead::decode(reader)?;
                 self.bounds.disk_held_until = disk_held_until;
                 std::mem::replace(&mut self.last_blob, BlobId::new(last_blob)) == BlobId::default()
-                    && last_blob < u64::MAX / 2
+                    && last_blob <= if has_history { u64::MAX / 2 } else { 0 }
             }
+            _ if !has_history => false,
             tag::SECTION => {
                 let (key, summary) = (EntryId::decode(reader)?, Summary::decode(reader)?);
                 summary.section.id() <= self.last_blob && self.stream.blocks()?.restore_section(key, summary)
@@ -163,9 +165,7 @@ impl SnapshotRestore {
                 tail.block.id() <= self.last_blob && self.stream.blocks()?.restore_tail(tail)
             }
         };
-        (is_valid && self.version.has_history())
-            .then_some(())
-            .ok_or(RestoreError::Contradiction("a blob out of place"))
+        is_valid.then_some(()).ok_or(RestoreError::Contradiction("a blob out of place"))
     }
 
     fn take_start(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {

@@ -100,11 +100,22 @@ impl<T: Content> Blob<T> {
 
     /// Begins the next version.
     pub fn edit(&mut self, context: &BlobContext<'_>) -> BlobResult<&mut T> {
+        self.edit_with(context, |_| ())?;
+        Ok(Arc::make_mut(self.fresh_mut().expect("it was just fetched")))
+    }
+
+    /// Makes the next version. Its id is above all that `change` takes.
+    pub fn edit_with<R>(
+        &mut self,
+        context: &BlobContext<'_>,
+        change: impl FnOnce(&mut Arc<T>) -> R,
+    ) -> BlobResult<R> {
         if self.fresh().is_none() {
             self.place = Place::Fresh(self.get(context.blobs)?);
         }
+        let result = change(self.fresh_mut().expect("it was just fetched"));
         self.id = context.next_id();
-        Ok(Arc::make_mut(self.fresh_mut().expect("it was just fetched")))
+        Ok(result)
     }
 
     /// Makes it cold if its id is not above `upto`.

@@ -82,15 +82,19 @@ impl Summary {
         context: &BlobContext<'_>,
         change: impl FnOnce(&mut VecDeque<Row>) -> RowChange,
     ) -> BlobResult<()> {
-        let section = self.section.edit(context)?;
-        section.fingerprint.take();
-        let RowChange { removed, added } = change(&mut section.rows);
+        let RowChange { removed, added } = self.section.edit_with(context, |section| {
+            let section = Arc::make_mut(section);
+            section.fingerprint.take();
+            change(&mut section.rows)
+        })?;
         self.blocks -= removed;
         if let Some((totals, id)) = added {
             self.blocks += totals;
             (self.lowest, self.highest) = (self.lowest.min(id), self.highest.max(id));
         }
-        if let Some((first, last)) = section.rows.front().zip(section.rows.back()) {
+        if let Some((first, last)) =
+            self.section.fresh().and_then(|Section { rows, .. }| rows.front().zip(rows.back()))
+        {
             (self.first_live, self.last_live, self.last) = (first.first_live, last.last_live, last.last);
         }
         Ok(())

@@ -57,8 +57,8 @@ impl Shard {
             OutboxMessage::Move(pending) => InboxMessage::Reserve(pending.reservation.clone()),
             OutboxMessage::Cancel => InboxMessage::Cancel,
             OutboxMessage::Stream(stream) => {
-                for (index, piece) in (0..).zip(stream.pieces()) {
-                    let (piece, if_exists) = (piece.into(), stream.if_exists());
+                for (index, piece) in (0..).zip(pieces_of(&stream)) {
+                    let if_exists = stream.if_exists();
                     self.run(OutboxCommand::ReceivePiece { message_id, index, piece, if_exists });
                 }
                 return;
@@ -71,7 +71,9 @@ impl Shard {
     fn pruned(&self, ledger: &Ledger, snapshot_entries: usize) -> PrunedShard {
         let (mut machine, mut pruner) = (Self::new().machine, Pruner::new(ledger, PAIR.to));
         self.log[..snapshot_entries].iter().for_each(|batch| drop(machine.apply(batch)));
-        self.log[snapshot_entries..].iter().for_each(|batch| pruner.apply(&mut machine, batch));
+        self.log[snapshot_entries..]
+            .iter()
+            .for_each(|batch| pruner.apply(&mut machine, batch, &NoBlobs).expect("nothing is cold"));
         pruner.finish(machine)
     }
 }
@@ -97,7 +99,7 @@ fn ledger(sender: &Shard, receiver: &Shard) -> Ledger {
 }
 
 fn complete(machine: &Machine, ledger: &Ledger) -> CompletedShard {
-    machine.clone().complete(at(10), ledger.incoming(PAIR.to))
+    machine.clone().complete(at(10), ledger.incoming(PAIR.to), &NoBlobs).expect("nothing is cold")
 }
 
 /// Each stream with its length.

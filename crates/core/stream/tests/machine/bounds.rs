@@ -1,7 +1,8 @@
 //! Commands that a shard refuses because of its slots or its memory limit.
 
 use rivermark_commands::{Query, Rejection};
-use rivermark_stream::SnapshotRestore;
+use rivermark_stream::{STREAMS, SnapshotRestore};
+use rivermark_types::versions;
 
 use super::*;
 
@@ -52,4 +53,28 @@ fn a_hold_expires() {
         [149, 150].map(|stamp| run(&mut machine, stamp, xadd("a"))),
         [Outcome::Rejected(Rejection::MemoryShort), Outcome::EntryId(id(150))]
     );
+}
+
+#[test]
+fn a_hold_for_the_disk_refuses_only_growth_and_survives_a_snapshot() {
+    for version in [versions::HISTORY - 1, versions::HISTORY] {
+        let mut host = host::Host::new(STREAMS);
+        let hold = Command::Bound(Bound::DiskHoldMs(50));
+        apply(
+            &mut host.machine,
+            100,
+            &[Command::Version(version), xgroup_create("a", GroupStart::Last), xadd("a"), hold],
+        );
+        let digest = host.machine.digest();
+        host.restart();
+        assert_eq!(host.machine.digest(), digest, "version {version}");
+        let mut run = |stamp, command| {
+            let batch = Batch { stamp: at(stamp), parts: vec![part(0, 0, 0, &[command])] };
+            outcomes(host.machine.try_apply(&batch, &host.files).expect("no blob is missing")).remove(0)
+        };
+        assert_eq!(run(149, xadd("a")), Outcome::Rejected(Rejection::DiskShort));
+        assert!(matches!(run(149, xreadgroup("a", 1)), Outcome::Streams(_)));
+        assert_eq!(run(149, Command::Delete(vec![key("a")])), Outcome::Integer(1));
+        assert_eq!(run(150, xadd("a")), Outcome::EntryId(id(150)));
+    }
 }

@@ -19,13 +19,14 @@ fn a_heavy_batch_leaves_the_machine_alone_and_has_the_same_result_on_the_copy() 
     let mut machine = long_stream();
     let payload = |command| Batch { stamp: at(2), parts: vec![part(0, 0, 0, &[command])] }.encode();
     for light in [xreadgroup("a", LIGHT_STEPS_MAX), xreadgroup("empty", u64::MAX)] {
-        assert!(matches!(machine.apply_or_fork(&payload(light)), Ok(Attempt::Applied { .. })));
+        assert!(matches!(machine.apply_if_light(&payload(light), &NoBlobs), Ok(Attempt::Applied { .. })));
     }
     let (heavy, before) = (payload(xreadgroup("a", LIGHT_STEPS_MAX + 1)), machine.digest());
-    let Ok(Attempt::Heavy(mut copy)) = machine.apply_or_fork(&heavy) else { panic!("taken for light") };
-    let applied = copy.apply_payload(&heavy);
+    assert!(matches!(machine.apply_if_light(&heavy, &NoBlobs), Ok(Attempt::Heavy)));
+    let mut copy = machine.fork();
+    let applied = copy.apply_payload(&heavy, &NoBlobs);
     assert_eq!(machine.digest(), before);
-    assert!(machine.apply_payload(&heavy) == applied);
+    assert!(machine.apply_payload(&heavy, &NoBlobs) == applied);
     assert_eq!(machine.digest(), copy.image().digest());
 }
 
@@ -35,7 +36,7 @@ fn a_slice_of_a_trim_counts_the_groups_that_it_looks_at() {
         Trim { keep: TrimKeep::MaxLength(0), precision: TrimPrecision::Exact, references: References::Drop };
     let slice = Slice::Trim { trim: XTrim { key: key("a"), trim }, from: EntryId::MIN };
     let batch = Batch { stamp: at(2), parts: vec![part(0, 0, 0, &[Command::Slice(slice.into())])] };
-    let Ok(Attempt::Applied { steps, .. }) = long_stream().apply_or_fork(&batch.encode()) else {
+    let Ok(Attempt::Applied { steps, .. }) = long_stream().apply_if_light(&batch.encode(), &NoBlobs) else {
         panic!("taken for heavy")
     };
     assert_eq!(steps, SLICE_ENTRIES + 1);
@@ -51,7 +52,7 @@ fn each_xadd_of_a_batch_counts_its_own_trim_of_its_own_stream() {
     };
     let is_heavy = |commands: &[Command]| {
         let batch = Batch { stamp: at(2), parts: vec![part(0, 0, 0, commands)] };
-        matches!(long_stream().apply_or_fork(&batch.encode()), Ok(Attempt::Heavy(_)))
+        matches!(long_stream().apply_if_light(&batch.encode(), &NoBlobs), Ok(Attempt::Heavy))
     };
     let others = (0..200).map(|number| trimming(&*number.to_string().leak(), 0));
     let light: Vec<_> = others.chain([trimming("a", u64::MAX), trimming("a", u64::MAX)]).collect();
@@ -65,7 +66,7 @@ fn the_cost_of_a_read_depends_on_its_result_and_not_on_the_stream() {
     let machine = long_stream();
     let is_heavy = |start, count| {
         let range = XRange { key: key("a"), start, end: EntryId::MAX, count, direction: Direction::Forward };
-        machine.estimate_bytes(at(1), &Query::XRange(range)) > LIGHT_ANSWERS_BYTES_MAX
+        machine.estimate_bytes(at(1), &Query::XRange(range), &NoBlobs) > LIGHT_ANSWERS_BYTES_MAX
     };
     assert_eq!(
         [is_heavy(id(0), None), is_heavy(id(0), Some(1000)), is_heavy(id(2), None)],

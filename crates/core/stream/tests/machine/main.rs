@@ -6,7 +6,12 @@ mod blocks;
 mod bounds;
 mod claiming;
 mod expiry;
+#[path = "../support/fresh.rs"]
+mod fresh;
 mod heavy;
+mod history;
+#[path = "../support/host.rs"]
+mod host;
 mod moving;
 mod outbox;
 mod outbox_v2;
@@ -17,12 +22,16 @@ mod tally;
 mod transactions;
 mod waiting;
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use rivermark_commands::command::*;
-use rivermark_commands::{Batch, Command, Fields, Outcome, Part, PartBuilder, PartOutcome};
+use rivermark_commands::{Batch, Command, Fields, NoBlobs, Outcome, Part, PartBuilder, PartOutcome};
 use rivermark_stream::invariants::check;
-use rivermark_stream::{Applied, Machine};
+use rivermark_stream::{Applied, LeavingStream, Machine, StreamPieces};
 use rivermark_types::{ConsumerName, DatabaseIndex, EntryId, GroupName, SessionId, StreamKey, UnixMillis};
+
+use self::fresh::AllFresh;
 
 fn key(name: &'static str) -> StreamKey {
     StreamKey::new(DatabaseIndex::new(0).expect("database 0 exists"), Bytes::from_static(name.as_bytes()))
@@ -88,7 +97,7 @@ fn part(session: u64, first_sequence: u64, acknowledged_below: u64, commands: &[
 
 fn apply_parts(machine: &mut Machine, stamp: u64, parts: Vec<Part>) -> Applied {
     let applied = machine.apply(&Batch { stamp: at(stamp), parts });
-    check(machine).expect("the invariants hold");
+    check(machine, &NoBlobs).expect("the invariants hold");
     applied
 }
 
@@ -102,4 +111,9 @@ fn outcomes(applied: Applied) -> Vec<Outcome> {
         Some(PartOutcome::Applied(outcomes)) => outcomes,
         other => panic!("not applied: {other:?}"),
     }
+}
+
+fn pieces_of(stream: &Arc<LeavingStream>) -> impl Iterator<Item = Bytes> + use<> {
+    let mut pieces = StreamPieces::new(Arc::clone(stream));
+    std::iter::from_fn(move || pieces.next(&NoBlobs).expect("nothing is cold"))
 }

@@ -44,14 +44,9 @@ impl Shard {
             panic!("expected one stream in the outbox")
         };
         let (message_id, if_exists) = (*message_id, stream.if_exists());
-        let pieces = (0..).zip(stream.pieces());
+        let pieces = (0..).zip(pieces_of(stream));
         pieces
-            .map(|(index, piece)| OutboxCommand::ReceivePiece {
-                message_id,
-                index,
-                piece: piece.into(),
-                if_exists,
-            })
+            .map(|(index, piece)| OutboxCommand::ReceivePiece { message_id, index, piece, if_exists })
             .collect()
     }
 }

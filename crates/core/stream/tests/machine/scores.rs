@@ -124,14 +124,15 @@ fn an_index_follows_its_stream() {
 fn an_index_that_was_built_on_a_copy_catches_up_with_the_stream() {
     let mut machine = Machine::new(Settings::default());
     apply(&mut machine, 10, &(0..50_000).map(job).collect::<Vec<_>>());
-    let is_heavy =
-        |machine: &Machine, until| machine.estimate_bytes(at(50), &due(until)) > LIGHT_ANSWERS_BYTES_MAX;
+    let is_heavy = |machine: &Machine, until| {
+        machine.estimate_bytes(at(50), &due(until), &NoBlobs) > LIGHT_ANSWERS_BYTES_MAX
+    };
     let copy = machine.clone();
     let delete = Command::XDel(XDel { key: key("s"), ids: vec![EntryId::new(10, 1)] });
     apply(&mut machine, 10, &[delete, job(2)]);
     assert_eq!(found(&copy.query(at(50), &due(3))), [0, 1, 2, 3]);
     assert!(is_heavy(&machine, 3));
-    machine.adopt_index(&copy, &due(3));
+    machine.adopt_index(&copy, &due(3), &NoBlobs);
     assert!(!is_heavy(&machine, 3) && is_heavy(&machine, 50_000));
     assert_eq!(found(&machine.query(at(50), &due(3))), [0, 2, 50_000, 3]);
 }

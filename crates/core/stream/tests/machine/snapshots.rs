@@ -32,7 +32,7 @@ fn a_restored_machine_behaves_like_the_original() {
     let mut first = busy();
     let bytes: Vec<u8> = first.snapshot().chunks().flatten().collect();
     let mut second = restore(&bytes).expect("a whole snapshot restores");
-    check(&second).expect("the invariants hold");
+    check(&second, &NoBlobs).expect("the invariants hold");
     assert_eq!(second.digest(), first.digest());
     let parts = vec![part(7, 10, 3, &[xadd("s"), xadd("s")]), part(8, 1, 0, &[xadd("t")])];
     let applied = apply_parts(&mut first, 5000, parts.clone());
@@ -60,7 +60,7 @@ fn chunks_are_bounded_even_for_large_values() {
     large.fields = Fields::from_pairs([(&b"f"[..], &vec![7; 3 * SNAPSHOT_CHUNK_BYTES_MAX][..])]);
     apply(&mut machine, 1, &[Command::XAdd(large)]);
     let snapshot = machine.snapshot();
-    let chunks: Vec<Vec<u8>> = snapshot.chunks().collect();
+    let chunks: Vec<Bytes> = snapshot.chunks().collect();
     assert_eq!(chunks.len(), 4);
     assert!(chunks.iter().all(|chunk| chunk.len() <= SNAPSHOT_CHUNK_BYTES_MAX));
     let mut restore = SnapshotRestore::new();
@@ -119,4 +119,19 @@ fn a_last_id_that_is_set_back_past_a_tombstone_survives_a_snapshot() {
     }
     let earlier = outcomes(apply(&mut busy(), 5000, &[set(u64::MAX - 1, Some(u64::MAX))]));
     assert!(matches!(earlier[..], [Outcome::Rejected(_)]), "replicas of earlier releases refuse it");
+}
+
+/// Replicas of earlier releases compare digests with this one, and read its snapshots and dumps.
+#[test]
+fn without_history_the_bytes_are_those_of_earlier_releases() {
+    let mut machine = busy();
+    apply(&mut machine, 30, &[Command::Version(rivermark_types::versions::COPY_IDEMPOTENT_IDS)]);
+    let Outcome::Bytes(dump) = machine.query(at(30), &Query::Dump(key("s"))) else { panic!("no dump") };
+    // Both end with a hash of their contents.
+    let hash = |bytes: &[u8]| u64::from_le_bytes(*bytes.last_chunk().expect("it is not empty"));
+    let snapshot: Vec<u8> = machine.snapshot().chunks().flatten().collect();
+    assert_eq!(
+        (machine.digest(), snapshot.len(), hash(&snapshot), hash(&dump)),
+        (9343972194875700623, 337, 108603838629860805, 15710967203775314435)
+    );
 }

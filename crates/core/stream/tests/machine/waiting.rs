@@ -11,11 +11,11 @@ fn ready(available: u64) -> Readiness {
 }
 
 fn entries(machine: &Machine, after: u64) -> Readiness {
-    machine.readiness(at(0), &WaitCondition::Entries { key: key("s"), after: id(after) })
+    machine.readiness(at(0), &WaitCondition::Entries { key: key("s"), after: id(after) }, &NoBlobs)
 }
 
 fn in_group(machine: &Machine, now: u64) -> Readiness {
-    machine.readiness(at(now), &WaitCondition::Group { key: key("s"), group: group("g") })
+    machine.readiness(at(now), &WaitCondition::Group { key: key("s"), group: group("g") }, &NoBlobs)
 }
 
 #[test]

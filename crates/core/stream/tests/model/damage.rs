@@ -11,13 +11,14 @@ use rivermark_commands::codec::{
 };
 use rivermark_commands::command::ReadBudget;
 use rivermark_commands::query::*;
-use rivermark_commands::{Batch, DecodeError, Query};
+use rivermark_commands::{Batch, DecodeError, NoBlobs, Query};
 use rivermark_fuzz::decoder;
 use rivermark_stream::Machine;
 use rivermark_stream::invariants::check;
 use rivermark_types::{EntryId, GroupName, KeyPosition, Score, UnixMillis};
 
 use crate::commands::{command, key_of, prelude};
+use crate::fresh::AllFresh;
 use crate::{batch_of, machine};
 
 const CORPUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/corpus/");
@@ -98,7 +99,7 @@ fn a_machine_that_applies_damaged_batches_stays_valid() {
         let (mut machine, mut replica) = (busy(), busy());
         let applied = machine.apply(&batch);
         assert_eq!(replica.apply(&batch), applied);
-        assert_eq!(check(&machine), Ok(()));
+        assert_eq!(check(&machine, &NoBlobs), Ok(()));
         assert_eq!(machine.digest(), replica.digest());
         for outcome in applied.parts {
             let mut encoded = Vec::new();

@@ -1,21 +1,28 @@
 //! Compares the machine with the naive model: every outcome, every read, every invariant. On the way, the
 //! machine is replayed and restored from snapshots.
 
+mod cold;
 mod commands;
 mod damage;
+#[path = "../support/fresh.rs"]
+mod fresh;
+#[path = "../support/host.rs"]
+mod host;
 mod naive;
 mod newer;
 mod reading;
 mod scores;
+mod workload;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use fresh::AllFresh;
 use naive::Naive;
 use proptest::prelude::*;
 use rivermark_commands::outcome::{ConsumerInfo, Delivery, GroupInfo, PendingEntry, StreamHead};
 use rivermark_commands::query::{DeadlineForm, Direction, PendingRange, TimeToLive, XInfoConsumers, XRange};
-use rivermark_commands::{Batch, Command, Outcome, PartBuilder, PartOutcome, Query};
+use rivermark_commands::{Batch, Command, NoBlobs, Outcome, PartBuilder, PartOutcome, Query};
 use rivermark_stream::invariants::check;
 use rivermark_stream::{Machine, SnapshotRestore};
 use rivermark_types::{ConsumerName, EntryId, SessionId, StreamKey, UnixMillis, versions};
@@ -43,7 +50,7 @@ fn restored(machine: &Machine, cut: usize) -> Machine {
 }
 
 fn same_state(machine: &Machine, model: &Naive, now: u64) {
-    check(machine).expect("the invariants hold");
+    check(machine, &NoBlobs).expect("the invariants hold");
     for index in 0..commands::KEYS.len() {
         let key = commands::key_of(index);
         same_stream(machine, model, &key, now);
@@ -197,7 +204,7 @@ fn run(batches: &[(u64, Vec<Command>)], snapshot_every: usize, cut: usize) {
         same_state(&machine, &model, now);
         if at % snapshot_every == 0 {
             let again = restored(&machine, cut);
-            check(&again).expect("the invariants hold of a restored machine");
+            check(&again, &NoBlobs).expect("the invariants hold of a restored machine");
             assert_eq!(again.digest(), machine.digest());
             machine = again;
         }

@@ -5,6 +5,7 @@ use rivermark_commands::{Outcome, Query};
 use rivermark_stream::Machine;
 use rivermark_types::{Score, StreamKey, UnixMillis};
 
+use crate::fresh::AllFresh;
 use crate::naive::{Item, pack};
 
 const FIELDS: [&str; 2] = ["f", "g"];

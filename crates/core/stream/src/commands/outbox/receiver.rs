@@ -11,6 +11,7 @@ use rivermark_commands::{BlobResult, Outcome, Rejection};
 
 use crate::commands::rename::put;
 use crate::commands::{Change, integer, transaction};
+use crate::snapshot::RestoreError;
 
 pub(super) fn deliver(
     change: &mut Change<'_>,
@@ -150,6 +151,7 @@ fn apply_all_queued(change: &mut Change<'_>) -> BlobResult<()> {
         .try_for_each(|shard_pair| apply_queued(change, shard_pair))
 }
 
+/// An empty piece says that the sender cannot read the stream. The move is then refused, unless the stream has arrived.
 pub(super) fn receive_piece(
     change: &mut Change<'_>,
     message_id: MessageId,
@@ -162,7 +164,11 @@ pub(super) fn receive_piece(
         return Ok(change.cross_shard.outcome_of_move(message_id));
     }
     let arriving = change.cross_shard.inbox.arriving.entry(message_id).or_default();
-    let complete = if index == arriving.pieces { arriving.push(piece, change.context) } else { Ok(None) };
+    let complete = match piece {
+        [] => Err(RestoreError::Incomplete),
+        _ if index == arriving.pieces => arriving.push(piece, change.context),
+        _ => Ok(None),
+    };
     let outcome = match complete {
         Ok(None) => return Ok(integer(arriving.pieces)),
         Ok(Some((key, _))) if !is_reserved && if_exists == IfExists::Keep && change.exists(&key) => {
