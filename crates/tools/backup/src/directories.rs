@@ -2,7 +2,7 @@
 //!
 //! Only one shard is in memory at a time, so its log is replayed more than once: first to learn which outbox messages
 //! it has sent and received, again if a receiver lacks messages that were acknowledged, and finally to save it with the
-//! messages of the others.
+//! messages of the others. Cold entries stay in the history files, and each blob is taken from any directory that has it.
 
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,18 +11,21 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
+use bytes::Bytes;
 use rivermark_cluster::{METADATA, Topology};
 use rivermark_commands::command::ShardPair;
-use rivermark_commands::{Batch, MachineKind, StateMachine};
+use rivermark_commands::{
+    ApplyError, Batch, BlobLocation, BlobResult, Blobs, MachineKind, MissingBlob, StateMachine,
+};
 use rivermark_output::{printable, say_err};
-use rivermark_raft::OfflineReader;
+use rivermark_raft::{LogEnd, OfflineReader};
 use rivermark_stream::backup::{Ledger, PrunedShard, Pruner, StreamImage};
 use rivermark_stream::{LeavingStream, Machine, OutboxMessage, STREAMS};
-use rivermark_types::{ShardId, StreamKey, UnixMillis};
+use rivermark_types::{BlobRef, ShardId, StreamKey, UnixMillis};
 
 use crate::destination::Destination;
-use crate::packing::cut;
+use crate::packing::{Damage, cut, entries_at};
 use crate::progress::Progress;
 use crate::writer::{BackupSource, Writer};
 
@@ -44,6 +47,21 @@ pub(crate) struct Directories {
     missing_shards: Vec<u32>,
     /// The index of the directory from which each shard is read.
     sources: BTreeMap<ShardId, usize>,
+    /// The shards whose missing entries are dropped before each replay.
+    with_gaps: BTreeSet<ShardId>,
+}
+
+/// The history files of all directories.
+struct AllBlobs<B>(Vec<B>);
+
+impl<B: Blobs> Blobs for AllBlobs<B> {
+    fn cached(&self, _: BlobRef) -> Option<Bytes> {
+        None
+    }
+
+    fn get(&self, blob: BlobRef) -> BlobResult<Bytes> {
+        self.0.iter().find_map(|blobs| blobs.get(blob).ok()).ok_or(MissingBlob(blob))
+    }
 }
 
 impl Directories {
@@ -57,7 +75,8 @@ impl Directories {
         {
             bail!("{} and {} belong to different clusters", directories[0].name, other.name);
         }
-        Ok(Self { directories, may_be_partial, missing_shards: Vec::new(), sources: BTreeMap::new() })
+        let (missing_shards, sources, with_gaps) = Default::default();
+        Ok(Self { directories, may_be_partial, missing_shards, sources, with_gaps })
     }
 
     /// Adds all streams to `writer`. The moment is that of the latest change in any shard.
@@ -76,18 +95,20 @@ impl Directories {
             ledger.add(shard, &machine);
             present.push(shard);
         }
+        let blobs = &self.blobs();
         for sender in
             ledger.pairs_with_gaps().iter().map(|shard_pair| shard_pair.from).collect::<BTreeSet<_>>()
         {
-            self.replay_again(sender, |machine, batch| {
+            self.replay_again(sender, blobs, |machine, batch| {
                 ledger.recover(machine, batch);
-                machine.apply(batch);
+                machine.try_apply(batch, blobs).map(drop)
             })?;
         }
         let (mut torn, mut displaced) = (ledger.pairs_with_gaps(), Vec::new());
         for shard in present {
             let mut pruner = Pruner::new(&ledger, shard);
-            let machine = self.replay_again(shard, |machine, batch| pruner.apply(machine, batch))?;
+            let machine =
+                self.replay_again(shard, blobs, |machine, batch| pruner.apply(machine, batch, blobs))?;
             let PrunedShard { machine, removed, kept } = pruner.finish(machine);
             for ShardPair { from, to } in removed {
                 say_err!(
@@ -96,8 +117,10 @@ impl Directories {
             }
             torn.extend(kept);
             let bytes = machine.memory_bytes() as u64;
-            let completed = machine.complete(moment, ledger.incoming(shard));
-            add(writer, completed.snapshot.stream_images(), bytes)?;
+            let completed = machine.clone().complete(moment, ledger.incoming(shard), blobs);
+            let completed =
+                completed.map_err(|missing| lost(&Damage::in_machine(&machine, missing, blobs)))?;
+            add(writer, completed.snapshot.stream_images(), blobs, bytes)?;
             displaced.extend(completed.displaced);
         }
         let to_missing = self.missing_shards.iter().flat_map(|shard| ledger.incoming(ShardId::new(*shard)));
@@ -105,71 +128,79 @@ impl Directories {
             OutboxMessage::Stream(stream) => Some(stream),
             _ => None,
         }));
-        add_displaced(writer, &displaced)?;
+        add_displaced(writer, &displaced, blobs)?;
         warn_of_torn(
             &torn,
             "their replicas stopped too far apart. Add a more recent data directory if there is one",
         );
         warn_of_torn(&ledger.pairs_of_missing_shards(), "one of them is missing");
-        Ok(BackupSource { moment, topology, missing_shards: self.missing_shards })
+        Ok(BackupSource { moment, topology, missing_shards: self.missing_shards.clone() })
+    }
+
+    fn blobs(&self) -> impl Blobs {
+        AllBlobs(self.directories.iter().map(|directory| directory.data.blobs()).collect())
     }
 
     fn replay_again(
         &self,
         shard: ShardId,
-        mut apply: impl FnMut(&mut Machine, &Batch),
+        blobs: &dyn Blobs,
+        mut apply: impl FnMut(&mut Machine, &Batch) -> BlobResult<()>,
     ) -> anyhow::Result<Machine> {
-        let directory = &self.directories[self.sources[&shard]];
-        let replayed = directory.data.replay(shard, STREAMS, &mut |machine, payload| {
-            let machine: &mut dyn Any = machine;
-            apply(machine.downcast_mut().expect("the kind makes this machine"), &Batch::decode(payload)?);
-            Ok(())
+        let (directory, mut gaps) = (&self.directories[self.sources[&shard]], Vec::new());
+        let gaps = self.with_gaps.contains(&shard).then_some(&mut gaps);
+        let replayed = directory.replay((shard, STREAMS), blobs, gaps, |machine, payload| {
+            Ok(apply(streams_of(machine).expect("the kind makes this machine"), &Batch::decode(payload)?)?)
         });
+        if let Some(damage) = replayed.as_ref().err().and_then(Damage::behind) {
+            return Err(lost(damage));
+        }
         Ok(*downcast(replayed.with_context(|| format!("cannot read shard {shard} in {}", directory.name))?))
     }
 
     /// Returns `None` if the shard is left out.
     fn machine<M: Any>(&mut self, shard: ShardId, kind: MachineKind) -> anyhow::Result<Option<Box<M>>> {
-        let report_unusable = |directory: &Directory, error: &io::Error| {
-            say_err!("shard {shard}: cannot use {}: {error}", directory.name)
-        };
-        let log_end = |directory: &Directory| {
-            directory.data.log_end(shard).inspect_err(|error| report_unusable(directory, error)).ok()?
-        };
-        let mut replicas: Vec<_> = self
-            .directories
-            .iter()
-            .enumerate()
-            .filter_map(|(index, directory)| Some((log_end(directory)?, index, directory)))
-            .collect();
-        replicas.sort_by_key(|(log_end, ..)| std::cmp::Reverse(*log_end));
-        for (log_end, index, directory) in replicas {
-            match directory
-                .data
-                .replay(shard, kind, &mut |machine, payload| machine.apply_payload(payload).map(drop))
-            {
-                Ok(machine) => {
-                    say_err!(
-                        "shard {shard}: read from {} up to log entry {}",
-                        directory.name,
-                        log_end.index()
-                    );
-                    for other in self
-                        .directories
-                        .iter()
-                        .filter(|other| directory.data.lacks_commit_of(&other.data, shard))
-                    {
-                        say_err!(
-                            "warning: shard {shard}: {} has committed writes that {} lacks. Back it up separately to save them",
-                            other.name,
-                            directory.name
-                        );
-                    }
-                    self.sources.insert(shard, index);
-                    return Ok(Some(downcast(machine)));
+        let mut damage = None;
+        for (log_end, index) in self.replicas(shard, kind) {
+            let (directory, blobs, mut gaps) = (&self.directories[index], self.blobs(), Vec::new());
+            let replayed = directory.replay(
+                (shard, kind),
+                &blobs,
+                self.may_be_partial.then_some(&mut gaps),
+                |machine, payload| machine.apply_payload(payload, &blobs).map(drop),
+            );
+            drop(blobs);
+            let machine = match replayed {
+                Ok(machine) => machine,
+                Err(error) => {
+                    report_unusable(shard, directory, &error);
+                    damage = damage.or(Damage::behind(&error).map(|damage| (log_end, damage.clone())));
+                    continue;
                 }
-                Err(error) => report_unusable(directory, &error),
+            };
+            // An older log only succeeds because it lacks the writes that need the damaged entries.
+            if damage.as_ref().is_some_and(|(newest, _)| log_end < *newest) {
+                break;
             }
+            say_err!("shard {shard}: read from {} up to log entry {}", directory.name, log_end.index());
+            for other in
+                self.directories.iter().filter(|other| directory.data.lacks_commit_of(&other.data, shard))
+            {
+                say_err!(
+                    "warning: shard {shard}: {} has committed writes that {} lacks. Back it up separately to save them",
+                    other.name,
+                    directory.name
+                );
+            }
+            for gap in &gaps {
+                say_err!("the backup is partial: it lacks {}, which are damaged", entries_at(gap));
+                self.with_gaps.insert(shard);
+            }
+            self.sources.insert(shard, index);
+            return Ok(Some(downcast(machine)));
+        }
+        if let Some((_, damage)) = damage.filter(|_| !self.may_be_partial) {
+            return Err(lost(&damage));
         }
         ensure!(
             self.may_be_partial,
@@ -178,6 +209,30 @@ impl Directories {
         );
         self.missing_shards.push(shard.get());
         Ok(None)
+    }
+
+    /// The directories that have the shard, with the ends of their logs, the best first.
+    fn replicas(&self, shard: ShardId, kind: MachineKind) -> Vec<(LogEnd, usize)> {
+        let of_directory = |(index, directory): (usize, &Directory)| {
+            let log_end =
+                directory.data.log_end(shard).inspect_err(|error| report_unusable(shard, directory, error));
+            Some((log_end.ok()??, index))
+        };
+        let mut replicas: Vec<_> = self.directories.iter().enumerate().filter_map(of_directory).collect();
+        replicas.sort_by_key(|(log_end, _)| std::cmp::Reverse(*log_end));
+        // What no history file has any more may still be in the log of a replica with an older snapshot.
+        let has_no_gaps = |(_, index): &(LogEnd, usize)| {
+            let mut gaps = Vec::new();
+            let restored =
+                self.directories[*index].replay((shard, kind), &self.blobs(), Some(&mut gaps), |_, _| Ok(()));
+            restored.is_ok() && gaps.is_empty()
+        };
+        if let Some(newest @ [_, _, ..]) = replicas.chunk_by_mut(|one, next| one.0 == next.0).next()
+            && let Some(at) = newest.iter().position(has_no_gaps)
+        {
+            newest[..=at].rotate_right(1);
+        }
+        replicas
     }
 }
 
@@ -196,6 +251,48 @@ impl Directory {
         }
         Ok(Self { name: path.display().to_string(), data: OfflineReader::open(path)?, _lock: lock })
     }
+
+    /// With `gaps`, entries that cannot be read are dropped from the snapshot, and listed there.
+    fn replay(
+        &self,
+        (shard, kind): (ShardId, MachineKind),
+        blobs: &dyn Blobs,
+        mut gaps: Option<&mut Vec<BlobLocation>>,
+        mut apply: impl FnMut(&mut dyn StateMachine, &Bytes) -> Result<(), ApplyError>,
+    ) -> io::Result<Box<dyn StateMachine>> {
+        let mut prepare = |machine: &mut dyn StateMachine| {
+            if let Some((gaps, machine)) = gaps.as_mut().zip(streams_of(machine)) {
+                gaps.extend(machine.drop_missing_entries(blobs).map_err(io::Error::other)?);
+            }
+            Ok(())
+        };
+        let mut damage = None;
+        let replayed = self.data.replay(shard, kind, &mut prepare, &mut |machine, payload| {
+            let applied = apply(machine, payload);
+            if let Err(ApplyError::Missing(missing)) = applied {
+                damage = Some(Damage::in_machine(machine, missing, blobs));
+            }
+            applied
+        });
+        replayed.map_err(|error| damage.map_or(error, io::Error::other))
+    }
+}
+
+fn report_unusable(shard: ShardId, directory: &Directory, error: &io::Error) {
+    let predicate = if Damage::behind(error).is_some() { " are damaged or missing" } else { "" };
+    say_err!("shard {shard}: cannot use {}: {error}{predicate}", directory.name);
+}
+
+fn lost(damage: &Damage) -> anyhow::Error {
+    anyhow!(
+        "{damage} are damaged or missing in every data directory: add another node's directory with --folder, or add \
+         --partial to save the rest"
+    )
+}
+
+fn streams_of(machine: &mut dyn StateMachine) -> Option<&mut Machine> {
+    let machine: &mut dyn Any = machine;
+    machine.downcast_mut()
 }
 
 fn downcast<M: Any>(machine: Box<dyn StateMachine>) -> Box<M> {
@@ -216,7 +313,11 @@ fn warn_of_torn(lanes: &BTreeSet<ShardPair>, reason: &str) {
 }
 
 /// Must come last, because a changed name may belong to any shard.
-fn add_displaced(writer: &mut Writer<Destination>, streams: &[Arc<LeavingStream>]) -> anyhow::Result<()> {
+fn add_displaced(
+    writer: &mut Writer<Destination>,
+    streams: &[Arc<LeavingStream>],
+    blobs: &dyn Blobs,
+) -> anyhow::Result<()> {
     for mut stream in streams.iter().map(|stream| stream.image()) {
         while writer.catalog.contains(&stream.key) {
             stream.key =
@@ -226,7 +327,7 @@ fn add_displaced(writer: &mut Writer<Destination>, streams: &[Arc<LeavingStream>
             "a stream that RENAME or COPY was moving between shards is kept as {}",
             printable(stream.key.name())
         );
-        add(writer, std::iter::once(stream), 0)?;
+        add(writer, std::iter::once(stream), blobs, 0)?;
     }
     Ok(())
 }
@@ -234,11 +335,15 @@ fn add_displaced(writer: &mut Writer<Destination>, streams: &[Arc<LeavingStream>
 fn add<'a>(
     writer: &mut Writer<Destination>,
     streams: impl Iterator<Item = StreamImage<'a>>,
+    blobs: &dyn Blobs,
     bytes: u64,
 ) -> anyhow::Result<()> {
     let progress = Progress::new("backing up", bytes);
-    let written = cut(streams, std::iter::empty(), &mut |piece| {
+    let written = cut(streams, std::iter::empty(), blobs, &mut |piece| {
         writer.add(&piece).map(|bytes| progress.advance(bytes))
     });
+    if let Some(damage) = written.as_ref().err().and_then(Damage::behind) {
+        return Err(lost(damage));
+    }
     written.with_context(|| format!("cannot write {}", writer.out.name))
 }

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rivermark_cluster::versions;
-use rivermark_commands::Outcome;
 use rivermark_commands::command::{MessageId, OutboxCommand, Scope, ShardPair};
+use rivermark_commands::{Blobs, Outcome};
 use rivermark_raft::mutants::{self, Mutant};
-use rivermark_raft::{RaftNode, Replica, is_offloading_disabled};
+use rivermark_raft::{PinnedBlobs, RaftNode, ReadColdError, Replica, is_offloading_disabled};
 use rivermark_stream::{Machine, OutboxMessage};
 use rivermark_types::limits::MOVE_LEASE_MS;
 use rivermark_types::{ShardId, UnixMillis};
@@ -24,7 +24,7 @@ use tonic::{Status, Streaming};
 use crate::access::ShardAccess;
 use crate::catalog::decode_listing;
 use crate::loads::split_into_calls;
-use crate::packing::cut;
+use crate::packing::{Damage, cut};
 
 /// The longest that one attempt blocks a write, even if the caller stops or dies.
 pub(crate) const WRITE_PAUSE_MAX: Duration = Duration::from_millis(500);
@@ -45,6 +45,8 @@ pub(crate) struct Export {
 /// A copy of the machine, and when it was made.
 struct Image {
     machine: Machine,
+    /// Keeps the history files that the copy refers to.
+    blobs: PinnedBlobs,
     moment: UnixMillis,
 }
 
@@ -89,8 +91,9 @@ impl Export {
             let more = std::iter::from_fn(|| runtime.block_on(requests.message()).ok().flatten());
             let known = std::iter::once(known).chain(more.map(|request| request.known));
             let mut send = |part| out.blocking_send(Ok(response(part))).map_err(io::Error::other);
-            if let Err(error) = send_pieces(image, incoming, known, &mut send) {
-                drop(out.blocking_send(Err(Status::unavailable(error.to_string()))));
+            let blobs = image.blobs.clone().repairing(runtime.clone());
+            if let Err(error) = send_pieces(&image, &blobs, incoming, known, &mut send) {
+                drop(out.blocking_send(Err(runtime.block_on(failure(error, &image.blobs)))));
             }
         })?;
         Ok(())
@@ -124,10 +127,10 @@ impl Export {
     }
 
     async fn send_image(&mut self, moment: UnixMillis) -> Result<Image, Status> {
-        let machine = self.replica.with_machine(Machine::clone);
+        let (machine, blobs) = self.replica.with_pinned(Machine::clone);
         let (move_balance, bytes) = (machine.move_balance(), machine.memory_bytes() as u64);
         self.send(Part::Image(wire::Image { moment_ms: moment.get(), move_balance, bytes })).await?;
-        Ok(Image { machine, moment })
+        Ok(Image { machine, blobs, moment })
     }
 
     /// A simulation has no threads, so all pieces are made before the first is sent.
@@ -141,10 +144,13 @@ impl Export {
         while let Some(request) = self.requests.message().await? {
             known.push(request.known);
         }
-        send_pieces(image, incoming, known.into_iter(), &mut |part| {
+        let made = send_pieces(&image, &image.blobs, incoming, known.into_iter(), &mut |part| {
             parts.push(part);
             Ok(())
-        })?;
+        });
+        if let Err(error) = made {
+            return Err(failure(error, &image.blobs).await);
+        }
         for part in parts {
             self.send(part).await?;
         }
@@ -196,15 +202,17 @@ async fn stop_moves(shards: &Arc<dyn ShardAccess>, replica: &Replica) -> Result<
 }
 
 fn send_pieces(
-    image: Image,
+    image: &Image,
+    blobs: &dyn Blobs,
     incoming: BTreeMap<MessageId, OutboxMessage>,
     known: impl Iterator<Item = Bytes>,
     send: &mut dyn FnMut(Part) -> io::Result<()>,
 ) -> io::Result<()> {
-    let snapshot = image.machine.complete(image.moment, incoming).snapshot;
+    let damaged = |missing| io::Error::other(Damage::in_machine(&image.machine, missing, blobs));
+    let snapshot = image.machine.clone().complete(image.moment, incoming, blobs).map_err(damaged)?.snapshot;
     // A listing that does not arrive only makes the backup larger.
     let known = known.map_while(|listing| decode_listing(&listing).ok()).flatten();
-    cut(snapshot.stream_images(), known, &mut |piece| {
+    cut(snapshot.stream_images(), known, blobs, &mut |piece| {
         send(Part::Piece(wire::Piece {
             checksum: piece.checksum(),
             data: piece.data,
@@ -212,6 +220,21 @@ fn send_pieces(
         }))
     })?;
     send(Part::End(End {}))
+}
+
+/// The caller tries again, unless entries are lost.
+async fn failure(error: io::Error, blobs: &PinnedBlobs) -> Status {
+    let Some(damage) = Damage::behind(&error) else { return Status::unavailable(error.to_string()) };
+    match blobs.read(damage.blob, |blob, blobs| blobs.get(*blob)).await {
+        Ok(_) => Status::unavailable(format!("{damage} had to be repaired")),
+        Err(ReadColdError::Unavailable) => {
+            Status::unavailable(format!("{damage} are damaged, and no replica that has them responds"))
+        }
+        Err(ReadColdError::Lost(..)) => Status::failed_precondition(format!(
+            "{damage} are damaged on every replica: restore or trim them, and back up again. To save everything else as it \
+             is, stop the nodes and use --folder with --partial"
+        )),
+    }
 }
 
 fn response(part: Part) -> wire::ExportResponse {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rivermark_commands::command::Settings;
-use rivermark_commands::{Batch, Command, PartBuilder};
+use rivermark_commands::{Batch, Command, NoBlobs, PartBuilder};
 use rivermark_raft::AdminClient;
 use rivermark_stream::Machine;
 use rivermark_types::{SessionId, StreamKey};
@@ -50,7 +50,10 @@ impl InMemoryBackup {
             for load in target.loads(LOAD_BYTES_TARGET, |span| chain.records(span)) {
                 part.push(&Command::Load(load?));
             }
-            machine.apply(&Batch { stamp: chain.latest().summary.moment, parts: vec![part.finish()] });
+            machine.try_apply(
+                &Batch { stamp: chain.latest().summary.moment, parts: vec![part.finish()] },
+                &NoBlobs,
+            )?;
         }
         Ok(machine)
     }

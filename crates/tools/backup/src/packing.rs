@@ -4,14 +4,17 @@
 //! is read.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::io;
+use std::{fmt, io};
 
 use bytes::Bytes;
 use rivermark_commands::codec::WireValue;
+use rivermark_commands::{BlobLocation, BlobResult, Blobs, MissingBlob, StateMachine};
 use rivermark_stream::backup::{StreamImage, StreamRecord, fingerprint};
+use rivermark_types::BlobRef;
 
 use crate::catalog::{LISTED_SPANS_MAX, ListedStream, PIECE_BYTES_TARGET, PieceLocation, Span};
 use crate::frame::Compressor;
+use crate::report::stream_name;
 
 /// Larger spans make the catalog smaller. Smaller ones make the next backup write less around a deleted entry.
 const SPAN_BYTES_TARGET: usize = 128 * 1024;
@@ -32,10 +35,42 @@ impl Piece {
     }
 }
 
-/// Passes the pieces of `streams` to `emit`. Both they and `known` are in the order of keys.
+/// Entries that cannot be read. It is displayed as the subject of a sentence.
+#[derive(Clone, Debug, thiserror::Error)]
+pub(crate) struct Damage {
+    pub blob: BlobRef,
+    location: Option<BlobLocation>,
+}
+
+impl Damage {
+    pub fn in_machine(machine: &dyn StateMachine, MissingBlob(blob): MissingBlob, blobs: &dyn Blobs) -> Self {
+        Self { blob, location: machine.locate(blob, blobs) }
+    }
+
+    pub fn behind(error: &io::Error) -> Option<&Self> {
+        error.get_ref()?.downcast_ref()
+    }
+}
+
+impl fmt::Display for Damage {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.location {
+            Some(location) => out.write_str(&entries_at(location)),
+            None => write!(out, "the entries of blob {}", self.blob.id),
+        }
+    }
+}
+
+pub(crate) fn entries_at(BlobLocation { key, first, last }: &BlobLocation) -> String {
+    format!("entries {first} to {last} of {}", stream_name(key))
+}
+
+/// Passes the pieces of `streams` to `emit`. Both they and `known` are in the order of keys. Blocks of known spans are not
+/// read. If a blob is missing, a [`Damage`] is behind the error.
 pub(crate) fn cut<'a>(
     streams: impl Iterator<Item = StreamImage<'a>>,
     known: impl Iterator<Item = ListedStream>,
+    blobs: &dyn Blobs,
     emit: &mut dyn FnMut(Piece) -> io::Result<()>,
 ) -> io::Result<()> {
     let mut packer = Packer {
@@ -43,6 +78,7 @@ pub(crate) fn cut<'a>(
         listing: Vec::new(),
         scratch: Vec::new(),
         compressor: Compressor::new()?,
+        blobs,
         emit,
     };
     let mut known = known.peekable();
@@ -59,6 +95,7 @@ struct Packer<'a> {
     listing: Vec<u8>,
     scratch: Vec<u8>,
     compressor: Compressor,
+    blobs: &'a dyn Blobs,
     emit: &'a mut dyn FnMut(Piece) -> io::Result<()>,
 }
 
@@ -66,8 +103,11 @@ impl Packer<'_> {
     fn add(&mut self, stream: &StreamImage<'_>, known: BTreeMap<u32, Span>) -> io::Result<()> {
         let mut listed =
             ListedStream { key: stream.key.clone(), outline: stream.outline(), spans: Vec::new() };
-        let mut cursor = Cursor { rest: stream.records().fuse(), ahead: VecDeque::new(), known };
-        while let Some(span) = cursor.take_known().or_else(|| self.store(&cursor.take_new())) {
+        let blobs = self.blobs;
+        let damaged =
+            |MissingBlob(blob)| io::Error::other(Damage { blob, location: stream.locate(blob, blobs) });
+        let mut cursor = Cursor { rest: stream.records(blobs).fuse(), ahead: VecDeque::new(), known };
+        while let Some(span) = self.next_span(&mut cursor).map_err(damaged)? {
             listed.spans.push(span);
             if self.data.len() >= PIECE_BYTES_TARGET || listed.spans.len() >= LISTED_SPANS_MAX {
                 listed.encode(&mut self.listing);
@@ -79,17 +119,23 @@ impl Packer<'_> {
         if self.listing.len() >= PIECE_BYTES_TARGET { self.flush() } else { Ok(()) }
     }
 
-    fn store(&mut self, records: &[StreamRecord<'_>]) -> Option<Span> {
-        let start = self.data.len();
-        records.iter().for_each(|record| record.write(&mut self.data, &mut self.scratch));
-        Some(Span {
-            start_hash: start_hash(records.first()?),
-            fingerprint: fingerprint(records),
+    fn next_span<'a>(
+        &mut self,
+        cursor: &mut Cursor<'a, impl Iterator<Item = BlobResult<StreamRecord<'a>>>>,
+    ) -> BlobResult<Option<Span>> {
+        if let Some(known) = cursor.take_known()? {
+            return Ok(Some(known));
+        }
+        let (records, start) = (cursor.take_new()?, self.data.len());
+        records.iter().try_for_each(|record| record.write(&mut self.data, &mut self.scratch))?;
+        Ok(records.first().map(|first| Span {
+            start_hash: start_hash(first),
+            fingerprint: fingerprint(&records),
             records: records.len() as u32,
             piece: PieceLocation::ENCLOSED,
             start: start as u32,
             bytes: (self.data.len() - start) as u32,
-        })
+        }))
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -106,28 +152,28 @@ struct Cursor<'a, I> {
     known: BTreeMap<u32, Span>,
 }
 
-impl<'a, I: Iterator<Item = StreamRecord<'a>>> Cursor<'a, I> {
-    fn take_known(&mut self) -> Option<Span> {
-        let first = start_hash(self.peek(0)?);
-        let span = *self.known.get(&first)?;
+impl<'a, I: Iterator<Item = BlobResult<StreamRecord<'a>>>> Cursor<'a, I> {
+    fn take_known(&mut self) -> BlobResult<Option<Span>> {
+        let first = self.peek(0)?.map(start_hash);
+        let Some(&span) = first.and_then(|first| self.known.get(&first)) else { return Ok(None) };
         let (count, mut bytes) = (span.records as usize, 0);
         for index in 0..count {
-            if bytes > SPAN_BYTES_TARGET {
-                return None;
+            match self.peek(index)? {
+                Some(record) if bytes <= SPAN_BYTES_TARGET => bytes += record.bytes,
+                _ => return Ok(None),
             }
-            bytes += self.peek(index)?.bytes;
         }
         if count == 0 || fingerprint(self.ahead.range(..count)) != span.fingerprint {
-            return None;
+            return Ok(None);
         }
         self.ahead.drain(..count);
-        Some(span)
+        Ok(Some(span))
     }
 
     /// Takes the records up to the next span boundary; none at the end of the stream.
-    fn take_new(&mut self) -> Vec<StreamRecord<'a>> {
+    fn take_new(&mut self) -> BlobResult<Vec<StreamRecord<'a>>> {
         let (mut count, mut bytes) = (0, 0);
-        while let Some(record) = self.peek(count) {
+        while let Some(record) = self.peek(count)? {
             bytes += record.bytes;
             let (is_boundary, start_hash) = (record.is_boundary, start_hash(record));
             if count > 0 && (is_boundary || bytes > SPAN_BYTES_TARGET || self.known.contains_key(&start_hash))
@@ -136,14 +182,16 @@ impl<'a, I: Iterator<Item = StreamRecord<'a>>> Cursor<'a, I> {
             }
             count += 1;
         }
-        self.ahead.drain(..count).collect()
+        Ok(self.ahead.drain(..count).collect())
     }
 
-    fn peek(&mut self, index: usize) -> Option<&StreamRecord<'a>> {
-        while self.ahead.len() <= index {
-            self.ahead.push_back(self.rest.next()?);
+    fn peek(&mut self, index: usize) -> BlobResult<Option<&StreamRecord<'a>>> {
+        while self.ahead.len() <= index
+            && let Some(record) = self.rest.next()
+        {
+            self.ahead.push_back(record?);
         }
-        self.ahead.get(index)
+        Ok(self.ahead.get(index))
     }
 }
 

@@ -130,6 +130,9 @@ fn held(outcome: &Outcome) -> Result<i64, Status> {
         Outcome::Rejected(Rejection::MemoryShort) => Err(Status::resource_exhausted(
             "a node's machine or container is low on memory: give it more memory",
         )),
+        Outcome::Rejected(Rejection::DiskShort) => Err(Status::resource_exhausted(
+            "a node's disk is nearly full: give it more space. `rivermark cluster status` names the node",
+        )),
         other => Err(unexpected(other)),
     }
 }

@@ -4,6 +4,11 @@
 mod commands;
 mod damage;
 mod files;
+#[path = "../../../core/stream/tests/support/fresh.rs"]
+mod fresh;
+mod history;
+#[path = "../../../core/stream/tests/support/host.rs"]
+mod host;
 mod loading;
 mod round_trip;
 
@@ -13,12 +18,13 @@ use bytes::Bytes;
 use rivermark_cluster::Topology;
 use rivermark_commands::command::{Load, MissingKey, NewEntryId, Settings, XAdd};
 use rivermark_commands::query::{DeadlineForm, TimeToLive};
-use rivermark_commands::{Batch, Command, Fields, Outcome, PartBuilder, PartOutcome, Query};
+use rivermark_commands::{Batch, Blobs, Command, Fields, NoBlobs, Outcome, PartBuilder, PartOutcome, Query};
 use rivermark_stream::Machine;
 use rivermark_stream::invariants::check;
 use rivermark_types::{SessionId, StreamKey, UnixMillis};
 
 use self::commands::key_of;
+use self::fresh::AllFresh;
 use crate::chain::Chain;
 use crate::loads::{LOAD_BYTES_TARGET, Target};
 use crate::packing::cut;
@@ -31,7 +37,7 @@ fn apply(machine: &mut Machine, commands: impl IntoIterator<Item = Command>) -> 
     let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
     commands.into_iter().for_each(|command| part.push(&command));
     let mut applied = machine.apply(&Batch { stamp: NOW, parts: vec![part.finish()] });
-    check(machine).expect("the invariants hold");
+    check(machine, &NoBlobs).expect("the invariants hold");
     let Some(PartOutcome::Applied(outcomes)) = applied.parts.pop() else { panic!("not applied") };
     outcomes
 }
@@ -66,15 +72,23 @@ fn finished(mut writer: Writer<Vec<u8>>) -> Vec<u8> {
 }
 
 fn back_up(machine: &Machine, id: u64, since: Option<&Vec<u8>>) -> Vec<u8> {
+    back_up_with(machine, &NoBlobs, id, since).expect("in memory")
+}
+
+fn back_up_with(
+    machine: &Machine,
+    blobs: &dyn Blobs,
+    id: u64,
+    since: Option<&Vec<u8>>,
+) -> std::io::Result<Vec<u8>> {
     let base = since.map(|bytes| open(bytes).expect("a backup"));
     let known = base.as_ref().map(|base| base.catalog().expect("a catalog")).unwrap_or_default();
     let mut writer =
         Writer::new(Vec::new(), id, base.map(|base| base.lineage()).unwrap_or_default()).expect("in memory");
-    cut(machine.snapshot().stream_images(), known.streams().cloned(), &mut |piece| {
+    cut(machine.snapshot().stream_images(), known.streams().cloned(), blobs, &mut |piece| {
         writer.add(&piece).map(drop)
-    })
-    .expect("in memory");
-    finished(writer)
+    })?;
+    Ok(finished(writer))
 }
 
 fn open(bytes: &[u8]) -> anyhow::Result<BackupFile> {

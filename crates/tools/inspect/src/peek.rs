@@ -2,6 +2,8 @@
 
 use std::cmp::Reverse;
 
+use rivermark_commands::Blobs;
+use rivermark_commands::query::Direction;
 use rivermark_stream::Machine;
 use rivermark_stream::inspect::{EntryView, GroupView, PendingView, StreamView};
 use rivermark_types::{DatabaseIndex, EntryId, GroupName, StreamKey, UnixMillis};
@@ -48,6 +50,8 @@ pub struct Detail {
 /// A replica as one user sees it.
 pub struct Peek<'a> {
     pub machine: &'a Machine,
+    /// If one is missing, the result is incomplete. Only these can tell the caller so.
+    pub blobs: &'a dyn Blobs,
     /// The result of the last scan of the machine.
     pub table: &'a Table,
     pub now: UnixMillis,
@@ -67,7 +71,7 @@ impl Peek<'_> {
             return Err(if sees_any { Failure::may_not_run(visibility.command()) } else { missing() });
         }
         let key = StreamKey::new(DatabaseIndex::new(db).ok_or_else(missing)?, stream.0.clone());
-        read(self.machine.view_of(&key, self.now).ok_or_else(missing)?)
+        read(self.machine.view_of(&key, self.now, self.blobs).ok_or_else(missing)?)
     }
 
     pub fn stream(
@@ -136,12 +140,12 @@ impl Peek<'_> {
         let to = request.to.map_or(EntryId::MAX, |id| id.0);
         self.read((&request.stream, request.db), visibility, |view| {
             let Some(group) = &request.group else {
-                let found: &mut dyn Iterator<Item = EntryView<'_>> = match request.from {
+                let found: &mut dyn Iterator<Item = EntryView> = match request.from {
                     _ if !request.ids.is_empty() => &mut request.ids.iter().filter_map(|id| view.entry(id.0)),
-                    Some(_) => &mut view.oldest_first(&from, &to),
-                    None => &mut view.newest_first(&to),
+                    Some(_) => &mut view.entries(from, to, Direction::Forward),
+                    None => &mut view.entries(from, to, Direction::Backward),
                 };
-                return Ok(self.fill(request, found, |entry| clipped(entry.id(), Some(entry), request)));
+                return Ok(self.fill(request, found, |entry| clipped(entry.id, Some(entry), request)));
             };
             let name = GroupName::new(group.0.clone());
             let group = view.group(&name).ok_or_else(|| Failure::no_group(&request.stream, group))?;
@@ -156,7 +160,7 @@ impl Peek<'_> {
             let may_read = (self.may)(Visibility::Entries, request.db, &request.stream.0);
             Ok(self.fill(request, found, |pending| Entry {
                 delivery: Some(delivery(&pending)),
-                ..clipped(pending.id, view.entry(pending.id).filter(|_| may_read), request)
+                ..clipped(pending.id, may_read.then(|| view.entry(pending.id)).flatten(), request)
             }))
         })
     }
@@ -203,7 +207,7 @@ fn delivery(pending: &PendingView<'_>) -> Delivery {
     }
 }
 
-fn clipped(id: EntryId, view: Option<EntryView<'_>>, request: &EntriesRequest) -> Entry {
+fn clipped(id: EntryId, view: Option<EntryView>, request: &EntriesRequest) -> Entry {
     let mut entry = Entry { id: Id(id), added_at: Id(id).time(), ..Entry::default() };
     let bytes_max = request.bytes_max.unwrap_or(usize::MAX);
     let mut fields = view.iter().flat_map(EntryView::fields);

@@ -6,6 +6,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use rivermark_commands::Blobs;
 use rivermark_stream::Machine;
 use rivermark_stream::inspect::StreamView;
 use rivermark_types::{EntryId, KeyPosition, ShardId, StreamKey, UnixMillis};
@@ -289,11 +290,11 @@ impl<'a> StatsScan<'a> {
         Self { before, previous_index: 0, next: StreamKey::lower_bound(KeyPosition::START), table }
     }
 
-    /// Reads the next streams, and returns whether any are left.
-    pub fn step(&mut self, machine: &Machine) -> bool {
+    /// Reads the next streams, and returns whether any are left. Where a blob is missing, counts are estimates.
+    pub fn step(&mut self, machine: &Machine, blobs: &dyn Blobs) -> bool {
         let (from, now) = (self.next.clone(), UnixMillis::new(self.table.moment.now));
         let (mut rest, mut views, mut rows) =
-            (machine.views_from(&from), Vec::with_capacity(ROWS_PER_STEP), 0);
+            (machine.views_from(&from, blobs), Vec::with_capacity(ROWS_PER_STEP), 0);
         while rows < ROWS_PER_STEP
             && let Some(view) = rest.next()
         {

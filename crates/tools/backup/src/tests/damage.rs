@@ -90,7 +90,7 @@ fn damage_under_good_checksums_is_refused_or_restores() {
             bytes = encoded(&(piece.listing, decompress(&piece.data).unwrap_or_default())).to_vec();
             Ok(())
         };
-        cut(machine.snapshot().stream_images(), std::iter::empty(), &mut keep).expect("in memory");
+        cut(machine.snapshot().stream_images(), std::iter::empty(), &NoBlobs, &mut keep).expect("in memory");
         bytes
     });
     decoder(&format!("{CORPUS}piece"), valid, |bytes| {

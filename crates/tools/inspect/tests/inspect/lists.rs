@@ -73,7 +73,10 @@ fn invalid_times_are_counted_once_their_field_is_queried() {
     let request = crate::Request::from_arguments(["XRANGEBYSCORE", "jobs", "-", "+"]);
     let parsed = crate::resolve(&request).and_then(|spec| spec.parse(&request, Default::default()));
     let Ok(crate::Parsed::Query(query)) = parsed else { panic!("not a query") };
-    replica.machine.query(crate::UnixMillis::new(replica.now), &query);
+    replica
+        .machine
+        .try_query(crate::UnixMillis::new(replica.now), &query, &crate::NoBlobs)
+        .expect("nothing is cold");
     assert_eq!(counts(&mut replica), (Some(1), 1));
     assert_eq!(counts(replica.run("XADD jobs 4 run_at 02/09/2026")), (Some(2), 2));
     assert_eq!(counts(replica.run("XDEL jobs 4; XTRIM jobs MAXLEN 2")), (Some(0), 0));

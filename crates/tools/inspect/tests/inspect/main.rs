@@ -6,7 +6,7 @@ mod requests;
 mod states;
 
 use rivermark_commands::command::Settings;
-use rivermark_commands::{Batch, Command, PartBuilder};
+use rivermark_commands::{Batch, Command, NoBlobs, PartBuilder};
 use rivermark_inspect::{GroupRow, StatsScan, Table};
 use rivermark_protocol::commands::resolve;
 use rivermark_protocol::{Parsed, Request};
@@ -43,7 +43,8 @@ impl Replica {
                 _ => panic!("{line} changes nothing"),
             }
         }
-        self.machine.apply(&Batch { stamp: UnixMillis::new(self.now), parts: vec![part.finish()] });
+        let batch = Batch { stamp: UnixMillis::new(self.now), parts: vec![part.finish()] };
+        self.machine.try_apply(&batch, &NoBlobs).expect("nothing is cold");
         self
     }
 
@@ -54,7 +55,7 @@ impl Replica {
 
     fn scan(&mut self) -> &mut Table {
         let mut scan = StatsScan::begin(ShardId::new(1), self.table.as_ref(), UnixMillis::new(self.now));
-        while scan.step(&self.machine) {}
+        while scan.step(&self.machine, &NoBlobs) {}
         let table = scan.finish();
         self.table.insert(table)
     }

@@ -1,5 +1,6 @@
 //! Reading entries.
 
+use rivermark_commands::NoBlobs;
 use rivermark_inspect::peek::Peek;
 use rivermark_inspect::{Entries, EntriesRequest, Failure, Parameters, Text, Visibility};
 use rivermark_types::UnixMillis;
@@ -10,8 +11,14 @@ fn peek(replica: &mut Replica, query: &str, visible: &[Visibility]) -> Result<En
     replica.scan();
     let (table, now) = (replica.table.as_ref().expect("scanned"), UnixMillis::new(replica.now));
     let request = EntriesRequest::parse(&Parameters::parse(query.as_bytes()).with("stream", "s"))?;
-    Peek { machine: &replica.machine, table, now, may: &|visibility, _, _| visible.contains(&visibility) }
-        .entries(&request)
+    Peek {
+        machine: &replica.machine,
+        blobs: &NoBlobs,
+        table,
+        now,
+        may: &|visibility, _, _| visible.contains(&visibility),
+    }
+    .entries(&request)
 }
 
 #[test]
