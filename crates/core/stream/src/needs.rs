@@ -148,9 +148,11 @@ impl Search<'_> {
         let (mut kept_excess, mut walked, mut budget, mut depth) = (0, 0u64, demand.deleted, Depth::Sections);
         let mut unread = Unread { entries: u64::MAX, below: EntryId::MAX };
         for (trim, times) in &demand.trims {
+            // A trim that reads each block is heavy beyond this, so counting can stop there.
+            let enough = if trim.references == References::Keep { u64::MAX } else { TRIMMED_MAX + 1 };
             let excess = match trim.keep {
                 TrimKeep::MaxLength(max) => (stream.length() + demand.appended).saturating_sub(max),
-                TrimKeep::MinId(min) => stream.entries.count_before(min, u64::MAX, self.view.blobs),
+                TrimKeep::MinId(min) => stream.entries.count_before(min, enough, self.view.blobs),
             };
             let own_budget = removed_max(trim, self.view.settings).saturating_mul(*times);
             if excess > 0 && (trim.precision == TrimPrecision::Exact || trim.references != References::Keep) {
@@ -172,13 +174,13 @@ impl Search<'_> {
                 References::Acknowledged => {
                     // It skips what is pending, and ends at the first entry that a group has yet to get.
                     let pending = stream.groups.values().map(|group| group.pending.len() as u64).sum();
-                    let delivered = stream.entries.count_between(
+                    let most = excess.min(own_budget).saturating_add(pending).min(enough);
+                    let seen = stream.entries.count_between(
                         EntryId::MIN,
                         lowest_cursor(stream),
-                        u64::MAX,
+                        most,
                         self.view.blobs,
                     );
-                    let seen = excess.min(own_budget).saturating_add(pending).min(delivered);
                     walked = walked.saturating_add(seen).saturating_add(reassigned).saturating_add(1);
                 }
             }

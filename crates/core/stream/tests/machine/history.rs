@@ -303,6 +303,18 @@ fn a_group_that_reads_cold_entries_fetches_ahead() {
     assert_eq!(paths, [Path::Light(2), Path::Light(0), Path::Light(0), Path::Light(0)]);
 }
 
+#[test]
+fn a_read_of_pending_entries_asks_for_those_behind_the_ones_that_its_batch_acknowledges() {
+    let mut host = cold_stream(100);
+    run(&mut host, xreadgroup("s", 100));
+    host.evict_all();
+    let ack = XAck { target: GroupRef { key: key("s"), group: group("g") }, ids: (1..=50).map(id).collect() };
+    let Command::XReadGroup(read) = xreadgroup("s", 1) else { unreachable!("xreadgroup makes one") };
+    let read = XReadGroup { streams: vec![(key("s"), GroupReadFrom::Pending(id(0)))], ..read };
+    assert_ne!(host.apply(&batch(&[Command::XAck(ack), Command::XReadGroup(read)])).1, Path::Heavy);
+    assert_eq!(host.files.take_reads().len(), 2, "the section and the block of entry 51");
+}
+
 /// The fastest of several rounds, so that a busy machine does not matter.
 fn time_of_producing(mut host: Host, length: u64) -> (Duration, BTreeSet<BlobRef>) {
     let mut next = length;
