@@ -92,6 +92,9 @@ pub enum ReplicaError {
     /// It is not a member of its shard yet.
     #[error("waiting to join its shard: {0}")]
     NotJoined(String),
+    /// Some of its entries are damaged, and no other replica has sent them. It serves everything else.
+    #[error("{0}")]
+    HistoryDamaged(String),
     /// Storage failed, a log entry cannot be decoded, or the engine has stopped.
     #[error("{0}")]
     Failed(String),
@@ -107,6 +110,7 @@ impl ReplicaError {
             Self::MajorityLost(_) => "majority-lost",
             Self::MembershipChangeStuck(_) => "changing",
             Self::NotJoined(_) => "outside",
+            Self::HistoryDamaged(_) => "history-damaged",
             Self::Failed(_) => "failed",
         }
     }
@@ -128,6 +132,10 @@ impl ReplicaError {
             }
             Self::MembershipChangeStuck(_) => "start the nodes that are down",
             Self::NotJoined(_) => "it joins automatically once its shard has a leader",
+            Self::HistoryDamaged(_) => {
+                "start the nodes that are down: one intact copy repairs all others. If there is none, restore or trim these \
+                 entries; see \"Damaged history\" in docs/repair.md"
+            }
             Self::Failed(_) => "check that node's log",
         }
     }

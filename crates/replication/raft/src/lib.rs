@@ -9,7 +9,7 @@
 //!   the topology, and the other tasks are in `bootstrap/`, `peers/`, `leadership/`, `repair/` and `rpc/`. `offline/` reads the
 //!   data directory of a stopped node.
 //! * [`replica`]: one shard on this node. Writes go through `propose.rs` and `apply.rs`, linearizable reads through
-//!   `read.rs` and `confirm.rs`. `snapshot/` keeps the log short, `membership/` plans membership changes, `watermarks.rs`
+//!   `read.rs` and `confirm.rs`. `snapshot/` keeps the log short, `history.rs` keeps entries in files, `membership/` plans membership changes, `watermarks.rs`
 //!   detects replicas whose data directory was restored from a copy, and `divergence.rs` detects the lost writes if that fails.
 //! * [`transport`]: the connections to other nodes. `relay.rs` routes around a broken link, and `heartbeats.rs` sends the
 //!   heartbeats of all shards together.
@@ -35,6 +35,7 @@ pub use error::{FatalError, MembershipError, ProposeError, ReadError, ReplicaErr
 pub use node::RaftNode;
 pub use node::admin_client::{AdminClient, AdminError};
 pub use node::bootstrap::discovery::rules::ClusterConflict;
+pub use node::disk_space::DiskUsage;
 pub use node::offline::reader::{ApplyPayload, LogEnd, OfflineReader};
 pub use node::options::{InitialCluster, NodeOptions, Role, SNAPSHOT_LOG_BYTES_DEFAULT, ScrubOptions};
 pub use node::repair::comparison::Comparison;
@@ -45,6 +46,8 @@ pub use offload::{
 };
 pub use replica::Replica;
 pub use replica::apply::EffectSink;
+pub use replica::history::budget::{HistoryOptions, HistoryStats};
+pub use replica::history::reading::{PinnedBlobs, ReadColdError};
 pub use replica::leadership::Leadership;
 pub use replica::propose::pause::{AppliedCount, WritePause};
 pub use replica::propose::queue::EncodedPart;

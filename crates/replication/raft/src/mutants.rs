@@ -41,6 +41,14 @@ pub enum Mutant {
     CountStartsFromOne,
     /// A backup leaves out the parts of transactions that are still in an outbox.
     SkipCompletion,
+    /// Garbage is collected by the machine in memory rather than by the durable snapshot.
+    CollectBeforeSnapshot,
+    /// A snapshot is published, and the log purged, although its blobs were not written out.
+    PurgeBeforeWriteOut,
+    /// A frame is trusted to have the blob that its file's table says.
+    SkipFingerprint,
+    /// A replica that is filled skips the blobs up to the highest id in its files, rather than up to that of its snapshot.
+    ResumeFromOlderSnapshot,
 }
 
 static ON: AtomicU8 = AtomicU8::new(0);

@@ -9,6 +9,7 @@ pub(crate) mod api;
 pub(crate) mod bootstrap;
 pub(crate) mod cluster_view;
 pub(crate) mod data_directory;
+pub(crate) mod disk_space;
 pub(crate) mod hosted;
 pub(crate) mod hosting;
 pub(crate) mod leadership;
@@ -68,6 +69,7 @@ use crate::node::starter::ReplicaStarter;
 use crate::offload::offload;
 use crate::replica::ReplicaContext;
 use crate::replica::apply::Observers;
+use crate::replica::history::HistoryContext;
 use crate::replica::network::ReplicaNetwork;
 use crate::runtime::spawn;
 use crate::ticker::Ticker;
@@ -219,6 +221,8 @@ impl RaftNode {
     fn replica_context(&self, log: &RaftLog) -> ReplicaContext {
         let (options, snapshots) = (&self.options, &self.directory.snapshots);
         let (view, leaders) = (Arc::clone(&self.view), Arc::clone(&self.view.leaders));
+        let (placed, on_fatal) =
+            (Arc::clone(&view), failures::on_fatal(&self.hosted, &self.lifetime, log, snapshots));
         ReplicaContext {
             node: options.node_id,
             clocks: Arc::clone(&self.clocks),
@@ -227,6 +231,12 @@ impl RaftNode {
             is_cpu_starved: Arc::clone(&self.is_cpu_starved),
             log: log.clone(),
             snapshots: snapshots.clone(),
+            history: HistoryContext {
+                node: Arc::clone(&self.directory.history),
+                placement: Arc::new(move |shard| placed.placement(shard)),
+                on_lost: failures::on_history_lost(&self.hosted),
+                on_fatal: Arc::clone(&on_fatal),
+            },
             snapshot_log_bytes: options.snapshot_log_bytes,
             metadata: METADATA,
             streams: options.streams,
@@ -251,12 +261,13 @@ impl RaftNode {
                 cluster: self.view.id(),
                 watermarks: Arc::clone(&self.directory.watermarks),
                 histories: Arc::clone(&self.directory.histories),
+                node_history: Arc::clone(&self.directory.history),
                 quorum_evidence: Arc::default(),
                 snapshot_transfers: Arc::default(),
                 was_rolled_back: Arc::default(),
                 on_rollback: failures::on_rollback(&self.hosted),
             },
-            on_fatal: failures::on_fatal(&self.hosted, &self.lifetime, log, snapshots),
+            on_fatal,
         }
     }
 
@@ -283,6 +294,14 @@ impl RaftNode {
             spawn(audit::run(Arc::clone(&self.comparer), self.options.compare_every, stopping())),
         ];
         if self.options.role == Role::Replica {
+            let (directory, view) = (Arc::clone(&self.directory), Arc::clone(&self.view));
+            loops.push(spawn(disk_space::reclaim(
+                self.options.node_id,
+                directory,
+                view,
+                self.ticker,
+                stopping(),
+            )));
             loops.push(spawn(self.election_monitor().run()));
         }
         loops

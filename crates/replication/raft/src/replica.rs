@@ -11,7 +11,8 @@ pub(crate) mod convert;
 pub(crate) mod data;
 pub(crate) mod divergence;
 pub(crate) mod election_clock;
-pub(crate) mod engine_config;
+pub(crate) mod engine;
+pub(crate) mod history;
 pub(crate) mod leadership;
 pub(crate) mod leadership_task;
 pub(crate) mod legacy_promise;
@@ -38,8 +39,8 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
 use openraft::impls::EmptyNode;
 use parking_lot::Mutex;
-use rivermark_commands::{MachineKind, PartOutcome, StateMachine};
-use rivermark_raft_log::{LogStorage, RaftLog, ShardLog};
+use rivermark_commands::{Blobs, MachineKind, PartOutcome, StateMachine};
+use rivermark_raft_log::{RaftLog, ShardLog};
 use rivermark_store::SnapshotStore;
 use rivermark_types::{LogIndex, NodeId, ReplicaId, ShardId, UnixMillis};
 use tokio::sync::{oneshot, watch};
@@ -48,15 +49,16 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::clocks::Clocks;
-use crate::codec::Codec;
 use crate::error::{FatalError, ProposeError, ReadError, ReplicaError};
 use crate::mutants::{self, Mutant};
-use crate::offload::offload;
-use crate::replica::apply::{Applier, MachineCell, Observers, Raft};
-use crate::replica::data::{check_history, find_damage};
+use crate::replica::apply::{MachineCell, Observers, Raft};
+use crate::replica::data::check_history;
 use crate::replica::divergence::history::Divergence;
 use crate::replica::election_clock::ElectionClock;
-use crate::replica::engine_config::engine_config;
+use crate::replica::engine::Engine;
+use crate::replica::history::maintenance::Maintenance;
+use crate::replica::history::reading::PinnedBlobs;
+use crate::replica::history::{HistoryContext, ReplicaHistory};
 use crate::replica::leadership::Leadership;
 use crate::replica::leadership_task::LeadershipTask;
 use crate::replica::membership::lag_tracker::LagTracker;
@@ -70,7 +72,7 @@ use crate::replica::stamps::Stamps;
 use crate::runtime::spawn;
 use crate::ticker::Ticker;
 use crate::timing::Timing;
-use crate::type_config::{LogId, TypeConfig};
+use crate::type_config::LogId;
 
 /// If a leader has not heard from a majority for longer than this, another leader may have been elected.
 const QUORUM_CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -85,6 +87,7 @@ pub(crate) struct ReplicaContext {
     pub(crate) is_cpu_starved: Arc<AtomicBool>,
     pub(crate) log: RaftLog,
     pub(crate) snapshots: SnapshotStore,
+    pub(crate) history: HistoryContext,
     pub(crate) snapshot_log_bytes: u64,
     /// The machine of the metadata shard.
     pub(crate) metadata: MachineKind,
@@ -112,6 +115,7 @@ pub struct Replica {
     divergence: Mutex<Option<Divergence>>,
     pub(crate) proposals: Arc<ProposeQueue>,
     pub(crate) cell: Arc<MachineCell>,
+    pub(crate) history: Arc<ReplicaHistory>,
     pub(crate) stamps: Arc<Stamps>,
     leadership: watch::Receiver<Leadership>,
     reads: Arc<ReadQueue>,
@@ -143,29 +147,12 @@ impl Replica {
         if mutants::is_on(Mutant::ForgetVote) {
             mutant_faults::forget_vote(&shard_log);
         }
-        let kind = if shard == ShardId::METADATA { context.metadata } else { context.streams };
-        let cell = Arc::new(MachineCell::new(kind));
         check_history(&shard_log, &context.snapshots)?;
         if id.number() == 0 {
             legacy_promise::check(&context.log, shard)?;
         }
-        let (snapshots, observers) = (context.snapshots.clone(), context.observers.clone());
-        let machine = Applier::new(shard, Arc::clone(&cell), snapshots, context.log.clone(), observers);
-        let storage = LogStorage::<TypeConfig, Codec>::new(shard_log.clone());
         let network = context.network.for_replica(shard, id)?;
-        let config = Arc::new(engine_config(shard, &context.timing));
-        let raft = match Raft::new(id, config, network.clone(), storage, machine).await {
-            Ok(raft) => raft,
-            Err(fatal) => {
-                let (log, snapshots) = (shard_log, context.snapshots);
-                let found = offload(move || find_damage(&log, &snapshots)).await;
-                return Err(match found {
-                    Ok(Some(what)) => ReplicaError::Corrupt(what),
-                    Ok(None) | Err(_) => ReplicaError::Failed(fatal.to_string()),
-                });
-            }
-        };
-
+        let Engine { raft, cell, history, stopping } = Engine::start(&context, &network).await?;
         let stamps = Stamps::new(Arc::clone(&context.clocks), Arc::clone(&cell));
         let (leadership, leadership_receiver) = watch::channel(Leadership::default());
         let replica = Arc::new(Self {
@@ -180,10 +167,11 @@ impl Replica {
             divergence: Mutex::default(),
             proposals: Arc::default(),
             cell,
+            history,
             stamps: Arc::new(stamps),
             leadership: leadership_receiver,
             reads: Arc::default(),
-            stopping: CancellationToken::new(),
+            stopping,
             tasks: Mutex::default(),
             election_clock: ElectionClock::default(),
             lag_tracker: Mutex::default(),
@@ -195,7 +183,7 @@ impl Replica {
     }
 
     fn start_tasks(
-        &self,
+        self: &Arc<Self>,
         context: ReplicaContext,
         shard_log: ShardLog,
         leadership: watch::Sender<Leadership>,
@@ -238,12 +226,15 @@ impl Replica {
             raft: raft.clone(),
             log: context.log,
             shard_log,
-            snapshots: context.snapshots,
+            history: Arc::clone(&self.history),
             log_bytes: context.snapshot_log_bytes,
             node: context.node,
             stopping: stopping(),
         };
+        let replica = Arc::downgrade(self);
+        let has_caught_up = move || replica.upgrade().is_some_and(|replica| !replica.is_behind());
         self.tasks.lock().extend([
+            spawn(Maintenance::new(Arc::clone(&self.history), Box::new(has_caught_up)).run(context.ticker)),
             spawn(leadership.run()),
             spawn(proposer.run()),
             spawn(reader.run()),
@@ -274,10 +265,20 @@ impl Replica {
     /// # Panics
     /// Panics unless the shard's machine is of this type.
     pub fn with_machine<M: StateMachine, T>(&self, read: impl FnOnce(&M) -> T) -> T {
-        self.cell.read(|machine| {
-            let machine: &dyn Any = machine;
-            read(machine.downcast_ref().expect("the shard has a machine of this type"))
-        })
+        self.cell.read(|machine| read(downcast(machine)))
+    }
+
+    /// The machine's cold blobs. Under its lock, only those that are cached may be used.
+    pub fn blobs(&self) -> &dyn Blobs {
+        &*self.history
+    }
+
+    /// Like [`Self::with_machine`], for a caller that keeps a clone of the machine or of a stream.
+    ///
+    /// # Panics
+    /// Panics unless the shard's machine is of this type.
+    pub fn with_pinned<M: StateMachine, T>(&self, read: impl FnOnce(&M) -> T) -> (T, PinnedBlobs) {
+        self.history.pinned(|machine| read(downcast(machine)))
     }
 
     /// Returns the current time for queries and waiters. It is monotonic, and never before an applied timestamp.
@@ -346,6 +347,11 @@ impl Replica {
         !self.is_leader() && (end == 0 || self.lag_tracker.lock().is_lagging(applied, end))
     }
 
+    fn is_behind(&self) -> bool {
+        let applied = self.cell.applied_next().borrow().checked_sub(1);
+        self.lags(applied.map(LogIndex::new))
+    }
+
     /// Bootstraps the shard with these members, unless it exists. All initial members may do so, with the same list.
     pub(crate) async fn initialize(&self, members: &[NodeId]) {
         match self.raft.is_initialized().await {
@@ -379,5 +385,10 @@ impl Replica {
         if let Err(error) = self.raft.shutdown().await {
             tracing::error!(shard = %self.shard, %error, "the Raft engine panicked");
         }
+        self.history.stop().await;
     }
+}
+
+fn downcast<M: StateMachine>(machine: &dyn Any) -> &M {
+    machine.downcast_ref().expect("the shard has a machine of this type")
 }

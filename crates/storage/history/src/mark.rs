@@ -36,6 +36,11 @@ impl Marker {
         Self { roots, sections, listed: after, blocks_of, unreadable: Vec::new() }
     }
 
+    /// A section whose blocks could not be listed.
+    pub fn unreadable_section(&self) -> Option<BlobRef> {
+        self.unreadable.first().map(|section| section.blob)
+    }
+
     /// The next blobs, sorted; `None` after the last.
     pub fn next_window(&mut self, history: &ShardHistory) -> Option<Vec<BlobRef>> {
         let window = history.shared.options.window_blobs.max(1);

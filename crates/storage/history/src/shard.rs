@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -33,6 +33,7 @@ pub struct ShardHistory {
     /// Files that only a [`Pin`] may still need.
     retired: Mutex<Vec<Arc<HistoryFile>>>,
     absent: Mutex<BTreeSet<BlobRef>>,
+    has_missed: AtomicBool,
 }
 
 /// Keeps the files that a shard had when it was made, and so every blob that was cold then.
@@ -41,8 +42,8 @@ pub struct Pin(#[expect(dead_code, reason = "it is only held")] Files);
 
 impl ShardHistory {
     pub(crate) fn new(shared: Arc<Shared>, shard: ShardId, directory: PathBuf) -> Self {
-        let (last_sequence, files, retired, absent) = Default::default();
-        Self { shared, shard, directory, last_sequence, files, retired, absent }
+        let (last_sequence, files, retired, absent, has_missed) = Default::default();
+        Self { shared, shard, directory, last_sequence, files, retired, absent, has_missed }
     }
 
     pub(crate) fn scan(&self) -> Result<(), StorageError> {
@@ -163,11 +164,17 @@ impl ShardHistory {
 
     /// Counts a blob that the shard should have as damage, unless a damaged file explains its absence.
     pub fn report_absent(&self, blob: BlobRef) {
+        self.has_missed.store(true, Ordering::Relaxed);
         let mut absent = self.absent.lock();
         let is_explained = self.files().iter().any(|file| file.is_damaged() && file.name.covers(blob.id));
         if !is_explained && absent.len() < ABSENT_REMEMBERED_MAX && absent.insert(blob) {
             self.shared.counters.damage_found.fetch_add(1, Ordering::Relaxed);
         }
+    }
+
+    /// Whether a blob was reported absent since the last call. Does not block.
+    pub fn take_has_missed(&self) -> bool {
+        self.has_missed.swap(false, Ordering::Relaxed)
     }
 
     /// Removes the retired files that no pin keeps.

@@ -23,4 +23,4 @@ pub use dropped::{DropReason, DroppedEntries, DroppedRange, DroppedStore, LostFi
 pub use error::{Corruption, StorageError, StoreError};
 pub use identity::{ClusterId, IdentityError, NodeIdentity};
 pub use replicas::ReplicaNumbers;
-pub use snapshot::{Chunks, Snapshot, SnapshotStore, SnapshotWriter};
+pub use snapshot::{Chunks, Snapshot, SnapshotStore, SnapshotWriter, VerifiedSnapshot};

@@ -16,6 +16,7 @@ use tokio::time::{Instant, Interval};
 
 use crate::error::{FatalError, ProposeError, ReplicaError};
 use crate::node::bootstrap::discovery::rules::ClusterConflict;
+use crate::node::disk_space::{self, DiskUsage};
 use crate::node::leadership::quorum_loss::why_leaderless;
 use crate::node::leadership::transfer::transfer_all;
 use crate::node::repair::comparison::Comparison;
@@ -26,6 +27,7 @@ use crate::node::rpc::service::Service;
 use crate::node::session_seed::session_seed;
 use crate::node::{RaftNode, version};
 use crate::replica::Replica;
+use crate::replica::history::budget::HistoryStats;
 use crate::replica::status::ReplicaStatus;
 use crate::transport::Peers;
 
@@ -66,6 +68,24 @@ impl RaftNode {
         let mut replicas = self.hosted.all();
         replicas.retain(|replica| replica.shard() != ShardId::METADATA);
         replicas
+    }
+
+    /// Sets `history-memory`.
+    pub fn set_history_memory(&self, bytes: u64) {
+        self.directory.history.set_memory_max(bytes);
+    }
+
+    /// While the disk is short, snapshots are taken and garbage is collected sooner, and the log keeps no spare segments.
+    pub fn set_disk_short(&self, is_short: bool) {
+        self.directory.history.set_disk_short(is_short);
+    }
+
+    pub fn disk_usage(&self) -> DiskUsage {
+        disk_space::usage(&self.directory)
+    }
+
+    pub fn history_stats(&self) -> HistoryStats {
+        self.directory.history.stats()
     }
 
     /// Returns this crate's gRPC services, which the server serves on the RPC port.

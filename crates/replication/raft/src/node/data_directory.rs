@@ -1,4 +1,4 @@
-//! The node's data directory: its identity, the numbers of its replicas, the log, the snapshots and the cache.
+//! The node's data directory: its identity, the numbers of its replicas, the log, the snapshots, the history and the cache.
 //!
 //! The locks on the numbers and on the identity are always taken in this order.
 
@@ -9,6 +9,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use rivermark_cluster::Topology;
 use rivermark_fs::SharedFileSystem;
+use rivermark_history::HistoryStore;
 use rivermark_raft_log::{LogFailed, RaftLog};
 use rivermark_store::{
     Cache, ClusterId, IdentityError, NodeIdentity, ReplicaNumbers, SnapshotStore, StoreError,
@@ -20,11 +21,12 @@ use tokio::sync::watch;
 
 use crate::error::{FatalError, ReplicaError, StartError};
 use crate::mutants::{self, Mutant};
-use crate::node::options::{NodeOptions, Role};
+use crate::node::options::{NodeOptions, Role, history_files};
 use crate::node::peers::node_info::NodeInfo;
 use crate::offload::offload;
 use crate::replica::data::remove_data;
 use crate::replica::divergence::histories::Histories;
+use crate::replica::history::budget::NodeHistory;
 use crate::replica::legacy_promise;
 use crate::replica::watermarks::AckWatermarks;
 
@@ -33,13 +35,14 @@ const TOPOLOGY_CACHE_KEY: &[u8] = b"topology";
 
 pub(crate) struct DataDirectory {
     node: NodeId,
-    fs: SharedFileSystem,
+    pub(crate) fs: SharedFileSystem,
     path: PathBuf,
     identity: Mutex<NodeIdentity>,
     numbers: Mutex<ReplicaNumbers>,
     /// `None` on a router.
     pub(crate) log: Option<RaftLog>,
     pub(crate) snapshots: SnapshotStore,
+    pub(crate) history: Arc<NodeHistory>,
     pub(crate) watermarks: Arc<AckWatermarks>,
     pub(crate) histories: Arc<Histories>,
     pub(crate) cache: Option<Arc<Cache>>,
@@ -56,9 +59,18 @@ impl DataDirectory {
         let now =
             if mutants::is_on(Mutant::CountStartsFromOne) { UnixMillis::new(0) } else { options.clock.now() };
         let log_options = (options.role == Role::Replica).then(|| options.log.clone());
+        let (history_options, history_memory) =
+            (history_files(options.history), options.history.memory_bytes);
         let open = move || {
             let mut identity = NodeIdentity::open(&*fs, &path, node, now)?;
             let snapshots = SnapshotStore::open(Arc::clone(&fs), &path)?;
+            let store = HistoryStore::open(
+                Arc::clone(&fs),
+                &path,
+                history_options,
+                NodeHistory::cache_bytes(history_memory),
+            )?;
+            let history = Arc::new(NodeHistory::new(store, history_memory));
             let (mut log, mut numbers) = (None, ReplicaNumbers::default());
             if let Some(log_options) = log_options {
                 let (opened, is_empty) = open_log(&fs, path.join(LOG_DIRECTORY), log_options)?;
@@ -82,6 +94,7 @@ impl DataDirectory {
                     numbers,
                     log,
                     snapshots,
+                    history,
                     watermarks,
                     histories,
                     cache,
@@ -173,7 +186,7 @@ impl DataDirectory {
         shards
     }
 
-    /// Durably removes the log and the snapshots of a stopped replica.
+    /// Durably removes the log and the snapshots of a stopped replica. Its history stays for a successor.
     pub(crate) async fn remove_replica(&self, shard: ShardId) -> Result<(), ReplicaError> {
         let Some(log) = &self.log else { return Ok(()) };
         remove_data(log.shard(shard), self.snapshots.clone()).await

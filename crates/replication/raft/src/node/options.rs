@@ -12,8 +12,10 @@ use rivermark_store::Cache;
 use rivermark_types::{Clock, NodeId, ShardId};
 
 use crate::error::StartError;
+use crate::mutants::{self, Mutant};
 use crate::node::session_seed::NODE_ID_MAX;
 use crate::replica::apply::EffectSink;
+use crate::replica::history::budget::HistoryOptions;
 use crate::timing::Timing;
 use crate::transport::dialer::Dialer;
 
@@ -43,6 +45,7 @@ pub struct NodeOptions {
     pub log: rivermark_raft_log::Options,
     /// A snapshot of a shard is taken once its log has grown by this many bytes, or later if its last snapshot is large.
     pub snapshot_log_bytes: u64,
+    pub history: HistoryOptions,
     pub scrub: ScrubOptions,
     /// The minimum interval between two comparisons of the replicas of all shards led here. Zero disables them.
     pub compare_every: Duration,
@@ -75,6 +78,16 @@ impl NodeOptions {
             );
         }
         Ok(())
+    }
+}
+
+pub(crate) fn history_files(options: HistoryOptions) -> rivermark_history::Options {
+    let HistoryOptions { file_bytes, frame_bytes, window_blobs, .. } = options;
+    rivermark_history::Options {
+        file_bytes,
+        frame_bytes,
+        window_blobs,
+        skips_names: mutants::is_on(Mutant::SkipFingerprint),
     }
 }
 

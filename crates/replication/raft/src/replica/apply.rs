@@ -11,6 +11,8 @@
 //! A light log entry is applied on the calling task, which is faster than waking a thread. A heavy one is applied on
 //! another thread to a copy of the machine, so that it does not hold the machine's lock meanwhile.
 //!
+//! The cold blobs of a light log entry are fetched first, without the lock. A heavy one reads them as it goes.
+//!
 //! The machine's state is not durable by itself. It is rebuilt from the latest snapshot and the log.
 
 #[cfg(test)]
@@ -26,7 +28,7 @@ use futures_util::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, alias};
 use parking_lot::RwLock;
-use rivermark_commands::{Applied, Attempt, Effect, MachineKind, StateMachine, Tally};
+use rivermark_commands::{Applied, ApplyError, Attempt, Effect, MachineKind, StateMachine, Tally};
 use rivermark_raft_log::RaftLog;
 use rivermark_store::SnapshotStore;
 use rivermark_types::{ReplicaId, ShardId, UnixMillis};
@@ -35,9 +37,11 @@ use tokio::sync::watch;
 use crate::mutants::{self, Mutant};
 use crate::offload::{drop_in_background, offload};
 use crate::replica::checkpoints::Checkpoints;
+use crate::replica::history::ReplicaHistory;
+use crate::replica::history::reading::EntryBlobs;
 use crate::replica::leadership::Leadership;
 use crate::replica::mutant_faults;
-use crate::replica::snapshot::{self, SnapshotBuilder, SnapshotData};
+use crate::replica::snapshot::{self, Installed, SnapshotBuilder, SnapshotData};
 use crate::type_config::{Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig};
 
 /// After this many steps, the applier yields to other tasks. A follower that the quorum has left behind may have
@@ -46,8 +50,10 @@ const YIELD_BUDGET_STEPS: u64 = 4096;
 
 /// A shard's machine, shared between apply and readers.
 pub(crate) struct MachineCell {
-    kind: MachineKind,
+    pub(crate) kind: MachineKind,
     machine: RwLock<Box<dyn StateMachine>>,
+    /// Locked while a fork is being changed that will replace the machine. Other changes would be lost.
+    forked: tokio::sync::Mutex<()>,
     /// The index after that of the last applied log entry.
     applied_next: watch::Sender<u64>,
     /// The greatest stamp that was applied.
@@ -65,6 +71,7 @@ impl MachineCell {
         Self {
             kind,
             machine: RwLock::new((kind.empty)()),
+            forked: tokio::sync::Mutex::default(),
             applied_next: watch::Sender::new(0),
             stamp: AtomicU64::new(0),
             changes_saved: AtomicU64::new(0),
@@ -73,8 +80,14 @@ impl MachineCell {
         }
     }
 
-    pub(crate) fn read<T>(&self, read: impl FnOnce(&dyn StateMachine) -> T) -> T {
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&(dyn StateMachine + 'static)) -> T) -> T {
         read(&**self.machine.read())
+    }
+
+    /// Changes where the machine's blobs lie, but not its state.
+    pub(crate) async fn change_placement<T>(&self, change: impl FnOnce(&mut dyn StateMachine) -> T) -> T {
+        let _unforked = self.forked.lock().await;
+        change(&mut **self.machine.write())
     }
 
     pub(crate) fn changes_since_snapshot(&self) -> u64 {
@@ -144,6 +157,7 @@ pub(crate) type Raft = openraft::Raft<TypeConfig, Applier>;
 pub(crate) struct Applier {
     shard: ShardId,
     cell: Arc<MachineCell>,
+    history: Arc<ReplicaHistory>,
     snapshots: SnapshotStore,
     log: RaftLog,
     observers: Observers,
@@ -157,12 +171,13 @@ impl Applier {
     pub(crate) fn new(
         shard: ShardId,
         cell: Arc<MachineCell>,
+        history: Arc<ReplicaHistory>,
         snapshots: SnapshotStore,
         log: RaftLog,
         observers: Observers,
     ) -> Self {
         let (last_applied, membership) = (None, StoredMembership::default());
-        Self { shard, cell, snapshots, log, observers, last_applied, membership, steps: 0 }
+        Self { shard, cell, history, snapshots, log, observers, last_applied, membership, steps: 0 }
     }
 
     async fn apply_entry(
@@ -200,20 +215,13 @@ impl Applier {
         if mutants::is_on(Mutant::DropSessions) && self.shard != ShardId::METADATA {
             payload = mutant_faults::drop_sessions(&payload);
         }
-        let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
-        let attempt = self.cell.machine.write().apply_or_fork(&payload).map_err(invalid)?;
-        let applied = match attempt {
-            Attempt::Applied { applied, steps } => {
-                self.steps += steps;
-                applied
-            }
-            Attempt::Heavy(mut copy) => {
-                let (applied, copy) = offload(move || (copy.apply_payload(&payload), copy)).await?;
-                applied.inspect(|_| self.cell.replace(copy)).map_err(invalid)?
-            }
+        let applied = match self.apply_if_light(&payload).await? {
+            Some(applied) => applied,
+            None => self.apply_to_fork(index, &payload).await?,
         };
         let (discarded, stamp) = {
             let mut machine = self.cell.machine.write();
+            self.history.observe(&**machine);
             (machine.take_discarded(), machine.greatest_stamp())
         };
         if !discarded.is_empty() {
@@ -226,6 +234,47 @@ impl Applier {
         Ok(applied)
     }
 
+    /// Returns `None` if the log entry is heavy.
+    async fn apply_if_light(&mut self, payload: &Bytes) -> io::Result<Option<Applied>> {
+        let mut blobs = EntryBlobs::new(&self.history);
+        loop {
+            let attempt = self.cell.machine.write().apply_if_light(payload, &blobs);
+            match attempt.map_err(invalid)? {
+                Attempt::Applied { applied, steps } => {
+                    self.steps += steps;
+                    return Ok(Some(applied));
+                }
+                Attempt::Needs(missing) => {
+                    if !blobs.fetch(missing).await? {
+                        return Ok(None);
+                    }
+                }
+                Attempt::Heavy => return Ok(None),
+            }
+        }
+    }
+
+    async fn apply_to_fork(&self, index: u64, payload: &Bytes) -> io::Result<Applied> {
+        loop {
+            let forked = self.cell.forked.lock().await;
+            let (mut fork, payload, history) =
+                (self.cell.read(StateMachine::fork), payload.clone(), Arc::clone(&self.history));
+            match offload(move || fork.apply_payload(&payload, &*history).map(|applied| (applied, fork)))
+                .await?
+            {
+                Ok((applied, fork)) => {
+                    self.cell.replace(fork);
+                    return Ok(applied);
+                }
+                Err(ApplyError::Missing(missing)) => {
+                    drop(forked);
+                    self.history.await_repair(missing.0, index).await?;
+                }
+                Err(error) => return Err(invalid(error)),
+            }
+        }
+    }
+
     fn publish_metadata(&self) {
         if self.shard == ShardId::METADATA {
             self.cell.read(|machine| (self.observers.metadata)(machine));
@@ -235,6 +284,10 @@ impl Applier {
     fn meta(&self) -> SnapshotMeta {
         SnapshotMeta { last_log_id: self.last_applied, last_membership: self.membership.clone() }
     }
+}
+
+fn invalid(error: ApplyError) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
 impl RaftStateMachine<TypeConfig> for Applier {
@@ -253,8 +306,11 @@ impl RaftStateMachine<TypeConfig> for Applier {
             let (entry, responder) = item?;
             let log_id = entry.log_id;
             self.apply_entry(entry, responder).await.inspect_err(|error| {
-                tracing::error!(shard = %self.shard, %log_id, %error, "cannot apply a committed log entry");
+                if !self.history.is_awaiting() {
+                    tracing::error!(shard = %self.shard, %log_id, %error, "cannot apply a committed log entry");
+                }
             })?;
+            self.history.admit().await;
             if self.steps >= YIELD_BUDGET_STEPS {
                 self.steps = 0;
                 tokio::task::yield_now().await;
@@ -266,17 +322,20 @@ impl RaftStateMachine<TypeConfig> for Applier {
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        let image = self.cell.read(StateMachine::image);
+        let (fork, garbage) = (Some(self.cell.read(StateMachine::fork)), self.history.garbage());
         self.cell.note_snapshot();
-        SnapshotBuilder::new(self.shard, self.snapshots.clone(), self.log.clone(), image, self.meta())
+        let (snapshots, log, history) = (self.snapshots.clone(), self.log.clone(), Arc::clone(&self.history));
+        SnapshotBuilder { shard: self.shard, snapshots, log, history, fork, garbage, meta: self.meta() }
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> io::Result<()> {
-        let machine = snapshot::install(self.cell.kind, data).await?;
+        let Installed { machine, roots, bytes, fill } = snapshot::install(self.cell.kind, data).await?;
         let stamp = machine.greatest_stamp();
         if !mutants::is_on(Mutant::HalfSnapshot) || self.shard == ShardId::METADATA {
             self.cell.replace(machine);
         }
+        self.cell.read(|machine| self.history.observe(machine));
+        self.history.note_installed(meta.last_log_id.map_or(0, |id| id.index), bytes, roots, fill.is_some());
         self.cell.stamp.fetch_max(stamp.get(), Ordering::AcqRel);
         self.cell.note_snapshot();
         self.last_applied = meta.last_log_id;

@@ -13,6 +13,7 @@ use tonic::Status;
 use crate::mutants::{self, Mutant};
 use crate::replica::convert;
 use crate::replica::divergence::histories::Histories;
+use crate::replica::history::budget::NodeHistory;
 use crate::replica::snapshot::sending::SnapshotTransfers;
 use crate::replica::watermarks::{AckWatermarks, QuorumEvidence};
 use crate::transport::Peers;
@@ -31,6 +32,7 @@ pub(crate) struct ReplicaNetwork {
     pub(crate) cluster: Arc<AtomicU64>,
     pub(crate) watermarks: Arc<AckWatermarks>,
     pub(crate) histories: Arc<Histories>,
+    pub(crate) node_history: Arc<NodeHistory>,
     pub(crate) quorum_evidence: Arc<Mutex<QuorumEvidence>>,
     /// The snapshots that this replica is sending.
     pub(crate) snapshot_transfers: Arc<SnapshotTransfers>,

@@ -114,7 +114,10 @@ impl Replica {
         let (waiting_bytes, batches_in_flight) = self.proposals.load();
         let keys = self.cell.read(StateMachine::key_count);
         let diverged = self.divergence().map(|divergence| divergence.error());
-        let obstacle = diverged.or_else(|| self.loss()).or_else(|| self.stuck_change());
+        let obstacle = diverged
+            .or_else(|| self.loss())
+            .or_else(|| self.stuck_change())
+            .or_else(|| self.history.failure());
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let index = |id: Option<crate::type_config::LogId>| id.map(|id| LogIndex::new(id.index));

@@ -179,7 +179,7 @@ impl LeaderWaiters {
         let now = replica.now();
         replica.with_machine(|machine: &Machine| {
             let mut state = self.state.lock();
-            let (result, woken) = change(&mut state, &View { machine, now });
+            let (result, woken) = change(&mut state, &View { machine, now, blobs: replica.blobs() });
             self.send_wakeups(&state, &woken);
             result
         })
@@ -242,16 +242,17 @@ async fn sleep_until(at: Option<Instant>) {
 struct View<'a> {
     machine: &'a Machine,
     now: UnixMillis,
+    blobs: &'a dyn rivermark_commands::Blobs,
 }
 
 impl MachineView for View<'_> {
     fn has_entries_after(&self, key: &StreamKey, after: EntryId) -> bool {
         let condition = rivermark_stream::WaitCondition::Entries { key: key.clone(), after };
-        self.machine.readiness(self.now, &condition) != Readiness::Wait
+        self.machine.readiness(self.now, &condition, self.blobs) != Readiness::Wait
     }
 
     fn deliverable(&self, key: &StreamKey, group: &GroupName, claim_min_idle_ms: Option<u64>) -> Option<u64> {
-        match self.machine.readiness(self.now, &condition_of(key, group, claim_min_idle_ms)) {
+        match self.machine.readiness(self.now, &condition_of(key, group, claim_min_idle_ms), self.blobs) {
             Readiness::Wait => Some(0),
             // Ready without any entries means that the key or the group is gone.
             Readiness::Ready { available: 0 } => None,
@@ -260,7 +261,7 @@ impl MachineView for View<'_> {
     }
 
     fn recheck_at(&self, key: &StreamKey, group: &GroupName, claim_min_idle_ms: u64) -> Option<UnixMillis> {
-        self.machine.recheck_at(self.now, &condition_of(key, group, Some(claim_min_idle_ms)))
+        self.machine.recheck_at(self.now, &condition_of(key, group, Some(claim_min_idle_ms)), self.blobs)
     }
 }
 

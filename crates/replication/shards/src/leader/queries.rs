@@ -1,9 +1,11 @@
-//! Answers queries from a replica's machine without blocking other work: heavy ones run on another thread, on a copy.
+//! Answers queries from a replica's machine without blocking other work: heavy ones, and those that need the disk, run on
+//! another thread, on a clone.
 
 use rivermark_commands::command::{FirstEntry, MoveWatermarks};
-use rivermark_commands::{Outcome, Query};
-use rivermark_raft::{Replica, drop_in_background, offload};
+use rivermark_commands::{CachedOnly, Outcome, Query, Rejection, StateMachine, Tally};
+use rivermark_raft::{ReadColdError, Replica, drop_in_background};
 use rivermark_stream::Machine;
+use rivermark_types::UnixMillis;
 use rivermark_types::limits::LIGHT_ANSWERS_BYTES_MAX;
 use tokio::sync::Semaphore;
 use tokio::task::consume_budget;
@@ -11,8 +13,10 @@ use tokio::task::consume_budget;
 use crate::counters::Counters;
 use crate::endpoint::{QueryAnswer, Refusal};
 
-/// Heavy reads run one at a time, to leave CPU foreverything else.
+/// Heavy reads run one at a time, to leave CPU for everything else.
 static HEAVY_READS: Semaphore = Semaphore::const_new(1);
+/// Light reads that wait for the disk. Each takes a thread.
+static COLD_READS: Semaphore = Semaphore::const_new(32);
 
 pub(super) async fn answer(replica: &Replica, queries: &[Query], counters: &Counters) -> QueryAnswer {
     let Some((Query::MoveWatermarks, queries)) = queries.split_last() else {
@@ -34,29 +38,56 @@ async fn answer_each(replica: &Replica, queries: &[Query], counters: &Counters) 
     let mut outcomes = Vec::with_capacity(queries.len());
     // The machine is released after each query, so that writes need not wait for a series of them.
     for query in queries {
-        let weight = replica.with_machine(|machine: &Machine| machine.estimate_bytes(now, query));
+        let weight =
+            replica.with_machine(|machine: &Machine| machine.estimate_bytes(now, query, replica.blobs()));
         if weight > room && first == FirstEntry::IfItFits {
             outcomes.push(Outcome::Integer(i64::try_from(weight).unwrap_or(i64::MAX)));
             break;
         }
         (room, first) = (room.saturating_sub(weight), FirstEntry::IfItFits);
-        let read =
-            move |machine: &Machine, query: &Query| (machine.lookups(now, query), machine.query(now, query));
-        let (lookups, outcome) = if weight <= LIGHT_ANSWERS_BYTES_MAX {
-            replica.with_machine(|machine: &Machine| read(machine, query))
-        } else {
-            let _permit = HEAVY_READS.acquire().await;
-            let (copy, owned_query) = (replica.with_machine(Machine::clone), query.clone());
-            let reading = offload(move || (read(&copy, &owned_query), copy));
-            let (answered, copy) = reading.await.map_err(|_| Refusal::ShuttingDown)?;
-            replica.with_machine(|machine: &Machine| machine.adopt_index(&copy, query));
-            // The copy may hold the last reference to large streams.
-            drop_in_background(copy);
-            answered
+        let in_memory = |machine: &Machine| {
+            let outcome = machine.try_query(now, query, &CachedOnly(replica.blobs())).ok()?;
+            Some((machine.lookups(now, query), outcome))
+        };
+        let is_light = weight <= LIGHT_ANSWERS_BYTES_MAX;
+        let (lookups, outcome) = match is_light.then(|| replica.with_machine(in_memory)).flatten() {
+            Some(answered) => answered,
+            None => {
+                let _permit = if is_light { &COLD_READS } else { &HEAVY_READS }.acquire().await;
+                Box::pin(answer_on_clone(replica, now, query)).await?
+            }
         };
         counters.count(&lookups);
         outcomes.push(outcome);
         consume_budget().await;
     }
     Ok(outcomes)
+}
+
+async fn answer_on_clone(
+    replica: &Replica,
+    now: UnixMillis,
+    query: &Query,
+) -> Result<(Tally, Outcome), Refusal> {
+    let (clone, blobs) = replica.with_pinned(|machine: &Machine| machine.clone_for(query));
+    let owned = query.clone();
+    match blobs.read(clone, move |clone, blobs| clone.try_query(now, &owned, blobs)).await {
+        Ok((clone, outcome)) => {
+            let lookups = clone.lookups(now, query);
+            replica.with_machine(|machine: &Machine| machine.adopt_index(&clone, query, replica.blobs()));
+            // The clone may hold the last reference to large streams.
+            if clone.memory_bytes() > LIGHT_ANSWERS_BYTES_MAX {
+                drop_in_background(clone);
+            }
+            Ok((lookups, outcome))
+        }
+        Err(ReadColdError::Lost(_, blob)) => {
+            // The other replicas may lack it only because it has been replaced since.
+            let (clone, blobs) = replica.with_pinned(|machine: &Machine| machine.clone_for(query));
+            let found = blobs.read(clone, move |clone, blobs| Ok(clone.locate(blob, blobs))).await;
+            let Ok((_, Some(lost))) = found else { return Err(Refusal::Overloaded) };
+            Ok((Tally::default(), Outcome::Rejected(Rejection::EntriesDamaged(lost.first, lost.last))))
+        }
+        Err(ReadColdError::Unavailable) => Err(Refusal::Overloaded),
+    }
 }

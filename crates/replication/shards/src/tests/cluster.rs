@@ -125,6 +125,7 @@ fn launch(id: u64, initial: &InitialCluster, directory: &TempDir) -> TestNode {
         scrub: ScrubOptions::OFF,
         compare_every: Duration::ZERO,
         streams: rivermark_stream::STREAMS,
+        history: rivermark_raft::HistoryOptions::default(),
         effect_sink: Arc::clone(&host) as _,
         cache: None,
     };

@@ -13,7 +13,7 @@ use rivermark_commands::batch::{Batch, Part, PartOutcome};
 use rivermark_commands::codec::Reader;
 use rivermark_commands::command::{MissingKey, NewEntryId, Settings, XAdd};
 use rivermark_commands::query::{Direction, XRange};
-use rivermark_commands::{Command, Fields, Outcome, Query};
+use rivermark_commands::{Command, Fields, NoBlobs, Outcome, Query};
 use rivermark_stream::Machine;
 use rivermark_types::limits::{BLOCK_BYTES_DEFAULT, BLOCK_ENTRIES_DEFAULT};
 use rivermark_types::{DatabaseIndex, EntryId, NodeId, ShardId, StreamKey, UnixMillis};
@@ -124,8 +124,10 @@ impl Cluster {
             count: None,
             direction: Direction::Forward,
         };
-        let Outcome::Entries(entries) =
-            state.machine.query(UnixMillis::new(state.stamp), &Query::XRange(all))
+        let Outcome::Entries(entries) = state
+            .machine
+            .try_query(UnixMillis::new(state.stamp), &Query::XRange(all), &NoBlobs)
+            .expect("nothing is cold")
         else {
             panic!("XRANGE answers entries")
         };
@@ -138,7 +140,7 @@ impl State {
     fn apply(&mut self, part: Part) -> PartOutcome {
         self.stamp += 1;
         let batch = Batch { stamp: UnixMillis::new(self.stamp), parts: vec![part] };
-        self.machine.apply(&batch).parts.remove(0)
+        self.machine.try_apply(&batch, &NoBlobs).expect("nothing is cold").parts.remove(0)
     }
 
     fn apply_kept(&mut self, at: usize) {
@@ -229,7 +231,10 @@ impl LeaderEndpoint for Endpoint {
         let answer = if self.leads() {
             let state = self.cluster.state.lock();
             let now = UnixMillis::new(state.stamp);
-            Ok(queries.iter().map(|query| state.machine.query(now, query)).collect())
+            Ok(queries
+                .iter()
+                .map(|query| state.machine.try_query(now, query, &NoBlobs).expect("nothing is cold"))
+                .collect())
         } else {
             Err(Refusal::NotLeader { leader })
         };

@@ -20,4 +20,4 @@ mod writer;
 
 pub use directory::SnapshotStore;
 pub use reader::{Chunks, Snapshot};
-pub use writer::SnapshotWriter;
+pub use writer::{SnapshotWriter, VerifiedSnapshot};

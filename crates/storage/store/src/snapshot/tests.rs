@@ -233,7 +233,7 @@ fn corruption_during_writing_is_detected_before_the_rename() {
 }
 
 #[test]
-fn finish_into_always_verifies_all_chunks() {
+fn all_chunks_are_verified_whatever_is_taken() {
     type Take = fn(&mut Chunks) -> Result<usize, StoreError>;
     let all: Take = |chunks| chunks.try_fold(0, |bytes, chunk| Ok(bytes + chunk?.len()));
     let nothing: Take = |_| Ok(0);
@@ -251,7 +251,7 @@ fn finish_into_always_verifies_all_chunks() {
             let temporary = paths.iter().find(|path| path.extension().unwrap() == "tmp").unwrap();
             fs.overwrite(temporary, 300, b"!");
         }
-        match writer.finish_into(take) {
+        match writer.verify(take).and_then(|(verified, taken)| Ok((verified.publish()?, taken))) {
             Ok((snapshot, found)) => {
                 assert!(!is_damaged);
                 assert_eq!((found, snapshot.bytes()), (taken, 900));

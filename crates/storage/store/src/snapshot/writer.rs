@@ -26,6 +26,28 @@ pub struct SnapshotWriter {
     progress: Progress,
 }
 
+/// A complete and durable snapshot without a name. If it is dropped, its file is removed.
+#[derive(Debug)]
+pub struct VerifiedSnapshot {
+    writer: SnapshotWriter,
+    snapshot: Snapshot,
+}
+
+impl VerifiedSnapshot {
+    /// Does the rest of [`SnapshotWriter::finish`].
+    ///
+    /// # Errors
+    /// The file cannot be named.
+    pub fn publish(self) -> Result<Snapshot, StoreError> {
+        let Self { mut writer, snapshot } = self;
+        let SnapshotWriter { store, identity, temporary, progress, .. } = &mut writer;
+        Ok(match store.publish(*identity, temporary, || *progress = Progress::Renamed)? {
+            Some(path) => snapshot.renamed(path),
+            None => snapshot,
+        })
+    }
+}
+
 /// Whether the file can still become a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Progress {
@@ -83,18 +105,18 @@ impl SnapshotWriter {
     /// An operation failed, or the bytes read back differ from those written ([`Corruption`]). The older
     /// snapshot then remains, and the log after it must be kept.
     pub fn finish(self) -> Result<Snapshot, StoreError> {
-        self.finish_into(|chunks| chunks.try_for_each(|chunk| chunk.map(drop))).map(|(snapshot, ())| snapshot)
+        self.verify(|chunks| chunks.try_for_each(|chunk| chunk.map(drop)))?.0.publish()
     }
 
-    /// Same as [`Self::finish`], for callers that need the snapshot's content right away. `take` gets the
-    /// chunks as they are read back, so that they are read only once.
+    /// Like [`Self::finish`], but does not name the file yet. `take` gets the chunks as they are read back, so that they are
+    /// read only once.
     ///
     /// # Errors
     /// Those of [`Self::finish`], and any error from `take`.
-    pub fn finish_into<T, E: From<StoreError>>(
+    pub fn verify<T, E: From<StoreError>>(
         mut self,
         take: impl FnOnce(&mut Chunks) -> Result<T, E>,
-    ) -> Result<(Snapshot, T), E> {
+    ) -> Result<(VerifiedSnapshot, T), E> {
         let footer = self.footer.encode(self.identity);
         self.write(&mut [IoSlice::new(&footer)], self.offset)?;
         self.file.sync_data().map_err(StorageError::at("sync", &self.temporary)).map_err(StoreError::from)?;
@@ -112,14 +134,7 @@ impl SnapshotWriter {
         let mut chunks = snapshot.chunks();
         let taken = take(&mut chunks)?;
         chunks.verify_rest()?;
-        let store = self.store.clone();
-        let path =
-            store.publish(self.identity, &self.temporary.clone(), || self.progress = Progress::Renamed)?;
-        let snapshot = match path {
-            Some(path) => snapshot.renamed(path),
-            None => snapshot,
-        };
-        Ok((snapshot, taken))
+        Ok((VerifiedSnapshot { writer: self, snapshot }, taken))
     }
 
     fn write(&mut self, parts: &mut [IoSlice<'_>], offset: u64) -> Result<(), StoreError> {

@@ -5,28 +5,50 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rivermark_commands::{DecodeError, MachineKind, StateMachine};
+use rivermark_commands::{ApplyError, BlobResult, Blobs, MachineKind, MissingBlob, StateMachine};
 use rivermark_fs::SharedFileSystem;
+use rivermark_history::HistoryStore;
 use rivermark_raft_log::{EntryCodec, Options, RaftLog, SegmentPreparation, WriterMode};
 use rivermark_store::{NodeIdentity, SnapshotStore};
 use rivermark_types::limits::BATCH_BYTES_MAX;
-use rivermark_types::{LogIndex, ShardId};
+use rivermark_types::{BlobRef, LogIndex, ShardId};
 
 use crate::codec::{Codec, decode_snapshot_meta};
 use crate::node::data_directory::LOG_DIRECTORY;
 use crate::node::offline::read_only_overlay::ReadOnlyOverlay;
+use crate::node::options::history_files;
 use crate::replica::convert::log_id_from_log;
 use crate::replica::data::check_history;
+use crate::replica::history::budget::HistoryOptions;
 use crate::replica::legacy_promise;
 use crate::type_config::LogId;
 
 /// Applies the payload of a log entry to a machine.
-pub type ApplyPayload<'a> = dyn FnMut(&mut dyn StateMachine, &Bytes) -> Result<(), DecodeError> + 'a;
+pub type ApplyPayload<'a> = dyn FnMut(&mut dyn StateMachine, &Bytes) -> Result<(), ApplyError> + 'a;
 
 pub struct OfflineReader {
     cluster: u128,
     log: RaftLog,
     snapshots: SnapshotStore,
+    history: HistoryStore,
+}
+
+/// Entries are read in order, so the cache needs little more than the frames and sections in use.
+const CACHE_BYTES: u64 = 32 << 20;
+
+/// A stream that was moving between shards refers to blobs of its sender, so all shards are tried.
+struct AllShards<'a>(&'a HistoryStore);
+
+impl Blobs for AllShards<'_> {
+    fn cached(&self, blob: BlobRef) -> Option<Bytes> {
+        self.0.shards().iter().find_map(|shard| shard.cached(blob))
+    }
+
+    fn get(&self, blob: BlobRef) -> BlobResult<Bytes> {
+        self.cached(blob)
+            .or_else(|| self.0.shards().iter().find_map(|shard| shard.read(blob)))
+            .ok_or(MissingBlob(blob))
+    }
 }
 
 /// The id of a replica's last log entry. Ordered as in an election.
@@ -60,7 +82,16 @@ impl OfflineReader {
         };
         let (log, _) =
             RaftLog::open(Arc::clone(&fs), path.join(LOG_DIRECTORY), options).map_err(io::Error::other)?;
-        Ok(Self { cluster, log, snapshots: SnapshotStore::open(fs, path).map_err(io::Error::other)? })
+        let history =
+            HistoryStore::open(Arc::clone(&fs), path, history_files(HistoryOptions::default()), CACHE_BYTES);
+        let (history, snapshots) =
+            (history.map_err(io::Error::other)?, SnapshotStore::open(fs, path).map_err(io::Error::other)?);
+        Ok(Self { cluster, log, snapshots, history })
+    }
+
+    /// The blobs in the directory's history files.
+    pub fn blobs(&self) -> impl Blobs {
+        AllShards(&self.history)
     }
 
     pub fn cluster(&self) -> u128 {
@@ -105,7 +136,7 @@ impl OfflineReader {
     }
 
     /// Applies the whole log to the latest snapshot. That includes log entries that were not known to be committed, because
-    /// a follower learns that only after the client.
+    /// a follower learns that only after the client. `prepare` gets the machine of the snapshot first.
     ///
     /// # Errors
     /// The replica is damaged.
@@ -113,6 +144,7 @@ impl OfflineReader {
         &self,
         shard: ShardId,
         kind: MachineKind,
+        prepare: &mut dyn FnMut(&mut dyn StateMachine) -> io::Result<()>,
         apply: &mut ApplyPayload<'_>,
     ) -> io::Result<Box<dyn StateMachine>> {
         let log = self.log.shard(shard);
@@ -124,6 +156,7 @@ impl OfflineReader {
             }
             None => ((kind.empty)(), 0),
         };
+        prepare(&mut *machine)?;
         let end = self.log_end(shard)?.map_or(0, |log_end| log_end.index() + 1);
         while next < end {
             let stored = log

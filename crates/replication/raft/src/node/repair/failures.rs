@@ -76,3 +76,11 @@ pub(crate) fn on_rollback(hosted: &Arc<HostedReplicas>) -> Arc<dyn Fn(ShardId) +
         });
     })
 }
+
+/// Returns the callback for a replica that can no longer get a blob that its log needs. It is rebuilt, and keeps its files.
+pub(crate) fn on_history_lost(hosted: &Arc<HostedReplicas>) -> Arc<dyn Fn(ShardId, String) + Send + Sync> {
+    let hosted = Arc::downgrade(hosted);
+    Arc::new(move |shard, what| {
+        hosted.upgrade().into_iter().for_each(|hosted| hosted.quarantine(shard, what.clone()))
+    })
+}

@@ -5,6 +5,7 @@
 //! * in a shard's log: the replica is rebuilt from its peers ([`crate::node::repair::rebuild`]);
 //! * in a snapshot: the machine in memory is intact, so a new snapshot replaces the damaged one. If that fails, the replica is
 //!   rebuilt;
+//! * in a history file: the blobs are fetched from peers, and the file is replaced ([`crate::replica::history`]);
 //! * in one copy of the node's identity: the copy is rewritten from memory;
 //! * in the cache: it is wiped at the next start, and nothing depends on it.
 
@@ -120,6 +121,11 @@ impl Scrubber {
         let damaged: Vec<_> =
             shards.filter_map(|shard| verify_snapshot(snapshots, shard, &mut limiter)).collect();
         counters.snapshot_damage.fetch_add(damaged.len() as u64, Ordering::Relaxed);
+        for replica in self.hosted.all() {
+            replica.history.files.scrub(&mut |bytes| limiter.take(bytes));
+            // A file that was deleted while the node was down is not even listed.
+            replica.history.request_repair();
+        }
         counters.passes.fetch_add(1, Ordering::Relaxed);
         damaged
     }

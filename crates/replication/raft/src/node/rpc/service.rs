@@ -8,7 +8,7 @@ use openraft::raft::TransferLeaderRequest;
 use rivermark_cluster::{Command, Topology};
 use rivermark_store::SnapshotStore;
 use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
-use rivermark_types::{NodeId, ReplicaId};
+use rivermark_types::{BlobId, BlobRef, NodeId, ReplicaId};
 use rivermark_wire::raft as wire;
 use rivermark_wire::raft::raft_server::{Raft as RaftCalls, RaftServer};
 use tokio::sync::mpsc;
@@ -26,8 +26,10 @@ use crate::node::repair::comparison::take_step;
 use crate::node::rpc::heartbeat_handler::HeartbeatHandler;
 use crate::node::rpc::replica_lookup::ReplicaLookup;
 use crate::replica::divergence::history::History;
+use crate::replica::history::fetch::send_frames;
 use crate::replica::snapshot::SnapshotData;
 use crate::replica::snapshot::receiving::{contradiction, next_part, receive};
+use crate::replica::snapshot::sending::SNAPSHOT_CHUNKS_AHEAD;
 use crate::replica::watermarks::AckWatermarks;
 use crate::replica::{Replica, convert};
 use crate::runtime::spawn;
@@ -68,6 +70,7 @@ impl RaftCalls for Service {
     type AppendStream = BoxedStream<wire::AppendResponse>;
     type HeartbeatStream = BoxedStream<wire::HeartbeatResponse>;
     type WatchTopologyStream = BoxedStream<wire::TopologyUpdate>;
+    type FetchBlobsStream = BoxedStream<wire::FetchBlobsResponse>;
     type RelayStream = BoxedStream<wire::RelayPart>;
 
     async fn append(&self, request: Request<Streaming<wire::AppendRequest>>) -> Reply<Self::AppendStream> {
@@ -116,7 +119,7 @@ impl RaftCalls for Service {
         let Some(wire::snapshot_part::Part::Header(header)) = next_part(&mut parts).await? else {
             return Err(Status::invalid_argument("the snapshot header is missing"));
         };
-        let replica = self.lookup.replica(header.target)?;
+        let (from, replica) = (sender(header.target.as_ref()).node(), self.lookup.replica(header.target)?);
         let vote = convert::vote_from_wire(header.vote)?;
         let meta = decode_snapshot_meta(header.meta.clone());
         let meta = meta.map_err(|error| Status::invalid_argument(error.to_string()))?;
@@ -124,17 +127,43 @@ impl RaftCalls for Service {
         replica.compare_history(convert::leader_to_log(vote.leader_id), &history).await?;
         let committed_history = history.before(meta.last_log_id.map_or(0, |id| id.index + 1));
         tracing::info!(shard = %replica.shard(), last = meta.last_log_id.map(|id| id.index), "receiving snapshot");
-        let writer = receive(self.snapshots.clone(), &replica, &meta, header.meta, parts).await?;
+        let received = receive(self.snapshots.clone(), &replica, &meta, header.meta, parts, from).await?;
         if let Some(what) = contradiction(&replica, &meta) {
             self.lookup.hosted.fence(replica.shard(), what.clone()).await;
             return Err(Status::failed_precondition(what));
         }
-        let snapshot = EngineSnapshot { meta, snapshot: SnapshotData::Received(Box::new(writer)) };
+        let snapshot = EngineSnapshot { meta, snapshot: SnapshotData::Received(Box::new(received)) };
         let response = replica.raft.install_full_snapshot(vote, snapshot).await.map_err(engine_stopped)?;
         if response.vote == vote {
             replica.network.histories.learn(replica.shard, replica.id, committed_history);
         }
         Ok(Response::new(wire::SnapshotResponse { vote: Some(convert::vote_to_wire(&response.vote)) }))
+    }
+
+    /// The files are served even if their replica does not run: they may have the last intact copy.
+    async fn fetch_blobs(&self, request: Request<wire::FetchBlobsRequest>) -> Reply<Self::FetchBlobsStream> {
+        let wire::FetchBlobsRequest { target, ids, fingerprints } = request.into_inner();
+        let (caller, shard) = (sender(target.as_ref()), self.lookup.shard(target)?);
+        let blobs: Vec<_> = ids
+            .into_iter()
+            .zip(fingerprints)
+            .map(|(id, fingerprint)| BlobRef { id: BlobId::new(id), fingerprint })
+            .collect();
+        let (replica, files) =
+            (self.lookup.hosted.get(shard), self.lookup.directory.history.store.shard(shard));
+        let (out, frames) = mpsc::channel(SNAPSHOT_CHUNKS_AHEAD);
+        // In a task, because a write-out must not be cancelled with the call.
+        spawn(async move {
+            let (mut first, mut transfers) = Default::default();
+            if let Some(replica) = replica {
+                first = replica.history.prepare_to_serve(caller, &blobs).await;
+                transfers = Arc::clone(&replica.network.snapshot_transfers);
+            }
+            if out.send(first).await.is_ok() {
+                send_frames(files, blobs, out, |bytes| _ = transfers.note_progress(caller, bytes)).await;
+            }
+        });
+        Ok(Response::new(Box::pin(ReceiverStream::new(frames).map(Ok))))
     }
 
     async fn transfer_leader(

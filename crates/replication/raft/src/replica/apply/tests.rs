@@ -1,12 +1,23 @@
+use std::path::Path;
 use std::pin::pin;
 
 use futures_util::{FutureExt, stream};
 use rivermark_commands::{Batch, Command, PartBuilder};
 use rivermark_fs::{OsFileSystem, SharedFileSystem};
+use rivermark_history::HistoryStore;
 use rivermark_raft_log::Options;
-use rivermark_types::{DatabaseIndex, SessionId, StreamKey};
+use rivermark_types::{Clock, DatabaseIndex, NodeId, SessionId, StreamKey};
 
 use super::*;
+use crate::clocks::Clocks;
+use crate::replica::divergence::histories::Histories;
+use crate::replica::history::HistoryContext;
+use crate::replica::history::budget::NodeHistory;
+use crate::replica::network::ReplicaNetwork;
+use crate::replica::watermarks::AckWatermarks;
+use crate::transport::Peers;
+use crate::transport::dialer::TcpDialer;
+use crate::transport::heartbeats::Heartbeats;
 use crate::type_config::{LeaderId, Payload};
 
 struct NoopSink;
@@ -26,13 +37,66 @@ fn entry(index: u64, steps: u64) -> Entry {
     Entry { log_id, payload: EntryPayload::Normal(Payload(batch.encode())) }
 }
 
+struct StoppedClock;
+
+impl Clock for StoppedClock {
+    fn now(&self) -> UnixMillis {
+        UnixMillis::default()
+    }
+}
+
+/// That of a replica without peers.
+fn history_of(
+    cell: &Arc<MachineCell>,
+    log: &RaftLog,
+    fs: &SharedFileSystem,
+    path: &Path,
+) -> Arc<ReplicaHistory> {
+    let files = rivermark_history::Options {
+        file_bytes: 1 << 20,
+        frame_bytes: 1 << 10,
+        window_blobs: 64,
+        skips_names: false,
+    };
+    let node = Arc::new(NodeHistory::new(
+        HistoryStore::open(Arc::clone(fs), path, files, 0).expect("opened"),
+        1 << 20,
+    ));
+    let peers = Arc::new(Peers::new(NodeId::new(1), Arc::new(TcpDialer), Arc::default()));
+    let network = ReplicaNetwork {
+        shard: ShardId::new(1),
+        replica: 1.into(),
+        log: log.clone(),
+        heartbeats: Arc::new(Heartbeats::new(
+            Arc::clone(&peers),
+            Arc::new(Clocks::new(Arc::new(StoppedClock))),
+        )),
+        peers,
+        cluster: Arc::default(),
+        watermarks: Arc::new(AckWatermarks::decode(Bytes::new())),
+        histories: Arc::new(Histories::open(fs, path).expect("opened")),
+        node_history: Arc::clone(&node),
+        quorum_evidence: Arc::default(),
+        snapshot_transfers: Arc::default(),
+        was_rolled_back: Arc::default(),
+        on_rollback: Arc::new(|_| {}),
+    };
+    let context = HistoryContext {
+        node,
+        placement: Arc::new(|_| Vec::new()),
+        on_lost: Arc::new(|_, _| {}),
+        on_fatal: Arc::new(|_| {}),
+    };
+    ReplicaHistory::start(Arc::clone(cell), context, network, Default::default())
+}
+
 #[tokio::test]
 async fn a_replica_that_catches_up_yields_to_other_tasks() {
     let directory = tempfile::tempdir().expect("a directory");
     let fs: SharedFileSystem = Arc::new(OsFileSystem);
     let snapshots = SnapshotStore::open(Arc::clone(&fs), directory.path()).expect("opened");
     let options = Options { segment_bytes: 1 << 16, ..Options::default() };
-    let (log, _) = RaftLog::open(fs, directory.path().join("log"), options).expect("opened");
+    let (log, _) = RaftLog::open(Arc::clone(&fs), directory.path().join("log"), options).expect("opened");
     let observers = Observers {
         effects: Arc::new(NoopSink),
         metadata: Arc::new(|_| {}),
@@ -40,7 +104,8 @@ async fn a_replica_that_catches_up_yields_to_other_tasks() {
     };
     let cell = Arc::new(MachineCell::new(rivermark_stream::STREAMS));
     let applied = cell.applied_next();
-    let mut applier = Applier::new(ShardId::new(1), cell, snapshots, log, observers);
+    let history = history_of(&cell, &log, &fs, directory.path());
+    let mut applier = Applier::new(ShardId::new(1), cell, history, snapshots, log, observers);
     // The engine passes each commit separately, without yielding between them.
     let mut applying = pin!(async {
         for index in 0..10 {

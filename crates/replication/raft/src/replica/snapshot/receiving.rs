@@ -1,14 +1,14 @@
 //! Receives snapshots that a leader sends.
 
 use openraft::async_runtime::watch::WatchReceiver;
-use rivermark_store::{SnapshotStore, SnapshotWriter, StoreError};
-use rivermark_types::LogIndex;
+use rivermark_store::{SnapshotStore, StoreError};
+use rivermark_types::{LogIndex, NodeId};
 use rivermark_wire::raft as wire;
 use tonic::{Status, Streaming};
 
 use crate::offload::offload;
 use crate::replica::Replica;
-use crate::replica::snapshot::free_disk_space;
+use crate::replica::snapshot::{Received, free_disk_space, restore};
 use crate::type_config::{LogId, SnapshotMeta};
 
 /// Returns the next part, or `None` if the stream has ended or the part is empty.
@@ -30,14 +30,15 @@ async fn write<T: Send + 'static>(
     written.map_err(|error| Status::internal(error.to_string()))
 }
 
-/// Writes the chunks of a snapshot as they arrive. Returns once the snapshot is complete, but has no name yet.
+/// Writes the chunks of a snapshot as they arrive. Then fetches the blobs that it refers to.
 pub(crate) async fn receive(
     snapshots: SnapshotStore,
     replica: &Replica,
     meta: &SnapshotMeta,
     encoded_meta: bytes::Bytes,
     mut parts: Streaming<wire::SnapshotPart>,
-) -> Result<SnapshotWriter, Status> {
+    sender: NodeId,
+) -> Result<Received, Status> {
     use wire::snapshot_part::Part;
     let covered = LogIndex::new(meta.last_log_id.map_or(0, |id| id.index));
     let shard = replica.shard;
@@ -58,7 +59,15 @@ pub(crate) async fn receive(
     if announced != chunk_count {
         return Err(Status::data_loss("chunks of a snapshot are missing"));
     }
-    Ok(writer)
+    let kind = replica.cell.kind;
+    let restoring = offload(move || {
+        writer.verify(|chunks| restore(kind, chunks)).map(|(file, machine)| (machine.roots(), file, machine))
+    });
+    let (roots, file, machine) = restoring
+        .await
+        .map_err(|error| Status::internal(error.to_string()))?
+        .inspect_err(|error| replica.history.fail_unless_disk_full(error))?;
+    Ok(Received { file, machine, fill: replica.history.fill(roots, sender).await? })
 }
 
 /// Describes how a snapshot contradicts a replica's committed entries, if it does. The engine would stop the whole node

@@ -1,16 +1,17 @@
 //! Decides when to take a snapshot of a shard, and how much of the log to keep behind it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use rivermark_raft_log::{RaftLog, ShardLog};
-use rivermark_store::SnapshotStore;
 use rivermark_types::limits::LOG_TAIL_BYTES;
 use rivermark_types::{NodeId, ShardId};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::replica::apply::Raft;
+use crate::replica::history::{ReplicaHistory, SnapshotPressure};
 use crate::ticker::Ticker;
 
 /// How often a shard's log is measured.
@@ -19,12 +20,15 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long to wait for a requested snapshot before it is requested again. That does not disturb one that is still being built.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
+/// A shard that has applied nothing for this long is idle.
+const IDLE_AFTER: Duration = Duration::from_secs(10);
+
 pub(crate) struct SnapshotScheduler {
     pub(crate) shard: ShardId,
     pub(crate) raft: Raft,
     pub(crate) log: RaftLog,
     pub(crate) shard_log: ShardLog,
-    pub(crate) snapshots: SnapshotStore,
+    pub(crate) history: Arc<ReplicaHistory>,
     /// How many bytes of log are worth a snapshot if the last one is small.
     pub(crate) log_bytes: u64,
     pub(crate) node: NodeId,
@@ -37,22 +41,28 @@ impl SnapshotScheduler {
         let mut interval = ticker.ticks(CHECK_INTERVAL);
         // This is the index that the last requested snapshot covers. A snapshot is not requested twice unless it does not come,
         // for example because the disk was full.
-        let mut requested_index = None;
-        let mut requested_at = Instant::now();
+        let mut requested = None;
+        let (mut applied, mut applied_at) = (None, Instant::now());
+        let policy = Policy { log_bytes: self.log_bytes, node: self.node };
         loop {
             tokio::select! {
                 _ = interval.tick() => {}
                 () = self.stopping.cancelled() => return,
             }
-            let Some(log) = self.measure() else { continue };
-            if (requested_index <= log.snapshot || requested_at.elapsed() >= RETRY_AFTER) && self.is_due(&log)
-            {
-                (requested_index, requested_at) = (log.applied, Instant::now());
+            let (mut log, pressure) = (self.measure(), self.history.snapshot_pressure());
+            if std::mem::replace(&mut applied, log.applied) != log.applied {
+                applied_at = Instant::now();
+            }
+            log.is_idle = applied_at.elapsed() >= IDLE_AFTER;
+            let is_done = requested
+                .is_none_or(|(index, at)| index <= log.snapshot || Instant::elapsed(&at) >= RETRY_AFTER);
+            if is_done && policy.is_due(&log, &pressure) {
+                requested = Some((log.applied, Instant::now()));
                 if self.raft.trigger().snapshot().await.is_err() {
                     return;
                 }
             }
-            if let Some(upto) = self.purge_upto(&log)
+            if let Some(upto) = policy.purge_upto(&log, &pressure)
                 && self.raft.trigger().purge_log(upto).await.is_err()
             {
                 return;
@@ -60,42 +70,60 @@ impl SnapshotScheduler {
         }
     }
 
-    fn measure(&self) -> Option<LogStats> {
-        let state = self.shard_log.state().ok()?;
-        let bytes = self.log.bytes_of(self.shard);
+    fn measure(&self) -> LogStats {
+        let edges = self.shard_log.state().ok().and_then(|state| state.first.zip(state.last));
+        let (first, last) =
+            edges.map_or((u64::MAX, 0), |(first, last)| (first.index.get(), last.index.get()));
+        let (bytes, pinned) = (self.log.bytes_of(self.shard), self.log.full_bytes_pinned_by(self.shard));
         let metrics = self.raft.data_metrics();
         let metrics = metrics.borrow_watched();
-        Some(LogStats {
-            applied: metrics.last_applied.map(|id| id.index),
-            snapshot: metrics.snapshot.map(|id| id.index),
-            first: state.first?.index.get(),
-            last: state.last?.index.get(),
-            bytes,
-            pinned: self.log.bytes_pinned_by(self.shard),
-        })
+        let (applied, snapshot) =
+            (metrics.last_applied.map(|id| id.index), metrics.snapshot.map(|id| id.index));
+        LogStats { applied, snapshot, first, last, bytes, pinned, is_idle: false }
     }
+}
 
-    /// Whether the log has grown enough for a new snapshot, or keeps too many of the segments that all shards share.
-    fn is_due(&self, log: &LogStats) -> bool {
+#[derive(Clone, Copy)]
+struct Policy {
+    /// See [`SnapshotScheduler::log_bytes`].
+    log_bytes: u64,
+    node: NodeId,
+}
+
+impl Policy {
+    /// Whether a snapshot frees enough disk space, or saves a restart enough work, for what it costs.
+    fn is_due(self, log: &LogStats, pressure: &SnapshotPressure) -> bool {
+        let SnapshotPressure { footprint, last_bytes, garbage, is_wanted, is_disk_short } = *pressure;
+        if is_wanted && log.applied.is_some() {
+            return true;
+        }
         if log.applied <= log.snapshot {
             return false;
         }
         let uncovered = log.bytes_of(next(log.applied).saturating_sub(next(log.snapshot)));
-        // The last snapshot is opened to learn its size, so only once that matters.
-        let last_bytes = || self.snapshots.latest(self.shard).ok().flatten().map_or(0, |last| last.bytes());
-        (uncovered >= self.log_bytes && uncovered >= due_bytes(self.log_bytes, last_bytes(), self.node))
-            || self.pins_others(log)
+        // A snapshot writes the fresh blobs, and small writes to many streams make far more fresh than they add to the log.
+        let for_fresh = (footprint.fresh / 2).min(self.log_bytes.saturating_mul(LEAST_FACTOR_MAX));
+        let due = due_bytes(self.log_bytes, last_bytes, self.node);
+        if uncovered >= due.max(for_fresh) || garbage >= due.max(footprint.fresh) || self.pins_others(log) {
+            return true;
+        }
+        // The snapshot may be large only because of streams that are gone.
+        let cost = last_bytes.min(footprint.stored);
+        let freed = uncovered + garbage + log.pinned + (last_bytes - cost);
+        let is_worthwhile =
+            freed > cost.max(self.log_bytes / IDLE_DIVISOR) || garbage > footprint.cold.max(cost);
+        is_worthwhile && (log.is_idle || (is_disk_short && (garbage > 0 || uncovered >= self.log_bytes / 4)))
     }
 
-    fn pins_others(&self, log: &LogStats) -> bool {
+    fn pins_others(self, log: &LogStats) -> bool {
         log.pinned >= self.log_bytes.saturating_mul(PINNED_FACTOR) && log.bytes < log.pinned / PINNED_FACTOR
     }
 
     /// Returns the last index that may be purged: the end of the snapshot, minus a tail from which followers that were
-    /// briefly down can catch up.
-    fn purge_upto(&self, log: &LogStats) -> Option<u64> {
+    /// briefly down can catch up. The tail goes too if it keeps more segments than sending the snapshot would cost.
+    fn purge_upto(self, log: &LogStats, pressure: &SnapshotPressure) -> Option<u64> {
         let snapshot = log.snapshot.filter(|snapshot| *snapshot >= log.first)?;
-        if self.pins_others(log) {
+        if self.pins_others(log) || (log.is_idle && log.pinned > pressure.last_bytes) {
             return Some(snapshot);
         }
         let tail_bytes = LOG_TAIL_BYTES.min(self.log_bytes / 4);
@@ -107,14 +135,16 @@ impl SnapshotScheduler {
 }
 
 /// The present size of a shard's log. For estimates, all log entries count as equally large.
+#[derive(Clone, Copy, Default)]
 struct LogStats {
     applied: Option<u64>,
     snapshot: Option<u64>,
     first: u64,
     last: u64,
     bytes: u64,
-    /// The size of the segments that are only kept because of this shard.
+    /// The size of the full segments that this shard keeps.
     pinned: u64,
+    is_idle: bool,
 }
 
 impl LogStats {
@@ -134,6 +164,9 @@ impl LogStats {
 /// If a shard keeps segments that are this many times as large as its own log entries in them, a snapshot is taken to release
 /// them.
 const PINNED_FACTOR: u64 = 8;
+
+/// An idle shard takes no snapshot to free less than this fraction of `snapshot-log-mib`.
+const IDLE_DIVISOR: u64 = 64;
 
 /// Returns how many bytes of log are worth a snapshot, given the size of the last one.
 ///
@@ -159,6 +192,63 @@ fn next(index: Option<u64>) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const POLICY: Policy = Policy { log_bytes: 6400, node: NodeId::new(3) };
+
+    /// A log of 100 entries, none of which a snapshot covers.
+    fn log_of(bytes: u64) -> LogStats {
+        LogStats {
+            applied: Some(200),
+            snapshot: Some(100),
+            first: 101,
+            last: 200,
+            bytes,
+            ..LogStats::default()
+        }
+    }
+
+    fn pressure(stored: u64, last_bytes: u64, garbage: u64) -> SnapshotPressure {
+        let footprint = rivermark_commands::Footprint { stored, cold: stored, ..Default::default() };
+        SnapshotPressure { footprint, last_bytes, garbage, ..SnapshotPressure::default() }
+    }
+
+    #[test]
+    fn a_busy_shard_takes_a_snapshot_for_its_log_or_its_garbage() {
+        let large = pressure(1_000_000, 500, 0);
+        assert_eq!([6399, 6400].map(|bytes| POLICY.is_due(&log_of(bytes), &large)), [false, true]);
+        assert_eq!(
+            [6399, 6400].map(|garbage| POLICY.is_due(&log_of(1), &SnapshotPressure { garbage, ..large })),
+            [false, true]
+        );
+        let mut scattered = large;
+        scattered.footprint.fresh = 20_000;
+        assert_eq!([9900, 10_000].map(|bytes| POLICY.is_due(&log_of(bytes), &scattered)), [false, true]);
+        let short = SnapshotPressure { is_disk_short: true, ..large };
+        assert_eq!(
+            [0, 600].map(|garbage| POLICY.is_due(&log_of(1), &SnapshotPressure { garbage, ..short })),
+            [false, true]
+        );
+    }
+
+    #[test]
+    fn an_idle_shard_frees_whatever_is_larger_than_its_snapshot() {
+        let idle = |bytes, pinned| LogStats { is_idle: true, pinned, ..log_of(bytes) };
+        let large = pressure(1_000_000, 500, 0);
+        assert_eq!(
+            [idle(400, 0), idle(600, 0), idle(1, 600)].map(|log| POLICY.is_due(&log, &large)),
+            [false, true, true]
+        );
+        assert!(!POLICY.is_due(&idle(90, 0), &pressure(10, 10, 0)), "too little to matter");
+        assert!(
+            POLICY.is_due(&idle(1, 0), &pressure(0, 1_000_000, 0)),
+            "the streams of a snapshot without history are gone"
+        );
+        assert!(POLICY.is_due(&idle(1, 0), &pressure(0, 50, 10)), "the last file can go");
+        let covered = |log: LogStats| LogStats { snapshot: log.applied, ..log };
+        assert!(!POLICY.is_due(&covered(idle(600, 600)), &large));
+        let purged = [idle(600, 0), idle(600, 600), LogStats { pinned: 600, ..log_of(600) }];
+        assert_eq!(purged.map(|log| POLICY.purge_upto(&covered(log), &large)), [None, Some(200), None]);
+    }
 
     #[test]
     fn the_log_grows_with_the_snapshot_before_the_next() {

@@ -36,6 +36,11 @@ impl SnapshotTransfers {
         SnapshotTransfer { snapshot_transfers: Arc::clone(self), to, sent }
     }
 
+    /// Counts history that the receiver has fetched. Returns whether a snapshot is being sent there.
+    pub(crate) fn note_progress(&self, to: ReplicaId, bytes: u64) -> bool {
+        self.0.lock().get(&to).map(|(_, sent)| sent.fetch_add(bytes, Ordering::Relaxed)).is_some()
+    }
+
     /// Returns zero if no snapshot is being sent there.
     pub(crate) fn bytes_left(&self, to: ReplicaId) -> u64 {
         let snapshot_transfers = self.0.lock();

@@ -193,6 +193,7 @@ impl Cluster {
             scrub: self.scrub,
             compare_every: self.compare_every,
             streams: rivermark_stream::STREAMS,
+            history: rivermark_raft::HistoryOptions::default(),
             effect_sink: Arc::clone(&sink) as Arc<dyn EffectSink>,
         };
         let node = runtime.block_on(async {
@@ -363,7 +364,9 @@ pub fn length(cluster: &Cluster, shard: ShardId) -> i64 {
         let replica = running.node.replica(shard)?;
         running.block_on(replica.read_barrier()).ok()?;
         let now = replica.now();
-        match replica.with_machine(|machine: &Machine| machine.query(now, &Query::XLen(key()))) {
+        match replica.with_machine(|machine: &Machine| {
+            machine.try_query(now, &Query::XLen(key()), replica.blobs()).expect("no blob is needed")
+        }) {
             Outcome::Integer(length) => Some(length),
             other => panic!("{other:?}"),
         }

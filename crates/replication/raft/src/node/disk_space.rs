@@ -1,0 +1,83 @@
+//! What a node's data takes of its disk, and the space that no replica is responsible for.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rivermark_types::{BlobId, NodeId};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::node::cluster_view::ClusterView;
+use crate::node::data_directory::DataDirectory;
+use crate::offload::offload;
+use crate::ticker::Ticker;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A log that has not grown by [`QUIET_BYTES_MAX`] for this long does not need spare segments.
+const QUIET_AFTER: Duration = Duration::from_secs(20);
+const QUIET_BYTES_MAX: u64 = 1 << 20;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DiskUsage {
+    pub log_bytes: u64,
+    pub snapshot_bytes: u64,
+    pub history_bytes: u64,
+    /// Of the file system; `u64::MAX` if it is not known.
+    pub available_bytes: u64,
+    pub total_bytes: u64,
+}
+
+pub(crate) fn usage(directory: &DataDirectory) -> DiskUsage {
+    let history = &directory.history;
+    DiskUsage {
+        log_bytes: directory.log.as_ref().map_or(0, |log| log.disk_bytes()),
+        snapshot_bytes: history.running().iter().map(|replica| replica.snapshot().bytes).sum(),
+        history_bytes: history.store.shards().iter().map(|shard| shard.usage().1).sum(),
+        available_bytes: directory.fs.available_bytes(directory.path()).unwrap_or(u64::MAX),
+        total_bytes: directory.fs.total_bytes(directory.path()).unwrap_or(u64::MAX),
+    }
+}
+
+/// Frees spare log segments, and the history of shards that have left this node, until the node stops.
+pub(crate) async fn reclaim(
+    node: NodeId,
+    directory: Arc<DataDirectory>,
+    view: Arc<ClusterView>,
+    ticker: Ticker,
+    stopping: CancellationToken,
+) {
+    let Some(log) = directory.log.clone() else { return };
+    let (mut checks, mut written, mut written_at) = (ticker.ticks(CHECK_INTERVAL), 0, Instant::now());
+    while stopping.run_until_cancelled(checks.tick()).await.is_some() {
+        let (counters, history) = (log.counters(), &directory.history);
+        if counters.bytes_written >= written + QUIET_BYTES_MAX {
+            (written, written_at) = (counters.bytes_written, Instant::now());
+        }
+        let releases_spares =
+            counters.spare_segments > 0 && (history.is_disk_short() || written_at.elapsed() >= QUIET_AFTER);
+        let mut departed = history.store.shards();
+        departed.retain(|files| {
+            let shard = files.shard();
+            let has_left = || {
+                history.replica(shard).is_none()
+                    && directory.has_lost(shard)
+                    && !view.placement(shard).contains(&node)
+            };
+            files.usage().0 > 0 && view.has_caught_up() && has_left()
+        });
+        departed.iter().for_each(|files| files.retire_above(BlobId::default()));
+        if releases_spares || !departed.is_empty() {
+            let log = log.clone();
+            let freeing = offload(move || {
+                departed
+                    .iter()
+                    .try_for_each(|files| files.remove_retired())
+                    .map_err(|error| error.to_string())?;
+                if releases_spares { log.release_spares().map_err(|error| error.to_string()) } else { Ok(()) }
+            });
+            if let Ok(Err(error)) = freeing.await {
+                tracing::warn!(error, "cannot free disk space");
+            }
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! Configures and starts the consensus engine, which restores the machine and replays the log.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use openraft::{Config, SnapshotPolicy};
+use rivermark_raft_log::LogStorage;
+use rivermark_types::ShardId;
+use tokio_util::sync::CancellationToken;
+
+use crate::codec::Codec;
+use crate::error::ReplicaError;
+use crate::offload::offload;
+use crate::replica::ReplicaContext;
+use crate::replica::apply::{Applier, MachineCell, Raft};
+use crate::replica::data::find_damage;
+use crate::replica::history::ReplicaHistory;
+use crate::replica::network::ReplicaNetwork;
+use crate::timing::Timing;
+use crate::type_config::TypeConfig;
+
+/// The most log entries in one append request. The log limits how many bytes are read for it.
+const APPEND_ENTRIES_MAX: u64 = 256;
+
+/// A running engine, and what it applies to.
+pub(crate) struct Engine {
+    pub(crate) raft: Raft,
+    pub(crate) cell: Arc<MachineCell>,
+    pub(crate) history: Arc<ReplicaHistory>,
+    pub(crate) stopping: CancellationToken,
+}
+
+impl Engine {
+    pub(crate) async fn start(
+        context: &ReplicaContext,
+        network: &ReplicaNetwork,
+    ) -> Result<Self, ReplicaError> {
+        let (shard, log) = (network.shard, context.log.shard(network.shard));
+        let kind = if shard == ShardId::METADATA { context.metadata } else { context.streams };
+        let config = Arc::new(engine_config(shard, &context.timing));
+        let mut storage = LogStorage::<TypeConfig, Codec>::new(log.clone());
+        let fatal = loop {
+            let (cell, stopping) = (Arc::new(MachineCell::new(kind)), CancellationToken::new());
+            let history = ReplicaHistory::start(
+                Arc::clone(&cell),
+                context.history.clone(),
+                network.clone(),
+                stopping.clone(),
+            );
+            let (snapshots, observers) = (context.snapshots.clone(), context.observers.clone());
+            let machine = Applier::new(
+                shard,
+                Arc::clone(&cell),
+                Arc::clone(&history),
+                snapshots,
+                context.log.clone(),
+                observers,
+            );
+            let fatal = match Raft::new(
+                network.replica,
+                Arc::clone(&config),
+                network.clone(),
+                storage.clone(),
+                machine,
+            )
+            .await
+            {
+                Ok(raft) => {
+                    history.is_starting.store(false, Ordering::Relaxed);
+                    return Ok(Self { raft, cell, history, stopping });
+                }
+                Err(fatal) => fatal,
+            };
+            stopping.cancel();
+            history.stop().await;
+            if !history.is_awaiting() {
+                break fatal;
+            }
+            // The log needs a damaged blob. Its peers may be starting too, and need one from here.
+            storage = storage.without_replay();
+        };
+        let snapshots = context.snapshots.clone();
+        Err(match offload(move || find_damage(&log, &snapshots)).await {
+            Ok(Some(what)) => ReplicaError::Corrupt(what),
+            Ok(None) | Err(_) => ReplicaError::Failed(fatal.to_string()),
+        })
+    }
+}
+
+/// Settings that are missing here have suitable defaults.
+fn engine_config(shard: ShardId, timing: &Timing) -> Config {
+    let config = Config {
+        cluster_name: format!("shard {shard}"),
+        // The proposer triggers heartbeats, so that those of all shards are sent together. The engine only uses the interval for
+        // how often it checks its clock, which is about five times per interval, and for how long it waits for an answer.
+        enable_heartbeat: false,
+        heartbeat_interval: timing.election_min_ms - 1,
+        election_timeout_min: timing.election_min_ms,
+        election_timeout_max: timing.election_max_ms,
+        enable_pre_vote: Some(true),
+        // A leader that restarts must be elected again, because its machine may be behind.
+        enable_leader_restore: Some(false),
+        allow_log_reversion: Some(false),
+        max_payload_entries: APPEND_ENTRIES_MAX,
+        // The snapshot scheduler triggers snapshots and purges, based on bytes.
+        snapshot_policy: SnapshotPolicy::Never,
+        max_in_snapshot_log_to_keep: u64::MAX,
+        install_snapshot_timeout: 60_000,
+        backoff: Some("20ms 50ms 100ms ...500ms".to_owned()),
+        // This only affects statistics that are never read.
+        log_stage_capacity: Some(1),
+        ..Config::default()
+    };
+    config.validate().expect("the node's options were checked")
+}

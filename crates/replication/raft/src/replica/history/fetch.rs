@@ -1,0 +1,294 @@
+//! Fetches blobs from other replicas, and serves them. Frames travel as they lie in files.
+//!
+//! A replica that receives a snapshot fetches the blobs of it that it lacks, before it installs it. So a follower that was
+//! away gets only the difference, an interrupted transfer continues under any leader, and a rebuilt replica keeps the files of
+//! its predecessor.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use rivermark_commands::StateMachine;
+use rivermark_history::{Frame, FrameSplitter, HistoryWriter, Marker, ShardHistory};
+use rivermark_types::limits::{PEER_MESSAGE_BYTES_MAX, SNAPSHOT_CHUNK_BYTES_MAX};
+use rivermark_types::{BlobId, BlobRef, NodeId, ReplicaId, Roots};
+use rivermark_wire::raft as wire;
+use rivermark_wire::raft::raft_client::RaftClient;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tonic::Status;
+
+use super::ReplicaHistory;
+use crate::mutants::{self, Mutant};
+use crate::offload::offload;
+
+/// How many blobs one call asks for. What it brings becomes a file, so an interruption loses no more than this.
+const REQUEST_BLOBS_MAX: usize = 4096;
+/// How long a peer may take for each message. Before the first, it may have to write out.
+const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What the other replicas said about blobs that none of them has sent.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Unrepaired {
+    /// Whether all have answered, and none will have the blobs later.
+    pub(crate) is_certain: bool,
+    /// The greatest index after the last applied log entry.
+    pub(crate) applied_next: u64,
+}
+
+/// While this exists, no file is removed for being ahead of the machine.
+pub(crate) struct Fill(Arc<ReplicaHistory>);
+
+impl Drop for Fill {
+    fn drop(&mut self) {
+        self.0.state.lock().fills -= 1;
+    }
+}
+
+/// Why blobs are fetched.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    /// For the snapshot that this node sends.
+    Fill(NodeId),
+    Repair,
+    /// A reader waits. The other blobs of the frame are probably damaged too.
+    Read,
+}
+
+impl ReplicaHistory {
+    /// Fetches what this replica lacks of a received snapshot. Blobs that no replica has are left out, or the shard could
+    /// never get a new replica again.
+    pub(crate) async fn fill(self: &Arc<Self>, roots: Roots, sender: NodeId) -> Result<Fill, Status> {
+        let (fill, mut after) = {
+            let mut state = self.state.lock();
+            state.fills += 1;
+            (Fill(Arc::clone(self)), state.snapshot.last_blob)
+        };
+        if mutants::is_on(Mutant::ResumeFromOlderSnapshot) {
+            after = self.files.last_id();
+        }
+        match self.complete(roots, after, Purpose::Fill(sender)).await? {
+            Some((_, Unrepaired { is_certain: false, .. })) => {
+                Err(Status::unavailable("no replica has sent some blobs of the snapshot"))
+            }
+            lost => {
+                lost.inspect(|_| self.request_repair());
+                Ok(fill)
+            }
+        }
+    }
+
+    /// Fetches every cold blob of the machine that has no intact copy here. Returns one that no replica has sent.
+    pub(super) async fn repair_all(self: &Arc<Self>) -> Result<Option<BlobRef>, Status> {
+        // What is fresh may not be in a file.
+        let (fork, _pinned) = self.pinned(StateMachine::fork);
+        let fork = self.write_out(fork).await.map_err(|error| self.write_failed(error))?;
+        let roots = offload(move || fork.roots()).await.map_err(internal)?;
+        Ok(self.complete(roots, BlobId::default(), Purpose::Repair).await?.map(|(blob, _)| blob))
+    }
+
+    /// Fetches one blob that could not be read.
+    pub(crate) async fn repair_blob(self: &Arc<Self>, blob: BlobRef) -> Result<(), Unrepaired> {
+        self.request_repair();
+        let (_repairing, files) = (self.repairing.lock().await, Arc::clone(&self.files));
+        if offload(move || files.read(blob)).await.is_ok_and(|read| read.is_some()) {
+            return Ok(());
+        }
+        self.fetch(&mut BTreeSet::from([blob]), Purpose::Read).await
+    }
+
+    /// Returns a blob that is still missing, if there is one.
+    async fn complete(
+        &self,
+        roots: Roots,
+        after: BlobId,
+        purpose: Purpose,
+    ) -> Result<Option<(BlobRef, Unrepaired)>, Status> {
+        let blocks_of = self.cell.kind.blocks_of;
+        let mut marker = offload(move || Marker::new(roots, after, blocks_of)).await.map_err(internal)?;
+        let mut lost = None;
+        loop {
+            let files = Arc::clone(&self.files);
+            let marking =
+                offload(move || (marker.next_window(&files).map(|window| files.missing_of(window)), marker));
+            let missing;
+            (missing, marker) = marking.await.map_err(internal)?;
+            let Some(missing) = missing else {
+                let unread = Unrepaired { is_certain: lost.is_some(), applied_next: 0 };
+                return Ok(lost.or(marker.unreadable_section().map(|section| (section, unread))));
+            };
+            match purpose {
+                Purpose::Fill(sender) if missing.is_empty() => {
+                    drop(self.fetch_from(sender, Vec::new(), &mut BTreeSet::new(), purpose).await)
+                }
+                Purpose::Fill(_) => {}
+                _ => missing.first().into_iter().for_each(|blob| self.files.report_absent(*blob)),
+            }
+            let mut missing = BTreeSet::from_iter(missing);
+            if let Err(unrepaired) = self.fetch(&mut missing, purpose).await {
+                lost = missing.first().map(|blob| (*blob, unrepaired));
+                if !unrepaired.is_certain && purpose != Purpose::Repair {
+                    return Ok(lost);
+                }
+            }
+        }
+    }
+
+    /// Asks each other replica in turn, and removes what it gets from `missing`.
+    async fn fetch(&self, missing: &mut BTreeSet<BlobRef>, purpose: Purpose) -> Result<(), Unrepaired> {
+        let sender = if let Purpose::Fill(sender) = purpose { Some(sender) } else { None };
+        let mut placed = (self.context.placement)(self.shard);
+        let mut unrepaired = Unrepaired { is_certain: !placed.is_empty(), applied_next: 0 };
+        placed.retain(|node| *node != self.network.replica.node() && Some(*node) != sender);
+        // A node that is down would delay every repair.
+        let first = self.last_source.load(Ordering::Relaxed);
+        placed.sort_by_key(|node| node.get() != first);
+        for node in sender.into_iter().chain(placed) {
+            let mut asked = None;
+            while let wanted = next_request(missing, asked)
+                && let Some(&last) = wanted.last()
+            {
+                let (before, response) =
+                    (missing.len(), self.fetch_from(node, wanted, missing, purpose).await);
+                let Ok(response) = response.inspect_err(
+                    |status| tracing::debug!(shard = %self.shard, %node, %status, "cannot fetch blobs"),
+                ) else {
+                    unrepaired.is_certain = false;
+                    break;
+                };
+                if missing.len() < before {
+                    self.last_source.store(node.get(), Ordering::Relaxed);
+                }
+                // Without its transfer, the sender may have collected the blobs.
+                let may_come = response.last_blob < last.id.get()
+                    || (Some(node) == sender && !response.is_sending_snapshot);
+                unrepaired.is_certain &= !may_come || missing.range(..=last).next().is_none();
+                (unrepaired.applied_next, asked) =
+                    (unrepaired.applied_next.max(response.applied_next), Some(last));
+            }
+        }
+        if missing.is_empty() { Ok(()) } else { Err(unrepaired) }
+    }
+
+    /// Makes one call, and stores what it brings. Returns the first message.
+    async fn fetch_from(
+        &self,
+        node: NodeId,
+        wanted: Vec<BlobRef>,
+        missing: &mut BTreeSet<BlobRef>,
+        purpose: Purpose,
+    ) -> Result<wire::FetchBlobsResponse, Status> {
+        let channel =
+            self.network.peers.channel(node).ok_or_else(|| Status::unavailable("the node has no address"))?;
+        let (ids, fingerprints) = wanted.iter().map(|blob| (blob.id.get(), blob.fingerprint)).unzip();
+        let request = wire::FetchBlobsRequest {
+            target: Some(self.network.target(ReplicaId::new(node, 0))),
+            ids,
+            fingerprints,
+        };
+        let mut client = RaftClient::new(channel).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
+        let late = |_| Status::deadline_exceeded("the node does not answer");
+        let mut responses =
+            timeout(MESSAGE_TIMEOUT, client.fetch_blobs(request)).await.map_err(late)??.into_inner();
+        let first = timeout(MESSAGE_TIMEOUT, responses.message()).await.map_err(late)??.unwrap_or_default();
+        let (mut writer, mut splitter) =
+            (HistoryWriter::new(Arc::clone(&self.files)), FrameSplitter::default());
+        let mut received = BTreeSet::new();
+        while let Some(response) = timeout(MESSAGE_TIMEOUT, responses.message()).await.map_err(late)?? {
+            self.context.node.fetched_bytes.fetch_add(response.frames.len() as u64, Ordering::Relaxed);
+            let frames = splitter
+                .push(&response.frames)
+                .ok_or_else(|| Status::data_loss("a frame arrived damaged"))?;
+            let mut take = |frame: Frame| {
+                let names = frame.labels().map(|(blob, _)| blob);
+                (
+                    names
+                        .filter(|blob| {
+                            (purpose == Purpose::Read || missing.contains(blob)) && received.insert(*blob)
+                        })
+                        .collect(),
+                    frame,
+                )
+            };
+            let (frames, files): (Vec<(Vec<BlobRef>, Frame)>, _) =
+                (frames.into_iter().map(&mut take).collect(), Arc::clone(&self.files));
+            let writing = offload(move || {
+                for (wanted, frame) in frames {
+                    if purpose == Purpose::Read {
+                        files.cache_frame(&frame);
+                    }
+                    writer.push_frame(&frame, |blob| wanted.contains(&blob))?;
+                }
+                Ok::<_, rivermark_store::StoreError>(writer)
+            });
+            writer = writing.await.map_err(internal)?.map_err(|error| self.write_failed(error))?;
+        }
+        offload(move || writer.finish())
+            .await
+            .map_err(internal)?
+            .map_err(|error| self.write_failed(error))?;
+        received.iter().for_each(|blob| _ = missing.remove(blob));
+        Ok(first)
+    }
+
+    fn write_failed(&self, error: impl Into<std::io::Error>) -> Status {
+        let error = error.into();
+        self.fail_unless_disk_full(&error);
+        internal(error)
+    }
+
+    /// The first message of a response, once the blobs that the machine has are in files.
+    pub(crate) async fn prepare_to_serve(
+        &self,
+        caller: ReplicaId,
+        blobs: &[BlobRef],
+    ) -> wire::FetchBlobsResponse {
+        let (last_blob, applied_next) =
+            (self.cell.read(StateMachine::last_blob), *self.cell.applied_next().borrow());
+        let highest =
+            blobs.iter().map(|blob| blob.id).filter(|id| *id <= last_blob).max().unwrap_or_default();
+        let last_blob = self.write_out_upto(highest).await.map_or(0, |()| last_blob.get());
+        let is_sending_snapshot = self.network.snapshot_transfers.note_progress(caller, 1);
+        wire::FetchBlobsResponse { frames: Bytes::new(), last_blob, applied_next, is_sending_snapshot }
+    }
+}
+
+fn next_request(missing: &BTreeSet<BlobRef>, after: Option<BlobRef>) -> Vec<BlobRef> {
+    missing.iter().skip_while(|blob| Some(**blob) <= after).take(REQUEST_BLOBS_MAX).copied().collect()
+}
+
+/// Sends the frames that have these blobs, each once. `on_sent` gets the size of each message.
+pub(crate) async fn send_frames(
+    files: Arc<ShardHistory>,
+    blobs: Vec<BlobRef>,
+    out: mpsc::Sender<wire::FetchBlobsResponse>,
+    on_sent: impl Fn(u64),
+) {
+    let mut left = (BTreeSet::from_iter(blobs), BytesMut::new());
+    while !left.0.is_empty() || !left.1.is_empty() {
+        let (files, (mut blobs, mut waiting)) = (Arc::clone(&files), left);
+        let reading = offload(move || {
+            while waiting.len() < SNAPSHOT_CHUNK_BYTES_MAX
+                && let Some(blob) = blobs.pop_first()
+            {
+                if let Some(frame) = files.frame_with(blob) {
+                    frame.labels().for_each(|(blob, _)| _ = blobs.remove(&blob));
+                    waiting.extend_from_slice(frame.bytes());
+                }
+            }
+            (waiting.split_to(waiting.len().min(SNAPSHOT_CHUNK_BYTES_MAX)).freeze(), (blobs, waiting))
+        });
+        let Ok((frames, rest)) = reading.await else { return };
+        on_sent(frames.len() as u64);
+        if out.send(wire::FetchBlobsResponse { frames, ..Default::default() }).await.is_err() {
+            return;
+        }
+        left = rest;
+    }
+}
+
+fn internal(error: impl std::fmt::Display) -> Status {
+    Status::internal(error.to_string())
+}

@@ -1,0 +1,207 @@
+//! The background work on a replica's history files: repair, garbage collection, and merging. One runs at a time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rivermark_history::{Collection, ShardHistory};
+use rivermark_store::StoreError;
+use tokio::time::Instant;
+
+use super::ReplicaHistory;
+use crate::offload::offload;
+use crate::ticker::Ticker;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A repair or a collection reads all sections. If it is not urgent, the pause after it is this many times as long.
+const PAUSE_FACTOR: u32 = 20;
+const REPAIR_PAUSE_MIN: Duration = Duration::from_secs(2);
+const REPAIR_PAUSE_MAX: Duration = Duration::from_secs(30);
+/// Files that are ahead of the machine may be the beginning of a snapshot whose transfer will be resumed.
+const CAUGHT_UP_CHECKS: u32 = 30;
+
+/// What decides whether a collection is worth its cost. Sizes are before compression.
+#[derive(Clone, Copy, Debug, Default)]
+struct Garbage {
+    bytes: u64,
+    live_bytes: u64,
+    /// The size of a full file.
+    file_bytes: u64,
+    is_urgent: bool,
+    is_disk_short: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Due {
+    Now,
+    AfterPause,
+    No,
+}
+
+impl Garbage {
+    fn collection(self) -> Due {
+        if self.is_urgent || (self.bytes > 0 && self.bytes >= self.live_bytes / 10) {
+            Due::Now
+        } else if self.bytes >= self.file_bytes / 4 || (self.is_disk_short && self.bytes > 0) {
+            if self.is_disk_short && self.bytes >= self.file_bytes / 4 { Due::Now } else { Due::AfterPause }
+        } else {
+            Due::No
+        }
+    }
+}
+
+pub(crate) struct Maintenance {
+    history: Arc<ReplicaHistory>,
+    /// Whether the replica has applied what its leader has committed.
+    has_caught_up: Box<dyn Fn() -> bool + Send + Sync>,
+    caught_up_checks: u32,
+    next_repair: Instant,
+    next_collection: Instant,
+    was_disk_short: bool,
+}
+
+impl Maintenance {
+    pub(crate) fn new(
+        history: Arc<ReplicaHistory>,
+        has_caught_up: Box<dyn Fn() -> bool + Send + Sync>,
+    ) -> Self {
+        let now = Instant::now();
+        Self {
+            history,
+            has_caught_up,
+            caught_up_checks: 0,
+            next_repair: now,
+            next_collection: now,
+            was_disk_short: false,
+        }
+    }
+
+    /// Runs until the replica stops.
+    pub(crate) async fn run(mut self, ticker: Ticker) {
+        let (mut checks, stopping) = (ticker.ticks(CHECK_INTERVAL), self.history.stopping.clone());
+        while stopping.run_until_cancelled(checks.tick()).await.is_some() {
+            stopping.run_until_cancelled(self.repair_if_due()).await;
+            self.collect_if_due().await;
+            self.retire_strays();
+            let files = &self.history.files;
+            if files.has_files_to_merge() || files.has_removable_files() {
+                self.change_files(|files| {
+                    files.remove_retired()?;
+                    files.merge_small_files()
+                })
+                .await;
+            }
+        }
+    }
+
+    async fn repair_if_due(&mut self) {
+        let (history, began) = (&self.history, Instant::now());
+        let has_damage = history.files.has_damaged_files();
+        if began < self.next_repair || !(std::mem::take(&mut history.state.lock().wants_repair) || has_damage)
+        {
+            return;
+        }
+        let unrepaired = match history.repair_all().await {
+            Ok(None) => None,
+            Ok(Some(blob)) => {
+                history.request_repair();
+                history
+                    .describe(blob)
+                    .await
+                    .map(|what| format!("{what} are damaged, and no other replica has sent them"))
+            }
+            Err(_) => {
+                history.request_repair();
+                history.state.lock().unrepaired.clone()
+            }
+        };
+        let mut state = history.state.lock();
+        if let Some(what) = unrepaired.as_ref().filter(|_| unrepaired != state.unrepaired) {
+            tracing::error!(shard = %history.shard, "{what}");
+        }
+        // The latest snapshot may need damaged blobs that the machine no longer does. A collection replaces damaged files.
+        if !state.wants_repair && (has_damage || history.files.take_has_missed()) {
+            (state.wants_snapshot, state.must_collect) = (true, true);
+        }
+        state.unrepaired = unrepaired;
+        self.next_repair =
+            Instant::now() + (began.elapsed() * PAUSE_FACTOR).clamp(REPAIR_PAUSE_MIN, REPAIR_PAUSE_MAX);
+    }
+
+    async fn collect_if_due(&mut self) {
+        let (history, began) = (Arc::clone(&self.history), Instant::now());
+        let is_disk_short = history.context.node.is_disk_short();
+        let (roots, garbage) = {
+            let mut state = history.state.lock();
+            // Earlier collections have left files that are less than half dead.
+            if !std::mem::replace(&mut self.was_disk_short, is_disk_short)
+                && is_disk_short
+                && state.garbage > 0
+            {
+                (state.wants_snapshot, state.must_collect) = (true, true);
+            }
+            let garbage = Garbage {
+                bytes: state.snapshot.garbage.saturating_sub(state.garbage_collected),
+                live_bytes: state.footprint.cold,
+                file_bytes: history.context.node.store.options().file_bytes,
+                is_urgent: state.must_collect && !state.wants_snapshot,
+                is_disk_short,
+            };
+            let due = garbage.collection();
+            let roots = state.roots.take_if(|_| due != Due::AfterPause || began >= self.next_collection);
+            let Some(roots) = roots.filter(|_| due != Due::No) else { return };
+            state.must_collect &= state.wants_snapshot;
+            (roots, state.snapshot.garbage)
+        };
+        let collection = Collection { roots, blocks_of: history.cell.kind.blocks_of, is_disk_short };
+        let stopping = history.stopping.clone();
+        let is_done =
+            self.change_files(move |files| files.collect(collection, &|| !stopping.is_cancelled())).await;
+        let mut state = history.state.lock();
+        if is_done {
+            state.garbage_collected = garbage;
+        } else {
+            (state.wants_snapshot, state.must_collect) = (true, true);
+        }
+        self.next_collection = Instant::now() + began.elapsed() * PAUSE_FACTOR;
+    }
+
+    /// Files with ids that the machine has not reached are left from a predecessor, from a transfer that was not needed in
+    /// the end, or from before a restart.
+    fn retire_strays(&mut self) {
+        self.caught_up_checks = if (self.has_caught_up)() { self.caught_up_checks + 1 } else { 0 };
+        if self.caught_up_checks >= CAUGHT_UP_CHECKS {
+            self.caught_up_checks = 0;
+            let last_blob = self.history.cell.read(|machine| machine.last_blob());
+            let state = self.history.state.lock();
+            if state.fills == 0 {
+                self.history.files.retire_above(last_blob.max(state.claimed));
+            }
+        }
+    }
+
+    /// Returns whether it succeeded.
+    async fn change_files(
+        &self,
+        change: impl FnOnce(&Arc<ShardHistory>) -> Result<(), StoreError> + Send + 'static,
+    ) -> bool {
+        let files = Arc::clone(&self.history.files);
+        let Ok(changed) = offload(move || change(&files)).await else { return false };
+        changed.map_err(|error| self.history.fail_unless_disk_full(&error.into())).is_ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_collection_is_due_when_it_frees_enough_for_its_cost() {
+        let usual = Garbage { live_bytes: 10_000, file_bytes: 400, ..Garbage::default() };
+        let short = Garbage { is_disk_short: true, ..usual };
+        let due = |base: Garbage| [0, 99, 100, 1000].map(|bytes| Garbage { bytes, ..base }.collection());
+        assert_eq!(due(usual), [Due::No, Due::No, Due::AfterPause, Due::Now]);
+        assert_eq!(due(short), [Due::No, Due::AfterPause, Due::Now, Due::Now]);
+        assert_eq!(due(Garbage { live_bytes: 0, ..usual }), [Due::No, Due::Now, Due::Now, Due::Now]);
+        assert_eq!(Garbage { is_urgent: true, ..usual }.collection(), Due::Now);
+    }
+}

@@ -1,0 +1,253 @@
+//! The host's side of [`Blobs`]. No file is read under a machine's lock: a log entry has its blobs fetched first, and a query
+//! that misses one runs on a clone, on another thread.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use rivermark_commands::{BlobResult, Blobs, MissingBlob, StateMachine};
+use rivermark_history::{Pin, ShardHistory};
+use rivermark_types::BlobRef;
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+
+use super::ReplicaHistory;
+use super::fetch::Unrepaired;
+use crate::offload::{is_offloading_disabled, offload};
+
+/// How many threads read for one log entry.
+const READS_AT_ONCE: usize = 16;
+/// A thread reads at least this many blobs, because neighbours share a frame and waking a thread costs as much as reading one.
+const BLOBS_PER_THREAD_MIN: usize = 64;
+/// How long a log entry waits before it asks again for a blob that no replica has sent.
+const REPAIR_RETRY_AFTER: Duration = Duration::from_millis(500);
+
+impl Blobs for ReplicaHistory {
+    fn cached(&self, blob: BlobRef) -> Option<Bytes> {
+        self.files.cached(blob)
+    }
+
+    fn get(&self, blob: BlobRef) -> BlobResult<Bytes> {
+        self.files.read(blob).ok_or(MissingBlob(blob))
+    }
+
+    fn index_bytes_max(&self) -> u64 {
+        self.context.node.memory_max()
+    }
+}
+
+/// The blobs of one log entry. They are held until it is applied, whatever the cache evicts.
+pub(crate) struct EntryBlobs<'a> {
+    history: &'a ReplicaHistory,
+    held: RefCell<BTreeMap<BlobRef, Bytes>>,
+}
+
+impl<'a> EntryBlobs<'a> {
+    pub(crate) fn new(history: &'a ReplicaHistory) -> Self {
+        Self { history, held: RefCell::default() }
+    }
+
+    /// Returns false if one cannot be read here. It may not be needed after all.
+    pub(crate) async fn fetch(&mut self, blobs: Vec<BlobRef>) -> io::Result<bool> {
+        let (since, each) = (Instant::now(), blobs.len().div_ceil(READS_AT_ONCE).max(BLOBS_PER_THREAD_MIN));
+        let shares: Vec<BTreeSet<BlobRef>> =
+            blobs.chunks(each).map(|share| share.iter().copied().collect()).collect();
+        let files = Arc::clone(&self.history.files);
+        let read = move |share| {
+            let files = Arc::clone(&files);
+            offload(move || read_all(&files, share))
+        };
+        let mut reads = stream::iter(shares).map(read).buffer_unordered(READS_AT_ONCE);
+        while let Some(found) = reads.next().await {
+            let Some(found) = found? else { return Ok(false) };
+            self.held.get_mut().extend(found);
+        }
+        self.history.context.node.count_wait(since);
+        Ok(true)
+    }
+}
+
+fn read_all(files: &ShardHistory, mut wanted: BTreeSet<BlobRef>) -> Option<Vec<(BlobRef, Bytes)>> {
+    let mut found = Vec::with_capacity(wanted.len());
+    while let Some(&blob) = wanted.first() {
+        let read = files.cached(blob).map(|bytes| vec![(blob, bytes)]).or_else(|| files.read_frame(blob))?;
+        found.extend(read.into_iter().filter(|(blob, _)| wanted.remove(blob)));
+    }
+    Some(found)
+}
+
+impl Blobs for EntryBlobs<'_> {
+    fn cached(&self, blob: BlobRef) -> Option<Bytes> {
+        let mut held = self.held.borrow_mut();
+        held.get(&blob)
+            .cloned()
+            .or_else(|| self.history.cached(blob).inspect(|bytes| drop(held.insert(blob, bytes.clone()))))
+    }
+
+    fn get(&self, blob: BlobRef) -> BlobResult<Bytes> {
+        self.cached(blob).map_or_else(
+            || {
+                self.history.context.node.unforeseen_reads.fetch_add(1, Ordering::Relaxed);
+                self.history.get(blob)
+            },
+            Ok,
+        )
+    }
+
+    fn index_bytes_max(&self) -> u64 {
+        self.history.index_bytes_max()
+    }
+}
+
+impl ReplicaHistory {
+    /// Gets a blob that the log entry at `index` needs from another replica, however long that takes.
+    ///
+    /// # Errors
+    /// The replica stops, or is still starting.
+    pub(crate) async fn await_repair(self: &Arc<Self>, blob: BlobRef, index: u64) -> io::Result<()> {
+        let since = Instant::now();
+        let repairing = async {
+            while let Err(Unrepaired { applied_next, .. }) = self.repair_blob(blob).await {
+                if self.state.lock().awaited.is_none() {
+                    let what = format!(
+                        "log entry {index} waits for {}",
+                        self.describe(blob).await.unwrap_or_else(|| "entries".to_owned())
+                    );
+                    tracing::error!(shard = %self.shard, "{what}, which are damaged here and which no replica has sent");
+                    self.state.lock().awaited = Some(what);
+                }
+                if self.is_starting.load(Ordering::Relaxed) {
+                    return None;
+                }
+                if applied_next > index {
+                    let what = format!(
+                        "log entry {index} needs damaged entries that the other replicas no longer have"
+                    );
+                    (self.context.on_lost)(self.shard, what);
+                }
+                tokio::time::sleep(REPAIR_RETRY_AFTER).await;
+            }
+            self.state.lock().awaited = None;
+            Some(())
+        };
+        let repaired = self.stopping.run_until_cancelled(repairing).await.flatten();
+        self.context.node.count_wait(since);
+        repaired.ok_or_else(|| io::Error::other(MissingBlob(blob)))
+    }
+
+    /// Whether a log entry waits for a blob.
+    pub(crate) fn is_awaiting(&self) -> bool {
+        self.state.lock().awaited.is_some()
+    }
+
+    /// The key and the ids of a blob, for people. `None` if the machine no longer needs it.
+    pub(super) async fn describe(self: &Arc<Self>, blob: BlobRef) -> Option<String> {
+        let (fork, blobs) = self.pinned(StateMachine::fork);
+        let found = offload(move || fork.locate(blob, &blobs)).await.ok()??;
+        let (name, database) = (found.key.name().escape_ascii(), found.key.database().get());
+        Some(format!("entries {} to {} of \"{name}\" in database {database}", found.first, found.last))
+    }
+
+    /// Reads the machine, and pins its cold blobs.
+    pub(crate) fn pinned<T>(
+        self: &Arc<Self>,
+        read: impl FnOnce(&(dyn StateMachine + 'static)) -> T,
+    ) -> (T, PinnedBlobs) {
+        self.cell.read(|machine| {
+            (read(machine), PinnedBlobs { history: Arc::clone(self), _pin: self.files.pin() })
+        })
+    }
+}
+
+/// The cold blobs of a machine at one moment. Their files stay until this is dropped.
+#[derive(Clone)]
+pub struct PinnedBlobs {
+    history: Arc<ReplicaHistory>,
+    _pin: Pin,
+}
+
+pub enum ReadColdError<S> {
+    /// No replica has an intact copy of this blob.
+    Lost(S, BlobRef),
+    /// A replica that may have one does not answer, or the node is shutting down.
+    Unavailable,
+}
+
+impl PinnedBlobs {
+    /// Runs `work` on a blocking thread. If it misses a blob, that is repaired from another replica, and it runs again.
+    ///
+    /// # Errors
+    /// See [`ReadColdError`].
+    pub async fn read<S: Send + 'static, T: Send + 'static>(
+        &self,
+        mut state: S,
+        mut work: impl FnMut(&mut S, &dyn Blobs) -> BlobResult<T> + Send + 'static,
+    ) -> Result<(S, T), ReadColdError<S>> {
+        let mut repaired = None;
+        loop {
+            let blobs = self.clone();
+            let running = offload(move || (work(&mut state, &blobs), state, work));
+            let result;
+            (result, state, work) = running.await.map_err(|_| ReadColdError::Unavailable)?;
+            let blob = match result {
+                Ok(value) => return Ok((state, value)),
+                // The repair could be neither stored nor cached.
+                Err(MissingBlob(blob)) if repaired.replace(blob) == Some(blob) => {
+                    return Err(ReadColdError::Unavailable);
+                }
+                Err(MissingBlob(blob)) => blob,
+            };
+            match self.history.repair_blob(blob).await {
+                Ok(()) => {}
+                Err(Unrepaired { is_certain: true, .. }) => return Err(ReadColdError::Lost(state, blob)),
+                Err(_) => return Err(ReadColdError::Unavailable),
+            }
+        }
+    }
+
+    /// For a thread of its own: `get` also repairs from other replicas, and blocks on the runtime for that.
+    pub fn repairing(self, runtime: Handle) -> impl Blobs + Send {
+        RepairingBlobs { pinned: self, runtime }
+    }
+}
+
+impl Blobs for PinnedBlobs {
+    fn cached(&self, blob: BlobRef) -> Option<Bytes> {
+        self.history.cached(blob)
+    }
+
+    fn get(&self, blob: BlobRef) -> BlobResult<Bytes> {
+        self.history.get(blob).inspect_err(|_| self.history.request_repair())
+    }
+
+    fn index_bytes_max(&self) -> u64 {
+        self.history.index_bytes_max()
+    }
+}
+
+struct RepairingBlobs {
+    pinned: PinnedBlobs,
+    runtime: Handle,
+}
+
+impl Blobs for RepairingBlobs {
+    fn cached(&self, blob: BlobRef) -> Option<Bytes> {
+        self.pinned.cached(blob)
+    }
+
+    fn get(&self, blob: BlobRef) -> BlobResult<Bytes> {
+        self.pinned.get(blob).or_else(|missing| {
+            let repair = || self.runtime.block_on(self.pinned.history.repair_blob(blob));
+            if !is_offloading_disabled() && repair().is_ok() { self.pinned.get(blob) } else { Err(missing) }
+        })
+    }
+
+    fn index_bytes_max(&self) -> u64 {
+        self.pinned.index_bytes_max()
+    }
+}

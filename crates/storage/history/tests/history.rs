@@ -1,0 +1,254 @@
+//! History files on the simulated disk: what is written can be read, whatever is collected, torn or damaged in between.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use proptest::prelude::*;
+use rivermark_fs::{CrashOptions, FileSystem, SimulatedFileSystem};
+use rivermark_history::{
+    Collection, FrameSplitter, HistoryStore, HistoryWriter, Marker, Options, ShardHistory,
+};
+use rivermark_store::StoreError;
+use rivermark_types::{BlobId, BlobRef, Roots, SectionRef, ShardId};
+
+const OPTIONS: Options = Options { file_bytes: 4000, frame_bytes: 500, window_blobs: 7, skips_names: false };
+/// The ids of sections begin here.
+const SECTIONS: u64 = 10_000;
+
+fn name(id: u64) -> BlobRef {
+    BlobRef { id: BlobId::new(id), fingerprint: id.wrapping_mul(0x9e37_79b9_7f4a_7c15) }
+}
+
+/// Runs of fifty compress, and do not, in turn.
+fn block(id: u64) -> Bytes {
+    let noise = |at: u64| (name(id * 1000 + at).fingerprint.wrapping_pow(3) >> 56) as u8;
+    (0..100).map(|at| if id / 50 % 2 == 0 { noise(at) } else { id as u8 }).collect()
+}
+
+fn blocks_of(section: &Bytes) -> Option<Vec<BlobRef>> {
+    Some(section.as_chunks().0.iter().map(|id| name(u64::from_le_bytes(*id))).collect())
+}
+
+fn open(fs: &SimulatedFileSystem, options: Options) -> (HistoryStore, Arc<ShardHistory>) {
+    let store = HistoryStore::open(Arc::new(fs.clone()), Path::new("/data"), options, 0).expect("opened");
+    let shard = store.shard(ShardId::new(1));
+    (store, shard)
+}
+
+fn files(fs: &SimulatedFileSystem) -> Vec<PathBuf> {
+    let mut files = fs.list(Path::new("/data/history/1")).unwrap_or_default();
+    files.retain(|path| path.extension().is_some_and(|extension| extension == "history"));
+    files
+}
+
+fn write(shard: &Arc<ShardHistory>, ids: impl IntoIterator<Item = u64>) -> Result<(), StoreError> {
+    let mut writer = HistoryWriter::new(Arc::clone(shard));
+    ids.into_iter().try_for_each(|id| writer.push(name(id), &block(id), true))?;
+    writer.finish()
+}
+
+/// Writes three interleaved sections that list the blocks, and returns their roots.
+fn write_sections(shard: &Arc<ShardHistory>, live: &BTreeSet<u64>) -> Result<Roots, StoreError> {
+    let (mut writer, mut roots) = (HistoryWriter::new(Arc::clone(shard)), Roots::default());
+    for number in 0..3 {
+        let ids: Vec<u64> = live.iter().copied().filter(|id| id % 3 == number).collect();
+        let Some((lowest, highest)) = ids.first().zip(ids.last()) else { continue };
+        let blob = name(SECTIONS + number);
+        writer.push(blob, &ids.iter().flat_map(|id| id.to_le_bytes()).collect::<Vec<_>>(), false)?;
+        roots.sections.push(SectionRef {
+            blob,
+            lowest: BlobId::new(*lowest),
+            highest: BlobId::new(*highest),
+        });
+    }
+    writer.finish().map(|()| Roots { last_id: BlobId::new(SECTIONS + 3), ..roots })
+}
+
+fn collect(shard: &Arc<ShardHistory>, roots: &Roots) -> Result<(), StoreError> {
+    shard.collect(Collection { roots: roots.clone(), blocks_of, is_disk_short: false }, &|| true)
+}
+
+fn readable(shard: &ShardHistory, ids: impl IntoIterator<Item = u64>) -> BTreeSet<u64> {
+    ids.into_iter()
+        .filter(|id| shard.read(name(*id)).inspect(|bytes| assert_eq!(*bytes, block(*id))).is_some())
+        .collect()
+}
+
+#[test]
+fn blobs_are_found_by_id_and_fingerprint_after_a_restart_that_reads_nothing() {
+    let fs = SimulatedFileSystem::new();
+    write(&open(&fs, Options { file_bytes: 1 << 20, ..OPTIONS }).1, (1..1000).filter(|id| id % 7 != 0))
+        .expect("written");
+    assert!(
+        fs.used_bytes() < 857 * (100 + 20 + 28) * 3 / 4,
+        "half of the blocks compress: {}",
+        fs.used_bytes()
+    );
+    fs.fail_next_reads(1);
+    let (_, shard) = open(&fs, OPTIONS);
+    assert_eq!(shard.read(name(1)), None, "the failure was left for the first read");
+    assert!(readable(&shard, 0..1001).into_iter().eq((1..1000).filter(|id| id % 7 != 0)));
+    assert_eq!(shard.read(BlobRef { fingerprint: 5, ..name(1) }), None);
+}
+
+#[test]
+fn no_damaged_byte_is_served_and_the_scrub_finds_each() {
+    let intact = SimulatedFileSystem::new();
+    write(&open(&intact, OPTIONS).1, 45..57).expect("written");
+    let path = files(&intact).remove(0);
+    for at in 0..intact.file_bytes(&path).expect("there").len() as u64 {
+        for damage in [SimulatedFileSystem::truncate_file, |fs: &SimulatedFileSystem, path: &Path, at| {
+            fs.flip_bit(path, at * 8 + at % 8)
+        }] {
+            let fs = intact.copy();
+            damage(&fs, &path, at);
+            let (store, shard) = open(&fs, OPTIONS);
+            shard.scrub(&mut |_| true);
+            assert_eq!(store.counters().damage_found.load(Ordering::Relaxed), 1, "at {at}");
+            let lost: Vec<BlobRef> =
+                (45..57).filter(|id| readable(&shard, [*id]).is_empty()).map(name).collect();
+            assert!(!lost.is_empty(), "at {at}");
+            assert_eq!(shard.missing_of((45..57).map(name).collect()), lost);
+        }
+    }
+}
+
+#[test]
+fn an_interrupted_scrub_continues_after_a_restart() {
+    let fs = SimulatedFileSystem::new();
+    write(&open(&fs, OPTIONS).1, 1..300).expect("written");
+    let scrub = |mut frames_max: u32| {
+        let mut frames = 0;
+        open(&fs, OPTIONS).1.scrub(&mut |_| {
+            (frames, frames_max) = (frames + 1, frames_max - 1);
+            frames_max > 0
+        });
+        frames
+    };
+    let all = scrub(u32::MAX);
+    scrub(all * 3 / 4);
+    assert!((all / 4..all * 3 / 4).contains(&scrub(u32::MAX)));
+    assert_eq!(scrub(u32::MAX), all, "the next pass begins at the beginning");
+}
+
+#[test]
+fn a_damaged_file_is_replaced_only_once_its_blobs_are_elsewhere() {
+    let (fs, peer_fs, live) =
+        (SimulatedFileSystem::new(), SimulatedFileSystem::new(), BTreeSet::from_iter(1..20));
+    let ((_, shard), (_, peer)) = (open(&fs, OPTIONS), open(&peer_fs, OPTIONS));
+    write(&shard, 1..20).and_then(|()| write(&peer, 1..20)).expect("written");
+    let (damaged, roots) = (files(&fs).remove(0), write_sections(&shard, &live).expect("written"));
+    fs.flip_bit(&damaged, 8 * 200);
+    assert_eq!(readable(&shard, 1..20), BTreeSet::from_iter(6..20));
+    collect(&shard, &roots).expect("collected");
+    assert!(files(&fs).contains(&damaged));
+
+    let (sent, mut splitter) = (peer.frame_with(name(3)).expect("intact"), FrameSplitter::default());
+    let frames: Vec<_> =
+        sent.bytes().chunks(7).flat_map(|piece| splitter.push(piece).expect("intact")).collect();
+    let mut writer = HistoryWriter::new(Arc::clone(&shard));
+    writer.push_frame(&frames[0], |_| true).and_then(|()| writer.finish()).expect("written");
+    collect(&shard, &roots).expect("collected");
+    assert!(!files(&fs).contains(&damaged) && !shard.has_damaged_files());
+    assert_eq!(readable(&shard, 1..20), live);
+}
+
+#[test]
+fn nothing_that_an_unreadable_section_may_list_is_collected() {
+    let fs = SimulatedFileSystem::new();
+    let (_, shard) = open(&fs, OPTIONS);
+    write(&shard, 1..200).expect("written");
+    let blocks = files(&fs);
+    let roots = write_sections(&shard, &BTreeSet::from_iter(100..120)).expect("written");
+    fs.flip_bit(files(&fs).iter().find(|path| !blocks.contains(path)).expect("there"), 8 * 40);
+    collect(&shard, &roots).expect("collected");
+    assert_eq!(readable(&shard, 100..120).len(), 20);
+    assert!(readable(&shard, 1..20).is_empty(), "other files go");
+}
+
+#[test]
+fn pins_and_later_blobs_survive_a_collection() {
+    let fs = SimulatedFileSystem::new();
+    let (_, shard) = open(&fs, OPTIONS);
+    write(&shard, 1..10).and_then(|()| write(&shard, 10..20)).expect("written");
+    let pin = shard.pin();
+    collect(&shard, &Roots { last_id: BlobId::new(9), ..Roots::default() }).expect("collected");
+    assert_eq!(readable(&shard, 1..20).len(), 19);
+    assert!(!shard.contains(name(1)), "a write-out must not rely on a retired file");
+    drop(pin);
+    shard.remove_retired().expect("removed");
+    assert_eq!((readable(&shard, 1..20), files(&fs).len()), (BTreeSet::from_iter(10..20), 1));
+}
+
+#[test]
+fn the_power_may_fail_at_any_operation() {
+    let live: BTreeSet<u64> = (1..120).filter(|id| id % 5 == 0).collect();
+    let options = Options { file_bytes: 16_000, ..OPTIONS };
+    let run = |shard: &Arc<ShardHistory>, durable: &mut u64| {
+        for first in (1..120).step_by(6) {
+            write(shard, first..first + 6)?;
+            *durable = first + 6;
+            shard.merge_small_files()?;
+            shard.remove_retired()?;
+        }
+        collect(shard, &write_sections(shard, &live)?)
+    };
+    for cut in 1.. {
+        let (fs, mut durable) = (SimulatedFileSystem::new(), 0);
+        fs.cut_power_at(cut);
+        let result = run(&open(&fs, options).1, &mut durable);
+        let fs = fs.crash(CrashOptions::random(cut));
+        let (store, shard) = open(&fs, options);
+        shard.scrub(&mut |_| true);
+        assert!(
+            readable(&shard, live.range(..durable).copied()).iter().eq(live.range(..durable)),
+            "cut at {cut}"
+        );
+        assert_eq!(store.counters().damage_found.load(Ordering::Relaxed), 0, "cut at {cut}");
+        if result.is_ok() {
+            return assert!(cut > 100 && files(&fs).len() < 20, "{cut} operations, {:?}", files(&fs));
+        }
+    }
+}
+
+#[test]
+fn a_full_disk_leaves_no_file_and_does_not_stop_removals() {
+    let fs = SimulatedFileSystem::new();
+    let (_, shard) = open(&fs, OPTIONS);
+    write(&shard, 1..50).expect("written");
+    let used = fs.used_bytes();
+    fs.set_capacity_bytes(Some(used + 100));
+    assert!(write(&shard, 100..150).is_err_and(|error| error.is_disk_full()));
+    assert_eq!(fs.used_bytes(), used);
+    collect(&shard, &Roots { last_id: BlobId::new(200), ..Roots::default() }).expect("collected");
+    assert_eq!(fs.used_bytes(), 0);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 64, rng_seed: prop::test_runner::RngSeed::Fixed(40), ..ProptestConfig::default() })]
+
+    #[test]
+    fn a_collection_keeps_what_is_live_and_at_most_as_much_again(live in prop::collection::btree_set(1u64..400, 0..300), after in 0u64..400) {
+        let fs = SimulatedFileSystem::new();
+        let (_, shard) = open(&fs, OPTIONS);
+        // Some are in two files, as after a crash during a rewrite.
+        write(&shard, (1..400).chain(100..200)).expect("written");
+        let roots = write_sections(&shard, &live).expect("written");
+        let mut marker = Marker::new(roots.clone(), BlobId::new(after), blocks_of);
+        let windows: Vec<_> = std::iter::from_fn(|| marker.next_window(&shard)).collect();
+        let listed = windows.iter().flatten().map(|blob| blob.id.get()).filter(|id| *id < SECTIONS);
+        prop_assert!(listed.eq(live.range(after + 1..).copied()));
+        prop_assert!(windows.iter().all(|window| window.len() < 2 * OPTIONS.window_blobs));
+        collect(&shard, &roots).expect("collected");
+        let kept = readable(&shard, 1..400);
+        prop_assert!(kept.is_superset(&live) && kept.len() <= 2 * live.len() + 3, "{} of {}", kept.len(), live.len());
+    }
+
+    #[test]
+    fn arbitrary_bytes_are_no_frame(bytes in prop::collection::vec(prop_oneof![Just(0u8), Just(1), any::<u8>()], 0..80)) {
+        prop_assert!(FrameSplitter::default().push(&bytes).is_none_or(|frames| frames.is_empty()));
+    }
+}
