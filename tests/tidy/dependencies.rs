@@ -25,7 +25,8 @@ const MAP: &[(&str, &[&str])] = &[
     ("wire", &[]),
     ("raft-log", &["types", "fs"]),
     ("store", &["types", "fs"]),
-    ("raft", &["types", "fs", "dial", "commands", "cluster", "wire", "raft-log", "store"]),
+    ("history", &["types", "fs", "store"]),
+    ("raft", &["types", "fs", "dial", "commands", "cluster", "wire", "raft-log", "store", "history"]),
     ("shards", &["types", "commands", "stream", "wire", "raft"]),
     ("config", &["types", "input", "cluster", "protocol"]),
     (
