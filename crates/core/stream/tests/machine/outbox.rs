@@ -125,6 +125,39 @@ fn requests_for_the_new_key_wait_for_the_stream() {
 }
 
 #[test]
+fn an_empty_piece_aborts_a_move_unless_its_stream_has_arrived() {
+    let piece = |index, piece| OutboxCommand::ReceivePiece {
+        message_id: message_id(0),
+        index,
+        piece,
+        if_exists: IfExists::Replace,
+    };
+    for halves in 0..=2 {
+        let (mut sender, mut receiver) = (shard(), shard());
+        apply(&mut sender.machine, 1, &[xadd("a"), begin(IfExists::Replace).into()]);
+        receiver.run(deliver(0, reserve("b", 1)));
+        sender.run(decide(0, MoveTarget::Missing));
+        assert_eq!(receiver.run(deliver(1, part_adding("b"))), WAITING);
+        let OutboxCommand::ReceivePiece { piece: whole, .. } = sender.pieces().remove(0) else {
+            unreachable!("these are pieces")
+        };
+        for (index, half) in (0..halves).zip(whole.chunks(whole.len().div_ceil(2))) {
+            receiver.run(piece(index, Bytes::copy_from_slice(half)));
+        }
+        let rejection = (halves < 2).then_some(Rejection::PayloadInvalid);
+        let outcome = rejection.clone().map_or(Outcome::Done, Outcome::Rejected);
+        // A former leader's piece may come late.
+        for late in [Bytes::new(), Bytes::new(), whole] {
+            assert_eq!(receiver.run(piece(0, late)), outcome);
+        }
+        sender.run(acknowledge(rejection));
+        let lengths = (sender.length(key("a")), receiver.length(key("b")));
+        assert_eq!(lengths, if halves < 2 { (1, 1) } else { (0, 2) });
+        assert_eq!(sender.machine.move_balance(), receiver.machine.move_balance());
+    }
+}
+
+#[test]
 fn only_the_first_decision_counts() {
     let refused = || MoveTarget::Refused(Rejection::MoveContended);
     for (first, second, outcome, left) in [
