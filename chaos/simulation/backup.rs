@@ -15,7 +15,7 @@ use rand::{Rng, SeedableRng};
 use rivermark_backup::InMemoryBackup;
 use rivermark_chaos::Recorder;
 use rivermark_commands::query::{Direction, XRange};
-use rivermark_commands::{Outcome, Query};
+use rivermark_commands::{NoBlobs, Outcome, Query};
 use rivermark_oracle::{EventKind, History, Operation};
 use rivermark_stream::Machine;
 use rivermark_tests::Reply as Wire;
@@ -104,7 +104,7 @@ impl Backups {
         let mut findings = Vec::new();
         for name in STREAMS {
             let copy = format!("{RESTORED_PREFIX}{name}");
-            let saved = contents.query(contents.last_stamp(), &Query::Dump(key(name)));
+            let saved = contents.try_query(contents.last_stamp(), &Query::Dump(key(name)), &NoBlobs)?;
             match (saved, ask(&mut connection, &["DUMP", &copy]).await?) {
                 (Outcome::Bytes(saved), Wire::Bulk(restored)) if saved == restored => {}
                 _ => findings.push(format!("{copy} differs from {name} in the backup")),
@@ -124,7 +124,7 @@ fn entries(contents: &Machine) -> Result<BTreeSet<EntryKey>> {
     for name in STREAMS {
         let (start, end, direction) = (EntryId::MIN, EntryId::MAX, Direction::Forward);
         let all = Query::XRange(XRange { key: key(name), start, end, count: None, direction });
-        let Outcome::Entries(entries) = contents.query(contents.last_stamp(), &all) else {
+        let Outcome::Entries(entries) = contents.try_query(contents.last_stamp(), &all, &NoBlobs)? else {
             bail!("cannot read {name} in a backup");
         };
         for entry in entries.iter() {

@@ -14,7 +14,8 @@ use parking_lot::Mutex;
 use rivermark_raft::mutants::Mutant;
 use rustix::process::Signal;
 
-use crate::outcome::FailureKind;
+use crate::history::HistoryTotals;
+use crate::outcome::{FailureKind, TOTALS_FILE};
 
 /// This many failures are printed in full; the rest are only named.
 const PRINTED_FAILURES_MAX: usize = 5;
@@ -63,6 +64,7 @@ pub fn run(arguments: &CampaignArguments) -> Result<ExitCode> {
         .collect();
     let seeds = if arguments.only.is_empty() { &range } else { &arguments.only };
     let (next, failed) = (AtomicU64::new(0), Mutex::new(Vec::<FailedSeed>::new()));
+    let totals = Mutex::new(HistoryTotals::default());
     let work = || -> Result<()> {
         loop {
             let index = next.load(Ordering::Relaxed) as usize;
@@ -73,7 +75,7 @@ pub fn run(arguments: &CampaignArguments) -> Result<ExitCode> {
             }
             let index = next.fetch_add(1, Ordering::Relaxed) as usize;
             let Some(seed) = seeds.get(index) else { return Ok(()) };
-            let found = simulate(arguments, *seed)?;
+            let found = simulate(arguments, *seed, &totals)?;
             failed.lock().extend(found);
             if index > 0 && index.is_multiple_of(PROGRESS_EVERY) {
                 let failed: Vec<u64> = failed.lock().iter().map(|failed| failed.seed).collect();
@@ -91,13 +93,21 @@ pub fn run(arguments: &CampaignArguments) -> Result<ExitCode> {
     let took = started.elapsed().as_secs_f64();
     match arguments.mutant {
         Some(mutant) => Ok(print_mutant_summary(mutant, &failed, ran, took)),
-        None => Ok(print_summary(&failed, ran, took)),
+        None => Ok(print_summary(&failed, totals.into_inner(), ran, took)),
     }
 }
 
-fn simulate(arguments: &CampaignArguments, seed: u64) -> Result<Option<FailedSeed>> {
+fn simulate(
+    arguments: &CampaignArguments,
+    seed: u64,
+    totals: &Mutex<HistoryTotals>,
+) -> Result<Option<FailedSeed>> {
     let directory = arguments.out.join(seed.to_string());
     let (code, output) = run_one(arguments, seed, arguments.mutant)?;
+    // A run that has crashed or hung leaves none.
+    if let Ok(saved) = std::fs::read(directory.join(TOTALS_FILE)) {
+        *totals.lock() += serde_json::from_slice(&saved)?;
+    }
     if arguments.twice && code.is_some() {
         let (_, again) = run_one(arguments, seed, arguments.mutant)?;
         if again != output {
@@ -144,14 +154,14 @@ fn run_one(
     Ok((code, std::fs::read_to_string(output)?))
 }
 
-fn print_summary(failed: &[FailedSeed], ran: u64, took: f64) -> ExitCode {
+fn print_summary(failed: &[FailedSeed], totals: HistoryTotals, ran: u64, took: f64) -> ExitCode {
     for FailedSeed { seed, kind, output } in failed.iter().take(PRINTED_FAILURES_MAX) {
         println!("{}\nreplay: cargo xtask simulate --seed {seed}   ({kind})\n", output.trim_end());
     }
     for FailedSeed { seed, kind, .. } in failed.iter().skip(PRINTED_FAILURES_MAX) {
         println!("seed {seed}: {kind}");
     }
-    println!("{ran} seeds in {took:.0} s: {} failed", failed.len());
+    println!("{totals}\n{ran} seeds in {took:.0} s: {} failed", failed.len());
     let worst = failed.iter().map(|failed| failed.kind).max();
     worst.map_or(ExitCode::SUCCESS, |kind| ExitCode::from(kind as u8))
 }

@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicI64, AtomicU16, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rivermark_config::{Config, InitialNode, Live};
+use rivermark_config::{Config, DebugAccess, InitialNode, Live};
 use rivermark_fs::{CrashOptions, SimulatedFileSystem};
 use rivermark_oracle::keyspace::PipelineOrder;
-use rivermark_raft::{RaftRole, ReplicaStatus, ScrubOptions};
+use rivermark_raft::{RaftNode, RaftRole, ReplicaStatus, ScrubOptions};
 use rivermark_raft_log::{Options, SegmentPreparation, WriterMode};
 use rivermark_server::process::clock::unix_ms;
 use rivermark_server::startup::platform::{Listeners, Platform};
@@ -20,6 +20,8 @@ use rivermark_types::{Clock, UnixMillis};
 use tokio::time::timeout;
 
 use crate::disk::Disk;
+use crate::history::power::{PowerCut, TriggeringDisk};
+use crate::history::{HistoryObserver, HistorySizes};
 use crate::network::{SimulatedDialer, listen};
 
 /// The port for clients.
@@ -52,6 +54,7 @@ pub struct ClusterSpec {
     /// Whether nodes scrub their disks while they run.
     pub scrubs: bool,
     pub pipeline_order: PipelineOrder,
+    pub history: HistorySizes,
 }
 
 impl ClusterSpec {
@@ -78,11 +81,13 @@ pub struct Machine {
     rpc_port: AtomicU16,
     recorded_addresses: Mutex<Vec<String>>,
     pub disk: Mutex<Disk>,
+    pub history: Mutex<HistoryObserver>,
+    pub power_cut: Arc<Mutex<PowerCut>>,
     skew_ms: Arc<AtomicI64>,
     /// Why the process exited by itself, if it did.
     exit_reason: Mutex<Option<String>>,
-    /// A description of durable state that one of its replicas has lost, which is a safety violation.
-    lost_state: Mutex<Option<String>>,
+    /// The first safety violation that was seen on it, such as durable state that a replica has lost.
+    violation: Mutex<Option<String>>,
 }
 
 /// Whether every shard tolerates the loss of one more machine's disk, because only a minority of its voters would be
@@ -104,15 +109,18 @@ pub fn can_lose_disk(machines: &[Arc<Machine>], index: usize) -> bool {
 impl Machine {
     /// A new machine with an empty disk.
     pub fn new(id: u64, spec: ClusterSpec) -> Arc<Self> {
-        let (disk, skew_ms, exit_reason, lost_state, recorded_addresses) = Default::default();
+        let (disk, skew_ms, exit_reason, violation, recorded_addresses, history, power_cut) =
+            Default::default();
         Arc::new(Self {
             id,
             spec,
             rpc_port: RPC_PORT.into(),
             disk,
+            history,
+            power_cut,
             skew_ms,
             exit_reason,
-            lost_state,
+            violation,
             recorded_addresses,
         })
     }
@@ -142,6 +150,9 @@ impl Machine {
             lease_reads: spec.lease_reads,
             protected_mode: Live::new(false),
             retry_ms_max: RETRY_MS_MAX,
+            // Allows a `history-memory` of a few bytes.
+            enable_debug_command: DebugAccess::Yes,
+            history_memory: Live::new(spec.history.options.memory_bytes),
             ..Config::default()
         }
     }
@@ -168,6 +179,22 @@ impl Machine {
     pub fn crash(&self, unsynced: CrashOptions) {
         self.disk.lock().crash(unsynced);
         self.exit_reason.lock().take();
+        self.history.lock().end_incarnation();
+        if *self.power_cut.lock() == PowerCut::Triggered {
+            *self.power_cut.lock() = PowerCut::None;
+        }
+    }
+
+    /// Whether its [`PowerCut`] has happened. The process must then be killed.
+    pub fn has_lost_power(&self) -> bool {
+        *self.power_cut.lock() == PowerCut::Triggered && self.files().is_powered_off()
+    }
+
+    /// Cancels a [`PowerCut`] that has not happened.
+    pub fn cancel_power_cut(&self) {
+        if std::mem::take(&mut *self.power_cut.lock()) == PowerCut::Triggered {
+            self.files().cut_power_at(u64::MAX);
+        }
     }
 
     /// Sets how far the clock is ahead of true time.
@@ -180,9 +207,9 @@ impl Machine {
         self.exit_reason.lock().clone()
     }
 
-    /// A description of durable state that this node has lost, which is a safety violation.
-    pub fn lost_state(&self) -> Option<String> {
-        self.lost_state.lock().clone()
+    /// The first safety violation that was seen on this node.
+    pub fn violation(&self) -> Option<String> {
+        self.violation.lock().clone()
     }
 
     /// Its replicas as last seen.
@@ -190,9 +217,17 @@ impl Machine {
         self.disk.lock().replicas.clone()
     }
 
-    fn observe(&self, replicas: Vec<ReplicaStatus>) {
-        if let Some(lost_state) = self.disk.lock().observe(replicas) {
-            self.lost_state.lock().get_or_insert(lost_state);
+    fn observe(&self, raft: &RaftNode) {
+        let replicas = raft.statuses();
+        // Without power every read fails, which the node takes for damage.
+        let has_power = !self.files().is_powered_off();
+        let of_history =
+            has_power.then(|| self.history.lock().observe(&raft.history_stats(), &replicas)).flatten();
+        let of_history = of_history.map(|what| {
+            format!("at {:?}, {} {what}", turmoil::sim_elapsed().unwrap_or_default(), name(self.id))
+        });
+        if let Some(violation) = self.disk.lock().observe(replicas).or(of_history) {
+            self.violation.lock().get_or_insert(violation);
         }
     }
 
@@ -213,7 +248,7 @@ impl Machine {
                 let error = loop {
                     match timeout(POLL_INTERVAL, raft.fatal()).await {
                         Ok(error) => break error,
-                        Err(_) => self.observe(raft.statuses()),
+                        Err(_) => self.observe(raft),
                     }
                     let topology = running.node.cluster.topology();
                     *self.recorded_addresses.lock() =
@@ -245,7 +280,7 @@ impl Machine {
             quiet_mark: None,
         };
         let platform = Platform {
-            fs: Arc::new(self.files()),
+            fs: Arc::new(TriggeringDisk { disk: self.files(), cut: Arc::clone(&self.power_cut) }),
             clock: Arc::new(SkewedClock(Arc::clone(&self.skew_ms))),
             dialer: Arc::new(SimulatedDialer),
             secret: None,
@@ -254,6 +289,8 @@ impl Machine {
             scrub: if self.spec.scrubs { SCRUB } else { ScrubOptions::OFF },
             compare_every: COMPARE_EVERY,
             cache: None,
+            history: self.spec.history.options,
+            streams: self.spec.history.streams(),
         };
         start_on(platform, listeners, None, self.config()).await
     }

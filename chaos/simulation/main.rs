@@ -12,6 +12,7 @@ mod determinism;
 mod disk;
 mod final_checks;
 mod fingerprint;
+mod history;
 mod idempotence;
 mod memory_limit;
 mod nemesis;

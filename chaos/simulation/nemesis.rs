@@ -8,6 +8,7 @@ use rivermark_fs::Unsynced;
 
 use crate::cluster::can_lose_disk;
 use crate::copies::DiskCopy;
+use crate::history::power::Trigger;
 use crate::world::{CLIENTS, DOWN_MS_MAX, Link, RESTART_DELAY, Repair, World};
 
 const PAUSE_MS_MAX: u64 = 1_500;
@@ -63,8 +64,10 @@ impl Nemesis {
             9 => stop_all(world),
             10 => fail_disk(world),
             11 => fill_disk(world, until),
-            12 | 13 => lose_disk(world),
+            12 => lose_disk(world, false),
+            13 => lose_disk(world, true),
             14 => interrupt_membership_change(world),
+            15 => cut_power_in_history(world),
             _ => skew_clock(world),
         }
     }
@@ -164,11 +167,20 @@ fn stop_all(world: &mut World) {
 }
 
 /// Starts a node again with an empty disk, unless a majority of a shard would then be lost.
-fn lose_disk(world: &mut World) {
+fn lose_disk(world: &mut World, interrupts_filling: bool) {
     let index = world.random_machine();
     if !world.is_down(index) && can_lose_disk(&world.machines, index) {
         world.lose_disk(index);
+        if interrupts_filling {
+            world.arm_power_cut(index, Trigger::Create);
+        }
     }
+}
+
+fn cut_power_in_history(world: &mut World) {
+    let index = world.random_machine();
+    let trigger = if world.random.random() { Trigger::Create } else { Trigger::Remove };
+    world.arm_power_cut(index, trigger);
 }
 
 fn restore(world: &mut World, copy: DiskCopy) {

@@ -10,6 +10,10 @@ use rivermark_oracle::keyspace::{PipelineOrder, Trial};
 use rivermark_oracle::{History, Observation};
 
 use crate::cluster::ClusterSpec;
+use crate::history::HistoryTotals;
+
+/// The file that has a run's [`HistoryTotals`].
+pub const TOTALS_FILE: &str = "totals.json";
 
 /// The kinds of failure, each with its own exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,13 +70,14 @@ pub struct Outcome {
     pub trials: Vec<Trial>,
     /// The final state, if the run got that far.
     pub observation: Option<Observation>,
+    pub totals: HistoryTotals,
     pub failure: Option<Failure>,
     /// A hash of everything that was sent.
     pub fingerprint: u64,
 }
 
 impl Outcome {
-    /// Writes the history, the trials, the final state and the faults to files in a directory.
+    /// Writes the history, the trials, the final state, the totals and the faults to files in a directory.
     pub fn save(&self, directory: &Path) -> io::Result<()> {
         fs::create_dir_all(directory)?;
         self.history.write(BufWriter::new(fs::File::create(directory.join("history.jsonl"))?))?;
@@ -81,6 +86,7 @@ impl Outcome {
         let trials: Vec<String> =
             self.trials.iter().map(|trial| format!("trial {}\n{trial}", trial.name)).collect();
         fs::write(directory.join("trials.txt"), trials.concat())?;
+        fs::write(directory.join(TOTALS_FILE), serde_json::to_vec(&self.totals)?)?;
         fs::write(directory.join("faults.txt"), self.faults.join("\n") + "\n")
     }
 }
@@ -105,6 +111,7 @@ impl fmt::Display for Outcome {
         match &self.failure {
             None => f.write_str(": passed"),
             Some(Failure { kind, what }) => write!(f, ": {kind}\n{what}"),
-        }
+        }?;
+        write!(f, "\n{}\n{}", self.spec.history, self.totals)
     }
 }

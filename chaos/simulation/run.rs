@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use futures_util::future::join;
+use futures_util::future::join3;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use rivermark_chaos::{Client, Nodes, Recorder, drain};
@@ -23,6 +23,8 @@ use turmoil::Builder;
 use crate::backup::Backups;
 use crate::clients::{REPLY_TIMEOUT, STREAMS, SimulatedNodes, WORKLOAD};
 use crate::cluster::{ClusterSpec, Machine, name};
+use crate::history::archive::Archive;
+use crate::history::{HistorySizes, HistoryTotals, check_files_are_freed, disk_limit};
 use crate::nemesis::Nemesis;
 use crate::operator::ReplicaMover;
 use crate::outcome::{Failure, FailureKind, Outcome};
@@ -61,6 +63,8 @@ struct Plan {
     faults_for: Duration,
     /// Whether `maxmemory` is checked at the end.
     limits_memory: bool,
+    /// The same for `maxdisk`.
+    limits_disk: bool,
 }
 
 impl Plan {
@@ -77,10 +81,12 @@ impl Plan {
         let pipeline_order =
             if random.random_ratio(1, 4) { PipelineOrder::Strict } else { PipelineOrder::Default };
         let limits_memory = shards > 1 && random.random_ratio(1, 4);
-        let spec = ClusterSpec { nodes, shards, replication, lease_reads, scrubs: false, pipeline_order };
+        let (limits_disk, history) = (random.random_ratio(1, 10), HistorySizes::new(seed));
+        let spec =
+            ClusterSpec { nodes, shards, replication, lease_reads, scrubs: false, pipeline_order, history };
         let scenario = Scenario::of(seed);
         let spec = scenario.map_or(spec, |scenario| scenario.fit(spec));
-        Self { seed, spec, scenario, latency_max, faults_for, limits_memory }
+        Self { seed, spec, scenario, latency_max, faults_for, limits_memory, limits_disk }
     }
 }
 
@@ -97,6 +103,7 @@ enum Stage {
 /// The state that the clients' program shares with the driver.
 struct Shared {
     plan: Plan,
+    machines: Vec<Arc<Machine>>,
     stage: Cell<Stage>,
     /// When everything was repaired and clients had noticed it, on the history's clock.
     healed_ns: Cell<u64>,
@@ -115,6 +122,7 @@ pub fn simulate(seed: u64, prepare: impl Fn(&Machine)) -> Outcome {
     let plan = Plan::new(seed);
     let shared = Rc::new(Shared {
         plan,
+        machines: (1..=plan.spec.nodes).map(|id| Machine::new(id, plan.spec)).collect(),
         stage: Cell::new(Stage::Bootstrap),
         healed_ns: Cell::new(0),
         recorder: RefCell::default(),
@@ -133,13 +141,12 @@ pub fn simulate(seed: u64, prepare: impl Fn(&Machine)) -> Outcome {
         .max_message_latency(plan.latency_max)
         .tcp_capacity(4096)
         .build();
-    let machines: Vec<Arc<Machine>> = (1..=plan.spec.nodes).map(|id| Machine::new(id, plan.spec)).collect();
-    for machine in &machines {
+    for machine in &shared.machines {
         prepare(machine);
         let machine = Arc::clone(machine);
         sim.host(name(machine.id), move || Arc::clone(&machine).run());
     }
-    let mut world = World::new(sim, seed, machines, plan.latency_max);
+    let mut world = World::new(sim, seed, shared.machines.clone(), plan.latency_max);
     world.sim.client(CLIENTS, clients(Rc::clone(&shared), Rc::clone(&world.probe)));
     let stuck = drive(&mut world, &shared).err();
     let history =
@@ -154,10 +161,12 @@ pub fn simulate(seed: u64, prepare: impl Fn(&Machine)) -> Outcome {
     let failure = world
         .machines
         .iter()
-        .find_map(|machine| machine.lost_state())
+        .find_map(|machine| machine.violation())
         .map(|what| Failure { kind: FailureKind::Safety, what })
         .or_else(|| stuck.map(|what| Failure { kind: FailureKind::Liveness, what }))
         .or_else(|| evaluate(&history, &trials, observation.as_ref(), &shared.findings.borrow()).err());
+    let mut totals = HistoryTotals::default();
+    world.machines.iter().for_each(|machine| totals += machine.history.lock().totals());
     Outcome {
         seed,
         spec: plan.spec,
@@ -166,6 +175,7 @@ pub fn simulate(seed: u64, prepare: impl Fn(&Machine)) -> Outcome {
         history,
         trials,
         observation,
+        totals,
         failure,
         fingerprint: fingerprint::value(),
     }
@@ -227,10 +237,13 @@ async fn clients(shared: Rc<Shared>, probe: Rc<Cell<Option<usize>>>) -> turmoil:
     let network: Rc<dyn Nodes> = Rc::new(SimulatedNodes(nodes));
     let mut operator = Client::new(Arc::clone(&recorder), Rc::clone(&network), 0);
     WORKLOAD.prepare(&mut operator).await?;
+    let block_entries = shared.plan.spec.history.block_entries.to_string();
+    operator.configure(&["CONFIG", "SET", "stream-node-max-entries", &block_entries]).await?;
     let mut mover = ReplicaMover::new(nodes, shared.plan.seed).await?;
     let trials = Rc::new(Trials::new(Arc::clone(&recorder), shared.plan.spec, shared.plan.seed).await?);
     shared.trials.replace(Some(Rc::clone(&trials)));
     let backups = Backups::new(Arc::clone(&recorder), nodes, shared.plan.seed).await?;
+    let mut archive = Archive::new(shared.plan.spec, shared.plan.seed).await?;
     shared.stage.set(shared.plan.scenario.map_or(Stage::Faults, Stage::Scenario));
     let mut tasks = JoinSet::new();
     for mut actor in WORKLOAD.actors(&recorder, &network, shared.plan.seed) {
@@ -261,13 +274,18 @@ async fn clients(shared: Rc<Shared>, probe: Rc<Cell<Option<usize>>>) -> turmoil:
         }
     });
     let is_over = || matches!(shared.stage.get(), Stage::Recovery | Stage::Ending);
-    let (limited_users, copies) =
-        join(users::create(nodes, is_over), idempotence::copy_streams(shared.plan.spec, is_over)).await;
+    let copying = idempotence::copy_streams(shared.plan.spec, is_over);
+    let (limited_users, copies, ()) =
+        join3(users::create(nodes, is_over), copying, archive.run(is_over)).await;
     while let Some(ended) = tasks.join_next().await {
         ended?;
     }
     tokio::time::sleep(SETTLE_TIME).await;
-    let found = [users::check(nodes, &limited_users).await?, idempotence::check(&copies).await?];
+    let found = [
+        users::check(nodes, &limited_users).await?,
+        idempotence::check(&copies).await?,
+        archive.check().await?,
+    ];
     shared.findings.borrow_mut().extend(found.concat());
     // Its connection is from before the faults.
     operator.drop_connection();
@@ -291,6 +309,10 @@ async fn run_final_checks(shared: &Shared, trials: &Trials, backups: Option<&Bac
         let found = memory_limit::check(shared.plan.spec).await?;
         shared.findings.borrow_mut().extend(found);
     }
+    if shared.plan.limits_disk {
+        let found = disk_limit::check(shared.plan.spec.nodes, shared.plan.seed).await?;
+        shared.findings.borrow_mut().extend(found);
+    }
     for down in final_checks::minorities(&shared.plan.spec) {
         shared.down.replace(down.clone());
         tokio::time::sleep(TICK * 2).await;
@@ -299,7 +321,11 @@ async fn run_final_checks(shared: &Shared, trials: &Trials, backups: Option<&Bac
         shared.down.take();
         tokio::time::sleep(VOTE_DELAY).await;
     }
-    let found = [trials.check_expiry().await?, trials.flush_all().await?];
+    let found = [
+        trials.check_expiry().await?,
+        trials.flush_all().await?,
+        check_files_are_freed(&shared.machines).await?,
+    ];
     shared.findings.borrow_mut().extend(found.into_iter().flatten());
     let budget_ns = u64::try_from(REPLY_TIMEOUT.as_nanos()).expect("seconds");
     observation.healed = Some(Healed { at_ns: shared.healed_ns.get(), budget_ns });

@@ -7,6 +7,7 @@ mod addresses;
 mod changes;
 mod damage;
 mod disks;
+mod history;
 mod outage;
 mod rollback;
 
@@ -20,6 +21,8 @@ use crate::world::World;
 
 /// One seed in this many has a scenario.
 const ONE_IN: u64 = 5;
+/// One seed in this many has a scenario for history.
+const HISTORY_ONE_IN: u64 = 25;
 /// Lets the shards get entries and snapshots before a scenario begins.
 const WARM_UP: Duration = Duration::from_millis(1_500);
 /// How long the cluster may take to reach a state that a scenario expects.
@@ -42,10 +45,13 @@ pub enum Scenario {
     ShardOutage,
     Rollback,
     NewAddresses,
+    HistoryPowerCuts,
+    HistoryRot,
 }
 
 impl Scenario {
-    const ALL: [Self; 10] = [
+    const OF_HISTORY: [Self; 2] = [Self::HistoryPowerCuts, Self::HistoryRot];
+    const GENERAL: [Self; 10] = [
         Self::InterruptedChange,
         Self::LearnerAhead,
         Self::Corruption,
@@ -58,9 +64,13 @@ impl Scenario {
         Self::NewAddresses,
     ];
 
-    /// Seeds 1, 6, 11 and so on have the scenarios in turn, so that any 50 seeds in a row have all of them.
+    /// Seeds 1, 6, 11 and so on have the general scenarios in turn, and seeds 13, 38 and so on those for history. So any 50
+    /// seeds in a row have all of them.
     pub fn of(seed: u64) -> Option<Self> {
-        (seed % ONE_IN == 1).then(|| Self::ALL[(seed / ONE_IN) as usize % Self::ALL.len()])
+        let in_turn = |all: &[Self], one_in: u64, first: u64| {
+            (seed % one_in == first).then(|| all[(seed / one_in) as usize % all.len()])
+        };
+        in_turn(&Self::GENERAL, ONE_IN, 1).or_else(|| in_turn(&Self::OF_HISTORY, HISTORY_ONE_IN, 13))
     }
 
     /// Adjusts a cluster's parameters to the scenario's needs.
@@ -70,6 +80,8 @@ impl Scenario {
             Self::Corruption => ClusterSpec { scrubs: true, ..spec },
             Self::ShardOutage => ClusterSpec { nodes: 4, replication: 3, shards: spec.shards.max(2), ..spec },
             Self::Rollback => ClusterSpec { nodes: 3, replication: 3, ..spec },
+            Self::HistoryPowerCuts => ClusterSpec { history: spec.history.cold(), ..spec },
+            Self::HistoryRot => ClusterSpec { history: spec.history.cold(), scrubs: true, ..spec },
             _ => spec,
         }
     }
@@ -95,6 +107,8 @@ impl Scenario {
             Self::ShardOutage => outage::stop_one_shard(world),
             Self::NewAddresses => addresses::change_addresses(world),
             Self::Rollback => rollback::lose_acknowledged_writes(world, spec),
+            Self::HistoryPowerCuts => history::cut_power_again_and_again(world),
+            Self::HistoryRot => history::rot_all_replicas(world),
         }?;
         world.heal();
         wait(world, SETTLE_TIME)?;

@@ -13,6 +13,7 @@ use turmoil::Sim;
 
 use crate::cluster::{Machine, name};
 use crate::determinism;
+use crate::history::power::{PowerCut, Trigger};
 
 /// The simulated program in which all clients run.
 pub const CLIENTS: &str = "clients";
@@ -87,6 +88,7 @@ impl World {
     /// Schedules the restart of processes that have exited, and repairs faults that have lasted long enough.
     pub fn supervise(&mut self) {
         let now = self.now();
+        self.stop_machines_without_power();
         for index in 0..self.machines.len() {
             if let Some(reason) = self.machines[index].exit_reason() {
                 self.log(&format!("{} exited: {reason}", self.name(index)));
@@ -100,10 +102,12 @@ impl World {
 
     /// Repairs everything at once. Returns once every process runs.
     pub fn heal(&mut self) {
+        self.stop_machines_without_power();
         let repairs = std::mem::take(&mut self.repairs);
         repairs.into_iter().for_each(|(_, repair)| self.repair(repair));
         for machine in &self.machines {
             machine.set_skew(0);
+            machine.cancel_power_cut();
             machine.files().fail_next_syncs(0);
             machine.files().fail_next_writes(0);
         }
@@ -161,6 +165,15 @@ impl World {
         self.kill_process(index, unsynced);
     }
 
+    /// Makes the power of a machine fail during one of its next operations on history files, even after a restart.
+    pub fn arm_power_cut(&mut self, index: usize, trigger: Trigger) {
+        if *self.machines[index].power_cut.lock() == PowerCut::None {
+            let cut = PowerCut::random(trigger, &mut self.random);
+            self.log(&format!("the power of {} will fail: {cut:?}", self.name(index)));
+            *self.machines[index].power_cut.lock() = cut;
+        }
+    }
+
     pub fn start_after(&mut self, index: usize, pause: Duration) {
         self.repair_at(self.now() + pause, Repair::Start(index));
     }
@@ -202,6 +215,16 @@ impl World {
                 self.sim.bounce(self.name(index));
             }
             Repair::DiskSpace(index) => self.machines[index].files().set_capacity_bytes(None),
+        }
+    }
+
+    fn stop_machines_without_power(&mut self) {
+        for index in 0..self.machines.len() {
+            if self.machines[index].has_lost_power() {
+                self.go_down(index, Unsynced::Random);
+                let down_for = self.random_duration(RESTART_DELAY.as_millis() as u64);
+                self.start_after(index, down_for);
+            }
         }
     }
 

@@ -28,6 +28,8 @@ const RECONNECT_ONE_IN: u32 = 30;
 const SENDS_MAX: u32 = 20;
 /// Entries that are idle for this long are claimed. A live worker has acked its entries by then.
 const IDLE_MS: u64 = 1_000;
+/// One read in this many is of old entries.
+const OLD_READ_EVERY: u64 = 4;
 const DRAIN_COUNT: usize = 200;
 /// An operation fails after this many attempts without a reply.
 const FAILURES_MAX: u32 = 60;
@@ -69,6 +71,7 @@ impl Workload {
             key: key.to_owned(),
             number,
             iterations: 0,
+            old_cursor: EntryId::MIN,
         };
         (0..).zip(clients).map(actor).collect()
     }
@@ -113,6 +116,8 @@ pub struct Actor {
     key: String,
     number: u64,
     iterations: u64,
+    /// Where the next read of old entries begins.
+    old_cursor: EntryId,
 }
 
 impl Actor {
@@ -120,6 +125,7 @@ impl Actor {
     pub async fn step(&mut self) {
         match self.role {
             Role::Writer => self.write().await,
+            Role::Reader if self.iterations.is_multiple_of(OLD_READ_EVERY) => self.read_old().await,
             Role::Reader => self.read().await,
             Role::Worker => self.work().await,
         }
@@ -171,6 +177,19 @@ impl Actor {
             _ => Operation::Xread { key, from: ReadFrom::After(last), count, wait: Wait::Block },
         };
         self.client.call(next).await;
+    }
+
+    /// Pages through the stream from its beginning, again and again.
+    async fn read_old(&mut self) {
+        let page = Operation::Xrange {
+            key: self.key.clone(),
+            start: self.old_cursor,
+            end: EntryId::MAX,
+            count: Some(COUNT_MAX),
+        };
+        if let CallResult::Reply(Reply::Entries { entries }) = self.client.call(page).await {
+            self.old_cursor = entries.get(COUNT_MAX - 1).map_or(EntryId::MIN, |last| last.id);
+        }
     }
 
     async fn work(&mut self) {

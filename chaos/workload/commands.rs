@@ -13,8 +13,18 @@ const FIELD: &str = "payload";
 /// How long a blocking read waits. It is short, so that clients keep making progress.
 const BLOCK_MS: &str = "300";
 /// Error codes which guarantee that the command was not applied. Any other code means an unknown outcome.
-const REFUSALS: &[&str] =
-    &["ERR", "NOGROUP", "BUSYGROUP", "WRONGTYPE", "CLUSTERDOWN", "TRYAGAIN", "MOVED", "ASK", "LOADING"];
+const REFUSALS: &[&str] = &[
+    "ERR",
+    "NOGROUP",
+    "BUSYGROUP",
+    "WRONGTYPE",
+    "CLUSTERDOWN",
+    "TRYAGAIN",
+    "MOVED",
+    "ASK",
+    "LOADING",
+    "OOM",
+];
 /// An internal error has an unknown outcome, despite its code.
 const INTERNAL: &str = "ERR internal error";
 

@@ -9,6 +9,7 @@ use rivermark_raft::{ReplicaError, ReplicaStatus};
 
 use super::{ScenarioResult, random_machines, wait, wait_for};
 use crate::cluster::{ClusterSpec, DATA_DIRECTORY, POLL_INTERVAL};
+use crate::history::files;
 use crate::world::{Repair, World};
 
 /// How often the power fails while a node rebuilds its replicas.
@@ -39,6 +40,8 @@ pub(super) fn corrupt_minority(world: &mut World, spec: ClusterSpec) -> Scenario
             "snapshots are"
         };
         world.log(&format!("{}'s {what} damaged", world.name(index)));
+        // A successor keeps these files.
+        damage_history(world, index);
     }
     let victim = damaged[0];
     let has_detected = |world: &World| {
@@ -68,12 +71,14 @@ pub(super) fn damage_a_majority(world: &mut World, spec: ClusterSpec) -> Scenari
         world.stop(index, Unsynced::Kept);
         world.log(&format!("{}'s snapshots are corrupt", world.name(index)));
         let disk = world.machines[index].files();
-        flipped.push((index, damage_snapshots(world, &disk)));
+        let mut flips = damage_snapshots(world, &disk);
+        flips.extend(damage_history(world, index));
+        flipped.push((index, flips));
     }
     wait(world, MAJORITY_DAMAGED_FOR)?;
     for (index, flips) in flipped {
         world.stop(index, Unsynced::Kept);
-        world.log(&format!("{}'s snapshots are intact again", world.name(index)));
+        world.log(&format!("{}'s files are intact again", world.name(index)));
         let disk = world.machines[index].files();
         // A replica that was the only damaged one of its shard has rightly been replaced.
         for flip in flips.iter().filter(|flip| disk.file_bytes(&flip.path).as_ref() == Some(&flip.damaged)) {
@@ -94,13 +99,27 @@ struct Flip {
 fn damage_snapshots(world: &mut World, disk: &SimulatedFileSystem) -> Vec<Flip> {
     let list = |directory: &Path| disk.list(directory).unwrap_or_default();
     let shards = list(&Path::new(DATA_DIRECTORY).join("snapshots"));
+    flip_bits(world, disk, shards.iter().flat_map(|shard| list(shard)).collect())
+}
+
+/// Flips a bit in about half of a machine's history files.
+fn damage_history(world: &mut World, index: usize) -> Vec<Flip> {
+    let disk = world.machines[index].files();
+    let mut paths = files::all_paths(&disk);
+    paths.retain(|_| world.random.random());
+    world.machines[index].history.lock().expects_damage = true;
+    world.log(&format!("{} history files of {} are damaged", paths.len(), world.name(index)));
+    flip_bits(world, &disk, paths)
+}
+
+fn flip_bits(world: &mut World, disk: &SimulatedFileSystem, paths: Vec<PathBuf>) -> Vec<Flip> {
     let flip = |path: PathBuf| {
         let bits = 8 * disk.file_bytes(&path).filter(|bytes| !bytes.is_empty())?.len() as u64;
         let bit = world.random.random_range(0..bits);
         disk.flip_bit(&path, bit);
         Some(Flip { damaged: disk.file_bytes(&path)?, path, bit })
     };
-    shards.iter().flat_map(|shard| list(shard)).filter_map(flip).collect()
+    paths.into_iter().filter_map(flip).collect()
 }
 
 /// Overwrites a range of the oldest segment. Its end is spared, because damage there looks like a torn write.
