@@ -48,6 +48,9 @@ const NOT_IN_SCRIPTS: &[&str] = &[
     "ERR The definitions of all users",
     // Tested beside the subscriptions.
     "ERR A connection may have at most",
+    // These need a full disk and damaged files. `tests/cluster/history` has them.
+    "OOM A node's disk is nearly full",
+    "ERR entries {} to {} are damaged",
 ];
 
 fn repository() -> PathBuf {

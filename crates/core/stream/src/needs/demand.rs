@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use rivermark_commands::command::{
-    GroupReadFrom, InboxMessage, OutboxCommand, References, Slice, Step, Transaction, Trim, XReadGroup,
+    GroupReadFrom, InboxMessage, Load, OutboxCommand, References, Slice, Step, Transaction, Trim, XAdd,
+    XReadGroup,
 };
 use rivermark_commands::query::ReadFrom;
 use rivermark_commands::{Command, Query};
@@ -57,6 +58,18 @@ impl<'a> Demand<'a> {
             || self.trims.iter().any(|(trim, _)| trim.references == References::Acknowledged)
     }
 
+    fn add(&mut self, add: &XAdd) {
+        self.changes_tail = true;
+        self.appended += 1;
+        self.appended_bytes = self.appended_bytes.saturating_add(listpack::entry_bytes_max(&add.fields));
+        add.trim.iter().for_each(|trim| self.trim(trim));
+    }
+
+    fn load(&mut self, load: &Load) {
+        (self.changes_tail, self.changes_groups, self.appended_bytes) = (true, true, u64::MAX);
+        self.appended += load.records.len() as u64;
+    }
+
     fn trim(&mut self, trim: &Trim) {
         match self.trims.last_mut() {
             Some((last, times)) if last == trim => *times += 1,
@@ -96,20 +109,8 @@ impl<'a> Demands<'a> {
 
     fn command(&mut self, view: &View<'_>, command: &'a Command) -> Option<()> {
         match command {
-            Command::XAdd(add) => {
-                let demand = self.on(&add.key);
-                demand.changes_tail = true;
-                demand.appended += 1;
-                demand.appended_bytes =
-                    demand.appended_bytes.saturating_add(listpack::entry_bytes_max(&add.fields));
-                add.trim.iter().for_each(|trim| demand.trim(trim));
-            }
-            Command::Load(load) => {
-                let demand = self.on(&load.key);
-                (demand.changes_tail, demand.appended_bytes) = (true, u64::MAX);
-                (demand.changes_groups, demand.appended) =
-                    (true, demand.appended + load.records.len() as u64);
-            }
+            Command::XAdd(add) => self.on(&add.key).add(add),
+            Command::Load(load) => self.on(&load.key).load(load),
             Command::XSetId(set) => {
                 let last_id = &mut self.on(&set.key).last_id;
                 *last_id = Some(last_id.map_or(set.last_id, |id| id.min(set.last_id)));
