@@ -3,6 +3,7 @@
 //! A table never changes. Each scan builds the next one beside the last, which has the same order of keys, so finding a
 //! stream's earlier statistics needs no lookup.
 
+use std::borrow::Cow;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -36,21 +37,56 @@ pub struct Table {
     totals: Totals,
 }
 
-/// The stored statistics of a stream. They take half the size of a [`StreamRow`].
+/// The stored statistics of a stream. A node may have millions, so they take 80 bytes while the stream is idle.
 #[derive(Debug)]
 pub(crate) struct StreamStats {
     position: KeyPosition,
     db: u8,
-    name: Range<usize>,
+    name_start: usize,
+    name_length: u32,
     pub entries: u64,
     pub bytes: u64,
     pub last_id: EntryId,
     added: u64,
+    groups: Range<u32>,
+    /// `None` instead of [`Activity::idle`].
+    activity: Option<Box<Activity>>,
+}
+
+const _: () = assert!(size_of::<StreamStats>() <= 80);
+
+/// The statistics that most streams of a large keyspace do not need.
+#[derive(Clone, Debug, PartialEq)]
+struct Activity {
     added_before: Samples,
     added_last_minute: u64,
     invalid_times: Option<u32>,
-    groups: Range<u32>,
     history: Option<Arc<Vec<f64>>>,
+}
+
+impl Activity {
+    fn idle(added: u64) -> Self {
+        Self {
+            added_before: Samples::at(added),
+            added_last_minute: added,
+            invalid_times: None,
+            history: None,
+        }
+    }
+
+    fn unless_idle(self, added: u64) -> Option<Box<Self>> {
+        (self != Self::idle(added)).then(|| Box::new(self))
+    }
+}
+
+impl StreamStats {
+    fn name(&self) -> Range<usize> {
+        self.name_start..self.name_start + self.name_length as usize
+    }
+
+    fn activity(&self) -> Cow<'_, Activity> {
+        self.activity.as_deref().map_or_else(|| Cow::Owned(Activity::idle(self.added)), Cow::Borrowed)
+    }
 }
 
 /// A borrowed [`StreamKey`], with the same order.
@@ -106,8 +142,8 @@ impl<'a> StreamRef<'a> {
             last_added_at: Id(stats.last_id).time(),
             groups: stats.groups.len() as u64,
             worst_group: self.worst_group().map(worst),
-            invalid_times: stats.invalid_times.map(u64::from),
-            history: stats.history.as_deref().cloned().unwrap_or_default(),
+            invalid_times: stats.activity().invalid_times.map(u64::from),
+            history: stats.activity().history.as_deref().cloned().unwrap_or_default(),
         }
     }
 
@@ -116,12 +152,14 @@ impl<'a> StreamRef<'a> {
     }
 
     pub(crate) fn added_per_second(self) -> Option<f64> {
-        self.table.moment.per_second(self.stats.added.saturating_sub(self.stats.added_before.older))
+        self.table
+            .moment
+            .per_second(self.stats.added.saturating_sub(self.stats.activity().added_before.older))
     }
 
     pub(crate) fn add_to(self, totals: &mut Totals) {
         totals.add_streams(1, self.stats.entries, self.stats.bytes, self.added_per_second());
-        totals.invalid_times += u64::from(self.stats.invalid_times.unwrap_or(0));
+        totals.invalid_times += u64::from(self.stats.activity().invalid_times.unwrap_or(0));
     }
 
     fn tracked(self) -> &'a [GroupTracker] {
@@ -173,7 +211,7 @@ impl Table {
     }
 
     fn key(&self, stats: &StreamStats) -> Key<'_> {
-        Key { position: stats.position, db: stats.db, name: &self.names[stats.name.clone()] }
+        Key { position: stats.position, db: stats.db, name: &self.names[stats.name()] }
     }
 
     /// Adds the streams. Searches the previous table for them from index `index` on, and returns the index reached.
@@ -207,25 +245,21 @@ impl Table {
         // A stream that appears with old entries was renamed or restored, which is not a burst of traffic.
         let is_young = before.is_some_and(|before| view.first_id.ms >= before.moment.now);
         let start = if is_young { 0 } else { view.added };
-        let known = known.map(|known| known.stats);
-        let name_start = self.streams.last().map_or(0, |last| last.name.end);
+        let mut activity = known.map_or(Activity::idle(start), |known| known.stats.activity().into_owned());
+        activity.added_before = activity.added_before.next(view.added, self.moment);
+        activity.invalid_times =
+            view.invalid_times().map(|invalid| u32::try_from(invalid.count).unwrap_or(u32::MAX));
         self.streams.push(StreamStats {
             position: view.key.position(),
             db: view.key.database().get(),
-            name: name_start..name_start + view.key.name().len(),
+            name_start: self.streams.last().map_or(0, |last| last.name().end),
+            name_length: u32::try_from(view.key.name().len()).expect("a key fits in a request"),
             entries: view.length,
             bytes: view.bytes(),
             last_id: view.last_id,
             added: view.added,
-            added_before: known
-                .map_or(Samples::at(start), |known| known.added_before)
-                .next(view.added, self.moment),
-            added_last_minute: known.map_or(start, |known| known.added_last_minute),
-            invalid_times: view
-                .invalid_times()
-                .map(|invalid| u32::try_from(invalid.count).unwrap_or(u32::MAX)),
             groups: first_group..self.groups.len() as u32,
-            history: known.and_then(|known| known.history.clone()),
+            activity: activity.unless_idle(view.added),
         });
     }
 
@@ -234,11 +268,13 @@ impl Table {
         let began_at = std::mem::replace(&mut self.minute_began_at, self.moment.now);
         let seconds = self.moment.now.saturating_sub(began_at).max(1000) as f64 / 1000.0;
         let rates = self.streams.iter_mut().map(|stats| {
-            let added = stats.added - std::mem::replace(&mut stats.added_last_minute, stats.added);
-            (stats.history.take().map(Arc::unwrap_or_clone).unwrap_or_default(), added as f64 / seconds)
+            let Some(activity) = &mut stats.activity else { return (Vec::new(), 0.0) };
+            let added = stats.added - std::mem::replace(&mut activity.added_last_minute, stats.added);
+            (activity.history.take().map(Arc::unwrap_or_clone).unwrap_or_default(), added as f64 / seconds)
         });
         for (index, history) in largest_histories(rates) {
-            self.streams[index].history = Some(Arc::new(history));
+            let activity = self.streams[index].activity.as_mut().expect("an idle stream has no history");
+            activity.history = Some(Arc::new(history));
         }
         let backlogs = self.groups.iter_mut().map(|tracked| {
             tracked.close_minute(self.moment);

@@ -18,7 +18,7 @@ const ALIVE_FOR_MS: u64 = 5 * MINUTE_MS;
 const WINDOW_MS: u64 = 5_000;
 
 /// Two earlier samples of a value. Rates are measured from the older one.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Samples {
     pub older: u64,
     newer: u64,
