@@ -5,13 +5,15 @@
 //! the whole command. So shards keep no state for unfinished work, and nothing is left to clean up if the client or its
 //! node dies.
 
+mod deletion;
 mod ordinary;
 
 use std::collections::BTreeSet;
 
 use rivermark_cluster::versions;
 use rivermark_commands::command::{
-    NewEntryId, ReadBudget, ReadProgress, References, Slice, Trim, TrimPrecision, XAdd, XReadGroup, XTrim,
+    NewEntryId, ReadBudget, ReadProgress, References, Slice, Trim, TrimPrecision, XAckDel, XAdd, XDel,
+    XDelEx, XReadGroup, XTrim,
 };
 use rivermark_commands::fields::EntriesBuilder;
 use rivermark_commands::outcome::{StreamClaims, StreamEntries};
@@ -35,6 +37,9 @@ pub fn needs_slices(command: &Command) -> bool {
             trim.references != References::Keep
         }
         Command::XGroupDelConsumer(_) | Command::FlushDatabase(_) => true,
+        Command::XDel(XDel { ids, .. })
+        | Command::XDelEx(XDelEx { ids, .. })
+        | Command::XAckDel(XAckDel { ids, .. }) => ids.len() > deletion::SLICE_IDS,
         _ => false,
     }
 }
@@ -74,6 +79,11 @@ where
     let supports_slices = cluster_version >= versions::SLICES;
     let result = match command {
         Command::XAutoClaim(whole) => ordinary::claim(whole, propose).await,
+        whole @ (Command::XDel(_) | Command::XDelEx(_) | Command::XAckDel(_))
+            if cluster_version >= versions::HISTORY =>
+        {
+            return deletion::delete(whole, propose).await;
+        }
         Command::XReadGroup(whole) if supports_slices => read(whole, propose).await,
         Command::XReadGroup(
             whole @ XReadGroup { budget: ReadBudget::UNLIMITED, claim_min_idle_ms: None, .. },

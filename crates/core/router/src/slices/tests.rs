@@ -5,7 +5,7 @@ use std::future::ready;
 
 use futures_util::FutureExt;
 use rivermark_commands::command::Settings;
-use rivermark_commands::{Batch, PartBuilder, PartOutcome, Query};
+use rivermark_commands::{Batch, NoBlobs, PartBuilder, PartOutcome, Query};
 use rivermark_protocol::commands::resolve;
 use rivermark_protocol::{Authentication, Parsed, RequestDecoder};
 use rivermark_stream::Machine;
@@ -33,7 +33,12 @@ fn parse_in(database: u8, line: &str) -> Command {
 fn apply(machine: &mut Machine, command: &Command) -> Outcome {
     let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
     part.push(command);
-    match machine.apply(&Batch { stamp: NOW, parts: vec![part.finish()] }).parts.remove(0) {
+    match machine
+        .try_apply(&Batch { stamp: NOW, parts: vec![part.finish()] }, &NoBlobs)
+        .unwrap()
+        .parts
+        .remove(0)
+    {
         PartOutcome::Applied(mut outcomes) => outcomes.remove(0),
         other => panic!("{other:?}"),
     }
@@ -46,7 +51,9 @@ fn machine() -> Machine {
     (0..4548).for_each(|_| drop(apply(&mut machine, &add)));
     let lines = "XADD t * f v;XGROUP CREATE s g 0;XGROUP CREATE t g 0;XREADGROUP GROUP g a COUNT 2500 STREAMS s >;XDEL s 100-1023 100-1500;XACK s g 100-0 100-1250 100-2499";
     lines.split(';').for_each(|line| drop(apply(&mut machine, &parse(line))));
-    machine.apply(&Batch { stamp: UnixMillis::new(NOW.get() + 10), parts: Vec::new() });
+    machine
+        .try_apply(&Batch { stamp: UnixMillis::new(NOW.get() + 10), parts: Vec::new() }, &NoBlobs)
+        .unwrap();
     machine
 }
 
@@ -71,7 +78,7 @@ fn compare(start: &Machine, line: &str, version: u32) -> u32 {
     let (outcome, count) = sliced(&mut split, command.clone(), version, u32::MAX);
     assert!(outcome == Ok(apply(&mut whole, &command)), "{line}");
     for dump in command.keys().cloned().map(Query::Dump) {
-        assert!(whole.query(NOW, &dump) == split.query(NOW, &dump), "{line}");
+        assert!(whole.try_query(NOW, &dump, &NoBlobs) == split.try_query(NOW, &dump, &NoBlobs), "{line}");
     }
     assert_eq!(whole.memory_bytes(), split.memory_bytes(), "{line}");
     count
@@ -119,6 +126,25 @@ fn slices_have_the_outcome_and_the_effect_of_the_whole() {
 }
 
 #[test]
+fn deletions_of_many_ids_are_sliced_once_the_cluster_has_history() {
+    let start = machine();
+    for (count, slices) in [(1024, 1), (1025, 2), (3000, 3)] {
+        // Some ids repeat in another slice, and some are not pending.
+        let ids: String = (0..count).map(|number| format!(" 100-{}", number * 7 % 2900)).collect();
+        let listed = ["XDELEX s ACKED", "XDELEX none", "XACKDEL s g DELREF"]
+            .map(|start| format!("{start} IDS {count}{ids}"));
+        for line in listed.into_iter().chain([format!("XDEL s{ids}")]) {
+            let counted =
+                [versions::HISTORY - 1, versions::HISTORY].map(|version| compare(&start, &line, version));
+            assert_eq!(counted, [1, slices], "{line:.30}");
+            let run = |served| sliced(&mut start.clone(), parse(&line), versions::HISTORY, served).0;
+            assert_eq!(run(0), Err(SliceError::FirstSlice(())));
+            assert_eq!(run(1) == Err(SliceError::PartlyApplied), slices > 1);
+        }
+    }
+}
+
+#[test]
 fn maxsize_is_counted_to_the_byte() {
     let start = machine();
     for size in 50_000..50_040 {
@@ -147,7 +173,7 @@ fn a_slow_read_never_claims_its_own_deliveries() {
     let propose = |slice| {
         let mut machine = machine.borrow_mut();
         let stamp = UnixMillis::new(machine.last_stamp().get() + 100);
-        machine.apply(&Batch { stamp, parts: Vec::new() });
+        machine.try_apply(&Batch { stamp, parts: Vec::new() }, &NoBlobs).unwrap();
         ready(Ok::<_, ()>(apply(&mut machine, &slice)))
     };
     let read = parse("XREADGROUP GROUP g b COUNT 9999 CLAIM 5 STREAMS s >");
