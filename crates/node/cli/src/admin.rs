@@ -162,13 +162,14 @@ fn tables(status: &ClusterStatus) -> String {
         nodes(status).to_string(),
         shards(status).to_string(),
     ];
+    lines.extend(storage(status).as_ref().map(Table::to_string));
     lines.extend(status.routers.iter().map(|router| {
         let RouterStatus { id, version, resp_address, http_address } = router;
         format!("router {id} {version}: resp {resp_address}, http {http_address}")
     }));
     let last_backup = status.last_backup_ms.map(|at| format!("{} UTC", utc(at)));
     lines.push(format!("last backup: {}", last_backup.as_deref().unwrap_or("never")));
-    lines.extend(status.findings.iter().map(format_finding));
+    lines.extend(status.findings.iter().chain(&status.hints).map(format_finding));
     lines.join("\n")
 }
 
@@ -203,6 +204,15 @@ fn nodes(status: &ClusterStatus) -> Table {
         ]);
     }
     table
+}
+
+/// `None` if no node reports it, as with earlier releases.
+fn storage(status: &ClusterStatus) -> Option<Table> {
+    let mut table = table(["node", "entries in memory", "cache hits", "disk", "full in"]);
+    for (id, storage) in status.nodes.iter().filter_map(|node| Some((node.id, node.storage?))) {
+        table.add_row(Vec::from_iter([id.to_string()].into_iter().chain(storage.describe())));
+    }
+    (!table.is_empty()).then_some(table)
 }
 
 fn shards(status: &ClusterStatus) -> Table {

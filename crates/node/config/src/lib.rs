@@ -36,6 +36,9 @@ pub use self::settings::{Config, SETTINGS};
 pub use self::sources::Location;
 pub use self::tls::AuthClients;
 
+/// With less memory for entries, a node would write many tiny files, and read the same blocks again and again.
+pub const HISTORY_MEMORY_MIN: u64 = 16 << 20;
+
 /// A key to change, and the reason.
 type Conflict = (&'static str, String);
 
@@ -65,6 +68,19 @@ impl Config {
         sources::unknown_variables(std::env::vars_os())
     }
 
+    /// # Errors
+    /// `history-memory` is so low that only a test can want it, and DEBUG is off.
+    pub fn check_history_memory(&self) -> Result<(), String> {
+        let bytes = self.history_memory.get();
+        if (1..HISTORY_MEMORY_MIN).contains(&bytes) && self.enable_debug_command == DebugAccess::No {
+            return Err(format!(
+                "{bytes} bytes are too few: use at least {}mb, or 0 for a quarter of the memory",
+                HISTORY_MEMORY_MIN >> 20
+            ));
+        }
+        Ok(())
+    }
+
     /// Finds values that contradict each other, although each is valid by itself.
     fn check(&self) -> Result<(), Conflict> {
         let fail = |key, reason: String| Err((key, reason));
@@ -81,6 +97,7 @@ impl Config {
         if let Err(reason) = logs::filter(&self.log_level) {
             return fail("log-level", reason);
         }
+        self.check_history_memory().map_err(|reason| ("history-memory", reason))?;
         self.check_tls()?;
         self.check_secret()?;
         self.check_addresses()?;
@@ -167,6 +184,7 @@ mod tests {
             ("port = 1\nport = 2", "FILE:2: duplicate key `port`"),
             ("[server]\nport = 1", "FILE:1: unexpected section [server]: put all keys at the top level"),
             ("replication = 0", "FILE:1: replication: must be at least 1"),
+            ("history-memory = 64", "FILE:1: history-memory: 64 bytes are too few: use at least 16mb, or 0"),
             (
                 "heartbeat-ms = 1000",
                 "election-min-ms: must be greater than 2500, which is 2.5 times heartbeat-ms",

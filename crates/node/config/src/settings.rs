@@ -135,12 +135,20 @@ settings! {
     /// the same on all nodes, so stop all of them to change it.
     "lease-reads" lease_reads: bool = false;
 
-    ["The disk"]
+    ["Memory and disk"]
+    /// How many bytes of entries this node keeps in memory; 0: a quarter of the machine's or container's memory.
+    /// The other entries are read from the disk, so reaching it refuses nothing. It must be at least 16mb. Setting it
+    /// switches history on in an upgraded cluster, after which nodes cannot go back to an earlier release.
+    "history-memory" history_memory: Live<u64> = Live::new(0), unit(Unit::Bytes), flag("SIZE");
+    /// How many bytes the data directory may take; 0: as many as its file system has.
+    /// Near that limit, commands that need more are refused. Leave about 1gb for the log and the reserve. Setting it
+    /// switches history on, as `history-memory` does.
+    "maxdisk" maxdisk: Live<u64> = Live::new(0), unit(Unit::Bytes), flag("SIZE");
     /// A shard takes a snapshot and purges its log once the log has grown by this many MiB.
     "snapshot-log-mib" snapshot_log_mib: u64 = 64, min(1), unit(Unit::Mebibytes);
     /// The maximum MiB of purged log files that are kept for reuse, which is faster than creating new ones.
     "log-spare-mib" log_spare_mib: u64 = 256, unit(Unit::Mebibytes);
-    /// How fast the log and snapshots are checked for damage, in MiB per second; 0: no checks.
+    /// How fast the log, snapshots and history files are checked for damage, in MiB per second; 0: no checks.
     /// Damaged data is rebuilt from the other nodes. Every start checks the data as well.
     "scrub-mib-per-second" scrub_mib_per_second: u64 = 16, unit(Unit::Mebibytes);
     /// The time between checks for damage, and from startup to the first check, in seconds.
@@ -158,6 +166,7 @@ settings! {
     /// it exceeds the second for as many seconds as the third says. 0: no limit. All connections have the class "normal".
     "client-output-buffer-limit" client_output_buffer_limit: Live<OutputLimits> = Live::new(OutputLimits::default());
     /// How many bytes of streams this node may hold. Above that, commands that need more are refused; 0: no limit.
+    /// It counts entries on the disk too. To limit only the memory for entries, set `history-memory`.
     "maxmemory" maxmemory: Live<u64> = Live::new(0), unit(Unit::Bytes);
     /// How many bytes of replies all clients together may leave unread; 0: no limit.
     /// Above that, large reads wait for their turn, and clients that have stopped reading are disconnected.

@@ -4,6 +4,7 @@
 //! the whole [`Node`]: node startup, the listeners, and a connection's dispatcher.
 
 pub(crate) mod backup;
+pub(crate) mod disk_limit;
 pub(crate) mod memory_limit;
 pub(crate) mod saves;
 pub(crate) mod upgrade;
@@ -11,9 +12,11 @@ pub(crate) mod upgrade;
 use std::sync::Arc;
 
 use rivermark_config::Config;
+use rivermark_protocol::ReplyError;
 use rivermark_raft::RaftNode;
 use rivermark_shards::{ShardClients, ShardHost};
 
+use self::disk_limit::DiskLimit;
 use self::memory_limit::MemoryLimit;
 use crate::clients::Clients;
 use crate::clients::access::Access;
@@ -38,6 +41,7 @@ pub struct Node {
     pub telemetry: Arc<Telemetry>,
     pub lifetime: Arc<ShutdownSignals>,
     pub memory: Arc<MemoryLimit>,
+    pub disk: Arc<DiskLimit>,
     pub saves: Arc<Saves>,
     pub sentinel: Arc<Sentinel>,
     pub scanner: Arc<StatsScanner>,
@@ -53,6 +57,7 @@ impl Node {
         host: Arc<ShardHost>,
         shard_clients: Arc<ShardClients>,
         certificates: Option<Arc<Certificates>>,
+        default_history_memory: u64,
     ) -> Arc<Self> {
         let config = Arc::new(config);
         let cluster = Arc::new(ClusterHandle::new(raft, config.retry_ms_max));
@@ -75,7 +80,8 @@ impl Node {
         });
         Arc::new(Self {
             shards: Arc::new(Shards::new(shard_clients, host, cluster.watch_topology())),
-            memory: Arc::new(MemoryLimit::new(Arc::clone(&config))),
+            memory: Arc::new(MemoryLimit::new(Arc::clone(&config), default_history_memory)),
+            disk: Arc::new(DiskLimit::new(Arc::clone(&config))),
             saves: Arc::new(Saves::new(unix_time().0)),
             sentinel: Arc::new(Sentinel::new(Arc::clone(&cluster), &config.sentinel_names.0)),
             access,
@@ -89,5 +95,12 @@ impl Node {
             clients,
             lifetime,
         })
+    }
+
+    /// # Errors
+    /// This node rejects commands that store more, for lack of memory or disk space.
+    pub fn check_limits(&self) -> Result<(), ReplyError> {
+        self.memory.check(&self.cluster)?;
+        if self.disk.is_short() { Err(ReplyError::DiskShort) } else { Ok(()) }
     }
 }

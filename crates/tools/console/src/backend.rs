@@ -117,6 +117,8 @@ pub struct Cluster {
     pub since: u64,
     /// What is wrong, and what to do about it. Unreachable nodes and missing leaders are left to the fields below.
     pub findings: Vec<(String, String)>,
+    /// The same for what is not wrong, but could be better.
+    pub hints: Vec<(String, String)>,
     pub nodes: Vec<Node>,
     pub shards: Vec<Shard>,
     pub events: Vec<Event>,
@@ -132,6 +134,9 @@ pub struct Node {
     pub resp_address: String,
     pub version: String,
     pub clients: u64,
+    /// The memory for entries, the cache's hit ratio, the disk, and when it is full. Earlier releases report none.
+    pub storage: Option<[String; 4]>,
+    pub is_disk_short: bool,
 }
 
 #[derive(Clone, Debug, Default)]

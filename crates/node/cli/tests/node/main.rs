@@ -4,6 +4,7 @@ mod blocking;
 mod commands;
 mod connections;
 mod first_start;
+mod history;
 mod input;
 mod lifecycle;
 mod machine;

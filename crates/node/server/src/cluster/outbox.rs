@@ -11,11 +11,13 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use rivermark_commands::command::{
-    DeliveryPath, InboxMessage, MemoryCheck, MessageId, MoveTarget, OutboxCommand, Reservation,
+    DeliveryPath, IfExists, InboxMessage, MemoryCheck, MessageId, MoveTarget, OutboxCommand, Reservation,
 };
-use rivermark_commands::{Outcome, Query, Rejection};
+use rivermark_commands::{Outcome, Query, Rejection, StateMachine};
+use rivermark_raft::{PinnedBlobs, ReadColdError, Replica};
 use rivermark_shards::{Unavailable, pause_after};
-use rivermark_stream::{LeavingStream, Machine, OutboxMessage};
+use rivermark_stream::{LeavingStream, Machine, OutboxMessage, StreamPieces};
+use rivermark_types::BlobRef;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -111,7 +113,14 @@ async fn deliver(
                 };
                 break shards.transfer(cancel).await.map(|_| None)?;
             }
-            OutboxMessage::Stream(stream) => break deliver_stream(shards, message_id, &stream).await?,
+            OutboxMessage::Stream(_) => {
+                // It is taken again, because only files that were pinned with it are certain to have its blobs.
+                let Some(replica) = sender(shards, message_id) else { return Ok(()) };
+                let (message, blobs) =
+                    replica.with_pinned(|machine: &Machine| machine.outbox_message(message_id));
+                let Some(OutboxMessage::Stream(stream)) = message else { return Ok(()) };
+                break deliver_stream(shards, message_id, stream, &blobs).await?;
+            }
             OutboxMessage::Move(pending) => match reserve(shards, message_id, &pending.reservation).await? {
                 Some(target) => drop(shards.transfer(OutboxCommand::Decide { message_id, target }).await?),
                 None => {
@@ -123,12 +132,7 @@ async fn deliver(
             },
         }
         // The router may have cancelled the move, and only the log determines which decision came first.
-        let sender = shards
-            .host
-            .led_replicas()
-            .into_iter()
-            .find(|replica| replica.shard() == message_id.shard_pair.from);
-        match sender
+        match sender(shards, message_id)
             .and_then(|replica| replica.with_machine(|machine: &Machine| machine.outbox_message(message_id)))
         {
             Some(now) => contents = now,
@@ -136,6 +140,11 @@ async fn deliver(
         }
     };
     shards.transfer(OutboxCommand::Acknowledge { message_id, rejection }).await.map(drop)
+}
+
+/// `None` unless this node leads the shard that sends the message.
+fn sender(shards: &Shards, message_id: MessageId) -> Option<Arc<Replica>> {
+    shards.host.led_replicas().into_iter().find(|replica| replica.shard() == message_id.shard_pair.from)
 }
 
 /// `None` while the reservation is queued.
@@ -168,15 +177,23 @@ async fn reserve(
 async fn deliver_stream(
     shards: &Shards,
     message_id: MessageId,
-    stream: &LeavingStream,
+    stream: Arc<LeavingStream>,
+    blobs: &PinnedBlobs,
 ) -> Result<Option<Rejection>, Unavailable> {
-    let mut arrived = 0;
-    for (index, piece) in (0..).zip(stream.pieces()) {
+    let (mut arrived, if_exists, mut pieces) = (0, stream.if_exists(), StreamPieces::new(stream));
+    for index in 0.. {
+        let piece;
+        (pieces, piece) = match blobs.read(pieces, |pieces, blobs| pieces.next(blobs)).await {
+            Ok((pieces, Some(piece))) => (pieces, piece),
+            Err(ReadColdError::Lost(_, blob)) => {
+                return abort_move(shards, message_id, if_exists, blob).await;
+            }
+            Ok((_, None)) | Err(ReadColdError::Unavailable) => break,
+        };
         if index < arrived {
             tokio::task::yield_now().await;
             continue;
         }
-        let (piece, if_exists) = (piece.into(), stream.if_exists());
         match shards.transfer(OutboxCommand::ReceivePiece { message_id, index, piece, if_exists }).await? {
             Outcome::Integer(pieces) => arrived = pieces.unsigned_abs(),
             Outcome::Done => return Ok(None),
@@ -185,6 +202,27 @@ async fn deliver_stream(
         }
     }
     Err(Unavailable::OutcomeUnknown)
+}
+
+/// Gives up a stream that has a damaged blob on every replica. An empty piece makes the receiver drop what it has, unless a former
+/// leader has delivered all of it.
+async fn abort_move(
+    shards: &Shards,
+    message_id: MessageId,
+    if_exists: IfExists,
+    lost: BlobRef,
+) -> Result<Option<Rejection>, Unavailable> {
+    let (copy, blobs) =
+        sender(shards, message_id).ok_or(Unavailable::OutcomeUnknown)?.with_pinned(Machine::clone);
+    let found = blobs.read(copy, move |copy, blobs| Ok(copy.locate(lost, blobs))).await;
+    let damaged =
+        found.ok().and_then(|(_, found)| found).map(|at| Rejection::EntriesDamaged(at.first, at.last));
+    let abort = OutboxCommand::ReceivePiece { message_id, index: 0, piece: bytes::Bytes::new(), if_exists };
+    match shards.transfer(abort).await? {
+        Outcome::Done => Ok(None),
+        Outcome::Rejected(rejection) => Ok(Some(damaged.unwrap_or(rejection))),
+        _ => Err(Unavailable::OutcomeUnknown),
+    }
 }
 
 #[cfg(test)]

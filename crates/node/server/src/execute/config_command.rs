@@ -104,6 +104,7 @@ fn plan(config: &Config, pairs: &[(Bytes, Bytes)]) -> Result<Changes, ReplyError
             }
             Parameter::Node(setting) if setting.is_live => {
                 setting.read_live(&mut changes.config, text).map_err(|refusal| refused(refusal.reply))?;
+                changes.config.check_history_memory().map_err(refused)?;
                 changes.node_settings.push(setting);
             }
             // Some frameworks set what they need whenever they connect, even if it is set already.

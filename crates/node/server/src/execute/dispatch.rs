@@ -141,7 +141,7 @@ fn admit(
         pubsub::allow_for_resp2_subscriber(spec)?;
     }
     if spec.flags.contains(CommandFlags::DENYOOM) {
-        node.memory.check(&node.cluster)?;
+        node.check_limits()?;
     }
     Ok(spec)
 }

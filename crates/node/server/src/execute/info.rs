@@ -32,6 +32,7 @@ enum Section {
     Clients,
     Memory,
     Persistence,
+    History,
     Stats,
     Replication,
     Cpu,
@@ -45,7 +46,7 @@ enum Section {
 
 /// The sections in the order of Redis, each with its title and the forms that show it. Clients ask for a section by its title, in
 /// any case.
-const SECTIONS: [(Section, &str, Inclusion); 13] = [
+const SECTIONS: [(Section, &str, Inclusion); 14] = [
     (Section::Server, "Server", Inclusion::Always),
     (Section::Clients, "Clients", Inclusion::Always),
     (Section::Memory, "Memory", Inclusion::Always),
@@ -58,6 +59,7 @@ const SECTIONS: [(Section, &str, Inclusion); 13] = [
     (Section::ErrorStats, "Errorstats", Inclusion::Always),
     (Section::LatencyStats, "Latencystats", Inclusion::InAll),
     (Section::Cluster, "Cluster", Inclusion::Always),
+    (Section::History, "History", Inclusion::Always),
     (Section::Keyspace, "Keyspace", Inclusion::Always),
 ];
 
@@ -97,6 +99,9 @@ async fn lines_of(node: &Node, section: Section) -> Lines {
         Section::Clients => process::clients(&node.config, &node.clients, &node.cluster, &node.shards.host),
         Section::Memory => process::memory(&node.config, &node.clients, node.memory.stored_bytes()),
         Section::Persistence => process::persistence(&node.cluster, &node.saves),
+        Section::History => {
+            process::history(&node.config, &node.cluster, &node.health_monitor.storage.lock())
+        }
         Section::Stats => {
             let counters = node.shards.clients.counters();
             commands::stats(&node.telemetry, &node.clients, &node.access.log, counters)

@@ -71,8 +71,8 @@ fn doctor(usage: &MemoryStats) -> String {
     }
     if usage.system > 0 && usage.resident > usage.system / 100 * SYSTEM_PERCENT_THRESHOLD {
         remarks.push_str(
-            " * Machine: this node takes most of the memory of its machine. Streams live in memory: trim \
-             them, or move shards to more nodes.\n",
+            " * Machine: this node takes most of the memory of its machine. Lower history-memory, \
+             delete streams, or move shards to more nodes.\n",
         );
     }
     if usage.clients > 0 && usage.client_bytes / usage.clients > CLIENT_BYTES_THRESHOLD {

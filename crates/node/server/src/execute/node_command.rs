@@ -18,6 +18,17 @@ use crate::process::clock::unix_time;
 use crate::process::shutdown_request::{LeadershipTransfer, ShutdownRequest};
 use crate::process::version::VERSION;
 
+/// So that a limit holds for the commands that follow its CONFIG SET.
+async fn enforce_changed_limits(node: &Node, pairs: &[(Bytes, Bytes)]) {
+    let is_set = |wanted: &[u8]| pairs.iter().any(|(name, _)| name.eq_ignore_ascii_case(wanted));
+    if is_set(b"maxmemory") || is_set(b"history-memory") {
+        node.memory.enforce(&node.cluster, &node.shards).await;
+    }
+    if is_set(b"maxdisk") {
+        node.disk.enforce(&node.cluster, &node.shards, &node.health_monitor).await;
+    }
+}
+
 /// Runs a command with the services that it needs. All earlier requests of the connection are answered.
 pub async fn execute(node: &Node, client: &Client, command: NodeCommand) -> Answer {
     let Node { config, cluster, shards, access, clients, telemetry, lifetime, saves, .. } = node;
@@ -26,9 +37,7 @@ pub async fn execute(node: &Node, client: &Client, command: NodeCommand) -> Answ
         NodeCommand::ConfigSet(pairs) => {
             let set = config_command::set(config, cluster, access, shards, &pairs).await;
             telemetry.shorten_slow_log();
-            if pairs.iter().any(|(name, _)| name.eq_ignore_ascii_case(b"maxmemory")) {
-                node.memory.enforce(cluster, shards).await;
-            }
+            enforce_changed_limits(node, &pairs).await;
             set
         }
         NodeCommand::ConfigResetStatistics => {

@@ -4,14 +4,18 @@ mod redundancy;
 
 use std::collections::BTreeSet;
 
+use rivermark_cluster::Topology;
 use rivermark_output::human;
 use rivermark_raft::CLOCK_DIFFERENCE_MAX_MS;
-use rivermark_types::ShardId;
+use rivermark_types::{ShardId, versions};
 
 use crate::health::status::{ClusterStatus, LostFile, NodeStatus, OtherCluster, ReplicaReport, ShardStatus};
 use crate::health::{Finding, Health, LAG_READY_MAX};
 
 pub use redundancy::is_membership_settled;
+
+/// The failure of a replica that lacks some entries, and serves everything else.
+const HISTORY_DAMAGED: &str = "history-damaged";
 
 pub fn check_health(status: &ClusterStatus) -> (Health, Vec<Finding>) {
     let mut findings: Vec<Finding> = status.nodes.iter().flat_map(check_node).collect();
@@ -47,6 +51,15 @@ pub fn pressure_findings(status: &ClusterStatus, id: u64) -> Vec<Finding> {
     own.map_or_else(Vec::new, |own| own.findings(id, &others))
 }
 
+/// The hint for an upgraded cluster that has not used any feature of this release yet.
+pub(crate) fn history_off(topology: &Topology) -> Option<Finding> {
+    let what = "history is off, so every entry is kept in memory";
+    let advice = "once all nodes and routers are upgraded, switch it on by setting `history-memory` or `maxdisk` on a \
+        node. After that, nodes cannot go back to an earlier release";
+    (topology.cluster_id().is_some() && topology.version() < versions::HISTORY)
+        .then(|| Finding::new("history-off", what, advice))
+}
+
 fn unfinished_restore() -> Finding {
     let what = "a restore is unfinished, so streams may be missing or incomplete";
     let advice = "if `rivermark restore` is no longer running, run the same command again to resume it, or abandon \
@@ -54,11 +67,12 @@ fn unfinished_restore() -> Finding {
     Finding::new("restore-unfinished", what, advice)
 }
 
-/// The writes that are refused because of this node's memory. A shortage of real memory comes first, because raising
+/// The writes that are refused because of this node's memory or disk. A shortage of either comes first, because raising
 /// `maxmemory` would make it worse.
 fn refused_writes(node: &NodeStatus, shards: &[ShardStatus]) -> Option<Finding> {
     let id = node.id;
-    let is_short = node.vitals.is_some_and(|vitals| vitals.lacks_memory);
+    let lacks_memory = node.vitals.is_some_and(|vitals| vitals.lacks_memory);
+    let is_short = lacks_memory || node.storage.is_some_and(|storage| storage.is_disk_short);
     let refuses = |shard: &&ShardStatus| {
         if is_short {
             shard.id != ShardId::METADATA.get() && shard.replicas.iter().any(|replica| replica.node == id)
@@ -73,8 +87,10 @@ fn refused_writes(node: &NodeStatus, shards: &[ShardStatus]) -> Option<Finding> 
         [shard] => format!("shard {shard} refuses writes"),
         shards => format!("shards {} refuse writes", shards.join(", ")),
     };
-    let (cause, remedy) = if is_short {
+    let (cause, remedy) = if lacks_memory {
         ("is low on memory", "give its machine or container more memory")
+    } else if is_short {
+        ("has a nearly full disk", "enlarge the disk, or raise `maxdisk` if it is set")
     } else {
         ("has reached maxmemory", "raise `maxmemory` on every node")
     };
@@ -148,12 +164,17 @@ fn check_shard(shard: &ShardStatus) -> Vec<Finding> {
     if findings.is_empty() {
         findings.extend(redundancy::check_shard(shard));
     }
+    let damaged = shard.replicas.iter().filter(|replica| replica.failure_kind == HISTORY_DAMAGED);
+    findings.extend(damaged.map(|ReplicaReport { node, failure, advice, .. }| {
+        Finding::new(HISTORY_DAMAGED, format!("shard {} on node {node}: {failure}", shard.id), advice)
+            .on(*node)
+    }));
     findings.into_iter().map(|finding| finding.of(shard.id)).collect()
 }
 
 fn check_replica(shard: u32, replica: &ReplicaReport) -> Option<Finding> {
     let place = format!("shard {shard} on node {}", replica.node);
-    if !replica.failure.is_empty() {
+    if !replica.failure.is_empty() && replica.failure_kind != HISTORY_DAMAGED {
         // Earlier releases send no advice.
         let advice = if replica.advice.is_empty() { "check that node's log" } else { &replica.advice };
         return Some(Finding::new("replica-failing", format!("{place}: {}", replica.failure), advice));
@@ -193,6 +214,7 @@ fn describe_lag(replica: &ReplicaReport) -> String {
 pub(crate) mod tests {
     use super::*;
     use crate::health::pressure::ResourcePressure;
+    use crate::health::status::StorageStatus;
 
     /// A healthy cluster of three nodes.
     pub(crate) fn status() -> ClusterStatus {
@@ -220,7 +242,7 @@ pub(crate) mod tests {
 
     #[test]
     fn refused_writes_are_reported_on_the_node_that_causes_them() {
-        let cases: [(&[&str], Fault); 6] = [
+        let cases: [(&[&str], Fault); 7] = [
             (&[], |_| {}),
             // As with a leader of an earlier release, which reports nothing itself.
             (&["node 1 has reached maxmemory, so shard 2 refuses writes"], |status| {
@@ -238,6 +260,10 @@ pub(crate) mod tests {
                 status.nodes[2].vitals =
                     Some(ResourcePressure { lacks_memory: true, ..ResourcePressure::default() });
             }),
+            (&["node 2 has a nearly full disk, so shards 1, 2 refuse writes"], |status| {
+                status.nodes[1].storage =
+                    Some(StorageStatus { is_disk_short: true, ..StorageStatus::default() });
+            }),
             (&["node 3 is low on memory, so shard 2 refuses writes"], |status| {
                 status.shards[1].replicas.pop();
                 status.nodes[2].vitals =
@@ -252,6 +278,20 @@ pub(crate) mod tests {
                 check_health(&status).1.into_iter().filter(|finding| finding.kind == "writes-refused");
             assert_eq!(findings.map(|finding| finding.what).collect::<Vec<_>>(), expected);
         }
+    }
+
+    #[test]
+    fn damaged_history_hides_no_other_finding_of_its_replica() {
+        let mut status = status();
+        let replica = &mut status.shards[0].replicas[1];
+        (replica.failure, replica.failure_kind) =
+            ("entries 1-1 to 2-1".to_owned(), HISTORY_DAMAGED.to_owned());
+        let kinds = |status: &ClusterStatus| -> Vec<String> {
+            check_health(status).1.into_iter().map(|finding| finding.kind).collect()
+        };
+        assert_eq!(kinds(&status), ["history-damaged"]);
+        status.shards[0].replicas[1].lag = Some(5_000);
+        assert_eq!(kinds(&status), ["replica-behind", "history-damaged"]);
     }
 
     #[test]

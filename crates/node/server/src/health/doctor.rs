@@ -57,7 +57,7 @@ pub async fn diagnose(cluster: &ClusterHandle, health_monitor: &HealthMonitor) -
         is_sound: findings.is_empty(),
         replicas_differ: compared.iter().any(Comparison::differs),
         findings,
-        hints: (!open.is_empty()).then(|| open_ports_hint(&open)).into_iter().collect(),
+        hints: (!open.is_empty()).then(|| open_ports_hint(&open)).into_iter().chain(status.hints).collect(),
         shards: compared.iter().map(shard_comparison).collect(),
     }
 }

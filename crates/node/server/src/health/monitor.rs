@@ -22,14 +22,14 @@ use tokio_util::sync::CancellationToken;
 use crate::clients::Clients;
 use crate::cluster::handle::{ClusterHandle, position};
 use crate::health::Health;
-use crate::health::checks::pressure_findings;
+use crate::health::checks::{history_off, pressure_findings};
 use crate::health::events::Events;
 use crate::health::history::{HEALTH_CHECK_INTERVAL, HealthHistory};
 use crate::health::pressure::ResourcePressure;
 use crate::health::routers::Routers;
 use crate::health::status::{
     ClusterStatus, LocalNodeInfo, LostFile, Membership, NodeStatus, OtherCluster, ReplicaReport,
-    RouterStatus, ShardStatus, role_name,
+    RouterStatus, ShardStatus, StorageStatus, role_name,
 };
 use crate::process::version::VERSION;
 
@@ -46,6 +46,7 @@ pub struct HealthMonitor {
     pub events: Events,
     /// The latest sample of this node.
     pub pressure: Mutex<ResourcePressure>,
+    pub storage: Mutex<StorageStatus>,
     /// The routers that poll this node.
     pub routers: Routers,
 }
@@ -66,6 +67,7 @@ impl HealthMonitor {
             health,
             events: Events::default(),
             pressure: Mutex::default(),
+            storage: Mutex::default(),
             routers,
         }
     }
@@ -136,6 +138,7 @@ impl HealthMonitor {
             disconnected_from: self.disconnected_from(),
             is_stopping: raft.is_stopping(),
             other_clusters: other_clusters.collect(),
+            storage: Some((*self.storage.lock()).into()),
         }
     }
 
@@ -218,6 +221,7 @@ fn replica_to_wire(status: &ReplicaStatus, is_full: Option<bool>) -> wire::Repli
             })
             .collect(),
         failure: status.failure.as_ref().map(ToString::to_string).unwrap_or_default(),
+        failure_kind: status.failure.as_ref().map(ReplicaError::name).unwrap_or_default().to_owned(),
         advice: status.failure.as_ref().map(ReplicaError::advice).unwrap_or_default().to_owned(),
         lags: status.lags,
         is_full,
@@ -265,6 +269,7 @@ fn assemble(topology: &Topology, responses: &BTreeMap<NodeId, Option<StatusRespo
                 clock_ahead_ms: answer.map_or(0, |answer| answer.clock_ahead_ms),
                 detours: answer.map_or_else(Vec::new, |answer| answer.detours.clone()),
                 vitals: answer.and_then(|answer| answer.vitals).map(ResourcePressure::from),
+                storage: answer.and_then(|answer| answer.storage).map(StorageStatus::from),
                 open_to_all: answer.is_some_and(|answer| answer.open_to_all),
                 exceeds_maxmemory: answer.is_some_and(|answer| answer.exceeds_maxmemory),
                 disconnected_from: answer.map_or_else(Vec::new, |answer| answer.disconnected_from.clone()),
@@ -285,6 +290,7 @@ fn assemble(topology: &Topology, responses: &BTreeMap<NodeId, Option<StatusRespo
         health: Health::Down,
         for_ms: 0,
         findings: Vec::new(),
+        hints: history_off(topology).into_iter().collect(),
         nodes,
         shards,
         routers: Vec::new(),
@@ -327,6 +333,7 @@ fn shard_status(
             missing_bytes: follower_on(node).map(|follower| follower.missing_bytes),
             bytes_per_second: None,
             failure: found.map(|replica| replica.failure.clone()).unwrap_or_default(),
+            failure_kind: found.map(|replica| replica.failure_kind.clone()).unwrap_or_default(),
             advice: found.map(|replica| replica.advice.clone()).unwrap_or_default(),
             term: found.map(|replica| replica.term),
             matched: follower_on(node).map(|follower| follower.matched),

@@ -33,6 +33,7 @@ pub fn render(node: &Node) -> String {
     disk(&node.cluster, &mut out);
     path(node.shards.clients.counters(), &mut out);
     resources(node, &mut out);
+    storage(node, &mut out);
     redeliveries(node, &mut out);
     let led = node.cluster.raft.statuses().into_iter().filter(|replica| replica.role == RaftRole::Leader);
     streams::add(&node.scanner.tables(), &led.map(|replica| replica.shard).collect(), &node.config, &mut out);
@@ -61,6 +62,38 @@ fn resources(node: &Node, out: &mut Exposition) {
     }
     if let Some(expiry) = node.certificates.as_ref().and_then(|tls| certificate::expiry(&tls.own())) {
         out.add("rivermark_tls_certificate_expiry_timestamp_seconds", &[], expiry);
+    }
+}
+
+/// Where entries lie, and how much room is left for them.
+fn storage(node: &Node, out: &mut Exposition) {
+    let (history, disk) = (node.cluster.raft.history_stats(), *node.health_monitor.storage.lock());
+    for (name, value) in [
+        ("rivermark_history_memory_max_bytes", history.memory_max),
+        ("rivermark_history_fresh_bytes", history.fresh_bytes),
+        ("rivermark_history_cached_bytes", history.cached_bytes),
+        ("rivermark_history_cold_bytes", history.cold_bytes),
+        ("rivermark_history_file_bytes", history.file_bytes),
+        ("rivermark_history_files", history.files),
+        ("rivermark_history_garbage_bytes", history.garbage_bytes),
+        ("rivermark_history_cache_hits_total", history.cache_hits),
+        ("rivermark_history_cache_misses_total", history.cache_misses),
+        ("rivermark_history_unforeseen_reads_total", history.unforeseen_reads),
+        ("rivermark_history_written_bytes_total", history.written_bytes),
+        ("rivermark_history_collected_bytes_total", history.collected_bytes),
+        ("rivermark_history_fetched_bytes_total", history.fetched_bytes),
+        ("rivermark_disk_used_bytes", disk.disk_used_bytes),
+        ("rivermark_disk_reserve_bytes", disk.disk_reserve_bytes),
+        ("rivermark_disk_short", disk.is_disk_short.into()),
+    ] {
+        out.add(name, &[], value);
+    }
+    out.add("rivermark_history_apply_wait_seconds_total", &[], history.apply_wait_us as f64 / 1e6);
+    if let Some(limit) = disk.disk_limit_bytes {
+        out.add("rivermark_disk_limit_bytes", &[], limit);
+    }
+    if let Some(seconds) = disk.disk_full_in_seconds {
+        out.add("rivermark_disk_full_in_seconds", &[], seconds);
     }
 }
 
@@ -160,6 +193,7 @@ fn disk(view: &ClusterHandle, out: &mut Exposition) {
     ] {
         out.add("rivermark_damage_found_total", &[("file", what)], count.load(Relaxed));
     }
+    out.add("rivermark_damage_found_total", &[("file", "history")], view.raft.history_stats().damage_found);
     out.add("rivermark_replicas_rebuilt_total", &[], found.rebuilt.load(Relaxed));
     if let Some(syncs) = view.raft.sync_times() {
         times("rivermark_log_sync_duration_seconds", &[], &syncs, out);

@@ -3,6 +3,7 @@
 
 mod cluster_query;
 mod logs;
+mod misses;
 mod responder;
 mod scanner;
 

@@ -4,15 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use rivermark_commands::{Blobs, CachedOnly, MissingBlob, StateMachine};
 use rivermark_inspect::peek::{DetailRequest, Peek};
 use rivermark_inspect::{
-    EntriesRequest, Failure, GroupColumn, ListRequest, Permissions, StreamColumn, Table, Visibility, select,
+    EntriesRequest, Failure, GroupColumn, ListRequest, StreamColumn, Table, Text, Visibility, select,
 };
 use rivermark_protocol::commands::table;
-use rivermark_raft::{RaftRole, Replica, ReplicaError};
+use rivermark_raft::{RaftRole, ReadColdError, Replica, ReplicaError};
 use rivermark_shards::link::peer::check_hello;
 use rivermark_stream::Machine;
-use rivermark_types::{DatabaseIndex, ShardId};
+use rivermark_types::{DatabaseIndex, ShardId, StreamKey};
 use rivermark_wire::peer::survey_server::Survey;
 use rivermark_wire::peer::{SurveyRequest, SurveyResponse};
 use serde::{Deserialize, Serialize};
@@ -20,6 +21,7 @@ use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
 use super::logs;
+use super::misses::with_misses;
 use super::scanner::StatsScanner;
 use crate::clients::access::{Access, Account};
 use crate::cluster::handle::{ClusterHandle, position};
@@ -83,7 +85,7 @@ impl Responder {
         let may = |visibility: Visibility, db: u8, name: &[u8]| {
             DatabaseIndex::new(db).is_some_and(|db| keys[visibility as usize].contains(db, name))
         };
-        Ok(ReplicaReader { replica: &replica, table, freshness, may: &may }.answer(topic))
+        Ok(ReplicaReader { replica: &replica, table, freshness, may: &may }.answer((**topic).clone()).await)
     }
 
     async fn freshness(&self, replica: &Replica) -> Result<Freshness, Status> {
@@ -93,7 +95,11 @@ impl Responder {
         let status = replica.status();
         let is_intact = matches!(
             status.failure,
-            None | Some(ReplicaError::MajorityLost(_) | ReplicaError::MembershipChangeStuck(_))
+            None | Some(
+                ReplicaError::MajorityLost(_)
+                    | ReplicaError::MembershipChangeStuck(_)
+                    | ReplicaError::HistoryDamaged(_)
+            )
         );
         if !leads && (!is_intact || matches!(status.role, RaftRole::Learner | RaftRole::Stopped)) {
             return Err(Status::failed_precondition("has a replica that is incomplete or damaged"));
@@ -103,32 +109,106 @@ impl Responder {
     }
 }
 
+/// What a view of a stream does about entries that cannot be read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OnDamage {
+    /// Statistics stay available, since an operator needs them most then.
+    Estimate,
+    Fail,
+}
+
 struct ReplicaReader<'a> {
     replica: &'a Replica,
-    table: &'a Table,
+    table: &'a Arc<Table>,
     freshness: Freshness,
-    may: Permissions<'a>,
+    may: &'a (dyn Fn(Visibility, u8, &[u8]) -> bool + Sync),
 }
 
 impl ReplicaReader<'_> {
-    fn answer(&self, topic: &ShardRequest) -> Bytes {
+    async fn answer(&self, topic: ShardRequest) -> Bytes {
         match topic {
-            ShardRequest::Streams(request) => self.encode(match &request.stream {
-                Some(stream) => self.peek(|peek| peek.stream(stream, request)),
-                None => Ok(select::streams(self.table, request, self.may)),
+            ShardRequest::Streams(request) => self.encode(match request.stream.clone() {
+                Some(stream) => {
+                    self.peek(stream.clone(), request.db.unwrap_or(0), OnDamage::Estimate, move |peek| {
+                        peek.stream(&stream, &request)
+                    })
+                    .await
+                }
+                None => Ok(select::streams(self.table, &request, self.may)),
             }),
-            ShardRequest::Groups(request) => self.encode(match &request.stream {
-                Some(stream) => self.peek(|peek| peek.groups(stream, request)),
-                None => Ok(select::groups(self.table, request, self.may)),
+            ShardRequest::Groups(request) => self.encode(match request.stream.clone() {
+                Some(stream) => {
+                    self.peek(stream.clone(), request.db.unwrap_or(0), OnDamage::Estimate, move |peek| {
+                        peek.groups(&stream, &request)
+                    })
+                    .await
+                }
+                None => Ok(select::groups(self.table, &request, self.may)),
             }),
-            ShardRequest::Detail(request) => self.encode(self.peek(|peek| peek.detail(request))),
-            ShardRequest::Entries(request) => self.encode(self.peek(|peek| peek.entries(request))),
+            ShardRequest::Detail(request) => {
+                // The count above a cut is shown before entries are deleted.
+                let on_damage = if request.cut.is_some() { OnDamage::Fail } else { OnDamage::Estimate };
+                self.encode(
+                    self.peek(request.stream.clone(), request.db, on_damage, move |peek| {
+                        peek.detail(&request)
+                    })
+                    .await,
+                )
+            }
+            ShardRequest::Entries(request) => self.encode(
+                self.peek(request.stream.clone(), request.db, OnDamage::Fail, move |peek| {
+                    peek.entries(&request)
+                })
+                .await,
+            ),
         }
     }
 
-    fn peek<T>(&self, read: impl FnOnce(Peek<'_>) -> T) -> T {
-        let now = self.replica.now();
-        self.replica.with_machine(|machine| read(Peek { machine, table: self.table, now, may: self.may }))
+    /// Reads one stream: under the machine's lock if that needs no disk, and otherwise from a copy.
+    async fn peek<T: Send + 'static>(
+        &self,
+        stream: Text,
+        db: u8,
+        on_damage: OnDamage,
+        read: impl Fn(Peek<'_>) -> Result<T, Failure> + Send + 'static,
+    ) -> Result<T, Failure> {
+        let (now, table) = (self.replica.now(), Arc::clone(self.table));
+        let allowed = Visibility::ALL.map(|visibility| (self.may)(visibility, db, &stream.0));
+        let attempt = move |machine: &Machine, blobs: &dyn Blobs| {
+            let may = &|visibility: Visibility, _: u8, _: &[u8]| allowed[visibility as usize];
+            with_misses(blobs, |blobs| read(Peek { machine, blobs, table: &table, now, may }))
+        };
+        let (estimate, missed) =
+            self.replica.with_machine(|machine| attempt(machine, &CachedOnly(self.replica.blobs())));
+        if missed.is_empty() {
+            return estimate;
+        }
+        let key = DatabaseIndex::new(db).map(|db| StreamKey::new(db, stream.0.clone()));
+        let (copy, pinned) = self.replica.with_pinned(|machine: &Machine| machine.excerpt(key.iter()));
+        let exact = pinned.read(copy, move |copy, blobs| {
+            let (result, missed) = attempt(copy, blobs);
+            missed.first().map_or(Ok(result), |blob| Err(MissingBlob(*blob)))
+        });
+        let reason = match exact.await {
+            Ok((_, result)) => return result,
+            Err(_) if on_damage == OnDamage::Estimate => return estimate,
+            Err(ReadColdError::Lost(copy, blob)) => {
+                let found = pinned.read(copy, move |copy, blobs| Ok(copy.locate(blob, blobs))).await;
+                let range =
+                    found.ok().and_then(|(_, found)| found).map(|at| format!(" {} to {}", at.first, at.last));
+                format!(
+                    "entries{} of `{stream}` are damaged on every replica: restore or trim them",
+                    range.unwrap_or_default()
+                )
+            }
+            Err(ReadColdError::Unavailable) => {
+                format!(
+                    "node {} cannot read entries of `{stream}`, and no other replica that has them answers: try again",
+                    self.freshness.node
+                )
+            }
+        };
+        Err(Failure::Unavailable(reason))
     }
 
     fn encode(&self, answer: Result<impl Serialize, Failure>) -> Bytes {

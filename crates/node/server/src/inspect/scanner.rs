@@ -7,12 +7,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use rivermark_commands::{BlobResult, Blobs, MissingBlob};
 use rivermark_inspect::{StatsScan, Table};
-use rivermark_types::ShardId;
+use rivermark_raft::{PinnedBlobs, Replica};
+use rivermark_types::{BlobRef, ShardId};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::misses::with_misses;
 use crate::cluster::handle::ClusterHandle;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -21,6 +25,12 @@ const COOLDOWN_PER_STREAM: Duration = Duration::from_micros(140);
 /// A scan with a shorter cooldown than this takes only a few milliseconds, so every request waits for it.
 const SHORT_COOLDOWN: Duration = Duration::from_secs(1);
 const SHORT_SCAN_TIMEOUT: Duration = Duration::from_secs(1);
+/// A scan needs one block for each group that is behind. If it misses more, times are estimated from the groups' cursors.
+const FETCHED_BLOBS_MAX: usize = 1024;
+const FETCHED_BYTES_MAX: usize = 32 << 20;
+const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
+/// One for the sections, and one for the blocks that they list.
+const RESCANS_MAX: usize = 2;
 
 pub type Tables = Arc<BTreeMap<ShardId, Arc<Table>>>;
 
@@ -81,25 +91,86 @@ impl StatsScanner {
     }
 
     async fn scan(&self, closes_minute: bool) -> ScanResult {
-        let (began, before, mut tables) = (Instant::now(), self.tables(), BTreeMap::new());
+        let (began, mut tables, mut weight) = (Instant::now(), BTreeMap::new(), 0);
         let shards: Vec<ShardId> = self.cluster.topology().stream_shards().map(|shard| shard.id).collect();
         for shard in shards {
             let Some(replica) = self.cluster.raft.replica(shard) else { continue };
-            let mut scan = StatsScan::begin(shard, before.get(&shard).map(Arc::as_ref), replica.now());
-            while replica.with_machine(|machine| scan.step(machine)) {
-                tokio::task::yield_now().await;
-            }
-            let mut table = scan.finish();
+            let before = self.tables().get(&shard).cloned();
+            let (mut table, scans) = scan_replica(&replica, before.as_deref()).await;
             if closes_minute {
                 table.close_minute();
             }
-            tables.insert(shard, Arc::new(table));
+            weight += scans * table.weight();
+            let table = Arc::new(table);
+            // Replacing the old table at once keeps only one shard's rows in memory twice.
+            self.latest.send_modify(|latest| {
+                drop(Arc::make_mut(&mut latest.tables).insert(shard, Arc::clone(&table)))
+            });
+            tables.insert(shard, table);
         }
-        let weight: usize = tables.values().map(|table| table.weight()).sum();
         ScanResult {
             tables: Arc::new(tables),
             began: Some(began),
             cooldown: COOLDOWN_PER_STREAM.mul_f64(weight as f64),
         }
+    }
+}
+
+/// Never reads the disk under the machine's lock: it fetches what a scan has missed, and scans again. Also returns the number
+/// of scans.
+async fn scan_replica(replica: &Replica, before: Option<&Table>) -> (Table, usize) {
+    let (mut fetched, mut scans) = (BTreeMap::new(), 0);
+    loop {
+        let (mut scan, mut missed) = (StatsScan::begin(replica.shard(), before, replica.now()), Vec::new());
+        loop {
+            let ((has_more, misses), pinned) = replica.with_pinned(|machine| {
+                with_misses(&InMemory { fetched: &fetched, cache: replica.blobs() }, |blobs| {
+                    scan.step(machine, blobs)
+                })
+            });
+            if missed.len() <= FETCHED_BLOBS_MAX {
+                missed.extend(misses.into_iter().map(|blob| (blob, pinned.clone())));
+            }
+            if !has_more {
+                break;
+            }
+            tokio::task::yield_now().await;
+        }
+        scans += 1;
+        let known = fetched.len();
+        if scans <= RESCANS_MAX && missed.len() <= FETCHED_BLOBS_MAX {
+            let _ = timeout(FETCH_TIMEOUT, fetch(missed, &mut fetched)).await;
+        }
+        if fetched.len() == known {
+            return (scan.finish(), scans);
+        }
+    }
+}
+
+/// The blobs are kept, because a busy cache may drop them before the next scan.
+async fn fetch(missed: Vec<(BlobRef, PinnedBlobs)>, fetched: &mut BTreeMap<BlobRef, Bytes>) {
+    let mut total: usize = fetched.values().map(Bytes::len).sum();
+    for (blob, pinned) in missed {
+        if total < FETCHED_BYTES_MAX
+            && let Ok(((), bytes)) = pinned.read((), move |(), blobs| blobs.get(blob)).await
+        {
+            total += bytes.len();
+            fetched.insert(blob, bytes);
+        }
+    }
+}
+
+struct InMemory<'a> {
+    fetched: &'a BTreeMap<BlobRef, Bytes>,
+    cache: &'a dyn Blobs,
+}
+
+impl Blobs for InMemory<'_> {
+    fn cached(&self, blob: BlobRef) -> Option<Bytes> {
+        self.fetched.get(&blob).cloned().or_else(|| self.cache.cached(blob))
+    }
+
+    fn get(&self, blob: BlobRef) -> BlobResult<Bytes> {
+        self.cached(blob).ok_or(MissingBlob(blob))
     }
 }

@@ -1,4 +1,5 @@
-//! The two memory limits: `maxmemory` for stored data, and the physical memory of the machine or container.
+//! The two memory limits: `maxmemory` for stored data, and the physical memory of the machine or container. Before the
+//! latter refuses anything, the node gives up the memory of entries that it can read from the disk.
 //!
 //! The shards reject the writes, so that it does not matter which node a command arrives at. This node sends each shard
 //! that it leads a storage limit, and puts a hold on every shard that it has a replica of while physical memory is low.
@@ -10,9 +11,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use rivermark_commands::Command;
 use rivermark_commands::command::Bound;
-use rivermark_config::Config;
+use rivermark_commands::{Command, StateMachine};
+use rivermark_config::{Config, HISTORY_MEMORY_MIN};
 use rivermark_protocol::ReplyError;
 use rivermark_shards::stored_by;
 use rivermark_stream::Machine;
@@ -32,11 +33,12 @@ const ENFORCE_INTERVAL: Duration = Duration::from_millis(100);
 const BOUND_UPDATE_TIMEOUT: Duration = Duration::from_millis(300);
 /// Longer than a round can take, so that holds follow each other without a gap.
 const HOLD_MS: u64 = 800;
-/// A node that stores less than this is not the cause of low memory on its machine.
+/// A node with less than this in memory is not the cause of low memory on its machine.
 const GUARDED_BYTES_MIN: u64 = 8 * MIB;
 
 pub struct MemoryLimit {
     config: Arc<Config>,
+    default_history_memory: u64,
     stored: AtomicU64,
     is_short: AtomicBool,
     /// Locked for a whole round, so that an earlier round cannot undo a later one.
@@ -44,9 +46,10 @@ pub struct MemoryLimit {
 }
 
 impl MemoryLimit {
-    pub fn new(config: Arc<Config>) -> Self {
+    pub fn new(config: Arc<Config>, default_history_memory: u64) -> Self {
         Self {
             config,
+            default_history_memory,
             stored: AtomicU64::new(0),
             is_short: AtomicBool::new(false),
             detector: Mutex::default(),
@@ -82,7 +85,12 @@ impl MemoryLimit {
         let (before, is_full) = (self.stored.swap(stored, Ordering::Relaxed), self.is_above_max(stored));
         if self.is_above_max(before) != is_full {
             if is_full {
-                tracing::warn!(is_full, stored, "maxmemory exceeded: rejecting writes that need memory");
+                tracing::warn!(
+                    is_full,
+                    stored,
+                    "maxmemory exceeded: rejecting writes that need memory. It counts entries on the disk too: to limit \
+                     only their memory, set history-memory instead"
+                );
             } else {
                 tracing::warn!(is_full, stored, "memory usage is within maxmemory again");
             }
@@ -114,13 +122,7 @@ impl MemoryLimit {
         let mut detector = self.detector.lock().await;
         shards.host.memory_max.store(self.config.maxmemory.get(), Ordering::Relaxed);
         let stored = self.count(cluster);
-        let real = (stored >= GUARDED_BYTES_MIN).then(usage::real_memory).flatten();
-        let is_short = detector.is_short(real.as_ref(), stored);
-        if self.is_short.swap(is_short, Ordering::Relaxed) != is_short {
-            let what =
-                if is_short { "is low on memory: rejecting writes" } else { "has enough memory again" };
-            tracing::warn!(stored, ?real, "the machine or container {what}");
-        }
+        let is_short = self.guard_real_memory(cluster, &mut detector);
         if shards.version() < versions::BOUNDS {
             return;
         }
@@ -146,6 +148,52 @@ impl MemoryLimit {
         // The next round resends any bound that has not arrived.
         let _ = timeout(BOUND_UPDATE_TIMEOUT, join_all(updates)).await;
     }
+
+    /// Fits the memory for entries into what the machine has left. Returns whether it is low on memory nevertheless.
+    fn guard_real_memory(&self, cluster: &ClusterHandle, detector: &mut LowMemoryDetector) -> bool {
+        let (history, replicas) = (cluster.raft.history_stats(), cluster.raft.replicas());
+        let footprints = replicas.iter().map(|replica| replica.with_machine(Machine::footprint));
+        let in_machines: u64 = footprints.map(|of| of.stored.saturating_sub(of.cold)).sum();
+        let (resident, entries) =
+            (in_machines + history.cached_bytes, history.fresh_bytes + history.cached_bytes);
+        let real = (resident >= GUARDED_BYTES_MIN).then(usage::real_memory).flatten();
+
+        let wanted = history_memory(&self.config, self.default_history_memory);
+        let budget = real.map_or(wanted, |real| history_budget(wanted, entries, &real));
+        // Available memory changes all the time, and the cache need not follow each small step.
+        let tolerance = if budget == wanted { 0 } else { (history.memory_max / 32).min(16 * MIB) };
+        if budget.abs_diff(history.memory_max) > tolerance {
+            cluster.raft.set_history_memory(budget);
+        }
+
+        // Like the page cache, entries that can be dropped count as available.
+        let droppable = entries.saturating_sub(HISTORY_MEMORY_MIN);
+        let real = real.map(|real| RealMemory { available_bytes: real.available_bytes + droppable, ..real });
+        let is_short = detector.is_short(real.as_ref(), resident.saturating_sub(droppable));
+        if self.is_short.swap(is_short, Ordering::Relaxed) != is_short {
+            let what =
+                if is_short { "is low on memory: rejecting writes" } else { "has enough memory again" };
+            tracing::warn!(resident, ?real, "the machine or container {what}");
+        }
+        is_short
+    }
+}
+
+/// The setting `history-memory`, or the default if it is 0.
+pub fn history_memory(config: &Config, default: u64) -> u64 {
+    Some(config.history_memory.get()).filter(|bytes| *bytes > 0).unwrap_or(default)
+}
+
+/// How much memory entries may take, if they take `entries` now. It leaves a margin above the reserve, because freed memory
+/// takes a second to become available.
+fn history_budget(wanted: u64, entries: u64, real: &RealMemory) -> u64 {
+    let affordable = (entries + real.available_bytes).saturating_sub(reserve(real) / 4 * 5);
+    affordable.max(HISTORY_MEMORY_MIN).min(wanted)
+}
+
+/// Memory is low while less than this is available.
+fn reserve(real: &RealMemory) -> u64 {
+    (real.limit_bytes / 10).clamp(128 * MIB, 1024 * MIB).min(real.limit_bytes / 3)
 }
 
 /// A shard may store `max` minus the usage of the node's other replicas. The fuller the node, the smaller the change
@@ -159,21 +207,22 @@ fn bound_update(max: u64, stored: u64, own: u64, current: Option<u64>) -> Option
 /// Decides whether physical memory is low.
 #[derive(Default)]
 struct LowMemoryDetector {
-    /// The stored bytes at the time that available memory fell below the reserve.
-    stored_at_onset: Option<u64>,
+    /// The bytes of streams in memory at the time that available memory fell below the reserve.
+    resident_at_onset: Option<u64>,
 }
 
 impl LowMemoryDetector {
     /// The allocator may retain freed memory, and reuses it first. So deleted data counts even if the kernel does not
     /// see it.
-    fn is_short(&mut self, real: Option<&RealMemory>, stored: u64) -> bool {
+    fn is_short(&mut self, real: Option<&RealMemory>, resident: u64) -> bool {
         let Some(real) = real else { return false };
-        let reserve = (real.limit_bytes / 10).clamp(128 * MIB, 1024 * MIB).min(real.limit_bytes / 3);
+        let reserve = reserve(real);
         if real.available_bytes >= reserve {
-            self.stored_at_onset = None;
+            self.resident_at_onset = None;
             return false;
         }
-        stored >= *self.stored_at_onset.get_or_insert(stored) / 4 * 3 || real.available_bytes < reserve / 2
+        resident >= *self.resident_at_onset.get_or_insert(resident) / 4 * 3
+            || real.available_bytes < reserve / 2
     }
 }
 
@@ -194,6 +243,26 @@ mod tests {
             (1000, 3000, 100, Some(0), None),
         ] {
             assert_eq!(bound_update(max, stored, own, current), expected, "{max} {stored} {own} {current:?}");
+        }
+    }
+
+    #[test]
+    fn entries_give_up_their_memory_before_the_reserve_is_reached() {
+        // The reserve is 200 MiB.
+        for (wanted, entries, available, expected) in [
+            (500, 0, 1800, 500),
+            (500, 500, 250, 500),
+            (500, 500, 240, 490),
+            (500, 100, 300, 150),
+            (500, 100, 0, 16),
+            (1, 0, 0, 1),
+        ] {
+            let real = RealMemory { limit_bytes: 2000 * MIB, available_bytes: available * MIB };
+            assert_eq!(
+                history_budget(wanted * MIB, entries * MIB, &real),
+                expected * MIB,
+                "{entries} {available}"
+            );
         }
     }
 

@@ -3,6 +3,7 @@
 //! Clients send such requests throughout a rolling upgrade, so none of them may fail or wait for it, and it must not
 //! stop any router.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use rivermark_router::by_shard;
@@ -17,6 +18,7 @@ use crate::node::Node;
 
 /// A node that has run for this long has heard from every router.
 const ROUTERS_KNOWN_AFTER: Duration = HEALTH_CHECK_INTERVAL.saturating_add(Duration::from_millis(1_500));
+const HISTORY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Raises the cluster's version if all nodes and routers support it. Returns whether the cluster has the version.
 ///
@@ -25,7 +27,7 @@ pub async fn try_version(cluster: &ClusterHandle, health_monitor: &HealthMonitor
     if cluster.topology().version() >= version {
         return true;
     }
-    // Checking local knowledge first avoids querying the other nodes forevery request.
+    // Checking local knowledge first avoids querying the other nodes for every request.
     let routers = health_monitor.routers.recent();
     let is_supported = |version: &u32| {
         cluster.raft.all_support(*version) && routers.iter().all(|router| router.protocol_version >= *version)
@@ -52,6 +54,24 @@ pub async fn try_version_for_keys(node: &Node, version: u32, keys: &[StreamKey])
             shards.announce_version(share.shard).await;
         }
     }
+}
+
+/// Records the version of history once this node needs it. Until then, nodes can go back to an earlier release.
+pub async fn enable_history_on_demand(node: Arc<Node>) {
+    let Node { config, cluster, shards, memory, health_monitor, lifetime, .. } = &*node;
+    let mut rounds = cluster.raft.ticks(HISTORY_CHECK_INTERVAL);
+    let until_enabled = async {
+        while shards.version() < versions::HISTORY {
+            rounds.tick().await;
+            let is_configured = config.history_memory.get() > 0 || config.maxdisk.get() > 0;
+            // Only an operator may stop routers of the first release: see `try_version_for_keys`.
+            let is_needed = memory.is_short() && shards.version() > versions::FIRST;
+            if (is_configured || is_needed) && cluster.raft.has_caught_up() {
+                try_version(cluster, health_monitor, versions::HISTORY).await;
+            }
+        }
+    };
+    lifetime.stopping.run_until_cancelled(until_enabled).await;
 }
 
 fn all_routers_support(statuses: &[StatusResponse], version: u32) -> bool {

@@ -5,15 +5,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rivermark_config::Config;
+use rivermark_commands::MachineKind;
+use rivermark_config::{Config, HISTORY_MEMORY_MIN};
 use rivermark_fs::{OsFileSystem, SharedFileSystem};
-use rivermark_raft::{Dialer, ScrubOptions, TcpDialer};
+use rivermark_raft::{Dialer, HistoryOptions, ScrubOptions, TcpDialer};
 use rivermark_store::Cache;
 use rivermark_types::Clock;
 
 use crate::process::clock::SystemClock;
 use crate::process::reexec::ReexecOnPanic;
 use crate::process::socket::{AnyListener, listen};
+use crate::process::usage;
 use crate::security::secret::{ClusterSecret, SecretDialer};
 use crate::security::tls::{Certificates, TlsDialer};
 
@@ -45,6 +47,10 @@ pub struct Platform {
     pub log: rivermark_raft_log::Options,
     /// A shard makes a snapshot when its log has grown by this many bytes.
     pub snapshot_log_bytes: u64,
+    /// How entries are stored in files. Its memory applies while `history-memory` is 0.
+    pub history: HistoryOptions,
+    /// The machine of stream shards.
+    pub streams: MachineKind,
     /// How the disk is scrubbed. Needs threads.
     pub scrub: ScrubOptions,
     /// The shortest time between two comparisons of replicas by a leader. Zero means never.
@@ -82,6 +88,8 @@ impl Platform {
             secret,
             log: log_options(config),
             snapshot_log_bytes: config.snapshot_log_mib * MIB,
+            history: history_options(),
+            streams: rivermark_stream::STREAMS,
             scrub: ScrubOptions {
                 bytes_per_second: config.scrub_mib_per_second.saturating_mul(MIB),
                 interval: Duration::from_secs(config.scrub_interval_seconds),
@@ -90,6 +98,12 @@ impl Platform {
             cache: open_cache(config),
         }
     }
+}
+
+fn history_options() -> HistoryOptions {
+    let options = HistoryOptions::default();
+    let quarter = usage::real_memory().map(|real| (real.limit_bytes / 4).max(HISTORY_MEMORY_MIN));
+    HistoryOptions { memory_bytes: quarter.unwrap_or(options.memory_bytes), ..options }
 }
 
 fn log_options(config: &Config) -> rivermark_raft_log::Options {

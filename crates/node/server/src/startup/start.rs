@@ -7,7 +7,7 @@ use anyhow::Context;
 use futures_util::future::{BoxFuture, LocalBoxFuture};
 use rivermark_cluster as cluster;
 use rivermark_config::{Config, InitialNode, Role};
-use rivermark_raft::{InitialCluster, NodeOptions, RaftNode, Timing};
+use rivermark_raft::{HistoryOptions, InitialCluster, NodeOptions, RaftNode, Timing};
 use rivermark_shards::{ClientOptions, Counters, ShardClients, ShardHost};
 use rivermark_types::NodeId;
 use tokio::signal::unix::{SignalKind, signal};
@@ -18,7 +18,8 @@ use crate::clients::access::retire_connections_of_deleted_users;
 use crate::cluster::{outbox, settings};
 use crate::connection::listener::{accept, accept_tls};
 use crate::http::{self, console};
-use crate::node::Node;
+use crate::node::memory_limit::history_memory;
+use crate::node::{Node, upgrade};
 use crate::process::data_lock::DataLock;
 use crate::security::secret::ClusterSecret;
 use crate::security::tls::Certificates;
@@ -79,14 +80,21 @@ pub fn start_on(
     Box::pin(async move {
         let Listeners { resp, resp_tls, rpc: rpc_listener, http } = listeners;
         let counters = Arc::new(Counters::default());
-        let secret = platform.secret.clone();
+        let (secret, default_memory) = (platform.secret.clone(), platform.history.memory_bytes);
         let host = ShardHost::new(Arc::clone(&counters));
         let raft = RaftNode::start(raft_options(&config, &host, platform))
             .await
             .context("cannot start the replicas")?;
         host.attach(&raft);
         let clients = shard_clients(&config, &raft, &host, counters);
-        let node = Node::new(config, Arc::clone(&raft), Arc::clone(&host), clients, certificates.clone());
+        let node = Node::new(
+            config,
+            Arc::clone(&raft),
+            Arc::clone(&host),
+            clients,
+            certificates.clone(),
+            default_memory,
+        );
         let console = console::open(&node, secret.as_deref());
 
         let services = TaskTracker::new();
@@ -127,8 +135,8 @@ pub fn start_on(
 }
 
 /// Starts the loops that run until the node stops.
-fn spawn_loops(node: &Node, services: &TaskTracker) {
-    let Node { cluster, shards, access, clients, telemetry, memory, health_monitor, lifetime, .. } = node;
+fn spawn_loops(node: &Arc<Node>, services: &TaskTracker) {
+    let Node { cluster, shards, access, clients, telemetry, memory, health_monitor, lifetime, .. } = &**node;
     let stopping = &lifetime.stopping;
     services.spawn(settings::follow(Arc::clone(cluster), Arc::clone(shards), stopping.clone()));
     services.spawn(retire_connections_of_deleted_users(
@@ -146,6 +154,13 @@ fn spawn_loops(node: &Node, services: &TaskTracker) {
         Arc::clone(telemetry),
         stopping.clone(),
     ));
+    services.spawn(Arc::clone(&node.disk).run(
+        Arc::clone(cluster),
+        Arc::clone(shards),
+        Arc::clone(health_monitor),
+        stopping.clone(),
+    ));
+    services.spawn(upgrade::enable_history_on_demand(Arc::clone(node)));
     services.spawn(sampler.run(stopping.clone()));
     services.spawn(Arc::clone(&node.scanner).run(stopping.clone()));
     services.spawn(Arc::clone(&node.sentinel).run(stopping.clone()));
@@ -174,8 +189,19 @@ async fn run_until_stopped(config: Config) -> anyhow::Result<()> {
 }
 
 fn raft_options(config: &Config, host: &Arc<ShardHost>, platform: Platform) -> NodeOptions {
-    let Platform { fs, clock, dialer, log, snapshot_log_bytes, scrub, compare_every, cache, secret: _ } =
-        platform;
+    let Platform {
+        fs,
+        clock,
+        dialer,
+        log,
+        snapshot_log_bytes,
+        history,
+        streams,
+        scrub,
+        compare_every,
+        cache,
+        secret: _,
+    } = platform;
     let as_member = |node: InitialNode| cluster::Node {
         id: NodeId::new(node.id),
         rpc_address: node.rpc_address,
@@ -211,7 +237,8 @@ fn raft_options(config: &Config, host: &Arc<ShardHost>, platform: Platform) -> N
         snapshot_log_bytes,
         scrub,
         compare_every,
-        streams: rivermark_stream::STREAMS,
+        history: HistoryOptions { memory_bytes: history_memory(config, history.memory_bytes), ..history },
+        streams,
         effect_sink: Arc::clone(host) as _,
         cache,
     }

@@ -24,6 +24,9 @@ pub async fn page(backend: &dyn Backend, visit: Result<Visit<'_>, Failure>) -> P
     let (cluster, losses) = join!(backend.cluster(), async { add_streams(&mut page, &visit?).await });
     let (now, may_operate) = (backend.now(), may_operate && cluster.health != "down");
     page.banners.insert(0, verdict::of_cluster(&cluster, now));
+    let hint =
+        |(what, advice): &(String, String)| Banner::new(Tone::Plain, sentence(what)).line(sentence(advice));
+    page.banners.extend(cluster.hints.iter().map(hint));
     match &losses {
         Ok(_) => {}
         Err(Failure::NotLoggedIn(_)) => {
@@ -40,8 +43,9 @@ pub async fn page(backend: &dyn Backend, visit: Result<Visit<'_>, Failure>) -> P
     // A button in every cell would distract from the states, so they appear only on request.
     let unlock =
         (may_operate && !is_unlocked).then(|| spans![Span::link("Move leaders or drain a node", "unlock")]);
+    page.sections.push(nodes(&cluster, may_operate && is_unlocked).aside(unlock.unwrap_or_default()));
+    page.sections.extend(storage(&cluster));
     page.sections.extend([
-        nodes(&cluster, may_operate && is_unlocked).aside(unlock.unwrap_or_default()),
         shards(&cluster, may_operate && is_unlocked),
         recent_events(events.chain(losses.unwrap_or_default()).collect(), now),
     ]);
@@ -128,6 +132,20 @@ fn nodes(cluster: &Cluster, may_operate: bool) -> Section {
         "Nodes",
         [Block::grid_or(Grid::new(headings, cluster.nodes.iter().map(row)), "No node is known yet.")],
     )
+}
+
+fn storage(cluster: &Cluster) -> Option<Section> {
+    let row = |node: &Node| {
+        let [memory, hits, disk, full_in] = node.storage.clone()?;
+        let full_in =
+            if node.is_disk_short { spans![Span::Badge(full_in, Tone::Bad)] } else { spans![full_in] };
+        let cells =
+            [spans![format!("Node {}", node.id)], spans![memory], spans![hits], spans![disk], full_in];
+        Some(Row::new(node.id, cells))
+    };
+    let rows: Vec<Row> = cluster.nodes.iter().filter_map(row).collect();
+    let headings = ["Node", "Entries in memory", "Cache hits", "Disk", "Full in"].map(Heading::text);
+    (!rows.is_empty()).then(|| Section::new("Storage", [Block::Grid(Grid::new(headings, rows))]))
 }
 
 fn shards(cluster: &Cluster, may_operate: bool) -> Section {

@@ -1,13 +1,15 @@
-//! The sections about the process: server, clients, memory, persistence and cpu.
+//! The sections about the process: server, clients, memory, persistence, history and cpu.
 
 use std::time::Duration;
 
 use rivermark_config::Config;
 use rivermark_shards::ShardHost;
+use rivermark_types::versions;
 
 use super::{Lines, lines};
 use crate::clients::Clients;
 use crate::cluster::handle::ClusterHandle;
+use crate::health::status::StorageStatus;
 use crate::node::saves::Saves;
 use crate::process::clock::unix_time;
 use crate::process::shutdown_signals::ShutdownSignals;
@@ -126,6 +128,32 @@ pub(super) fn persistence(cluster: &ClusterHandle, saves: &Saves) -> Lines {
         ("aof_last_bgrewrite_status", status.to_owned()),
         ("aof_last_write_status", "ok".to_owned()),
         ("aof_current_size", log_bytes.to_string()),
+    ])
+}
+
+/// Where entries lie, and how much room is left for them. -1 stands for no value, as in Redis.
+pub(super) fn history(config: &Config, cluster: &ClusterHandle, storage: &StorageStatus) -> Lines {
+    let stats = cluster.raft.history_stats();
+    let optional = |value: Option<u64>| value.map_or_else(|| "-1".to_owned(), |value| value.to_string());
+    lines([
+        ("history_enabled", u8::from(cluster.topology().version() >= versions::HISTORY).to_string()),
+        ("history_memory_max", stats.memory_max.to_string()),
+        ("history_fresh_bytes", stats.fresh_bytes.to_string()),
+        ("history_cached_bytes", stats.cached_bytes.to_string()),
+        ("history_cold_bytes", stats.cold_bytes.to_string()),
+        ("history_file_bytes", stats.file_bytes.to_string()),
+        ("history_files", stats.files.to_string()),
+        ("history_garbage_bytes", stats.garbage_bytes.to_string()),
+        ("history_cache_hits", stats.cache_hits.to_string()),
+        ("history_cache_misses", stats.cache_misses.to_string()),
+        ("history_unforeseen_reads", stats.unforeseen_reads.to_string()),
+        ("history_apply_wait_usec", stats.apply_wait_us.to_string()),
+        ("maxdisk", config.maxdisk.get().to_string()),
+        ("disk_used_bytes", storage.disk_used_bytes.to_string()),
+        ("disk_limit_bytes", optional(storage.disk_limit_bytes)),
+        ("disk_reserve_bytes", storage.disk_reserve_bytes.to_string()),
+        ("disk_full_in_seconds", optional(storage.disk_full_in_seconds)),
+        ("disk_short", u8::from(storage.is_disk_short).to_string()),
     ])
 }
 

@@ -55,6 +55,8 @@ impl NodeBackend {
             },
             version: node.version,
             clients: node.clients,
+            storage: node.storage.map(|storage| storage.describe()),
+            is_disk_short: node.storage.is_some_and(|storage| storage.is_disk_short),
         }
     }
 }
@@ -117,6 +119,7 @@ impl Backend for NodeBackend {
             health: status.health.name(),
             since: unix_ms().saturating_sub(status.for_ms),
             findings: findings.map(|finding| (finding.what, finding.advice)).collect(),
+            hints: status.hints.into_iter().map(|hint| (hint.what, hint.advice)).collect(),
             nodes: status.nodes.into_iter().map(|node| self.describe(node)).collect(),
             shards: status.shards.into_iter().map(describe_shard).collect(),
             events: self.0.health_monitor.events.latest(),

@@ -41,10 +41,7 @@ impl ConsoleUser {
             return Err(Failure::may_not_run(spec.name));
         }
         if spec.flags.contains(CommandFlags::DENYOOM) {
-            self.node
-                .memory
-                .check(&self.node.cluster)
-                .map_err(|error| Failure::Unavailable(error.to_string()))?;
+            self.node.check_limits().map_err(|error| Failure::Unavailable(error.to_string()))?;
         }
         if self.node.clients.pauses.holds(true).is_some() {
             return Err(Failure::Unavailable(

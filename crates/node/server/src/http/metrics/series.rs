@@ -96,6 +96,49 @@ pub const SERIES: &[Series] = &[
     gauge("rivermark_maxmemory_bytes", "The maxmemory setting; 0 means no limit."),
     gauge("rivermark_data_dir_free_bytes", "Free space on the file system of the data directory."),
     gauge("rivermark_data_dir_size_bytes", "Size of the file system of the data directory."),
+    gauge(
+        "rivermark_history_memory_max_bytes",
+        "Memory for entries: history-memory or its default, or less while memory is low.",
+    ),
+    gauge("rivermark_history_fresh_bytes", "Entries in memory that are not in history files yet."),
+    gauge("rivermark_history_cached_bytes", "Entries in the cache of history files."),
+    gauge("rivermark_history_cold_bytes", "Live entries in history files, uncompressed."),
+    gauge("rivermark_history_file_bytes", "Size of the history files."),
+    gauge("rivermark_history_files", "Number of history files."),
+    gauge("rivermark_history_garbage_bytes", "Removed entries whose disk space is not collected yet."),
+    counter("rivermark_history_cache_hits_total", "Blocks that were found in the cache."),
+    counter("rivermark_history_cache_misses_total", "Blocks that were read from history files."),
+    counter(
+        "rivermark_history_unforeseen_reads_total",
+        "Reads of the disk in the middle of a command, which hold up its shard.",
+    ),
+    counter(
+        "rivermark_history_apply_wait_seconds_total",
+        "Time for which commands waited for entries to be read or written out.",
+    ),
+    counter("rivermark_history_written_bytes_total", "Bytes written to history files."),
+    counter(
+        "rivermark_history_collected_bytes_total",
+        "Bytes of history files that garbage collection has freed.",
+    ),
+    counter(
+        "rivermark_history_fetched_bytes_total",
+        "Bytes of history fetched from other nodes, to fill or repair replicas.",
+    ),
+    gauge(
+        "rivermark_disk_used_bytes",
+        "Size of the data directory, plus the entries that are about to be written to it.",
+    ),
+    gauge(
+        "rivermark_disk_limit_bytes",
+        "How large the data directory may become: maxdisk, or what its file system leaves.",
+    ),
+    gauge("rivermark_disk_reserve_bytes", "Writes are refused while less than this is left of the limit."),
+    gauge(
+        "rivermark_disk_full_in_seconds",
+        "Time until the reserve is reached at the rate of the last hour; missing unless the data grows.",
+    ),
+    gauge("rivermark_disk_short", "1 while this node refuses writes for lack of disk space."),
     histogram("rivermark_log_sync_duration_seconds", "Duration of each log sync."),
     histogram(
         "rivermark_commit_duration_seconds",
@@ -127,7 +170,7 @@ pub const SERIES: &[Series] = &[
     gauge("redis_stream_groups", "Consumer groups of the stream."),
     counter("redis_stream_entries_added_total", "Entries that were ever added to the stream."),
     gauge("redis_stream_last_generated_id", "Millisecond part of the stream's last id."),
-    gauge("rivermark_stream_bytes", "Memory used by the stream on each replica."),
+    gauge("rivermark_stream_bytes", "Size of the stream on each replica, in memory or on disk."),
     gauge(
         "rivermark_stream_invalid_time_entries",
         "Entries of the stream that XRANGEBYSCORE skips as invalid.",

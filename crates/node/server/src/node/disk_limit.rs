@@ -1,0 +1,240 @@
+//! The limit of the disk: `maxdisk`, or the file system.
+//!
+//! A node keeps a reserve for its log and for collecting garbage. While less than that is left, it puts a hold on every shard
+//! that it has a replica of, and rejects writes from its own clients, as it does for [memory](super::memory_limit).
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use rivermark_commands::Command;
+use rivermark_commands::command::Bound;
+use rivermark_config::Config;
+use rivermark_raft::DiskUsage;
+use rivermark_stream::Machine;
+use rivermark_types::versions;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::cluster::handle::ClusterHandle;
+use crate::cluster::shards::Shards;
+use crate::health::monitor::HealthMonitor;
+use crate::health::status::StorageStatus;
+
+const GIB: u64 = 1 << 30;
+const ENFORCE_INTERVAL: Duration = Duration::from_millis(200);
+const HOLD_TIMEOUT: Duration = Duration::from_millis(300);
+/// Longer than a round can take, so that holds follow each other without a gap.
+const HOLD_MS: u64 = 1000;
+const GROWTH_SAMPLE_INTERVAL: Duration = Duration::from_secs(60);
+/// An hour.
+const GROWTH_SAMPLES: usize = 61;
+
+pub struct DiskLimit {
+    config: Arc<Config>,
+    is_short: AtomicBool,
+    /// Locked for a whole round, so that an earlier round cannot undo a later one.
+    growth: Mutex<Growth>,
+}
+
+impl DiskLimit {
+    pub fn new(config: Arc<Config>) -> Self {
+        Self { config, is_short: AtomicBool::new(false), growth: Mutex::default() }
+    }
+
+    pub fn is_short(&self) -> bool {
+        self.is_short.load(Ordering::Relaxed)
+    }
+
+    /// Enforces the limit until the node stops.
+    pub async fn run(
+        self: Arc<Self>,
+        cluster: Arc<ClusterHandle>,
+        shards: Arc<Shards>,
+        health_monitor: Arc<HealthMonitor>,
+        stopping: CancellationToken,
+    ) {
+        let mut rounds = cluster.raft.ticks(ENFORCE_INTERVAL);
+        while stopping.run_until_cancelled(rounds.tick()).await.is_some() {
+            self.enforce(&cluster, &shards, &health_monitor).await;
+        }
+    }
+
+    /// Measures and reports the disk, and holds the shards if it is nearly full.
+    pub async fn enforce(&self, cluster: &ClusterHandle, shards: &Shards, health_monitor: &HealthMonitor) {
+        let mut growth = self.growth.lock().await;
+        let (raft, maxdisk) = (&cluster.raft, self.config.maxdisk.get());
+        let (usage, history, mut replicas) = (raft.disk_usage(), raft.history_stats(), raft.replicas());
+        let space = Space::of(&usage, history.fresh_bytes, maxdisk, self.is_short());
+        // Writes take no space on a node without stream shards.
+        let is_short = space.is_short && !replicas.is_empty();
+        if self.is_short.swap(is_short, Ordering::Relaxed) != is_short {
+            raft.set_disk_short(is_short);
+            let what = if is_short { "is nearly full: rejecting writes" } else { "has enough space again" };
+            tracing::warn!(space.used, space.limit, space.reserve, maxdisk, "the disk {what}");
+        }
+        // The log is left out, because it grows and shrinks by hundreds of megabytes all the time.
+        growth.note(Instant::now(), usage.snapshot_bytes + usage.history_bytes);
+        *health_monitor.storage.lock() = StorageStatus {
+            history_memory_bytes: history.fresh_bytes + history.cached_bytes,
+            history_memory_max_bytes: history.memory_max,
+            cache_hits: history.cache_hits,
+            cache_misses: history.cache_misses,
+            disk_used_bytes: space.used,
+            disk_limit_bytes: space.limit,
+            disk_reserve_bytes: space.reserve,
+            disk_full_in_seconds: if is_short {
+                Some(0)
+            } else {
+                space.room().and_then(|room| growth.seconds_for(room))
+            },
+            is_disk_short: is_short,
+        };
+        if is_short {
+            // The version of the cluster is not enough: snapshots keep a hold only once the shard's log has the version.
+            replicas.retain(|replica| replica.with_machine(Machine::version) >= versions::HISTORY);
+            let hold = || vec![Command::Bound(Bound::DiskHoldMs(HOLD_MS))];
+            let holds = replicas.iter().map(|replica| shards.clients.submit(replica.shard(), hold()));
+            let _ = timeout(HOLD_TIMEOUT, join_all(holds)).await;
+        }
+    }
+}
+
+/// The bytes of a data directory, measured against the limit that leaves it the least room.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Space {
+    used: u64,
+    /// `None` without `maxdisk`, if the size of the file system is unknown.
+    limit: Option<u64>,
+    reserve: u64,
+    is_short: bool,
+}
+
+impl Space {
+    /// `fresh` bytes are still in memory, and count as written.
+    fn of(usage: &DiskUsage, fresh: u64, maxdisk: u64, was_short: bool) -> Self {
+        let own = usage.log_bytes + usage.snapshot_bytes + usage.history_bytes;
+        let used = own + fresh;
+        let within = |limit: u64, size: u64| {
+            let reserve = (size / 20).clamp(GIB, 16 * GIB).min(size / 3);
+            // Otherwise each small file that is collected would start and stop the producers.
+            let margin = if was_short { reserve / 16 } else { 0 };
+            Self {
+                used,
+                limit: Some(limit),
+                reserve,
+                is_short: limit.saturating_sub(used) < reserve + margin || limit < used,
+            }
+        };
+        let of_file_system =
+            (usage.total_bytes != u64::MAX && usage.available_bytes != u64::MAX).then(|| {
+                let space = within(own.saturating_add(usage.available_bytes), usage.total_bytes);
+                // One stray file must not stop shards that have a majority elsewhere, and trimming would not help.
+                let is_mostly_own = used >= usage.total_bytes.saturating_sub(usage.available_bytes) / 2;
+                if is_mostly_own { space } else { Self { reserve: 0, is_short: false, ..space } }
+            });
+        let limits = of_file_system.into_iter().chain((maxdisk > 0).then(|| within(maxdisk, maxdisk)));
+        let tightest = limits.min_by_key(|space| (!space.is_short, space.room()));
+        tightest.unwrap_or(Self { used, limit: None, reserve: 0, is_short: false })
+    }
+
+    /// How much more may be written.
+    fn room(&self) -> Option<u64> {
+        Some(self.limit?.saturating_sub(self.used + self.reserve))
+    }
+}
+
+/// Samples of the stored bytes.
+#[derive(Default)]
+struct Growth(VecDeque<(Instant, u64)>);
+
+impl Growth {
+    fn note(&mut self, now: Instant, bytes: u64) {
+        if self.0.back().is_none_or(|(at, _)| now - *at >= GROWTH_SAMPLE_INTERVAL) {
+            self.0.drain(..self.0.len().saturating_sub(GROWTH_SAMPLES - 1));
+            self.0.push_back((now, bytes));
+        }
+    }
+
+    /// How long it takes to store this many bytes more. `None` unless the stored bytes grow.
+    fn seconds_for(&self, bytes: u64) -> Option<u64> {
+        let ((began, first), (ended, last)) = (self.0.front()?, self.0.back()?);
+        let seconds = u128::from(bytes) * u128::from((*ended - *began).as_secs());
+        seconds.checked_div(last.saturating_sub(*first).into())?.try_into().ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    /// In MiB.
+    fn disk(total: u64, own: u64, others: u64) -> DiskUsage {
+        DiskUsage {
+            log_bytes: own * MIB / 2,
+            snapshot_bytes: own * MIB / 4,
+            history_bytes: own * MIB / 4,
+            available_bytes: (total - own - others) * MIB,
+            total_bytes: total * MIB,
+        }
+    }
+
+    #[test]
+    fn the_reserve_is_a_twentieth_within_bounds() {
+        for (size, reserve) in [(1500, 500), (4096, 1024), (40_000, 2000), (1 << 20, 16_384)] {
+            assert_eq!(Space::of(&disk(size, 100, 0), 0, 0, false).reserve, reserve * MIB, "{size}");
+            assert_eq!(
+                Space::of(&disk(1 << 30, 100, 0), 0, size * MIB, false).reserve,
+                reserve * MIB,
+                "{size}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_node_is_short_of_space_below_its_reserve() {
+        // The reserve of the file system is 2,000 MiB.
+        for (case, own, others, fresh, maxdisk, was_short, expected) in [
+            ("at the reserve", 38_000, 0, 0, 0, false, (40_000, false)),
+            ("below it", 38_001, 0, 0, 0, false, (40_000, true)),
+            ("fresh blobs", 37_900, 0, 101, 0, false, (40_000, true)),
+            ("hardly any space came back", 37_900, 0, 0, 0, true, (40_000, true)),
+            ("enough came back", 37_800, 0, 0, 0, true, (40_000, false)),
+            ("half is its own", 19_500, 19_500, 0, 0, false, (20_500, true)),
+            ("less than half", 19_499, 19_501, 0, 0, false, (20_499, false)),
+            ("within maxdisk", 1000, 0, 0, 1500, false, (1500, false)),
+            ("near maxdisk", 1000, 0, 1, 1500, false, (1500, true)),
+            ("maxdisk holds whatever others use", 1001, 38_999, 0, 1500, false, (1500, true)),
+            ("maxdisk beyond the file system", 38_001, 0, 0, 90_000, false, (40_000, true)),
+        ] {
+            let space = Space::of(&disk(40_000, own, others), fresh * MIB, maxdisk * MIB, was_short);
+            assert_eq!((space.limit, space.is_short), (Some(expected.0 * MIB), expected.1), "{case}");
+        }
+    }
+
+    #[test]
+    fn a_file_system_of_unknown_size_sets_no_limit() {
+        let usage = DiskUsage { available_bytes: u64::MAX, total_bytes: u64::MAX, ..disk(100, 100, 0) };
+        let limit = |maxdisk| Space::of(&usage, 0, maxdisk, false);
+        assert_eq!((limit(0).limit, limit(0).is_short, limit(1).is_short), (None, false, true));
+    }
+
+    #[test]
+    fn the_forecast_follows_the_last_hour() {
+        let (mut growth, start) = (Growth::default(), Instant::now());
+        let mut after = |seconds: std::ops::RangeInclusive<u64>, bytes: fn(u64) -> u64| {
+            seconds.for_each(|second| growth.note(start + Duration::from_secs(second), bytes(second)));
+            growth.seconds_for(1000)
+        };
+        assert_eq!(after(0..=59, |second| 10 * second), None);
+        assert_eq!(after(60..=3600, |second| 10 * second), Some(100));
+        assert_eq!(after(3601..=5400, |_| 36_000), Some(200));
+        assert_eq!(after(5401..=7200, |_| 36_000), None);
+        assert_eq!(after(7201..=7260, |_| 0), None);
+    }
+}
