@@ -62,7 +62,7 @@ tests:
           - exp_labels: { severity: critical }
             exp_annotations:
               summary: "Writes are refused with OOM"
-              description: "Trim streams, or add memory. `rivermark cluster status` names the nodes, the shards and the limit."
+              description: "Trim streams, or add memory or disk space. `rivermark cluster status` names the nodes, the shards and the limit."
 
   - interval: 1m
     input_series:
@@ -203,6 +203,34 @@ tests:
 
   - interval: 1m
     input_series:
+      - { series: 'rivermark_disk_full_in_seconds{instance="a"}', values: 86399x40 }
+      - { series: 'rivermark_disk_full_in_seconds{instance="b"}', values: 86400x40 }
+    alert_rule_test:
+      - { alertname: RivermarkDiskFills, eval_time: 29m, exp_alerts: [] }
+      - alertname: RivermarkDiskFills
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: "a" }
+            exp_annotations:
+              summary: "The disk of a will be full within a day"
+              description: "Trim the largest streams (`rivermark streams --sort bytes`), or enlarge the disk."
+
+  - interval: 1m
+    input_series:
+      - { series: 'rivermark_disk_short{instance="a"}', values: 0 0 1x5 }
+      - { series: 'rivermark_disk_short{instance="b"}', values: 0x7 }
+    alert_rule_test:
+      - { alertname: RivermarkDiskShort, eval_time: 2m, exp_alerts: [] }
+      - alertname: RivermarkDiskShort
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: "a" }
+            exp_annotations:
+              summary: "a has reached the reserve of its disk"
+              description: "Its shards refuse writes with OOM, and still serve consumers. Trim the largest streams (`rivermark streams --sort bytes`), enlarge the disk, or raise `maxdisk`."
+
+  - interval: 1m
+    input_series:
       - { series: 'rivermark_data_dir_free_bytes{instance="a"}', values: 999999999x9 }
       - { series: 'rivermark_data_dir_free_bytes{instance="b"}', values: 1000000000x9 }
     alert_rule_test:
@@ -229,7 +257,7 @@ tests:
           - exp_labels: { severity: critical, instance: "a" }
             exp_annotations:
               summary: "a uses more than 85% of its memory"
-              description: "Streams live in memory. Trim the largest (`rivermark streams --sort bytes`) before writes are refused with OOM."
+              description: "Writes will be refused with OOM. Near `maxmemory`, trim the largest streams (`rivermark streams --sort bytes`). Otherwise lower `history-memory`, or add memory."
 
   - interval: 1m
     input_series:
@@ -245,7 +273,7 @@ tests:
           - exp_labels: { severity: critical, instance: "a" }
             exp_annotations:
               summary: "a uses more than 85% of its memory"
-              description: "Streams live in memory. Trim the largest (`rivermark streams --sort bytes`) before writes are refused with OOM."
+              description: "Writes will be refused with OOM. Near `maxmemory`, trim the largest streams (`rivermark streams --sort bytes`). Otherwise lower `history-memory`, or add memory."
 
   - interval: 1m
     input_series:
@@ -278,6 +306,20 @@ tests:
             exp_annotations:
               summary: "a found damage on its disk"
               description: "The node repairs it from its peers. Replace the disk if it happens again."
+
+  - interval: 1m
+    input_series:
+      - { series: 'rivermark_replica_failing{instance="a", shard="1", reason="history-damaged"}', values: _ _ 1x5 }
+      - { series: 'rivermark_replica_failing{instance="b", shard="1", reason="changing"}', values: 1x7 }
+    alert_rule_test:
+      - { alertname: RivermarkHistoryDamaged, eval_time: 2m, exp_alerts: [] }
+      - alertname: RivermarkHistoryDamaged
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: "a", shard: "1", reason: "history-damaged" }
+            exp_annotations:
+              summary: "Entries of shard 1 are damaged on a"
+              description: "The node cannot get an intact copy from its peers. `rivermark cluster status` names the stream and the ids. Start any node that is down; otherwise restore or trim those entries."
 
   - interval: 1m
     input_series:

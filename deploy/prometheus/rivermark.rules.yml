@@ -35,7 +35,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Writes are refused with OOM"
-          description: "Trim streams, or add memory. `rivermark cluster status` names the nodes, the shards and the limit."
+          description: "Trim streams, or add memory or disk space. `rivermark cluster status` names the nodes, the shards and the limit."
 
       - alert: RivermarkReplicaBehind
         expr: rivermark_replica_committed_index - rivermark_replica_applied_index > 10000
@@ -104,12 +104,20 @@ groups:
   - name: rivermark-nodes
     rules:
       - alert: RivermarkDiskFills
-        expr: predict_linear(rivermark_data_dir_free_bytes[6h], 24 * 3600) < 0
+        expr: predict_linear(rivermark_data_dir_free_bytes[6h], 24 * 3600) < 0 or rivermark_disk_full_in_seconds < 24 * 3600
         for: 30m
         labels: { severity: warning }
         annotations:
           summary: "The disk of {{ $labels.instance }} will be full within a day"
           description: "Trim the largest streams (`rivermark streams --sort bytes`), or enlarge the disk."
+
+      - alert: RivermarkDiskShort
+        expr: rivermark_disk_short == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has reached the reserve of its disk"
+          description: "Its shards refuse writes with OOM, and still serve consumers. Trim the largest streams (`rivermark streams --sort bytes`), enlarge the disk, or raise `maxdisk`."
 
       - alert: RivermarkDiskFull
         expr: rivermark_data_dir_free_bytes < 1e9
@@ -125,7 +133,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} uses more than 85% of its memory"
-          description: "Streams live in memory. Trim the largest (`rivermark streams --sort bytes`) before writes are refused with OOM."
+          description: "Writes will be refused with OOM. Near `maxmemory`, trim the largest streams (`rivermark streams --sort bytes`). Otherwise lower `history-memory`, or add memory."
 
       - alert: RivermarkDiskSlow
         expr: histogram_quantile(0.99, rate(rivermark_log_sync_duration_seconds_bucket[5m])) > 0.5
@@ -141,6 +149,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} found damage on its disk"
           description: "The node repairs it from its peers. Replace the disk if it happens again."
+
+      - alert: RivermarkHistoryDamaged
+        expr: rivermark_replica_failing{reason="history-damaged"} == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Entries of shard {{ $labels.shard }} are damaged on {{ $labels.instance }}"
+          description: "The node cannot get an intact copy from its peers. `rivermark cluster status` names the stream and the ids. Start any node that is down; otherwise restore or trim those entries."
 
       - alert: RivermarkCertificateEnds
         expr: rivermark_tls_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
