@@ -122,7 +122,7 @@ impl MemoryLimit {
         let mut detector = self.detector.lock().await;
         shards.host.memory_max.store(self.config.maxmemory.get(), Ordering::Relaxed);
         let stored = self.count(cluster);
-        let is_short = self.guard_real_memory(cluster, &mut detector);
+        let is_short = self.guard_real_memory(cluster, stored, &mut detector);
         if shards.version() < versions::BOUNDS {
             return;
         }
@@ -150,13 +150,18 @@ impl MemoryLimit {
     }
 
     /// Fits the memory for entries into what the machine has left. Returns whether it is low on memory nevertheless.
-    fn guard_real_memory(&self, cluster: &ClusterHandle, detector: &mut LowMemoryDetector) -> bool {
+    fn guard_real_memory(
+        &self,
+        cluster: &ClusterHandle,
+        stored: u64,
+        detector: &mut LowMemoryDetector,
+    ) -> bool {
         let (history, replicas) = (cluster.raft.history_stats(), cluster.raft.replicas());
         let footprints = replicas.iter().map(|replica| replica.with_machine(Machine::footprint));
         let in_machines: u64 = footprints.map(|of| of.stored.saturating_sub(of.cold)).sum();
         let (resident, entries) =
             (in_machines + history.cached_bytes, history.fresh_bytes + history.cached_bytes);
-        let real = (resident >= GUARDED_BYTES_MIN).then(usage::real_memory).flatten();
+        let real = (stored >= GUARDED_BYTES_MIN).then(usage::real_memory).flatten();
 
         let wanted = history_memory(&self.config, self.default_history_memory);
         let budget = real.map_or(wanted, |real| history_budget(wanted, entries, &real));
@@ -168,6 +173,7 @@ impl MemoryLimit {
 
         // Like the page cache, entries that can be dropped count as available.
         let droppable = entries.saturating_sub(HISTORY_MEMORY_MIN);
+        let real = real.filter(|_| resident >= GUARDED_BYTES_MIN);
         let real = real.map(|real| RealMemory { available_bytes: real.available_bytes + droppable, ..real });
         let is_short = detector.is_short(real.as_ref(), resident.saturating_sub(droppable));
         if self.is_short.swap(is_short, Ordering::Relaxed) != is_short {
