@@ -24,7 +24,7 @@ mod workspace;
 
 use clap::{Parser, Subcommand};
 
-use crate::measure::{bench, failover, footprint, growth, instructions, soak};
+use crate::measure::{bench, failover, footprint, growth, history, instructions, soak};
 
 /// Rivermark's developer commands.
 #[derive(Parser)]
@@ -50,6 +50,9 @@ enum Command {
     /// Measure an idle cluster's CPU time, and the memory and disk writes that entries take:
     /// docs/growth.
     Footprint(footprint::FootprintArguments),
+    /// Measure memory, disk, restarts and cold reads with more history than memory, beside redis-server and
+    /// JetStream: docs/testing.md.
+    History(history::HistoryArguments),
     /// Count the instructions that a command takes, or the files that it passes.
     Instructions(instructions::InstructionsArguments),
     /// Build the program optimised for a recorded load: the fastest build, and the slowest to make.
@@ -87,6 +90,7 @@ fn main() -> anyhow::Result<()> {
         Command::Bench(arguments) => bench::run(&arguments),
         Command::Growth(arguments) => growth::run(&arguments),
         Command::Footprint(arguments) => footprint::run(&arguments),
+        Command::History(arguments) => history::run(&arguments),
         Command::Instructions(arguments) => instructions::run(&arguments),
         Command::BuildGuided => guided::run(),
         Command::Proto => proto::run(),

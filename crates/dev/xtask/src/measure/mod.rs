@@ -4,6 +4,7 @@ pub(crate) mod bench;
 pub(crate) mod failover;
 pub(crate) mod footprint;
 pub(crate) mod growth;
+pub(crate) mod history;
 pub(crate) mod instructions;
 pub(crate) mod servers;
 pub(crate) mod soak;

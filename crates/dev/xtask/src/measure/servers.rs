@@ -29,6 +29,18 @@ pub struct Server {
     pub node_pids: Vec<u32>,
 }
 
+impl Server {
+    /// Starts a single process, without waiting until it is ready.
+    pub fn spawn(command: &mut Command) -> Result<Self> {
+        let child = command.spawn().with_context(|| format!("starting {command:?}"))?;
+        Ok(Self { child, node_pids: Vec::new() })
+    }
+
+    pub fn pid(&self) -> u32 {
+        self.child.id()
+    }
+}
+
 impl Drop for Server {
     fn drop(&mut self) {
         // SIGTERM first, so that `dev` stops its children.
@@ -195,7 +207,8 @@ pub fn xadds(port: u16) -> Result<u64> {
     Ok(calls.map_or(Ok(0), str::parse)?)
 }
 
-fn wait_until(timeout_message: &'static str, mut condition: impl FnMut() -> bool) -> Result<()> {
+/// Waits for at most a minute.
+pub fn wait_until(timeout_message: &'static str, mut condition: impl FnMut() -> bool) -> Result<()> {
     let deadline = Instant::now() + Duration::from_secs(60);
     while !condition() {
         if Instant::now() > deadline {
@@ -220,9 +233,20 @@ pub fn start_rivermark(binary: &Path, directory: &Path, nodes: u16, shards: u16)
 }
 
 /// Like [`start_rivermark`], with a command that ends in `rivermark dev` and may already have options.
-pub fn start_cluster(mut dev: Command, directory: &Path, nodes: u16, shards: u16) -> Result<Server> {
+pub fn start_cluster(dev: Command, directory: &Path, nodes: u16, shards: u16) -> Result<Server> {
+    start_cluster_at(RIVERMARK_PORT, dev, directory, nodes, shards)
+}
+
+/// Like [`start_cluster`], with the port of the first node.
+pub fn start_cluster_at(
+    port: u16,
+    mut dev: Command,
+    directory: &Path,
+    nodes: u16,
+    shards: u16,
+) -> Result<Server> {
     let mut child = dev
-        .args(["--format", "json", "--port", &RIVERMARK_PORT.to_string()])
+        .args(["--format", "json", "--port", &port.to_string()])
         .args(["--nodes", &nodes.to_string(), "--shards", &shards.to_string(), "--data-dir"])
         .arg(directory)
         .stdout(Stdio::piped())
