@@ -19,6 +19,7 @@ import redis
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 BINARY = os.environ.get("RIVERMARK_BIN", str(ROOT / "target/debug/rivermark"))
 NODES = 3
+HISTORY_MEMORY = os.environ.get("RIVERMARK_TEST_HISTORY_MEMORY")
 
 
 HELD = []
@@ -77,6 +78,17 @@ class Cluster:
             raise RuntimeError("the cluster did not get ready:\n" + self.tail())
         self.nodes = json.loads(report)["nodes"]
         self.pids = [node["pid"] for node in self.nodes]
+        if HISTORY_MEMORY:
+            self.restart_with({"history-memory": HISTORY_MEMORY, "enable-debug-command": "local"})
+
+    def restart_with(self, settings):
+        """Adds settings to the nodes' files, which `dev` cannot do, and restarts one node after the other."""
+        for number, node in enumerate(self.nodes):
+            config = pathlib.Path(node["config"])
+            kept = [line for line in config.read_text().splitlines() if line.split(" = ")[0] not in settings]
+            config.write_text("\n".join([*(f'{name} = "{value}"' for name, value in settings.items()), *kept]))
+            os.kill(self.pids[number], signal.SIGTERM)
+            self.restart(number)
 
     def tail(self):
         self.log.flush()

@@ -8,6 +8,7 @@ mod failover;
 mod findings;
 mod full_disk;
 mod health;
+mod history;
 mod idempotence;
 mod identity;
 mod keys;

@@ -1,7 +1,8 @@
 //! A cluster of real `rivermark` processes, started as the README describes.
 
 use std::fs;
-use std::io::{BufRead, BufReader};
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc;
@@ -25,6 +26,8 @@ pub struct Cluster {
     directory: TempDir,
     /// The program that nodes run.
     program: PathBuf,
+    /// What the nodes' configurations have beyond what `rivermark dev` writes.
+    settings: toml::Table,
 }
 
 /// A node that is not one of the initial nodes.
@@ -44,6 +47,14 @@ impl Cluster {
         Self::make(nodes, shards, false)
     }
 
+    /// Like [`start`](Self::start), with settings for every node, as lines of its configuration file.
+    pub fn start_with(nodes: u16, shards: u16, settings: &str) -> Self {
+        let mut cluster = Self::prepare(nodes, false, binary());
+        cluster.settings = settings.parse().expect("the settings are TOML");
+        cluster.run_dev(shards);
+        cluster
+    }
+
     /// Like [`start`](Self::start), with TLS for clients and between the nodes.
     pub fn start_tls(nodes: u16, shards: u16) -> Self {
         Self::make(nodes, shards, true)
@@ -51,6 +62,11 @@ impl Cluster {
 
     fn make(nodes: u16, shards: u16, tls: bool) -> Self {
         let mut cluster = Self::prepare(nodes, tls, binary());
+        if let Ok(bytes) = std::env::var("RIVERMARK_TEST_HISTORY_MEMORY") {
+            cluster.settings.insert("history-memory".to_owned(), bytes.into());
+            // Without this, the least is 16mb.
+            cluster.settings.insert("enable-debug-command".to_owned(), "local".into());
+        }
         cluster.run_dev(shards);
         cluster
     }
@@ -59,7 +75,7 @@ impl Cluster {
         let offsets: Vec<u16> = (0..nodes).flat_map(|n| [n, n + 1000, n + 2000, n + 10_000]).collect();
         let directory = TempDir::new().expect("a temporary directory");
         let (base, dev, restarted, pids) = (free_base(&offsets), None, Vec::new(), Vec::new());
-        Self { base, nodes, tls, dev, restarted, pids, directory, program }
+        Self { base, nodes, tls, dev, restarted, pids, directory, program, settings: toml::Table::new() }
     }
 
     /// Like [`start`](Self::start), with a different build than the one under test.
@@ -73,8 +89,9 @@ impl Cluster {
     /// of `directory`.
     pub fn resume(directory: TempDir, base: u16, nodes: u16, shards: u16) -> Self {
         let (dev, restarted, pids) = (None, Vec::new(), Vec::new());
+        let (program, settings) = (binary(), toml::Table::new());
         let mut cluster =
-            Self { base, nodes, tls: false, dev, restarted, pids, directory, program: binary() };
+            Self { base, nodes, tls: false, dev, restarted, pids, directory, program, settings };
         cluster.run_dev(shards);
         cluster
     }
@@ -120,6 +137,35 @@ impl Cluster {
             }
         }
         assert_eq!(self.pids.len(), usize::from(self.nodes), "the report names every node's process");
+        // `dev` passes on no settings, and some take effect only at a start.
+        if !self.settings.is_empty() {
+            self.kill_all();
+            (0..self.nodes)
+                .for_each(|node| self.configure(node, |config| config.extend(self.settings.clone())));
+            self.restart_all();
+        }
+    }
+
+    /// Starts all nodes again after they were stopped, and waits until they are ready.
+    pub fn restart_all(&mut self) {
+        (0..self.nodes).for_each(|node| self.start_again(node));
+        self.wait_until("all nodes are ready", |cluster| {
+            (0..cluster.nodes).all(|node| http_get(cluster.http_port(node), "/readyz").is_ok())
+        });
+    }
+
+    /// The sum of a node's values of a metric, over all labels.
+    ///
+    /// # Panics
+    /// If the node does not answer, or has no such metric.
+    pub fn metric(&self, node: u16, name: &str) -> f64 {
+        let text = http_get(self.http_port(node), "/metrics").expect("the node serves its metrics");
+        assert!(text.contains(&format!("# TYPE {name} ")), "node {node} has no metric {name}");
+        let lines =
+            text.lines().filter(|line| line.starts_with(name) && line[name.len()..].starts_with([' ', '{']));
+        lines
+            .map(|line| line.rsplit(' ').next().and_then(|value| value.parse::<f64>().ok()).expect(line))
+            .sum()
     }
 
     pub fn port(&self, node: u16) -> u16 {
@@ -417,6 +463,22 @@ pub fn doctor(http_port: u16) -> Option<serde_json::Value> {
         .output()
         .ok()?;
     serde_json::from_slice(&output.stdout).ok()
+}
+
+/// The body of the response to a GET at a port on loopback.
+///
+/// # Errors
+/// If there is no response, or its status is not 200.
+pub fn http_get(port: u16, route: &str) -> io::Result<String> {
+    let mut stream = TcpStream::connect(("127.0.0.1", port))?;
+    stream.set_read_timeout(Some(Duration::from_secs(30)))?;
+    stream.write_all(format!("GET {route} HTTP/1.0\r\nHost: localhost:{port}\r\n\r\n").as_bytes())?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    match response.split_once("\r\n\r\n") {
+        Some((head, body)) if head.split(' ').nth(1) == Some("200") => Ok(body.to_owned()),
+        _ => Err(io::Error::other(format!("GET {route}: {response}"))),
+    }
 }
 
 /// The binary under test.

@@ -2,13 +2,11 @@
 //! The same lines are collected here from the running program.
 
 use std::collections::BTreeSet;
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use regex::Regex;
-use rivermark_tests::cluster::{binary, text_of};
+use rivermark_tests::cluster::{binary, http_get, text_of};
 use rivermark_tests::{Cluster, Connection};
 use serde_json::Value;
 
@@ -51,15 +49,7 @@ fn add_resp_names(connection: &mut Connection, names: &mut Names) {
 
 /// The body of a successful response.
 fn get(port: u16, route: &str) -> String {
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the node listens");
-    stream.set_read_timeout(Some(TIMEOUT)).expect("a valid timeout");
-    let request = format!("GET {route} HTTP/1.0\r\nHost: localhost:{port}\r\n\r\n");
-    stream.write_all(request.as_bytes()).expect("sent");
-    let mut response = String::new();
-    stream.read_to_string(&mut response).expect("a response");
-    let (head, body) = response.split_once("\r\n\r\n").expect("an HTTP response");
-    assert_eq!(head.split(' ').nth(1), Some("200"), "GET {route}: {response}");
-    body.to_owned()
+    http_get(port, route).expect("the node answers")
 }
 
 /// Adds the path of every field in a value, as in `PREFIX.nodes[].id`.

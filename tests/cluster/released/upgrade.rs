@@ -16,6 +16,7 @@ use tempfile::TempDir;
 
 use super::{Release, for_releases, run};
 use crate::cross_shard::StopOnDrop;
+use crate::history::stream::{Stream, history_files, ok, save};
 use crate::keys::{self, exec, is_error};
 use crate::load::{Load, verify};
 
@@ -88,29 +89,94 @@ fn upgrade_from_version_1(old: &Path) {
 }
 
 #[test]
-fn nodes_are_upgraded_one_by_one_under_load_and_go_back() {
-    for_builds(|_| true, upgrade_and_downgrade);
+fn nodes_are_upgraded_one_by_one_under_load_and_go_back_until_history_begins() {
+    // In the first release, `maxmemory` limits the memory of the process.
+    for_builds(|release| release.protocol_version == 1, |old| upgrade_and_downgrade(old, false));
+    for_builds(|release| release.protocol_version > 1, |old| upgrade_and_downgrade(old, true));
 }
 
-fn upgrade_and_downgrade(old: &Path) {
+fn upgrade_and_downgrade(old: &Path, compares_maxmemory: bool) {
     let mut cluster = Cluster::start_build(old, 3, 3);
+    let mut kept = Stream::new("kept");
+    kept.add(&cluster, 500);
     for (build, name) in [(binary(), "upgraded"), (old.to_owned(), "back")] {
         cluster.use_build(&build);
-        for node in 0..3 {
-            let others: Vec<u16> = (0..3).filter(|other| *other != node).map(|n| cluster.port(n)).collect();
-            let load = Load::start(4, &others);
-            load.wait_for_acks(ENTRIES);
-            cluster.signal(node, Signal::TERM);
-            cluster.restart(node);
-            load.wait_for_acks(ENTRIES);
-            let mut connection = cluster.connect(node);
-            for (key, written) in load.finish() {
-                assert_eq!(written.errors, Vec::<String>::new(), "{name}: node {node}: {key}");
-                verify(&mut connection, &key, &written);
-            }
-            connection.command(&["FLUSHALL"]).expect("an answer");
-        }
+        (0..3).for_each(|node| replace_under_load(&mut cluster, node, name));
+        kept.add(&cluster, 500);
+        // The release has to read the snapshots of the upgraded nodes.
+        (0..3).for_each(|node| save(&cluster, node));
+        kept.verify(&cluster, 0);
+        assert!((0..3).all(|node| history_files(&cluster, node).is_empty()), "{name}: history has begun");
     }
+    let accepted = compares_maxmemory.then(|| entries_within_maxmemory(&cluster));
+    cluster.kill_all();
+    cluster.use_build(&binary());
+    cluster.restart_all();
+    begin_history_and_kill(&mut cluster, &kept);
+    if let Some(accepted) = accepted {
+        assert_eq!(entries_within_maxmemory(&cluster), accepted);
+    }
+}
+
+fn replace_under_load(cluster: &mut Cluster, node: u16, name: &str) {
+    let others: Vec<u16> = (0..3).filter(|other| *other != node).map(|n| cluster.port(n)).collect();
+    let load = Load::start(4, &others);
+    load.wait_for_acks(ENTRIES);
+    cluster.signal(node, Signal::TERM);
+    cluster.restart(node);
+    load.wait_for_acks(ENTRIES);
+    let mut connection = cluster.connect(node);
+    for (key, written) in load.finish() {
+        assert_eq!(written.errors, Vec::<String>::new(), "{name}: node {node}: {key}");
+        verify(&mut connection, &key, &written);
+        keys::run(&mut connection, &format!("DEL {key}"));
+    }
+}
+
+/// Kills all nodes under load, right after the setting that begins history.
+fn begin_history_and_kill(cluster: &mut Cluster, kept: &Stream) {
+    let set = |cluster: &Cluster| ok(&mut cluster.connect(0), "CONFIG SET history-memory 16mb");
+    let load = Load::start(4, &[cluster.port(0), cluster.port(1)]);
+    load.wait_for_acks(ENTRIES);
+    set(cluster);
+    cluster.kill_all();
+    cluster.restart_all();
+    // CONFIG SET does not outlast a restart.
+    set(cluster);
+    for node in 0..3 {
+        cluster.wait_until("the entries from before the upgrade are in files", |cluster| {
+            save(cluster, node);
+            kept.find(cluster, node, 1).is_some() && kept.find(cluster, node, 1000).is_some()
+        });
+    }
+    cluster.kill_all();
+    cluster.restart_all();
+    kept.verify(cluster, 2);
+    for (key, written) in load.finish() {
+        verify(&mut cluster.connect(2), &key, &written);
+    }
+    assert!((0..3).any(|node| cluster.metric(node, "rivermark_history_cache_misses_total") > 0.0));
+    cluster.assert_replicas_agree();
+    (0..4).for_each(|number| drop(ok(&mut cluster.connect(0), &format!("DEL load:{number}"))));
+}
+
+/// How many entries a new stream takes before `maxmemory` refuses one.
+fn entries_within_maxmemory(cluster: &Cluster) -> usize {
+    let set = |limit: &str| {
+        (0..3)
+            .for_each(|node| drop(ok(&mut cluster.connect(node), &format!("CONFIG SET maxmemory {limit}"))));
+    };
+    set("2mb");
+    let (mut connection, value) = (cluster.connect(0), "x".repeat(3000));
+    // In the shard of the only other stream, so that it does not matter when the shards learn of each other.
+    let mut add =
+        |number: usize| keys::run(&mut connection, &format!("XADD {{kept}}full {number}-1 f {value}"));
+    let refused = (0..1000).map(|number| (number, add(number))).find(|(_, reply)| reply.is_error());
+    let (accepted, refusal) = refused.expect("maxmemory refuses an entry");
+    assert!(accepted > 0 && is_error(&refusal, "OOM"), "entry {accepted}: {refusal:?}");
+    set("0");
+    ok(&mut connection, "DEL {kept}full");
+    accepted
 }
 
 #[test]

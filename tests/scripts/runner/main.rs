@@ -1,7 +1,7 @@
 //! Scripts as specification: every directory next to this one specifies a command, as commands and expected replies.
 //! They run against a three-node cluster, in RESP2 and RESP3, with all commands on one node and with each on the next
-//! node. They also run against a real redis-server whose version has the feature. The README.md there explains the
-//! notation. Start reading at [`check`].
+//! node. For RESP2, that one node keeps no entries in memory. They also run against a real redis-server whose version has
+//! the feature. The README.md there explains the notation. Start reading at [`check`].
 //!
 //! `cargo test -p rivermark-tests --test scripts -- xadd` runs the scripts whose name contains the word. With
 //! `UPDATE_SCRIPTS=1`, the actual replies are written into the files.
@@ -86,7 +86,13 @@ fn update_of(name: &str, path: PathBuf, servers: &Servers) -> Trial {
 fn trials_of(name: &str, path: &Path, servers: &Servers) -> Result<Vec<Trial>> {
     let script = Script::read(path)?;
     let mut trials = Vec::new();
-    for target in [Target::Redis, Target::NewestRedis, Target::OneNode, Target::EveryNode] {
+    for target in
+        [Target::Redis, Target::NewestRedis, Target::OneNode, Target::EveryNode, Target::WithoutCache]
+    {
+        // Those nodes must allow DEBUG.
+        if target == Target::WithoutCache && name.starts_with("debug/") {
+            continue;
+        }
         for protocol in [Protocol::Resp2, Protocol::Resp3] {
             if !script.sections.iter().any(|section| applies(section, target, protocol)) {
                 continue;
@@ -111,8 +117,10 @@ fn applies(section: &Section, target: Target, protocol: Protocol) -> bool {
     let applies_to_target = match target {
         Target::Redis => scope.applies_to_reference_redis(),
         Target::NewestRedis => scope.applies_to_newest_redis(),
-        Target::OneNode => true,
         Target::EveryNode => !scope.one_node,
+        // These two share the protocols between them, so that the second costs little more time.
+        Target::OneNode => protocol == scope.protocol.unwrap_or(Protocol::Resp3),
+        Target::WithoutCache => protocol == scope.protocol.unwrap_or(Protocol::Resp2),
     };
     applies_to_target && scope.protocol.is_none_or(|only| only == protocol)
 }
@@ -120,6 +128,8 @@ fn applies(section: &Section, target: Target, protocol: Protocol) -> bool {
 /// Runs a script against one target, and reports the first failure of each section.
 fn check(script: &Script, target: Target, protocol: Protocol, servers: &Servers) -> Result<(), Failed> {
     let mut failures = Vec::new();
+    let unforeseen_reads = || (target == Target::WithoutCache).then(|| servers.unforeseen_reads());
+    let before = unforeseen_reads();
     for section in script.sections.iter().filter(|section| applies(section, target, protocol)) {
         let results = run::run(section, target, servers.ports(target), protocol).map_err(failed)?;
         let failing =
@@ -127,6 +137,9 @@ fn check(script: &Script, target: Target, protocol: Protocol, servers: &Servers)
         if let Some((step, got)) = failing {
             failures.push(report(script, section, step, got, (target, protocol)));
         }
+    }
+    if unforeseen_reads() != before {
+        failures.push("a command read a blob that was not fetched for it".to_owned());
     }
     if failures.is_empty() { Ok(()) } else { Err(failures.join("\n\n").into()) }
 }

@@ -24,6 +24,7 @@ pub struct Servers {
     redis: Arc<OnceLock<RedisServer>>,
     newest_redis: Arc<OnceLock<RedisServer>>,
     cluster: Arc<OnceLock<Cluster>>,
+    without_cache: Arc<OnceLock<Cluster>>,
 }
 
 impl Servers {
@@ -37,7 +38,27 @@ impl Servers {
             }
             Target::OneNode => vec![cluster().port(0)],
             Target::EveryNode => (0..NODES).map(|node| cluster().port(node)).collect(),
+            Target::WithoutCache => vec![self.without_cache().port(0)],
         }
+    }
+
+    /// How often the nodes without a cache have read a blob that they had not fetched before the command.
+    pub fn unforeseen_reads(&self) -> f64 {
+        let cluster = self.without_cache();
+        (0..NODES).map(|node| cluster.metric(node, "rivermark_history_unforeseen_reads_total")).sum()
+    }
+
+    fn without_cache(&self) -> &Cluster {
+        self.without_cache.get_or_init(|| {
+            let cluster =
+                Cluster::start_with(NODES, SHARDS, "history-memory = 1\nenable-debug-command = 'local'");
+            let mut connection = cluster.connect(0);
+            cluster.wait_until("entries are read from files", |cluster| {
+                connection.command(&["XADD", "s", "*", "f", "v"]).expect("a reply");
+                cluster.metric(0, "rivermark_history_cache_misses_total") > 0.0
+            });
+            cluster
+        })
     }
 }
 
@@ -52,6 +73,8 @@ pub enum Target {
     OneNode,
     /// Each command on the next node of a Rivermark cluster.
     EveryNode,
+    /// One node of a Rivermark cluster that keeps no entries in memory.
+    WithoutCache,
 }
 
 impl fmt::Display for Target {
@@ -61,6 +84,7 @@ impl fmt::Display for Target {
             Self::NewestRedis => "newest_redis",
             Self::OneNode => "one node",
             Self::EveryNode => "every node",
+            Self::WithoutCache => "without cache",
         })
     }
 }
