@@ -24,6 +24,7 @@ mod transaction;
 use rivermark_types::{DatabaseIndex, ShardId, StreamKey};
 
 use crate::codec::wire_enum;
+use crate::outcome::Rejection;
 use crate::request_keys::{Keys, RequestKeys};
 
 pub use bound::Bound;
@@ -87,6 +88,9 @@ pub enum Command {
     Bound(Bound),
     /// Records the cluster version in the shard. It never decreases.
     Version(u32),
+    /// What a leader proposes in place of a command that it has refused, so that the session's numbers stay without a gap. It
+    /// changes nothing. Needs `versions::HISTORY`.
+    Refused(Rejection),
     /// A slice of a command that reads or removes many entries or keys.
     Slice(Box<Slice>),
     /// EXEC: applies all steps, or none if a watched key has changed.
@@ -129,6 +133,7 @@ wire_enum! {
         43 => Bound(bound),
         44 => Slice(slice),
         45 => Version(version),
+        46 => Refused(rejection),
         14 => XDelEx(arguments),
         15 => XAckDel(arguments),
         16 => XNack(arguments),
@@ -199,6 +204,7 @@ impl Command {
             | Self::FlushAll
             | Self::Configure(_)
             | Self::Bound(_)
+            | Self::Refused(_)
             | Self::Version(_) => Keys::One(None),
             Self::Transaction(transaction) => transaction.keys(),
             Self::Outbox(command) => command.keys(),
@@ -245,6 +251,7 @@ impl Command {
             | Self::FlushAll
             | Self::Configure(_)
             | Self::Bound(_)
+            | Self::Refused(_)
             | Self::Version(_) => CommandSpread::Everywhere(self),
             Self::XAdd(_)
             | Self::XTrim(_)

@@ -2,6 +2,7 @@
 //! it, and replication depends on neither.
 
 use std::any::Any;
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
@@ -89,8 +90,13 @@ pub trait StateMachine: Any + Send + Sync {
     }
 
     /// `None` if the machine does not need the blob.
-    fn locate(&self, _blob: BlobRef, _blobs: &dyn Blobs) -> Option<BlobLocation> {
-        None
+    fn locate(&self, blob: BlobRef, blobs: &dyn Blobs) -> Option<BlobLocation> {
+        self.locate_all(&BTreeSet::from([blob]), blobs).into_iter().next()
+    }
+
+    /// The entries of those blobs that the machine needs. Neighbours are joined.
+    fn locate_all(&self, _wanted: &BTreeSet<BlobRef>, _blobs: &dyn Blobs) -> Vec<BlobLocation> {
+        Vec::new()
     }
 }
 

@@ -1,5 +1,6 @@
 //! The machine's side of history: which blobs it holds, which it needs, and what they contain.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use rivermark_commands::{BlobLocation, Blobs, Footprint, FreshBlob};
@@ -7,7 +8,6 @@ use rivermark_types::{BlobId, BlobRef, Roots, StreamKey};
 
 use crate::machine::Machine;
 use crate::stream::Stream;
-use crate::stream::row::Row;
 use crate::usage::Usage;
 
 /// How many streams one step of a release looks at.
@@ -58,8 +58,8 @@ impl Machine {
         if self.version.has_history() { self.last_blob } else { BlobId::default() }
     }
 
-    pub(crate) fn locate_blob(&self, blob: BlobRef, blobs: &dyn Blobs) -> Option<BlobLocation> {
-        self.streams_with_history().find_map(|(key, stream)| locate_in(key, stream, blob, blobs))
+    pub(crate) fn locate_blobs(&self, wanted: &BTreeSet<BlobRef>, blobs: &dyn Blobs) -> Vec<BlobLocation> {
+        self.streams_with_history().flat_map(|(key, stream)| locate_in(key, stream, wanted, blobs)).collect()
     }
 
     fn streams_with_history(&self) -> impl Iterator<Item = (&StreamKey, &Stream)> {
@@ -68,25 +68,42 @@ impl Machine {
     }
 }
 
+/// See [`rivermark_commands::StateMachine::locate_all`].
 pub(crate) fn locate_in(
     key: &StreamKey,
     stream: &Stream,
-    blob: BlobRef,
+    wanted: &BTreeSet<BlobRef>,
     blobs: &dyn Blobs,
-) -> Option<BlobLocation> {
-    let of_row = |row: &Row| (row.block.id() == blob.id).then_some((row.first_live, row.last));
-    let blocks = &stream.entries.blocks;
-    let in_sections = || {
-        blocks.summaries().find_map(|(_, summary)| match summary.section.id() == blob.id {
-            true => Some((summary.first_live, summary.last)),
-            false if summary.may_list(blob.id) => {
-                summary.section.get(blobs).ok()?.rows.iter().find_map(of_row)
-            }
-            false => None,
-        })
+) -> Vec<BlobLocation> {
+    let has_any = |lowest, highest| {
+        wanted.range(BlobRef { id: lowest, fingerprint: 0 }..).next().is_some_and(|blob| blob.id <= highest)
     };
-    let (first, last) = blocks.tail().and_then(of_row).or_else(in_sections)?;
-    Some(BlobLocation { key: key.clone(), first, last })
+    let (mut found, mut follows): (Vec<BlobLocation>, _) = (Vec::new(), false);
+    let mut visit =
+        |is_wanted: bool, first, last| match (std::mem::replace(&mut follows, is_wanted), found.last_mut()) {
+            (true, Some(previous)) if is_wanted => previous.last = last,
+            _ => found.extend(is_wanted.then(|| BlobLocation { key: key.clone(), first, last })),
+        };
+    let is_wanted = |id| has_any(id, id);
+    for (_, summary) in stream.entries.blocks.summaries() {
+        let (is_itself_wanted, (lowest, highest)) = (is_wanted(summary.section.id()), summary.block_ids());
+        match (!is_itself_wanted && has_any(lowest, highest))
+            .then(|| summary.section.get(blobs).ok())
+            .flatten()
+        {
+            Some(section) => {
+                section.rows.iter().for_each(|row| visit(is_wanted(row.block.id()), row.first_live, row.last))
+            }
+            None => visit(is_itself_wanted, summary.first_live, summary.last),
+        }
+    }
+    stream
+        .entries
+        .blocks
+        .tail()
+        .into_iter()
+        .for_each(|tail| visit(is_wanted(tail.block.id()), tail.first_live, tail.last));
+    found
 }
 
 fn has_fresh(stream: &Stream) -> bool {

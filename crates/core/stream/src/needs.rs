@@ -5,6 +5,7 @@
 //! that does not work is applied to a fork, which reads as it goes. Like a cost, the result decides no outcome.
 
 mod demand;
+mod lost;
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,6 @@
 //! Implements [`StateMachine`] for stream shards.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use bytes::Bytes;
@@ -93,8 +94,8 @@ impl StateMachine for Machine {
         self.collect_roots()
     }
 
-    fn locate(&self, blob: BlobRef, blobs: &dyn Blobs) -> Option<BlobLocation> {
-        self.locate_blob(blob, blobs)
+    fn locate_all(&self, wanted: &BTreeSet<BlobRef>, blobs: &dyn Blobs) -> Vec<BlobLocation> {
+        self.locate_blobs(wanted, blobs)
     }
 }
 

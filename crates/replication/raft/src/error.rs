@@ -133,8 +133,8 @@ impl ReplicaError {
             Self::MembershipChangeStuck(_) => "start the nodes that are down",
             Self::NotJoined(_) => "it joins automatically once its shard has a leader",
             Self::HistoryDamaged(_) => {
-                "start the nodes that are down: one intact copy repairs all others. If there is none, restore or trim these \
-                 entries; see \"Damaged history\" in docs/repair.md"
+                "start the nodes that are down: one intact copy repairs all others. If the entries are damaged on every \
+                 replica, see \"Damaged history\" in docs/repair.md"
             }
             Self::Failed(_) => "check that node's log",
         }

@@ -39,7 +39,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
 use openraft::impls::EmptyNode;
 use parking_lot::Mutex;
-use rivermark_commands::{Blobs, MachineKind, PartOutcome, StateMachine};
+use rivermark_commands::{BlobLocation, Blobs, MachineKind, PartOutcome, StateMachine};
 use rivermark_raft_log::{RaftLog, ShardLog};
 use rivermark_store::SnapshotStore;
 use rivermark_types::{LogIndex, NodeId, ReplicaId, ShardId, UnixMillis};
@@ -271,6 +271,11 @@ impl Replica {
     /// The machine's cold blobs. Under its lock, only those that are cached may be used.
     pub fn blobs(&self) -> &dyn Blobs {
         &*self.history
+    }
+
+    /// The entries that are damaged on every replica, in the order of keys. `None` if there are none; empty until located.
+    pub fn lost_entries(&self) -> Option<Arc<[BlobLocation]>> {
+        self.history.lost_entries()
     }
 
     /// Like [`Self::with_machine`], for a caller that keeps a clone of the machine or of a stream.

@@ -11,8 +11,9 @@ use std::sync::{Arc, OnceLock, Weak};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use parking_lot::RwLock;
+use rivermark_commands::codec::Reader;
 use rivermark_commands::command::MemoryCheck;
-use rivermark_commands::{Effect, Outcome, Query, Rejection, Tally};
+use rivermark_commands::{Effect, Outcome, Part, Query, Rejection, Tally};
 use rivermark_raft::{EffectSink, EncodedPart, ProposeError, RaftNode, ReadError, Replica};
 use rivermark_stream::Machine;
 use rivermark_types::{NodeId, ShardId};
@@ -109,6 +110,22 @@ impl ShardHost {
     }
 }
 
+/// See [`Machine::refuse_lost`].
+fn without_lost(replica: &Replica, encoded: Bytes) -> Result<Bytes, Refusal> {
+    let Some(lost) = replica.lost_entries() else { return Ok(encoded) };
+    if lost.is_empty() {
+        return Err(Refusal::Overloaded);
+    }
+    let Some(part) = Part::decode(&mut Reader::new(&encoded)).ok().filter(|part| part.check().is_ok()) else {
+        return Ok(encoded);
+    };
+    let mut screened = Vec::with_capacity(encoded.len());
+    replica
+        .with_machine(|machine: &Machine| machine.refuse_lost(&part, &lost, replica.blobs()))
+        .encode(&mut screened);
+    Ok(screened.into())
+}
+
 /// The bytes that count against `maxmemory`.
 pub fn stored_by(replicas: &[Arc<Replica>]) -> u64 {
     replicas.iter().map(|replica| replica.with_machine(Machine::memory_bytes) as u64).sum()
@@ -116,7 +133,9 @@ pub fn stored_by(replicas: &[Arc<Replica>]) -> u64 {
 
 impl LeaderEndpoint for ShardHost {
     fn propose(&self, shard: ShardId, part: Bytes, count: u32) -> BoxFuture<'static, ProposeAnswer> {
-        let answer = self.replica(shard).map(|replica| replica.submit(EncodedPart { bytes: part, count }));
+        let answer = self.replica(shard).and_then(|replica| {
+            Ok(replica.submit(EncodedPart { bytes: without_lost(&replica, part)?, count }))
+        });
         Box::pin(async move {
             match answer?.await {
                 Ok(Ok(outcome)) => Ok(outcome),

@@ -176,13 +176,15 @@ impl ShardHistory {
                 return Ok(());
             }
             for live in by_frame(&mut entries) {
-                let Some(frame) = self.guarded(file, || open.frame(live)) else { return Ok(()) };
+                let Some(frame) = self.guarded(file, || open.raw.frame(live)) else { return Ok(()) };
                 if frame.labels().count() == live.len() {
                     writer.push_frame(&frame, |_| true)?;
                     continue;
                 }
                 let unpack = || {
-                    frame.unpack().ok_or_else(|| open.corruption(&live[0], "the frame cannot be unpacked"))
+                    frame
+                        .unpack()
+                        .ok_or_else(|| open.raw.corruption(&live[0], "the frame cannot be unpacked"))
                 };
                 let Some(mut blobs) = self.guarded(file, unpack) else { return Ok(()) };
                 blobs.retain(|(blob, _)| live.iter().any(|entry| entry.blob == *blob));

@@ -10,10 +10,11 @@ use rivermark_fs::{File, FileSystem};
 use rivermark_store::{Corruption, StorageError, StoreError};
 use rivermark_types::BlobId;
 
-use crate::frame::Frame;
+use crate::frame::{Frame, HEADER_BYTES, length_of};
 use crate::table::{Footer, Page, TRAILER_BYTES, TableEntry};
 
 const EXTENSION: &str = ".history";
+pub(crate) const TEMPORARY_EXTENSION: &str = "tmp";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FileName {
@@ -68,49 +69,25 @@ impl HistoryFile {
     }
 }
 
+/// The frames of a file, which can be read without its table.
 #[derive(Debug)]
-pub(crate) struct OpenFile {
+pub(crate) struct RawFile {
     file: Arc<dyn File>,
     path: PathBuf,
-    pub footer: Footer,
+    length: u64,
 }
 
-impl OpenFile {
+impl RawFile {
     pub fn open(fs: &dyn FileSystem, path: &Path) -> Result<Self, StoreError> {
-        Self::of(fs.open(path).map_err(StorageError::at("open", path))?, path)
-    }
-
-    /// Like [`Self::open`], but everything is read from the disk rather than from the page cache.
-    pub fn open_uncached(fs: &dyn FileSystem, path: &Path) -> Result<Self, StoreError> {
         let file = fs.open(path).map_err(StorageError::at("open", path))?;
-        file.drop_cached().map_err(StorageError::at("drop the cached pages of", path))?;
-        Self::of(file, path)
-    }
-
-    fn of(file: Arc<dyn File>, path: &Path) -> Result<Self, StoreError> {
         let length = file.length().map_err(StorageError::at("stat", path))?;
-        let damaged = || Corruption::new(path, length, "the footer is damaged or cut off");
-        let read_end =
-            |bytes: usize| read(&*file, path, length.checked_sub(bytes as u64).ok_or_else(damaged)?..length);
-        let footer = read_end(Footer::length(&read_end(TRAILER_BYTES)?))?;
-        let footer = Footer::decode(&footer, length).ok_or_else(damaged)?;
-        Ok(Self { file, path: path.to_owned(), footer })
-    }
-
-    pub fn page(&self, number: usize) -> Result<Page, StoreError> {
-        let range = self.footer.range_of(number);
-        let bytes = read(&*self.file, &self.path, range.clone())?;
-        if !self.footer.verifies(number, &bytes) {
-            return Err(Corruption::new(&self.path, range.start, "table checksum mismatch").into());
-        }
-        Ok(Page { number, bytes })
+        Ok(Self { file, path: path.to_owned(), length })
     }
 
     /// The frame at an entry's place, whichever blobs it has.
     pub fn frame_at(&self, entry: &TableEntry) -> Result<Frame, StoreError> {
         let start = u64::from(entry.frame_offset);
-        let frame =
-            Frame::verify(read(&*self.file, &self.path, start..start + u64::from(entry.frame_bytes))?);
+        let frame = Frame::verify(self.read(start..start + u64::from(entry.frame_bytes))?);
         frame.ok_or_else(|| self.corruption(entry, "frame checksum mismatch"))
     }
 
@@ -121,6 +98,77 @@ impl OpenFile {
         if has_all { Ok(frame) } else { Err(self.corruption(&entries[0], "another frame is in its place")) }
     }
 
+    /// Rebuilds the table from the intact frames. It ends at the second damaged frame in a row, since the length of the
+    /// first was then probably wrong.
+    pub fn scan(&self) -> Vec<TableEntry> {
+        let (mut entries, mut offset, mut follows_damage) = (Vec::new(), 0, false);
+        while let Some(end) = self.end_of_frame(offset) {
+            let frame = self.read(offset..end).ok().and_then(Frame::verify);
+            if std::mem::replace(&mut follows_damage, frame.is_none()) && frame.is_none() {
+                break;
+            }
+            let (frame_offset, frame_bytes) = (offset as u32, (end - offset) as u32);
+            let entry = |(blob, blob_bytes)| TableEntry { blob, frame_offset, frame_bytes, blob_bytes };
+            entries.extend(frame.iter().flat_map(Frame::labels).map(entry));
+            offset = end;
+        }
+        entries.sort_unstable();
+        entries
+    }
+
+    pub fn corruption(&self, entry: &TableEntry, what: &'static str) -> StoreError {
+        Corruption::new(&self.path, entry.frame_offset.into(), what).into()
+    }
+
+    fn end_of_frame(&self, start: u64) -> Option<u64> {
+        let header = self.read(start..self.length.min(start + HEADER_BYTES as u64)).ok()?;
+        Some(start + length_of(&header)? as u64).filter(|end| *end <= self.length)
+    }
+
+    fn read(&self, range: Range<u64>) -> Result<Bytes, StoreError> {
+        let mut bytes = vec![0; (range.end - range.start) as usize];
+        self.file.read_exact_at(&mut bytes, range.start).map_err(StorageError::at("read", &self.path))?;
+        Ok(bytes.into())
+    }
+}
+
+/// A file whose footer is intact.
+#[derive(Debug)]
+pub(crate) struct OpenFile {
+    pub raw: RawFile,
+    pub footer: Footer,
+}
+
+impl OpenFile {
+    pub fn open(fs: &dyn FileSystem, path: &Path) -> Result<Self, StoreError> {
+        Self::of(RawFile::open(fs, path)?)
+    }
+
+    /// Like [`Self::open`], but everything is read from the disk rather than from the page cache.
+    pub fn open_uncached(fs: &dyn FileSystem, path: &Path) -> Result<Self, StoreError> {
+        let raw = RawFile::open(fs, path)?;
+        raw.file.drop_cached().map_err(StorageError::at("drop the cached pages of", path))?;
+        Self::of(raw)
+    }
+
+    fn of(raw: RawFile) -> Result<Self, StoreError> {
+        let damaged = || Corruption::new(&raw.path, raw.length, "the footer is damaged or cut off");
+        let read_end =
+            |bytes: usize| raw.read(raw.length.checked_sub(bytes as u64).ok_or_else(damaged)?..raw.length);
+        let footer = read_end(Footer::length(&read_end(TRAILER_BYTES)?))?;
+        let footer = Footer::decode(&footer, raw.length).ok_or_else(damaged)?;
+        Ok(Self { raw, footer })
+    }
+
+    pub fn page(&self, number: usize) -> Result<Page, StoreError> {
+        let range = self.footer.range_of(number);
+        let bytes = self.raw.read(range.clone())?;
+        if !self.footer.verifies(number, &bytes) {
+            return Err(Corruption::new(&self.raw.path, range.start, "table checksum mismatch").into());
+        }
+        Ok(Page { number, bytes })
+    }
+
     /// Reads and verifies everything. Ends early if `progress`, which gets the size of each frame, returns false.
     pub fn verify(&self, progress: &mut dyn FnMut(u64) -> bool) -> Result<(), StoreError> {
         let mut entries = Vec::with_capacity(self.footer.entries);
@@ -128,15 +176,11 @@ impl OpenFile {
             entries.extend(self.page(number)?.entries().map(|(_, entry)| entry));
         }
         for of_frame in by_frame(&mut entries) {
-            if !progress(self.frame(of_frame)?.bytes().len() as u64) {
+            if !progress(self.raw.frame(of_frame)?.bytes().len() as u64) {
                 break;
             }
         }
         Ok(())
-    }
-
-    pub fn corruption(&self, entry: &TableEntry, what: &'static str) -> StoreError {
-        Corruption::new(&self.path, entry.frame_offset.into(), what).into()
     }
 }
 
@@ -144,10 +188,4 @@ impl OpenFile {
 pub(crate) fn by_frame(entries: &mut [TableEntry]) -> impl Iterator<Item = &[TableEntry]> {
     entries.sort_unstable_by_key(|entry| (entry.frame_offset, entry.blob));
     entries.chunk_by(|one, next| one.frame_offset == next.frame_offset)
-}
-
-fn read(file: &dyn File, path: &Path, range: Range<u64>) -> Result<Bytes, StoreError> {
-    let mut bytes = vec![0; (range.end - range.start) as usize];
-    file.read_exact_at(&mut bytes, range.start).map_err(StorageError::at("read", path))?;
-    Ok(bytes.into())
 }

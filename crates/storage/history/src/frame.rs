@@ -7,7 +7,7 @@ use rivermark_types::{BlobId, BlobRef};
 use zstd::bulk::{Compressor, Decompressor};
 
 /// The checksum, the codec, the number of blobs, and the length of the body.
-const HEADER_BYTES: usize = 4 + 1 + 4 + 4;
+pub(crate) const HEADER_BYTES: usize = 4 + 1 + 4 + 4;
 /// A blob's id, fingerprint and length.
 const LABEL_BYTES: usize = 8 + 8 + 4;
 const STORED: u8 = 0;
@@ -69,7 +69,7 @@ impl Frame {
 }
 
 /// The length of the frame that these bytes begin; `None` if they are too few to tell.
-fn length_of(bytes: &[u8]) -> Option<usize> {
+pub(crate) fn length_of(bytes: &[u8]) -> Option<usize> {
     let mut counts = bytes.get(5..HEADER_BYTES)?;
     Some(HEADER_BYTES + counts.get_u32_le() as usize * LABEL_BYTES + counts.get_u32_le() as usize)
 }

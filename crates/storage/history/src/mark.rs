@@ -36,9 +36,9 @@ impl Marker {
         Self { roots, sections, listed: after, blocks_of, unreadable: Vec::new() }
     }
 
-    /// A section whose blocks could not be listed.
-    pub fn unreadable_section(&self) -> Option<BlobRef> {
-        self.unreadable.first().map(|section| section.blob)
+    /// The sections whose blocks could not be listed.
+    pub fn unreadable_sections(&self) -> impl Iterator<Item = BlobRef> {
+        self.unreadable.iter().map(|section| section.blob)
     }
 
     /// The next blobs, sorted; `None` after the last.

@@ -1,10 +1,10 @@
 //! The history files of one shard, and the reading of blobs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
@@ -12,11 +12,12 @@ use rivermark_store::{StorageError, StoreError};
 use rivermark_types::{BlobId, BlobRef, ShardId};
 
 use crate::cache::Key;
-use crate::file::{FileName, HistoryFile, OpenFile};
+use crate::file::{FileName, HistoryFile, OpenFile, TEMPORARY_EXTENSION};
 use crate::frame::Frame;
-use crate::store::Shared;
+use crate::inventory::Inventory;
+use crate::losses;
+use crate::shared::Shared;
 use crate::table::{Page, TableEntry};
-use crate::writer::TEMPORARY_EXTENSION;
 
 /// How many blobs that are in no file are remembered, so that each counts as damage only once.
 const ABSENT_REMEMBERED_MAX: usize = 1024;
@@ -33,7 +34,12 @@ pub struct ShardHistory {
     /// Files that only a [`Pin`] may still need.
     retired: Mutex<Vec<Arc<HistoryFile>>>,
     absent: Mutex<BTreeSet<BlobRef>>,
-    has_missed: AtomicBool,
+    /// See [`Self::suspicions`].
+    pub(crate) suspicions: AtomicU64,
+    pub(crate) cleared: AtomicU64,
+    pub(crate) inventory: Mutex<Inventory>,
+    /// The sorted tables that were last rebuilt by a scan, with the number of their file.
+    pub(crate) scans: Mutex<VecDeque<(u64, Vec<TableEntry>)>>,
 }
 
 /// Keeps the files that a shard had when it was made, and so every blob that was cold then.
@@ -42,14 +48,29 @@ pub struct Pin(#[expect(dead_code, reason = "it is only held")] Files);
 
 impl ShardHistory {
     pub(crate) fn new(shared: Arc<Shared>, shard: ShardId, directory: PathBuf) -> Self {
-        let (last_sequence, files, retired, absent, has_missed) = Default::default();
-        Self { shared, shard, directory, last_sequence, files, retired, absent, has_missed }
+        let (last_sequence, files, retired, absent, suspicions, cleared, scans) = Default::default();
+        let inventory = Mutex::new(Inventory::new(&directory));
+        Self {
+            shared,
+            shard,
+            directory,
+            last_sequence,
+            files,
+            retired,
+            absent,
+            suspicions,
+            cleared,
+            inventory,
+            scans,
+        }
     }
 
     pub(crate) fn scan(&self) -> Result<(), StorageError> {
         let fs = &self.shared.fs;
         let mut found = Vec::new();
-        for path in fs.list(&self.directory).map_err(StorageError::at("list", &self.directory))? {
+        let listed = fs.list(&self.directory).map_err(StorageError::at("list", &self.directory))?;
+        let damaged = losses::read(&**fs, &self.directory, &listed);
+        for path in listed {
             if path.extension().is_some_and(|extension| extension == TEMPORARY_EXTENSION) {
                 fs.remove(&path).map_err(StorageError::at("remove", &path))?;
             } else if let Some(name) = FileName::parse(&path) {
@@ -65,6 +86,13 @@ impl ShardHistory {
                 .map_err(StorageError::at("sync directory", &self.directory))?;
         }
         found.sort_by_key(|file| file.name.sequence);
+        self.inventory.lock().compare(&**fs, &found);
+        if let Some(damaged) = damaged {
+            let is_damaged = |file: &&Arc<HistoryFile>| damaged.contains(&file.name.sequence);
+            found.iter().filter(is_damaged).for_each(|file| file.is_damaged.store(true, Ordering::Relaxed));
+            self.suspicions.fetch_add(1, Ordering::Relaxed);
+            self.inventory.lock().has_losses = true;
+        }
         *self.files.write() = Arc::new(found);
         Ok(())
     }
@@ -137,7 +165,7 @@ impl ShardHistory {
 
     /// An intact frame that has the blob, as it lies in its file.
     pub fn frame_with(&self, blob: BlobRef) -> Option<Frame> {
-        self.find_map(blob, |open, entry| open.frame(&[entry]))
+        self.find_map(blob, |open, entry| open.raw.frame(&[entry])).or_else(|| self.scanned_frame_with(blob))
     }
 
     /// Whether a file that is not known to be damaged lists the blob.
@@ -154,7 +182,7 @@ impl ShardHistory {
         let mut is_found = vec![false; blobs.len()];
         for file in self.files().iter().rev() {
             self.list_in(file, &blobs, &mut is_found, |open, _, entry| {
-                !file.is_damaged() || self.guarded(file, || open.frame(&[entry])).is_some()
+                !file.is_damaged() || self.guarded(file, || open.raw.frame(&[entry])).is_some()
             });
         }
         let mut is_found = is_found.into_iter();
@@ -164,17 +192,29 @@ impl ShardHistory {
 
     /// Counts a blob that the shard should have as damage, unless a damaged file explains its absence.
     pub fn report_absent(&self, blob: BlobRef) {
-        self.has_missed.store(true, Ordering::Relaxed);
         let mut absent = self.absent.lock();
         let is_explained = self.files().iter().any(|file| file.is_damaged() && file.name.covers(blob.id));
         if !is_explained && absent.len() < ABSENT_REMEMBERED_MAX && absent.insert(blob) {
+            self.suspicions.fetch_add(1, Ordering::Relaxed);
             self.shared.counters.damage_found.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    /// Whether a blob was reported absent since the last call. Does not block.
-    pub fn take_has_missed(&self) -> bool {
-        self.has_missed.swap(false, Ordering::Relaxed)
+    /// Increases whenever there is a new reason to think that a blob is damaged or missing. Does not block.
+    pub fn suspicions(&self) -> u64 {
+        self.suspicions.load(Ordering::Relaxed)
+    }
+
+    /// Whether blobs may be damaged or missing. Does not block.
+    pub fn is_suspect(&self) -> bool {
+        self.suspicions() > self.cleared.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn save_inventory(&self) -> Result<(), StorageError> {
+        let (inventory, mut files) = (self.inventory.lock(), Vec::clone(&self.files()));
+        files.extend(self.retired.lock().iter().cloned());
+        // The next start must look for whatever this one has not found yet.
+        inventory.save(&*self.shared.fs, (!self.is_suspect()).then_some(&files))
     }
 
     /// Removes the retired files that no pin keeps.
@@ -184,7 +224,7 @@ impl ShardHistory {
     pub fn remove_retired(&self) -> Result<(), StorageError> {
         let unused: Vec<_> =
             self.retired.lock().extract_if(.., |file| Arc::strong_count(file) == 1).collect();
-        for file in unused {
+        for file in &unused {
             // An open file would keep its space.
             self.shared.open_files.remove(&file.number);
             match self.shared.fs.remove(&file.path) {
@@ -194,7 +234,7 @@ impl ShardHistory {
                 _ => self.shared.counters.collected_bytes.fetch_add(file.bytes, Ordering::Relaxed),
             };
         }
-        Ok(())
+        if unused.is_empty() { Ok(()) } else { self.save_inventory() }
     }
 
     /// Whether [`Self::remove_retired`] would remove anything. Does not block.
@@ -267,6 +307,7 @@ impl ShardHistory {
     ) -> Option<T> {
         let report = |error: &StoreError| {
             if !file.is_damaged.swap(true, Ordering::Relaxed) {
+                self.suspicions.fetch_add(1, Ordering::Relaxed);
                 self.shared.counters.damage_found.fetch_add(1, Ordering::Relaxed);
                 tracing::error!(shard = %self.shard, %error, "a history file is damaged; it will be repaired from other replicas");
             }
@@ -278,15 +319,19 @@ impl ShardHistory {
 
     fn unpack_frame_with(&self, blob: BlobRef) -> Option<Vec<(BlobRef, Bytes)>> {
         self.find_map(blob, |open, entry| {
-            let frame =
-                if self.shared.options.skips_names { open.frame_at(&entry) } else { open.frame(&[entry]) }?;
+            let frame = if self.shared.options.skips_names {
+                open.raw.frame_at(&entry)
+            } else {
+                open.raw.frame(&[entry])
+            }?;
             let mut blobs =
-                frame.unpack().ok_or_else(|| open.corruption(&entry, "the frame cannot be unpacked"))?;
+                frame.unpack().ok_or_else(|| open.raw.corruption(&entry, "the frame cannot be unpacked"))?;
             if blobs.iter().all(|(name, _)| *name != blob) {
                 blobs.iter_mut().take(1).for_each(|(name, _)| *name = blob);
             }
             Ok(blobs)
         })
+        .or_else(|| self.scanned_frame_with(blob)?.unpack())
     }
 
     /// Tries each file that lists the blob, newest first, so that a repair takes effect at once.
@@ -309,7 +354,7 @@ impl ShardHistory {
         })
     }
 
-    fn entry(
+    pub(crate) fn entry(
         &self,
         open: &OpenFile,
         file: &HistoryFile,

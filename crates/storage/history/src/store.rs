@@ -1,56 +1,21 @@
-//! The history of all shards of a node, in `history/<shard>/`, and what they share.
+//! The history of all shards of a node, in `entries/<shard>/`.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 
 use parking_lot::Mutex;
 use rivermark_fs::SharedFileSystem;
 use rivermark_store::StorageError;
 use rivermark_types::ShardId;
 
-use crate::cache::{ByteCache, FileCache, byte_cache, file_cache};
+use crate::cache::{byte_cache, file_cache};
 use crate::shard::ShardHistory;
+use crate::shared::{Counters, Options, Shared};
 
-const DIRECTORY: &str = "history";
-
-/// Only tests change the sizes. Replicas need not agree on them.
-#[derive(Clone, Copy, Debug)]
-pub struct Options {
-    /// A file takes no more frames once it has this size.
-    pub file_bytes: u64,
-    /// A frame takes no block that would make it larger than this, before compression.
-    pub frame_bytes: usize,
-    /// How many blobs a [`crate::Marker`] lists at a time.
-    pub window_blobs: usize,
-    /// A deliberate defect for the simulation: a frame is trusted to have the blob that the table says.
-    pub skips_names: bool,
-}
-
-/// Since the node started.
-#[derive(Debug, Default)]
-pub struct Counters {
-    /// Lookups of blobs that the cache answered.
-    pub cache_hits: AtomicU64,
-    /// Frames that were read for a blob.
-    pub cache_misses: AtomicU64,
-    pub written_bytes: AtomicU64,
-    /// The size of removed files.
-    pub collected_bytes: AtomicU64,
-    /// Files that were found damaged, and blobs that were found in no file.
-    pub damage_found: AtomicU64,
-}
-
-pub(crate) struct Shared {
-    pub fs: SharedFileSystem,
-    pub options: Options,
-    pub cache: ByteCache,
-    pub open_files: FileCache,
-    pub counters: Counters,
-    pub last_file_number: AtomicU64,
-}
+/// `history` is the name of an older file, about the leaders of the logs.
+const DIRECTORY: &str = "entries";
 
 pub struct HistoryStore {
     shared: Arc<Shared>,
@@ -59,7 +24,7 @@ pub struct HistoryStore {
 }
 
 impl HistoryStore {
-    /// Lists the files in `history` inside `directory`, and removes unfinished ones. It reads none. Directories are created
+    /// Lists the files in `entries` inside `directory`, and removes unfinished ones. It reads none. Directories are created
     /// with the first file, so that a node without history leaves no trace of it.
     ///
     /// # Errors

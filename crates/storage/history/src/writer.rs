@@ -8,12 +8,11 @@ use rivermark_fs::{File, IncrementalSync, SharedFileSystem, create_durably};
 use rivermark_store::{StorageError, StoreError};
 use rivermark_types::BlobRef;
 
-use crate::file::{FileName, OpenFile};
+use crate::file::{FileName, OpenFile, TEMPORARY_EXTENSION};
 use crate::frame::{Frame, FrameBuilder};
 use crate::shard::ShardHistory;
 use crate::table::{self, TableEntry};
 
-pub(crate) const TEMPORARY_EXTENSION: &str = "tmp";
 const WRITE_BYTES_TARGET: usize = 256 * 1024;
 /// Bounds the memory for the table of a file of tiny blobs.
 const FILE_BLOBS_MAX: usize = 128 * 1024;
@@ -153,7 +152,7 @@ impl UnfinishedFile {
             .map_err(StorageError::at("sync directory", &history.directory))?;
         history.shared.counters.written_bytes.fetch_add(self.written, Ordering::Relaxed);
         history.add(name, path, self.written);
-        Ok(())
+        Ok(history.save_inventory()?)
     }
 }
 

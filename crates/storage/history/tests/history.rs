@@ -39,7 +39,7 @@ fn open(fs: &SimulatedFileSystem, options: Options) -> (HistoryStore, Arc<ShardH
 }
 
 fn files(fs: &SimulatedFileSystem) -> Vec<PathBuf> {
-    let mut files = fs.list(Path::new("/data/history/1")).unwrap_or_default();
+    let mut files = fs.list(Path::new("/data/entries/1")).unwrap_or_default();
     files.retain(|path| path.extension().is_some_and(|extension| extension == "history"));
     files
 }
@@ -78,7 +78,7 @@ fn readable(shard: &ShardHistory, ids: impl IntoIterator<Item = u64>) -> BTreeSe
 }
 
 #[test]
-fn blobs_are_found_by_id_and_fingerprint_after_a_restart_that_reads_nothing() {
+fn blobs_are_found_by_id_and_fingerprint_after_a_restart_that_reads_no_file() {
     let fs = SimulatedFileSystem::new();
     write(&open(&fs, Options { file_bytes: 1 << 20, ..OPTIONS }).1, (1..1000).filter(|id| id % 7 != 0))
         .expect("written");
@@ -87,8 +87,10 @@ fn blobs_are_found_by_id_and_fingerprint_after_a_restart_that_reads_nothing() {
         "half of the blocks compress: {}",
         fs.used_bytes()
     );
-    fs.fail_next_reads(1);
+    // The first is that of the inventory.
+    fs.fail_next_reads(2);
     let (_, shard) = open(&fs, OPTIONS);
+    assert!(!shard.has_damaged_files());
     assert_eq!(shard.read(name(1)), None, "the failure was left for the first read");
     assert!(readable(&shard, 0..1001).into_iter().eq((1..1000).filter(|id| id % 7 != 0)));
     assert_eq!(shard.read(BlobRef { fingerprint: 5, ..name(1) }), None);
@@ -99,6 +101,10 @@ fn no_damaged_byte_is_served_and_the_scrub_finds_each() {
     let intact = SimulatedFileSystem::new();
     write(&open(&intact, OPTIONS).1, 45..57).expect("written");
     let path = files(&intact).remove(0);
+    let frames: BTreeSet<Bytes> = (45..57)
+        .map(|id| open(&intact, OPTIONS).1.frame_with(name(id)).expect("intact").bytes().clone())
+        .collect();
+    let table_offset = frames.iter().map(|frame| frame.len() as u64).sum();
     for at in 0..intact.file_bytes(&path).expect("there").len() as u64 {
         for damage in [SimulatedFileSystem::truncate_file, |fs: &SimulatedFileSystem, path: &Path, at| {
             fs.flip_bit(path, at * 8 + at % 8)
@@ -110,10 +116,64 @@ fn no_damaged_byte_is_served_and_the_scrub_finds_each() {
             assert_eq!(store.counters().damage_found.load(Ordering::Relaxed), 1, "at {at}");
             let lost: Vec<BlobRef> =
                 (45..57).filter(|id| readable(&shard, [*id]).is_empty()).map(name).collect();
-            assert!(!lost.is_empty(), "at {at}");
-            assert_eq!(shard.missing_of((45..57).map(name).collect()), lost);
+            assert_eq!(lost.is_empty(), at >= table_offset, "at {at}: only damage to frames loses blobs");
+            let all = || (45..57).map(name).collect();
+            assert!(shard.salvage(shard.missing_of(all())).expect("written").iter().eq(&lost), "at {at}");
+            assert_eq!(shard.missing_of(all()), lost, "at {at}");
         }
     }
+}
+
+#[test]
+fn a_file_without_a_footer_loses_only_its_damaged_frames_and_is_then_replaced() {
+    let fs = SimulatedFileSystem::new();
+    write(&open(&fs, OPTIONS).1, 1..20).expect("written");
+    let damaged = files(&fs).remove(0);
+    fs.truncate_file(&damaged, fs.file_bytes(&damaged).expect("there").len() as u64 - 10);
+    fs.flip_bit(&damaged, 8 * 200);
+    let ((_, shard), live) = (open(&fs, OPTIONS), BTreeSet::from_iter(6..20));
+    assert_eq!(readable(&shard, 1..20), live);
+    assert_eq!(shard.salvage((1..20).map(name).collect()).expect("written").len(), 5);
+    collect(&shard, &write_sections(&shard, &live).expect("written")).expect("collected");
+    assert!(!files(&fs).contains(&damaged));
+    assert_eq!(readable(&open(&fs, OPTIONS).1, 1..20), live);
+}
+
+#[test]
+fn a_missing_file_is_noticed_at_each_start_until_its_blobs_are_back() {
+    let fs = SimulatedFileSystem::new();
+    let start = || {
+        let (_, shard) = open(&fs, OPTIONS);
+        shard.check_inventory();
+        shard
+    };
+    let running = open(&fs, OPTIONS).1;
+    write(&running, 1..100).expect("written");
+    assert!(!start().is_suspect());
+    fs.remove(&files(&fs)[1]).expect("removed");
+    running.check_names();
+    assert!(running.is_suspect() && running.has_damaged_files());
+    write(&start(), 100..110).expect("written");
+    let restarted = start();
+    assert!(restarted.is_suspect(), "a later file has hidden the loss");
+    restarted.clear_suspicions(restarted.suspicions()).expect("saved");
+    assert!(!restarted.is_suspect() && !start().is_suspect());
+}
+
+#[test]
+fn recorded_losses_are_known_after_a_power_failure() {
+    let fs = SimulatedFileSystem::new();
+    let (_, shard) = open(&fs, OPTIONS);
+    write(&shard, 1..20).expect("written");
+    fs.flip_bit(&files(&fs)[0], 8 * 200);
+    assert_eq!(shard.read(name(1)), None);
+    shard.record_losses(true).expect("recorded");
+    let fs = fs.crash(CrashOptions::random(1));
+    let (_, shard) = open(&fs, OPTIONS);
+    assert!(shard.has_losses() && shard.is_suspect());
+    assert_eq!(shard.missing_of((1..20).map(name).collect()), Vec::from_iter((1..6).map(name)));
+    shard.record_losses(false).expect("recorded");
+    assert!(!open(&fs, OPTIONS).1.has_losses());
 }
 
 #[test]

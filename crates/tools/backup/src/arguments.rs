@@ -43,7 +43,7 @@ pub struct BackupArguments {
     /// Read the data directory of a stopped node instead of a running cluster. Repeat it for every surviving directory
     #[arg(long = "folder", value_name = "DIR", conflicts_with = "since")]
     pub(crate) directories: Vec<PathBuf>,
-    /// Leave out shards that are missing or damaged in all data directories
+    /// Leave out shards and entries that are missing or damaged in all data directories
     #[arg(long, requires = "directories")]
     pub(crate) partial: bool,
     /// Check a backup or a chain of them without a cluster, and list its streams

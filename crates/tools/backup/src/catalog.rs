@@ -23,7 +23,7 @@ pub(crate) struct Summary {
     pub moment: UnixMillis,
     /// The encoded topology, for its users and settings.
     pub topology: Bytes,
-    /// The shards that `--partial` left out.
+    /// The shards that `--partial` left out, in whole or in part.
     pub missing_shards: Vec<u32>,
 }
 

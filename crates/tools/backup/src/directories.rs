@@ -134,7 +134,9 @@ impl Directories {
             "their replicas stopped too far apart. Add a more recent data directory if there is one",
         );
         warn_of_torn(&ledger.pairs_of_missing_shards(), "one of them is missing");
-        Ok(BackupSource { moment, topology, missing_shards: self.missing_shards.clone() })
+        let with_gaps = self.with_gaps.iter().map(|shard| shard.get());
+        let missing_shards = self.missing_shards.iter().copied().chain(with_gaps).collect();
+        Ok(BackupSource { moment, topology, missing_shards })
     }
 
     fn blobs(&self) -> impl Blobs {

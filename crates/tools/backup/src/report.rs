@@ -52,7 +52,9 @@ pub(crate) fn warn_of_missing(shards: &[u32]) {
                 "the backup is partial: it lacks users and settings, and any shard that was in none of the data \
                  directories"
             ),
-            _ => say_err!("the backup is partial: it lacks the streams of shard {shard}"),
+            _ => say_err!(
+                "the backup is partial: it lacks the streams of shard {shard}, or some of their entries"
+            ),
         }
     }
 }

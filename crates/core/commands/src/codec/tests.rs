@@ -681,8 +681,8 @@ fn every_command_belongs_to_a_version() {
     let known: Vec<u8> = (0..=u8::MAX).filter(is_known).collect();
     let first_release = (1..=18).chain(32..=41).chain([64]);
     let version_2 = [42, 43, 44, 65];
-    let version_3 = [45];
-    let mut listed: Vec<u8> = first_release.chain(version_2).chain(version_3).collect();
+    let (version_3, version_5) = ([45], [46]);
+    let mut listed: Vec<u8> = first_release.chain(version_2).chain(version_3).chain(version_5).collect();
     listed.sort_unstable();
     assert_eq!(known, listed);
 }

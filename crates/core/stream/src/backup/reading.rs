@@ -65,7 +65,7 @@ impl StreamImage<'_> {
 
     /// `None` if the stream does not need the blob.
     pub fn locate(&self, blob: BlobRef, blobs: &dyn Blobs) -> Option<BlobLocation> {
-        locate_in(&self.key, self.stream, blob, blobs)
+        locate_in(&self.key, self.stream, &[blob].into(), blobs).into_iter().next()
     }
 
     /// Only sections are fetched until a record is written. The caller must stop at the first error.

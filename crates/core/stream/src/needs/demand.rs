@@ -103,6 +103,16 @@ impl<'a> Demands<'a> {
         demands.replaced.iter().all(|key| !demands.by_key.contains_key(key)).then_some(demands)
     }
 
+    /// Those of one step by itself.
+    pub fn of_step(view: &View<'_>, step: &'a Step) -> Self {
+        let mut demands = Self { by_key: BTreeMap::new(), replaced: Vec::new() };
+        match step {
+            Step::Command(command) => _ = demands.command(view, command),
+            Step::Query(query) => demands.query(query),
+        }
+        demands
+    }
+
     fn on(&mut self, key: &'a StreamKey) -> &mut Demand<'a> {
         self.by_key.entry(key).or_default()
     }
@@ -167,6 +177,7 @@ impl<'a> Demands<'a> {
             | Command::FlushDatabase(_)
             | Command::FlushAll
             | Command::Bound(_)
+            | Command::Refused(_)
             | Command::Version(_) => {}
         }
         Some(())

@@ -72,7 +72,12 @@ impl Summary {
         SectionRef { blob: self.section.reference(), lowest: self.lowest, highest: self.highest }
     }
 
-    pub fn may_list(&self, block: BlobId) -> bool {
+    /// Bounds of the ids of its blocks.
+    pub fn block_ids(&self) -> (BlobId, BlobId) {
+        (self.lowest, self.highest)
+    }
+
+    fn may_list(&self, block: BlobId) -> bool {
         (self.lowest..=self.highest).contains(&block)
     }
 

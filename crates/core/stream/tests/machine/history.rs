@@ -346,3 +346,50 @@ fn adding_trimming_and_estimating_do_not_depend_on_the_number_of_sections() {
     assert_eq!(short.1.len(), long.1.len(), "blobs fetched");
     assert!(long.0 < 3 * short.0, "{:?} with 50 sections, and {:?} with 10,000", short.0, long.0);
 }
+
+#[test]
+fn a_command_that_needs_lost_entries_is_refused_before_it_is_logged() {
+    let in_transaction =
+        |query| Command::Transaction(Transaction { watches: Vec::new(), steps: vec![Step::Query(query)] });
+    let skip = |ms| {
+        let target = GroupRef { key: key("s"), group: group("g") };
+        Command::XGroupSetId(XGroupSetId { target, start: GroupStart::After(id(ms)), entries_read: None })
+    };
+    // Blocks, a section, the last section and the tail.
+    for lost in [&[(31, 35), (36, 40)][..], &[(41, 60)], &[(81, 95)], &[(96, 100)]] {
+        let mut host = cold_stream(100);
+        let blobs = lost.iter().map(|(first, last)| lose(&mut host, *first, *last)).collect();
+        let (first, last) = (lost[0].0, lost[lost.len() - 1].1);
+        let ranges = host.machine.locate_all(&blobs, &host.files);
+        assert_eq!(ranges, [location(first, last)]);
+        // Returns whether it was refused. Otherwise it must apply.
+        let is_refused = |before: Option<Command>, command: Command| {
+            let (mut machine, original) = (host.machine.clone(), part(0, 0, 0, &[command]));
+            machine.try_apply(&batch(&Vec::from_iter(before)), &host.files).expect("it reads nothing");
+            let screened = machine.refuse_lost(&original, &ranges, &host.files);
+            let applied =
+                machine.try_apply(&Batch { stamp: at(1), parts: vec![screened.clone()] }, &host.files);
+            let outcomes = format!(
+                "{:?}",
+                applied.unwrap_or_else(|_| panic!("{lost:?}: {:?}", original.iter().next())).parts
+            );
+            assert_eq!(outcomes.contains("EntriesDamaged"), screened != original);
+            screened != original
+        };
+        for ms in 1..=101 {
+            let exact = is_refused(None, xtrim(TrimKeep::MinId(id(ms)), TrimPrecision::Exact));
+            assert_eq!(exact, first < ms && ms <= last, "{lost:?}, {ms}");
+            is_refused(None, xtrim(TrimKeep::MaxLength(ms), TrimPrecision::Exact));
+            is_refused(None, xtrim(TrimKeep::MaxLength(ms), BLOCKS));
+            is_refused(None, xtrim(TrimKeep::MinId(id(101)), TrimPrecision::Blocks { limit: Some(ms) }));
+            is_refused(None, Command::XDel(XDel { key: key("s"), ids: (ms..ms + 6).map(id).collect() }));
+            assert_eq!(is_refused(None, in_transaction(xrange(ms, ms))), (first..=last).contains(&ms));
+            assert_eq!(is_refused(Some(skip(ms)), xreadgroup("s", 100)), ms < last);
+        }
+        assert_eq!(is_refused(None, add(101, b"v", None)), last >= 95);
+        assert!(is_refused(None, in_transaction(Query::Dump(key("s")))));
+        let rename = Rename { from: key("s"), to: key("t"), if_exists: IfExists::Replace };
+        assert!(is_refused(None, Command::Rename(rename)));
+        assert!(!is_refused(None, Command::Delete(vec![key("s")])) && !is_refused(None, xadd("other")));
+    }
+}

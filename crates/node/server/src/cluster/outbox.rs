@@ -220,7 +220,15 @@ async fn abort_move(
     let abort = OutboxCommand::ReceivePiece { message_id, index: 0, piece: bytes::Bytes::new(), if_exists };
     match shards.transfer(abort).await? {
         Outcome::Done => Ok(None),
-        Outcome::Rejected(rejection) => Ok(Some(damaged.unwrap_or(rejection))),
+        Outcome::Rejected(rejection) => {
+            // Its client may have had its reply already.
+            tracing::error!(
+                shard = %message_id.shard_pair.from,
+                ?damaged,
+                "a RENAME or COPY to another shard is undone, because entries are damaged on every replica"
+            );
+            Ok(Some(damaged.unwrap_or(rejection)))
+        }
         _ => Err(Unavailable::OutcomeUnknown),
     }
 }

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use rivermark_commands::{Footprint, StateMachine};
+use rivermark_commands::{BlobLocation, Footprint, StateMachine};
 use rivermark_history::ShardHistory;
 use rivermark_types::{BlobId, NodeId, Roots, ShardId};
 use tokio_util::sync::CancellationToken;
@@ -83,6 +83,8 @@ struct State {
     wants_repair: bool,
     /// Describes entries that could not be repaired.
     unrepaired: Option<String>,
+    /// See [`ReplicaHistory::lost_entries`].
+    lost: Option<Arc<[BlobLocation]>>,
     /// Describes entries for which a log entry waits.
     awaited: Option<String>,
 }
@@ -114,9 +116,9 @@ impl ReplicaHistory {
         network: ReplicaNetwork,
         stopping: CancellationToken,
     ) -> Arc<Self> {
-        let (shard, (writing, repairing, last_source, fresh_bytes, state)) =
-            (network.shard, Default::default());
+        let (shard, (writing, repairing, last_source, fresh_bytes)) = (network.shard, Default::default());
         let (files, is_starting) = (context.node.store.shard(shard), AtomicBool::new(true));
+        let state = State { lost: files.has_losses().then(Arc::default), ..State::default() }.into();
         let history = Arc::new(Self {
             shard,
             files,
@@ -166,6 +168,9 @@ impl ReplicaHistory {
 
     /// Like [`Self::note_snapshot`], for one that has replaced the machine. How much garbage that leaves is not known.
     pub(crate) fn note_installed(&self, index: u64, bytes: u64, roots: Roots, is_received: bool) {
+        if !is_received && !roots.tails.is_empty() {
+            self.files.check_inventory();
+        }
         self.note_snapshot(index, bytes, roots, self.garbage());
         let ((_, file_bytes), mut state) = (self.files.usage(), self.state.lock());
         // A restart reads no file, unless it has clearly interrupted a collection.
@@ -198,7 +203,22 @@ impl ReplicaHistory {
 
     pub(crate) fn failure(&self) -> Option<ReplicaError> {
         let state = self.state.lock();
-        state.awaited.clone().or_else(|| state.unrepaired.clone()).map(ReplicaError::HistoryDamaged)
+        let repairing = || {
+            self.files
+                .is_suspect()
+                .then(|| "history files are damaged or missing, and are being repaired".to_owned())
+        };
+        state
+            .awaited
+            .clone()
+            .or_else(|| state.unrepaired.clone())
+            .or_else(repairing)
+            .map(ReplicaError::HistoryDamaged)
+    }
+
+    /// `None` if there are none, and empty after a restart until they are located again.
+    pub(crate) fn lost_entries(&self) -> Option<Arc<[BlobLocation]>> {
+        self.state.lock().lost.clone()
     }
 
     /// Stops the node, as after any other failed write. On a full disk, the caller tries again later.

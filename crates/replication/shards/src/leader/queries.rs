@@ -81,12 +81,18 @@ async fn answer_on_clone(
             }
             Ok((lookups, outcome))
         }
-        Err(ReadColdError::Lost(_, blob)) => {
-            // The other replicas may lack it only because it has been replaced since.
-            let (clone, blobs) = replica.with_pinned(|machine: &Machine| machine.clone_for(query));
+        Err(ReadColdError::Lost(clone, blob)) => {
+            // Until the replica has found out how far the damage goes, the router retries. The blob may also be missing only
+            // because it has been replaced since.
             let found = blobs.read(clone, move |clone, blobs| Ok(clone.locate(blob, blobs))).await;
-            let Ok((_, Some(lost))) = found else { return Err(Refusal::Overloaded) };
-            Ok((Tally::default(), Outcome::Rejected(Rejection::EntriesDamaged(lost.first, lost.last))))
+            let (Ok((_, Some(found))), Some(lost)) = (found, replica.lost_entries()) else {
+                return Err(Refusal::Overloaded);
+            };
+            let around = lost
+                .iter()
+                .find(|lost| lost.key == found.key && lost.first <= found.first && found.last <= lost.last);
+            let around = around.ok_or(Refusal::Overloaded)?;
+            Ok((Tally::default(), Outcome::Rejected(Rejection::EntriesDamaged(around.first, around.last))))
         }
         Err(ReadColdError::Unavailable) => Err(Refusal::Overloaded),
     }

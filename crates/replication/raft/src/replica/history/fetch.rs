@@ -26,6 +26,8 @@ use crate::offload::offload;
 
 /// How many blobs one call asks for. What it brings becomes a file, so an interruption loses no more than this.
 const REQUEST_BLOBS_MAX: usize = 4096;
+/// How many missing blobs are remembered: those of about 4 GB.
+const GAPS_MAX: usize = 1 << 20;
 /// How long a peer may take for each message. Before the first, it may have to write out.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -36,6 +38,13 @@ pub(crate) struct Unrepaired {
     pub(crate) is_certain: bool,
     /// The greatest index after the last applied log entry.
     pub(crate) applied_next: u64,
+}
+
+/// The blobs that are still missing after all replicas were asked.
+pub(super) struct Gaps {
+    pub(super) blobs: BTreeSet<BlobRef>,
+    /// See [`Unrepaired::is_certain`].
+    pub(super) is_certain: bool,
 }
 
 /// While this exists, no file is removed for being ahead of the machine.
@@ -69,24 +78,21 @@ impl ReplicaHistory {
         if mutants::is_on(Mutant::ResumeFromOlderSnapshot) {
             after = self.files.last_id();
         }
-        match self.complete(roots, after, Purpose::Fill(sender)).await? {
-            Some((_, Unrepaired { is_certain: false, .. })) => {
-                Err(Status::unavailable("no replica has sent some blobs of the snapshot"))
-            }
-            lost => {
-                lost.inspect(|_| self.request_repair());
-                Ok(fill)
-            }
+        let gaps = self.complete(roots, after, Purpose::Fill(sender)).await?;
+        if !gaps.is_certain {
+            return Err(Status::unavailable("no replica has sent some blobs of the snapshot"));
         }
+        gaps.blobs.first().into_iter().for_each(|blob| self.files.report_absent(*blob));
+        Ok(fill)
     }
 
-    /// Fetches every cold blob of the machine that has no intact copy here. Returns one that no replica has sent.
-    pub(super) async fn repair_all(self: &Arc<Self>) -> Result<Option<BlobRef>, Status> {
+    /// Fetches every cold blob of the machine that has no intact copy here. Returns those that no replica has sent.
+    pub(super) async fn repair_all(self: &Arc<Self>) -> Result<Gaps, Status> {
         // What is fresh may not be in a file.
         let (fork, _pinned) = self.pinned(StateMachine::fork);
         let fork = self.write_out(fork).await.map_err(|error| self.write_failed(error))?;
         let roots = offload(move || fork.roots()).await.map_err(internal)?;
-        Ok(self.complete(roots, BlobId::default(), Purpose::Repair).await?.map(|(blob, _)| blob))
+        self.complete(roots, BlobId::default(), Purpose::Repair).await
     }
 
     /// Fetches one blob that could not be read.
@@ -99,25 +105,21 @@ impl ReplicaHistory {
         self.fetch(&mut BTreeSet::from([blob]), Purpose::Read).await
     }
 
-    /// Returns a blob that is still missing, if there is one.
-    async fn complete(
-        &self,
-        roots: Roots,
-        after: BlobId,
-        purpose: Purpose,
-    ) -> Result<Option<(BlobRef, Unrepaired)>, Status> {
+    async fn complete(&self, roots: Roots, after: BlobId, purpose: Purpose) -> Result<Gaps, Status> {
         let blocks_of = self.cell.kind.blocks_of;
         let mut marker = offload(move || Marker::new(roots, after, blocks_of)).await.map_err(internal)?;
-        let mut lost = None;
-        loop {
+        let mut gaps = Gaps { blobs: BTreeSet::new(), is_certain: true };
+        while gaps.is_certain || purpose == Purpose::Repair {
             let files = Arc::clone(&self.files);
             let marking =
                 offload(move || (marker.next_window(&files).map(|window| files.missing_of(window)), marker));
             let missing;
             (missing, marker) = marking.await.map_err(internal)?;
             let Some(missing) = missing else {
-                let unread = Unrepaired { is_certain: lost.is_some(), applied_next: 0 };
-                return Ok(lost.or(marker.unreadable_section().map(|section| (section, unread))));
+                // A section may have turned out damaged only when it was read.
+                gaps.is_certain &=
+                    marker.unreadable_sections().filter(|section| gaps.blobs.insert(*section)).count() == 0;
+                break;
             };
             match purpose {
                 Purpose::Fill(sender) if missing.is_empty() => {
@@ -126,14 +128,15 @@ impl ReplicaHistory {
                 Purpose::Fill(_) => {}
                 _ => missing.first().into_iter().for_each(|blob| self.files.report_absent(*blob)),
             }
-            let mut missing = BTreeSet::from_iter(missing);
+            let files = Arc::clone(&self.files);
+            let salvaged = offload(move || files.salvage(missing)).await.map_err(internal)?;
+            let mut missing = salvaged.map_err(|error| self.write_failed(error))?;
             if let Err(unrepaired) = self.fetch(&mut missing, purpose).await {
-                lost = missing.first().map(|blob| (*blob, unrepaired));
-                if !unrepaired.is_certain && purpose != Purpose::Repair {
-                    return Ok(lost);
-                }
+                gaps.is_certain &= unrepaired.is_certain;
+                gaps.blobs.extend(missing.into_iter().take(GAPS_MAX.saturating_sub(gaps.blobs.len())));
             }
         }
+        Ok(gaps)
     }
 
     /// Asks each other replica in turn, and removes what it gets from `missing`.

@@ -8,10 +8,14 @@ use rivermark_store::StoreError;
 use tokio::time::Instant;
 
 use super::ReplicaHistory;
+use super::fetch::Gaps;
+use super::reading::describe;
 use crate::offload::offload;
 use crate::ticker::Ticker;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often to look for files that somebody has removed.
+const LISTING_INTERVAL: Duration = Duration::from_secs(5);
 /// A repair or a collection reads all sections. If it is not urgent, the pause after it is this many times as long.
 const PAUSE_FACTOR: u32 = 20;
 const REPAIR_PAUSE_MIN: Duration = Duration::from_secs(2);
@@ -78,7 +82,14 @@ impl Maintenance {
     /// Runs until the replica stops.
     pub(crate) async fn run(mut self, ticker: Ticker) {
         let (mut checks, stopping) = (ticker.ticks(CHECK_INTERVAL), self.history.stopping.clone());
+        let mut next_listing = Instant::now() + LISTING_INTERVAL;
         while stopping.run_until_cancelled(checks.tick()).await.is_some() {
+            if Instant::now() >= next_listing && self.history.files.usage().0 > 0 {
+                let files = Arc::clone(&self.history.files);
+                // It fails only if the runtime is shutting down.
+                let _ = offload(move || files.check_names()).await;
+                next_listing = Instant::now() + LISTING_INTERVAL;
+            }
             stopping.run_until_cancelled(self.repair_if_due()).await;
             self.collect_if_due().await;
             self.retire_strays();
@@ -94,37 +105,60 @@ impl Maintenance {
     }
 
     async fn repair_if_due(&mut self) {
-        let (history, began) = (&self.history, Instant::now());
-        let has_damage = history.files.has_damaged_files();
+        let (history, began) = (Arc::clone(&self.history), Instant::now());
+        let (suspicions, has_damage) =
+            (history.files.suspicions(), history.files.is_suspect() || history.files.has_damaged_files());
         if began < self.next_repair || !(std::mem::take(&mut history.state.lock().wants_repair) || has_damage)
         {
             return;
         }
-        let unrepaired = match history.repair_all().await {
-            Ok(None) => None,
-            Ok(Some(blob)) => {
-                history.request_repair();
-                history
-                    .describe(blob)
-                    .await
-                    .map(|what| format!("{what} are damaged, and no other replica has sent them"))
+        match history.repair_all().await {
+            Ok(gaps) if gaps.blobs.is_empty() => {
+                self.change_files(move |files| {
+                    if files.has_losses() {
+                        files.record_losses(false)?;
+                    }
+                    Ok(files.clear_suspicions(suspicions)?)
+                })
+                .await;
+                let mut state = history.state.lock();
+                (state.unrepaired, state.lost) = Default::default();
+                // The latest snapshot may need damaged blobs that the machine no longer does. A collection replaces damaged files.
+                state.wants_snapshot |= has_damage;
+                state.must_collect |= has_damage;
             }
+            Ok(gaps) => self.report(gaps).await,
             Err(_) => {
+                // Writes must not wait for a repair that fails: it may need them to free disk space.
+                history.state.lock().lost.take_if(|lost| lost.is_empty());
                 history.request_repair();
-                history.state.lock().unrepaired.clone()
             }
+        }
+        self.next_repair =
+            Instant::now() + (began.elapsed() * PAUSE_FACTOR).clamp(REPAIR_PAUSE_MIN, REPAIR_PAUSE_MAX);
+    }
+
+    async fn report(&self, Gaps { blobs, is_certain }: Gaps) {
+        let history = &self.history;
+        let locations: Arc<[_]> = history.locate(blobs).await.into();
+        // Entries that were lost stay so while a replica does not answer.
+        let known = history.lost_entries();
+        let is_lost = is_certain || known.is_some();
+        if is_certain && known.as_ref() != Some(&locations) {
+            self.change_files(|files| Ok(files.record_losses(true)?)).await;
+        }
+        let cause = if is_certain {
+            "are damaged on every replica"
+        } else {
+            "are damaged, and no other replica has sent them"
         };
-        let mut state = history.state.lock();
+        let (unrepaired, mut state) =
+            (describe(&locations).map(|what| format!("{what} {cause}")), history.state.lock());
         if let Some(what) = unrepaired.as_ref().filter(|_| unrepaired != state.unrepaired) {
             tracing::error!(shard = %history.shard, "{what}");
         }
-        // The latest snapshot may need damaged blobs that the machine no longer does. A collection replaces damaged files.
-        if !state.wants_repair && (has_damage || history.files.take_has_missed()) {
-            (state.wants_snapshot, state.must_collect) = (true, true);
-        }
-        state.unrepaired = unrepaired;
-        self.next_repair =
-            Instant::now() + (began.elapsed() * PAUSE_FACTOR).clamp(REPAIR_PAUSE_MIN, REPAIR_PAUSE_MAX);
+        state.lost = (is_lost && !locations.is_empty()).then_some(locations);
+        (state.unrepaired, state.wants_repair) = (unrepaired, true);
     }
 
     async fn collect_if_due(&mut self) {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use rivermark_commands::{BlobResult, Blobs, MissingBlob, StateMachine};
+use rivermark_commands::{BlobLocation, BlobResult, Blobs, MissingBlob, StateMachine};
 use rivermark_history::{Pin, ShardHistory};
 use rivermark_types::BlobRef;
 use tokio::runtime::Handle;
@@ -114,10 +114,9 @@ impl ReplicaHistory {
         let repairing = async {
             while let Err(Unrepaired { applied_next, .. }) = self.repair_blob(blob).await {
                 if self.state.lock().awaited.is_none() {
-                    let what = format!(
-                        "log entry {index} waits for {}",
-                        self.describe(blob).await.unwrap_or_else(|| "entries".to_owned())
-                    );
+                    let what =
+                        describe(&self.locate([blob].into()).await).unwrap_or_else(|| "entries".to_owned());
+                    let what = format!("the shard applies nothing, because log entry {index} needs {what}");
                     tracing::error!(shard = %self.shard, "{what}, which are damaged here and which no replica has sent");
                     self.state.lock().awaited = Some(what);
                 }
@@ -145,12 +144,12 @@ impl ReplicaHistory {
         self.state.lock().awaited.is_some()
     }
 
-    /// The key and the ids of a blob, for people. `None` if the machine no longer needs it.
-    pub(super) async fn describe(self: &Arc<Self>, blob: BlobRef) -> Option<String> {
+    /// The entries of those blobs that the machine needs, in the order of keys.
+    pub(super) async fn locate(self: &Arc<Self>, wanted: BTreeSet<BlobRef>) -> Vec<BlobLocation> {
         let (fork, blobs) = self.pinned(StateMachine::fork);
-        let found = offload(move || fork.locate(blob, &blobs)).await.ok()??;
-        let (name, database) = (found.key.name().escape_ascii(), found.key.database().get());
-        Some(format!("entries {} to {} of \"{name}\" in database {database}", found.first, found.last))
+        let mut found = offload(move || fork.locate_all(&wanted, &blobs)).await.unwrap_or_default();
+        found.sort_by(|one, other| one.key.cmp(&other.key));
+        found
     }
 
     /// Reads the machine, and pins its cold blobs.
@@ -162,6 +161,21 @@ impl ReplicaHistory {
             (read(machine), PinnedBlobs { history: Arc::clone(self), _pin: self.files.pin() })
         })
     }
+}
+
+/// Names the first of these ranges, for people.
+pub(super) fn describe(locations: &[BlobLocation]) -> Option<String> {
+    let BlobLocation { key, first, last } = locations.first()?;
+    let others = if locations.len() > 1 {
+        format!(" (the first of {} ranges)", locations.len())
+    } else {
+        String::new()
+    };
+    Some(format!(
+        "entries {first} to {last} of \"{}\" in database {}{others}",
+        key.name().escape_ascii(),
+        key.database().get()
+    ))
 }
 
 /// The cold blobs of a machine at one moment. Their files stay until this is dropped.

@@ -23,6 +23,9 @@ const RETRY_AFTER: Duration = Duration::from_secs(10);
 /// A shard that has applied nothing for this long is idle.
 const IDLE_AFTER: Duration = Duration::from_secs(10);
 
+/// How long deleted entries wait for a snapshot on a shard that is neither idle nor busy.
+const GARBAGE_WAIT: Duration = Duration::from_secs(30);
+
 pub(crate) struct SnapshotScheduler {
     pub(crate) shard: ShardId,
     pub(crate) raft: Raft,
@@ -43,6 +46,7 @@ impl SnapshotScheduler {
         // for example because the disk was full.
         let mut requested = None;
         let (mut applied, mut applied_at) = (None, Instant::now());
+        let mut garbage_since = Instant::now();
         let policy = Policy { log_bytes: self.log_bytes, node: self.node };
         loop {
             tokio::select! {
@@ -53,11 +57,15 @@ impl SnapshotScheduler {
             if std::mem::replace(&mut applied, log.applied) != log.applied {
                 applied_at = Instant::now();
             }
-            log.is_idle = applied_at.elapsed() >= IDLE_AFTER;
+            if pressure.garbage == 0 {
+                garbage_since = Instant::now();
+            }
+            (log.is_idle, log.has_old_garbage) =
+                (applied_at.elapsed() >= IDLE_AFTER, garbage_since.elapsed() >= GARBAGE_WAIT);
             let is_done = requested
                 .is_none_or(|(index, at)| index <= log.snapshot || Instant::elapsed(&at) >= RETRY_AFTER);
             if is_done && policy.is_due(&log, &pressure) {
-                requested = Some((log.applied, Instant::now()));
+                (requested, garbage_since) = (Some((log.applied, Instant::now())), Instant::now());
                 if self.raft.trigger().snapshot().await.is_err() {
                     return;
                 }
@@ -79,7 +87,7 @@ impl SnapshotScheduler {
         let metrics = metrics.borrow_watched();
         let (applied, snapshot) =
             (metrics.last_applied.map(|id| id.index), metrics.snapshot.map(|id| id.index));
-        LogStats { applied, snapshot, first, last, bytes, pinned, is_idle: false }
+        LogStats { applied, snapshot, first, last, bytes, pinned, ..LogStats::default() }
     }
 }
 
@@ -107,8 +115,19 @@ impl Policy {
         if uncovered >= due.max(for_fresh) || garbage >= due.max(footprint.fresh) || self.pins_others(log) {
             return true;
         }
+        let least = last_bytes
+            .saturating_mul(LOG_PER_SNAPSHOT)
+            .max(footprint.fresh)
+            .max(self.log_bytes / IDLE_DIVISOR);
+        if log.has_old_garbage && garbage > least {
+            return true;
+        }
         // The snapshot may be large only because of streams that are gone.
         let cost = last_bytes.min(footprint.stored);
+        // Without entries it frees every history file, and leaves none that would make another one due.
+        if footprint.cold + footprint.fresh == 0 && garbage > cost {
+            return true;
+        }
         let freed = uncovered + garbage + log.pinned + (last_bytes - cost);
         let is_worthwhile =
             freed > cost.max(self.log_bytes / IDLE_DIVISOR) || garbage > footprint.cold.max(cost);
@@ -145,6 +164,7 @@ struct LogStats {
     /// The size of the full segments that this shard keeps.
     pinned: u64,
     is_idle: bool,
+    has_old_garbage: bool,
 }
 
 impl LogStats {
@@ -220,6 +240,12 @@ mod tests {
             [6399, 6400].map(|garbage| POLICY.is_due(&log_of(1), &SnapshotPressure { garbage, ..large })),
             [false, true]
         );
+        let slow = LogStats { has_old_garbage: true, ..log_of(1) };
+        assert_eq!(
+            [2000, 2001].map(|garbage| POLICY.is_due(&slow, &SnapshotPressure { garbage, ..large })),
+            [false, true]
+        );
+        assert_eq!([0, 1].map(|stored| POLICY.is_due(&log_of(1), &pressure(stored, 500, 10))), [true, false]);
         let mut scattered = large;
         scattered.footprint.fresh = 20_000;
         assert_eq!([9900, 10_000].map(|bytes| POLICY.is_due(&log_of(bytes), &scattered)), [false, true]);

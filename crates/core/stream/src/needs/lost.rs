@@ -1,0 +1,164 @@
+//! Keeps commands out of the log that would need entries which no replica can read. Once committed, such a command stops its
+//! shard, because no replica can apply or skip it.
+//!
+//! The leader decides by a state that lacks the batches in flight, so it also refuses what would need them soon: a group that
+//! has yet to pass the lost entries gets none at all.
+
+use rivermark_commands::command::{
+    CopyKey, InboxMessage, OutboxCommand, References, Rename, Step, Transaction, Trim, TrimKeep,
+    TrimPrecision,
+};
+use rivermark_commands::query::Direction;
+use rivermark_commands::{BlobLocation, Blobs, CachedOnly, Command, Part, PartBuilder, Rejection};
+use rivermark_types::limits::{BATCH_COMMANDS_MAX, BATCHES_IN_FLIGHT_MAX};
+use rivermark_types::{EntryId, StreamKey};
+
+use super::demand::{Demand, Demands};
+use crate::machine::Machine;
+use crate::queries::View;
+use crate::stream::Stream;
+use crate::stream::entries::Span;
+use crate::stream::section::Summary;
+use crate::stream::trim::removed_max;
+
+/// How many entries the batches in flight may add.
+const IN_FLIGHT_MAX: u64 = (BATCHES_IN_FLIGHT_MAX * BATCH_COMMANDS_MAX) as u64;
+
+impl Machine {
+    /// The part with [`Command::Refused`] in place of each command, or step of a transaction, that may need lost entries.
+    /// `lost` is in the order of keys. The part must be valid.
+    pub fn refuse_lost(&self, part: &Part, lost: &[BlobLocation], blobs: &dyn Blobs) -> Part {
+        let blobs = CachedOnly(blobs);
+        let screen = Screen { view: self.view(self.last_stamp, &blobs), lost };
+        let mut screened = PartBuilder::new(part.session, part.first_sequence, part.acknowledged_below);
+        for command in part.iter().flatten() {
+            if let Step::Command(command) = screen.step(Step::Command(command)) {
+                screened.push(&command);
+            }
+        }
+        screened.finish()
+    }
+}
+
+struct Screen<'a> {
+    view: View<'a>,
+    lost: &'a [BlobLocation],
+}
+
+impl Screen<'_> {
+    /// A command stays a command.
+    fn step(&self, mut step: Step) -> Step {
+        match &mut step {
+            Step::Command(Command::Transaction(transaction)) => self.transaction(transaction),
+            Step::Command(Command::Outbox(command)) => match &mut **command {
+                OutboxCommand::Post { own, .. } => self.transaction(own),
+                OutboxCommand::Receive { part, .. }
+                | OutboxCommand::Deliver { message: InboxMessage::Part(part), .. } => {
+                    if let Ok(mut transaction) = Transaction::unpack(part) {
+                        self.transaction(&mut transaction);
+                        *part = transaction.pack();
+                    }
+                }
+                _ => {}
+            },
+            _ => {
+                if let Some(lost) = self.needed_by(&step) {
+                    return Step::Command(Command::Refused(Rejection::EntriesDamaged(lost.first, lost.last)));
+                }
+            }
+        }
+        step
+    }
+
+    fn transaction(&self, transaction: &mut Transaction) {
+        transaction.steps =
+            std::mem::take(&mut transaction.steps).into_iter().map(|step| self.step(step)).collect();
+    }
+
+    fn needed_by(&self, step: &Step) -> Option<&BlobLocation> {
+        // Under another key, the entries would not be known as lost.
+        if let Step::Command(Command::Rename(Rename { from, .. }) | Command::Copy(CopyKey { from, .. })) =
+            step
+        {
+            return self.lost_of(from, |_, _| true);
+        }
+        let mut demands = Demands::of_step(&self.view, step).by_key.into_iter();
+        demands.find_map(|(key, demand)| self.lost_of(key, |stream, lost| self.needs(stream, &demand, lost)))
+    }
+
+    fn lost_of(
+        &self,
+        key: &StreamKey,
+        is_needed: impl Fn(&Stream, &BlobLocation) -> bool,
+    ) -> Option<&BlobLocation> {
+        let stream = self.view.get(key).filter(|stream| stream.entries.blocks.totals().cold_bytes > 0)?;
+        let from_key = &self.lost[self.lost.partition_point(|lost| lost.key < *key)..];
+        let mut of_key = from_key.iter().take_while(|lost| lost.key == *key);
+        of_key.find(|lost| lost.last >= stream.first_id() && is_needed(stream, lost))
+    }
+
+    fn needs(&self, stream: &Stream, demand: &Demand<'_>, lost: &BlobLocation) -> bool {
+        let (blocks, range) = (&stream.entries.blocks, lost.first..=lost.last);
+        let has_tail = blocks
+            .tail()
+            .is_some_and(|tail| tail.block.fresh().is_none() && range.contains(&tail.first_live));
+        let has_last_section =
+            blocks.summaries().next_back().is_some_and(|(_, last)| may_be_lost(last, lost));
+        let reads = |span: &Span| match span {
+            Span { from: EntryId::MIN, count: 1, direction: Direction::Forward, .. } => {
+                lost.first <= stream.first_id()
+            }
+            Span { to: EntryId::MAX, count: 1, direction: Direction::Backward, .. } => has_tail,
+            _ => span.from <= lost.last && lost.first <= span.to,
+        };
+        let has_pending = |name| {
+            stream
+                .group(name)
+                .is_some_and(|group| group.pending.range(&lost.first, &lost.last).next().is_some())
+        };
+        demand.reads_everything
+            || (has_tail && (demand.changes_tail || demand.last_id.is_some_and(|id| id < lost.last)))
+            || (has_last_section && (demand.changes_tail || demand.deleted > 0))
+            || demand.ids.iter().any(|ids| ids.iter().any(|id| range.contains(id)))
+            || demand.spans.iter().any(reads)
+            || demand
+                .deliveries
+                .keys()
+                .any(|name| stream.group(name).is_some_and(|group| group.last_id < lost.last))
+            || demand.pending_reads.iter().any(|(name, _)| has_pending(name))
+            || demand.trims.iter().any(|(trim, _)| self.trim_needs(stream, trim, lost))
+    }
+
+    fn trim_needs(&self, stream: &Stream, trim: &Trim, lost: &BlobLocation) -> bool {
+        // These counts may be too high, never too low.
+        let count = |from, to| stream.entries.count_between(from, to, u64::MAX, self.view.blobs);
+        let (up_to_last, from_first) = (count(EntryId::MIN, lost.last), count(lost.first, EntryId::MAX));
+        let (ends_before, ends_after) = match trim.keep {
+            TrimKeep::MinId(min) => (min <= lost.first, min > lost.last),
+            TrimKeep::MaxLength(max) => {
+                let kept =
+                    if trim.references == References::Acknowledged { stream.length() } else { from_first };
+                (kept + IN_FLIGHT_MAX <= max, stream.length() - up_to_last >= max)
+            }
+        };
+        let has_section = stream
+            .entries
+            .blocks
+            .summaries_from(&lost.first)
+            .take(2)
+            .any(|summary| may_be_lost(summary, lost));
+        let is_unread = trim.references == References::Keep
+            && match trim.precision {
+                TrimPrecision::Exact => ends_after,
+                TrimPrecision::Blocks { .. } => {
+                    !has_section || (ends_after && removed_max(trim, self.view.settings) >= up_to_last)
+                }
+            };
+        !ends_before && !is_unread
+    }
+}
+
+/// If all its entries are lost, that may be because the section itself is.
+fn may_be_lost(summary: &Summary, lost: &BlobLocation) -> bool {
+    summary.section.fresh().is_none() && lost.first <= summary.first_live && summary.last <= lost.last
+}
