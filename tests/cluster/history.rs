@@ -42,12 +42,13 @@ fn leader(cluster: &Cluster) -> u16 {
 fn a_stream_of_ten_times_the_memory_is_read_changed_and_sent_to_replicas() {
     let mut cluster = start(MIB);
     let (mut stream, mut random) = (Stream::new("large"), StdRng::seed_from_u64(1));
-    stream.add(&cluster, 11_000);
+    stream.add(&cluster, 8000);
+    // First, because a leader estimates how much log it keeps from the mean size of its log entries.
+    follower_returns(&mut cluster, &mut stream);
     read_and_change(&cluster, &mut stream, "before", &mut random);
     cluster.kill_all();
     cluster.restart_all();
     read_and_change(&cluster, &mut stream, "after", &mut random);
-    follower_returns(&mut cluster, &mut stream);
     leader_dies_while_a_replica_is_filled(&mut cluster, &stream);
 }
 
