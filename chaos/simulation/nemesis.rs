@@ -172,7 +172,7 @@ fn lose_disk(world: &mut World, interrupts_filling: bool) {
     if !world.is_down(index) && can_lose_disk(&world.machines, index) {
         world.lose_disk(index);
         if interrupts_filling {
-            world.arm_power_cut(index, Trigger::Create);
+            world.arm_power_cut(index, Trigger::Fill);
         }
     }
 }

@@ -79,8 +79,9 @@ impl World {
     /// Advances time by one tick. Returns whether the clients are done.
     ///
     /// # Errors
-    /// The clients have failed.
+    /// The clients have failed, or a node has shown a violation.
     pub fn step(&mut self) -> Result<bool, String> {
+        self.machines.iter().find_map(|machine| machine.violation()).map_or(Ok(()), Err)?;
         determinism::set_elapsed(self.now());
         self.sim.step().map_err(|error| error.to_string())
     }
@@ -165,7 +166,8 @@ impl World {
         self.kill_process(index, unsynced);
     }
 
-    /// Makes the power of a machine fail during one of its next operations on history files, even after a restart.
+    /// Makes the power of a machine fail during one of its next operations on history files, even after a restart. An earlier
+    /// cut that has not happened yet stays.
     pub fn arm_power_cut(&mut self, index: usize, trigger: Trigger) {
         if *self.machines[index].power_cut.lock() == PowerCut::None {
             let cut = PowerCut::random(trigger, &mut self.random);

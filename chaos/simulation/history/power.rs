@@ -11,6 +11,7 @@ use rand::rngs::StdRng;
 use rivermark_fs::{File, FileSystem, SimulatedFileSystem};
 
 use super::files;
+use crate::cluster::DATA_DIRECTORY;
 
 /// Enough to write a history file, and then to publish a snapshot or to remove the files that it replaces.
 const OPERATIONS_MAX: u64 = 12;
@@ -20,6 +21,8 @@ const OPERATIONS_MAX: u64 = 12;
 pub enum Trigger {
     /// Begins a file, to write out, to fill a replica, to rewrite or to merge.
     Create,
+    /// Begins a file while a received snapshot waits for its blobs.
+    Fill,
     /// Collects a file.
     Remove,
 }
@@ -35,10 +38,13 @@ pub enum PowerCut {
 }
 
 impl PowerCut {
+    /// Leaves a replica with the first file of a fill, and without the rest.
+    pub const AMID_FILL: Self = Self::Armed { trigger: Trigger::Fill, skips: 1, operation: 1 };
+
     pub fn random(trigger: Trigger, random: &mut StdRng) -> Self {
         Self::Armed {
             trigger,
-            skips: random.random_range(0..4),
+            skips: random.random_range(0..3),
             operation: random.random_range(1..=OPERATIONS_MAX),
         }
     }
@@ -56,7 +62,12 @@ impl TriggeringDisk {
         let mut cut = self.cut.lock();
         let PowerCut::Armed { trigger, skips, operation } = &mut *cut else { return };
         // A killed process still runs its destructors, on a disk that is off.
-        if *trigger != next || !path.starts_with(files::directory()) || self.disk.is_powered_off() {
+        if !path.starts_with(files::directory()) || self.disk.is_powered_off() {
+            return;
+        }
+        if *trigger != next
+            && !((*trigger, next) == (Trigger::Fill, Trigger::Create) && self.is_receiving_snapshot(path))
+        {
             return;
         }
         if *skips > 0 {
@@ -65,6 +76,14 @@ impl TriggeringDisk {
         }
         self.disk.cut_power_at(self.disk.operations() + *operation);
         *cut = PowerCut::Triggered;
+    }
+
+    /// A replica begins its own snapshots only after it has written out, so an unfinished one is from a leader.
+    fn is_receiving_snapshot(&self, history_file: &Path) -> bool {
+        let shard = history_file.parent().and_then(Path::file_name).unwrap_or_default();
+        let snapshots =
+            self.disk.list(&Path::new(DATA_DIRECTORY).join("snapshots").join(shard)).unwrap_or_default();
+        snapshots.iter().any(|path| path.extension().is_some_and(|extension| extension == "tmp"))
     }
 }
 

@@ -10,7 +10,7 @@ use rivermark_fs::{FileSystem, Unsynced};
 use rivermark_raft::ReplicaStatus;
 use rivermark_types::ShardId;
 
-use super::{ScenarioResult, expect, is_healthy, replicas, wait, wait_for};
+use super::{ScenarioResult, expect, is_healthy, leaders, replicas, wait_for};
 use crate::history::files::{Frame, HistoryFile};
 use crate::history::power::{PowerCut, Trigger};
 use crate::world::{Repair, World};
@@ -19,7 +19,7 @@ const CUTS_PER_TRIGGER: usize = 3;
 /// Long enough for a node to start, and to begin a file or remove one.
 const CUT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Long enough for the others to purge the log that a node needs.
-const AWAY_FOR: Duration = Duration::from_secs(2);
+const AWAY_MAX: Duration = Duration::from_secs(6);
 const ROT_ROUNDS: usize = 2;
 
 /// One node loses power while it writes out and while it collects. Then it stays away, or loses its disk, and loses power
@@ -32,18 +32,32 @@ pub(super) fn cut_power_again_and_again(world: &mut World) -> ScenarioResult {
         world.lose_disk(index);
     } else {
         world.go_down(index, Unsynced::Random);
-        wait(world, AWAY_FOR)?;
+        wait_for(world, AWAY_MAX, |world| needs_snapshots(world, index).then_some(()))?;
         world.repair(Repair::Start(index));
     }
-    cut_power(world, index, Trigger::Create)
+    *world.machines[index].power_cut.lock() = PowerCut::AMID_FILL;
+    cut_power(world, index, Trigger::Fill)
 }
 
+/// Whether the leaders of a machine's stream shards have purged the log entries that it lacks.
+fn needs_snapshots(world: &World, index: usize) -> bool {
+    let is_behind = |own: &ReplicaStatus| {
+        leaders(world).any(|(_, leader)| leader.shard == own.shard && leader.purged > own.last_log)
+    };
+    world.machines[index].replicas().iter().filter(|own| own.shard != ShardId::METADATA).all(is_behind)
+}
+
+/// Ends early if the node no longer does such work.
 fn cut_power(world: &mut World, index: usize, trigger: Trigger) -> ScenarioResult {
+    let has_happened =
+        |world: &World| (*world.machines[index].power_cut.lock() == PowerCut::None).then_some(());
     for _ in 0..CUTS_PER_TRIGGER {
         world.arm_power_cut(index, trigger);
-        wait_for(world, CUT_TIMEOUT, |world| {
-            (*world.machines[index].power_cut.lock() == PowerCut::None).then_some(())
-        })?;
+        if wait_for(world, CUT_TIMEOUT, has_happened)?.is_none() {
+            world.supervise();
+            world.machines[index].cancel_power_cut();
+            break;
+        }
     }
     Ok(())
 }

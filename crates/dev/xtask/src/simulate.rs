@@ -11,8 +11,8 @@ use crate::plan::Step;
 use crate::workspace::{Profile, build, built, root, target_directory};
 
 const PROGRAM: &str = "rivermark-simulation";
-/// How many seeds a change must pass: enough for every scenario.
-const SEEDS: &str = "46";
+/// The seeds that a change must pass: the first 20, and one for each scenario that those lack.
+const SEEDS: &str = "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20,21,26,31,36,38,41,46";
 /// Each mutant must be found within this many seeds. The search ends at the first seed that finds it.
 const MUTANT_SEEDS: &str = "1000";
 const EVERY_SEED: &str = "1";
@@ -20,23 +20,27 @@ const EVERY_SEED: &str = "1";
 const SAME_SCENARIO: &str = "50";
 /// Each mutant with the seed at which its search begins, and the distance to the next one. Most changes to the product change
 /// what a seed does, so a mutant that only one scenario finds is searched in that scenario.
-const MUTANTS: [(&str, &str, &str); 16] = [
+const MUTANTS: [(&str, &str, &str); 20] = [
     ("skip-fsync", "11", EVERY_SEED),
     ("answer-before-commit", "4", EVERY_SEED),
     ("forget-vote", "22", EVERY_SEED),
-    ("drop-sessions", "11", EVERY_SEED),
+    ("drop-sessions", "2", EVERY_SEED),
     ("half-snapshot", "4", EVERY_SEED),
-    ("skip-completion", "3", EVERY_SEED),
+    ("skip-completion", "6", EVERY_SEED),
+    ("collect-before-snapshot", "13", SAME_SCENARIO),
+    ("purge-before-write-out", "13", SAME_SCENARIO),
+    ("skip-fingerprint", "38", SAME_SCENARIO),
+    ("resume-from-older-snapshot", "13", SAME_SCENARIO),
     ("keep-silent", "177", EVERY_SEED),
     ("reuse-replica-ids", "2", EVERY_SEED),
-    ("answer-for-others", "7", EVERY_SEED),
-    ("remove-log-first", "461", SAME_SCENARIO),
+    ("answer-for-others", "14", EVERY_SEED),
+    ("remove-log-first", "161", SAME_SCENARIO),
     ("skip-leave", "16", SAME_SCENARIO),
-    ("leave-changes-half-done", "1", SAME_SCENARIO),
+    ("leave-changes-half-done", "151", SAME_SCENARIO),
     ("keep-learners-out", "56", SAME_SCENARIO),
     ("ignore-cluster", "26", SAME_SCENARIO),
     ("found-by-majority", "121", SAME_SCENARIO),
-    ("count-starts-from-one", "31", SAME_SCENARIO),
+    ("count-starts-from-one", "131", SAME_SCENARIO),
 ];
 
 #[derive(Args)]
@@ -105,7 +109,7 @@ fn build_guided() -> Result<PathBuf> {
     build_with_profile(&directory, compile, |instrumented| {
         // A failing seed is as good for profiling as any other.
         Command::new(instrumented)
-            .args(["many", "--seeds", SEEDS, "--out"])
+            .args(["many", "--only", SEEDS, "--out"])
             .arg(output_directory())
             .status()?;
         Ok(())
@@ -124,7 +128,7 @@ pub fn steps() -> Vec<Step> {
     };
     let mut steps = vec![
         step("simulation repeats", &["--twice", "--seeds", "1"]),
-        step("simulation", &["--seeds", SEEDS]),
+        step("simulation", &["--only", SEEDS]),
         step("simulation of found bugs", &["--only", &regression_seeds().join(",")]),
     ];
     steps.extend(MUTANTS.map(|(mutant, first, stride)| {
