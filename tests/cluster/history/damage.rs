@@ -38,6 +38,7 @@ fn damaged_history_is_repaired_from_peers_or_named() {
         ["history-damaged", stream.key].iter().all(|text| status.contains(text))
             && names_an_entry_near(&status, first)
     });
+    assert_a_group_is_refused_after_a_restart(&mut cluster, &stream);
 
     stream.trim_before(&cluster, last + 200);
     stream.verify(&cluster, 1);
@@ -140,4 +141,17 @@ fn assert_only_a_range_is_refused(cluster: &Cluster, stream: &mut Stream) -> (u6
         .assert_entries(&ok(&mut connection, &format!("XRANGE {key} {after} +")), stream.live.range(after..));
     assert_eq!(ok(&mut connection, &format!("XLEN {key}")), Reply::Integer(stream.live.len() as i64));
     (first, last)
+}
+
+/// If the nodes forgot the damage, the read would be committed and stop the shard.
+fn assert_a_group_is_refused_after_a_restart(cluster: &mut Cluster, stream: &Stream) {
+    ok(&mut cluster.connect(1), &format!("XGROUP CREATE {} late 0", stream.key));
+    for node in 0..NODES {
+        let (file, _) = stream.find(cluster, node, FLIPPED[0]).expect("an intact entry");
+        cluster.wait_until("the loss is recorded", |_| file.with_file_name("damaged").exists());
+    }
+    cluster.kill_all();
+    cluster.restart_all();
+    let reply = run(&mut cluster.connect(1), &format!("XREADGROUP GROUP late c STREAMS {} >", stream.key));
+    assert!(format!("{reply:?}").contains("are damaged on every replica"), "{reply:?}");
 }
