@@ -67,8 +67,8 @@ use crate::node::repair::{audit, failures, rollback_evidence};
 use crate::node::rpc::caller::RpcCaller;
 use crate::node::starter::ReplicaStarter;
 use crate::offload::offload;
-use crate::replica::ReplicaContext;
 use crate::replica::apply::Observers;
+use crate::replica::engine::ReplicaContext;
 use crate::replica::history::HistoryContext;
 use crate::replica::network::ReplicaNetwork;
 use crate::runtime::spawn;
@@ -261,7 +261,7 @@ impl RaftNode {
                 cluster: self.view.id(),
                 watermarks: Arc::clone(&self.directory.watermarks),
                 histories: Arc::clone(&self.directory.histories),
-                node_history: Arc::clone(&self.directory.history),
+                pin_snapshot: self.directory.history.snapshot_pinner(),
                 quorum_evidence: Arc::default(),
                 snapshot_transfers: Arc::default(),
                 was_rolled_back: Arc::default(),

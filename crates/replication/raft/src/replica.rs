@@ -16,6 +16,7 @@ pub(crate) mod history;
 pub(crate) mod leadership;
 pub(crate) mod leadership_task;
 pub(crate) mod legacy_promise;
+pub(crate) mod machine_cell;
 pub(crate) mod membership;
 pub(crate) mod mutant_faults;
 pub(crate) mod network;
@@ -32,35 +33,34 @@ pub(crate) mod watermarks;
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
 use openraft::impls::EmptyNode;
 use parking_lot::Mutex;
-use rivermark_commands::{BlobLocation, Blobs, MachineKind, PartOutcome, StateMachine};
+use rivermark_commands::{BlobLocation, Blobs, PartOutcome, StateMachine};
 use rivermark_raft_log::{RaftLog, ShardLog};
-use rivermark_store::SnapshotStore;
 use rivermark_types::{LogIndex, NodeId, ReplicaId, ShardId, UnixMillis};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::clocks::Clocks;
-use crate::error::{FatalError, ProposeError, ReadError, ReplicaError};
+use crate::error::{ProposeError, ReadError, ReplicaError};
 use crate::mutants::{self, Mutant};
-use crate::replica::apply::{MachineCell, Observers, Raft};
+use crate::replica::apply::Raft;
 use crate::replica::data::check_history;
 use crate::replica::divergence::history::Divergence;
 use crate::replica::election_clock::ElectionClock;
-use crate::replica::engine::Engine;
+use crate::replica::engine::{Engine, ReplicaContext};
+use crate::replica::history::ReplicaHistory;
 use crate::replica::history::maintenance::Maintenance;
 use crate::replica::history::reading::PinnedBlobs;
-use crate::replica::history::{HistoryContext, ReplicaHistory};
 use crate::replica::leadership::Leadership;
 use crate::replica::leadership_task::LeadershipTask;
+use crate::replica::machine_cell::MachineCell;
 use crate::replica::membership::lag_tracker::LagTracker;
 use crate::replica::network::ReplicaNetwork;
 use crate::replica::propose::plan::Plan;
@@ -70,33 +70,10 @@ use crate::replica::read::{ReadQueue, Reader, Round};
 use crate::replica::snapshot::scheduler::SnapshotScheduler;
 use crate::replica::stamps::Stamps;
 use crate::runtime::spawn;
-use crate::ticker::Ticker;
-use crate::timing::Timing;
 use crate::type_config::LogId;
 
 /// If a leader has not heard from a majority for longer than this, another leader may have been elected.
 const QUORUM_CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The node's resources that each of its replicas uses.
-#[derive(Clone)]
-pub(crate) struct ReplicaContext {
-    pub(crate) node: NodeId,
-    pub(crate) clocks: Arc<Clocks>,
-    pub(crate) timing: Timing,
-    pub(crate) ticker: Ticker,
-    pub(crate) is_cpu_starved: Arc<AtomicBool>,
-    pub(crate) log: RaftLog,
-    pub(crate) snapshots: SnapshotStore,
-    pub(crate) history: HistoryContext,
-    pub(crate) snapshot_log_bytes: u64,
-    /// The machine of the metadata shard.
-    pub(crate) metadata: MachineKind,
-    /// The machine of every other shard.
-    pub(crate) streams: MachineKind,
-    pub(crate) observers: Observers,
-    pub(crate) network: ReplicaNetwork,
-    pub(crate) on_fatal: Arc<dyn Fn(FatalError) + Send + Sync>,
-}
 
 /// A shard's replica on this node.
 pub struct Replica {

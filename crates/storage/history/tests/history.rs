@@ -25,7 +25,7 @@ fn name(id: u64) -> BlobRef {
 /// Runs of fifty compress, and do not, in turn.
 fn block(id: u64) -> Bytes {
     let noise = |at: u64| (name(id * 1000 + at).fingerprint.wrapping_pow(3) >> 56) as u8;
-    (0..100).map(|at| if id / 50 % 2 == 0 { noise(at) } else { id as u8 }).collect()
+    (0..100).map(|at| if (id / 50).is_multiple_of(2) { noise(at) } else { id as u8 }).collect()
 }
 
 fn blocks_of(section: &Bytes) -> Option<Vec<BlobRef>> {

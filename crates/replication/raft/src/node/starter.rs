@@ -11,7 +11,8 @@ use crate::node::cluster_view::ClusterView;
 use crate::node::data_directory::DataDirectory;
 use crate::node::hosted::HostedReplicas;
 use crate::node::options::InitialCluster;
-use crate::replica::{Replica, ReplicaContext};
+use crate::replica::Replica;
+use crate::replica::engine::ReplicaContext;
 
 pub(crate) struct ReplicaStarter {
     pub(crate) context: ReplicaContext,

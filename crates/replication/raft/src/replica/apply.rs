@@ -21,25 +21,23 @@ mod tests;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, alias};
-use parking_lot::RwLock;
-use rivermark_commands::{Applied, ApplyError, Attempt, Effect, MachineKind, StateMachine, Tally};
+use rivermark_commands::{Applied, ApplyError, Attempt, Effect, StateMachine, Tally};
 use rivermark_raft_log::RaftLog;
 use rivermark_store::SnapshotStore;
-use rivermark_types::{ReplicaId, ShardId, UnixMillis};
-use tokio::sync::watch;
+use rivermark_types::{ReplicaId, ShardId};
 
 use crate::mutants::{self, Mutant};
 use crate::offload::{drop_in_background, offload};
-use crate::replica::checkpoints::Checkpoints;
 use crate::replica::history::ReplicaHistory;
 use crate::replica::history::reading::EntryBlobs;
 use crate::replica::leadership::Leadership;
+use crate::replica::machine_cell::MachineCell;
 use crate::replica::mutant_faults;
 use crate::replica::snapshot::{self, Installed, SnapshotBuilder, SnapshotData};
 use crate::type_config::{Entry, LogId, SnapshotMeta, StoredMembership, TypeConfig};
@@ -47,81 +45,6 @@ use crate::type_config::{Entry, LogId, SnapshotMeta, StoredMembership, TypeConfi
 /// After this many steps, the applier yields to other tasks. A follower that the quorum has left behind may have
 /// hundreds of log entries to apply, while its node has clients and leads other shards.
 const YIELD_BUDGET_STEPS: u64 = 4096;
-
-/// A shard's machine, shared between apply and readers.
-pub(crate) struct MachineCell {
-    pub(crate) kind: MachineKind,
-    machine: RwLock<Box<dyn StateMachine>>,
-    /// Locked while a fork is being changed that will replace the machine. Other changes would be lost.
-    forked: tokio::sync::Mutex<()>,
-    /// The index after that of the last applied log entry.
-    applied_next: watch::Sender<u64>,
-    /// The greatest stamp that was applied.
-    stamp: AtomicU64,
-    /// The machine's count of changes at its last snapshot.
-    changes_saved: AtomicU64,
-    /// Whether this node leads the shard.
-    leads: AtomicBool,
-    /// Images taken at checkpoints while replicas are being compared.
-    pub(crate) checkpoints: Checkpoints,
-}
-
-impl MachineCell {
-    pub(crate) fn new(kind: MachineKind) -> Self {
-        Self {
-            kind,
-            machine: RwLock::new((kind.empty)()),
-            forked: tokio::sync::Mutex::default(),
-            applied_next: watch::Sender::new(0),
-            stamp: AtomicU64::new(0),
-            changes_saved: AtomicU64::new(0),
-            leads: AtomicBool::new(false),
-            checkpoints: Checkpoints::default(),
-        }
-    }
-
-    pub(crate) fn read<T>(&self, read: impl FnOnce(&(dyn StateMachine + 'static)) -> T) -> T {
-        read(&**self.machine.read())
-    }
-
-    /// Changes where the machine's blobs lie, but not its state.
-    pub(crate) async fn change_placement<T>(&self, change: impl FnOnce(&mut dyn StateMachine) -> T) -> T {
-        let _unforked = self.forked.lock().await;
-        change(&mut **self.machine.write())
-    }
-
-    pub(crate) fn changes_since_snapshot(&self) -> u64 {
-        self.read(StateMachine::changes).saturating_sub(self.changes_saved.load(Ordering::Relaxed))
-    }
-
-    fn note_snapshot(&self) {
-        self.changes_saved.store(self.read(StateMachine::changes), Ordering::Relaxed);
-    }
-
-    fn replace(&self, machine: Box<dyn StateMachine>) {
-        let former = std::mem::replace(&mut *self.machine.write(), machine);
-        drop_in_background(former);
-    }
-
-    /// The greatest stamp that was applied.
-    pub(crate) fn stamp(&self) -> UnixMillis {
-        UnixMillis::new(self.stamp.load(Ordering::Acquire))
-    }
-
-    /// Subscribes to the index after that of the last applied log entry.
-    pub(crate) fn applied_next(&self) -> watch::Receiver<u64> {
-        self.applied_next.subscribe()
-    }
-
-    pub(crate) fn leads(&self) -> bool {
-        self.leads.load(Ordering::Acquire)
-    }
-
-    /// Returns whether the value changed.
-    pub(crate) fn set_leads(&self, leads: bool) -> bool {
-        self.leads.swap(leads, Ordering::AcqRel) != leads
-    }
-}
 
 /// Acts on effects on the node that leads the shard.
 ///

@@ -1,26 +1,51 @@
 //! Configures and starts the consensus engine, which restores the machine and replays the log.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use openraft::{Config, SnapshotPolicy};
-use rivermark_raft_log::LogStorage;
-use rivermark_types::ShardId;
+use rivermark_commands::MachineKind;
+use rivermark_raft_log::{LogStorage, RaftLog};
+use rivermark_store::SnapshotStore;
+use rivermark_types::{NodeId, ShardId};
 use tokio_util::sync::CancellationToken;
 
+use crate::clocks::Clocks;
 use crate::codec::Codec;
-use crate::error::ReplicaError;
+use crate::error::{FatalError, ReplicaError};
 use crate::offload::offload;
-use crate::replica::ReplicaContext;
-use crate::replica::apply::{Applier, MachineCell, Raft};
+use crate::replica::apply::{Applier, Observers, Raft};
 use crate::replica::data::find_damage;
-use crate::replica::history::ReplicaHistory;
+use crate::replica::history::{HistoryContext, ReplicaHistory};
+use crate::replica::machine_cell::MachineCell;
 use crate::replica::network::ReplicaNetwork;
+use crate::ticker::Ticker;
 use crate::timing::Timing;
 use crate::type_config::TypeConfig;
 
 /// The most log entries in one append request. The log limits how many bytes are read for it.
 const APPEND_ENTRIES_MAX: u64 = 256;
+
+/// The node's resources that each of its replicas uses.
+#[derive(Clone)]
+pub(crate) struct ReplicaContext {
+    pub(crate) node: NodeId,
+    pub(crate) clocks: Arc<Clocks>,
+    pub(crate) timing: Timing,
+    pub(crate) ticker: Ticker,
+    pub(crate) is_cpu_starved: Arc<AtomicBool>,
+    pub(crate) log: RaftLog,
+    pub(crate) snapshots: SnapshotStore,
+    pub(crate) history: HistoryContext,
+    pub(crate) snapshot_log_bytes: u64,
+    /// The machine of the metadata shard.
+    pub(crate) metadata: MachineKind,
+    /// The machine of every other shard.
+    pub(crate) streams: MachineKind,
+    pub(crate) observers: Observers,
+    pub(crate) network: ReplicaNetwork,
+    pub(crate) on_fatal: Arc<dyn Fn(FatalError) + Send + Sync>,
+}
 
 /// A running engine, and what it applies to.
 pub(crate) struct Engine {

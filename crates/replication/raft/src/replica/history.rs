@@ -28,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::budget::NodeHistory;
 use crate::error::{FatalError, ReplicaError};
-use crate::replica::apply::MachineCell;
+use crate::replica::machine_cell::MachineCell;
 use crate::replica::network::ReplicaNetwork;
 
 /// What the history of every replica needs from its node.

@@ -10,8 +10,9 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::{FatalError, ReplicaError};
-use crate::replica::apply::{MachineCell, Observers, Raft};
+use crate::replica::apply::{Observers, Raft};
 use crate::replica::leadership::Leadership;
+use crate::replica::machine_cell::MachineCell;
 
 /// Publishes the leadership, keeps [`MachineCell::leads`] up to date, and reports the end of the engine.
 pub(crate) struct LeadershipTask {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
+use rivermark_history::Pin;
 use rivermark_raft_log::{LogError, RaftLog};
 use rivermark_types::{ReplicaId, ShardId};
 use rivermark_wire::raft as wire;
@@ -13,11 +14,13 @@ use tonic::Status;
 use crate::mutants::{self, Mutant};
 use crate::replica::convert;
 use crate::replica::divergence::histories::Histories;
-use crate::replica::history::budget::NodeHistory;
 use crate::replica::snapshot::sending::SnapshotTransfers;
 use crate::replica::watermarks::{AckWatermarks, QuorumEvidence};
 use crate::transport::Peers;
 use crate::transport::heartbeats::Heartbeats;
+
+/// Pins the history files of a shard's snapshot at this index, and returns their size too. `None` if it is superseded.
+pub(crate) type PinSnapshot = Arc<dyn Fn(ShardId, u64) -> Option<(Pin, u64)> + Send + Sync>;
 
 /// The sender of one replica's messages. It also makes the engine's clients ([`crate::replica::peer_client`]).
 #[derive(Clone)]
@@ -32,7 +35,7 @@ pub(crate) struct ReplicaNetwork {
     pub(crate) cluster: Arc<AtomicU64>,
     pub(crate) watermarks: Arc<AckWatermarks>,
     pub(crate) histories: Arc<Histories>,
-    pub(crate) node_history: Arc<NodeHistory>,
+    pub(crate) pin_snapshot: PinSnapshot,
     pub(crate) quorum_evidence: Arc<Mutex<QuorumEvidence>>,
     /// The snapshots that this replica is sending.
     pub(crate) snapshot_transfers: Arc<SnapshotTransfers>,

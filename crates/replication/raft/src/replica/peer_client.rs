@@ -310,16 +310,14 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         };
         let (parts, received) = mpsc::channel(SNAPSHOT_CHUNKS_AHEAD);
         // The peer fetches the snapshot's blobs before it responds. Those of a superseded one may have been collected.
-        let history = self.network.node_history.replica(self.network.shard);
-        let (_pin, history_bytes) =
-            history.as_ref().map(|history| (history.files.pin(), history.files.usage().1)).unzip();
-        if history.is_none_or(|history| history.snapshot().index > data.covered().get()) {
+        let Some((_pin, history_bytes)) =
+            (self.network.pin_snapshot)(self.network.shard, data.covered().get())
+        else {
             return Err(StreamingError::Network(NetworkError::new(&Status::aborted(
                 "the snapshot was superseded",
             ))));
-        }
-        let transfer =
-            self.network.snapshot_transfers.begin(self.peer, data.bytes() + history_bytes.unwrap_or(0));
+        };
+        let transfer = self.network.snapshot_transfers.begin(self.peer, data.bytes() + history_bytes);
         let mut client = self.bulk()?;
         tracing::info!(shard = %self.network.shard, peer = %self.peer, bytes = data.bytes(), "sending snapshot");
         let reading = spawn(send_parts(header, data, parts, transfer.sent()));

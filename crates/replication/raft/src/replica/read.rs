@@ -19,9 +19,10 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::error::ReadError;
-use crate::replica::apply::{MachineCell, Raft};
+use crate::replica::apply::Raft;
 use crate::replica::confirm::{confirm, leadership};
 use crate::replica::leadership::Leadership;
+use crate::replica::machine_cell::MachineCell;
 use crate::replica::network::ReplicaNetwork;
 use crate::timing::Timing;
 use crate::type_config::{LeaderId, LogId};

@@ -25,7 +25,7 @@ use crate::codec::{decode_snapshot_meta, encode_snapshot_meta};
 use crate::offload::{offload, offload_low_priority};
 use crate::replica::history::ReplicaHistory;
 use crate::replica::history::fetch::Fill;
-use crate::replica::history::write_out::is_disk_full;
+use crate::replica::history::write_out::{free_disk_space, is_disk_full};
 use crate::type_config::{SnapshotMeta, TypeConfig};
 
 type EngineSnapshot = alias::SnapshotOf<TypeConfig, SnapshotData>;
@@ -108,15 +108,6 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
         }
         // The log is kept instead. For the engine, an empty snapshot changes nothing.
         Ok(EngineSnapshot { meta: SnapshotMeta::default(), snapshot: SnapshotData::Deferred })
-    }
-}
-
-/// Releases the log's spare files when there is no disk space for a snapshot. Without a snapshot, the log could not be
-/// purged.
-pub(crate) async fn free_disk_space(shard: ShardId, log: &RaftLog) {
-    let log = log.clone();
-    if let Ok(Err(error)) = offload(move || log.release_spares()).await {
-        tracing::warn!(%shard, %error, "cannot release the Raft log's spare segments");
     }
 }
 

@@ -7,7 +7,7 @@ use rivermark_commands::StateMachine;
 use rivermark_types::UnixMillis;
 
 use crate::clocks::Clocks;
-use crate::replica::apply::MachineCell;
+use crate::replica::machine_cell::MachineCell;
 
 /// The leader's clock, which is never behind a timestamp that it has returned or that was applied.
 pub(crate) struct Stamps {

@@ -6,7 +6,7 @@ use rivermark_commands::{Batch, Command, PartBuilder};
 use rivermark_fs::{OsFileSystem, SharedFileSystem};
 use rivermark_history::HistoryStore;
 use rivermark_raft_log::Options;
-use rivermark_types::{Clock, DatabaseIndex, NodeId, SessionId, StreamKey};
+use rivermark_types::{Clock, DatabaseIndex, NodeId, SessionId, StreamKey, UnixMillis};
 
 use super::*;
 use crate::clocks::Clocks;
@@ -75,7 +75,7 @@ fn history_of(
         cluster: Arc::default(),
         watermarks: Arc::new(AckWatermarks::decode(Bytes::new())),
         histories: Arc::new(Histories::open(fs, path).expect("opened")),
-        node_history: Arc::clone(&node),
+        pin_snapshot: node.snapshot_pinner(),
         quorum_evidence: Arc::default(),
         snapshot_transfers: Arc::default(),
         was_rolled_back: Arc::default(),

@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::ReplicaHistory;
+use crate::replica::network::PinSnapshot;
 use crate::runtime::spawn;
 
 /// How long to wait after a write-out has failed.
@@ -162,6 +163,16 @@ impl NodeHistory {
             .get(&shard)
             .and_then(Weak::upgrade)
             .filter(|replica| !replica.stopping.is_cancelled())
+    }
+
+    pub(crate) fn snapshot_pinner(self: &Arc<Self>) -> PinSnapshot {
+        let node = Arc::clone(self);
+        Arc::new(move |shard, index| {
+            let replica = node.replica(shard)?;
+            // The pin comes first: a later snapshot may be collected at any time.
+            let pinned = (replica.files.pin(), replica.files.usage().1);
+            (replica.snapshot().index <= index).then_some(pinned)
+        })
     }
 
     pub(super) fn count_fresh(&self, before: u64, now: u64) {

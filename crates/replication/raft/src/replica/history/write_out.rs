@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use rivermark_commands::{FreshBlob, StateMachine};
 use rivermark_history::{HistoryWriter, ShardHistory};
+use rivermark_raft_log::RaftLog;
 use rivermark_store::StoreError;
-use rivermark_types::BlobId;
+use rivermark_types::{BlobId, ShardId};
 
 use super::ReplicaHistory;
 use crate::mutants::{self, Mutant};
 use crate::offload::offload;
-use crate::replica::snapshot::free_disk_space;
 
 impl ReplicaHistory {
     /// Returns once more may be applied: fresh blobs are within the node's budget, or the replica stops.
@@ -136,4 +136,13 @@ fn write(
 
 pub(crate) fn is_disk_full(error: &io::Error) -> bool {
     error.get_ref().and_then(|error| error.downcast_ref()).is_some_and(StoreError::is_disk_full)
+}
+
+/// Releases the log's spare files when there is no disk space for a history file or a snapshot. Without those, the log could not be
+/// purged.
+pub(crate) async fn free_disk_space(shard: ShardId, log: &RaftLog) {
+    let log = log.clone();
+    if let Ok(Err(error)) = offload(move || log.release_spares()).await {
+        tracing::warn!(%shard, %error, "cannot release the Raft log's spare segments");
+    }
 }

@@ -8,7 +8,8 @@ use tonic::{Status, Streaming};
 
 use crate::offload::offload;
 use crate::replica::Replica;
-use crate::replica::snapshot::{Received, free_disk_space, restore};
+use crate::replica::history::write_out::free_disk_space;
+use crate::replica::snapshot::{Received, restore};
 use crate::type_config::{LogId, SnapshotMeta};
 
 /// Returns the next part, or `None` if the stream has ended or the part is empty.
