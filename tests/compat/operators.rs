@@ -205,7 +205,7 @@ fn client_list_has_the_fields_of_redis_in_their_order() {
 }
 
 #[test]
-fn info_has_the_same_sections_as_redis() {
+fn info_has_the_sections_of_redis_and_one_for_history() {
     let redis = RedisServer::start(&[]);
     let cluster = Cluster::start(1, 1);
     for command in ["INFO", "INFO all", "INFO everything", "INFO default", "INFO server cpu keyspace"] {
@@ -213,6 +213,12 @@ fn info_has_the_same_sections_as_redis() {
             let text = ask(&mut open(port, "2"), command).text().expect("a text");
             text.split("\r\n").filter(|line| line.starts_with('#')).map(str::to_owned).collect()
         };
-        assert_eq!(titles(cluster.port(0)), titles(redis.port()), "{command}");
+        let mut expected = titles(redis.port());
+        if !command.contains("server") {
+            // The only section that Redis lacks.
+            let keyspace = expected.iter().position(|title| title == "# Keyspace").expect("a keyspace");
+            expected.insert(keyspace, "# History".to_owned());
+        }
+        assert_eq!(titles(cluster.port(0)), expected, "{command}");
     }
 }
