@@ -21,10 +21,9 @@ mod settings;
 mod slice;
 mod transaction;
 
-use rivermark_types::{DatabaseIndex, ShardId, StreamKey};
+use rivermark_types::{DatabaseIndex, EntryId, ShardId, StreamKey};
 
 use crate::codec::wire_enum;
-use crate::outcome::Rejection;
 use crate::request_keys::{Keys, RequestKeys};
 
 pub use bound::Bound;
@@ -88,9 +87,9 @@ pub enum Command {
     Bound(Bound),
     /// Records the cluster version in the shard. It never decreases.
     Version(u32),
-    /// What a leader proposes in place of a command that it has refused, so that the session's numbers stay without a gap. It
+    /// What a leader proposes in place of a command that needs this range of lost entries, so that the session has no gap. It
     /// changes nothing. Needs `versions::HISTORY`.
-    Refused(Rejection),
+    Refused(EntryId, EntryId),
     /// A slice of a command that reads or removes many entries or keys.
     Slice(Box<Slice>),
     /// EXEC: applies all steps, or none if a watched key has changed.
@@ -133,7 +132,7 @@ wire_enum! {
         43 => Bound(bound),
         44 => Slice(slice),
         45 => Version(version),
-        46 => Refused(rejection),
+        46 => Refused(first, last),
         14 => XDelEx(arguments),
         15 => XAckDel(arguments),
         16 => XNack(arguments),
@@ -204,7 +203,7 @@ impl Command {
             | Self::FlushAll
             | Self::Configure(_)
             | Self::Bound(_)
-            | Self::Refused(_)
+            | Self::Refused(..)
             | Self::Version(_) => Keys::One(None),
             Self::Transaction(transaction) => transaction.keys(),
             Self::Outbox(command) => command.keys(),
@@ -251,7 +250,7 @@ impl Command {
             | Self::FlushAll
             | Self::Configure(_)
             | Self::Bound(_)
-            | Self::Refused(_)
+            | Self::Refused(..)
             | Self::Version(_) => CommandSpread::Everywhere(self),
             Self::XAdd(_)
             | Self::XTrim(_)

@@ -153,7 +153,7 @@ pub(crate) fn apply(change: &mut Change<'_>, command: &Command) -> BlobResult<Ou
             change.bounds.set(bound, change.stamp);
             Outcome::Done
         }
-        Command::Refused(rejection) => Outcome::Rejected(rejection.clone()),
+        Command::Refused(first, last) => Outcome::Rejected(Rejection::EntriesDamaged(*first, *last)),
         Command::Version(version) => version::raise_version(change, *version)?,
         Command::Transaction(transaction) => transaction::apply(change, transaction)?,
         Command::Outbox(arguments) => outbox::apply(change, arguments)?,

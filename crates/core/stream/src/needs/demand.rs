@@ -177,7 +177,7 @@ impl<'a> Demands<'a> {
             | Command::FlushDatabase(_)
             | Command::FlushAll
             | Command::Bound(_)
-            | Command::Refused(_)
+            | Command::Refused(..)
             | Command::Version(_) => {}
         }
         Some(())

@@ -9,7 +9,7 @@ use rivermark_commands::command::{
     TrimPrecision,
 };
 use rivermark_commands::query::Direction;
-use rivermark_commands::{BlobLocation, Blobs, CachedOnly, Command, Part, PartBuilder, Rejection};
+use rivermark_commands::{BlobLocation, Blobs, CachedOnly, Command, Part, PartBuilder};
 use rivermark_types::limits::{BATCH_COMMANDS_MAX, BATCHES_IN_FLIGHT_MAX};
 use rivermark_types::{EntryId, StreamKey};
 
@@ -63,7 +63,7 @@ impl Screen<'_> {
             },
             _ => {
                 if let Some(lost) = self.needed_by(&step) {
-                    return Step::Command(Command::Refused(Rejection::EntriesDamaged(lost.first, lost.last)));
+                    return Step::Command(Command::Refused(lost.first, lost.last));
                 }
             }
         }
