@@ -6,6 +6,7 @@ import pathlib
 import re
 import shlex
 import shutil
+import signal
 import socket
 import subprocess
 import sys
@@ -137,6 +138,20 @@ def test_an_entry_that_disappears_fails_rivermark(port: int, tmp_path: pathlib.P
     assert f"entry {entry_id}" in stopped.stdout and entry_id in config.with_name("history.jsonl").read_text()
 
 
+def test_what_users_do_past_the_proxies_is_not_blamed_on_rivermark(port: int, tmp_path: pathlib.Path) -> None:
+    with in_background(port, "--no-load"):
+        client, backup = redis.Redis(port=port), tmp_path / "backup"
+        client.xadd("orders", {"f": "v"})
+        for command in (["backup", backup], ["restore", "--into", "old:", backup]):
+            subprocess.run([BINARY, *command, "--address", f"127.0.0.1:{port + 2000}"], check=True, timeout=TIMEOUT)
+        assert len(client.xrange("old:orders")) == 1
+        os.kill(redis.Redis(port=port + 1).info()["process_id"], signal.SIGKILL)
+        wait_until(lambda: reply(port + 1, "XLEN orders") == b":1\r\n")
+        stopped = chaos(port, "stop")
+    assert stopped.returncode == 0, stopped.stdout + stopped.stderr
+    assert "Node 2 was stopped or killed from outside" in stopped.stdout and "`rivermark restore`" in stopped.stdout
+
+
 def test_a_script_drives_a_run(port: int) -> None:
     script = SUITE.replace("rivermark ", f"{BINARY} ").replace("redis-cli ", f"redis-cli -p {port} ")
     environment = {**os.environ, "RIVERMARK_CHAOS_PORT": str(port)}
@@ -155,6 +170,7 @@ def test_a_script_drives_a_run(port: int) -> None:
             2,
             "no entry has the field `order_id` that --unique names; the program wrote id",
         ),
+        ("redis-cli -u $REDIS_URL XADD s '*' order_id 1", 2, "exited before the first fault"),
         (
             "sleep 600 & echo $! > pid; redis-cli -u $REDIS_URL XLEN s; exit 3",
             1,

@@ -12,12 +12,11 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
-use rivermark_config::Config;
+use rivermark_config::{Config, ConsoleMode};
 use rustix::process::Signal;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-pub use self::node::own_binary;
 use self::node::{Node, PublicAddresses};
 use crate::arguments::ChaosArguments;
 use crate::clock::Clock;
@@ -74,6 +73,8 @@ impl Cluster {
             // So that every node leads a shard.
             shards: arguments.nodes.into(),
             replication: REPLICATION,
+            // Its changes would not pass the proxies.
+            console: ConsoleMode::ReadOnly,
             ..Config::default()
         };
         let nodes = ids.map(|id| Node::prepare(id, public(id), shared_config.clone(), directory, &wiring));
@@ -108,8 +109,17 @@ impl Cluster {
         &self.active
     }
 
+    pub fn has_seen_restore(&self) -> bool {
+        self.wiring.peer_proxy.has_seen_restore()
+    }
+
+    /// The nodes that somebody else has stopped.
+    pub fn stopped_from_outside(&self) -> impl Iterator<Item = u16> {
+        self.nodes.iter().filter(|node| node.was_stopped_from_outside).map(|node| node.id)
+    }
+
     /// # Errors
-    /// If a node has exited, although no fault has ended it.
+    /// If a node has crashed.
     pub fn ensure_alive(&mut self) -> Result<()> {
         self.nodes.iter_mut().chain(&mut self.extra_node).try_for_each(Node::ensure_alive)
     }
@@ -179,7 +189,7 @@ impl Cluster {
     /// If replicas that have applied the same log hold different data.
     pub async fn compare_replicas(&self) -> Result<()> {
         let arguments = ["doctor", "--format", "json", "--address", &self.http_addresses()[0]];
-        let output = own_binary()?.args(arguments).output().await?;
+        let output = subcommand()?.args(arguments).output().await?;
         let report: serde_json::Value = serde_json::from_slice(&output.stdout).with_context(|| {
             format!("cannot compare the replicas: {}", String::from_utf8_lossy(&output.stderr))
         })?;
@@ -251,7 +261,7 @@ impl Cluster {
     /// Runs `rivermark cluster …`.
     async fn operate(&self, words: &[&str]) -> Result<()> {
         let options = ["--wait-seconds", OPERATION_TIMEOUT_S, "--address", &self.http_addresses()[0]];
-        let output = own_binary()?.arg("cluster").args(words).args(options).output().await?;
+        let output = subcommand()?.arg("cluster").args(words).args(options).output().await?;
         let stderr = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "`cluster {}` failed: {}", words.join(" "), stderr.trim());
         Ok(())
@@ -261,4 +271,11 @@ impl Cluster {
 async fn lose_disk(node: &mut Node) -> Result<()> {
     node.kill().await;
     Ok(disk::empty(&node.data_dir)?)
+}
+
+/// This executable as a child process that ends with its handle.
+pub fn subcommand() -> Result<tokio::process::Command> {
+    let mut command = tokio::process::Command::from(rivermark_config::local::own_executable()?);
+    command.kill_on_drop(true);
+    Ok(command)
 }

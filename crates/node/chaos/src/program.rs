@@ -10,7 +10,7 @@ use rustix::process::{Pid, Signal, WaitOptions, kill_process_group, test_kill_pr
 use tokio::process::{Child, Command};
 
 use crate::arguments::PORT_VARIABLE;
-use crate::cluster::own_binary;
+use crate::cluster::subcommand;
 
 /// How long the program may take to exit after SIGTERM.
 const GRACE_PERIOD: Duration = Duration::from_secs(10);
@@ -42,7 +42,7 @@ impl Program {
             child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)).context("the program has no id")?;
         let arguments = ["chaos", "--watchdog", &group.as_raw_nonzero().to_string()];
         let watchdog =
-            own_binary()?.args(arguments).stdin(Stdio::piped()).spawn().context("cannot start a watchdog")?;
+            subcommand()?.args(arguments).stdin(Stdio::piped()).spawn().context("cannot start a watchdog")?;
         Ok(Self { child, group: Some((group, watchdog)) })
     }
 

@@ -17,7 +17,7 @@ use rivermark_output::printable;
 use rivermark_types::{DatabaseIndex, StreamKey};
 
 pub use replies::deliveries;
-pub use session::{Session, applied_write, ends_pairing};
+pub use session::{Session, WriteKind, ends_pairing};
 
 /// A run ends early once it has recorded this many commands and returned entries, because all of them stay in memory.
 pub const ITEMS_MAX: usize = 2_000_000;
@@ -57,6 +57,8 @@ pub struct Record {
     pub(crate) transaction: Option<u64>,
     pub(crate) operation: Operation,
     pub(crate) outcome: Outcome,
+    /// The idle time in `XREADGROUP … CLAIM`, which the oracle's operation has no place for.
+    read_claim_idle_ms: Option<u64>,
 }
 
 impl Record {
@@ -71,6 +73,16 @@ impl Record {
     /// The reply, if the client got it.
     pub(crate) fn received(&self) -> Option<&Reply> {
         self.reply().filter(|_| self.exchange.was_received)
+    }
+
+    /// The idle time from which it claims entries, if it claims any.
+    pub(crate) fn claim_idle_ms(&self) -> Option<u64> {
+        match self.operation {
+            Operation::Xclaim { min_idle_ms, .. } | Operation::Xautoclaim { min_idle_ms, .. } => {
+                Some(min_idle_ms)
+            }
+            _ => self.read_claim_idle_ms,
+        }
     }
 
     /// How many entries a consumer or a tailing reader got.
@@ -95,7 +107,13 @@ impl From<Call> for Record {
         let was_received = !matches!(outcome, Outcome::Unknown(_));
         let exchange =
             Exchange { origin: Origin::Tool, node: 0, sent_ns: call.invoked_ns, ended_ns, was_received };
-        Self { exchange, transaction: call.transaction, operation: call.operation, outcome }
+        Self {
+            exchange,
+            transaction: call.transaction,
+            operation: call.operation,
+            outcome,
+            read_claim_idle_ms: None,
+        }
     }
 }
 
@@ -144,8 +162,6 @@ pub struct Recording {
     pub field_names: BTreeSet<String>,
     /// When the program's first command on a stream ended.
     pub program_began_ns: Option<u64>,
-    /// The longest idle time in the program's `XREADGROUP … CLAIM`, which the oracle's operation has no place for.
-    pub read_claim_idle_ms: Option<u64>,
     notes: BTreeMap<Target, Vec<Note>>,
     transactions: u64,
     items: usize,
@@ -171,6 +187,22 @@ impl Recording {
         targets.into_iter().filter_map(|target| self.notes.get(&target)).flatten()
     }
 
+    /// A restore does not pass the proxies for clients, and may create any stream.
+    pub fn note_restore(&mut self, at_ns: u64) {
+        let effect = Effect::EntryChange("`rivermark restore`");
+        self.note(Target::Database(None), Note { sent_ns: at_ns, applied_by_ns: u64::MAX, effect });
+    }
+
+    pub fn streams_without_unique_field(&self) -> BTreeSet<&str> {
+        let streams = self.of_program().filter_map(|record| match &record.operation {
+            Operation::Xadd { key, payload, .. } if !self.unique_values.contains_key(payload) => {
+                Some(key.as_str())
+            }
+            _ => None,
+        });
+        streams.collect()
+    }
+
     fn note(&mut self, target: Target, note: Note) {
         self.items += 1;
         self.notes.entry(target).or_default().push(note);
@@ -186,6 +218,11 @@ impl Recording {
             self.program_began_ns.get_or_insert(record.exchange.ended_ns);
         }
         self.records.push(record);
+    }
+
+    /// The name of a stream without its database, for a command.
+    pub fn key_name(&self, stream: &str) -> String {
+        self.streams.get(stream).map_or_else(|| stream.to_owned(), |key| name(key.name()))
     }
 
     /// Registers a stream, and returns its name.

@@ -86,6 +86,7 @@ struct FaultRow {
     injected_ms: u64,
     healed_ms: u64,
     longest_stall_ms: Option<u64>,
+    stalled_stream: Option<String>,
     waited_for_node: bool,
     failed: usize,
     other_nodes: OtherNodes,
@@ -108,7 +109,8 @@ impl Report {
             node: span.node,
             injected_ms: ms(span.injected_ns),
             healed_ms: ms(span.healed_ns),
-            longest_stall_ms: impact.stall_ns.map(ms),
+            longest_stall_ms: impact.stall_ns().map(ms),
+            stalled_stream: impact.stall.map(|stall| stall.stream),
             waited_for_node: impact.waited_for_node && run.has_program,
             failed: impact.failed,
             other_nodes: OtherNodes {
@@ -178,8 +180,8 @@ impl Report {
 
     fn rivermark_verdict(&self) -> String {
         let (counts, is_complete) = (self.rivermark.oracle.counts, self.not_checked().is_empty());
-        let (entries, commands) =
-            (count(counts.acknowledged as u64), count((counts.answered + counts.refused) as u64));
+        let writes = plural(counts.acknowledged as u64, "write");
+        let commands = plural((counts.answered + counts.refused) as u64, "command");
         if !self.rivermark.has_passed() {
             return "This is a bug in Rivermark: please report it.".to_owned();
         }
@@ -187,15 +189,14 @@ impl Report {
             return "No stream could be checked; the notes say why.".to_owned();
         }
         let rest = if is_complete { "" } else { "; the notes say what was left out" };
-        format!(
-            "No acknowledged write was lost or applied twice. Checked {entries} writes among {commands} commands{rest}."
-        )
+        format!("No acknowledged write was lost or applied twice. Checked {writes} among {commands}{rest}.")
     }
 
     fn program_verdict(&self) -> String {
         let Traffic { written, delivered, acknowledged, .. } = self.traffic;
+        let entries = if written == 1 { "entry" } else { "entries" };
         let [written, delivered, acknowledged] = [written, delivered, acknowledged].map(count);
-        format!("It wrote {written} entries, received {delivered} and acknowledged {acknowledged}.")
+        format!("It wrote {written} {entries}, received {delivered} and acknowledged {acknowledged}.")
     }
 
     fn violations(&self) -> Vec<String> {

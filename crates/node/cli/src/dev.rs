@@ -7,16 +7,16 @@ mod access;
 mod certificates;
 mod report;
 
-use std::fs::{File, OpenOptions};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::process::{ExitCode, ExitStatus, Stdio};
+use std::process::{ExitCode, ExitStatus};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use rivermark_config::{Config, InitialNode, SETTINGS};
+use rivermark_config::local::{self, HTTP_PORT_OFFSET, RPC_PORT_OFFSET, SHUTDOWN_MS_MAX};
+use rivermark_config::{Config, InitialNode};
 use rivermark_dial::http::http_get;
 use rivermark_output::{say, say_err};
 use rustix::process::{Pid, Signal, kill_process};
@@ -24,16 +24,13 @@ use serde::{Deserialize, Serialize};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
 
-use self::access::{Access, advertised_host};
+use self::access::{Access, PASSWORD_VARIABLE, advertised_host};
 use self::certificates::{Certificates, Pair};
 use self::report::{NodeReport, Report, TlsReport};
 use crate::args::{DevArguments, ReportFormat};
 use crate::secret;
 
-const RPC_PORT_OFFSET: u16 = 10_000;
-const HTTP_PORT_OFFSET: u16 = 2_000;
 const TLS_PORT_OFFSET: u16 = 1_000;
-const SHUTDOWN_MS_MAX: u64 = 2_000;
 const KILL_AFTER: Duration = Duration::from_secs(5);
 const READY_POLL: Duration = Duration::from_millis(50);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -145,7 +142,7 @@ impl Cluster {
             () = all_ready(&addresses) => {}
             Some((index, status)) = self.exits.next() => {
                 let node = &self.running[index].node;
-                let tail = last_lines(&node.log, 15);
+                let tail = local::log_tail(&node.log);
                 let (id, log) = (node.id, node.log.display());
                 bail!("node {id} exited before it was ready ({status}). Last lines of {log}:\n{tail}");
             }
@@ -330,27 +327,9 @@ fn configure(
 }
 
 fn spawn(node: &Node) -> anyhow::Result<Child> {
-    let log: File = OpenOptions::new().create(true).append(true).open(&node.log)?;
-    let mut command = Command::new(std::env::current_exe()?);
-    command
-        .arg("server")
-        .arg("--config")
-        .arg(&node.config)
-        .arg("--parent-pid")
-        .arg(std::process::id().to_string())
-        // No other cluster can have these nodes as members. This is not in their files, which earlier releases must read too.
-        .env("RIVERMARK_BOOTSTRAP_DELAY_MS", "0")
-        .stdin(Stdio::null())
-        .stdout(log.try_clone()?)
-        .stderr(log)
-        // Ctrl-C in the terminal reaches only this process, which then stops its nodes in order.
-        .process_group(0)
-        .kill_on_drop(true);
-    // Variables would override the configuration file of each node.
-    let keeps_password = Access::of(node.bind) == Access::Password;
-    for setting in SETTINGS.iter().filter(|setting| !keeps_password || setting.name != "requirepass") {
-        command.env_remove(setting.variable());
-    }
+    let mut command = Command::from(local::server(&node.config, &node.log)?);
+    let password = std::env::var_os(PASSWORD_VARIABLE).filter(|_| Access::of(node.bind) == Access::Password);
+    command.envs(password.map(|password| (PASSWORD_VARIABLE, password))).kill_on_drop(true);
     command.spawn().with_context(|| format!("cannot start node {}", node.id))
 }
 
@@ -374,10 +353,4 @@ async fn not_ready_reason(address: &str) -> Option<String> {
         Ok((_, body)) => Some(String::from_utf8_lossy(&body).trim().to_owned()),
         Err(error) => Some(format!("{error:#}")),
     }
-}
-
-fn last_lines(path: &Path, count: usize) -> String {
-    let text = std::fs::read_to_string(path).unwrap_or_default();
-    let lines: Vec<&str> = text.lines().collect();
-    lines[lines.len().saturating_sub(count)..].join("\n")
 }

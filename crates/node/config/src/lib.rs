@@ -12,6 +12,7 @@ mod external;
 mod initial_nodes;
 mod kinds;
 mod live;
+pub mod local;
 pub mod logs;
 mod node_setting;
 mod output_limits;

@@ -102,7 +102,7 @@ pub fn check_except(
     evidence.hidden.clear();
     for stream in evidence.streams() {
         for group in stream.groups().1 {
-            let why = "not checked, because it may have been destroyed";
+            let why = "it may have been destroyed";
             found.undecided.push(format!("group {group:?} of stream {:?}: {why}", stream.key));
         }
     }

@@ -1,13 +1,15 @@
 //! One `rivermark server` process, with the proxies in front of it.
 
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::process::{ExitStatus, Stdio};
+use std::process::ExitStatus;
 use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use rivermark_config::local::{self, HTTP_PORT_OFFSET, RPC_PORT_OFFSET, SHUTDOWN_MS_MAX};
 use rivermark_config::{Config, InitialNode};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::net::TcpSocket;
@@ -18,12 +20,7 @@ use crate::proxy::{ClientProxy, Listener, PeerProxy};
 use crate::recording::Origin;
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
-/// The same offsets as in `rivermark dev`.
-const HTTP_PORT_OFFSET: u16 = 2_000;
-const RPC_PORT_OFFSET: u16 = 10_000;
-const SHUTDOWN_MS_MAX: u64 = 2_000;
 const EXIT_TIMEOUT: Duration = Duration::from_secs(60);
-const LOG_LINES_SHOWN: usize = 15;
 
 /// The addresses that a node advertises. The proxies listen on those for RESP and RPC.
 #[derive(Clone, Copy)]
@@ -73,6 +70,7 @@ pub struct Node {
     /// Bound but not listening, so that nothing else gets the private ports while the node is down.
     _reservations: [TcpSocket; 2],
     pub data_dir: PathBuf,
+    pub was_stopped_from_outside: bool,
     process: Option<Child>,
     listeners: Vec<Listener>,
 }
@@ -116,6 +114,7 @@ impl Node {
             private_rpc,
             _reservations,
             data_dir,
+            was_stopped_from_outside: false,
             process,
             listeners,
         })
@@ -127,15 +126,7 @@ impl Node {
             self.signal(Signal::CONT);
             return Ok(());
         }
-        let log = OpenOptions::new().create(true).append(true).open(self.data_dir.with_extension("log"))?;
-        let mut command = own_binary()?;
-        command.arg("server").arg("--config").arg(self.data_dir.with_extension("toml"));
-        command.args(["--parent-pid", &std::process::id().to_string()]);
-        // No other cluster can have these nodes as members.
-        command.env("RIVERMARK_BOOTSTRAP_DELAY_MS", "0").stdout(log.try_clone()?).stderr(log);
-        let child = command.spawn().with_context(|| format!("cannot start node {}", self.id))?;
-        self.peer_proxy.register(self.id, child.id().unwrap_or_default());
-        self.process = Some(child);
+        self.spawn()?;
         let (id, clients, peers) = (self.id, Rc::clone(&self.client_proxy), Rc::clone(&self.peer_proxy));
         self.listeners = vec![
             Listener::open((self.public.bind, self.public.port).into(), clients.private, move |near, far| {
@@ -147,6 +138,18 @@ impl Node {
                 async move { peers.serve(near, far, id).await }
             }),
         ];
+        Ok(())
+    }
+
+    fn spawn(&mut self) -> Result<()> {
+        let server =
+            local::server(&self.data_dir.with_extension("toml"), &self.data_dir.with_extension("log"))?;
+        let child = Command::from(server)
+            .kill_on_drop(true)
+            .spawn()
+            .with_context(|| format!("cannot start node {}", self.id))?;
+        self.peer_proxy.register(self.id, child.id().unwrap_or_default());
+        self.process = Some(child);
         Ok(())
     }
 
@@ -186,14 +189,20 @@ impl Node {
         }
     }
 
+    /// Starts the node again if somebody else has stopped it, with SHUTDOWN or a signal.
+    ///
     /// # Errors
-    /// If the process has exited, although no fault has ended it.
+    /// If the process has crashed.
     pub fn ensure_alive(&mut self) -> Result<()> {
         let status: Option<ExitStatus> = self.process.as_mut().and_then(|child| child.try_wait().ok()?);
         let Some(status) = status else { return Ok(()) };
-        let log = fs::read_to_string(self.data_dir.with_extension("log")).unwrap_or_default();
-        let lines: Vec<&str> = log.lines().collect();
-        let tail = lines[lines.len().saturating_sub(LOG_LINES_SHOWN)..].join("\n");
+        if status.success()
+            || [Signal::KILL, Signal::TERM].iter().any(|signal| status.signal() == Some(signal.as_raw()))
+        {
+            self.was_stopped_from_outside = true;
+            return self.spawn();
+        }
+        let tail = local::log_tail(&self.data_dir.with_extension("log"));
         anyhow::bail!("node {} exited unexpectedly ({status}). The end of its log:\n{tail}", self.id)
     }
 }
@@ -203,17 +212,4 @@ fn reserve_port() -> Result<TcpSocket> {
     socket.set_reuseaddr(true)?;
     socket.bind(SocketAddr::new(LOOPBACK, 0)).context("cannot reserve a port for a node")?;
     Ok(socket)
-}
-
-/// This binary as a child process that ends with its handle.
-pub fn own_binary() -> Result<Command> {
-    let mut command = Command::new(std::env::current_exe()?);
-    // Ctrl-C in the terminal reaches only this process, which still needs the nodes for its verdict.
-    command.stdin(Stdio::null()).process_group(0).kill_on_drop(true);
-    // Variables that are meant for another cluster would override the configuration, or send its credentials.
-    let ours = std::env::vars_os().map(|(name, _)| name);
-    for name in ours.filter(|name| name.as_encoded_bytes().starts_with(b"RIVERMARK_")) {
-        command.env_remove(name);
-    }
-    Ok(command)
 }

@@ -18,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{BUFFER_BYTES, Network};
 use crate::clock::Clock;
-use crate::recording::{Exchange, Origin, Recording, Session, applied_write, ends_pairing};
+use crate::recording::{Exchange, Origin, Recording, Session, WriteKind, ends_pairing};
 
 pub struct ClientProxy {
     pub node: u16,
@@ -135,8 +135,12 @@ impl Connection<'_> {
         }
         let Some((request, sent_ns)) = self.pending.pop_front() else { return false };
         let (proxy, now_ns) = (self.proxy, self.proxy.clock.now_ns());
-        let is_lost = applied_write(&request, reply)
-            .is_some_and(|command| proxy.network.loses_reply(proxy.node, command, now_ns));
+        let behind = self.pending.iter().filter_map(|(request, _)| WriteKind::of(request));
+        let is_lost = proxy.network.drops_replies(proxy.node)
+            && self
+                .session
+                .applied_write(&request, reply)
+                .is_some_and(|kind| proxy.network.loses_reply(kind, behind, now_ns));
         self.record(&request, sent_ns, Some(reply), self.is_client_waiting && !is_lost);
         self.check_pairing();
         is_lost

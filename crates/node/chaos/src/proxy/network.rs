@@ -7,10 +7,11 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::fault::{Fault, FaultKind};
+use crate::recording::WriteKind;
 
 /// Bytes that arrive while earlier ones are being delayed wait up to twice as long.
 const DELAY: Duration = Duration::from_millis(100);
-/// After a reply to a command was lost, other replies to that command get through for this long. So a retry succeeds.
+/// After a reply was lost, replies to the same kind of write get through for this long. So a retry succeeds.
 const LOSS_INTERVAL_NS: u64 = 500_000_000;
 
 /// The id of a node, or `None` for a client.
@@ -39,8 +40,8 @@ fn treatment(faults: &[Fault], from: Endpoint, to: Endpoint) -> Treatment {
 #[derive(Default)]
 pub struct Network {
     faults: watch::Sender<Vec<Fault>>,
-    /// When a reply to each command was last lost.
-    losses: RefCell<BTreeMap<&'static str, u64>>,
+    /// When a reply to each kind of write was last lost.
+    losses: RefCell<BTreeMap<WriteKind, u64>>,
 }
 
 impl Network {
@@ -62,13 +63,16 @@ impl Network {
         }
     }
 
-    /// Decides whether the reply to a write is lost.
-    pub fn loses_reply(&self, node: u16, command: &'static str, now_ns: u64) -> bool {
+    pub fn drops_replies(&self, node: u16) -> bool {
+        self.faults.borrow().iter().any(|fault| fault.kind == FaultKind::LostReply && fault.hits(node))
+    }
+
+    /// Decides whether such a node's reply to a write is lost. The writes `behind` it on its connection lose theirs with it.
+    pub fn loses_reply(&self, kind: WriteKind, behind: impl Iterator<Item = WriteKind>, now_ns: u64) -> bool {
         let mut losses = self.losses.borrow_mut();
-        let is_lost = self.faults.borrow().iter().any(|f| f.kind == FaultKind::LostReply && f.hits(node))
-            && losses.get(command).is_none_or(|last_ns| now_ns >= last_ns + LOSS_INTERVAL_NS);
+        let is_lost = losses.get(&kind).is_none_or(|last_ns| now_ns >= last_ns + LOSS_INTERVAL_NS);
         if is_lost {
-            losses.insert(command, now_ns);
+            losses.extend(behind.chain([kind]).map(|kind| (kind, now_ns)));
         }
         is_lost
     }
@@ -78,6 +82,7 @@ impl Network {
 mod tests {
     use super::Treatment::*;
     use super::*;
+    use crate::recording::script::request;
 
     #[test]
     fn a_fault_affects_only_the_links_of_its_node() {
@@ -95,12 +100,23 @@ mod tests {
     }
 
     #[test]
-    fn a_retry_gets_its_reply() {
+    fn every_stream_loses_replies_and_a_retry_gets_its_reply() {
         let network = Network::default();
-        assert!(!network.loses_reply(1, "xadd", 0));
+        assert!(!network.drops_replies(1));
         network.set_faults(vec![Fault { kind: FaultKind::LostReply, node: Some(1) }]);
-        let replies = [(2, "xadd", 0), (1, "xadd", 0), (1, "xadd", 1), (1, "xack", 1), (1, "xadd", 500)];
-        let lost = replies.map(|(node, command, ms)| network.loses_reply(node, command, ms * 1_000_000));
-        assert_eq!(lost, [false, true, false, true, true]);
+        assert!(network.drops_replies(1) && !network.drops_replies(2));
+        for (pipeline, ms, expected) in [
+            ("XADD a * f 1", 0, true),
+            ("XADD a * f 2", 1, false),
+            ("XADD a IDMP p 1 * f 1", 2, true),
+            ("XACK a g 1-0", 3, true),
+            ("XADD b * f 1; XADD c * f 1", 4, true),
+            ("XADD c * f 1", 5, false),
+            ("XADD a * f 3", 500, true),
+        ] {
+            let mut kinds = pipeline.split("; ").filter_map(|command| WriteKind::of(&request(command)));
+            let first = kinds.next().expect("a write");
+            assert_eq!(network.loses_reply(first, kinds, ms * 1_000_000), expected, "{pipeline}");
+        }
     }
 }

@@ -3,7 +3,7 @@
 //! All nodes know a node by the same address, so the port does not tell who connects. The kernel does: `/proc` maps the
 //! connection to a socket, and the socket to a process.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::{fs, io};
@@ -19,11 +19,23 @@ pub struct PeerProxy {
     network: Rc<Network>,
     /// The process of each node.
     processes: RefCell<BTreeMap<u16, u32>>,
+    has_seen_restore: Cell<bool>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Caller {
+    Node(u16),
+    /// `rivermark restore`.
+    Restore,
 }
 
 impl PeerProxy {
     pub fn new(network: Rc<Network>) -> Self {
-        Self { network, processes: RefCell::default() }
+        Self { network, processes: RefCell::default(), has_seen_restore: Cell::new(false) }
+    }
+
+    pub fn has_seen_restore(&self) -> bool {
+        self.has_seen_restore.get()
     }
 
     pub fn register(&self, node: u16, pid: u32) {
@@ -37,7 +49,14 @@ impl PeerProxy {
         #[expect(clippy::disallowed_methods, reason = "the simulation does not run this")]
         let lookup = tokio::task::spawn_blocking(move || owner(source.port(), target.port(), &processes));
         // Commands such as `rivermark cluster` connect here too, and count as clients.
-        let caller = lookup.await.ok().flatten();
+        let caller = match lookup.await.ok().flatten() {
+            Some(Caller::Node(node)) => Some(node),
+            Some(Caller::Restore) => {
+                self.has_seen_restore.set(true);
+                None
+            }
+            None => None,
+        };
         let ((from_near, to_near), (from_far, to_far)) = (near.split(), far.split());
         tokio::select! {
             _ = self.forward(from_near, to_far, caller, Some(node)) => {}
@@ -65,15 +84,25 @@ impl PeerProxy {
     }
 }
 
-/// The node whose process has connected from one port to another.
-fn owner(source: u16, target: u16, processes: &BTreeMap<u16, u32>) -> Option<u16> {
+/// The process that has connected from one port to another.
+fn owner(source: u16, target: u16, processes: &BTreeMap<u16, u32>) -> Option<Caller> {
     let table = fs::read_to_string("/proc/net/tcp").ok()?;
     let socket = format!("socket:[{}]", inode(&table, source, target)?);
     let has_socket = |pid: u32| {
         let mut files = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
         files.any(|file| fs::read_link(file.path()).is_ok_and(|link| link.as_os_str() == socket.as_str()))
     };
-    processes.iter().find(|(_, pid)| has_socket(**pid)).map(|(node, _)| *node)
+    let node = processes.iter().find(|(_, pid)| has_socket(**pid)).map(|(node, _)| Caller::Node(*node));
+    node.or_else(|| restores().any(has_socket).then_some(Caller::Restore))
+}
+
+/// The processes with `restore` among their arguments.
+fn restores() -> impl Iterator<Item = u32> {
+    fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(|process| {
+        let pid = process.file_name().to_str()?.parse().ok()?;
+        let arguments = fs::read(process.path().join("cmdline")).ok()?;
+        arguments.split(|byte| *byte == 0).any(|argument| argument == b"restore").then_some(pid)
+    })
 }
 
 /// Finds a connection in the text of `/proc/net/tcp`.
@@ -99,7 +128,10 @@ mod tests {
         let socket = std::net::TcpStream::connect(target).expect("it listens");
         let source = socket.local_addr().expect("connected").port();
         let parent = std::os::unix::process::parent_id();
-        assert_eq!(owner(source, target.port(), &[(1, parent), (2, std::process::id())].into()), Some(2));
+        assert_eq!(
+            owner(source, target.port(), &[(1, parent), (2, std::process::id())].into()),
+            Some(Caller::Node(2))
+        );
         assert_eq!(owner(source, target.port(), &[(1, parent)].into()), None);
     }
 }

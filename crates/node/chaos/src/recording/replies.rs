@@ -3,10 +3,26 @@
 use rivermark_oracle::operation::{Delivery, Entry};
 use rivermark_oracle::{Operation, Reply};
 use rivermark_resp::Reply as Wire;
-use rivermark_types::DatabaseIndex;
+use rivermark_types::{DatabaseIndex, EntryId};
 use rivermark_workload::commands::id;
 
 use super::{digest, stream_name};
+
+/// Codes in the replies to XDELEX and XACKDEL.
+const NOT_FOUND: Wire = Wire::Integer(-1);
+const DELETED: Wire = Wire::Integer(1);
+
+/// Drops the ids that a deletion has left in the stream, according to its reply.
+pub fn retain_deleted(ids: &mut Vec<EntryId>, wire: &Wire) {
+    match wire {
+        Wire::Integer(0) => ids.clear(),
+        Wire::Array(codes) => {
+            let mut codes = codes.iter();
+            ids.retain(|_| codes.next() == Some(&DELETED));
+        }
+        _ => {}
+    }
+}
 
 /// The part of a reply that belongs to an operation. `None` if it says nothing about the stream.
 pub fn translate(operation: &mut Operation, database: DatabaseIndex, wire: &Wire) -> Option<Reply> {
@@ -20,6 +36,10 @@ pub fn translate(operation: &mut Operation, database: DatabaseIndex, wire: &Wire
         | Operation::XgroupDestroy { .. }
         | Operation::XgroupDelconsumer { .. } => match wire {
             Wire::Integer(count) => Reply::Count { count: u64::try_from(*count).ok()? },
+            // XACKDEL has a code for each id.
+            Wire::Array(codes) => {
+                Reply::Count { count: codes.iter().filter(|code| **code != NOT_FOUND).count() as u64 }
+            }
             _ => return None,
         },
         Operation::XgroupCreate { .. } | Operation::XgroupSetid { .. } => Reply::Done,

@@ -76,7 +76,10 @@ impl Translation<'_> {
             Command::XTrim(trim) => self.trim(&trim.key, &trim.trim),
             Command::XDel(delete) => self.delete(&delete.key, &delete.ids, References::Keep),
             Command::XDelEx(delete) => self.delete(&delete.key, &delete.ids, delete.references),
-            Command::XAckDel(delete) => self.delete(&delete.target.key, &delete.ids, References::Drop),
+            Command::XAckDel(delete) => {
+                self.acknowledge(&delete.target, &delete.ids);
+                self.delete(&delete.target.key, &delete.ids, References::Drop);
+            }
             Command::XGroupCreate(create) => self.call_group(&create.target, |key, group| {
                 Operation::XgroupCreate { key, group, cursor: cursor(create.start) }
             }),
@@ -92,13 +95,7 @@ impl Translation<'_> {
                 Operation::XgroupDelconsumer { key, group, consumer }
             }),
             Command::XReadGroup(read) => self.read_group(read, Wait::No),
-            Command::XAck(ack) => {
-                self.call_group(&ack.target, |key, group| Operation::Xack {
-                    key,
-                    group,
-                    ids: ack.ids.clone(),
-                });
-            }
+            Command::XAck(ack) => self.acknowledge(&ack.target, &ack.ids),
             Command::XClaim(claim) => self.claim(claim),
             Command::XAutoClaim(claim) => self.call_consumer(&claim.target, |key, group, consumer| {
                 let (min_idle_ms, start, count) = (claim.min_idle_ms, claim.start, claim.count as usize);
@@ -162,6 +159,10 @@ impl Translation<'_> {
         }
     }
 
+    fn acknowledge(&mut self, target: &GroupRef, ids: &[EntryId]) {
+        self.call_group(target, |key, group| Operation::Xack { key, group, ids: ids.to_vec() });
+    }
+
     fn trim(&mut self, key: &StreamKey, trim: &Trim) {
         let bound = match trim.keep {
             TrimKeep::MaxLength(length) => TrimBound::MaxLen(length),
@@ -197,7 +198,7 @@ impl Translation<'_> {
             Operation::Xclaim { key, group, consumer, min_idle_ms, ids, form }
         });
         if claim.retry_count.is_some() || claim.last_id.is_some() || claim.force == Force::Yes {
-            self.effect(&claim.target.key, Effect::GroupChange("xclaim with options"));
+            self.effect(&claim.target.key, Effect::GroupChange("XCLAIM with options"));
         }
     }
 
@@ -221,14 +222,11 @@ impl Translation<'_> {
                 acknowledgement,
             });
             if read.claim_min_idle_ms.is_some() {
-                self.effect(key, Effect::GroupChange("xreadgroup claim"));
+                self.effect(key, Effect::GroupChange("XREADGROUP with CLAIM"));
             }
             if read.streams[..index].iter().any(|(earlier, _)| earlier == key) {
-                self.effect(key, Effect::GroupChange("xreadgroup that names it twice"));
+                self.effect(key, Effect::GroupChange("an XREADGROUP that names it twice"));
             }
-        }
-        if let (Some(ms), Origin::Program) = (read.claim_min_idle_ms, self.origin) {
-            self.recording.read_claim_idle_ms = self.recording.read_claim_idle_ms.max(Some(ms));
         }
     }
 
@@ -271,11 +269,13 @@ fn form(reply: ClaimReply) -> ClaimForm {
     if reply == ClaimReply::Ids { ClaimForm::IdsOnly } else { ClaimForm::Entries }
 }
 
-/// The value of a field, or else of that key in the first value that is a JSON object with it.
+/// The value of a field, or else of that key in the first value that is a JSON object with it. Dots lead into nested objects.
 fn unique_value(fields: &Fields, unique: &str) -> Option<String> {
     let in_json = |(_, value): (&[u8], &[u8])| {
-        let object: serde_json::Map<_, _> = serde_json::from_slice(value).ok()?;
-        let value = object.get(unique)?;
+        let object: serde_json::Value = serde_json::from_slice(value).ok()?;
+        let value = object
+            .get(unique)
+            .or_else(|| unique.split('.').try_fold(&object, |outer, key| outer.get(key)))?;
         Some(name(value.as_str().map_or_else(|| value.to_string(), str::to_owned).as_bytes()))
     };
     let direct = fields.iter().find(|(field, _)| *field == unique.as_bytes());
@@ -288,13 +288,14 @@ mod tests {
 
     #[test]
     fn the_unique_field_may_be_a_key_of_a_json_value() {
-        for (fields, expected) in [
-            ("id 7 item book", Some("7")),
-            (r#"type x data {"id":9007199254741001}"#, Some("9007199254741001")),
-            (r#"data {"id":"a\n"}"#, Some(r"a\n")),
-            (r#"data {"other":1}"#, None),
+        for (unique, fields, expected) in [
+            ("id", "id 7 item book", Some("7")),
+            ("id", r#"type x data {"id":9007199254741001}"#, Some("9007199254741001")),
+            ("id", r#"data {"id":"a\n"}"#, Some(r"a\n")),
+            ("id", r#"data {"customer":{"id":1}}"#, None),
+            ("order.id", r#"data {"order":{"id":1}}"#, Some("1")),
         ] {
-            let recording = record(Some("id"), &format!("XADD s * {fields} => 1-0"));
+            let recording = record(Some(unique), &format!("XADD s * {fields} => 1-0"));
             assert_eq!(recording.unique_values.values().next().map(String::as_str), expected, "{fields}");
         }
     }

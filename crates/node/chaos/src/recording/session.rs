@@ -1,5 +1,6 @@
 //! Follows the state of a client's connection, its database and its transaction, and records each command in that context.
 
+use rivermark_commands::Command;
 use rivermark_oracle::Operation;
 use rivermark_protocol::commands::parsed::{ClientCommand, ConnectionCommand, ReplyMode};
 use rivermark_protocol::commands::{parse, resolve};
@@ -8,7 +9,20 @@ use rivermark_resp::Reply as Wire;
 use rivermark_types::DatabaseIndex;
 use rivermark_workload::commands::is_refusal;
 
-use super::{Exchange, Note, Outcome, Record, Recording, replies, requests};
+use super::{Effect, Exchange, Note, Outcome, Record, Recording, replies, requests};
+
+/// What a write has in common with its retry: the command, the first key, and the number of arguments. The last tells apart
+/// two producers of one stream, of which only one uses IDMP.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct WriteKind(&'static str, Vec<u8>, usize);
+
+impl WriteKind {
+    pub fn of(request: &Request) -> Option<Self> {
+        let spec = resolve(request).ok().filter(|spec| spec.is_write())?;
+        let key = spec.keys_of(request).ok()?.next().and_then(|index| request.get(index));
+        Some(Self(spec.name, key.map(|key| key.to_vec()).unwrap_or_default(), request.len()))
+    }
+}
 
 #[derive(Default)]
 pub struct Session {
@@ -39,6 +53,24 @@ impl Session {
             _ if let Some(queued) = &mut self.queued => queued.extend(is_accepted.then(|| request.clone())),
             Ok(parsed) => self.record_command(recording, exchange, None, (request, parsed), reply),
             Err(_) => {}
+        }
+    }
+
+    /// The kind of the write, if its reply shows that it has changed something. A transaction counts as its first write.
+    pub fn applied_write(&self, request: &Request, reply: &Wire) -> Option<WriteKind> {
+        let name = resolve(request).ok()?.name;
+        let has_no_effect = match (name, reply) {
+            (_, Wire::Simple(text)) => text == "QUEUED",
+            ("xautoclaim", Wire::Array(parts)) => {
+                parts.get(1).is_some_and(|entries| entries.items().is_empty())
+            }
+            (_, Wire::Array(items)) => items.is_empty(),
+            _ => reply.is_error() || reply.is_null(),
+        };
+        match name {
+            _ if has_no_effect => None,
+            "exec" => self.queued.as_ref()?.iter().find_map(WriteKind::of),
+            _ => WriteKind::of(request),
         }
     }
 
@@ -80,7 +112,10 @@ impl Session {
             Some(_) => Some(exchange.ended_ns),
         };
         if let Some(applied_by_ns) = applied_by_ns {
-            for (target, effect) in effects {
+            for (target, mut effect) in effects {
+                if let (Effect::Removal(Operation::Xdel { ids, .. }), Some(reply)) = (&mut effect, reply) {
+                    replies::retain_deleted(ids, reply);
+                }
                 recording.note(target, Note { sent_ns: exchange.sent_ns, applied_by_ns, effect });
             }
         }
@@ -90,9 +125,14 @@ impl Session {
             Some(Wire::Error(error)) => Some(Outcome::Unknown(Some(error.clone()))),
             Some(reply) => replies::translate(operation, self.database, reply).map(Outcome::Reply),
         };
+        let read_claim_idle_ms = match &parsed {
+            Parsed::ReadGroup(read) => read.read.claim_min_idle_ms,
+            Parsed::Command(Command::XReadGroup(read)) => read.claim_min_idle_ms,
+            _ => None,
+        };
         for mut operation in operations {
             if let Some(outcome) = outcome(&mut operation) {
-                recording.push(Record { exchange, transaction, operation, outcome });
+                recording.push(Record { exchange, transaction, operation, outcome, read_claim_idle_ms });
             }
         }
     }
@@ -111,18 +151,6 @@ pub fn ends_pairing(request: &Request) -> bool {
                     | ConnectionCommand::Client(ClientCommand::Reply(ReplyMode::Off | ReplyMode::Skip))
             ))
         )
-}
-
-/// The name of the command, if the reply shows that it has changed something.
-pub fn applied_write(request: &Request, reply: &Wire) -> Option<&'static str> {
-    let spec = resolve(request).ok().filter(|spec| spec.is_write() || spec.name == "exec")?;
-    let has_no_effect = match (spec.name, reply) {
-        (_, Wire::Simple(text)) => text == "QUEUED",
-        ("xautoclaim", Wire::Array(parts)) => parts.get(1).is_some_and(|entries| entries.items().is_empty()),
-        (_, Wire::Array(items)) => items.is_empty(),
-        _ => reply.is_error() || reply.is_null(),
-    };
-    (!has_no_effect).then_some(spec.name)
 }
 
 #[cfg(test)]
@@ -181,16 +209,23 @@ mod tests {
 
     #[test]
     fn only_replies_to_applied_writes_can_be_lost() {
+        let session =
+            Session { queued: Some(vec![request("PING"), request("XADD b * f v")]), ..Session::default() };
+        let add = |key: &str| Some(WriteKind("xadd", key.into(), 5));
         for (command, wire, expected) in [
-            ("XADD a * f v", "1-0", Some("xadd")),
-            ("EXEC", "[1-0]", Some("exec")),
+            ("XADD a * f v", "1-0", add("a")),
+            ("EXEC", "[+PONG 1-0]", add("b")),
             ("XADD a * f v", "+QUEUED", None),
             ("XADD a * f v", "-OOM x", None),
             ("XREADGROUP GROUP g c STREAMS a >", "nil", None),
             ("XAUTOCLAIM a g c 0 0", "[0-0 [] []]", None),
             ("XLEN a", ":1", None),
         ] {
-            assert_eq!(applied_write(&request(command), &reply(wire)), expected, "{command} => {wire}");
+            assert_eq!(
+                session.applied_write(&request(command), &reply(wire)),
+                expected,
+                "{command} => {wire}"
+            );
         }
         let commands =
             ["subscribe +switch-master", "CLIENT REPLY OFF", "MONITOR", "CLIENT REPLY ON", "XLEN a"];

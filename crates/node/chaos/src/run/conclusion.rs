@@ -1,5 +1,6 @@
 //! The end of a run: reads the final state, has both verdicts computed, and writes the report.
 
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -40,7 +41,10 @@ impl Run<'_> {
         };
         let observed_ns = self.clock.now_ns();
         self.cluster.kill_all().await;
-        let recording = self.recording.take();
+        let mut recording = self.recording.take();
+        if self.cluster.has_seen_restore() {
+            recording.note_restore(0);
+        }
         let has_program = recording.program_began_ns.is_some();
         let is_own_load = self.arguments.has_own_load() && !has_program && self.problems.is_empty();
         let healed =
@@ -74,9 +78,7 @@ impl Run<'_> {
         if let Some(reason) = invalid {
             bail!(reason);
         }
-        self.notes.extend(
-            kept.map(|path| format!("The nodes' data and logs, and the history, are in {}.", path.display())),
-        );
+        self.add_notes(&recording, kept.as_deref());
         let summary = RunSummary {
             command: self.command_line(),
             seed: self.seed,
@@ -89,6 +91,20 @@ impl Run<'_> {
         };
         let report = Report::new(summary, &records, broker).with_findings(findings);
         Ok(publish(&report, files))
+    }
+
+    fn add_notes(&mut self, recording: &Recording, kept: Option<&Path>) {
+        self.notes.extend(self.cluster.stopped_from_outside().map(|node| {
+            format!("Node {node} was stopped or killed from outside, and was started again. `rivermark chaos inject` keeps a node down.")
+        }));
+        let streams = recording.streams_without_unique_field();
+        if let (Some(field), Some(first)) = (&recording.unique_field, streams.first()) {
+            let others = if streams.len() > 1 { " and other streams" } else { "" };
+            self.notes.push(format!("Entries of {first}{others} lack the field {field}, so only their retries with equal fields were looked for."));
+        }
+        self.notes.extend(
+            kept.map(|path| format!("The nodes' data and logs, and the history, are in {}.", path.display())),
+        );
     }
 
     /// Reads go through leaders, so reading through every node compares the routes to them. That is done only for the
@@ -127,6 +143,9 @@ impl Run<'_> {
                 let fields: Vec<&str> = recording.field_names.iter().map(String::as_str).collect();
                 Some(format!("no entry has the field `{field}` that --unique names; the program wrote {}", fields.join(", ")))
             }
+            _ if self.faults.is_empty() && self.exit.is_some() && !self.arguments.faults().is_empty() => Some(
+                "the program exited before the first fault, so nothing was tested: make it run until it gets SIGTERM".to_owned(),
+            ),
             _ => None,
         }
     }

@@ -9,7 +9,7 @@ use rivermark_types::{EntryId, StreamKey};
 use super::Run;
 use crate::clock::{human_time, nanoseconds};
 use crate::verdict::final_state::{GroupState, Reader};
-use crate::verdict::recovery::{default_settle_time, missing_consumers};
+use crate::verdict::recovery::{default_settle_time, missing_consumers, missing_producers};
 
 /// Clients always run this long after the last fault, to show that commands succeed again.
 const RECOVERY_TIME: Duration = Duration::from_secs(2);
@@ -43,7 +43,7 @@ impl Run<'_> {
             if waited >= RECOVERY_TIME && !std::mem::replace(&mut is_announced, true) {
                 let timeout = human_time(nanoseconds(timeout));
                 self.announce(format_args!(
-                    "waiting up to {timeout} for consumers to reconnect and to acknowledge"
+                    "waiting up to {timeout} for the program to reconnect and to acknowledge"
                 ));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -65,8 +65,10 @@ impl Run<'_> {
             group.oldest_pending.zip(cursors.get(name)).is_some_and(|(oldest, cursor)| oldest <= *cursor)
         };
         let first_fault_ns = self.faults.first().map_or(0, |fault| fault.injected_ns);
+        let recording = self.recording.borrow();
         !groups.iter().any(is_stuck)
-            && missing_consumers(&self.recording.borrow(), first_fault_ns, healed_ns).is_empty()
+            && missing_consumers(&recording, first_fault_ns, healed_ns).is_empty()
+            && missing_producers(&recording, healed_ns).is_empty()
     }
 
     /// The groups of the streams from which the program consumes.

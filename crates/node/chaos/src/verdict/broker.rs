@@ -218,6 +218,10 @@ mod tests {
             ),
             ("XADD s * f a => 1-0; XADD s MAXLEN ~ 1 * f b => 2-0", "2-0 b"),
             ("XADD s * f a => 1-0; XADD s * f b => 2-0; XDEL s 2-0 => :1; XLEN s => :1", "1-0 a"),
+            ("XADD s * f a => 1-0; XADD s * f b => 2-0; XDELEX s ACKED IDS 2 1-0 2-0 => [:1 :2]", "2-0 b"),
+            ("XADD s * f a => 1-0; XACKDEL s g ACKED IDS 1 1-0 => [:2]", "1-0 a"),
+            ("XADD s * f a => 1-0; XACKDEL s g IDS 1 1-0 => [:-1]", "1-0 a"),
+            ("XADD s * f a => 1-0; XACKDEL s g ACKED IDS 1 1-0 => ?", "1-0 a"),
             ("XADD s * f a => 5-0; DEL s => :1; XADD s 1-0 f b => 1-0", "1-0 b"),
             ("XADD s * f a => 1-0; FLUSHALL => +OK", ""),
             ("XADD s * f a => 1-0; RENAME s t => +OK", ""),
@@ -235,6 +239,7 @@ mod tests {
         for (script, last, expected) in [
             ("XADD s * f v => 1-0; XADD s * f v => 2-0", "1-0 v", AcknowledgedPresent),
             ("XADD s * f v => !1-0", "", AcknowledgedPresent),
+            ("XADD s * f v => 1-0; XDELEX s ACKED IDS 1 1-0 => [:2]", "", AcknowledgedPresent),
             ("DEL s => :0; XADD s * f v => 1-0; EXPIRE s 3600 => :1", "", AcknowledgedPresent),
             (
                 "XADD s * f a => 1-0; XADD s * f b => 2-0; XADD s MAXLEN 2 * f c => 3-0",
@@ -268,8 +273,8 @@ mod tests {
             "1-0 a",
         );
         let expected = [
-            "The groups of stream s: the oracle does not model XNACK.",
-            "Stream t: the oracle does not model XSETID.",
+            "The groups of stream s: the check does not model XNACK.",
+            "Stream t: the check does not model XSETID.",
         ];
         assert_eq!(verdict.not_checked, expected);
     }

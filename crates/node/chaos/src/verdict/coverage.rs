@@ -43,7 +43,8 @@ impl Generation<'_> {
 }
 
 fn unknown_to_oracle(command: &str) -> String {
-    format!("the oracle does not model {}", command.to_uppercase())
+    let command = if command.contains(' ') { command.to_owned() } else { command.to_uppercase() };
+    format!("the check does not model {command}")
 }
 
 /// `observed_ns` is when the final state had been read.

@@ -29,6 +29,12 @@ pub fn keep_idempotent_id() -> Cure {
     cure("Idempotent writes", text, None)
 }
 
+pub fn use_distinct_ids() -> Cure {
+    let text = "The stream discards a write whose producer and idempotent id it remembers, whatever its fields are. Give each event \
+                an id of its own, such as its primary key, and not a counter that starts again after an error or a restart.";
+    cure("Idempotent writes", text, None)
+}
+
 pub fn widen_window(stream: &str) -> Cure {
     let text = "The attempts used the same IDMP id, but the stream had forgotten it by the time of the retry. Make it remember \
                 more ids than a producer has in flight, for longer than it retries.";
@@ -57,6 +63,18 @@ pub fn acknowledge() -> Cure {
     let text = "With NOACK, an entry whose reply is lost cannot be delivered again. Read without NOACK, send XACK after \
                 processing, and add a claim loop.";
     cure("A worker loop", text, None)
+}
+
+pub fn keep_pending_entries() -> Cure {
+    let text = "An entry whose reply is lost must stay pending until it is claimed. Claim a consumer's entries before XGROUP \
+                DELCONSUMER, and trim with ACKED, or so generously that entries outlive an outage.";
+    cure("A worker loop", text, None)
+}
+
+pub fn resume_from_last_id() -> Cure {
+    let text = "XREAD with $ skips what was added since the last reply. Use $ only for the first read, and then the id of the last \
+                entry that was received, also after a reconnect.";
+    cure("Retries", text, None)
 }
 
 pub fn reconnect() -> Cure {

@@ -1,9 +1,10 @@
 //! What each fault cost the clients.
 //!
 //! A stall is the longest time without progress: between acknowledged writes to a stream, between deliveries to a group, or
-//! waiting for one reply. Gaps count only in steady traffic, because a stream that is written once a minute has long gaps anyway.
+//! waiting for one reply. Gaps count only in steady traffic, because a stream that is written once a minute, or in bursts,
+//! has long gaps anyway.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rivermark_oracle::Operation;
 
@@ -13,13 +14,21 @@ use crate::recording::{Origin, Outcome, Record};
 
 const STEADY_EVENTS_MIN: usize = 10;
 const STEADY_MEDIAN_GAP_NS: u64 = 2 * SECOND_NS;
+/// Traffic comes in bursts if it pauses for this many median gaps, and for a second, although there is no fault.
+const PAUSE_MEDIAN_GAPS: u64 = 3;
 /// Clients may notice a fault, or the leaders' return, only after the nodes are ready again.
 const AFTERMATH_NS: u64 = SECOND_NS;
 
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Stall {
+    pub ns: u64,
+    pub stream: String,
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Impact {
-    /// `None` if no client made progress across the fault.
-    pub stall_ns: Option<u64>,
+    /// The longest one. `None` if no client made progress across the fault.
+    pub stall: Option<Stall>,
     /// Whether that stall lasted for as long as one node was down, although the others served.
     pub waited_for_node: bool,
     /// Commands that failed or got no reply.
@@ -27,6 +36,12 @@ pub struct Impact {
     /// The longest wait for a reply, and the failed commands, of clients that were connected to other nodes.
     pub others_wait_ns: u64,
     pub others_failed: usize,
+}
+
+impl Impact {
+    pub fn stall_ns(&self) -> Option<u64> {
+        self.stall.as_ref().map(|stall| stall.ns)
+    }
 }
 
 impl Record {
@@ -55,18 +70,20 @@ pub fn impacts(records: &[&Record], faults: &[FaultSpan]) -> Vec<Impact> {
     let mut impacts = vec![Impact::default(); faults.len()];
     // Faults begin in order, and those that overlap are healed together.
     let overlapping = |from_ns: u64, to_ns: u64, aftermath_ns: u64| {
-        faults.partition_point(|fault| fault.healed_ns + aftermath_ns < from_ns)
-            ..faults.partition_point(|fault| fault.injected_ns <= to_ns)
+        let end = faults.partition_point(|fault| fault.injected_ns <= to_ns);
+        faults.partition_point(|fault| fault.healed_ns + aftermath_ns < from_ns).min(end)..end
     };
     // The built-in load keeps clients at every node on purpose, so their waits say nothing about the cluster's progress.
     let waits = records
         .iter()
         .filter(|record| record.exchange.origin == Origin::Program && record.latency_ns().is_some());
-    for (from_ns, to_ns) in
-        gaps(records).into_iter().chain(waits.map(|r| (r.exchange.sent_ns, r.exchange.ended_ns)))
-    {
-        for index in overlapping(from_ns, to_ns, 0) {
-            impacts[index].stall_ns = impacts[index].stall_ns.max(Some(to_ns - from_ns));
+    let waits =
+        waits.map(|record| (record.operation.key(), record.exchange.sent_ns, record.exchange.ended_ns));
+    for (stream, from_ns, to_ns) in gaps(records, faults).into_iter().chain(waits) {
+        for impact in &mut impacts[overlapping(from_ns, to_ns, 0)] {
+            if impact.stall_ns() < Some(to_ns - from_ns) {
+                impact.stall = Some(Stall { ns: to_ns - from_ns, stream: stream.to_owned() });
+            }
         }
     }
     for record in records {
@@ -88,7 +105,7 @@ pub fn impacts(records: &[&Record], faults: &[FaultSpan]) -> Vec<Impact> {
         let from_ns = fault.injected_ns + SECOND_NS / 2;
         let next_ns = served.get(served.partition_point(|ns| *ns < from_ns));
         let is_long = |until_ns: &u64| {
-            *until_ns > from_ns + 2 * SECOND_NS && impact.stall_ns >= Some(until_ns - from_ns)
+            *until_ns > from_ns + 2 * SECOND_NS && impact.stall_ns() >= Some(until_ns - from_ns)
         };
         impact.waited_for_node =
             fault.node_down_until_ns.filter(is_long).is_some_and(|until_ns| next_ns >= Some(&until_ns));
@@ -96,26 +113,50 @@ pub fn impacts(records: &[&Record], faults: &[FaultSpan]) -> Vec<Impact> {
     impacts
 }
 
-/// The intervals between successive writes or deliveries, in each series that is steady.
-fn gaps(records: &[&Record]) -> Vec<(u64, u64)> {
+/// The intervals between successive writes or deliveries, each with its stream.
+fn gaps<'a>(records: &[&'a Record], faults: &[FaultSpan]) -> Vec<(&'a str, u64, u64)> {
     let mut series: BTreeMap<(&str, Option<&str>, bool), Vec<u64>> = BTreeMap::new();
-    for record in
-        records.iter().filter(|record| record.is_acknowledged_write() || record.entries_delivered() > 0)
-    {
-        let name = (record.operation.key(), record.operation.group(), record.is_acknowledged_write());
-        series.entry(name).or_default().push(record.exchange.ended_ns);
+    let mut failed_writes: BTreeMap<&str, BTreeSet<u64>> = BTreeMap::new();
+    for record in records {
+        let (stream, is_write) = (record.operation.key(), matches!(record.operation, Operation::Xadd { .. }));
+        if record.is_acknowledged_write() || record.entries_delivered() > 0 {
+            series
+                .entry((stream, record.operation.group(), is_write))
+                .or_default()
+                .push(record.exchange.ended_ns);
+        } else if is_write && record.has_failed() {
+            failed_writes.entry(stream).or_default().insert(record.exchange.sent_ns);
+        }
     }
     let mut gaps = Vec::new();
-    for mut times in series.into_values().filter(|times| times.len() >= STEADY_EVENTS_MIN) {
+    for ((stream, _, is_write), mut times) in
+        series.into_iter().filter(|(_, times)| times.len() >= STEADY_EVENTS_MIN)
+    {
         times.sort_unstable();
-        let own = times.windows(2).map(|pair| (pair[0], pair[1]));
-        if own.clone().filter(|(from_ns, to_ns)| to_ns - from_ns <= STEADY_MEDIAN_GAP_NS).count() * 2
-            >= times.len()
-        {
+        let own = times.windows(2).map(|pair| (stream, pair[0], pair[1]));
+        if is_steady(&times, faults) {
             gaps.extend(own);
+        } else if let Some(failed) = failed_writes.get(stream).filter(|_| is_write) {
+            // From a failed write on, the producer is known to have been waiting.
+            gaps.extend(own.filter_map(|(_, from_ns, to_ns)| {
+                Some((stream, *failed.range(from_ns..to_ns).next()?, to_ns))
+            }));
         }
     }
     gaps
+}
+
+fn is_steady(times: &[u64], faults: &[FaultSpan]) -> bool {
+    let mut lengths: Vec<u64> = times.windows(2).map(|pair| pair[1] - pair[0]).collect();
+    lengths.sort_unstable();
+    let median_ns = lengths[lengths.len() / 2];
+    // How much of a gap had passed before a fault could have caused it.
+    let calm_ns = |pair: &[u64]| {
+        let next = faults.get(faults.partition_point(|fault| fault.healed_ns + AFTERMATH_NS < pair[0]));
+        next.map_or(pair[1], |fault| fault.injected_ns.min(pair[1])).saturating_sub(pair[0])
+    };
+    let pause_ns = SECOND_NS.max(PAUSE_MEDIAN_GAPS * median_ns);
+    median_ns <= STEADY_MEDIAN_GAP_NS && times.windows(2).all(|pair| calm_ns(pair) <= pause_ns)
 }
 
 #[cfg(test)]
@@ -123,14 +164,14 @@ mod tests {
     use super::*;
     use crate::recording::script::record;
 
+    fn writes(count: usize) -> String {
+        vec!["XADD s * f v => 1-0"; count].join("; ")
+    }
+
     /// One command a second, and a node that is down from 11.2 s to 15.2 s.
-    fn impact(during: &str) -> Impact {
-        let writes = |count| vec!["XADD s * f v => 1-0"; count].join("; ");
-        let script = format!(
-            "XADD rare * f v => 1-0; {}; {during}; {}; XADD rare * f v => 2-0",
-            writes(11),
-            writes(5)
-        );
+    fn impact(before: &str, during: &str) -> Impact {
+        let script =
+            format!("XADD rare * f v => 1-0; {before}; {during}; {}; XADD rare * f v => 2-0", writes(5));
         let at = |tenths: u64| tenths * SECOND_NS / 10;
         let (name, description, node) = (String::new(), String::new(), Some(2));
         let fault = FaultSpan {
@@ -147,13 +188,27 @@ mod tests {
     #[test]
     fn a_stall_is_the_longest_gap_in_steady_traffic() {
         let failed_over = impact(
+            &writes(11),
             "XADD s * f v => ?; XADD s * f v => 1-0; XADD s * f v => 1-0; XGROUP CREATE s g 0 => -BUSYGROUP x",
         );
         assert_eq!(
-            (failed_over.stall_ns, failed_over.failed, failed_over.waited_for_node),
+            (failed_over.stall_ns(), failed_over.failed, failed_over.waited_for_node),
             (Some(2 * SECOND_NS), 1, false)
         );
-        let waited = impact("XADD s * f v => ?; XADD s * f v => -CLUSTERDOWN x; PING => ?; PING => ?");
-        assert_eq!((waited.stall_ns, waited.failed, waited.waited_for_node), (Some(5 * SECOND_NS), 2, true));
+        let waited =
+            impact(&writes(11), "XADD s * f v => ?; XADD s * f v => -CLUSTERDOWN x; PING => ?; PING => ?");
+        assert_eq!(
+            (waited.stall_ns(), waited.failed, waited.waited_for_node),
+            (Some(5 * SECOND_NS), 2, true)
+        );
+    }
+
+    #[test]
+    fn a_pause_between_bursts_is_no_stall() {
+        let idle = ["PING => +PONG"; 4].join("; ");
+        let bursts = format!("{}; {idle}; {}", writes(3), writes(4));
+        assert_eq!(impact(&bursts, &idle).stall, None);
+        let retried = impact(&bursts, "PING => +PONG; XADD s * f v => ?; PING => ?; PING => ?");
+        assert_eq!(retried.stall, Some(Stall { ns: 3 * SECOND_NS + 1, stream: "s".to_owned() }));
     }
 }

@@ -4,6 +4,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use rivermark_config::{Config, List, Live};
 
+pub(super) const PASSWORD_VARIABLE: &str = "RIVERMARK_REQUIREPASS";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
     /// This machine.
@@ -16,7 +18,7 @@ pub(super) enum Access {
 
 impl Access {
     pub(super) fn of(bind: IpAddr) -> Self {
-        let has_password = std::env::var_os("RIVERMARK_REQUIREPASS").is_some_and(|given| !given.is_empty());
+        let has_password = std::env::var_os(PASSWORD_VARIABLE).is_some_and(|given| !given.is_empty());
         match (bind.is_loopback(), has_password) {
             (true, _) => Self::Local,
             (false, true) => Self::Password,

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use crate::args::ReportFormat;
+use crate::table::Table;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Report {
@@ -66,21 +67,18 @@ impl Report {
         ))
     }
 
-    fn table(&self) -> comfy_table::Table {
-        let mut table = comfy_table::Table::new();
-        table.load_preset(comfy_table::presets::UTF8_BORDERS_ONLY);
-        table.set_header(["node", "pid", "resp", "rpc", "http", "data"]);
-        for node in &self.nodes {
-            table.add_row([
+    fn table(&self) -> Table {
+        let rows = self.nodes.iter().map(|node| {
+            [
                 node.id.to_string(),
                 node.pid.to_string(),
                 node.resp_address.clone(),
                 node.rpc_address.clone(),
                 node.http_address.clone(),
                 node.data_dir.display().to_string(),
-            ]);
-        }
-        table
+            ]
+        });
+        Table::new(["NODE", "PID", "RESP", "RPC", "HTTP", "DATA"], 6, rows)
     }
 }
 

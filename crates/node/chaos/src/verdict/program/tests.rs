@@ -28,7 +28,7 @@ fn assert_finds(found: &[Finding], expected: Option<(FindingKind, &str)>, script
 }
 
 #[test]
-fn a_producer_is_told_what_it_duplicated_or_lost() {
+fn a_producer_is_told_what_it_duplicated() {
     let (f, twice) = (Some("f"), "1-0 a, 2-0 a");
     for (unique, script, entries, expected) in [
         (
@@ -61,6 +61,27 @@ fn a_producer_is_told_what_it_duplicated_or_lost() {
         (None, "XADD s * f a => !1-0; XADD s * f a => 2-0", twice, Some((WrittenTwice, "equal fields"))),
         (None, "XADD s * f a => 1-0; XADD s * f a => 2-0", twice, None),
         (
+            Some("other"),
+            "XADD s * f a => !1-0; XADD s * f a => 2-0",
+            twice,
+            Some((WrittenTwice, "equal fields")),
+        ),
+        (
+            f,
+            "SELECT 3 => +OK; XADD s * f a => !1-0; XADD s * f a => 2-0",
+            "",
+            Some((WrittenTwice, "XADD s IDMP")),
+        ),
+    ] {
+        assert_finds(&findings(unique, script, entries, ""), expected, script);
+    }
+}
+
+#[test]
+fn a_producer_is_told_what_it_lost() {
+    let f = Some("f");
+    for (unique, script, entries, expected) in [
+        (
             f,
             "XADD s * f a => ?; XADD s * f b => 2-0",
             "2-0 b",
@@ -70,6 +91,20 @@ fn a_producer_is_told_what_it_duplicated_or_lost() {
         (f, "XADD s * f a => ?; XADD s * f b => 2-0", "1-0 a, 2-0 b", None),
         (f, "XADD s * f a => ?; XADD s MAXLEN 1 * f b => 2-0", "2-0 b", None),
         (f, "XADD s * f a => ?; PING => ?; PING => ?; XADD s * f a => ?", "", None),
+        (
+            f,
+            "XADD s IDMP p 1 * f a => 1-0; XADD s IDMP p 1 * f b => 1-0",
+            "1-0 a",
+            Some((IdempotentIdReused, "f b has the idempotent id 1 of f a")),
+        ),
+        (f, "XADD s IDMP p 1 * f a => 1-0; XADD s IDMP p 1 * f a sent 2 => 1-0", "1-0 a", None),
+        (
+            f,
+            "XADD s * f a => 1-0; XADD s * f b => 2-0; XADD s * f c => !3-0",
+            "1-0 a, 2-0 b, 3-0 c",
+            Some((ProducerNeverCameBack, "the last write to s failed at 2.0 s")),
+        ),
+        (f, "XADD s * f a => 1-0; XADD s * f b => 2-0; XADD s * f c => 3-0", "1-0 a, 2-0 b, 3-0 c", None),
     ] {
         assert_finds(&findings(unique, script, entries, ""), expected, script);
     }
@@ -80,6 +115,9 @@ fn a_worker_is_told_what_it_left_undone() {
     let read = |consumer: &str, reply: &str| format!("XREADGROUP GROUP g {consumer} STREAMS s > => {reply}");
     let (lost, idle) = (read("a", "!{s [[1-0 [f v]]]}"), read("a", "nil"));
     let script = |second: &str, last: &str| format!("{idle}; {second}; PING => ?; {last}");
+    let tail = |id: &str| {
+        format!("XREAD STREAMS s $ => !{{s [[1-0 [f v]]]}}; XREAD STREAMS s $ => {{s [[{id} [f v]]]}}")
+    };
     let claim = "XAUTOCLAIM s g a 5000 0 => [0-0 [] []]";
     for (script, pending, expected) in [
         (script(&lost, &idle), "1-0 a", Some((NeverAcknowledged, "XAUTOCLAIM s g"))),
@@ -89,6 +127,20 @@ fn a_worker_is_told_what_it_left_undone() {
             Some((NeverAcknowledged, "did not get the reply at 1.0 s, during kill")),
         ),
         (script(claim, &idle), "1-0 a", Some((NeverAcknowledged, "--settle"))),
+        (
+            script(&claim.replace(" g ", " other "), &idle),
+            "1-0 a",
+            Some((NeverAcknowledged, "XAUTOCLAIM s g")),
+        ),
+        (
+            script(&idle.replace("STREAMS", "CLAIM 5000 STREAMS"), &idle),
+            "1-0 a",
+            Some((NeverAcknowledged, "--settle")),
+        ),
+        (script(&lost, &idle), "3-0 a", Some((NeverReceived, "before XGROUP DELCONSUMER"))),
+        (script(&lost, &lost.replace('!', "")), "3-0 a", None),
+        (tail("2-0"), "", Some((NeverReceived, "XREAD with $"))),
+        (tail("1-0"), "", None),
         // It was delivered after the last fault.
         (script(&idle, &idle), "3-0 a", None),
         (
@@ -102,7 +154,26 @@ fn a_worker_is_told_what_it_left_undone() {
             Some((ConsumerNeverCameBack, "a in group g last read s at 1.0 s")),
         ),
         (script(&read("a", "?"), &read("renamed", "nil")), "", None),
+        (script(&idle, "XGROUP DELCONSUMER s g a => :0"), "", None),
+        (
+            script(&read("a", "?"), "XGROUP DELCONSUMER s g a => :0"),
+            "",
+            Some((ConsumerNeverCameBack, "a in group g")),
+        ),
+        (script("XGROUP DESTROY s g => :1", "PING => ?"), "", None),
+        (format!("{idle}; DEL s => :1; {}", read("a", "-NOGROUP x")), "", None),
     ] {
         assert_finds(&findings(None, &script, "", pending), expected, &script);
     }
+}
+
+#[test]
+fn a_consumer_that_finished_before_the_faults_is_not_missing() {
+    let read = "XREADGROUP GROUP g a STREAMS s > => nil";
+    let recording = record(None, &format!("{read}; {read}"));
+    let is_missing = |first_fault_s: u64| {
+        !crate::verdict::recovery::missing_consumers(&recording, first_fault_s * SECOND_NS, 9 * SECOND_NS)
+            .is_empty()
+    };
+    assert_eq!([2, 4].map(is_missing), [true, false]);
 }
