@@ -57,8 +57,6 @@ pub struct Record {
     pub(crate) transaction: Option<u64>,
     pub(crate) operation: Operation,
     pub(crate) outcome: Outcome,
-    /// The idle time in `XREADGROUP … CLAIM`, which the oracle's operation has no place for.
-    read_claim_idle_ms: Option<u64>,
 }
 
 impl Record {
@@ -73,16 +71,6 @@ impl Record {
     /// The reply, if the client got it.
     pub(crate) fn received(&self) -> Option<&Reply> {
         self.reply().filter(|_| self.exchange.was_received)
-    }
-
-    /// The idle time from which it claims entries, if it claims any.
-    pub(crate) fn claim_idle_ms(&self) -> Option<u64> {
-        match self.operation {
-            Operation::Xclaim { min_idle_ms, .. } | Operation::Xautoclaim { min_idle_ms, .. } => {
-                Some(min_idle_ms)
-            }
-            _ => self.read_claim_idle_ms,
-        }
     }
 
     /// How many entries a consumer or a tailing reader got.
@@ -107,13 +95,7 @@ impl From<Call> for Record {
         let was_received = !matches!(outcome, Outcome::Unknown(_));
         let exchange =
             Exchange { origin: Origin::Tool, node: 0, sent_ns: call.invoked_ns, ended_ns, was_received };
-        Self {
-            exchange,
-            transaction: call.transaction,
-            operation: call.operation,
-            outcome,
-            read_claim_idle_ms: None,
-        }
+        Self { exchange, transaction: call.transaction, operation: call.operation, outcome }
     }
 }
 
@@ -162,6 +144,8 @@ pub struct Recording {
     pub field_names: BTreeSet<String>,
     /// When the program's first command on a stream ended.
     pub program_began_ns: Option<u64>,
+    /// By stream and group: the longest idle time from which the program claims entries, or looks for some to claim.
+    pub claim_idle_ms: BTreeMap<(String, String), u64>,
     notes: BTreeMap<Target, Vec<Note>>,
     transactions: u64,
     items: usize,

@@ -2,7 +2,7 @@
 
 use rivermark_commands::command::{
     self, ClaimReply, ConsumerRef, Deadline, Force, GroupReadFrom, GroupRef, GroupStart, NewEntryId,
-    References, Trim, TrimKeep, XAdd, XClaim, XReadGroup,
+    References, Trim, TrimKeep, XAdd, XAutoClaim, XClaim, XReadGroup,
 };
 use rivermark_commands::query::{self, Direction, XRange, XRead};
 use rivermark_commands::{Command, Fields, Query};
@@ -11,7 +11,7 @@ use rivermark_oracle::operation::{
     Acknowledgement, ClaimForm, Cursor, GroupFrom, Idempotence, Precision, ReadFrom, TrimBound, Wait,
 };
 use rivermark_protocol::Parsed;
-use rivermark_types::{EntryId, StreamKey};
+use rivermark_types::{EntryId, GroupName, StreamKey};
 
 use super::{Effect, Origin, Recording, Target, digest, name};
 
@@ -33,6 +33,9 @@ pub fn translate(
         Parsed::Read(read) => translation.read(&read.read, wait(read.block.is_some())),
         Parsed::Query(Query::XRead(read)) => translation.read(read, Wait::No),
         Parsed::Query(Query::XRange(range)) => translation.range(range),
+        Parsed::Query(Query::XPendingRange(range)) if range.min_idle_ms > 0 => {
+            translation.claims(&range.key, &range.group, range.min_idle_ms);
+        }
         Parsed::Query(Query::XLen(key)) => translation.call(key, |key| Operation::Xlen { key }),
         _ => {}
     }
@@ -70,6 +73,14 @@ impl Translation<'_> {
         self.effects.push((Target::Stream(self.recording.stream_name(key)), effect));
     }
 
+    fn claims(&mut self, key: &StreamKey, group: &GroupName, idle_ms: u64) {
+        if self.origin == Origin::Program {
+            let group = (self.recording.stream_name(key), name(group.as_bytes()));
+            let longest = self.recording.claim_idle_ms.entry(group).or_default();
+            *longest = idle_ms.max(*longest);
+        }
+    }
+
     fn write(&mut self, command: &Command) {
         match command {
             Command::XAdd(add) => self.add(add),
@@ -97,18 +108,7 @@ impl Translation<'_> {
             Command::XReadGroup(read) => self.read_group(read, Wait::No),
             Command::XAck(ack) => self.acknowledge(&ack.target, &ack.ids),
             Command::XClaim(claim) => self.claim(claim),
-            Command::XAutoClaim(claim) => self.call_consumer(&claim.target, |key, group, consumer| {
-                let (min_idle_ms, start, count) = (claim.min_idle_ms, claim.start, claim.count as usize);
-                Operation::Xautoclaim {
-                    key,
-                    group,
-                    consumer,
-                    min_idle_ms,
-                    start,
-                    count,
-                    form: form(claim.reply),
-                }
-            }),
+            Command::XAutoClaim(claim) => self.claim_idle(claim),
             Command::XNack(nack) => self.effect(&nack.target.key, Effect::GroupChange(self.command)),
             Command::XCfgSet(set) => self.effect(&set.key, Effect::IdempotenceReset),
             Command::XGroupCreateConsumer(_) | Command::Persist(_) => {}
@@ -192,7 +192,16 @@ impl Translation<'_> {
         }
     }
 
+    fn claim_idle(&mut self, claim: &XAutoClaim) {
+        self.claims(&claim.target.key, &claim.target.group, claim.min_idle_ms);
+        self.call_consumer(&claim.target, |key, group, consumer| {
+            let (min_idle_ms, start, count) = (claim.min_idle_ms, claim.start, claim.count as usize);
+            Operation::Xautoclaim { key, group, consumer, min_idle_ms, start, count, form: form(claim.reply) }
+        });
+    }
+
     fn claim(&mut self, claim: &XClaim) {
+        self.claims(&claim.target.key, &claim.target.group, claim.min_idle_ms);
         self.call_consumer(&claim.target, |key, group, consumer| {
             let (min_idle_ms, ids, form) = (claim.min_idle_ms, claim.ids.clone(), form(claim.reply));
             Operation::Xclaim { key, group, consumer, min_idle_ms, ids, form }
@@ -221,7 +230,8 @@ impl Translation<'_> {
                 wait,
                 acknowledgement,
             });
-            if read.claim_min_idle_ms.is_some() {
+            if let Some(idle_ms) = read.claim_min_idle_ms {
+                self.claims(key, &read.group, idle_ms);
                 self.effect(key, Effect::GroupChange("XREADGROUP with CLAIM"));
             }
             if read.streams[..index].iter().any(|(earlier, _)| earlier == key) {

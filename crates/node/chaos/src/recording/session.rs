@@ -1,6 +1,5 @@
 //! Follows the state of a client's connection, its database and its transaction, and records each command in that context.
 
-use rivermark_commands::Command;
 use rivermark_oracle::Operation;
 use rivermark_protocol::commands::parsed::{ClientCommand, ConnectionCommand, ReplyMode};
 use rivermark_protocol::commands::{parse, resolve};
@@ -125,14 +124,9 @@ impl Session {
             Some(Wire::Error(error)) => Some(Outcome::Unknown(Some(error.clone()))),
             Some(reply) => replies::translate(operation, self.database, reply).map(Outcome::Reply),
         };
-        let read_claim_idle_ms = match &parsed {
-            Parsed::ReadGroup(read) => read.read.claim_min_idle_ms,
-            Parsed::Command(Command::XReadGroup(read)) => read.claim_min_idle_ms,
-            _ => None,
-        };
         for mut operation in operations {
             if let Some(outcome) = outcome(&mut operation) {
-                recording.push(Record { exchange, transaction, operation, outcome, read_claim_idle_ms });
+                recording.push(Record { exchange, transaction, operation, outcome });
             }
         }
     }

@@ -13,6 +13,8 @@ use crate::verdict::recovery::{default_settle_time, missing_consumers, missing_p
 
 /// Clients always run this long after the last fault, to show that commands succeed again.
 const RECOVERY_TIME: Duration = Duration::from_secs(2);
+/// Without `--settle`, even for a program that is still making progress.
+const SETTLE_MAX: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 type GroupName = (String, String);
@@ -29,14 +31,23 @@ impl Run<'_> {
     pub(super) async fn settle(&mut self) -> Settled {
         let (began_ns, healed_ns) =
             (self.clock.now_ns(), self.faults.last().map_or(0, |fault| fault.healed_ns));
-        let timeout = self.arguments.settle.unwrap_or_else(|| default_settle_time(&self.recording.borrow()));
         let groups = self.groups().await.unwrap_or_default();
         let cursors: BTreeMap<_, _> =
             groups.into_iter().map(|(name, group)| (name, group.last_delivered)).collect();
-        let mut is_announced = false;
+        let (mut is_announced, mut stuck, mut progress) = (false, None, Duration::ZERO);
         while self.can_continue() {
             let waited = Duration::from_nanos(self.clock.now_ns() - began_ns);
-            if waited >= timeout || (waited >= RECOVERY_TIME && self.has_recovered(&cursors, healed_ns).await)
+            if waited >= RECOVERY_TIME
+                && let Ok(oldest) = self.oldest_pending(&cursors).await
+                && stuck.replace(oldest).is_some_and(|before| stuck != Some(before))
+            {
+                progress = waited;
+            }
+            let timeout = self.arguments.settle.unwrap_or_else(|| {
+                progress.saturating_add(default_settle_time(&self.recording.borrow())).min(SETTLE_MAX)
+            });
+            if waited >= timeout
+                || (stuck.as_ref().is_some_and(Vec::is_empty) && self.are_all_back(healed_ns))
             {
                 return Settled { healed_ns, cursors, is_complete: true };
             }
@@ -59,15 +70,19 @@ impl Run<'_> {
         Settled { healed_ns, cursors: BTreeMap::new(), is_complete: false }
     }
 
-    async fn has_recovered(&self, cursors: &BTreeMap<GroupName, EntryId>, healed_ns: u64) -> bool {
-        let Ok(groups) = self.groups().await else { return false };
-        let is_stuck = |(name, group): (&GroupName, &GroupState)| {
-            group.oldest_pending.zip(cursors.get(name)).is_some_and(|(oldest, cursor)| oldest <= *cursor)
+    /// For each group that has any, the oldest entry that has been pending since the faults.
+    async fn oldest_pending(&self, cursors: &BTreeMap<GroupName, EntryId>) -> Result<Vec<EntryId>> {
+        let groups = self.groups().await?;
+        let oldest = |(name, group): (&GroupName, &GroupState)| {
+            group.oldest_pending.filter(|id| Some(id) <= cursors.get(name))
         };
+        Ok(groups.iter().filter_map(oldest).collect())
+    }
+
+    fn are_all_back(&self, healed_ns: u64) -> bool {
         let first_fault_ns = self.faults.first().map_or(0, |fault| fault.injected_ns);
         let recording = self.recording.borrow();
-        !groups.iter().any(is_stuck)
-            && missing_consumers(&recording, first_fault_ns, healed_ns).is_empty()
+        missing_consumers(&recording, first_fault_ns, healed_ns).is_empty()
             && missing_producers(&recording, healed_ns).is_empty()
     }
 

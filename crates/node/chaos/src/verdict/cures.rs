@@ -71,6 +71,18 @@ pub fn keep_pending_entries() -> Cure {
     cure("A worker loop", text, None)
 }
 
+pub fn keep_position() -> Cure {
+    let text = "The program moved the group past these entries. After a reconnect, keep the group as it is: create it only if it is \
+                missing, ignore BUSYGROUP, and do not send XGROUP SETID.";
+    cure("A worker loop", text, None)
+}
+
+pub fn resume_reading() -> Cure {
+    let text = "Catch connection errors and timeouts inside the loop, connect to the next address in RIVERMARK_URLS, and read with > \
+                again. A consumer that first rereads its own pending entries must go back to > once there are none.";
+    cure("Connecting", text, None)
+}
+
 pub fn resume_from_last_id() -> Cure {
     let text = "XREAD with $ skips what was added since the last reply. Use $ only for the first read, and then the id of the last \
                 entry that was received, also after a reconnect.";

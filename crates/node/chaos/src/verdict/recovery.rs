@@ -4,25 +4,23 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rivermark_oracle::Operation;
-use rivermark_oracle::operation::Wait;
+use rivermark_oracle::operation::{GroupFrom, Wait};
 
 use crate::clock::SECOND_NS;
 use crate::recording::{Effect, Record, Recording};
 
 const SETTLE_DEFAULT: Duration = Duration::from_secs(30);
-/// A worker may look for idle entries only now and then.
 const CLAIM_MARGIN: Duration = Duration::from_secs(15);
-const SETTLE_EXTENDED_MAX: Duration = Duration::from_secs(600);
 /// A stream with fewer writes may be meant for a single message, such as a response.
 const PRODUCER_WRITES_MIN: usize = 3;
 
 /// A stream, and a group or `None` for readers that tail it.
 pub type Subscription<'a> = (&'a str, Option<&'a str>);
 
-/// How long to wait for consumers without `--settle`.
+/// How long to wait for progress without `--settle`. A worker may claim only once in each idle time.
 pub fn default_settle_time(recording: &Recording) -> Duration {
-    let idle_ms = recording.of_program().filter_map(Record::claim_idle_ms).max().unwrap_or_default();
-    Duration::from_millis(idle_ms).saturating_add(CLAIM_MARGIN).clamp(SETTLE_DEFAULT, SETTLE_EXTENDED_MAX)
+    let idle = Duration::from_millis(recording.claim_idle_ms.values().copied().max().unwrap_or_default());
+    idle.saturating_mul(2).saturating_add(CLAIM_MARGIN).max(SETTLE_DEFAULT)
 }
 
 /// The streams whose last write failed during the faults, each with the time of that failure.
@@ -89,7 +87,7 @@ impl Activity {
     }
 }
 
-/// The consumers that read until the first fault and not after the last, each with the time of its last command.
+/// The consumers that asked for new entries until the first fault and not after the last, each with the time of its last command.
 ///
 /// A consumer may come back under a new name, so a subscription is listed only if it has fewer consumers than before.
 pub fn missing_consumers(
@@ -102,7 +100,7 @@ pub fn missing_consumers(
     for record in recording.of_program() {
         let subscription = (record.operation.key(), record.operation.group());
         let consumer = match &record.operation {
-            Operation::Xreadgroup { consumer, .. } => consumer.as_str(),
+            Operation::Xreadgroup { consumer, from: GroupFrom::New, .. } => consumer.as_str(),
             Operation::Xread { wait: Wait::Block, .. } => "",
             Operation::XgroupDestroy { .. } => {
                 destroyed.insert(subscription, record.exchange.ended_ns);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rivermark_oracle::operation::{Acknowledgement, GroupFrom};
+use rivermark_oracle::operation::Acknowledgement;
 use rivermark_oracle::{Operation, Reply};
 use rivermark_types::EntryId;
 
@@ -43,10 +43,7 @@ pub fn never_acknowledged(
             };
             (at_ns, format!("{} is pending for {}, which {how}", pending.id, pending.consumer))
         });
-        let claims = generation
-            .records
-            .iter()
-            .any(|record| record.operation.group() == Some(group) && record.claim_idle_ms().is_some());
+        let claims = recording.claim_idle_ms.contains_key(&(stream.to_owned(), group.clone()));
         let cure = if claims {
             cures::repair_claim_loop()
         } else {
@@ -65,66 +62,93 @@ pub fn never_acknowledged(
     groups.into_iter().filter_map(of_group).collect()
 }
 
-/// Entries whose delivery was lost, and that no consumer can get any more.
+/// Entries that a reader has passed without getting them, and that no claim can bring back.
 pub fn never_received(generation: &Generation<'_>, run: &ProgramRun<'_>) -> Vec<Finding> {
-    let stream = generation.stream;
-    let records = || generation.records.iter().filter(|record| record.exchange.origin == Origin::Program);
     // By group; `None` for reads without one.
-    let mut handled: BTreeSet<(Option<&str>, EntryId)> = BTreeSet::new();
-    let mut newest_read = None;
-    for record in records() {
-        let group = record.operation.group();
-        if let Operation::Xack { ids, .. } = &record.operation {
-            handled.extend(ids.iter().map(|id| (group, *id)));
-        } else if record.exchange.was_received {
-            handled.extend(returned_ids(record).map(|id| (group, id)));
-        }
-        if matches!(record.operation, Operation::Xread { .. }) && record.exchange.was_received {
-            newest_read = newest_read.max(returned_ids(record).max());
-        }
+    let mut readers: BTreeMap<Option<&str>, Reader> = BTreeMap::new();
+    for record in generation.records.iter().filter(|record| record.exchange.origin == Origin::Program) {
+        readers.entry(record.operation.group()).or_default().add(record);
     }
-    let groups = generation.last.map(|last| &last.groups);
-    for (name, group) in groups.into_iter().flatten() {
-        handled.extend(group.pending.iter().map(|pending| (Some(name.as_str()), pending.id)));
-    }
-    let [mut without_ack, mut dropped, mut skipped] = [const { Vec::new() }; 3];
-    for record in records().filter(|record| !record.exchange.was_received) {
-        let (at_ns, group) = (record.exchange.ended_ns, record.operation.group());
-        let is_checked = generation.unchecked.is_none() && at_ns < run.healed_ns;
-        for id in returned_ids(record) {
-            let cases = match &record.operation {
-                Operation::Xreadgroup {
-                    acknowledgement: Acknowledgement::None,
-                    from: GroupFrom::New,
-                    ..
-                } => &mut without_ack,
-                Operation::Xreadgroup { group, .. }
-                    if is_checked && groups.is_some_and(|all| all.contains_key(group)) =>
-                {
-                    &mut dropped
+    let Some(last) = generation.last.filter(|_| generation.unchecked.is_none()) else { return Vec::new() };
+    let stream = generation.stream;
+    let finding = |(group, reader): (Option<&str>, Reader)| {
+        let mut missed = reader.lost;
+        let who = group.map_or_else(|| "XREAD".to_owned(), |group| format!("group {group}"));
+        let passed = match group {
+            None => *reader.received.last()?,
+            Some(group) => {
+                let cursor = *run.cursors.get(&(stream.to_owned(), group.to_owned()))?;
+                let first = missed.keys().chain(&reader.received).min().copied()?;
+                for entry in last.entries.iter().filter(|entry| entry.id > first) {
+                    missed.entry(entry.id).or_default();
                 }
-                Operation::Xread { .. } if is_checked && Some(id) < newest_read => &mut skipped,
-                _ => continue,
-            };
-            if handled.insert((group, id)) {
-                let reader = group.map_or_else(|| "XREAD".to_owned(), |group| format!("group {group}"));
-                cases.push((
-                    at_ns,
-                    format!("{id}, whose reply to {reader} was lost {}", moment(at_ns, run.faults)),
-                ));
+                last.groups.get(group)?.pending.iter().for_each(|pending| _ = missed.remove(&pending.id));
+                cursor
             }
+        };
+        let missed = missed.range(..=passed).filter(|(id, _)| !reader.received.contains(id));
+        let cases = missed.map(|(id, lost_ns)| match lost_ns {
+            Some(at_ns) => (*at_ns, format!("{id}, whose reply was lost {}", moment(*at_ns, run.faults))),
+            None => (reader.moved_ns, format!("{id}, which was in no reply")),
+        });
+        let cure = match reader.cause {
+            _ if group.is_none() => cures::resume_from_last_id(),
+            Cause::NoAck => cures::acknowledge(),
+            Cause::Moved => cures::keep_position(),
+            Cause::Dropped => cures::keep_pending_entries(),
+        };
+        let summary = |entries| format!("{entries} never received by {who} of {stream}");
+        Finding::new(
+            FindingKind::NeverReceived,
+            cases.collect(),
+            ["entry was", "entries were"],
+            summary,
+            cure,
+        )
+    };
+    readers.into_iter().filter_map(finding).collect()
+}
+
+/// Why a group would miss an entry; the likeliest cause comes last.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Cause {
+    /// It left the pending entries without an acknowledgement.
+    #[default]
+    Dropped,
+    Moved,
+    NoAck,
+}
+
+/// What one group, or all readers without a group, got from a stream.
+#[derive(Default)]
+struct Reader {
+    /// Or acknowledged.
+    received: BTreeSet<EntryId>,
+    /// When the first reply with each entry was lost.
+    lost: BTreeMap<EntryId, Option<u64>>,
+    cause: Cause,
+    /// When the group's position was last set.
+    moved_ns: u64,
+}
+
+impl Reader {
+    fn add(&mut self, record: &Record) {
+        let has_read = !self.received.is_empty() || !self.lost.is_empty();
+        match &record.operation {
+            Operation::Xack { ids, .. } => self.received.extend(ids),
+            Operation::XgroupSetid { .. } | Operation::XgroupDestroy { .. } if has_read => {
+                (self.cause, self.moved_ns) = (self.cause.max(Cause::Moved), record.exchange.ended_ns);
+            }
+            Operation::Xreadgroup { acknowledgement: Acknowledgement::None, .. } => self.cause = Cause::NoAck,
+            _ => {}
+        }
+        if record.exchange.was_received {
+            self.received.extend(returned_ids(record));
+        } else if matches!(record.operation, Operation::Xread { .. } | Operation::Xreadgroup { .. }) {
+            returned_ids(record)
+                .for_each(|id| _ = self.lost.entry(id).or_insert(Some(record.exchange.ended_ns)));
         }
     }
-    let kinds = [
-        (without_ack, format!("read from {stream} with NOACK"), cures::acknowledge()),
-        (dropped, format!("removed from the pending entries of {stream}"), cures::keep_pending_entries()),
-        (skipped, format!("skipped by a reader of {stream}"), cures::resume_from_last_id()),
-    ];
-    let finding = |(cases, what, cure)| {
-        let summary = |entries| format!("{entries} {what} and never received");
-        Finding::new(FindingKind::NeverReceived, cases, ["entry was", "entries were"], summary, cure)
-    };
-    kinds.into_iter().filter_map(finding).collect()
 }
 
 fn returned_ids(record: &Record) -> impl Iterator<Item = EntryId> {
@@ -146,7 +170,10 @@ pub fn missing(recording: &Recording, run: &ProgramRun<'_>) -> Option<Finding> {
                 || "a blocking XREAD".to_owned(),
                 |group| format!("{consumer} in group {group}"),
             );
-            cases.push((last_ns, format!("{who} last read {stream} {}", moment(last_ns, run.faults))));
+            cases.push((
+                last_ns,
+                format!("{who} last read new entries of {stream} {}", moment(last_ns, run.faults)),
+            ));
         }
     }
     let summary = |consumers| format!("{consumers} never came back");
@@ -155,6 +182,6 @@ pub fn missing(recording: &Recording, run: &ProgramRun<'_>) -> Option<Finding> {
         cases,
         ["consumer", "consumers"],
         summary,
-        cures::reconnect(),
+        cures::resume_reading(),
     )
 }

@@ -110,9 +110,12 @@ fn a_producer_is_told_what_it_lost() {
     }
 }
 
+fn read(consumer: &str, reply: &str) -> String {
+    format!("XREADGROUP GROUP g {consumer} STREAMS s > => {reply}")
+}
+
 #[test]
 fn a_worker_is_told_what_it_left_undone() {
-    let read = |consumer: &str, reply: &str| format!("XREADGROUP GROUP g {consumer} STREAMS s > => {reply}");
     let (lost, idle) = (read("a", "!{s [[1-0 [f v]]]}"), read("a", "nil"));
     let script = |second: &str, last: &str| format!("{idle}; {second}; PING => ?; {last}");
     let tail = |id: &str| {
@@ -144,14 +147,41 @@ fn a_worker_is_told_what_it_left_undone() {
         // It was delivered after the last fault.
         (script(&idle, &idle), "3-0 a", None),
         (
+            script("XPENDING s g IDLE 40000 - + 10 => []", &idle),
+            "1-0 a",
+            Some((NeverAcknowledged, "--settle")),
+        ),
+        (
             script(&lost.replace("STREAMS", "NOACK STREAMS"), &idle),
-            "",
+            "3-0 a",
             Some((NeverReceived, "without NOACK")),
+        ),
+    ] {
+        assert_finds(&findings(None, &script, "", pending), expected, &script);
+    }
+    let first = read("a", "{s [[1-0 [f v]]]}");
+    let moved = format!("{first}; XGROUP SETID s g $ => +OK; PING => ?; {idle}");
+    assert_finds(
+        &findings(None, &moved, "0-1 v, 1-0 v, 2-0 v", "3-0 a"),
+        Some((NeverReceived, "count: 1,")),
+        &moved,
+    );
+}
+
+#[test]
+fn a_worker_is_told_that_it_stopped_reading() {
+    let idle = read("a", "nil");
+    let script = |second: &str, last: &str| format!("{idle}; {second}; PING => ?; {last}");
+    for (script, pending, expected) in [
+        (
+            script(&read("a", "?"), &idle.replace(" > ", " 0 ")),
+            "",
+            Some((ConsumerNeverCameBack, "go back to >")),
         ),
         (
             script(&read("a", "?"), "PING => ?"),
             "",
-            Some((ConsumerNeverCameBack, "a in group g last read s at 1.0 s")),
+            Some((ConsumerNeverCameBack, "a in group g last read new entries of s at 1.0 s")),
         ),
         (script(&read("a", "?"), &read("renamed", "nil")), "", None),
         (script(&idle, "XGROUP DELCONSUMER s g a => :0"), "", None),
