@@ -203,6 +203,7 @@ def test_mistakes_in_the_command_are_reported_before_a_cluster_starts(port: int,
             ([], f"cannot listen on 127.0.0.1:{port + 1}; try another --port"),
             (["--faults", "kil"], "`kil` is not a fault"),
             (["--report", tmp_path], "cannot write the report"),
+            (["--json", "-"], "a report needs a file"),
         ]:
             result = chaos(port, *arguments)
             assert result.returncode == 2 and message in result.stderr, result.stderr

@@ -186,7 +186,7 @@ impl Report {
             return "This is a bug in Rivermark: please report it.".to_owned();
         }
         if counts.answered == 0 && !is_complete {
-            return "No stream could be checked; the notes say why.".to_owned();
+            return "Its replicas are equal, but no stream could be checked; the notes say why.".to_owned();
         }
         let rest = if is_complete { "" } else { "; the notes say what was left out" };
         format!("No acknowledged write was lost or applied twice. Checked {writes} among {commands}{rest}.")

@@ -286,7 +286,9 @@ fn unique_value(fields: &Fields, unique: &str) -> Option<String> {
         let value = object
             .get(unique)
             .or_else(|| unique.split('.').try_fold(&object, |outer, key| outer.get(key)))?;
-        Some(name(value.as_str().map_or_else(|| value.to_string(), str::to_owned).as_bytes()))
+        // A null names no event, and an integer beyond 64 bits has been rounded.
+        (!value.is_null() && !value.is_f64())
+            .then(|| name(value.as_str().map_or_else(|| value.to_string(), str::to_owned).as_bytes()))
     };
     let direct = fields.iter().find(|(field, _)| *field == unique.as_bytes());
     direct.map(|(_, value)| name(value)).or_else(|| fields.iter().find_map(in_json))
@@ -303,6 +305,8 @@ mod tests {
             ("id", r#"type x data {"id":9007199254741001}"#, Some("9007199254741001")),
             ("id", r#"data {"id":"a\n"}"#, Some(r"a\n")),
             ("id", r#"data {"customer":{"id":1}}"#, None),
+            ("id", r#"data {"id":null}"#, None),
+            ("id", r#"data {"id":1180591620717411303425}"#, None),
             ("order.id", r#"data {"order":{"id":1}}"#, Some("1")),
         ] {
             let recording = record(Some(unique), &format!("XADD s * {fields} => 1-0"));

@@ -18,7 +18,8 @@ use crate::program::command_line;
 use crate::recording::{Record, Recording};
 use crate::report::{Report, RunSummary};
 use crate::verdict::final_state::{FinalState, Reader};
-use crate::verdict::{ProgramRun, check_broker, check_program, impacts};
+use crate::verdict::recovery::idle_producers;
+use crate::verdict::{ProgramRun, check_broker, check_program, impacts, moment};
 
 /// Commands may still take effect this long after their client has gone.
 const IN_FLIGHT_TIME: Duration = Duration::from_secs(1);
@@ -97,6 +98,16 @@ impl Run<'_> {
         self.notes.extend(self.cluster.stopped_from_outside().map(|node| {
             format!("Node {node} was stopped or killed from outside, and was started again. `rivermark chaos inject` keeps a node down.")
         }));
+        let idle = idle_producers(recording, self.faults.last().map_or(0, |fault| fault.healed_ns));
+        if let Some((stream, at_ns)) = idle.first() {
+            let (others, when) = (
+                if idle.len() > 1 { ", as they did to other streams" } else { "" },
+                moment(*at_ns, &self.faults),
+            );
+            self.notes.push(format!(
+                "Writes to {stream} stopped {when}{others}. If its producer had not finished, it has died."
+            ));
+        }
         let streams = recording.streams_without_unique_field();
         if let (Some(field), Some(first)) = (&recording.unique_field, streams.first()) {
             let others = if streams.len() > 1 { " and other streams" } else { "" };
@@ -125,8 +136,10 @@ impl Run<'_> {
     /// A run that has tested nothing must not pass.
     fn reason_without_verdict(&self, recording: &Recording) -> Option<String> {
         let has_crashed = self.exit.is_some_and(|(_, status)| !status.success());
+        let is_without_faults = self.faults.is_empty() && !self.arguments.faults().is_empty();
         let is_used = |record: &Record| record.is_acknowledged_write() || record.entries_delivered() > 0;
         match (&recording.unique_field, recording.program_began_ns) {
+            _ if is_without_faults && self.interrupted.is_cancelled() => Some("interrupted before the first fault, so nothing was tested".to_owned()),
             (_, None) if self.arguments.has_own_load() => None,
             (_, None) => Some(format!(
                 "{} no command on a stream. Clients must connect to REDIS_URL, which was {}",
@@ -143,7 +156,7 @@ impl Run<'_> {
                 let fields: Vec<&str> = recording.field_names.iter().map(String::as_str).collect();
                 Some(format!("no entry has the field `{field}` that --unique names; the program wrote {}", fields.join(", ")))
             }
-            _ if self.faults.is_empty() && self.exit.is_some() && !self.arguments.faults().is_empty() => Some(
+            _ if is_without_faults && self.exit.is_some() => Some(
                 "the program exited before the first fault, so nothing was tested: make it run until it gets SIGTERM".to_owned(),
             ),
             _ => None,

@@ -23,6 +23,10 @@ impl Files {
     /// Fails before the run, and not after it, if a report cannot be written.
     pub fn prepare(arguments: &ChaosArguments, seed: u64) -> Result<Self> {
         for path in arguments.report.iter().chain(&arguments.json) {
+            anyhow::ensure!(
+                path != Path::new("-"),
+                "a report needs a file, because the program shares the standard output"
+            );
             ensure_writable(path)
                 .with_context(|| format!("cannot write the report to {}", path.display()))?;
         }

@@ -15,6 +15,7 @@ use crate::schedule::Schedule;
 const TICK: Duration = Duration::from_millis(20);
 /// Long enough for a program that compiles itself first.
 const FIRST_COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
+const FIRST_COMMAND_HINT: Duration = Duration::from_secs(5);
 
 impl Run<'_> {
     /// Returns when the time is up or the run must end, possibly with faults still active.
@@ -54,10 +55,16 @@ impl Run<'_> {
 
     async fn wait_for_first_command(&mut self) -> Result<()> {
         let deadline_ns = self.clock.now_ns() + nanoseconds(FIRST_COMMAND_TIMEOUT);
+        let mut hint_ns = Some(self.clock.now_ns() + nanoseconds(FIRST_COMMAND_HINT));
         while self.recording.borrow().program_began_ns.is_none()
             && self.wait_until(self.clock.now_ns() + nanoseconds(TICK)).await
         {
             let (seconds, url) = (FIRST_COMMAND_TIMEOUT.as_secs(), &self.cluster.urls()[0]);
+            if hint_ns.take_if(|at_ns| *at_ns <= self.clock.now_ns()).is_some() {
+                self.announce(format_args!(
+                    "waiting up to {seconds} s for the first command on a stream at {url}"
+                ));
+            }
             ensure!(
                 self.clock.now_ns() < deadline_ns,
                 "no command on a stream has completed in {seconds} s. Clients must connect to REDIS_URL, which is {url}"

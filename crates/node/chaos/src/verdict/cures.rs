@@ -89,6 +89,12 @@ pub fn resume_from_last_id() -> Cure {
     cure("Retries", text, None)
 }
 
+pub fn survive_errors() -> Cure {
+    let text = "Its own output says why. If that is a connection error or a timeout, catch it, and go on with the next address in \
+                RIVERMARK_URLS.";
+    cure("Connecting", text, None)
+}
+
 pub fn reconnect() -> Cure {
     let text = "Catch connection errors and timeouts inside the loop, connect to the next address in RIVERMARK_URLS, and go on.";
     cure("Connecting", text, None)

@@ -2,6 +2,7 @@
 
 mod consumers;
 mod producers;
+mod readers;
 
 use std::collections::BTreeMap;
 
@@ -98,23 +99,29 @@ pub fn check_program(recording: &Recording, state: &FinalState, run: &ProgramRun
             findings.extend(producers::never_written(recording, &generation, &attribution, run));
             findings.extend(producers::reused_ids(recording, &generation, &attribution));
             findings.extend(consumers::never_acknowledged(recording, &generation, run));
-            findings.extend(consumers::never_received(&generation, run));
+            findings.extend(readers::never_received(&generation, run));
         }
     }
     findings.extend(producers::missing(recording, run));
     findings.extend(consumers::missing(recording, run));
     findings.extend(stalls(run));
     if let Some((at_ns, status)) = &run.crash {
-        let cases = vec![(*at_ns, format!("{} (its own output says why)", moment(*at_ns, run.faults)))];
+        let cases = vec![(*at_ns, moment(*at_ns, run.faults))];
         let summary = |_| format!("The program failed with {status}");
-        findings.extend(Finding::new(FindingKind::Crashed, cases, ["", ""], summary, cures::reconnect()));
+        findings.extend(Finding::new(
+            FindingKind::Crashed,
+            cases,
+            ["", ""],
+            summary,
+            cures::survive_errors(),
+        ));
     }
     findings.sort_by_key(|finding| finding.kind);
     findings
 }
 
 /// A time, with the last fault before it.
-fn moment(at_ns: u64, faults: &[FaultSpan]) -> String {
+pub fn moment(at_ns: u64, faults: &[FaultSpan]) -> String {
     let fault = faults.iter().rfind(|fault| fault.injected_ns <= at_ns).map(|fault| {
         format!(", {} {}", if at_ns <= fault.healed_ns { "during" } else { "after" }, fault.name)
     });

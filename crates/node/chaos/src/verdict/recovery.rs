@@ -27,6 +27,18 @@ pub fn default_settle_time(recording: &Recording) -> Duration {
 ///
 /// A producer that stops after a successful write cannot be told from one that has finished.
 pub fn missing_producers(recording: &Recording, healed_ns: u64) -> Vec<(&str, u64)> {
+    let missing =
+        last_writes(recording).filter(|(_, last)| last.has_failed() && last.exchange.ended_ns < healed_ns);
+    missing.map(|(stream, last)| (stream, last.exchange.ended_ns)).collect()
+}
+
+/// The streams whose producers wrote for the last time before `until_ns`, each with that time.
+pub fn idle_producers(recording: &Recording, until_ns: u64) -> Vec<(&str, u64)> {
+    let ends = last_writes(recording).map(|(stream, last)| (stream, last.exchange.ended_ns));
+    ends.filter(|(_, ended_ns)| *ended_ns < until_ns).collect()
+}
+
+fn last_writes(recording: &Recording) -> impl Iterator<Item = (&str, &Record)> {
     let mut writes: BTreeMap<&str, (usize, &Record)> = BTreeMap::new();
     for record in recording.of_program().filter(|record| matches!(record.operation, Operation::Xadd { .. })) {
         let (count, last) = writes.entry(record.operation.key()).or_insert((0, record));
@@ -35,10 +47,10 @@ pub fn missing_producers(recording: &Recording, healed_ns: u64) -> Vec<(&str, u6
             *last = record;
         }
     }
-    let missing = writes.into_iter().filter(|(_, (count, last))| {
-        *count >= PRODUCER_WRITES_MIN && last.has_failed() && last.exchange.ended_ns < healed_ns
-    });
-    missing.map(|(stream, (_, last))| (stream, last.exchange.ended_ns)).collect()
+    writes
+        .into_iter()
+        .filter(|(_, (count, _))| *count >= PRODUCER_WRITES_MIN)
+        .map(|(stream, (_, last))| (stream, last))
 }
 
 /// The reads of one consumer.

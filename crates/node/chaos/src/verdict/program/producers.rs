@@ -105,7 +105,7 @@ pub fn reused_ids(
     let cases = attribution.attempts.iter().filter_map(|attempt| {
         let (key, own) = (attempt.idempotence?, event(attempt.digest)?);
         let other = event(attribution.entries.get(&attempt.id?)?)?;
-        let text = || format!("{field} {own} has the idempotent id {} of {field} {other}", key.number);
+        let text = || format!("{field} {own} and {field} {other} were both sent as {}", key.number);
         handled.insert(own).then(|| (attempt.record.exchange.ended_ns, text()))
     });
     let summary = |events| format!("{events} lost, because {} took the write for a retry", generation.stream);

@@ -95,7 +95,7 @@ fn a_producer_is_told_what_it_lost() {
             f,
             "XADD s IDMP p 1 * f a => 1-0; XADD s IDMP p 1 * f b => 1-0",
             "1-0 a",
-            Some((IdempotentIdReused, "f b has the idempotent id 1 of f a")),
+            Some((IdempotentIdReused, "f b and f a were both sent as 1")),
         ),
         (f, "XADD s IDMP p 1 * f a => 1-0; XADD s IDMP p 1 * f a sent 2 => 1-0", "1-0 a", None),
         (
@@ -118,9 +118,6 @@ fn read(consumer: &str, reply: &str) -> String {
 fn a_worker_is_told_what_it_left_undone() {
     let (lost, idle) = (read("a", "!{s [[1-0 [f v]]]}"), read("a", "nil"));
     let script = |second: &str, last: &str| format!("{idle}; {second}; PING => ?; {last}");
-    let tail = |id: &str| {
-        format!("XREAD STREAMS s $ => !{{s [[1-0 [f v]]]}}; XREAD STREAMS s $ => {{s [[{id} [f v]]]}}")
-    };
     let claim = "XAUTOCLAIM s g a 5000 0 => [0-0 [] []]";
     for (script, pending, expected) in [
         (script(&lost, &idle), "1-0 a", Some((NeverAcknowledged, "XAUTOCLAIM s g"))),
@@ -142,8 +139,6 @@ fn a_worker_is_told_what_it_left_undone() {
         ),
         (script(&lost, &idle), "3-0 a", Some((NeverReceived, "before XGROUP DELCONSUMER"))),
         (script(&lost, &lost.replace('!', "")), "3-0 a", None),
-        (tail("2-0"), "", Some((NeverReceived, "XREAD with $"))),
-        (tail("1-0"), "", None),
         // It was delivered after the last fault.
         (script(&idle, &idle), "3-0 a", None),
         (
@@ -206,4 +201,18 @@ fn a_consumer_that_finished_before_the_faults_is_not_missing() {
             .is_empty()
     };
     assert_eq!([2, 4].map(is_missing), [true, false]);
+}
+
+#[test]
+fn a_tailing_reader_is_told_what_it_skipped() {
+    let read = |from: &str, id: &str| format!("XREAD STREAMS s {from} => {{s [[{id} [f v]]]}}");
+    let (first, idle) = (read("$", "1-0"), "PING => +PONG; PING => +PONG; PING => +PONG");
+    for (script, expected) in [
+        (format!("{first}; {}", read("$", "3-0")), Some((NeverReceived, "2-0, which was skipped"))),
+        (format!("{first}; {}; {}", read("1-0", "2-0"), read("$", "3-0")), None),
+        // Nobody was reading, and no fault was the reason.
+        (format!("{idle}; {first}; {}", read("$", "3-0")), None),
+    ] {
+        assert_finds(&findings(None, &script, "1-0 v, 2-0 v, 3-0 v", ""), expected, &script);
+    }
 }
