@@ -15,6 +15,8 @@ x-image: &image
 x-environment: &environment
   # The secret with which nodes authenticate to each other. The service `secret` generates it.
   RIVERMARK_CLUSTER_SECRET_FILE: /secret/cluster-secret
+  # For `restore -` in a container, whose root file system is read-only.
+  TMPDIR: /data
   # The host cannot reach the names that nodes advertise, so its clients are given the published ports instead.
   RIVERMARK_EXTERNAL_ADDRESSES: >-
     node-1:6379=127.0.0.1:${RIVERMARK_PORT_1:-6379}
@@ -65,6 +67,8 @@ services:
     cap_drop: [ALL]
     healthcheck: { disable: true }
     volumes: ["secret:/secret"]
+    # In place of the image's anonymous volume, which `down` would leave behind.
+    tmpfs: [/data]
 
   node-1:
     <<: *node

@@ -81,6 +81,8 @@ fn operate(compose: &Compose, page: &mut Page<'_>) {
     assert_eq!(length(compose, 1, "restored:orders"), 1);
     page.run("from-container");
     assert!(page.succeeds("rivermark backup --verify from-container.backup").contains("restored:orders"));
+    page.run("--into copy:");
+    assert_eq!(length(compose, 1, "copy:orders"), 1);
 }
 
 fn inject_faults(compose: &Compose, page: &mut Page<'_>) {
