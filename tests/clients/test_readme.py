@@ -16,7 +16,7 @@ RUN_ELSEWHERE = {
     "cargo xtask test": (".ci/run", "xtask test"),
     "docker compose up -d --wait": ("docs/docker-compose.md", "\ndocker compose up -d --wait\n"),
     "cargo run --release -- chaos": ("tests/clients/test_chaos.py", '"chaos"'),
-    "cargo xtask package": ("crates/dev/xtask/src/test.rs", '["package", "--trial"'),
+    "cargo xtask package": ("crates/dev/xtask/src/test/steps.rs", '["package", "--trial"'),
     "sudo apt install ./rivermark_VERSION_amd64.deb": ("tests/package/debian.sh", "dpkg --install"),
     "sudo tar -xzf rivermark-VERSION-linux-x86_64.tar.gz --strip-components 1 -C /usr/local": (
         "crates/dev/xtask/src/package/trial.rs",

@@ -104,8 +104,9 @@ pub fn build_and_lint(directory: &Path, targets: &[&str]) -> Result<BuildOutput>
     command.env("RUSTC_WORKSPACE_WRAPPER", std::env::current_exe()?);
     command.env(COMPILER_VARIABLE, clippy_driver(directory)?);
     if std::env::var_os("CI").is_some() {
-        // CI never builds on top of this.
-        command.env("CARGO_INCREMENTAL", "0");
+        // CI never builds on top of this, and nobody debugs there. A panic names its line anyway.
+        command.env("CARGO_INCREMENTAL", "0").env("CARGO_PROFILE_DEV_CODEGEN_UNITS", "2");
+        command.env("CARGO_PROFILE_DEV_DEBUG", "0");
     }
     let mut child =
         command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().context("starting cargo")?;

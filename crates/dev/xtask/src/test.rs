@@ -1,32 +1,25 @@
 //! `cargo xtask test` runs every test that a change must pass.
 //!
-//! One build makes all programs and lints them. Then the tests run, several at a time, because most of them
+//! One build makes all programs and lints them, while other tools are installed. Then the tests run, several at a time, because most of them
 //! wait for clusters more than they compute. The simulations use the CPU time that is left.
 
+mod steps;
+
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use clap::Args;
 
+use self::steps::{BLACK_BOX, Prepared};
 use crate::compile::{BuildOutput, TestProgram, build_and_lint, run_tests};
-use crate::fuzz::in_memory;
-use crate::linters::{check_alerts, lint_python, python};
+use crate::linters::{check_alerts, lint_python};
 use crate::plan::{Plan, Step};
-use crate::prerequisites::{
-    add_newest_servers, add_seaweedfs, allow_open_files, ensure_debian_package, ensure_debian_program,
-    ensure_python, leave_out, npm_is_reachable, succeeds,
-};
-use crate::workspace::{Profile, built, cargo, root, target_directory};
-use crate::{image, model, releases, simulate, suites};
+use crate::workspace::{cargo, root, target_directory};
+use crate::{model, simulate};
 
-/// Named apart from any image that the user may have built.
-const TEST_IMAGE: &str = "rivermark-test";
 /// How many test programs run at the same time.
 const LANES: usize = 2;
-/// How many tests of one program run at the same time, in the programs with the most tests.
-const TESTS_AT_ONCE: &str = "2";
 
 #[derive(Args)]
 pub struct TestArguments {
@@ -77,24 +70,6 @@ impl TestArguments {
     }
 }
 
-/// Tests that start clusters of real processes.
-struct BlackBox {
-    step: &'static str,
-    /// The name of the test target in `tests/`.
-    target: &'static str,
-    needs_redis: bool,
-}
-
-const BLACK_BOX: &[BlackBox] = &[
-    BlackBox { step: "cluster", target: "cluster", needs_redis: false },
-    BlackBox { step: "scripts", target: "scripts", needs_redis: true },
-    BlackBox { step: "differential", target: "compat", needs_redis: true },
-    BlackBox { step: "import", target: "import", needs_redis: true },
-    BlackBox { step: "backup", target: "backup", needs_redis: false },
-    BlackBox { step: "protocol", target: "protocol", needs_redis: false },
-    BlackBox { step: "clients redis-rs", target: "redis-rs", needs_redis: false },
-];
-
 /// Crates whose tests need most of the others. They are built together with the package below, which gives
 /// them the same features as in a build for all steps, so that nothing is compiled twice.
 const LARGE: [(&str, &str); 5] = [
@@ -114,32 +89,43 @@ pub fn run(arguments: &TestArguments) -> Result<()> {
     let root = root();
     let plan =
         Plan::new(target_directory().join("steps"), Duration::from_secs(60 * arguments.timeout_minutes));
-    if arguments.wants("format") {
-        plan.run("format", cargo(&root).args(["fmt", "--all", "--check"]));
-    }
-    if arguments.wants("python lint") {
-        lint_python(&root, &plan);
-    }
-    if arguments.wants("alerts") {
-        check_alerts(&root, &plan);
-    }
     let builds = builds(arguments, &root);
-    if !builds.is_empty() {
-        println!("\n=== build");
-        let start = Instant::now();
-        let found = builds.iter().try_fold(BuildOutput::default(), |mut all, (directory, targets)| {
-            all.extend(build_and_lint(directory, targets)?);
-            anyhow::Ok(all)
-        });
-        let errors = found.as_ref().err().map(|error| format!("{error:#}")).unwrap_or_default();
-        plan.note("build", found.is_ok(), start.elapsed(), errors);
-        if let Ok(found) = found {
-            run_programs(arguments, &root, &found, &plan);
-        }
-    } else if arguments.wants("model") {
-        plan.run_in_parallel(1, vec![model::step()]);
+    let (found, prepared) = std::thread::scope(|scope| {
+        let found = scope.spawn(|| build(&builds, &plan));
+        lint(arguments, &root, &plan);
+        let prepared = steps::prepare(arguments, &root, &plan);
+        (found.join().expect("the build does not panic"), prepared)
+    });
+    if let Some(found) = found {
+        run_programs(arguments, prepared, &found, &plan);
     }
     plan.finish(&mut std::io::stdout(), |failed| arguments.command_to_repeat(failed))
+}
+
+fn lint(arguments: &TestArguments, root: &Path, plan: &Plan) {
+    if arguments.wants("format") {
+        plan.run("format", cargo(root).args(["fmt", "--all", "--check"]));
+    }
+    if arguments.wants("python lint") {
+        lint_python(root, plan);
+    }
+    if arguments.wants("alerts") {
+        check_alerts(root, plan);
+    }
+}
+
+/// Returns `None` if a build fails.
+fn build(builds: &[(PathBuf, Vec<&str>)], plan: &Plan) -> Option<BuildOutput> {
+    let start = Instant::now();
+    let found = builds.iter().try_fold(BuildOutput::default(), |mut all, (directory, targets)| {
+        all.extend(build_and_lint(directory, targets)?);
+        anyhow::Ok(all)
+    });
+    if !builds.is_empty() {
+        let errors = found.as_ref().err().map(|error| format!("{error:#}")).unwrap_or_default();
+        plan.note("build", found.is_ok(), start.elapsed(), errors);
+    }
+    found.ok()
 }
 
 /// The builds that the wanted steps need, each as a directory and arguments of cargo: everything at once, or no
@@ -184,17 +170,12 @@ fn builds(arguments: &TestArguments, root: &Path) -> Vec<(PathBuf, Vec<&'static 
     builds
 }
 
-fn run_programs(arguments: &TestArguments, root: &Path, found: &BuildOutput, plan: &Plan) {
+fn run_programs(arguments: &TestArguments, prepared: Prepared, found: &BuildOutput, plan: &Plan) {
     if arguments.wants("clippy") {
         println!("\n=== clippy: {} warnings", found.warnings);
         plan.note("clippy", found.warnings == 0, Duration::ZERO, found.diagnostics.clone());
     }
-    // The longest steps come first.
-    let mut steps = clients(arguments, root, plan);
-    if arguments.wants("browser") {
-        steps.extend(browser(root).map_err(|reason| plan.skip("browser", reason)));
-    }
-    steps.extend(black_box(arguments, found, plan));
+    let (mut steps, containers) = prepared.into_steps(found);
     steps.extend(found.tests.iter().filter_map(|program| unit(arguments, program)));
     let mut searches = if arguments.wants("simulation") { simulate::steps() } else { Vec::new() };
     if arguments.wants("model") {
@@ -202,8 +183,9 @@ fn run_programs(arguments: &TestArguments, root: &Path, found: &BuildOutput, pla
     }
     std::thread::scope(|scope| {
         scope.spawn(|| plan.run_in_parallel(1, searches));
+        // These share an image and ports, and mostly wait for the container engine.
+        scope.spawn(|| plan.run_in_parallel(1, containers));
         plan.run_in_parallel(LANES, steps);
-        run_packages(arguments, found, plan);
     });
 }
 
@@ -215,166 +197,6 @@ fn unit(arguments: &TestArguments, program: &TestProgram) -> Option<Step> {
         Some(_) => return None,
     };
     arguments.wants(&name).then(|| Step { name, command: run_tests(program) })
-}
-
-fn black_box(arguments: &TestArguments, found: &BuildOutput, plan: &Plan) -> Vec<Step> {
-    let mut steps = Vec::new();
-    for BlackBox { step, target, needs_redis } in BLACK_BOX.iter().filter(|tests| arguments.wants(tests.step))
-    {
-        if *needs_redis && let Err(reason) = ensure_debian_program("redis-server", "redis-server") {
-            plan.skip(step, reason);
-            continue;
-        }
-        let Some(program) = found.test(&format!("tests {target}")) else { continue };
-        let mut command = run_tests(program);
-        // Each test starts a cluster of its own.
-        let at_once = if matches!(*step, "cluster" | "import" | "backup") { TESTS_AT_ONCE } else { "1" };
-        command.args(["--test-threads", at_once]).env("RIVERMARK_BIN", binary());
-        if *needs_redis {
-            add_newest_servers(&mut command, plan);
-        }
-        match *step {
-            "cluster" => prepare_cluster(&mut command, plan),
-            "backup" => add_seaweedfs(&mut command, plan),
-            "protocol" => {
-                add_newest_servers(&mut command, plan);
-                if let Err(reason) = allow_open_files(12_000) {
-                    leave_out("ten_thousand_connections", reason, &mut command, plan);
-                }
-            }
-            "differential" => {
-                in_memory(&mut command);
-            }
-            _ => {}
-        }
-        steps.push(Step { name: (*step).to_owned(), command });
-    }
-    steps
-}
-
-fn prepare_cluster(command: &mut Command, plan: &Plan) {
-    let strace = ensure_debian_program("strace", "strace").and_then(|()| {
-        let may_trace = succeeds("strace", &["-o", "/dev/null", "true"]);
-        may_trace.then_some(()).ok_or_else(|| "strace may not trace here".to_owned())
-    });
-    if let Err(reason) = strace {
-        leave_out("slow_leader::a_slow_disk", reason.clone(), command, plan);
-        leave_out("durability::a_quorum_syncs_before_the_reply", reason, command, plan);
-    }
-    if let Err(reason) = ensure_debian_program("zstd", "zstd") {
-        leave_out("released::", reason, command, plan);
-    }
-    if let Some(reason) = releases::reason_to_skip_upgrades() {
-        leave_out("released::upgrade::", reason, command, plan);
-    }
-    if let Err(reason) = ensure_debian_program("redis-cli", "redis-tools") {
-        leave_out("tls::", reason, command, plan);
-    }
-}
-
-fn clients(arguments: &TestArguments, root: &Path, plan: &Plan) -> Vec<Step> {
-    let directory = root.join("tests/clients");
-    let mut steps = Vec::new();
-    if arguments.wants("clients python") {
-        // Tests that run Debian's redis-cli, redis-benchmark or node-redis skip themselves if it is missing.
-        if let Err(reason) = ensure_debian_program("redis-benchmark", "redis-tools") {
-            plan.skip("clients redis-tools", reason);
-        }
-        if let Err(reason) = ensure_debian_program("redis-server", "redis-server") {
-            plan.skip("clients with dumps of Redis", reason);
-        }
-        // Debian's Node modules find each other only through this path.
-        let node_redis =
-            || succeeds("sh", &["-c", "NODE_PATH=/usr/share/nodejs node -e \"require('redis')\""]);
-        if let Err(reason) = ensure_debian_package("node-redis", "node-redis", node_redis) {
-            plan.skip("clients node-redis", reason);
-        }
-        match python(root) {
-            Ok(python) => {
-                let mut command = Command::new(python);
-                command
-                    .args(["-m", "pytest", "-q", "-p", "no:cacheprovider", "--durations=10"])
-                    .arg(&directory);
-                // Each worker has a cluster of its own.
-                command.args(["--numprocesses", TESTS_AT_ONCE, "--dist", "worksteal"]);
-                command.env("RIVERMARK_BIN", binary()).env("PYTHONDONTWRITEBYTECODE", "1");
-                steps.push(Step { name: "clients python".to_owned(), command });
-            }
-            Err(reason) => plan.skip("clients python", reason),
-        }
-    }
-    if arguments.wants("clients redis-py") {
-        match suites::prepare(&binary()) {
-            Ok(mut command) => {
-                command.arg("--quick");
-                steps.push(Step { name: "clients redis-py".to_owned(), command });
-            }
-            Err(reason) => plan.skip("clients redis-py", reason),
-        }
-    }
-    if arguments.wants("clients ioredis") {
-        if npm_is_reachable() {
-            let mut command = Command::new("sh");
-            command
-                .args(["-c", "npm ci --silent && npm test --silent"])
-                .current_dir(directory.join("ioredis"));
-            command.env("RIVERMARK_BIN", binary());
-            steps.push(Step { name: "clients ioredis".to_owned(), command });
-        } else {
-            plan.skip("clients ioredis", "the npm registry is not reachable from here");
-        }
-    }
-    steps
-}
-
-/// Tests the console in headless Chromium.
-fn browser(root: &Path) -> Result<Step, String> {
-    ensure_debian_program("chromium", "chromium")?;
-    ensure_debian_program("chromedriver", "chromium-driver")?;
-    ensure_debian_program("redis-cli", "redis-tools")?;
-    let directory = root.join("tests/console");
-    let python =
-        ensure_python(&target_directory().join("python-console"), &directory.join("requirements.txt"))?;
-    let mut command = Command::new(python);
-    command.args(["-m", "pytest", "-q", "-p", "no:cacheprovider"]).arg(directory);
-    command.env("RIVERMARK_BIN", binary()).env("PYTHONDONTWRITEBYTECODE", "1");
-    Ok(Step { name: "browser".to_owned(), command })
-}
-
-/// Tests the packages and the Compose file with the debug binary.
-fn run_packages(arguments: &TestArguments, found: &BuildOutput, plan: &Plan) {
-    let compose = found.test("tests compose").filter(|_| arguments.wants("compose"));
-    if compose.is_none() && !arguments.wants("packages") {
-        return;
-    }
-    if !image::has_container_engine() || !image::has_compose() {
-        plan.skip("packages and compose", "there is no container engine with docker-compose here");
-        return;
-    }
-    if arguments.wants("packages") {
-        plan.run("packages", xtask(&["package", "--trial", "--binary"]).arg(binary()));
-    }
-    if let Some(program) = compose
-        && plan.run("compose image", xtask(&["image", "--tag", TEST_IMAGE, "--binary"]).arg(binary()))
-    {
-        let mut command = run_tests(program);
-        command.arg("--test-threads=1").env("RIVERMARK_IMAGE", TEST_IMAGE).env("RIVERMARK_BIN", binary());
-        if let Err(reason) = ensure_debian_program("prometheus", "prometheus") {
-            leave_out("prometheus::", reason, &mut command, plan);
-        }
-        plan.run("compose", &mut command);
-    }
-}
-
-/// This program, so that its work runs as a process with a timeout.
-fn xtask(arguments: &[&str]) -> Command {
-    let mut command = Command::new(std::env::current_exe().unwrap_or_default());
-    command.args(arguments);
-    command
-}
-
-fn binary() -> PathBuf {
-    built(Profile::Dev, "rivermark")
 }
 
 #[cfg(test)]

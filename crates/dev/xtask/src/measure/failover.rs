@@ -1,7 +1,7 @@
 //! `cargo xtask failover` measures how long clients of the surviving nodes wait when a leader dies, leaves or
 //! loses its disk. It drives a run of `rivermark chaos` for each fault, and sums up their reports.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -28,6 +28,9 @@ pub struct FailoverArguments {
     /// The port of the first node.
     #[arg(long, default_value_t = 7379)]
     port: u16,
+    /// Measure this program instead of building one.
+    #[arg(long)]
+    binary: Option<PathBuf>,
 }
 
 /// Builds the server and runs the measurement. The reports are kept in `target/failover`.
@@ -35,7 +38,7 @@ pub struct FailoverArguments {
 /// # Errors
 /// If the build fails, a client of another node got an error, or Rivermark broke a promise.
 pub fn run(arguments: &FailoverArguments) -> Result<()> {
-    let binary = build(Profile::Release, "rivermark")?;
+    let binary = arguments.binary.clone().map_or_else(|| build(Profile::Release, "rivermark"), Ok)?;
     let (mut rows, mut failed) = (Vec::new(), 0);
     for fault in &arguments.faults {
         let report = measure(&binary, fault, arguments)?;
