@@ -137,8 +137,8 @@ def test_a_group_is_changed_without_the_script(page: Browser, nodes: Nodes, db: 
         page.find(f"[value='{entry}']").click()
         page.click(action)
 
-    choose(ids[0], "Give back")
-    page.click("Give 1 entry back")
+    choose(ids[0], "Release")
+    page.click("Release 1 entry")
     choose(ids[1], "Hand to")
     page.submit("Consumer", "bob")
     page.sees("Handed 1 entry over.")

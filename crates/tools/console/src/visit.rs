@@ -35,7 +35,7 @@ pub struct Target {
 pub enum Action {
     Add,
     SendAgain,
-    GiveBack,
+    Release,
     Reassign,
     Acknowledge,
     Move,
@@ -45,7 +45,7 @@ pub enum Action {
 }
 
 impl Action {
-    pub const ON_PENDING: [Self; 4] = [Self::SendAgain, Self::GiveBack, Self::Reassign, Self::Acknowledge];
+    pub const ON_PENDING: [Self; 4] = [Self::SendAgain, Self::Release, Self::Reassign, Self::Acknowledge];
 
     pub fn find(word: &str) -> Option<Self> {
         let others = [Self::Add, Self::Move, Self::Trim, Self::Lead, Self::Drain];
@@ -58,7 +58,7 @@ impl Action {
         match self {
             Self::Add => ("add", "Add an entry", &["xadd"]),
             Self::SendAgain => ("send-again", "Send again", &["xadd", "xack", "xpending", "xrange"]),
-            Self::GiveBack => ("give-back", "Give back", &["xnack", "xpending"]),
+            Self::Release => ("give-back", "Release", &["xnack", "xpending"]),
             Self::Reassign => ("hand", "Hand to a consumer", &["xclaim", "xpending"]),
             Self::Acknowledge => ("acknowledge", "Acknowledge", &["xack", "xpending"]),
             Self::Move => ("move", "Move the group", &["xgroup|setid", "xinfo|stream", "xinfo|groups"]),

@@ -104,7 +104,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     row("xnack", -7, WRITE.with(FAST), xnack::parse).keys(1, 1, &["RW", "update"]).doc(
         "8.8.0",
         "O(log N) for each id, where N is the number of pending entries of the group",
-        "Gives pending entries back to the group, so that any consumer can claim them at once.",
+        "Releases pending entries to the group, so that any consumer can claim them at once.",
     ),
     row("xpending", -3, READONLY, xpending::parse).keys(1, 1, &["RO", "access"]).tips(NONDETERMINISTIC).doc(
         "5.0.0",

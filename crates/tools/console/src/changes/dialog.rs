@@ -23,7 +23,7 @@ impl<'a> Dialog<'a> {
             Action::Add => add::plan(visit, form).await,
             Action::Move | Action::Trim => cut::plan(action, visit).await,
             Action::Lead | Action::Drain => cluster::plan(action, visit).await,
-            Action::SendAgain | Action::GiveBack | Action::Reassign | Action::Acknowledge => {
+            Action::SendAgain | Action::Release | Action::Reassign | Action::Acknowledge => {
                 pending::plan(action, visit, form).await
             }
         }?;
@@ -86,7 +86,7 @@ impl<'a> Dialog<'a> {
             Reply::Count(count) => counted(count, "entry", "entries"),
         };
         spans![match self.action {
-            Action::GiveBack => format!("Gave {entries} back."),
+            Action::Release => format!("Released {entries}."),
             Action::Reassign => format!("Handed {entries} over."),
             Action::Acknowledge => format!("Acknowledged {entries}."),
             Action::Trim => format!("Trimmed {entries}."),

@@ -31,10 +31,10 @@ pub async fn plan(action: Action, visit: &Visit<'_>, form: &Parameters) -> Resul
             format!("Send {entries} again"),
             Ok(Work::SendAgain(target.clone(), ids.clone())),
         ),
-        Action::GiveBack => (
+        Action::Release => (
             "the entries stay pending without a consumer. Only consumers that claim entries will get them, \
              with `XAUTOCLAIM`, `XCLAIM` or `XREADGROUP … CLAIM`",
-            format!("Give {entries} back"),
+            format!("Release {entries}"),
             Ok(Work::command(
                 "XNACK",
                 &target,

@@ -112,7 +112,7 @@ pub fn pending(visit: &Visit<'_>, target: &Target, entries: &[Entry]) -> Grid {
             spans![
                 delivery
                     .consumer
-                    .map_or_else(|| Span::Muted("given back".to_owned()), |consumer| name(&consumer).into())
+                    .map_or_else(|| Span::Muted("released".to_owned()), |consumer| name(&consumer).into())
             ],
             spans![delivery.delivered_at.map(|at| human::duration(visit.now.saturating_sub(at)))],
             spans![

@@ -40,7 +40,7 @@ const ACL: &[CommandSpec] = &[
     row("acl|getuser", 3, ADMIN_ONLY, acl::get_user).doc(
         "6.0.0",
         "O(N) for N rules of the user",
-        "Returns the rights of a user and the hashes of its passwords.",
+        "Returns the permissions of a user and the hashes of its passwords.",
     ),
     row("acl|help", 2, ANYTIME, acl::help).doc("6.0.0", "O(1)", "Lists the subcommands."),
     row("acl|list", 2, ADMIN_ONLY, acl::list).doc(

@@ -141,7 +141,7 @@ impl ViewState {
 
     /// The last two lines of the screen.
     pub(super) fn help(&self) -> [String; 2] {
-        let views = "g groups  s streams  c commands  n nodes  q quit".to_owned();
+        let views = "g groups  s streams  c commands  n nodes";
         if let Some(typed) = &self.typed {
             return [format!("filter: {}_", Text::of(typed)), "Enter keeps it, Esc clears it".to_owned()];
         }
@@ -160,7 +160,7 @@ impl ViewState {
         let filter = pattern.as_ref().map(|pattern| format!(": {pattern}")).unwrap_or_default();
         [
             format!("o sort: {column}{reversed}  r reverse  / filter{filter}{escape}"),
-            format!("↑↓ move{enter}  {views}"),
+            format!("q quit  ↑↓ move{enter}  {views}"),
         ]
     }
 }
