@@ -70,13 +70,13 @@ impl Run<'_> {
         Settled { healed_ns, cursors: BTreeMap::new(), is_complete: false }
     }
 
-    /// For each group that has any, the oldest entry that has been pending since the faults.
+    /// The oldest entries of each group that have been pending since the faults.
     async fn oldest_pending(&self, cursors: &BTreeMap<GroupName, EntryId>) -> Result<Vec<EntryId>> {
-        let groups = self.groups().await?;
-        let oldest = |(name, group): (&GroupName, &GroupState)| {
-            group.oldest_pending.filter(|id| Some(id) <= cursors.get(name))
+        let oldest = |(name, group): (GroupName, GroupState)| {
+            let cursor = cursors.get(&name).copied();
+            group.oldest_pending.into_iter().filter(move |id| Some(*id) <= cursor)
         };
-        Ok(groups.iter().filter_map(oldest).collect())
+        Ok(self.groups().await?.into_iter().flat_map(oldest).collect())
     }
 
     fn are_all_back(&self, healed_ns: u64) -> bool {

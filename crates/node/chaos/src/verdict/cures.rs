@@ -48,8 +48,8 @@ pub fn retry() -> Cure {
 }
 
 pub fn add_claim_loop(stream: &str, group: &str) -> Cure {
-    let text = "An entry stays pending if the reply that delivered it is lost, and reading with > never returns it again. Add a \
-                claim loop: every few seconds, claim the idle entries, process them, and acknowledge them with XACK.";
+    let text = "An entry stays pending if its reply is lost or the worker fails before XACK, and reading with > never returns it \
+                again. Add a claim loop: every few seconds, claim the idle entries, process them, and acknowledge them with XACK.";
     cure("A worker loop", text, format!("XAUTOCLAIM {stream} {group} <consumer> 5000 0-0 COUNT 100"))
 }
 
@@ -66,8 +66,8 @@ pub fn acknowledge() -> Cure {
 }
 
 pub fn keep_pending_entries() -> Cure {
-    let text = "An entry whose reply is lost must stay pending until it is claimed. Claim a consumer's entries before XGROUP \
-                DELCONSUMER, and trim with ACKED, or so generously that entries outlive an outage.";
+    let text = "An entry must stay until a consumer has received it. Trim with ACKED, or so generously that entries outlive an outage, \
+                and claim a consumer's entries before XGROUP DELCONSUMER.";
     cure("A worker loop", text, None)
 }
 

@@ -36,7 +36,8 @@ pub struct FinalState {
 pub struct GroupState {
     pub name: String,
     pub last_delivered: EntryId,
-    pub oldest_pending: Option<EntryId>,
+    /// One page of them.
+    pub oldest_pending: Vec<EntryId>,
 }
 
 pub struct Reader(Connection);
@@ -73,7 +74,8 @@ impl Reader {
     pub async fn groups(&mut self, key: &StreamKey) -> Result<Vec<GroupState>> {
         let mut groups = Vec::new();
         for (group, last_delivered) in self.cursors(key).await? {
-            let oldest_pending = self.pending(key, &group, 1).await?.first().map(|pending| pending.id);
+            let oldest_pending =
+                self.pending(key, &group, 1).await?.iter().map(|pending| pending.id).collect();
             groups.push(GroupState { name: name(&group), last_delivered, oldest_pending });
         }
         Ok(groups)

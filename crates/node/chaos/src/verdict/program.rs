@@ -99,7 +99,7 @@ pub fn check_program(recording: &Recording, state: &FinalState, run: &ProgramRun
             findings.extend(producers::never_written(recording, &generation, &attribution, run));
             findings.extend(producers::reused_ids(recording, &generation, &attribution));
             findings.extend(consumers::never_acknowledged(recording, &generation, run));
-            findings.extend(readers::never_received(&generation, run));
+            findings.extend(readers::never_received(&generation, &attribution, run));
         }
     }
     findings.extend(producers::missing(recording, run));

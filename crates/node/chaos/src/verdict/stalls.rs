@@ -14,8 +14,10 @@ use crate::recording::{Origin, Outcome, Record};
 
 const STEADY_EVENTS_MIN: usize = 10;
 const STEADY_MEDIAN_GAP_NS: u64 = 2 * SECOND_NS;
-/// Traffic comes in bursts if it pauses for this many median gaps, and for a second, although there is no fault.
+/// A pause is this many median gaps, and at least a second, without a fault.
 const PAUSE_MEDIAN_GAPS: u64 = 3;
+/// Traffic with more pauses comes in bursts. A busy machine causes a few in any traffic.
+const PAUSED_PERCENT_MAX: u64 = 25;
 /// Clients may notice a fault, or the leaders' return, only after the nodes are ready again.
 const AFTERMATH_NS: u64 = SECOND_NS;
 
@@ -156,7 +158,9 @@ fn is_steady(times: &[u64], faults: &[FaultSpan]) -> bool {
         next.map_or(pair[1], |fault| fault.injected_ns.min(pair[1])).saturating_sub(pair[0])
     };
     let pause_ns = SECOND_NS.max(PAUSE_MEDIAN_GAPS * median_ns);
-    median_ns <= STEADY_MEDIAN_GAP_NS && times.windows(2).all(|pair| calm_ns(pair) <= pause_ns)
+    let calm = || times.windows(2).map(calm_ns);
+    let paused_ns: u64 = calm().filter(|ns| *ns > pause_ns).sum();
+    median_ns <= STEADY_MEDIAN_GAP_NS && paused_ns * 100 <= calm().sum::<u64>() * PAUSED_PERCENT_MAX
 }
 
 #[cfg(test)]
@@ -201,6 +205,15 @@ mod tests {
             (waited.stall_ns(), waited.failed, waited.waited_for_node),
             (Some(5 * SECOND_NS), 2, true)
         );
+    }
+
+    #[test]
+    fn one_pause_leaves_traffic_steady() {
+        let times = |seconds: &[std::ops::Range<u64>]| {
+            seconds.iter().cloned().flatten().map(|s| s * SECOND_NS).collect::<Vec<_>>()
+        };
+        assert!(is_steady(&times(&[0..20, 24..40]), &[]));
+        assert!(!is_steady(&times(&[0..5, 9..14, 18..23]), &[]));
     }
 
     #[test]

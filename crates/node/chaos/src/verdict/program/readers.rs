@@ -8,15 +8,27 @@ use rivermark_oracle::{Operation, Reply};
 use rivermark_types::EntryId;
 
 use super::{Case, Finding, FindingKind, ProgramRun, moment};
-use crate::recording::{Origin, Record};
+use crate::recording::{Effect, Origin, Record};
 use crate::verdict::coverage::Generation;
 use crate::verdict::cures::{self, Cure};
+use crate::verdict::payloads::Attribution;
 
-pub fn never_received(generation: &Generation<'_>, run: &ProgramRun<'_>) -> Vec<Finding> {
+pub fn never_received(
+    generation: &Generation<'_>,
+    attribution: &Attribution<'_>,
+    run: &ProgramRun<'_>,
+) -> Vec<Finding> {
     let Some(last) = generation.last.filter(|_| generation.unchecked.is_none()) else { return Vec::new() };
     let mut by_group: BTreeMap<Option<&str>, Vec<&Record>> = BTreeMap::new();
     for record in generation.records.iter().filter(|record| record.exchange.origin == Origin::Program) {
         by_group.entry(record.operation.group()).or_default().push(record);
+    }
+    // Trimmed entries count, but not those that the program has deleted by their ids.
+    let mut entries: BTreeSet<EntryId> = attribution.entries.keys().copied().collect();
+    for note in &generation.notes {
+        if let Effect::Removal(Operation::Xdel { ids, .. }) = &note.effect {
+            ids.iter().for_each(|id| _ = entries.remove(id));
+        }
     }
     let stream = generation.stream;
     let finding = |(group, records): (Option<&str>, Vec<&Record>)| {
@@ -25,7 +37,7 @@ pub fn never_received(generation: &Generation<'_>, run: &ProgramRun<'_>) -> Vec<
             Some(group) => {
                 let cursor = *run.cursors.get(&(stream.to_owned(), group.to_owned()))?;
                 let pending = last.groups.get(group)?.pending.iter().map(|pending| pending.id).collect();
-                let (cases, cure) = missed_by_group(&records, last, cursor, &pending, run)?;
+                let (cases, cure) = missed_by_group(&records, &entries, cursor, &pending, run)?;
                 (format!("group {group}"), cases, cure)
             }
         };
@@ -67,7 +79,7 @@ fn skipped_by_tail(records: &[&Record], last: &FinalStream, run: &ProgramRun<'_>
 /// The entries from the group's first delivery to its cursor that it has neither received nor pending.
 fn missed_by_group(
     records: &[&Record],
-    last: &FinalStream,
+    entries: &BTreeSet<EntryId>,
     cursor: EntryId,
     pending: &BTreeSet<EntryId>,
     run: &ProgramRun<'_>,
@@ -80,8 +92,7 @@ fn missed_by_group(
             && matches!(record.operation, Operation::XgroupSetid { .. } | Operation::XgroupDestroy { .. })
     });
     // With the time at which its reply was lost, if it was in one.
-    let mut missed: BTreeMap<EntryId, Option<u64>> =
-        last.entries.iter().map(|entry| (entry.id, None)).collect();
+    let mut missed: BTreeMap<EntryId, Option<u64>> = entries.iter().map(|id| (*id, None)).collect();
     for read in reads().rev().filter(|read| !read.exchange.was_received) {
         missed.extend(returned_ids(read).map(|id| (id, Some(read.exchange.ended_ns))));
     }

@@ -216,3 +216,14 @@ fn a_tailing_reader_is_told_what_it_skipped() {
         assert_finds(&findings(None, &script, "1-0 v, 2-0 v, 3-0 v", ""), expected, &script);
     }
 }
+
+#[test]
+fn an_entry_that_is_trimmed_before_its_delivery_is_never_received() {
+    let (first, idle) = (read("a", "{s [[1-0 [f v]]]}"), read("a", "nil"));
+    for (removal, expected) in
+        [("XTRIM s MAXLEN 0", Some((NeverReceived, "2-0, which was in no reply"))), ("XDEL s 2-0", None)]
+    {
+        let script = format!("{first}; XADD s * f v => 2-0; {removal} => :1; {idle}");
+        assert_finds(&findings(None, &script, "", "3-0 a"), expected, &script);
+    }
+}
