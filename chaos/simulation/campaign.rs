@@ -1,6 +1,7 @@
 //! Runs many seeds, each in its own process. Nothing carries over from one seed to the next, and a seed that
 //! hangs or crashes does not affect the others.
 
+use std::num::NonZeroUsize;
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode, Stdio};
@@ -45,6 +46,9 @@ pub struct CampaignArguments {
     /// Inject this bug into the product, and stop at the first seed that detects it. Fails if none does.
     #[arg(long)]
     mutant: Option<Mutant>,
+    /// How many seeds run at the same time; by default, one for each CPU.
+    #[arg(long)]
+    jobs: Option<NonZeroUsize>,
     /// Output directory, with a subdirectory for each seed that failed.
     #[arg(long)]
     out: PathBuf,
@@ -83,7 +87,7 @@ pub fn run(arguments: &CampaignArguments) -> Result<ExitCode> {
             }
         }
     };
-    let jobs = thread::available_parallelism().map_or(1, usize::from);
+    let jobs = arguments.jobs.or_else(|| thread::available_parallelism().ok()).map_or(1, usize::from);
     thread::scope(|scope| {
         let workers: Vec<_> = (0..jobs).map(|_| scope.spawn(work)).collect();
         workers.into_iter().try_for_each(|worker| worker.join().expect("workers do not panic"))

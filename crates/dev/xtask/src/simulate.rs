@@ -21,27 +21,27 @@ const SAME_SCENARIO: &str = "50";
 /// Each mutant with the seed at which its search begins, and the distance to the next one. Most changes to the product change
 /// what a seed does, so a mutant that only one scenario finds is searched in that scenario.
 const MUTANTS: [(&str, &str, &str); 21] = [
-    ("skip-fsync", "11", EVERY_SEED),
-    ("answer-before-commit", "4", EVERY_SEED),
+    ("skip-fsync", "13", EVERY_SEED),
+    ("answer-before-commit", "5", EVERY_SEED),
     ("forget-vote", "22", EVERY_SEED),
     ("drop-sessions", "2", EVERY_SEED),
-    ("half-snapshot", "4", EVERY_SEED),
+    ("half-snapshot", "5", EVERY_SEED),
     ("skip-completion", "6", EVERY_SEED),
-    ("collect-before-snapshot", "13", SAME_SCENARIO),
-    ("purge-before-write-out", "13", SAME_SCENARIO),
-    ("skip-fingerprint", "38", SAME_SCENARIO),
-    ("resume-from-older-snapshot", "13", SAME_SCENARIO),
-    ("log-lost-commands", "7", SAME_SCENARIO),
+    ("collect-before-snapshot", "63", SAME_SCENARIO),
+    ("purge-before-write-out", "63", SAME_SCENARIO),
+    ("skip-fingerprint", "88", SAME_SCENARIO),
+    ("resume-from-older-snapshot", "63", SAME_SCENARIO),
+    ("log-lost-commands", "57", SAME_SCENARIO),
     ("keep-silent", "177", EVERY_SEED),
     ("reuse-replica-ids", "2", EVERY_SEED),
-    ("answer-for-others", "14", EVERY_SEED),
+    ("answer-for-others", "15", EVERY_SEED),
     ("remove-log-first", "161", SAME_SCENARIO),
-    ("skip-leave", "16", SAME_SCENARIO),
-    ("leave-changes-half-done", "151", SAME_SCENARIO),
-    ("keep-learners-out", "56", SAME_SCENARIO),
-    ("ignore-cluster", "26", SAME_SCENARIO),
+    ("skip-leave", "66", SAME_SCENARIO),
+    ("leave-changes-half-done", "201", SAME_SCENARIO),
+    ("keep-learners-out", "156", SAME_SCENARIO),
+    ("ignore-cluster", "76", SAME_SCENARIO),
     ("found-by-majority", "121", SAME_SCENARIO),
-    ("count-starts-from-one", "131", SAME_SCENARIO),
+    ("count-starts-from-one", "181", SAME_SCENARIO),
 ];
 
 #[derive(Args)]
@@ -124,7 +124,7 @@ pub fn steps() -> Vec<Step> {
     let step = |name: &str, arguments: &[&str]| {
         let mut command = Command::new("nice");
         command.args(["-n", "19"]).arg(built(Profile::Dev, PROGRAM)).arg("many");
-        command.args(arguments).arg("--out").arg(output_directory());
+        command.args(arguments).arg("--out").arg(output_directory().join(name.replace(' ', "-")));
         Step { name: name.to_owned(), command }
     };
     let mut steps = vec![
@@ -134,7 +134,8 @@ pub fn steps() -> Vec<Step> {
     ];
     steps.extend(MUTANTS.map(|(mutant, first, stride)| {
         let search = ["--mutant", mutant, "--first", first, "--stride", stride, "--seeds", MUTANT_SEEDS];
-        step(&format!("simulation finds {mutant}"), &search)
+        // The first seed usually finds it, so a second one beside it would be wasted.
+        step(&format!("simulation finds {mutant}"), &[&search[..], &["--jobs", "1"]].concat())
     }));
     steps
 }

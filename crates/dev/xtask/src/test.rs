@@ -182,7 +182,7 @@ fn run_programs(arguments: &TestArguments, prepared: Prepared, found: &BuildOutp
         searches.push(model::step());
     }
     std::thread::scope(|scope| {
-        scope.spawn(|| plan.run_in_parallel(1, searches));
+        scope.spawn(|| plan.run_in_parallel(LANES, searches));
         // These share an image and ports, and mostly wait for the container engine.
         scope.spawn(|| plan.run_in_parallel(1, containers));
         plan.run_in_parallel(LANES, steps);
