@@ -121,7 +121,9 @@ fn gaps<'a>(records: &[&'a Record], faults: &[FaultSpan]) -> Vec<(&'a str, u64, 
     let mut failed_writes: BTreeMap<&str, BTreeSet<u64>> = BTreeMap::new();
     for record in records {
         let (stream, is_write) = (record.operation.key(), matches!(record.operation, Operation::Xadd { .. }));
-        if record.is_acknowledged_write() || record.entries_delivered() > 0 {
+        // The built-in load has writers at three nodes, but its reader waits for a single one.
+        let is_delivery = record.exchange.origin == Origin::Program && record.entries_delivered() > 0;
+        if record.is_acknowledged_write() || is_delivery {
             series
                 .entry((stream, record.operation.group(), is_write))
                 .or_default()
@@ -205,6 +207,15 @@ mod tests {
             (waited.stall_ns(), waited.failed, waited.waited_for_node),
             (Some(5 * SECOND_NS), 2, true)
         );
+    }
+
+    #[test]
+    fn only_deliveries_to_the_program_count() {
+        let mut recording = record(None, &["XREAD STREAMS s 0 => {s [[1-0 [f v]]]}"; 12].join("; "));
+        for (origin, expected) in [(Origin::Program, 11), (Origin::Tool, 0)] {
+            recording.records.iter_mut().for_each(|record| record.exchange.origin = origin);
+            assert_eq!(gaps(&recording.records.iter().collect::<Vec<_>>(), &[]).len(), expected);
+        }
     }
 
     #[test]
