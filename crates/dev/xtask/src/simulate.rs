@@ -124,7 +124,7 @@ pub fn steps() -> Vec<Step> {
     let step = |name: &str, arguments: &[&str]| {
         let mut command = Command::new("nice");
         command.args(["-n", "19"]).arg(built(Profile::Dev, PROGRAM)).arg("many");
-        command.args(arguments).arg("--out").arg(output_directory().join(name.replace(' ', "-")));
+        command.args(arguments).arg("--out").arg(output_directory());
         Step { name: name.to_owned(), command }
     };
     let mut steps = vec![

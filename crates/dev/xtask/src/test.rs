@@ -182,7 +182,8 @@ fn run_programs(arguments: &TestArguments, prepared: Prepared, found: &BuildOutp
         searches.push(model::step());
     }
     std::thread::scope(|scope| {
-        scope.spawn(|| plan.run_in_parallel(LANES, searches));
+        // They get only the CPU time that is left, so two at once would bring the longest close to its timeout.
+        scope.spawn(|| plan.run_in_parallel(1, searches));
         // These share an image and ports, and mostly wait for the container engine.
         scope.spawn(|| plan.run_in_parallel(1, containers));
         plan.run_in_parallel(LANES, steps);
