@@ -172,9 +172,9 @@ impl Recording {
     }
 
     /// A restore does not pass the proxies for clients, and may create any stream.
-    pub fn note_restore(&mut self, at_ns: u64) {
+    pub fn note_restore(&mut self) {
         let effect = Effect::EntryChange("`rivermark restore`");
-        self.note(Target::Database(None), Note { sent_ns: at_ns, applied_by_ns: u64::MAX, effect });
+        self.note(Target::Database(None), Note { sent_ns: 0, applied_by_ns: u64::MAX, effect });
     }
 
     pub fn streams_without_unique_field(&self) -> BTreeSet<&str> {

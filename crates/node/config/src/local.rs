@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 /// Added to a node's port for clients.
 pub const HTTP_PORT_OFFSET: u16 = 2_000;
 pub const RPC_PORT_OFFSET: u16 = 10_000;
-/// All nodes stop together, so there is nobody to transfer leadership to.
+/// Short, because nodes that stop together have nobody to transfer leadership to.
 pub const SHUTDOWN_MS_MAX: u64 = 2_000;
 const LOG_LINES_SHOWN: usize = 15;
 

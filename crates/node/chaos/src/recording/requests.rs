@@ -34,7 +34,7 @@ pub fn translate(
         Parsed::Query(Query::XRead(read)) => translation.read(read, Wait::No),
         Parsed::Query(Query::XRange(range)) => translation.range(range),
         Parsed::Query(Query::XPendingRange(range)) if range.min_idle_ms > 0 => {
-            translation.claims(&range.key, &range.group, range.min_idle_ms);
+            translation.remember_idle_time(&range.key, &range.group, range.min_idle_ms);
         }
         Parsed::Query(Query::XLen(key)) => translation.call(key, |key| Operation::Xlen { key }),
         _ => {}
@@ -73,7 +73,7 @@ impl Translation<'_> {
         self.effects.push((Target::Stream(self.recording.stream_name(key)), effect));
     }
 
-    fn claims(&mut self, key: &StreamKey, group: &GroupName, idle_ms: u64) {
+    fn remember_idle_time(&mut self, key: &StreamKey, group: &GroupName, idle_ms: u64) {
         if self.origin == Origin::Program {
             let group = (self.recording.stream_name(key), name(group.as_bytes()));
             let longest = self.recording.claim_idle_ms.entry(group).or_default();
@@ -108,7 +108,7 @@ impl Translation<'_> {
             Command::XReadGroup(read) => self.read_group(read, Wait::No),
             Command::XAck(ack) => self.acknowledge(&ack.target, &ack.ids),
             Command::XClaim(claim) => self.claim(claim),
-            Command::XAutoClaim(claim) => self.claim_idle(claim),
+            Command::XAutoClaim(claim) => self.auto_claim(claim),
             Command::XNack(nack) => self.effect(&nack.target.key, Effect::GroupChange(self.command)),
             Command::XCfgSet(set) => self.effect(&set.key, Effect::IdempotenceReset),
             Command::XGroupCreateConsumer(_) | Command::Persist(_) => {}
@@ -192,8 +192,8 @@ impl Translation<'_> {
         }
     }
 
-    fn claim_idle(&mut self, claim: &XAutoClaim) {
-        self.claims(&claim.target.key, &claim.target.group, claim.min_idle_ms);
+    fn auto_claim(&mut self, claim: &XAutoClaim) {
+        self.remember_idle_time(&claim.target.key, &claim.target.group, claim.min_idle_ms);
         self.call_consumer(&claim.target, |key, group, consumer| {
             let (min_idle_ms, start, count) = (claim.min_idle_ms, claim.start, claim.count as usize);
             Operation::Xautoclaim { key, group, consumer, min_idle_ms, start, count, form: form(claim.reply) }
@@ -201,7 +201,7 @@ impl Translation<'_> {
     }
 
     fn claim(&mut self, claim: &XClaim) {
-        self.claims(&claim.target.key, &claim.target.group, claim.min_idle_ms);
+        self.remember_idle_time(&claim.target.key, &claim.target.group, claim.min_idle_ms);
         self.call_consumer(&claim.target, |key, group, consumer| {
             let (min_idle_ms, ids, form) = (claim.min_idle_ms, claim.ids.clone(), form(claim.reply));
             Operation::Xclaim { key, group, consumer, min_idle_ms, ids, form }
@@ -231,7 +231,7 @@ impl Translation<'_> {
                 acknowledgement,
             });
             if let Some(idle_ms) = read.claim_min_idle_ms {
-                self.claims(key, &read.group, idle_ms);
+                self.remember_idle_time(key, &read.group, idle_ms);
                 self.effect(key, Effect::GroupChange("XREADGROUP with CLAIM"));
             }
             if read.streams[..index].iter().any(|(earlier, _)| earlier == key) {

@@ -44,7 +44,7 @@ impl Run<'_> {
         self.cluster.kill_all().await;
         let mut recording = self.recording.take();
         if self.cluster.has_seen_restore() {
-            recording.note_restore(0);
+            recording.note_restore();
         }
         let has_program = recording.program_began_ns.is_some();
         let is_own_load = self.arguments.has_own_load() && !has_program && self.problems.is_empty();
