@@ -115,6 +115,11 @@ pub struct GroupWait {
     /// CLAIM; absent is new entries alone. A node that does not know it wakes the reader for new entries.
     #[prost(uint64, optional, tag = "4")]
     pub claim_min_idle_ms: ::core::option::Option<u64>,
+    /// The reader, for the limits of a policy. Earlier releases, which know no policies, send neither.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub consumer: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "6")]
+    pub is_noack: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Rearm {}

@@ -182,8 +182,9 @@ impl CompiledSelector {
         let Patterns::Some(patterns) = &self.keys else { return Ok(()) };
         // If the keys cannot be found, the command will not run anyway, because its grammar rejects it.
         let Ok(keys) = spec.keys_of(request) else { return Ok(()) };
-        for index in keys.clone() {
-            let access = spec.access_to(index, &keys);
+        let indirect = spec.indirect_key(request).map(|index| (index, spec.key_access));
+        for (index, access) in keys.clone().map(|index| (index, spec.access_to(index, &keys))).chain(indirect)
+        {
             let key = request.get(index).unwrap_or_default();
             let allows =
                 |pattern: &KeyPattern| grants(pattern.access, access) && glob_matches(&pattern.pattern, key);

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use rivermark_commands::policy::DefaultPolicy;
 use rivermark_types::{NodeId, ShardId, UnixMillis};
 
 use crate::settings::{Setting, SettingError};
@@ -56,6 +57,10 @@ pub enum Command {
     BeginRestore(u64),
     /// Needs version 2.
     EndRestore(u64),
+    /// Adds a default policy, or replaces the one with its pattern. Needs `versions::QUEUES`.
+    SetDefaultPolicy(DefaultPolicy),
+    /// Removes the default policy with this pattern, if there is one. Needs `versions::QUEUES`.
+    RemoveDefaultPolicy(Bytes),
 }
 
 impl Command {

@@ -10,7 +10,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rivermark_types::limits::{NODES_MAX, SHARD_REPLICAS_MAX, SHARDS_MAX};
+use rivermark_commands::policy::DefaultPolicy;
+use rivermark_types::limits::{DEFAULT_POLICIES_MAX, NODES_MAX, SHARD_REPLICAS_MAX, SHARDS_MAX};
 use rivermark_types::{NodeId, ShardId, UnixMillis};
 
 use crate::address;
@@ -110,6 +111,8 @@ impl Machine {
             Command::RecordBackup(time) => Ok(self.record_backup(*time)),
             Command::BeginRestore(id) => Ok(Change::made_if(self.change().restores.insert(*id))),
             Command::EndRestore(id) => Ok(Change::made_if(self.change().restores.remove(id))),
+            Command::SetDefaultPolicy(policy) => self.set_default_policy(&policy.pattern, Some(policy)),
+            Command::RemoveDefaultPolicy(pattern) => self.set_default_policy(pattern, None),
         }
     }
 
@@ -265,6 +268,23 @@ impl Machine {
         users.version = self.topology.epoch + 1;
         self.change().users = Arc::new(users);
         Ok(Change::Made)
+    }
+
+    fn set_default_policy(
+        &mut self,
+        pattern: &Bytes,
+        policy: Option<&DefaultPolicy>,
+    ) -> Result<Change, Rejection> {
+        let mut all = self.topology.default_policies.clone();
+        all.retain(|known| known.pattern != *pattern);
+        all.extend(policy.map(DefaultPolicy::detached));
+        all.sort_by(|one, other| one.pattern.cmp(&other.pattern));
+        if all.len() > DEFAULT_POLICIES_MAX {
+            return Err(Rejection::TooManyDefaultPolicies);
+        }
+        Ok(Change::made_if(
+            std::mem::replace(&mut self.change().default_policies, all) != self.topology.default_policies,
+        ))
     }
 
     fn raise_version(&mut self, version: u32, supported_by: &BTreeSet<NodeId>) -> Result<Change, Rejection> {

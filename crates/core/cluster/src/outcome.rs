@@ -80,6 +80,8 @@ pub enum Rejection {
     UserTooLarge,
     #[error("the total size of all user definitions exceeds the limit of {USERS_BYTES_MAX} bytes")]
     UsersTooLarge,
+    #[error("the cluster has as many default policies as it can have")]
+    TooManyDefaultPolicies,
     #[error("the default user cannot be removed")]
     CannotRemoveDefaultUser,
     /// The node was added after the proposer had collected the versions that the nodes support.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use rivermark_commands::policy::DefaultPolicy;
 use rivermark_types::{NodeId, SLOT_COUNT, ShardId, Slot, UnixMillis};
 
 use crate::settings::ClusterSettings;
@@ -72,6 +73,8 @@ pub struct Topology {
     pub(crate) version: u32,
     pub(crate) last_backup: Option<UnixMillis>,
     pub(crate) restores: BTreeSet<u64>,
+    /// In the order of their patterns.
+    pub(crate) default_policies: Vec<DefaultPolicy>,
 }
 
 impl Default for Topology {
@@ -89,6 +92,7 @@ impl Default for Topology {
             version: FIRST_VERSION,
             last_backup: None,
             restores: BTreeSet::new(),
+            default_policies: Vec::new(),
         }
     }
 }
@@ -175,6 +179,10 @@ impl Topology {
 
     pub fn settings(&self) -> &ClusterSettings {
         &self.settings
+    }
+
+    pub fn default_policies(&self) -> &[DefaultPolicy] {
+        &self.default_policies
     }
 
     pub fn users(&self) -> &Arc<Users> {

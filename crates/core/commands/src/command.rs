@@ -16,6 +16,7 @@ mod keyspace;
 mod load;
 mod moves;
 mod outbox;
+mod queue;
 mod reading;
 mod settings;
 mod slice;
@@ -36,6 +37,7 @@ pub use keyspace::{CopyKey, Deadline, ExistingOnly, Expire, ExpireCondition, IfE
 pub use load::{Load, StreamCounters, StreamTotals};
 pub use moves::{MemoryCheck, Move, MoveKind, MoveTarget, MoveWatermarks, Reservation, Scope};
 pub use outbox::{DeliveryPath, InboxMessage, MessageId, OutboxCommand, ShardPair};
+pub use queue::{ClusterInfo, QueueCommand};
 pub use reading::{Acknowledgement, FirstEntry, GroupReadFrom, ReadBudget, XReadGroup};
 pub use settings::Settings;
 pub use slice::{ReadProgress, Slice};
@@ -96,6 +98,10 @@ pub enum Command {
     Transaction(Transaction),
     /// A step of a cross-shard operation.
     Outbox(Box<OutboxCommand>),
+    /// A command about policies or dead letters.
+    Queue(Box<QueueCommand>),
+    /// Replaces what the shard knows of the cluster's metadata. Needs `versions::QUEUES`.
+    ClusterInfo(Box<ClusterInfo>),
 }
 
 impl From<OutboxCommand> for Command {
@@ -133,6 +139,8 @@ wire_enum! {
         44 => Slice(slice),
         45 => Version(version),
         46 => Refused(first, last),
+        47 => Queue(command),
+        48 => ClusterInfo(info),
         14 => XDelEx(arguments),
         15 => XAckDel(arguments),
         16 => XNack(arguments),
@@ -199,10 +207,12 @@ impl Command {
                 Slice::Read { read, .. } => Keys::ReadGroup(read.streams.iter()),
             },
             Self::Load(command) => Keys::One(Some(&command.key)),
+            Self::Queue(command) => Keys::One(Some(command.key())),
             Self::FlushDatabase(_)
             | Self::FlushAll
             | Self::Configure(_)
             | Self::Bound(_)
+            | Self::ClusterInfo(_)
             | Self::Refused(..)
             | Self::Version(_) => Keys::One(None),
             Self::Transaction(transaction) => transaction.keys(),
@@ -250,6 +260,7 @@ impl Command {
             | Self::FlushAll
             | Self::Configure(_)
             | Self::Bound(_)
+            | Self::ClusterInfo(_)
             | Self::Refused(..)
             | Self::Version(_) => CommandSpread::Everywhere(self),
             Self::XAdd(_)
@@ -271,6 +282,7 @@ impl Command {
             | Self::XIdmpRecord(_)
             | Self::Expire(_)
             | Self::Persist(_)
+            | Self::Queue(_)
             | Self::Load(_)
             | Self::Restore(_) => CommandSpread::OneKey(self),
         }

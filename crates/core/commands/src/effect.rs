@@ -14,9 +14,11 @@ pub enum Effect {
     /// Entries of the group may be deliverable again: its cursor moved back, or pending entries were released by XNACK
     /// or got an earlier delivery time.
     GroupMoved(StreamKey, GroupName),
+    /// A stream with policies has changed. A retry may have become ready, or a limit or a pause may have ended.
+    QueueChanged(StreamKey),
     /// A database was flushed; `None` means all of them.
     Flushed(Option<DatabaseIndex>),
-    /// A move is pending in the outbox, for the outbox relay to deliver.
+    /// A move or a letter is pending in the outbox, for the outbox relay to deliver.
     StreamPosted,
     /// A receiver waits for a part of a transaction whose router may have died.
     PartsOverdue,

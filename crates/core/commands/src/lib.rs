@@ -8,8 +8,10 @@ pub mod allowance;
 pub mod batch;
 pub mod codec;
 pub mod command;
+pub mod dead_letter;
 pub mod fields;
 pub mod outcome;
+pub mod policy;
 pub mod query;
 pub mod varint;
 

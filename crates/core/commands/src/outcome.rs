@@ -1,11 +1,15 @@
 //! The results of commands and queries. A refusal is an outcome like any other: it is replicated and
 //! remembered for its session, and is never an error of apply.
 
+mod policy;
+
 use bytes::Bytes;
 use rivermark_types::{ConsumerName, EntryId, GroupName, KeyPosition, ShardId, StreamKey};
 
 use crate::command::{MessageId, MoveWatermarks, Slice};
 use crate::fields::Entries;
+
+pub use policy::{GroupPolicyInfo, StreamPolicyInfo};
 
 /// The result of one command or query.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,6 +66,8 @@ pub enum Outcome {
         progress: u64,
     },
     MoveWatermarks(Vec<MoveWatermarks>),
+    GroupPolicy(Box<GroupPolicyInfo>),
+    StreamPolicy(Box<StreamPolicyInfo>),
 }
 
 impl Outcome {
@@ -130,6 +136,15 @@ pub enum Rejection {
     DiskShort,
     /// No replica has an intact copy of the entries from the first id to the second.
     EntriesDamaged(EntryId, EntryId),
+    PolicyNeedsAckWait,
+    MaxDeliverNeedsDeadLetter,
+    DeadLetterIsSource,
+    /// XADD: the value of this DELAY-FIELD is no time.
+    InvalidDueTime(Bytes),
+    /// XADD: a delayed entry has the id.
+    DelayedIdTaken,
+    /// XREAD with GAP-ERROR: entries after the first id were trimmed, and none is left before the second.
+    Trimmed(EntryId, EntryId),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,7 +8,7 @@ mod inspecting;
 mod keyspace;
 mod reading;
 
-use rivermark_types::{DatabaseIndex, ShardId, Slot, StreamKey};
+use rivermark_types::{DatabaseIndex, GroupName, ShardId, Slot, StreamKey};
 
 use crate::codec::wire_enum;
 use crate::command::{FirstEntry, MemoryCheck, MessageId};
@@ -24,6 +24,8 @@ pub enum Query {
     /// XRANGE or XREVRANGE.
     XRange(XRange),
     XRangeByScore(XRangeByScore),
+    /// XRANGE or XREVRANGE with DELAYED.
+    XRangeDelayed(XRange),
     /// One attempt of an XREAD; the host decides whether to wait.
     XRead(XRead),
     /// `XPENDING key group`.
@@ -34,6 +36,7 @@ pub enum Query {
     XInfoStreamFull(XInfoStreamFull),
     XInfoGroups(StreamKey),
     XInfoConsumers(XInfoConsumers),
+    XInfoPolicy(StreamKey, Option<GroupName>),
     /// Whether every stream has the group. An XREADGROUP over several shards checks this before it reads
     /// anywhere. The outcome is `Done`, or the rejection that XREADGROUP would give.
     GroupsExist(GroupsExist),
@@ -91,6 +94,8 @@ wire_enum! {
         9 => XInfoConsumers(arguments),
         10 => GroupsExist(arguments),
         11 => XRangeByScore(arguments),
+        12 => XRangeDelayed(arguments),
+        13 => XInfoPolicy(key, group),
         32 => Exists(keys),
         33 => KeyType(key),
         34 => TimeToLive(arguments),
@@ -148,12 +153,12 @@ impl Query {
             Self::XLen(key) | Self::XInfoStream(key) | Self::XInfoGroups(key) | Self::KeyType(key) => {
                 KeysOf::One(Some(key))
             }
-            Self::XRange(query) => KeysOf::One(Some(&query.key)),
+            Self::XRange(query) | Self::XRangeDelayed(query) => KeysOf::One(Some(&query.key)),
             Self::XRangeByScore(query) => KeysOf::One(Some(&query.key)),
             Self::XRead(query) => KeysOf::Read(query.streams.iter()),
             Self::XPendingSummary(query) => KeysOf::One(Some(&query.key)),
             Self::XPendingRange(query) => KeysOf::One(Some(&query.key)),
-            Self::Dump(key) => KeysOf::One(Some(key)),
+            Self::Dump(key) | Self::XInfoPolicy(key, _) => KeysOf::One(Some(key)),
             Self::KeyProperty(query) => KeysOf::One(Some(&query.key)),
             Self::XInfoStreamFull(query) => KeysOf::One(Some(&query.key)),
             Self::XInfoConsumers(query) => KeysOf::One(Some(&query.key)),
@@ -210,6 +215,8 @@ impl Query {
             Self::XLen(_)
             | Self::XRange(_)
             | Self::XRangeByScore(_)
+            | Self::XRangeDelayed(_)
+            | Self::XInfoPolicy(..)
             | Self::XPendingSummary(_)
             | Self::XPendingRange(_)
             | Self::XInfoStream(_)

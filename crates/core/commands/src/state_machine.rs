@@ -32,6 +32,9 @@ pub trait StateMachine: Any + Send + Sync {
         self.apply_payload(payload, blobs).map(|applied| Attempt::Applied { applied, steps: 1 })
     }
 
+    /// Applies the blank log entry with which a leader begins its term.
+    fn begin_term(&mut self) {}
+
     /// A copy that shares memory with the machine until either changes.
     fn fork(&self) -> Box<dyn StateMachine>;
 

@@ -11,6 +11,8 @@ pub struct Tally {
     pub expired: u64,
     /// Deliveries of entries that had been delivered to the group before.
     pub redelivered: u64,
+    /// Entries that became dead letters.
+    pub dead_lettered: u64,
 }
 
 impl Tally {

@@ -3,6 +3,7 @@
 //! Entries are copied directly from their packed form into the connection's buffer, without an allocation per entry.
 
 mod info;
+pub mod policy;
 
 use std::vec::IntoIter;
 
@@ -37,6 +38,8 @@ pub fn write_outcome(outcome: Outcome, version: RedisVersion, writer: &mut Reply
         Outcome::StreamFull(stream) => info::stream_full(*stream, version, writer),
         Outcome::Groups(groups) => info::groups(&groups, writer),
         Outcome::Consumers(consumers) => info::consumers(&consumers, writer),
+        Outcome::GroupPolicy(info) => writer.frame(&policy::group(&info)),
+        Outcome::StreamPolicy(info) => writer.frame(&policy::stream(&info)),
         Outcome::KeyType(KeyType::None) => writer.simple("none"),
         Outcome::KeyType(KeyType::Stream) => writer.simple("stream"),
         Outcome::Keys(keys) => write_keys(keys, writer),

@@ -4,10 +4,11 @@
 //! wording is that of Redis if Redis has the error. Text from the client replaces `{}`, with line ends turned
 //! into blanks so that it cannot forge a reply.
 
+mod rejection;
+
 use std::fmt;
 
 use bytes::{BufMut, Bytes};
-use rivermark_commands::Rejection;
 
 /// The texts that replace `{}` in a wording.
 type Inserts<'a> = [&'a [u8]; 2];
@@ -54,6 +55,19 @@ reply_errors! {
     NoSuchKey => "ERR no such key",
     CommandTooLarge => "ERR command is larger than the server accepts",
     Protocol(what) => "ERR Protocol error: {}",
+
+    // Policies.
+    OptionOutOfRange(option, range) => "ERR {} must be between {}",
+    OptionTwice(option) => "ERR {} specified multiple times",
+    PolicyNeedsAckWait => "ERR a policy needs ACKWAIT",
+    MaxDeliverNeedsDeadLetter => "ERR MAXDELIVER needs DEADLETTER",
+    DeadLetterIsSource => "ERR DEADLETTER must be another stream",
+    NoDeadLetter => "ERR the group has no DEADLETTER",
+    InvalidDueTime(field) => "ERR {} must be a time or Unix milliseconds",
+    DelayedIdTaken => "ERR The ID specified in XADD belongs to a delayed entry",
+    Trimmed(after, first) => "TRIMMED entries after {} are gone, the first left is {}",
+    TooManyDefaultPolicies(max) => "ERR the cluster has {} default policies: remove one with XDEFAULT DEL, or use wider patterns",
+    UpgradeIncomplete(reason) => "ERR the command needs the cluster's upgrade to be complete: {}",
 
     // Entry ids and ranges.
     InvalidEntryId => "ERR Invalid stream ID specified as stream command argument",
@@ -320,46 +334,3 @@ impl fmt::Display for ReplyError {
 }
 
 impl std::error::Error for ReplyError {}
-
-impl From<&Rejection> for ReplyError {
-    fn from(rejection: &Rejection) -> Self {
-        match rejection {
-            Rejection::NoSuchKey => Self::NoSuchKey,
-            Rejection::KeyRequiredByXGroup => Self::KeyRequiredByXGroup,
-            Rejection::GroupExists => Self::GroupExists,
-            Rejection::NoKeyOrGroup(key, group) => {
-                Self::NoKeyOrGroup(key.name().clone(), group.as_bytes().clone())
-            }
-            Rejection::NoKeyOrGroupToRead(key, group) => {
-                Self::NoKeyOrGroupToRead(key.name().clone(), group.as_bytes().clone())
-            }
-            Rejection::NoGroup(key, group) => Self::NoGroup(group.as_bytes().clone(), key.name().clone()),
-            Rejection::IdTooSmall => Self::EntryIdTooSmall,
-            Rejection::IdsExhausted => Self::EntryIdsExhausted,
-            Rejection::SetIdBelowGivenMaxDeleted => Self::SetIdBelowGivenMaxDeleted,
-            Rejection::SetIdBelowMaxDeleted => Self::SetIdBelowMaxDeleted,
-            Rejection::SetIdBelowLastEntry => Self::SetIdBelowLastEntry,
-            Rejection::EntriesAddedBelowLength => Self::EntriesAddedBelowLength,
-            Rejection::NoSuchEntry => Self::NoSuchEntry,
-            Rejection::IdempotentIdTaken => Self::IdempotentIdTaken,
-            Rejection::KeyExists => Self::KeyExists,
-            Rejection::PayloadInvalid => Self::PayloadInvalid,
-            Rejection::DumpTooLarge => Self::DumpTooLarge,
-            Rejection::RangeTooLarge => Self::RangeTooLarge,
-            Rejection::IdleTimeNotTracked => Self::IdleTimeNotTracked,
-            Rejection::AccessFrequencyNotTracked => Self::AccessFrequencyNotTracked,
-            Rejection::OutboxFull(shard) => Self::OutboxFull(shard.to_string().into()),
-            Rejection::ForeignSlot => Self::SlotNotServed,
-            Rejection::MemoryShort => Self::MemoryShort,
-            Rejection::DiskShort => Self::DiskShort,
-            Rejection::EntriesDamaged(first, last) => {
-                Self::EntriesDamaged(first.to_string().into(), last.to_string().into())
-            }
-            Rejection::OutOfMemory => Self::OutOfMemory,
-            Rejection::Reserved(message) => Self::KeyReserved(message.shard_pair.from.to_string().into()),
-            Rejection::Skipped => Self::Skipped,
-            Rejection::MoveContended => Self::MoveContended,
-            Rejection::Displaced(key) => Self::Displaced(key.name().clone()),
-        }
-    }
-}

@@ -68,7 +68,16 @@ pub fn plan_command(command: Command, topology: &Topology) -> Result<Plan<Comman
 /// A budget cannot be divided among shards beforehand.
 fn plan_group_read(read: XReadGroup, topology: &Topology) -> Result<Plan<Command>, Unroutable> {
     let keys = read.streams.iter().map(|(key, _)| key.clone()).collect();
-    let XReadGroup { group, consumer, count, budget, claim_min_idle_ms, acknowledgement, streams } = read;
+    let XReadGroup {
+        group,
+        consumer,
+        count,
+        budget,
+        claim_min_idle_ms,
+        acknowledgement,
+        streams,
+        connection,
+    } = read;
     let shares = by_shard(streams, topology)?;
     if shares.len() > 1 && budget != ReadBudget::UNLIMITED {
         return Err(Unroutable::CrossShard);
@@ -83,6 +92,7 @@ fn plan_group_read(read: XReadGroup, topology: &Topology) -> Result<Plan<Command
             claim_min_idle_ms,
             acknowledgement,
             streams,
+            connection,
         })
     };
     Ok(join(shares, part, |positions| Rule::Streams { positions, keys, budget }))

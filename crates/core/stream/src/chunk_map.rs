@@ -52,13 +52,18 @@ impl<K: Ord + Clone, V: Clone> ChunkMap<K, V> {
     }
 
     pub fn get_mut(&mut self, key: &K) -> Option<&mut V> {
+        self.get_key_value_mut(key).map(|(_, value)| value)
+    }
+
+    pub fn get_key_value_mut(&mut self, key: &K) -> Option<(&K, &mut V)> {
         let run = if self.runs.last_key_value()?.0 <= key {
             self.runs.last_entry()?.into_mut()
         } else {
             self.runs.range_mut(..=key).next_back()?.1
         };
         let at = find(run, key).ok()?;
-        Some(&mut Arc::make_mut(run)[at].1)
+        let (key, value) = &mut Arc::make_mut(run)[at];
+        Some((key, value))
     }
 
     pub fn contains_key(&self, key: &K) -> bool {

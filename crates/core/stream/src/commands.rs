@@ -4,6 +4,7 @@ mod expire;
 mod keys;
 mod load;
 mod outbox;
+pub(crate) mod queue;
 pub(crate) mod rename;
 mod transaction;
 mod version;
@@ -30,6 +31,7 @@ use crate::bounds::Bounds;
 use crate::effect::Effects;
 use crate::keyspace::{Keyspace, StreamMut, Watchers};
 use crate::outbox::CrossShardState;
+use crate::queues::QueueState;
 use crate::stream::blob::BlobContext;
 use crate::version::Version;
 
@@ -37,6 +39,7 @@ use crate::version::Version;
 pub(crate) struct Change<'a> {
     pub keyspace: &'a mut Keyspace,
     pub cross_shard: &'a mut CrossShardState,
+    pub queues: &'a mut QueueState,
     pub bounds: &'a mut Bounds,
     pub version: &'a mut Version,
     pub settings: &'a mut Settings,
@@ -116,13 +119,13 @@ pub(crate) fn apply(change: &mut Change<'_>, command: &Command) -> BlobResult<Ou
         Command::XTrim(arguments) => xtrim::apply(change, arguments)?,
         Command::XDel(arguments) => xdel::apply(change, arguments)?,
         Command::XSetId(arguments) => xsetid::apply(change, arguments)?,
-        Command::XGroupCreate(arguments) => xgroup::create(change, arguments),
-        Command::XGroupSetId(arguments) => xgroup::set_id(change, arguments),
+        Command::XGroupCreate(arguments) => xgroup::create(change, arguments)?,
+        Command::XGroupSetId(arguments) => xgroup::set_id(change, arguments)?,
         Command::XGroupDestroy(target) => xgroup::destroy(change, target),
         Command::XGroupCreateConsumer(target) => xgroup::create_consumer(change, target),
         Command::XGroupDelConsumer(target) => xgroup::delete_consumer(change, target),
         Command::XReadGroup(arguments) => xreadgroup::apply(change, arguments)?,
-        Command::XAck(arguments) => xack::apply(change, arguments),
+        Command::XAck(arguments) => xack::apply(change, arguments)?,
         Command::XClaim(arguments) => xclaim::apply(change, arguments)?,
         Command::XAutoClaim(arguments) => xautoclaim::apply(change, arguments)?,
         Command::XDelEx(arguments) => xdelex::delete(change, arguments)?,
@@ -157,6 +160,8 @@ pub(crate) fn apply(change: &mut Change<'_>, command: &Command) -> BlobResult<Ou
         Command::Version(version) => version::raise_version(change, *version)?,
         Command::Transaction(transaction) => transaction::apply(change, transaction)?,
         Command::Outbox(arguments) => outbox::apply(change, arguments)?,
+        Command::Queue(command) => queue::apply(change, command)?,
+        Command::ClusterInfo(info) => queue::set_cluster_info(change, info),
     })
 }
 

@@ -6,15 +6,18 @@
 
 use bytes::Bytes;
 use rivermark_commands::command::{
-    GroupReadFrom, InboxMessage, OutboxCommand, References, Slice, Step, Transaction, Trim, TrimKeep, XAdd,
-    XReadGroup,
+    GroupReadFrom, InboxMessage, OutboxCommand, QueueCommand, References, Slice, Step, Transaction, Trim,
+    TrimKeep, XAdd, XReadGroup,
 };
 use rivermark_commands::query::{ReadFrom, XRangeByScore, XRead};
 use rivermark_commands::{Batch, Command, Query};
-use rivermark_types::limits::{LIGHT_ANSWERS_BYTES_MAX, LIGHT_STEPS_MAX, SLICE_ENTRIES};
+use rivermark_types::limits::{
+    ALARM_STEPS_PER_BATCH, LIGHT_ANSWERS_BYTES_MAX, LIGHT_STEPS_MAX, SLICE_ENTRIES,
+};
 use rivermark_types::{EntryId, GroupName, StreamKey, versions};
 
 use crate::queries::View;
+use crate::queues::Due;
 use crate::sizes;
 use crate::stream::Stream;
 use crate::stream::entries::Span;
@@ -52,13 +55,21 @@ pub(crate) fn of_each(view: &View<'_>, commands: &[Command]) -> impl Iterator<It
     })
 }
 
+/// Alarms have a budget, but an XADD first appends everything that is due in its stream.
+pub(crate) fn of_alarms(view: &View<'_>, due: &Due, commands: &[Command]) -> u64 {
+    let named =
+        due.delays.iter().filter(|key| commands.iter().flat_map(Command::keys).any(|named| named == *key));
+    let overdue = named.filter_map(|key| view.get(key)).flat_map(|stream| stream.due_entries(view.now));
+    ALARM_STEPS_PER_BATCH + overdue.take(LIGHT_STEPS_MAX as usize).count() as u64
+}
+
 /// In steps.
 pub(crate) fn of_command(view: &View<'_>, command: &Command) -> u64 {
     let pending = |key, group| pending_count(view, key, group) as u64;
     let deleting = |key, ids: &[EntryId], references| {
-        let groups =
-            view.get(key).filter(|_| references != References::Keep).map_or(0, |stream| stream.groups.len());
-        ids.len().saturating_mul(1 + groups) as u64
+        let groups = view.get(key).map_or(0, |stream| stream.groups.len());
+        (groups + ids.len().saturating_mul(if references == References::Keep { 1 } else { 1 + groups }))
+            as u64
     };
     let steps = match command {
         Command::XAdd(add) => add.trim.as_ref().map_or(0, |trim| of_trim(view, &add.key, trim)),
@@ -85,6 +96,16 @@ pub(crate) fn of_command(view: &View<'_>, command: &Command) -> u64 {
         Command::Version(version) if *version >= versions::HISTORY => {
             (view.keyspace.memory_bytes() / STEP_BYTES) as u64
         }
+        Command::Queue(command) => match &**command {
+            QueueCommand::ConnectionClosed { target, .. } => {
+                let group = view.get(&target.key).and_then(|stream| stream.group(&target.group));
+                group
+                    .and_then(|group| group.consumers.find(&target.consumer))
+                    .map_or(0, |it| it.pending.len() as u64)
+            }
+            QueueCommand::TakeLetters { ids, .. } => ids.len() as u64,
+            _ => 0,
+        },
         Command::Transaction(transaction) => of_transaction(view, transaction),
         Command::Outbox(outbox_command) => match &**outbox_command {
             OutboxCommand::Post { own, .. } => of_transaction(view, own),
@@ -158,7 +179,7 @@ fn of_group_read(view: &View<'_>, read: &XReadGroup) -> u64 {
             GroupReadFrom::Pending(_) => pending,
             GroupReadFrom::New => {
                 stream.entries.count_after(group.last_id, wanted, view.blobs)
-                    + read.claim_min_idle_ms.map_or(0, |_| pending)
+                    + read.claim_min_idle_ms.map_or(group.pending.ready(), |_| pending)
             }
         })
     };
@@ -172,6 +193,11 @@ pub(crate) fn of_query(view: &View<'_>, query: &Query) -> usize {
     match query {
         Query::XRange(range) => of(&range.key, &|stream| of_entries(view, stream, range.into())),
         Query::XRangeByScore(range) => of(&range.key, &|stream| of_scores(view, stream, range)),
+        Query::XRangeDelayed(range) => of(&range.key, &|stream| {
+            let Some(state) = &stream.policy else { return 0 };
+            let each = state.memory_bytes() / state.delayed().len().max(1);
+            at_most(range.count.unwrap_or(u64::MAX), state.delayed().len()) * each
+        }),
         Query::XRead(read) => of_read(view, read),
         Query::XInfoStreamFull(info) => of(&info.key, &|stream| {
             let span = Span::from(info);

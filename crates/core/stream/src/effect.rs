@@ -22,6 +22,15 @@ impl Effects {
         }
     }
 
+    #[inline]
+    pub fn queues_changed(&mut self, mut keys: Vec<StreamKey>) {
+        if !keys.is_empty() {
+            keys.sort();
+            keys.dedup();
+            self.others.extend(keys.into_iter().map(Effect::QueueChanged));
+        }
+    }
+
     /// Adds any other effect, unless it repeats the previous one.
     pub fn push(&mut self, effect: Effect) {
         if self.others.last() != Some(&effect) {

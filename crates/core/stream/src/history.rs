@@ -40,7 +40,7 @@ impl Machine {
         if from.is_none() {
             self.cross_shard.change_blobs(has_fresh, release);
         }
-        self.keyspace.change_blobs(from, RELEASED_STREAMS_MAX, has_fresh, release)
+        self.keyspace.change_where(from, RELEASED_STREAMS_MAX, has_fresh, release)
     }
 
     pub(crate) fn collect_roots(&self) -> Roots {

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use rivermark_commands::Blobs;
+use rivermark_commands::policy::{GroupPolicy, StreamPolicy};
 use rivermark_commands::query::Direction;
 use rivermark_types::{ConsumerName, EntryId, GroupName, StreamKey, UnixMillis};
 
@@ -40,6 +41,18 @@ pub struct GroupView<'a> {
     stream: &'a Stream,
     group: &'a Group,
     blobs: &'a dyn Blobs,
+}
+
+/// What a group has done since it was created, or since the cluster began to count.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct GroupTotals {
+    /// Entries that were removed before their delivery.
+    pub missed: u64,
+    /// Entries that were removed while they were pending.
+    pub lost: u64,
+    /// First deliveries.
+    pub delivered: u64,
+    pub acked: u64,
 }
 
 pub struct ConsumerView<'a> {
@@ -109,6 +122,14 @@ impl<'a> StreamView<'a> {
         self.stream.memory_bytes() as u64
     }
 
+    pub fn policy(&self) -> Option<&'a StreamPolicy> {
+        self.stream.options().filter(|options| **options != StreamPolicy::default())
+    }
+
+    pub fn delayed(&self) -> u64 {
+        self.stream.policy.as_ref().map_or(0, |state| state.delayed().len() as u64)
+    }
+
     /// `None` unless this replica has recently answered XRANGEBYSCORE for the stream.
     pub fn invalid_times(&self) -> Option<InvalidTimes> {
         self.stream.entries.invalid_times()
@@ -166,6 +187,33 @@ impl<'a> GroupView<'a> {
         }
     }
 
+    /// `None` until the cluster has `versions::QUEUES`.
+    pub fn totals(&self) -> Option<GroupTotals> {
+        let counts = self.group.counts?;
+        let missed = counts.missed(&Progress::of(self.stream));
+        Some(GroupTotals { missed, lost: counts.lost, delivered: counts.delivered, acked: counts.acked })
+    }
+
+    pub fn policy(&self) -> Option<&'a GroupPolicy> {
+        self.group.policy.as_ref().map(|policy| &policy.options)
+    }
+
+    pub fn is_paused(&self, now: UnixMillis) -> bool {
+        self.group.is_paused(now)
+    }
+
+    pub fn waiting(&self) -> u64 {
+        self.group.pending.waiting()
+    }
+
+    pub fn ready(&self) -> u64 {
+        self.group.pending.ready()
+    }
+
+    pub fn dead_lettered(&self) -> u64 {
+        self.group.policy.as_ref().map_or(0, |policy| policy.dead_lettered)
+    }
+
     /// The first live entry after the cursor, and the number of such entries.
     pub fn undelivered(&self) -> Option<(EntryId, u64)> {
         let Self { stream, cursor, .. } = *self;
@@ -181,7 +229,10 @@ impl<'a> GroupView<'a> {
             .visit(Span::starting_at(from, 1), self.blobs, |entry| first.replace(entry.id).is_none());
         let first = visited.map_or(Some(from), |()| first)?;
         // Clients can set the counters from which the lag follows to anything.
-        let lag = self.group.lag(&Progress::of(stream)).filter(|lag| (1..stream.length()).contains(lag));
+        let (progress, counts) = (Progress::of(stream), self.group.counts);
+        let lag =
+            counts.and_then(|counts| counts.undelivered(&progress)).or_else(|| self.group.lag(&progress));
+        let lag = lag.filter(|lag| (1..stream.length()).contains(lag));
         Some((first, lag.unwrap_or_else(|| stream.entries.count_after(cursor, u64::MAX, self.blobs))))
     }
 

@@ -31,6 +31,8 @@ pub fn check(machine: &Machine, blobs: &dyn Blobs) -> Result<(), Violation> {
     let expiring = keyspace.iter().filter(|(_, stream)| stream.deadline.is_some()).count();
     shard(expiring == keyspace.deadlines().count(), "the deadline index holds every deadline")?;
     shard(keyspace.counts_are_valid(), "key counts are correct")?;
+    let alarms = keyspace.iter().map(|(key, stream)| (key, stream.alarms()));
+    shard(keyspace.alarms().matches(alarms), "the alarm index holds the alarms of the streams")?;
     let due = keyspace.next_deadline().is_some_and(|deadline| deadline <= machine.last_stamp);
     shard(!due || machine.version() >= versions::BOUNDS, "no key outlives its deadline")?;
     for (_, session) in machine.sessions.iter() {
@@ -62,8 +64,11 @@ fn check_stream(stream: &Stream, blobs: &dyn Blobs, holds: Holds<'_>) -> Result<
     let top = stream.entries.blocks.tail().map_or(EntryId::MIN, |tail| tail.last);
     let is_consistent = stream.idempotence.as_ref().is_none_or(|idempotence| idempotence.is_valid());
     holds(is_consistent, "idempotent ids and their entries agree")?;
-    let bytes: usize = stream.groups.values().map(|group| group.memory_bytes()).sum();
-    holds(bytes == stream.groups.memory_bytes(), "the size of the groups is correct")?;
+    holds(stream.groups.are_valid(), "the size and the alarms of the groups are correct")?;
+    holds(
+        stream.policy.as_ref().is_none_or(|state| state.is_valid()),
+        "delayed entries are in order and counted",
+    )?;
     holds(stream.last_id >= top, "no entry is above the last id")
 }
 

@@ -1,9 +1,10 @@
 //! All keys of the shard: their streams, deadlines, versions and counts.
 //!
-//! Invariants: `deadlines` holds exactly the keys whose stream has a deadline; `counts` and `usage` agree with `streams`;
+//! Invariants: `deadlines` holds exactly the keys whose stream has a deadline; `counts` and `totals` agree with `streams`;
 //! no stream's version is above `version`. To keep them, deadlines and counts change only in this module.
 
-use std::ops::{Deref, DerefMut};
+mod stream_mut;
+
 use std::sync::Arc;
 
 use rivermark_commands::DeferredDrop;
@@ -11,6 +12,8 @@ use rivermark_commands::command::MissingKey;
 use rivermark_types::limits::{DATABASES, SLICE_ENTRIES};
 use rivermark_types::{DatabaseIndex, KeyPosition, StreamKey, UnixMillis};
 
+pub(crate) use self::stream_mut::{StreamMut, Watchers};
+use crate::alarms::{AlarmIndex, Alarms};
 use crate::chunk_map::ChunkMap;
 use crate::stream::Stream;
 use crate::usage::Usage;
@@ -32,67 +35,24 @@ pub(crate) struct Keyspace {
     streams: ChunkMap<StreamKey, Arc<Stream>>,
     deadlines: ChunkMap<(UnixMillis, StreamKey), ()>,
     counts: [Counts; DATABASES as usize],
-    /// The version handed out last.
-    version: u64,
-    usage: Usage,
-    /// See [`rivermark_commands::Footprint::garbage`].
-    garbage: u64,
+    totals: Totals,
     /// How many keys this replica has removed. Not part of the replicated state.
     removed: u64,
     /// Values that the last batch removed and that are expensive to drop.
     pub discarded: Vec<DeferredDrop>,
 }
 
-/// Whether a change aborts the transactions that watch its key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Watchers {
-    Notify,
-    Ignore,
-}
-
-/// Mutable access to a stream of the keyspace. Its size is recounted when this is dropped.
-pub(crate) struct StreamMut<'a> {
-    stream: &'a mut Stream,
-    version: &'a mut u64,
-    usage: &'a mut Usage,
-    garbage: &'a mut u64,
-    cold_before: u64,
-}
-
-impl Drop for StreamMut<'_> {
-    fn drop(&mut self) {
-        let usage = Usage::of(self.stream);
-        *self.usage += usage;
-        *self.garbage += self.cold_before.saturating_sub(usage.cold_bytes);
-    }
-}
-
-impl StreamMut<'_> {
-    /// Gives the key a new version, so that WATCH notices the change.
-    pub fn touch(&mut self) {
-        self.count_change(Watchers::Notify);
-    }
-
-    pub fn count_change(&mut self, watchers: Watchers) {
-        *self.version += 1;
-        if watchers == Watchers::Notify {
-            self.stream.version = *self.version;
-        }
-    }
-}
-
-impl Deref for StreamMut<'_> {
-    type Target = Stream;
-
-    fn deref(&self) -> &Stream {
-        self.stream
-    }
-}
-
-impl DerefMut for StreamMut<'_> {
-    fn deref_mut(&mut self) -> &mut Stream {
-        self.stream
-    }
+/// What any change of a stream may affect.
+#[derive(Clone, Debug, Default)]
+struct Totals {
+    /// The version handed out last.
+    version: u64,
+    usage: Usage,
+    /// See [`rivermark_commands::Footprint::garbage`].
+    garbage: u64,
+    alarms: AlarmIndex<StreamKey>,
+    /// The streams with policies that the current batch has changed.
+    changed_queues: Vec<StreamKey>,
 }
 
 impl Keyspace {
@@ -101,7 +61,7 @@ impl Keyspace {
     }
 
     pub fn get_mut(&mut self, key: &StreamKey) -> Option<StreamMut<'_>> {
-        let shared = self.streams.get_mut(key)?;
+        let (key, shared) = self.streams.get_key_value_mut(key)?;
         // If a snapshot shares the stream, the indexes move to the new copy: the snapshot does not need them,
         // and cloning them would be wasted work.
         let indexes = (Arc::strong_count(shared) > 1).then(|| shared.entries.take_indexes());
@@ -109,10 +69,7 @@ impl Keyspace {
         if let Some(indexes) = indexes {
             stream.entries.put_indexes(indexes);
         }
-        let before = Usage::of(stream);
-        self.usage -= before;
-        let Self { version, usage, garbage, .. } = self;
-        Some(StreamMut { stream, version, usage, garbage, cold_before: before.cold_bytes })
+        Some(StreamMut::new(key, stream, &mut self.totals))
     }
 
     /// Lets `act` change the stream of a key. Returns `None` if the key is missing and is not to be created.
@@ -132,8 +89,8 @@ impl Keyspace {
     /// The stream of a key. If the key was missing, it gets an empty stream and a new version.
     pub fn get_or_create(&mut self, key: &StreamKey) -> StreamMut<'_> {
         if !self.streams.contains_key(key) {
-            self.version += 1;
-            let stream = Stream { version: self.version, ..Stream::default() };
+            self.totals.version += 1;
+            let stream = Stream { version: self.totals.version, ..Stream::default() };
             self.restore(key.detached(), stream);
         }
         self.get_mut(key).expect("the key was just made")
@@ -151,8 +108,9 @@ impl Keyspace {
             counts.expiring += 1;
             self.deadlines.insert((deadline, key.clone()), ());
         }
-        self.version = self.version.max(stream.version);
-        self.usage += Usage::with_key(&key, &stream);
+        self.totals.version = self.totals.version.max(stream.version);
+        self.totals.usage += Usage::with_key(&key, &stream);
+        self.totals.alarms.update(&key, &Alarms::NONE, &stream.alarms());
         self.streams.insert(key, Arc::new(stream));
         true
     }
@@ -175,14 +133,15 @@ impl Keyspace {
     /// Stores a stream under a key and gives it a new version. Any other stream there is replaced.
     pub fn put(&mut self, key: &StreamKey, mut stream: Stream) {
         self.remove(key);
-        self.version += 1;
-        stream.version = self.version;
+        self.totals.version += 1;
+        stream.version = self.totals.version;
         self.restore(key.detached(), stream);
     }
 
     fn detach(&mut self, key: &StreamKey) -> Option<Arc<Stream>> {
         let stream = self.streams.remove(key)?;
-        self.usage -= Usage::with_key(key, &stream);
+        self.totals.usage -= Usage::with_key(key, &stream);
+        self.totals.alarms.update(key, &stream.alarms(), &Alarms::NONE);
         self.count_garbage(&stream);
         self.removed += 1;
         let counts = self.counts_mut(key);
@@ -217,6 +176,15 @@ impl Keyspace {
 
     pub fn next_deadline(&self) -> Option<UnixMillis> {
         self.deadlines.first().map(|((deadline, _), ())| *deadline)
+    }
+
+    pub fn alarms(&self) -> &AlarmIndex<StreamKey> {
+        &self.totals.alarms
+    }
+
+    /// The streams with policies that have changed since the last call, with repeats.
+    pub fn take_changed_queues(&mut self) -> Vec<StreamKey> {
+        std::mem::take(&mut self.totals.changed_queues)
     }
 
     /// Whether no other database has keys.
@@ -264,15 +232,15 @@ impl Keyspace {
     /// Removes all keys. Versions continue from where they were, so that WATCH notices a key that is created
     /// again.
     pub fn flush_all(&mut self) {
+        let Totals { version, usage, garbage, .. } = self.totals;
         let empty = Self {
-            version: self.version,
+            totals: Totals { version, garbage: garbage + usage.cold_bytes, ..Totals::default() },
             removed: self.removed + self.len() as u64,
-            garbage: self.garbage + self.usage.cold_bytes,
             discarded: std::mem::take(&mut self.discarded),
             ..Self::default()
         };
         let flushed = std::mem::replace(self, empty);
-        self.discard(flushed.usage.bytes, Arc::new(flushed));
+        self.discard(usage.bytes, Arc::new(flushed));
     }
 
     pub fn len(&self) -> usize {
@@ -307,15 +275,15 @@ impl Keyspace {
     }
 
     pub fn version(&self) -> u64 {
-        self.version
+        self.totals.version
     }
 
     pub fn changes(&self) -> u64 {
-        self.version.wrapping_add(self.removed)
+        self.totals.version.wrapping_add(self.removed)
     }
 
     pub fn restore_version(&mut self, version: u64) {
-        self.version = self.version.max(version);
+        self.totals.version = self.totals.version.max(version);
     }
 
     /// In deadline order.
@@ -337,28 +305,29 @@ impl Keyspace {
             one.expiring += u64::from(stream.deadline.is_some());
         }
         counts == self.counts
-            && self.iter().map(|(key, stream)| Usage::with_key(key, stream)).sum::<Usage>() == self.usage
+            && self.iter().map(|(key, stream)| Usage::with_key(key, stream)).sum::<Usage>()
+                == self.totals.usage
     }
 
     pub fn memory_bytes(&self) -> usize {
-        self.usage.bytes
+        self.totals.usage.bytes
     }
 
     pub fn usage(&self) -> Usage {
-        self.usage
+        self.totals.usage
     }
 
     pub fn garbage(&self) -> u64 {
-        self.garbage
+        self.totals.garbage
     }
 
     /// Counts the cold blobs of a stream that is dropped.
     pub fn count_garbage(&mut self, stream: &Stream) {
-        self.garbage += Usage::of(stream).cold_bytes;
+        self.totals.garbage += Usage::of(stream).cold_bytes;
     }
 
-    /// Changes the blobs of the streams that match the predicate, but not their entries. See [`ChunkMap::change_where`].
-    pub fn change_blobs(
+    /// Changes the streams that match the predicate, but not their entries or alarms. See [`ChunkMap::change_where`].
+    pub fn change_where(
         &mut self,
         from: Option<&StreamKey>,
         seen_max: usize,
@@ -371,9 +340,9 @@ impl Keyspace {
             |stream| predicate(stream),
             |shared| {
                 let stream = Arc::make_mut(shared);
-                self.usage -= Usage::of(stream);
+                self.totals.usage -= Usage::of(stream);
                 change(stream);
-                self.usage += Usage::of(stream);
+                self.totals.usage += Usage::of(stream);
             },
         )
     }

@@ -13,6 +13,7 @@ pub mod invariants;
 pub mod machine;
 mod outbox;
 
+mod alarms;
 mod bounds;
 mod chunk_map;
 mod commands;
@@ -23,6 +24,7 @@ mod history;
 mod keyspace;
 mod needs;
 mod queries;
+mod queues;
 mod readiness;
 mod replicated;
 mod session;
@@ -38,4 +40,7 @@ pub use outbox::outgoing::{LeavingStream, OutboxMessage, PendingMove};
 pub use outbox::pieces::StreamPieces;
 pub use readiness::{Readiness, WaitCondition};
 pub use replicated::{STREAMS, streams_with_sections_of};
-pub use snapshot::{Chunks, RdbError, RestoreError, Snapshot, SnapshotRestore, convert_dump};
+pub use snapshot::{
+    Chunks, RdbError, RestoreError, Snapshot, SnapshotRestore, convert_dump, dead_letters_in_dump,
+    dump_needs_queues, records_need_queues,
+};

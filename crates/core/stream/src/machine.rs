@@ -7,24 +7,30 @@
 //!
 //! Time is the batch's stamp and never goes back. Keys whose deadline the stamp has reached are removed before the batch's
 //! first command. If they are many, some are left to later batches, or to the first command that names them. So no command
-//! sees an expired key. Queries run between batches and treat such keys as missing.
+//! sees an expired key. Queries run between batches and treat such keys as missing. The alarms of
+//! policies are handled around the commands, within a budget as well (`commands/queue/alarms.rs`).
 //!
 //! The machine does not know which node leads, which readers are waiting or which client sent a command. Effects name
 //! the changes after which the host may check blocked readers with [`Machine::readiness`].
 
+mod reading;
+
 use std::sync::Arc;
 
 use rivermark_commands::batch::{Batch, Part, PartOutcome};
-use rivermark_commands::command::{MemoryCheck, MessageId, MoveWatermarks, Settings};
+use rivermark_commands::command::{ClusterInfo, MessageId, MoveWatermarks, Settings};
 use rivermark_commands::outcome::Outcome;
-use rivermark_commands::query::Query;
 use rivermark_commands::{
     BlobResult, Blobs, CachedOnly, Command, Effect, MissingBlob, NoBlobs, Rejection, Tally,
 };
-use rivermark_types::limits::{EXPIRED_PER_BATCH, LIGHT_STEPS_MAX, SECTION_BLOCKS_MAX};
+use rivermark_types::limits::{
+    ALARM_STEPS_PER_BATCH, EXPIRED_PER_BATCH, LIGHT_STEPS_MAX, SECTION_BLOCKS_MAX,
+};
 use rivermark_types::{BlobId, BlobRef, SessionId, StreamKey, UnixMillis, versions};
 
+use crate::alarms::Alarm;
 use crate::bounds::Bounds;
+use crate::commands::queue::alarms;
 use crate::commands::{self, Change};
 use crate::cost;
 use crate::effect::Effects;
@@ -32,7 +38,7 @@ use crate::keyspace::Keyspace;
 use crate::needs::{self, Needs};
 use crate::outbox::CrossShardState;
 use crate::outbox::outgoing::OutboxMessage;
-use crate::queries::{self, QuerySource, View};
+use crate::queues::QueueState;
 use crate::session::{Admission, Sessions};
 use crate::stream::blob::BlobContext;
 use crate::version::Version;
@@ -43,6 +49,7 @@ pub struct Machine {
     pub(crate) keyspace: Keyspace,
     pub(crate) sessions: Sessions,
     pub(crate) cross_shard: CrossShardState,
+    pub(crate) queues: QueueState,
     pub(crate) bounds: Bounds,
     pub(crate) version: Version,
     pub(crate) settings: Settings,
@@ -82,6 +89,7 @@ impl Machine {
             keyspace: Keyspace::default(),
             sessions: Sessions::default(),
             cross_shard: CrossShardState::default(),
+            queues: QueueState::default(),
             bounds: Bounds::default(),
             version: Version::default(),
             settings,
@@ -114,11 +122,13 @@ impl Machine {
         let cached = CachedOnly(blobs);
         let (commands, view) = (decode(batch), self.view(batch.stamp, &cached));
         let expired = self.keyspace.deadlines().take_while(|(deadline, _)| *deadline <= view.now);
-        let mut steps =
-            expired.take(self.expired_max(&commands)).map(|_| 1).chain(cost::of_each(&view, &commands));
+        let due = self.queues.due(&self.keyspace, view.now);
+        let of_alarms = due.iter().map(|due| cost::of_alarms(&view, due, &commands));
+        let expiring = expired.take(self.expired_max(&commands)).map(|_| 1);
+        let mut steps = expiring.chain(of_alarms).chain(cost::of_each(&view, &commands));
         let Some(left) = steps.try_fold(left, u64::checked_sub) else { return Ok(LightAttempt::Heavy) };
         drop(steps);
-        Ok(match needs::of_batch(&view, &commands) {
+        Ok(match needs::of_batch(&view, &commands, due.as_ref()) {
             Needs::Blobs(missing) if missing.is_empty() => {
                 LightAttempt::Applied(self.apply_decoded(batch, &commands, blobs)?, LIGHT_STEPS_MAX - left)
             }
@@ -147,16 +157,22 @@ impl Machine {
         self.cross_shard.advance_time(std::mem::replace(&mut self.last_stamp, stamp), stamp);
         self.sessions.forget_idle(stamp);
         self.keyspace.discarded.clear();
+        self.queues.begin_batch(stamp);
+        let (due, budget) =
+            (self.queues.due(&self.keyspace, stamp), ALARM_STEPS_PER_BATCH + commands.len() as u64);
         let (parts, effects, tally) = self.change(stamp, blobs, |change, sessions| {
             for _ in 0..expired_max {
                 let Some(key) = change.keyspace.first_expired(stamp).cloned() else { break };
                 change.expire(&key);
             }
+            due.iter().try_for_each(|due| alarms::before_commands(change, due, budget))?;
             let mut outcomes = Vec::with_capacity(batch.parts.len());
             for part in &batch.parts {
                 let own = commands.split_off(..part.count as usize).expect("each part was decoded");
                 outcomes.push(apply_part(change, sessions, part, own)?);
             }
+            due.iter().try_for_each(|due| alarms::after_commands(change, due, budget))?;
+            change.effects.queues_changed(change.keyspace.take_changed_queues());
             Ok(outcomes)
         })?;
         let effects = effects.finish(|key| self.keyspace.get(key).is_some());
@@ -179,9 +195,20 @@ impl Machine {
         };
         let (mut all_effects, mut all_tally) = (Effects::default(), Tally::default());
         let (effects, tally) = (&mut all_effects, &mut all_tally);
-        let Self { keyspace, sessions, cross_shard, bounds, version, settings, .. } = self;
+        let Self { keyspace, sessions, cross_shard, queues, bounds, version, settings, .. } = self;
         let result = act(
-            &mut Change { keyspace, cross_shard, bounds, version, settings, effects, tally, context, stamp },
+            &mut Change {
+                keyspace,
+                cross_shard,
+                queues,
+                bounds,
+                version,
+                settings,
+                effects,
+                tally,
+                context,
+                stamp,
+            },
             sessions,
         );
         (self.last_blob, self.torn_by) = (context.last_id.get(), result.as_ref().err().copied());
@@ -191,87 +218,32 @@ impl Machine {
         Ok((result?, all_effects, all_tally))
     }
 
-    /// About how many bytes it takes to answer a query: those of the outcome, or those that must be searched for it.
-    pub fn estimate_bytes(&self, now: UnixMillis, query: &Query, blobs: &dyn Blobs) -> usize {
-        cost::of_query(&self.view(now, &CachedOnly(blobs)), query)
-    }
-
-    /// Answers a query. Keys that have expired by `now`, or by the last stamp if that is later, count as
-    /// missing.
-    ///
-    /// # Errors
-    /// A blob is missing.
-    pub fn try_query(&self, now: UnixMillis, query: &Query, blobs: &dyn Blobs) -> BlobResult<Outcome> {
-        self.torn_by.map_or(Ok(()), Err)?;
-        if !self.bounds.own(query.keys()) {
-            return Ok(Outcome::Rejected(Rejection::ForeignSlot));
-        }
-        if let Query::Admission { memory: MemoryCheck::Enforce, .. } = query
-            && let Some(shortage) = self.bounds.shortage(self.memory_bytes() as u64, now.max(self.last_stamp))
-        {
-            return Ok(Outcome::Rejected(shortage));
-        }
-        match self.cross_shard.reservations.blocking_query(query) {
-            Some(message_id) => Ok(Outcome::Rejected(Rejection::Reserved(message_id))),
-            None => queries::answer(&self.view(now, blobs), query),
-        }
-    }
-
-    /// A clone that gives the same answer to a query. If the query reads entries, it has only their streams.
-    pub fn clone_for(&self, query: &Query) -> Self {
-        use Query::{Dump, XInfoStream, XInfoStreamFull, XRange, XRangeByScore, XRead};
-        match query {
-            XRange(_) | XRangeByScore(_) | XRead(_) | XInfoStream(_) | XInfoStreamFull(_) | Dump(_) => {
-                self.excerpt(query.keys())
-            }
-            _ => self.clone(),
-        }
-    }
-
-    /// A clone for reading, with only these keys. Its cost does not depend on how many others there are.
-    pub fn excerpt<'a>(&self, keys: impl Iterator<Item = &'a StreamKey>) -> Self {
-        let mut keyspace = Keyspace::default();
-        for (key, stream) in keys.filter_map(|key| Some((key, self.keyspace.get(key)?))) {
-            keyspace.restore(key.clone(), stream.clone());
-        }
-        let reservations = self.cross_shard.reservations.clone();
-        Self {
-            keyspace,
-            sessions: Sessions::default(),
-            cross_shard: CrossShardState { reservations, ..CrossShardState::default() },
-            bounds: self.bounds.clone(),
-            numbering: Arc::clone(&self.numbering),
-            ..*self
-        }
-    }
-
-    /// Keeps the index that an earlier clone has built to answer a query, so that the next such query is light.
-    pub fn adopt_index(&self, clone: &Self, query: &Query, blobs: &dyn Blobs) {
-        if let Query::XRangeByScore(range) = query
-            && let Some((own, theirs)) = self.keyspace.get(&range.key).zip(clone.keyspace.get(&range.key))
-            && Arc::ptr_eq(&self.numbering, &clone.numbering)
-        {
-            // Without the index, the next query builds it again.
-            let _ = own.entries.adopt_index(&theirs.entries, &range.field, &CachedOnly(blobs));
-        }
-    }
-
-    /// Counts the keys that a query reads. The numbers are right for the state that answered the query.
-    pub fn lookups(&self, now: UnixMillis, query: &Query) -> Tally {
-        let mut tally = Tally::default();
-        self.view(now, &NoBlobs).count_lookups(query, &mut tally);
-        tally
-    }
-
     /// The greatest stamp applied.
     pub fn last_stamp(&self) -> UnixMillis {
         self.last_stamp
     }
 
-    /// When the next key expires. Once the clock has passed this, the leader proposes a batch, empty if need
-    /// be, so that readers waiting for the key are woken.
+    /// When the next key expires or the next alarm is due. Once the clock has passed this, the leader proposes a batch, without
+    /// commands if need be.
     pub fn next_deadline(&self) -> Option<UnixMillis> {
-        self.keyspace.next_deadline()
+        match (self.keyspace.next_deadline(), self.queues.next_alarm(&self.keyspace)) {
+            (Some(expiry), Some(alarm)) => Some(expiry.min(alarm)),
+            (expiry, alarm) => expiry.or(alarm),
+        }
+    }
+
+    pub fn cluster_info(&self) -> &ClusterInfo {
+        &self.queues.cluster
+    }
+
+    /// The streams whose policies have been suspended since a time or earlier, the longest first.
+    pub fn suspended_since(&self, latest: UnixMillis) -> impl Iterator<Item = &StreamKey> {
+        self.keyspace.alarms().due(Alarm::Suspension, latest)
+    }
+
+    /// Whether a stream exists, and its policies are not suspended.
+    pub fn is_active(&self, key: &StreamKey) -> bool {
+        self.keyspace.get(key).is_some_and(|stream| !stream.is_suspended())
     }
 
     /// The oldest unacknowledged outbox messages, at most `count` for each receiver.
@@ -310,17 +282,6 @@ impl Machine {
 
     pub fn bounds(&self) -> &Bounds {
         &self.bounds
-    }
-
-    pub(crate) fn view<'a>(&'a self, now: UnixMillis, blobs: &'a dyn Blobs) -> View<'a> {
-        View {
-            keyspace: &self.keyspace,
-            cross_shard: &self.cross_shard,
-            settings: &self.settings,
-            blobs,
-            now: now.max(self.last_stamp),
-            source: QuerySource::Client,
-        }
     }
 }
 

@@ -6,6 +6,7 @@
 
 mod demand;
 mod lost;
+mod policies;
 
 use std::collections::BTreeSet;
 
@@ -19,6 +20,7 @@ use rivermark_types::{BlobRef, EntryId, GroupName};
 
 use self::demand::{Demand, Demands, PendingRead};
 use crate::queries::View;
+use crate::queues::Due;
 use crate::stream::Stream;
 use crate::stream::block::Block;
 use crate::stream::entries::Span;
@@ -41,7 +43,7 @@ pub(crate) enum Needs {
 }
 
 /// The view must have [`rivermark_commands::CachedOnly`] blobs.
-pub(crate) fn of_batch(view: &View<'_>, commands: &[Command]) -> Needs {
+pub(crate) fn of_batch(view: &View<'_>, commands: &[Command], due: Option<&Due>) -> Needs {
     let is_cold = |stream: &Stream| stream.entries.blocks.totals().cold_bytes > 0;
     // A refused stream returns from the outbox.
     let has_cold = view.keyspace.usage().cold_bytes > 0
@@ -51,11 +53,15 @@ pub(crate) fn of_batch(view: &View<'_>, commands: &[Command]) -> Needs {
         return Needs::Blobs(Vec::new());
     }
     let Some(parts) = demand::delivered_parts(view, commands) else { return Needs::Unknown };
-    let Some(demands) = Demands::of(view, commands, &parts) else { return Needs::Unknown };
+    let Some(demands) =
+        Demands::of(view, commands, &parts).and_then(|demands| demands.with_policies(view, due))
+    else {
+        return Needs::Unknown;
+    };
     let mut search = Search { view, missing: BTreeSet::new(), bytes: 0, steps: 0 };
     for (key, demand) in demands.by_key {
         // The keyspace, not the view: a key that has expired may still be there.
-        if let Some(stream) = view.keyspace.get(key).filter(|stream| is_cold(stream))
+        if let Some(stream) = view.keyspace.get(&key).filter(|stream| is_cold(stream))
             && search.stream(stream, &demand).is_none()
         {
             return Needs::Unknown;
@@ -135,8 +141,10 @@ impl Search<'_> {
         }
         let of_group = |(name, count): (&&GroupName, &u64)| {
             let group = stream.group(name)?;
-            let claims =
-                demand.pending_reads.iter().any(|(_, read)| matches!(read, PendingRead::Idle { .. }));
+            let claims = demand
+                .pending_reads
+                .iter()
+                .any(|(_, read)| matches!(read, PendingRead::Idle { .. } | PendingRead::Ready));
             let claimable = if claims { group.pending.len() as u64 } else { 0 };
             let undelivered = stream.entries.count_after(group.last_id, *count, self.view.blobs);
             Some((undelivered + demand.appended + claimable).min(*count))
@@ -265,6 +273,11 @@ impl Search<'_> {
                 let own = group.consumers.get(consumer).pending.range_from(&from);
                 self.ids(stream, own.take(widened(count)).map(|(id, ())| *id))
             }
+            PendingRead::Ready if group.pending.ready() > IDLE_MAX as u64 => None,
+            PendingRead::Ready => self.ids(
+                stream,
+                group.pending.by_claim_order().take(group.pending.ready() as usize).map(|(id, _)| id),
+            ),
             PendingRead::Idle { min_idle_ms } => {
                 let now = self.view.now;
                 let idle = group

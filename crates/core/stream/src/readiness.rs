@@ -1,8 +1,9 @@
 //! Whether a blocked read would be served. No cold blob is read for that, so counts may be too high.
 
+use rivermark_commands::command::Acknowledgement;
 use rivermark_commands::{Blobs, CachedOnly};
 use rivermark_types::limits::CLAIM_RECHECK_MS_MIN;
-use rivermark_types::{EntryId, GroupName, StreamKey, UnixMillis};
+use rivermark_types::{ConsumerName, EntryId, GroupName, StreamKey, UnixMillis};
 
 use crate::machine::Machine;
 use crate::stream::Stream;
@@ -48,23 +49,48 @@ impl Machine {
         };
         let (available, refused) = match condition {
             WaitCondition::Entries { key, after } => (available(key, *after), false),
-            WaitCondition::Group { key, group } => {
-                match view.get(key).and_then(|stream| stream.group(group)) {
-                    Some(group) => (available(key, group.last_id), false),
-                    None => (0, true),
-                }
-            }
-            WaitCondition::Claim { key, group, min_idle_ms } => {
-                match view.get(key).and_then(|stream| Some((stream, stream.group(group)?))) {
-                    Some((stream, group)) => {
-                        let claimable = claimable(stream, group, *min_idle_ms, view.now, blobs);
-                        (available(key, group.last_id) + claimable, false)
-                    }
-                    None => (0, true),
+            WaitCondition::Group { key, group } | WaitCondition::Claim { key, group, .. } => {
+                match (view.get(key).and_then(|stream| Some((stream, stream.group(group)?))), condition) {
+                    (None, _) => (0, true),
+                    (Some((_, group)), _) if group.is_paused(view.now) => (0, false),
+                    (Some((_, group)), _) if group.policy.is_some() => (
+                        (available(key, group.last_id) + group.pending.ready()).min(group.shared_capacity()),
+                        false,
+                    ),
+                    (Some((stream, group)), WaitCondition::Claim { min_idle_ms, .. }) => (
+                        available(key, group.last_id)
+                            + claimable(stream, group, *min_idle_ms, view.now, blobs),
+                        false,
+                    ),
+                    (Some((_, group)), _) => (available(key, group.last_id), false),
                 }
             }
         };
         if available > 0 || refused { Readiness::Ready { available } } else { Readiness::Wait }
+    }
+
+    /// How many of a group's available entries its policy lets one reader take.
+    pub fn reader_quota(
+        &self,
+        (key, group): (&StreamKey, &GroupName),
+        consumer: &ConsumerName,
+        acknowledgement: Acknowledgement,
+        blobs: &dyn Blobs,
+    ) -> u64 {
+        let found = self.keyspace.get(key).and_then(|stream| Some((stream, stream.group(group)?)));
+        let Some((stream, group)) = found.filter(|(_, group)| group.policy.is_some()) else {
+            return u64::MAX;
+        };
+        let capacity =
+            group.capacity(group.consumers.find(consumer).map_or(0, |consumer| consumer.pending.len()));
+        match acknowledgement {
+            Acknowledgement::Explicit => capacity,
+            Acknowledgement::Implicit => stream.entries.count_after(
+                group.last_id,
+                capacity.min(AVAILABLE_COUNTED_MAX),
+                &CachedOnly(blobs),
+            ),
+        }
     }
 
     /// When to call [`Self::readiness`] again even though no effect asks for it: time alone can make pending
@@ -80,7 +106,8 @@ impl Machine {
         let blobs = &CachedOnly(blobs);
         let view = self.view(now, blobs);
         let stream = view.get(key)?;
-        let group = stream.group(group)?;
+        // A policy has alarms of its own.
+        let group = stream.group(group).filter(|group| group.policy.is_none())?;
         let mut finder = Finder::new(&stream.entries, blobs);
         let oldest = group.pending.by_claim_order().find(|(id, _)| may_exist(&mut finder, *id));
         let from = oldest.map_or(view.now, |(_, record)| record.delivery_time.min(view.now));

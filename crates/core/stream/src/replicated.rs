@@ -46,6 +46,10 @@ impl StateMachine for Machine {
         })
     }
 
+    fn begin_term(&mut self) {
+        self.queues.begin_term(&self.keyspace);
+    }
+
     fn fork(&self) -> Box<dyn StateMachine> {
         Box::new(self.clone())
     }

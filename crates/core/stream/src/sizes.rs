@@ -16,3 +16,11 @@ pub const PRODUCER: usize = 80;
 pub const IDEMPOTENT_ID: usize = 96;
 /// A message in an outbox or an inbox, without its contents.
 pub const OUTBOX_MESSAGE: usize = 96;
+/// The policy of a group or a stream.
+pub const POLICY: usize = 192;
+pub const DELAYED: usize = 80;
+
+/// How many steps of a batch's alarms an entry of this size counts as.
+pub fn steps_to_copy(bytes: usize) -> u64 {
+    1 + bytes as u64 / 1024
+}

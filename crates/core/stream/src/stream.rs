@@ -6,13 +6,16 @@ pub(crate) mod blob;
 pub(crate) mod block;
 pub(crate) mod blocks;
 pub(crate) mod consumer;
+pub(crate) mod counts;
 pub(crate) mod entries;
 pub(crate) mod field_index;
 pub(crate) mod group;
+pub(crate) mod group_policy;
 pub(crate) mod groups;
 pub(crate) mod idempotence;
 pub(crate) mod listpack;
 pub(crate) mod pending;
+pub(crate) mod policy;
 pub(crate) mod row;
 pub(crate) mod section;
 pub(crate) mod trim;
@@ -31,6 +34,7 @@ use crate::stream::entries::EntryLog;
 use crate::stream::group::{Group, Progress};
 use crate::stream::groups::{GroupMut, Groups};
 use crate::stream::idempotence::Idempotence;
+use crate::stream::policy::StreamPolicyState;
 
 /// Clones share entries and groups until either side changes them.
 #[derive(Clone, Debug, Default)]
@@ -48,6 +52,8 @@ pub(crate) struct Stream {
     pub deadline: Option<UnixMillis>,
     /// Present only if idempotent ids have ever been used or configured for the stream.
     pub idempotence: Option<Arc<Idempotence>>,
+    /// Present only while the stream has a policy, or something that one has left.
+    pub policy: Option<Arc<StreamPolicyState>>,
 }
 
 impl Stream {
@@ -73,7 +79,8 @@ impl Stream {
         self.entries.append(id, fields, settings, context)
     }
 
-    /// Deletes an entry as XDEL does, leaving a tombstone; false if there is no such entry.
+    /// Deletes an entry as XDEL does, leaving a tombstone; false if there is no such entry. The caller passes the ids of all
+    /// that it has deleted to [`Self::count_deleted`].
     pub fn delete(&mut self, id: EntryId, context: &BlobContext<'_>) -> BlobResult<bool> {
         let deleted = self.entries.delete(id, context)?;
         if deleted {
@@ -107,8 +114,7 @@ impl Stream {
     /// Removes the entry from the pending entries of all groups; false if no group had it.
     pub fn drop_references(&mut self, id: EntryId) -> bool {
         let mut dropped = false;
-        self.groups
-            .change_where(|group| group.pending.get(id).is_some(), |group| dropped |= group.acknowledge(id));
+        self.groups.change_where(|group| group.pending.get(id).is_some(), |group| dropped |= group.lose(id));
         dropped
     }
 
@@ -134,7 +140,8 @@ impl Stream {
 
     pub fn memory_bytes(&self) -> usize {
         let idempotence = self.idempotence.as_ref().map_or(0, |idempotence| idempotence.memory_bytes());
-        sizes::STREAM + self.entries.memory_bytes() + self.groups.memory_bytes() + idempotence
+        let policy = self.policy.as_ref().map_or(0, |policy| policy.memory_bytes());
+        sizes::STREAM + self.entries.memory_bytes() + self.groups.memory_bytes() + idempotence + policy
     }
 
     /// The id that a new entry gets.

@@ -114,6 +114,34 @@ pub const FIELD_INDEX_ENTRIES_MIN: u64 = 65_536;
 /// The longest value that is read as a number or a time.
 pub const SCORE_BYTES_MAX: usize = 128;
 
+/// The shortest ACKWAIT.
+pub const ACK_WAIT_MS_MIN: u64 = 100;
+/// The greatest value of ACKWAIT, CLOSEWAIT, PAUSE and a step of BACKOFF: 30 days.
+pub const POLICY_MS_MAX: u64 = 30 * DAY_MS;
+/// The most steps of BACKOFF.
+pub const BACKOFF_STEPS_MAX: usize = 16;
+/// The greatest value of MAXDELIVER, MAXPENDING and PREFETCH.
+pub const POLICY_COUNT_MAX: u64 = 1_000_000;
+/// The greatest value of RETAIN-AGE: 100 years.
+pub const RETAIN_AGE_S_MAX: u64 = 36_500 * DAY_MS / 1000;
+/// The longest DEADLETTER, DELAY-FIELD and pattern of a default policy.
+pub const POLICY_NAME_BYTES_MAX: usize = 4 * KIB;
+/// How many default policies a cluster may have.
+pub const DEFAULT_POLICIES_MAX: usize = 256;
+/// A smaller number in a DELAY-FIELD is probably seconds, which would make the entry due at once.
+pub const DUE_MS_MIN: u64 = 100_000_000_000;
+/// A greater one is after the year 9999, and probably microseconds.
+pub const DUE_MS_MAX: u64 = 253_402_300_799_999;
+/// After a change of leader, no lease ends for this long, so that workers can reconnect and acknowledge.
+pub const LEASE_HOLD_MS: u64 = 15_000;
+/// About how many entries a batch handles for each kind of alarm. Each of its commands adds one, so that alarms keep up with
+/// clients.
+pub const ALARM_STEPS_PER_BATCH: u64 = 1000;
+/// A group with a policy deletes a consumer that has no pending entries and was not seen for this long.
+pub const CONSUMER_IDLE_MS_MAX: u64 = DAY_MS;
+/// For how many pairs of stream and consumer a connection's close is reported (CLOSEWAIT).
+pub const CONNECTION_CONSUMERS_MAX: usize = 4096;
+
 /// A session that sends nothing for this long (in stamped time) is forgotten.
 pub const SESSION_IDLE_MS_MAX: u64 = 60 * 60 * 1000;
 /// How often an idle router refreshes its sessions.
@@ -231,6 +259,7 @@ pub const USER_BYTES_MAX: usize = 64 * KIB;
 /// other as a whole.
 pub const USERS_BYTES_MAX: usize = 4 * MIB;
 
+const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;
 

@@ -17,6 +17,11 @@ impl UnixMillis {
     pub const fn since_ms(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
+
+    /// The time `ms` later, saturating.
+    pub const fn plus_ms(self, ms: u64) -> Self {
+        Self(self.0.saturating_add(ms))
+    }
 }
 
 /// A source of wall-clock time: the operating system's in production, a seeded one in simulation.

@@ -5,7 +5,7 @@
 
 /// The protocol version of this release, which nodes report to each other. Raise it with every new message, command or setting
 /// that earlier releases do not understand, and with every change to the digests of machines.
-pub const PROTOCOL_VERSION: u32 = 5;
+pub const PROTOCOL_VERSION: u32 = 6;
 
 /// The first release, which added replica numbers.
 pub const FIRST: u32 = 1;
@@ -37,3 +37,5 @@ pub const TRIM_WITHIN_BLOCKS: u32 = 4;
 pub const COPY_IDEMPOTENT_IDS: u32 = 4;
 /// Entries are stored in history files, and snapshots refer to them. Shards can be held for lack of disk space.
 pub const HISTORY: u32 = 5;
+/// Policies of groups and streams, delayed entries, and the counts of what groups lose.
+pub const QUEUES: u32 = 6;

@@ -5,6 +5,7 @@
 
 pub(crate) mod access;
 pub(crate) mod connection_state;
+pub(crate) mod consumers;
 mod io_stats;
 mod line;
 pub(crate) mod monitors;

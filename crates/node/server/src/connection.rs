@@ -45,6 +45,7 @@ use crate::connection::run::{FinishedRun, Run};
 use crate::connection::stream::ClientStream;
 use crate::execute::connection;
 use crate::execute::exclusive::FinishedTask;
+use crate::execute::queue::close_wait;
 use crate::execute::task::DispatchedRequest;
 use crate::node::Node;
 use crate::process::linger::linger;
@@ -139,6 +140,13 @@ impl Connection {
             if flow.is_break() {
                 break;
             }
+        }
+        // If this node ends the connection, that says nothing about the worker.
+        let is_closed_by_client = (self.client.is_gone() || self.state.quit) && !self.client.is_killed();
+        if let Some(consumers) = self.state.consumers.take().filter(|_| is_closed_by_client)
+            && !self.node.lifetime.stopping.is_cancelled()
+        {
+            tokio::spawn(close_wait::report_closed(Arc::clone(&self.node), consumers));
         }
         let socket = self.stream.finish();
         if self.pipeline.close_mode() == CloseMode::Linger {

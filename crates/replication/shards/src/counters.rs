@@ -95,6 +95,8 @@ pub struct Counters {
     pub expired_keys: InfoCounter,
     /// Deliveries after an entry's first, by each shard while this node led it.
     pub redeliveries: Mutex<BTreeMap<ShardId, u64>>,
+    /// Entries that became dead letters, by each shard while this node led it.
+    pub dead_letters: Mutex<BTreeMap<ShardId, u64>>,
 }
 
 impl Counters {

@@ -9,8 +9,9 @@ use std::sync::atomic::AtomicU64;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use rivermark_commands::batch::PartOutcome;
+use rivermark_commands::command::Acknowledgement;
 use rivermark_commands::{Outcome, Query};
-use rivermark_types::{EntryId, GroupName, NodeId, ShardId, StreamKey};
+use rivermark_types::{ConsumerName, EntryId, GroupName, NodeId, ShardId, StreamKey};
 use tokio::sync::mpsc;
 
 /// A node that may lead shards. There are two implementations: the local host, and the link to a peer.
@@ -103,6 +104,9 @@ pub struct GroupWait {
     pub count: Option<u64>,
     /// CLAIM: the reader also takes pending entries that have been idle for this long.
     pub claim_min_idle_ms: Option<u64>,
+    /// A policy limits what one consumer may hold, and gives NOACK readers only new entries.
+    pub consumer: ConsumerName,
+    pub acknowledgement: Acknowledgement,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

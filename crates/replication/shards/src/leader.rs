@@ -213,8 +213,11 @@ impl EffectSink for ShardHost {
     }
 
     fn tally(&self, shard: ShardId, tally: &Tally) {
-        if tally.redelivered > 0 {
-            *self.counters.redeliveries.lock().entry(shard).or_default() += tally.redelivered;
+        let Counters { redeliveries, dead_letters, .. } = &*self.counters;
+        for (totals, count) in [(redeliveries, tally.redelivered), (dead_letters, tally.dead_lettered)] {
+            if count > 0 {
+                *totals.lock().entry(shard).or_default() += count;
+            }
         }
         self.counters.count(tally);
     }

@@ -11,4 +11,7 @@ pub trait ShardAccess: Send + Sync + 'static {
     fn query(&self, query: Query) -> BoxFuture<'_, Result<Outcome, String>>;
     /// Whether the cluster has reached a version. Completes the upgrade to it if all nodes support it.
     fn try_version(&self, version: u32) -> BoxFuture<'_, bool>;
+
+    /// Makes sure that a shard's machine has the cluster's version.
+    fn announce_version(&self, shard: ShardId) -> BoxFuture<'_, ()>;
 }

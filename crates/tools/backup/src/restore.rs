@@ -19,6 +19,7 @@ use rivermark_cluster::{Command, Setting, Topology};
 use rivermark_output::{human, say, say_err};
 use rivermark_types::StreamKey;
 use rivermark_types::glob::glob_matches;
+use rivermark_types::versions;
 
 use crate::arguments::RestoreArguments;
 use crate::catalog::{Catalog, ListedStream, encoded};
@@ -231,6 +232,10 @@ async fn restore_metadata(remote: &RemoteCluster, saved: &Topology) -> anyhow::R
         "the backup has users that are limited to some databases, and the cluster has not completed its upgrade. Upgrade all \
          nodes, and complete it with `ACL SETUSER NAME db=0` for one of these users"
     );
+    ensure!(
+        saved.default_policies().is_empty() || remote.topology.version() >= versions::QUEUES,
+        "the backup has default policies, and the cluster had not completed its upgrade. Upgrade all nodes, and restore again"
+    );
     // A node of an earlier release would stop at a setting that it does not know.
     let settings = Setting::ALL.into_iter().map(|setting| (setting, saved.settings().get(setting)));
     let (settings, newer): (Vec<_>, Vec<_>) =
@@ -242,6 +247,9 @@ async fn restore_metadata(remote: &RemoteCluster, saved: &Topology) -> anyhow::R
         );
     }
     remote.propose(&Command::SetSettings(settings.into_iter().collect())).await?;
+    for policy in saved.default_policies() {
+        remote.propose(&Command::SetDefaultPolicy(policy.clone())).await?;
+    }
     for (name, record) in saved.users().iter() {
         let replaces = remote.topology.users().get(name).map_or(0, |present| present.revision);
         remote

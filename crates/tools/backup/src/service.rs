@@ -7,6 +7,7 @@ use rivermark_cluster::versions;
 use rivermark_commands::command::Load;
 use rivermark_commands::{Command, Outcome, Query, Rejection};
 use rivermark_raft::RaftNode;
+use rivermark_stream::records_need_queues;
 use rivermark_types::ShardId;
 use rivermark_types::limits::{BATCH_BYTES_TARGET, COMMAND_BYTES_MAX, PEER_MESSAGE_BYTES_MAX};
 use rivermark_wire::backup as wire;
@@ -84,6 +85,8 @@ impl Backup for Service {
     async fn enable(&self, request: Request<wire::EnableRequest>) -> Reply<wire::EnableResponse> {
         self.check_cluster(&request.get_ref().cluster)?;
         self.require_version().await?;
+        // The backup to restore may have default policies.
+        self.shards.try_version(versions::QUEUES).await;
         Ok(Response::new(wire::EnableResponse {}))
     }
 
@@ -109,10 +112,13 @@ impl Backup for Service {
         }
         let loads: Vec<Load> = loads.iter().map(decoded).collect::<Result<_, _>>().map_err(invalid)?;
         let topology = Arc::clone(&self.raft.topology().borrow());
-        let submit = |load: Load| {
-            let shard = topology.shard_of(load.key.slot()).expect("every slot of a cluster has an owner");
-            self.shards.submit(shard, Command::Load(load))
-        };
+        let shard_of =
+            |load: &Load| topology.shard_of(load.key.slot()).expect("every slot of a cluster has an owner");
+        for load in loads.iter().filter(|load| records_need_queues(&load.records)) {
+            self.raft.require_version(versions::QUEUES).await.map_err(Status::failed_precondition)?;
+            self.shards.announce_version(shard_of(load)).await;
+        }
+        let submit = |load: Load| self.shards.submit(shard_of(&load), Command::Load(load));
         let submitted: Vec<_> = loads.into_iter().map(submit).collect();
         let outcomes = try_join_all(submitted).await.map_err(Status::unavailable)?;
         Ok(Response::new(wire::LoadResponse { held: outcomes.iter().map(held).collect::<Result<_, _>>()? }))

@@ -6,7 +6,8 @@ use bytes::Bytes;
 use rivermark_types::{NodeId, ShardId, UnixMillis};
 
 use super::topology::{
-    read_node, read_setting_pair, state_number, state_of_number, write_node, write_setting,
+    read_default_policy, read_node, read_setting_pair, state_number, state_of_number, write_default_policy,
+    write_node, write_setting,
 };
 use super::user::{read_user, write_user};
 use crate::codec::{DecodeError, Reader, UnknownFields, Writer};
@@ -57,6 +58,8 @@ impl Command {
             Self::RecordBackup(time) => writer.message(14, |w| w.number(1, time.get())),
             Self::BeginRestore(id) => writer.message(15, |w| w.number(1, *id)),
             Self::EndRestore(id) => writer.message(16, |w| w.number(1, *id)),
+            Self::SetDefaultPolicy(policy) => write_default_policy(&mut writer, 17, policy),
+            Self::RemoveDefaultPolicy(pattern) => writer.bytes(18, pattern),
         }
         writer.into_bytes()
     }
@@ -89,6 +92,8 @@ impl Command {
             14 => read_number(message, "backup timestamp").map(UnixMillis::new).map(Self::RecordBackup),
             15 => read_number(message, "restore id").map(Self::BeginRestore),
             16 => read_number(message, "restore id").map(Self::EndRestore),
+            17 => read_default_policy(field).map(Self::SetDefaultPolicy),
+            18 => Ok(Self::RemoveDefaultPolicy(field.bytes())),
             _ => Err(DecodeError::Unknown { what: "command", number: tag }),
         }
     }

@@ -72,6 +72,7 @@ fn write_rejection(writer: &mut Writer, rejection: &Rejection) {
         Rejection::UserChanged => kind(18),
         Rejection::UserTooLarge => kind(19),
         Rejection::UsersTooLarge => kind(20),
+        Rejection::TooManyDefaultPolicies => kind(23),
         Rejection::CannotRemoveDefaultUser => kind(21),
         Rejection::VersionUnknown { node } => of_node(writer, 22, *node),
     }
@@ -123,6 +124,7 @@ fn read_rejection(mut reader: Reader<'_>) -> Result<Rejection, DecodeError> {
         18 => Rejection::UserChanged,
         19 => Rejection::UserTooLarge,
         20 => Rejection::UsersTooLarge,
+        23 => Rejection::TooManyDefaultPolicies,
         21 => Rejection::CannotRemoveDefaultUser,
         22 => Rejection::VersionUnknown { node: node()? },
         number => return Err(DecodeError::Unknown { what: "rejection", number }),

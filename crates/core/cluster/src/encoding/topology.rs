@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use rivermark_commands::codec::{self, WireValue};
+use rivermark_commands::policy::DefaultPolicy;
 use rivermark_types::{NodeId, ShardId, UnixMillis};
 
 use super::user;
-use crate::codec::{DecodeError, Reader, UnknownFields, Writer};
+use crate::codec::{DecodeError, Field, Reader, UnknownFields, Writer};
 use crate::invariants;
 use crate::settings::Setting;
 use crate::slots::{SlotRange, SlotRanges};
@@ -57,6 +59,9 @@ pub(super) fn write(writer: &mut Writer, topology: &Topology) {
     for id in &topology.restores {
         writer.number(11, *id);
     }
+    for policy in &topology.default_policies {
+        write_default_policy(writer, 12, policy);
+    }
 }
 
 pub(super) fn read(mut reader: Reader<'_>) -> Result<Topology, DecodeError> {
@@ -91,12 +96,27 @@ pub(super) fn read(mut reader: Reader<'_>) -> Result<Topology, DecodeError> {
             11 => {
                 topology.restores.insert(field.number()?);
             }
+            12 => topology.default_policies.push(read_default_policy(field)?),
             _ => reader.unknown("topology field", tag)?,
         }
     }
     topology.users = Arc::new(users);
     invariants::check(&topology)?;
     Ok(topology)
+}
+
+/// A default policy has the encoding in which the shards get it.
+pub(super) fn write_default_policy(writer: &mut Writer, tag: u64, policy: &DefaultPolicy) {
+    let mut encoded = Vec::new();
+    policy.encode(&mut encoded);
+    writer.bytes(tag, &encoded);
+}
+
+pub(super) fn read_default_policy(field: Field<'_>) -> Result<DefaultPolicy, DecodeError> {
+    let encoded = field.bytes();
+    let mut reader = codec::Reader::new(&encoded);
+    let policy = DefaultPolicy::decode(&mut reader).and_then(|policy| reader.finish().map(|()| policy));
+    policy.map_err(|_| DecodeError::Invalid("default policy"))
 }
 
 pub(super) fn write_node(writer: &mut Writer, node: &Node) {

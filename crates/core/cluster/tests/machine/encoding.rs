@@ -32,6 +32,7 @@ fn rejections() -> Vec<Rejection> {
         Rejection::UserChanged,
         Rejection::UserTooLarge,
         Rejection::UsersTooLarge,
+        Rejection::TooManyDefaultPolicies,
         Rejection::CannotRemoveDefaultUser,
         Rejection::SettingOutOfBounds { name: "cluster-redirects".to_owned(), value: 2 },
     ]

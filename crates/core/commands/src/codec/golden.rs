@@ -52,6 +52,7 @@ fn xreadgroup_and_xread() {
         claim_min_idle_ms: None,
         acknowledgement: Acknowledgement::Explicit,
         streams: vec![(key(), GroupReadFrom::New)],
+        connection: None,
     };
     let expected = [10, 1, b'g', 1, b'c', 1, 5, 0, 1, 0, 1, b's', 0];
     assert_eq!(written(&Command::XReadGroup(read.clone())), expected);

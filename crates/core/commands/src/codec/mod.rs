@@ -29,7 +29,7 @@ pub use values::{
 pub use wire::{Wire as WireValue, wire_struct};
 
 pub(crate) use legacy::configure as legacy_configure;
-pub(crate) use wire::{EXTENDED, take_mark, wire_enum};
+pub(crate) use wire::{EXTENDED, decode_connection, encode_connection, take_mark, wire_enum};
 
 #[cfg(test)]
 mod tests;

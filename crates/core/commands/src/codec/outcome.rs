@@ -41,6 +41,8 @@ wire_enum! {
         68 => Unfinished { removed, read, next },
         69 => Waiting { progress },
         70 => MoveWatermarks(watermarks),
+        26 => GroupPolicy(info),
+        27 => StreamPolicy(info),
         ; formerly 12 => super::legacy::stream_info, 13 => super::legacy::stream_full,
     }
     Rejection {
@@ -74,6 +76,12 @@ wire_enum! {
         28 => MoveContended,
         29 => DiskShort,
         30 => EntriesDamaged(first, last),
+        31 => PolicyNeedsAckWait,
+        32 => MaxDeliverNeedsDeadLetter,
+        33 => DeadLetterIsSource,
+        34 => InvalidDueTime(field),
+        35 => DelayedIdTaken,
+        36 => Trimmed(after, first),
     }
     Claimed { 0 => Entries(entries), 1 => Ids(ids) }
     KeyType { 0 => None, 1 => Stream }

@@ -71,6 +71,13 @@ impl<'a> Reader<'a> {
         take_varint(&mut self.rest).ok_or(DecodeError::UnexpectedEnd)
     }
 
+    #[inline]
+    pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
+        let (array, after) = self.rest.split_first_chunk().ok_or(DecodeError::UnexpectedEnd)?;
+        self.rest = after;
+        Ok(*array)
+    }
+
     /// Length-prefixed bytes, which share the source's memory.
     #[inline]
     pub fn bytes(&mut self) -> Result<Bytes, DecodeError> {

@@ -143,6 +143,7 @@ fn xreadgroup() -> impl Strategy<Value = XReadGroup> {
             claim_min_idle_ms,
             acknowledgement,
             streams,
+            connection: None,
         },
     )
 }
@@ -177,6 +178,7 @@ fn xclaim() -> impl Strategy<Value = Command> {
                 force,
                 reply,
                 last_id,
+                connection: None,
             })
         },
     )
@@ -256,7 +258,7 @@ fn group_command() -> impl Strategy<Value = Command> {
         });
     let autoclaim = (consumer_ref(), any::<u64>(), id(), any::<u64>(), claim_reply()).prop_map(
         |(target, min_idle_ms, start, count, reply)| {
-            Command::XAutoClaim(XAutoClaim { target, min_idle_ms, start, count, reply })
+            Command::XAutoClaim(XAutoClaim { target, min_idle_ms, start, count, reply, connection: None })
         },
     );
     prop_oneof![
@@ -681,8 +683,9 @@ fn every_command_belongs_to_a_version() {
     let known: Vec<u8> = (0..=u8::MAX).filter(is_known).collect();
     let first_release = (1..=18).chain(32..=41).chain([64]);
     let version_2 = [42, 43, 44, 65];
-    let (version_3, version_5) = ([45], [46]);
-    let mut listed: Vec<u8> = first_release.chain(version_2).chain(version_3).chain(version_5).collect();
+    let (version_3, version_5, version_6) = ([45], [46], [47, 48]);
+    let mut listed: Vec<u8> =
+        first_release.chain(version_2).chain(version_3).chain(version_5).chain(version_6).collect();
     listed.sort_unstable();
     assert_eq!(known, listed);
 }

@@ -88,6 +88,18 @@ pub(crate) fn take_mark(reader: &mut Reader<'_>) -> Result<bool, DecodeError> {
     Ok(marked)
 }
 
+/// Writes the number of a client's connection behind [`EXTENDED`], and nothing if there is none.
+pub(crate) fn encode_connection(connection: Option<u64>, out: &mut Vec<u8>) {
+    if let Some(connection) = connection {
+        out.push(EXTENDED);
+        out.extend_from_slice(&connection.to_le_bytes());
+    }
+}
+
+pub(crate) fn decode_connection(reader: &mut Reader<'_>) -> Result<Option<u64>, DecodeError> {
+    take_mark(reader)?.then(|| reader.array().map(u64::from_le_bytes)).transpose()
+}
+
 impl Wire for u64 {
     fn encode(&self, out: &mut Vec<u8>) {
         put_varint(out, *self);
@@ -115,6 +127,19 @@ impl Wire for u8 {
 
     fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         reader.byte()
+    }
+}
+
+impl Wire for bool {
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.push(u8::from(*self));
+    }
+
+    fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        match reader.byte()? {
+            tag @ 2.. => Err(DecodeError::UnknownTag { kind: "bool", tag }),
+            tag => Ok(tag == 1),
+        }
     }
 }
 

@@ -2,7 +2,10 @@
 
 use rivermark_types::{ConsumerName, EntryId, GroupName, StreamKey};
 
-use crate::codec::{DecodeError, EXTENDED, Reader, WireValue as Wire, take_mark, wire_enum, wire_struct};
+use crate::codec::{
+    DecodeError, EXTENDED, Reader, WireValue as Wire, decode_connection, encode_connection, take_mark,
+    wire_enum, wire_struct,
+};
 
 /// Which entries XREADGROUP reads from one stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +66,8 @@ pub struct XReadGroup {
     pub acknowledgement: Acknowledgement,
     /// In the order given.
     pub streams: Vec<(StreamKey, GroupReadFrom)>,
+    /// The number of the client's connection, for CLOSEWAIT. The router sets it from `versions::QUEUES` on.
+    pub connection: Option<u64>,
 }
 
 wire_enum! {
@@ -76,7 +81,7 @@ wire_struct! {
 }
 
 /// Written as in the first release if there is neither CLAIM nor a budget. Otherwise a mark, which is not a
-/// tag of an optional count, and these two come before the count.
+/// tag of an optional count, and these two come before the count. A connection comes before the acknowledgement.
 impl Wire for XReadGroup {
     fn encode(&self, out: &mut Vec<u8>) {
         self.group.encode(out);
@@ -87,6 +92,7 @@ impl Wire for XReadGroup {
             self.claim_min_idle_ms.encode(out);
         }
         self.count.encode(out);
+        encode_connection(self.connection, out);
         self.acknowledgement.encode(out);
         self.streams.encode(out);
     }
@@ -101,6 +107,7 @@ impl Wire for XReadGroup {
             group,
             consumer,
             count: Wire::decode(reader)?,
+            connection: decode_connection(reader)?,
             budget,
             claim_min_idle_ms,
             acknowledgement: Wire::decode(reader)?,

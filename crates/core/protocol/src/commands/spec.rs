@@ -248,6 +248,13 @@ impl CommandSpec {
 }
 
 impl CommandSpec {
+    /// The index of a key that the request has the server write to later. The user needs the permission to, but it is not among
+    /// the command's keys, because cluster clients refuse keys of two slots.
+    pub fn indirect_key(&self, request: &Request) -> Option<usize> {
+        (self.name == "xgroup|setpolicy")
+            .then(|| super::streams::options::policy::dead_letter_position(request))?
+    }
+
     /// What the command does to the key at `index`, which must be in `keys`, the result of [`Self::keys_of`].
     pub fn access_to(&self, index: usize, keys: &std::ops::Range<usize>) -> &'static [&'static str] {
         match self.destination_access {

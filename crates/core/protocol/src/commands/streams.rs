@@ -7,6 +7,7 @@ mod xadd;
 mod xautoclaim;
 mod xcfgset;
 mod xclaim;
+mod xdefault;
 mod xdel;
 mod xdelex;
 mod xgroup;
@@ -30,6 +31,9 @@ const FAST: CommandFlags = CommandFlags::FAST;
 const NONDETERMINISTIC: &[&str] = &["nondeterministic_output"];
 const BLOCKING: CommandFlags = CommandFlags::BLOCKING.with(CommandFlags::MOVABLE_KEYS);
 const HELP: CommandFlags = CommandFlags::LOADING.with(CommandFlags::STALE);
+
+const ADMIN: CommandFlags = CommandFlags::ADMIN.with(CommandFlags::NO_MULTI);
+const OWN: &str = "Rivermark 0.3";
 
 const fn row(name: &'static str, arity: i32, flags: CommandFlags, parse: Parse) -> CommandSpec {
     CommandSpec::new(name, arity, CommandGroup::Stream, parse).flags(flags).also(AclCategories::STREAM)
@@ -65,7 +69,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     row("xcfgset", -2, WRITE.with(FAST), xcfgset::parse).keys(1, 1, &["RW", "update"]).doc(
         "8.6.0",
         "O(1)",
-        "Sets how many idempotent ids a stream remembers, and for how long.",
+        "Sets the retention of a stream, its delay field, and how it remembers idempotent ids.",
     ),
     row("xclaim", -6, WRITE.with(FAST), xclaim::parse)
         .keys(1, 1, &["RW", "update"])
@@ -75,6 +79,9 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
             "O(log N) for each id, where N is the number of pending entries of the group",
             "Makes a consumer the owner of pending entries, as if they had been delivered to it.",
         ),
+    CommandSpec::new("xdefault", -2, CommandGroup::Stream, super::container)
+        .doc(OWN, "Depends on the subcommand", "Manages the policies that new streams and groups get.")
+        .subcommands(XDEFAULT),
     row("xdel", -3, WRITE.with(FAST), xdel::parse).keys(1, 1, &["RW", "delete"]).doc(
         "5.0.0",
         "O(log N) for each id, where N is the length of the stream",
@@ -148,6 +155,25 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     ),
 ];
 
+const XDEFAULT: &[CommandSpec] = &[
+    row("xdefault|del", 3, ADMIN, xdefault::delete).doc(
+        OWN,
+        "O(N) for N shards",
+        "Removes a default policy.",
+    ),
+    row("xdefault|help", 2, HELP, xdefault::help).doc(OWN, "O(1)", "Lists the subcommands."),
+    row("xdefault|list", 2, ADMIN, xdefault::list).doc(
+        OWN,
+        "O(N) for N default policies",
+        "Lists the default policies.",
+    ),
+    row("xdefault|set", -5, ADMIN, xdefault::set).doc(
+        OWN,
+        "O(N) for N shards",
+        "Sets the policies of new streams whose names match a pattern, and of their new groups.",
+    ),
+];
+
 const XGROUP: &[CommandSpec] = &[
     row("xgroup|create", -5, WRITE.with(DENYOOM), xgroup::create).keys(2, 2, &["RW", "insert"]).doc(
         "5.0.0",
@@ -168,10 +194,18 @@ const XGROUP: &[CommandSpec] = &[
         "Deletes a group.",
     ),
     row("xgroup|help", 2, HELP, xgroup::help).doc("5.0.0", "O(1)", "Lists the subcommands."),
+    row("xgroup|redrive", -4, WRITE.with(CommandFlags::NO_MULTI), xgroup::redrive)
+        .keys(2, 2, &["RW", "update"])
+        .doc(OWN, "O(N) for N letters", "Sends a group's letters back to it."),
     row("xgroup|setid", -5, WRITE, xgroup::set_id).keys(2, 2, &["RW", "update"]).doc(
         "5.0.0",
         "O(1)",
         "Sets the id after which a group continues to read.",
+    ),
+    row("xgroup|setpolicy", -6, WRITE, xgroup::set_policy).keys(2, 2, &["RW", "update"]).doc(
+        OWN,
+        "O(1)",
+        "Sets how a group redelivers, retries and gives up.",
     ),
 ];
 
@@ -186,6 +220,10 @@ const XINFO: &[CommandSpec] = &[
         "Describes the groups of a stream.",
     ),
     row("xinfo|help", 2, HELP, xinfo::help).doc("5.0.0", "O(1)", "Lists the subcommands."),
+    row("xinfo|policy", -3, READONLY, xinfo::policy)
+        .keys(2, 2, &["RO", "access"])
+        .tips(NONDETERMINISTIC)
+        .doc(OWN, "O(1)", "Describes what a stream or a group does by itself."),
     row("xinfo|stream", -3, READONLY, xinfo::stream).keys(2, 2, &["RO", "access"]).doc(
         "5.0.0",
         "O(1); with FULL, O(N) for N items returned",

@@ -151,6 +151,7 @@ fn xclaim() {
         force: Force::No,
         reply: ClaimReply::Entries,
         last_id: None,
+        connection: None,
     };
     let check = |tail: &str, expected: XClaim| {
         command(&format!("XCLAIM s g c {tail}"), Command::XClaim(expected));
@@ -186,6 +187,7 @@ fn xautoclaim() {
         start: EntryId::MIN,
         count: 100,
         reply: ClaimReply::Entries,
+        connection: None,
     };
     let check = |tail: &str, expected: XAutoClaim| {
         command(&format!("XAUTOCLAIM s g c {tail}"), Command::XAutoClaim(expected));

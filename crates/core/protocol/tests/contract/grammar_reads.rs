@@ -145,6 +145,7 @@ fn xreadgroup() {
         claim_min_idle_ms: None,
         acknowledgement: Acknowledgement::Explicit,
         streams: vec![(key("s"), GroupReadFrom::New)],
+        connection: None,
     };
     let check = |line: &str, block: Option<Block>, read: XReadGroup| {
         accept(line, Parsed::ReadGroup(BlockingReadGroup { read, block }));

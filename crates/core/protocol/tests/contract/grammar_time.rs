@@ -134,6 +134,7 @@ fn pending_entries_by_time() {
         start: id(DAY_END + 1, 0),
         count: 100,
         reply: ClaimReply::Entries,
+        connection: None,
     };
     command("XAUTOCLAIM s g c 5 (2026-02-09", Command::XAutoClaim(claim));
 }

@@ -101,6 +101,7 @@ fn the_rejection_of_the_first_stream_wins() {
         claim_min_idle_ms: None,
         acknowledgement: Acknowledgement::Explicit,
         streams: keys.iter().map(|key| (key.clone(), GroupReadFrom::New)).collect(),
+        connection: None,
     });
     let plan = planned(command).unwrap();
     let rejected =
@@ -237,6 +238,7 @@ fn a_bounded_group_read_visits_shards_in_sequence() {
         claim_min_idle_ms: None,
         acknowledgement: Acknowledgement::Explicit,
         streams: keys.iter().map(|key| (key.clone(), GroupReadFrom::New)).collect(),
+        connection: None,
     };
     let whole = Command::XReadGroup(read(Some(6)));
     assert_eq!(planned(whole), Err(Unroutable::CrossShard));
@@ -308,6 +310,7 @@ fn entries_that_one_shard_has_delivered_are_returned_although_another_refuses() 
         claim_min_idle_ms: None,
         acknowledgement: Acknowledgement::Explicit,
         streams: streams.iter().map(|key| (key.clone(), GroupReadFrom::New)).collect(),
+        connection: None,
     });
     let of = |streams| Outcome::Streams(StreamsRead { streams, resolved: Vec::new() });
     let (some, none) = (of(vec![share(0, &streams[0], 1)]), of(Vec::new()));

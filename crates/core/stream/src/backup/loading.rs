@@ -11,6 +11,7 @@ use crate::snapshot::record::tag;
 use crate::snapshot::stream_restore::StreamRestore;
 use crate::stream::Stream;
 use crate::stream::blob::BlobContext;
+use crate::stream::policy::PolicyHead;
 
 /// Validates a stream's records as a shard would, without keeping its entries.
 #[derive(Debug)]
@@ -83,7 +84,10 @@ pub(crate) fn empty_stream(counters: StreamCounters) -> Stream {
 pub(crate) fn record_count(stream: &Stream) -> u64 {
     let StreamTotals { groups, consumers, pending, .. } = totals(stream);
     let idempotence = stream.idempotence.as_ref().map_or(0, |idempotence| 1 + idempotence.pairs().count());
-    (idempotence + stream.entries.block_count()) as u64 + groups + consumers + pending
+    let policy = stream.policy.as_ref();
+    let policy =
+        policy.map_or(0, |state| usize::from(state.head != PolicyHead::default()) + state.delayed().len());
+    (idempotence + policy + stream.entries.block_count()) as u64 + groups + consumers + pending
 }
 
 pub(crate) fn extend(

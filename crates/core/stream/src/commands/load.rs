@@ -4,10 +4,12 @@
 
 use rivermark_commands::command::Load;
 use rivermark_commands::{BlobResult, Outcome, Rejection};
+use rivermark_types::versions;
 
-use super::keys::remove;
+use super::rename::put;
 use super::{Change, integer};
 use crate::backup::{counters, empty_stream, extend, record_count, split_records, totals};
+use crate::snapshot::records_need_queues;
 use crate::stream::Stream;
 
 pub(super) fn apply(change: &mut Change<'_>, load: &Load) -> BlobResult<Outcome> {
@@ -28,6 +30,10 @@ pub(super) fn apply(change: &mut Change<'_>, load: &Load) -> BlobResult<Outcome>
             Ok(Outcome::Rejected(Rejection::KeyExists))
         };
     }
+    // Replicas of earlier releases cannot read such records.
+    if change.version() < versions::QUEUES && records_need_queues(&load.records) {
+        return Ok(Outcome::Rejected(Rejection::PayloadInvalid));
+    }
     // The records go into a copy, which shares its contents, so that a bad one changes nothing.
     let copy = match existing {
         Some(stream) => {
@@ -45,11 +51,10 @@ pub(super) fn apply(change: &mut Change<'_>, load: &Load) -> BlobResult<Outcome>
         return Ok(Outcome::Rejected(Rejection::KeyExists));
     }
     stream.deadline = stream.deadline.or(load.deadline);
-    if stream.deadline.is_some_and(|deadline| deadline <= change.stamp) {
-        remove(change, &load.key);
-    } else {
-        change.keyspace.put(&load.key, stream);
-        change.effects.entry_added(&load.key);
+    // Policies would change the stream between its pieces, or create a dead-letter stream that is yet to be restored.
+    if stream.has_policies() {
+        stream.change_policy(|state| state.suspended_since = Some(change.stamp));
     }
+    put(change, &load.key, stream);
     Ok(integer(end))
 }

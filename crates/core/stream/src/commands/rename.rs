@@ -3,11 +3,11 @@
 use rivermark_commands::Effect;
 use rivermark_commands::command::{CopyKey, Deadline, IfExists, Rename, Restore};
 use rivermark_commands::outcome::{Outcome, Rejection};
-use rivermark_types::{StreamKey, UnixMillis};
+use rivermark_types::{StreamKey, UnixMillis, versions};
 
 use super::Change;
 use super::keys::remove;
-use crate::snapshot::undump;
+use crate::snapshot::{dump_needs_queues, undump};
 use crate::stream::Stream;
 
 /// RENAME and RENAMENX. The stream keeps its deadline.
@@ -47,6 +47,10 @@ pub(super) fn restore(change: &mut Change<'_>, command: &Restore) -> Outcome {
     if command.if_exists == IfExists::Keep && change.keyspace.get(&command.key).is_some() {
         return Outcome::Rejected(Rejection::KeyExists);
     }
+    // Replicas of earlier releases cannot read such a payload.
+    if change.version() < versions::QUEUES && dump_needs_queues(&command.payload) {
+        return Outcome::Rejected(Rejection::PayloadInvalid);
+    }
     let Ok(mut stream) = undump(&command.payload, change.context) else {
         return Outcome::Rejected(Rejection::PayloadInvalid);
     };
@@ -62,10 +66,13 @@ pub(super) fn restore(change: &mut Change<'_>, command: &Restore) -> Outcome {
 
 /// Stores a stream under a key. The effect makes readers that wait for the key look at the new stream. If the stream's
 /// deadline has passed, the key is missing afterwards.
-pub(crate) fn put(change: &mut Change<'_>, key: &StreamKey, stream: Stream) {
+pub(crate) fn put(change: &mut Change<'_>, key: &StreamKey, mut stream: Stream) {
     if stream.deadline.is_some_and(|deadline| deadline <= change.stamp) {
         remove(change, key);
         return;
+    }
+    if change.version() >= versions::QUEUES {
+        stream.begin_counting();
     }
     change.keyspace.put(key, stream);
     change.effects.entry_added(key);

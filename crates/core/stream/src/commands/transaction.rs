@@ -21,6 +21,7 @@ pub(super) fn apply(change: &mut Change<'_>, transaction: &Transaction) -> BlobR
             let view = View {
                 keyspace: change.keyspace,
                 cross_shard: change.cross_shard,
+                queues: change.queues,
                 settings: change.settings,
                 blobs: change.context.blobs,
                 now: change.stamp,

@@ -1,7 +1,7 @@
 //! Records the cluster's version in a shard.
 
 use rivermark_commands::{BlobResult, Outcome};
-use rivermark_types::BlobId;
+use rivermark_types::{BlobId, versions};
 
 use super::Change;
 use crate::stream::Stream;
@@ -10,6 +10,14 @@ use crate::stream::Stream;
 /// snapshot. So all replicas assign them again at this entry, and agree from then on.
 pub(super) fn raise_version(change: &mut Change<'_>, version: u32) -> BlobResult<Outcome> {
     let had_history = change.version.has_history();
+    if version >= versions::QUEUES && change.version() < versions::QUEUES {
+        change.keyspace.change_where(
+            None,
+            usize::MAX,
+            |stream| !stream.groups.is_empty(),
+            Stream::begin_counting,
+        );
+    }
     change.version.raise(version);
     let mut result = Ok(Outcome::Done);
     if change.version.has_history() && !had_history {
@@ -20,7 +28,7 @@ pub(super) fn raise_version(change: &mut Change<'_>, version: u32) -> BlobResult
                 result = Err(missing);
             }
         };
-        change.keyspace.change_blobs(None, usize::MAX, |_| true, &mut renumber);
+        change.keyspace.change_where(None, usize::MAX, |_| true, &mut renumber);
         change.cross_shard.change_blobs(|_| true, &mut renumber);
     }
     result

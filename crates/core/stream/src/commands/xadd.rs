@@ -1,19 +1,21 @@
 //! XADD.
 
 use rivermark_commands::BlobResult;
-use rivermark_commands::command::{IdempotentId, NewEntryId, Settings, XAdd};
+use rivermark_commands::command::{IdempotentId, MissingKey, NewEntryId, Settings, XAdd};
 use rivermark_commands::outcome::Outcome;
 use rivermark_types::{EntryId, UnixMillis};
 
 use super::Change;
+use super::queue::create_with_default;
+use super::queue::delay::try_delay;
 use crate::keyspace::StreamMut;
 use crate::stream::trim::Trimmer;
 
 /// Adds an entry, then trims, which may remove the new entry itself (`MAXLEN 0`).
 pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> BlobResult<Outcome> {
     let version = change.version();
+    let is_created = command.missing_key == MissingKey::Create && create_with_default(change, &command.key);
     let Change { keyspace, settings, effects, context, stamp, .. } = change;
-    // A new stream accepts every id that the grammar allows, so no empty stream is left behind.
     let added = keyspace.change(&command.key, command.missing_key, |mut stream: StreamMut<'_>| {
         let pair = match &command.id {
             NewEntryId::Idempotent(pair) => Some(pair),
@@ -22,14 +24,30 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> BlobResult<Outco
         if let Some(id) = pair.and_then(|pair| added_before(&mut stream, pair, *stamp, settings)) {
             return Ok(Outcome::EntryId(id));
         }
-        let id = match stream.next_id(&command.id, *stamp) {
+        let mut delayed = None;
+        if stream.policy.is_some() {
+            delayed = match try_delay(&mut stream, command, *stamp) {
+                Ok(delayed) => delayed,
+                Err(rejection) => return Ok(Outcome::Rejected(rejection)),
+            };
+            // Entries that are due would lose their ids if this one came first.
+            if delayed.is_none() && stream.append_due(*stamp, u64::MAX, settings, context)? > 0 {
+                stream.touch();
+            }
+        }
+        let id = match delayed.map_or_else(|| stream.next_id(&command.id, *stamp), Ok) {
             Ok(id) => id,
             Err(rejection) => return Ok(Outcome::Rejected(rejection)),
         };
-        stream.add(id, &command.fields, settings, context)?;
+        if delayed.is_none() {
+            stream.add(id, &command.fields, settings, context)?;
+        }
         if let Some(pair) = pair {
             let idempotence = stream.idempotence_mut();
-            idempotence.insert(pair, id, settings);
+            match delayed {
+                Some(_) => idempotence.insert_delayed(pair, id, *stamp, settings),
+                None => idempotence.insert(pair, id, settings),
+            }
             idempotence.added += 1;
         }
         if let Some(trim) = &command.trim {
@@ -39,6 +57,10 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> BlobResult<Outco
         effects.entry_added(&command.key);
         Ok(Outcome::EntryId(id))
     });
+    // Only a default policy makes a new stream refuse an entry.
+    if is_created && matches!(added, Some(Ok(Outcome::Rejected(_)))) {
+        keyspace.remove(&command.key);
+    }
     added.unwrap_or(Ok(Outcome::Nil))
 }
 

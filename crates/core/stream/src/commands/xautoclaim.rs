@@ -6,7 +6,7 @@ use rivermark_commands::outcome::{AutoClaimed, Outcome};
 use rivermark_types::EntryId;
 
 use super::Change;
-use super::xclaim::{Claim, count_deliveries, stream_to_claim};
+use super::xclaim::{Claim, stream_to_claim};
 use crate::stream::pending::PendingRecord;
 
 /// How many pending records to look at for each entry wanted.
@@ -20,14 +20,14 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAutoClaim) -> BlobResult
         Ok(stream) => stream,
         Err(rejection) => return Ok(Outcome::Rejected(rejection)),
     };
-    let mut claim = Claim::new(&mut stream, &command.target, now, command.reply, blobs);
+    let mut claim = Claim::new(&mut stream, &command.target, command.connection, now, command.reply, blobs);
     let scan_max = usize::try_from(command.count.saturating_mul(SCANNED_PER_COUNT)).unwrap_or(usize::MAX);
     // Claiming replaces records in place, and deleting one does not change the order of the others, so the scan can
     // continue from the id where it stopped.
     let mut left = command.count;
     let mut scanned = 0;
     let mut deleted = Vec::new();
-    let mut cursor = Some(command.start);
+    let mut cursor = Some(command.start).filter(|_| !claim.group.is_paused(now));
     let next = loop {
         let Some((id, record)) = cursor.and_then(|from| next_pending(&claim, from)) else { break None };
         if left == 0 || scanned == scan_max {
@@ -35,21 +35,24 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAutoClaim) -> BlobResult
         }
         scanned += 1;
         cursor = id.successor();
+        // A worker may still finish an entry that was trimmed while it had the lease.
+        if claim.group.policy.is_some() && !record.is_ready() {
+            continue;
+        }
         if claim.drop_if_deleted(id)? {
             deleted.push(id);
             left -= 1;
-        } else if record.is_idle_for(command.min_idle_ms, now) {
-            claim.take(id, Some(record))?;
+        } else if claim.take_if_abandoned(id, record, command.min_idle_ms)? {
             left -= 1;
         }
     };
     let changed = claim.changed;
-    let claimed = claim.finish();
+    let finished = claim.finish();
     if changed {
         stream.count_change(watchers);
     }
     drop(stream);
-    count_deliveries(change, &claimed);
+    let claimed = finished.conclude(change, &command.target)?;
     Ok(Outcome::AutoClaimed(AutoClaimed { cursor: next.unwrap_or(EntryId::MIN), claimed, deleted }))
 }
 

@@ -1,17 +1,18 @@
 //! XCLAIM, and the parts of claiming that it shares with XAUTOCLAIM.
 
-use rivermark_commands::command::{ClaimReply, ConsumerRef, DeliveryTime, Force, XClaim};
+use rivermark_commands::command::{ClaimReply, ConsumerRef, DeliveryTime, Force, GroupRef, XClaim};
 use rivermark_commands::fields::EntriesBuilder;
 use rivermark_commands::outcome::{Claimed, Outcome, Rejection};
 use rivermark_commands::{BlobResult, Blobs, Effect};
 use rivermark_types::{ConsumerName, EntryId, UnixMillis};
 
 use super::Change;
+use super::queue::letters::give_up;
 use crate::keyspace::StreamMut;
 use crate::stream::Stream;
 use crate::stream::consumer::{ConsumerId, Created};
 use crate::stream::entries::Finder;
-use crate::stream::group::Group;
+use crate::stream::group::{Group, Holder};
 use crate::stream::groups::GroupMut;
 use crate::stream::pending::{DELIVERY_COUNT_MAX, PendingRecord};
 
@@ -23,33 +24,33 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XClaim) -> BlobResult<Out
         Ok(stream) => stream,
         Err(rejection) => return Ok(Outcome::Rejected(rejection)),
     };
-    let mut claim = Claim::new(&mut stream, &command.target, now, command.reply, blobs);
+    let moved = command.last_id.filter(|id| *id > stream.groups[&command.target.group].last_id);
+    if let Some(id) = moved {
+        stream.group_mut(&command.target.group).expect("the group was found above").last_id = id;
+        stream.recount(&command.target.group, blobs)?;
+        stream.schedule_sweep(now);
+    }
+    let mut claim = Claim::new(&mut stream, &command.target, command.connection, now, command.reply, blobs);
     claim.delivery_time = delivery_time(command.delivery_time, now);
     claim.retry_count = command.retry_count;
-    if let Some(id) = command.last_id
-        && id > claim.group.last_id
-    {
-        claim.group.last_id = id;
-        claim.changed = true;
-    }
     for id in &command.ids {
-        if claim.drop_if_deleted(*id)? {
-            continue;
-        }
-        match claim.group.pending.get(*id).copied() {
-            Some(record) if !record.is_idle_for(command.min_idle_ms, now) => {}
-            Some(record) => claim.take(*id, Some(record))?,
-            None if command.force == Force::Yes => claim.take(*id, None)?,
-            None => {}
+        let record = claim.group.pending.get(*id).copied();
+        if claim.group.policy.is_some() {
+            claim.apply_policy(*id, record, command)?;
+        } else if !claim.drop_if_deleted(*id)?
+            && record
+                .map_or(command.force == Force::Yes, |record| record.is_idle_for(command.min_idle_ms, now))
+        {
+            claim.take(*id, record)?;
         }
     }
-    let (changed, earlier) = (claim.changed, claim.delivery_time < now);
-    let claimed = claim.finish();
+    let (changed, earlier) = (claim.changed || moved.is_some(), claim.delivery_time < now);
+    let finished = claim.finish();
     if changed {
         stream.count_change(watchers);
     }
     drop(stream);
-    count_deliveries(change, &claimed);
+    let claimed = finished.conclude(change, &command.target)?;
     // Readers that wait for entries to have been idle for long enough may now find some earlier.
     if changed && earlier {
         let ConsumerRef { key, group, .. } = command.target.clone();
@@ -61,10 +62,20 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XClaim) -> BlobResult<Out
     })
 }
 
-/// A claim with JUSTID delivers nothing.
-pub(super) fn count_deliveries(change: &mut Change<'_>, claimed: &Claimed) {
-    if let Claimed::Entries(entries) = claimed {
-        change.tally.redelivered += entries.len() as u64;
+/// What is left to do once a claim no longer borrows its stream.
+pub(super) struct FinishedClaim {
+    claimed: Claimed,
+    redelivered: u64,
+    exhausted: Vec<EntryId>,
+}
+
+impl FinishedClaim {
+    pub fn conclude(self, change: &mut Change<'_>, target: &ConsumerRef) -> BlobResult<Claimed> {
+        change.tally.redelivered += self.redelivered;
+        for id in self.exhausted {
+            give_up(change, &GroupRef { key: target.key.clone(), group: target.group.clone() }, id, None)?;
+        }
+        Ok(self.claimed)
     }
 }
 
@@ -94,7 +105,7 @@ fn delivery_time(wanted: DeliveryTime, now: UnixMillis) -> UnixMillis {
 pub(super) struct Claim<'a> {
     entries: Finder<'a>,
     pub group: GroupMut<'a>,
-    consumer: ConsumerId,
+    holder: Holder,
     now: UnixMillis,
     pub delivery_time: UnixMillis,
     /// If set, this becomes the delivery count.
@@ -102,6 +113,9 @@ pub(super) struct Claim<'a> {
     reply: ClaimReply,
     claimed_entries: EntriesBuilder,
     claimed_ids: Vec<EntryId>,
+    redelivered: u64,
+    /// Ready entries that must be given up instead.
+    exhausted: Vec<EntryId>,
     /// Whether the key has changed so far.
     pub changed: bool,
 }
@@ -111,6 +125,7 @@ impl<'a> Claim<'a> {
     pub fn new(
         stream: &'a mut Stream,
         target: &ConsumerRef,
+        connection: Option<u64>,
         now: UnixMillis,
         reply: ClaimReply,
         blobs: &'a dyn Blobs,
@@ -120,14 +135,16 @@ impl<'a> Claim<'a> {
         let (consumer, created) = seen(&mut group, &target.consumer, now);
         Self {
             entries: Finder::new(entries, blobs),
+            holder: Holder { consumer, connection: group.connection_to_record(connection) },
             group,
-            consumer,
             now,
             delivery_time: now,
             retry_count: None,
             reply,
             claimed_entries: EntriesBuilder::default(),
             claimed_ids: Vec::new(),
+            redelivered: 0,
+            exhausted: Vec::new(),
             changed: created == Created::Yes,
         }
     }
@@ -137,7 +154,7 @@ impl<'a> Claim<'a> {
         if self.entries.locate(id)?.is_some() {
             return Ok(false);
         }
-        self.changed |= self.group.acknowledge(id);
+        self.changed |= self.group.lose(id);
         Ok(true)
     }
 
@@ -149,8 +166,69 @@ impl<'a> Claim<'a> {
             (None, ClaimReply::Entries) => count.saturating_add(1).min(DELIVERY_COUNT_MAX),
             (None, ClaimReply::Ids) => count,
         };
-        self.group.assign(id, self.consumer, self.delivery_time, count);
-        self.group.consumers.get_mut(self.consumer).active_time = Some(self.now);
+        // A claim with JUSTID delivers nothing.
+        self.redelivered += u64::from(self.reply == ClaimReply::Entries);
+        self.assign(id, self.holder, count)
+    }
+
+    /// Whether the limits of the group's policy let the consumer have one more entry.
+    pub fn has_capacity(&self) -> bool {
+        self.group.capacity(self.group.consumers.get(self.holder.consumer).pending.len()) > 0
+    }
+
+    /// Takes an existing entry as a reader would: under a policy, only if it is ready. Returns whether it did.
+    pub fn take_if_abandoned(
+        &mut self,
+        id: EntryId,
+        record: PendingRecord,
+        min_idle_ms: u64,
+    ) -> BlobResult<bool> {
+        let takes = match &self.group.policy {
+            None => record.is_idle_for(min_idle_ms, self.now),
+            Some(policy) if record.is_ready() && policy.is_exhausted(record.delivery_count) => {
+                self.exhausted.push(id);
+                self.changed = true;
+                false
+            }
+            Some(_) => record.is_ready() && self.has_capacity(),
+        };
+        takes.then(|| self.take(id, Some(record))).transpose().map(|_| takes)
+    }
+
+    /// XCLAIM of one id under a policy. A minimum idle time asks whether the entry is abandoned, which the policy knows. Without
+    /// one, it renews the consumer's own lease, or takes an entry that nobody has.
+    fn apply_policy(
+        &mut self,
+        id: EntryId,
+        record: Option<PendingRecord>,
+        command: &XClaim,
+    ) -> BlobResult<()> {
+        let is_candidate = match record {
+            None => command.force == Force::Yes,
+            Some(record) if command.min_idle_ms > 0 => record.is_ready(),
+            Some(record) => record.consumer().is_none_or(|owner| owner == self.holder.consumer),
+        };
+        if !is_candidate || self.drop_if_deleted(id)? {
+            return Ok(());
+        }
+        match record {
+            Some(record) if command.min_idle_ms > 0 => {
+                self.take_if_abandoned(id, record, command.min_idle_ms).map(drop)
+            }
+            Some(record) if record.consumer().is_some() => {
+                // Heartbeats may come on short-lived connections, whose end says nothing about the worker.
+                let holder =
+                    Holder { connection: record.connection.or(self.holder.connection), ..self.holder };
+                self.assign(id, holder, self.retry_count.unwrap_or(record.delivery_count))
+            }
+            _ if self.has_capacity() => self.take(id, record),
+            _ => Ok(()),
+        }
+    }
+
+    fn assign(&mut self, id: EntryId, holder: Holder, count: u64) -> BlobResult<()> {
+        self.group.assign(id, holder, self.delivery_time, count);
+        self.group.consumers.get_mut(holder.consumer).active_time = Some(self.now);
         self.changed = true;
         match self.reply {
             ClaimReply::Ids => self.claimed_ids.push(id),
@@ -161,11 +239,13 @@ impl<'a> Claim<'a> {
         Ok(())
     }
 
-    pub fn finish(self) -> Claimed {
-        match self.reply {
+    pub fn finish(mut self) -> FinishedClaim {
+        self.group.count_redelivered(self.redelivered);
+        let claimed = match self.reply {
             ClaimReply::Ids => Claimed::Ids(self.claimed_ids),
             ClaimReply::Entries => Claimed::Entries(self.claimed_entries.finish()),
-        }
+        };
+        FinishedClaim { claimed, redelivered: self.redelivered, exhausted: self.exhausted }
     }
 }
 

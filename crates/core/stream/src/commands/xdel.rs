@@ -6,15 +6,20 @@ use rivermark_commands::outcome::Outcome;
 
 use super::{Change, integer};
 
-/// Deletes entries and returns how many there were. Their pending records stay and dangle.
+/// Deletes entries or cancels delayed ones, and returns how many there were. Their pending records stay and dangle.
 pub(super) fn apply(change: &mut Change<'_>, command: &XDel) -> BlobResult<Outcome> {
     let Some(mut stream) = change.keyspace.get_mut(&command.key) else { return Ok(Outcome::Integer(0)) };
-    let mut deleted = 0;
+    let (mut count, mut deleted) = (0, Vec::new());
     for id in &command.ids {
-        deleted += u64::from(stream.delete(*id, change.context)?);
+        let existed = stream.delete(*id, change.context)?;
+        if existed && !stream.groups.is_empty() {
+            deleted.push(*id);
+        }
+        count += u64::from(existed || stream.cancel_delayed(*id));
     }
-    if deleted > 0 {
+    if count > 0 {
+        stream.count_deleted(&mut deleted);
         stream.touch();
     }
-    Ok(integer(deleted))
+    Ok(integer(count))
 }

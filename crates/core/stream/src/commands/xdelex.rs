@@ -20,18 +20,22 @@ pub(super) fn delete(change: &mut Change<'_>, command: &XDelEx) -> BlobResult<Ou
     let Some(mut stream) = change.keyspace.get_mut(&command.key) else {
         return Ok(Outcome::Integers(vec![ABSENT; command.ids.len()]));
     };
-    let (mut touched, length) = (false, stream.length());
+    let (mut touched, mut deleted) = (false, Vec::new());
     let mut delete = |id: &EntryId| {
+        if stream.cancel_delayed(*id) {
+            stream.touch();
+            return Ok(DELETED);
+        }
         if command.references == References::Acknowledged && stream.is_referenced(*id) {
             return Ok(REFERENCED);
         }
-        let dropped = command.references == References::Drop && stream.drop_references(*id);
-        let deleted = stream.delete(*id, context)?;
-        touched |= dropped || deleted;
-        Ok(if deleted { DELETED } else { ABSENT })
+        touched |= command.references == References::Drop && stream.drop_references(*id);
+        let existed = stream.delete(*id, context)?;
+        deleted.extend(existed.then_some(*id));
+        Ok(if existed { DELETED } else { ABSENT })
     };
     let outcomes = command.ids.iter().map(&mut delete).collect::<BlobResult<_>>()?;
-    count_change(stream, length, touched, watchers);
+    count_change(stream, &mut deleted, touched, watchers);
     Ok(Outcome::Integers(outcomes))
 }
 
@@ -44,9 +48,11 @@ pub(super) fn acknowledge(change: &mut Change<'_>, command: &XAckDel) -> BlobRes
     if stream.group(&command.target.group).is_none() {
         return absent();
     }
-    let (mut touched, length) = (false, stream.length());
+    let (mut touched, mut deleted) = (false, Vec::new());
     let mut acknowledge = |id: &EntryId| {
-        if !stream.group_mut(&command.target.group).expect("the group was found above").acknowledge(*id) {
+        if stream.group_mut(&command.target.group).expect("the group was found above").acknowledge(&[*id])
+            == 0
+        {
             return Ok(ABSENT);
         }
         touched = true;
@@ -57,16 +63,22 @@ pub(super) fn acknowledge(change: &mut Change<'_>, command: &XAckDel) -> BlobRes
             }
             References::Keep | References::Acknowledged => {}
         }
-        stream.delete(*id, context)?;
+        deleted.extend(stream.delete(*id, context)?.then_some(*id));
         Ok(DELETED)
     };
     let outcomes = command.ids.iter().map(&mut acknowledge).collect::<BlobResult<_>>()?;
-    count_change(stream, length, touched, watchers);
+    count_change(stream, &mut deleted, touched, watchers);
     Ok(Outcome::Integers(outcomes))
 }
 
-fn count_change(mut stream: StreamMut<'_>, length_before: u64, touched: bool, metadata_watchers: Watchers) {
-    if stream.length() < length_before {
+fn count_change(
+    mut stream: StreamMut<'_>,
+    deleted: &mut [EntryId],
+    touched: bool,
+    metadata_watchers: Watchers,
+) {
+    if !deleted.is_empty() {
+        stream.count_deleted(deleted);
         stream.touch();
     } else if touched {
         stream.count_change(metadata_watchers);

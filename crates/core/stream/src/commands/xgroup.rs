@@ -1,75 +1,89 @@
 //! XGROUP, which creates, changes and removes groups and their consumers.
 
-use std::sync::Arc;
-
-use rivermark_commands::Effect;
 use rivermark_commands::command::{
     ConsumerRef, GroupRef, GroupStart, MissingKey, Slice, XGroupCreate, XGroupSetId,
 };
 use rivermark_commands::outcome::{Outcome, Rejection};
-use rivermark_types::EntryId;
+use rivermark_commands::{BlobResult, Effect};
 use rivermark_types::limits::SLICE_ENTRIES;
+use rivermark_types::{EntryId, versions};
 
+use super::queue::create_with_default;
 use super::{Change, integer, unfinished};
 use crate::keyspace::StreamMut;
 use crate::stream::Stream;
 use crate::stream::consumer::Created;
+use crate::stream::counts::GroupCounts;
 use crate::stream::group::Group;
+use crate::stream::group_policy::GroupPolicyState;
 
-pub(super) fn create(change: &mut Change<'_>, command: &XGroupCreate) -> Outcome {
-    let watchers = change.metadata_watchers();
+pub(super) fn create(change: &mut Change<'_>, command: &XGroupCreate) -> BlobResult<Outcome> {
+    let (watchers, version) = (change.metadata_watchers(), change.version());
     let GroupRef { key, group } = &command.target;
-    let mut stream = match command.missing_key {
-        MissingKey::Create => change.keyspace.get_or_create(key),
-        MissingKey::Keep => match change.keyspace.get_mut(key) {
-            Some(stream) => stream,
-            None => return Outcome::Rejected(Rejection::KeyRequiredByXGroup),
-        },
+    if command.missing_key == MissingKey::Create && !create_with_default(change, key) {
+        change.keyspace.get_or_create(key);
+    }
+    let Some(mut stream) = change.keyspace.get_mut(key) else {
+        return Ok(Outcome::Rejected(Rejection::KeyRequiredByXGroup));
     };
     if stream.groups.contains_key(group) {
-        return Outcome::Rejected(Rejection::GroupExists);
+        return Ok(Outcome::Rejected(Rejection::GroupExists));
     }
-    let new = Group::new(
-        start_id(&stream, command.start),
-        command.entries_read.map(|read| read.min(stream.entries_added)),
-    );
-    stream.groups.insert(group.detached(), Arc::new(new));
+    let options = change.queues.default_for(key).and_then(|default| default.for_group_of(key.name()));
+    let entries_read = command.entries_read.map(|read| read.min(stream.entries_added));
+    let new = Group {
+        counts: (version >= versions::QUEUES).then(GroupCounts::default),
+        policy: options.map(|options| GroupPolicyState::new(group, options, change.stamp)),
+        ..Group::new(start_id(&stream, command.start), entries_read)
+    };
+    stream.groups.insert(group.detached(), new);
+    stream.recount(group, change.context.blobs)?;
+    stream.schedule_sweep(change.stamp);
     stream.count_change(watchers);
-    Outcome::Done
+    Ok(Outcome::Done)
 }
 
-pub(super) fn set_id(change: &mut Change<'_>, command: &XGroupSetId) -> Outcome {
-    let watchers = change.metadata_watchers();
+pub(super) fn set_id(change: &mut Change<'_>, command: &XGroupSetId) -> BlobResult<Outcome> {
+    let (watchers, now, blobs) = (change.metadata_watchers(), change.stamp, change.context.blobs);
     let mut stream = match stream_of(change, &command.target) {
         Ok(stream) => stream,
-        Err(rejection) => return Outcome::Rejected(rejection),
+        Err(rejection) => return Ok(Outcome::Rejected(rejection)),
     };
     let start = start_id(&stream, command.start);
     let entries_added = stream.entries_added;
     let Some(mut group) = stream.group_mut(&command.target.group) else {
-        return Outcome::Rejected(no_group(&command.target));
+        return Ok(Outcome::Rejected(no_group(&command.target)));
     };
     let moved_back = start < group.last_id;
     group.last_id = start;
     group.entries_read = command.entries_read.map(|read| read.min(entries_added));
     drop(group);
+    stream.recount(&command.target.group, blobs)?;
+    // Whoever sets the counter copies a group that is read elsewhere, as an import does. It has missed nothing here.
+    if let Some(mut group) =
+        stream.group_mut(&command.target.group).filter(|_| command.entries_read.is_some())
+    {
+        group.counts.iter_mut().for_each(GroupCounts::reset_missed);
+    }
+    stream.schedule_sweep(now);
     stream.count_change(watchers);
     drop(stream);
     if moved_back {
         let GroupRef { key, group } = command.target.clone();
         change.effects.push(Effect::GroupMoved(key, group));
     }
-    Outcome::Done
+    Ok(Outcome::Done)
 }
 
 /// XGROUP DESTROY. The outcome is 1, or 0 if there is no such group.
 pub(super) fn destroy(change: &mut Change<'_>, target: &GroupRef) -> Outcome {
-    let watchers = change.metadata_watchers();
+    let (watchers, now) = (change.metadata_watchers(), change.stamp);
     let mut stream = match stream_of(change, target) {
         Ok(stream) => stream,
         Err(rejection) => return Outcome::Rejected(rejection),
     };
     let Some(group) = stream.groups.remove(&target.group) else { return Outcome::Integer(0) };
+    stream.schedule_sweep(now);
     stream.count_change(watchers);
     drop(stream);
     change.keyspace.discard(group.memory_bytes(), group);
@@ -100,20 +114,28 @@ pub(super) fn delete_consumer_slice(change: &mut Change<'_>, target: &ConsumerRe
             return remove_consumer(group, target);
         };
         for id in slice {
-            group.acknowledge(*id);
+            abandon(group, *id);
         }
         (unfinished(SLICE_ENTRIES, Slice::DeleteConsumer(target.clone())), Touched::Yes)
     })
 }
 
 fn remove_consumer(group: &mut Group, target: &ConsumerRef) -> (Outcome, Touched) {
-    let Some(consumer) = group.consumers.remove(&target.consumer) else {
+    let Some(consumer) = group.consumers.id(&target.consumer) else {
         return (Outcome::Integer(0), Touched::No);
     };
-    for (id, ()) in consumer.pending.iter() {
-        group.pending.remove(*id);
+    let pending = std::mem::take(&mut group.consumers.get_mut(consumer).pending);
+    pending.iter().for_each(|(id, ())| abandon(group, *id));
+    group.consumers.remove(&target.consumer);
+    (integer(pending.len() as u64), Touched::Yes)
+}
+
+/// Takes an entry from a consumer that is deleted. Under a policy it is ready for the others; otherwise it is forgotten.
+fn abandon(group: &mut Group, id: EntryId) {
+    match group.policy.as_ref().and_then(|_| group.pending.get(id)) {
+        Some(record) => group.release(id, record.delivery_count),
+        None => _ = group.remove_pending(id),
     }
-    (integer(consumer.pending.len() as u64), Touched::Yes)
 }
 
 enum Touched {
@@ -126,7 +148,7 @@ fn with_group(
     target: &ConsumerRef,
     act: impl FnOnce(&mut Group) -> (Outcome, Touched),
 ) -> Outcome {
-    let watchers = change.metadata_watchers();
+    let (watchers, now) = (change.metadata_watchers(), change.stamp);
     let target = GroupRef { key: target.key.clone(), group: target.group.clone() };
     let mut stream = match stream_of(change, &target) {
         Ok(stream) => stream,
@@ -138,6 +160,7 @@ fn with_group(
     let (outcome, touched) = act(&mut group);
     drop(group);
     if matches!(touched, Touched::Yes) {
+        stream.schedule_sweep(now);
         stream.count_change(watchers);
     }
     outcome
@@ -147,7 +170,7 @@ fn stream_of<'a>(change: &'a mut Change<'_>, target: &GroupRef) -> Result<Stream
     change.keyspace.get_mut(&target.key).ok_or(Rejection::KeyRequiredByXGroup)
 }
 
-fn no_group(target: &GroupRef) -> Rejection {
+pub(super) fn no_group(target: &GroupRef) -> Rejection {
     Rejection::NoGroup(target.key.detached(), target.group.detached())
 }
 

@@ -1,16 +1,18 @@
-//! XNACK, which releases pending entries to the group, so that any consumer can claim them.
+//! XNACK, which releases pending entries to the group, so that any consumer can claim them. Under a policy they are
+//! retried or given up.
 
 use rivermark_commands::BlobResult;
 use rivermark_commands::Effect;
 use rivermark_commands::command::{Force, NackMode, XNack};
 use rivermark_commands::outcome::{Outcome, Rejection};
 
+use super::queue::letters::give_up;
 use super::{Change, integer};
 use crate::stream::pending::DELIVERY_COUNT_MAX;
 
 /// Takes pending entries away from their consumers, whichever those are, and returns how many there were.
 pub(super) fn apply(change: &mut Change<'_>, command: &XNack) -> BlobResult<Outcome> {
-    let (watchers, blobs) = (change.metadata_watchers(), change.context.blobs);
+    let (watchers, now, blobs) = (change.metadata_watchers(), change.stamp, change.context.blobs);
     let target = &command.target;
     let Some(mut stream) = change.look_up(&target.key).filter(|stream| stream.group(&target.group).is_some())
     else {
@@ -19,7 +21,7 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XNack) -> BlobResult<Outc
             target.group.detached(),
         )));
     };
-    let mut handled = 0;
+    let (mut handled, mut exhausted) = (0, Vec::new());
     for id in &command.ids {
         let exists = command.force == Force::Yes && stream.entries.contains(*id, blobs)?;
         let mut group = stream.group_mut(&target.group).expect("the group was found above");
@@ -28,13 +30,23 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XNack) -> BlobResult<Outc
             None if exists => 0,
             None => continue,
         };
-        group.release(*id, command.retry_count.unwrap_or(counted(command.mode, before)));
+        let count = command.retry_count.unwrap_or(counted(command.mode, before));
+        let wait_ms = if command.mode == NackMode::Silent { 0 } else { group.backoff_after(count) };
+        if !group.retry(*id, count, wait_ms, now) {
+            if group.pending.get(*id).is_none() {
+                group.release(*id, before);
+            }
+            exhausted.push((*id, count));
+        }
         handled += 1;
     }
     if handled > 0 {
         stream.count_change(watchers);
         drop(stream);
         change.effects.push(Effect::GroupMoved(target.key.clone(), target.group.clone()));
+        for (id, count) in exhausted {
+            give_up(change, target, id, Some(count))?;
+        }
     }
     Ok(integer(handled))
 }

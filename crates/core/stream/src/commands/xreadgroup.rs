@@ -1,22 +1,22 @@
 //! XREADGROUP, which delivers claimable and new entries to a consumer, or returns the entries that it already
 //! has pending.
 
-use rivermark_commands::allowance::{
-    Allowance, ReplySize, delivery_bytes, entry_reply_bytes, stream_head_bytes,
-};
-use rivermark_commands::command::{Acknowledgement, GroupReadFrom, ReadProgress, Slice, XReadGroup};
-use rivermark_commands::fields::{Entries, EntriesBuilder};
-use rivermark_commands::outcome::{Delivery, Outcome, Rejection, StreamClaims, StreamEntries, StreamsRead};
-use rivermark_commands::{BlobResult, Blobs};
-use rivermark_types::limits::SLICE_ENTRIES;
-use rivermark_types::{EntryId, UnixMillis, versions};
+mod read;
 
+use rivermark_commands::BlobResult;
+use rivermark_commands::allowance::Allowance;
+use rivermark_commands::command::{
+    Acknowledgement, GroupReadFrom, GroupRef, ReadProgress, Slice, XReadGroup,
+};
+use rivermark_commands::fields::Entries;
+use rivermark_commands::outcome::{Outcome, Rejection, StreamClaims, StreamEntries, StreamsRead};
+use rivermark_types::limits::SLICE_ENTRIES;
+use rivermark_types::{UnixMillis, versions};
+
+use self::read::{FinishedRead, Read};
 use super::Change;
-use crate::stream::Stream;
-use crate::stream::consumer::{ConsumerId, Created};
-use crate::stream::entries::{Finder, Span};
-use crate::stream::group::{Group, Progress};
-use crate::stream::pending::DELIVERY_COUNT_MAX;
+use super::queue::letters::give_up;
+use crate::stream::consumer::Created;
 
 pub(super) fn apply(change: &mut Change<'_>, command: &XReadGroup) -> BlobResult<Outcome> {
     read_streams(change, command, ReadProgress::START, u64::MAX)
@@ -91,15 +91,19 @@ fn read_stream(
         GroupReadFrom::New => read.deliver(progress.began, change.context.blobs)?,
         GroupReadFrom::Pending(after) => read.read_pending(*after, change.context.blobs)?,
     }
-    let (entries, deliveries) = read.finish();
-    change.tally.redelivered += match from {
-        GroupReadFrom::New => deliveries.iter().filter(|earlier| earlier.delivery_count > 0).count(),
-        GroupReadFrom::Pending(_) => entries.iter().filter(|entry| entry.fields.is_some()).count(),
-    } as u64;
+    let FinishedRead { entries, deliveries, redelivered, exhausted } = read.finish();
+    change.tally.redelivered += redelivered;
+    if command.acknowledgement == Acknowledgement::Implicit && !entries.is_empty() {
+        stream.schedule_sweep(change.stamp);
+    }
     // Reading pending entries again is no change. It is one in the first release, and replicas must agree.
     let is_change = *from == GroupReadFrom::New || version < versions::BOUNDS;
     if created == Created::Yes || (is_change && !entries.is_empty()) {
         stream.count_change(watchers);
+    }
+    drop(stream);
+    for id in exhausted {
+        give_up(change, &GroupRef { key: key.clone(), group: command.group.clone() }, id, None)?;
     }
     Ok(StreamClaims {
         read: StreamEntries { index: progress.stream, key: key.detached(), entries },
@@ -125,170 +129,4 @@ fn next_slice(
         ..progress
     };
     Slice::Read { read, progress }
-}
-
-/// The read of one stream.
-struct Read<'a> {
-    stream: &'a mut Stream,
-    command: &'a XReadGroup,
-    /// The bytes that the stream's name adds to the reply, unless an earlier slice has counted them.
-    head: u64,
-    allowance: &'a mut Allowance,
-    consumer: ConsumerId,
-    created: Created,
-    now: UnixMillis,
-    /// The remainder of COUNT.
-    count: usize,
-    entries: EntriesBuilder,
-    /// With CLAIM, one per entry.
-    deliveries: Vec<Delivery>,
-}
-
-impl<'a> Read<'a> {
-    /// Creates the consumer if it is new, and records that it was seen, even if there is nothing to read.
-    fn new(
-        stream: &'a mut Stream,
-        command: &'a XReadGroup,
-        progress: ReadProgress,
-        quota: u64,
-        allowance: &'a mut Allowance,
-        now: UnixMillis,
-    ) -> Self {
-        let mut group = stream.group_mut(&command.group).expect("every group was found above");
-        let (consumer, created) = group.consumers.find_or_create(&command.consumer, now);
-        group.consumers.get_mut(consumer).seen_time = now;
-        drop(group);
-        let count = command.count.map_or(quota, |count| quota.min(count.saturating_sub(progress.taken)));
-        let count = usize::try_from(count).unwrap_or(usize::MAX);
-        let (key, _) = &command.streams[progress.stream as usize];
-        let head = if progress.taken == 0 { stream_head_bytes(key) } else { 0 };
-        let (entries, deliveries) = (EntriesBuilder::default(), Vec::new());
-        Self { stream, command, head, allowance, consumer, created, now, count, entries, deliveries }
-    }
-
-    fn finish(self) -> (Entries, Vec<Delivery>) {
-        (self.entries.finish(), self.deliveries)
-    }
-
-    /// Delivers entries that may be claimed, then new ones.
-    fn deliver(&mut self, began: Option<UnixMillis>, blobs: &dyn Blobs) -> BlobResult<()> {
-        if let Some(min_idle_ms) = self.command.claim_min_idle_ms {
-            // Later slices claim only what the first one could have, and nothing that it has delivered.
-            let since = |began| min_idle_ms.max(1).saturating_add(self.now.since_ms(began));
-            self.claim(began.map_or(min_idle_ms, since), blobs)?;
-        }
-        self.deliver_new(blobs)
-    }
-
-    /// Claims pending entries of the whole group, longest idle first. Entries that no longer exist are
-    /// skipped and stay pending.
-    fn claim(&mut self, min_idle_ms: u64, blobs: &dyn Blobs) -> BlobResult<()> {
-        let group = &self.stream.groups[&self.command.group];
-        let (mut claimed, mut finder) = (Vec::new(), Finder::new(&self.stream.entries, blobs));
-        let idle_enough = |(_, record): &(EntryId, &crate::stream::pending::PendingRecord)| {
-            record.is_idle_for(min_idle_ms, self.now)
-        };
-        for (id, record) in group.pending.by_claim_order().take_while(idle_enough) {
-            if self.count == 0 {
-                break;
-            }
-            let Some(entry) = finder.get(id)? else { continue };
-            let delivery =
-                Delivery { idle_ms: record.idle_ms(self.now), delivery_count: record.delivery_count };
-            let head = head_bytes(&self.entries, self.head) + delivery_size(&delivery);
-            if !self.allowance.take(&entry, head) {
-                break;
-            }
-            self.count -= 1;
-            entry.copy_to(&mut self.entries);
-            self.deliveries.push(delivery);
-            claimed.push((id, record.delivery_count.saturating_add(1).min(DELIVERY_COUNT_MAX)));
-        }
-        if claimed.is_empty() {
-            return Ok(());
-        }
-        let mut group = self.stream.group_mut(&self.command.group).expect("every group was found above");
-        for (id, delivery_count) in claimed {
-            group.assign(id, self.consumer, self.now, delivery_count);
-        }
-        group.consumers.get_mut(self.consumer).active_time = Some(self.now);
-        Ok(())
-    }
-
-    fn deliver_new(&mut self, blobs: &dyn Blobs) -> BlobResult<()> {
-        let progress = Progress::of(self.stream);
-        let Stream { entries, groups, .. } = &mut *self.stream;
-        let mut group = groups.get_mut(&self.command.group).expect("every group was found above");
-        let explicit = self.command.acknowledgement == Acknowledgement::Explicit;
-        let claims = self.command.claim_min_idle_ms.is_some();
-        let Some(start) = group.last_id.successor() else { return Ok(()) };
-        let mut delivered = false;
-        entries.visit(Span::starting_at(start, self.count as u64), blobs, |entry| {
-            let delivery = if claims { delivery_size(&Delivery::default()) } else { 0 };
-            if !self.allowance.take(entry, head_bytes(&self.entries, self.head) + delivery) {
-                return false;
-            }
-            entry.copy_to(&mut self.entries);
-            if claims {
-                self.deliveries.push(Delivery::default());
-            }
-            group.deliver(entry.id, &progress);
-            if explicit {
-                // If the entry was already pending, because the cursor was moved back, it moves to this
-                // consumer and its delivery count starts again.
-                group.assign(entry.id, self.consumer, self.now, 1);
-            }
-            delivered = true;
-            true
-        })?;
-        if delivered && explicit {
-            group.consumers.get_mut(self.consumer).active_time = Some(self.now);
-        }
-        Ok(())
-    }
-
-    fn read_pending(&mut self, after: EntryId, blobs: &dyn Blobs) -> BlobResult<()> {
-        let Stream { entries, groups, .. } = &mut *self.stream;
-        let mut group = groups.get_mut(&self.command.group).expect("every group was found above");
-        let Group { pending, consumers, .. } = &mut *group;
-        let Some(start) = after.successor() else { return Ok(()) };
-        let mut entries = Finder::new(entries, blobs);
-        for (id, ()) in consumers.get(self.consumer).pending.range_from(&start).take(self.count) {
-            let head = head_bytes(&self.entries, self.head);
-            match entries.get(*id)? {
-                Some(entry) if self.allowance.take(&entry, head) => {
-                    entry.copy_to(&mut self.entries);
-                    pending.update(*id, |record| {
-                        record.delivery_time = self.now;
-                        record.delivery_count =
-                            record.delivery_count.saturating_add(1).min(DELIVERY_COUNT_MAX);
-                    });
-                }
-                None if self.allowance.take(&DeletedEntry(*id), head) => self.entries.deleted(*id),
-                Some(_) | None => break,
-            }
-        }
-        Ok(())
-    }
-}
-
-/// A pending entry that no longer exists.
-struct DeletedEntry(EntryId);
-
-impl ReplySize for DeletedEntry {
-    fn reply_bytes(&self) -> u64 {
-        entry_reply_bytes(self.0, None, std::iter::empty())
-    }
-
-    fn kept_bytes(&self) -> u64 {
-        size_of::<EntryId>() as u64
-    }
-}
-
-fn head_bytes(entries: &EntriesBuilder, head: u64) -> u64 {
-    if entries.is_empty() { head } else { 0 }
-}
-
-fn delivery_size(delivery: &Delivery) -> u64 {
-    delivery_bytes(delivery.idle_ms, delivery.delivery_count)
 }

@@ -7,6 +7,7 @@ use rivermark_types::{EntryId, versions};
 
 use super::Change;
 use crate::stream::Stream;
+use crate::stream::group::Progress;
 
 /// Sets a stream's last id, and its counters if given.
 pub(super) fn apply(change: &mut Change<'_>, command: &XSetId) -> BlobResult<Outcome> {
@@ -23,9 +24,11 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XSetId) -> BlobResult<Out
     if supports_force {
         stream.entries.drop_tombstones_after(command.last_id, change.context)?;
     }
+    let before = Progress::of(&stream);
     stream.last_id = command.last_id;
     stream.entries_added = command.entries_added.unwrap_or(stream.entries_added);
     stream.max_deleted_id = max_deleted_id.unwrap_or(stream.max_deleted_id);
+    stream.rebase_counts(&before);
     stream.count_change(watchers);
     Ok(Outcome::Done)
 }

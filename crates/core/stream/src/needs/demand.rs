@@ -1,13 +1,14 @@
 //! Adds up what the commands of a batch do to each stream, without looking at the streams.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use rivermark_commands::command::{
-    GroupReadFrom, InboxMessage, Load, OutboxCommand, References, Slice, Step, Transaction, Trim, XAdd,
-    XReadGroup,
+    GroupReadFrom, GroupRef, GroupStart, InboxMessage, Load, OutboxCommand, QueueCommand, References, Slice,
+    Step, Transaction, Trim, XAdd, XReadGroup,
 };
 use rivermark_commands::query::ReadFrom;
-use rivermark_commands::{Command, Query};
+use rivermark_commands::{Command, Fields, Query};
 use rivermark_types::limits::SLICE_ENTRIES;
 use rivermark_types::{ConsumerName, EntryId, GroupName, StreamKey};
 
@@ -40,15 +41,30 @@ pub(super) struct Demand<'a> {
     /// How many entries each group gets by reads with `>`.
     pub deliveries: BTreeMap<&'a GroupName, u64>,
     pub pending_reads: Vec<(&'a GroupName, PendingRead<'a>)>,
+    /// The ids of XACKs.
+    pub acked: Vec<&'a [EntryId]>,
+    /// The groups of XNACKs and XCLAIMs.
+    pub failing: Vec<&'a GroupName>,
     /// A group or a consumer is created or removed, or a cursor is set.
     pub changes_groups: bool,
     pub reads_everything: bool,
 }
 
 pub(super) enum PendingRead<'a> {
-    OfGroup { from: EntryId, count: u64 },
-    OfConsumer { consumer: &'a ConsumerName, from: EntryId, count: u64 },
-    Idle { min_idle_ms: u64 },
+    OfGroup {
+        from: EntryId,
+        count: u64,
+    },
+    OfConsumer {
+        consumer: &'a ConsumerName,
+        from: EntryId,
+        count: u64,
+    },
+    Idle {
+        min_idle_ms: u64,
+    },
+    /// The ready entries of a group with a policy.
+    Ready,
 }
 
 impl<'a> Demand<'a> {
@@ -58,10 +74,14 @@ impl<'a> Demand<'a> {
             || self.trims.iter().any(|(trim, _)| trim.references == References::Acknowledged)
     }
 
-    fn add(&mut self, add: &XAdd) {
+    pub fn append(&mut self, fields: &Fields) {
         self.changes_tail = true;
         self.appended += 1;
-        self.appended_bytes = self.appended_bytes.saturating_add(listpack::entry_bytes_max(&add.fields));
+        self.appended_bytes = self.appended_bytes.saturating_add(listpack::entry_bytes_max(fields));
+    }
+
+    fn add(&mut self, add: &XAdd) {
+        self.append(&add.fields);
         add.trim.iter().for_each(|trim| self.trim(trim));
     }
 
@@ -77,7 +97,7 @@ impl<'a> Demand<'a> {
         }
     }
 
-    fn delete(&mut self, ids: &'a [EntryId]) {
+    pub fn delete(&mut self, ids: &'a [EntryId]) {
         self.deleted += ids.len() as u64;
         self.ids.push(ids);
     }
@@ -89,9 +109,9 @@ impl<'a> Demand<'a> {
 }
 
 pub(super) struct Demands<'a> {
-    pub by_key: BTreeMap<&'a StreamKey, Demand<'a>>,
+    pub by_key: BTreeMap<Cow<'a, StreamKey>, Demand<'a>>,
     /// The keys that get another key's stream.
-    replaced: Vec<&'a StreamKey>,
+    pub replaced: Vec<&'a StreamKey>,
 }
 
 impl<'a> Demands<'a> {
@@ -100,7 +120,7 @@ impl<'a> Demands<'a> {
         let mut demands = Self { by_key: BTreeMap::new(), replaced: Vec::new() };
         commands.iter().try_for_each(|command| demands.command(view, command))?;
         parts.iter().try_for_each(|part| demands.transaction(view, part))?;
-        demands.replaced.iter().all(|key| !demands.by_key.contains_key(key)).then_some(demands)
+        Some(demands)
     }
 
     /// Those of one step by itself.
@@ -110,11 +130,12 @@ impl<'a> Demands<'a> {
             Step::Command(command) => _ = demands.command(view, command),
             Step::Query(query) => demands.query(query),
         }
+        demands.add_policies(view);
         demands
     }
 
-    fn on(&mut self, key: &'a StreamKey) -> &mut Demand<'a> {
-        self.by_key.entry(key).or_default()
+    pub fn on(&mut self, key: &'a StreamKey) -> &mut Demand<'a> {
+        self.by_key.entry(Cow::Borrowed(key)).or_default()
     }
 
     fn command(&mut self, view: &View<'_>, command: &'a Command) -> Option<()> {
@@ -133,13 +154,13 @@ impl<'a> Demands<'a> {
                 self.on(&record.key).ids.push(std::slice::from_ref(&record.entry))
             }
             Command::XReadGroup(read) => self.group_read(read, u64::MAX),
-            Command::XAck(ack) => drop(self.on(&ack.target.key).reassign(ack.ids.len() as u64)),
-            Command::XNack(nack) => {
-                self.on(&nack.target.key).reassign(nack.ids.len() as u64).ids.push(&nack.ids)
+            Command::XAck(ack) => {
+                self.on(&ack.target.key).reassign(ack.ids.len() as u64).acked.push(&ack.ids)
             }
+            Command::XNack(nack) => _ = self.claim(&nack.target.key, &nack.target.group, &nack.ids),
             Command::XClaim(claim) => {
-                let demand = self.on(&claim.target.key).reassign(claim.ids.len() as u64);
-                demand.ids.push(&claim.ids);
+                let demand = self.claim(&claim.target.key, &claim.target.group, &claim.ids);
+                demand.ids.push(claim.last_id.as_slice());
                 demand.changes_groups |= claim.last_id.is_some();
             }
             Command::XAutoClaim(claim) => {
@@ -152,8 +173,8 @@ impl<'a> Demands<'a> {
                     .pending_reads
                     .push((&claim.target.group, read));
             }
-            Command::XGroupCreate(create) => self.on(&create.target.key).changes_groups = true,
-            Command::XGroupSetId(set) => self.on(&set.target.key).changes_groups = true,
+            Command::XGroupCreate(create) => self.set_cursor(&create.target, &create.start),
+            Command::XGroupSetId(set) => self.set_cursor(&set.target, &set.start),
             Command::XGroupDestroy(target) => self.on(&target.key).changes_groups = true,
             Command::XGroupDelConsumer(target) => self.on(&target.key).changes_groups = true,
             Command::Slice(slice) => match &**slice {
@@ -166,6 +187,7 @@ impl<'a> Demands<'a> {
             Command::Copy(copy) => self.replaced.push(&copy.to),
             Command::Transaction(transaction) => self.transaction(view, transaction)?,
             Command::Outbox(command) => self.outbox(view, command)?,
+            Command::Queue(command) => self.queue(command)?,
             // The sizes of blocks may change.
             Command::Configure(_) => return None,
             Command::XGroupCreateConsumer(_)
@@ -177,8 +199,38 @@ impl<'a> Demands<'a> {
             | Command::FlushDatabase(_)
             | Command::FlushAll
             | Command::Bound(_)
+            | Command::ClusterInfo(_)
             | Command::Refused(..)
             | Command::Version(_) => {}
+        }
+        Some(())
+    }
+
+    fn claim(&mut self, key: &'a StreamKey, group: &'a GroupName, ids: &'a [EntryId]) -> &mut Demand<'a> {
+        let demand = self.on(key).reassign(ids.len() as u64);
+        demand.ids.push(ids);
+        demand.failing.push(group);
+        demand
+    }
+
+    /// The entries after the cursor are counted.
+    fn set_cursor(&mut self, target: &'a GroupRef, start: &'a GroupStart) {
+        let demand = self.on(&target.key);
+        demand.changes_groups = true;
+        if let GroupStart::After(cursor) = start {
+            demand.ids.push(std::slice::from_ref(cursor));
+        }
+    }
+
+    fn queue(&mut self, command: &'a QueueCommand) -> Option<()> {
+        match command {
+            QueueCommand::AddLetter { key, letter, .. } => self.on(key).append(letter),
+            QueueCommand::ConnectionClosed { .. } => {}
+            QueueCommand::TakeLetters { key, ids, .. } => {
+                self.on(key).delete(ids);
+                return None;
+            }
+            _ => return None,
         }
         Some(())
     }

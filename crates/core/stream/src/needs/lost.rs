@@ -83,6 +83,10 @@ impl Screen<'_> {
     }
 
     fn needed_by(&self, step: &Step) -> Option<&BlobLocation> {
+        // Its sender has no other copy. The stream is suspended, and then takes it without reading anything.
+        if matches!(step, Step::Command(Command::Queue(command)) if command.carries_letter()) {
+            return None;
+        }
         // Under another key, the entries would not be known as lost.
         if let Step::Command(Command::Rename(Rename { from, .. }) | Command::Copy(CopyKey { from, .. })) =
             step
@@ -98,7 +102,7 @@ impl Screen<'_> {
             return self.lost_of(&target.key, |_, lost| *cursor < lost.last);
         }
         let mut demands = Demands::of_step(&self.view, step).by_key.into_iter();
-        demands.find_map(|(key, demand)| self.lost_of(key, |stream, lost| self.needs(stream, &demand, lost)))
+        demands.find_map(|(key, demand)| self.lost_of(&key, |stream, lost| self.needs(stream, &demand, lost)))
     }
 
     fn lost_of(

@@ -1,11 +1,15 @@
 //! The messages that a shard has posted to other shards and that are not yet acknowledged.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rivermark_commands::command::{IfExists, MessageId, Move, MoveKind, Reservation, ShardPair};
+use rivermark_commands::command::{
+    GroupRef, IfExists, MessageId, Move, MoveKind, QueueCommand, Reservation, ShardPair,
+};
 use rivermark_types::limits::SHARD_PAIR_BYTES_MAX;
+use rivermark_types::{GroupName, StreamKey};
 
 use crate::sizes;
 use crate::stream::Stream;
@@ -42,6 +46,17 @@ impl LeavingStream {
 }
 
 impl OutboxMessage {
+    /// The command, if the message carries a letter. No router delivers such a message.
+    pub fn letter(&self) -> Option<QueueCommand> {
+        if let Self::Part(part) = self { QueueCommand::unpack_letter(part) } else { None }
+    }
+
+    /// The group that owes this message to its dead-letter stream.
+    fn debtor(&self) -> Option<(StreamKey, GroupName)> {
+        let QueueCommand::AddLetter { source, .. } = self.letter()? else { return None };
+        Some((source.key.detached(), source.group.detached()))
+    }
+
     /// The bytes that count against [`SHARD_PAIR_BYTES_MAX`].
     fn part_bytes(&self) -> usize {
         if let Self::Part(part) = self { part.len() } else { 0 }
@@ -62,6 +77,8 @@ impl OutboxMessage {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Outbox {
     queues: BTreeMap<ShardPair, Queue>,
+    /// How many letters each group has here.
+    owed: BTreeMap<(StreamKey, GroupName), u64>,
     memory_bytes: usize,
 }
 
@@ -78,7 +95,7 @@ impl Outbox {
     /// An empty outbox that continues with these numbers.
     pub fn continuing(next: Vec<MessageId>) -> Self {
         let shard_pair = |next: MessageId| (next.shard_pair, Queue { next: next.number, ..Queue::default() });
-        Self { queues: next.into_iter().map(shard_pair).collect(), memory_bytes: 0 }
+        Self { queues: next.into_iter().map(shard_pair).collect(), ..Self::default() }
     }
 
     /// The id of the next message of each shard pair.
@@ -114,6 +131,9 @@ impl Outbox {
         queue.bytes += message.part_bytes();
         queue.undecided.extend(matches!(message, OutboxMessage::Move(_)).then_some(id.number));
         self.memory_bytes += message.memory_bytes();
+        if let Some(group) = message.debtor() {
+            *self.owed.entry(group).or_default() += 1;
+        }
         queue.messages.insert(id.number, message).is_none()
     }
 
@@ -127,7 +147,17 @@ impl Outbox {
         queue.bytes -= message.part_bytes();
         queue.undecided.remove(&id.number);
         self.memory_bytes -= message.memory_bytes();
+        if let Some(Entry::Occupied(mut owed)) = message.debtor().map(|group| self.owed.entry(group)) {
+            *owed.get_mut() -= 1;
+            if *owed.get() == 0 {
+                owed.remove();
+            }
+        }
         Some(message)
+    }
+
+    pub fn owed_by(&self, group: &GroupRef) -> u64 {
+        self.owed.get(&(group.key.clone(), group.group.clone())).copied().unwrap_or(0)
     }
 
     pub fn first_undecided(&self, shard_pair: ShardPair) -> Option<u64> {

@@ -6,16 +6,18 @@ use rivermark_commands::query::Query;
 use rivermark_commands::{BlobResult, Blobs, Tally};
 use rivermark_types::{StreamKey, UnixMillis};
 
-use super::{dump, keys, xinfo, xpending, xrange, xrangebyscore, xread};
+use super::{dump, keys, policy, xinfo, xpending, xrange, xrangebyscore, xread};
 use crate::commands::integer;
 use crate::keyspace::Keyspace;
 use crate::outbox::CrossShardState;
+use crate::queues::QueueState;
 use crate::stream::Stream;
 
 /// The shard at one moment. Keys whose deadline has been reached are missing.
 pub(crate) struct View<'a> {
     pub keyspace: &'a Keyspace,
     pub cross_shard: &'a CrossShardState,
+    pub queues: &'a QueueState,
     pub settings: &'a Settings,
     pub blobs: &'a dyn Blobs,
     pub now: UnixMillis,
@@ -50,6 +52,8 @@ pub(crate) fn answer(view: &View<'_>, query: &Query) -> BlobResult<Outcome> {
     Ok(match query {
         Query::XLen(key) => integer(view.get(key).map_or(0, Stream::length)),
         Query::XRange(arguments) => xrange::answer(view, arguments)?,
+        Query::XRangeDelayed(arguments) => xrange::delayed(view, arguments),
+        Query::XInfoPolicy(key, group) => policy::answer(view, key, group.as_ref()),
         Query::XRangeByScore(arguments) => xrangebyscore::answer(view, arguments)?,
         Query::XRead(arguments) => xread::answer(view, arguments)?,
         Query::XPendingSummary(arguments) => xpending::summary(view, arguments),

@@ -3,6 +3,7 @@
 mod answer;
 mod dump;
 mod keys;
+mod policy;
 mod xinfo;
 mod xpending;
 mod xrange;

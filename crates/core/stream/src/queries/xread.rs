@@ -20,6 +20,9 @@ pub(super) fn answer(view: &View<'_>, query: &XRead) -> BlobResult<Outcome> {
         let after = resolve(stream, *from);
         read.resolved.push(after);
         let Some((stream, start)) = stream.zip(after.successor()) else { continue };
+        if let Some(first) = first_after_gap(stream, *from) {
+            return Ok(Outcome::Rejected(Rejection::Trimmed(after, first)));
+        }
         if stream.last_id < start {
             continue;
         }
@@ -29,6 +32,14 @@ pub(super) fn answer(view: &View<'_>, query: &XRead) -> BlobResult<Outcome> {
         }
     }
     Ok(Outcome::Streams(read))
+}
+
+/// With GAP-ERROR: the lowest id that the stream may still return, if a reader has missed trimmed entries before it.
+fn first_after_gap(stream: &Stream, from: ReadFrom) -> Option<EntryId> {
+    let head = &stream.policy.as_ref().filter(|state| state.head.options.gap_error)?.head;
+    let ReadFrom::After(after) = from else { return None };
+    let first = stream.entries.blocks.first_live().or(stream.last_id.successor())?;
+    (after != EntryId::MIN && after < head.trimmed_id && after.successor()? < first).then_some(first)
 }
 
 fn entries_from(

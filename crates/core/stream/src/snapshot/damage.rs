@@ -59,6 +59,7 @@ fn steps() -> Vec<Command> {
         claim_min_idle_ms: None,
         acknowledgement: Acknowledgement::Explicit,
         streams: vec![(key(0), GroupReadFrom::New)],
+        connection: None,
     }));
     let ids = vec![EntryId::new(10, 1)];
     steps.push(Command::XNack(XNack {

@@ -4,15 +4,16 @@
 //! not include the stream's name, version or deadline, which belong to the key that it is restored to.
 
 use bytes::Bytes;
-use rivermark_commands::codec::{DecodeError, Reader};
+use rivermark_commands::codec::{DecodeError, Reader, WireValue};
 use rivermark_commands::varint::put_varint;
 use rivermark_commands::{BlobResult, Blobs};
 use rivermark_types::{DatabaseIndex, StreamKey};
 
 use super::error::RestoreError;
+use super::record::tag;
 use super::restore::frame;
 use super::stream_records::whole_records;
-use super::stream_restore::StreamRestore;
+use super::stream_restore::{ExtendedGroup, StreamRestore};
 use crate::digest::Digest;
 use crate::sizes;
 use crate::stream::Stream;
@@ -67,7 +68,7 @@ pub(crate) fn undump(payload: &Bytes, context: &BlobContext<'_>) -> Result<Strea
         let mut reader = Reader::new(&record);
         let kind = reader.byte()?;
         let first = at == HEAD.len();
-        if first != (kind == super::record::tag::STREAM) {
+        if first != (kind == tag::STREAM) {
             return Err(RestoreError::Contradiction("not exactly one stream"));
         }
         restore.take(kind, &mut reader, context)?;
@@ -75,6 +76,38 @@ pub(crate) fn undump(payload: &Bytes, context: &BlobContext<'_>) -> Result<Strea
         at += end;
     }
     restore.close()?.map(|(_, stream)| stream).ok_or(RestoreError::Incomplete)
+}
+
+/// Whether only a cluster with `versions::QUEUES` can restore a payload.
+pub fn dump_needs_queues(payload: &Bytes) -> bool {
+    records_need_queues(&records_of(payload))
+}
+
+/// The same for records with their lengths, as a backup has them.
+pub fn records_need_queues(records: &Bytes) -> bool {
+    each_record(records).any(|record| record.first().is_some_and(|kind| *kind >= tag::GROUP_EXTENDED))
+}
+
+/// The dead-letter streams that the groups in a payload would write to.
+pub fn dead_letters_in_dump(payload: &Bytes) -> Vec<Bytes> {
+    let of_record = |record: Bytes| {
+        let mut reader = Reader::new(&record);
+        reader.byte().ok().filter(|kind| *kind == tag::GROUP_EXTENDED)?;
+        let (_, (_, policy)) = ExtendedGroup::decode(&mut reader).ok()?;
+        policy?.options.dead_letter
+    };
+    each_record(&records_of(payload)).filter_map(of_record).collect()
+}
+
+/// Empty if the payload is no dump. Its hash is not checked.
+fn records_of(payload: &Bytes) -> Bytes {
+    let records = payload.strip_prefix(&HEAD).and_then(<[u8]>::split_last_chunk::<HASH_BYTES>);
+    records.map_or_else(Bytes::new, |(records, _)| payload.slice_ref(records))
+}
+
+fn each_record(records: &Bytes) -> impl Iterator<Item = Bytes> {
+    let mut reader = Reader::new(records);
+    std::iter::from_fn(move || reader.bytes().ok())
 }
 
 fn hash(bytes: &[u8]) -> [u8; HASH_BYTES] {

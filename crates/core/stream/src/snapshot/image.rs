@@ -14,6 +14,7 @@ use crate::digest::Digest;
 use crate::machine::Machine;
 use crate::outbox::CrossShardState;
 use crate::outbox::records::cross_shard_records;
+use crate::queues::QueueState;
 use crate::session::Sessions;
 use crate::stream::Stream;
 use crate::version::Version;
@@ -25,6 +26,7 @@ pub struct Snapshot {
     pub(crate) streams: ChunkMap<StreamKey, Arc<Stream>>,
     sessions: Sessions,
     cross_shard: CrossShardState,
+    queues: QueueState,
     bounds: Bounds,
     version: Version,
     last_blob: BlobId,
@@ -42,6 +44,7 @@ impl Machine {
             streams: self.keyspace.streams().clone(),
             sessions: self.sessions.clone(),
             cross_shard: self.cross_shard.clone(),
+            queues: self.queues.clone(),
             bounds: self.bounds.clone(),
             version: self.version,
             last_blob: self.last_shared_blob(),
@@ -103,6 +106,7 @@ impl Snapshot {
                     .then(|| Record::of(tag::CLUSTER_VERSION, &self.version.0)),
             )
             .chain(needs_history.then(|| Record::of(tag::HISTORY, &history)))
+            .chain((self.queues != QueueState::default()).then(|| Record::of(tag::QUEUES, &self.queues)))
             .chain(streams)
             .chain(sessions)
             .chain(cross_shard_records(&self.cross_shard, self.version))

@@ -1,6 +1,6 @@
 //! The records of a snapshot. Each is preceded by its length, and its first byte is its tag.
 //!
-//! A record is followed by the records of everything that belongs to it: a stream by its idempotent ids, its
+//! A record is followed by the records of everything that belongs to it: a stream by its idempotent ids, its policy, its delayed entries, its
 //! blocks in order (with history: its sections and its tail) and its groups; a group by its consumers and its pending entries; a session by the
 //! outcomes it remembers.
 
@@ -18,7 +18,7 @@ use crate::stream::block::Block;
 use crate::stream::consumer::{Consumer, ConsumerId};
 use crate::stream::group::Group;
 use crate::stream::idempotence::Idempotence;
-use crate::stream::pending::PendingRecord;
+use crate::stream::pending::{Owner, PendingRecord};
 use crate::stream::row::Row;
 use crate::stream::section::Summary;
 
@@ -59,6 +59,15 @@ pub(crate) mod tag {
     pub const HISTORY: u8 = 27;
     pub const SECTION: u8 = 28;
     pub const TAIL: u8 = 29;
+    // The tags from here on need `versions::QUEUES`.
+    pub const GROUP_EXTENDED: u8 = 30;
+    pub const PENDING_EXTENDED: u8 = 31;
+    pub const WAITING: u8 = 32;
+    pub const STREAM_POLICY: u8 = 33;
+    pub const DELAYED: u8 = 34;
+    pub const DELAYED_PAIR: u8 = 35;
+    pub const SUSPENDED: u8 = 36;
+    pub const QUEUES: u8 = 37;
 }
 
 /// One record, borrowed from the state that it describes.
@@ -67,8 +76,8 @@ pub(crate) enum Record<'a> {
     Settings(&'a Settings),
     Stream(&'a StreamKey, &'a Stream),
     Idempotence(&'a Idempotence),
-    /// A producer, its id for the entry, and the entry.
-    Pair(&'a Bytes, &'a Bytes, EntryId),
+    /// A pair, and the real id of its entry if that is delayed.
+    Pair(PairItem, Option<EntryId>),
     Block(Arc<Block>),
     /// The key of a section among those of its stream, and its summary.
     Section(EntryId, &'a Summary),
@@ -77,7 +86,7 @@ pub(crate) enum Record<'a> {
     Consumer(ConsumerId, &'a Consumer),
     /// An entry that a consumer has pending.
     Pending(EntryId, ConsumerId, &'a PendingRecord),
-    /// A pending entry that XNACK released. These records are in the order of release.
+    /// A pending entry without a consumer. These records are in the order of claiming.
     Unowned(EntryId, &'a PendingRecord),
     Session(SessionId, &'a Session),
     Outcome(&'a Outcome),
@@ -240,25 +249,28 @@ impl Record<'_> {
                 summary.encode(out);
             }
             Self::Tail(row) => put(out, tag::TAIL, *row),
-            Self::Group(name, group) => put(out, tag::GROUP, &group_head(name, group)),
+            Self::Group(name, group) => encode_group(name, group, out),
             Self::Consumer(id, consumer) => put(out, tag::CONSUMER, &consumer_head(*id, consumer)),
             Self::Settings(settings) => {
                 let Settings { idempotent_s, idempotent_pairs_max, .. } = **settings;
                 put(out, tag::SETTINGS, &SettingsTail { idempotent_s, idempotent_pairs_max });
             }
             Self::Idempotence(idempotence) => put(out, tag::IDEMPOTENCE, &idempotence_head(idempotence)),
-            Self::Pair(producer, id, entry) => {
-                put(
-                    out,
-                    tag::PAIR,
-                    &PairItem { producer: Bytes::clone(producer), id: Bytes::clone(id), entry: *entry },
-                );
+            Self::Pair(pair, delayed) => {
+                put(out, if delayed.is_some() { tag::DELAYED_PAIR } else { tag::PAIR }, pair);
+                delayed.inspect(|entry| entry.encode(out));
             }
             Self::Pending(id, consumer, record) => {
-                put(out, tag::PENDING, &pending_item(*id, *consumer, record))
+                let tag = if record.connection.is_some() { tag::PENDING_EXTENDED } else { tag::PENDING };
+                put(out, tag, &pending_item(*id, *consumer, record));
+                record.connection.inspect(|connection| connection.get().encode(out));
             }
             Self::Unowned(id, record) => {
-                put(out, tag::UNOWNED, &UnownedItem { id: *id, delivery_count: record.delivery_count });
+                let item = UnownedItem { id: *id, delivery_count: record.delivery_count };
+                match record.owner {
+                    Owner::Waiting { until } => put(out, tag::WAITING, &(item, until)),
+                    _ => put(out, tag::UNOWNED, &item),
+                }
             }
             Self::Session(id, session) => {
                 put(
@@ -286,12 +298,15 @@ fn stream_head(key: &StreamKey, stream: &Stream) -> StreamHead {
     }
 }
 
-fn group_head(name: &GroupName, group: &Group) -> GroupHead {
-    GroupHead {
-        name: name.clone(),
-        last_id: group.last_id,
-        entries_read: group.entries_read,
-        next_consumer: group.consumers.next(),
+fn encode_group(name: &GroupName, group: &Group, out: &mut Vec<u8>) {
+    let is_extended = group.counts.is_some() || group.policy.is_some();
+    out.push(if is_extended { tag::GROUP_EXTENDED } else { tag::GROUP });
+    let Group { last_id, entries_read, .. } = *group;
+    GroupHead { name: name.clone(), last_id, entries_read, next_consumer: group.consumers.next() }
+        .encode(out);
+    if is_extended {
+        group.counts.encode(out);
+        group.policy.encode(out);
     }
 }
 

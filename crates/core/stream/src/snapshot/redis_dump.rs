@@ -113,16 +113,17 @@ fn take_group(restore: &mut StreamRestore, group: &Group<'_>) -> Result<(), Rest
         })?;
     }
     for pending in &group.pending {
-        restore.take_pending(&PendingItem {
+        let item = PendingItem {
             id: pending.id,
             consumer: pending.consumer as u64,
             delivery_time: pending.delivery_time,
             delivery_count: pending.delivery_count.min(DELIVERY_COUNT_MAX),
-        })?;
+        };
+        restore.take_pending(&item, None)?;
     }
     group.released.iter().try_for_each(|released| {
         let delivery_count = released.delivery_count.min(DELIVERY_COUNT_MAX);
-        restore.take_unowned(&UnownedItem { id: released.id, delivery_count })
+        restore.take_unowned(&UnownedItem { id: released.id, delivery_count }, None)
     })
 }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rivermark_commands::codec::{DecodeError, Reader, WireValue};
 use rivermark_commands::outcome::Outcome;
 use rivermark_commands::varint::take_varint;
-use rivermark_types::{BlobId, EntryId, SessionId};
+use rivermark_types::{BlobId, EntryId, SessionId, UnixMillis};
 
 use super::error::RestoreError;
 use super::record::{End, HistoryHead, MAGIC, SessionHead, SettingsTail, Start, VERSION, tag};
@@ -16,6 +16,7 @@ use crate::digest::Digest;
 use crate::keyspace::Keyspace;
 use crate::machine::Machine;
 use crate::outbox::records::CrossShardRestore;
+use crate::queues::QueueState;
 use crate::session::{Session, Sessions};
 use crate::stream::blob::BlobContext;
 use crate::stream::row::Row;
@@ -31,6 +32,7 @@ pub struct SnapshotRestore {
     keyspace: Keyspace,
     sessions: Sessions,
     cross_shard: CrossShardRestore,
+    queues: QueueState,
     bounds: Bounds,
     version: Version,
     last_blob: BlobId,
@@ -70,12 +72,13 @@ impl SnapshotRestore {
     pub fn finish(self) -> Result<Machine, RestoreError> {
         match self.start {
             Some(start) if self.ended && self.waiting.is_empty() => {
-                let Self { keyspace, sessions, cross_shard, bounds, version, last_blob, .. } = self;
+                let Self { keyspace, sessions, cross_shard, queues, bounds, version, last_blob, .. } = self;
                 let Start { settings, last_stamp, .. } = start;
                 Ok(Machine {
                     keyspace,
                     sessions,
                     cross_shard: cross_shard.finish()?,
+                    queues,
                     bounds,
                     version,
                     last_stamp,
@@ -106,6 +109,11 @@ impl SnapshotRestore {
             tag::START => self.take_start(&mut reader)?,
             tag::SETTINGS => self.take_settings(&SettingsTail::decode(&mut reader)?)?,
             tag::BOUNDS => self.bounds = Bounds::decode(&mut reader)?,
+            tag::QUEUES => self.queues = QueueState::decode(&mut reader)?,
+            tag::SUSPENDED => {
+                let since = UnixMillis::decode(&mut reader)?;
+                self.stream.stream()?.change_policy(|state| state.suspended_since = Some(since));
+            }
             tag::CLUSTER_VERSION => self.version = Version(u32::decode(&mut reader)?),
             tag::HISTORY | tag::SECTION | tag::TAIL => self.take_history(kind, &mut reader)?,
             tag::BLOCK if self.version.has_history() => {
@@ -158,11 +166,12 @@ impl SnapshotRestore {
             _ if !has_history => false,
             tag::SECTION => {
                 let (key, summary) = (EntryId::decode(reader)?, Summary::decode(reader)?);
-                summary.section.id() <= self.last_blob && self.stream.blocks()?.restore_section(key, summary)
+                summary.section.id() <= self.last_blob
+                    && self.stream.stream()?.entries.blocks.restore_section(key, summary)
             }
             _ => {
                 let tail = Row::decode(reader)?;
-                tail.block.id() <= self.last_blob && self.stream.blocks()?.restore_tail(tail)
+                tail.block.id() <= self.last_blob && self.stream.stream()?.entries.blocks.restore_tail(tail)
             }
         };
         is_valid.then_some(()).ok_or(RestoreError::Contradiction("a blob out of place"))

@@ -3,8 +3,9 @@
 use rivermark_commands::{BlobResult, Blobs, NoBlobs};
 use rivermark_types::StreamKey;
 
-use super::record::Record;
+use super::record::{PairItem, Record, tag};
 use crate::stream::Stream;
+use crate::stream::policy::PolicyHead;
 use crate::version::Version;
 
 /// The records of a stream with all its entries.
@@ -23,10 +24,12 @@ pub(crate) fn snapshot_records<'a>(
     stream: &'a Stream,
     version: Version,
 ) -> Box<dyn Iterator<Item = Record<'a>> + 'a> {
+    let suspended_since = stream.policy.as_ref().and_then(|state| state.suspended_since);
+    let suspension = suspended_since.map(|since| Record::of(tag::SUSPENDED, &since));
     if !version.has_history() {
+        let records = whole_records(key, stream, &NoBlobs);
         return Box::new(
-            whole_records(key, stream, &NoBlobs)
-                .map(|record| record.expect("nothing is cold without history")),
+            records.map(|record| record.expect("nothing is cold without history")).chain(suspension),
         );
     }
     let blocks = &stream.entries.blocks;
@@ -35,17 +38,25 @@ pub(crate) fn snapshot_records<'a>(
         head_records(key, stream)
             .chain(sections)
             .chain(blocks.tail().map(Record::Tail))
-            .chain(group_records(stream)),
+            .chain(group_records(stream))
+            .chain(suspension),
     )
 }
 
 /// The records before the entries.
 pub(crate) fn head_records<'a>(key: &'a StreamKey, stream: &'a Stream) -> impl Iterator<Item = Record<'a>> {
     let idempotence = stream.idempotence.iter().flat_map(|idempotence| {
-        let pairs = idempotence.pairs().map(|(producer, id, entry)| Record::Pair(producer, id, entry));
+        let pairs = idempotence.pairs().map(|(producer, id, entry)| {
+            let pair = PairItem { producer: producer.clone(), id: id.clone(), entry };
+            Record::Pair(pair, idempotence.delayed_entry(producer, id))
+        });
         std::iter::once(Record::Idempotence(idempotence)).chain(pairs)
     });
-    std::iter::once(Record::Stream(key, stream)).chain(idempotence)
+    let policy = stream.policy.iter().flat_map(|state| {
+        let head = (state.head != PolicyHead::default()).then(|| Record::of(tag::STREAM_POLICY, &state.head));
+        head.into_iter().chain(state.delayed().iter().map(|entry| Record::of(tag::DELAYED, entry)))
+    });
+    std::iter::once(Record::Stream(key, stream)).chain(idempotence).chain(policy)
 }
 
 /// The records after the entries.

@@ -1,10 +1,12 @@
 //! Restores one stream from its records, which come from a snapshot or a dump.
 
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use rivermark_commands::Fields;
 use rivermark_commands::codec::{DecodeError, Reader, WireValue};
-use rivermark_types::{EntryId, GroupName, StreamKey};
+use rivermark_types::{EntryId, GroupName, StreamKey, UnixMillis};
 
 use super::error::RestoreError;
 use super::record::{
@@ -14,12 +16,17 @@ use crate::chunk_map::ChunkMap;
 use crate::stream::Stream;
 use crate::stream::blob::BlobContext;
 use crate::stream::block::Block;
-use crate::stream::blocks::Blocks;
 use crate::stream::consumer::{Consumer, ConsumerId};
-use crate::stream::group::{Group, Progress};
+use crate::stream::counts::GroupCounts;
+use crate::stream::group::{Group, Holder, Progress};
+use crate::stream::group_policy::GroupPolicyState;
+use crate::stream::policy::PolicyHead;
 
 /// No group ever has this many consumers. The limit keeps numbers from running out.
 const CONSUMER_NUMBERS_MAX: u64 = 1 << 48;
+
+/// The contents of a record with [`tag::GROUP_EXTENDED`].
+pub(super) type ExtendedGroup = (GroupHead, (Option<GroupCounts>, Option<Box<GroupPolicyState>>));
 
 /// The stream whose records are currently being read.
 #[derive(Debug, Default)]
@@ -56,12 +63,61 @@ impl StreamRestore {
             tag::BLOCK => self.take_block(Block::decode(reader)?, context),
             tag::GROUP => self.take_group(GroupHead::decode(reader)?),
             tag::CONSUMER => self.take_consumer(&ConsumerHead::decode(reader)?),
-            tag::PENDING => self.take_pending(&PendingItem::decode(reader)?),
-            tag::UNOWNED => self.take_unowned(&UnownedItem::decode(reader)?),
+            tag::PENDING => self.take_pending(&PendingItem::decode(reader)?, None),
+            tag::UNOWNED => self.take_unowned(&UnownedItem::decode(reader)?, None),
             tag::IDEMPOTENCE => self.take_idempotence(&IdempotenceHead::decode(reader)?),
             tag::PAIR => self.take_pair(&PairItem::decode(reader)?),
+            tag::PENDING_EXTENDED => {
+                let (item, connection) = WireValue::decode(reader)?;
+                self.take_pending(&item, NonZeroU64::new(connection))
+            }
+            tag::WAITING => {
+                let (item, until) = WireValue::decode(reader)?;
+                self.take_unowned(&item, Some(until))
+            }
+            tag::GROUP_EXTENDED => self.take_extended_group(reader),
+            tag::STREAM_POLICY => self.take_policy(&PolicyHead::decode(reader)?),
+            tag::DELAYED => self.take_delayed(&WireValue::decode(reader)?),
+            tag::DELAYED_PAIR => {
+                let (pair, entry) = WireValue::decode(reader)?;
+                self.take_pair(&pair)?;
+                self.stream()?.idempotence_mut().mark_delayed(&pair.producer, &pair.id, entry);
+                Ok(())
+            }
             tag => Err(DecodeError::UnknownTag { kind: "Record", tag }.into()),
         }
+    }
+
+    pub fn stream(&mut self) -> Result<&mut Stream, RestoreError> {
+        let stream = self.stream.as_mut().map(|(_, stream)| stream);
+        stream.ok_or(RestoreError::Contradiction("a record without its stream"))
+    }
+
+    fn take_policy(&mut self, head: &PolicyHead) -> Result<(), RestoreError> {
+        let head = PolicyHead { options: head.options.detached(), ..*head };
+        let is_first = self
+            .stream()?
+            .change_policy(|state| std::mem::replace(&mut state.head, head) == PolicyHead::default());
+        is_first.then_some(()).ok_or(RestoreError::Contradiction("duplicate policy"))
+    }
+
+    fn take_delayed(&mut self, (id, fields): &(EntryId, Fields)) -> Result<(), RestoreError> {
+        let is_new = self.stream()?.change_policy(|state| state.delay(*id, fields));
+        is_new.then_some(()).ok_or(RestoreError::Contradiction("duplicate delayed entry"))
+    }
+
+    fn take_extended_group(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
+        let (head, (counts, mut policy)): ExtendedGroup = WireValue::decode(reader)?;
+        self.take_group(head)?;
+        let (name, group) = self.group.as_mut().expect("it was just taken");
+        if let Some(policy) = &mut policy {
+            if policy.name != *name {
+                return Err(RestoreError::Contradiction("a policy of another group"));
+            }
+            (policy.name, policy.options) = (name.clone(), policy.options.detached());
+        }
+        (group.counts, group.policy) = (counts, policy);
+        Ok(())
     }
 
     pub fn version(&self) -> Option<u64> {
@@ -113,12 +169,6 @@ impl StreamRestore {
         Ok(())
     }
 
-    pub fn blocks(&mut self) -> Result<&mut Blocks, RestoreError> {
-        let (_, stream) =
-            self.stream.as_mut().ok_or(RestoreError::Contradiction("a blob without a stream"))?;
-        Ok(&mut stream.entries.blocks)
-    }
-
     pub fn take_group(&mut self, head: GroupHead) -> Result<(), RestoreError> {
         self.close_group()?;
         if self.stream.is_none() {
@@ -153,7 +203,11 @@ impl StreamRestore {
         Ok(())
     }
 
-    pub fn take_pending(&mut self, item: &PendingItem) -> Result<(), RestoreError> {
+    pub fn take_pending(
+        &mut self,
+        item: &PendingItem,
+        connection: Option<NonZeroU64>,
+    ) -> Result<(), RestoreError> {
         let (_, group) =
             self.group.as_mut().ok_or(RestoreError::Contradiction("a pending entry without a group"))?;
         let consumer = ConsumerId(item.consumer);
@@ -163,17 +217,24 @@ impl StreamRestore {
         if group.pending.get(item.id).is_some() {
             return Err(RestoreError::Contradiction("duplicate pending entry"));
         }
-        group.assign(item.id, consumer, item.delivery_time, item.delivery_count);
+        group.assign(item.id, Holder { consumer, connection }, item.delivery_time, item.delivery_count);
         Ok(())
     }
 
-    pub fn take_unowned(&mut self, item: &UnownedItem) -> Result<(), RestoreError> {
+    pub fn take_unowned(
+        &mut self,
+        item: &UnownedItem,
+        until: Option<UnixMillis>,
+    ) -> Result<(), RestoreError> {
         let (_, group) =
             self.group.as_mut().ok_or(RestoreError::Contradiction("a pending entry without a group"))?;
         if group.pending.get(item.id).is_some() {
             return Err(RestoreError::Contradiction("duplicate pending entry"));
         }
-        group.release(item.id, item.delivery_count);
+        match until {
+            Some(until) => group.postpone(item.id, item.delivery_count, until),
+            None => group.release(item.id, item.delivery_count),
+        }
         Ok(())
     }
 
@@ -205,9 +266,6 @@ impl StreamRestore {
         let Some((name, group)) = self.group.take() else { return Ok(()) };
         let (_, stream) =
             self.stream.as_mut().ok_or(RestoreError::Contradiction("a group without a stream"))?;
-        match stream.groups.insert(name, Arc::new(group)) {
-            None => Ok(()),
-            Some(_) => Err(RestoreError::Contradiction("duplicate group")),
-        }
+        stream.groups.insert(name, group).then_some(()).ok_or(RestoreError::Contradiction("duplicate group"))
     }
 }

@@ -3,10 +3,14 @@
 //! The bookkeeping of `entries_read` follows Redis 8. The number counts up as long as nothing after the
 //! cursor has been deleted, is recalculated where the counters allow it, and is unknown otherwise.
 
+use std::num::NonZeroU64;
+
 use rivermark_types::{EntryId, UnixMillis};
 
 use crate::sizes;
 use crate::stream::consumer::{ConsumerId, Consumers};
+use crate::stream::counts::GroupCounts;
+use crate::stream::group_policy::GroupPolicyState;
 use crate::stream::pending::{Owner, Pending, PendingRecord};
 
 #[derive(Clone, Debug)]
@@ -17,6 +21,16 @@ pub(crate) struct Group {
     pub entries_read: Option<u64>,
     pub pending: Pending,
     pub consumers: Consumers,
+    /// Kept from `versions::QUEUES` on.
+    pub counts: Option<GroupCounts>,
+    pub policy: Option<Box<GroupPolicyState>>,
+}
+
+/// A consumer that gets entries, and the connection on which it does.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Holder {
+    pub consumer: ConsumerId,
+    pub connection: Option<NonZeroU64>,
 }
 
 /// The values of a stream that the lag depends on, copied before the group is borrowed mutably.
@@ -31,7 +45,8 @@ pub(crate) struct Progress {
 
 impl Group {
     pub fn new(last_id: EntryId, entries_read: Option<u64>) -> Self {
-        Self { last_id, entries_read, pending: Pending::default(), consumers: Consumers::default() }
+        let (pending, consumers) = (Pending::default(), Consumers::default());
+        Self { last_id, entries_read, pending, consumers, counts: None, policy: None }
     }
 
     /// Moves the cursor to `id`, an entry that was just delivered.
@@ -62,26 +77,53 @@ impl Group {
     }
 
     /// Removes a pending entry from the group and from its consumer; false if it is not pending.
-    pub fn acknowledge(&mut self, id: EntryId) -> bool {
+    pub fn remove_pending(&mut self, id: EntryId) -> bool {
         let Some(record) = self.pending.remove(id) else { return false };
         self.take_from(record.consumer(), id);
         true
     }
 
+    /// [`Self::remove_pending`] for entries that are done. Returns how many were pending.
+    #[inline]
+    pub fn acknowledge(&mut self, ids: &[EntryId]) -> u64 {
+        let acked = ids.iter().filter(|id| self.remove_pending(**id)).count() as u64;
+        if let Some(counts) = &mut self.counts {
+            counts.acked = counts.acked.saturating_add(acked);
+        }
+        acked
+    }
+
+    /// [`Self::remove_pending`] for an entry that was removed before it was done.
+    pub fn lose(&mut self, id: EntryId) -> bool {
+        let was_pending = self.remove_pending(id);
+        if let Some(counts) = &mut self.counts {
+            counts.lost = counts.lost.saturating_add(was_pending.into());
+        }
+        was_pending
+    }
+
+    /// The connection to record with a delivery. Only a policy needs it.
+    pub fn connection_to_record(&self, connection: Option<u64>) -> Option<NonZeroU64> {
+        self.policy.as_ref().and(connection).and_then(NonZeroU64::new)
+    }
+
     /// Makes an entry pending for a consumer, and removes it from any other consumer.
-    pub fn assign(
-        &mut self,
-        id: EntryId,
-        consumer: ConsumerId,
-        delivery_time: UnixMillis,
-        delivery_count: u64,
-    ) {
-        let record = PendingRecord { owner: Owner::Consumer(consumer), delivery_time, delivery_count };
+    pub fn assign(&mut self, id: EntryId, holder: Holder, delivery_time: UnixMillis, delivery_count: u64) {
+        let Holder { consumer, connection } = holder;
+        let record =
+            PendingRecord { owner: Owner::Consumer(consumer), delivery_time, delivery_count, connection };
         let before = self.pending.insert(id, record).and_then(|before| before.consumer());
         if before != Some(consumer) {
             self.take_from(before, id);
             self.consumers.get_mut(consumer).pending.insert(id, ());
         }
+    }
+
+    /// Like [`Self::release`], but the entry waits until a time.
+    pub fn postpone(&mut self, id: EntryId, delivery_count: u64, until: UnixMillis) {
+        let before =
+            self.pending.insert(id, PendingRecord::unowned(Owner::Waiting { until }, delivery_count));
+        self.take_from(before.and_then(|before| before.consumer()), id);
     }
 
     /// Makes an entry pending without a consumer, as XNACK does, and removes it from its previous consumer.
@@ -102,7 +144,8 @@ impl Group {
     }
 
     pub fn memory_bytes(&self) -> usize {
-        sizes::GROUP + self.pending.memory_bytes() + self.consumers.memory_bytes()
+        let policy = self.policy.as_ref().map_or(0, |policy| policy.memory_bytes());
+        sizes::GROUP + self.pending.memory_bytes() + self.consumers.memory_bytes() + policy
     }
 }
 

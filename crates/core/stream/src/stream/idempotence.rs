@@ -4,6 +4,9 @@
 //! stamp), until the producer has too many newer ones, or until XCFGSET changes a limit. An id that is too
 //! old counts as forgotten at once, and is removed by the next command that looks.
 //!
+//! The id of a delayed entry is in the future, and would outlive or displace the others. So its pair is kept under an id
+//! from the time at which it was added.
+//!
 //! Invariant: `oldest` holds each producer with the lowest entry id of its pairs.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +41,8 @@ pub(crate) struct Idempotence {
 struct Producer {
     entries: BTreeMap<Bytes, EntryId>,
     ids: BTreeSet<(EntryId, Bytes)>,
+    /// The real ids of delayed entries.
+    delayed: BTreeMap<Bytes, EntryId>,
 }
 
 impl Idempotence {
@@ -54,7 +59,8 @@ impl Idempotence {
 
     /// The entry that a pair stands for. The caller must drop old pairs first.
     pub fn find(&self, pair: &IdempotentId) -> Option<EntryId> {
-        self.producers.get(&pair.producer)?.entries.get(&pair.id).copied()
+        let pairs = self.producers.get(&pair.producer)?;
+        pairs.entries.get(&pair.id).map(|entry| *pairs.delayed.get(&pair.id).unwrap_or(entry))
     }
 
     /// Remembers a new pair. If the producer then has too many, the pairs with the lowest entry ids are
@@ -65,6 +71,31 @@ impl Idempotence {
         while self.producers.get(&pair.producer).is_some_and(|one| one.ids.len() > pairs_max) {
             self.forget_first(&pair.producer);
         }
+    }
+
+    /// Like [`Self::insert`], for an entry that is delayed.
+    pub fn insert_delayed(
+        &mut self,
+        pair: &IdempotentId,
+        entry: EntryId,
+        now: UnixMillis,
+        settings: &Settings,
+    ) {
+        let newest = self.producers.get(&pair.producer).and_then(|pairs| pairs.ids.last()?.0.successor());
+        self.insert(pair, EntryId::new(now.get(), 0).max(newest.unwrap_or(EntryId::MIN)), settings);
+        self.mark_delayed(&pair.producer, &pair.id, entry);
+    }
+
+    /// Makes a known pair stand for a delayed entry.
+    pub fn mark_delayed(&mut self, producer: &Bytes, id: &Bytes, entry: EntryId) {
+        if let Some(Producer { entries, delayed, .. }) = self.producers.get_mut(producer).map(Arc::make_mut) {
+            delayed.extend(entries.get_key_value(id).map(|(id, _)| (id.clone(), entry)));
+        }
+    }
+
+    /// The delayed entry that a pair stands for.
+    pub fn delayed_entry(&self, producer: &Bytes, id: &Bytes) -> Option<EntryId> {
+        self.producers.get(producer)?.delayed.get(id).copied()
     }
 
     /// Adds a pair without checking limits; false if the producer already has this id.
@@ -155,6 +186,7 @@ impl Idempotence {
         let pairs = Arc::make_mut(producer);
         let Some((entry, id)) = pairs.ids.pop_first() else { return };
         pairs.entries.remove(&id);
+        pairs.delayed.remove(&id);
         self.bytes -= sizes::IDEMPOTENT_ID + id.len();
         self.oldest.remove(&(entry, name.clone()));
         match pairs.ids.first() {

@@ -1,8 +1,11 @@
 //! A group's pending entries (its PEL), ordered by id and also by when they may be claimed.
 //!
-//! Entries released by XNACK may be claimed first, in the order of their release, then all others, longest idle first.
+//! Entries released by XNACK may be claimed first, in the order of their release, then those that a policy has
+//! left waiting, then all others, longest idle first. Under a policy, these three are *ready*, *waiting* and *leased*.
 //! All changes of records go through [`Pending::insert`], [`Pending::insert_unowned`], [`Pending::update`] and
 //! [`Pending::remove`], which maintain both orders.
+
+use std::num::NonZeroU64;
 
 use rivermark_types::{EntryId, UnixMillis};
 
@@ -13,6 +16,8 @@ use crate::stream::consumer::ConsumerId;
 /// The greatest delivery count.
 pub(crate) const DELIVERY_COUNT_MAX: u64 = i64::MAX.cast_unsigned();
 
+/// The end of the wait of an entry that was given up, but cannot become a letter.
+pub(crate) const NEVER: UnixMillis = UnixMillis::new(u64::MAX);
 /// A pending entry counts as failed once it has been delivered this often.
 const FAILED_DELIVERIES: u64 = 5;
 
@@ -24,6 +29,10 @@ pub(crate) enum Owner {
     Released {
         sequence: u64,
     },
+    /// The entry is released at this time, if the group still has a policy.
+    Waiting {
+        until: UnixMillis,
+    },
 }
 
 /// An entry that was delivered and is not yet acknowledged.
@@ -33,12 +42,15 @@ pub(crate) struct PendingRecord {
     /// When the entry was last delivered; 0 if it was released by XNACK.
     pub delivery_time: UnixMillis,
     pub delivery_count: u64,
+    /// The client connection that got the entry, while it is open and the group has a policy.
+    pub connection: Option<NonZeroU64>,
 }
 
 /// A record's sort key in the order of claiming.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum ClaimKey {
     Unowned(u64, EntryId),
+    Waiting(UnixMillis, EntryId),
     Delivered(UnixMillis, EntryId),
 }
 
@@ -51,14 +63,23 @@ pub(crate) struct Pending {
     /// Derived from the records, so it is in no snapshot or digest.
     failed: ChunkMap<EntryId, ()>,
     unowned: u64,
+    waiting: u64,
     next_sequence: u64,
 }
 
 impl PendingRecord {
+    pub fn unowned(owner: Owner, delivery_count: u64) -> Self {
+        Self { owner, delivery_time: UnixMillis::default(), delivery_count, connection: None }
+    }
+
+    pub fn is_ready(&self) -> bool {
+        matches!(self.owner, Owner::Released { .. })
+    }
+
     pub fn consumer(&self) -> Option<ConsumerId> {
         match self.owner {
             Owner::Consumer(id) => Some(id),
-            Owner::Released { .. } => None,
+            Owner::Released { .. } | Owner::Waiting { .. } => None,
         }
     }
 
@@ -79,6 +100,7 @@ impl PendingRecord {
     fn claim_key(&self, id: EntryId) -> ClaimKey {
         match self.owner {
             Owner::Released { sequence } => ClaimKey::Unowned(sequence, id),
+            Owner::Waiting { until } => ClaimKey::Waiting(until, id),
             Owner::Consumer(_) => ClaimKey::Delivered(self.delivery_time, id),
         }
     }
@@ -87,7 +109,7 @@ impl PendingRecord {
 impl ClaimKey {
     fn id(self) -> EntryId {
         match self {
-            Self::Unowned(_, id) | Self::Delivered(_, id) => id,
+            Self::Unowned(_, id) | Self::Waiting(_, id) | Self::Delivered(_, id) => id,
         }
     }
 }
@@ -102,15 +124,40 @@ impl Pending {
         self.unowned
     }
 
+    pub fn owned(&self) -> u64 {
+        self.len() as u64 - self.unowned
+    }
+
+    pub fn waiting(&self) -> u64 {
+        self.waiting
+    }
+
+    pub fn ready(&self) -> u64 {
+        self.unowned - self.waiting
+    }
+
     pub fn failed(&self) -> &ChunkMap<EntryId, ()> {
         &self.failed
     }
 
     /// The earliest delivery time among the records that have a consumer.
     pub fn oldest_delivery(&self) -> Option<UnixMillis> {
+        self.first_owned().map(|(time, _)| time)
+    }
+
+    /// The entry that has been with its consumer for longest, and its delivery time.
+    pub fn first_owned(&self) -> Option<(UnixMillis, EntryId)> {
+        match self.by_claim_order.above(&ClaimKey::Waiting(NEVER, EntryId::MAX))? {
+            (ClaimKey::Delivered(time, id), ()) => Some((*time, *id)),
+            _ => None,
+        }
+    }
+
+    /// The entry whose wait ends first, and when.
+    pub fn first_waiting(&self) -> Option<(UnixMillis, EntryId)> {
         match self.by_claim_order.above(&ClaimKey::Unowned(u64::MAX, EntryId::MAX))? {
-            (ClaimKey::Delivered(time, _), ()) => Some(*time),
-            (ClaimKey::Unowned(..), ()) => None,
+            (ClaimKey::Waiting(until, id), ()) => Some((*until, *id)),
+            _ => None,
         }
     }
 
@@ -124,7 +171,10 @@ impl Pending {
         if let Some(replaced) = &replaced {
             self.unindex(id, replaced);
         }
-        self.unowned += u64::from(record.consumer().is_none());
+        if record.consumer().is_none() {
+            self.unowned += 1;
+            self.waiting += u64::from(!record.is_ready());
+        }
         self.by_claim_order.insert(record.claim_key(id), ());
         if record.has_failed() {
             self.failed.insert(id, ());
@@ -136,7 +186,7 @@ impl Pending {
     pub fn insert_unowned(&mut self, id: EntryId, delivery_count: u64) -> Option<PendingRecord> {
         let owner = Owner::Released { sequence: self.next_sequence };
         self.next_sequence += 1;
-        self.insert(id, PendingRecord { owner, delivery_time: UnixMillis::default(), delivery_count })
+        self.insert(id, PendingRecord::unowned(owner, delivery_count))
     }
 
     /// Changes the record of `id`. Does nothing if the entry is not pending.
@@ -199,6 +249,7 @@ impl Pending {
             && issued
             && self.by_claim_order.len() == self.by_id.len()
             && unowned == self.unowned
+            && self.iter().filter(|(_, record)| record.is_ready()).count() as u64 == self.ready()
     }
 
     fn unindex(&mut self, id: EntryId, record: &PendingRecord) {
@@ -206,6 +257,9 @@ impl Pending {
         if record.has_failed() {
             self.failed.remove(&id);
         }
-        self.unowned -= u64::from(record.consumer().is_none());
+        if record.consumer().is_none() {
+            self.unowned -= 1;
+            self.waiting -= u64::from(!record.is_ready());
+        }
     }
 }

@@ -89,6 +89,7 @@ impl Trimmer<'_> {
                 && removed + live <= budget
                 && self.removes_all(stream, live, summary.last)
             {
+                stream.note_trimmed(summary.last_live);
                 stream.entries.blocks.remove_first_section();
                 removed += live;
                 continue;
@@ -100,18 +101,21 @@ impl Trimmer<'_> {
             }
             if self.removes_all(stream, live, row.last) {
                 stream.entries.remove_block(&row, self.context)?;
+                stream.note_trimmed(row.last_live);
                 removed += live;
                 continue;
             }
             if self.trim.precision == TrimPrecision::Exact {
-                let mut lengths = (0..=stream.length()).rev();
+                let (mut lengths, mut last) = ((0..=stream.length()).rev(), EntryId::MIN);
                 removed += u64::from(stream.entries.delete_from_block(row, self.context, |entry| {
                     if self.removes(entry.id, lengths.next().unwrap_or(0)) {
+                        last = entry.id;
                         Action::Delete
                     } else {
                         Action::Stop
                     }
                 })?);
+                stream.note_trimmed(last);
             }
             break;
         }
@@ -156,7 +160,7 @@ impl Trimmer<'_> {
                 break;
             }
             let (pending, length, mut gone) =
-                (referrers.pending_up_to(stream, last), stream.length(), Vec::new());
+                (referrers.pending_up_to(stream, last, usize::MAX), stream.length(), Vec::new());
             stream.entries.delete_from_block(row, context, |entry| {
                 let id = entry.id;
                 let is_referenced = || {
@@ -172,8 +176,9 @@ impl Trimmer<'_> {
                 }
             })?;
             for (id, group) in pending.iter().filter(|(id, _)| gone.binary_search(id).is_ok()) {
-                stream.group_mut(group).expect("a trim removes no group").acknowledge(*id);
+                stream.group_mut(group).expect("a trim removes no group").lose(*id);
             }
+            stream.note_trimmed(gone.last().copied().unwrap_or(EntryId::MIN));
             removed += gone.len() as u64;
             from = last.successor().filter(|_| removes_block);
         }
@@ -197,23 +202,30 @@ pub(crate) fn removed_max(trim: &Trim, settings: &Settings) -> u64 {
 
 /// The pending entries of all groups, merged in id order. Looking up each entry in each group would cost entries ×
 /// groups.
-struct Referrers {
+pub(crate) struct Referrers {
     lowest_cursor: EntryId,
     /// The next pending entry of each group that has one.
     next: BTreeSet<(EntryId, GroupName)>,
 }
 
 impl Referrers {
-    fn of(stream: &Stream, from: EntryId) -> Self {
+    pub fn of(stream: &Stream, from: EntryId) -> Self {
         let with_pending = stream.groups.iter().filter(|(_, group)| group.pending.len() > 0);
         let next = with_pending.filter_map(|(name, group)| Some((next_pending(group, from)?, name.clone())));
         Self { lowest_cursor: lowest_cursor(stream), next: next.collect() }
     }
 
-    /// Removes and returns the pending entries up to an id.
-    fn pending_up_to(&mut self, stream: &Stream, last: EntryId) -> Vec<(EntryId, GroupName)> {
-        let mut pending = Vec::new();
-        while self.next.first().is_some_and(|(id, _)| *id <= last) {
+    /// Removes and returns the pending entries up to an id. After `count_max`, it only completes those of the same id.
+    pub fn pending_up_to(
+        &mut self,
+        stream: &Stream,
+        last: EntryId,
+        count_max: usize,
+    ) -> Vec<(EntryId, GroupName)> {
+        let mut pending: Vec<(EntryId, GroupName)> = Vec::new();
+        while let Some((id, _)) = self.next.first().filter(|(id, _)| *id <= last)
+            && (pending.len() < count_max || pending.last().is_some_and(|(previous, _)| previous == id))
+        {
             let (id, name) = self.next.pop_first().expect("there is a first");
             let next = id.successor().and_then(|from| next_pending(&stream.groups[&name], from));
             self.next.extend(next.map(|next| (next, name.clone())));

@@ -111,6 +111,7 @@ fn a_claim_that_backdates_entries_has_an_effect() {
             force: Force::No,
             reply: ClaimReply::Ids,
             last_id: None,
+            connection: None,
         })
     };
     assert_eq!(apply(&mut machine, 130, &[claim(DeliveryTime::Now)]).effects, []);

@@ -219,6 +219,7 @@ fn a_missing_blob_never_becomes_an_outcome() {
             start: id(0),
             count: 1,
             reply: ClaimReply::Ids,
+            connection: None,
         }),
         reading(xrange(1, 1)),
         reading(by_score(None)),

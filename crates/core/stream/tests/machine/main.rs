@@ -77,6 +77,7 @@ fn xreadgroup(name: &'static str, count: u64) -> Command {
         claim_min_idle_ms: None,
         acknowledgement: Acknowledgement::Explicit,
         streams: vec![(key(name), GroupReadFrom::New)],
+        connection: None,
     })
 }
 

@@ -86,7 +86,14 @@ fn deliveries_after_the_first_are_counted() {
     let mut machine = machine();
     let Command::XReadGroup(read) = xreadgroup("s", 9) else { unreachable!() };
     let target = ConsumerRef { key: key("s"), group: group("g"), consumer: read.consumer.clone() };
-    let claim = |reply| XAutoClaim { target: target.clone(), min_idle_ms: 0, start: id(0), count: 9, reply };
+    let claim = |reply| XAutoClaim {
+        target: target.clone(),
+        min_idle_ms: 0,
+        start: id(0),
+        count: 9,
+        reply,
+        connection: None,
+    };
     let history = vec![(key("s"), GroupReadFrom::Pending(id(0)))];
     for (command, redelivered) in [
         (xreadgroup("s", 9), 0),

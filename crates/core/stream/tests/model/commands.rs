@@ -183,6 +183,7 @@ fn xreadgroup() -> impl Strategy<Value = Command> {
                 claim_min_idle_ms,
                 acknowledgement,
                 streams,
+                connection: None,
             })
         },
     )
@@ -207,6 +208,7 @@ fn xclaim() -> impl Strategy<Value = Command> {
                 force,
                 reply,
                 last_id,
+                connection: None,
             })
         },
     )
@@ -255,7 +257,7 @@ pub fn command() -> impl Strategy<Value = Command> {
     );
     let autoclaim = (consumer_ref(), 0u64..4, id(), 1u64..4, reply()).prop_map(
         |(target, min_idle_ms, start, count, reply)| {
-            Command::XAutoClaim(XAutoClaim { target, min_idle_ms, start, count, reply })
+            Command::XAutoClaim(XAutoClaim { target, min_idle_ms, start, count, reply, connection: None })
         },
     );
     prop_oneof![

@@ -9,6 +9,7 @@ use rivermark_types::limits::TRANSACTION_BYTES_MAX;
 use rivermark_types::{DatabaseIndex, StreamKey};
 
 use crate::clients::access::{Account, Accounts, Context, UsersKnown};
+use crate::clients::consumers::Consumers;
 use crate::clients::monitors::MonitorHandle;
 use crate::clients::sentinel::Subscriber;
 
@@ -31,6 +32,8 @@ pub struct ConnectionState {
     pub monitor: Option<MonitorHandle>,
     /// Set while the connection has subscriptions.
     pub subscriber: Option<Box<Subscriber>>,
+    /// Set once the connection has read for a group.
+    pub consumers: Option<Box<Consumers>>,
     /// Whether the last command was a CLIENT CACHING YES, which is always refused.
     pub asked_to_cache: bool,
     /// CLIENT REPLY.
@@ -102,6 +105,7 @@ impl ConnectionState {
             watches: Vec::new(),
             monitor: None,
             subscriber: None,
+            consumers: None,
             asked_to_cache: false,
             replies: Replies::On,
             quit: false,
@@ -110,7 +114,7 @@ impl ConnectionState {
 
     /// RESET: restores the state of a new connection.
     pub fn reset(&mut self, accounts: &Accounts, users: UsersKnown) {
-        *self = Self::new(accounts, users);
+        *self = Self { consumers: self.consumers.take(), ..Self::new(accounts, users) };
     }
 
     /// Whether the connection may run commands: after a login, or while `default` needs none.

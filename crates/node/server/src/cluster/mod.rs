@@ -3,6 +3,7 @@
 pub(crate) mod external;
 pub(crate) mod handle;
 pub(crate) mod outbox;
+pub(crate) mod policies;
 pub(crate) mod reply;
 pub(crate) mod settings;
 pub(crate) mod shards;

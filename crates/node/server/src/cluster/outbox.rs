@@ -1,6 +1,6 @@
 //! The outbox relay: delivers the outbox messages of the shards that this node leads to their receivers.
 //!
-//! Moves are relayed immediately. Transaction parts are left to the router that posted them, unless it is late.
+//! Moves and dead letters are relayed immediately. Transaction parts are left to the router that posted them, unless it is late.
 //! Receivers apply each message once, so it is harmless if the router or a former leader delivers the same one
 //! concurrently.
 
@@ -78,7 +78,8 @@ impl Schedule {
 
     fn take(&mut self, mut pending: Messages, is_late: impl Fn(&MessageId) -> bool) -> Messages {
         pending.retain(|(id, message)| {
-            (!matches!(message, OutboxMessage::Part(_)) || is_late(id)) && self.in_flight.insert(*id)
+            let has_router = || matches!(message, OutboxMessage::Part(_)) && message.letter().is_none();
+            !self.in_flight.contains(id) && (is_late(id) || !has_router()) && self.in_flight.insert(*id)
         });
         pending
     }

@@ -15,6 +15,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster::handle::ClusterHandle;
+use crate::cluster::policies;
 use crate::cluster::shards::Shards;
 
 const RECONCILE_INTERVAL: Duration = Duration::from_secs(1);
@@ -62,6 +63,7 @@ async fn reconcile_forever(cluster: &ClusterHandle, shards: &Shards) {
                 [
                     is_behind.then_some(Command::Version(version)),
                     settings,
+                    policies::cluster_info_for(machine, &topology),
                     slots.map(|slots| Command::Bound(Bound::Slots(slots))),
                 ]
             });
@@ -71,6 +73,7 @@ async fn reconcile_forever(cluster: &ClusterHandle, shards: &Shards) {
                     tracing::warn!(%shard, %error, "could not apply cluster settings to shard; will retry");
                 }
             }
+            policies::reconcile_suspensions(shards, &replica, &topology).await;
         }
     }
 }

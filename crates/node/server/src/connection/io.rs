@@ -38,12 +38,12 @@ impl Connection {
 
     /// Performs the I/O that the socket is ready for.
     pub(super) fn transfer(&mut self, ready: io::Result<Ready>) {
-        let Ok(ready) = ready else { return self.pipeline.observe(Event::End(CloseMode::Now)) };
+        let Ok(ready) = ready else { return self.pipeline.observe(self.socket_failed()) };
         if ready.is_writable() {
             self.pipeline.observe(Event::SocketWritable);
         }
         if ready.is_readable() {
-            let event = self.read().unwrap_or(Event::End(CloseMode::Now));
+            let event = self.read().unwrap_or_else(|_| self.socket_failed());
             self.pipeline.observe(event);
         }
     }
@@ -81,13 +81,19 @@ impl Connection {
         if self.client.is_blocked() { Event::End(CloseMode::Now) } else { Event::InputClosed }
     }
 
+    /// A client that dies with unread replies resets its connection instead of closing it.
+    fn socket_failed(&self) -> Event {
+        self.client.set_gone();
+        Event::End(CloseMode::Now)
+    }
+
     /// Writes as much as the socket accepts.
     pub(super) fn write(&mut self) {
         let written = self.push();
         self.count_output();
         self.shrink();
         match written {
-            Err(_) => self.pipeline.observe(Event::End(CloseMode::Now)),
+            Err(_) => self.pipeline.observe(self.socket_failed()),
             Ok(()) if self.work >= YIELD_BUDGET => {}
             Ok(()) if !self.is_written() => self.pipeline.observe(Event::SocketFull),
             Ok(()) => {}

@@ -190,7 +190,15 @@ fn group_conditions(shards: &Shards, read: &XReadGroup) -> Result<Vec<(ShardId, 
 fn group_wait(read: &XReadGroup, keys: Vec<StreamKey>) -> GroupWait {
     // MAXCOUNT limits what the reader takes, as COUNT does. No more than that may be reserved for it.
     let count = [read.count, read.budget.entries].into_iter().flatten().min();
-    GroupWait { group: read.group.clone(), keys, count, claim_min_idle_ms: read.claim_min_idle_ms }
+    let XReadGroup { claim_min_idle_ms, acknowledgement, .. } = *read;
+    GroupWait {
+        group: read.group.clone(),
+        keys,
+        count,
+        claim_min_idle_ms,
+        consumer: read.consumer.clone(),
+        acknowledgement,
+    }
 }
 
 /// The result of one wait.
@@ -346,6 +354,7 @@ mod tests {
             claim_min_idle_ms: Some(50),
             acknowledgement: Acknowledgement::Explicit,
             streams: vec![(StreamKey::new(DatabaseIndex::default(), text("k")), GroupReadFrom::New)],
+            connection: None,
         }
     }
 

@@ -194,7 +194,7 @@ async fn replicate(
 }
 
 /// The cluster's settings have been changed, so an error must not say that nothing was applied.
-fn as_partly_applied(error: ReplyError) -> ReplyError {
+pub(super) fn as_partly_applied(error: ReplyError) -> ReplyError {
     match error {
         ReplyError::PartlyApplied(_) => error,
         _ => partly_applied(&ApplyReport { applied: vec![ShardId::METADATA], ..ApplyReport::default() }),

@@ -23,8 +23,9 @@ use crate::clients::connection_state::{ConnectionState, Queue};
 use crate::cluster::external::translate_redirect;
 use crate::cluster::handle::ClusterHandle;
 use crate::cluster::reply::{Shape, redirected, unroutable};
-use crate::execute::restore::convert_restore_payload;
-use crate::execute::task::{DispatchedRequest, Next, ReplyContext, Task};
+use crate::execute::queue::close_wait::Marker;
+use crate::execute::queue::needs_queues;
+use crate::execute::task::{DispatchedRequest, Next, ReplyContext, Task, complete};
 use crate::execute::{connection, debug, pubsub, transaction};
 use crate::node::Node;
 use crate::telemetry::Telemetry;
@@ -155,13 +156,14 @@ fn plan(
     spec: &'static CommandSpec,
     request: &Request,
 ) -> Result<(Shape, Next), ReplyError> {
-    let parsed = spec.parse(request, state.database)?;
+    let mut parsed = spec.parse(request, state.database)?;
     redirect(node, topology, client, spec, request)?;
+    complete(&mut parsed, Marker { node, state, client, version: topology.version() })?;
     let permit = || Permit::new(&state.account, spec, request, state.database);
     let next = match parsed {
         Parsed::Reply(_) if state.is_resp2_subscriber() => Next::Reply(pubsub::pong(request)),
         Parsed::Reply(frame) => Next::Reply(frame),
-        Parsed::Command(command) => route_command(&node.cluster, convert_restore_payload(command)?, topology),
+        Parsed::Command(command) => route_command(&node.cluster, command, topology),
         Parsed::Query(query) => route_query(query, topology)?,
         Parsed::Read(read) if read.block.is_none() => route_query(Query::XRead(read.read), topology)?,
         Parsed::Read(read) => Next::Exclusive(Task::Read(read, permit())),
@@ -187,7 +189,10 @@ fn route_command(cluster: &ClusterHandle, command: Command, topology: &Topology)
     }
     let may_upgrade =
         matches!(command, Command::Copy(_)) && topology.version() < versions::COPY_IDEMPOTENT_IDS;
-    if may_upgrade || (needs_slices(&command) && !is_light_add(cluster, &command, topology)) {
+    if may_upgrade
+        || needs_queues(&command)
+        || (needs_slices(&command) && !is_light_add(cluster, &command, topology))
+    {
         return Next::Exclusive(Task::Write(command));
     }
     let owner = |key: &StreamKey| topology.shard_of(key.slot());

@@ -16,7 +16,7 @@ use crate::clients::connection_state::ConnectionState;
 use crate::cluster::reply::Answer;
 use crate::execute::blocking::{self, Reader};
 use crate::execute::task::{PreparedTransaction, ReplyContext, Task};
-use crate::execute::{encode, moves, node_command, scan, transaction};
+use crate::execute::{encode, moves, node_command, queue, scan, transaction};
 use crate::node::Node;
 use crate::node::upgrade::try_version_for_keys;
 use crate::telemetry::Telemetry;
@@ -108,6 +108,11 @@ pub async fn perform(node: Arc<Node>, client: Arc<Client>, task: Task) -> TaskRe
             transaction::execute(&node, &client, *prepared).await.into()
         }
         Task::Write(command) => {
+            if queue::needs_queues(&command)
+                && let Err(error) = queue::enable(&node, command.keys().cloned().collect()).await
+            {
+                return error.into();
+            }
             if let Command::Copy(copy) = &command {
                 try_version_for_keys(&node, versions::COPY_IDEMPOTENT_IDS, slice::from_ref(&copy.from)).await;
             }

@@ -17,6 +17,7 @@ pub(crate) mod moves;
 pub(crate) mod node_command;
 pub(crate) mod outbox;
 pub(crate) mod pubsub;
+pub(crate) mod queue;
 pub(crate) mod restore;
 pub(crate) mod save;
 pub(crate) mod scan;

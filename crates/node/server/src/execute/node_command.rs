@@ -11,7 +11,9 @@ use crate::clients::Client;
 use crate::cluster::handle::ClusterHandle;
 use crate::cluster::reply::Answer;
 use crate::execute::save::{save, save_in_background};
-use crate::execute::{acl, cluster, config_command, debug, info, latency_command, memory, pubsub, sentinel};
+use crate::execute::{
+    acl, cluster, config_command, debug, info, latency_command, memory, pubsub, queue, sentinel,
+};
 use crate::node::Node;
 use crate::node::saves::Saves;
 use crate::process::clock::unix_time;
@@ -49,6 +51,7 @@ pub async fn execute(node: &Node, client: &Client, command: NodeCommand) -> Answ
         }
         NodeCommand::ConfigRewrite => config_command::rewrite(config).await,
         NodeCommand::Info(sections) => Ok(info::execute(node, &sections).await),
+        NodeCommand::Queue(request) => queue::execute(node, request).await,
         NodeCommand::Time => Ok(time()),
         NodeCommand::Wait(_) => Ok(Frame::Integer(durable_followers(&cluster.topology()))),
         // Every acknowledged write is on the leader's disk, so the local count is always one.

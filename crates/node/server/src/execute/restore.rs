@@ -5,18 +5,30 @@
 
 use bytes::Bytes;
 use rivermark_commands::Command;
-use rivermark_commands::command::Restore;
-use rivermark_protocol::ReplyError;
-use rivermark_stream::{RdbError, convert_dump};
+use rivermark_protocol::commands::table;
+use rivermark_protocol::{ReplyError, Request};
+use rivermark_stream::{RdbError, convert_dump, dead_letters_in_dump};
+
+use crate::clients::access::Account;
 
 /// Converts the payload if the command is a RESTORE.
 ///
 /// # Errors
-/// The payload holds no stream, or a stream that cannot be restored.
-pub fn convert_restore_payload(command: Command) -> Result<Command, ReplyError> {
-    let Command::Restore(restore) = command else { return Ok(command) };
-    let payload = convert_dump(&restore.payload).map_err(refusal)?;
-    Ok(Command::Restore(Restore { payload, ..restore }))
+/// The payload holds no stream, a stream that cannot be restored, or a policy whose dead-letter stream the user may not write.
+#[inline]
+pub fn convert_restore_payload(command: &mut Command, account: &Account) -> Result<(), ReplyError> {
+    let Command::Restore(restore) = command else { return Ok(()) };
+    restore.payload = convert_dump(&restore.payload).map_err(refusal)?;
+    let spec = table::find(b"restore").expect("the command exists");
+    let may_write = |name: Bytes| {
+        let request = Request::from_arguments([&b"restore"[..], &name, b"0", b""]);
+        account.permissions().check(spec, &request, restore.key.database()).is_ok()
+    };
+    dead_letters_in_dump(&restore.payload)
+        .into_iter()
+        .all(may_write)
+        .then_some(())
+        .ok_or(ReplyError::KeyForbidden)
 }
 
 fn refusal(error: RdbError) -> ReplyError {

@@ -4,13 +4,17 @@ use rivermark_cluster::settings::PipelineOrder;
 use rivermark_commands::command::{Move, ShardPair};
 use rivermark_commands::{Command, Query};
 use rivermark_protocol::commands::CommandSpec;
-use rivermark_protocol::commands::parsed::{BlockingRead, BlockingReadGroup, KeyspaceScan, NodeCommand};
-use rivermark_protocol::{Frame, Protocol};
+use rivermark_protocol::commands::parsed::{
+    BlockingRead, BlockingReadGroup, KeyspaceScan, NodeCommand, QueueRequest,
+};
+use rivermark_protocol::{Frame, Parsed, Protocol, ReplyError};
 use rivermark_router::{Plan, TransactionPlan};
 use rivermark_types::{ShardId, StreamKey};
 
 use crate::clients::access::Permit;
 use crate::cluster::reply::Shape;
+use crate::execute::queue::close_wait::Marker;
+use crate::execute::restore::convert_restore_payload;
 use crate::telemetry::slow_log::SlowLogArgs;
 
 /// The context needed to write a request's reply and record its statistics.
@@ -71,7 +75,13 @@ impl DispatchedRequest {
         matches!(
             self.next,
             Next::Propose(..)
-                | Next::Exclusive(Task::Exec(_) | Task::ReadGroup(..) | Task::Move(..) | Task::Write(_))
+                | Next::Exclusive(
+                    Task::Exec(_)
+                        | Task::ReadGroup(..)
+                        | Task::Move(..)
+                        | Task::Write(_)
+                        | Task::Node(NodeCommand::Queue(QueueRequest::Redrive(..)))
+                )
         )
     }
 
@@ -106,4 +116,21 @@ pub(crate) enum Source {
     Known(Frame),
     NextStep,
     Node(NodeCommand),
+}
+
+/// Adds to a parsed command what only its router knows, before it enters a log.
+///
+/// # Errors
+/// Those of [`convert_restore_payload`].
+#[inline]
+pub fn complete(parsed: &mut Parsed, marker: Marker<'_>) -> Result<(), ReplyError> {
+    match parsed {
+        Parsed::Command(command) => {
+            convert_restore_payload(command, &marker.state.account)?;
+            marker.mark(command);
+        }
+        Parsed::ReadGroup(read) => marker.mark_read(&mut read.read),
+        _ => {}
+    }
+    Ok(())
 }

@@ -15,9 +15,9 @@ use crate::clients::Client;
 use crate::clients::access::{Context, denied_by_exec};
 use crate::clients::connection_state::ConnectionState;
 use crate::cluster::reply::{Answer, AnsweredStep, Shape, transaction_error, unroutable};
-use crate::execute::restore::convert_restore_payload;
-use crate::execute::task::{Next, PreparedTransaction, Source};
-use crate::execute::{connection, node_command, outbox};
+use crate::execute::queue::close_wait::Marker;
+use crate::execute::task::{Next, PreparedTransaction, Source, complete};
+use crate::execute::{connection, node_command, outbox, queue};
 use crate::node::Node;
 
 pub fn queues(state: &ConnectionState, spec: &CommandSpec) -> bool {
@@ -80,14 +80,17 @@ pub fn prepare(
     if queue.poisoned {
         return Err(ReplyError::ExecAborted);
     }
-    let mut steps = Vec::new();
+    let (mut steps, version) = (Vec::new(), node.shards.version());
     let mut replies = Vec::with_capacity(queue.commands.len());
     for (spec, request) in queue.commands {
         // If one of the commands is a login, the new user's permissions apply to the commands after it.
         let allowed =
             node.access.authorise(client, &state.account, spec, &request, state.database, Context::Multi);
         let allowed = allowed.map_err(denied_by_exec);
-        let (shape, source) = match allowed.and_then(|()| spec.parse(&request, state.database)) {
+        let parsed = allowed.and_then(|()| spec.parse(&request, state.database)).and_then(|mut parsed| {
+            complete(&mut parsed, Marker { node, state, client, version }).map(|()| parsed)
+        });
+        let (shape, source) = match parsed {
             Err(error) => (Shape::Plain, Source::Known(Frame::Error(error))),
             Ok(Parsed::Connection(command)) => {
                 let frame =
@@ -114,10 +117,7 @@ fn add(steps: &mut Vec<Step>, parsed: Parsed) -> Result<(Shape, Source), ReplyEr
         Parsed::Node(command) => return Ok((shape, Source::Node(command))),
         Parsed::Connection(_) => unreachable!("connection commands are run, not added"),
         Parsed::KeyspaceScan(_) => return Err(ReplyError::NotAllowedInMulti),
-        Parsed::Command(command) => match convert_restore_payload(command) {
-            Ok(command) => Step::Command(command),
-            Err(error) => return Ok((shape, Source::Known(Frame::Error(error)))),
-        },
+        Parsed::Command(command) => Step::Command(command),
         Parsed::ReadGroup(read) => Step::Command(Command::XReadGroup(read.read)),
         Parsed::Query(query) => Step::Query(query),
         Parsed::Read(read) => Step::Query(Query::XRead(read.read)),
@@ -143,6 +143,14 @@ async fn apply(node: &Node, mut parts: Vec<(ShardId, Transaction)>) -> Result<Ve
 
 pub async fn execute(node: &Node, client: &Client, prepared: PreparedTransaction) -> Answer {
     let PreparedTransaction { plan, replies } = prepared;
+    let newer =
+        plan.parts.iter().flat_map(|(_, part)| &part.steps).filter(|step| queue::step_needs_queues(step));
+    let keys: Vec<_> = newer.flat_map(Step::keys).cloned().collect();
+    if !keys.is_empty()
+        && let Err(error) = queue::enable(node, keys).await
+    {
+        return error.into();
+    }
     let mut outcomes = match apply(node, plan.parts).await {
         Ok(parts) => plan.join.join(parts),
         Err(answer) => return answer,

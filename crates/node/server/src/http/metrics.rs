@@ -42,10 +42,14 @@ pub fn render(node: &Node) -> String {
 
 /// Every shard has a sample from the start, so that `increase` sees its first redelivery.
 fn redeliveries(node: &Node, out: &mut Exposition) {
-    let counts = node.shards.clients.counters().redeliveries.lock().clone();
-    for shard in node.cluster.topology().stream_shards() {
-        let count = counts.get(&shard.id).unwrap_or(&0);
-        out.add("rivermark_redeliveries_total", &[("shard", &shard.id.to_string())], count);
+    let Counters { redeliveries, dead_letters, .. } = &**node.shards.clients.counters();
+    for (name, counts) in
+        [("rivermark_redeliveries_total", redeliveries), ("rivermark_dead_letters_total", dead_letters)]
+    {
+        let counts = counts.lock().clone();
+        for shard in node.cluster.topology().stream_shards() {
+            out.add(name, &[("shard", &shard.id.to_string())], counts.get(&shard.id).unwrap_or(&0));
+        }
     }
 }
 

@@ -29,6 +29,10 @@ impl ShardAccess for NodeAccess {
         Box::pin(async { self.shards.query(query).await.map_err(|_| "a shard has no leader".to_owned()) })
     }
 
+    fn announce_version(&self, shard: ShardId) -> BoxFuture<'_, ()> {
+        Box::pin(self.shards.announce_version(shard))
+    }
+
     fn try_version(&self, version: u32) -> BoxFuture<'_, bool> {
         Box::pin(try_version(&self.cluster, &self.health_monitor, version))
     }

@@ -30,7 +30,7 @@ use openraft::{EntryPayload, OptionalSend, alias};
 use rivermark_commands::{Applied, ApplyError, Attempt, Effect, StateMachine, Tally};
 use rivermark_raft_log::RaftLog;
 use rivermark_store::SnapshotStore;
-use rivermark_types::{ReplicaId, ShardId};
+use rivermark_types::{ReplicaId, ShardId, UnixMillis};
 
 use crate::mutants::{self, Mutant};
 use crate::offload::{drop_in_background, offload};
@@ -88,6 +88,8 @@ pub(crate) struct Applier {
     membership: StoredMembership,
     /// The steps used out of [`YIELD_BUDGET_STEPS`].
     steps: u64,
+    /// The machine's next deadline after the last payload.
+    deadline: Option<UnixMillis>,
 }
 
 impl Applier {
@@ -100,7 +102,18 @@ impl Applier {
         observers: Observers,
     ) -> Self {
         let (last_applied, membership) = (None, StoredMembership::default());
-        Self { shard, cell, history, snapshots, log, observers, last_applied, membership, steps: 0 }
+        Self {
+            shard,
+            cell,
+            history,
+            snapshots,
+            log,
+            observers,
+            last_applied,
+            membership,
+            steps: 0,
+            deadline: None,
+        }
     }
 
     async fn apply_entry(
@@ -109,7 +122,10 @@ impl Applier {
         responder: Option<ApplyResponder<TypeConfig>>,
     ) -> io::Result<()> {
         let (answer, effects, tally) = match entry.payload {
-            EntryPayload::Blank => (None, Vec::new(), Tally::default()),
+            EntryPayload::Blank => {
+                self.cell.machine.write().begin_term();
+                (None, Vec::new(), Tally::default())
+            }
             EntryPayload::Membership(membership) => {
                 self.membership = StoredMembership::new(Some(entry.log_id), membership);
                 (None, Vec::new(), Tally::default())
@@ -142,11 +158,12 @@ impl Applier {
             Some(applied) => applied,
             None => self.apply_to_fork(index, &payload).await?,
         };
-        let (discarded, stamp) = {
+        let (discarded, stamp, deadline) = {
             let mut machine = self.cell.machine.write();
             self.history.observe(&**machine);
-            (machine.take_discarded(), machine.greatest_stamp())
+            (machine.take_discarded(), machine.greatest_stamp(), machine.next_change_at())
         };
+        self.note_deadline(deadline);
         if !discarded.is_empty() {
             drop_in_background(discarded);
         }
@@ -155,6 +172,14 @@ impl Applier {
         }
         self.cell.stamp.fetch_max(stamp.get(), Ordering::AcqRel);
         Ok(applied)
+    }
+
+    fn note_deadline(&mut self, deadline: Option<UnixMillis>) {
+        let before = std::mem::replace(&mut self.deadline, deadline);
+        if deadline.is_some_and(|deadline| before.is_none_or(|before| deadline < before)) && self.cell.leads()
+        {
+            self.cell.deadline_advanced.notify_one();
+        }
     }
 
     /// Returns `None` if the log entry is heavy.

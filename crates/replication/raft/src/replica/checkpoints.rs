@@ -16,8 +16,8 @@ use crate::offload::{drop_in_background, offload};
 
 /// How long a replica watches for checkpoints after a watch request.
 const WATCH_FOR: Duration = Duration::from_secs(60);
-/// How many images are kept. More than one may be needed, because the empty batches that make keys expire are checkpoints as
-/// well, and comparisons may overlap.
+/// How many images are kept. More than one may be needed, because comparisons may overlap, and the batches with which earlier
+/// releases make keys expire are checkpoints as well.
 const IMAGES_MAX: usize = 64;
 
 /// Digests leave half of the CPUs to clients, however many comparisons overlap.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::RwLock;
 use rivermark_commands::{MachineKind, StateMachine};
 use rivermark_types::UnixMillis;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::offload::drop_in_background;
 use crate::replica::checkpoints::Checkpoints;
@@ -20,6 +20,8 @@ pub(crate) struct MachineCell {
     pub(super) applied_next: watch::Sender<u64>,
     /// The greatest stamp that was applied.
     pub(super) stamp: AtomicU64,
+    /// Tells the proposer that the machine's next deadline has become earlier.
+    pub(super) deadline_advanced: Notify,
     /// The machine's count of changes at its last snapshot.
     changes_saved: AtomicU64,
     /// Whether this node leads the shard.
@@ -36,6 +38,7 @@ impl MachineCell {
             forked: tokio::sync::Mutex::default(),
             applied_next: watch::Sender::new(0),
             stamp: AtomicU64::new(0),
+            deadline_advanced: Notify::new(),
             changes_saved: AtomicU64::new(0),
             leads: AtomicBool::new(false),
             checkpoints: Checkpoints::default(),

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use rivermark_commands::StateMachine;
 use rivermark_types::UnixMillis;
@@ -27,9 +28,13 @@ impl Stamps {
         UnixMillis::new(self.last.fetch_max(present, Ordering::AcqRel).max(present))
     }
 
-    /// Whether a deadline of the machine has passed. It takes effect only through a batch with a new timestamp.
-    pub(crate) fn deadline_passed(&self) -> bool {
-        let deadline = self.cell.read(StateMachine::next_change_at);
-        deadline.is_some_and(|deadline| deadline <= self.next())
+    /// The time left until the machine's next deadline. It takes effect only through a batch with a new timestamp.
+    pub(crate) fn until_deadline(&self) -> Option<Duration> {
+        let deadline = self.cell.read(StateMachine::next_change_at)?;
+        Some(Duration::from_millis(deadline.since_ms(self.next())))
+    }
+
+    pub(crate) async fn deadline_advanced(&self) {
+        self.cell.deadline_advanced.notified().await;
     }
 }

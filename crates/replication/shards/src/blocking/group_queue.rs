@@ -17,6 +17,9 @@ use crate::endpoint::WaiterId;
 /// CLAIM in milliseconds. `None` for a reader that takes only new entries.
 pub(super) type Claim = Option<u64>;
 
+/// How many entries the group's policy lets a reader take. One that may take none keeps its position, and delays nobody.
+pub(super) type Quota<'a> = &'a dyn Fn(WaiterId) -> u64;
+
 /// The readers of one group on one stream.
 #[derive(Debug, Default)]
 pub(super) struct GroupQueue {
@@ -59,6 +62,7 @@ struct Line<'a> {
     available: u64,
     next: Option<(WaiterId, u64)>,
     rest: btree_map::Iter<'a, WaiterId, u64>,
+    quota: Quota<'a>,
 }
 
 impl GroupQueue {
@@ -93,7 +97,7 @@ impl GroupQueue {
 
     /// Chooses the readers to wake. `available` returns the number of available entries for a CLAIM, or `None` if the group
     /// was deleted.
-    pub fn choose(&self, available: impl Fn(Claim) -> Option<u64>) -> WakeSet {
+    pub fn choose(&self, available: impl Fn(Claim) -> Option<u64>, quota: Quota<'_>) -> WakeSet {
         if self.waiting.is_empty() {
             return WakeSet::Granted(Vec::new());
         }
@@ -105,7 +109,7 @@ impl GroupQueue {
             .iter()
             .map(|(claim, readers)| {
                 let available = if claim.is_some() { available(*claim).unwrap_or(new) } else { new };
-                Line::new(*claim, available, readers)
+                Line::new(*claim, available, readers, quota)
             })
             .collect();
         let mut held = self.held();
@@ -131,10 +135,12 @@ impl GroupQueue {
 }
 
 impl<'a> Line<'a> {
-    fn new(claim: Claim, available: u64, readers: &'a BTreeMap<WaiterId, u64>) -> Self {
-        let mut rest = readers.iter();
-        let next = rest.next().map(copied);
-        Self { claim, available, next, rest }
+    fn new(claim: Claim, available: u64, readers: &'a BTreeMap<WaiterId, u64>, quota: Quota<'a>) -> Self {
+        let mut line = Self { claim, available, next: None, rest: readers.iter(), quota };
+        if available > 0 {
+            line.take();
+        }
+        line
     }
 
     /// Whether an entry is available for the next reader, and it cannot take entries reserved for others even if it is
@@ -145,12 +151,11 @@ impl<'a> Line<'a> {
     }
 
     fn take(&mut self) -> Option<(WaiterId, u64)> {
-        std::mem::replace(&mut self.next, self.rest.next().map(copied))
+        let limited = |(id, count): (&WaiterId, &u64)| {
+            Some((self.quota)(*id)).filter(|quota| *quota > 0).map(|quota| (*id, quota.min(*count)))
+        };
+        std::mem::replace(&mut self.next, self.rest.find_map(limited))
     }
-}
-
-fn copied((id, count): (&WaiterId, &u64)) -> (WaiterId, u64) {
-    (*id, *count)
 }
 
 impl ReservedCounts {

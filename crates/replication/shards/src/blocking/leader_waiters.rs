@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use super::waiters::{MachineView, WaiterId, Waiters};
 use crate::counters::Counters;
-use crate::endpoint::{TaggedWaitEvent, WaitCondition, WaitControl, WaitEvent, WaitGuard};
+use crate::endpoint::{GroupWait, TaggedWaitEvent, WaitCondition, WaitControl, WaitEvent, WaitGuard};
 
 const GRANT_TIMEOUT: Duration = Duration::from_millis(GRANT_MS_MAX);
 
@@ -258,6 +258,10 @@ impl MachineView for View<'_> {
             Readiness::Ready { available: 0 } => None,
             Readiness::Ready { available } => Some(available),
         }
+    }
+
+    fn quota(&self, key: &StreamKey, reader: &GroupWait) -> u64 {
+        self.machine.reader_quota((key, &reader.group), &reader.consumer, reader.acknowledgement, self.blobs)
     }
 
     fn recheck_at(&self, key: &StreamKey, group: &GroupName, claim_min_idle_ms: u64) -> Option<UnixMillis> {

@@ -204,6 +204,7 @@ mod tests {
             claim_min_idle_ms: None,
             acknowledgement: Acknowledgement::Explicit,
             streams: streams.chars().map(stream).collect(),
+            connection: None,
         }
     }
 

@@ -37,6 +37,9 @@ pub trait MachineView {
     /// a bound.
     fn deliverable(&self, key: &StreamKey, group: &GroupName, claim_min_idle_ms: Option<u64>) -> Option<u64>;
 
+    /// How many of the deliverable entries the group's policy lets this reader take.
+    fn quota(&self, key: &StreamKey, reader: &GroupWait) -> u64;
+
     /// When [`Self::deliverable`] may rise for this CLAIM just because time passes. Later than the present.
     fn recheck_at(&self, key: &StreamKey, group: &GroupName, claim_min_idle_ms: u64) -> Option<UnixMillis>;
 }
@@ -115,6 +118,7 @@ impl Waiters {
     pub fn affected_by(&mut self, effect: &Effect) {
         match effect {
             Effect::EntriesAdded(key)
+            | Effect::QueueChanged(key)
             | Effect::KeyRemoved(key)
             | Effect::GroupRemoved(key, _)
             | Effect::GroupMoved(key, _) => {
@@ -257,7 +261,11 @@ impl Waiters {
         woken: &mut Vec<WaiterId>,
     ) {
         let Some(queue) = self.queues.group(key, group) else { return };
-        match queue.choose(|claim| machine.deliverable(key, group, claim)) {
+        let quota = |id| match self.waiters.get(&id) {
+            Some(Waiter { condition: WaitCondition::Group(reader), .. }) => machine.quota(key, reader),
+            _ => 0,
+        };
+        match queue.choose(|claim| machine.deliverable(key, group, claim), &quota) {
             WakeSet::Everyone(ids) => {
                 for id in ids {
                     self.wake(id, State::Woken);

@@ -3,8 +3,9 @@
 use bytes::Bytes;
 use rivermark_commands::batch::PartOutcome;
 use rivermark_commands::codec::{self, DecodeError, Reader};
+use rivermark_commands::command::Acknowledgement;
 use rivermark_commands::{Outcome, Query};
-use rivermark_types::{DatabaseIndex, EntryId, GroupName, NodeId, StreamKey};
+use rivermark_types::{ConsumerName, DatabaseIndex, EntryId, GroupName, NodeId, StreamKey};
 use rivermark_wire::peer as wire;
 
 use crate::endpoint::{GroupWait, Refusal, WaitCondition};
@@ -71,6 +72,8 @@ pub(crate) fn condition_to_wire(condition: &WaitCondition) -> wire::Wait {
             keys: wait.keys.iter().map(key_to_wire).collect(),
             count: wait.count,
             claim_min_idle_ms: wait.claim_min_idle_ms,
+            consumer: wait.consumer.as_bytes().clone(),
+            is_noack: wait.acknowledgement == Acknowledgement::Implicit,
         }),
     };
     wire::Wait { condition: Some(condition) }
@@ -91,6 +94,12 @@ pub(crate) fn condition_from_wire(wait: wire::Wait) -> Result<WaitCondition, Mal
             keys: wait.keys.into_iter().map(|key| key_from_wire(Some(key))).collect::<Result<_, _>>()?,
             count: wait.count,
             claim_min_idle_ms: wait.claim_min_idle_ms,
+            consumer: ConsumerName::new(wait.consumer),
+            acknowledgement: if wait.is_noack {
+                Acknowledgement::Implicit
+            } else {
+                Acknowledgement::Explicit
+            },
         })),
     }
 }
@@ -164,6 +173,8 @@ mod tests {
                 keys: vec![key(0, "a"), key(15, "")],
                 count: bound,
                 claim_min_idle_ms: bound.map(|bound| bound / 2),
+                consumer: ConsumerName::new("c".into()),
+                acknowledgement: bound.map_or(Acknowledgement::Explicit, |_| Acknowledgement::Implicit),
             })
         };
         let entries = WaitCondition::Entries(vec![(key(3, "s"), EntryId::MAX), (key(0, "t"), EntryId::MIN)]);

@@ -223,6 +223,7 @@ fn read_group(consumer: u64, claim_min_idle_ms: Option<u64>) -> Command {
         claim_min_idle_ms,
         acknowledgement: Acknowledgement::Explicit,
         streams: vec![(key("s"), GroupReadFrom::New)],
+        connection: None,
     })
 }
 
@@ -242,7 +243,14 @@ async fn blocked_read(
     claim_min_idle_ms: Option<u64>,
 ) -> Vec<StreamClaims> {
     let (group, keys) = (group(), vec![key("s")]);
-    let condition = WaitCondition::Group(GroupWait { group, keys, count: Some(1), claim_min_idle_ms });
+    let condition = WaitCondition::Group(GroupWait {
+        group,
+        keys,
+        count: Some(1),
+        claim_min_idle_ms,
+        consumer: ConsumerName::new("c".into()),
+        acknowledgement: Acknowledgement::Explicit,
+    });
     let mut wait = clients.wait(vec![(SHARD, condition)], None);
     loop {
         assert_eq!(wait.woken().await, Wake::Woken);

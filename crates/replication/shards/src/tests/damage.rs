@@ -5,9 +5,11 @@ use proptest::sample::select;
 use prost::Message;
 use rivermark_commands::batch::Part;
 use rivermark_commands::codec::Reader;
+use rivermark_commands::command::Acknowledgement;
 use rivermark_commands::command::XDel;
 use rivermark_commands::{Command, Outcome, PartBuilder, PartOutcome, Query};
 use rivermark_fuzz::decoder;
+use rivermark_types::ConsumerName;
 use rivermark_types::{DatabaseIndex, EntryId, GroupName, SessionId, StreamKey};
 use rivermark_wire::peer as wire;
 use wire::answer::Answer;
@@ -29,6 +31,8 @@ fn verbs() -> Vec<Verb> {
     let mut encoded = Vec::new();
     part.finish().encode(&mut encoded);
     let group = WaitCondition::Group(GroupWait {
+        consumer: ConsumerName::new("c".into()),
+        acknowledgement: Acknowledgement::Explicit,
         group: GroupName::new(Bytes::from_static(b"g")),
         keys: vec![key(), key()],
         count: Some(3),

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use rivermark_commands::Effect;
+use rivermark_commands::command::Acknowledgement;
+use rivermark_types::ConsumerName;
 use rivermark_types::{GroupName, StreamKey, UnixMillis};
 use tokio::time::Instant;
 
@@ -99,7 +101,14 @@ impl Readers {
             Action::Steal(stream, entries) => {
                 let keys = vec![key(stream)];
                 let (count, claim_min_idle_ms) = (Some(entries), None);
-                self.streams.take(&GroupWait { group: group(0), keys, count, claim_min_idle_ms });
+                self.streams.take(&GroupWait {
+                    group: group(0),
+                    keys,
+                    count,
+                    claim_min_idle_ms,
+                    consumer: ConsumerName::new("c".into()),
+                    acknowledgement: Acknowledgement::Explicit,
+                });
                 Vec::new()
             }
             Action::Register(condition) => {

@@ -3,6 +3,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rivermark_commands::Effect;
+use rivermark_commands::command::Acknowledgement;
+use rivermark_types::ConsumerName;
 use rivermark_types::{DatabaseIndex, EntryId, GroupName, StreamKey, UnixMillis};
 use tokio::time::Instant;
 
@@ -31,6 +33,10 @@ pub(super) struct Group {
 }
 
 impl MachineView for Streams {
+    fn quota(&self, _: &StreamKey, _: &GroupWait) -> u64 {
+        u64::MAX
+    }
+
     fn has_entries_after(&self, key: &StreamKey, after: EntryId) -> bool {
         self.all.get(key).is_some_and(|stream| stream.last > after.ms)
     }
@@ -103,7 +109,14 @@ pub(super) fn of_group(streams: &[usize], count: Option<u64>) -> WaitCondition {
 
 pub(super) fn claiming(streams: &[usize], count: Option<u64>, claim: Option<u64>) -> WaitCondition {
     let keys = streams.iter().map(|stream| key(*stream)).collect();
-    WaitCondition::Group(GroupWait { group: group(0), keys, count, claim_min_idle_ms: claim })
+    WaitCondition::Group(GroupWait {
+        group: group(0),
+        keys,
+        count,
+        claim_min_idle_ms: claim,
+        consumer: ConsumerName::new("c".into()),
+        acknowledgement: Acknowledgement::Explicit,
+    })
 }
 
 pub(super) fn grouped(streams: usize) -> Streams {

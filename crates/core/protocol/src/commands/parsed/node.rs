@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use rivermark_commands::command::GroupRef;
+use rivermark_commands::policy::DefaultPolicy;
 use rivermark_types::StreamKey;
 
 use super::{AclCommand, Block};
@@ -43,6 +45,18 @@ pub enum NodeCommand {
     Acl(AclCommand),
     PubSub(PubSubCommand),
     Sentinel(SentinelCommand),
+    Queue(QueueRequest),
+}
+
+/// The commands about policies that no single shard can execute.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum QueueRequest {
+    /// XGROUP REDRIVE, with its COUNT.
+    Redrive(GroupRef, u64),
+    SetDefault(Box<DefaultPolicy>),
+    /// Contains the pattern.
+    RemoveDefault(Bytes),
+    ListDefaults,
 }
 
 /// PUBSUB's subcommands about the subscriptions of this node's clients.

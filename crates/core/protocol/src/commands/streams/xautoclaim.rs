@@ -31,5 +31,12 @@ pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> 
             return Err(ReplyError::Syntax);
         }
     }
-    Ok(Parsed::Command(Command::XAutoClaim(XAutoClaim { target, min_idle_ms, start, count, reply })))
+    Ok(Parsed::Command(Command::XAutoClaim(XAutoClaim {
+        target,
+        min_idle_ms,
+        start,
+        count,
+        reply,
+        connection: None,
+    })))
 }

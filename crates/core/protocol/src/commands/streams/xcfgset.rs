@@ -1,17 +1,19 @@
-//! `XCFGSET key [IDMP-DURATION seconds] [IDMP-MAXSIZE pairs]` and `XIDMPRECORD key producer id entry`
+//! `XCFGSET key [IDMP-DURATION seconds] [IDMP-MAXSIZE pairs]`, also with the options of a policy, and
+//! `XIDMPRECORD key producer id entry`
 
 use rivermark_commands::Command;
-use rivermark_commands::command::{IdempotentId, XCfgSet, XIdmpRecord};
+use rivermark_commands::command::{IdempotentId, QueueCommand, XCfgSet, XIdmpRecord};
+use rivermark_commands::policy::StreamPolicyChange;
 use rivermark_types::limits::{IDEMPOTENT_PAIRS_MAX, IDEMPOTENT_S_MAX};
 
 use crate::commands::args::Arguments;
 use crate::commands::parsed::Parsed;
-use crate::commands::streams::options::ids;
+use crate::commands::streams::options::{ids, policy};
 use crate::reply_error::ReplyError;
 
 pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     let key = arguments.key()?;
-    let (mut duration_s, mut pairs_max) = (None, None);
+    let (mut duration_s, mut pairs_max, mut change) = (None, None, StreamPolicyChange::default());
     while arguments.left() > 0 {
         if arguments.option("IDMP-DURATION", 1) {
             if duration_s.is_some() {
@@ -25,14 +27,18 @@ pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> 
             }
             pairs_max =
                 Some(bounded(&mut arguments, IDEMPOTENT_PAIRS_MAX)?.ok_or(ReplyError::IdempotentSize)?);
-        } else {
+        } else if !policy::take_of_stream(&mut arguments, &mut change)? {
             return Err(ReplyError::Syntax);
         }
+    }
+    let idempotence = XCfgSet { key, duration_s, pairs_max };
+    if change != StreamPolicyChange::default() {
+        return Ok(Parsed::Command(QueueCommand::SetStreamPolicy { idempotence, change }.into()));
     }
     if duration_s.is_none() && pairs_max.is_none() {
         return Err(ReplyError::NothingToConfigure);
     }
-    Ok(Parsed::Command(Command::XCfgSet(XCfgSet { key, duration_s, pairs_max })))
+    Ok(Parsed::Command(Command::XCfgSet(idempotence)))
 }
 
 pub(super) fn record(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {

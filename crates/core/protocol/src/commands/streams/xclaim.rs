@@ -24,6 +24,7 @@ pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> 
         force: Force::No,
         reply: ClaimReply::Entries,
         last_id: None,
+        connection: None,
     };
     while arguments.left() > 0 {
         option(&mut arguments, &mut claim)?;

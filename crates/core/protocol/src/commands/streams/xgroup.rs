@@ -1,12 +1,18 @@
-//! `XGROUP CREATE|SETID|DESTROY|CREATECONSUMER|DELCONSUMER|HELP ...`
+//! `XGROUP CREATE|SETID|DESTROY|CREATECONSUMER|DELCONSUMER|SETPOLICY|REDRIVE|HELP ...`
 
 use rivermark_commands::Command;
-use rivermark_commands::command::{ConsumerRef, GroupRef, GroupStart, MissingKey, XGroupCreate, XGroupSetId};
+use rivermark_commands::command::{
+    ConsumerRef, GroupRef, GroupStart, MissingKey, QueueCommand, XGroupCreate, XGroupSetId,
+};
+use rivermark_commands::policy::GroupPolicyChange;
+use rivermark_types::limits::POLICY_COUNT_MAX;
 
 use crate::commands::args::Arguments;
-use crate::commands::parsed::Parsed;
-use crate::commands::streams::options::ids;
+use crate::commands::parsed::{NodeCommand, Parsed, QueueRequest};
+use crate::commands::streams::options::{ids, policy};
 use crate::reply_error::ReplyError;
+
+const REDRIVE_COUNT_DEFAULT: u64 = 100;
 
 /// `XGROUP CREATE key group <id|$> [MKSTREAM] [ENTRIESREAD n]`
 pub(super) fn create(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
@@ -66,6 +72,31 @@ pub(super) fn delete_consumer(mut arguments: Arguments<'_>) -> Result<Parsed, Re
     Ok(Parsed::Command(Command::XGroupDelConsumer(consumer(&mut arguments)?)))
 }
 
+/// `XGROUP SETPOLICY key group option value [option value ...]`
+pub(super) fn set_policy(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
+    let (target, mut change) = (target(&mut arguments)?, GroupPolicyChange::default());
+    while policy::take_of_group(&mut arguments, &mut change)?
+        || policy::take_pause(&mut arguments, &mut change)?
+    {}
+    if arguments.left() > 0 {
+        return Err(arguments.subcommand_syntax());
+    }
+    Ok(Parsed::Command(QueueCommand::SetGroupPolicy { target, change }.into()))
+}
+
+/// `XGROUP REDRIVE key group [COUNT n]`
+pub(super) fn redrive(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
+    let target = target(&mut arguments)?;
+    let count = match arguments.option("COUNT", 1) {
+        true => policy::number("COUNT", arguments.text()?, 1..=POLICY_COUNT_MAX)?,
+        false => REDRIVE_COUNT_DEFAULT,
+    };
+    if arguments.left() > 0 {
+        return Err(arguments.subcommand_syntax());
+    }
+    Ok(Parsed::Node(NodeCommand::Queue(QueueRequest::Redrive(target, count))))
+}
+
 pub(super) fn help(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     crate::commands::help::reply(
         &arguments,
@@ -82,8 +113,13 @@ pub(super) fn help(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
             "    Remove a consumer and what is pending for it; tell how much that was.",
             "DESTROY <key> <groupname>",
             "    Remove a group.",
+            "REDRIVE <key> <groupname> [COUNT <count>]",
+            "    Send dead letters back to a group; tell how many.",
             "SETID <key> <groupname> <id|$> [ENTRIESREAD entries-read]",
             "    Set the id after which a group goes on.",
+            "SETPOLICY <key> <groupname> <option> <value> [<option> <value> ...]",
+            "    Set how a group redelivers, retries and gives up. Options are ACKWAIT <ms>, BACKOFF <ms>[,<ms>...],",
+            "    MAXDELIVER <count>, DEADLETTER <key>, MAXPENDING <count>, PREFETCH <count>, CLOSEWAIT <ms> and PAUSE <ms>.",
         ],
     )
 }

@@ -1,4 +1,4 @@
-//! `XINFO STREAM|GROUPS|CONSUMERS|HELP ...`
+//! `XINFO STREAM|GROUPS|CONSUMERS|POLICY|HELP ...`
 
 use rivermark_commands::Query;
 use rivermark_commands::query::{XInfoConsumers, XInfoStreamFull};
@@ -39,6 +39,16 @@ pub(super) fn consumers(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyErr
     Ok(Parsed::Query(Query::XInfoConsumers(XInfoConsumers { key, group })))
 }
 
+/// `XINFO POLICY key [group]`
+pub(super) fn policy(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
+    let key = arguments.key()?;
+    match arguments.left() {
+        0 => Ok(Parsed::Query(Query::XInfoPolicy(key, None))),
+        1 => Ok(Parsed::Query(Query::XInfoPolicy(key, Some(arguments.group()?)))),
+        _ => Err(arguments.subcommand_syntax()),
+    }
+}
+
 pub(super) fn help(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
     crate::commands::help::reply(
         &arguments,
@@ -47,6 +57,8 @@ pub(super) fn help(arguments: Arguments<'_>) -> Result<Parsed, ReplyError> {
             "    Show the consumers of a group.",
             "GROUPS <key>",
             "    Show the groups of a stream.",
+            "POLICY <key> [<groupname>]",
+            "    Show what a stream or a group does by itself.",
             "STREAM <key> [FULL [COUNT <count>]]",
             "    Show a stream; with FULL its entries, groups and pending entries too.",
         ],

@@ -1,4 +1,4 @@
-//! `XRANGE key start end [COUNT n]` and `XREVRANGE key end start [COUNT n]`
+//! `XRANGE key start end [COUNT n] [DELAYED]` and `XREVRANGE key end start [COUNT n] [DELAYED]`
 
 use rivermark_commands::Query;
 use rivermark_commands::query::{Direction, XRange};
@@ -24,12 +24,15 @@ fn range(mut arguments: Arguments<'_>, direction: Direction) -> Result<Parsed, R
         Direction::Backward => (second, first),
     };
     let (start, end) = (ids::range_start(start)?, ids::range_end(end)?);
-    let mut count = None;
+    let (mut count, mut query): (_, fn(XRange) -> Query) = (None, Query::XRange);
     while arguments.left() > 0 {
-        if !arguments.option("COUNT", 1) {
+        if arguments.option("COUNT", 1) {
+            count = Some(u64::try_from(arguments.integer()?).unwrap_or(0));
+        } else if arguments.option("DELAYED", 0) {
+            query = Query::XRangeDelayed;
+        } else {
             return Err(ReplyError::Syntax);
         }
-        count = Some(u64::try_from(arguments.integer()?).unwrap_or(0));
     }
-    Ok(Parsed::Query(Query::XRange(XRange { key, start, end, count, direction })))
+    Ok(Parsed::Query(query(XRange { key, start, end, count, direction })))
 }

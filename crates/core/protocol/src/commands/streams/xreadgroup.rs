@@ -39,7 +39,16 @@ pub(super) fn parse(mut arguments: Arguments<'_>) -> Result<Parsed, ReplyError> 
     }
     let (group, consumer) = group.ok_or(ReplyError::GroupMissing)?;
     let streams = xread::streams(&mut arguments, ReplyError::UnbalancedXReadGroup, read_from)?;
-    let read = XReadGroup { group, consumer, count, budget, claim_min_idle_ms, acknowledgement, streams };
+    let read = XReadGroup {
+        group,
+        consumer,
+        count,
+        budget,
+        claim_min_idle_ms,
+        acknowledgement,
+        streams,
+        connection: None,
+    };
     Ok(Parsed::ReadGroup(BlockingReadGroup { read, block }))
 }
 

@@ -2,6 +2,8 @@
 //! beside each command. Every command must be in one of the two lists, so that a new one cannot be added
 //! without deciding which.
 
+const OWN: &str = "This command is Rivermark's own. Redis does not have it.";
+
 /// Full names of commands, and how they differ.
 pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     // Streams.
@@ -13,11 +15,26 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
     (
         "xadd",
         "An entry larger than 16 MiB is refused, because it must reach the followers within an election \
-         timeout.",
+         timeout. With a DELAY-FIELD, an entry can be [delayed](queues.md).",
+    ),
+    (
+        "xcfgset",
+        "RETAIN-AGE, RETAIN-BYTES, RETAIN-ACKED, DELAY-FIELD and GAP-ERROR are Rivermark's own: see [queues](queues.md).",
     ),
     ("xclaim", "Arguments are checked before the key is looked up."),
+    ("xdefault", OWN),
+    ("xdefault|del", OWN),
+    ("xdefault|help", OWN),
+    ("xdefault|list", OWN),
+    ("xdefault|set", OWN),
+    ("xgroup|redrive", OWN),
+    ("xgroup|setpolicy", OWN),
+    ("xinfo|policy", OWN),
     ("xdel", "Like XACK."),
-    ("xrange", "A range of more than 256 MiB is refused, not truncated: use COUNT."),
+    (
+        "xrange",
+        "A range of more than 256 MiB is refused, not truncated: use COUNT. DELAYED is Rivermark's own.",
+    ),
     (
         "xread",
         "Streams on several shards can be read together: the part of each shard is atomic, the whole is \
@@ -44,7 +61,7 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
         "With FULL, more than 256 MiB are refused, not truncated: use COUNT. `radix-tree-keys` and \
          `radix-tree-nodes` count blocks of entries.",
     ),
-    ("xrangebyscore", "This command is Rivermark's own. Redis does not have it."),
+    ("xrangebyscore", OWN),
     (
         "xtrim",
         "A block that a trim has emptied is removed, so later trims with `~` can stop at different entries than in Redis.",

@@ -102,6 +102,23 @@ impl EntryLog {
         id.successor().map_or(0, |from| self.count_between(from, EntryId::MAX, enough, blobs))
     }
 
+    /// Like [`Self::count_after`], for results that replicas must agree on.
+    pub fn count_after_exactly(&self, id: EntryId, blobs: &dyn Blobs) -> BlobResult<u64> {
+        let of_row = |row: &Row| match id {
+            _ if row.last_live <= id => Ok(0),
+            _ if id < row.first_live => Ok(u64::from(row.live)),
+            _ => Ok(row.block.get(blobs)?.iter().filter(|entry| entry.id > id).count() as u64),
+        };
+        let mut count = self.blocks.tail().map_or(Ok(0), of_row)?;
+        for summary in self.blocks.summaries_from(&id).filter(|summary| summary.last_live > id) {
+            count += match id < summary.first_live {
+                true => summary.totals().live,
+                false => summary.section.get(blobs)?.rows.iter().map(of_row).sum::<BlobResult<u64>>()?,
+            };
+        }
+        Ok(count)
+    }
+
     /// The number of live entries below `id`. See [`Self::count_between`].
     pub fn count_before(&self, id: EntryId, enough: u64, blobs: &dyn Blobs) -> u64 {
         id.predecessor().map_or(0, |to| self.count_between(EntryId::MIN, to, enough, blobs))

@@ -166,6 +166,7 @@ pub const SERIES: &[Series] = &[
         "When the longest idle pending entry was last delivered; 0 if there is none.",
     ),
     counter("rivermark_redeliveries_total", "Deliveries beyond an entry's first, while this node led."),
+    counter("rivermark_dead_letters_total", "Entries that became dead letters, while this node led."),
     gauge("redis_stream_length", "Entries in the stream."),
     gauge("redis_stream_groups", "Consumer groups of the stream."),
     counter("redis_stream_entries_added_total", "Entries that were ever added to the stream."),

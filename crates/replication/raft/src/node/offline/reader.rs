@@ -167,10 +167,12 @@ impl OfflineReader {
             }
             next += stored.len() as u64;
             for stored in stored {
-                if let openraft::EntryPayload::Normal(payload) =
-                    Codec::decode(log_id_from_log(stored.id), stored.payload)?.payload
-                {
-                    apply(&mut *machine, &payload.0).map_err(io::Error::other)?;
+                match Codec::decode(log_id_from_log(stored.id), stored.payload)?.payload {
+                    openraft::EntryPayload::Normal(payload) => {
+                        apply(&mut *machine, &payload.0).map_err(io::Error::other)?
+                    }
+                    openraft::EntryPayload::Blank => machine.begin_term(),
+                    openraft::EntryPayload::Membership(_) => {}
                 }
             }
         }

@@ -13,7 +13,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 pub(crate) struct Situation {
     pub(crate) now: Instant,
     pub(crate) leads: bool,
-    /// Whether a deadline of the machine has passed. Only checked at a heartbeat, and soon after an expiry batch.
+    /// Whether a deadline of the machine has passed. Only checked at a heartbeat, and when one is expected.
     pub(crate) deadline_passed: bool,
     /// Whether an empty batch that makes deadlines take effect is in flight.
     pub(crate) is_expiring: bool,

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use rivermark_commands::BatchBuilder;
-use rivermark_types::ShardId;
+use rivermark_commands::{BatchBuilder, PartBuilder};
+use rivermark_types::{SessionId, ShardId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -19,8 +19,12 @@ use crate::replica::stamps::Stamps;
 use crate::ticker::Ticker;
 use crate::type_config::{ClientWriteResult, Completion, Payload};
 
-/// A batch removes a limited number of expired keys, and the following batches should not each wait for a heartbeat.
+/// The least time between two batches for deadlines. Each does a limited amount of work, and clients get the time in between.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(10);
+/// A deadline that is further away gets no timer yet. A later heartbeat finds it.
+const DEADLINE_HORIZON: Duration = Duration::from_secs(1);
+/// If the clock is behind the last stamp, a deadline comes no closer, and must not be polled in a tight loop.
+const DEADLINE_POLL_MIN: Duration = Duration::from_millis(2);
 
 /// Converts waiting parts into log entries while this node leads.
 pub(crate) struct Proposer {
@@ -50,12 +54,31 @@ enum Work {
     Wait(Option<Instant>),
 }
 
+/// Decides when the machine's deadlines get a batch.
+struct DeadlineTimer {
+    check_at: Option<Instant>,
+    not_before: Instant,
+}
+
+impl DeadlineTimer {
+    /// Whether to propose a batch now, with this much time `left` until the next deadline. Also sets the next check.
+    fn is_due(&mut self, left: Option<Duration>, now: Instant) -> bool {
+        let is_due = left == Some(Duration::ZERO) && now >= self.not_before;
+        if is_due {
+            self.not_before = now + EXPIRY_INTERVAL;
+        }
+        let near = left.filter(|left| *left <= DEADLINE_HORIZON);
+        self.check_at = near.map(|left| (now + left.max(DEADLINE_POLL_MIN)).max(self.not_before));
+        is_due
+    }
+}
+
 impl Proposer {
     /// Runs until the replica stops.
     pub(crate) async fn run(mut self) {
         let queue = Arc::clone(&self.queue);
         let mut heartbeats = self.ticker.heartbeats();
-        let (mut wake_at, mut expire_again_at) = (None, None);
+        let (mut wake_at, mut timer) = (None, DeadlineTimer { check_at: None, not_before: Instant::now() });
         loop {
             let leads = self.leadership.borrow().is_local_leader;
             let wake = tokio::select! {
@@ -63,7 +86,8 @@ impl Proposer {
                 _ = heartbeats.tick(), if leads => Wake::Heartbeat,
                 changed = self.leadership.changed() => if changed.is_ok() { Wake::Leadership } else { break },
                 _ = sleep_until(wake_at) => Wake::Work,
-                _ = sleep_until(expire_again_at) => Wake::Deadlines,
+                _ = sleep_until(timer.check_at) => Wake::Deadlines,
+                () = self.stamps.deadline_advanced() => Wake::Deadlines,
                 () = self.stopping.cancelled() => break,
             };
             match wake {
@@ -71,14 +95,12 @@ impl Proposer {
                 // Tasks that are ready run first, so that what they submit joins the batch.
                 Wake::Work => tokio::task::yield_now().await,
                 Wake::Heartbeat => self.send_heartbeats().await,
-                Wake::Deadlines => expire_again_at = None,
+                Wake::Deadlines => timer.check_at = None,
                 Wake::Leadership => self.plan.leadership_changed(),
             }
-            let deadline_passed =
-                leads && matches!(wake, Wake::Heartbeat | Wake::Deadlines) && self.stamps.deadline_passed();
-            if deadline_passed {
-                expire_again_at = Some(Instant::now() + EXPIRY_INTERVAL);
-            }
+            let deadline_passed = leads
+                && matches!(wake, Wake::Heartbeat | Wake::Deadlines)
+                && timer.is_due(self.stamps.until_deadline(), Instant::now());
             match self.advance(deadline_passed).await {
                 Ok(until) => wake_at = until,
                 Err(_) => break,
@@ -166,8 +188,10 @@ impl Proposer {
         self.queue.is_expiring.store(true, Ordering::Release);
         let flag = ClearOnDrop(Arc::clone(&self.queue.is_expiring));
         let completion = Completion::new(move |_| drop(flag));
-        let batch = BatchBuilder::new(self.stamps.next()).finish();
-        if self.raft.write(Payload(batch)).responder(completion).await.is_err() {
+        // Without any part it would be a checkpoint, and a hundred of those a second displace the one that a comparison needs.
+        let mut batch = BatchBuilder::new(self.stamps.next());
+        batch.push_part(&PartBuilder::new(SessionId::NONE, 0, 0).finish());
+        if self.raft.write(Payload(batch.finish())).responder(completion).await.is_err() {
             tracing::debug!(shard = %self.shard, "the Raft engine has stopped");
         }
     }

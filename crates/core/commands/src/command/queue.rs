@@ -1,0 +1,103 @@
+//! The commands of policies, dead letters and redrive. All need `versions::QUEUES`.
+
+use bytes::Bytes;
+use rivermark_types::{EntryId, ShardId, Slot, StreamKey};
+
+use super::{Command, ConsumerRef, GroupRef, Step, Transaction, XCfgSet};
+use crate::codec::{wire_enum, wire_struct};
+use crate::fields::Fields;
+use crate::policy::{DefaultPolicy, GroupPolicyChange, StreamPolicyChange};
+
+/// How a transaction begins that has no watches and one [`Command::Queue`].
+const PACKED_PREFIX: [u8; 4] = [0, 1, 0, 47];
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum QueueCommand {
+    /// XGROUP SETPOLICY.
+    SetGroupPolicy { target: GroupRef, change: GroupPolicyChange },
+    /// XCFGSET with an option that Redis does not have. `idempotence` has the key, and may have no option.
+    SetStreamPolicy { idempotence: XCfgSet, change: StreamPolicyChange },
+    /// The client has closed a connection on which this consumer got entries (CLOSEWAIT).
+    ConnectionClosed { target: ConsumerRef, connection: u64 },
+    /// Adds a dead letter to a stream. It comes through the outbox, and is never refused.
+    AddLetter { key: StreamKey, source: GroupRef, letter: Fields },
+    /// XGROUP REDRIVE at the dead-letter stream: deletes letters and sends each to its group. The outcome is `Posted`, with
+    /// the number of letters.
+    TakeLetters { key: StreamKey, source: GroupRef, ids: Vec<EntryId> },
+    /// XGROUP REDRIVE at the group. It comes through the outbox, and is never refused.
+    Requeue { target: GroupRef, from: StreamKey, letter: Fields },
+    /// Stops or resumes everything that a stream's policies do by themselves.
+    Suspend { key: StreamKey, is_suspended: bool },
+}
+
+/// What a shard must know of the cluster's metadata to apply policies.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClusterInfo {
+    /// The epoch of the topology. A shard ignores an earlier one than it has.
+    pub epoch: u64,
+    /// The first slot of each range with its shard, in order.
+    pub owners: Vec<(Slot, ShardId)>,
+    pub defaults: Vec<DefaultPolicy>,
+}
+
+wire_enum! {
+    QueueCommand {
+        1 => SetGroupPolicy { target, change },
+        2 => SetStreamPolicy { idempotence, change },
+        3 => ConnectionClosed { target, connection },
+        4 => AddLetter { key, source, letter },
+        5 => TakeLetters { key, source, ids },
+        6 => Requeue { target, from, letter },
+        7 => Suspend { key, is_suspended },
+    }
+}
+
+wire_struct! { ClusterInfo { epoch, owners, defaults } }
+
+impl From<QueueCommand> for Command {
+    fn from(command: QueueCommand) -> Self {
+        Self::Queue(Box::new(command))
+    }
+}
+
+impl QueueCommand {
+    pub fn key(&self) -> &StreamKey {
+        match self {
+            Self::SetGroupPolicy { target, .. } | Self::Requeue { target, .. } => &target.key,
+            Self::SetStreamPolicy { idempotence, .. } => &idempotence.key,
+            Self::ConnectionClosed { target, .. } => &target.key,
+            Self::AddLetter { key, .. } | Self::TakeLetters { key, .. } | Self::Suspend { key, .. } => key,
+        }
+    }
+
+    /// Whether it carries a letter. The sender has no other copy.
+    pub fn carries_letter(&self) -> bool {
+        matches!(self, Self::AddLetter { .. } | Self::Requeue { .. })
+    }
+
+    /// Encodes it as an outbox message.
+    pub fn pack(&self) -> Bytes {
+        Transaction { watches: Vec::new(), steps: vec![Step::Command(self.clone().into())] }.pack()
+    }
+
+    /// `None` unless an outbox message [carries a letter](Self::carries_letter). Other messages are not decoded.
+    pub fn unpack_letter(part: &Bytes) -> Option<Self> {
+        match part.starts_with(&PACKED_PREFIX).then(|| Transaction::unpack(part))?.ok()?.steps.pop()? {
+            Step::Command(Command::Queue(command)) if command.carries_letter() => Some(*command),
+            _ => None,
+        }
+    }
+}
+
+impl ClusterInfo {
+    pub fn owner(&self, slot: Slot) -> Option<ShardId> {
+        let after = self.owners.partition_point(|(first, _)| *first <= slot);
+        after.checked_sub(1).map(|range| self.owners[range].1)
+    }
+
+    /// A copy that does not keep the buffer alive from which it was decoded.
+    pub fn detached(&self) -> Self {
+        let defaults = self.defaults.iter().map(DefaultPolicy::detached).collect();
+        Self { epoch: self.epoch, owners: self.owners.clone(), defaults }
+    }
+}

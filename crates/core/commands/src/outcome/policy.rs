@@ -1,0 +1,47 @@
+//! The replies of XINFO POLICY.
+
+use rivermark_types::UnixMillis;
+
+use crate::codec::wire_struct;
+use crate::policy::{GroupPolicy, StreamPolicy};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct GroupPolicyInfo {
+    /// All zero if the group has none.
+    pub policy: GroupPolicy,
+    /// The remainder of PAUSE.
+    pub pause_ms: u64,
+    pub leased: u64,
+    pub waiting: u64,
+    pub ready: u64,
+    /// When the next lease or wait ends.
+    pub next_due: Option<UnixMillis>,
+    pub redelivered: u64,
+    pub dead_lettered: u64,
+    /// Letters in the shard's outbox.
+    pub owed: u64,
+    /// Entries that were removed while they were pending.
+    pub lost: u64,
+    /// Entries that were removed before their delivery; `None` until the cluster's upgrade is complete.
+    pub missed: Option<u64>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StreamPolicyInfo {
+    pub policy: StreamPolicy,
+    pub idempotent_s: u64,
+    pub idempotent_pairs_max: u64,
+    pub delayed: u64,
+    /// When the next delayed entry is due.
+    pub next_due: Option<UnixMillis>,
+    /// Entries that RETAIN-AGE or RETAIN-BYTES removed before every group had acknowledged them.
+    pub lost: u64,
+    pub is_suspended: bool,
+}
+
+wire_struct! {
+    GroupPolicyInfo {
+        policy, pause_ms, leased, waiting, ready, next_due, redelivered, dead_lettered, owed, lost, missed
+    }
+    StreamPolicyInfo { policy, idempotent_s, idempotent_pairs_max, delayed, next_due, lost, is_suspended }
+}

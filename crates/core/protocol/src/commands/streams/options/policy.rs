@@ -1,0 +1,125 @@
+//! The options of policies, which XGROUP SETPOLICY, XCFGSET and XDEFAULT SET share.
+
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use rivermark_commands::policy::{GroupPolicyChange, StreamPolicyChange};
+use rivermark_types::limits::{
+    ACK_WAIT_MS_MIN, BACKOFF_STEPS_MAX, POLICY_COUNT_MAX, POLICY_MS_MAX, POLICY_NAME_BYTES_MAX,
+    RETAIN_AGE_S_MAX,
+};
+use rivermark_types::size::{self, SizeError, Units};
+
+use crate::commands::args::Arguments;
+use crate::reply_error::ReplyError;
+use crate::resp::{Request, parse_integer};
+
+const DEAD_LETTER: &str = "DEADLETTER";
+const BYTES_MAX: u64 = i64::MAX.cast_unsigned();
+
+/// Takes an option of a group, except PAUSE, if one comes next with its value.
+pub(crate) fn take_of_group(
+    arguments: &mut Arguments<'_>,
+    change: &mut GroupPolicyChange,
+) -> Result<bool, ReplyError> {
+    let count = |option, value: Bytes| number(option, &value, 0..=POLICY_COUNT_MAX);
+    Ok(take(arguments, "ACKWAIT", &mut change.ack_wait_ms, ack_wait)?
+        || take(arguments, "BACKOFF", &mut change.backoff_ms, backoff)?
+        || take(arguments, "MAXDELIVER", &mut change.max_deliver, count)?
+        || take(arguments, DEAD_LETTER, &mut change.dead_letter, name)?
+        || take(arguments, "MAXPENDING", &mut change.max_pending, count)?
+        || take(arguments, "PREFETCH", &mut change.prefetch, count)?
+        || take(arguments, "CLOSEWAIT", &mut change.close_wait_ms, milliseconds)?)
+}
+
+pub(crate) fn take_pause(
+    arguments: &mut Arguments<'_>,
+    change: &mut GroupPolicyChange,
+) -> Result<bool, ReplyError> {
+    take(arguments, "PAUSE", &mut change.pause_ms, milliseconds)
+}
+
+/// Takes an option of a stream if one comes next with its value.
+pub(crate) fn take_of_stream(
+    arguments: &mut Arguments<'_>,
+    change: &mut StreamPolicyChange,
+) -> Result<bool, ReplyError> {
+    let age = |option, value: Bytes| number(option, &value, 0..=RETAIN_AGE_S_MAX);
+    let is = |wanted| move |option, value: Bytes| number(option, &value, 0..=1).map(|given| given == wanted);
+    Ok(take(arguments, "RETAIN-AGE", &mut change.retain_age_s, age)?
+        || take(arguments, "RETAIN-BYTES", &mut change.retain_bytes, bytes)?
+        || take(arguments, "RETAIN-ACKED", &mut change.removes_acked, is(0))?
+        || take(arguments, "DELAY-FIELD", &mut change.delay_field, name)?
+        || take(arguments, "GAP-ERROR", &mut change.gap_error, is(1))?)
+}
+
+/// The index of the stream that an XGROUP SETPOLICY names as DEADLETTER. Its options are pairs after the group.
+pub(crate) fn dead_letter_position(request: &Request) -> Option<usize> {
+    let is_option =
+        |at: &usize| request.get(*at).is_some_and(|word| word.eq_ignore_ascii_case(DEAD_LETTER.as_bytes()));
+    let value = (4..request.len()).step_by(2).find(is_option)? + 1;
+    request.get(value).is_some_and(|name| !name.is_empty()).then_some(value)
+}
+
+pub(crate) fn number(option: &str, text: &[u8], range: RangeInclusive<u64>) -> Result<u64, ReplyError> {
+    let value = parse_integer(text).ok_or(ReplyError::NotAnInteger)?;
+    u64::try_from(value)
+        .ok()
+        .filter(|value| range.contains(value))
+        .ok_or_else(|| out_of_range(option, &range, ""))
+}
+
+pub(crate) fn name(option: &'static str, value: Bytes) -> Result<Bytes, ReplyError> {
+    match value.len() {
+        ..=POLICY_NAME_BYTES_MAX => Ok(value),
+        _ => Err(out_of_range(option, &(0..=POLICY_NAME_BYTES_MAX as u64), " bytes long")),
+    }
+}
+
+fn take<T>(
+    arguments: &mut Arguments<'_>,
+    option: &'static str,
+    place: &mut Option<T>,
+    parse: impl FnOnce(&'static str, Bytes) -> Result<T, ReplyError>,
+) -> Result<bool, ReplyError> {
+    if !arguments.option(option, 1) {
+        return Ok(false);
+    }
+    if place.is_some() {
+        return Err(ReplyError::OptionTwice(option.into()));
+    }
+    *place = Some(parse(option, arguments.bytes()?)?);
+    Ok(true)
+}
+
+fn ack_wait(option: &'static str, value: Bytes) -> Result<u64, ReplyError> {
+    if value == "0" { Ok(0) } else { number(option, &value, ACK_WAIT_MS_MIN..=POLICY_MS_MAX) }
+}
+
+fn milliseconds(option: &'static str, value: Bytes) -> Result<u64, ReplyError> {
+    number(option, &value, 0..=POLICY_MS_MAX)
+}
+
+fn backoff(option: &'static str, value: Bytes) -> Result<Vec<u64>, ReplyError> {
+    let steps = || value.split(|byte| *byte == b',');
+    if value.is_empty() || steps().nth(BACKOFF_STEPS_MAX).is_some() {
+        return Err(out_of_range(option, &(1..=BACKOFF_STEPS_MAX as u64), " steps long"));
+    }
+    steps().map(|step| number(option, step.trim_ascii(), 0..=POLICY_MS_MAX)).collect()
+}
+
+fn bytes(option: &'static str, value: Bytes) -> Result<u64, ReplyError> {
+    match std::str::from_utf8(&value).map_or(Err(SizeError::Invalid), |text| size::parse(text, Units::Redis))
+    {
+        Ok(bytes @ ..=BYTES_MAX) => Ok(bytes),
+        Ok(_) | Err(SizeError::TooLarge) => Err(out_of_range(option, &(0..=BYTES_MAX), "")),
+        Err(SizeError::Invalid) => number(option, &value, 0..=BYTES_MAX),
+    }
+}
+
+fn out_of_range(option: &str, range: &RangeInclusive<u64>, unit: &str) -> ReplyError {
+    ReplyError::OptionOutOfRange(
+        option.to_owned().into(),
+        format!("{} and {}{unit}", range.start(), range.end()).into(),
+    )
+}

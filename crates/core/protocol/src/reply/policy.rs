@@ -1,0 +1,79 @@
+//! Replies to XINFO POLICY and XDEFAULT LIST. Options have the names under which they are set.
+
+use bytes::Bytes;
+use rivermark_commands::outcome::{GroupPolicyInfo, StreamPolicyInfo};
+use rivermark_commands::policy::{DefaultPolicy, GroupPolicy, StreamPolicy};
+use rivermark_types::UnixMillis;
+
+use crate::resp::Frame;
+
+type Field = (&'static str, Frame);
+
+pub(super) fn group(info: &GroupPolicyInfo) -> Frame {
+    Frame::fields(group_options(&info.policy).into_iter().chain([
+        ("pause", number(info.pause_ms)),
+        ("leased", number(info.leased)),
+        ("waiting", number(info.waiting)),
+        ("ready", number(info.ready)),
+        ("next-due", time(info.next_due)),
+        ("redelivered", number(info.redelivered)),
+        ("dead-lettered", number(info.dead_lettered)),
+        ("owed", number(info.owed)),
+        ("lost", number(info.lost)),
+        ("missed", info.missed.map_or(Frame::Null, number)),
+    ]))
+}
+
+pub(super) fn stream(info: &StreamPolicyInfo) -> Frame {
+    Frame::fields(stream_options(&info.policy).into_iter().chain([
+        ("idmp-duration", number(info.idempotent_s)),
+        ("idmp-maxsize", number(info.idempotent_pairs_max)),
+        ("delayed", number(info.delayed)),
+        ("next-due", time(info.next_due)),
+        ("lost", number(info.lost)),
+        ("suspended", number(info.is_suspended.into())),
+    ]))
+}
+
+pub fn defaults(all: &[DefaultPolicy]) -> Frame {
+    let describe = |default: &DefaultPolicy| {
+        let group = group_options(default.group.as_ref().unwrap_or(&GroupPolicy::default()));
+        let pattern = [("pattern", Frame::Bulk(default.pattern.clone()))];
+        Frame::fields(pattern.into_iter().chain(group).chain(stream_options(&default.stream)))
+    };
+    Frame::Array(all.iter().map(describe).collect())
+}
+
+fn group_options(policy: &GroupPolicy) -> [Field; 7] {
+    [
+        ("ackwait", number(policy.ack_wait_ms)),
+        ("backoff", Frame::Array(policy.backoff_ms.iter().copied().map(number).collect())),
+        ("maxdeliver", number(policy.max_deliver)),
+        ("deadletter", name(policy.dead_letter.as_ref())),
+        ("maxpending", number(policy.max_pending)),
+        ("prefetch", number(policy.prefetch)),
+        ("closewait", number(policy.close_wait_ms)),
+    ]
+}
+
+fn stream_options(policy: &StreamPolicy) -> [Field; 5] {
+    [
+        ("retain-age", number(policy.retain_age_s)),
+        ("retain-bytes", number(policy.retain_bytes)),
+        ("retain-acked", number((!policy.removes_acked).into())),
+        ("delay-field", name(policy.delay_field.as_ref())),
+        ("gap-error", number(policy.gap_error.into())),
+    ]
+}
+
+fn number(value: u64) -> Frame {
+    Frame::Integer(i64::try_from(value).unwrap_or(i64::MAX))
+}
+
+fn time(at: Option<UnixMillis>) -> Frame {
+    at.map_or(Frame::Null, |at| number(at.get()))
+}
+
+fn name(name: Option<&Bytes>) -> Frame {
+    name.cloned().map_or(Frame::Null, Frame::Bulk)
+}

@@ -1,0 +1,56 @@
+//! The error for each rejection by a shard.
+
+use rivermark_commands::Rejection;
+
+use super::ReplyError;
+
+impl From<&Rejection> for ReplyError {
+    fn from(rejection: &Rejection) -> Self {
+        match rejection {
+            Rejection::NoSuchKey => Self::NoSuchKey,
+            Rejection::KeyRequiredByXGroup => Self::KeyRequiredByXGroup,
+            Rejection::GroupExists => Self::GroupExists,
+            Rejection::NoKeyOrGroup(key, group) => {
+                Self::NoKeyOrGroup(key.name().clone(), group.as_bytes().clone())
+            }
+            Rejection::NoKeyOrGroupToRead(key, group) => {
+                Self::NoKeyOrGroupToRead(key.name().clone(), group.as_bytes().clone())
+            }
+            Rejection::NoGroup(key, group) => Self::NoGroup(group.as_bytes().clone(), key.name().clone()),
+            Rejection::IdTooSmall => Self::EntryIdTooSmall,
+            Rejection::IdsExhausted => Self::EntryIdsExhausted,
+            Rejection::SetIdBelowGivenMaxDeleted => Self::SetIdBelowGivenMaxDeleted,
+            Rejection::SetIdBelowMaxDeleted => Self::SetIdBelowMaxDeleted,
+            Rejection::SetIdBelowLastEntry => Self::SetIdBelowLastEntry,
+            Rejection::EntriesAddedBelowLength => Self::EntriesAddedBelowLength,
+            Rejection::NoSuchEntry => Self::NoSuchEntry,
+            Rejection::IdempotentIdTaken => Self::IdempotentIdTaken,
+            Rejection::KeyExists => Self::KeyExists,
+            Rejection::PayloadInvalid => Self::PayloadInvalid,
+            Rejection::DumpTooLarge => Self::DumpTooLarge,
+            Rejection::RangeTooLarge => Self::RangeTooLarge,
+            Rejection::IdleTimeNotTracked => Self::IdleTimeNotTracked,
+            Rejection::AccessFrequencyNotTracked => Self::AccessFrequencyNotTracked,
+            Rejection::OutboxFull(shard) => Self::OutboxFull(shard.to_string().into()),
+            Rejection::ForeignSlot => Self::SlotNotServed,
+            Rejection::MemoryShort => Self::MemoryShort,
+            Rejection::DiskShort => Self::DiskShort,
+            Rejection::EntriesDamaged(first, last) => {
+                Self::EntriesDamaged(first.to_string().into(), last.to_string().into())
+            }
+            Rejection::OutOfMemory => Self::OutOfMemory,
+            Rejection::Reserved(message) => Self::KeyReserved(message.shard_pair.from.to_string().into()),
+            Rejection::Skipped => Self::Skipped,
+            Rejection::MoveContended => Self::MoveContended,
+            Rejection::Displaced(key) => Self::Displaced(key.name().clone()),
+            Rejection::PolicyNeedsAckWait => Self::PolicyNeedsAckWait,
+            Rejection::MaxDeliverNeedsDeadLetter => Self::MaxDeliverNeedsDeadLetter,
+            Rejection::DeadLetterIsSource => Self::DeadLetterIsSource,
+            Rejection::InvalidDueTime(field) => Self::InvalidDueTime(field.clone()),
+            Rejection::DelayedIdTaken => Self::DelayedIdTaken,
+            Rejection::Trimmed(after, first) => {
+                Self::Trimmed(after.to_string().into(), first.to_string().into())
+            }
+        }
+    }
+}

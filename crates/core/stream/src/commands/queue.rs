@@ -1,0 +1,130 @@
+//! Applies policies: the commands that set them, and the alarms that they cause.
+
+pub(crate) mod alarms;
+pub(super) mod delay;
+pub(super) mod letters;
+mod redrive;
+pub(super) mod retention;
+
+use std::num::NonZeroU64;
+use std::sync::Arc;
+
+use rivermark_commands::command::{ClusterInfo, ConsumerRef, GroupRef, QueueCommand, XCfgSet};
+use rivermark_commands::policy::{GroupPolicyChange, StreamPolicy, StreamPolicyChange};
+use rivermark_commands::{BlobResult, Outcome, Rejection};
+use rivermark_types::{EntryId, StreamKey, UnixMillis};
+
+use super::xgroup::no_group;
+use super::{Change, xcfgset};
+use crate::stream::group::Group;
+use crate::stream::group_policy::GroupPolicyState;
+
+pub(super) fn apply(change: &mut Change<'_>, command: &QueueCommand) -> BlobResult<Outcome> {
+    Ok(match command {
+        QueueCommand::SetGroupPolicy { target, change: options } => {
+            set_group_policy(change, target, options).map_or_else(Outcome::Rejected, |()| Outcome::Done)
+        }
+        QueueCommand::SetStreamPolicy { idempotence, change: options } => {
+            set_stream_policy(change, idempotence, options)
+        }
+        QueueCommand::ConnectionClosed { target, connection } => {
+            shorten_leases(change, target, *connection);
+            Outcome::Done
+        }
+        QueueCommand::AddLetter { key, letter, .. } => {
+            letters::append(change, key, letter).map(|()| Outcome::Done)?
+        }
+        QueueCommand::TakeLetters { key, source, ids } => redrive::take(change, key, source, ids)?,
+        QueueCommand::Requeue { target, from, letter } => {
+            redrive::requeue(change, target, from, letter).map(|()| Outcome::Done)?
+        }
+        QueueCommand::Suspend { key, is_suspended } => {
+            if let Some(mut stream) = change.keyspace.get_mut(key) {
+                stream.change_policy(|state| state.suspended_since = is_suspended.then_some(change.stamp));
+            }
+            Outcome::Done
+        }
+    })
+}
+
+pub(super) fn set_cluster_info(change: &mut Change<'_>, info: &ClusterInfo) -> Outcome {
+    if info.epoch >= change.queues.cluster.epoch {
+        change.queues.cluster = Arc::new(info.detached());
+    }
+    Outcome::Done
+}
+
+/// Creates a stream with its default policy, if it is missing and has one. Returns whether it did.
+#[inline]
+pub(super) fn create_with_default(change: &mut Change<'_>, key: &StreamKey) -> bool {
+    if change.queues.cluster.defaults.is_empty() || change.keyspace.get(key).is_some() {
+        return false;
+    }
+    let default = change.queues.default_for(key).filter(|default| default.stream != StreamPolicy::default());
+    let Some(default) = default else { return false };
+    change.keyspace.get_or_create(key).change_policy(|state| state.head.options = default.stream.clone());
+    true
+}
+
+fn set_group_policy(
+    change: &mut Change<'_>,
+    target: &GroupRef,
+    given: &GroupPolicyChange,
+) -> Result<(), Rejection> {
+    let (watchers, now) = (change.metadata_watchers(), change.stamp);
+    let mut stream = change.keyspace.get_mut(&target.key).ok_or(Rejection::KeyRequiredByXGroup)?;
+    let mut group = stream.group_mut(&target.group).ok_or_else(|| no_group(target))?;
+    if given.dead_letter.as_ref().is_some_and(|name| !name.is_empty() && name == target.key.name()) {
+        return Err(Rejection::DeadLetterIsSource);
+    }
+    let options = given.applied_to(group.policy.as_ref().map(|policy| &policy.options))?;
+    group.policy = options.map(|options| {
+        let mut policy =
+            group.policy.take().unwrap_or_else(|| GroupPolicyState::new(&target.group, options.clone(), now));
+        policy.options = options;
+        policy.paused_until =
+            given.pause_ms.map_or(policy.paused_until, |ms| (ms > 0).then(|| now.plus_ms(ms)));
+        policy
+    });
+    drop(group);
+    stream.count_change(watchers);
+    Ok(())
+}
+
+fn set_stream_policy(change: &mut Change<'_>, idempotence: &XCfgSet, given: &StreamPolicyChange) -> Outcome {
+    if idempotence.duration_s.or(idempotence.pairs_max).is_some() {
+        xcfgset::configure(change, idempotence);
+    }
+    let watchers = change.metadata_watchers();
+    let Some(mut stream) = change.keyspace.get_mut(&idempotence.key) else {
+        return Outcome::Rejected(Rejection::NoSuchKey);
+    };
+    stream.change_policy(|state| {
+        let head = &mut state.head;
+        head.options = given.applied_to(&head.options);
+        head.sweep = head.sweep.filter(|_| head.options.removes_acked);
+    });
+    stream.schedule_sweep(change.stamp);
+    stream.count_change(watchers);
+    Outcome::Done
+}
+
+/// CLOSEWAIT. A lease counts from its delivery time, so that is moved back, as by XCLAIM with IDLE.
+fn shorten_leases(change: &mut Change<'_>, target: &ConsumerRef, connection: u64) {
+    let Some(mut stream) = change.keyspace.get_mut(&target.key) else { return };
+    let Some(mut group) = stream.group_mut(&target.group) else { return };
+    let Group { policy: Some(policy), pending, consumers, .. } = &mut *group else { return };
+    let Some(consumer) = consumers.find(&target.consumer).filter(|_| policy.options.close_wait_ms > 0) else {
+        return;
+    };
+    let end = change.stamp.plus_ms(policy.options.close_wait_ms);
+    let latest = UnixMillis::new(end.get().saturating_sub(policy.options.ack_wait_ms));
+    let is_affected = |id: &EntryId| {
+        pending.get(*id).is_some_and(|record| record.connection == NonZeroU64::new(connection))
+    };
+    for id in consumer.pending.iter().map(|(id, ())| *id).filter(is_affected).collect::<Vec<_>>() {
+        pending.update(id, |record| {
+            (record.delivery_time, record.connection) = (record.delivery_time.min(latest), None)
+        });
+    }
+}

@@ -1,0 +1,152 @@
+//! Gives up entries, and carries their letters to the dead-letter stream.
+//!
+//! The step that removes an entry from its group also appends the letter or posts it to the outbox. If it can do neither, the
+//! entry stays pending.
+
+use rivermark_commands::command::{GroupRef, NewEntryId, QueueCommand, ShardPair};
+use rivermark_commands::dead_letter::{self, Failure, Reason};
+use rivermark_commands::{BlobResult, Blobs, Effect, Fields};
+use rivermark_types::limits::OUTBOX_MESSAGE_BYTES_MAX;
+use rivermark_types::{EntryId, StreamKey};
+
+use super::retention::remove_if_acked;
+use crate::commands::Change;
+use crate::outbox::outgoing::OutboxMessage;
+use crate::sizes;
+use crate::stream::Stream;
+use crate::stream::entries::Finder;
+use crate::stream::pending::{DELIVERY_COUNT_MAX, NEVER};
+
+/// How long an entry waits if its letter cannot be sent now.
+const RETRY_MS: u64 = 1000;
+/// More than a message needs besides the names and fields in it.
+const FRAMING_BYTES: usize = 128;
+
+/// The way from one key to another.
+#[derive(Clone, Copy)]
+pub(super) enum Route {
+    Local,
+    Outbox(ShardPair),
+}
+
+enum Fate {
+    Letter(StreamKey, Fields),
+    /// It stays pending until somebody claims it.
+    Rest,
+    /// The entry is gone.
+    Lost,
+}
+
+/// `None` while the key is reserved by a move, the outbox is full, or the shard has yet to learn the owners of slots.
+pub(super) fn route(change: &Change<'_>, from: &StreamKey, to: &StreamKey) -> Option<Route> {
+    let cluster = &change.queues.cluster;
+    let shard_pair = ShardPair { from: cluster.owner(from.slot())?, to: cluster.owner(to.slot())? };
+    match shard_pair.from == shard_pair.to {
+        true => change.cross_shard.reservations.of_key(to).is_none().then_some(Route::Local),
+        false => (!change.cross_shard.outbox.is_full(shard_pair)).then_some(Route::Outbox(shard_pair)),
+    }
+}
+
+/// Applies a command that carries a letter, or posts it and returns the number of its message.
+pub(super) fn send(change: &mut Change<'_>, route: Route, command: &QueueCommand) -> BlobResult<Option<u64>> {
+    let Route::Outbox(shard_pair) = route else {
+        change.expire(command.key());
+        return super::apply(change, command).map(|_| None);
+    };
+    change.effects.push(Effect::StreamPosted);
+    Ok(Some(change.cross_shard.outbox.post(shard_pair, OutboxMessage::Part(command.pack()))))
+}
+
+/// Whether a letter fits into an outbox message, in either direction.
+pub(super) fn fits(source: &GroupRef, to: &StreamKey, letter: &Fields) -> bool {
+    let names = source.key.name().len() + source.group.as_bytes().len() + to.name().len();
+    letter.packed().len() + names + FRAMING_BYTES <= OUTBOX_MESSAGE_BYTES_MAX
+}
+
+/// Gives up a pending entry of a group with a policy. `new_count` replaces its delivery count. Returns the steps that it took.
+pub(crate) fn give_up(
+    change: &mut Change<'_>,
+    source: &GroupRef,
+    id: EntryId,
+    new_count: Option<u64>,
+) -> BlobResult<u64> {
+    let (now, context) = (change.stamp, change.context);
+    let Some(stream) = change.keyspace.get(&source.key) else { return Ok(0) };
+    let Some(record) = stream.group(&source.group).and_then(|group| group.pending.get(id)) else {
+        return Ok(0);
+    };
+    let count = new_count.unwrap_or(record.delivery_count);
+    let fate = decide(stream, source, id, count, context.blobs)?;
+    let route = if let Fate::Letter(to, _) = &fate { route(change, &source.key, to) } else { None };
+    let mut stream = change.keyspace.get_mut(&source.key).expect("it was found above");
+    let mut group = stream.group_mut(&source.group).expect("it was found above");
+    match (fate, route) {
+        (Fate::Lost, _) => _ = group.lose(id),
+        (Fate::Rest, _) => group.postpone(id, count, NEVER),
+        (Fate::Letter(..), None) => group.postpone(id, count, now.plus_ms(RETRY_MS)),
+        (Fate::Letter(key, letter), Some(route)) => {
+            group.remove_pending(id);
+            group
+                .policy
+                .iter_mut()
+                .for_each(|policy| policy.dead_lettered = policy.dead_lettered.saturating_add(1));
+            drop(group);
+            remove_if_acked(&mut stream, &[id], now, context)?;
+            drop(stream);
+            change.tally.dead_lettered += 1;
+            let steps = sizes::steps_to_copy(letter.packed().len());
+            send(change, route, &QueueCommand::AddLetter { key, source: source.clone(), letter })?;
+            return Ok(steps);
+        }
+    }
+    Ok(1)
+}
+
+fn decide(
+    stream: &Stream,
+    source: &GroupRef,
+    id: EntryId,
+    count: u64,
+    blobs: &dyn Blobs,
+) -> BlobResult<Fate> {
+    let group = &stream.groups[&source.group];
+    let Some(name) = group.policy.as_ref().and_then(|policy| policy.options.dead_letter.as_ref()) else {
+        return Ok(Fate::Rest);
+    };
+    let mut finder = Finder::new(&stream.entries, blobs);
+    let (Some(entry), Some(record)) = (finder.get(id)?, group.pending.get(id)) else { return Ok(Fate::Lost) };
+    let failure = Failure {
+        source,
+        id,
+        reason: if count >= DELIVERY_COUNT_MAX { Reason::Fatal } else { Reason::MaxDeliver },
+        // XNACK FATAL overwrites the count of an entry that stays pending.
+        deliveries: [count, record.delivery_count]
+            .into_iter()
+            .find(|count| *count < DELIVERY_COUNT_MAX)
+            .unwrap_or(0),
+        consumer: record.consumer().map_or(&[][..], |consumer| group.consumers.get(consumer).name.as_bytes()),
+    };
+    let letter = failure.letter(&entry.fields().collect::<Vec<_>>());
+    let to = StreamKey::new(source.key.database(), name.clone());
+    let would_loop = to == source.key || dead_letter::value(letter.iter(), dead_letter::STREAM) == Some(name);
+    Ok(if would_loop || !fits(source, &to, &letter) { Fate::Rest } else { Fate::Letter(to, letter) })
+}
+
+/// Adds an entry that must not be refused. If the stream cannot take it now, it is kept as a delayed entry that is due.
+pub(super) fn append(change: &mut Change<'_>, key: &StreamKey, fields: &Fields) -> BlobResult<()> {
+    let Change { keyspace, settings, effects, context, stamp, .. } = change;
+    let mut stream = keyspace.get_or_create(key);
+    stream.append_due(*stamp, u64::MAX, settings, context)?;
+    match stream.next_id(&NewEntryId::Auto, *stamp) {
+        Ok(id) if !stream.is_suspended() => stream.add(id, fields, settings, context)?,
+        _ => {
+            let id = (stamp.get()..)
+                .find_map(|ms| stream.next_delayed_id(ms))
+                .expect("a stream has fewer entries than ids");
+            stream.change_policy(|state| state.delay(id, fields));
+        }
+    }
+    stream.touch();
+    effects.entry_added(key);
+    Ok(())
+}

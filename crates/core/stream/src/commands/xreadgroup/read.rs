@@ -1,0 +1,261 @@
+//! The read of one stream by XREADGROUP.
+
+use rivermark_commands::allowance::{
+    Allowance, ReplySize, delivery_bytes, entry_reply_bytes, stream_head_bytes,
+};
+use rivermark_commands::command::{Acknowledgement, ReadProgress, XReadGroup};
+use rivermark_commands::fields::{Entries, EntriesBuilder};
+use rivermark_commands::outcome::Delivery;
+use rivermark_commands::{BlobResult, Blobs};
+use rivermark_types::limits::SLICE_ENTRIES;
+use rivermark_types::{EntryId, UnixMillis};
+
+use crate::stream::Stream;
+use crate::stream::consumer::Created;
+use crate::stream::entries::{Finder, Span};
+use crate::stream::group::{Group, Holder, Progress};
+use crate::stream::pending::{DELIVERY_COUNT_MAX, PendingRecord};
+
+/// Under a policy, a read ends after it has found this many entries that are gone or must be given up.
+const SKIPPED_MAX: usize = SLICE_ENTRIES as usize;
+
+pub(super) struct FinishedRead {
+    pub entries: Entries,
+    pub deliveries: Vec<Delivery>,
+    pub redelivered: u64,
+    /// Entries that must be given up instead of being delivered again.
+    pub exhausted: Vec<EntryId>,
+}
+
+pub(super) struct Read<'a> {
+    stream: &'a mut Stream,
+    command: &'a XReadGroup,
+    /// The bytes that the stream's name adds to the reply, unless an earlier slice has counted them.
+    head: u64,
+    allowance: &'a mut Allowance,
+    holder: Holder,
+    pub created: Created,
+    has_policy: bool,
+    now: UnixMillis,
+    /// The remainder of COUNT.
+    count: usize,
+    entries: EntriesBuilder,
+    /// With CLAIM, one per entry.
+    deliveries: Vec<Delivery>,
+    redelivered: u64,
+    exhausted: Vec<EntryId>,
+}
+
+impl<'a> Read<'a> {
+    /// Creates the consumer if it is new, and records that it was seen, even if there is nothing to read.
+    pub fn new(
+        stream: &'a mut Stream,
+        command: &'a XReadGroup,
+        progress: ReadProgress,
+        quota: u64,
+        allowance: &'a mut Allowance,
+        now: UnixMillis,
+    ) -> Self {
+        let mut group = stream.group_mut(&command.group).expect("every group was found above");
+        let (consumer, created) = group.consumers.find_or_create(&command.consumer, now);
+        group.consumers.get_mut(consumer).seen_time = now;
+        let holder = Holder { consumer, connection: group.connection_to_record(command.connection) };
+        let has_policy = group.policy.is_some();
+        drop(group);
+        let count = command.count.map_or(quota, |count| quota.min(count.saturating_sub(progress.taken)));
+        let count = usize::try_from(count).unwrap_or(usize::MAX);
+        let (key, _) = &command.streams[progress.stream as usize];
+        let head = if progress.taken == 0 { stream_head_bytes(key) } else { 0 };
+        Self {
+            stream,
+            command,
+            head,
+            allowance,
+            holder,
+            created,
+            has_policy,
+            now,
+            count,
+            entries: EntriesBuilder::default(),
+            deliveries: Vec::new(),
+            redelivered: 0,
+            exhausted: Vec::new(),
+        }
+    }
+
+    pub fn finish(self) -> FinishedRead {
+        let Self { entries, deliveries, redelivered, exhausted, .. } = self;
+        FinishedRead { entries: entries.finish(), deliveries, redelivered, exhausted }
+    }
+
+    /// Delivers entries that are ready or may be claimed, then new ones.
+    pub fn deliver(&mut self, began: Option<UnixMillis>, blobs: &dyn Blobs) -> BlobResult<()> {
+        if self.has_policy {
+            let group = &self.stream.groups[&self.command.group];
+            let held = group.consumers.get(self.holder.consumer).pending.len();
+            let capacity = if group.is_paused(self.now) { 0 } else { group.capacity(held) };
+            self.count = self.count.min(usize::try_from(capacity).unwrap_or(usize::MAX));
+            if self.command.acknowledgement == Acknowledgement::Explicit && group.pending.ready() > 0 {
+                self.redeliver(PendingRecord::is_ready, blobs)?;
+            }
+        } else if let Some(min_idle_ms) = self.command.claim_min_idle_ms {
+            // Later slices claim only what the first one could have, and nothing that it has delivered.
+            let since = |began| min_idle_ms.max(1).saturating_add(self.now.since_ms(began));
+            let (min_idle_ms, now) = (began.map_or(min_idle_ms, since), self.now);
+            self.redeliver(|record| record.is_idle_for(min_idle_ms, now), blobs)?;
+        }
+        self.deliver_new(blobs)
+    }
+
+    /// Delivers pending entries of the whole group in the order of claiming, for as long as they are `available`. Without a
+    /// policy, entries that no longer exist are skipped and stay pending.
+    fn redeliver(&mut self, available: impl Fn(&PendingRecord) -> bool, blobs: &dyn Blobs) -> BlobResult<()> {
+        let group = &self.stream.groups[&self.command.group];
+        let (mut claimed, mut gone, mut finder) =
+            (Vec::new(), Vec::new(), Finder::new(&self.stream.entries, blobs));
+        let claims = self.command.claim_min_idle_ms.is_some();
+        for (id, record) in group.pending.by_claim_order().take_while(|(_, record)| available(record)) {
+            if self.count == 0 || gone.len() + self.exhausted.len() >= SKIPPED_MAX {
+                // New entries must not overtake those that are left.
+                self.count = 0;
+                break;
+            }
+            let Some(entry) = finder.get(id)? else {
+                gone.extend(self.has_policy.then_some(id));
+                continue;
+            };
+            if group.policy.as_ref().is_some_and(|policy| policy.is_exhausted(record.delivery_count)) {
+                self.exhausted.push(id);
+                continue;
+            }
+            let delivery =
+                Delivery { idle_ms: record.idle_ms(self.now), delivery_count: record.delivery_count };
+            let head =
+                head_bytes(&self.entries, self.head) + if claims { delivery_size(&delivery) } else { 0 };
+            if !self.allowance.take(&entry, head) {
+                break;
+            }
+            self.count -= 1;
+            self.redelivered += u64::from(record.delivery_count > 0);
+            entry.copy_to(&mut self.entries);
+            self.deliveries.extend(claims.then_some(delivery));
+            claimed.push((id, record.delivery_count.saturating_add(1).min(DELIVERY_COUNT_MAX)));
+        }
+        if claimed.is_empty() && gone.is_empty() {
+            return Ok(());
+        }
+        let mut group = self.stream.group_mut(&self.command.group).expect("every group was found above");
+        gone.into_iter().for_each(|id| _ = group.lose(id));
+        group.count_redelivered(self.redelivered);
+        if !claimed.is_empty() {
+            group.consumers.get_mut(self.holder.consumer).active_time = Some(self.now);
+        }
+        claimed
+            .into_iter()
+            .for_each(|(id, delivery_count)| group.assign(id, self.holder, self.now, delivery_count));
+        Ok(())
+    }
+
+    fn deliver_new(&mut self, blobs: &dyn Blobs) -> BlobResult<()> {
+        let progress = Progress::of(self.stream);
+        let Stream { entries, groups, .. } = &mut *self.stream;
+        let mut group = groups.get_mut(&self.command.group).expect("every group was found above");
+        let explicit = self.command.acknowledgement == Acknowledgement::Explicit;
+        let claims = self.command.claim_min_idle_ms.is_some();
+        let Some(start) = group.last_id.successor().filter(|_| self.count > 0) else { return Ok(()) };
+        // After the cursor was moved back, a policy brings pending entries back by their own leases.
+        let skips_pending = self.has_policy && group.pending.edges().is_some_and(|(_, last)| last >= start);
+        let (wanted, before, mut skipped) =
+            (self.entries.len().saturating_add(self.count), self.entries.len(), 0);
+        let count = if skips_pending { u64::MAX } else { self.count as u64 };
+        entries.visit(Span::starting_at(start, count), blobs, |entry| {
+            if skips_pending && group.pending.get(entry.id).is_some() {
+                group.deliver(entry.id, &progress);
+                skipped += 1;
+                return true;
+            }
+            let delivery = if claims { delivery_size(&Delivery::default()) } else { 0 };
+            if !self.allowance.take(entry, head_bytes(&self.entries, self.head) + delivery) {
+                return false;
+            }
+            entry.copy_to(&mut self.entries);
+            if claims {
+                self.deliveries.push(Delivery::default());
+            }
+            group.deliver(entry.id, &progress);
+            if explicit {
+                // If the entry was already pending, because the cursor was moved back, it moves to this
+                // consumer and its delivery count starts again.
+                group.assign(entry.id, self.holder, self.now, 1);
+            }
+            self.entries.len() < wanted
+        })?;
+        let delivered = (self.entries.len() - before) as u64;
+        if delivered > 0 && explicit {
+            group.consumers.get_mut(self.holder.consumer).active_time = Some(self.now);
+        }
+        if delivered + skipped > 0 && group.count_delivered(delivered + skipped, &progress) {
+            drop(group);
+            self.stream.recount(&self.command.group, blobs)?;
+        }
+        Ok(())
+    }
+
+    pub fn read_pending(&mut self, after: EntryId, blobs: &dyn Blobs) -> BlobResult<()> {
+        let Stream { entries, groups, .. } = &mut *self.stream;
+        let mut group = groups.get_mut(&self.command.group).expect("every group was found above");
+        let Group { pending, consumers, policy, .. } = &mut *group;
+        let Some(start) = after.successor() else { return Ok(()) };
+        let (mut entries, mut gone) = (Finder::new(entries, blobs), Vec::new());
+        for (id, ()) in consumers.get(self.holder.consumer).pending.range_from(&start) {
+            if self.entries.len() >= self.count || gone.len() + self.exhausted.len() >= SKIPPED_MAX {
+                break;
+            }
+            let head = head_bytes(&self.entries, self.head);
+            let is_exhausted = |record: &PendingRecord| {
+                policy.iter().any(|policy| policy.is_exhausted(record.delivery_count))
+            };
+            match entries.get(*id)? {
+                None if self.has_policy => gone.push(*id),
+                Some(_) if self.has_policy && pending.get(*id).is_some_and(is_exhausted) => {
+                    self.exhausted.push(*id)
+                }
+                Some(entry) if self.allowance.take(&entry, head) => {
+                    entry.copy_to(&mut self.entries);
+                    self.redelivered += 1;
+                    pending.update(*id, |record| {
+                        (record.delivery_time, record.connection) = (self.now, self.holder.connection);
+                        record.delivery_count =
+                            record.delivery_count.saturating_add(1).min(DELIVERY_COUNT_MAX);
+                    });
+                }
+                None if self.allowance.take(&DeletedEntry(*id), head) => self.entries.deleted(*id),
+                Some(_) | None => break,
+            }
+        }
+        gone.into_iter().for_each(|id| _ = group.lose(id));
+        group.count_redelivered(self.redelivered);
+        Ok(())
+    }
+}
+
+/// A pending entry that no longer exists.
+struct DeletedEntry(EntryId);
+
+impl ReplySize for DeletedEntry {
+    fn reply_bytes(&self) -> u64 {
+        entry_reply_bytes(self.0, None, std::iter::empty())
+    }
+
+    fn kept_bytes(&self) -> u64 {
+        size_of::<EntryId>() as u64
+    }
+}
+
+fn head_bytes(entries: &EntriesBuilder, head: u64) -> u64 {
+    if entries.is_empty() { head } else { 0 }
+}
+
+fn delivery_size(delivery: &Delivery) -> u64 {
+    delivery_bytes(delivery.idle_ms, delivery.delivery_count)
+}

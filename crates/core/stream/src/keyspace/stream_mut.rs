@@ -1,0 +1,83 @@
+//! Mutable access to a stream, which keeps the keyspace's totals and alarms up to date.
+
+use std::ops::{Deref, DerefMut};
+
+use rivermark_types::StreamKey;
+
+use super::Totals;
+use crate::alarms::Alarms;
+use crate::stream::Stream;
+use crate::usage::Usage;
+
+/// Whether a change aborts the transactions that watch its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Watchers {
+    Notify,
+    Ignore,
+}
+
+/// The stream's size is recounted, and its alarms are indexed again, when this is dropped.
+pub(crate) struct StreamMut<'a> {
+    key: &'a StreamKey,
+    stream: &'a mut Stream,
+    totals: &'a mut Totals,
+    cold_before: u64,
+    /// Boxed, so that streams without policies do not pay for it.
+    alarms_before: Option<Box<Alarms>>,
+}
+
+impl<'a> StreamMut<'a> {
+    #[inline]
+    pub(super) fn new(key: &'a StreamKey, stream: &'a mut Stream, totals: &'a mut Totals) -> Self {
+        let before = Usage::of(stream);
+        totals.usage -= before;
+        let alarms_before = stream.has_policies().then(|| Box::new(stream.alarms()));
+        Self { key, stream, totals, cold_before: before.cold_bytes, alarms_before }
+    }
+
+    /// Gives the key a new version, so that WATCH notices the change.
+    pub fn touch(&mut self) {
+        self.count_change(Watchers::Notify);
+    }
+
+    pub fn count_change(&mut self, watchers: Watchers) {
+        self.totals.version += 1;
+        if watchers == Watchers::Notify {
+            self.stream.version = self.totals.version;
+        }
+    }
+
+    #[cold]
+    fn update_alarms(&mut self) {
+        let before = self.alarms_before.as_deref().unwrap_or(&Alarms::NONE);
+        self.totals.alarms.update(self.key, before, &self.stream.alarms());
+        if self.totals.changed_queues.last() != Some(self.key) {
+            self.totals.changed_queues.push(self.key.clone());
+        }
+    }
+}
+
+impl Drop for StreamMut<'_> {
+    fn drop(&mut self) {
+        let usage = Usage::of(self.stream);
+        self.totals.usage += usage;
+        self.totals.garbage += self.cold_before.saturating_sub(usage.cold_bytes);
+        if self.alarms_before.is_some() || self.stream.has_policies() {
+            self.update_alarms();
+        }
+    }
+}
+
+impl Deref for StreamMut<'_> {
+    type Target = Stream;
+
+    fn deref(&self) -> &Stream {
+        self.stream
+    }
+}
+
+impl DerefMut for StreamMut<'_> {
+    fn deref_mut(&mut self) -> &mut Stream {
+        self.stream
+    }
+}

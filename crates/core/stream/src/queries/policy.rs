@@ -1,0 +1,54 @@
+//! XINFO POLICY.
+
+use rivermark_commands::command::GroupRef;
+use rivermark_commands::outcome::{GroupPolicyInfo, Outcome, Rejection, StreamPolicyInfo};
+use rivermark_types::{GroupName, StreamKey};
+
+use super::View;
+use crate::stream::Stream;
+use crate::stream::group::{Group, Progress};
+
+pub(super) fn answer(view: &View<'_>, key: &StreamKey, name: Option<&GroupName>) -> Outcome {
+    let Some(stream) = view.get(key) else { return Outcome::Rejected(Rejection::NoSuchKey) };
+    let Some(name) = name else { return Outcome::StreamPolicy(Box::new(of_stream(view, stream))) };
+    let Some(group) = stream.group(name) else {
+        return Outcome::Rejected(Rejection::NoGroup(key.clone(), name.clone()));
+    };
+    let owed = view.cross_shard.outbox.owed_by(&GroupRef { key: key.clone(), group: name.clone() });
+    Outcome::GroupPolicy(Box::new(GroupPolicyInfo { owed, ..of_group(view, stream, group) }))
+}
+
+fn of_stream(view: &View<'_>, stream: &Stream) -> StreamPolicyInfo {
+    let (state, idempotence) = (stream.policy.as_deref(), stream.head(view.now, view.settings).idempotence);
+    StreamPolicyInfo {
+        policy: stream.options().cloned().unwrap_or_default(),
+        idempotent_s: idempotence.duration_s,
+        idempotent_pairs_max: idempotence.pairs_max,
+        delayed: state.map_or(0, |state| state.delayed().len() as u64),
+        next_due: state.and_then(|state| state.next_due()),
+        lost: state.map_or(0, |state| state.head.lost),
+        is_suspended: stream.is_suspended(),
+    }
+}
+
+fn of_group(view: &View<'_>, stream: &Stream, group: &Group) -> GroupPolicyInfo {
+    let counted = GroupPolicyInfo {
+        leased: group.pending.owned(),
+        ready: group.pending.waiting() + group.pending.ready(),
+        lost: group.counts.map_or(0, |counts| counts.lost),
+        missed: group.counts.map(|counts| counts.missed(&Progress::of(stream))),
+        ..GroupPolicyInfo::default()
+    };
+    let Some(policy) = &group.policy else { return counted };
+    let lease_end = group.next_lease_end().map(|end| end.max(view.queues.leases_held_until));
+    GroupPolicyInfo {
+        policy: policy.options.clone(),
+        pause_ms: policy.paused_until.map_or(0, |until| until.since_ms(view.now)),
+        waiting: group.pending.waiting(),
+        ready: group.pending.ready(),
+        next_due: lease_end.into_iter().chain(group.next_wait_end()).min(),
+        redelivered: policy.redelivered,
+        dead_lettered: policy.dead_lettered,
+        ..counted
+    }
+}

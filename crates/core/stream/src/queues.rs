@@ -1,0 +1,93 @@
+//! The shard-wide state of policies, and the choice of the alarms that a batch handles.
+
+use std::sync::Arc;
+
+use rivermark_commands::codec::{DecodeError, Reader, WireValue};
+use rivermark_commands::command::{ClusterInfo, GroupRef};
+use rivermark_commands::policy::DefaultPolicy;
+use rivermark_types::limits::LEASE_HOLD_MS;
+use rivermark_types::{StreamKey, UnixMillis};
+
+use crate::alarms::Alarm;
+use crate::keyspace::Keyspace;
+
+/// How many streams or groups a batch handles for each kind of alarm.
+const DUE_MAX: usize = 256;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct QueueState {
+    pub cluster: Arc<ClusterInfo>,
+    /// No lease ends before this stamp.
+    pub leases_held_until: UnixMillis,
+    /// Set from the beginning of a term until its first batch, whose stamp the hold counts from.
+    is_hold_pending: bool,
+}
+
+impl WireValue for QueueState {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.cluster.encode(out);
+        (self.leases_held_until, self.is_hold_pending).encode(out);
+    }
+
+    fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let (cluster, (leases_held_until, is_hold_pending)): (ClusterInfo, _) = WireValue::decode(reader)?;
+        Ok(Self { cluster: Arc::new(cluster.detached()), leases_held_until, is_hold_pending })
+    }
+}
+
+/// The alarms that are due when a batch begins. Those that its commands cause are left to the next one, so that the blobs
+/// which a batch needs are known beforehand.
+pub(crate) struct Due {
+    pub delays: Vec<StreamKey>,
+    pub leases: Vec<GroupRef>,
+    pub waits: Vec<GroupRef>,
+    pub retention: Vec<StreamKey>,
+}
+
+impl QueueState {
+    pub fn default_for(&self, key: &StreamKey) -> Option<&DefaultPolicy> {
+        DefaultPolicy::find(&self.cluster.defaults, key.name())
+    }
+
+    /// Without leases there is nothing to hold, and the state stays as earlier releases have it.
+    pub fn begin_term(&mut self, keyspace: &Keyspace) {
+        self.is_hold_pending |= keyspace.alarms().next(Alarm::Lease).is_some();
+    }
+
+    pub fn begin_batch(&mut self, stamp: UnixMillis) {
+        if std::mem::take(&mut self.is_hold_pending) {
+            self.leases_held_until = stamp.plus_ms(LEASE_HOLD_MS);
+        }
+    }
+
+    /// When a batch is needed next.
+    pub fn next_alarm(&self, keyspace: &Keyspace) -> Option<UnixMillis> {
+        let alarms = keyspace.alarms();
+        if self.is_hold_pending || alarms.is_empty() {
+            return self.is_hold_pending.then_some(UnixMillis::default());
+        }
+        let lease = alarms.next(Alarm::Lease).map(|at| at.max(self.leases_held_until));
+        let others = [Alarm::Delay, Alarm::Wait, Alarm::Retention].map(|kind| alarms.next(kind));
+        others.into_iter().chain([lease]).flatten().min()
+    }
+
+    pub fn due(&self, keyspace: &Keyspace, stamp: UnixMillis) -> Option<Due> {
+        self.next_alarm(keyspace).filter(|at| *at <= stamp)?;
+        let streams = |kind| keyspace.alarms().due(kind, stamp).take(DUE_MAX);
+        let groups = |kind| {
+            let of_stream = |key: &'_ StreamKey| {
+                let names = keyspace.get(key).into_iter().flat_map(|stream| stream.groups.due(kind, stamp));
+                let key = key.clone();
+                names.map(move |group| GroupRef { key: key.clone(), group: group.clone() })
+            };
+            streams(kind).flat_map(of_stream).take(DUE_MAX).collect()
+        };
+        let are_leases_held = self.is_hold_pending || stamp < self.leases_held_until;
+        Some(Due {
+            delays: streams(Alarm::Delay).cloned().collect(),
+            leases: if are_leases_held { Vec::new() } else { groups(Alarm::Lease) },
+            waits: groups(Alarm::Wait),
+            retention: streams(Alarm::Retention).cloned().collect(),
+        })
+    }
+}
