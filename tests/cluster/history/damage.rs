@@ -39,6 +39,7 @@ fn damaged_history_is_repaired_from_peers_or_named() {
         ["history-damaged", stream.key].iter().all(|text| status.contains(text))
             && names_an_entry_near(&status, first)
     });
+    wait_for_suspension(&cluster, &stream, true);
     assert_a_group_is_refused_after_a_restart(&mut cluster, &stream);
 
     stream.trim_before(&cluster, last + 200);
@@ -46,7 +47,16 @@ fn damaged_history_is_repaired_from_peers_or_named() {
     cluster.wait_until("the finding is gone", |cluster| {
         !cluster.status(0).to_string().contains("history-damaged")
     });
+    wait_for_suspension(&cluster, &stream, false);
     cluster.wait_until_healthy();
+}
+
+/// An alarm of a policy that needed the damaged entries would stop the shard.
+fn wait_for_suspension(cluster: &Cluster, stream: &Stream, is_suspended: bool) {
+    cluster.wait_until("the stream's policies are suspended or resumed", |cluster| {
+        let info = ok(&mut cluster.connect(1), &format!("XINFO POLICY {}", stream.key));
+        matches!(info, Reply::Array(info) if info.last() == Some(&Reply::Integer(is_suspended.into())))
+    });
 }
 
 /// Kills all nodes once their entries are in files, so that a restart does not need the damaged ones.

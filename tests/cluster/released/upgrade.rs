@@ -335,3 +335,38 @@ fn upgrade_from_version_2(old: &Path) {
     });
     crate::moves::assert_commands_wait_for_a_stream(&cluster);
 }
+
+#[test]
+fn policies_and_counts_begin_with_the_last_upgraded_node() {
+    for_builds(|release| release.protocol_version == 2, upgrade_with_pending_entries);
+}
+
+fn upgrade_with_pending_entries(old: &Path) {
+    const SET_POLICY: &str = "XGROUP SETPOLICY jobs g ACKWAIT 100 MAXDELIVER 1 DEADLETTER dead";
+    let mut cluster = Cluster::start_build(old, 3, 3);
+    ok(&mut cluster.connect(0), "XGROUP CREATE jobs g 0 MKSTREAM");
+    (1..=5).for_each(|ms| drop(ok(&mut cluster.connect(0), &format!("XADD jobs {ms} n {ms}"))));
+    cluster.use_build(&binary());
+    for node in 0..3 {
+        if node == 2 {
+            let mut upgraded = cluster.connect(0);
+            ok(&mut upgraded, "XREADGROUP GROUP g c COUNT 2 STREAMS jobs >");
+            let in_transaction = exec(&mut upgraded, &["XINFO POLICY jobs g".to_owned()]);
+            for refusal in [keys::run(&mut upgraded, SET_POLICY), in_transaction] {
+                assert!(
+                    is_error(&refusal, "ERR") && format!("{refusal:?}").contains("node 3"),
+                    "{refusal:?}"
+                );
+            }
+        }
+        cluster.signal(node, Signal::TERM);
+        cluster.restart(node);
+    }
+    let mut connection = cluster.connect(0);
+    cluster.wait_until("the policy is set", |_| !is_error(&keys::run(&mut connection, SET_POLICY), "ERR"));
+    cluster.wait_until("both entries are letters", |_| ok(&mut connection, "XLEN dead") == Reply::Integer(2));
+    ok(&mut connection, "XTRIM jobs MAXLEN 1");
+    let Reply::Array(info) = ok(&mut connection, "XINFO POLICY jobs g") else { panic!("no map") };
+    assert_eq!(info.last(), Some(&Reply::Integer(2)), "missed");
+    cluster.assert_replicas_agree();
+}

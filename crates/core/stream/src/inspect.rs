@@ -14,8 +14,9 @@ use crate::stream::Stream;
 use crate::stream::block::Block;
 use crate::stream::entries::{Finder, Span};
 pub use crate::stream::field_index::InvalidTimes;
-use crate::stream::group::{Group, Progress};
+use crate::stream::group::Group;
 use crate::stream::pending::{DELIVERY_COUNT_MAX, PendingRecord};
+use crate::stream::progress::Progress;
 
 #[derive(Clone, Copy)]
 pub struct StreamView<'a> {

@@ -16,6 +16,7 @@ pub(crate) mod idempotence;
 pub(crate) mod listpack;
 pub(crate) mod pending;
 pub(crate) mod policy;
+pub(crate) mod progress;
 pub(crate) mod row;
 pub(crate) mod section;
 pub(crate) mod trim;
@@ -31,10 +32,11 @@ use rivermark_types::{EntryId, GroupName, UnixMillis, versions};
 use crate::sizes;
 use crate::stream::blob::BlobContext;
 use crate::stream::entries::EntryLog;
-use crate::stream::group::{Group, Progress};
+use crate::stream::group::Group;
 use crate::stream::groups::{GroupMut, Groups};
 use crate::stream::idempotence::Idempotence;
 use crate::stream::policy::StreamPolicyState;
+use crate::stream::progress::Progress;
 
 /// Clones share entries and groups until either side changes them.
 #[derive(Clone, Debug, Default)]

@@ -1,5 +1,7 @@
 //! Every value can be encoded and decoded again.
 
+mod queues;
+
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::option;
@@ -134,16 +136,18 @@ fn xreadgroup() -> impl Strategy<Value = XReadGroup> {
     let from = prop_oneof![Just(GroupReadFrom::New), id().prop_map(GroupReadFrom::Pending)];
     let acknowledgement = prop_oneof![Just(Acknowledgement::Explicit), Just(Acknowledgement::Implicit)];
     let bounds = (option::of(any::<u64>()), budget(), option::of(any::<u64>()));
-    (group(), consumer(), bounds, acknowledgement, vec((key(), from), 0..3)).prop_map(
-        |(group, consumer, (count, budget, claim_min_idle_ms), acknowledgement, streams)| XReadGroup {
-            group,
-            consumer,
-            count,
-            budget,
-            claim_min_idle_ms,
-            acknowledgement,
-            streams,
-            connection: None,
+    (group(), consumer(), bounds, acknowledgement, vec((key(), from), 0..3), any::<Option<u64>>()).prop_map(
+        |(group, consumer, (count, budget, claim_min_idle_ms), acknowledgement, streams, connection)| {
+            XReadGroup {
+                group,
+                consumer,
+                count,
+                budget,
+                claim_min_idle_ms,
+                acknowledgement,
+                streams,
+                connection,
+            }
         },
     )
 }
@@ -166,9 +170,9 @@ fn xclaim() -> impl Strategy<Value = Command> {
         any::<i64>().prop_map(DeliveryTime::IdleMs),
         any::<i64>().prop_map(DeliveryTime::AtUnixMs),
     ];
-    let counts = (any::<u64>(), option::of(any::<u64>()));
+    let counts = (any::<u64>(), option::of(any::<u64>()), option::of(any::<u64>()));
     (consumer_ref(), counts, vec(id(), 0..3), time, force(), claim_reply(), option::of(id())).prop_map(
-        |(target, (min_idle_ms, retry_count), ids, delivery_time, force, reply, last_id)| {
+        |(target, (min_idle_ms, retry_count, connection), ids, delivery_time, force, reply, last_id)| {
             Command::XClaim(XClaim {
                 target,
                 min_idle_ms,
@@ -178,7 +182,7 @@ fn xclaim() -> impl Strategy<Value = Command> {
                 force,
                 reply,
                 last_id,
-                connection: None,
+                connection,
             })
         },
     )
@@ -294,6 +298,7 @@ fn plain_command() -> impl Strategy<Value = Command> {
         (key(), vec(id(), 0..3)).prop_map(|(key, ids)| Command::XDel(XDel { key, ids })),
         xsetid,
         newer_command(),
+        queues::queue_command(),
         group_command(),
         vec(key(), 0..3).prop_map(Command::Delete),
         expire(),

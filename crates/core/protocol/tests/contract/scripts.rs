@@ -37,6 +37,7 @@ const NOT_IN_SCRIPTS: &[&str] = &[
     "ERR The specified node is not a master",
     // A node runs an earlier release.
     "CROSSSLOT Keys of this request must belong to the same shard until",
+    "ERR the command needs the cluster's upgrade",
     // Two other clients must be faster than a RENAMENX.
     "ERR Both keys were created",
     // The bytes are not a request.
@@ -46,6 +47,7 @@ const NOT_IN_SCRIPTS: &[&str] = &[
     "ERR The range holds more",
     "ERR The stream is larger than what RESTORE accepts",
     "ERR The definitions of all users",
+    "ERR the cluster has {} default policies",
     // Tested beside the subscriptions.
     "ERR A connection may have at most",
     // These need a full disk and damaged files. `tests/cluster/history` has them.

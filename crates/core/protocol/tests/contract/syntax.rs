@@ -73,6 +73,7 @@ fn samples(word: &str) -> Vec<&str> {
     match word {
         "numids" | "parameter" => vec!["1", "2"],
         "ms-*" => vec!["1-*"],
+        "lease-ms" => vec!["100"],
         "destination" => vec!["other"],
         "command" => vec!["xlen", "randomkey"],
         "category" => vec!["read"],

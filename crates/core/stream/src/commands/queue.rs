@@ -14,7 +14,6 @@ use rivermark_commands::policy::{GroupPolicyChange, StreamPolicy, StreamPolicyCh
 use rivermark_commands::{BlobResult, Outcome, Rejection};
 use rivermark_types::{EntryId, StreamKey, UnixMillis};
 
-use super::xgroup::no_group;
 use super::{Change, xcfgset};
 use crate::stream::group::Group;
 use crate::stream::group_policy::GroupPolicyState;
@@ -73,7 +72,8 @@ fn set_group_policy(
 ) -> Result<(), Rejection> {
     let (watchers, now) = (change.metadata_watchers(), change.stamp);
     let mut stream = change.keyspace.get_mut(&target.key).ok_or(Rejection::KeyRequiredByXGroup)?;
-    let mut group = stream.group_mut(&target.group).ok_or_else(|| no_group(target))?;
+    let no_group = || Rejection::NoGroup(target.key.detached(), target.group.detached());
+    let mut group = stream.group_mut(&target.group).ok_or_else(no_group)?;
     if given.dead_letter.as_ref().is_some_and(|name| !name.is_empty() && name == target.key.name()) {
         return Err(Rejection::DeadLetterIsSource);
     }

@@ -170,7 +170,7 @@ fn stream_of<'a>(change: &'a mut Change<'_>, target: &GroupRef) -> Result<Stream
     change.keyspace.get_mut(&target.key).ok_or(Rejection::KeyRequiredByXGroup)
 }
 
-pub(super) fn no_group(target: &GroupRef) -> Rejection {
+fn no_group(target: &GroupRef) -> Rejection {
     Rejection::NoGroup(target.key.detached(), target.group.detached())
 }
 

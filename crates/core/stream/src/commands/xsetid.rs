@@ -7,7 +7,7 @@ use rivermark_types::{EntryId, versions};
 
 use super::Change;
 use crate::stream::Stream;
-use crate::stream::group::Progress;
+use crate::stream::progress::Progress;
 
 /// Sets a stream's last id, and its counters if given.
 pub(super) fn apply(change: &mut Change<'_>, command: &XSetId) -> BlobResult<Outcome> {

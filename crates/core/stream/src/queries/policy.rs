@@ -6,7 +6,8 @@ use rivermark_types::{GroupName, StreamKey};
 
 use super::View;
 use crate::stream::Stream;
-use crate::stream::group::{Group, Progress};
+use crate::stream::group::Group;
+use crate::stream::progress::Progress;
 
 pub(super) fn answer(view: &View<'_>, key: &StreamKey, name: Option<&GroupName>) -> Outcome {
     let Some(stream) = view.get(key) else { return Outcome::Rejected(Rejection::NoSuchKey) };

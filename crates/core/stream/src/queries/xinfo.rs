@@ -13,8 +13,9 @@ use super::View;
 use super::xpending::owner_name;
 use crate::stream::consumer::Consumer;
 use crate::stream::entries::Span;
-use crate::stream::group::{Group, Progress};
+use crate::stream::group::Group;
 use crate::stream::pending;
+use crate::stream::progress::Progress;
 
 pub(super) fn stream(view: &View<'_>, key: &StreamKey) -> BlobResult<Outcome> {
     let Some(stream) = view.get(key) else { return Ok(Outcome::Rejected(Rejection::NoSuchKey)) };

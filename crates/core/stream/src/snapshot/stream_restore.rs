@@ -18,9 +18,10 @@ use crate::stream::blob::BlobContext;
 use crate::stream::block::Block;
 use crate::stream::consumer::{Consumer, ConsumerId};
 use crate::stream::counts::GroupCounts;
-use crate::stream::group::{Group, Holder, Progress};
+use crate::stream::group::{Group, Holder};
 use crate::stream::group_policy::GroupPolicyState;
 use crate::stream::policy::PolicyHead;
+use crate::stream::progress::Progress;
 
 /// No group ever has this many consumers. The limit keeps numbers from running out.
 const CONSUMER_NUMBERS_MAX: u64 = 1 << 48;

@@ -12,6 +12,7 @@ use crate::stream::consumer::{ConsumerId, Consumers};
 use crate::stream::counts::GroupCounts;
 use crate::stream::group_policy::GroupPolicyState;
 use crate::stream::pending::{Owner, Pending, PendingRecord};
+use crate::stream::progress::Progress;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Group {
@@ -31,16 +32,6 @@ pub(crate) struct Group {
 pub(crate) struct Holder {
     pub consumer: ConsumerId,
     pub connection: Option<NonZeroU64>,
-}
-
-/// The values of a stream that the lag depends on, copied before the group is borrowed mutably.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Progress {
-    pub length: u64,
-    pub entries_added: u64,
-    pub first_id: EntryId,
-    pub last_id: EntryId,
-    pub max_deleted_id: EntryId,
 }
 
 impl Group {
@@ -146,38 +137,6 @@ impl Group {
     pub fn memory_bytes(&self) -> usize {
         let policy = self.policy.as_ref().map_or(0, |policy| policy.memory_bytes());
         sizes::GROUP + self.pending.memory_bytes() + self.consumers.memory_bytes() + policy
-    }
-}
-
-impl Progress {
-    /// How many entries were ever added up to `id`; `None` if the counters do not determine it.
-    pub fn distance(&self, id: EntryId) -> Option<u64> {
-        if self.entries_added == 0 {
-            return Some(0);
-        }
-        if self.length == 0 && id <= self.last_id {
-            return Some(self.entries_added);
-        }
-        if id != EntryId::MIN && id < self.max_deleted_id {
-            return None;
-        }
-        if id >= self.last_id {
-            return (id == self.last_id).then_some(self.entries_added);
-        }
-        if self.max_deleted_id == EntryId::MIN || self.max_deleted_id < self.first_id {
-            let before_first = self.entries_added.saturating_sub(self.length);
-            if id < self.first_id {
-                return Some(before_first);
-            }
-            if id == self.first_id {
-                return Some(before_first + 1);
-            }
-        }
-        None
-    }
-
-    fn has_tombstones_after(&self, id: EntryId) -> bool {
-        self.length > 0 && self.max_deleted_id != EntryId::MIN && id <= self.max_deleted_id
     }
 }
 

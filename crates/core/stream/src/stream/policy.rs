@@ -1,22 +1,15 @@
 //! A stream's policy, and the delayed entries that are not in the stream yet.
 
-use std::sync::Arc;
+mod rules;
 
 use bytes::Bytes;
+use rivermark_commands::Fields;
 use rivermark_commands::codec::wire_struct;
-use rivermark_commands::command::Settings;
 use rivermark_commands::policy::StreamPolicy;
-use rivermark_commands::{BlobResult, Fields};
 use rivermark_types::{EntryId, UnixMillis};
 
-use super::Stream;
-use super::blob::BlobContext;
-use crate::alarms::{Alarm, Alarms};
 use crate::chunk_map::ChunkMap;
 use crate::sizes;
-
-/// RETAIN-AGE and sweeps run at multiples of this, so that a busy stream causes few batches.
-const RETENTION_INTERVAL_MS: u64 = 500;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StreamPolicyState {
@@ -85,127 +78,6 @@ impl StreamPolicyState {
     fn take(&mut self, id: EntryId) -> Option<Fields> {
         self.delayed.remove(&id).inspect(|fields| self.delayed_bytes -= bytes_of(fields))
     }
-}
-
-impl Stream {
-    /// Whether the stream may have alarms.
-    #[inline]
-    pub fn has_policies(&self) -> bool {
-        self.policy.is_some() || self.groups.have_policies()
-    }
-
-    pub fn options(&self) -> Option<&StreamPolicy> {
-        self.policy.as_ref().map(|state| &state.head.options)
-    }
-
-    pub fn is_suspended(&self) -> bool {
-        self.policy.as_ref().is_some_and(|state| state.suspended_since.is_some())
-    }
-
-    /// An empty state is dropped, because a snapshot has no record for it.
-    pub fn change_policy<T>(&mut self, change: impl FnOnce(&mut StreamPolicyState) -> T) -> T {
-        let state = Arc::make_mut(self.policy.get_or_insert_default());
-        let result = change(state);
-        if state.delayed.is_empty() && state.suspended_since.is_none() && state.head == PolicyHead::default()
-        {
-            self.policy = None;
-        }
-        result
-    }
-
-    pub fn alarms(&self) -> Alarms {
-        let of_groups = self.groups.earliest_alarms();
-        let Some(state) = &self.policy else { return of_groups };
-        if state.suspended_since.is_some() {
-            return Alarms::NONE.with(Alarm::Suspension, state.suspended_since);
-        }
-        let age_s = Some(state.head.options.retain_age_s).filter(|age_s| *age_s > 0 && self.length() > 0);
-        let retention = [
-            age_s.map(|age_s| after(UnixMillis::new(self.first_id().ms).plus_ms(age_s.saturating_mul(1000)))),
-            (self.excess_bytes() > 0).then_some(UnixMillis::default()),
-            state.head.sweep.map(|sweep| sweep.due),
-        ];
-        of_groups
-            .with(Alarm::Delay, state.next_due().filter(|_| self.last_id < EntryId::MAX))
-            .with(Alarm::Retention, retention.into_iter().flatten().min())
-    }
-
-    /// By how much the blocks exceed RETAIN-BYTES; zero if only the newest one is left.
-    pub fn excess_bytes(&self) -> u64 {
-        let max = self.options().map(|options| options.retain_bytes);
-        let max = max.filter(|max| *max > 0 && self.entries.block_count() > 1);
-        max.map_or(0, |max| (self.entries.memory_bytes() as u64).saturating_sub(max))
-    }
-
-    /// Whether RETAIN-ACKED is 0.
-    #[inline]
-    pub fn removes_acked(&self) -> bool {
-        self.options().is_some_and(|options| options.removes_acked)
-    }
-
-    /// Must be called if a group may have finished entries other than by their ids.
-    #[inline]
-    pub fn schedule_sweep(&mut self, now: UnixMillis) {
-        if self.removes_acked() {
-            self.change_policy(|state| {
-                let first = Sweep { due: after(now), from: EntryId::MIN, repeats: false };
-                let sweep = state.head.sweep.get_or_insert(first);
-                sweep.repeats = sweep.from > EntryId::MIN;
-            });
-        }
-    }
-
-    #[inline]
-    pub fn note_trimmed(&mut self, id: EntryId) {
-        if self.options().is_some_and(|options| options.gap_error) {
-            self.change_policy(|state| state.head.trimmed_id = state.head.trimmed_id.max(id));
-        }
-    }
-
-    /// The next free id for an entry that is due at this millisecond.
-    pub fn next_delayed_id(&self, ms: u64) -> Option<EntryId> {
-        let delayed = self.policy.as_ref().and_then(|state| state.delayed.floor(&EntryId::new(ms, u64::MAX)));
-        let taken = delayed.map(|(id, _)| *id).into_iter().chain([self.last_id]).filter(|id| id.ms == ms);
-        taken.max().map_or(Some(0), |id| id.seq.checked_add(1)).map(|seq| EntryId::new(ms, seq))
-    }
-
-    /// Removes a delayed entry; false if there is none with this id.
-    #[inline]
-    pub fn cancel_delayed(&mut self, id: EntryId) -> bool {
-        self.policy.as_ref().is_some_and(|state| state.delayed.contains_key(&id))
-            && self.change_policy(|state| state.take(id).is_some())
-    }
-
-    /// The delayed entries that [`Self::append_due`] would append.
-    pub fn due_entries(&self, now: UnixMillis) -> impl Iterator<Item = &(EntryId, Fields)> {
-        let state = self.policy.iter().filter(|state| state.suspended_since.is_none());
-        state.flat_map(|state| state.delayed.iter()).take_while(move |(id, _)| id.ms <= now.get())
-    }
-
-    /// Appends delayed entries that are due, for about `steps_max` steps. Returns the steps that it took. An entry whose id
-    /// the stream has passed gets the next free one.
-    pub fn append_due(
-        &mut self,
-        now: UnixMillis,
-        steps_max: u64,
-        settings: &Settings,
-        context: &BlobContext<'_>,
-    ) -> BlobResult<u64> {
-        let mut steps = 0;
-        while steps < steps_max {
-            let first = self.due_entries(now).next().map(|(id, _)| *id);
-            let Some((id, free)) = first.zip(self.last_id.successor()) else { break };
-            let fields = self.change_policy(|state| state.take(id)).expect("it was just found");
-            self.add(id.max(free), &fields, settings, context)?;
-            steps += sizes::steps_to_copy(fields.packed().len());
-        }
-        Ok(steps)
-    }
-}
-
-/// The first multiple of [`RETENTION_INTERVAL_MS`] after a time.
-fn after(time: UnixMillis) -> UnixMillis {
-    UnixMillis::new(time.get() - time.get() % RETENTION_INTERVAL_MS).plus_ms(RETENTION_INTERVAL_MS)
 }
 
 fn bytes_of(fields: &Fields) -> usize {

@@ -42,9 +42,13 @@ pub async fn run(cluster: Arc<ClusterHandle>, shards: Arc<Shards>, stopping: Can
             _ = rounds.tick() => schedule.round(pending_messages(&shards)),
             () = shards.host.stream_posted.notified() => schedule.take(pending_messages(&shards), |_| false),
             () = shards.host.parts_overdue.notified() => schedule.take(pending_messages(&shards), |_| true),
-            Some(message_id) = deliveries.next() => {
+            Some((message_id, was_letter)) = deliveries.next() => {
                 schedule.in_flight.remove(&message_id);
-                continue;
+                // There may be more letters than fit in flight, and nothing else announces them.
+                if !(was_letter && schedule.in_flight.is_empty()) {
+                    continue;
+                }
+                schedule.take(pending_messages(&shards), |_| false)
             }
             () = stopping.cancelled() => return,
         };
@@ -85,11 +89,13 @@ impl Schedule {
     }
 }
 
-async fn try_deliver(shards: &Shards, id: MessageId, message: OutboxMessage) -> MessageId {
-    if let Err(error) = deliver(shards, id, message).await {
+/// Also returns whether a letter was delivered.
+async fn try_deliver(shards: &Shards, id: MessageId, message: OutboxMessage) -> (MessageId, bool) {
+    let is_letter = message.letter().is_some();
+    let result = deliver(shards, id, message).await.inspect_err(|error| {
         tracing::debug!(message_id = ?id, %error, "could not deliver outbox message; retrying in the next round");
-    }
-    id
+    });
+    (id, is_letter && result.is_ok())
 }
 
 async fn deliver(

@@ -5,8 +5,6 @@ use std::time::Duration;
 
 use proptest::prelude::*;
 use rivermark_commands::Effect;
-use rivermark_commands::command::Acknowledgement;
-use rivermark_types::ConsumerName;
 use rivermark_types::{GroupName, StreamKey, UnixMillis};
 use tokio::time::Instant;
 
@@ -99,16 +97,10 @@ impl Readers {
                 self.affect(Effect::Flushed(None))
             }
             Action::Steal(stream, entries) => {
-                let keys = vec![key(stream)];
-                let (count, claim_min_idle_ms) = (Some(entries), None);
-                self.streams.take(&GroupWait {
-                    group: group(0),
-                    keys,
-                    count,
-                    claim_min_idle_ms,
-                    consumer: ConsumerName::new("c".into()),
-                    acknowledgement: Acknowledgement::Explicit,
-                });
+                let WaitCondition::Group(thief) = claiming(&[stream], Some(entries), None) else {
+                    unreachable!()
+                };
+                self.streams.take(&thief);
                 Vec::new()
             }
             Action::Register(condition) => {

@@ -22,7 +22,6 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
         "RETAIN-AGE, RETAIN-BYTES, RETAIN-ACKED, DELAY-FIELD and GAP-ERROR are Rivermark's own: see [queues](queues.md).",
     ),
     ("xclaim", "Arguments are checked before the key is looked up."),
-    ("xdefault", OWN),
     ("xdefault|del", OWN),
     ("xdefault|help", OWN),
     ("xdefault|list", OWN),

@@ -5,7 +5,8 @@
 
 use bytes::Bytes;
 use rivermark_commands::command::{
-    DeliveryPath, IfExists, InboxMessage, MemoryCheck, MessageId, Reservation, ShardPair, Transaction,
+    DeliveryPath, IfExists, InboxMessage, MemoryCheck, MessageId, QueueCommand, Reservation, ShardPair,
+    Transaction,
 };
 use rivermark_commands::{BlobResult, Outcome, Rejection};
 
@@ -86,7 +87,9 @@ fn return_or_keep(
     outcome: Outcome,
     via: DeliveryPath,
 ) -> Outcome {
-    if via == DeliveryPath::Router || !matches!(message, InboxMessage::Part(_)) {
+    let has_router =
+        matches!(message, InboxMessage::Part(part) if QueueCommand::unpack_letter(part).is_none());
+    if via == DeliveryPath::Router || !has_router {
         return outcome;
     }
     change.cross_shard.keep_receipt(message_id, outcome, change.stamp);

@@ -9,6 +9,7 @@ use rivermark_commands::{BlobResult, Blobs, Effect, Fields};
 use rivermark_types::limits::OUTBOX_MESSAGE_BYTES_MAX;
 use rivermark_types::{EntryId, StreamKey};
 
+use super::create_with_default;
 use super::retention::remove_if_acked;
 use crate::commands::Change;
 use crate::outbox::outgoing::OutboxMessage;
@@ -25,7 +26,7 @@ const FRAMING_BYTES: usize = 128;
 /// The way from one key to another.
 #[derive(Clone, Copy)]
 pub(super) enum Route {
-    Local,
+    SameShard,
     Outbox(ShardPair),
 }
 
@@ -42,7 +43,7 @@ pub(super) fn route(change: &Change<'_>, from: &StreamKey, to: &StreamKey) -> Op
     let cluster = &change.queues.cluster;
     let shard_pair = ShardPair { from: cluster.owner(from.slot())?, to: cluster.owner(to.slot())? };
     match shard_pair.from == shard_pair.to {
-        true => change.cross_shard.reservations.of_key(to).is_none().then_some(Route::Local),
+        true => change.cross_shard.reservations.of_key(to).is_none().then_some(Route::SameShard),
         false => (!change.cross_shard.outbox.is_full(shard_pair)).then_some(Route::Outbox(shard_pair)),
     }
 }
@@ -134,6 +135,7 @@ fn decide(
 
 /// Adds an entry that must not be refused. If the stream cannot take it now, it is kept as a delayed entry that is due.
 pub(super) fn append(change: &mut Change<'_>, key: &StreamKey, fields: &Fields) -> BlobResult<()> {
+    create_with_default(change, key);
     let Change { keyspace, settings, effects, context, stamp, .. } = change;
     let mut stream = keyspace.get_or_create(key);
     stream.append_due(*stamp, u64::MAX, settings, context)?;

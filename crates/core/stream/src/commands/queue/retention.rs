@@ -9,8 +9,8 @@ use crate::commands::Change;
 use crate::keyspace::StreamMut;
 use crate::stream::Stream;
 use crate::stream::blob::BlobContext;
-use crate::stream::group::Progress;
 use crate::stream::policy::Sweep;
+use crate::stream::progress::Progress;
 use crate::stream::trim::{Referrers, Trimmer, lowest_cursor};
 
 /// With more groups than this, an XACK does not ask the others, and leaves the entry to a sweep.

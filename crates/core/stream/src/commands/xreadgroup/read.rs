@@ -13,8 +13,9 @@ use rivermark_types::{EntryId, UnixMillis};
 use crate::stream::Stream;
 use crate::stream::consumer::Created;
 use crate::stream::entries::{Finder, Span};
-use crate::stream::group::{Group, Holder, Progress};
+use crate::stream::group::{Group, Holder};
 use crate::stream::pending::{DELIVERY_COUNT_MAX, PendingRecord};
+use crate::stream::progress::Progress;
 
 /// Under a policy, a read ends after it has found this many entries that are gone or must be given up.
 const SKIPPED_MAX: usize = SLICE_ENTRIES as usize;

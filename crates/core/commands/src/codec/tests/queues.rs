@@ -1,0 +1,46 @@
+//! Random commands about policies.
+
+use super::*;
+use crate::policy::*;
+
+pub(super) fn queue_command() -> impl Strategy<Value = Command> {
+    let values =
+        (group_ref(), consumer_ref(), fields(), any::<Option<u64>>(), any::<bool>(), option::of(bytes()));
+    values.prop_flat_map(|(source, target, letter, number, flag, name)| {
+        let (key, steps) = (target.key.clone(), Some(Vec::from_iter(number)));
+        let group = GroupPolicyChange {
+            ack_wait_ms: number,
+            backoff_ms: steps,
+            dead_letter: name.clone(),
+            ..Default::default()
+        };
+        let stream = StreamPolicyChange {
+            retain_bytes: number,
+            gap_error: Some(flag),
+            delay_field: name,
+            ..Default::default()
+        };
+        let default = DefaultPolicy {
+            pattern: key.name().clone(),
+            stream: stream.applied_to(&StreamPolicy::default()),
+            group: group.applied_to(None).unwrap_or_default(),
+        };
+        let info =
+            ClusterInfo { epoch: 7, owners: vec![(key.slot(), ShardId::new(2))], defaults: vec![default] };
+        let idempotence = XCfgSet { key: key.clone(), duration_s: None, pairs_max: Some(1) };
+        let (start, reply) = (EntryId::MIN, ClaimReply::Ids);
+        let claim =
+            XAutoClaim { target: target.clone(), min_idle_ms: 2, start, count: 2, reply, connection: number };
+        let commands = [
+            QueueCommand::SetGroupPolicy { target: source.clone(), change: group },
+            QueueCommand::SetStreamPolicy { idempotence, change: stream },
+            QueueCommand::ConnectionClosed { target, connection: number.unwrap_or(0) },
+            QueueCommand::AddLetter { key: key.clone(), source: source.clone(), letter: letter.clone() },
+            QueueCommand::TakeLetters { key: key.clone(), source: source.clone(), ids: vec![EntryId::MAX] },
+            QueueCommand::Requeue { target: source, from: key.clone(), letter },
+            QueueCommand::Suspend { key, is_suspended: flag },
+        ];
+        let others = [Command::ClusterInfo(Box::new(info)), Command::XAutoClaim(claim)];
+        proptest::sample::select(commands.map(Command::from).into_iter().chain(others).collect::<Vec<_>>())
+    })
+}

@@ -1,0 +1,13 @@
+//! Policies, on two shards whose time the tests set. Commands are written as a client would send them.
+
+mod carrying;
+mod counts;
+mod delays;
+#[path = "../support/host.rs"]
+mod host;
+mod leases;
+mod letters;
+mod random;
+mod retention;
+mod scale;
+mod shards;
