@@ -22,7 +22,8 @@ from taskiq_redis import RedisStreamBroker
 
 
 def options():
-    return {"retry": Retry(ConstantBackoff(0.1), 200), "protocol": 3, "legacy_responses": True}
+    # With an explicit `protocol=3`, XREADGROUP returns a dict, which taskiq-redis cannot read.
+    return {"retry": Retry(ConstantBackoff(0.1), 200)}
 
 
 class StreamResults(AsyncResultBackend):
