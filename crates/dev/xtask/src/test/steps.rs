@@ -153,6 +153,10 @@ fn clients(arguments: &TestArguments, root: &Path, plan: &Plan) -> Vec<Step> {
         if let Err(reason) = ensure_debian_program("redis-server", "redis-server") {
             plan.skip("clients with dumps of Redis", reason);
         }
+        let exporter = "prometheus-redis-exporter";
+        if let Err(reason) = ensure_debian_program(exporter, exporter) {
+            plan.skip("clients with redis_exporter", reason);
+        }
         // Debian's Node modules find each other only through this path.
         let node_redis =
             || succeeds("sh", &["-c", "NODE_PATH=/usr/share/nodejs node -e \"require('redis')\""]);
