@@ -10,7 +10,7 @@ import threading
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, timezone
 from pathlib import Path
 
 import pytest
@@ -181,24 +181,22 @@ def test_delayed_jobs_reach_the_worker_once_they_are_due(shared_cluster: Cluster
         return running(f"exec python3 {arguments}", EXAMPLES / "python", **variables)
 
     def schedule(seconds: int, order: str) -> None:
-        with python(f"delayed_job.py schedule {seconds} {order}") as scheduler:
+        with python(f"delayed_job.py {seconds} {order}") as scheduler:
             assert scheduler.process.wait(60) == 0
 
     schedule(3600, "later")
     schedule(0, "now")
-    with python("delayed_job.py dispatch") as dispatcher, python("worker.py") as worker:
+    with python("worker.py") as worker:
         worker.wait_for("processed", 1)
         try:
             disturbance.strike()
             schedule(2, "soon")
             wait_until(lambda: "soon" in worker.orders("processed"))
-            stop(dispatcher)
+            processed = datetime.now(timezone.utc)
         finally:
             disturbance.mend()
 
-    assert [order["order_id"] for _, order in client.xrange(f"{key}:delayed")] == ["later"]
-    dispatched = client.xrange(key)
-    assert [order["order_id"] for _, order in dispatched] == ["now", "soon"]
-    # An id is the cluster's time of the XADD, which can lag behind the clock on a busy machine.
-    entry_id, order = dispatched[1]
-    assert int(entry_id.split("-")[0]) / 1000 > datetime.fromisoformat(order["run_at"]).timestamp() - 1.5
+    assert [order["order_id"] for _, order in client.execute_command("XRANGE", key, "-", "+", "DELAYED")] == ["later"]
+    orders = [order for _, order in client.xrange(key)]
+    assert [order["order_id"] for order in orders] == ["now", "soon"]
+    assert processed >= datetime.fromisoformat(orders[1]["run_at"])

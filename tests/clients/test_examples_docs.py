@@ -36,7 +36,7 @@ def with_ports(block: str, cluster: Cluster) -> str:
 @pytest.fixture
 def client(shared_cluster: Cluster) -> Iterator[redis.Redis]:
     """A client, with the keys of the pages absent before and after the test."""
-    client, keys = shared_cluster.client(0), ("orders", "orders:delayed", "payments")
+    client, keys = shared_cluster.client(0), ("orders", "payments")
     client.delete(*keys)
     yield client
     client.delete(*keys)

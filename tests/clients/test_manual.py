@@ -1,4 +1,4 @@
-"""The tutorial and the pages on TLS and load balancers work as written, and no link in the manual is broken."""
+"""The tutorial and the pages on work queues, TLS and load balancers work as written, and no link is broken."""
 
 import os
 import re
@@ -18,8 +18,6 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 ENTRY_ID = r"\b\d{13}-\d+\b"
-# These commands change nothing until their output is the expected one, and a reader takes a moment before typing them.
-EVENTUALLY = ("rivermark cluster status", "rivermark groups", "rivermark doctor", "redis-cli XAUTOCLAIM")
 NGINX_STREAM_MODULE = Path("/usr/lib/nginx/modules/ngx_stream_module.so")
 # Debian installs the load balancers outside of an ordinary user's PATH.
 HAPROXY, NGINX = (shutil.which(name) or shutil.which(name, path="/usr/sbin") for name in ("haproxy", "nginx"))
@@ -44,25 +42,48 @@ def matches(shown: str, output: str, ids: dict[str, str]) -> bool:
     return all(ids.setdefault(on_page, real) == real for on_page, real in pairs) and len({*ids.values()}) == len(ids)
 
 
+def follow(terminal: Terminal, block: str, ids: dict[str, str], eventually: tuple[str, ...]) -> None:
+    """Types the `$` lines of a block. A reader takes a moment before each, so those in `eventually` are repeated.
+
+    They must change nothing until their output is the expected one.
+    """
+    for command, shown in re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", block, re.MULTILINE):
+        if command.startswith("rivermark dev"):
+            _, output = terminal.start_cluster(command)
+            assert matches(terminal.localize(shown), output, ids), output
+        elif command.startswith("rivermark server") or command.endswith("&"):
+            terminal.start(f"exec {command.removesuffix('&')}")
+        else:
+            typed = re.sub(ENTRY_ID, lambda on_page: ids[on_page[0]], command)
+            deadline = time.monotonic() + (60 if command.startswith(eventually) else 0)
+            while not matches(shown, output := terminal.attempt(typed)[1], ids):
+                assert time.monotonic() < deadline, f"$ {typed}\n{output}"
+                time.sleep(0.3)
+
+
 @needs_redis_cli
 @pytest.mark.timeout(300)
 def test_the_tutorial(terminal: Terminal) -> None:
     ids: dict[str, str] = {}
+    eventually = ("rivermark cluster status", "rivermark groups", "rivermark doctor", "redis-cli XAUTOCLAIM")
     for language, block in blocks("docs/tutorial.md"):
         assert language == "console", f"this test cannot run {block}"
-        for command, shown in re.findall(r"^\$ (.*)\n((?:(?!\$ ).*\n)*)", block, re.MULTILINE):
-            if command.startswith("rivermark dev"):
-                _, output = terminal.start_cluster(command)
-                assert matches(terminal.localize(shown), output, ids), output
-            elif command.startswith("rivermark server"):
-                terminal.start(f"exec {command.removesuffix('&')}")
-            else:
-                typed = re.sub(ENTRY_ID, lambda on_page: ids[on_page[0]], command)
-                deadline = time.monotonic() + (60 if command.startswith(EVENTUALLY) else 0)
-                while not matches(shown, output := terminal.attempt(typed)[1], ids):
-                    assert time.monotonic() < deadline, f"$ {typed}\n{output}"
-                    time.sleep(0.3)
+        follow(terminal, block, ids, eventually)
     assert len(ids) == 3
+
+
+@needs_redis_cli
+def test_work_queues(terminal: Terminal) -> None:
+    ids: dict[str, str] = {}
+    terminal.start_cluster("rivermark dev")
+    for language, block in blocks("docs/queues.md"):
+        if language == "python":
+            (terminal.directory / "worker.py").write_text(terminal.localize(block))
+        else:
+            assert language == "console", f"this test cannot run {block}"
+            follow(terminal, block, ids, ("cat worker.log", "redis-cli --raw", "redis-cli XLEN"))
+    assert len(ids) == 5
+    assert ids["4102477200000-0"] == "4102477200000-0", "the id of a delayed entry is its due time"
 
 
 @needs_redis_cli
