@@ -36,7 +36,7 @@ pub struct Failure<'a> {
 impl Failure<'_> {
     /// The fields of the letter. An entry that is a letter already keeps its origin.
     pub fn letter(&self, entry: &[Pair<'_>]) -> Fields {
-        if value(entry.iter().copied(), STREAM).is_some() {
+        if own_count(entry.iter().copied()).is_some() {
             return Fields::from_pairs(entry.iter().copied());
         }
         let (id, deliveries) = (self.id.to_string(), self.deliveries.to_string());
@@ -63,20 +63,21 @@ pub fn value<'a>(letter: impl Iterator<Item = Pair<'a>>, field: &str) -> Option<
     letter.filter(|(name, _)| *name == field.as_bytes()).last().map(|(_, value)| value)
 }
 
-/// Whether a field is one of those that a letter adds.
-pub fn is_added(field: &[u8]) -> bool {
-    ALL.iter().any(|added| added.as_bytes() == field)
+/// How many fields the original entry has, if these are the fields of a letter. An entry may use the same names.
+pub fn own_count<'a>(letter: impl Iterator<Item = Pair<'a>> + Clone) -> Option<usize> {
+    let own = letter.clone().count().checked_sub(ALL.len()).filter(|own| *own > 0)?;
+    letter.skip(own).map(|(field, _)| field).eq(ALL.map(str::as_bytes)).then_some(own)
 }
 
 /// The id of the original entry, if these are the fields of a letter from this group.
 pub fn original_id<'a>(letter: impl Iterator<Item = Pair<'a>> + Clone, source: &GroupRef) -> Option<EntryId> {
-    let is_of_group = value(letter.clone(), STREAM)? == source.key.name()
-        && value(letter.clone(), GROUP)? == source.group.as_bytes()
-        && letter.clone().any(|(field, _)| !is_added(field));
-    EntryId::parse(value(letter, ID)?, 0).ok().filter(|_| is_of_group)
+    let added = letter.clone().skip(own_count(letter)?);
+    let is_of_group = value(added.clone(), STREAM)? == source.key.name()
+        && value(added.clone(), GROUP)? == source.group.as_bytes();
+    EntryId::parse(value(added, ID)?, 0).ok().filter(|_| is_of_group)
 }
 
 /// The fields of the original entry.
 pub fn original_fields(letter: &Fields) -> Fields {
-    Fields::from_pairs(letter.iter().filter(|(field, _)| !is_added(field)))
+    Fields::from_pairs(letter.iter().take(own_count(letter.iter()).unwrap_or(usize::MAX)))
 }

@@ -143,6 +143,7 @@ pub enum Rejection {
     InvalidDueTime(Bytes),
     /// XADD: a delayed entry has the id.
     DelayedIdTaken,
+    DelayWithPastId,
     /// XREAD with GAP-ERROR: entries after the first id were trimmed, and none is left before the second.
     Trimmed(EntryId, EntryId),
 }

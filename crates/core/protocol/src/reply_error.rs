@@ -65,6 +65,7 @@ reply_errors! {
     NoDeadLetter => "ERR the group has no DEADLETTER",
     InvalidDueTime(field) => "ERR {} must be a time or Unix milliseconds",
     DelayedIdTaken => "ERR The ID specified in XADD belongs to a delayed entry",
+    DelayWithPastId => "ERR The entry is due later, but the ID specified in XADD is not in the future; use * as the ID",
     Trimmed(after, first) => "TRIMMED entries after {} are gone, the first left is {}",
     TooManyDefaultPolicies(max) => "ERR the cluster has {} default policies: remove one with XDEFAULT DEL, or use wider patterns",
     UpgradeIncomplete(reason) => "ERR the command needs the cluster's upgrade to be complete: {}",

@@ -5,7 +5,7 @@ use std::slice::Iter;
 
 use bytes::Bytes;
 use rivermark_commands::command::Load;
-use rivermark_stream::backup::skip_records;
+use rivermark_stream::backup::{prefix_dead_letters, skip_records};
 use rivermark_types::StreamKey;
 
 use crate::catalog::{ListedStream, Span};
@@ -46,6 +46,10 @@ impl<'a> Target<'a> {
         }
     }
 
+    fn prefix(&self) -> &[u8] {
+        self.key.name().strip_suffix(self.listed.key.name()).unwrap_or_default()
+    }
+
     pub fn missing_bytes(&self) -> u64 {
         self.missing_spans().0.map(|span| u64::from(span.bytes)).sum()
     }
@@ -75,7 +79,8 @@ impl<'a> Target<'a> {
             while let Some(span) = spans
                 .next_if(|span| records.is_empty() || records.len() + span.bytes as usize <= bytes_target)
             {
-                records.extend_from_slice(&skip_records(&read(span)?, self.held.saturating_sub(passed))?);
+                let missing = skip_records(&read(span)?, self.held.saturating_sub(passed))?;
+                records.extend_from_slice(&prefix_dead_letters(&missing, self.prefix())?);
                 passed += u64::from(span.records);
             }
             is_done = spans.peek().is_none();

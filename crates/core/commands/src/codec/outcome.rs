@@ -82,6 +82,7 @@ wire_enum! {
         34 => InvalidDueTime(field),
         35 => DelayedIdTaken,
         36 => Trimmed(after, first),
+        37 => DelayWithPastId,
     }
     Claimed { 0 => Entries(entries), 1 => Ids(ids) }
     KeyType { 0 => None, 1 => Stream }

@@ -48,6 +48,7 @@ impl From<&Rejection> for ReplyError {
             Rejection::DeadLetterIsSource => Self::DeadLetterIsSource,
             Rejection::InvalidDueTime(field) => Self::InvalidDueTime(field.clone()),
             Rejection::DelayedIdTaken => Self::DelayedIdTaken,
+            Rejection::DelayWithPastId => Self::DelayWithPastId,
             Rejection::Trimmed(after, first) => {
                 Self::Trimmed(after.to_string().into(), first.to_string().into())
             }

@@ -1,14 +1,15 @@
 //! Builds a stream incrementally from the records of a backup.
 
 use bytes::Bytes;
-use rivermark_commands::codec::{DecodeError, Reader};
+use rivermark_commands::codec::{DecodeError, Reader, WireValue};
 use rivermark_commands::command::{StreamCounters, StreamTotals};
+use rivermark_commands::varint::put_varint;
 use rivermark_types::{KeyPosition, StreamKey};
 
 use super::outline::{Outline, totals};
 use crate::snapshot::RestoreError;
 use crate::snapshot::record::tag;
-use crate::snapshot::stream_restore::StreamRestore;
+use crate::snapshot::stream_restore::{ExtendedGroup, StreamRestore};
 use crate::stream::Stream;
 use crate::stream::blob::BlobContext;
 use crate::stream::policy::PolicyHead;
@@ -68,6 +69,32 @@ pub fn skip_records(records: &Bytes, count: u64) -> Result<Bytes, DecodeError> {
         reader.bytes()?;
     }
     Ok(records.slice(records.len() - reader.remaining()..))
+}
+
+/// Puts a prefix before the dead-letter stream of each group, so that a prefixed copy does not write to that of its original.
+///
+/// # Errors
+/// A record is malformed.
+pub fn prefix_dead_letters(records: &Bytes, prefix: &[u8]) -> Result<Bytes, DecodeError> {
+    if prefix.is_empty() {
+        return Ok(records.clone());
+    }
+    let mut out = Vec::with_capacity(records.len());
+    for mut record in split_records(records)? {
+        let mut reader = Reader::new(&record);
+        if reader.byte()? == tag::GROUP_EXTENDED {
+            let (head, (counts, mut policy)) = ExtendedGroup::decode(&mut reader)?;
+            if let Some(name) = policy.as_mut().and_then(|policy| policy.options.dead_letter.as_mut()) {
+                *name = [prefix, name].concat().into();
+            }
+            let mut changed = vec![tag::GROUP_EXTENDED];
+            (head, (counts, policy)).encode(&mut changed);
+            record = changed.into();
+        }
+        put_varint(&mut out, record.len() as u64);
+        out.extend_from_slice(&record);
+    }
+    Ok(out.into())
 }
 
 pub(crate) fn split_records(records: &Bytes) -> Result<Vec<Bytes>, DecodeError> {

@@ -36,7 +36,8 @@ pub(super) fn apply(change: &mut Change<'_>, command: &XAdd) -> BlobResult<Outco
             }
         }
         let id = match delayed.map_or_else(|| stream.next_id(&command.id, *stamp), Ok) {
-            Ok(id) => id,
+            Ok(id) if stream.policy.is_none() || matches!(command.id, NewEntryId::Exact(_)) => id,
+            Ok(id) => stream.skip_cancelled(id),
             Err(rejection) => return Ok(Outcome::Rejected(rejection)),
         };
         if delayed.is_none() {

@@ -16,7 +16,7 @@ use crate::stream::consumer::ConsumerId;
 /// The greatest delivery count.
 pub(crate) const DELIVERY_COUNT_MAX: u64 = i64::MAX.cast_unsigned();
 
-/// The end of the wait of an entry that was given up, but cannot become a letter.
+/// The end of the wait of a parked entry: one that was given up, but cannot become a letter.
 pub(crate) const NEVER: UnixMillis = UnixMillis::new(u64::MAX);
 /// A pending entry counts as failed once it has been delivered this often.
 const FAILED_DELIVERIES: u64 = 5;

@@ -29,6 +29,9 @@ pub(crate) struct PolicyHead {
     /// The greatest id that was trimmed while GAP-ERROR was set.
     pub trimmed_id: EntryId,
     pub sweep: Option<Sweep>,
+    /// No cancelled entry is due after this millisecond, and all have a smaller sequence number. One bound for all keeps their
+    /// ids from being reused, at no cost per entry.
+    pub cancelled_below: EntryId,
 }
 
 /// A search for entries that every group has acknowledged, for what RETAIN-ACKED 0 cannot remove at an XACK.
@@ -41,7 +44,7 @@ pub(crate) struct Sweep {
 }
 
 wire_struct! {
-    PolicyHead { options, lost, trimmed_id, sweep }
+    PolicyHead { options, lost, trimmed_id, sweep, cancelled_below }
     Sweep { due, from, repeats }
 }
 

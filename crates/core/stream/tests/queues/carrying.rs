@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use rivermark_commands::command::{IfExists, Load, QueueCommand, Restore};
 use rivermark_commands::{Command, NoBlobs, Outcome, Rejection};
+use rivermark_stream::backup::prefix_dead_letters;
 use rivermark_stream::{dead_letters_in_dump, dump_needs_queues};
 use rivermark_types::versions;
 
@@ -54,6 +55,28 @@ fn a_shard_of_an_earlier_version_refuses_what_its_other_replicas_could_not_read(
     assert_eq!(restore(&mut shards, "j", &payload), Outcome::Rejected(Rejection::PayloadInvalid));
     shards.ok("XGROUP CREATE j g 0 MKSTREAM");
     assert!(matches!(shards.run("DUMP j"), Outcome::Bytes(payload) if !dump_needs_queues(&payload)));
+}
+
+#[test]
+fn a_prefixed_copy_has_a_dead_letter_stream_of_its_own() {
+    let mut shards = busy();
+    let snapshot = shards.both[0].fresh.snapshot();
+    let image = snapshot.stream_images().next().expect("one stream");
+    let mut records = Vec::new();
+    for record in image.records(&NoBlobs) {
+        record.and_then(|record| record.write(&mut records, &mut Vec::new())).expect("nothing is cold");
+    }
+    shards.apply(&Command::Load(Load {
+        key: key("old:{j}"),
+        counters: image.outline().counters,
+        position: 0,
+        records: prefix_dead_letters(&records.into(), b"old:").expect("they are valid"),
+        deadline: None,
+        totals: Some(image.outline().totals),
+    }));
+    let mut expected = shards.group("j g");
+    expected.policy.dead_letter = Some("old:dead".into());
+    assert_eq!(shards.group("old:{j} g").policy, expected.policy);
 }
 
 #[test]

@@ -47,6 +47,31 @@ fn an_entry_is_appended_under_its_id_at_its_time() {
 }
 
 #[test]
+fn the_id_of_a_cancelled_entry_is_not_reused() {
+    let (mut shards, due) = (delaying(), START + 10);
+    shards.run(&format!("XADD j {due}-{} n 1", u64::MAX));
+    assert_eq!(shards.integer(&format!("XDEL j {due}-{}", u64::MAX)), 1);
+    for seq in 0..2 {
+        assert_eq!(offsets(&mut shards, &format!("XADD j * at {due}")), [(10, seq)]);
+        assert_eq!(shards.integer(&format!("XDEL j {due}-{seq}")), 1);
+    }
+    shards.now = due;
+    assert_eq!(offsets(&mut shards, "XADD j * n 1"), [(10, 2)]);
+    shards.now += 1;
+    assert_eq!(offsets(&mut shards, "XADD j * n 1"), [(11, 0)]);
+}
+
+#[test]
+fn an_id_that_is_not_in_the_future_does_not_cancel_a_delay() {
+    let mut shards = delaying();
+    for id in ["5-1".to_owned(), format!("{START}-*")] {
+        let refusal = Outcome::Rejected(Rejection::DelayWithPastId);
+        assert_eq!(shards.run(&format!("XADD j {id} at {}", START + 1)), refusal);
+        assert_eq!(shards.ms(&format!("XADD j {id} at {START}")).len(), 1);
+    }
+}
+
+#[test]
 fn a_value_that_is_no_time_in_milliseconds_is_refused() {
     let mut shards = delaying();
     for value in ["", "soon", "0", "99999999999", "253402300800000", "inf"] {

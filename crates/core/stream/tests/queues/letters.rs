@@ -95,7 +95,7 @@ fn an_entry_stays_pending_until_the_shard_knows_where_letters_go() {
 }
 
 #[test]
-fn an_entry_rests_if_there_is_no_target_or_its_letter_would_go_back() {
+fn an_entry_is_parked_if_there_is_no_target_or_its_letter_would_go_back() {
     let mut shards = Shards::with_queue("ACKWAIT 100", 1);
     shards.read("a", 1);
     shards.run("XNACK j g FATAL IDS 1 1");
@@ -161,4 +161,30 @@ fn a_letter_goes_back_if_its_group_is_gone() {
             (vec!["1 j g 1-0 max-deliver 1 a".into()], 0)
         );
     }
+}
+
+#[test]
+fn a_redrive_does_not_mistake_another_entry_for_the_original() {
+    let mut shards = Shards::with_queue("ACKWAIT 100 MAXDELIVER 1 DEADLETTER dead", 1);
+    shards.read("a", 1);
+    shards.wait(100);
+    for text in ["DEL j", "XADD j 1 n other", "XGROUP CREATE j g $"] {
+        shards.run(text);
+    }
+    assert_eq!(
+        (redrive(&mut shards, "dead"), values(&mut shards, "j")),
+        (1, vec!["other".into(), "1".into()])
+    );
+    assert_eq!(shards.read("a", 9), [shards.now]);
+}
+
+#[test]
+fn an_entry_may_have_fields_with_the_names_that_a_letter_adds() {
+    let mut shards = Shards::with_queue("ACKWAIT 100 MAXDELIVER 1 DEADLETTER dead", 0);
+    shards.run("XADD j 1 dead-letter-stream dead dead-letter-id 5-5");
+    shards.read("a", 1);
+    shards.wait(100);
+    assert_eq!(values(&mut shards, "dead"), ["dead 5-5 j g 1-0 max-deliver 1 a"]);
+    shards.run("XDEL j 1");
+    assert_eq!((redrive(&mut shards, "dead"), values(&mut shards, "j")), (1, vec!["dead 5-5".into()]));
 }

@@ -18,7 +18,14 @@ pub(crate) fn try_delay(
         return Ok(None);
     };
     let due_ms = match command.id {
-        NewEntryId::Exact(EntryId { ms, .. }) | NewEntryId::AutoSequence(ms) => ms,
+        NewEntryId::Exact(EntryId { ms, .. }) | NewEntryId::AutoSequence(ms) => {
+            // The id wins, but it must not silently cancel the delay.
+            let is_for_later = |due_ms: u64| ms <= now.get() && now.get() < due_ms;
+            if due_ms(&command.fields, field).is_ok_and(|due_ms| due_ms.is_some_and(is_for_later)) {
+                return Err(Rejection::DelayWithPastId);
+            }
+            ms
+        }
         NewEntryId::Auto | NewEntryId::Idempotent(_) => due_ms(&command.fields, field)?.unwrap_or(0),
     };
     if due_ms <= now.get() {

@@ -33,7 +33,7 @@ pub(super) enum Route {
 enum Fate {
     Letter(StreamKey, Fields),
     /// It stays pending until somebody claims it.
-    Rest,
+    Park,
     /// The entry is gone.
     Lost,
 }
@@ -83,7 +83,7 @@ pub(crate) fn give_up(
     let mut group = stream.group_mut(&source.group).expect("it was found above");
     match (fate, route) {
         (Fate::Lost, _) => _ = group.lose(id),
-        (Fate::Rest, _) => group.postpone(id, count, NEVER),
+        (Fate::Park, _) => group.postpone(id, count, NEVER),
         (Fate::Letter(..), None) => group.postpone(id, count, now.plus_ms(RETRY_MS)),
         (Fate::Letter(key, letter), Some(route)) => {
             group.remove_pending(id);
@@ -112,7 +112,7 @@ fn decide(
 ) -> BlobResult<Fate> {
     let group = &stream.groups[&source.group];
     let Some(name) = group.policy.as_ref().and_then(|policy| policy.options.dead_letter.as_ref()) else {
-        return Ok(Fate::Rest);
+        return Ok(Fate::Park);
     };
     let mut finder = Finder::new(&stream.entries, blobs);
     let (Some(entry), Some(record)) = (finder.get(id)?, group.pending.get(id)) else { return Ok(Fate::Lost) };
@@ -130,7 +130,7 @@ fn decide(
     let letter = failure.letter(&entry.fields().collect::<Vec<_>>());
     let to = StreamKey::new(source.key.database(), name.clone());
     let would_loop = to == source.key || dead_letter::value(letter.iter(), dead_letter::STREAM) == Some(name);
-    Ok(if would_loop || !fits(source, &to, &letter) { Fate::Rest } else { Fate::Letter(to, letter) })
+    Ok(if would_loop || !fits(source, &to, &letter) { Fate::Park } else { Fate::Letter(to, letter) })
 }
 
 /// Adds an entry that must not be refused. If the stream cannot take it now, it is kept as a delayed entry that is due.
@@ -140,7 +140,10 @@ pub(super) fn append(change: &mut Change<'_>, key: &StreamKey, fields: &Fields) 
     let mut stream = keyspace.get_or_create(key);
     stream.append_due(*stamp, u64::MAX, settings, context)?;
     match stream.next_id(&NewEntryId::Auto, *stamp) {
-        Ok(id) if !stream.is_suspended() => stream.add(id, fields, settings, context)?,
+        Ok(id) if !stream.is_suspended() => {
+            let id = stream.skip_cancelled(id);
+            stream.add(id, fields, settings, context)?;
+        }
         _ => {
             let id = (stamp.get()..)
                 .find_map(|ms| stream.next_delayed_id(ms))

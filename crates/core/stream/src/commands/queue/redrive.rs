@@ -49,8 +49,12 @@ pub(super) fn requeue(
         return Ok(());
     };
     let stream = change.keyspace.get(&target.key).filter(|stream| !stream.is_suspended());
+    let fields = original_fields(letter);
     let has_original = match stream.filter(|stream| stream.group(&target.group).is_some()) {
-        Some(stream) => stream.entries.contains(id, change.context.blobs)?,
+        // A stream that was created anew may have another entry under the id.
+        Some(stream) => Finder::new(&stream.entries, change.context.blobs)
+            .get(id)?
+            .is_some_and(|entry| entry.fields().eq(fields.iter())),
         // The group cannot take it any more, so it goes back.
         None if let Some(route) = route(change, &target.key, from) => {
             let back =
@@ -60,7 +64,7 @@ pub(super) fn requeue(
         None => false,
     };
     if !has_original {
-        return letters::append(change, &target.key, &original_fields(letter));
+        return letters::append(change, &target.key, &fields);
     }
     let mut stream = change.keyspace.get_mut(&target.key).expect("it was found above");
     stream.count_change(watchers);

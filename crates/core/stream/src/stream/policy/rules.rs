@@ -15,6 +15,8 @@ use crate::stream::blob::BlobContext;
 
 /// RETAIN-AGE and sweeps run at multiples of this, so that a busy stream causes few batches.
 const RETENTION_INTERVAL_MS: u64 = 500;
+/// Only a client chooses a sequence number as great as this. Skipping it could use up the ids of every earlier millisecond.
+const SKIPPED_SEQUENCE_MAX: u64 = 1 << 63;
 
 impl Stream {
     /// Whether the stream may have alarms.
@@ -95,14 +97,32 @@ impl Stream {
     pub fn next_delayed_id(&self, ms: u64) -> Option<EntryId> {
         let delayed = self.policy.as_ref().and_then(|state| state.delayed.floor(&EntryId::new(ms, u64::MAX)));
         let taken = delayed.map(|(id, _)| *id).into_iter().chain([self.last_id]).filter(|id| id.ms == ms);
-        taken.max().map_or(Some(0), |id| id.seq.checked_add(1)).map(|seq| EntryId::new(ms, seq))
+        taken
+            .max()
+            .map_or(Some(0), |id| id.seq.checked_add(1))
+            .map(|seq| self.skip_cancelled(EntryId::new(ms, seq)))
+    }
+
+    /// Raises a generated id above those that cancelled entries may have had, so that a repeated XDEL cannot hit another entry.
+    pub fn skip_cancelled(&self, id: EntryId) -> EntryId {
+        let bound =
+            self.policy.as_ref().map(|state| state.head.cancelled_below).filter(|bound| id.ms <= bound.ms);
+        bound.map_or(id, |bound| EntryId::new(id.ms, id.seq.max(bound.seq)))
     }
 
     /// Removes a delayed entry; false if there is none with this id.
     #[inline]
     pub fn cancel_delayed(&mut self, id: EntryId) -> bool {
+        let last_ms = self.last_id.ms;
         self.policy.as_ref().is_some_and(|state| state.delayed.contains_key(&id))
-            && self.change_policy(|state| state.take(id).is_some())
+            && self.change_policy(|state| {
+                let bound = &mut state.head.cancelled_below;
+                if id.seq < SKIPPED_SEQUENCE_MAX {
+                    let earlier = if bound.ms < last_ms { 0 } else { bound.seq };
+                    *bound = EntryId::new(bound.ms.max(id.ms), earlier.max(id.seq + 1));
+                }
+                state.take(id).is_some()
+            })
     }
 
     /// The delayed entries that [`Self::append_due`] would append.

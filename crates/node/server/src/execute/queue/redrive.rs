@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rivermark_commands::command::{GroupRef, MessageId, QueueCommand, ReadBudget, ShardPair};
 use rivermark_commands::dead_letter::original_id;
-use rivermark_commands::outcome::StreamsRead;
+use rivermark_commands::outcome::{GroupPolicyInfo, StreamsRead};
 use rivermark_commands::query::{ReadFrom, XRead};
 use rivermark_commands::{Outcome, Query, Rejection};
 use rivermark_protocol::{Frame, ReplyError};
@@ -15,22 +15,37 @@ use tokio::time::{sleep, timeout};
 use crate::cluster::reply::internal;
 use crate::cluster::shards::Shards;
 
-/// Letters in the outbox are safe, so the reply does not wait longer for them to arrive.
+/// Letters in the outbox are safe, so a redrive does not wait longer for them to arrive.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(2);
 const ARRIVAL_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 pub(super) async fn execute(shards: &Shards, source: &GroupRef, count: u64) -> Result<Frame, ReplyError> {
-    let name = match shards.query(Query::XInfoPolicy(source.key.clone(), Some(source.group.clone()))).await? {
-        Outcome::GroupPolicy(info) => info.policy.dead_letter.ok_or(ReplyError::NoDeadLetter)?,
-        Outcome::Rejected(Rejection::NoSuchKey) => return Err(ReplyError::KeyRequiredByXGroup),
-        other => return Err(refusal(other)),
-    };
+    let info = policy_of(shards, source).await?;
+    let name = info.policy.dead_letter.ok_or(ReplyError::NoDeadLetter)?;
+    if info.owed > 0 {
+        let _ = timeout(ARRIVAL_TIMEOUT, until_nothing_is_owed(shards, source)).await;
+    }
     let mut redrive =
         Redrive { shards, source, letters: StreamKey::new(source.key.database(), name), sent: 0 };
     match redrive.run(count).await {
         // The reply must not deny the letters that were sent. The client can ask for more.
         Err(error) if redrive.sent == 0 || error == ReplyError::OutcomeUnknown => Err(error),
         _ => Ok(Frame::Integer(redrive.sent.cast_signed())),
+    }
+}
+
+async fn policy_of(shards: &Shards, source: &GroupRef) -> Result<GroupPolicyInfo, ReplyError> {
+    match shards.query(Query::XInfoPolicy(source.key.clone(), Some(source.group.clone()))).await? {
+        Outcome::GroupPolicy(info) => Ok(*info),
+        Outcome::Rejected(Rejection::NoSuchKey) => Err(ReplyError::KeyRequiredByXGroup),
+        other => Err(refusal(other)),
+    }
+}
+
+/// So that a redrive finds the letter of an XNACK just before it.
+async fn until_nothing_is_owed(shards: &Shards, source: &GroupRef) {
+    while policy_of(shards, source).await.is_ok_and(|info| info.owed > 0) {
+        sleep(ARRIVAL_POLL_INTERVAL).await;
     }
 }
 
