@@ -148,7 +148,7 @@ fn run(arguments: &Arguments, seed: u64, faults_for: Duration, directory: &Path)
         leaders: &leaders,
         notes: Vec::new(),
     };
-    let verdict = BrokerVerdict { oracle, problems: findings, not_checked: Vec::new() };
+    let verdict = BrokerVerdict { oracle, problems: findings, not_checked: Vec::new(), queues: None };
     Ok(Report::new(summary, &records.iter().collect::<Vec<_>>(), verdict))
 }
 

@@ -4,27 +4,27 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use bytes::Bytes;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use rivermark_backup::InMemoryBackup;
-use rivermark_commands::query::{Direction, XRange};
 use rivermark_commands::{NoBlobs, Outcome, Query};
+use rivermark_oracle::queues::Queue;
 use rivermark_oracle::{EventKind, History, Operation};
 use rivermark_stream::Machine;
 use rivermark_tests::Reply as Wire;
-use rivermark_types::{DatabaseIndex, EntryId, StreamKey};
 use rivermark_workload::Recorder;
 use tokio::time::{sleep, timeout};
 
 use crate::clients::{STREAMS, connect};
 use crate::final_checks::ask;
 use crate::operator::{cluster_id, operator};
+use crate::queues::backup::{self as of_queues, all, key, wait_until_resumed};
 
 /// Backups cost CPU time, so only seeds that are multiples of this take them.
 const SEEDS_PER_BACKUP_SEED: u64 = 3;
@@ -42,8 +42,8 @@ pub struct Backups {
     nodes: u64,
     cluster_id: u128,
     seed: u64,
-    /// Each backup that succeeded, with the time at which it began.
-    taken: RefCell<Vec<(u64, InMemoryBackup)>>,
+    /// Each backup that succeeded, with the times at which it began and ended.
+    taken: RefCell<Vec<(Range<u64>, InMemoryBackup)>>,
 }
 
 impl Backups {
@@ -71,7 +71,7 @@ impl Backups {
     async fn take(&self) -> Result<()> {
         let began_ns = self.recorder.now_ns();
         let backup = InMemoryBackup::take(operator(self.cluster_id, self.nodes)).await?;
-        self.taken.borrow_mut().push((began_ns, backup));
+        self.taken.borrow_mut().push((began_ns..self.recorder.now_ns(), backup));
         Ok(())
     }
 
@@ -79,24 +79,30 @@ impl Backups {
     ///
     /// # Errors
     /// If the repaired cluster cannot be backed up or restored into.
-    pub async fn check(&self) -> Result<Vec<String>> {
+    pub async fn check(&self, queues: &[Queue]) -> Result<Vec<String>> {
         if self.taken.borrow().is_empty() {
             self.take().await.context("cannot back up the repaired cluster")?;
         }
         let (taken, writes) = (self.taken.take(), self.recorder.read(writes));
         let mut findings = Vec::new();
-        for (began_ns, backup) in &taken {
-            let found = violation(&writes, *began_ns, &entries(&backup.contents()?)?);
-            findings.extend(found.map(|what| format!("the backup that began at {began_ns} ns {what}")));
+        for (span_ns, backup) in &taken {
+            let (contents, began_ns) = (backup.contents()?, span_ns.start);
+            let mut found = Vec::from_iter(violation(&writes, began_ns, &entries(&contents)?));
+            for queue in queues {
+                found.extend(of_queues::violations(&contents, span_ns, queue)?);
+            }
+            findings
+                .extend(found.iter().map(|what| format!("the backup that began at {began_ns} ns {what}")));
         }
         if let Some((_, last)) = taken.last() {
-            findings.extend(self.restore(last).await?);
+            findings.extend(self.restore(last, queues).await?);
         }
         Ok(findings)
     }
 
-    async fn restore(&self, backup: &InMemoryBackup) -> Result<Vec<String>> {
-        let keys: Vec<_> = STREAMS.iter().map(|name| key(name)).collect();
+    async fn restore(&self, backup: &InMemoryBackup, queues: &[Queue]) -> Result<Vec<String>> {
+        let keys: Vec<_> =
+            STREAMS.iter().copied().chain(queues.iter().map(|queue| &*queue.key)).map(key).collect();
         let restored =
             backup.restore(operator(self.cluster_id, self.nodes), &keys, RESTORED_PREFIX.as_bytes());
         restored.await.context("cannot restore into the repaired cluster")?;
@@ -111,19 +117,20 @@ impl Backups {
             }
             ask(&mut connection, &["DEL", &copy]).await?;
         }
+        // Their dumps change as soon as their policies resume.
+        for queue in queues {
+            let copy = format!("{RESTORED_PREFIX}{}", queue.key);
+            findings.extend(wait_until_resumed(&mut connection, &copy).await?);
+            ask(&mut connection, &["DEL", &copy]).await?;
+        }
         Ok(findings)
     }
-}
-
-fn key(name: &'static str) -> StreamKey {
-    StreamKey::new(DatabaseIndex::new(0).expect("database 0 exists"), Bytes::from_static(name.as_bytes()))
 }
 
 fn entries(contents: &Machine) -> Result<BTreeSet<EntryKey>> {
     let mut found = BTreeSet::new();
     for name in STREAMS {
-        let (start, end, direction) = (EntryId::MIN, EntryId::MAX, Direction::Forward);
-        let all = Query::XRange(XRange { key: key(name), start, end, count: None, direction });
+        let all = Query::XRange(all(name));
         let Outcome::Entries(entries) = contents.try_query(contents.last_stamp(), &all, &NoBlobs)? else {
             bail!("cannot read {name} in a backup");
         };

@@ -19,6 +19,7 @@ mod nemesis;
 mod network;
 mod operator;
 mod outcome;
+mod queues;
 mod run;
 mod scenario;
 mod trials;
@@ -45,7 +46,8 @@ use crate::outcome::{Failure, FailureKind};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// CPU time after which a simulation counts as hung. Simulations take seconds, however busy the machine is.
+/// CPU time after which a simulation counts as hung. Simulations take seconds, however busy the machine is. Those with
+/// queues get twice as much.
 const CPU_SECONDS_MAX: u64 = 30;
 /// Deep enough for a debug build's futures.
 const STACK_BYTES: usize = 64 * 1024 * 1024;
@@ -86,7 +88,8 @@ static PANIC: Mutex<Option<String>> = Mutex::new(None);
 
 fn one(arguments: OneArguments) -> Result<ExitCode> {
     let OneArguments { seed, mutant, out, log } = arguments;
-    setrlimit(Resource::Cpu, Rlimit { current: Some(CPU_SECONDS_MAX), maximum: None })?;
+    let cpu_seconds = CPU_SECONDS_MAX * if queues::are_in_seed(seed) { 2 } else { 1 };
+    setrlimit(Resource::Cpu, Rlimit { current: Some(cpu_seconds), maximum: None })?;
     // Tasks swallow panics, but this hook still sees them.
     let report = panic::take_hook();
     panic::set_hook(Box::new(move |info| {

@@ -6,8 +6,9 @@ use std::io::{self, BufWriter};
 use std::path::Path;
 use std::time::Duration;
 
-use rivermark_oracle::keyspace::{PipelineOrder, Trial};
-use rivermark_oracle::{History, Observation};
+use rivermark_oracle::keyspace::{self, PipelineOrder, Trial};
+use rivermark_oracle::queues::{self, Queue, QueueCounts};
+use rivermark_oracle::{History, Observation, Verdict, check};
 
 use crate::cluster::ClusterSpec;
 use crate::history::HistoryTotals;
@@ -68,6 +69,8 @@ pub struct Outcome {
     /// What clients sent and received.
     pub history: History,
     pub trials: Vec<Trial>,
+    /// Empty in most seeds.
+    pub queues: Vec<Queue>,
     /// The final state, if the run got that far.
     pub observation: Option<Observation>,
     pub totals: HistoryTotals,
@@ -77,7 +80,7 @@ pub struct Outcome {
 }
 
 impl Outcome {
-    /// Writes the history, the trials, the final state, the totals and the faults to files in a directory.
+    /// Writes the history, the trials, the queues, the final state, the totals and the faults to files in a directory.
     pub fn save(&self, directory: &Path) -> io::Result<()> {
         fs::create_dir_all(directory)?;
         self.history.write(BufWriter::new(fs::File::create(directory.join("history.jsonl"))?))?;
@@ -86,6 +89,7 @@ impl Outcome {
         let trials: Vec<String> =
             self.trials.iter().map(|trial| format!("trial {}\n{trial}", trial.name)).collect();
         fs::write(directory.join("trials.txt"), trials.concat())?;
+        fs::write(directory.join("queues.json"), serde_json::to_vec(&self.queues)?)?;
         fs::write(directory.join(TOTALS_FILE), serde_json::to_vec(&self.totals)?)?;
         fs::write(directory.join("faults.txt"), self.faults.join("\n") + "\n")
     }
@@ -112,6 +116,40 @@ impl fmt::Display for Outcome {
             None => f.write_str(": passed"),
             Some(Failure { kind, what }) => write!(f, ": {kind}\n{what}"),
         }?;
+        if !self.queues.is_empty() {
+            write!(f, "\n{}", QueueCounts::of(&self.queues))?;
+        }
         write!(f, "\n{}\n{}", self.spec.history, self.totals)
+    }
+}
+
+/// The verdict on what the clients have recorded, and on the findings of the other checks.
+pub fn evaluate(
+    history: &History,
+    trials: &[Trial],
+    queues: &[Queue],
+    observation: Option<&Observation>,
+    findings: &[String],
+) -> Result<(), Failure> {
+    let fail = |kind, what| Err(Failure { kind, what });
+    let mut report = match check(history, observation) {
+        Ok(report) => report,
+        Err(error) => return fail(FailureKind::Undecided, error.to_string()),
+    };
+    trials.iter().for_each(|trial| report.add(keyspace::check(trial)));
+    queues.iter().for_each(|queue| report.add(queues::check(queue)));
+    if !findings.is_empty() {
+        return fail(FailureKind::Safety, format!("{}\n{report}", findings.join("\n")));
+    }
+    let only_late = |violation: &rivermark_oracle::Violation| {
+        violation.invariant == rivermark_oracle::Invariant::Responsive
+    };
+    match report.verdict {
+        Verdict::Sound => Ok(()),
+        Verdict::Violated if report.violations.iter().all(only_late) => {
+            fail(FailureKind::Liveness, report.to_string())
+        }
+        Verdict::Violated => fail(FailureKind::Safety, report.to_string()),
+        Verdict::Undecided => fail(FailureKind::Undecided, report.to_string()),
     }
 }

@@ -13,11 +13,12 @@ use std::time::{Duration, UNIX_EPOCH};
 use futures_util::future::join3;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use rivermark_oracle::keyspace::{self, PipelineOrder, Trial};
+use rivermark_oracle::Observation;
+use rivermark_oracle::keyspace::PipelineOrder;
 use rivermark_oracle::observation::Healed;
-use rivermark_oracle::{History, Observation, Verdict, check};
+use rivermark_oracle::queues::Queue;
 use rivermark_workload::{Client, Nodes, Recorder, drain};
-use tokio::task::JoinSet;
+use tokio::task::{JoinHandle, JoinSet, spawn_local};
 use turmoil::Builder;
 
 use crate::backup::Backups;
@@ -27,7 +28,8 @@ use crate::history::archive::Archive;
 use crate::history::{HistorySizes, HistoryTotals, check_files_are_freed, disk_limit, loss};
 use crate::nemesis::Nemesis;
 use crate::operator::ReplicaMover;
-use crate::outcome::{Failure, FailureKind, Outcome};
+use crate::outcome::{Failure, FailureKind, Outcome, evaluate};
+use crate::queues::{self, SimulatedQueues};
 use crate::scenario::Scenario;
 use crate::trials::Trials;
 use crate::world::{CLIENTS, World};
@@ -114,10 +116,17 @@ struct Shared {
     /// When the history began, on the simulation's clock.
     history_began: Cell<Duration>,
     trials: RefCell<Option<Rc<Trials>>>,
+    queues: RefCell<Option<Rc<SimulatedQueues>>>,
     observation: RefCell<Option<Observation>>,
     /// Nodes that should be down at the end.
     down: RefCell<BTreeSet<u64>>,
     findings: RefCell<Vec<String>>,
+}
+
+impl Shared {
+    fn recorded_queues(&self) -> Vec<Queue> {
+        self.queues.borrow().as_ref().map(|queues| queues.recorded()).unwrap_or_default()
+    }
 }
 
 /// Runs the simulation that a seed describes.
@@ -131,6 +140,7 @@ pub fn simulate(seed: u64, prepare: impl Fn(&Machine)) -> Outcome {
         recorder: RefCell::default(),
         history_began: Cell::default(),
         trials: RefCell::default(),
+        queues: RefCell::default(),
         observation: RefCell::default(),
         down: RefCell::default(),
         findings: RefCell::default(),
@@ -155,7 +165,7 @@ pub fn simulate(seed: u64, prepare: impl Fn(&Machine)) -> Outcome {
     let history =
         shared.recorder.borrow().as_ref().and_then(|recorder| recorder.take().ok()).unwrap_or_default();
     let trials = shared.trials.take().map(|trials| trials.recorded()).unwrap_or_default();
-    let observation = shared.observation.take();
+    let (queues, observation) = (shared.recorded_queues(), shared.observation.take());
     for text in
         world.fault_log().iter().chain(&history.events.iter().map(|e| format!("{e:?}")).collect::<Vec<_>>())
     {
@@ -167,7 +177,9 @@ pub fn simulate(seed: u64, prepare: impl Fn(&Machine)) -> Outcome {
         .find_map(|machine| machine.violation())
         .map(|what| Failure { kind: FailureKind::Safety, what })
         .or_else(|| stuck.map(|what| Failure { kind: FailureKind::Liveness, what }))
-        .or_else(|| evaluate(&history, &trials, observation.as_ref(), &shared.findings.borrow()).err());
+        .or_else(|| {
+            evaluate(&history, &trials, &queues, observation.as_ref(), &shared.findings.borrow()).err()
+        });
     let mut totals = HistoryTotals::default();
     world.machines.iter().for_each(|machine| totals += machine.history.lock().totals());
     Outcome {
@@ -177,6 +189,7 @@ pub fn simulate(seed: u64, prepare: impl Fn(&Machine)) -> Outcome {
         faults: world.fault_log().to_vec(),
         history,
         trials,
+        queues,
         observation,
         totals,
         failure,
@@ -247,6 +260,7 @@ async fn clients(shared: Rc<Shared>, probe: Rc<Cell<Option<usize>>>) -> turmoil:
     shared.trials.replace(Some(Rc::clone(&trials)));
     let backups = Backups::new(Arc::clone(&recorder), nodes, shared.plan.seed).await?;
     let mut archive = Archive::new(shared.plan.spec, shared.plan.seed).await?;
+    let queues = start_queues(&shared, &recorder).await;
     shared.stage.set(shared.plan.scenario.map_or(Stage::Faults, Stage::Scenario));
     let mut tasks = JoinSet::new();
     for mut actor in WORKLOAD.actors(&recorder, &network, shared.plan.seed) {
@@ -284,6 +298,10 @@ async fn clients(shared: Rc<Shared>, probe: Rc<Cell<Option<usize>>>) -> turmoil:
         ended?;
     }
     tokio::time::sleep(SETTLE_TIME).await;
+    if let Some(queues) = queues {
+        let found = queues.await??;
+        shared.findings.borrow_mut().extend(found);
+    }
     let found = [
         users::check(nodes, &limited_users).await?,
         idempotence::check(&copies).await?,
@@ -298,6 +316,22 @@ async fn clients(shared: Rc<Shared>, probe: Rc<Cell<Option<usize>>>) -> turmoil:
     run_final_checks(&shared, &trials, backups.as_deref()).await
 }
 
+/// Starts the queues if the seed has some, and lets them work for a while. Their task ends once they are drained.
+async fn start_queues(
+    shared: &Rc<Shared>,
+    recorder: &Arc<Recorder>,
+) -> Option<JoinHandle<anyhow::Result<Vec<String>>>> {
+    let (shared, Plan { spec, seed, .. }) = (Rc::clone(shared), shared.plan);
+    let queues = queues::are_in_seed(seed).then(|| Rc::new(SimulatedQueues::new(recorder, spec, seed)))?;
+    shared.queues.replace(Some(Rc::clone(&queues)));
+    let task =
+        spawn_local(
+            async move { queues.run(&shared.machines, || shared.stage.get() == Stage::Ending).await },
+        );
+    tokio::time::sleep(queues::CALM_PERIOD).await;
+    Some(task)
+}
+
 /// Reads the final state, and runs the checks that need a repaired cluster without other clients.
 async fn run_final_checks(shared: &Shared, trials: &Trials, backups: Option<&Backups>) -> turmoil::Result {
     let (mut observation, differences) = final_checks::observe(shared.plan.spec.nodes).await?;
@@ -305,7 +339,7 @@ async fn run_final_checks(shared: &Shared, trials: &Trials, backups: Option<&Bac
     observation.replicas = final_checks::run_doctor().await?;
     trials.settle().await?;
     if let Some(backups) = backups {
-        let found = backups.check().await?;
+        let found = backups.check(&shared.recorded_queues()).await?;
         shared.findings.borrow_mut().extend(found);
     }
     if shared.plan.limits_memory {
@@ -351,33 +385,5 @@ async fn run_probes(shared: Rc<Shared>, recorder: Arc<Recorder>, probe: Rc<Cell<
             probe.set(None);
         }
         tokio::time::sleep(TICK).await;
-    }
-}
-
-fn evaluate(
-    history: &History,
-    trials: &[Trial],
-    observation: Option<&Observation>,
-    findings: &[String],
-) -> Result<(), Failure> {
-    let fail = |kind, what| Err(Failure { kind, what });
-    let mut report = match check(history, observation) {
-        Ok(report) => report,
-        Err(error) => return fail(FailureKind::Undecided, error.to_string()),
-    };
-    trials.iter().for_each(|trial| report.add(keyspace::check(trial)));
-    if !findings.is_empty() {
-        return fail(FailureKind::Safety, format!("{}\n{report}", findings.join("\n")));
-    }
-    let only_late = |violation: &rivermark_oracle::Violation| {
-        violation.invariant == rivermark_oracle::Invariant::Responsive
-    };
-    match report.verdict {
-        Verdict::Sound => Ok(()),
-        Verdict::Violated if report.violations.iter().all(only_late) => {
-            fail(FailureKind::Liveness, report.to_string())
-        }
-        Verdict::Violated => fail(FailureKind::Safety, report.to_string()),
-        Verdict::Undecided => fail(FailureKind::Undecided, report.to_string()),
     }
 }

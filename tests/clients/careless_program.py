@@ -1,4 +1,7 @@
-"""A program with the usual mistakes, for `rivermark chaos` to find. Its arguments name the parts to run."""
+"""A program with the usual mistakes, for `rivermark chaos` to find. Its arguments name the parts to run.
+
+SETUP has commands to send first, one in each line.
+"""
 
 import itertools
 import os
@@ -54,5 +57,7 @@ def quitter() -> None:
 
 
 if __name__ == "__main__":
+    for command in os.environ.get("SETUP", "").splitlines():
+        connect().execute_command(*command.split())
     for part in sys.argv[1:]:
         threading.Thread(target={"producer": producer, "worker": worker, "quitter": quitter}[part]).start()

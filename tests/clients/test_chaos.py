@@ -92,6 +92,26 @@ def test_a_feed_serves_a_worker_that_speaks_resp3(port: int) -> None:
     assert "1 finding in the program" in result.stdout
 
 
+@pytest.mark.parametrize("retention", ["RETAIN-ACKED 1", "RETAIN-ACKED 0 RETAIN-AGE 3600"])
+def test_a_worker_that_never_claims_is_correct_under_a_policy(port: int, retention: str) -> None:
+    commands = [
+        "XDEFAULT SET ord* ACKWAIT 200 BACKOFF 0 MAXDELIVER 2 DEADLETTER dead:*",
+        "XGROUP CREATE orders billing 0 MKSTREAM",
+        f"XCFGSET orders {retention}",
+    ]
+    options = ["--faults", "lost-reply", "--duration", "1s", "--feed", "orders"]
+    result = chaos(port, *options, "--", sys.executable, CARELESS, "worker", env={"SETUP": "\n".join(commands)})
+    assert result.returncode == 0, result.stdout + result.stderr
+    assert "does not model group policies" in " ".join(result.stdout.split())
+
+
+def test_the_built_in_queues_keep_their_promises(port: int, tmp_path: pathlib.Path) -> None:
+    result = chaos(port, "--faults", "lost-reply,kill-all", "--duration", "12s", "--json", tmp_path / "r.json")
+    assert result.returncode == 0, result.stdout + result.stderr
+    counts = json.loads((tmp_path / "r.json").read_text())["rivermark"]["queues"]
+    assert all(counts[name] > 0 for name in ("unknown", "redeliveries", "delayed", "dead_lettered")), counts
+
+
 def test_each_fault_takes_effect_without_root_and_rivermark_keeps_its_promises(port: int) -> None:
     add = "XADD probe * f v"
     with tempfile.TemporaryDirectory() as name:

@@ -11,8 +11,8 @@ use crate::plan::Step;
 use crate::workspace::{Profile, build, built, root, target_directory};
 
 const PROGRAM: &str = "rivermark-simulation";
-/// The seeds that a change must pass: the first 20, and one for each scenario that those lack.
-const SEEDS: &str = "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20,21,26,31,36,38,41,46";
+/// The seeds that a change must pass: the first 20, one for each scenario that those lack, and three with work queues.
+const SEEDS: &str = "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20,21,26,31,36,38,41,46,354,355,363";
 /// Each mutant must be found within this many seeds. The search ends at the first seed that finds it.
 const MUTANT_SEEDS: &str = "1000";
 const EVERY_SEED: &str = "1";

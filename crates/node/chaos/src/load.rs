@@ -1,4 +1,4 @@
-//! The clients that the tool brings: the workload of the simulation, and producers for `--feed`.
+//! The clients that the tool brings: the workload and the queues of the simulation, and producers for `--feed`.
 
 use std::io;
 use std::rc::Rc;
@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use futures_util::future::{LocalBoxFuture, join_all};
-use rivermark_workload::{Actor, Client, Connection, Nodes, Recorder, Workload, drain};
+use rivermark_workload::{Actor, Client, Connection, Nodes, QueueOptions, Queues, Recorder, Workload, drain};
 use tokio::task::{JoinHandle, spawn_local};
 use tokio_util::sync::CancellationToken;
 
+use crate::clock::Clock;
 use crate::proxy::ClientProxy;
 use crate::recording::Origin;
 
@@ -20,6 +21,7 @@ const WORKLOAD: Workload = Workload {
     writers_per_stream: 3,
     pause_ms_max: 60,
 };
+const QUEUE_PAUSE_MS_MAX: u64 = 120;
 /// Longer than any fault of a schedule.
 pub const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 const FEED_INTERVAL: Duration = Duration::from_millis(50);
@@ -30,6 +32,7 @@ const FEED_TIMEOUT: Duration = Duration::from_secs(1);
 struct ProxiedNodes {
     proxies: Vec<Rc<ClientProxy>>,
     reply_timeout: Duration,
+    origin: Origin,
 }
 
 impl Nodes for ProxiedNodes {
@@ -41,7 +44,8 @@ impl Nodes for ProxiedNodes {
         Box::pin(async move {
             let proxy = Rc::clone(&self.proxies[node as usize - 1]);
             let (server, (near, far)) = (proxy.connect().await?, tokio::io::duplex(64 * 1024));
-            spawn_local(async move { proxy.serve(far, server, Origin::Tool).await });
+            let origin = self.origin;
+            spawn_local(async move { proxy.serve(far, server, origin).await });
             Ok(Connection::new(near, self.reply_timeout))
         })
     }
@@ -55,7 +59,8 @@ pub struct Load {
 impl Load {
     /// Starts the workload. When it is stopped, it reads its groups to the end.
     pub fn workload(proxies: Vec<Rc<ClientProxy>>, seed: u64) -> Self {
-        let nodes: Rc<dyn Nodes> = Rc::new(ProxiedNodes { proxies, reply_timeout: REPLY_TIMEOUT });
+        let nodes: Rc<dyn Nodes> =
+            Rc::new(ProxiedNodes { proxies, reply_timeout: REPLY_TIMEOUT, origin: Origin::Tool });
         // The proxies record.
         let (recorder, stop) = (Arc::new(Recorder::discarding()), CancellationToken::new());
         let stopping = stop.clone();
@@ -78,9 +83,30 @@ impl Load {
         Self { stop, task }
     }
 
+    /// Starts the queues. When they are stopped, they finish their work, which waits for the leases that a new leader holds.
+    pub fn queues(proxies: Vec<Rc<ClientProxy>>, seed: u64, clock: Clock) -> (Self, Rc<Queues>) {
+        let queues = Rc::new(Queues::new(&QueueOptions {
+            nodes: Rc::new(ProxiedNodes { proxies, reply_timeout: REPLY_TIMEOUT, origin: Origin::Queue }),
+            now: Rc::new(move || clock.now_ns()),
+            seed,
+            pause_ms_max: QUEUE_PAUSE_MS_MAX,
+            prefix: &|number| format!("chaos:{{{number}}}:"),
+        }));
+        let (stop, running) = (CancellationToken::new(), Rc::clone(&queues));
+        let stopping = stop.clone();
+        let task = spawn_local(async move {
+            running.run(|| stopping.is_cancelled()).await?;
+            running.settle().await
+        });
+        (Self { stop, task }, queues)
+    }
+
     /// Starts adding entries that have the one field `field`, with the values 1, 2, 3…, each exactly once.
     pub fn feed(proxies: Vec<Rc<ClientProxy>>, key: String, field: String) -> Self {
-        let (nodes, stop) = (ProxiedNodes { proxies, reply_timeout: FEED_TIMEOUT }, CancellationToken::new());
+        let (nodes, stop) = (
+            ProxiedNodes { proxies, reply_timeout: FEED_TIMEOUT, origin: Origin::Tool },
+            CancellationToken::new(),
+        );
         let stopping = stop.clone();
         let task = spawn_local(async move {
             let (mut number, mut home, mut connection) = (1u64, 0, None::<Connection>);

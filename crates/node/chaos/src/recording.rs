@@ -3,6 +3,8 @@
 //! An entry is kept as a digest of its fields. Commands that the oracle knows become [`Record`]s. Others become [`Note`]s,
 //! which say what can no longer be checked, so that no command of a program leads to a false verdict.
 
+mod names;
+mod policies;
 mod replies;
 mod requests;
 #[cfg(test)]
@@ -13,9 +15,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use rivermark_oracle::{Call, End, Operation, Reply};
-use rivermark_output::printable;
 use rivermark_types::{DatabaseIndex, StreamKey};
 
+pub use names::name;
+pub use policies::{Automation, Policies};
 pub use replies::deliveries;
 pub use session::{Session, WriteKind, ends_pairing};
 
@@ -27,6 +30,8 @@ pub enum Origin {
     Program,
     /// The built-in load, or a feed.
     Tool,
+    /// The built-in queues, which record their calls themselves.
+    Queue,
 }
 
 /// Where and when a command was sent.
@@ -146,6 +151,7 @@ pub struct Recording {
     pub program_began_ns: Option<u64>,
     /// By stream and group: the longest idle time from which the program claims entries, or looks for some to claim.
     pub claim_idle_ms: BTreeMap<(String, String), u64>,
+    pub policies: Policies,
     notes: BTreeMap<Target, Vec<Note>>,
     transactions: u64,
     items: usize,
@@ -217,11 +223,6 @@ impl Recording {
         }
         name
     }
-}
-
-/// A name as text that is safe to print. Different names give different texts.
-pub fn name(bytes: &[u8]) -> String {
-    bytes.split(|byte| *byte == b'\\').map(printable).collect::<Vec<_>>().join(r"\\")
 }
 
 fn stream_name(database: DatabaseIndex, key: &[u8]) -> String {

@@ -189,7 +189,16 @@ impl Report {
             return "Its replicas are equal, but no stream could be checked; the notes say why.".to_owned();
         }
         let rest = if is_complete { "" } else { "; the notes say what was left out" };
-        format!("No acknowledged write was lost or applied twice. Checked {writes} among {commands}{rest}.")
+        let queues = self.rivermark.queues.map(|counts| {
+            let (retries, letters) = (count(counts.redeliveries), count(counts.dead_lettered));
+            format!(
+                " Work queues kept their promises through {retries} redeliveries and {letters} dead letters."
+            )
+        });
+        format!(
+            "No acknowledged write was lost or applied twice. Checked {writes} among {commands}{rest}.{}",
+            queues.unwrap_or_default()
+        )
     }
 
     fn program_verdict(&self) -> String {

@@ -12,6 +12,7 @@ use std::rc::Rc;
 
 use anyhow::{Result, bail};
 use rivermark_output::say;
+use rivermark_workload::Queues;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
@@ -34,6 +35,8 @@ struct Run<'a> {
     clock: Clock,
     cluster: Cluster,
     recording: Rc<RefCell<Recording>>,
+    /// Part of the built-in load.
+    queues: Option<Rc<Queues>>,
     program: Option<Program>,
     /// When and how the program ended by itself.
     exit: Option<(u64, ExitStatus)>,
@@ -84,6 +87,7 @@ async fn run_to_verdict(arguments: &ChaosArguments, interrupted: CancellationTok
         clock,
         cluster,
         recording,
+        queues: None,
         program: None,
         exit: None,
         interrupted,
@@ -122,6 +126,9 @@ impl Run<'_> {
         let mut loads: Vec<Load> = arguments.feed.iter().map(feed).collect();
         if arguments.has_own_load() {
             loads.push(Load::workload(self.cluster.client_proxies(), self.seed));
+            let (load, queues) = Load::queues(self.cluster.client_proxies(), self.seed, self.clock);
+            loads.push(load);
+            self.queues = Some(queues);
         } else if !arguments.program.is_empty() {
             self.program = Some(Program::start(&arguments.program, &self.cluster.urls(), arguments.port)?);
         }
@@ -130,6 +137,9 @@ impl Run<'_> {
         let settled = self.settle().await;
         if let Some(program) = self.program.take() {
             program.stop().await;
+        }
+        if self.queues.is_some() {
+            self.announce("draining the queues; a new leader holds their leases for 15 s");
         }
         for load in loads {
             // Other clients may have deleted its streams.

@@ -8,7 +8,7 @@ use rivermark_commands::command::Settings;
 use rivermark_commands::{Batch, Command, NoBlobs, PartBuilder};
 use rivermark_raft::AdminClient;
 use rivermark_stream::Machine;
-use rivermark_types::{SessionId, StreamKey};
+use rivermark_types::{SessionId, StreamKey, versions};
 
 use crate::arguments::ClusterArguments;
 use crate::catalog::Catalog;
@@ -47,6 +47,8 @@ impl InMemoryBackup {
         let ((chain, catalog), mut machine) = (self.open()?, Machine::new(Settings::default()));
         for target in catalog.streams().map(|listed| Target::new(listed, b"")) {
             let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
+            // A machine with an earlier version refuses streams with policies.
+            part.push(&Command::Version(versions::QUEUES));
             for load in target.loads(LOAD_BYTES_TARGET, |span| chain.records(span)) {
                 part.push(&Command::Load(load?));
             }

@@ -24,6 +24,7 @@ mod linearizable;
 pub mod model;
 pub mod observation;
 pub mod operation;
+pub mod queues;
 mod removals;
 mod violation;
 

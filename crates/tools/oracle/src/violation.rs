@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::call::Call;
 
-/// The invariants. Each has its own file in `invariants/`, except the last five, which `keyspace/` decides together.
+/// The invariants. Those up to `WholeTransactions` have their own files in `invariants/`. `keyspace/` decides the next five
+/// together, and `queues/` the rest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Invariant {
@@ -31,6 +32,14 @@ pub enum Invariant {
     RefusedHasNoEffect,
     TransactionOrder,
     WatchExact,
+    LeaseExclusive,
+    NeverEarly,
+    OneLetter,
+    ReadyFirst,
+    LeasesHeld,
+    WithinLimits,
+    RetentionExact,
+    LossesCounted,
 }
 
 /// A violated invariant.
@@ -39,7 +48,8 @@ pub struct Violation {
     pub invariant: Invariant,
     /// What happened, for readers who have the history at hand.
     pub message: String,
-    /// The indexes of the invocations concerned, among the history's events or the trial's requests.
+    /// The indexes of the invocations concerned, among the history's events or the trial's requests, or the numbers of
+    /// the queue's calls.
     pub events: Vec<usize>,
 }
 

@@ -18,7 +18,7 @@ use crate::connection::{Connection, Nodes};
 use crate::recorder::Recorder;
 use crate::transaction::Transaction;
 
-const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
+pub(crate) const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CallResult {

@@ -9,9 +9,9 @@ use rivermark_resp::Reply as Wire;
 use rivermark_types::EntryId;
 
 /// The entry field that holds the payload token.
-const FIELD: &str = "payload";
+pub(crate) const FIELD: &str = "payload";
 /// How long a blocking read waits. It is short, so that clients keep making progress.
-const BLOCK_MS: &str = "300";
+pub(crate) const BLOCK_MS: &str = "300";
 /// Error codes which guarantee that the command was not applied. Any other code means an unknown outcome.
 const REFUSALS: &[&str] = &[
     "ERR",
@@ -27,6 +27,7 @@ const REFUSALS: &[&str] = &[
     "NOAUTH",
     "NOPERM",
     "EXECABORT",
+    "TRIMMED",
 ];
 /// An internal error has an unknown outcome, despite its code.
 const INTERNAL: &str = "ERR internal error";
@@ -138,7 +139,7 @@ pub fn parse_reply(operation: &Operation, wire: &Wire) -> Option<Reply> {
 }
 
 /// The list for the one stream of an XREAD; `Some(None)` for a null reply.
-fn single_stream_entries<'a>(wire: &'a Wire, key: &str) -> Option<Option<&'a Wire>> {
+pub(crate) fn single_stream_entries<'a>(wire: &'a Wire, key: &str) -> Option<Option<&'a Wire>> {
     if wire.is_null() {
         return Some(None);
     }

@@ -162,6 +162,8 @@ impl Connection<'_> {
     fn record(&mut self, request: &Request, sent_ns: u64, reply: Option<&Reply>, was_received: bool) {
         let (origin, node, ended_ns) = (self.origin, self.proxy.node, self.proxy.clock.now_ns());
         let exchange = Exchange { origin, node, sent_ns, ended_ns, was_received };
-        self.session.record(&mut self.proxy.recording.borrow_mut(), exchange, request, reply);
+        if origin != Origin::Queue {
+            self.session.record(&mut self.proxy.recording.borrow_mut(), exchange, request, reply);
+        }
     }
 }

@@ -2,7 +2,7 @@
 
 use rivermark_commands::command::{
     self, ClaimReply, ConsumerRef, Deadline, Force, GroupReadFrom, GroupRef, GroupStart, NewEntryId,
-    References, Trim, TrimKeep, XAdd, XAutoClaim, XClaim, XReadGroup,
+    QueueCommand, References, Trim, TrimKeep, XAdd, XAutoClaim, XClaim, XReadGroup,
 };
 use rivermark_commands::query::{self, Direction, XRange, XRead};
 use rivermark_commands::{Command, Fields, Query};
@@ -11,6 +11,7 @@ use rivermark_oracle::operation::{
     Acknowledgement, ClaimForm, Cursor, GroupFrom, Idempotence, Precision, ReadFrom, TrimBound, Wait,
 };
 use rivermark_protocol::Parsed;
+use rivermark_protocol::commands::parsed::NodeCommand;
 use rivermark_types::{EntryId, GroupName, StreamKey};
 
 use super::{Effect, Origin, Recording, Target, digest, name};
@@ -36,6 +37,7 @@ pub fn translate(
         Parsed::Query(Query::XPendingRange(range)) if range.min_idle_ms > 0 => {
             translation.remember_idle_time(&range.key, &range.group, range.min_idle_ms);
         }
+        Parsed::Node(NodeCommand::Queue(request)) => translation.recording.policies.record_request(request),
         Parsed::Query(Query::XLen(key)) => translation.call(key, |key| Operation::Xlen { key }),
         _ => {}
     }
@@ -111,6 +113,12 @@ impl Translation<'_> {
             Command::XAutoClaim(claim) => self.auto_claim(claim),
             Command::XNack(nack) => self.effect(&nack.target.key, Effect::GroupChange(self.command)),
             Command::XCfgSet(set) => self.effect(&set.key, Effect::IdempotenceReset),
+            Command::Queue(command) => {
+                self.recording.policies.record_command(command);
+                if let QueueCommand::SetStreamPolicy { idempotence, .. } = &**command {
+                    self.effect(&idempotence.key, Effect::IdempotenceReset);
+                }
+            }
             Command::XGroupCreateConsumer(_) | Command::Persist(_) => {}
             _ => self.write_keys(command),
         }

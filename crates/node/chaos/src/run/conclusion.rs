@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use rivermark_oracle::observation::Healed;
+use rivermark_oracle::queues::Queue;
 use rivermark_output::say_err;
 
 use super::Run;
@@ -19,7 +20,7 @@ use crate::recording::{Record, Recording};
 use crate::report::{Report, RunSummary};
 use crate::verdict::final_state::{FinalState, Reader};
 use crate::verdict::recovery::idle_producers;
-use crate::verdict::{ProgramRun, check_broker, check_program, impacts, moment};
+use crate::verdict::{BrokerVerdict, ProgramRun, check_broker, check_program, impacts, moment};
 
 /// Commands may still take effect this long after their client has gone.
 const IN_FLIGHT_TIME: Duration = Duration::from_secs(1);
@@ -56,7 +57,8 @@ impl Run<'_> {
             // The workload is made for the oracle, so a check that it cannot finish needs investigating.
             broker.problems.extend_from_slice(&broker.oracle.undecided);
         }
-        let kept = files.keep_evidence(&history, !broker.has_passed())?;
+        let queues = self.check_queues(&mut broker, has_program);
+        let kept = files.keep_evidence(&history, &queues, !broker.has_passed())?;
         drop(history);
         let records: Vec<&Record> =
             if has_program { recording.of_program().collect() } else { recording.records.iter().collect() };
@@ -92,6 +94,12 @@ impl Run<'_> {
         };
         let report = Report::new(summary, &records, broker).with_findings(findings);
         Ok(publish(&report, files))
+    }
+
+    /// Other clients may have changed the built-in queues, so they are checked only if there were none.
+    fn check_queues(&self, broker: &mut BrokerVerdict, has_program: bool) -> Vec<Queue> {
+        let queues = self.queues.as_ref().filter(|_| !has_program);
+        queues.map(|queues| broker.check_queues(queues.recorded(), &self.faults)).unwrap_or_default()
     }
 
     fn add_notes(&mut self, recording: &Recording, kept: Option<&Path>) {

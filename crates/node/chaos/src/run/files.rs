@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use rivermark_oracle::History;
+use rivermark_oracle::queues::Queue;
 use tempfile::TempDir;
 
 use crate::arguments::ChaosArguments;
@@ -50,8 +51,13 @@ impl Files {
         self.directory.path()
     }
 
-    /// Keeps the directory, with the history, if the user has asked for it or Rivermark has failed. Returns it if so.
-    pub fn keep_evidence(&mut self, history: &History, has_failed: bool) -> Result<Option<PathBuf>> {
+    /// Keeps the directory, with the history and the queues, if the user has asked for it or Rivermark has failed. Returns it if so.
+    pub fn keep_evidence(
+        &mut self,
+        history: &History,
+        queues: &[Queue],
+        has_failed: bool,
+    ) -> Result<Option<PathBuf>> {
         if !self.is_kept && !has_failed {
             return Ok(None);
         }
@@ -59,7 +65,8 @@ impl Files {
         let path = self.directory().join("history.jsonl");
         let write = || {
             let mut file = BufWriter::new(File::create(&path)?);
-            history.write(&mut file).and_then(|()| file.flush())
+            history.write(&mut file).and_then(|()| file.flush())?;
+            fs::write(self.directory().join("queues.json"), serde_json::to_vec(queues)?)
         };
         write().with_context(|| format!("cannot write {}", path.display()))?;
         Ok(Some(self.directory().to_owned()))

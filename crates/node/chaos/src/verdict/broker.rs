@@ -3,6 +3,7 @@
 use anyhow::{Context, Result};
 use rivermark_oracle::observation::{Drained, FinalStream, Healed};
 use rivermark_oracle::operation::Idempotence;
+use rivermark_oracle::queues::{self, Failover, Queue, QueueCounts};
 use rivermark_oracle::{
     Event, EventKind, Findings, History, Invariant, Observation, Operation, Reply, Report, Verdict,
     check_except,
@@ -13,6 +14,7 @@ use super::coverage::{Generation, generations};
 use super::final_state::FinalState;
 use super::idempotence;
 use super::payloads::Attribution;
+use crate::fault::{FaultKind, FaultSpan};
 use crate::recording::{Effect, Exchange, Origin, Outcome, Recording};
 
 #[derive(Debug, Serialize)]
@@ -22,11 +24,30 @@ pub struct BrokerVerdict {
     pub problems: Vec<String>,
     /// What the program's commands made impossible to check.
     pub not_checked: Vec<String>,
+    /// What the built-in queues did, if they were checked.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub queues: Option<QueueCounts>,
 }
 
 impl BrokerVerdict {
     pub fn has_passed(&self) -> bool {
         self.oracle.verdict != Verdict::Violated && self.problems.is_empty()
+    }
+
+    /// Adds the verdict on the built-in queues. Returns them with the leader changes that the faults are known to have caused.
+    pub fn check_queues(&mut self, mut recorded: Vec<Queue>, faults: &[FaultSpan]) -> Vec<Queue> {
+        let restarts_all = [FaultKind::KillAll, FaultKind::RollingRestart].map(|kind| kind.to_string());
+        let restarts = faults
+            .iter()
+            .filter(|fault| restarts_all.contains(&fault.name) && fault.injected_ns < fault.healed_ns);
+        let failovers: Vec<_> =
+            restarts.map(|fault| Failover { after_ns: fault.injected_ns, by_ns: fault.healed_ns }).collect();
+        for queue in &mut recorded {
+            queue.failovers.clone_from(&failovers);
+            self.oracle.add(queues::check(queue));
+        }
+        self.queues = Some(QueueCounts::of(&recorded));
+        recorded
     }
 }
 
@@ -84,7 +105,7 @@ pub fn check_broker(
     let mut oracle =
         check_except(&history, Some(&observation), is_excepted).context("cannot check the recording")?;
     oracle.add(found);
-    Ok((BrokerVerdict { oracle, problems: Vec::new(), not_checked }, history))
+    Ok((BrokerVerdict { oracle, problems: Vec::new(), not_checked, queues: None }, history))
 }
 
 fn final_stream(
@@ -234,11 +255,38 @@ mod tests {
     }
 
     #[test]
+    fn what_policies_do_is_no_violation() {
+        let adds = "XADD s * f a => 1-0; XADD s * f b => 2-0";
+        let read = |reply: &str| format!("XREADGROUP GROUP g a STREAMS s > => {{s [{reply}]}}");
+        let again =
+            format!("{adds}; {}; {}", read("[1-0 [f a]] [2-0 [f b]]"), read("[2-0 [f b]] [1-0 [f a]]"));
+        let trimmed = format!("{adds}; XLEN s => :1; XADD s * f c => 3-0");
+        let delayed = "XADD s 9-* f a => 9-0; XADD s * f b => 2-0; XLEN s => :1";
+        for (policy, script, last) in [
+            ("XGROUP SETPOLICY s g ACKWAIT 100", &*again, "1-0 a, 2-0 b"),
+            ("XDEFAULT SET s* ACKWAIT 100", &again, "1-0 a, 2-0 b"),
+            ("XCFGSET s RETAIN-AGE 1", &trimmed, ""),
+            ("XCFGSET s RETAIN-ACKED 0", &trimmed, "1-0 a"),
+            ("XDEFAULT SET * RETAIN-BYTES 1kb", &trimmed, "3-0 c"),
+            ("XCFGSET s DELAY-FIELD due", delayed, "2-0 b"),
+            ("XGROUP SETPOLICY t g ACKWAIT 100 DEADLETTER s", "XLEN s => :1", "1-0 a"),
+            ("XDEFAULT SET t ACKWAIT 100 DEADLETTER s", "XLEN t => :0; XLEN s => :1", "1-0 a"),
+            ("XGROUP REDRIVE s g", "XADD s * f a => 1-0; XDEL s 1-0 => :1", "2-0 a"),
+        ] {
+            assert!(!verdict(script, last).has_passed(), "without {policy}");
+            let verdict = verdict(&format!("{policy} => +OK; {script}"), last);
+            assert!(verdict.has_passed() && !verdict.not_checked.is_empty(), "{policy}: {}", verdict.oracle);
+        }
+    }
+
+    #[test]
     fn a_broken_promise_is_a_violation() {
         use Invariant::*;
         for (script, last, expected) in [
             ("XADD s * f v => 1-0; XADD s * f v => 2-0", "1-0 v", AcknowledgedPresent),
             ("XADD s * f v => !1-0", "", AcknowledgedPresent),
+            ("XGROUP SETPOLICY s g ACKWAIT 100 => +OK; XADD s * f v => 1-0", "", AcknowledgedPresent),
+            ("XCFGSET s RETAIN-AGE 1 => +OK; XADD s * f v => 1-0", "1-0 damaged", OnlyAttempted),
             ("XADD s * f v => 1-0; XDELEX s ACKED IDS 1 1-0 => [:2]", "", AcknowledgedPresent),
             ("DEL s => :0; XADD s * f v => 1-0; EXPIRE s 3600 => :1", "", AcknowledgedPresent),
             (

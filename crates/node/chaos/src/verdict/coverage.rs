@@ -4,14 +4,32 @@
 
 use std::collections::BTreeMap;
 
+use rivermark_oracle::Operation;
 use rivermark_oracle::observation::FinalStream;
+use rivermark_oracle::operation::{Precision, TrimBound};
 
 use super::final_state::{FinalState, IdempotenceWindow};
 use crate::clock::SECOND_NS;
-use crate::recording::{Effect, Note, Outcome, Record, Recording};
+use crate::recording::{Automation, Effect, Note, Outcome, Record, Recording};
 
 /// A command without a reply may take effect this long after its connection has closed.
 const IN_FLIGHT_NS: u64 = 10 * SECOND_NS;
+
+/// What policies do, as notes that hold for the whole run.
+static REDELIVERY: Note = throughout(Effect::GroupChange("group policies"));
+static RETENTION: Note = throughout(Effect::Removal(Operation::Xtrim {
+    key: String::new(),
+    bound: TrimBound::MaxLen(0),
+    precision: Precision::Approximate,
+}));
+static RETENTION_IN_GROUPS: Note = throughout(Effect::GroupChange("retention by XCFGSET"));
+static DELAYS: Note = throughout(Effect::EntryChange("delayed entries"));
+static LETTERS: Note = throughout(Effect::EntryChange("dead letters"));
+static REDRIVE: Note = throughout(Effect::EntryChange("XGROUP REDRIVE of removed entries"));
+
+const fn throughout(effect: Effect) -> Note {
+    Note { sent_ns: 0, applied_by_ns: u64::MAX, effect }
+}
 
 /// One generation of a stream.
 pub struct Generation<'a> {
@@ -21,6 +39,7 @@ pub struct Generation<'a> {
     /// In the order in which they were sent.
     pub records: Vec<&'a Record>,
     pub notes: Vec<&'a Note>,
+    pub automation: Automation,
     /// `None` if it was deleted.
     pub last: Option<&'a FinalStream>,
     pub window: Option<IdempotenceWindow>,
@@ -57,7 +76,8 @@ pub fn generations<'a>(
     for record in &recording.records {
         by_stream.entry(record.operation.key()).or_default().push(record);
     }
-    let mut generations = Vec::new();
+    let (mut generations, mut policies) =
+        (Vec::new(), recording.policies.resolve(recording.streams.values()));
     for (stream, mut records) in by_stream {
         records.sort_by_key(|record| record.exchange.sent_ns);
         let notes: Vec<&Note> = recording.notes(stream).collect();
@@ -65,7 +85,10 @@ pub fn generations<'a>(
             notes.iter().copied().filter(|note| note.effect == Effect::Deletion).collect();
         deletions.sort_by_key(|deletion| deletion.sent_ns);
         let number_at = |ns: u64| deletions.partition_point(|deletion| deletion.sent_ns <= ns);
-        let unchecked = unchecked(&records, &notes, &deletions, observed_ns);
+        let automation =
+            recording.streams.get(stream).and_then(|key| policies.remove(key)).unwrap_or_default();
+        let standing = policy_notes(&automation, &notes);
+        let unchecked = unchecked(&records, &[&notes[..], &standing].concat(), &deletions, observed_ns);
         let mut own_notes: BTreeMap<usize, Vec<&Note>> = BTreeMap::new();
         notes.iter().for_each(|note| own_notes.entry(number_at(note.sent_ns)).or_default().push(note));
         for records in records.chunk_by(|a, b| number_at(a.exchange.sent_ns) == number_at(b.exchange.sent_ns))
@@ -76,7 +99,8 @@ pub fn generations<'a>(
                 stream,
                 number,
                 records: records.to_vec(),
-                notes: own_notes.remove(&number).unwrap_or_default(),
+                notes: [standing.clone(), own_notes.remove(&number).unwrap_or_default()].concat(),
+                automation: automation.clone(),
                 last: state.streams.get(stream).filter(|_| is_last),
                 window: state.windows.get(stream).copied().filter(|_| is_last),
                 unchecked: unchecked.clone(),
@@ -84,6 +108,20 @@ pub fn generations<'a>(
         }
     }
     generations
+}
+
+fn policy_notes<'a>(automation: &Automation, notes: &[&Note]) -> Vec<&'a Note> {
+    let is_removal = |note: &&Note| matches!(note.effect, Effect::Removal(_) | Effect::Deletion);
+    let all = [
+        (automation.has_group_policy(), &REDELIVERY),
+        (automation.removes, &RETENTION),
+        (automation.removes, &RETENTION_IN_GROUPS),
+        (automation.delays, &DELAYS),
+        (automation.gets_letters, &LETTERS),
+        // The entry of a letter is added again only if the original is gone.
+        (automation.is_redriven && (automation.removes || notes.iter().any(is_removal)), &REDRIVE),
+    ];
+    all.into_iter().filter_map(|(applies, note)| applies.then_some(note)).collect()
 }
 
 fn unchecked(records: &[&Record], notes: &[&Note], deletions: &[&Note], observed_ns: u64) -> Option<String> {

@@ -59,6 +59,12 @@ pub fn repair_claim_loop() -> Cure {
     cure("A worker loop", text, None)
 }
 
+pub fn answer_deliveries() -> Cure {
+    let text = "The group's policy delivers an entry again until it is acknowledged, and the program never sent XACK or XNACK. Send \
+                XACK after processing.";
+    cure("A worker loop", text, None)
+}
+
 pub fn acknowledge() -> Cure {
     let text = "With NOACK, an entry whose reply is lost cannot be delivered again. Read without NOACK, send XACK after \
                 processing, and add a claim loop.";

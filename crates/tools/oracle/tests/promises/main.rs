@@ -9,6 +9,8 @@ mod group_mutations;
 mod linearizable;
 mod mutation;
 mod profile;
+mod queue_script;
+mod queues;
 mod random;
 mod scale;
 mod soundness;

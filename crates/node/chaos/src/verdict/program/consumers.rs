@@ -6,7 +6,7 @@ use rivermark_oracle::{Operation, Reply};
 use rivermark_types::EntryId;
 
 use super::{Finding, FindingKind, ProgramRun, moment};
-use crate::recording::{Origin, Recording};
+use crate::recording::{Effect, Origin, Recording};
 use crate::verdict::coverage::Generation;
 use crate::verdict::{cures, recovery};
 
@@ -29,6 +29,13 @@ pub fn never_acknowledged(
         }
     }
     let of_group = |group: &String| {
+        // A policy brings entries back by itself, however long its leases and waits are. It cannot help a worker that never answers.
+        let has_policy = generation.automation.redelivers(group);
+        let has_received =
+            first_deliveries.iter().any(|((own, _), (_, was_received))| own == group && *was_received);
+        if has_policy && (!has_received || has_answered(generation, group)) {
+            return None;
+        }
         let cursor = run.cursors.get(&(stream.to_owned(), group.clone()))?;
         let stuck =
             generation.last?.groups.get(group)?.pending.iter().filter(|pending| pending.id <= *cursor);
@@ -43,7 +50,9 @@ pub fn never_acknowledged(
             (at_ns, format!("{} is pending for {}, which {how}", pending.id, pending.consumer))
         });
         let claims = recording.claim_idle_ms.contains_key(&(stream.to_owned(), group.clone()));
-        let cure = if claims {
+        let cure = if has_policy {
+            cures::answer_deliveries()
+        } else if claims {
             cures::repair_claim_loop()
         } else {
             cures::add_claim_loop(&recording.key_name(stream), group)
@@ -59,6 +68,14 @@ pub fn never_acknowledged(
         )
     };
     groups.into_iter().filter_map(of_group).collect()
+}
+
+/// Whether an XACK was sent for the group, or an XNACK for the stream.
+fn has_answered(generation: &Generation<'_>, group: &str) -> bool {
+    let is_ack =
+        |operation: &Operation| matches!(operation, Operation::Xack { group: own, .. } if own == group);
+    generation.records.iter().any(|record| is_ack(&record.operation))
+        || generation.notes.iter().any(|note| note.effect == Effect::GroupChange("xnack"))
 }
 
 pub fn missing(recording: &Recording, run: &ProgramRun<'_>) -> Option<Finding> {

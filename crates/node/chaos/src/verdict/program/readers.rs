@@ -8,7 +8,7 @@ use rivermark_oracle::{Operation, Reply};
 use rivermark_types::EntryId;
 
 use super::{Case, Finding, FindingKind, ProgramRun, moment};
-use crate::recording::{Effect, Origin, Record};
+use crate::recording::{Effect, Origin, Outcome, Record};
 use crate::verdict::coverage::Generation;
 use crate::verdict::cures::{self, Cure};
 use crate::verdict::payloads::Attribution;
@@ -37,7 +37,14 @@ pub fn never_received(
             Some(group) => {
                 let cursor = *run.cursors.get(&(stream.to_owned(), group.to_owned()))?;
                 let pending = last.groups.get(group)?.pending.iter().map(|pending| pending.id).collect();
-                let (cases, cure) = missed_by_group(&records, &entries, cursor, &pending, run)?;
+                let (cases, cure) = missed_by_group(
+                    &records,
+                    &entries,
+                    cursor,
+                    &pending,
+                    generation.automation.gives_up(group),
+                    run,
+                )?;
                 (format!("group {group}"), cases, cure)
             }
         };
@@ -82,6 +89,7 @@ fn missed_by_group(
     entries: &BTreeSet<EntryId>,
     cursor: EntryId,
     pending: &BTreeSet<EntryId>,
+    has_dead_letters: bool,
     run: &ProgramRun<'_>,
 ) -> Option<(Vec<Case>, Cure)> {
     let reads = || records.iter().filter(|record| matches!(record.operation, Operation::Xreadgroup { .. }));
@@ -98,15 +106,20 @@ fn missed_by_group(
     }
     let received = received(records);
     missed.retain(|id, _| (first..=cursor).contains(id) && !received.contains(id) && !pending.contains(id));
+    let is_without_ack = |read: &&Record| {
+        matches!(read.operation, Operation::Xreadgroup { acknowledgement: Acknowledgement::None, .. })
+    };
+    // A lost reply counts as a delivery, so its entries may be letters now. A read without any reply may have had every entry.
+    if has_dead_letters && !reads().any(is_without_ack) {
+        let has_unknown = reads().any(|read| matches!(read.outcome, Outcome::Unknown(_)));
+        missed.retain(|_, lost_ns| lost_ns.is_none() && !has_unknown);
+    }
     let cases = missed.into_iter().map(|(id, lost_ns)| match lost_ns {
         Some(at_ns) => (at_ns, format!("{id}, whose reply was lost {}", moment(at_ns, run.faults))),
         None => {
             (moved.map_or(began_ns, |moved| moved.exchange.ended_ns), format!("{id}, which was in no reply"))
         }
     });
-    let is_without_ack = |read: &&Record| {
-        matches!(read.operation, Operation::Xreadgroup { acknowledgement: Acknowledgement::None, .. })
-    };
     let cure = match moved {
         _ if reads().any(is_without_ack) => cures::acknowledge(),
         Some(_) => cures::keep_position(),

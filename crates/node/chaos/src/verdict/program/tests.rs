@@ -227,3 +227,37 @@ fn an_entry_that_is_trimmed_before_its_delivery_is_never_received() {
         assert_finds(&findings(None, &script, "", "3-0 a"), expected, &script);
     }
 }
+
+#[test]
+fn a_worker_under_a_policy_need_not_claim() {
+    let (got, lost, idle) =
+        (read("a", "{s [[1-0 [f v]]]}"), read("a", "!{s [[1-0 [f v]]]}"), read("a", "nil"));
+    let set = |options: &str| format!("XGROUP SETPOLICY s g ACKWAIT 1000{options} => +OK");
+    let (leases, letters) = (set(""), set(" MAXDELIVER 1 DEADLETTER dead"));
+    let default = "XDEFAULT SET s* ACKWAIT 1000 => +OK".to_owned();
+    let (ack, nack) = ("XACK s g 0-1 => :1", "XNACK s g FAIL IDS 1 1-0 => :1");
+    for (policy, first, second, pending, expected) in [
+        (&leases, &got, ack, "1-0 a", None),
+        (&leases, &got, nack, "1-0 a", None),
+        (&leases, &lost, &idle, "1-0 a", None),
+        (&default, &got, ack, "1-0 a", None),
+        (&default.replace("s*", "t*"), &got, ack, "1-0 a", Some((NeverAcknowledged, "XAUTOCLAIM"))),
+        (&leases.replace(" g ", " other "), &got, ack, "1-0 a", Some((NeverAcknowledged, "XAUTOCLAIM"))),
+        (&leases, &got, &idle, "1-0 a", Some((NeverAcknowledged, "never sent XACK"))),
+        (&letters, &lost, &idle, "3-0 a", None),
+        (&leases, &lost, &idle, "3-0 a", Some((NeverReceived, "whose reply was lost"))),
+    ] {
+        let script = format!("{policy}; {first}; {second}; {idle}");
+        assert_finds(&findings(None, &script, "", pending), expected, &script);
+    }
+}
+
+#[test]
+fn an_entry_that_is_redriven_was_not_written_twice() {
+    let add = "XCFGSET s RETAIN-ACKED 0 => +OK; XADD s IDMP p 1 * f a => ?; XADD s IDMP p 1 * f a => 1-0";
+    for (last, expected) in
+        [("XGROUP REDRIVE s g => :1", None), ("PING => +PONG", Some((WrittenTwice, "1-0, 2-0")))]
+    {
+        assert_finds(&findings(Some("f"), &format!("{add}; {last}"), "2-0 a", ""), expected, last);
+    }
+}

@@ -1,0 +1,123 @@
+//! Work queues under faults, in seeds of their own: they make a run much longer, because leases are held after a failover.
+
+pub mod backup;
+mod policies;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use futures_util::future::join3;
+use rivermark_oracle::queues::{Failover, Queue};
+use rivermark_raft::{RaftRole, ReplicaStatus};
+use rivermark_types::{ShardId, Term};
+use rivermark_workload::{QueueOptions, Queues, Recorder};
+use tokio::time::sleep;
+
+use crate::clients::SimulatedNodes;
+use crate::cluster::{ClusterSpec, Machine, POLL_INTERVAL};
+use crate::scenario::Scenario;
+use crate::trials::hash_tag;
+
+/// These of every thousand seeds have queues.
+const SEEDS: Range<u64> = 350..500;
+/// Queues run for this long before the first fault, because few leases end after it.
+pub const CALM_PERIOD: Duration = Duration::from_secs(3);
+const PAUSE_MS_MAX: u64 = 200;
+
+/// `Rollback` loses what the shards have done by themselves, so it would break the promises about letters.
+pub fn are_in_seed(seed: u64) -> bool {
+    SEEDS.contains(&(seed % 1_000)) && Scenario::of(seed) != Some(Scenario::Rollback)
+}
+
+pub struct SimulatedQueues {
+    workload: Queues,
+    recorder: Arc<Recorder>,
+    spec: ClusterSpec,
+    leaders: RefCell<BTreeMap<ShardId, LeaderWatch>>,
+}
+
+/// Finds the leader changes of a shard in what its replicas show.
+#[derive(Default)]
+struct LeaderWatch {
+    /// The last leader's term, and until when no replica had a later one.
+    last: Option<(Term, u64)>,
+    is_interrupted: bool,
+    failovers: Vec<Failover>,
+}
+
+impl SimulatedQueues {
+    pub fn new(recorder: &Arc<Recorder>, spec: ClusterSpec, seed: u64) -> Self {
+        let clock = Arc::clone(recorder);
+        let workload = Queues::new(&QueueOptions {
+            nodes: Rc::new(SimulatedNodes(spec.nodes)),
+            now: Rc::new(move || clock.now_ns()),
+            seed,
+            pause_ms_max: PAUSE_MS_MAX,
+            prefix: &|number| hash_tag(number % spec.shards, spec.shards),
+        });
+        Self { workload, recorder: Arc::clone(recorder), spec, leaders: RefCell::default() }
+    }
+
+    /// Works until `is_over`, and drains the queues. Returns the findings that are not the oracle's.
+    ///
+    /// # Errors
+    /// If a command gets a reply that no fault explains, or the repaired cluster does not serve.
+    pub async fn run(&self, machines: &[Arc<Machine>], is_over: impl Fn() -> bool) -> Result<Vec<String>> {
+        let watch = async {
+            while !is_over() {
+                self.observe(machines);
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        let (worked, rounds, ()) =
+            join3(self.workload.run(&is_over), policies::change(self.spec, &is_over), watch).await;
+        worked?;
+        self.workload.settle().await?;
+        policies::check(&rounds).await
+    }
+
+    pub fn recorded(&self) -> Vec<Queue> {
+        let leaders = self.leaders.borrow();
+        let with_failovers = |(number, queue): (u32, Queue)| {
+            let watch = leaders.get(&ShardId::new(number % self.spec.shards + 1));
+            Queue { failovers: watch.map(|watch| watch.failovers.clone()).unwrap_or_default(), ..queue }
+        };
+        (0..).zip(self.workload.recorded()).map(with_failovers).collect()
+    }
+
+    fn observe(&self, machines: &[Arc<Machine>]) {
+        let replicas: Vec<ReplicaStatus> = machines.iter().flat_map(|machine| machine.replicas()).collect();
+        for shard in (1..=self.spec.shards).map(ShardId::new) {
+            let running = || replicas.iter().filter(|of| of.shard == shard && of.role != RaftRole::Stopped);
+            let newest = running().map(|of| of.term).max();
+            let term =
+                running().find(|of| of.role == RaftRole::Leader && Some(of.term) == newest).map(|of| of.term);
+            self.leaders.borrow_mut().entry(shard).or_default().observe(
+                term,
+                running().count() == 0,
+                self.recorder.now_ns(),
+            );
+        }
+    }
+}
+
+impl LeaderWatch {
+    /// `term` is that of the leader, unless a replica has a later one. A restart of all replicas counts even if the same leader
+    /// returns in the same term.
+    fn observe(&mut self, term: Option<Term>, are_all_down: bool, now_ns: u64) {
+        self.is_interrupted |= are_all_down;
+        let Some(term) = term.filter(|term| self.last.is_none_or(|(last, _)| last <= *term)) else { return };
+        if let Some((last, seen_ns)) = self.last.replace((term, now_ns))
+            && (std::mem::take(&mut self.is_interrupted) || last < term)
+        {
+            // What a machine shows can be one interval old.
+            let after_ns = seen_ns.saturating_sub(2 * POLL_INTERVAL.as_nanos() as u64);
+            self.failovers.push(Failover { after_ns, by_ns: now_ns });
+        }
+    }
+}

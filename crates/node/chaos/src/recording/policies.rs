@@ -1,0 +1,111 @@
+//! The policies that clients have set. With one, the cluster does things that no recorded command explains.
+//!
+//! A policy counts for the whole run, even if it was removed, refused or set late: a default or a dead letter can bring it back
+//! to a stream that was deleted.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rivermark_commands::command::{GroupRef, QueueCommand};
+use rivermark_commands::policy::{DefaultPolicy, StreamPolicy};
+use rivermark_protocol::commands::parsed::QueueRequest;
+use rivermark_types::StreamKey;
+
+use super::names::name;
+
+/// What the policies of a stream may have done.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Automation {
+    pub removes: bool,
+    pub delays: bool,
+    /// Whether it is a dead-letter stream.
+    pub gets_letters: bool,
+    pub is_redriven: bool,
+    /// The groups with a policy. `None` stands for all of them.
+    redelivering: BTreeSet<Option<String>>,
+    /// Those with a dead-letter stream.
+    giving_up: BTreeSet<Option<String>>,
+}
+
+impl Automation {
+    pub fn has_group_policy(&self) -> bool {
+        !self.redelivering.is_empty()
+    }
+
+    pub fn redelivers(&self, group: &str) -> bool {
+        includes(&self.redelivering, group)
+    }
+
+    pub fn gives_up(&self, group: &str) -> bool {
+        includes(&self.giving_up, group)
+    }
+
+    fn add_stream_policy(&mut self, policy: &StreamPolicy) {
+        self.removes |= policy.retain_age_s > 0 || policy.retain_bytes > 0 || policy.removes_acked;
+        self.delays |= policy.delay_field.is_some();
+    }
+}
+
+fn includes(groups: &BTreeSet<Option<String>>, group: &str) -> bool {
+    groups.contains(&None) || groups.contains(&Some(group.to_owned()))
+}
+
+#[derive(Clone, Default)]
+pub struct Policies {
+    streams: BTreeMap<StreamKey, Automation>,
+    defaults: Vec<DefaultPolicy>,
+}
+
+impl Policies {
+    pub fn record_command(&mut self, command: &QueueCommand) {
+        match command {
+            QueueCommand::SetGroupPolicy { target: GroupRef { key, group }, change } => {
+                let group = Some(name(group.as_bytes()));
+                if change.ack_wait_ms.is_some_and(|ms| ms > 0) {
+                    self.of(key).redelivering.insert(group.clone());
+                }
+                self.add_dead_letter(key, group, change.dead_letter.as_deref());
+            }
+            QueueCommand::SetStreamPolicy { idempotence, change } => {
+                self.of(&idempotence.key).add_stream_policy(&change.applied_to(&StreamPolicy::default()));
+            }
+            // Clients cannot send the others.
+            _ => {}
+        }
+    }
+
+    pub fn record_request(&mut self, request: &QueueRequest) {
+        match request {
+            QueueRequest::Redrive(target, _) => self.of(&target.key).is_redriven = true,
+            QueueRequest::SetDefault(default) if !self.defaults.contains(default) => {
+                self.defaults.push(default.detached())
+            }
+            _ => {}
+        }
+    }
+
+    /// What may have happened to each stream, given those that clients have used.
+    pub fn resolve<'a>(&self, used: impl Iterator<Item = &'a StreamKey>) -> BTreeMap<StreamKey, Automation> {
+        let mut all = self.clone();
+        for key in used {
+            for default in self.defaults.chunks(1).filter_map(|one| DefaultPolicy::find(one, key.name())) {
+                all.of(key).add_stream_policy(&default.stream);
+                if let Some(policy) = default.for_group_of(key.name()) {
+                    all.of(key).redelivering.insert(None);
+                    all.add_dead_letter(key, None, policy.dead_letter.as_deref());
+                }
+            }
+        }
+        all.streams
+    }
+
+    fn add_dead_letter(&mut self, key: &StreamKey, group: Option<String>, dead_letter: Option<&[u8]>) {
+        if let Some(dead_letter) = dead_letter.filter(|dead_letter| !dead_letter.is_empty()) {
+            self.of(key).giving_up.insert(group);
+            self.of(&StreamKey::new(key.database(), dead_letter.to_vec().into())).gets_letters = true;
+        }
+    }
+
+    fn of(&mut self, key: &StreamKey) -> &mut Automation {
+        self.streams.entry(key.detached()).or_default()
+    }
+}

@@ -1,0 +1,190 @@
+//! The calls of a queue, sorted by entry and by group, and what follows from them for certain.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rivermark_types::EntryId;
+
+use super::clock::ShardClock;
+use super::queue::{Call, FinalGroup, Policy, Queue, Request, Retention, Source};
+use crate::operation::Reply;
+use crate::violation::{Invariant, Violation};
+
+pub struct StreamEvidence<'a> {
+    pub queue: &'a Queue,
+    pub clock: ShardClock,
+    /// The attempts to add each payload.
+    pub adds: BTreeMap<&'a str, Vec<&'a Call>>,
+    /// The ids under which each payload was acknowledged or seen.
+    pub ids: BTreeMap<&'a str, BTreeSet<EntryId>>,
+    pub deletes: BTreeMap<EntryId, Vec<&'a Call>>,
+}
+
+impl<'a> StreamEvidence<'a> {
+    pub fn of(queue: &'a Queue) -> Self {
+        let (adds, ids, deletes) = Default::default();
+        let mut stream = Self { queue, clock: ShardClock::of(&queue.calls), adds, ids, deletes };
+        for call in &queue.calls {
+            match &call.request {
+                Request::Add { payload, .. } => {
+                    stream.adds.entry(payload).or_default().push(call);
+                    if let Some(Reply::Added { id }) = call.reply {
+                        stream.ids.entry(payload).or_default().insert(id);
+                    }
+                }
+                Request::Delete { id } => stream.deletes.entry(*id).or_default().push(call),
+                _ => {}
+            }
+        }
+        let last = queue.last.iter().flat_map(|last| &last.entries).map(|entry| (entry.id, &*entry.payload));
+        for (id, payload) in queue.calls.iter().flat_map(shown).chain(last) {
+            stream.ids.entry(payload).or_default().insert(id);
+        }
+        stream
+    }
+
+    /// Whether something may have removed the entry before it was finished.
+    pub fn may_lose(&self, id: EntryId) -> bool {
+        matches!(self.queue.retention, Retention::AgeSeconds(_) | Retention::Bytes(_))
+            || self.deletes.contains_key(&id)
+    }
+}
+
+/// The entries in a reply, with their payloads.
+pub fn shown(call: &Call) -> Vec<(EntryId, &str)> {
+    match &call.reply {
+        Some(Reply::Entries { entries }) => entries.iter().map(|entry| (entry.id, &*entry.payload)).collect(),
+        _ => {
+            call.deliveries().iter().filter_map(|entry| Some((entry.id, entry.payload.as_deref()?))).collect()
+        }
+    }
+}
+
+/// What happened to one entry in one group. Acks and nacks that are known to have done nothing are left out.
+#[derive(Default)]
+pub struct EntryCalls<'a> {
+    /// The replies that began or renewed a lease.
+    pub grants: Vec<&'a Call>,
+    pub acks: Vec<&'a Call>,
+    pub nacks: Vec<&'a Call>,
+    /// Heartbeats that succeeded, or got no reply. They also take a waiting entry.
+    pub renewals: Vec<&'a Call>,
+}
+
+impl EntryCalls<'_> {
+    /// The grants that raised its delivery count.
+    pub fn deliveries(&self) -> impl Iterator<Item = &&Call> {
+        self.grants.iter().filter(|grant| grant.source().is_some())
+    }
+}
+
+#[derive(Default)]
+struct ConsumerCalls<'a> {
+    deletions: Vec<&'a Call>,
+    history_reads: Vec<&'a Call>,
+    first_connection: Option<u64>,
+}
+
+pub struct GroupEvidence<'a> {
+    pub stream: &'a StreamEvidence<'a>,
+    pub name: &'a str,
+    pub policy: &'a Policy,
+    pub calls: Vec<&'a Call>,
+    pub entries: BTreeMap<EntryId, EntryCalls<'a>>,
+    /// Those that may have sent a letter back.
+    pub redrives: Vec<&'a Call>,
+    /// Reads without a reply, which may have got any entry.
+    pub unknown_takes: Vec<&'a Call>,
+    consumers: BTreeMap<&'a str, ConsumerCalls<'a>>,
+    /// When the last call that got a reply on each connection was sent.
+    open_until_ns: BTreeMap<u64, u64>,
+}
+
+impl<'a> GroupEvidence<'a> {
+    pub fn of(stream: &'a StreamEvidence<'a>, name: &'a str, policy: &'a Policy) -> Self {
+        let (calls, entries, redrives, unknown_takes, consumers, open_until_ns) = Default::default();
+        let mut group =
+            Self { stream, name, policy, calls, entries, redrives, unknown_takes, consumers, open_until_ns };
+        stream.queue.calls.iter().filter(|call| call.group == name).for_each(|call| group.add(call));
+        group
+    }
+
+    fn add(&mut self, call: &'a Call) {
+        self.calls.push(call);
+        call.granted().for_each(|id| self.entries.entry(id).or_default().grants.push(call));
+        let (consumer, is_unknown) =
+            (self.consumers.entry(&call.consumer).or_default(), call.reply.is_none());
+        consumer.first_connection.get_or_insert(call.connection);
+        if !is_unknown {
+            self.open_until_ns.insert(call.connection, call.invoked_ns);
+        }
+        match &call.request {
+            Request::Take { source, .. } => {
+                consumer.history_reads.extend((*source == Source::History).then_some(call));
+                self.unknown_takes.extend(is_unknown.then_some(call));
+            }
+            Request::Renew { ids, .. } => {
+                for id in ids.iter().filter(|id| is_unknown || call.granted().any(|granted| granted == **id))
+                {
+                    self.entries.entry(*id).or_default().renewals.push(call);
+                }
+            }
+            Request::DeleteConsumer => consumer.deletions.push(call),
+            _ if call.affected().1 == 0 => {}
+            Request::Ack { ids } => {
+                ids.iter().for_each(|id| self.entries.entry(*id).or_default().acks.push(call))
+            }
+            Request::Nack { ids, .. } => {
+                ids.iter().for_each(|id| self.entries.entry(*id).or_default().nacks.push(call))
+            }
+            Request::Redrive { .. } => self.redrives.push(call),
+            _ => {}
+        }
+    }
+
+    pub fn violation(&self, invariant: Invariant, calls: &[&Call], what: &str) -> Violation {
+        self.stream.queue.violation(invariant, calls, &format!("in group {:?}, {what}", self.name))
+    }
+
+    pub fn last(&self) -> Option<&'a FinalGroup> {
+        self.stream.queue.last.as_ref()?.groups.get(self.name)
+    }
+
+    /// The XGROUP DELCONSUMER calls for a consumer.
+    pub fn deletions(&self, consumer: &str) -> &[&'a Call] {
+        self.consumers.get(consumer).map(|calls| &calls.deletions[..]).unwrap_or_default()
+    }
+
+    pub fn shortest_lease_ms(&self) -> u64 {
+        let Policy { ack_wait_ms, close_wait_ms, .. } = *self.policy;
+        if close_wait_ms == 0 { ack_wait_ms } else { ack_wait_ms.min(close_wait_ms) }
+    }
+
+    /// The earliest time on the shard's clock at which the lease of a grant can run out.
+    pub fn lease_end_ms(&self, grant: &Call) -> u64 {
+        let (clock, policy) = (&self.stream.clock, self.policy);
+        // After a reconnect, the lease may belong to a connection that is closed already.
+        let is_first = self.consumers[&*grant.consumer].first_connection == Some(grant.connection);
+        let open_until_ns = if is_first { self.open_until_ns[&grant.connection] } else { grant.invoked_ns };
+        (clock.floor(grant) + policy.ack_wait_ms)
+            .min(clock.floor_at(open_until_ns) + self.shortest_lease_ms())
+    }
+
+    /// Whether anything but the clock can have ended the lease of a grant by this time.
+    pub fn may_be_released(&self, id: EntryId, grant: &Call, by_ns: u64) -> bool {
+        let (entry, consumer) = (&self.entries[&id], &self.consumers[&*grant.consumer]);
+        // A history read gives up an entry that has reached MAXDELIVER.
+        let history_reads = consumer.history_reads.iter().filter(|_| self.policy.max_deliver > 0);
+        let mut releases =
+            entry.acks.iter().chain(&entry.nacks).chain(&consumer.deletions).chain(history_reads);
+        self.stream.may_lose(id)
+            || releases
+                .any(|call| call.number != grant.number && !call.precedes(grant) && call.invoked_ns <= by_ns)
+    }
+
+    /// Whether the lease of a grant ran during all of a later call.
+    pub fn is_leased_during(&self, id: EntryId, grant: &Call, call: &Call) -> bool {
+        grant.precedes(call)
+            && self.stream.clock.ceiling(call) < self.lease_end_ms(grant)
+            && !self.may_be_released(id, grant, call.ended_ns)
+    }
+}

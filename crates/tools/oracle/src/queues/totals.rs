@@ -1,0 +1,79 @@
+//! `delivered_at_least_once` under a policy, and `losses_counted`: in the end, every entry is accounted for in every group.
+
+use std::collections::BTreeSet;
+
+use rivermark_types::EntryId;
+
+use super::evidence::GroupEvidence;
+use super::queue::{FinalGroup, NackMode, Request, Retention};
+use crate::violation::{Invariant, Violation};
+
+pub fn check(group: &GroupEvidence<'_>) -> Vec<Violation> {
+    let (Some(queue), Some(last)) = (&group.stream.queue.last, group.last()) else { return Vec::new() };
+    let mut found = Vec::new();
+    let mut report = |what: String| found.push(group.violation(Invariant::DeliveredAtLeastOnce, &[], &what));
+    for id in &last.pending {
+        let mut nacks = group.entries.get(id).into_iter().flat_map(|entry| &entry.nacks);
+        if group.policy.dead_letter.is_some() || !nacks.any(|nack| nack.is_nack(NackMode::Fatal)) {
+            report(format!("{id} is pending, and did not come back"));
+        }
+    }
+    let present: BTreeSet<EntryId> = queue.entries.iter().map(|entry| entry.id).collect();
+    let kept: BTreeSet<&EntryId> =
+        last.letters.iter().map(|letter| &letter.id).chain(&last.pending).collect();
+    let letters: BTreeSet<&str> = last.letters.iter().map(|letter| &*letter.payload).collect();
+    let is_settled = |id: &EntryId| {
+        kept.contains(id)
+            || group.entries.get(id).is_some_and(|entry| !entry.acks.is_empty())
+            || (group.stream.may_lose(*id) && !present.contains(id))
+    };
+    // By payload, because REDRIVE may add an entry again under a new id.
+    for (payload, ids) in &group.stream.ids {
+        if !ids.iter().any(is_settled) && !letters.contains(payload) {
+            report(format!("{payload:?} with the ids {ids:?} was neither acked nor given up"));
+        }
+    }
+    found.extend(
+        miscount(group, last, queue.added).map(|what| group.violation(Invariant::LossesCounted, &[], &what)),
+    );
+    found
+}
+
+/// The counts are exact unless replies were lost.
+fn miscount(group: &GroupEvidence<'_>, last: &FinalGroup, added: u64) -> Option<String> {
+    let FinalGroup { lost, missed, dead_lettered, .. } = *last;
+    let stream = group.stream;
+    let is_lossless = matches!(stream.queue.retention, Retention::Forever | Retention::UntilAcked);
+    if is_lossless && lost + missed > stream.deletes.len() as u64 {
+        return Some(format!(
+            "lost is {lost} and missed is {missed}, but only {} entries were deleted",
+            stream.deletes.len()
+        ));
+    }
+    let seen = group.entries.values().filter(|entry| !entry.grants.is_empty()).count() as u64;
+    let (mut unseen, mut acked_least, mut acked_most, mut redriven) = (0, 0, 0, 0);
+    for call in &group.calls {
+        let (least, most) = call.affected();
+        match call.request {
+            Request::Take { count, .. } if call.reply.is_none() => unseen += count as u64,
+            Request::Ack { .. } => (acked_least, acked_most) = (acked_least + least, acked_most + most),
+            Request::Redrive { .. } => redriven += most,
+            _ => {}
+        }
+    }
+    if !(missed + seen..=missed + seen + unseen).contains(&added) {
+        return Some(format!(
+            "missed is {missed}, but {seen} to {} of {added} entries were delivered",
+            seen + unseen
+        ));
+    }
+    let others = missed + lost + dead_lettered + last.pending.len() as u64;
+    // An entry that is redriven is finished twice.
+    (others + acked_most < added || others + acked_least > added + redriven).then(|| {
+        format!(
+            "lost is {lost}, but of {added} entries {missed} were missed, {acked_least} to {acked_most} acked, {dead_lettered} \
+             given up, and {} are pending",
+            last.pending.len()
+        )
+    })
+}

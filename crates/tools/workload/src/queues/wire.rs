@@ -1,0 +1,150 @@
+//! Translates the calls of a queue into commands, and their replies back.
+
+use rivermark_oracle::operation::{ClaimForm, Delivery, Entry, Reply, Wait};
+use rivermark_oracle::queues::{Call, Letter, NackMode, Policy, Request, Retention, Source};
+use rivermark_resp::Reply as Wire;
+use rivermark_types::EntryId;
+
+use super::plans::Plan;
+use crate::commands::{BLOCK_MS, FIELD, field, id, single_stream_entries};
+
+const DUE_FIELD: &str = "due";
+
+fn owned(words: &[&str]) -> Vec<String> {
+    words.iter().map(|word| (*word).to_owned()).collect()
+}
+
+fn with_ids(before: &[&str], ids: &[EntryId], after: &[&str]) -> Vec<String> {
+    [owned(before), ids.iter().map(EntryId::to_string).collect(), owned(after)].concat()
+}
+
+pub fn words(plan: &Plan, call: &Call) -> Vec<String> {
+    let (key, group, consumer) = (&*plan.queue.key, &*call.group, &*call.consumer);
+    match &call.request {
+        Request::ReadClock => owned(&["XADD", &plan.clock_key, "MAXLEN", "1", "*", "tick", ""]),
+        Request::Add { payload, due_ms, is_idempotent } => {
+            let idempotence = if *is_idempotent { owned(&["IDMP", "producer", payload]) } else { Vec::new() };
+            let due = due_ms.map(|ms| owned(&[DUE_FIELD, &ms.to_string()])).unwrap_or_default();
+            [owned(&["XADD", key]), idempotence, owned(&["*", FIELD, payload]), due].concat()
+        }
+        Request::Delete { id } => with_ids(&["XDEL", key], &[*id], &[]),
+        Request::Range { count } => owned(&["XREVRANGE", key, "+", "-", "COUNT", &count.to_string()]),
+        Request::Take { source: Source::Claim, count } => {
+            owned(&["XAUTOCLAIM", key, group, consumer, "1", "0", "COUNT", &count.to_string()])
+        }
+        Request::Take { source, count } => {
+            let block: &[&str] =
+                if *source == Source::Next(Wait::Block) { &["BLOCK", BLOCK_MS] } else { &[] };
+            let from = if *source == Source::History { "0" } else { ">" };
+            let read = owned(&["XREADGROUP", "GROUP", group, consumer, "COUNT", &count.to_string()]);
+            [read, owned(block), owned(&["STREAMS", key, from])].concat()
+        }
+        Request::Renew { ids, form } => with_ids(
+            &["XCLAIM", key, group, consumer, "0"],
+            ids,
+            if *form == ClaimForm::IdsOnly { &["JUSTID"] } else { &[] },
+        ),
+        Request::Ack { ids } => with_ids(&["XACK", key, group], ids, &[]),
+        Request::Nack { ids, mode } => {
+            let mode = match mode {
+                NackMode::Silent => "SILENT",
+                NackMode::Fail => "FAIL",
+                NackMode::Fatal => "FATAL",
+            };
+            with_ids(&["XNACK", key, group, mode, "IDS", &ids.len().to_string()], ids, &[])
+        }
+        Request::DeleteConsumer => owned(&["XGROUP", "DELCONSUMER", key, group, consumer]),
+        Request::Pause { ms } => owned(&["XGROUP", "SETPOLICY", key, group, "PAUSE", &ms.to_string()]),
+        Request::Redrive { count } => owned(&["XGROUP", "REDRIVE", key, group, "COUNT", &count.to_string()]),
+    }
+}
+
+/// The commands that create a queue. Each can be repeated.
+pub fn creation(plan: &Plan) -> Vec<Vec<String>> {
+    let (key, mut commands) = (&*plan.queue.key, Vec::new());
+    for (group, policy) in &plan.queue.groups {
+        let Policy {
+            ack_wait_ms,
+            backoff_ms,
+            max_deliver,
+            dead_letter,
+            max_pending,
+            prefetch,
+            close_wait_ms,
+        } = policy;
+        let backoff = backoff_ms.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
+        let dead_letter = dead_letter.as_deref().unwrap_or_default();
+        let mut set =
+            owned(&["XGROUP", "SETPOLICY", key, group, "BACKOFF", &backoff, "DEADLETTER", dead_letter]);
+        let numbers = [
+            ("ACKWAIT", ack_wait_ms),
+            ("MAXDELIVER", max_deliver),
+            ("MAXPENDING", max_pending),
+            ("PREFETCH", prefetch),
+            ("CLOSEWAIT", close_wait_ms),
+        ];
+        set.extend(numbers.iter().flat_map(|(option, value)| owned(&[option, &value.to_string()])));
+        commands.extend([owned(&["XGROUP", "CREATE", key, group, "0", "MKSTREAM"]), set]);
+    }
+    let retention = match plan.queue.retention {
+        Retention::Forever => Vec::new(),
+        Retention::AgeSeconds(seconds) => owned(&["RETAIN-AGE", &seconds.to_string()]),
+        Retention::Bytes(bytes) => owned(&["RETAIN-BYTES", &bytes.to_string()]),
+        Retention::UntilAcked => owned(&["RETAIN-ACKED", "0"]),
+    };
+    let delay = if plan.delays { owned(&["DELAY-FIELD", DUE_FIELD]) } else { Vec::new() };
+    // The window is longer than any retries in a run.
+    commands.push(
+        [owned(&["XCFGSET", key, "IDMP-DURATION", "86400", "IDMP-MAXSIZE", "100"]), retention, delay]
+            .concat(),
+    );
+    commands
+}
+
+/// `None` if it has the wrong type for the command.
+pub fn parse_reply(key: &str, request: &Request, wire: &Wire) -> Option<Reply> {
+    let deliveries = |list: &Wire| {
+        Some(Reply::Deliveries { entries: list.items().iter().map(delivery).collect::<Option<_>>()? })
+    };
+    match request {
+        Request::ReadClock | Request::Add { .. } => id(wire).map(|id| Reply::Added { id }),
+        Request::Range { .. } => {
+            Some(Reply::Entries { entries: wire.items().iter().map(entry).collect::<Option<_>>()? })
+        }
+        Request::Take { source: Source::Claim, .. } => deliveries(wire.items().get(1)?),
+        Request::Take { .. } => deliveries(single_stream_entries(wire, key)?.unwrap_or(&Wire::Null)),
+        Request::Renew { .. } => deliveries(wire),
+        Request::Pause { .. } => (wire.text()? == "OK").then_some(Reply::Done),
+        _ => number(wire).map(|count| Reply::Count { count }),
+    }
+}
+
+pub fn number(wire: &Wire) -> Option<u64> {
+    if let Wire::Integer(value) = wire { u64::try_from(*value).ok() } else { None }
+}
+
+fn delivery(item: &Wire) -> Option<Delivery> {
+    match item.items() {
+        [entry, fields] => {
+            Some(Delivery { id: id(entry)?, payload: field(fields, FIELD).and_then(Wire::text) })
+        }
+        _ => Some(Delivery { id: id(item)?, payload: None }),
+    }
+}
+
+pub fn entry(item: &Wire) -> Option<Entry> {
+    delivery(item).and_then(|Delivery { id, payload }| Some(Entry { id, payload: payload? }))
+}
+
+/// `None` unless it is a letter from this group.
+pub fn letter(item: &Wire, key: &str, group: &str) -> Option<Letter> {
+    let fields = item.items().get(1)?;
+    let text = |name| field(fields, name)?.text();
+    let letter = Letter {
+        id: id(field(fields, "dead-letter-id")?)?,
+        payload: text(FIELD)?,
+        reason: text("dead-letter-reason")?,
+        deliveries: text("dead-letter-deliveries")?.parse().ok()?,
+    };
+    (text("dead-letter-stream")? == key && text("dead-letter-group")? == group).then_some(letter)
+}
