@@ -124,7 +124,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: critical, shard: "1" }
             exp_annotations:
-              summary: "Entries in shard 1 were trimmed before a group read them"
+              summary: "Entries in shard 1 were removed before a group read them"
               description: "`rivermark groups` names the group. Raise MAXLEN, or add consumers."
 
   - interval: 1m
@@ -175,8 +175,37 @@ tests:
 
   - interval: 1m
     input_series:
-      - { series: 'rivermark_failed_entries{instance="a", shard="1"}', values: 1x20 }
-      - { series: 'rivermark_failed_entries{instance="a", shard="2"}', values: 0x20 }
+      - { series: 'rivermark_groups{instance="a", shard="1", state="stuck"}', values: 1x20 }
+      - { series: 'rivermark_groups{instance="a", shard="2", state="stuck"}', values: 1x5 0 1x14 }
+    alert_rule_test:
+      - { alertname: RivermarkConsumersStuck, eval_time: 14m, exp_alerts: [] }
+      - alertname: RivermarkConsumersStuck
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: warning, shard: "1" }
+            exp_annotations:
+              summary: "A consumer in shard 1 holds entries, and neither reads nor acks"
+              description: "`rivermark groups` names the group. Claim the entries in the console, or give the group a policy."
+
+  - interval: 1m
+    input_series:
+      - { series: 'rivermark_groups{instance="a", shard="1", state="behind"}', values: 1x20 }
+      - { series: 'rivermark_groups{instance="a", shard="2", state="behind"}', values: 1x5 0 1x14 }
+    alert_rule_test:
+      - { alertname: RivermarkBacklogGrows, eval_time: 14m, exp_alerts: [] }
+      - alertname: RivermarkBacklogGrows
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: { severity: warning, shard: "1" }
+            exp_annotations:
+              summary: "The backlog of a group in shard 1 keeps growing"
+              description: "`rivermark groups` names the group. Add consumers."
+
+  - interval: 1m
+    input_series:
+      - { series: 'rivermark_groups{instance="a", shard="1", state="failing"}', values: 1x20 }
+      - { series: 'rivermark_groups{instance="a", shard="2", state="failing"}', values: 0x20 }
+      - { series: 'rivermark_failed_entries{instance="a", shard="2"}', values: 1x20 }
     alert_rule_test:
       - { alertname: RivermarkEntriesFail, eval_time: 14m, exp_alerts: [] }
       - alertname: RivermarkEntriesFail

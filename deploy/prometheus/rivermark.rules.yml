@@ -66,8 +66,24 @@ groups:
         expr: sum by (cluster, shard) (rivermark_groups{state="losing"}) > 0
         labels: { severity: critical }
         annotations:
-          summary: "Entries in shard {{ $labels.shard }} were trimmed before a group read them"
+          summary: "Entries in shard {{ $labels.shard }} were removed before a group read them"
           description: "`rivermark groups` names the group. Raise MAXLEN, or add consumers."
+
+      - alert: RivermarkConsumersStuck
+        expr: sum by (cluster, shard) (rivermark_groups{state="stuck"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "A consumer in shard {{ $labels.shard }} holds entries, and neither reads nor acks"
+          description: "`rivermark groups` names the group. Claim the entries in the console, or give the group a policy."
+
+      - alert: RivermarkBacklogGrows
+        expr: sum by (cluster, shard) (rivermark_groups{state="behind"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The backlog of a group in shard {{ $labels.shard }} keeps growing"
+          description: "`rivermark groups` names the group. Add consumers."
 
       - alert: RivermarkGroupsAbandoned
         expr: sum by (cluster, shard) (rivermark_groups{state="abandoned"}) > 0
@@ -94,7 +110,7 @@ groups:
           description: "It was delivered and not acked. Claim it with XAUTOCLAIM, or fix the consumer that misses the XACK."
 
       - alert: RivermarkEntriesFail
-        expr: sum by (cluster, shard) (rivermark_failed_entries) > 0
+        expr: sum by (cluster, shard) (rivermark_groups{state="failing"}) > 0
         for: 15m
         labels: { severity: warning }
         annotations:

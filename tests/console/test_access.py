@@ -28,7 +28,7 @@ def test_a_guest_learns_of_no_other_stream(page: Browser, nodes: Nodes, db: Redi
     db.xread({"orders:eu": "0", "secret": "0"})
     page.open(nodes.url("login"))
     page.log_in("guest", PASSWORD)
-    page.sees("with 1 group", "in 2 entries", "2 entries keep failing")
+    page.sees("with 1 group", "in 2 entries", "2 entries were delivered 5 times")
     assert "Users" not in page.texts("nav a")
     for tab in page.texts("nav a"):
         page.click(tab)

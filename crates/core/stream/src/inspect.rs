@@ -237,13 +237,6 @@ impl<'a> GroupView<'a> {
         Some((first, lag.unwrap_or_else(|| stream.entries.count_after(cursor, u64::MAX, self.blobs))))
     }
 
-    /// Whether only trimming can explain entries that are missing after the cursor.
-    pub fn is_before_start(&self) -> bool {
-        let Self { stream, cursor, .. } = *self;
-        let start = if stream.length() == 0 { stream.last_id } else { stream.first_id() };
-        cursor < start && stream.max_deleted_id <= cursor
-    }
-
     pub fn oldest_delivery(&self) -> Option<UnixMillis> {
         self.group.pending.oldest_delivery()
     }

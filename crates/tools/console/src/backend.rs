@@ -8,8 +8,8 @@ use std::net::SocketAddr;
 use async_trait::async_trait;
 use rivermark_inspect::peek::{Detail, DetailRequest};
 use rivermark_inspect::{
-    Entries, EntriesRequest, Failure, GroupColumn, GroupRow, Id, ListRequest, Listing, StreamColumn,
-    StreamRow, Text,
+    Entries, EntriesRequest, Failure, GroupColumn, GroupRow, Id, ListRequest, Listing, Series, SeriesRequest,
+    StreamColumn, StreamRow, Text,
 };
 use serde::{Deserialize, Serialize};
 
@@ -56,6 +56,11 @@ pub trait User: Send + Sync {
     async fn detail(&self, request: DetailRequest) -> Result<Detail, Failure>;
 
     async fn entries(&self, request: EntriesRequest) -> Result<Entries, Failure>;
+
+    async fn series(&self, request: SeriesRequest) -> Result<Series, Failure>;
+
+    /// The ids that XPENDING lists with these arguments.
+    async fn pending_ids(&self, db: u8, words: &[Text]) -> Result<Vec<Id>, Failure>;
 
     /// The logs of each node; `None` for a node that does not respond.
     async fn logs(&self) -> Vec<(u64, Option<NodeLogs>)>;
@@ -121,6 +126,7 @@ pub struct Cluster {
     pub hints: Vec<(String, String)>,
     pub nodes: Vec<Node>,
     pub shards: Vec<Shard>,
+    /// Newest first.
     pub events: Vec<Event>,
 }
 

@@ -1,9 +1,9 @@
-//! `/v1/streams`, `/v1/groups` and `/v1/entries`.
+//! `/v1/streams`, `/v1/groups`, `/v1/series` and `/v1/entries`.
 
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use rivermark_inspect::{EntriesRequest, ErrorBody, Failure, ListRequest, Parameters};
+use rivermark_inspect::{EntriesRequest, ErrorBody, Failure, ListRequest, Parameters, SeriesRequest};
 
 use crate::backend::User;
 
@@ -11,6 +11,7 @@ pub async fn answer(route: &str, user: Result<Box<dyn User>, Failure>, query: &P
     let result = async {
         Ok(match route {
             "streams" => Json(user?.streams(ListRequest::parse(query)?).await?).into_response(),
+            "series" => Json(user?.series(SeriesRequest::parse(query)?).await?).into_response(),
             "groups" => Json(user?.groups(ListRequest::parse(query)?).await?).into_response(),
             "entries" => Json(user?.entries(EntriesRequest::parse(query)?).await?).into_response(),
             _ => return Err(Failure::Missing(format!("there is no route /v1/{route}"))),

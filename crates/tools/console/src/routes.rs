@@ -25,7 +25,8 @@ const FORM_BYTES_MAX: usize = 4_000_000;
 /// Limits the memory that a request without a login can use.
 const LOGIN_BYTES_MAX: usize = 64_000;
 
-const ASSETS: [(&str, &str, &str); 3] = [
+const ASSETS: [(&str, &str, &str); 4] = [
+    ("charts.js", "text/javascript; charset=utf-8", include_str!("../assets/charts.js")),
     ("console.css", "text/css; charset=utf-8", include_str!("../assets/console.css")),
     ("console.js", "text/javascript; charset=utf-8", include_str!("../assets/console.js")),
     ("icon.svg", "image/svg+xml", include_str!("../assets/icon.svg")),

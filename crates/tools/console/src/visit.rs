@@ -38,6 +38,8 @@ pub enum Action {
     Release,
     Reassign,
     Acknowledge,
+    ClaimAll,
+    RemoveConsumer,
     Move,
     Trim,
     Lead,
@@ -46,10 +48,15 @@ pub enum Action {
 
 impl Action {
     pub const ON_PENDING: [Self; 4] = [Self::SendAgain, Self::Release, Self::Reassign, Self::Acknowledge];
+    pub const ON_CONSUMER: [Self; 2] = [Self::ClaimAll, Self::RemoveConsumer];
 
     pub fn find(word: &str) -> Option<Self> {
         let others = [Self::Add, Self::Move, Self::Trim, Self::Lead, Self::Drain];
-        Self::ON_PENDING.into_iter().chain(others).find(|action| action.word() == word)
+        Self::ON_PENDING
+            .into_iter()
+            .chain(Self::ON_CONSUMER)
+            .chain(others)
+            .find(|action| action.word() == word)
     }
 
     /// The word in links, the label, and the commands that the user must be allowed to run for the preview and the
@@ -61,6 +68,14 @@ impl Action {
             Self::Release => ("give-back", "Release", &["xnack", "xpending"]),
             Self::Reassign => ("hand", "Hand to a consumer", &["xclaim", "xpending"]),
             Self::Acknowledge => ("acknowledge", "Acknowledge", &["xack", "xpending"]),
+            Self::ClaimAll => {
+                ("claim-all", "Claim all", &["xclaim", "xpending", "xinfo|groups", "xinfo|consumers"])
+            }
+            Self::RemoveConsumer => (
+                "remove-consumer",
+                "Remove consumer",
+                &["xgroup|delconsumer", "xinfo|groups", "xinfo|consumers"],
+            ),
             Self::Move => ("move", "Move the group", &["xgroup|setid", "xinfo|stream", "xinfo|groups"]),
             Self::Trim => ("trim", "Trim", &["xtrim", "xinfo|stream", "xinfo|groups"]),
             Self::Lead => ("lead", "Make leader", &[]),
@@ -146,6 +161,10 @@ impl Target {
 
     pub fn link(&self) -> Span {
         Span::Link(self.group.as_ref().map_or_else(|| self.stream_label(), name), self.href())
+    }
+
+    pub fn failed_href(&self) -> String {
+        format!("{}&failed=true", self.href())
     }
 
     pub fn entry_href(&self, id: Id) -> String {

@@ -94,11 +94,13 @@ impl Peek<'_> {
                 view.group(&GroupName::new(group.0.clone()))
                     .ok_or_else(|| Failure::no_group(stream, group))?;
             }
-            let mut selection = select::groups(&Table::of_one(self.table, view, self.now), request, self.may);
+            let table = Table::of_one(self.table, view, self.now);
+            let mut selection = select::groups(&table, request, self.may);
             if (self.may)(Visibility::Consumers, view.key.database().get(), &stream.0) {
                 for (_, row) in &mut selection.rows {
                     let name = GroupName::new(row.group.0.clone());
                     row.consumer_rows = view.group(&name).map(consumer_rows).unwrap_or_default();
+                    table.mark_stuck_consumers(row);
                 }
             }
             Ok(selection)
@@ -195,6 +197,7 @@ fn consumer_rows(group: GroupView<'_>) -> Vec<ConsumerRow> {
         pending: consumer.pending,
         seen_at: consumer.seen.get(),
         active_at: consumer.active.map(UnixMillis::get),
+        is_stuck: false,
     });
     rows.collect()
 }

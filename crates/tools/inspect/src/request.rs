@@ -57,7 +57,8 @@ columns!(StreamColumn at "/v1/streams":
     LastAdded "last-added", Groups "groups", State "state", Backlog "backlog");
 columns!(GroupColumn at "/v1/groups":
     Stream "stream", Group "group", #[default] State "state", Undelivered "undelivered", Pending "pending",
-    Backlog "backlog", Failed "failed", LastLost "last-lost", Wait "wait", Consumers "consumers", DoneIn "done-in");
+    Backlog "backlog", Failed "failed", Lost "lost", LastLost "last-lost",
+    Wait "wait", Consumers "consumers", DoneIn "done-in");
 
 /// A request for streams or groups. Equal rows are ordered by name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

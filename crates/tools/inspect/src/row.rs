@@ -73,22 +73,29 @@ pub enum GroupState {
     Abandoned,
     #[default]
     Ok,
-    /// Consumers work, but the backlog has grown for ten minutes.
+    /// Consumers work, but the backlog keeps growing.
     Behind,
+    /// An entry keeps failing, and no policy will move it away.
+    Failing,
+    /// A consumer holds entries, and neither reads nor acknowledges.
+    Stuck,
     /// Entries wait, and nobody reads, claims or acknowledges any.
     Stopped,
-    /// Entries were recently trimmed before the group got them.
+    /// Entries were recently removed before the group got them.
     Losing,
 }
 
 impl GroupState {
-    pub const ALL: [Self; 5] = [Self::Losing, Self::Stopped, Self::Behind, Self::Ok, Self::Abandoned];
+    pub const ALL: [Self; 7] =
+        [Self::Losing, Self::Stopped, Self::Stuck, Self::Failing, Self::Behind, Self::Ok, Self::Abandoned];
 
     pub fn name(self) -> &'static str {
         match self {
             Self::Abandoned => "abandoned",
             Self::Ok => "ok",
             Self::Behind => "behind",
+            Self::Failing => "failing",
+            Self::Stuck => "stuck",
             Self::Stopped => "stopped",
             Self::Losing => "losing",
         }
@@ -101,15 +108,26 @@ pub struct GroupRow {
     pub db: u8,
     pub shard: u32,
     pub group: Text,
+    /// The first of `problems`, or `ok`.
     pub state: GroupState,
+    /// Every state that applies, other than `ok`.
+    #[serde(default)]
+    pub problems: Vec<GroupState>,
     /// Live entries after the group's cursor.
     pub undelivered: u64,
     pub pending: u64,
     /// Pending entries that were delivered five times or more, or given up.
     pub failed: u64,
-    /// Entries that the node has seen trimmed before the group got them. More may have been trimmed between two scans.
-    pub lost: u64,
+    /// Entries that were removed before the group got them. Like the other totals, it is unknown until the cluster's upgrade
+    /// is complete.
+    pub lost: Option<u64>,
+    /// When the node last saw `lost` grow.
     pub last_lost_at: Option<u64>,
+    /// Entries that the group has read, without redeliveries.
+    pub delivered: Option<u64>,
+    pub acked: Option<u64>,
+    pub delivered_per_second: Option<f64>,
+    pub acked_per_second: Option<f64>,
     pub last_delivered_id: Id,
     /// When the oldest undelivered entry was added, if its id is a time.
     pub oldest_undelivered_at: Option<u64>,
@@ -120,12 +138,19 @@ pub struct GroupRow {
     pub wait_ms: Option<u64>,
     /// Since when undelivered entries have waited without any consumer making progress.
     pub stalled_at: Option<u64>,
+    /// Since when the backlog has grown, if the group is behind.
+    pub growing_since_at: Option<u64>,
+    pub stuck: Option<StuckConsumers>,
+    /// How long a lease runs, if the group has a policy.
+    pub ack_wait_ms: Option<u64>,
+    #[serde(default)]
+    pub is_paused: bool,
     pub consumers: u64,
     /// Consumers that were seen in the last five minutes.
     pub consumers_alive: u64,
     /// When the backlog will be gone, if it goes on shrinking as it does.
     pub done_in_ms: Option<u64>,
-    /// The backlog in each minute of the last hour, oldest first. Only groups with a backlog have a history.
+    /// The peak backlog in each minute of the last hour, oldest first. Only groups with a backlog have a history.
     pub history: Vec<f64>,
     /// The consumers with the most pending entries. Empty unless the request names the stream.
     pub consumer_rows: Vec<ConsumerRow>,
@@ -137,6 +162,15 @@ impl GroupRow {
     }
 }
 
+/// The consumers of a group that hold entries, and neither read nor acknowledge.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StuckConsumers {
+    pub consumers: u64,
+    pub pending: u64,
+    /// When the first of them fell silent.
+    pub since_at: u64,
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConsumerRow {
     pub consumer: Text,
@@ -145,9 +179,11 @@ pub struct ConsumerRow {
     pub seen_at: u64,
     /// When it last got some.
     pub active_at: Option<u64>,
+    #[serde(default)]
+    pub is_stuck: bool,
 }
 
-/// Sums over rows. Abandoned groups count only in `groups`, so that they do not dominate the sums.
+/// Sums over rows. Abandoned groups count only in `groups` and `lost`, so that they do not dominate the sums.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Totals {
     pub streams: u64,
@@ -161,7 +197,11 @@ pub struct Totals {
     pub undelivered: u64,
     pub pending: u64,
     pub failed: u64,
+    /// `None` if no group has a count.
+    pub lost: Option<u64>,
+    /// Without paused groups.
     pub oldest_undelivered_at: Option<u64>,
+    /// Without entries under a lease, which ends by itself.
     pub oldest_pending_at: Option<u64>,
 }
 
@@ -181,18 +221,21 @@ impl Totals {
 
     pub(crate) fn add_group(&mut self, row: &GroupRow) {
         *self.groups.entry(row.state).or_default() += 1;
+        self.add_lost(row.lost);
         if row.state != GroupState::Abandoned {
-            let GroupRow { undelivered, pending, failed, oldest_undelivered_at, oldest_pending_at, .. } =
-                *row;
             self.add(&Self {
-                undelivered,
-                pending,
-                failed,
-                oldest_undelivered_at,
-                oldest_pending_at,
+                undelivered: row.undelivered,
+                pending: row.pending,
+                failed: row.failed,
+                oldest_undelivered_at: row.oldest_undelivered_at.filter(|_| !row.is_paused),
+                oldest_pending_at: row.oldest_pending_at.filter(|_| row.ack_wait_ms.is_none()),
                 ..Self::default()
             });
         }
+    }
+
+    fn add_lost(&mut self, lost: Option<u64>) {
+        self.lost = self.lost.into_iter().chain(lost).reduce(u64::saturating_add);
     }
 
     pub(crate) fn add(&mut self, other: &Self) {
@@ -205,6 +248,7 @@ impl Totals {
         self.undelivered += other.undelivered;
         self.pending += other.pending;
         self.failed += other.failed;
+        self.add_lost(other.lost);
         self.oldest_undelivered_at = earlier(self.oldest_undelivered_at, other.oldest_undelivered_at);
         self.oldest_pending_at = earlier(self.oldest_pending_at, other.oldest_pending_at);
     }

@@ -22,6 +22,12 @@ pub struct Selection<Row> {
     pub(crate) rows: Vec<(SortKey<Text>, Row)>,
 }
 
+impl<Row> Selection<Row> {
+    pub fn rows_mut(&mut self) -> impl Iterator<Item = &mut Row> {
+        self.rows.iter_mut().map(|(_, row)| row)
+    }
+}
+
 /// Orders rows by two numbers, descending, then by two names and the database.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct SortKey<Name>((u64, u64), Name, Name, u8);
@@ -157,6 +163,7 @@ pub fn groups(
             GroupColumn::Pending => (row.pending, 0),
             GroupColumn::Backlog => (row.backlog(), 0),
             GroupColumn::Failed => (row.failed, 0),
+            GroupColumn::Lost => (row.lost.unwrap_or(0), 0),
             GroupColumn::LastLost => (row.last_lost_at.unwrap_or(0), 0),
             GroupColumn::Wait => (wait, 0),
             GroupColumn::Consumers => (row.consumers_alive, row.consumers),

@@ -4,23 +4,23 @@
 //! stream's earlier statistics needs no lookup.
 
 use std::borrow::Cow;
+use std::cmp::Reverse;
 use std::ops::Range;
-use std::sync::Arc;
 
+use bytes::Bytes;
 use rivermark_commands::Blobs;
 use rivermark_stream::Machine;
 use rivermark_stream::inspect::StreamView;
 use rivermark_types::{EntryId, KeyPosition, ShardId, StreamKey, UnixMillis};
 
+use crate::checkpoint::{Checkpoint, Trend};
 use crate::row::{GroupRow, StreamRow, Totals, WorstGroup};
+use crate::series::Subject;
 use crate::text::{Id, Text};
-use crate::trend::{GroupTracker, Samples, ScanTime};
+use crate::trend::{GroupTracker, Past, Samples, ScanTime};
 
 /// Commands wait while the machine is read, so a scan releases it after this many rows.
 const ROWS_PER_STEP: usize = 256;
-/// How many streams of a shard have a history, and how many groups.
-const HISTORIES_MAX: usize = 1_000;
-const HISTORY_MINUTES: usize = 60;
 /// Reading a group takes about as long as reading this many streams.
 const GROUP_WEIGHT: usize = 4;
 
@@ -28,7 +28,6 @@ const GROUP_WEIGHT: usize = 4;
 pub struct Table {
     shard: ShardId,
     moment: ScanTime,
-    minute_began_at: u64,
     streams: Vec<StreamStats>,
     /// The names of the streams, concatenated. Those in the machine are scattered across memory, and fetching them
     /// would take most of the time of a listing.
@@ -59,19 +58,14 @@ const _: () = assert!(size_of::<StreamStats>() <= 80);
 #[derive(Clone, Debug, PartialEq)]
 struct Activity {
     added_before: Samples,
-    added_last_minute: u64,
+    /// Since the previous scan.
+    newly_added: u64,
     invalid_times: Option<u32>,
-    history: Option<Arc<Vec<f64>>>,
 }
 
 impl Activity {
     fn idle(added: u64) -> Self {
-        Self {
-            added_before: Samples::at(added),
-            added_last_minute: added,
-            invalid_times: None,
-            history: None,
-        }
+        Self { added_before: Samples::at(added), newly_added: 0, invalid_times: None }
     }
 
     fn unless_idle(self, added: u64) -> Option<Box<Self>> {
@@ -120,7 +114,7 @@ impl<'a> StreamRef<'a> {
     }
 
     pub fn groups(self) -> impl ExactSizeIterator<Item = &'a GroupRow> {
-        self.tracked().iter().map(|tracked| &tracked.row)
+        self.trackers().iter().map(|tracked| &tracked.row)
     }
 
     pub fn row(self) -> StreamRow {
@@ -143,7 +137,7 @@ impl<'a> StreamRef<'a> {
             groups: stats.groups.len() as u64,
             worst_group: self.worst_group().map(worst),
             invalid_times: stats.activity().invalid_times.map(u64::from),
-            history: stats.activity().history.as_deref().cloned().unwrap_or_default(),
+            history: Vec::new(),
         }
     }
 
@@ -162,7 +156,11 @@ impl<'a> StreamRef<'a> {
         totals.invalid_times += u64::from(self.stats.activity().invalid_times.unwrap_or(0));
     }
 
-    fn tracked(self) -> &'a [GroupTracker] {
+    pub(crate) fn newly_added(self) -> u64 {
+        self.stats.activity().newly_added
+    }
+
+    pub(crate) fn trackers(self) -> &'a [GroupTracker] {
         &self.table.groups[self.stats.groups.start as usize..self.stats.groups.end as usize]
     }
 }
@@ -172,7 +170,6 @@ impl Table {
         Self {
             shard,
             moment: ScanTime::after(before.map(|before| before.moment), now.get()),
-            minute_began_at: before.map_or(now.get(), |before| before.minute_began_at),
             streams: Vec::new(),
             names: Vec::new(),
             groups: Vec::new(),
@@ -184,7 +181,7 @@ impl Table {
     pub(crate) fn of_one(before: &Self, view: StreamView<'_>, now: UnixMillis) -> Self {
         let mut table = Self::after(Some(before), before.shard, now);
         let index = before.streams.partition_point(|stats| before.key(stats) < Key::of(view.key));
-        table.extend(&[view], Some(before), index);
+        table.extend(&[view], Some(before), None, index);
         table
     }
 
@@ -205,6 +202,28 @@ impl Table {
         self.groups.iter().map(|tracked| &tracked.row)
     }
 
+    /// An encoded [`Checkpoint`]. If not all groups fit, it has the most urgent ones.
+    pub fn checkpoint(&self) -> Bytes {
+        let mut groups: Vec<_> = self.groups.iter().filter(|one| one.trend != Trend::default()).collect();
+        groups.sort_by_key(|one| Reverse(one.row.state));
+        let subject = |row: &GroupRow| Subject::group(row.db, &row.stream.0, &row.group.0);
+        Checkpoint::encode(groups.into_iter().map(|one| (subject(&one.row), one.trend)))
+    }
+
+    /// The times of the previous scan and of this one.
+    pub(crate) fn interval(&self) -> (u64, u64) {
+        (self.moment.previous, self.moment.now)
+    }
+
+    /// For a table of one stream, whose groups are in the order of names.
+    pub(crate) fn mark_stuck_consumers(&self, row: &mut GroupRow) {
+        if let Ok(index) = self.groups.binary_search_by(|tracked| tracked.row.group.cmp(&row.group)) {
+            for consumer in &mut row.consumer_rows {
+                consumer.is_stuck = self.groups[index].is_stuck(&consumer.consumer, self.moment.now);
+            }
+        }
+    }
+
     /// The cost of a scan, in units of one stream without groups.
     pub fn weight(&self) -> usize {
         self.streams.len() + GROUP_WEIGHT * self.groups.len()
@@ -215,7 +234,13 @@ impl Table {
     }
 
     /// Adds the streams. Searches the previous table for them from index `index` on, and returns the index reached.
-    fn extend(&mut self, views: &[StreamView<'_>], before: Option<&Self>, mut index: usize) -> usize {
+    fn extend(
+        &mut self,
+        views: &[StreamView<'_>],
+        before: Option<&Self>,
+        saved: Option<&Checkpoint>,
+        mut index: usize,
+    ) -> usize {
         // In a loop that does nothing else, the CPU overlaps the cache misses of several names.
         views.iter().for_each(|view| self.names.extend_from_slice(view.key.name()));
         for view in views {
@@ -225,27 +250,42 @@ impl Table {
                     .take_while(|known| before.key(known) < Key::of(view.key))
                     .count();
             }
-            self.push(*view, before, index);
+            self.push(*view, before, saved, index);
         }
         index
     }
 
     /// `index` is the stream's index in the previous table, if it is there at all.
-    fn push(&mut self, view: StreamView<'_>, before: Option<&Self>, index: usize) {
+    fn push(
+        &mut self,
+        view: StreamView<'_>,
+        before: Option<&Self>,
+        saved: Option<&Checkpoint>,
+        index: usize,
+    ) {
         let known = before.and_then(|table| Some(StreamRef { stats: table.streams.get(index)?, table }));
         // A lower count of added entries means that the stream was deleted and recreated.
         let known = known.filter(|known| known.key() == Key::of(view.key) && known.stats.added <= view.added);
-        let known_groups = known.map_or(&[][..], StreamRef::tracked);
-        let first_group = self.groups.len() as u32;
-        for group in view.groups() {
-            let found = known_groups.binary_search_by(|known| known.row.group.0.cmp(group.name.as_bytes()));
-            let known = found.ok().map(|index| &known_groups[index]);
-            self.groups.push(GroupTracker::observe(self.shard.get(), &view, group, known, self.moment));
-        }
         // A stream that appears with old entries was renamed or restored, which is not a burst of traffic.
         let is_young = before.is_some_and(|before| view.first_id.ms >= before.moment.now);
-        let start = if is_young { 0 } else { view.added };
+        let known_groups = known.map_or(&[][..], StreamRef::trackers);
+        let first_group = self.groups.len() as u32;
+        for group in view.groups() {
+            let name = group.name.as_bytes();
+            let past = match (saved, known_groups.binary_search_by(|known| known.row.group.0.cmp(name))) {
+                (Some(saved), _) => {
+                    let subject = Subject::group(view.key.database().get(), view.key.name(), name);
+                    saved.get(&subject).map_or(Past::Unknown, Past::Saved)
+                }
+                (None, Ok(index)) => Past::Scanned(&known_groups[index]),
+                (None, Err(_)) if known.is_some() || is_young => Past::Absent,
+                (None, Err(_)) => Past::Unknown,
+            };
+            self.groups.push(GroupTracker::observe(self.shard.get(), &view, group, past, self.moment));
+        }
+        let start = known.map_or(if is_young { 0 } else { view.added }, |known| known.stats.added);
         let mut activity = known.map_or(Activity::idle(start), |known| known.stats.activity().into_owned());
+        activity.newly_added = view.added - start;
         activity.added_before = activity.added_before.next(view.added, self.moment);
         activity.invalid_times =
             view.invalid_times().map(|invalid| u32::try_from(invalid.count).unwrap_or(u32::MAX));
@@ -263,29 +303,6 @@ impl Table {
         });
     }
 
-    /// Adds a point to the histories. The caller's timer decides when a minute is over.
-    pub fn close_minute(&mut self) {
-        let began_at = std::mem::replace(&mut self.minute_began_at, self.moment.now);
-        let seconds = self.moment.now.saturating_sub(began_at).max(1000) as f64 / 1000.0;
-        let rates = self.streams.iter_mut().map(|stats| {
-            let Some(activity) = &mut stats.activity else { return (Vec::new(), 0.0) };
-            let added = stats.added - std::mem::replace(&mut activity.added_last_minute, stats.added);
-            (activity.history.take().map(Arc::unwrap_or_clone).unwrap_or_default(), added as f64 / seconds)
-        });
-        for (index, history) in largest_histories(rates) {
-            let activity = self.streams[index].activity.as_mut().expect("an idle stream has no history");
-            activity.history = Some(Arc::new(history));
-        }
-        let backlogs = self.groups.iter_mut().map(|tracked| {
-            tracked.close_minute(self.moment);
-            (std::mem::take(&mut tracked.row.history), tracked.row.backlog() as f64)
-        });
-        for (index, history) in largest_histories(backlogs) {
-            self.groups[index].row.history = history;
-        }
-        self.sum_up();
-    }
-
     fn sum_up(&mut self) {
         let mut totals = Totals::default();
         self.streams().for_each(|stream| stream.add_to(&mut totals));
@@ -294,24 +311,10 @@ impl Table {
     }
 }
 
-/// Takes each row's history and its next point. Returns the histories worth keeping, with the indexes of their rows.
-fn largest_histories(rows: impl Iterator<Item = (Vec<f64>, f64)>) -> Vec<(usize, Vec<f64>)> {
-    let mut found = Vec::new();
-    for (index, (mut history, point)) in rows.enumerate() {
-        history.drain(..history.len().saturating_sub(HISTORY_MINUTES - 1));
-        let peak = history.iter().copied().fold(point, f64::max);
-        if peak > 0.0 {
-            history.push(point);
-            found.push((peak, index, history));
-        }
-    }
-    found.sort_by(|one, other| other.0.total_cmp(&one.0));
-    found.into_iter().take(HISTORIES_MAX).map(|(_, index, history)| (index, history)).collect()
-}
-
 /// An incremental scan that builds a table. The machine may change between steps.
 pub struct StatsScan<'a> {
     before: Option<&'a Table>,
+    saved: Option<&'a Checkpoint>,
     previous_index: usize,
     next: StreamKey,
     table: Table,
@@ -323,7 +326,19 @@ impl<'a> StatsScan<'a> {
         table.streams.reserve(before.map_or(0, |before| before.streams.len()));
         table.names.reserve(before.map_or(0, |before| before.names.len()));
         table.groups.reserve(before.map_or(0, |before| before.groups.len()));
-        Self { before, previous_index: 0, next: StreamKey::lower_bound(KeyPosition::START), table }
+        Self {
+            before,
+            saved: None,
+            previous_index: 0,
+            next: StreamKey::lower_bound(KeyPosition::START),
+            table,
+        }
+    }
+
+    /// Takes the trends of groups from a checkpoint instead of the previous table. That is needed after a start, until the
+    /// replica has caught up: the changes that it replays are not new.
+    pub fn resuming(self, saved: Option<&'a Checkpoint>) -> Self {
+        Self { saved, ..self }
     }
 
     /// Reads the next streams, and returns whether any are left. Where a blob is missing, counts are estimates.
@@ -338,7 +353,7 @@ impl<'a> StatsScan<'a> {
             views.push(view);
         }
         views.retain(|view| view.exists_at(now));
-        self.previous_index = self.table.extend(&views, self.before, self.previous_index);
+        self.previous_index = self.table.extend(&views, self.before, self.saved, self.previous_index);
         let Some(next) = rest.next() else { return false };
         self.next = next.key.clone();
         true

@@ -1,21 +1,31 @@
-//! Trends across successive scans: rates, progress and losses, and the group state that follows from them.
+//! Trends across successive scans: rates, progress and losses, and the group states that follow from them.
+//!
+//! The machine keeps times for reads and claims, but none for acks, losses or the growth of a backlog. Scans observe those.
+
+use std::collections::BTreeMap;
 
 use rivermark_stream::inspect::{GroupView, StreamView};
 use rivermark_types::{EntryId, UnixMillis};
 
-use crate::row::{GroupRow, GroupState};
+use crate::checkpoint::Trend;
+use crate::growth::Growth;
+use crate::row::{GroupRow, GroupState, StuckConsumers};
 use crate::text::{Id, Text};
 
 const MINUTE_MS: u64 = 60_000;
 const STOPPED_AFTER_MS: u64 = MINUTE_MS;
 /// A consumer that holds an entry may be busy with a long job.
 const STOPPED_WHILE_PENDING_AFTER_MS: u64 = 15 * MINUTE_MS;
+const STUCK_AFTER_MS: u64 = 45_000;
 const ABANDONED_AFTER_MS: u64 = 24 * 60 * MINUTE_MS;
 const LOSING_FOR_MS: u64 = 10 * MINUTE_MS;
-const BEHIND_AFTER_MINUTES: u32 = 10;
+/// A backlog that is worked off faster than this is no problem yet, even if it grows.
+const BEHIND_WAIT_MS_MIN: u64 = 5_000;
 const ALIVE_FOR_MS: u64 = 5 * MINUTE_MS;
 /// Rates are measured over at least this time, however often scans run.
 const WINDOW_MS: u64 = 5_000;
+/// How many of its oldest failed entries are checked for one that a group's policy has given up on.
+const FAILED_CHECKED_MAX: usize = 16;
 
 /// Two earlier samples of a value. Rates are measured from the older one.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -38,6 +48,8 @@ impl Samples {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ScanTime {
     pub now: u64,
+    /// The time of the scan before, or `now`.
+    pub previous: u64,
     samples: Samples,
     takes_sample: bool,
 }
@@ -45,7 +57,8 @@ pub(crate) struct ScanTime {
 impl ScanTime {
     pub fn after(before: Option<Self>, now: u64) -> Self {
         let samples = before.map_or(Samples::at(now), |before| before.samples);
-        let moment = Self { now, samples, takes_sample: now.abs_diff(samples.newer) >= WINDOW_MS };
+        let previous = before.map_or(now, |before| before.now);
+        let moment = Self { now, previous, samples, takes_sample: now.abs_diff(samples.newer) >= WINDOW_MS };
         Self { samples: samples.next(now, moment), ..moment }
     }
 
@@ -56,18 +69,47 @@ impl ScanTime {
     }
 }
 
+/// What is known of a group from before a scan.
+#[derive(Clone, Copy)]
+pub(crate) enum Past<'a> {
+    Scanned(&'a GroupTracker),
+    /// From before the node's start.
+    Saved(Trend),
+    /// The group was created after the previous scan.
+    Absent,
+    Unknown,
+}
+
+/// How much a group's totals have grown since the previous scan.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Increase {
+    pub delivered: u64,
+    pub acked: u64,
+    pub lost: u64,
+}
+
+/// A consumer that has pending entries.
+#[derive(Clone, Copy, Debug)]
+struct Holder {
+    pending: u64,
+    /// Its last read, claim or ack.
+    active_at: u64,
+}
+
 /// A group's row, and the state that the next scan needs to update it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct GroupTracker {
     pub row: GroupRow,
+    pub trend: Trend,
+    pub increase: Increase,
     backlog: Samples,
-    backlog_last_minute: u64,
-    minutes_of_growth: u32,
-    /// How many of the entries ever added the group has got or lost.
-    passed: u64,
+    delivered: Samples,
+    acked: Samples,
+    /// Empty under a policy, which takes entries away from dead consumers by itself.
+    holders: BTreeMap<Text, Holder>,
     /// Since when the oldest undelivered entry has waited.
     waiting_at: Option<u64>,
-    /// The last delivery, claim or acknowledgement.
+    /// The last delivery, claim or acknowledgement, or the end of a pause.
     progress_at: u64,
     seen_at: u64,
 }
@@ -77,107 +119,204 @@ impl GroupTracker {
         shard: u32,
         stream: &StreamView<'_>,
         group: GroupView<'_>,
-        before: Option<&Self>,
+        past: Past<'_>,
         moment: ScanTime,
     ) -> Self {
-        let undelivered = group.undelivered();
-        let row = GroupRow {
-            stream: Text(stream.key.name().clone()),
-            db: stream.key.database().get(),
-            shard,
-            group: Text(group.name.as_bytes().clone()),
-            undelivered: undelivered.map_or(0, |(_, count)| count),
-            pending: group.pending,
-            failed: group.failed,
-            last_delivered_id: Id(group.cursor),
-            oldest_undelivered_at: undelivered.and_then(|(first, _)| Id(first).time()),
-            oldest_pending_at: group.oldest_delivery().map(UnixMillis::get),
-            ..GroupRow::default()
+        let row = describe(shard, stream, group, moment.now);
+        let past = match past {
+            // Totals never fall, so this is another group of the same name.
+            Past::Scanned(before) if before.row.delivered > row.delivered => Past::Absent,
+            other => other,
         };
         let mut tracked = Self {
             backlog: Samples::at(row.backlog()),
-            backlog_last_minute: row.backlog(),
-            passed: stream.added.saturating_sub(row.undelivered),
-            waiting_at: undelivered.map(|_| row.oldest_undelivered_at.unwrap_or(u64::MAX).min(moment.now)),
+            delivered: Samples::at(row.delivered.unwrap_or(0)),
+            acked: Samples::at(row.acked.unwrap_or(0)),
+            waiting_at: (row.undelivered > 0)
+                .then(|| row.oldest_undelivered_at.unwrap_or(u64::MAX).min(moment.now)),
             row,
             ..Self::default()
         };
-        tracked.count_consumers(group, moment.now);
-        if let Some(before) = before {
+        tracked.count_consumers(group, past, moment.now);
+        if let Past::Scanned(before) = past {
             tracked.continue_from(before, moment);
         } else if tracked.progress_at == 0 && group.cursor != EntryId::MIN {
             // A consumer that reads with NOACK is never active. Later scans see the cursor move.
             tracked.progress_at = tracked.seen_at;
         }
-        tracked.count_losses(group, before, moment.now);
-        tracked.update_state(moment);
+        if tracked.row.is_paused || matches!(past, Past::Scanned(before) if before.row.is_paused) {
+            tracked.progress_at = moment.now;
+        }
+        tracked.measure_increase(past);
+        tracked.update_trend(stream, group, past, moment.now);
+        tracked.update_states(group, moment.now);
+        tracked.measure_rates(moment);
         tracked
     }
 
-    fn count_consumers(&mut self, group: GroupView<'_>, now: u64) {
+    fn count_consumers(&mut self, group: GroupView<'_>, past: Past<'_>, now: u64) {
         for consumer in group.consumers() {
+            let seen_at = consumer.seen.get();
             self.row.consumers += 1;
-            self.row.consumers_alive += u64::from(now.saturating_sub(consumer.seen.get()) < ALIVE_FOR_MS);
-            self.seen_at = self.seen_at.max(consumer.seen.get());
+            self.row.consumers_alive += u64::from(now.saturating_sub(seen_at) < ALIVE_FOR_MS);
+            self.seen_at = self.seen_at.max(seen_at);
             self.progress_at = self.progress_at.max(consumer.active.map_or(0, UnixMillis::get));
+            if consumer.pending > 0 && group.policy().is_none() {
+                let name = Text(consumer.name.as_bytes().clone());
+                let before = if let Past::Scanned(before) = past { before.holders.get(&name) } else { None };
+                // A consumer that works through a large batch acks, but does not read.
+                let acked_at =
+                    before.map_or(
+                        0,
+                        |before| if consumer.pending < before.pending { now } else { before.active_at },
+                    );
+                self.holders
+                    .insert(name, Holder { pending: consumer.pending, active_at: seen_at.max(acked_at) });
+            }
         }
+        let is_stuck = |holder: &&Holder| now.saturating_sub(holder.active_at) >= STUCK_AFTER_MS;
+        let stuck = || self.holders.values().filter(is_stuck);
+        self.row.stuck = stuck().map(|holder| holder.active_at).min().map(|since_at| StuckConsumers {
+            consumers: stuck().count() as u64,
+            pending: stuck().map(|holder| holder.pending).sum(),
+            since_at,
+        });
+    }
+
+    /// Whether this consumer is among the row's `stuck` ones.
+    pub fn is_stuck(&self, consumer: &Text, now: u64) -> bool {
+        self.holders
+            .get(consumer)
+            .is_some_and(|holder| now.saturating_sub(holder.active_at) >= STUCK_AFTER_MS)
     }
 
     fn continue_from(&mut self, before: &Self, moment: ScanTime) {
-        let (row, old) = (&mut self.row, &before.row);
-        (row.lost, row.last_lost_at, row.history) = (old.lost, old.last_lost_at, old.history.clone());
+        let (row, old) = (&self.row, &before.row);
         self.backlog = before.backlog.next(row.backlog(), moment);
-        self.backlog_last_minute = before.backlog_last_minute;
-        self.minutes_of_growth = if row.backlog() == 0 { 0 } else { before.minutes_of_growth };
-        // The machine keeps no time for acknowledgements, nor for reads with NOACK.
-        let progressed = row.pending < old.pending || row.last_delivered_id > old.last_delivered_id;
+        self.delivered = before.delivered.next(row.delivered.unwrap_or(0), moment);
+        self.acked = before.acked.next(row.acked.unwrap_or(0), moment);
+        let progressed = row.acked > old.acked.or(row.acked)
+            || row.pending < old.pending
+            || row.last_delivered_id > old.last_delivered_id;
         self.progress_at = self.progress_at.max(if progressed { moment.now } else { before.progress_at });
         if row.last_delivered_id == old.last_delivered_id && self.waiting_at == Some(moment.now) {
             self.waiting_at = before.waiting_at.or(self.waiting_at);
         }
     }
 
-    fn count_losses(&mut self, group: GroupView<'_>, before: Option<&Self>, now: u64) {
-        let unmoved = before.filter(|before| before.row.last_delivered_id == self.row.last_delivered_id);
-        let explained = unmoved.map(|before| before.passed).or(group.entries_read);
-        let lost = explained.map_or(0, |explained| self.passed.saturating_sub(explained));
-        if lost > 0 && group.is_before_start() {
-            self.row.lost = self.row.lost.saturating_add(lost);
-            self.row.last_lost_at = Some(now);
-        }
+    fn measure_increase(&mut self, past: Past<'_>) {
+        let increase = |total: fn(&GroupRow) -> Option<u64>| {
+            let before = match past {
+                Past::Scanned(before) => total(&before.row).unwrap_or(0),
+                Past::Absent => 0,
+                Past::Saved(_) | Past::Unknown => return 0,
+            };
+            total(&self.row).unwrap_or(0).saturating_sub(before)
+        };
+        self.increase = Increase {
+            delivered: increase(|row| row.delivered),
+            acked: increase(|row| row.acked),
+            lost: increase(|row| row.lost),
+        };
     }
 
-    fn update_state(&mut self, moment: ScanTime) {
-        let row = &mut self.row;
-        let age = |at: u64| moment.now.saturating_sub(at);
-        let wait = self.waiting_at.into_iter().chain(row.oldest_pending_at).map(age).max();
-        row.wait_ms = wait.or((row.backlog() == 0).then_some(0));
-        row.stalled_at = self.waiting_at.map(|at| at.max(self.progress_at));
-        let unattended = wait.unwrap_or(0).min(age(self.seen_at.max(self.progress_at)));
-        let timeout = if row.pending > 0 { STOPPED_WHILE_PENDING_AFTER_MS } else { STOPPED_AFTER_MS };
-        row.state = if unattended >= ABANDONED_AFTER_MS {
-            GroupState::Abandoned
-        } else if row.last_lost_at.is_some_and(|at| age(at) < LOSING_FOR_MS) {
-            GroupState::Losing
-        } else if row.stalled_at.is_some_and(|at| age(at) >= timeout) {
-            GroupState::Stopped
-        } else if self.minutes_of_growth >= BEHIND_AFTER_MINUTES {
-            GroupState::Behind
-        } else {
-            GroupState::Ok
+    fn update_trend(&mut self, stream: &StreamView<'_>, group: GroupView<'_>, past: Past<'_>, now: u64) {
+        let (lost, row) = (self.row.lost.unwrap_or(0), &mut self.row);
+        let before = match past {
+            Past::Scanned(before) => before.trend,
+            Past::Saved(trend) => trend,
+            Past::Absent => Trend::default(),
+            // Losses of unknown age count as recent until the group has read past them.
+            Past::Unknown => {
+                let start = if stream.length == 0 { stream.last_id } else { stream.first_id };
+                Trend { lost: if group.cursor < start { 0 } else { lost }, ..Trend::default() }
+            }
         };
+        let is_lagging = row.undelivered > 0 && !row.is_paused;
+        self.trend = Trend {
+            lost,
+            last_lost_at: if lost > before.lost {
+                Some(now)
+            } else {
+                before.last_lost_at.filter(|_| lost > 0)
+            },
+            growth: is_lagging.then(|| Growth::after(before.growth, row.backlog(), now)),
+            ready_at: (group.policy().is_some() && group.ready() > 0).then(|| before.ready_at.unwrap_or(now)),
+        };
+        row.last_lost_at = self.trend.last_lost_at;
+    }
+
+    fn update_states(&mut self, group: GroupView<'_>, now: u64) {
+        let row = &mut self.row;
+        let age = |at: u64| now.saturating_sub(at);
+        let available_at = self.waiting_at.into_iter().chain(self.trend.ready_at).min();
+        let wait = available_at.into_iter().chain(row.oldest_pending_at).map(age).max();
+        row.wait_ms = wait.or((row.backlog() == 0).then_some(0));
+        row.stalled_at = available_at.filter(|_| !row.is_paused).map(|at| at.max(self.progress_at));
+        // A running lease is the time that the policy allows for a job.
+        let is_leasing = row.ack_wait_ms.is_some() && row.oldest_pending_at.is_some();
+        let is_busy = if row.ack_wait_ms.is_some() { is_leasing } else { row.pending > 0 };
+        let timeout = if is_busy { STOPPED_WHILE_PENDING_AFTER_MS } else { STOPPED_AFTER_MS };
+        let unattended = wait.unwrap_or(0).min(age(self.seen_at.max(self.progress_at)));
+        // Between the runs of a consumer that reads in bursts, every backlog grows.
+        let growth = self.trend.growth.filter(|growth| {
+            let has_waited = row.oldest_undelivered_at.is_none_or(|at| age(at) >= BEHIND_WAIT_MS_MIN);
+            growth.is_sustained() && has_waited && (is_busy || self.progress_at > growth.since_at)
+        });
+        row.growing_since_at = growth.map(|growth| growth.since_at);
+        let conditions = [
+            (GroupState::Abandoned, !is_leasing && unattended >= ABANDONED_AFTER_MS),
+            (GroupState::Losing, row.last_lost_at.is_some_and(|at| age(at) < LOSING_FOR_MS)),
+            (GroupState::Stopped, !is_leasing && row.stalled_at.is_some_and(|at| age(at) >= timeout)),
+            (GroupState::Stuck, row.stuck.is_some()),
+            (GroupState::Failing, is_failing(group)),
+            (GroupState::Behind, growth.is_some()),
+        ];
+        row.problems = conditions.into_iter().filter(|(_, holds)| *holds).map(|(state, _)| state).collect();
+        row.state = row.problems.first().copied().unwrap_or_default();
+    }
+
+    fn measure_rates(&mut self, moment: ScanTime) {
+        let row = &mut self.row;
+        let rate =
+            |total: Option<u64>, before: Samples| moment.per_second(total?.saturating_sub(before.older));
+        row.delivered_per_second = rate(row.delivered, self.delivered);
+        row.acked_per_second = rate(row.acked, self.acked);
         // A backlog that shrinks without progress is being trimmed.
         let is_draining = row.backlog() > 0 && self.progress_at >= moment.samples.older;
         let shrinking = moment.per_second(self.backlog.older.saturating_sub(row.backlog()));
         let shrinking = shrinking.filter(|rate| is_draining && *rate > 0.0);
         row.done_in_ms = shrinking.map(|rate| (row.backlog() as f64 / rate * 1000.0) as u64);
     }
+}
 
-    pub fn close_minute(&mut self, moment: ScanTime) {
-        let backlog = self.row.backlog();
-        self.minutes_of_growth =
-            if backlog > self.backlog_last_minute { self.minutes_of_growth + 1 } else { 0 };
-        self.backlog_last_minute = backlog;
-        self.update_state(moment);
+/// The part of a row that needs no earlier scan.
+fn describe(shard: u32, stream: &StreamView<'_>, group: GroupView<'_>, now: u64) -> GroupRow {
+    let (undelivered, totals) = (group.undelivered(), group.totals());
+    GroupRow {
+        stream: Text(stream.key.name().clone()),
+        db: stream.key.database().get(),
+        shard,
+        group: Text(group.name.as_bytes().clone()),
+        undelivered: undelivered.map_or(0, |(_, count)| count),
+        pending: group.pending,
+        failed: group.failed,
+        lost: totals.as_ref().map(|totals| totals.missed),
+        delivered: totals.as_ref().map(|totals| totals.delivered),
+        acked: totals.as_ref().map(|totals| totals.acked),
+        last_delivered_id: Id(group.cursor),
+        oldest_undelivered_at: undelivered.and_then(|(first, _)| Id(first).time()),
+        oldest_pending_at: group.oldest_delivery().map(UnixMillis::get),
+        ack_wait_ms: group.policy().map(|policy| policy.ack_wait_ms),
+        is_paused: group.is_paused(UnixMillis::new(now)),
+        ..GroupRow::default()
     }
+}
+
+/// Whether a failed entry needs a person. MAXDELIVER turns such entries into letters, except those that would loop.
+fn is_failing(group: GroupView<'_>) -> bool {
+    let Some(max @ 1..) = group.policy().map(|policy| policy.max_deliver) else { return group.failed > 0 };
+    let (from, to) = (EntryId::MIN, EntryId::MAX);
+    let mut oldest = group.failed_between(&from, &to).take(FAILED_CHECKED_MAX);
+    oldest.any(|entry| entry.holder.is_none() && entry.deliveries.is_none_or(|count| count >= max))
 }

@@ -6,16 +6,17 @@ use rivermark_input::{duration, list};
 use rivermark_inspect::{Column, GroupColumn, GroupRow, GroupState, ListRequest};
 
 const FORMS: &str =
-    "write a condition in quotes, such as 'wait>10m', 'backlog>1000', 'failed>0' or 'state=stopped,losing'";
+    "write a condition in quotes, such as 'wait>10m', 'backlog>1000', 'lost>0' or 'state=stopped,losing'";
 
 type Metric = fn(&GroupRow) -> Option<u64>;
 
-const METRICS: [(GroupColumn, Metric); 5] = [
+const METRICS: [(GroupColumn, Metric); 6] = [
     (GroupColumn::Wait, |row| row.wait_ms),
     (GroupColumn::Backlog, |row| Some(row.backlog())),
     (GroupColumn::Undelivered, |row| Some(row.undelivered)),
     (GroupColumn::Pending, |row| Some(row.pending)),
     (GroupColumn::Failed, |row| Some(row.failed)),
+    (GroupColumn::Lost, |row| row.lost),
 ];
 
 #[derive(Clone, Debug)]
@@ -36,6 +37,11 @@ impl Condition {
             Test::AtLeast { metric, bound, .. } => metric(row).is_some_and(|metric| metric >= *bound),
             Test::InState(states) => states.contains(&row.state),
         }
+    }
+
+    /// Whether the condition is about a count that the cluster does not keep yet.
+    pub(crate) fn is_undecided_for(&self, row: &GroupRow) -> bool {
+        matches!(self.test, Test::AtLeast { column: GroupColumn::Lost, .. }) && row.lost.is_none()
     }
 
     /// Changes a request so that its response begins with the groups for which the condition holds.
@@ -101,6 +107,7 @@ mod tests {
             wait_ms: Some(5_400_000),
             undelivered: 1000,
             pending: 1,
+            lost: Some(1350),
             state,
             ..GroupRow::default()
         };
@@ -109,6 +116,8 @@ mod tests {
             ("Wait > 89 min", "wait>1.5h"),
             ("wait>5399", "wait>1d"),
             ("backlog>1,000", "undelivered>1000"),
+            ("lost>=1350", "lost>1350"),
+            ("state!=stuck", "state=stuck,failing"),
             ("pending>0", "failed>0"),
             ("state=losing, stopped", "state==ok"),
             ("state!=ok", "state!=ok,stopped"),
@@ -116,6 +125,13 @@ mod tests {
             let check = |text: &str| text.parse::<Condition>().expect(text).holds_for(&row);
             assert!(check(holds) && !check(does_not), "{holds}, {does_not}");
         }
+    }
+
+    #[test]
+    fn an_unknown_loss_is_not_taken_for_none() {
+        let condition: Condition = "lost>0".parse().unwrap();
+        let is_undecided = |lost| condition.is_undecided_for(&GroupRow { lost, ..GroupRow::default() });
+        assert!(is_undecided(None) && !is_undecided(Some(0)));
     }
 
     #[test]

@@ -101,6 +101,12 @@ impl Check {
                 let request = ListRequest { offset, limit: ROWS_CHECKED_AT_ONCE, ..self.groups.clone() };
                 let Listing { mut rows, gaps, .. } =
                     client.ask(&condition.worst_first(request).path()).await?;
+                if verdict != Verdict::Unknown && rows.iter().any(|row| condition.is_undecided_for(row)) {
+                    say_err!(
+                        "rivermark: lost entries are counted only once the cluster's upgrade is complete"
+                    );
+                    verdict = Verdict::Unknown;
+                }
                 rows.retain(|row| condition.holds_for(row));
                 if let Some(GroupRow { group, stream, .. }) = rows.iter().find(is_selected) {
                     say_err!("rivermark: group {group} of {stream} matches {}", condition.typed);

@@ -27,8 +27,18 @@ pub(crate) fn streams(listing: &Listing<StreamRow>) -> Table {
 }
 
 pub(crate) fn groups(listing: &Listing<GroupRow>) -> Table {
-    let header =
-        ["STREAM", "GROUP", "STATE", "UNDELIVERED", "PENDING", "FAILED", "WAIT", "CONSUMERS", "DONE IN"];
+    let header = [
+        "STREAM",
+        "GROUP",
+        "STATE",
+        "UNDELIVERED",
+        "PENDING",
+        "FAILED",
+        "LOST",
+        "WAIT",
+        "CONSUMERS",
+        "DONE IN",
+    ];
     let cells = |row: &GroupRow| {
         [
             stream_name(&row.stream, row.db),
@@ -37,6 +47,7 @@ pub(crate) fn groups(listing: &Listing<GroupRow>) -> Table {
             count(row.undelivered),
             count(row.pending),
             count(row.failed),
+            or_unknown(row.lost.map(count)),
             or_unknown(row.wait_ms.map(duration)),
             format!("{}/{}", row.consumers_alive, row.consumers),
             or_unknown(row.done_in_ms.map(duration)),

@@ -8,7 +8,8 @@ use rivermark_console::backend::Event;
 use crate::health::status::ClusterStatus;
 use crate::process::clock::unix_ms;
 
-const EVENTS_MAX: usize = 200;
+const EVENTS_MAX: usize = 1_000;
+const EVENT_AGE_MS_MAX: u64 = 7 * 24 * 60 * 60_000;
 
 #[derive(Default)]
 pub struct Events(Mutex<State>);
@@ -45,8 +46,17 @@ impl Events {
         }
     }
 
+    /// Adds the events from before the node's start, which are given oldest first.
+    pub fn restore(&self, events: Vec<Event>) {
+        let mut state = self.0.lock();
+        state.events.extend(events.into_iter().rev());
+        state.events.truncate(EVENTS_MAX);
+    }
+
+    /// Those of the last week, newest first.
     pub fn latest(&self) -> Vec<Event> {
-        self.0.lock().events.iter().cloned().collect()
+        let oldest = unix_ms().saturating_sub(EVENT_AGE_MS_MAX);
+        self.0.lock().events.iter().filter(|event| event.at >= oldest).cloned().collect()
     }
 
     pub fn seen_at(&self, node: u64) -> Option<u64> {

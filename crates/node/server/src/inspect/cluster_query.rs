@@ -1,6 +1,7 @@
 //! Queries the cluster on behalf of one user. Each shard's leader responds, or else its most current replica. A shard
 //! without any response leaves a gap in a list instead of failing it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,8 +10,8 @@ use futures_util::future::join_all;
 use rivermark_console::backend::NodeLogs;
 use rivermark_inspect::peek::{Detail, DetailRequest};
 use rivermark_inspect::{
-    Entries, EntriesRequest, Failure, Gap, GroupColumn, GroupRow, ListRequest, Listing, StreamColumn,
-    StreamRow, Text, select,
+    Entries, EntriesRequest, Failure, Gap, GroupColumn, GroupRow, ListRequest, Listing, Point, Series,
+    SeriesRequest, StreamColumn, StreamRow, Text, select,
 };
 use rivermark_types::limits::RANGE_BYTES_MAX;
 use rivermark_types::{NodeId, ShardId, Slot};
@@ -18,13 +19,17 @@ use rivermark_wire::peer::survey_client::SurveyClient;
 use rivermark_wire::peer::{Hello, SurveyRequest};
 use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
-use tonic::{Code, Status};
+use tonic::metadata::MetadataValue;
+use tonic::{Code, Request, Status};
 
-use super::responder::{Freshness, InspectRequest, Responder, ShardRequest, encode};
+use super::compatibility::{KNOWS_ALL_STATES, downgrade_filter, drop_estimates};
+use super::responder::{Freshness, InspectRequest, Responder, ShardRequest, encode, may_see_series};
 use crate::clients::access::Account;
 use crate::process::clock::unix_ms;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Other replicas have the same series, so a page does not wait long for one.
+const SERIES_TIMEOUT: Duration = Duration::from_secs(1);
 /// A change to a user reaches all nodes within a heartbeat or two.
 const ACL_PROPAGATION_DELAY: Duration = Duration::from_millis(250);
 
@@ -45,19 +50,48 @@ impl ClusterQuery {
     }
 
     pub async fn groups(&self, request: ListRequest<GroupColumn>) -> Result<Listing<GroupRow>, Failure> {
-        self.list(&request, ShardRequest::Groups(request.clone())).await
+        let mut listing = self.list(&request, ShardRequest::Groups(request.clone())).await?;
+        drop_estimates(&mut listing.rows);
+        Ok(listing)
     }
 
     pub async fn detail(&self, request: DetailRequest) -> Result<Detail, Failure> {
         let ShardResponse { result, leader, gap } =
             self.ask_shard(self.shard_of(&request.stream)?, ShardRequest::Detail(request)).await;
-        Ok(Detail { leader, gaps: Vec::from_iter(gap), ..result? })
+        let mut detail = Detail { leader, gaps: Vec::from_iter(gap), ..result? };
+        drop_estimates(&mut detail.groups);
+        Ok(detail)
     }
 
     pub async fn entries(&self, request: EntriesRequest) -> Result<Entries, Failure> {
         let ShardResponse { result, gap, .. } =
             self.ask_shard(self.shard_of(&request.stream)?, ShardRequest::Entries(request)).await;
         Ok(Entries { gaps: Vec::from_iter(gap), ..result? })
+    }
+
+    /// Asks all replicas, since each has a gap for the time that it was down.
+    pub async fn series(&self, request: SeriesRequest) -> Result<Series, Failure> {
+        if !may_see_series(&self.account, &request) {
+            let keys = if request.stream.is_some() { "the stream" } else { "all keys" };
+            let message = format!("this requires permission to run XINFO STREAM and XINFO GROUPS on {keys}");
+            return Err(Failure::Forbidden(message));
+        }
+        let topology = self.responder.cluster.topology();
+        let shards: Vec<ShardId> = match &request.stream {
+            Some(stream) => vec![self.shard_of(stream)?],
+            None => topology.stream_shards().map(|shard| shard.id).collect(),
+        };
+        let nodes: BTreeSet<NodeId> =
+            shards.iter().flat_map(|shard| topology.replicas(*shard)).copied().collect();
+        let (range, question) = (request.range, &InspectRequest::Series(request));
+        let answers = nodes.into_iter().map(|node| timeout(SERIES_TIMEOUT, self.ask(node, question)));
+        let answers: Vec<Vec<(u32, Vec<Point>)>> =
+            join_all(answers).await.into_iter().flatten().flatten().collect();
+        let points_of = |shard: &ShardId| {
+            let replicas = answers.iter().flatten().filter(|(id, _)| *id == shard.get());
+            replicas.flat_map(|(_, points)| points).copied().collect()
+        };
+        Ok(Series::merge(range, shards.iter().map(points_of), unix_ms()))
     }
 
     pub async fn logs(&self) -> Vec<(u64, Option<NodeLogs>)> {
@@ -134,6 +168,11 @@ impl ClusterQuery {
             sleep(ACL_PROPAGATION_DELAY).await;
             answer = self.call(node, question).await;
         }
+        if answer.as_ref().is_err_and(|status| status.code() == Code::Unimplemented)
+            && let Some(question) = downgrade_request(question)
+        {
+            answer = self.call(node, &question).await;
+        }
         let other_release = || format!("node {node} runs a different release");
         let answer = answer.map_err(|status| match status.code() {
             Code::Unimplemented => other_release(),
@@ -150,12 +189,13 @@ impl ClusterQuery {
         }
         let no_response = || Status::unavailable("no answer");
         let cluster_id = cluster.topology().cluster_id().iter().flat_map(|id| id.to_be_bytes()).collect();
-        let request = SurveyRequest {
+        let mut request = Request::new(SurveyRequest {
             hello: Some(Hello { from_node: cluster.id().get(), to_node: node.get(), cluster_id }),
             user: self.account.name().clone(),
             user_revision: self.account.revision(),
             question: encode(question),
-        };
+        });
+        request.metadata_mut().insert(KNOWS_ALL_STATES, MetadataValue::from_static("1"));
         let channel = cluster.raft.peers().channel(node).ok_or_else(no_response)?;
         let mut client = SurveyClient::new(channel).max_decoding_message_size(RANGE_BYTES_MAX);
         let mut up = cluster.raft.peers_up();
@@ -166,4 +206,16 @@ impl ClusterQuery {
             _ = up.wait_for(|up| !up.contains(&node)) => Err(no_response()),
         }
     }
+}
+
+/// The same request for a node of an earlier release; `None` if there is none.
+fn downgrade_request(request: &InspectRequest) -> Option<InspectRequest> {
+    let mut request = request.clone();
+    let InspectRequest::Shard(_, topic) = &mut request else { return None };
+    let states = match &mut **topic {
+        ShardRequest::Streams(list) => &mut list.states,
+        ShardRequest::Groups(list) => &mut list.states,
+        _ => return None,
+    };
+    downgrade_filter(states).then_some(request)
 }

@@ -4,10 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rivermark_commands::{Blobs, CachedOnly, MissingBlob, StateMachine};
-use rivermark_inspect::peek::{DetailRequest, Peek};
+use rivermark_inspect::peek::{Detail, DetailRequest, Peek};
+use rivermark_inspect::select::Selection;
 use rivermark_inspect::{
-    EntriesRequest, Failure, GroupColumn, ListRequest, StreamColumn, Table, Text, Visibility, select,
+    EntriesRequest, Failure, GroupColumn, GroupRow, ListRequest, Point, Recording, SeriesRequest,
+    StreamColumn, StreamRow, Table, Text, Visibility, select,
 };
 use rivermark_protocol::commands::table;
 use rivermark_raft::{RaftRole, ReadColdError, Replica, ReplicaError};
@@ -20,11 +23,13 @@ use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
+use super::compatibility::{KNOWS_ALL_STATES, downgrade_response};
 use super::logs;
 use super::misses::with_misses;
-use super::scanner::StatsScanner;
+use super::scanner::{ShardPast, StatsScanner};
 use crate::clients::access::{Access, Account};
 use crate::cluster::handle::{ClusterHandle, position};
+use crate::process::clock::unix_ms;
 use crate::telemetry::Telemetry;
 
 /// A leader that cannot confirm its leadership in this time responds like any other replica.
@@ -35,6 +40,8 @@ const LONG_SCAN_TIMEOUT: Duration = Duration::from_millis(80);
 pub(super) enum InspectRequest {
     Shard(u32, Box<ShardRequest>),
     Logs,
+    /// The response has the points of each shard that the node has recorded.
+    Series(SeriesRequest),
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -63,6 +70,9 @@ pub struct Responder {
 
 impl Responder {
     pub(super) async fn answer(&self, account: &Account, question: &InspectRequest) -> Result<Bytes, Status> {
+        if let InspectRequest::Series(request) = question {
+            return Ok(encode(&self.series(account, request)));
+        }
         let InspectRequest::Shard(shard, topic) = question else {
             return Ok(encode(&logs::visible_to(account, &self.telemetry, &self.access)));
         };
@@ -85,7 +95,15 @@ impl Responder {
         let may = |visibility: Visibility, db: u8, name: &[u8]| {
             DatabaseIndex::new(db).is_some_and(|db| keys[visibility as usize].contains(db, name))
         };
-        Ok(ReplicaReader { replica: &replica, table, freshness, may: &may }.answer((**topic).clone()).await)
+        let past = &self.scanner.past_of(shard);
+        Ok(ReplicaReader { replica: &replica, table, past, freshness, may: &may }
+            .answer((**topic).clone())
+            .await)
+    }
+
+    fn series(&self, account: &Account, request: &SeriesRequest) -> Vec<(u32, Vec<Point>)> {
+        let pasts = self.scanner.pasts().into_iter().filter(|_| may_see_series(account, request));
+        pasts.map(|(shard, past)| (shard.get(), past.lock().recording.points(request, unix_ms()))).collect()
     }
 
     async fn freshness(&self, replica: &Replica) -> Result<Freshness, Status> {
@@ -109,6 +127,43 @@ impl Responder {
     }
 }
 
+/// The series of a stream has sums over its groups, and that of the cluster has sums over all streams.
+pub(super) fn may_see_series(account: &Account, request: &SeriesRequest) -> bool {
+    let may = |visibility: Visibility| {
+        let command = table::find_full(visibility.command().as_bytes()).expect("a known command");
+        let keys = account.permissions().keys_for(command);
+        match &request.stream {
+            Some(stream) => DatabaseIndex::new(request.db).is_some_and(|db| keys.contains(db, &stream.0)),
+            None => keys.is_all(),
+        }
+    };
+    may(Visibility::Groups) && may(Visibility::Stream)
+}
+
+/// A response whose rows have a `history`.
+trait WithHistory {
+    fn add_history(&mut self, recording: &Recording, now: u64);
+}
+
+impl WithHistory for Selection<StreamRow> {
+    fn add_history(&mut self, recording: &Recording, now: u64) {
+        self.rows_mut().for_each(|row| recording.add_stream_history(row, now));
+    }
+}
+
+impl WithHistory for Selection<GroupRow> {
+    fn add_history(&mut self, recording: &Recording, now: u64) {
+        self.rows_mut().for_each(|row| recording.add_group_history(row, now));
+    }
+}
+
+impl WithHistory for Detail {
+    fn add_history(&mut self, recording: &Recording, now: u64) {
+        recording.add_stream_history(&mut self.row, now);
+        self.groups.iter_mut().for_each(|row| recording.add_group_history(row, now));
+    }
+}
+
 /// What a view of a stream does about entries that cannot be read.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum OnDamage {
@@ -120,6 +175,7 @@ enum OnDamage {
 struct ReplicaReader<'a> {
     replica: &'a Replica,
     table: &'a Arc<Table>,
+    past: &'a Mutex<ShardPast>,
     freshness: Freshness,
     may: &'a (dyn Fn(Visibility, u8, &[u8]) -> bool + Sync),
 }
@@ -127,7 +183,7 @@ struct ReplicaReader<'a> {
 impl ReplicaReader<'_> {
     async fn answer(&self, topic: ShardRequest) -> Bytes {
         match topic {
-            ShardRequest::Streams(request) => self.encode(match request.stream.clone() {
+            ShardRequest::Streams(request) => self.encode_rows(match request.stream.clone() {
                 Some(stream) => {
                     self.peek(stream.clone(), request.db.unwrap_or(0), OnDamage::Estimate, move |peek| {
                         peek.stream(&stream, &request)
@@ -136,7 +192,7 @@ impl ReplicaReader<'_> {
                 }
                 None => Ok(select::streams(self.table, &request, self.may)),
             }),
-            ShardRequest::Groups(request) => self.encode(match request.stream.clone() {
+            ShardRequest::Groups(request) => self.encode_rows(match request.stream.clone() {
                 Some(stream) => {
                     self.peek(stream.clone(), request.db.unwrap_or(0), OnDamage::Estimate, move |peek| {
                         peek.groups(&stream, &request)
@@ -148,7 +204,7 @@ impl ReplicaReader<'_> {
             ShardRequest::Detail(request) => {
                 // The count above a cut is shown before entries are deleted.
                 let on_damage = if request.cut.is_some() { OnDamage::Fail } else { OnDamage::Estimate };
-                self.encode(
+                self.encode_rows(
                     self.peek(request.stream.clone(), request.db, on_damage, move |peek| {
                         peek.detail(&request)
                     })
@@ -211,6 +267,13 @@ impl ReplicaReader<'_> {
         Err(Failure::Unavailable(reason))
     }
 
+    fn encode_rows(&self, mut answer: Result<impl Serialize + WithHistory, Failure>) -> Bytes {
+        if let Ok(rows) = &mut answer {
+            rows.add_history(&self.past.lock().recording, unix_ms());
+        }
+        self.encode(answer)
+    }
+
     fn encode(&self, answer: Result<impl Serialize, Failure>) -> Bytes {
         encode(&(self.freshness, answer))
     }
@@ -223,6 +286,7 @@ pub(super) fn encode(message: &impl Serialize) -> Bytes {
 #[tonic::async_trait]
 impl Survey for Responder {
     async fn ask(&self, request: Request<SurveyRequest>) -> Result<Response<SurveyResponse>, Status> {
+        let is_current_release = request.metadata().contains_key(KNOWS_ALL_STATES);
         let SurveyRequest { hello, user, user_revision, question } = request.into_inner();
         check_hello(&hello.unwrap_or_default(), self.cluster.id(), self.cluster.topology().cluster_id())
             .map_err(|_| Status::failed_precondition("is not the node that responds at its address"))?;
@@ -231,6 +295,8 @@ impl Survey for Responder {
         let account = account.ok_or_else(|| Status::aborted("has a different version of this user's ACL"))?;
         let question =
             serde_json::from_slice(&question).map_err(|error| Status::unimplemented(error.to_string()))?;
-        Ok(Response::new(SurveyResponse { answer: self.answer(account, &question).await? }))
+        let answer = self.answer(account, &question).await?;
+        let answer = if is_current_release { answer } else { downgrade_response(&answer) };
+        Ok(Response::new(SurveyResponse { answer }))
     }
 }

@@ -1,6 +1,6 @@
-//! Scans this node's replicas for stream statistics: once a minute, and on demand.
+//! Scans this node's replicas for stream statistics: at least once a minute, and on demand.
 //!
-//! Followers scan too, so that rates and histories survive a leader change. After a scan there is a cooldown that grows
+//! Followers scan too, so that rates, trends and series survive a leader change. After a scan there is a cooldown that grows
 //! with the number of rows, which bounds the CPU share of scans however many requests arrive.
 
 use std::collections::BTreeMap;
@@ -8,16 +8,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use rivermark_commands::{BlobResult, Blobs, MissingBlob};
-use rivermark_inspect::{StatsScan, Table};
-use rivermark_raft::{PinnedBlobs, Replica};
+use rivermark_inspect::{Checkpoint, Recording, StatsScan, Table};
+use rivermark_raft::{PinnedBlobs, Replica, ReplicaStatus};
 use rivermark_types::{BlobRef, ShardId};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::misses::with_misses;
-use crate::cluster::handle::ClusterHandle;
+use crate::cluster::handle::{ClusterHandle, position};
+use crate::health::readiness::replica_not_ready_reason;
 
 const MINUTE: Duration = Duration::from_secs(60);
 /// About 200 times as long as reading a stream takes, which is mostly waiting for memory.
@@ -31,6 +33,8 @@ const FETCHED_BYTES_MAX: usize = 32 << 20;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(1);
 /// One for the sections, and one for the blocks that they list.
 const RESCANS_MAX: usize = 2;
+/// How many streams of a node have a series, and how many groups. Its shards get equal shares.
+const SERIES_MAX: usize = 1_200;
 
 pub type Tables = Arc<BTreeMap<ShardId, Arc<Table>>>;
 
@@ -38,6 +42,26 @@ pub struct StatsScanner {
     cluster: Arc<ClusterHandle>,
     latest: watch::Sender<ScanResult>,
     wanted: Notify,
+    pasts: Mutex<BTreeMap<ShardId, Arc<Mutex<ShardPast>>>>,
+}
+
+/// What the scans of a replica leave behind, besides the latest table.
+pub struct ShardPast {
+    pub recording: Recording,
+    /// The trends from before the node's start, until the replica has caught up.
+    pub saved: Option<Checkpoint>,
+    /// The end of the log at the previous scan, and how much of it was applied.
+    last_log: Option<u64>,
+    applied: u64,
+    /// Whether the replica had caught up then.
+    was_current: bool,
+}
+
+impl Default for ShardPast {
+    fn default() -> Self {
+        let (recording, saved) = (Recording::default(), Some(Checkpoint::default()));
+        Self { recording, saved, last_log: None, applied: 0, was_current: false }
+    }
 }
 
 #[derive(Clone, Default)]
@@ -55,7 +79,52 @@ impl ScanResult {
 
 impl StatsScanner {
     pub fn new(cluster: Arc<ClusterHandle>) -> Self {
-        Self { cluster, latest: watch::Sender::default(), wanted: Notify::new() }
+        Self { cluster, latest: watch::Sender::default(), wanted: Notify::new(), pasts: Mutex::default() }
+    }
+
+    /// Continues from what an earlier process has saved.
+    pub fn restore(&self, pasts: BTreeMap<ShardId, ShardPast>) {
+        self.pasts.lock().extend(pasts.into_iter().map(|(shard, past)| (shard, Arc::new(Mutex::new(past)))));
+    }
+
+    pub fn pasts(&self) -> BTreeMap<ShardId, Arc<Mutex<ShardPast>>> {
+        self.pasts.lock().clone()
+    }
+
+    pub fn past_of(&self, shard: ShardId) -> Arc<Mutex<ShardPast>> {
+        Arc::clone(self.pasts.lock().entry(shard).or_default())
+    }
+
+    /// Whether a replica has not been scanned since it caught up.
+    pub fn is_starting(&self) -> bool {
+        let shards = self.hosted_shards();
+        !self.cluster.raft.has_caught_up()
+            || shards.iter().any(|shard| self.past_of(*shard).lock().saved.is_some())
+    }
+
+    /// An idle node needs no more than its scan each minute.
+    pub async fn refresh_if_changed(&self) {
+        let has_changed = |shard: &ShardId| {
+            let status = self.cluster.raft.replica(*shard).map(|replica| replica.status());
+            status.filter(is_ready).is_some_and(|status| {
+                let past = self.past_of(*shard);
+                let past = past.lock();
+                position(status.applied) != past.applied || !past.was_current
+            })
+        };
+        if self.hosted_shards().iter().any(has_changed) {
+            self.refresh(SHORT_SCAN_TIMEOUT).await;
+        }
+    }
+
+    /// A replica that is being moved away still counts.
+    fn hosted_shards(&self) -> Vec<ShardId> {
+        let topology = self.cluster.topology();
+        let is_hosted = |shard: &ShardId| {
+            topology.replicas(*shard).contains(&self.cluster.id())
+                || self.cluster.raft.replica(*shard).is_some()
+        };
+        topology.stream_shards().map(|shard| shard.id).filter(is_hosted).collect()
     }
 
     /// The result of the latest scan of each replica on this node.
@@ -78,28 +147,30 @@ impl StatsScanner {
         let mut minutes = interval_at(Instant::now() + MINUTE, MINUTE);
         minutes.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            let closes_minute = tokio::select! {
+            let is_due = tokio::select! {
                 biased;
                 () = stopping.cancelled() => return,
                 _ = minutes.tick() => true,
                 () = self.wanted.notified() => false,
             };
-            if closes_minute || !self.latest.borrow().is_fresh_at(Instant::now()) {
-                self.latest.send_replace(self.scan(closes_minute).await);
+            if is_due || !self.latest.borrow().is_fresh_at(Instant::now()) {
+                self.latest.send_replace(self.scan().await);
             }
         }
     }
 
-    async fn scan(&self, closes_minute: bool) -> ScanResult {
+    async fn scan(&self) -> ScanResult {
         let (began, mut tables, mut weight) = (Instant::now(), BTreeMap::new(), 0);
-        let shards: Vec<ShardId> = self.cluster.topology().stream_shards().map(|shard| shard.id).collect();
+        let shards = self.hosted_shards();
+        if self.cluster.raft.has_caught_up() {
+            self.pasts.lock().retain(|shard, _| shards.contains(shard));
+        }
+        let series_max = SERIES_MAX.div_ceil(shards.len().max(1));
         for shard in shards {
             let Some(replica) = self.cluster.raft.replica(shard) else { continue };
             let before = self.tables().get(&shard).cloned();
-            let (mut table, scans) = scan_replica(&replica, before.as_deref()).await;
-            if closes_minute {
-                table.close_minute();
-            }
+            let (table, scans) =
+                scan_and_record(&replica, before.as_deref(), &self.past_of(shard), series_max).await;
             weight += scans * table.weight();
             let table = Arc::new(table);
             // Replacing the old table at once keeps only one shard's rows in memory twice.
@@ -116,12 +187,43 @@ impl StatsScanner {
     }
 }
 
+fn is_ready(status: &ReplicaStatus) -> bool {
+    status.leader.is_some() && replica_not_ready_reason(status.shard, Some(status)).is_none()
+}
+
+/// A replica that replays its log or catches up would show the traffic of hours as a burst, so that is not recorded.
+async fn scan_and_record(
+    replica: &Replica,
+    before: Option<&Table>,
+    past: &Mutex<ShardPast>,
+    series_max: usize,
+) -> (Table, usize) {
+    let (status, saved) = (replica.status(), past.lock().saved.clone());
+    let (table, scans) = scan_replica(replica, before, saved.as_ref()).await;
+    let (mut past, applied, last_log) = (past.lock(), position(status.applied), position(status.last_log));
+    let is_current =
+        is_ready(&status) && (past.was_current || applied >= past.last_log.unwrap_or(last_log).min(last_log));
+    if is_current && past.was_current {
+        past.recording.record(&table, series_max);
+    }
+    if is_current {
+        past.saved = None;
+    }
+    (past.last_log, past.applied, past.was_current) = (Some(last_log), applied, is_current);
+    (table, scans)
+}
+
 /// Never reads the disk under the machine's lock: it fetches what a scan has missed, and scans again. Also returns the number
 /// of scans.
-async fn scan_replica(replica: &Replica, before: Option<&Table>) -> (Table, usize) {
+async fn scan_replica(
+    replica: &Replica,
+    before: Option<&Table>,
+    saved: Option<&Checkpoint>,
+) -> (Table, usize) {
     let (mut fetched, mut scans) = (BTreeMap::new(), 0);
     loop {
-        let (mut scan, mut missed) = (StatsScan::begin(replica.shard(), before, replica.now()), Vec::new());
+        let mut scan = StatsScan::begin(replica.shard(), before, replica.now()).resuming(saved);
+        let mut missed = Vec::new();
         loop {
             let ((has_more, misses), pinned) = replica.with_pinned(|machine| {
                 with_misses(&InMemory { fetched: &fetched, cache: replica.blobs() }, |blobs| {

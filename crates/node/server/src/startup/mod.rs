@@ -7,3 +7,4 @@ pub mod running;
 pub(crate) mod sampling;
 pub(crate) mod shutdown;
 pub mod start;
+pub(crate) mod trends;

@@ -55,7 +55,7 @@ pub struct Platform {
     pub scrub: ScrubOptions,
     /// The shortest time between two comparisons of replicas by a leader. Zero means never.
     pub compare_every: Duration,
-    /// Makes starts faster. Needs threads.
+    /// Makes starts faster, and keeps charts and events. Needs threads.
     pub cache: Option<Arc<Cache>>,
 }
 
@@ -130,7 +130,7 @@ pub fn dialer(
     }
 }
 
-/// A node starts without the cache, only more slowly.
+/// A node starts without the cache, only more slowly and without past charts.
 fn open_cache(config: &Config) -> Option<Arc<Cache>> {
     // The cache's database panics on some kinds of damage. In that case the cache is deleted.
     let _guard = ReexecOnPanic::begin();

@@ -19,8 +19,10 @@ use crate::clients::access::retire_connections_of_deleted_users;
 use crate::cluster::{outbox, settings};
 use crate::connection::listener::{accept, accept_tls};
 use crate::http::{self, console};
+use crate::inspect::Archive;
 use crate::node::memory_limit::history_memory;
 use crate::node::{Node, upgrade};
+use crate::process::clock::unix_ms;
 use crate::process::data_lock::DataLock;
 use crate::process::socket::listen;
 use crate::security::secret::ClusterSecret;
@@ -31,6 +33,7 @@ use crate::startup::rpc::{self, PeerPort};
 use crate::startup::running::Running;
 use crate::startup::sampling::{Sampler, sample_cpu, sample_pressure};
 use crate::startup::shutdown::{self, StopReason};
+use crate::startup::trends;
 
 /// Starts a node on this machine.
 ///
@@ -61,7 +64,13 @@ pub async fn start(config: Config) -> anyhow::Result<Running> {
     }
     let platform = Platform::for_host(&config, certificates.as_ref(), secret);
     let dialer = Arc::clone(&platform.dialer);
+    let (archive, archived) = platform.cache.clone().map(|cache| Archive::open(cache, unix_ms())).unzip();
     let running = start_on(platform, listeners, certificates, config).await?;
+    if let Some(archived) = archived {
+        running.node.scanner.restore(archived.shards);
+        running.node.health_monitor.events.restore(archived.events);
+    }
+    running.services.spawn(trends::follow(Arc::clone(&running.node), archive));
     if let Some(listener) = external {
         running.services.spawn(accept(Arc::clone(&running.node), listener, running.connections.clone()));
     }

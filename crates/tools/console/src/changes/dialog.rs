@@ -3,7 +3,7 @@
 use rivermark_inspect::{Failure, Id, Parameters, Text};
 
 use super::plan::{Confirmation, Offer, Plan, Work, words};
-use super::{add, cluster, cut, pending, shell};
+use super::{add, cluster, consumer, cut, pending, shell};
 use crate::backend::{Operation, Reply};
 use crate::html::{Banner, Block, Form, Input, Line, Page, Section, Span, Tone, counted, spans};
 use crate::visit::{Action, Target, Visit};
@@ -22,6 +22,7 @@ impl<'a> Dialog<'a> {
         let plan = match action {
             Action::Add => add::plan(visit, form).await,
             Action::Move | Action::Trim => cut::plan(action, visit).await,
+            Action::ClaimAll | Action::RemoveConsumer => consumer::plan(action, visit, form).await,
             Action::Lead | Action::Drain => cluster::plan(action, visit).await,
             Action::SendAgain | Action::Release | Action::Reassign | Action::Acknowledge => {
                 pending::plan(action, visit, form).await
@@ -54,6 +55,7 @@ impl<'a> Dialog<'a> {
         }?;
         let mut run = CommandRunner { visit, lines: Vec::new() };
         let result = match offer.work.as_ref().map_err(String::clone)? {
+            Work::Claim(claim) => claim.run(visit, &mut run.lines).await?,
             Work::Command(target, command) => {
                 Banner::new(Tone::Good, self.result(target, run.command(target, command).await?))
             }
@@ -89,6 +91,7 @@ impl<'a> Dialog<'a> {
             Action::Release => format!("Released {entries}."),
             Action::Reassign => format!("Handed {entries} over."),
             Action::Acknowledge => format!("Acknowledged {entries}."),
+            Action::RemoveConsumer => format!("Removed the consumer, which held {entries}."),
             Action::Trim => format!("Trimmed {entries}."),
             _ => "Moved the group.".to_owned(),
         }]

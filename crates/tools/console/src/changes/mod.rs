@@ -5,6 +5,7 @@ pub(crate) mod dialog;
 
 mod add;
 mod cluster;
+mod consumer;
 mod cut;
 mod pending;
 mod plan;

@@ -33,8 +33,16 @@ pub enum Confirmation {
 
 pub enum Work {
     Command(Target, Vec<Text>),
+    Claim(Claim),
     SendAgain(Target, Vec<Id>),
     Operation(Operation),
+}
+
+/// Moves all pending entries from one consumer to another.
+pub struct Claim {
+    pub target: Target,
+    pub from: Text,
+    pub to: Text,
 }
 
 impl Work {

@@ -6,7 +6,7 @@ mod grid;
 mod page;
 mod span;
 
-pub use chart::Chart;
+pub use chart::{Chart, Metric, Sparkline};
 pub use form::{Form, Input};
 pub use grid::{Feed, Grid, Heading, Row};
 pub use page::{Banner, Block, Frame, Page, Section, Tile};

@@ -49,8 +49,8 @@ pub enum Block {
     /// Links to further rows.
     Footer(Line),
     Code(String),
-    /// With a caption that describes it in words.
-    Chart(Chart, String),
+    /// Side by side, where there is space.
+    Charts(Vec<Chart>),
     Grid(Grid),
     /// A table that opens when its label is clicked.
     Folded(String, Grid),
@@ -122,8 +122,6 @@ impl Block {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-
     #[test]
     fn no_template_turns_escaping_off() {
         for file in
@@ -136,11 +134,5 @@ mod tests {
                 .find(|word| matches!(*word, "safe" | "escape" | "e"));
             assert_eq!((filter, path.extension()), (None, Some("html".as_ref())), "{}", path.display());
         }
-    }
-
-    #[test]
-    fn a_chart_runs_from_the_first_minute_to_now() {
-        assert!(Chart::of(&[], 5.0).is_none() && Chart::of(&[0.0], 0.0).is_none());
-        assert!(Chart::of(&[0.0, 8.0], 2.0).expect("a chart").to_string().contains(" 0,100 50,0 100,75 "));
     }
 }

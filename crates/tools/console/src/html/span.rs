@@ -5,7 +5,7 @@ use askama::filters::HtmlSafe;
 use rivermark_inspect::{GroupState, Text};
 use rivermark_output::human;
 
-use super::chart::Chart;
+use super::chart::Sparkline;
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -23,7 +23,7 @@ impl Tone {
         match state {
             GroupState::Abandoned => Self::Plain,
             GroupState::Ok => Self::Good,
-            GroupState::Behind => Self::Warn,
+            GroupState::Behind | GroupState::Failing | GroupState::Stuck => Self::Warn,
             GroupState::Stopped | GroupState::Losing => Self::Bad,
         }
     }
@@ -54,7 +54,7 @@ pub enum Span {
     Field(String, String),
     /// Selects the entry with this id.
     Checkbox(String),
-    Sparkline(Chart),
+    Sparkline(Sparkline),
     /// A percentage, shown beside the number that it illustrates.
     Bar(u64),
 }

@@ -6,7 +6,7 @@ use futures_util::join;
 use rivermark_inspect::{Failure, GroupColumn, GroupState, ListRequest, Parameters, Totals};
 use rivermark_output::human;
 
-use super::{lists, tables, verdict};
+use super::{charts, lists, problems, tables, verdict};
 use crate::backend::{Backend, Cluster, Node, Shard};
 use crate::html::{
     Banner, Block, Grid, Heading, Line, Page, Row, Section, Span, Tile, Tone, counted, sentence, spans,
@@ -14,12 +14,16 @@ use crate::html::{
 use crate::visit::{Action, Target, Visit};
 
 const ROWS: usize = 5;
+const PROBLEM_GROUPS_SHOWN: usize = 10;
+/// Unless the parameter `events` asks for all.
+const EVENTS_SHOWN: usize = 50;
 /// With more nodes, a column for each would not fit.
 const NODE_COLUMNS_MAX: usize = 6;
 
 pub async fn page(backend: &dyn Backend, visit: Result<Visit<'_>, Failure>) -> Page {
     let may_operate = visit.as_ref().is_ok_and(|visit| !visit.is_read_only && visit.user.is_unrestricted());
     let is_unlocked = visit.as_ref().is_ok_and(|visit| visit.is_unlocked);
+    let shows_all_events = visit.as_ref().is_ok_and(|visit| visit.query.text("events").is_some());
     let mut page = Page::live("Cluster", "./");
     let (cluster, losses) = join!(backend.cluster(), async { add_streams(&mut page, &visit?).await });
     let (now, may_operate) = (backend.now(), may_operate && cluster.health != "down");
@@ -47,17 +51,21 @@ pub async fn page(backend: &dyn Backend, visit: Result<Visit<'_>, Failure>) -> P
     page.sections.extend(storage(&cluster));
     page.sections.extend([
         shards(&cluster, may_operate && is_unlocked),
-        recent_events(events.chain(losses.unwrap_or_default()).collect(), now),
+        recent_events(events.chain(losses.unwrap_or_default()).collect(), shows_all_events, now),
     ]);
     page
 }
 
 /// Returns the latest losses of entries, as events.
 async fn add_streams(page: &mut Page, visit: &Visit<'_>) -> Result<Vec<(u64, Line)>, Failure> {
-    let top_groups = |sort| visit.user.groups(ListRequest { sort, limit: ROWS, ..ListRequest::default() });
+    let top_groups = |sort, limit| visit.user.groups(ListRequest { sort, limit, ..ListRequest::default() });
     let top_streams = visit.user.streams(ListRequest { limit: ROWS, ..ListRequest::default() });
-    let (streams, groups, groups_with_losses) =
-        join!(top_streams, top_groups(GroupColumn::State), top_groups(GroupColumn::LastLost));
+    let (streams, groups, groups_with_losses, charts) = join!(
+        top_streams,
+        top_groups(GroupColumn::State, PROBLEM_GROUPS_SHOWN),
+        top_groups(GroupColumn::LastLost, ROWS),
+        charts::section(visit, None)
+    );
     let (streams, mut groups) = (streams?, groups?);
     page.banners.extend(
         verdict::of_gaps(&streams.gaps, visit.now).or_else(|| verdict::of_groups(&groups.totals, visit.now)),
@@ -69,19 +77,23 @@ async fn add_streams(page: &mut Page, visit: &Visit<'_>) -> Result<Vec<(u64, Lin
     page.tiles = tiles(&streams.totals, &groups.totals);
     groups.rows.retain(|row| row.state > GroupState::Ok);
     if !groups.rows.is_empty() {
-        let section =
-            Section::new("Groups that need attention", [Block::Grid(tables::groups(visit, &groups.rows))]);
+        let section = Section::new(
+            "Groups that need attention",
+            [Block::Grid(problems::table(visit, &groups.rows, &groups.gaps))],
+        );
         page.sections.push(section.aside(spans![Span::link("All groups", "groups")]));
     }
+    page.sections.extend(charts?);
     let busiest = Section::new("Busiest streams", [Block::Grid(tables::streams(&streams.rows, visit.now))]);
     page.sections.push(busiest.aside(spans![Span::link("All streams", "streams")]));
     let losses = groups_with_losses?.rows.into_iter().filter_map(|row| {
-        let (target, lost) = (Target::of(&row), counted(row.lost, "entry", "entries"));
+        let (target, lost) = (Target::of(&row), counted(row.lost?, "entry", "entries"));
         Some((
             row.last_lost_at?,
             spans![
-                format!("Trimming removed {lost} of {} that were unread by ", target.stream_label()),
-                target.link()
+                "Group ",
+                target.link(),
+                format!(" of {} has lost {lost} in total.", target.stream_label())
             ],
         ))
     });
@@ -184,16 +196,21 @@ fn replica(shard: &Shard, node: u64, may_operate: bool) -> Line {
     line
 }
 
-fn recent_events(mut events: Vec<(u64, Line)>, now: u64) -> Section {
+fn recent_events(mut events: Vec<(u64, Line)>, shows_all: bool, now: u64) -> Section {
     events.sort_by_key(|(at, _)| Reverse(*at));
+    let all = (!shows_all && events.len() > EVENTS_SHOWN).then(|| {
+        let label = format!("Show all {}", events.len());
+        events.truncate(EVENTS_SHOWN);
+        Span::Link(label, "./?events=all".to_owned())
+    });
     let grid = |events: &[(u64, Line)]| {
         let rows = events.iter().map(|(at, what)| Row::new(at, [spans![Span::time(*at, now)], what.clone()]));
         Grid::new([Heading::text("Time"), Heading::wide("Event")], rows)
     };
     let (latest, earlier) = events.split_at(events.len().min(ROWS));
-    let mut blocks = vec![Block::grid_or(grid(latest), "Nothing has happened since this node started.")];
+    let mut blocks = vec![Block::grid_or(grid(latest), "This node has seen no events in the last week.")];
     blocks.extend(
         (!earlier.is_empty()).then(|| Block::Folded(format!("{} earlier", earlier.len()), grid(earlier))),
     );
-    Section::new("Recent events", blocks)
+    Section::new("Recent events", blocks).aside(Line(Vec::from_iter(all)))
 }

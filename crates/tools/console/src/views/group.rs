@@ -2,13 +2,13 @@
 
 use futures_util::future::join_all;
 use rivermark_inspect::{
-    ConsumerRow, Entries, EntriesRequest, Failure, GroupColumn, GroupRow, ListRequest, link,
+    ConsumerRow, Entries, EntriesRequest, Failure, Gap, GroupColumn, GroupRow, GroupState, ListRequest, link,
 };
 use rivermark_output::human;
 
-use super::{tables, verdict};
+use super::{charts, problems, tables, verdict};
 use crate::html::{
-    Banner, Block, Chart, Form, Grid, Heading, Page, Row, Section, Span, Tile, Tone, counted, name, sentence,
+    Banner, Block, Form, Grid, Heading, Line, Page, Row, Section, Span, Tile, Tone, counted, name, sentence,
     spans,
 };
 use crate::visit::{Action, Target, Visit};
@@ -34,23 +34,16 @@ pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
             .map(|action| action.button(target.parameters())),
     );
     page.banners.extend(verdict::of_gaps(&listing.gaps, visit.now));
-    page.banners.push(verdict::of_group(row, visit.now));
-    page.tiles = vec![
-        Tile::new("Undelivered", row.undelivered, spans!["not read yet"]),
-        Tile::new("Pending", row.pending, spans!["read, not acknowledged"]),
-        Tile::new("Failed", row.failed, spans!["delivered 5 times or more"]),
-        Tile::new("Longest wait", row.wait_ms.map(human::duration), spans!["of any of these"]),
-    ];
-    if let Some(chart) = Chart::of(&row.history, row.backlog() as f64) {
-        let caption = format!(
-            "The backlog peaked at {}, and is {} now.",
-            human::count(chart.peak as u64),
-            human::count(row.backlog())
-        );
-        page.sections.push(Section::new("", [Block::Chart(chart, caption)]));
+    let problems = problems::of(row, visit.now);
+    page.banners.extend(problems.iter().map(|problem| problem.banner(visit, row, &listing.gaps)));
+    match page.banners.iter_mut().rev().take(problems.len()).next_back() {
+        Some(worst) => worst.lines.insert(0, verdict::figures(row)),
+        None => page.banners.push(verdict::of_group(row, visit.now)),
     }
+    page.tiles = tiles(row);
+    page.sections.extend(charts::section(visit, Some(&target)).await?);
     if visit.may("xinfo|consumers", &target) {
-        page.sections.push(consumers(row, visit.now));
+        page.sections.push(consumers(visit, row, &listing.gaps));
     }
     if visit.may("xpending", &target) {
         page.sections.push(pending(visit, &target).await?);
@@ -58,22 +51,41 @@ pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
     Ok(page)
 }
 
-fn consumers(group: &GroupRow, now: u64) -> Section {
+fn tiles(row: &GroupRow) -> Vec<Tile> {
+    let rate = |rate: Option<f64>, what: &str, otherwise: &str| {
+        spans![
+            rate.filter(|rate| *rate > 0.0)
+                .map_or(otherwise.to_owned(), |rate| format!("{} {what} per second", human::rate(rate)))
+        ]
+    };
+    let lost = if row.lost.is_some() { "removed before being read" } else { "not counted yet" };
+    vec![
+        Tile::new("Undelivered", row.undelivered, rate(row.delivered_per_second, "read", "not read yet")),
+        Tile::new("Pending", row.pending, rate(row.acked_per_second, "acked", "read, not acknowledged")),
+        Tile::new("Failed", row.failed, spans!["delivered 5 times or more"]),
+        Tile::new("Longest wait", row.wait_ms.map(human::duration), spans!["of any of these"]),
+        Tile::new("Lost", row.lost, spans![lost]),
+    ]
+}
+
+fn consumers(visit: &Visit<'_>, group: &GroupRow, gaps: &[Gap]) -> Section {
+    let (target, now) = (Target::of(group), visit.now);
+    let actions = visit.offered(&Action::ON_CONSUMER, &target, gaps);
     let row = |row: &ConsumerRow| {
+        let mut title = spans![name(&row.consumer), " "];
+        title.0.extend(row.is_stuck.then(|| GroupState::Stuck.into()));
         let active = row.active_at.map(|at| Span::ago(at, now));
-        Row::new(
-            &row.consumer,
-            [
-                spans![name(&row.consumer)],
-                spans![row.pending],
-                spans![Span::ago(row.seen_at, now)],
-                spans![active],
-            ],
-        )
+        let mut cells = vec![title, spans![row.pending], spans![Span::ago(row.seen_at, now)], spans![active]];
+        let can_claim = row.pending > 0 && group.ack_wait_ms.is_none();
+        let buttons = actions.iter().filter(|action| can_claim || **action != Action::ClaimAll);
+        let buttons = buttons.map(|action| action.button(target.parameters().with("from", &row.consumer)));
+        cells.push(Line(buttons.flat_map(|button| [button, " ".into()]).collect()));
+        Row::new(&row.consumer, cells)
     };
     let headings = [Heading::wide("Consumer")]
         .into_iter()
-        .chain(["Pending", "Last seen", "Last active"].map(Heading::numeric));
+        .chain(["Pending", "Last seen", "Last active"].map(Heading::numeric))
+        .chain((!actions.is_empty()).then(|| Heading::numeric("Actions")));
     let grid = Grid::new(headings, group.consumer_rows.iter().take(CONSUMERS_SHOWN).map(row));
     let mut section = Section::new("Consumers", [Block::grid_or(grid, "The group has no consumers.")]);
     if group.consumers > CONSUMERS_SHOWN as u64 {
@@ -99,13 +111,9 @@ async fn pending(visit: &Visit<'_>, target: &Target) -> Result<Section, Failure>
     let (title, other) = if failed {
         ("Failed entries", Span::link("All pending", target.href()))
     } else {
-        ("Pending entries", Span::link("Only failed", failed_href(target)))
+        ("Pending entries", Span::link("Only failed", target.failed_href()))
     };
     Ok(Section::new(title, blocks).aside(spans![order, other]))
-}
-
-fn failed_href(target: &Target) -> String {
-    format!("{}&failed=true", target.href())
 }
 
 /// Pending entries, with checkboxes if the user can do anything with them.
@@ -150,6 +158,6 @@ async fn failed_in(visit: &Visit<'_>, row: &GroupRow) -> Section {
         Ok(found) => selectable(visit, &target, &found),
         Err(failure) => Block::Empty(sentence(failure.message())),
     };
-    let all = Span::Link(counted(row.failed, "failed entry", "failed entries"), failed_href(&target));
+    let all = Span::Link(counted(row.failed, "failed entry", "failed entries"), target.failed_href());
     Section::new(&format!("{} of {}", name(&row.group), target.stream_label()), [block]).aside(spans![all])
 }

@@ -9,5 +9,7 @@ pub(crate) mod logs;
 pub(crate) mod stream;
 pub(crate) mod tables;
 
+mod charts;
+mod problems;
 mod value;
 mod verdict;

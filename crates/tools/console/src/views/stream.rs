@@ -4,8 +4,8 @@ use rivermark_inspect::peek::Detail;
 use rivermark_inspect::{EntriesRequest, Failure, Id, Parameters, link};
 use rivermark_output::human;
 
-use super::{tables, verdict};
-use crate::html::{Block, Chart, Feed, Form, Input, Page, Row, Section, Span, Tile, counted, spans};
+use super::{charts, tables, verdict};
+use crate::html::{Block, Feed, Form, Input, Page, Row, Section, Span, Tile, counted, spans};
 use crate::visit::{Action, Target, Visit};
 
 const GROUPS_SHOWN: usize = 10;
@@ -34,10 +34,7 @@ pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
     });
     page.banners.extend(verdict::of_invalid_times(row.invalid_times.unwrap_or(0), example));
     page.tiles = tiles(&detail, visit.now);
-    if let Some(chart) = Chart::of(&row.history, row.added_per_second.unwrap_or(0.0)) {
-        let caption = format!("Entries added per second peaked at {}.", human::rate(chart.peak));
-        page.sections.push(Section::new("", [Block::Chart(chart, caption)]));
-    }
+    page.sections.extend(charts::section(visit, Some(&target)).await?);
     if !detail.groups.is_empty() {
         let shown = &detail.groups[..detail.groups.len().min(GROUPS_SHOWN)];
         let mut section = Section::new("Groups", [Block::Grid(tables::groups(visit, shown))]);

@@ -1,10 +1,10 @@
 //! Streams, groups and entries as tables.
 
-use rivermark_inspect::{Entry, GroupColumn, GroupRow, StreamColumn, StreamRow};
+use rivermark_inspect::{Entry, GroupColumn, GroupRow, GroupState, StreamColumn, StreamRow};
 use rivermark_output::human;
 
 use super::value;
-use crate::html::{Chart, Grid, Heading, Line, Row, Span, Tone, counted, name, spans};
+use crate::html::{Grid, Heading, Line, Row, Span, Sparkline, Tone, counted, name, spans};
 use crate::visit::{Target, Visit};
 
 /// A sparkline has space for one point every three minutes.
@@ -53,7 +53,7 @@ pub fn streams(rows: &[StreamRow], now: u64) -> Grid {
     Grid::new(stream_columns().map(|(_, heading)| heading), rows.iter().map(row))
 }
 
-pub fn group_columns() -> [(GroupColumn, Heading); 8] {
+pub fn group_columns() -> [(GroupColumn, Heading); 9] {
     [
         (GroupColumn::Group, Heading::wide("Group")),
         (GroupColumn::Stream, Heading::wide("Stream")),
@@ -61,6 +61,7 @@ pub fn group_columns() -> [(GroupColumn, Heading); 8] {
         (GroupColumn::Undelivered, Heading::numeric("Undelivered")),
         (GroupColumn::Pending, Heading::numeric("Pending")),
         (GroupColumn::Failed, Heading::numeric("Failed")),
+        (GroupColumn::Lost, Heading::numeric("Lost")),
         (GroupColumn::Wait, Heading::numeric("Longest wait")),
         (GroupColumn::Consumers, Heading::numeric("Consumers alive")),
     ]
@@ -72,10 +73,11 @@ pub fn groups(visit: &Visit<'_>, rows: &[GroupRow]) -> Grid {
         let cells = [
             spans![target.link()],
             spans![visit.stream_link(&target)],
-            spans![row.state, " ", sparkline(&row.history, row.backlog() as f64)],
+            spans![state(row), " ", sparkline(&row.history, row.backlog() as f64)],
             spans![row.undelivered],
             spans![row.pending],
             spans![if row.failed > 0 { Span::Badge(human::count(row.failed), Tone::Warn) } else { 0.into() }],
+            spans![row.lost],
             spans![row.wait_ms.filter(|_| row.backlog() > 0).map(human::duration)],
             spans![format!("{} of {}", human::count(row.consumers_alive), human::count(row.consumers))],
         ];
@@ -84,10 +86,15 @@ pub fn groups(visit: &Visit<'_>, rows: &[GroupRow]) -> Grid {
     Grid::new(group_columns().map(|(_, heading)| heading), rows.iter().map(row))
 }
 
+fn state(row: &GroupRow) -> Span {
+    let is_paused = row.state == GroupState::Ok && row.is_paused;
+    if is_paused { Span::Badge("paused".to_owned(), Tone::Plain) } else { row.state.into() }
+}
+
 fn sparkline(history: &[f64], now: f64) -> Span {
     let spans = history.chunks(history.len().div_ceil(SPARKLINE_POINTS_MAX).max(1));
     let peaks: Vec<f64> = spans.map(|span| span.iter().copied().fold(0.0, f64::max)).collect();
-    Chart::of(&peaks, now).map_or_else(|| "".into(), Span::Sparkline)
+    Sparkline::of(&peaks, now).map_or_else(|| "".into(), Span::Sparkline)
 }
 
 pub fn entries(target: &Target, entries: &[Entry], now: u64) -> Grid {

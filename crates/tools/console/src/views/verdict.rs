@@ -11,6 +11,7 @@ use crate::html::{Banner, Line, Span, Tone, counted, listed, sentence, spans};
 /// The page warns of a long wait when the alert rules do, even if the group works.
 const UNDELIVERED_MS_MAX: u64 = 15 * 60_000;
 const PENDING_MS_MAX: u64 = 60 * 60_000;
+const LOSSES_UNKNOWN: &str = "Lost entries are counted once the cluster's upgrade is complete.";
 
 fn waits_long(undelivered_at: Option<u64>, pending_at: Option<u64>, now: u64) -> bool {
     let exceeds = |at: Option<u64>, max| at.is_some_and(|at| now.saturating_sub(at) > max);
@@ -97,8 +98,10 @@ fn most_needed(cluster: &Cluster) -> Option<u64> {
 pub fn of_groups(totals: &Totals, now: u64) -> Option<Banner> {
     let mut banner = Banner::new(Tone::Warn, spans!["Consumers need attention."]);
     for (state, one, many) in [
-        (GroupState::Losing, "group is losing entries to trimming", "groups are losing entries to trimming"),
+        (GroupState::Losing, "group is losing entries", "groups are losing entries"),
         (GroupState::Stopped, "group has stopped reading", "groups have stopped reading"),
+        (GroupState::Stuck, "group has a stuck consumer", "groups have stuck consumers"),
+        (GroupState::Failing, "group has entries that keep failing", "groups have entries that keep failing"),
         (GroupState::Behind, "group is falling behind", "groups are falling behind"),
     ] {
         if let count @ 1.. = totals.groups_in(state) {
@@ -114,64 +117,49 @@ pub fn of_groups(totals: &Totals, now: u64) -> Option<Banner> {
             .lines
             .push(spans![Span::link("Some entries have waited for a long time", "groups?sort=wait"), "."]);
     }
-    if totals.failed > 0 {
-        banner.lines.push(spans![
-            Span::link(&counted(totals.failed, "entry keeps failing", "entries keep failing"), "failed"),
-            "."
-        ]);
-    }
     if !banner.lines.is_empty() {
         return Some(banner);
     }
-    let fine = Banner::new(Tone::Good, spans!["Consumers are keeping up."]);
+    let summary = match totals.lost {
+        Some(_) => "No active group is stopped, stuck, failing, falling behind or losing entries.",
+        None => LOSSES_UNKNOWN,
+    };
+    let tone = if totals.lost.is_some() { Tone::Good } else { Tone::Plain };
     (totals.groups_in(GroupState::Ok) > 0)
-        .then(|| fine.line(spans!["No active group has stopped, is falling behind or is losing entries."]))
+        .then(|| Banner::new(tone, spans!["Consumers are keeping up."]).line(spans![summary]))
 }
 
+/// For a group without a problem.
 pub fn of_group(row: &GroupRow, now: u64) -> Banner {
-    let since = Span::from(row.stalled_at.map(|at| Span::time(at, now)));
-    let is_late = waits_long(row.oldest_undelivered_at, row.oldest_pending_at, now);
-    let (headline, advice) = match row.state {
-        GroupState::Stopped => (
-            spans!["Stopped since ", since, "."],
-            "No consumer is reading or acknowledging entries. Restart the consumers.",
-        ),
-        GroupState::Losing => (
-            spans!["Entries are trimmed before this group gets them."],
-            "Keep more entries, or add consumers.",
-        ),
-        GroupState::Behind => {
-            (spans!["Falling behind."], "The backlog has grown for ten minutes. Add consumers.")
-        }
-        GroupState::Abandoned => (
-            spans!["Abandoned."],
-            "No consumer was seen for a day. Start one, or remove the group with XGROUP DESTROY.",
-        ),
-        GroupState::Ok if row.failed > 0 => (spans!["Some entries keep failing."], ""),
-        GroupState::Ok if is_late && row.done_in_ms.is_some() => (spans!["Catching up."], ""),
-        GroupState::Ok if is_late => (spans!["Some entries have waited for a long time."], ""),
-        GroupState::Ok if row.backlog() == 0 => (spans!["Up to date."], ""),
-        GroupState::Ok if row.consumers == 0 => (spans!["Waiting for its first consumer."], ""),
-        GroupState::Ok => (spans!["Working."], ""),
+    let is_late = waits_long(
+        row.oldest_undelivered_at,
+        row.oldest_pending_at.filter(|_| row.ack_wait_ms.is_none()),
+        now,
+    );
+    let fine = if row.lost.is_some() { Tone::Good } else { Tone::Plain };
+    let (tone, headline) = match row.backlog() {
+        _ if row.is_paused => (Tone::Plain, "Paused."),
+        _ if is_late && row.done_in_ms.is_some() => (Tone::Warn, "Catching up."),
+        _ if is_late => (Tone::Warn, "Some entries have waited for a long time."),
+        0 => (fine, "Up to date."),
+        _ if row.consumers == 0 => (fine, "Waiting for its first consumer."),
+        _ => (fine, "Working."),
     };
-    let lost = if row.lost == 0 {
-        "none lost".to_owned()
-    } else {
-        format!("at least {} lost", human::count(row.lost))
+    Banner::new(tone, spans![headline]).line(figures(row))
+}
+
+pub fn figures(row: &GroupRow) -> Line {
+    let (lost, note) = match row.lost {
+        None => (String::new(), LOSSES_UNKNOWN),
+        Some(0) => (", none lost".to_owned(), ""),
+        Some(lost) => (format!(", {} lost", human::count(lost)), ""),
     };
     let done = row.done_in_ms.map(|ms| format!(", done in {}", human::duration(ms))).unwrap_or_default();
     let (consumers, waiting) = (
         counted(row.consumers, "consumer", "consumers"),
         counted(row.backlog(), "entry waiting", "entries waiting"),
     );
-    let tone = if row.state == GroupState::Ok && (row.failed > 0 || is_late) {
-        Tone::Warn
-    } else {
-        Tone::of(row.state)
-    };
-    Banner::new(tone, headline)
-        .line(spans![format!("{consumers}, {waiting}, {lost}{done}.")])
-        .line(spans![advice])
+    spans![format!("{consumers}, {waiting}{lost}{done}. {note}")]
 }
 
 pub fn of_gaps(gaps: &[Gap], now: u64) -> Option<Banner> {
@@ -230,13 +218,32 @@ mod tests {
 
     #[test]
     fn an_entry_that_is_never_acknowledged_is_not_shown_as_fine() {
-        let row = GroupRow { pending: 1, consumers: 1, oldest_pending_at: Some(0), ..GroupRow::default() };
-        let totals =
-            Totals { groups: [(GroupState::Ok, 1)].into(), oldest_pending_at: Some(0), ..Totals::default() };
+        let row = GroupRow {
+            lost: Some(0),
+            pending: 1,
+            consumers: 1,
+            oldest_pending_at: Some(0),
+            ..GroupRow::default()
+        };
+        let totals = Totals {
+            lost: Some(0),
+            groups: [(GroupState::Ok, 1)].into(),
+            oldest_pending_at: Some(0),
+            ..Totals::default()
+        };
         for (now, tone) in [(PENDING_MS_MAX, Tone::Good), (PENDING_MS_MAX + 1, Tone::Warn)] {
             assert_eq!(of_group(&row, now).tone, tone);
             assert_eq!(of_groups(&totals, now).map(|banner| banner.tone), Some(tone));
         }
+    }
+
+    #[test]
+    fn an_unknown_loss_is_never_shown_as_none() {
+        let text = |lost| figures(&GroupRow { lost, ..GroupRow::default() }).to_string();
+        assert!(text(Some(0)).contains("none lost") && text(Some(1350)).contains(", 1,350 lost"));
+        assert!(!text(None).contains("none lost") && text(None).contains("upgrade is complete"));
+        let totals = Totals { groups: [(GroupState::Ok, 1)].into(), ..Totals::default() };
+        assert_eq!(of_groups(&totals, 0).map(|banner| banner.tone), Some(Tone::Plain));
     }
 
     #[test]

@@ -16,20 +16,6 @@ fn rates_do_not_depend_on_the_scan_interval() {
 }
 
 #[test]
-fn only_the_thousand_busiest_streams_have_a_history() {
-    let mut replica = Replica::with("XADD idle * f v");
-    replica.scan();
-    let busy: String = (0..2000).map(|number| format!("XADD s{} * f v;", number / 2)).collect();
-    let table = replica.after(MINUTE).run(&busy).run("XADD slow * f v").scan();
-    table.close_minute();
-    let rows = table.streams().map(|stream| stream.row());
-    let mut without: Vec<String> =
-        rows.filter(|row| row.history.is_empty()).map(|row| row.stream.to_string()).collect();
-    without.sort();
-    assert_eq!(without, ["idle", "slow"]);
-}
-
-#[test]
 fn pages_across_shards_follow_one_order_of_the_visible_rows() {
     let commands = |shard: usize| -> String {
         (shard..900)

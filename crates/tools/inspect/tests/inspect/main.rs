@@ -3,15 +3,16 @@
 mod lists;
 mod peeking;
 mod requests;
+mod series;
 mod states;
 
 use rivermark_commands::command::Settings;
 use rivermark_commands::{Batch, Command, NoBlobs, PartBuilder};
-use rivermark_inspect::{GroupRow, StatsScan, Table};
+use rivermark_inspect::{Checkpoint, GroupRow, StatsScan, Table};
 use rivermark_protocol::commands::resolve;
 use rivermark_protocol::{Parsed, Request};
 use rivermark_stream::Machine;
-use rivermark_types::{DatabaseIndex, SessionId, ShardId, UnixMillis};
+use rivermark_types::{DatabaseIndex, SessionId, ShardId, UnixMillis, versions};
 
 const MINUTE: u64 = 60_000;
 
@@ -23,10 +24,22 @@ struct Replica {
 
 impl Replica {
     fn with(commands: &str) -> Self {
+        let mut replica = Self::before_upgrade("");
+        replica.upgrade().run(commands);
+        replica
+    }
+
+    fn before_upgrade(commands: &str) -> Self {
         let mut replica =
             Self { machine: Machine::new(Settings::default()), table: None, now: 1_770_000_000_000 };
         replica.run(commands);
         replica
+    }
+
+    fn upgrade(&mut self) -> &mut Self {
+        let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
+        part.push(&Command::Version(versions::QUEUES));
+        self.apply(part)
     }
 
     /// Applies commands that are separated by semicolons.
@@ -43,6 +56,10 @@ impl Replica {
                 _ => panic!("{line} changes nothing"),
             }
         }
+        self.apply(part)
+    }
+
+    fn apply(&mut self, part: PartBuilder) -> &mut Self {
         let batch = Batch { stamp: UnixMillis::new(self.now), parts: vec![part.finish()] };
         self.machine.try_apply(&batch, &NoBlobs).expect("nothing is cold");
         self
@@ -54,7 +71,20 @@ impl Replica {
     }
 
     fn scan(&mut self) -> &mut Table {
-        let mut scan = StatsScan::begin(ShardId::new(1), self.table.as_ref(), UnixMillis::new(self.now));
+        self.scan_resuming(None)
+    }
+
+    /// Forgets everything but the machine and the checkpoint.
+    fn restart_after(&mut self, ms: u64) -> &mut Self {
+        let saved = self.table.take().expect("a scan").checkpoint();
+        let saved = Checkpoint::decode(&saved, self.after(ms).now);
+        self.scan_resuming(Some(&saved));
+        self
+    }
+
+    fn scan_resuming(&mut self, saved: Option<&Checkpoint>) -> &mut Table {
+        let now = UnixMillis::new(self.now);
+        let mut scan = StatsScan::begin(ShardId::new(1), self.table.as_ref(), now).resuming(saved);
         while scan.step(&self.machine, &NoBlobs) {}
         let table = scan.finish();
         self.table.insert(table)

@@ -10,8 +10,8 @@ use rivermark_commands::Outcome;
 use rivermark_console::backend::{NodeLogs, Operation, Reply, User, UserRow};
 use rivermark_inspect::peek::{Detail, DetailRequest};
 use rivermark_inspect::{
-    Entries, EntriesRequest, Failure, GroupColumn, GroupRow, Id, ListRequest, Listing, StreamColumn,
-    StreamRow, Text,
+    Entries, EntriesRequest, Failure, GroupColumn, GroupRow, Id, ListRequest, Listing, Series, SeriesRequest,
+    StreamColumn, StreamRow, Text,
 };
 use rivermark_protocol::commands::{CommandFlags, CommandSpec, resolve};
 use rivermark_protocol::{Parsed, ReplyError, Request};
@@ -89,6 +89,26 @@ impl User for ConsoleUser {
 
     async fn entries(&self, request: EntriesRequest) -> Result<Entries, Failure> {
         self.query.entries(request).await
+    }
+
+    async fn series(&self, request: SeriesRequest) -> Result<Series, Failure> {
+        self.query.series(request).await
+    }
+
+    async fn pending_ids(&self, db: u8, words: &[Text]) -> Result<Vec<Id>, Failure> {
+        let invalid = |error: ReplyError| Failure::Invalid(error.to_string());
+        let request = Request::from_arguments([Text::of("XPENDING")].iter().chain(words));
+        let spec = resolve(&request).map_err(invalid)?;
+        let database = DatabaseIndex::new(db).ok_or_else(|| format!("there is no database {db}"))?;
+        self.admit(spec, &request, database)?;
+        let Parsed::Query(query) = spec.parse(&request, database).map_err(invalid)? else {
+            unreachable!("XPENDING only reads");
+        };
+        match self.node.shards.query(query).await.map_err(|error| Failure::Unavailable(error.to_string()))? {
+            Outcome::PendingRange(entries) => Ok(entries.iter().map(|entry| Id(entry.id)).collect()),
+            Outcome::Rejected(rejection) => Err(invalid(ReplyError::from(&rejection))),
+            _ => Err(Failure::Invalid("XPENDING needs a range to list ids".to_owned())),
+        }
     }
 
     async fn logs(&self) -> Vec<(u64, Option<NodeLogs>)> {

@@ -154,6 +154,10 @@ pub const SERIES: &[Series] = &[
     gauge("rivermark_pending_entries", "Entries that were delivered and not acked."),
     gauge("rivermark_failed_entries", "Pending entries that were delivered 5 times or more, or given up."),
     gauge(
+        "rivermark_lost_entries",
+        "Entries that were removed before a group read them, summed over existing groups.",
+    ),
+    gauge(
         "rivermark_invalid_time_entries",
         "Entries that XRANGEBYSCORE skips because their field is not a time or a number.",
     ),
@@ -184,6 +188,12 @@ pub const SERIES: &[Series] = &[
         "rivermark_group_failed_entries",
         "Pending entries of the group that were delivered 5 times or more, or given up.",
     ),
+    counter("rivermark_group_lost_entries_total", "Entries that were removed before the group read them."),
+    counter(
+        "rivermark_group_delivered_entries_total",
+        "Entries that the group has read, without redeliveries.",
+    ),
+    counter("rivermark_group_acked_entries_total", "Entries that the group has acked."),
     gauge(
         "rivermark_group_oldest_undelivered_timestamp_seconds",
         "When the group's oldest undelivered entry was added; 0 if there is none.",

@@ -68,6 +68,9 @@ fn totals(shard: ShardId, totals: &Totals, out: &mut Exposition) {
     out.add("rivermark_undelivered_entries", &[shard], totals.undelivered);
     out.add("rivermark_pending_entries", &[shard], totals.pending);
     out.add("rivermark_failed_entries", &[shard], totals.failed);
+    if let Some(lost) = totals.lost.or(totals.groups.is_empty().then_some(0)) {
+        out.add("rivermark_lost_entries", &[shard], lost);
+    }
     out.add("rivermark_invalid_time_entries", &[shard], totals.invalid_times);
     out.add(
         "rivermark_oldest_undelivered_timestamp_seconds",
@@ -99,6 +102,13 @@ fn group(row: &GroupRow, out: &mut Exposition) {
     out.add("redis_stream_group_consumers", &labels, row.consumers);
     out.add("redis_stream_group_last_delivered_id", &labels, row.last_delivered_id.0.ms);
     out.add("rivermark_group_failed_entries", &labels, row.failed);
+    for (name, total) in [
+        ("rivermark_group_lost_entries_total", row.lost),
+        ("rivermark_group_delivered_entries_total", row.delivered),
+        ("rivermark_group_acked_entries_total", row.acked),
+    ] {
+        total.into_iter().for_each(|total| out.add(name, &labels, total));
+    }
     out.add(
         "rivermark_group_oldest_undelivered_timestamp_seconds",
         &labels,

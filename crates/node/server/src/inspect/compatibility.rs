@@ -1,0 +1,78 @@
+//! Lets nodes of earlier releases exchange statistics with this one. They know neither the states `stuck` and `failing`, nor
+//! a `lost` that is unknown, and their own `lost` is an estimate.
+
+use bytes::Bytes;
+use rivermark_inspect::{GroupRow, GroupState};
+use serde_json::Value;
+
+/// The gRPC metadata by which a node says that it needs no [`downgrade_response`].
+pub(super) const KNOWS_ALL_STATES: &str = "rivermark-all-states";
+const NEW_STATES: [GroupState; 2] = [GroupState::Stuck, GroupState::Failing];
+
+/// Removes the new states from the filter of a request that a node has rejected. Returns whether to send it again.
+pub(super) fn downgrade_filter(states: &mut Vec<GroupState>) -> bool {
+    let before = states.len();
+    states.retain(|state| !NEW_STATES.contains(state));
+    // Without any state, it would ask for all.
+    (1..before).contains(&states.len())
+}
+
+pub(super) fn downgrade_response(response: &[u8]) -> Bytes {
+    let mut value = serde_json::from_slice(response).expect("this node has encoded it");
+    downgrade(&mut value);
+    value.to_string().into()
+}
+
+/// Users' text is never the name of a member.
+fn downgrade(value: &mut Value) {
+    let ok = GroupState::Ok.name();
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(downgrade),
+        Value::Object(members) => {
+            for (name, member) in members {
+                match (&**name, member) {
+                    ("lost", lost @ Value::Null) => *lost = 0.into(),
+                    ("state", state) if NEW_STATES.iter().any(|new| *state == new.name()) => {
+                        *state = ok.into()
+                    }
+                    ("groups", Value::Object(counts)) => {
+                        let names = NEW_STATES.map(GroupState::name).into_iter().chain([ok]);
+                        let sum = names.filter_map(|name| counts.remove(name)?.as_u64()).reduce(|a, b| a + b);
+                        counts.extend(sum.map(|sum| (ok.to_owned(), sum.into())));
+                    }
+                    (_, other) => downgrade(other),
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Only a row with totals has an exact count.
+pub(super) fn drop_estimates(rows: &mut [GroupRow]) {
+    for row in rows.iter_mut().filter(|row| row.delivered.is_none()) {
+        row.lost = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn earlier_releases_get_only_what_they_can_read() {
+        let response = |state: &str, lost: Value, groups: Value| json!([{ "totals": { "groups": groups }, "rows": [{ "group": "stuck", "state": state, "lost": lost }] }]);
+        let new = response("stuck", Value::Null, json!({ "ok": 1, "stuck": 2, "failing": 4, "losing": 8 }));
+        let old: Value = serde_json::from_slice(&downgrade_response(new.to_string().as_bytes())).unwrap();
+        assert_eq!(old, response("ok", 0.into(), json!({ "ok": 7, "losing": 8 })));
+    }
+
+    #[test]
+    fn a_filter_for_new_states_never_becomes_one_for_all() {
+        let downgraded = |mut states: Vec<GroupState>| downgrade_filter(&mut states).then_some(states);
+        assert_eq!(downgraded(vec![GroupState::Stuck, GroupState::Ok]), Some(vec![GroupState::Ok]));
+        assert_eq!((downgraded(vec![GroupState::Stuck]), downgraded(vec![GroupState::Ok])), (None, None));
+    }
+}

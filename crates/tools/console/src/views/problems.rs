@@ -1,0 +1,142 @@
+//! What is wrong with a group in each of its states, and what to do about it.
+
+use rivermark_inspect::{Gap, GroupRow, GroupState};
+use rivermark_output::human;
+
+use crate::html::{Banner, Grid, Heading, Line, Row, Span, Tone, counted, spans};
+use crate::visit::{Action, Target, Visit};
+
+pub struct Problem {
+    state: GroupState,
+    headline: Line,
+    facts: Line,
+    advice: &'static str,
+}
+
+/// The most urgent first.
+pub fn of(row: &GroupRow, now: u64) -> Vec<Problem> {
+    // A node of an earlier release reports only the state.
+    let is_implied = |state: GroupState| match row.state {
+        GroupState::Abandoned => true,
+        GroupState::Losing | GroupState::Stopped => state == row.state || state == GroupState::Behind,
+        _ => state == row.state,
+    };
+    let others = row.problems.iter().filter(|state| !is_implied(**state));
+    [&row.state].into_iter().chain(others).filter_map(|state| Problem::new(*state, row, now)).collect()
+}
+
+impl Problem {
+    fn new(state: GroupState, row: &GroupRow, now: u64) -> Option<Self> {
+        let time = |at: Option<u64>| Span::from(at.map(|at| Span::time(at, now)));
+        let elapsed = |at: Option<u64>| Span::from(at.map(|at| human::duration(now.saturating_sub(at))));
+        let (headline, facts, advice) = match state {
+            GroupState::Ok => return None,
+            GroupState::Abandoned => (
+                spans!["Abandoned."],
+                spans!["No consumer was seen for a day."],
+                "Start one, or remove the group with XGROUP DESTROY.",
+            ),
+            GroupState::Losing => (
+                spans!["Entries are removed before this group gets them."],
+                spans![
+                    row.lost.map_or("Entries were".to_owned(), |lost| counted(
+                        lost,
+                        "entry was",
+                        "entries were"
+                    )),
+                    " trimmed or deleted unread, most recently ",
+                    elapsed(row.last_lost_at),
+                    " ago."
+                ],
+                "Keep more entries, or add consumers.",
+            ),
+            GroupState::Stopped => (
+                spans!["Stopped since ", time(row.stalled_at), "."],
+                spans!["No consumer has read or acknowledged an entry for ", elapsed(row.stalled_at), "."],
+                "Restart the consumers.",
+            ),
+            GroupState::Stuck => {
+                let stuck = row.stuck.unwrap_or_default();
+                let facts = spans![
+                    counted(stuck.consumers, "consumer holds ", "consumers hold "),
+                    counted(stuck.pending, "entry", "entries"),
+                    ", without a read or an ack for ",
+                    elapsed(Some(stuck.since_at)),
+                    "."
+                ];
+                let advice = "If it is dead, claim its entries. A policy does that by itself, and allows for long jobs.";
+                (spans!["A silent consumer holds entries."], facts, advice)
+            }
+            GroupState::Failing => (
+                spans!["Some entries keep failing."],
+                spans![
+                    counted(row.failed, "entry was", "entries were"),
+                    " delivered 5 times or more, or given up."
+                ],
+                "Fix the consumer, or let a policy move such entries to a dead-letter stream.",
+            ),
+            GroupState::Behind => (
+                spans!["Falling behind."],
+                spans![
+                    "The backlog has grown for ",
+                    elapsed(row.growing_since_at),
+                    ", to ",
+                    row.backlog(),
+                    "."
+                ],
+                "Add consumers, or make them faster.",
+            ),
+        };
+        Some(Self { state, headline, facts, advice })
+    }
+
+    pub fn banner(&self, visit: &Visit<'_>, row: &GroupRow, gaps: &[Gap]) -> Banner {
+        let mut text = self.facts.clone();
+        text.0.push(format!(" {}", self.advice).into());
+        Banner::new(Tone::of(self.state), self.headline.clone())
+            .line(text)
+            .line(self.actions(visit, row, gaps))
+    }
+
+    fn actions(&self, visit: &Visit<'_>, row: &GroupRow, gaps: &[Gap]) -> Line {
+        let (target, set_policy) = (Target::of(row), Action::find("set-group-policy"));
+        let (link, actions) = match self.state {
+            GroupState::Stuck => {
+                (None, vec![Some(Action::ClaimAll), Some(Action::RemoveConsumer), set_policy])
+            }
+            GroupState::Failing => {
+                (Some(Span::link("Show the entries", target.failed_href())), vec![set_policy])
+            }
+            _ => (None, Vec::new()),
+        };
+        let offered = visit.offered(&Vec::from_iter(actions.into_iter().flatten()), &target, gaps);
+        let link = link.filter(|_| visit.may("xpending", &target));
+        let all = link.into_iter().chain(offered.iter().map(|action| action.button(target.parameters())));
+        Line(all.flat_map(|span| [span, " ".into()]).collect())
+    }
+}
+
+/// A row for each problem of each group.
+pub fn table(visit: &Visit<'_>, rows: &[GroupRow], gaps: &[Gap]) -> Grid {
+    let rows_of = |row: &GroupRow| {
+        let target = Target::of(row);
+        let describe = |problem: Problem| {
+            let actions = problem.actions(visit, row, gaps);
+            let cells = [
+                spans![target.link(), Span::Muted(" of ".to_owned()), visit.stream_link(&target)],
+                spans![problem.state],
+                problem.facts,
+                if actions.0.is_empty() { spans![problem.advice] } else { actions },
+            ];
+            Row::new(format!("{} {} {}", target.stream_label(), row.group, problem.state.name()), cells)
+        };
+        of(row, visit.now).into_iter().map(describe).collect::<Vec<_>>()
+    };
+    let headings = [
+        Heading::wide("Group"),
+        Heading::text("State"),
+        Heading::wide("Problem"),
+        Heading::wide("What to do"),
+    ];
+    Grid::new(headings, rows.iter().flat_map(rows_of))
+}
