@@ -52,7 +52,7 @@ const MAP: &[(&str, &[&str])] = &[
         &["output", "types", "commands", "stream", "cluster", "fs", "wire", "raft", "inspect", "input"],
     ),
     ("import", &["output", "dial", "input", "rdb", "types"]),
-    ("inspect", &["types", "commands", "stream", "output"]),
+    ("inspect", &["types", "commands", "stream", "input", "output"]),
     ("console", &["types", "inspect", "output"]),
     ("resp", &[]),
     ("oracle", &["types"]),

@@ -211,8 +211,8 @@ def test_a_backup_has_policies_and_they_resume_after_the_restore(tmp_path: Path)
 
         succeed(new, "restore", "--into", "old:", "--match", "unchanged", full, incremental)
         wait_until(lambda: not policy(client, "old:unchanged")["suspended"])
-        assert state(client, "old:unchanged") == before[0]
-        assert policy(client, "old:unchanged", GROUP)["deadletter"] == "old:dead"
+        prefixed = before[0] | {"group": before[0]["group"] | {"deadletter": "old:dead"}}
+        assert state(client, "old:unchanged") == prefixed
 
 
 def test_policies_are_suspended_while_a_restore_is_unfinished(tmp_path: Path) -> None:

@@ -13,6 +13,7 @@ use rivermark_input::{CONFIG_VARIABLE, ConnectionArguments, duration, path};
 
 use crate::inspect::Inspect;
 pub use crate::inspect::ReportFormat;
+use crate::policy::{DEAD_LETTERS_EXAMPLES, DeadLettersCommand, POLICY_EXAMPLES, PolicyCommand};
 
 use rivermark_config::logs;
 
@@ -58,6 +59,12 @@ pub enum Action {
     /// The commands that show streams and groups.
     #[command(flatten)]
     Inspect(Box<Inspect>),
+    /// Show or change the retries, limits, retention and delays of groups and streams
+    #[command(subcommand, after_help = POLICY_EXAMPLES)]
+    Policy(Box<PolicyCommand>),
+    /// List the entries that a group has given up, or send them back
+    #[command(subcommand, after_help = DEAD_LETTERS_EXAMPLES)]
+    DeadLetters(Box<DeadLettersCommand>),
     /// Measure XADD on one or more servers that speak RESP
     #[command(after_help = BENCH_EXAMPLES)]
     Bench(BenchArguments),

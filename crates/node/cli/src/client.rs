@@ -10,9 +10,9 @@ use anyhow::{Context, anyhow, ensure};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use hyper::StatusCode;
+use hyper::{Method, StatusCode};
 use rivermark_dial::Destination;
-use rivermark_dial::http::get_as;
+use rivermark_dial::http::send;
 use rivermark_input::{ConnectionArguments, HttpAddress, TlsFiles, pem, text_file};
 use rivermark_inspect::{ErrorBody, GroupColumn, ListRequest};
 use rivermark_output::{printable, say_err};
@@ -23,6 +23,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 const NO_NODE: &str = "no node responds at that address; use a node's HTTP address, by default port 8379";
+const NO_ROUTE: &str = "the node does not have this feature: check the address, or upgrade the node";
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Where a node listens, according to its configuration file.
@@ -124,8 +125,7 @@ impl Client {
             _ => "",
         };
         if password.is_some() || arguments.user.is_some() {
-            let login = [user.as_bytes(), b":", &password.unwrap_or_default()].concat();
-            self.authorization = Some(format!("Basic {}", BASE64_STANDARD.encode(login)));
+            self.authorization = Some(basic(user, &password.unwrap_or_default()));
         }
         Ok(self)
     }
@@ -135,20 +135,42 @@ impl Client {
     }
 
     async fn needs_login(&self) -> Result<bool, Failure> {
-        match self.get(&ListRequest::<GroupColumn> { limit: 0, ..ListRequest::default() }.path()).await {
+        match self.probe().await {
             Err(failure @ Failure::Unavailable(_)) => Err(failure),
             answer => Ok(matches!(answer, Err(Failure::Login(_)))),
         }
     }
 
+    /// A request that needs a login and nothing else.
+    async fn probe(&self) -> Result<Bytes, Failure> {
+        self.get(&ListRequest::<GroupColumn> { limit: 0, ..ListRequest::default() }.path()).await
+    }
+
     pub(crate) async fn ask<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
-        let body = self.get(path).await?;
-        serde_json::from_slice(&body)
+        self.decode(&self.get(path).await?)
+    }
+
+    /// Sends a POST. It always names its user, so a missing password must be found out before, or it would count as a wrong one.
+    pub(crate) async fn change<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
+        let login = match &self.authorization {
+            Some(login) => login.clone(),
+            None => self.probe().await.map(|_| basic("default", b""))?,
+        };
+        let response = self.send(Method::POST, Some(&login), path, RESPONSE_TIMEOUT).await;
+        self.decode(&self.body(response.context("the change was not confirmed"))?)
+    }
+
+    fn decode<T: DeserializeOwned>(&self, body: &[u8]) -> anyhow::Result<T> {
+        serde_json::from_slice(body)
             .with_context(|| format!("{} does not respond like a Rivermark node", self.address))
     }
 
     pub(crate) async fn get(&self, path: &str) -> Result<Bytes, Failure> {
-        match self.request(path, RESPONSE_TIMEOUT).await {
+        self.body(self.request(path, RESPONSE_TIMEOUT).await)
+    }
+
+    fn body(&self, response: anyhow::Result<(StatusCode, Bytes)>) -> Result<Bytes, Failure> {
+        match response {
             Ok((StatusCode::OK, body)) => Ok(body),
             Ok((status, body)) => Err(match failure(status, &body) {
                 Failure::Login(reason) => Failure::Login(reason + self.password_hint),
@@ -163,31 +185,56 @@ impl Client {
     /// # Errors
     /// No response arrived. The message names the address and the cause.
     pub async fn request(&self, path: &str, limit: Duration) -> anyhow::Result<(StatusCode, Bytes)> {
+        self.send(Method::GET, self.authorization.as_deref(), path, limit).await
+    }
+
+    async fn send(
+        &self,
+        method: Method,
+        login: Option<&str>,
+        path: &str,
+        limit: Duration,
+    ) -> anyhow::Result<(StatusCode, Bytes)> {
         let destination = rivermark_dial::resolve(&self.address.to_string()).await?;
         let timed_out = |_| Err(anyhow!("no response within {} s", limit.as_secs()));
-        let response = timeout(limit, self.exchange(&destination, path)).await.unwrap_or_else(timed_out);
+        let response =
+            timeout(limit, self.exchange(&destination, method, login, path)).await.unwrap_or_else(timed_out);
         response.with_context(|| self.address.to_string())
     }
 
-    async fn exchange(&self, destination: &Destination, path: &str) -> anyhow::Result<(StatusCode, Bytes)> {
-        let (address, login) = (self.address.to_string(), self.authorization.as_deref());
+    async fn exchange(
+        &self,
+        destination: &Destination,
+        method: Method,
+        login: Option<&str>,
+        path: &str,
+    ) -> anyhow::Result<(StatusCode, Bytes)> {
+        let address = self.address.to_string();
         let path = format!("{}{path}", self.address.prefix);
         let stream = destination.connect().await.context(NO_NODE)?;
         let Some(tls) = &self.tls else {
-            return get_as(login, stream, &address, &path).await.context(NO_NODE);
+            return send(method, login, stream, &address, &path).await.context(NO_NODE);
         };
         let name = ServerName::try_from(self.address.host.clone())?;
         let advice = "TLS failed; the node needs a certificate for this host, signed by the CA in --cacert (use http:// if it has none)";
         let stream = tls.connect(name, stream).await.context(advice)?;
-        get_as(login, stream, &address, &path)
+        send(method, login, stream, &address, &path)
             .await
             .context("the node closed the connection; it may require --cert and --key")
     }
 }
 
+fn basic(user: &str, password: &[u8]) -> String {
+    format!("Basic {}", BASE64_STANDARD.encode([user.as_bytes(), b":", password].concat()))
+}
+
 fn failure(status: StatusCode, body: &[u8]) -> Failure {
     let reason = serde_json::from_slice(body).map(|ErrorBody { error }| printable(error.as_bytes()));
     match (status, reason) {
+        (StatusCode::NOT_FOUND, Ok(reason)) if reason.starts_with("there is no route") => {
+            Failure::Refused(NO_ROUTE.to_owned())
+        }
+        (StatusCode::METHOD_NOT_ALLOWED, _) => Failure::Refused(NO_ROUTE.to_owned()),
         (StatusCode::NOT_FOUND, Ok(reason)) => Failure::Missing(reason),
         (StatusCode::NOT_FOUND, Err(_)) => Failure::Refused(
             "this address does not serve the streams API: check the address, or upgrade the node".to_owned(),
@@ -248,6 +295,8 @@ mod tests {
     #[test]
     fn a_missing_route_is_not_reported_as_a_missing_stream() {
         assert!(matches!(failure(StatusCode::NOT_FOUND, b""), Failure::Refused(_)));
+        let of_earlier_release = br#"{"error":"there is no route /v1/policy"}"#;
+        assert!(matches!(failure(StatusCode::NOT_FOUND, of_earlier_release), Failure::Refused(_)));
         assert!(matches!(
             failure(StatusCode::NOT_FOUND, br#"{"error":"no such stream"}"#),
             Failure::Missing(_)

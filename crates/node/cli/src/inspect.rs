@@ -5,20 +5,38 @@ mod condition;
 mod lists;
 mod peek;
 mod repeat;
-mod table;
+pub(crate) mod table;
 mod top;
 
 use std::process::ExitCode;
 
+use rivermark_input::ConnectionArguments;
 use rivermark_output::say_err;
 
 use crate::client::{Client, Failure, ReadEndpoint};
+pub(crate) use crate::inspect::arguments::text;
 pub use crate::inspect::arguments::{Inspect, ReportFormat};
-use crate::inspect::repeat::Verdict;
+pub(crate) use crate::inspect::peek::{FIELDS_SHOWN, VALUE_BYTES_SHOWN, fields};
+pub(crate) use crate::inspect::repeat::Verdict;
 
 /// Runs a command. `read_endpoint` reads where a node listens from its configuration file.
 pub fn run(command: &Inspect, read_endpoint: ReadEndpoint) -> ExitCode {
-    let verdict = perform(command, read_endpoint).unwrap_or_else(|error| {
+    with_client(command.source(), read_endpoint, async |client| match command {
+        Inspect::Top(arguments) => top::run(client, arguments).await,
+        Inspect::Streams(arguments) => lists::streams(client, arguments).await,
+        Inspect::Groups(arguments) => lists::groups(client, arguments).await,
+        Inspect::Peek(arguments) => peek::run(client, arguments).await,
+    })
+}
+
+/// Logs in, runs a command, and turns its result into an exit code.
+pub(crate) fn with_client(
+    connection: &ConnectionArguments,
+    read_endpoint: ReadEndpoint,
+    command: impl AsyncFnOnce(&Client) -> anyhow::Result<Verdict>,
+) -> ExitCode {
+    let verdict = perform(async { command(&Client::log_in(connection, read_endpoint).await?).await });
+    let verdict = verdict.unwrap_or_else(|error| {
         say_err!("rivermark: {error:#}");
         if matches!(error.downcast_ref(), Some(Failure::Missing(_))) {
             Verdict::Failed
@@ -29,16 +47,8 @@ pub fn run(command: &Inspect, read_endpoint: ReadEndpoint) -> ExitCode {
     ExitCode::from(verdict as u8)
 }
 
-fn perform(command: &Inspect, read_endpoint: ReadEndpoint) -> anyhow::Result<Verdict> {
-    let verdict = tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-        let client = Client::log_in(command.source(), read_endpoint).await?;
-        match command {
-            Inspect::Top(arguments) => top::run(&client, arguments).await,
-            Inspect::Streams(arguments) => lists::streams(&client, arguments).await,
-            Inspect::Groups(arguments) => lists::groups(&client, arguments).await,
-            Inspect::Peek(arguments) => peek::run(&client, arguments).await,
-        }
-    })?;
+fn perform(command: impl Future<Output = anyhow::Result<Verdict>>) -> anyhow::Result<Verdict> {
+    let verdict = tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(command)?;
     match rivermark_output::failure() {
         Some(error) => anyhow::bail!("cannot write the output: {error}"),
         None => Ok(verdict),

@@ -16,6 +16,7 @@ mod inspect;
 mod lost_writes;
 mod manual;
 mod operate;
+mod policy;
 mod process;
 mod secret;
 mod server;
@@ -70,6 +71,8 @@ fn perform(action: Action) -> anyhow::Result<ExitCode> {
         Action::Server(arguments) => server::run(&arguments),
         Action::Chaos(arguments) => Ok(rivermark_chaos::run(&arguments)),
         Action::Inspect(look) => Ok(inspect::run(&look, admin::endpoint)),
+        Action::Policy(command) => Ok(policy::run(&command, admin::endpoint)),
+        Action::DeadLetters(command) => Ok(policy::run_dead_letters(&command, admin::endpoint)),
         Action::Bench(arguments) => {
             // The load generator should take as little CPU time as possible from the servers that it measures.
             runtime(1)?.block_on(rivermark_bench::run(&arguments))?;

@@ -1,4 +1,4 @@
-//! A single HTTP GET to a node.
+//! A single HTTP request to a node, without a body.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use anyhow::Context;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::header::{AUTHORIZATION, HOST};
-use hyper::{Request, StatusCode};
+use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -35,17 +35,19 @@ pub async fn get_over(
     address: &str,
     path: &str,
 ) -> anyhow::Result<(StatusCode, Bytes)> {
-    get_as(None, stream, address, path).await
+    send(Method::GET, None, stream, address, path).await
 }
 
-pub async fn get_as(
+pub async fn send(
+    method: Method,
     authorization: Option<&str>,
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     address: &str,
     path: &str,
 ) -> anyhow::Result<(StatusCode, Bytes)> {
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let mut request = Request::get(path).header(HOST, address).body(Empty::<Bytes>::new())?;
+    let mut request =
+        Request::builder().method(method).uri(path).header(HOST, address).body(Empty::<Bytes>::new())?;
     if let Some(authorization) = authorization {
         request.headers_mut().insert(AUTHORIZATION, authorization.parse()?);
     }

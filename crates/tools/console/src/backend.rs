@@ -7,6 +7,9 @@ use std::net::SocketAddr;
 
 use async_trait::async_trait;
 use rivermark_inspect::peek::{Detail, DetailRequest};
+use rivermark_inspect::policy::{
+    DeadLetters, DeadLettersRequest, DefaultPolicies, PolicyReport, PolicyTarget,
+};
 use rivermark_inspect::{
     Entries, EntriesRequest, Failure, GroupColumn, GroupRow, Id, ListRequest, Listing, Series, SeriesRequest,
     StreamColumn, StreamRow, Text,
@@ -67,7 +70,18 @@ pub trait User: Send + Sync {
 
     fn users(&self) -> Result<Vec<UserRow>, Failure>;
 
-    /// Runs a command that changes a stream.
+    /// Without a group in `target`, the report has up to `groups_max` of the stream's groups.
+    async fn policy(&self, target: PolicyTarget, groups_max: usize) -> Result<PolicyReport, Failure>;
+
+    /// A group's letters in the dead-letter stream `stream`.
+    async fn dead_letters(&self, stream: Text, request: DeadLettersRequest) -> Result<DeadLetters, Failure>;
+
+    fn default_policies(&self) -> Result<DefaultPolicies, Failure>;
+
+    /// Checks the permissions and the grammar of a command, without running it.
+    fn check(&self, db: u8, words: &[Text]) -> Result<(), Failure>;
+
+    /// Runs a command that changes a stream or a default policy.
     async fn run(&self, db: u8, words: &[Text]) -> Result<Reply, Failure>;
 
     /// The shards that an operation would change, each with its new nodes, the preferred leader first.

@@ -60,6 +60,33 @@ impl Gate {
         self.log_in(origin, &decoded[..colon], &decoded[colon + 1..])
     }
 
+    /// A change needs HTTP Basic even for a user without a password, so that no cookie and no web page can make one.
+    pub fn authenticate_api_change(
+        &self,
+        origin: Origin,
+        headers: &HeaderMap,
+    ) -> Result<Box<dyn User>, Failure> {
+        self.check_writable()?;
+        // Browsers do repeat the credentials that a proxy has asked for.
+        if origin.is_cross_site {
+            return Err(Failure::Forbidden(
+                "nothing was changed, because the request comes from another site".to_owned(),
+            ));
+        }
+        if !headers.contains_key("authorization") {
+            let message = "a change needs HTTP Basic, as `curl -u USER` sends it; without a password, use `-u default:`";
+            return Err(Failure::NotLoggedIn(message.to_owned()));
+        }
+        self.authenticate_api(origin, headers)
+    }
+
+    pub fn check_writable(&self) -> Result<(), Failure> {
+        if self.policy.is_read_only {
+            return Err(Failure::Forbidden("the setting `console` is \"read-only\" on this node".to_owned()));
+        }
+        Ok(())
+    }
+
     fn by_cookie(&self, origin: Origin, headers: &HeaderMap) -> Option<Principal> {
         // Other programs on the same host may have set cookies that are not ASCII.
         let cookies = String::from_utf8_lossy(headers.get("cookie")?.as_bytes());

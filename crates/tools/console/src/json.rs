@@ -1,11 +1,18 @@
-//! `/v1/streams`, `/v1/groups`, `/v1/series` and `/v1/entries`.
+//! The routes below `/v1/` that need a login.
 
 use axum::Json;
+use axum::body::{Body, to_bytes};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use rivermark_inspect::policy::{DeadLettersRequest, PolicyChange, PolicyTarget};
 use rivermark_inspect::{EntriesRequest, ErrorBody, Failure, ListRequest, Parameters, SeriesRequest};
 
 use crate::backend::User;
+use crate::policies;
+
+/// How many groups the report of a stream's policy has.
+const POLICY_GROUPS_MAX: usize = 1000;
+const FORM_BYTES_MAX: usize = 64_000;
 
 pub async fn answer(route: &str, user: Result<Box<dyn User>, Failure>, query: &Parameters) -> Response {
     let result = async {
@@ -14,10 +21,36 @@ pub async fn answer(route: &str, user: Result<Box<dyn User>, Failure>, query: &P
             "series" => Json(user?.series(SeriesRequest::parse(query)?).await?).into_response(),
             "groups" => Json(user?.groups(ListRequest::parse(query)?).await?).into_response(),
             "entries" => Json(user?.entries(EntriesRequest::parse(query)?).await?).into_response(),
+            "policy" => {
+                Json(user?.policy(PolicyTarget::parse(query)?, POLICY_GROUPS_MAX).await?).into_response()
+            }
+            "default-policies" => Json(user?.default_policies()?).into_response(),
+            "dead-letters" => {
+                let (user, request) = (user?, DeadLettersRequest::parse(query)?);
+                let report = user.policy(request.source.clone(), 0).await?;
+                Json(policies::letters(&*user, &report, request).await?).into_response()
+            }
             _ => return Err(Failure::Missing(format!("there is no route /v1/{route}"))),
         })
     };
     result.await.unwrap_or_else(|failure| refuse(&failure))
+}
+
+/// The parameters of a change are in the query string or in a form.
+pub async fn change(
+    route: &str,
+    user: Result<Box<dyn User>, Failure>,
+    query: Parameters,
+    body: Body,
+) -> Response {
+    let result = async {
+        let user = user?;
+        let form = to_bytes(body, FORM_BYTES_MAX).await;
+        let form =
+            form.map_err(|_| format!("the form is incomplete, or larger than {FORM_BYTES_MAX} bytes"))?;
+        policies::apply(&*user, &PolicyChange::parse(route, &query.and(Parameters::parse(&form)))?).await
+    };
+    result.await.map_or_else(|failure| refuse(&failure), |result| Json(result).into_response())
 }
 
 pub fn refuse(failure: &Failure) -> Response {

@@ -11,6 +11,7 @@ mod html;
 mod json;
 mod login;
 mod origin;
+mod policies;
 mod routes;
 mod ticket;
 mod views;

@@ -19,6 +19,7 @@ use crate::login::{self, link_with_next};
 use crate::origin::Origin;
 use crate::ticket::{Signer, Ticket};
 use crate::views::{cluster, entry, frame, group, lists, logs, stream};
+use crate::views::{defaults, letters, policy};
 use crate::visit::Visit;
 
 const FORM_BYTES_MAX: usize = 4_000_000;
@@ -67,6 +68,10 @@ impl Console {
         let (gate, path) = (&self.0, head.uri.path().trim_start_matches('/'));
         let origin = Origin::of(remote, &head.headers, |host| gate.backend.advertises(host));
         let query = Parameters::parse(head.uri.query().unwrap_or_default().as_bytes());
+        if let Some(route) = path.strip_prefix("v1/").filter(|_| head.method == Method::POST) {
+            return json::change(route, gate.authenticate_api_change(origin, &head.headers), query, body)
+                .await;
+        }
         let is_post =
             head.method == Method::POST && matches!(path, "login" | "logout" | "unlock" | "lock" | "change");
         if !is_post && !matches!(head.method, Method::GET | Method::HEAD) {
@@ -130,6 +135,9 @@ impl BrowserRequest<'_> {
             "group" => group::page(&self.visit()?).await?,
             "failed" => group::failed(&self.visit()?).await?,
             "slow" => logs::slow(&self.visit()?).await?,
+            "policy" => policy::page(&self.visit()?).await?,
+            "letters" => letters::page(&self.visit()?).await?,
+            "policies" => defaults::page(&self.visit()?)?,
             "users" => logs::users(&self.visit()?).await?,
             "value" => {
                 let (file, value) = entry::download(&self.visit()?).await?;
@@ -231,9 +239,7 @@ impl BrowserRequest<'_> {
     }
 
     fn visit_for_change(&self) -> Result<Visit<'_>, Failure> {
-        if self.gate.policy.is_read_only {
-            return Err(Failure::Forbidden("the setting `console` is \"read-only\" on this node".to_owned()));
-        }
+        self.gate.check_writable()?;
         self.visit()
     }
 

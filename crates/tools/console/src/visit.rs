@@ -2,11 +2,15 @@
 //!
 //! All links are relative, so that they work on every node and under the prefix of a proxy.
 
+mod policy_action;
+
 use rivermark_inspect::peek::DetailRequest;
+use rivermark_inspect::policy::{DeadLettersRequest, PolicyTarget};
 use rivermark_inspect::{
     EntriesRequest, Failure, Gap, GroupColumn, GroupRow, Id, ListRequest, Parameters, Text, link,
 };
 
+pub use self::policy_action::PolicyAction;
 use crate::backend::{Backend, User};
 use crate::html::{Span, name};
 
@@ -44,6 +48,7 @@ pub enum Action {
     Trim,
     Lead,
     Drain,
+    Policy(PolicyAction),
 }
 
 impl Action {
@@ -52,6 +57,7 @@ impl Action {
 
     pub fn find(word: &str) -> Option<Self> {
         let others = [Self::Add, Self::Move, Self::Trim, Self::Lead, Self::Drain];
+        let others = others.into_iter().chain(PolicyAction::ALL.map(Self::Policy));
         Self::ON_PENDING
             .into_iter()
             .chain(Self::ON_CONSUMER)
@@ -80,6 +86,7 @@ impl Action {
             Self::Trim => ("trim", "Trim", &["xtrim", "xinfo|stream", "xinfo|groups"]),
             Self::Lead => ("lead", "Make leader", &[]),
             Self::Drain => ("drain", "Drain", &[]),
+            Self::Policy(action) => action.row(),
         }
     }
 
@@ -191,6 +198,19 @@ impl Target {
             bytes_max: Some(LISTED_BYTES_MAX),
             fields_max: Some(LISTED_FIELDS_MAX),
             ..EntriesRequest::of(self.stream.clone(), self.db)
+        }
+    }
+
+    pub fn policy(&self) -> PolicyTarget {
+        PolicyTarget { stream: self.stream.clone(), db: self.db, group: self.group.clone() }
+    }
+
+    /// The oldest dead letters of the group, clipped for a list.
+    pub fn letters(&self) -> DeadLettersRequest {
+        DeadLettersRequest {
+            bytes_max: Some(LISTED_BYTES_MAX),
+            fields_max: Some(LISTED_FIELDS_MAX),
+            ..DeadLettersRequest::of(self.policy())
         }
     }
 

@@ -6,6 +6,7 @@
 
 pub mod peek;
 mod permissions;
+pub mod policy;
 pub mod select;
 
 mod checkpoint;

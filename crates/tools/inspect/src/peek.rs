@@ -1,5 +1,7 @@
 //! Reads one stream from the machine, without leaving a consumer, a cursor or a pending entry behind.
 
+mod policy;
+
 use std::cmp::Reverse;
 
 use rivermark_commands::Blobs;

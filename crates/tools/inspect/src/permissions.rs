@@ -12,10 +12,12 @@ pub enum Visibility {
     Consumers,
     Pending,
     Entries,
+    Policy,
 }
 
 impl Visibility {
-    pub const ALL: [Self; 5] = [Self::Stream, Self::Groups, Self::Consumers, Self::Pending, Self::Entries];
+    pub const ALL: [Self; 6] =
+        [Self::Stream, Self::Groups, Self::Consumers, Self::Pending, Self::Entries, Self::Policy];
 
     /// The command's name as written in ACL SETUSER rules.
     pub fn command(self) -> &'static str {
@@ -25,6 +27,7 @@ impl Visibility {
             Self::Consumers => "xinfo|consumers",
             Self::Pending => "xpending",
             Self::Entries => "xrange",
+            Self::Policy => "xinfo|policy",
         }
     }
 }
@@ -55,6 +58,13 @@ impl Failure {
     pub fn may_not_run(command: &str) -> Self {
         let name = command.replace('|', " ").to_uppercase();
         Self::Forbidden(format!("this requires permission to run {name}: log in as a user who has it"))
+    }
+
+    pub fn may_not_run_on(command: &str, key: &Text) -> Self {
+        let name = command.replace('|', " ").to_uppercase();
+        Self::Forbidden(format!(
+            "this requires permission to run {name} on `{key}`: log in as a user who has it"
+        ))
     }
 
     pub fn message(&self) -> &str {

@@ -29,6 +29,18 @@ pub fn duration(ms: u64) -> String {
     }
 }
 
+/// `1h30m` or `250ms`, as it would be typed. Nothing is rounded.
+pub fn exact_duration(mut ms: u64) -> String {
+    let mut text = String::new();
+    for (unit_ms, unit) in [(86_400_000, "d"), (3_600_000, "h"), (60_000, "m"), (1000, "s"), (1, "ms")] {
+        if ms >= unit_ms {
+            text += &format!("{}{unit}", ms / unit_ms);
+            ms %= unit_ms;
+        }
+    }
+    if text.is_empty() { "0s".to_owned() } else { text }
+}
+
 /// `0.4` or `1,200`. Only zero is shown as `0`.
 pub fn rate(per_second: f64) -> String {
     match per_second {

@@ -201,7 +201,7 @@ pub struct PeekArguments {
 }
 
 /// Names need not be UTF-8.
-fn text() -> impl TypedValueParser<Value = Text> {
+pub(crate) fn text() -> impl TypedValueParser<Value = Text> {
     OsStringValueParser::new().map(|given| Text::of(given.as_encoded_bytes()))
 }
 

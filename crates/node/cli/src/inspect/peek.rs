@@ -18,8 +18,8 @@ use crate::table::or_unknown;
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(250);
 const ENTRIES_AT_ONCE: usize = 1000;
 /// How much of an entry a line shows, unless it is searched or one field is asked for.
-const VALUE_BYTES_SHOWN: usize = 256;
-const FIELDS_SHOWN: usize = 64;
+pub(crate) const VALUE_BYTES_SHOWN: usize = 256;
+pub(crate) const FIELDS_SHOWN: usize = 64;
 
 pub(crate) async fn run(client: &Client, arguments: &PeekArguments) -> anyhow::Result<Verdict> {
     let interval = arguments.watch.or(arguments.follow.then_some(FOLLOW_INTERVAL));
@@ -162,15 +162,24 @@ fn select(mut entry: Entry, arguments: &PeekArguments) -> Option<Entry> {
 fn line(entry: &Entry, now: u64) -> String {
     let mut cells = vec![or_unknown(entry.added_at.map(|time| utc(time) + " UTC")), entry.id.to_string()];
     cells.extend(entry.delivery.as_ref().map(|pending| delivery(pending, now)));
-    cells.extend(entry.fields.iter().zip(&entry.value_bytes).map(|((name, value), whole)| {
-        let rest =
-            if *whole > value.0.len() as u64 { format!("… ({})", bytes(*whole)) } else { String::new() };
-        format!("{name}={value}{rest}")
-    }));
+    cells.extend(fields(entry));
+    cells.join("  ")
+}
+
+pub(crate) fn fields(entry: &Entry) -> Vec<String> {
+    let mut cells =
+        Vec::from_iter(entry.fields.iter().zip(&entry.value_bytes).map(|((name, value), whole)| {
+            let rest = if *whole > value.0.len() as u64 {
+                format!("… ({})", bytes(*whole))
+            } else {
+                String::new()
+            };
+            format!("{name}={value}{rest}")
+        }));
     if entry.fields_left_out > 0 {
         cells.push(format!("… ({} more)", entry.fields_left_out));
     }
-    cells.join("  ")
+    cells
 }
 
 fn delivery(delivery: &Delivery, now: u64) -> String {

@@ -12,6 +12,7 @@ mod machine;
 mod metrics;
 mod names;
 mod namespace;
+mod policies;
 mod process;
 mod reports;
 mod shell;

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use rivermark_console::backend::NodeLogs;
 use rivermark_inspect::peek::{Detail, DetailRequest};
+use rivermark_inspect::policy::{DeadLetters, DeadLettersRequest, PolicyReport, PolicyTarget};
 use rivermark_inspect::{
     Entries, EntriesRequest, Failure, Gap, GroupColumn, GroupRow, ListRequest, Listing, Point, Series,
     SeriesRequest, StreamColumn, StreamRow, Text, select,
@@ -107,6 +108,22 @@ impl ClusterQuery {
                 .map(|node| async move { (node.get(), self.ask(node, &InspectRequest::Logs).await.ok()) }),
         )
         .await
+    }
+
+    pub async fn policy(&self, target: PolicyTarget, groups_max: usize) -> Result<PolicyReport, Failure> {
+        let ShardResponse { result, gap, .. } =
+            self.ask_shard(self.shard_of(&target.stream)?, ShardRequest::Policy(target, groups_max)).await;
+        Ok(PolicyReport { gaps: Vec::from_iter(gap), ..result? })
+    }
+
+    pub async fn dead_letters(
+        &self,
+        stream: Text,
+        request: DeadLettersRequest,
+    ) -> Result<DeadLetters, Failure> {
+        let ShardResponse { result, gap, .. } =
+            self.ask_shard(self.shard_of(&stream)?, ShardRequest::DeadLetters(stream, request)).await;
+        Ok(DeadLetters { gaps: Vec::from_iter(gap), ..result? })
     }
 
     async fn list<C, Row: DeserializeOwned>(

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use rivermark_commands::{Blobs, CachedOnly, MissingBlob, StateMachine};
 use rivermark_inspect::peek::{Detail, DetailRequest, Peek};
 use rivermark_inspect::select::Selection;
+use rivermark_inspect::policy::{DeadLettersRequest, PolicyTarget};
 use rivermark_inspect::{
     EntriesRequest, Failure, GroupColumn, GroupRow, ListRequest, Point, Recording, SeriesRequest,
     StreamColumn, StreamRow, Table, Text, Visibility, select,
@@ -50,6 +51,10 @@ pub(super) enum ShardRequest {
     Groups(ListRequest<GroupColumn>),
     Detail(DetailRequest),
     Entries(EntriesRequest),
+    /// With the most groups to report.
+    Policy(PolicyTarget, usize),
+    /// With the dead-letter stream.
+    DeadLetters(Text, DeadLettersRequest),
 }
 
 /// How current a replica is; greater is better. A response about a shard is a pair of this and a `Result`.
@@ -80,8 +85,12 @@ impl Responder {
         let replica = self.cluster.raft.replica(shard).filter(|_| shard != ShardId::METADATA);
         let replica = replica.ok_or_else(|| Status::failed_precondition("has no replica of this shard"))?;
         let freshness = self.freshness(&replica).await?;
-        // Entries come from the machine alone, so following a stream triggers no scans.
-        if !matches!(**topic, ShardRequest::Entries(_)) || !self.scanner.tables().contains_key(&shard) {
+        // Entries and policies come from the machine alone, so following a stream triggers no scans.
+        let needs_scan = !matches!(
+            **topic,
+            ShardRequest::Entries(_) | ShardRequest::Policy(..) | ShardRequest::DeadLetters(..)
+        );
+        if needs_scan || !self.scanner.tables().contains_key(&shard) {
             self.scanner.refresh(LONG_SCAN_TIMEOUT).await;
         }
         let tables = self.scanner.tables();
@@ -201,6 +210,20 @@ impl ReplicaReader<'_> {
                 }
                 None => Ok(select::groups(self.table, &request, self.may)),
             }),
+            ShardRequest::Policy(target, groups_max) => {
+                let (stream, db) = (target.stream.clone(), target.db);
+                self.encode(
+                    self.peek(stream, db, OnDamage::Estimate, move |peek| peek.policy(&target, groups_max))
+                        .await,
+                )
+            }
+            ShardRequest::DeadLetters(stream, request) => {
+                let (name, db) = (stream.clone(), request.source.db);
+                self.encode(
+                    self.peek(name, db, OnDamage::Fail, move |peek| peek.dead_letters(&stream, &request))
+                        .await,
+                )
+            }
             ShardRequest::Detail(request) => {
                 // The count above a cut is shown before entries are deleted.
                 let on_damage = if request.cut.is_some() { OnDamage::Fail } else { OnDamage::Estimate };

@@ -1,11 +1,13 @@
 //! Shows a plan, checks its confirmation, and carries it out.
 
+use rivermark_inspect::policy::PolicyChange;
 use rivermark_inspect::{Failure, Id, Parameters, Text};
 
 use super::plan::{Confirmation, Offer, Plan, Work, words};
-use super::{add, cluster, consumer, cut, pending, shell};
+use super::{add, cluster, consumer, cut, pending, policy, shell};
 use crate::backend::{Operation, Reply};
 use crate::html::{Banner, Block, Form, Input, Line, Page, Section, Span, Tone, counted, spans};
+use crate::policies;
 use crate::visit::{Action, Target, Visit};
 
 pub struct Dialog<'a> {
@@ -21,6 +23,7 @@ impl<'a> Dialog<'a> {
         let action = Action::find(&word).ok_or_else(|| format!("the console has no action `{word}`"))?;
         let plan = match action {
             Action::Add => add::plan(visit, form).await,
+            Action::Policy(action) => policy::plan(action, visit, form).await,
             Action::Move | Action::Trim => cut::plan(action, visit).await,
             Action::ClaimAll | Action::RemoveConsumer => consumer::plan(action, visit, form).await,
             Action::Lead | Action::Drain => cluster::plan(action, visit).await,
@@ -60,6 +63,7 @@ impl<'a> Dialog<'a> {
                 Banner::new(Tone::Good, self.result(target, run.command(target, command).await?))
             }
             Work::SendAgain(target, ids) => run.send_again(target, ids).await?,
+            Work::Policy(change) => run.policy(change).await?,
             Work::Operation(operation) => run.operation(*operation).await?,
         };
         let mut page = Page { banners: vec![result], ..self.empty_page("Back") };
@@ -76,6 +80,10 @@ impl<'a> Dialog<'a> {
             }
             Some(target) => (spans!["Stream ", target.link()], target.href()),
             None => (spans![], "./".to_owned()),
+        };
+        let back = match self.action {
+            Action::Policy(action) => policy::exit_href(action, self.plan.target.as_ref()),
+            _ => back,
         };
         Page { subtitle, actions: spans![Span::link(exit_label, back)], ..Page::dialog(self.action.label()) }
     }
@@ -161,6 +169,15 @@ impl CommandRunner<'_> {
         let banner =
             Banner::new(if deleted > 0 { Tone::Warn } else { Tone::Good }, lines.next().unwrap_or_default());
         Ok(lines.fold(banner, Banner::line))
+    }
+
+    async fn policy(&mut self, change: &PolicyChange) -> Result<Banner, Failure> {
+        let (result, redis_cli) =
+            (policies::apply(self.visit.user, change).await?, self.visit.backend.redis_cli());
+        self.lines.extend(
+            result.commands.iter().map(|command| shell::line(&redis_cli, policies::db(change), command)),
+        );
+        Ok(Banner::new(Tone::Good, policy::result(change, &result)))
     }
 
     async fn operation(&mut self, operation: Operation) -> Result<Banner, Failure> {

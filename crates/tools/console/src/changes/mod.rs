@@ -9,4 +9,6 @@ mod consumer;
 mod cut;
 mod pending;
 mod plan;
+mod policy;
+mod policy_form;
 mod shell;

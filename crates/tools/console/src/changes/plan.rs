@@ -1,5 +1,6 @@
 //! A change that has not happened yet.
 
+use rivermark_inspect::policy::PolicyChange;
 use rivermark_inspect::{Id, Parameters, Text};
 
 use crate::backend::Operation;
@@ -36,6 +37,7 @@ pub enum Work {
     Claim(Claim),
     SendAgain(Target, Vec<Id>),
     Operation(Operation),
+    Policy(PolicyChange),
 }
 
 /// Moves all pending entries from one consumer to another.

@@ -22,12 +22,14 @@ impl HtmlSafe for Form {}
 
 #[derive(Default)]
 pub struct Input {
-    /// A type of HTML's `input`, `textarea`, or `username`, which only password managers see.
+    /// A type of HTML's `input`, `textarea`, `select` among the suggestions, or `username`, which only password managers see.
     kind: &'static str,
     name: &'static str,
     label: String,
     value: String,
     hint: &'static str,
+    /// Explains the input, below it.
+    note: &'static str,
     suggestions: Vec<String>,
 }
 
@@ -79,6 +81,10 @@ impl Input {
 
     pub fn hint(self, hint: &'static str) -> Self {
         Self { hint, ..self }
+    }
+
+    pub fn note(self, note: &'static str) -> Self {
+        Self { note, ..self }
     }
 
     pub fn suggest(self, suggestions: Vec<String>) -> Self {

@@ -52,6 +52,10 @@ pub enum Block {
     /// Side by side, where there is space.
     Charts(Vec<Chart>),
     Grid(Grid),
+    /// A table of names, values and meanings, which stays compact on a narrow screen.
+    Facts(Grid),
+    /// Says what is wrong with the form below it.
+    Problem(Line),
     /// A table that opens when its label is clicked.
     Folded(String, Grid),
     Form(Form),

@@ -41,6 +41,7 @@ pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
         None => page.banners.push(verdict::of_group(row, visit.now)),
     }
     page.tiles = tiles(row);
+    page.sections.extend(super::policy::summary(visit, &target).await);
     page.sections.extend(charts::section(visit, Some(&target)).await?);
     if visit.may("xinfo|consumers", &target) {
         page.sections.push(consumers(visit, row, &listing.gaps));

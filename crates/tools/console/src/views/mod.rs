@@ -1,11 +1,14 @@
 //! The pages that only read, and the tables that they share.
 
 pub(crate) mod cluster;
+pub(crate) mod defaults;
 pub(crate) mod entry;
 pub(crate) mod frame;
 pub(crate) mod group;
+pub(crate) mod letters;
 pub(crate) mod lists;
 pub(crate) mod logs;
+pub(crate) mod policy;
 pub(crate) mod stream;
 pub(crate) mod tables;
 

@@ -46,6 +46,7 @@ pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
         );
         page.sections.push(section);
     }
+    page.sections.extend(super::policy::summary(visit, &target).await);
     if visit.may("xrange", &target) {
         page.sections.push(entries(visit, &target, &detail, after).await?);
     }

@@ -139,7 +139,7 @@ pub fn pending(visit: &Visit<'_>, target: &Target, entries: &[Entry]) -> Grid {
     Grid::new(headings, entries.iter().map(row))
 }
 
-fn fields(entry: &Entry) -> Line {
+pub fn fields(entry: &Entry) -> Line {
     let fields = entry.fields.iter().zip(&entry.value_bytes);
     let mut spans: Vec<Span> =
         fields.map(|((field, value), bytes)| Span::Field(name(field), value::brief(value, *bytes))).collect();

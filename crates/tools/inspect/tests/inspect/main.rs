@@ -2,6 +2,7 @@
 
 mod lists;
 mod peeking;
+mod policies;
 mod requests;
 mod series;
 mod states;

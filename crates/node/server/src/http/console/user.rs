@@ -4,21 +4,26 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use rivermark_acl::describe;
+use rivermark_acl::{Denial, describe};
 use rivermark_cluster::users::{DEFAULT_USER, Login, Passwords};
 use rivermark_commands::Outcome;
 use rivermark_console::backend::{NodeLogs, Operation, Reply, User, UserRow};
 use rivermark_inspect::peek::{Detail, DetailRequest};
+use rivermark_inspect::policy::{
+    DeadLetters, DeadLettersRequest, DefaultPolicies, PolicyReport, PolicyTarget,
+};
 use rivermark_inspect::{
     Entries, EntriesRequest, Failure, GroupColumn, GroupRow, Id, ListRequest, Listing, Series, SeriesRequest,
     StreamColumn, StreamRow, Text,
 };
+use rivermark_protocol::commands::parsed::NodeCommand;
 use rivermark_protocol::commands::{CommandFlags, CommandSpec, resolve};
-use rivermark_protocol::{Parsed, ReplyError, Request};
+use rivermark_protocol::{Frame, Parsed, ReplyError, Request};
 use rivermark_types::DatabaseIndex;
 
 use super::operations;
 use crate::clients::access::{Account, log_subject};
+use crate::execute::queue;
 use crate::inspect::ClusterQuery;
 use crate::node::Node;
 
@@ -34,11 +39,22 @@ impl ConsoleUser {
         Box::new(Self { node: Arc::clone(node), query, address })
     }
 
+    fn parse(&self, db: u8, words: &[Text]) -> Result<(&'static CommandSpec, Parsed), Failure> {
+        let request = Request::from_arguments(words);
+        let spec = resolve(&request).map_err(invalid)?;
+        let database = DatabaseIndex::new(db).ok_or_else(|| format!("there is no database {db}"))?;
+        self.admit(spec, &request, database)?;
+        Ok((spec, spec.parse(&request, database).map_err(invalid)?))
+    }
+
     fn admit(&self, spec: &CommandSpec, request: &Request, database: DatabaseIndex) -> Result<(), Failure> {
         if let Err(denial) = self.query.account.permissions().check(spec, request, database) {
             let (reason, object) = log_subject(denial, spec, request);
             self.node.access.record_console_denial(self.address, &self.name().0, reason, object);
-            return Err(Failure::may_not_run(spec.name));
+            return Err(match denial {
+                Denial::Key(_) => Failure::may_not_run_on(spec.name, &Text::of(object)),
+                _ => Failure::may_not_run(spec.name),
+            });
         }
         if spec.flags.contains(CommandFlags::DENYOOM) {
             self.node.check_limits().map_err(|error| Failure::Unavailable(error.to_string()))?;
@@ -50,6 +66,14 @@ impl ConsoleUser {
         }
         Ok(())
     }
+}
+
+fn invalid(error: ReplyError) -> Failure {
+    Failure::Invalid(error.to_string())
+}
+
+fn unavailable(error: ReplyError) -> Failure {
+    Failure::Unavailable(error.to_string())
 }
 
 #[tonic::async_trait]
@@ -137,24 +161,47 @@ impl User for ConsoleUser {
         Ok(rows.collect())
     }
 
+    async fn policy(&self, target: PolicyTarget, groups_max: usize) -> Result<PolicyReport, Failure> {
+        self.query.policy(target, groups_max).await
+    }
+
+    async fn dead_letters(&self, stream: Text, request: DeadLettersRequest) -> Result<DeadLetters, Failure> {
+        self.query.dead_letters(stream, request).await
+    }
+
+    fn default_policies(&self) -> Result<DefaultPolicies, Failure> {
+        if !self.may("xdefault|list", 0, b"") {
+            return Err(Failure::may_not_run("xdefault|list"));
+        }
+        Ok(DefaultPolicies::of(self.node.cluster.topology().default_policies()))
+    }
+
+    fn check(&self, db: u8, words: &[Text]) -> Result<(), Failure> {
+        self.parse(db, words).map(drop)
+    }
+
     async fn run(&self, db: u8, words: &[Text]) -> Result<Reply, Failure> {
-        let invalid = |error: ReplyError| Failure::Invalid(error.to_string());
-        let request = Request::from_arguments(words);
-        let spec = resolve(&request).map_err(invalid)?;
-        let database = DatabaseIndex::new(db).ok_or_else(|| format!("there is no database {db}"))?;
-        self.admit(spec, &request, database)?;
-        let Parsed::Command(command) = spec.parse(&request, database).map_err(invalid)? else {
-            return Err(Failure::Invalid(format!("the console cannot run {}", spec.name)));
-        };
+        let (spec, parsed) = self.parse(db, words)?;
         let key = &words[spec.name_words()];
         tracing::info!(user = %self.name(), address = %self.address, command = spec.name, db, %key, "change from the console");
-        match self
-            .node
-            .shards
-            .propose(command)
-            .await
-            .map_err(|error| Failure::Unavailable(error.to_string()))?
-        {
+        let command = match parsed {
+            Parsed::Command(command) => command,
+            Parsed::Node(NodeCommand::Queue(request)) => {
+                return match queue::execute(&self.node, request).await {
+                    Ok(Frame::Integer(count)) => Ok(Reply::Count(count.unsigned_abs())),
+                    Ok(_) => Ok(Reply::Count(0)),
+                    Err(error @ (ReplyError::TooManyDefaultPolicies(_) | ReplyError::NoDeadLetter)) => {
+                        Err(invalid(error))
+                    }
+                    Err(error) => Err(unavailable(error)),
+                };
+            }
+            _ => return Err(Failure::Invalid(format!("the console cannot run {}", spec.name))),
+        };
+        if queue::needs_queues(&command) {
+            queue::enable(&self.node, command.keys().cloned().collect()).await.map_err(unavailable)?;
+        }
+        match self.node.shards.propose(command).await.map_err(unavailable)? {
             Outcome::Rejected(rejection) => Err(invalid(ReplyError::from(&rejection))),
             Outcome::EntryId(id) => Ok(Reply::Added(Id(id))),
             Outcome::Integer(count) => Ok(Reply::Count(count.unsigned_abs())),

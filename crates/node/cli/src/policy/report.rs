@@ -1,0 +1,76 @@
+//! Formats policies. Values are printed whole, as the flags of `policy set` accept them.
+
+use rivermark_inspect::policy::{DefaultPolicies, DefaultPolicyRow, GroupPolicyRow, Options, PolicyReport};
+use rivermark_output::human::{count, duration, utc};
+
+use crate::inspect::table::stream_name;
+use crate::table::{Table, or_unknown};
+
+const SUSPENDED: &str =
+    "Policies are suspended until the backup is restored, or the damaged entries are restored or trimmed.";
+
+pub fn of_group(report: &PolicyReport, row: &GroupPolicyRow) -> String {
+    let state = match (&row.options, row.paused_until) {
+        (None, _) => " has no policy".to_owned(),
+        (_, Some(until)) => format!(" is paused until {}", time(until, report.now)),
+        _ => String::new(),
+    };
+    let mut parts = vec![format!("Group {} of {}{state}", row.group, stream_name(&report.stream, report.db))];
+    parts.extend(report.is_suspended.then(|| SUSPENDED.to_owned()));
+    if let Some(policy) = &row.options {
+        parts.push(options(policy));
+        let next = or_unknown(row.next_due_at.map(|at| time(at, report.now)));
+        let now = [count(row.leased), count(row.waiting), count(row.ready), next];
+        parts.push(Table::new(["LEASED", "WAITING", "READY", "NEXT DUE"], 0, [now].into_iter()).to_string());
+    }
+    let totals = [Some(row.redelivered), Some(row.dead_lettered), Some(row.owed), Some(row.lost), row.missed];
+    let totals = [totals.map(|total| or_unknown(total.map(count)))].into_iter();
+    parts.push(Table::new(["REDELIVERED", "DEAD-LETTERED", "OWED", "LOST", "MISSED"], 0, totals).to_string());
+    parts.join("\n\n")
+}
+
+pub fn of_stream(report: &PolicyReport) -> String {
+    let mut parts = vec![format!("Stream {}", stream_name(&report.stream, report.db))];
+    parts.extend(report.is_suspended.then(|| SUSPENDED.to_owned()));
+    parts.push(options(&report.options));
+    let next = or_unknown(report.next_due_at.map(|at| time(at, report.now)));
+    let totals = [[count(report.delayed), count(report.lost), next]].into_iter();
+    parts.push(Table::new(["DELAYED", "LOST", "NEXT DUE"], 0, totals).to_string());
+    let cells = |row: &GroupPolicyRow| {
+        let policy = match (&row.options, row.paused_until) {
+            (None, _) => "none",
+            (_, None) => "active",
+            (_, Some(_)) => "paused",
+        };
+        let [leased, waiting, ready, letters] = [row.leased, row.waiting, row.ready, row.dead_lettered]
+            .map(|number| or_unknown(row.options.as_ref().map(|_| count(number))));
+        [row.group.to_string(), policy.to_owned(), leased, waiting, ready, letters]
+    };
+    let header = ["GROUP", "POLICY", "LEASED", "WAITING", "READY", "DEAD-LETTERED"];
+    let groups = Table::new(header, 2, report.groups.iter().map(cells));
+    parts.extend((!groups.is_empty()).then(|| groups.for_stdout()));
+    parts.extend(
+        (report.groups_left_out > 0).then(|| format!("({} more groups)", count(report.groups_left_out))),
+    );
+    parts.join("\n\n")
+}
+
+pub fn of_defaults(defaults: &DefaultPolicies) -> String {
+    if defaults.rows.is_empty() {
+        return "There are no default policies.".to_owned();
+    }
+    let cells = |row: &DefaultPolicyRow| {
+        let options = row.options.summary().into_iter().map(|(name, value)| format!("{name}={value}"));
+        [row.pattern.to_string(), options.collect::<Vec<_>>().join(" ")]
+    };
+    Table::new(["PATTERN", "OPTIONS"], 2, defaults.rows.iter().map(cells)).to_string()
+}
+
+fn options(options: &Options) -> String {
+    let rows = options.0.iter().map(|(option, value)| [option.name().to_owned(), option.show(value)]);
+    Table::new(["OPTION", "VALUE"], 2, rows).to_string()
+}
+
+fn time(at: u64, now: u64) -> String {
+    format!("{} UTC (in {})", utc(at), duration(at.saturating_sub(now)))
+}

@@ -1,0 +1,163 @@
+//! `rivermark policy` and `rivermark dead-letters`.
+
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
+use crate::process::Server;
+use crate::shell::{CommandOutput, run};
+
+fn rivermark(server: &Server, arguments: &str) -> CommandOutput {
+    run(&format!("rivermark {arguments} {}", server.address_flag()))
+}
+
+fn json_of(server: &Server, arguments: &str) -> Value {
+    serde_json::from_str(&rivermark(server, &format!("{arguments} --format json")).printed())
+        .expect("one document")
+}
+
+fn group(server: &Server, names: &str) -> Value {
+    json_of(server, &format!("policy show {names}"))["groups"][0].clone()
+}
+
+/// Letters reach another shard, and defaults reach all shards, a moment after the reply.
+#[track_caller]
+fn wait_until(condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(30);
+    while !condition() {
+        assert!(Instant::now() < deadline, "timed out");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+}
+
+/// Makes a group of `jobs` give up the entries from 1-0 to `count`-0.
+fn give_up(server: &Server, name: &str, count: u64) {
+    rivermark(server, &format!("policy set jobs {name} --create --ackwait 1h --deadletter dead")).printed();
+    let ids: String = (1..=count).map(|id| format!(" {id}-0")).collect();
+    server.perform(&format!(
+        "XREADGROUP GROUP {name} ann STREAMS jobs >\nXNACK jobs {name} FATAL IDS {count}{ids}"
+    ));
+    wait_until(|| {
+        let group = group(server, &format!("jobs {name}"));
+        group["dead_lettered"] == count && group["owed"] == 0
+    });
+}
+
+#[test]
+fn a_policy_is_created_changed_paused_and_removed() {
+    let server = Server::start();
+    let set = "policy set jobs mail --ackwait 90s --backoff 1s,1h --maxdeliver 5 --deadletter dead";
+    rivermark(&server, set).ends(1, "add --create");
+    rivermark(&server, "policy set jobs mail --create --prefetch 1").ends(2, "needs `ackwait`");
+    rivermark(&server, "policy set jobs mail --create --ackwait 30").ends(2, "needs a unit");
+    server.connect().check("EXISTS jobs", ":0");
+    let printed = rivermark(&server, &format!("{set} --create --retain-bytes 1gb")).printed();
+    assert!(printed.contains("ackwait     1m30s\nbackoff     1s,1h\n"), "{printed}");
+    rivermark(&server, "policy set jobs mail --create --prefetch 1").printed();
+    let options = json!({"ackwait_ms": 90_000, "backoff_ms": [1000, 3_600_000], "maxdeliver": 5, "deadletter": "dead",
+        "maxpending": 0, "prefetch": 1, "closewait_ms": 0});
+    assert_eq!(group(&server, "jobs mail")["options"], options);
+
+    server.perform("XADD jobs 1 f v");
+    let read = "XREADGROUP GROUP mail ann STREAMS jobs >";
+    assert!(rivermark(&server, "policy pause jobs mail --for 10m").printed().contains("is paused until"));
+    server.connect().check(read, "*-1");
+    rivermark(&server, "policy resume jobs mail").printed();
+    server.perform(read);
+    assert_eq!(group(&server, "jobs mail")["leased"], 1);
+
+    assert!(rivermark(&server, "policy remove jobs mail").printed().contains("has no policy"));
+    rivermark(&server, "policy pause jobs mail --for 1m").ends(2, "with a policy");
+    assert_eq!(json_of(&server, "policy show jobs")["options"]["retain_bytes"], 1 << 30);
+    assert_eq!(json_of(&server, "policy remove jobs")["options"]["retain_bytes"], 0);
+    rivermark(&server, "policy show jobs nobody").ends(1, "no group `nobody`");
+}
+
+#[test]
+fn a_new_stream_is_empty_and_a_new_group_may_skip_old_entries() {
+    let server = Server::start();
+    let created = json_of(&server, "policy set later --db 3 --create --delay-field run_at");
+    assert_eq!((&created["options"]["delay_field"], &created["groups"]), (&json!("run_at"), &json!([])));
+    server.perform("SELECT 3\nXADD later 0-1 f v\nXADD later * run_at 2999-01-01T00:00Z");
+    assert_eq!(json_of(&server, "policy show later --db 3")["delayed"], 1);
+    rivermark(&server, "policy set later all --db 3 --create --ackwait 1m").printed();
+    rivermark(&server, "policy set later new --db 3 --create --only-new --ackwait 1m").printed();
+    let rows = &json_of(&server, "groups later --db 3 --sort group")["rows"];
+    assert_eq!([&rows[0]["undelivered"], &rows[1]["undelivered"]], [1, 0]);
+}
+
+#[test]
+fn a_group_lists_and_redrives_only_its_own_letters() {
+    let server = Server::start();
+    server.perform(&(1..=1100).map(|id| format!("XADD jobs {id} job {id}\n")).collect::<String>());
+    give_up(&server, "other", 7);
+    give_up(&server, "mail", 1100);
+    let page = rivermark(&server, "dead-letters list jobs mail -n 2");
+    assert!(page.out.ends_with("  2-0  [fatal after delivery 1 to ann]  job=2\n"), "{page:?}");
+    let next = page.err.split_whitespace().last().expect("an id");
+    let rest = rivermark(&server, &format!("dead-letters list jobs mail -n 5000 --from {next}")).printed();
+    assert_eq!(
+        (rest.lines().count(), rest.lines().next().map(|line| line.ends_with("job=3"))),
+        (1098, Some(true))
+    );
+    let newest = rivermark(&server, "dead-letters list jobs other --reverse --format json").printed();
+    let newest: Value = serde_json::from_str(newest.lines().next().expect("a letter")).expect("JSON");
+    assert_eq!((&newest["reason"], &newest["entry"]["fields"]), (&json!("fatal"), &json!([["job", "7"]])));
+
+    assert_eq!(
+        rivermark(&server, "dead-letters redrive jobs mail --count 1").printed(),
+        "sent 1 dead letter back\n"
+    );
+    assert_eq!(json_of(&server, "dead-letters redrive jobs mail --all"), json!({"redriven": 1099}));
+    assert_eq!([&group(&server, "jobs mail")["ready"], &group(&server, "jobs other")["ready"]], [1100, 0]);
+    rivermark(&server, "dead-letters list jobs mail").ends(0, "no dead letters");
+    server.connect().check("XLEN dead", ":7");
+}
+
+#[test]
+fn a_default_reaches_the_groups_that_a_program_creates() {
+    let server = Server::start();
+    let set =
+        "policy default set 'jobs:*' --ackwait 30s --maxdeliver 2 --deadletter 'dead:*' --retain-age 7d";
+    let listed = "jobs:*   ackwait=30s backoff=1s,10s,1m maxdeliver=2 deadletter=dead:* retain-age=7d\n";
+    assert!(rivermark(&server, set).printed().ends_with(listed));
+    server.perform("XGROUP CREATE jobs:mail g 0 MKSTREAM");
+    assert_eq!(group(&server, "jobs:mail g")["options"]["deadletter"], "dead:jobs:mail");
+    rivermark(&server, "dead-letters list jobs:mail g").ends(0, "no dead letters");
+    assert_eq!(json_of(&server, "policy default list")["rows"][0]["options"]["retain_age_s"], 7 * 86_400);
+    assert_eq!(json_of(&server, "policy default remove 'jobs:*'"), json!({"rows": []}));
+    rivermark(&server, "policy default remove 'jobs:*'").ends(1, "no default policy");
+}
+
+#[test]
+fn changes_need_the_permissions_of_their_commands_and_keys() {
+    let server = Server::start();
+    server.perform("XADD jobs 1 f v");
+    give_up(&server, "mail", 1);
+    server.perform("ACL SETUSER ann on >pw ~jobs* +@read +@write\nACL SETUSER bob on >pw ~* +@read");
+    let user = |name, arguments| {
+        run(&format!("RIVERMARK_PASSWORD=pw rivermark {arguments} --user {name} {}", server.address_flag()))
+    };
+    user("ann", "policy set jobs2 g --create --ackwait 1s --deadletter payroll").ends(2, "`payroll`");
+    server.connect().check("EXISTS jobs2", ":0");
+    user("ann", "policy set jobs2 g --create --ackwait 1s --deadletter jobs2:dead").printed();
+    user("ann", "dead-letters list jobs mail").ends(2, "XRANGE on `dead`");
+    user("ann", "dead-letters redrive jobs mail").ends(2, "`dead`");
+    user("ann", "policy show dead").ends(1, "no stream `dead`");
+    user("ann", "policy default list").ends(2, "XDEFAULT LIST");
+    user("ann", "policy default set '*' --ackwait 1s").ends(2, "XDEFAULT SET");
+    assert!(user("bob", "dead-letters list jobs mail").printed().contains("f=v"));
+    user("bob", "policy remove jobs mail").ends(2, "XGROUP SETPOLICY");
+    user("bob", "dead-letters redrive jobs mail").ends(2, "XGROUP REDRIVE");
+    server.connect().check("XLEN dead", ":1");
+    server.perform("ACL SETUSER default >secret");
+    rivermark(&server, "policy remove jobs mail").ends(2, "log in with a user name and a password");
+}
+
+#[test]
+fn a_read_only_node_shows_policies_and_changes_none() {
+    let server = Server::start_with(&["--console=read-only"]);
+    server.perform("XGROUP CREATE jobs mail 0 MKSTREAM");
+    rivermark(&server, "policy set jobs mail --ackwait 1s").ends(2, "read-only");
+    assert_eq!(group(&server, "jobs mail")["options"], Value::Null);
+}

@@ -1,0 +1,84 @@
+//! The dead letters of one group.
+
+use rivermark_inspect::policy::{DeadLetter, DeadLetters, DeadLettersRequest};
+use rivermark_inspect::{Failure, Id, link};
+
+use super::{policy, tables, verdict};
+use crate::html::{Block, Grid, Heading, Page, Row, Section, Span, Tone, counted, name, spans};
+use crate::policies;
+use crate::visit::{Action, PolicyAction, Target, Visit};
+
+pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
+    let (target, group) = visit.group()?;
+    let is_oldest_first = visit.query.flag("oldest")?;
+    let from = visit.query.span("from")?.map(|(first, last)| if is_oldest_first { first } else { last });
+    let report = visit.user.policy(target.policy(), 0).await?;
+    let request = DeadLettersRequest { from, reverse: !is_oldest_first, ..target.letters() };
+    let found = policies::letters(visit.user, &report, request).await?;
+    let stream = Target { stream: found.stream.clone(), db: target.db, group: None };
+    let mut page = Page::live(&format!("Dead letters of {}", name(&group)), "groups");
+    page.subtitle = spans!["Group ", target.link(), " of ", visit.stream_link(&target), " · kept in "];
+    page.subtitle.0.extend(match found.stream_entries {
+        0 => vec![stream.stream_label().into()],
+        entries => {
+            vec![visit.stream_link(&stream), format!(" ({})", counted(entries, "entry", "entries")).into()]
+        }
+    });
+    let gaps = [&report.gaps[..], &found.gaps].concat();
+    page.banners.extend(verdict::of_gaps(&gaps, visit.now));
+    let may_have_letters = !found.letters.is_empty() || found.next.or(from).is_some();
+    if may_have_letters && visit.may("xgroup|redrive", &stream) {
+        let offered = visit.offered(&[Action::Policy(PolicyAction::Redrive)], &target, &gaps);
+        page.actions.0.extend(offered.iter().map(|action| action.button(target.parameters())));
+    }
+    let if_empty = match (found.next, from) {
+        (Some(_), _) => {
+            "This part of the stream has only other entries. The search goes on with the next page."
+        }
+        (None, Some(_)) => "There are no more dead letters.",
+        (None, None) => "The group has no dead letters.",
+    };
+    let mut blocks = vec![Block::grid_or(table(visit, &target, &found), if_empty)];
+    let first_page = visit.query.without(&["from"]);
+    let mut pages = spans![];
+    pages.0.extend(from.map(|_| Span::link("First page", link("letters", &first_page))));
+    let next = |id: Id| link("letters", &first_page.clone().with("from", id.to_string()));
+    pages.0.extend(found.next.map(|id| Span::link("Next page", next(id))));
+    blocks.push(Block::Footer(pages));
+    let (order, other) = if is_oldest_first {
+        ("Oldest first", Span::link("Newest first", policy::letters_href(&target)))
+    } else {
+        ("Newest first", Span::link("Oldest first", format!("{}&oldest=true", policy::letters_href(&target))))
+    };
+    let aside =
+        spans![Span::Muted(order.to_owned()), other, Span::link("Open the policy", policy::href(&target))];
+    page.sections.push(Section::new("Letters", blocks).aside(aside));
+    Ok(page)
+}
+
+pub fn table(visit: &Visit<'_>, group: &Target, found: &DeadLetters) -> Grid {
+    let stream = Target { stream: found.stream.clone(), db: group.db, group: None };
+    let row = |letter: &DeadLetter| {
+        let reason = letter.reason.as_ref().map(|reason| {
+            Span::Badge(name(reason), if reason.0 == "fatal" { Tone::Bad } else { Tone::Warn })
+        });
+        let cells = [
+            spans![Span::Link(letter.entry.id.to_string(), stream.entry_href(letter.id))],
+            spans![letter.added_at.map(|at| Span::ago(at, visit.now))],
+            spans![reason],
+            spans![letter.deliveries],
+            spans![letter.consumer.as_ref().map(name)],
+            tables::fields(&letter.entry),
+        ];
+        Row::new(letter.id, cells)
+    };
+    let headings = [
+        Heading::text("Entry"),
+        Heading::text("Given up"),
+        Heading::text("Reason"),
+        Heading::numeric("Deliveries"),
+        Heading::text("Consumer"),
+        Heading::wide("Fields"),
+    ];
+    Grid::new(headings, found.letters.iter().map(row))
+}

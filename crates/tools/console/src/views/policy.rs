@@ -1,0 +1,201 @@
+//! The policy of a group or a stream, and what it has done.
+
+use rivermark_inspect::policy::{GroupPolicyRow, Options, PolicyOption, PolicyReport};
+use rivermark_inspect::{Failure, link};
+use rivermark_output::human;
+
+use super::verdict;
+use crate::html::{
+    Banner, Block, Grid, Heading, Line, Page, Row, Section, Span, Tile, Tone, counted, name, spans,
+};
+use crate::visit::{Action, PolicyAction, Target, Visit};
+
+const GROUPS_SHOWN: usize = 50;
+const NONE_OF_GROUP: &str =
+    "No policy: pending entries stay with their consumers until they are acked or claimed.";
+const NONE_OF_STREAM: &str = "No policy: entries stay until they are trimmed or deleted.";
+
+pub fn href(target: &Target) -> String {
+    link("policy", &target.parameters())
+}
+
+pub fn letters_href(target: &Target) -> String {
+    link("letters", &target.parameters())
+}
+
+pub async fn page(visit: &Visit<'_>) -> Result<Page, Failure> {
+    let target = Target { group: visit.query.text("group"), ..visit.stream()? };
+    let report = visit.user.policy(target.policy(), GROUPS_SHOWN).await?;
+    let (mut page, actions) = match report.groups.first().filter(|_| target.group.is_some()) {
+        Some(row) => of_group(visit, &target, row),
+        None => of_stream(visit, &target, &report),
+    };
+    let actions: Vec<Action> = actions.into_iter().map(Action::Policy).collect();
+    let offered = visit.offered(&actions, &target, &report.gaps);
+    page.actions.0.extend(offered.iter().map(|action| action.button(target.parameters())));
+    page.banners.extend(verdict::of_gaps(&report.gaps, visit.now));
+    page.banners.extend(report.is_suspended.then(|| {
+        let why = "They resume once the backup is restored, or the damaged entries are restored or trimmed.";
+        Banner::new(Tone::Warn, spans!["The policies of this stream are suspended."]).line(spans![why])
+    }));
+    Ok(page)
+}
+
+fn of_group(visit: &Visit<'_>, target: &Target, row: &GroupPolicyRow) -> (Page, Vec<PolicyAction>) {
+    let mut page = Page::live(&format!("Policy of {}", name(&row.group)), "groups");
+    page.subtitle = spans!["Group ", target.link(), " of ", visit.stream_link(target)];
+    let of_stream = spans![Span::link("Policy of the stream", href(&target.whole()))];
+    let Some(options) = &row.options else {
+        let offer = "With a policy, the server redelivers them, waits between retries, and moves entries that \
+                     keep failing to a dead-letter stream.";
+        page.banners.push(Banner::new(Tone::Plain, spans![NONE_OF_GROUP]).line(spans![offer]));
+        page.sections.push(totals(row).aside(of_stream));
+        return (page, vec![PolicyAction::SetGroup]);
+    };
+    page.banners.extend(row.paused_until.map(|until| {
+        Banner::new(Tone::Warn, spans!["Paused until ", Span::time(until, visit.now), "."])
+            .line(spans!["Readers get no entries. Acks, leases and waits go on."])
+    }));
+    let letters = match options.dead_letter() {
+        Some(_) => spans!["in total · ", Span::link("Show the letters", letters_href(target))],
+        None => spans!["no dead-letter stream"],
+    };
+    page.tiles = vec![
+        Tile::new("Leased", row.leased, spans!["held by consumers"]),
+        Tile::new("Waiting", row.waiting, spans!["failed, retry not due yet"]),
+        Tile::new("Ready", row.ready, spans!["for the next reader"]),
+        Tile::new("Dead-lettered", row.dead_lettered, letters),
+    ];
+    let next =
+        row.next_due_at.map(|at| spans![format!("The next lease or wait ends {}", due(at, visit.now))]);
+    page.sections.push(Section::new("Options", [options_table(options)]).aside(of_stream));
+    page.sections.push(totals(row).aside(next.unwrap_or_default()));
+    let pause = if row.paused_until.is_some() { PolicyAction::Resume } else { PolicyAction::Pause };
+    (page, vec![PolicyAction::SetGroup, pause, PolicyAction::RemoveGroup])
+}
+
+fn totals(row: &GroupPolicyRow) -> Section {
+    let loss = |count: u64| if count > 0 { Span::Badge(human::count(count), Tone::Bad) } else { 0.into() };
+    let rows: [(&str, Span, &str); 5] = [
+        ("Redelivered", row.redelivered.into(), "Deliveries after a failure"),
+        ("Dead-lettered", row.dead_lettered.into(), "Entries that the group gave up"),
+        ("Owed", row.owed.into(), "Dead letters on their way to another shard"),
+        ("Lost", loss(row.lost), "Entries removed while they were pending"),
+        ("Missed", row.missed.map(loss).into(), "Entries removed before their delivery"),
+    ];
+    let rows = rows.map(|(label, count, meaning)| {
+        Row::new(label, [spans![label], spans![count], spans![Span::Muted(meaning.to_owned())]])
+    });
+    let headings = [Heading::text("Total"), Heading::numeric("Count"), Heading::wide("Meaning")];
+    Section::new("Totals", [Block::Facts(Grid::new(headings, rows))])
+}
+
+fn of_stream(visit: &Visit<'_>, target: &Target, report: &PolicyReport) -> (Page, Vec<PolicyAction>) {
+    let mut page = Page::live(&format!("Policy of {}", target.stream_label()), "streams");
+    page.subtitle = spans!["Stream ", visit.stream_link(target)];
+    let next = report.next_due_at.map(|at| format!("the next is due {}", due(at, visit.now)));
+    page.tiles = vec![
+        Tile::new("Delayed", report.delayed, spans![next.unwrap_or_else(|| "added for later".to_owned())]),
+        Tile::new("Lost", report.lost, spans!["removed by retention, unfinished"]),
+    ];
+    page.sections.push(Section::new("Options", [options_table(&report.options)]));
+    if !report.groups.is_empty() {
+        let mut section = Section::new("Groups", [Block::Grid(groups(target, &report.groups))]);
+        if report.groups_left_out > 0 {
+            let more = counted(report.groups_left_out, "more group", "more groups");
+            section.aside = spans![format!("The first {GROUPS_SHOWN} by name; {more}")];
+        }
+        page.sections.push(section);
+    }
+    let mut actions = vec![PolicyAction::SetStream];
+    actions.extend((!report.options.summary().is_empty()).then_some(PolicyAction::RemoveStream));
+    (page, actions)
+}
+
+fn groups(stream: &Target, rows: &[GroupPolicyRow]) -> Grid {
+    let row = |row: &GroupPolicyRow| {
+        let mut title = spans![Span::Link(
+            name(&row.group),
+            href(&Target { group: Some(row.group.clone()), ..stream.clone() })
+        )];
+        title.0.extend(row.paused_until.iter().flat_map(|_| [" ".into(), paused()]));
+        let count = |count: u64| spans![row.options.as_ref().map(|_| count)];
+        let options = row.options.as_ref().map_or_else(|| spans![Span::Muted("none".to_owned())], in_line);
+        let cells = [
+            title,
+            count(row.leased),
+            count(row.waiting),
+            count(row.ready),
+            count(row.dead_lettered),
+            options,
+        ];
+        Row::new(&row.group, cells)
+    };
+    let counts = ["Leased", "Waiting", "Ready", "Dead-lettered"].map(Heading::numeric);
+    let headings = [Heading::wide("Group")].into_iter().chain(counts).chain([Heading::wide("Policy")]);
+    Grid::new(headings, rows.iter().map(row))
+}
+
+fn options_table(options: &Options) -> Block {
+    let row = |option: &PolicyOption| {
+        let cells = [
+            spans![option.name()],
+            spans![value(*option, options)],
+            spans![Span::Muted(option.meaning().to_owned())],
+        ];
+        Row::new(option.name(), cells)
+    };
+    let headings = [Heading::text("Option"), Heading::wide("Value"), Heading::wide("Meaning")];
+    Block::Facts(Grid::new(headings, options.0.keys().map(row)))
+}
+
+/// A dash for an option that is not among them.
+pub fn value(option: PolicyOption, options: &Options) -> Span {
+    let shown = options.0.get(&option).map(|value| option.show(value));
+    shown.map(if options.is_on(option) { Span::Text } else { Span::Muted }).into()
+}
+
+/// The options that are on.
+pub fn in_line(options: &Options) -> Line {
+    Line(options.summary().into_iter().map(|(name, value)| Span::Field(name.to_owned(), value)).collect())
+}
+
+fn paused() -> Span {
+    Span::Badge("paused".to_owned(), Tone::Warn)
+}
+
+fn due(at: u64, now: u64) -> String {
+    format!("in {}", human::duration(at.saturating_sub(now)))
+}
+
+/// The section on the page of a group or a stream. It is left out if the user may not see the policy, or the shard's nodes
+/// are of an earlier release.
+pub async fn summary(visit: &Visit<'_>, target: &Target) -> Option<Section> {
+    let report = visit.user.policy(target.policy(), 0).await.ok()?;
+    let (mut links, mut state) = (spans![Span::link("Open the policy", href(target))], Vec::new());
+    let none = |text: &str| spans![Span::Muted(text.to_owned())];
+    let options = match report.groups.first() {
+        Some(row @ GroupPolicyRow { options: Some(options), .. }) => {
+            links.0.extend(options.dead_letter().map(|_| Span::link("Dead letters", letters_href(target))));
+            let until = |at| [paused(), " until ".into(), Span::time(at, visit.now), " · ".into()];
+            state.extend(row.paused_until.into_iter().flat_map(until));
+            let [leased, waiting, ready, letters] =
+                [row.leased, row.waiting, row.ready, row.dead_lettered].map(human::count);
+            state.push(
+                format!("{leased} leased · {waiting} waiting · {ready} ready · {letters} dead-lettered")
+                    .into(),
+            );
+            in_line(options)
+        }
+        Some(_) => none(NONE_OF_GROUP),
+        None => {
+            let delayed = counted(report.delayed, "delayed entry", "delayed entries");
+            let next = |at| Span::from(format!("{delayed}; the next is due {}", due(at, visit.now)));
+            state.extend(report.next_due_at.map(next));
+            Some(in_line(&report.options))
+                .filter(|line| !line.0.is_empty())
+                .unwrap_or_else(|| none(NONE_OF_STREAM))
+        }
+    };
+    Some(Section::new("Policy", [Block::Text(Line(state)), Block::Text(options)]).aside(links))
+}

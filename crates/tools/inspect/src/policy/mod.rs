@@ -1,0 +1,14 @@
+//! Policies and dead letters as the console, the JSON routes and the command line show and change them. Start at
+//! [`PolicyOption`], which has a row for each option.
+
+mod change;
+mod letters;
+mod option;
+mod report;
+mod value;
+
+pub use change::{Creation, PolicyChange, PolicyChangeResult, REDRIVE_COUNT_DEFAULT, REDRIVE_COUNT_MAX};
+pub use letters::{DeadLetter, DeadLetters, DeadLettersRequest, LETTERS_MAX};
+pub use option::{Options, PolicyOption};
+pub use report::{DefaultPolicies, DefaultPolicyRow, GroupPolicyRow, PolicyReport, PolicyTarget};
+pub use value::{Value, parse_pause};

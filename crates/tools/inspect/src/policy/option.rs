@@ -1,0 +1,206 @@
+//! One row for each option of a policy. Flags, parameters, forms, tables and commands follow from it.
+
+use std::collections::BTreeMap;
+
+use rivermark_commands::policy::{GroupPolicy, GroupPolicyChange, StreamPolicy};
+use rivermark_types::limits::{ACK_WAIT_MS_MIN, POLICY_MS_MAX, RETAIN_AGE_S_MAX};
+use serde::{Deserialize, Serialize};
+
+use super::value::{Kind, Value};
+use crate::parameters::Parameters;
+use crate::text::Text;
+
+/// In JSON, the name of a duration ends in its unit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PolicyOption {
+    #[serde(rename = "ackwait_ms")]
+    AckWait,
+    #[serde(rename = "backoff_ms")]
+    Backoff,
+    #[serde(rename = "maxdeliver")]
+    MaxDeliver,
+    #[serde(rename = "deadletter")]
+    DeadLetter,
+    #[serde(rename = "maxpending")]
+    MaxPending,
+    Prefetch,
+    #[serde(rename = "closewait_ms")]
+    CloseWait,
+    #[serde(rename = "retain_age_s")]
+    RetainAge,
+    RetainBytes,
+    RetainAcked,
+    DelayField,
+    GapError,
+}
+
+/// Some options with their values: a policy, or a change to one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Options(pub BTreeMap<PolicyOption, Value>);
+
+impl PolicyOption {
+    pub const OF_GROUP: &[Self] = &[
+        Self::AckWait,
+        Self::Backoff,
+        Self::MaxDeliver,
+        Self::DeadLetter,
+        Self::MaxPending,
+        Self::Prefetch,
+        Self::CloseWait,
+    ];
+    pub const OF_STREAM: &[Self] =
+        &[Self::RetainAge, Self::RetainBytes, Self::RetainAcked, Self::DelayField, Self::GapError];
+
+    pub fn all() -> impl Iterator<Item = Self> {
+        Self::OF_GROUP.iter().chain(Self::OF_STREAM).copied()
+    }
+
+    fn row(self) -> (&'static str, Kind, &'static str) {
+        let millis = |min| Kind::Duration { unit_ms: 1, min, max: POLICY_MS_MAX };
+        let seconds = Kind::Duration { unit_ms: 1000, min: 1, max: RETAIN_AGE_S_MAX };
+        let flag = |default| Kind::Flag { default };
+        match self {
+            Self::AckWait => ("ackwait", millis(ACK_WAIT_MS_MIN), "How long a consumer has to ack an entry"),
+            Self::Backoff => ("backoff", Kind::Steps, "The wait after each failure; the last step repeats"),
+            Self::MaxDeliver => {
+                ("maxdeliver", Kind::Count, "Deliveries before an entry becomes a dead letter")
+            }
+            Self::DeadLetter => ("deadletter", Kind::Name, "The stream that receives dead letters"),
+            Self::MaxPending => ("maxpending", Kind::Count, "The most entries leased by the whole group"),
+            Self::Prefetch => ("prefetch", Kind::Count, "The most entries leased by one consumer"),
+            Self::CloseWait => ("closewait", millis(1), "How soon leases end after a client disconnects"),
+            Self::RetainAge => ("retain-age", seconds, "Deletes older entries, even unfinished ones"),
+            Self::RetainBytes => ("retain-bytes", Kind::Size, "Deletes the oldest entries beyond this size"),
+            Self::RetainAcked => ("retain-acked", flag(true), "Keeps entries that every group has acked"),
+            Self::DelayField => ("delay-field", Kind::Name, "The field with the time when an entry is due"),
+            Self::GapError => ("gap-error", flag(false), "XREAD fails if its position was trimmed away"),
+        }
+    }
+
+    /// The command's keyword in lower case, which is also the name of the flag and the parameter.
+    pub fn name(self) -> &'static str {
+        self.row().0
+    }
+
+    pub fn meaning(self) -> &'static str {
+        self.row().2
+    }
+
+    /// What kind of value it takes, for help texts.
+    pub fn value_name(self) -> &'static str {
+        match self.row().1 {
+            Kind::Duration { .. } => "DURATION",
+            Kind::Steps => "DURATION,...",
+            Kind::Count => "N",
+            Kind::Size => "SIZE",
+            Kind::Flag { .. } => "yes|no",
+            Kind::Name => "NAME",
+        }
+    }
+
+    /// The value with which it does nothing.
+    pub fn off(self) -> Value {
+        self.row().1.off()
+    }
+
+    /// # Errors
+    /// The message says what the option accepts, and does not name it.
+    pub fn parse(self, typed: &Text) -> Result<Value, String> {
+        self.row().1.parse(typed)
+    }
+
+    /// What [`Self::parse`] reads as this value. It is empty for a number or a name that is switched off.
+    pub fn typed(self, value: &Value) -> Text {
+        self.row().1.typed(value)
+    }
+
+    pub fn show(self, value: &Value) -> String {
+        let typed = self.typed(value);
+        if typed.0.is_empty() { "off".to_owned() } else { typed.to_string() }
+    }
+}
+
+impl Options {
+    pub fn of_group(policy: &GroupPolicy) -> Self {
+        Self(BTreeMap::from([
+            (PolicyOption::AckWait, Value::Number(policy.ack_wait_ms)),
+            (PolicyOption::Backoff, Value::Steps(policy.backoff_ms.clone())),
+            (PolicyOption::MaxDeliver, Value::Number(policy.max_deliver)),
+            (PolicyOption::DeadLetter, Value::Name(policy.dead_letter.clone().map(Text))),
+            (PolicyOption::MaxPending, Value::Number(policy.max_pending)),
+            (PolicyOption::Prefetch, Value::Number(policy.prefetch)),
+            (PolicyOption::CloseWait, Value::Number(policy.close_wait_ms)),
+        ]))
+    }
+
+    pub fn of_stream(policy: &StreamPolicy) -> Self {
+        Self(BTreeMap::from([
+            (PolicyOption::RetainAge, Value::Number(policy.retain_age_s)),
+            (PolicyOption::RetainBytes, Value::Number(policy.retain_bytes)),
+            (PolicyOption::RetainAcked, Value::Flag(!policy.removes_acked)),
+            (PolicyOption::DelayField, Value::Name(policy.delay_field.clone().map(Text))),
+            (PolicyOption::GapError, Value::Flag(policy.gap_error)),
+        ]))
+    }
+
+    /// What a group's first policy has for the options that it does not name.
+    pub fn initial() -> Self {
+        let first = GroupPolicyChange { ack_wait_ms: Some(ACK_WAIT_MS_MIN), ..GroupPolicyChange::default() };
+        let policy = first.applied_to(None).ok().flatten().unwrap_or_default();
+        Self::of_group(&GroupPolicy { ack_wait_ms: 0, ..policy })
+    }
+
+    /// Reads the options that are among the parameters.
+    pub(super) fn parse(given: &Parameters) -> Result<Self, String> {
+        let read = |option: PolicyOption| {
+            let value = option.parse(&given.text(option.name())?);
+            Some(value.map(|value| (option, value)).map_err(|error| format!("`{}`: {error}", option.name())))
+        };
+        PolicyOption::all().filter_map(read).collect::<Result<_, _>>().map(Self)
+    }
+
+    pub fn parameters(&self) -> Parameters {
+        let add = |all: Parameters, (option, value): (&PolicyOption, _)| {
+            all.with(option.name(), option.typed(value))
+        };
+        self.0.iter().fold(Parameters::default(), add)
+    }
+
+    /// An option that is not named is off.
+    pub fn get(&self, option: PolicyOption) -> Value {
+        self.0.get(&option).cloned().unwrap_or_else(|| option.off())
+    }
+
+    pub fn is_on(&self, option: PolicyOption) -> bool {
+        self.get(option) != option.off()
+    }
+
+    pub fn dead_letter(&self) -> Option<&Text> {
+        match self.0.get(&PolicyOption::DeadLetter)? {
+            Value::Name(name) => name.as_ref(),
+            _ => None,
+        }
+    }
+
+    pub fn only(&self, wanted: &[PolicyOption]) -> Self {
+        Self(self.0.clone().into_iter().filter(|(option, _)| wanted.contains(option)).collect())
+    }
+
+    /// These options after a change.
+    pub fn and(mut self, change: &Self) -> Self {
+        self.0.extend(change.0.clone());
+        self
+    }
+
+    /// The options that are on, each as its name and its value.
+    pub fn summary(&self) -> Vec<(&'static str, String)> {
+        let on = self.0.iter().filter(|(option, _)| self.is_on(**option));
+        on.map(|(option, value)| (option.name(), option.show(value))).collect()
+    }
+
+    /// As arguments of a command.
+    pub(super) fn arguments(&self) -> impl Iterator<Item = Text> {
+        self.0.iter().flat_map(|(option, value)| [Text::of(option.name().to_uppercase()), value.argument()])
+    }
+}
