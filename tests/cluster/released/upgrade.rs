@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use rivermark_tests::cluster::binary;
+use rivermark_tests::cluster::{binary, http_get};
 use rivermark_tests::{Cluster, Connection, Reply};
 use rustix::process::Signal;
 use tempfile::TempDir;
@@ -86,6 +86,38 @@ fn upgrade_from_version_1(old: &Path) {
     crate::moves::assert_commands_wait_for_a_stream(&cluster);
     cluster.kill(2);
     assert!(!transact(&cluster).is_error(), "a node that is down holds nothing up");
+}
+
+#[test]
+fn a_leader_of_an_earlier_release_does_not_ignore_a_search_filter() {
+    for_builds(|release| release.protocol_version == 2, search_beside_old_leaders);
+}
+
+fn search_beside_old_leaders(old: &Path) {
+    let mut cluster = Cluster::start_build(old, 3, 3);
+    let mut connection = cluster.connect(1);
+    for (stream, value) in (0..20).flat_map(|stream| [(stream, "wanted"), (stream, "other")]) {
+        assert!(!keys::run(&mut connection, &format!("XADD s{stream} * f {value}")).is_error());
+    }
+    cluster.use_build(&binary());
+    cluster.signal(0, Signal::TERM);
+    cluster.restart(0);
+    let get = |route: &str| {
+        serde_json::from_str::<serde_json::Value>(&http_get(cluster.http_port(0), route).ok()?).ok()
+    };
+    cluster.wait_until("an upgraded follower answers for an old leader", |_| {
+        let mut results =
+            (0..20).filter_map(|stream| get(&format!("/v1/search?stream=s{stream}&where=f=wanted")));
+        results.any(|found| {
+            let entries = found["entries"].as_array().expect("entries");
+            assert!(entries.iter().all(|entry| entry["fields"][0][1] == "wanted"), "{found}");
+            entries.len() == 1 && found["gaps"].to_string().contains("runs a different release")
+        })
+    });
+    cluster.wait_until("the old nodes are named as missing", |_| {
+        get("/v1/clients")
+            .is_some_and(|clients| clients["gaps"].to_string().matches("different release").count() == 2)
+    });
 }
 
 #[test]

@@ -9,6 +9,7 @@ pub(crate) mod pressure;
 pub(crate) mod readiness;
 pub(crate) mod routers;
 pub mod status;
+pub mod usage;
 
 use serde::{Deserialize, Serialize};
 

@@ -24,7 +24,7 @@ use crate::clients::sentinel::Sentinel;
 use crate::cluster::handle::ClusterHandle;
 use crate::cluster::shards::Shards;
 use crate::health::monitor::HealthMonitor;
-use crate::inspect::{Responder, StatsScanner};
+use crate::inspect::{Responder, SearchSlots, StatsScanner};
 use crate::node::saves::Saves;
 use crate::process::clock::unix_time;
 use crate::process::shutdown_signals::ShutdownSignals;
@@ -75,6 +75,8 @@ impl Node {
         let responder = Arc::new(Responder {
             cluster: Arc::clone(&cluster),
             access: Arc::clone(&access),
+            clients: Arc::clone(&clients),
+            searches: SearchSlots::default(),
             telemetry: Arc::clone(&telemetry),
             scanner: Arc::clone(&scanner),
         });

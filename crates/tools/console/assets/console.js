@@ -2,6 +2,8 @@
 // selection stay. The server formats all values; this script never reads one.
 
 const FEED_ROWS_MAX = 500;
+// A forgotten tab must not keep a node busy.
+const SEARCH_STEPS_MAX = 120;
 const RESPONSE_TIMEOUT_MS = 15000;
 
 const byId = (id) => document.getElementById(id);
@@ -87,8 +89,7 @@ function headlines() {
   return banners.map((headline) => headline.textContent).join(" ");
 }
 
-async function fetchPage() {
-  const url = new URL(location);
+async function fetchPage(url = new URL(location)) {
   if (feed()) url.search += `&after=${feed().dataset.newest}`;
   try {
     const response = await fetch(url, { headers: { "Rivermark-Refresh": "1" }, signal: AbortSignal.timeout(RESPONSE_TIMEOUT_MS) });
@@ -125,6 +126,29 @@ async function keepRefreshing(ms) {
   }
 }
 
+// A node searches for a moment per request. This asks for the following steps, and adds their rows to those shown.
+async function keepSearching() {
+  const button = byId("pause");
+  button.textContent = "Stop searching";
+  button.hidden = false;
+  button.onclick = () => (button.hidden = true);
+  for (let step = 0; step < SEARCH_STEPS_MAX && main.dataset.continuation && !button.hidden; step++) {
+    const page = await fetchPage(new URL(main.dataset.continuation, location));
+    byId("offline").hidden = Boolean(page);
+    if (!page) break;
+    addLocalTimes(page);
+    const fresh = page.querySelector("main");
+    if (!("continuation" in fresh.dataset)) {
+      main.querySelector(".banners").prepend(...fresh.querySelectorAll(".banner"));
+      break;
+    }
+    fresh.querySelector("tbody")?.prepend(...[...main.querySelectorAll("tbody tr")].map((row) => row.cloneNode(true)));
+    update(main, fresh);
+  }
+  button.hidden = true;
+  byId("announcement").textContent = headlines();
+}
+
 byId("pause").onclick = ({ target }) => {
   isPaused = !isPaused;
   target.textContent = isPaused ? "Resume updates" : "Pause updates";
@@ -149,6 +173,7 @@ main.oninput = ({ target }) => {
 };
 
 addLocalTimes(document);
+if (main.dataset.continuation) keepSearching();
 if (main.dataset.refresh) {
   byId("pause").hidden = false;
   keepRefreshing(Number(main.dataset.refresh));

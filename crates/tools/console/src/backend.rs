@@ -6,10 +6,12 @@
 use std::net::SocketAddr;
 
 use async_trait::async_trait;
+use rivermark_inspect::clients::{ClientListing, ClientRef, ClientsRequest};
 use rivermark_inspect::peek::{Detail, DetailRequest};
 use rivermark_inspect::policy::{
     DeadLetters, DeadLettersRequest, DefaultPolicies, PolicyReport, PolicyTarget,
 };
+use rivermark_inspect::search::{SearchRequest, SearchResults};
 use rivermark_inspect::{
     Entries, EntriesRequest, Failure, GroupColumn, GroupRow, Id, ListRequest, Listing, Series, SeriesRequest,
     StreamColumn, StreamRow, Text,
@@ -64,6 +66,13 @@ pub trait User: Send + Sync {
 
     /// The ids that XPENDING lists with these arguments.
     async fn pending_ids(&self, db: u8, words: &[Text]) -> Result<Vec<Id>, Failure>;
+
+    async fn search(&self, request: SearchRequest) -> Result<SearchResults, Failure>;
+
+    async fn clients(&self, request: ClientsRequest) -> Result<ClientListing, Failure>;
+
+    /// Closes a connection as CLIENT KILL does. Returns whether it was still open.
+    async fn close_client(&self, client: ClientRef) -> Result<bool, Failure>;
 
     /// The logs of each node; `None` for a node that does not respond.
     async fn logs(&self) -> Vec<(u64, Option<NodeLogs>)>;
@@ -157,6 +166,20 @@ pub struct Node {
     /// The memory for entries, the cache's hit ratio, the disk, and when it is full. Earlier releases report none.
     pub storage: Option<[String; 4]>,
     pub is_disk_short: bool,
+    pub is_memory_short: bool,
+    /// These are `None` for a node that does not respond, or runs an earlier release.
+    pub cpu_millicores: Option<Gauge>,
+    pub memory_bytes: Option<Gauge>,
+    pub disk_bytes: Option<Gauge>,
+    /// What `maxmemory` limits.
+    pub stored_bytes: Option<Gauge>,
+}
+
+/// How much of a resource is in use.
+#[derive(Clone, Copy, Debug)]
+pub struct Gauge {
+    pub used: u64,
+    pub limit: Option<u64>,
 }
 
 #[derive(Clone, Debug, Default)]

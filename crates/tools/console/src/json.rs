@@ -4,7 +4,9 @@ use axum::Json;
 use axum::body::{Body, to_bytes};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use rivermark_inspect::clients::ClientsRequest;
 use rivermark_inspect::policy::{DeadLettersRequest, PolicyChange, PolicyTarget};
+use rivermark_inspect::search::SearchRequest;
 use rivermark_inspect::{EntriesRequest, ErrorBody, Failure, ListRequest, Parameters, SeriesRequest};
 
 use crate::backend::User;
@@ -30,6 +32,8 @@ pub async fn answer(route: &str, user: Result<Box<dyn User>, Failure>, query: &P
                 let report = user.policy(request.source.clone(), 0).await?;
                 Json(policies::letters(&*user, &report, request).await?).into_response()
             }
+            "search" => Json(user?.search(SearchRequest::parse(query)?).await?).into_response(),
+            "clients" => Json(user?.clients(ClientsRequest::parse(query)?).await?).into_response(),
             _ => return Err(Failure::Missing(format!("there is no route /v1/{route}"))),
         })
     };

@@ -18,8 +18,9 @@ use crate::json;
 use crate::login::{self, link_with_next};
 use crate::origin::Origin;
 use crate::ticket::{Signer, Ticket};
-use crate::views::{cluster, entry, frame, group, lists, logs, stream};
-use crate::views::{defaults, letters, policy};
+use crate::views::{
+    clients, cluster, defaults, entry, frame, group, letters, lists, logs, policy, search, stream,
+};
 use crate::visit::Visit;
 
 const FORM_BYTES_MAX: usize = 4_000_000;
@@ -134,6 +135,8 @@ impl BrowserRequest<'_> {
             "stream" => stream::page(&self.visit()?).await?,
             "group" => group::page(&self.visit()?).await?,
             "failed" => group::failed(&self.visit()?).await?,
+            "search" => search::page(&self.visit()?).await?,
+            "clients" => clients::page(&self.visit()?).await?,
             "slow" => logs::slow(&self.visit()?).await?,
             "policy" => policy::page(&self.visit()?).await?,
             "letters" => letters::page(&self.visit()?).await?,

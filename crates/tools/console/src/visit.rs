@@ -49,6 +49,7 @@ pub enum Action {
     Lead,
     Drain,
     Policy(PolicyAction),
+    CloseClient,
 }
 
 impl Action {
@@ -56,7 +57,7 @@ impl Action {
     pub const ON_CONSUMER: [Self; 2] = [Self::ClaimAll, Self::RemoveConsumer];
 
     pub fn find(word: &str) -> Option<Self> {
-        let others = [Self::Add, Self::Move, Self::Trim, Self::Lead, Self::Drain];
+        let others = [Self::Add, Self::Move, Self::Trim, Self::Lead, Self::Drain, Self::CloseClient];
         let others = others.into_iter().chain(PolicyAction::ALL.map(Self::Policy));
         Self::ON_PENDING
             .into_iter()
@@ -87,6 +88,7 @@ impl Action {
             Self::Lead => ("lead", "Make leader", &[]),
             Self::Drain => ("drain", "Drain", &[]),
             Self::Policy(action) => action.row(),
+            Self::CloseClient => ("close", "Close a connection", &["client|kill", "client|list"]),
         }
     }
 

@@ -4,9 +4,11 @@
 //! user requests and may see. [`peek`] reads single streams from the machine itself, and a [`Recording`] turns successive
 //! tables into time series. Nothing here reads a clock or a socket. Times are Unix milliseconds, and their names end in `_at`.
 
+pub mod clients;
 pub mod peek;
 mod permissions;
 pub mod policy;
+pub mod search;
 pub mod select;
 
 mod checkpoint;

@@ -20,7 +20,7 @@ use crate::table::Table;
 use crate::text::{Id, Text};
 
 /// No more entries are added to a response once it has this size.
-const RESPONSE_BYTES_TARGET: usize = 4 << 20;
+pub(crate) const RESPONSE_BYTES_TARGET: usize = 4 << 20;
 const CONSUMER_ROWS_MAX: usize = 1_000;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -61,7 +61,7 @@ pub struct Peek<'a> {
 }
 
 impl Peek<'_> {
-    fn read<T>(
+    pub(crate) fn read<T>(
         &self,
         (stream, db): (&Text, u8),
         visibility: Visibility,
@@ -180,15 +180,15 @@ impl Peek<'_> {
             && bytes < RESPONSE_BYTES_TARGET
             && let Some(entry) = found.next().map(&copy)
         {
-            bytes += entry
-                .fields
-                .iter()
-                .map(|pair| size_of_val(pair) + pair.0.0.len() + pair.1.0.len())
-                .sum::<usize>();
+            bytes += response_bytes(&entry);
             entries.push(entry);
         }
         Entries { now: self.now.get(), gaps: Vec::new(), more: found.next().is_some(), entries }
     }
+}
+
+pub(crate) fn response_bytes(entry: &Entry) -> usize {
+    entry.fields.iter().map(|pair| size_of_val(pair) + pair.0.0.len() + pair.1.0.len()).sum()
 }
 
 fn consumer_rows(group: GroupView<'_>) -> Vec<ConsumerRow> {
@@ -204,7 +204,7 @@ fn consumer_rows(group: GroupView<'_>) -> Vec<ConsumerRow> {
     rows.collect()
 }
 
-fn delivery(pending: &PendingView<'_>) -> Delivery {
+pub(crate) fn delivery(pending: &PendingView<'_>) -> Delivery {
     Delivery {
         consumer: pending.holder.map(|(name, _)| Text(name.as_bytes().clone())),
         delivered_at: pending.holder.map(|(_, time)| time.get()),
@@ -212,7 +212,7 @@ fn delivery(pending: &PendingView<'_>) -> Delivery {
     }
 }
 
-fn clipped(id: EntryId, view: Option<EntryView>, request: &EntriesRequest) -> Entry {
+pub(crate) fn clipped(id: EntryId, view: Option<EntryView>, request: &EntriesRequest) -> Entry {
     let mut entry = Entry { id: Id(id), added_at: Id(id).time(), ..Entry::default() };
     let bytes_max = request.bytes_max.unwrap_or(usize::MAX);
     let mut fields = view.iter().flat_map(EntryView::fields);
@@ -225,7 +225,7 @@ fn clipped(id: EntryId, view: Option<EntryView>, request: &EntriesRequest) -> En
 }
 
 /// Cuts before a character rather than through it, so that text stays text.
-fn clip(bytes: &[u8], bytes_max: usize) -> Text {
+pub(crate) fn clip(bytes: &[u8], bytes_max: usize) -> Text {
     if bytes.len() <= bytes_max {
         return Text::of(bytes);
     }

@@ -25,7 +25,12 @@ pub trait Column: Copy + Default + PartialEq + 'static {
     }
 }
 
-fn choose<T: Copy>(what: &str, word: &str, all: &[T], name: fn(T) -> &'static str) -> Result<T, String> {
+pub(crate) fn choose<T: Copy>(
+    what: &str,
+    word: &str,
+    all: &[T],
+    name: fn(T) -> &'static str,
+) -> Result<T, String> {
     all.iter().copied().find(|one| name(*one).eq_ignore_ascii_case(word)).ok_or_else(|| {
         let names: Vec<&str> = all.iter().copied().map(name).collect();
         format!("unknown {what} `{word}`: use {}", names.join(", "))
@@ -191,9 +196,7 @@ impl EntriesRequest {
             return Err("`failed` needs `group`, because failed entries are tracked per group".to_owned());
         }
         Ok(Self {
-            stream: given
-                .text("stream")
-                .ok_or("missing parameter `stream`, as in /v1/entries?stream=orders")?,
+            stream: given.text("stream").ok_or("missing parameter `stream`, as in ?stream=orders")?,
             db: given.db()?.unwrap_or(0),
             from: given.span("from")?.map(|(first, _)| first),
             to: given.span("to")?.map(|(_, last)| last),
@@ -208,7 +211,11 @@ impl EntriesRequest {
 
     /// The route and the query string.
     pub fn path(&self) -> String {
-        let parameters = Parameters::default()
+        link("/v1/entries", &self.parameters())
+    }
+
+    pub(crate) fn parameters(&self) -> Parameters {
+        Parameters::default()
             .with("stream", &self.stream)
             .with("db", self.db.to_string())
             .with_all("from", self.from.map(|id| id.to_string()))
@@ -218,7 +225,6 @@ impl EntriesRequest {
             .with("failed", self.failed.to_string())
             .with("limit", self.limit.to_string())
             .with_all("bytes-max", self.bytes_max.map(|max| max.to_string()))
-            .with_all("fields-max", self.fields_max.map(|max| max.to_string()));
-        link("/v1/entries", &parameters)
+            .with_all("fields-max", self.fields_max.map(|max| max.to_string()))
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::builder::{OsStringValueParser, PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand, ValueEnum};
 use rivermark_input::{ConnectionArguments, duration};
+use rivermark_inspect::search::{Filter, FilterError};
 use rivermark_inspect::{Column, GroupColumn, Id, ListRequest, StreamColumn, Text};
 
 use crate::inspect::condition::Condition;
@@ -37,6 +38,8 @@ Examples:
   rivermark peek orders --follow
   rivermark peek orders --from 2026-02-09T10:00 -n 100
   rivermark peek orders --group billing    # pending entries and their consumers
+  rivermark peek orders --contains timeout
+  rivermark peek orders --where 'status = paid and payload.order.id = 42'
   rivermark peek images -n 1 --field png --raw > last.png";
 
 #[derive(Debug, Subcommand)]
@@ -175,7 +178,14 @@ pub struct PeekArguments {
     /// Only the entries that are pending in this group, from the oldest
     #[arg(long, value_parser = text())]
     pub group: Option<Text>,
-    /// Only entries with a value that matches this pattern; may read the whole stream
+    /// Only entries with a value that contains this text, ignoring the case of ASCII letters
+    #[arg(long, value_name = "TEXT", value_parser = text(), allow_negative_numbers = true)]
+    pub contains: Option<Text>,
+    /// Only entries whose fields meet conditions such as 'status = paid' or 'payload.items[*].price > 100', joined
+    /// with `and`. The operators are =, !=, <, <=, >, >= and ~ (contains)
+    #[arg(long = "where", value_name = "CONDITIONS", value_parser = conditions)]
+    pub conditions: Option<String>,
+    /// Only entries with a whole value that matches this pattern, such as 'ann*'; may download the whole stream
     #[arg(long = "match", value_name = "PATTERN", value_parser = text())]
     pub pattern: Option<Text>,
     /// Only this field, at its full length
@@ -198,6 +208,20 @@ pub struct PeekArguments {
     pub format: ReportFormat,
     #[command(flatten)]
     pub source: ConnectionArguments,
+}
+
+impl PeekArguments {
+    /// What the node searches for.
+    pub(crate) fn filter(&self) -> Filter {
+        Filter {
+            contains: self.contains.clone().filter(|text| !text.0.is_empty()),
+            conditions: self.conditions.clone(),
+        }
+    }
+}
+
+fn conditions(text: &str) -> Result<String, FilterError> {
+    Filter { contains: None, conditions: Some(text.to_owned()) }.validate().map(|()| text.to_owned())
 }
 
 /// Names need not be UTF-8.

@@ -1,10 +1,11 @@
 //! `rivermark peek`.
 
-use std::io::{IsTerminal, stdout};
-use std::time::Duration;
+use std::io::{IsTerminal, stderr, stdout};
+use std::time::{Duration, Instant};
 
-use rivermark_inspect::{Delivery, Entries, EntriesRequest, Entry, Id};
-use rivermark_output::human::{bytes, utc};
+use rivermark_inspect::search::{Order, SearchRequest, SearchResults};
+use rivermark_inspect::{Delivery, Entries, EntriesRequest, Entry, Gap, Id};
+use rivermark_output::human::{bytes, count, utc};
 use rivermark_output::{is_closed, say, say_err, write};
 use rivermark_types::glob::glob_matches;
 use rivermark_types::{EntryId, TimeId};
@@ -16,6 +17,7 @@ use crate::inspect::table;
 use crate::table::or_unknown;
 
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(250);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 const ENTRIES_AT_ONCE: usize = 1000;
 /// How much of an entry a line shows, unless it is searched or one field is asked for.
 pub(crate) const VALUE_BYTES_SHOWN: usize = 256;
@@ -24,7 +26,17 @@ pub(crate) const FIELDS_SHOWN: usize = 64;
 pub(crate) async fn run(client: &Client, arguments: &PeekArguments) -> anyhow::Result<Verdict> {
     let interval = arguments.watch.or(arguments.follow.then_some(FOLLOW_INTERVAL));
     let next = Some(arguments.from.as_ref().map(|(id, _)| *id).unwrap_or_default());
-    let mut peek = Peek { client, arguments, next, now: 0, is_stale: false, follows: interval.is_some() };
+    let mut peek = Peek {
+        client,
+        arguments,
+        next,
+        now: 0,
+        is_stale: false,
+        follows: interval.is_some(),
+        examined: 0,
+        has_printed: false,
+        reported: Instant::now(),
+    };
     if let Some((_, typed)) = &arguments.from {
         peek.check_start(typed).await?;
     }
@@ -35,6 +47,9 @@ pub(crate) async fn run(client: &Client, arguments: &PeekArguments) -> anyhow::R
             peek.print_newest().await?;
         } else {
             peek.print_next(if peek.follows { usize::MAX } else { arguments.limit }).await?;
+        }
+        if peek.is_search() && !peek.has_printed && !peek.follows && arguments.limit > 0 {
+            peek.explain_no_match();
         }
         Ok(Verdict::Done)
     })
@@ -50,6 +65,20 @@ struct Peek<'a> {
     now: u64,
     is_stale: bool,
     follows: bool,
+    /// How many entries were read or searched.
+    examined: u64,
+    has_printed: bool,
+    /// When the progress of a search was last shown.
+    reported: Instant,
+}
+
+/// The response to one request.
+struct Step {
+    /// The entries that passed the node's filter.
+    entries: Vec<Entry>,
+    /// The first and the last entry that the node examined.
+    examined: Option<(Id, Id)>,
+    more: bool,
 }
 
 impl Peek<'_> {
@@ -57,7 +86,8 @@ impl Peek<'_> {
         if TimeId::check_plausible(typed).is_ok() {
             return Ok(());
         }
-        let newest = self.read(None, Id(EntryId::MAX), 1).await?.entries;
+        let newest = self.list(self.request(None, Id(EntryId::MAX), 1)).await?.entries;
+        self.examined = 0;
         let checked = newest.first().map_or(Ok(()), |entry| entry.id.check_position(typed));
         checked.map_err(|question| anyhow::anyhow!("--from: {question}"))
     }
@@ -66,11 +96,11 @@ impl Peek<'_> {
         let (mut found, mut to) = (Vec::new(), Some(EntryId::MAX));
         while let Some(last) = to {
             let wanted = self.arguments.limit - found.len();
-            let Entries { entries, more, .. } = self.read(None, Id(last), wanted).await?;
-            if let Some(newest) = entries.first().filter(|_| last == EntryId::MAX) {
-                self.next = newest.id.0.successor().map(Id);
+            let Step { entries, examined, more } = self.read(None, Id(last), wanted).await?;
+            if let Some((newest, _)) = examined.filter(|_| last == EntryId::MAX) {
+                self.next = newest.0.successor().map(Id);
             }
-            to = entries.last().and_then(|oldest| oldest.id.0.predecessor());
+            to = examined.and_then(|(_, oldest)| oldest.0.predecessor());
             found.extend(entries.into_iter().filter_map(|entry| select(entry, self.arguments)).take(wanted));
             if !more || found.len() == self.arguments.limit {
                 break;
@@ -85,9 +115,9 @@ impl Peek<'_> {
     async fn print_next(&mut self, mut wanted: usize) -> anyhow::Result<()> {
         let mut held_back = Vec::new();
         while self.next.is_some() && !is_closed() {
-            let Entries { entries, more, .. } = self.read(self.next, Id(EntryId::MAX), wanted).await?;
-            let Some(newest) = entries.last() else { break };
-            self.next = newest.id.0.successor().map(Id);
+            let Step { entries, examined, more } = self.read(self.next, Id(EntryId::MAX), wanted).await?;
+            let Some((_, newest)) = examined else { break };
+            self.next = newest.0.successor().map(Id);
             for entry in entries.into_iter().filter_map(|entry| select(entry, self.arguments)).take(wanted) {
                 wanted -= 1;
                 if self.arguments.reverse {
@@ -103,10 +133,35 @@ impl Peek<'_> {
         held_back.iter().rev().try_for_each(|entry| self.print(entry))
     }
 
-    async fn read(&mut self, from: Option<Id>, to: Id, wanted: usize) -> anyhow::Result<Entries> {
+    /// With `from`, the oldest entries come first.
+    async fn read(&mut self, from: Option<Id>, to: Id, wanted: usize) -> anyhow::Result<Step> {
+        let (scope, filter) = (self.request(from, to, wanted), self.arguments.filter());
+        if filter.is_empty() {
+            return self.list(scope).await;
+        }
+        let order = if from.is_some() { Order::OldestFirst } else { Order::NewestFirst };
+        let found: SearchResults =
+            self.client.ask(&SearchRequest { scope, filter, order, cursor: None }.path()).await?;
+        self.record(found.now, &found.gaps, found.searched);
+        self.show_progress(&found);
+        Ok(Step {
+            entries: found.entries.into_iter().map(|found| found.entry).collect(),
+            examined: found.searched_from.zip(found.searched_to),
+            more: found.cursor.is_some(),
+        })
+    }
+
+    async fn list(&mut self, request: EntriesRequest) -> anyhow::Result<Step> {
+        let Entries { now, gaps, more, entries } = self.client.ask(&request.path()).await?;
+        self.record(now, &gaps, entries.len() as u64);
+        let examined = entries.first().zip(entries.last()).map(|(first, last)| (first.id, last.id));
+        Ok(Step { entries, examined, more })
+    }
+
+    fn request(&self, from: Option<Id>, to: Id, wanted: usize) -> EntriesRequest {
         let PeekArguments { stream, db, group, pattern, field, format, .. } = self.arguments;
-        let is_clipped = *format == ReportFormat::Table && pattern.is_none() && field.is_none();
-        let request = EntriesRequest {
+        let is_clipped = *format == ReportFormat::Table && !self.is_search() && field.is_none();
+        EntriesRequest {
             from,
             to: Some(to),
             group: group.clone(),
@@ -114,16 +169,41 @@ impl Peek<'_> {
             bytes_max: is_clipped.then_some(VALUE_BYTES_SHOWN),
             fields_max: is_clipped.then_some(FIELDS_SHOWN),
             ..EntriesRequest::of(stream.clone(), *db)
-        };
-        let answer: Entries = self.client.ask(&request.path()).await?;
-        if !std::mem::replace(&mut self.is_stale, !answer.gaps.is_empty()) {
-            answer.gaps.iter().for_each(|gap| say_err!("rivermark: {}", table::gap(gap)));
         }
-        self.now = answer.now;
-        Ok(answer)
     }
 
-    fn print(&self, entry: &Entry) -> anyhow::Result<()> {
+    fn is_search(&self) -> bool {
+        self.arguments.pattern.is_some() || !self.arguments.filter().is_empty()
+    }
+
+    fn record(&mut self, now: u64, gaps: &[Gap], examined: u64) {
+        if !std::mem::replace(&mut self.is_stale, !gaps.is_empty()) {
+            gaps.iter().for_each(|gap| say_err!("rivermark: {}", table::gap(gap)));
+        }
+        self.now = now;
+        self.examined += examined;
+    }
+
+    /// Tells a person who is waiting how far a long search has come.
+    fn show_progress(&mut self, found: &SearchResults) {
+        let Some(reached) = found.cursor.filter(|_| stderr().is_terminal()) else { return };
+        if self.reported.elapsed() >= PROGRESS_INTERVAL {
+            self.reported = Instant::now();
+            let left = found.remaining.map(|left| format!(", {} left", count(left))).unwrap_or_default();
+            say_err!("rivermark: searched {} entries, as far as {reached}{left}", count(self.examined));
+        }
+    }
+
+    /// Without this, a search that finds nothing would look like an empty stream.
+    fn explain_no_match(&self) {
+        let is_literal = self.arguments.pattern.as_ref().is_some_and(|pattern| !pattern.0.contains(&b'*'));
+        let hint =
+            if is_literal { "; --match compares whole values, and --contains finds a part" } else { "" };
+        say_err!("rivermark: no entry matches ({} searched){hint}", count(self.examined));
+    }
+
+    fn print(&mut self, entry: &Entry) -> anyhow::Result<()> {
+        self.has_printed = true;
         match self.arguments.format {
             ReportFormat::Json => say!("{}", table::json(entry)?),
             ReportFormat::Table if self.arguments.raw => self.print_raw(entry),

@@ -108,6 +108,11 @@ fn peek_pages_through_a_stream_and_follows_it_over_a_restart() {
         ("--from 7 -n 1001", (7..=1007).collect()),
         ("--from 7 -n 2 --reverse", vec![8, 7]),
         ("--match '*007' --reverse", vec![2007, 1007]),
+        ("--contains 007", vec![1007, 2007]),
+        ("--contains 99 --from 1900 -n 2", vec![1990, 1991]),
+        ("--where 'n >= 5 and n < 1100' -n 1095", (5..1100).collect()),
+        ("--where 'n > 1000' --match '*007'", vec![1007, 2007]),
+        ("--group g --where 'n != 1'", vec![3]),
         ("--from 2026-02-09T10:00", vec![]),
         ("--group g", vec![1, 3]),
         ("--group g -n 1", vec![1]),
@@ -126,6 +131,22 @@ fn peek_pages_through_a_stream_and_follows_it_over_a_restart() {
     server.perform("XADD s * n next\nXADD s * n last");
     let followed = follower.until("last\n");
     assert_eq!(followed.lines().filter(|line| !line.starts_with("rivermark:")).collect::<Vec<_>>(), ["next"]);
+}
+
+#[test]
+fn peek_follows_a_search_and_explains_an_empty_result() {
+    let server = Server::start();
+    let at = server.address_flag();
+    server.perform("XADD s 1 n order-17\nXADD s 2 n order-18");
+    let missed = run(&format!("rivermark peek s {at} --match 17 2>&1")).printed();
+    assert!(missed.contains("no entry matches (2 searched); --match compares whole values"), "{missed}");
+    run(&format!("rivermark peek s {at} --where 'n ='")).ends(2, "expected a value at the end");
+
+    let mut follower =
+        Running::start(&format!("exec rivermark peek s {at} --contains 17 --field n --raw -f"));
+    assert_eq!(follower.until("order-17\n"), "");
+    server.perform("XADD s 3 n order-19\nXADD s 4 n order-170");
+    assert_eq!(follower.until("order-170\n"), "");
 }
 
 #[test]

@@ -31,6 +31,7 @@ use crate::health::status::{
     ClusterStatus, LocalNodeInfo, LostFile, Membership, NodeStatus, OtherCluster, ReplicaReport,
     RouterStatus, ShardStatus, StorageStatus, role_name,
 };
+use crate::health::usage::NodeUsage;
 use crate::process::version::VERSION;
 
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -47,6 +48,7 @@ pub struct HealthMonitor {
     /// The latest sample of this node.
     pub pressure: Mutex<ResourcePressure>,
     pub storage: Mutex<StorageStatus>,
+    pub usage: Mutex<Option<NodeUsage>>,
     /// The routers that poll this node.
     pub routers: Routers,
 }
@@ -68,6 +70,7 @@ impl HealthMonitor {
             events: Events::default(),
             pressure: Mutex::default(),
             storage: Mutex::default(),
+            usage: Mutex::default(),
             routers,
         }
     }
@@ -147,6 +150,7 @@ impl HealthMonitor {
             is_stopping: raft.is_stopping(),
             other_clusters: other_clusters.collect(),
             storage: Some((*self.storage.lock()).into()),
+            usage: self.usage.lock().map(Into::into),
         }
     }
 
@@ -278,6 +282,7 @@ fn assemble(topology: &Topology, responses: &BTreeMap<NodeId, Option<StatusRespo
                 detours: answer.map_or_else(Vec::new, |answer| answer.detours.clone()),
                 vitals: answer.and_then(|answer| answer.vitals).map(ResourcePressure::from),
                 storage: answer.and_then(|answer| answer.storage).map(StorageStatus::from),
+                usage: answer.and_then(|answer| answer.usage).map(NodeUsage::from),
                 open_to_all: answer.is_some_and(|answer| answer.open_to_all),
                 exceeds_maxmemory: answer.is_some_and(|answer| answer.exceeds_maxmemory),
                 disconnected_from: answer.map_or_else(Vec::new, |answer| answer.disconnected_from.clone()),

@@ -10,6 +10,7 @@ use rivermark_wire::peer as wire;
 use serde::{Deserialize, Serialize};
 
 use crate::health::pressure::ResourcePressure;
+use crate::health::usage::NodeUsage;
 use crate::health::{Finding, Health};
 
 const YEAR_SECONDS: u64 = 365 * 86_400;
@@ -152,6 +153,9 @@ pub struct NodeStatus {
     /// Absent if the node did not answer, or runs an earlier release.
     #[serde(default)]
     pub storage: Option<StorageStatus>,
+    /// Absent if the node did not answer, has only just started, or runs an earlier release.
+    #[serde(default)]
+    pub usage: Option<NodeUsage>,
 }
 
 /// A node's memory for entries, and its disk.

@@ -8,8 +8,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use rivermark_console::backend::NodeLogs;
+use rivermark_inspect::clients::{ClientListing, ClientRef, ClientsRequest, NodeGap};
 use rivermark_inspect::peek::{Detail, DetailRequest};
 use rivermark_inspect::policy::{DeadLetters, DeadLettersRequest, PolicyReport, PolicyTarget};
+use rivermark_inspect::search::{SearchRequest, SearchResults};
 use rivermark_inspect::{
     Entries, EntriesRequest, Failure, Gap, GroupColumn, GroupRow, ListRequest, Listing, Point, Series,
     SeriesRequest, StreamColumn, StreamRow, Text, select,
@@ -23,6 +25,7 @@ use tokio::time::{sleep, timeout};
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status};
 
+use super::clients;
 use super::compatibility::{KNOWS_ALL_STATES, downgrade_filter, drop_estimates};
 use super::responder::{Freshness, InspectRequest, Responder, ShardRequest, encode, may_see_series};
 use crate::clients::access::Account;
@@ -95,15 +98,52 @@ impl ClusterQuery {
         Ok(Series::merge(range, shards.iter().map(points_of), unix_ms()))
     }
 
-    pub async fn logs(&self) -> Vec<(u64, Option<NodeLogs>)> {
+    pub async fn search(&self, request: SearchRequest) -> Result<SearchResults, Failure> {
+        let ShardResponse { result, gap, .. } =
+            self.ask_shard(self.shard_of(&request.scope.stream)?, ShardRequest::Search(request)).await;
+        Ok(SearchResults { gaps: Vec::from_iter(gap), ..result? })
+    }
+
+    pub async fn clients(&self, request: ClientsRequest) -> Result<ClientListing, Failure> {
+        clients::check(&self.account, clients::LIST)?;
+        let mut nodes = self.nodes();
+        nodes.retain(|node| request.node.is_none_or(|wanted| wanted == node.get()));
+        let question = InspectRequest::Clients(request.clone());
+        let answers =
+            join_all(nodes.iter().map(|node| self.ask::<Result<_, Failure>>(*node, &question))).await;
+        let (mut parts, mut gaps) = (Vec::new(), Vec::new());
+        for (node, answer) in nodes.iter().zip(answers) {
+            match answer {
+                Ok(part) => parts.push(part?),
+                Err(reason) => gaps.push(NodeGap { node: node.get(), reason }),
+            }
+        }
+        Ok(request.merge(parts, gaps))
+    }
+
+    /// Returns whether the connection was still open.
+    pub async fn close_client(&self, client: ClientRef) -> Result<bool, Failure> {
+        clients::check(&self.account, clients::KILL)?;
+        let node = self.nodes().into_iter().find(|node| node.get() == client.node);
+        let node =
+            node.ok_or_else(|| Failure::Missing(format!("the cluster has no node {}", client.node)))?;
+        self.ask(node, &InspectRequest::CloseClient(client)).await.map_err(Failure::Unavailable)?
+    }
+
+    /// The nodes that this one can ask.
+    fn nodes(&self) -> Vec<NodeId> {
         let cluster = &self.responder.cluster;
         let mut nodes: Vec<NodeId> = cluster.topology().nodes().keys().copied().collect();
         // A router is not part of the topology.
         if !nodes.contains(&cluster.id()) {
             nodes.push(cluster.id());
         }
+        nodes
+    }
+
+    pub async fn logs(&self) -> Vec<(u64, Option<NodeLogs>)> {
         join_all(
-            nodes
+            self.nodes()
                 .into_iter()
                 .map(|node| async move { (node.get(), self.ask(node, &InspectRequest::Logs).await.ok()) }),
         )

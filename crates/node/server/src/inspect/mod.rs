@@ -3,14 +3,17 @@
 //! The [`Archive`] keeps charts and trends across restarts.
 
 mod archive;
+mod clients;
 mod cluster_query;
 mod compatibility;
 mod logs;
 mod misses;
 mod responder;
 mod scanner;
+mod search;
 
 pub use archive::Archive;
 pub use cluster_query::ClusterQuery;
 pub use responder::Responder;
 pub use scanner::StatsScanner;
+pub use search::SearchSlots;

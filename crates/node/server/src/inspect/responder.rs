@@ -1,14 +1,17 @@
 //! Serves inspection requests from this node's replicas, for itself and for its peers.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rivermark_commands::{Blobs, CachedOnly, MissingBlob, StateMachine};
+use rivermark_inspect::clients::{ClientRef, ClientsRequest};
 use rivermark_inspect::peek::{Detail, DetailRequest, Peek};
-use rivermark_inspect::select::Selection;
 use rivermark_inspect::policy::{DeadLettersRequest, PolicyTarget};
+use rivermark_inspect::search::{SearchRequest, SearchResults};
+use rivermark_inspect::select::Selection;
 use rivermark_inspect::{
     EntriesRequest, Failure, GroupColumn, GroupRow, ListRequest, Point, Recording, SeriesRequest,
     StreamColumn, StreamRow, Table, Text, Visibility, select,
@@ -17,7 +20,7 @@ use rivermark_protocol::commands::table;
 use rivermark_raft::{RaftRole, ReadColdError, Replica, ReplicaError};
 use rivermark_shards::link::peer::check_hello;
 use rivermark_stream::Machine;
-use rivermark_types::{DatabaseIndex, ShardId, StreamKey};
+use rivermark_types::{BlobRef, DatabaseIndex, ShardId, StreamKey};
 use rivermark_wire::peer::survey_server::Survey;
 use rivermark_wire::peer::{SurveyRequest, SurveyResponse};
 use serde::{Deserialize, Serialize};
@@ -25,9 +28,11 @@ use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
 use super::compatibility::{KNOWS_ALL_STATES, downgrade_response};
-use super::logs;
 use super::misses::with_misses;
 use super::scanner::{ShardPast, StatsScanner};
+use super::search::SearchSlots;
+use super::{clients, logs};
+use crate::clients::Clients;
 use crate::clients::access::{Access, Account};
 use crate::cluster::handle::{ClusterHandle, position};
 use crate::process::clock::unix_ms;
@@ -43,6 +48,8 @@ pub(super) enum InspectRequest {
     Logs,
     /// The response has the points of each shard that the node has recorded.
     Series(SeriesRequest),
+    Clients(ClientsRequest),
+    CloseClient(ClientRef),
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -55,6 +62,8 @@ pub(super) enum ShardRequest {
     Policy(PolicyTarget, usize),
     /// With the dead-letter stream.
     DeadLetters(Text, DeadLettersRequest),
+    /// Not an option of `Entries`, which an earlier release would answer without applying the filter.
+    Search(SearchRequest),
 }
 
 /// How current a replica is; greater is better. A response about a shard is a pair of this and a `Result`.
@@ -69,26 +78,44 @@ pub(super) struct Freshness {
 pub struct Responder {
     pub cluster: Arc<ClusterHandle>,
     pub access: Arc<Access>,
+    pub clients: Arc<Clients>,
+    pub searches: SearchSlots,
     pub telemetry: Arc<Telemetry>,
     pub scanner: Arc<StatsScanner>,
 }
 
 impl Responder {
     pub(super) async fn answer(&self, account: &Account, question: &InspectRequest) -> Result<Bytes, Status> {
-        if let InspectRequest::Series(request) = question {
-            return Ok(encode(&self.series(account, request)));
-        }
-        let InspectRequest::Shard(shard, topic) = question else {
-            return Ok(encode(&logs::visible_to(account, &self.telemetry, &self.access)));
-        };
-        let shard = ShardId::new(*shard);
+        let node = self.cluster.id().get();
+        Ok(match question {
+            InspectRequest::Shard(shard, topic) => {
+                self.answer_for(ShardId::new(*shard), account, topic).await?
+            }
+            InspectRequest::Logs => encode(&logs::visible_to(account, &self.telemetry, &self.access)),
+            InspectRequest::Series(request) => encode(&self.series(account, request)),
+            InspectRequest::Clients(request) => {
+                encode(&clients::list(account, &self.clients, node, request).await)
+            }
+            InspectRequest::CloseClient(client) => encode(&clients::close(account, &self.clients, client)),
+        })
+    }
+
+    async fn answer_for(
+        &self,
+        shard: ShardId,
+        account: &Account,
+        topic: &ShardRequest,
+    ) -> Result<Bytes, Status> {
         let replica = self.cluster.raft.replica(shard).filter(|_| shard != ShardId::METADATA);
         let replica = replica.ok_or_else(|| Status::failed_precondition("has no replica of this shard"))?;
         let freshness = self.freshness(&replica).await?;
         // Entries and policies come from the machine alone, so following a stream triggers no scans.
         let needs_scan = !matches!(
-            **topic,
-            ShardRequest::Entries(_) | ShardRequest::Policy(..) | ShardRequest::DeadLetters(..)
+            topic,
+            ShardRequest::Entries(_)
+                | ShardRequest::Search(_)
+                | ShardRequest::Policy(..)
+                | ShardRequest::DeadLetters(..)
         );
         if needs_scan || !self.scanner.tables().contains_key(&shard) {
             self.scanner.refresh(LONG_SCAN_TIMEOUT).await;
@@ -105,9 +132,9 @@ impl Responder {
             DatabaseIndex::new(db).is_some_and(|db| keys[visibility as usize].contains(db, name))
         };
         let past = &self.scanner.past_of(shard);
-        Ok(ReplicaReader { replica: &replica, table, past, freshness, may: &may }
-            .answer((**topic).clone())
-            .await)
+        let reader =
+            ReplicaReader { replica: &replica, table, past, freshness, may: &may, searches: &self.searches };
+        Ok(reader.answer(topic.clone()).await)
     }
 
     fn series(&self, account: &Account, request: &SeriesRequest) -> Vec<(u32, Vec<Point>)> {
@@ -181,12 +208,16 @@ enum OnDamage {
     Fail,
 }
 
+/// Reads a machine, and also returns the blobs that it missed.
+type Attempt<T> = Box<dyn Fn(&Machine, &dyn Blobs) -> (Result<T, Failure>, BTreeSet<BlobRef>) + Send>;
+
 struct ReplicaReader<'a> {
     replica: &'a Replica,
     table: &'a Arc<Table>,
     past: &'a Mutex<ShardPast>,
     freshness: Freshness,
     may: &'a (dyn Fn(Visibility, u8, &[u8]) -> bool + Sync),
+    searches: &'a SearchSlots,
 }
 
 impl ReplicaReader<'_> {
@@ -240,7 +271,16 @@ impl ReplicaReader<'_> {
                 })
                 .await,
             ),
+            ShardRequest::Search(request) => self.encode(self.search(request).await),
         }
+    }
+
+    /// A search takes too long for the machine's lock, so it always reads a copy.
+    async fn search(&self, request: SearchRequest) -> Result<SearchResults, Failure> {
+        let (slot, stream, db) =
+            (self.searches.acquire().await?, request.scope.stream.clone(), request.scope.db);
+        let attempt = self.attempt(&stream, db, move |peek| slot.search(&peek, &request));
+        self.read_copy(&stream, db, attempt, None).await
     }
 
     /// Reads one stream: under the machine's lock if that needs no disk, and otherwise from a copy.
@@ -251,27 +291,46 @@ impl ReplicaReader<'_> {
         on_damage: OnDamage,
         read: impl Fn(Peek<'_>) -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, Failure> {
-        let (now, table) = (self.replica.now(), Arc::clone(self.table));
-        let allowed = Visibility::ALL.map(|visibility| (self.may)(visibility, db, &stream.0));
-        let attempt = move |machine: &Machine, blobs: &dyn Blobs| {
-            let may = &|visibility: Visibility, _: u8, _: &[u8]| allowed[visibility as usize];
-            with_misses(blobs, |blobs| read(Peek { machine, blobs, table: &table, now, may }))
-        };
+        let attempt = self.attempt(&stream, db, read);
         let (estimate, missed) =
             self.replica.with_machine(|machine| attempt(machine, &CachedOnly(self.replica.blobs())));
         if missed.is_empty() {
             return estimate;
         }
+        self.read_copy(&stream, db, attempt, (on_damage == OnDamage::Estimate).then_some(estimate)).await
+    }
+
+    fn attempt<T>(
+        &self,
+        stream: &Text,
+        db: u8,
+        read: impl Fn(Peek<'_>) -> Result<T, Failure> + Send + 'static,
+    ) -> Attempt<T> {
+        let (now, table) = (self.replica.now(), Arc::clone(self.table));
+        let allowed = Visibility::ALL.map(|visibility| (self.may)(visibility, db, &stream.0));
+        Box::new(move |machine, blobs| {
+            let may = &|visibility: Visibility, _: u8, _: &[u8]| allowed[visibility as usize];
+            with_misses(blobs, |blobs| read(Peek { machine, blobs, table: &table, now, may }))
+        })
+    }
+
+    /// Reads a copy of one stream on another thread. Returns `estimate`, if there is one, when entries cannot be read.
+    async fn read_copy<T: Send + 'static>(
+        &self,
+        stream: &Text,
+        db: u8,
+        attempt: Attempt<T>,
+        estimate: Option<Result<T, Failure>>,
+    ) -> Result<T, Failure> {
         let key = DatabaseIndex::new(db).map(|db| StreamKey::new(db, stream.0.clone()));
         let (copy, pinned) = self.replica.with_pinned(|machine: &Machine| machine.excerpt(key.iter()));
         let exact = pinned.read(copy, move |copy, blobs| {
             let (result, missed) = attempt(copy, blobs);
             missed.first().map_or(Ok(result), |blob| Err(MissingBlob(*blob)))
         });
-        let reason = match exact.await {
-            Ok((_, result)) => return result,
-            Err(_) if on_damage == OnDamage::Estimate => return estimate,
-            Err(ReadColdError::Lost(copy, blob)) => {
+        let reason = match (exact.await, estimate) {
+            (Ok((_, result)), _) | (Err(_), Some(result)) => return result,
+            (Err(ReadColdError::Lost(copy, blob)), None) => {
                 let found = pinned.read(copy, move |copy, blobs| Ok(copy.locate(blob, blobs))).await;
                 let range =
                     found.ok().and_then(|(_, found)| found).map(|at| format!(" {} to {}", at.first, at.last));
@@ -280,7 +339,7 @@ impl ReplicaReader<'_> {
                     range.unwrap_or_default()
                 )
             }
-            Err(ReadColdError::Unavailable) => {
+            (Err(ReadColdError::Unavailable), None) => {
                 format!(
                     "node {} cannot read entries of `{stream}`, and no other replica that has them answers: try again",
                     self.freshness.node

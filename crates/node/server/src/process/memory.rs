@@ -4,6 +4,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
+use super::cgroup::{Hierarchy, Read, read_file};
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RealMemory {
     pub limit_bytes: u64,
@@ -14,9 +16,7 @@ pub struct RealMemory {
 
 /// The names that differ between the two versions of control groups.
 struct Version {
-    file_system: &'static str,
-    /// Version 2 has one hierarchy for all controllers, and names none.
-    controller: &'static str,
+    hierarchy: Hierarchy,
     /// The lowest counts. Above `memory.high` the kernel throttles the process, which without swap all but stops it.
     limit_files: &'static [&'static str],
     usage_file: &'static str,
@@ -25,15 +25,13 @@ struct Version {
 
 const VERSIONS: [Version; 2] = [
     Version {
-        file_system: "cgroup",
-        controller: "memory",
+        hierarchy: Hierarchy::version_1("memory"),
         limit_files: &["memory.limit_in_bytes"],
         usage_file: "memory.usage_in_bytes",
         cache_lines: ["total_inactive_file", "total_active_file"],
     },
     Version {
-        file_system: "cgroup2",
-        controller: "",
+        hierarchy: Hierarchy::VERSION_2,
         limit_files: &["memory.max", "memory.high"],
         usage_file: "memory.current",
         cache_lines: ["inactive_file", "active_file"],
@@ -45,16 +43,10 @@ struct ControlGroup {
     version: &'static Version,
 }
 
-/// Returns the text of a file, which is empty if it cannot be read.
-type Read<'a> = &'a dyn Fn(&Path) -> String;
-
 /// Reads a few small files of the kernel. `None` if they are not there.
 pub fn real_memory() -> Option<RealMemory> {
-    fn read(path: &Path) -> String {
-        std::fs::read_to_string(path).unwrap_or_default()
-    }
-    static GROUPS: LazyLock<Vec<ControlGroup>> = LazyLock::new(|| control_groups(&read));
-    measure(&GROUPS, &read)
+    static GROUPS: LazyLock<Vec<ControlGroup>> = LazyLock::new(|| control_groups(&read_file));
+    measure(&GROUPS, &read_file)
 }
 
 fn measure(groups: &[ControlGroup], read: Read<'_>) -> Option<RealMemory> {
@@ -76,37 +68,12 @@ fn measure(groups: &[ControlGroup], read: Read<'_>) -> Option<RealMemory> {
     Some(least)
 }
 
-/// The control group of this process, and those above it as far as they are visible.
 fn control_groups(read: Read<'_>) -> Vec<ControlGroup> {
-    let memberships = read(Path::new("/proc/self/cgroup"));
-    let mounts = read(Path::new("/proc/self/mountinfo"));
-    let mut groups = Vec::new();
-    for version in &VERSIONS {
-        let Some(own) = memberships.lines().find_map(|line| version.membership(line)) else { continue };
-        for (root, mount_point) in mounts.lines().filter_map(|line| version.mount(line)) {
-            let paths = own.strip_prefix(root).into_iter().flat_map(Path::ancestors);
-            groups.extend(paths.map(|path| ControlGroup { directory: mount_point.join(path), version }));
-        }
-    }
-    groups
-}
-
-impl Version {
-    /// The path in a line such as `4:memory:/docker/1f`.
-    fn membership<'a>(&self, line: &'a str) -> Option<&'a Path> {
-        let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
-        controllers.split(',').any(|name| name == self.controller).then(|| Path::new(path))
-    }
-
-    /// Which control group a line of `mountinfo` mounts, and where.
-    fn mount<'a>(&self, line: &'a str) -> Option<(&'a Path, &'a Path)> {
-        let (place, kind) = line.split_once(" - ")?;
-        let mut words = kind.split([' ', ',']);
-        let is_ours = words.next()? == self.file_system
-            && (self.controller.is_empty() || words.any(|option| option == self.controller));
-        let mut paths = place.split(' ').skip(3).map(Path::new);
-        is_ours.then_some((paths.next()?, paths.next()?))
-    }
+    let groups_of = |version: &'static Version| {
+        let directories = version.hierarchy.directories(read).into_iter();
+        directories.map(move |directory| ControlGroup { directory, version })
+    };
+    VERSIONS.iter().flat_map(groups_of).collect()
 }
 
 /// The number in the line whose first word is `name`.

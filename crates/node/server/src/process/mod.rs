@@ -1,6 +1,8 @@
 //! The process and its machine: clock, signals, sockets, open files, memory and disk space.
 
+mod cgroup;
 pub mod clock;
+pub(crate) mod cpu_limit;
 pub mod data_lock;
 pub mod disk;
 pub(crate) mod linger;

@@ -9,13 +9,15 @@ use tokio_util::sync::CancellationToken;
 
 use crate::cluster::handle::ClusterHandle;
 use crate::health::pressure::{self, ResourcePressure, WaitSamples};
+use crate::health::usage::{NodeUsage, millicores};
 use crate::node::Node;
-use crate::process::{disk, usage};
+use crate::process::{cpu_limit, disk, usage};
 use crate::telemetry::Telemetry;
 use crate::telemetry::latency::LatencyEvent;
 use crate::telemetry::rates::Totals;
 
 const SAMPLED_EVERY: Duration = Duration::from_millis(100);
+const USAGE_INTERVAL: Duration = Duration::from_secs(2);
 const CPU_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A node whose threads wait for a CPU for this share of the time is short of CPU. With dedicated cores, they hardly
 /// wait.
@@ -68,6 +70,33 @@ pub async fn sample_pressure(node: Arc<Node>) {
             lacks_disk_room: disk::is_full(&node.config.data_dir),
         };
         due = Instant::now() + pressure::SAMPLED_EVERY;
+    }
+}
+
+/// Samples the node's memory and CPU until it stops. This too measures the real machine.
+pub async fn sample_usage(node: Arc<Node>) {
+    let cpu_time = || {
+        let (user, system) = usage::cpu_time();
+        user + system
+    };
+    let mut ticks = node.cluster.raft.ticks(USAGE_INTERVAL);
+    let (mut used, mut since) = (cpu_time(), Instant::now());
+    while node.lifetime.stopping.run_until_cancelled(ticks.tick()).await.is_some() {
+        // The kernel counts in steps of 10 ms, which would distort a short interval.
+        if since.elapsed() < USAGE_INTERVAL / 2 {
+            continue;
+        }
+        let before = std::mem::replace(&mut used, cpu_time());
+        let elapsed = std::mem::replace(&mut since, Instant::now()).elapsed();
+        let sample = NodeUsage {
+            memory_resident_bytes: usage::resident_bytes(),
+            memory_limit_bytes: usage::real_memory().map(|memory| memory.limit_bytes),
+            stored_bytes: node.memory.stored_bytes(),
+            maxmemory_bytes: Some(node.config.maxmemory.get()).filter(|max| *max > 0),
+            cpu_millicores: millicores(used.saturating_sub(before), elapsed),
+            cpu_limit_millicores: cpu_limit::millicores(),
+        };
+        *node.health_monitor.usage.lock() = Some(sample);
     }
 }
 

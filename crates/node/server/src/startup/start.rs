@@ -31,7 +31,7 @@ use crate::startup::initial_nodes;
 use crate::startup::platform::{Listeners, Platform};
 use crate::startup::rpc::{self, PeerPort};
 use crate::startup::running::Running;
-use crate::startup::sampling::{Sampler, sample_cpu, sample_pressure};
+use crate::startup::sampling::{Sampler, sample_cpu, sample_pressure, sample_usage};
 use crate::startup::shutdown::{self, StopReason};
 use crate::startup::trends;
 
@@ -76,6 +76,7 @@ pub async fn start(config: Config) -> anyhow::Result<Running> {
     }
     running.services.spawn(initial_nodes::diagnose(Arc::clone(&running.node), dialer));
     running.services.spawn(sample_pressure(Arc::clone(&running.node)));
+    running.services.spawn(sample_usage(Arc::clone(&running.node)));
     running
         .services
         .spawn(sample_cpu(Arc::clone(&running.node.cluster), running.node.lifetime.stopping.clone()));

@@ -4,7 +4,7 @@ use rivermark_inspect::policy::PolicyChange;
 use rivermark_inspect::{Failure, Id, Parameters, Text};
 
 use super::plan::{Confirmation, Offer, Plan, Work, words};
-use super::{add, cluster, consumer, cut, pending, policy, shell};
+use super::{add, client, cluster, consumer, cut, pending, policy, shell};
 use crate::backend::{Operation, Reply};
 use crate::html::{Banner, Block, Form, Input, Line, Page, Section, Span, Tone, counted, spans};
 use crate::policies;
@@ -27,6 +27,7 @@ impl<'a> Dialog<'a> {
             Action::Move | Action::Trim => cut::plan(action, visit).await,
             Action::ClaimAll | Action::RemoveConsumer => consumer::plan(action, visit, form).await,
             Action::Lead | Action::Drain => cluster::plan(action, visit).await,
+            Action::CloseClient => client::plan(visit).await,
             Action::SendAgain | Action::Release | Action::Reassign | Action::Acknowledge => {
                 pending::plan(action, visit, form).await
             }
@@ -65,6 +66,7 @@ impl<'a> Dialog<'a> {
             Work::SendAgain(target, ids) => run.send_again(target, ids).await?,
             Work::Policy(change) => run.policy(change).await?,
             Work::Operation(operation) => run.operation(*operation).await?,
+            Work::CloseClient(connection) => client::close(visit, connection, &mut run.lines).await?,
         };
         let mut page = Page { banners: vec![result], ..self.empty_page("Back") };
         if !run.lines.is_empty() {
@@ -79,6 +81,7 @@ impl<'a> Dialog<'a> {
                 (spans!["Group ", target.link(), " of ", target.stream_label()], target.href())
             }
             Some(target) => (spans!["Stream ", target.link()], target.href()),
+            None if self.action == Action::CloseClient => (spans![], "clients".to_owned()),
             None => (spans![], "./".to_owned()),
         };
         let back = match self.action {

@@ -4,6 +4,7 @@
 pub(crate) mod dialog;
 
 mod add;
+mod client;
 mod cluster;
 mod consumer;
 mod cut;

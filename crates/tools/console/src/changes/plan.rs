@@ -1,5 +1,6 @@
 //! A change that has not happened yet.
 
+use rivermark_inspect::clients::ClientRef;
 use rivermark_inspect::policy::PolicyChange;
 use rivermark_inspect::{Id, Parameters, Text};
 
@@ -37,6 +38,7 @@ pub enum Work {
     Claim(Claim),
     SendAgain(Target, Vec<Id>),
     Operation(Operation),
+    CloseClient(ClientRef),
     Policy(PolicyChange),
 }
 

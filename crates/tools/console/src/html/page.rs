@@ -17,8 +17,10 @@ pub struct Page {
     pub banners: Vec<Banner>,
     pub tiles: Vec<Tile>,
     pub sections: Vec<Section>,
-    /// How often the script fetches the page again. A page without that is a dialog.
+    /// How often the script fetches the page again. A page with neither this nor `continuation` is a dialog.
     pub refresh_ms: Option<u32>,
+    /// Present on the page of a search: the URL from which the script fetches more results, or empty.
+    pub continuation: Option<String>,
 }
 
 pub struct Banner {

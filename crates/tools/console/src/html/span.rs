@@ -57,6 +57,10 @@ pub enum Span {
     Sparkline(Sparkline),
     /// A percentage, shown beside the number that it illustrates.
     Bar(u64),
+    /// An amount, its limit, and the percentage of the limit that is used.
+    Meter(String, String, u64, Tone),
+    /// The name of a field, and its value before, in and after the part that a search matched.
+    Excerpt(String, String, String, String),
 }
 
 #[derive(Clone, Default, Template)]

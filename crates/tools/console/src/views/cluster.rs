@@ -6,7 +6,7 @@ use futures_util::join;
 use rivermark_inspect::{Failure, GroupColumn, GroupState, ListRequest, Parameters, Totals};
 use rivermark_output::human;
 
-use super::{charts, lists, problems, tables, verdict};
+use super::{charts, lists, problems, resources, tables, verdict};
 use crate::backend::{Backend, Cluster, Node, Shard};
 use crate::html::{
     Banner, Block, Grid, Heading, Line, Page, Row, Section, Span, Tile, Tone, counted, sentence, spans,
@@ -48,7 +48,7 @@ pub async fn page(backend: &dyn Backend, visit: Result<Visit<'_>, Failure>) -> P
     let unlock =
         (may_operate && !is_unlocked).then(|| spans![Span::link("Move leaders or drain a node", "unlock")]);
     page.sections.push(nodes(&cluster, may_operate && is_unlocked).aside(unlock.unwrap_or_default()));
-    page.sections.extend(storage(&cluster));
+    page.sections.extend(resources::storage(&cluster));
     page.sections.extend([
         shards(&cluster, may_operate && is_unlocked),
         recent_events(events.chain(losses.unwrap_or_default()).collect(), shows_all_events, now),
@@ -129,6 +129,9 @@ fn nodes(cluster: &Cluster, may_operate: bool) -> Section {
             let mut cells = vec![
                 spans![format!("Node {}", node.id)],
                 spans![Span::Badge(state.to_owned(), tone)],
+                resources::cpu(node),
+                resources::memory(node),
+                resources::disk(node),
                 spans![node.is_up.then_some(node.clients)],
                 spans![node.is_up.then_some(&*node.version)],
                 spans![Span::Code(node.resp_address.clone())],
@@ -138,26 +141,13 @@ fn nodes(cluster: &Cluster, may_operate: bool) -> Section {
             }));
             Row::new(node.id, cells)
         };
-    let headings = ["Node", "State", "Clients", "Version", "Address"].map(Heading::text);
+    let headings =
+        ["Node", "State", "CPU", "Memory", "Disk", "Clients", "Version", "Address"].map(Heading::text);
     let headings = headings.into_iter().chain(may_operate.then(|| Heading::numeric("Action")));
     Section::new(
         "Nodes",
         [Block::grid_or(Grid::new(headings, cluster.nodes.iter().map(row)), "No node is known yet.")],
     )
-}
-
-fn storage(cluster: &Cluster) -> Option<Section> {
-    let row = |node: &Node| {
-        let [memory, hits, disk, full_in] = node.storage.clone()?;
-        let full_in =
-            if node.is_disk_short { spans![Span::Badge(full_in, Tone::Bad)] } else { spans![full_in] };
-        let cells =
-            [spans![format!("Node {}", node.id)], spans![memory], spans![hits], spans![disk], full_in];
-        Some(Row::new(node.id, cells))
-    };
-    let rows: Vec<Row> = cluster.nodes.iter().filter_map(row).collect();
-    let headings = ["Node", "Entries in memory", "Cache hits", "Disk", "Full in"].map(Heading::text);
-    (!rows.is_empty()).then(|| Section::new("Storage", [Block::Grid(Grid::new(headings, rows))]))
 }
 
 fn shards(cluster: &Cluster, may_operate: bool) -> Section {

@@ -24,6 +24,7 @@ pub fn wrap(mut page: Page, gate: &Gate, principal: Option<&Principal>, here: &s
     let mut tabs =
         vec![("Cluster", "./"), ("Streams", "streams"), ("Groups", "groups"), ("Failed", "failed")];
     tabs.extend(may("xdefault|list").then_some(("Policies", "policies")));
+    tabs.extend(may("client|list").then_some(("Clients", "clients")));
     tabs.extend((may("slowlog|get") || may("info")).then_some(("Slow", "slow")));
     tabs.extend(may("acl|list").then_some(("Users", "users")));
     let (account, account_forms) = account(&page, gate, principal, here);

@@ -1,5 +1,6 @@
 //! The pages that only read, and the tables that they share.
 
+pub(crate) mod clients;
 pub(crate) mod cluster;
 pub(crate) mod defaults;
 pub(crate) mod entry;
@@ -9,10 +10,12 @@ pub(crate) mod letters;
 pub(crate) mod lists;
 pub(crate) mod logs;
 pub(crate) mod policy;
+pub(crate) mod search;
 pub(crate) mod stream;
 pub(crate) mod tables;
 
 mod charts;
 mod problems;
+mod resources;
 mod value;
 mod verdict;

@@ -4,7 +4,7 @@ use rivermark_inspect::{Gap, GroupRow, GroupState};
 use rivermark_output::human;
 
 use crate::html::{Banner, Grid, Heading, Line, Row, Span, Tone, counted, spans};
-use crate::visit::{Action, Target, Visit};
+use crate::visit::{Action, PolicyAction, Target, Visit};
 
 pub struct Problem {
     state: GroupState,
@@ -99,17 +99,15 @@ impl Problem {
     }
 
     fn actions(&self, visit: &Visit<'_>, row: &GroupRow, gaps: &[Gap]) -> Line {
-        let (target, set_policy) = (Target::of(row), Action::find("set-group-policy"));
+        let (target, set_policy) = (Target::of(row), Action::Policy(PolicyAction::SetGroup));
         let (link, actions) = match self.state {
-            GroupState::Stuck => {
-                (None, vec![Some(Action::ClaimAll), Some(Action::RemoveConsumer), set_policy])
-            }
+            GroupState::Stuck => (None, vec![Action::ClaimAll, Action::RemoveConsumer, set_policy]),
             GroupState::Failing => {
                 (Some(Span::link("Show the entries", target.failed_href())), vec![set_policy])
             }
             _ => (None, Vec::new()),
         };
-        let offered = visit.offered(&Vec::from_iter(actions.into_iter().flatten()), &target, gaps);
+        let offered = visit.offered(&actions, &target, gaps);
         let link = link.filter(|_| visit.may("xpending", &target));
         let all = link.into_iter().chain(offered.iter().map(|action| action.button(target.parameters())));
         Line(all.flat_map(|span| [span, " ".into()]).collect())

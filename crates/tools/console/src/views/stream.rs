@@ -4,7 +4,7 @@ use rivermark_inspect::peek::Detail;
 use rivermark_inspect::{EntriesRequest, Failure, Id, Parameters, link};
 use rivermark_output::human;
 
-use super::{charts, tables, verdict};
+use super::{charts, search, tables, verdict};
 use crate::html::{Block, Feed, Form, Input, Page, Row, Section, Span, Tile, counted, spans};
 use crate::visit::{Action, Target, Visit};
 
@@ -105,6 +105,7 @@ async fn entries(
         .value(visit.query.text("to"));
     let if_empty = if to.is_some() { "No entry is that old." } else { "The stream is empty." };
     let mut blocks = vec![
+        Block::Form(search::short_form(target)),
         Block::Form(Form::get(&target.href()).input(input).button("Go")),
         if after.is_some() { Block::Grid(grid) } else { Block::grid_or(grid, if_empty) },
     ];

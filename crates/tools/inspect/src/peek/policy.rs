@@ -133,7 +133,7 @@ fn letter(id: Id, original: Id, fields: &[(&[u8], &[u8])], request: &DeadLetters
     let bytes_max = request.bytes_max.unwrap_or(usize::MAX);
     let added = |field| dead_letter::value(fields.iter().copied(), field).filter(|value| !value.is_empty());
     let mut entry = Entry { id: original, added_at: original.time(), ..Entry::default() };
-    let mut own = fields.iter().filter(|(name, _)| !dead_letter::is_added(name));
+    let mut own = fields.iter().take(dead_letter::own_count(fields.iter().copied()).unwrap_or(0));
     for (name, value) in own.by_ref().take(request.fields_max.unwrap_or(usize::MAX)) {
         entry.fields.push((clip(name, bytes_max), clip(value, bytes_max)));
         entry.value_bytes.push(value.len() as u64);

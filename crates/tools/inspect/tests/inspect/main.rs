@@ -1,9 +1,11 @@
 //! Statistics of a real machine, on a clock that the tests advance.
 
+mod clients;
 mod lists;
 mod peeking;
 mod policies;
 mod requests;
+mod searching;
 mod series;
 mod states;
 
@@ -45,9 +47,13 @@ impl Replica {
 
     /// Applies commands that are separated by semicolons.
     fn run(&mut self, commands: &str) -> &mut Self {
+        self.apply(commands.split_terminator(';').map(|line| line.split_whitespace().collect()))
+    }
+
+    fn apply<'a>(&mut self, commands: impl IntoIterator<Item = Vec<&'a str>>) -> &mut Self {
         let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
-        for line in commands.split_terminator(';') {
-            let request = Request::from_arguments(line.split_whitespace());
+        for words in commands {
+            let (request, line) = (Request::from_arguments(&words), &words.join(" "));
             match resolve(&request)
                 .and_then(|spec| spec.parse(&request, DatabaseIndex::default()))
                 .expect(line)

@@ -61,6 +61,7 @@ impl NodeBackend {
     }
 
     fn describe(&self, node: NodeStatus) -> page::Node {
+        let gauge = |used, limit| page::Gauge { used, limit };
         page::Node {
             id: node.id,
             is_up: node.reachable,
@@ -74,6 +75,11 @@ impl NodeBackend {
             version: node.version,
             clients: node.clients,
             storage: node.storage.map(|storage| storage.describe()),
+            cpu_millicores: node.usage.map(|of| gauge(of.cpu_millicores, of.cpu_limit_millicores)),
+            memory_bytes: node.usage.map(|of| gauge(of.memory_resident_bytes, of.memory_limit_bytes)),
+            stored_bytes: node.usage.map(|of| gauge(of.stored_bytes, of.maxmemory_bytes)),
+            disk_bytes: node.storage.map(|of| gauge(of.disk_used_bytes, of.disk_limit_bytes)),
+            is_memory_short: node.vitals.is_some_and(|pressure| pressure.lacks_memory),
             is_disk_short: node.storage.is_some_and(|storage| storage.is_disk_short),
         }
     }

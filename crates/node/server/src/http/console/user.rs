@@ -8,10 +8,12 @@ use rivermark_acl::{Denial, describe};
 use rivermark_cluster::users::{DEFAULT_USER, Login, Passwords};
 use rivermark_commands::Outcome;
 use rivermark_console::backend::{NodeLogs, Operation, Reply, User, UserRow};
+use rivermark_inspect::clients::{ClientListing, ClientRef, ClientsRequest, NodeGap};
 use rivermark_inspect::peek::{Detail, DetailRequest};
 use rivermark_inspect::policy::{
     DeadLetters, DeadLettersRequest, DefaultPolicies, PolicyReport, PolicyTarget,
 };
+use rivermark_inspect::search::{SearchRequest, SearchResults};
 use rivermark_inspect::{
     Entries, EntriesRequest, Failure, GroupColumn, GroupRow, Id, ListRequest, Listing, Series, SeriesRequest,
     StreamColumn, StreamRow, Text,
@@ -133,6 +135,35 @@ impl User for ConsoleUser {
             Outcome::Rejected(rejection) => Err(invalid(ReplyError::from(&rejection))),
             _ => Err(Failure::Invalid("XPENDING needs a range to list ids".to_owned())),
         }
+    }
+
+    async fn search(&self, request: SearchRequest) -> Result<SearchResults, Failure> {
+        self.query.search(request).await
+    }
+
+    async fn clients(&self, request: ClientsRequest) -> Result<ClientListing, Failure> {
+        let wanted = request.node;
+        let (listing, status) =
+            tokio::join!(self.query.clients(request), self.node.health_monitor.cluster_status());
+        // Nodes cannot call a router, since they do not know its RPC address.
+        let routers = status.routers.into_iter().filter(|router| {
+            router.id != self.node.config.node_id && wanted.is_none_or(|node| node == router.id)
+        });
+        let mut listing = listing?;
+        listing.gaps.extend(routers.map(|router| NodeGap {
+            node: router.id,
+            reason: format!(
+                "router {} lists its clients in its own console, at {}",
+                router.id, router.http_address
+            ),
+        }));
+        Ok(listing)
+    }
+
+    async fn close_client(&self, client: ClientRef) -> Result<bool, Failure> {
+        let was_open = self.query.close_client(client.clone()).await?;
+        tracing::info!(user = %self.name(), address = %self.address, command = "client|kill", ?client, "change from the console");
+        Ok(was_open)
     }
 
     async fn logs(&self) -> Vec<(u64, Option<NodeLogs>)> {

@@ -1,0 +1,14 @@
+//! Search in the entries of a stream. A request examines entries until its time is up, and returns a cursor from which
+//! the next one continues, so that a stream of any size can be searched without holding a node for long.
+
+mod condition;
+mod decimal;
+mod filter;
+mod json;
+mod request;
+mod scan;
+
+pub(crate) use filter::find_text;
+pub use filter::{Filter, FilterError};
+pub use request::{Order, SearchRequest};
+pub use scan::{Excerpt, Match, SearchResults};

@@ -1,0 +1,155 @@
+//! One step of a search: examines entries until the response is full or the time is up.
+
+use rivermark_commands::query::Direction;
+use rivermark_stream::inspect::{EntryView, PendingView, StreamView};
+use rivermark_types::{EntryId, GroupName};
+use serde::{Deserialize, Serialize};
+
+use super::filter::{Location, Matcher};
+use super::request::{Order, SearchRequest};
+use crate::entry::Entry;
+use crate::peek::{Peek, RESPONSE_BYTES_TARGET, clip, clipped, delivery, response_bytes};
+use crate::permissions::{Failure, Visibility};
+use crate::request::EntriesRequest;
+use crate::row::Gap;
+use crate::text::{Id, Text};
+
+/// An excerpt has this many bytes of the match, and half as many before and after it.
+const EXCERPT_BYTES_MAX: usize = 256;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SearchResults {
+    /// The time on the responding node, for calculating ages.
+    pub now: u64,
+    pub gaps: Vec<Gap>,
+    /// In the order of the search.
+    pub entries: Vec<Match>,
+    /// How many entries this request examined, and the first and the last of them.
+    pub searched: u64,
+    pub searched_from: Option<Id>,
+    pub searched_to: Option<Id>,
+    /// How many entries are left to examine. `None` for the pending entries of a group.
+    pub remaining: Option<u64>,
+    /// Continues the search. `None` once it is complete.
+    pub cursor: Option<Id>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Match {
+    #[serde(flatten)]
+    pub entry: Entry,
+    /// One for the text and for each condition. They show the match even if `entry` is clipped.
+    pub excerpts: Vec<Excerpt>,
+}
+
+/// The part of a value that matches, with its surroundings.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Excerpt {
+    /// The position of the field in the entry, from 0.
+    pub field: usize,
+    pub name: Text,
+    /// Where `before` begins in the value, and the size of the whole value.
+    pub offset: u64,
+    pub value_bytes: u64,
+    pub before: Text,
+    pub matched: Text,
+    pub after: Text,
+}
+
+/// An id, its entry unless that was deleted, and its record if a group is searched.
+type Candidate<'a> = (EntryId, Option<EntryView>, Option<PendingView<'a>>);
+
+impl Peek<'_> {
+    /// Asks `is_time_up` after each entry, so that every request makes progress.
+    pub fn search(
+        &self,
+        request: &SearchRequest,
+        is_time_up: &dyn Fn() -> bool,
+    ) -> Result<SearchResults, Failure> {
+        let SearchRequest { scope, filter, order, cursor } = request;
+        let matcher = filter.compile().map_err(|error| error.to_string())?;
+        let is_backward = *order == Order::NewestFirst && scope.group.is_none();
+        let range_from = |cursor: Option<Id>| {
+            let (from, to) = (scope.from.unwrap_or_default().0, scope.to.map_or(EntryId::MAX, |id| id.0));
+            match cursor {
+                Some(Id(cursor)) if is_backward => (from, to.min(cursor)),
+                Some(Id(cursor)) => (from.max(cursor), to),
+                None => (from, to),
+            }
+        };
+        let (from, to) = range_from(*cursor);
+        // Even for pending entries: whether one matches reveals its values.
+        let results = self.read((&scope.stream, scope.db), Visibility::Entries, |view| {
+            let Some(group) = &scope.group else {
+                let direction = if is_backward { Direction::Backward } else { Direction::Forward };
+                let candidates = view.entries(from, to, direction).map(|entry| (entry.id, Some(entry), None));
+                let results = scan(candidates, &matcher, scope, is_time_up);
+                let remaining = results.cursor.map_or(0, |cursor| count(view, range_from(Some(cursor))));
+                return Ok(SearchResults { remaining: Some(remaining), ..results });
+            };
+            if !(self.may)(Visibility::Pending, scope.db, &scope.stream.0) {
+                return Err(Failure::may_not_run(Visibility::Pending.command()));
+            }
+            let name = GroupName::new(group.0.clone());
+            let group = view.group(&name).ok_or_else(|| Failure::no_group(&scope.stream, group))?;
+            let pending = group.pending_between(&from, &to);
+            let candidates = pending.map(|pending| (pending.id, view.entry(pending.id), Some(pending)));
+            Ok(scan(candidates, &matcher, scope, is_time_up))
+        })?;
+        Ok(SearchResults { now: self.now.get(), ..results })
+    }
+}
+
+fn scan<'a>(
+    mut candidates: impl Iterator<Item = Candidate<'a>>,
+    matcher: &Matcher,
+    scope: &EntriesRequest,
+    is_time_up: &dyn Fn() -> bool,
+) -> SearchResults {
+    let (mut results, mut bytes) = (SearchResults::default(), 0);
+    for (id, view, pending) in candidates.by_ref() {
+        results.searched += 1;
+        results.searched_from.get_or_insert(Id(id));
+        results.searched_to = Some(Id(id));
+        if let Some(view) = view
+            && let Some(locations) = matcher.locate(|| view.fields())
+        {
+            let excerpts: Vec<_> = locations.into_iter().filter_map(|at| excerpt(&view, at)).collect();
+            let entry = Entry { delivery: pending.as_ref().map(delivery), ..clipped(id, Some(view), scope) };
+            bytes += response_bytes(&entry) + excerpts.len() * 3 * EXCERPT_BYTES_MAX;
+            results.entries.push(Match { entry, excerpts });
+        }
+        if results.entries.len() >= scope.limit || bytes >= RESPONSE_BYTES_TARGET || is_time_up() {
+            results.cursor = candidates.next().map(|(id, ..)| Id(id));
+            break;
+        }
+    }
+    results
+}
+
+fn count(view: StreamView<'_>, (from, to): (EntryId, EntryId)) -> u64 {
+    from.predecessor()
+        .map_or(view.length, |before| view.count_after(before))
+        .saturating_sub(view.count_after(to))
+}
+
+fn excerpt(view: &EntryView, (field, range): Location) -> Option<Excerpt> {
+    let (name, value) = view.fields().nth(field)?;
+    // Begins at a character rather than within one, so that text stays text.
+    let earliest = range.start.saturating_sub(EXCERPT_BYTES_MAX / 2);
+    let is_boundary = |at: &usize| *at == 0 || value[*at] & 0b1100_0000 != 0b1000_0000;
+    let offset = (earliest..range.start).find(is_boundary).unwrap_or(range.start);
+    let matched = clip(&value[range.clone()], EXCERPT_BYTES_MAX);
+    Some(Excerpt {
+        field,
+        name: clip(name, EXCERPT_BYTES_MAX),
+        offset: offset as u64,
+        value_bytes: value.len() as u64,
+        before: Text::of(&value[offset..range.start]),
+        after: clip(
+            if matched.0.len() == range.len() { &value[range.end..] } else { &[] },
+            EXCERPT_BYTES_MAX / 2,
+        ),
+        matched,
+    })
+}
