@@ -47,7 +47,7 @@ impl<'a> Target<'a> {
     }
 
     fn prefix(&self) -> &[u8] {
-        self.key.name().strip_suffix(self.listed.key.name()).unwrap_or_default()
+        self.key.name().strip_suffix(&self.listed.key.name()[..]).unwrap_or_default()
     }
 
     pub fn missing_bytes(&self) -> u64 {

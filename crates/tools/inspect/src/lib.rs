@@ -14,6 +14,7 @@ pub mod select;
 mod checkpoint;
 mod entry;
 mod growth;
+mod losses;
 mod parameters;
 mod recording;
 mod request;

@@ -120,6 +120,7 @@ pub struct GroupRow {
     pub failed: u64,
     /// Entries that were removed before the group got them. Like the other totals, it is unknown until the cluster's upgrade
     /// is complete.
+    #[serde(flatten, with = "crate::losses")]
     pub lost: Option<u64>,
     /// When the node last saw `lost` grow.
     pub last_lost_at: Option<u64>,
@@ -198,6 +199,7 @@ pub struct Totals {
     pub pending: u64,
     pub failed: u64,
     /// `None` if no group has a count.
+    #[serde(flatten, with = "crate::losses")]
     pub lost: Option<u64>,
     /// Without paused groups.
     pub oldest_undelivered_at: Option<u64>,

@@ -27,7 +27,7 @@ use crate::stream::progress::Progress;
 const CONSUMER_NUMBERS_MAX: u64 = 1 << 48;
 
 /// The contents of a record with [`tag::GROUP_EXTENDED`].
-pub(super) type ExtendedGroup = (GroupHead, (Option<GroupCounts>, Option<Box<GroupPolicyState>>));
+pub(crate) type ExtendedGroup = (GroupHead, (Option<GroupCounts>, Option<Box<GroupPolicyState>>));
 
 /// The stream whose records are currently being read.
 #[derive(Debug, Default)]

@@ -26,7 +26,7 @@ use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Status};
 
 use super::clients;
-use super::compatibility::{KNOWS_ALL_STATES, downgrade_filter, drop_estimates};
+use super::compatibility::{KNOWS_ALL_STATES, downgrade_filter};
 use super::responder::{Freshness, InspectRequest, Responder, ShardRequest, encode, may_see_series};
 use crate::clients::access::Account;
 use crate::process::clock::unix_ms;
@@ -54,17 +54,13 @@ impl ClusterQuery {
     }
 
     pub async fn groups(&self, request: ListRequest<GroupColumn>) -> Result<Listing<GroupRow>, Failure> {
-        let mut listing = self.list(&request, ShardRequest::Groups(request.clone())).await?;
-        drop_estimates(&mut listing.rows);
-        Ok(listing)
+        self.list(&request, ShardRequest::Groups(request.clone())).await
     }
 
     pub async fn detail(&self, request: DetailRequest) -> Result<Detail, Failure> {
         let ShardResponse { result, leader, gap } =
             self.ask_shard(self.shard_of(&request.stream)?, ShardRequest::Detail(request)).await;
-        let mut detail = Detail { leader, gaps: Vec::from_iter(gap), ..result? };
-        drop_estimates(&mut detail.groups);
-        Ok(detail)
+        Ok(Detail { leader, gaps: Vec::from_iter(gap), ..result? })
     }
 
     pub async fn entries(&self, request: EntriesRequest) -> Result<Entries, Failure> {

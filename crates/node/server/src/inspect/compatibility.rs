@@ -1,8 +1,7 @@
-//! Lets nodes of earlier releases exchange statistics with this one. They know neither the states `stuck` and `failing`, nor
-//! a `lost` that is unknown, and their own `lost` is an estimate.
+//! Lets nodes of earlier releases exchange statistics with this one. They do not know the states `stuck` and `failing`.
 
 use bytes::Bytes;
-use rivermark_inspect::{GroupRow, GroupState};
+use rivermark_inspect::GroupState;
 use serde_json::Value;
 
 /// The gRPC metadata by which a node says that it needs no [`downgrade_response`].
@@ -31,7 +30,6 @@ fn downgrade(value: &mut Value) {
         Value::Object(members) => {
             for (name, member) in members {
                 match (&**name, member) {
-                    ("lost", lost @ Value::Null) => *lost = 0.into(),
                     ("state", state) if NEW_STATES.iter().any(|new| *state == new.name()) => {
                         *state = ok.into()
                     }
@@ -48,13 +46,6 @@ fn downgrade(value: &mut Value) {
     }
 }
 
-/// Only a row with totals has an exact count.
-pub(super) fn drop_estimates(rows: &mut [GroupRow]) {
-    for row in rows.iter_mut().filter(|row| row.delivered.is_none()) {
-        row.lost = None;
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -63,10 +54,10 @@ mod tests {
 
     #[test]
     fn earlier_releases_get_only_what_they_can_read() {
-        let response = |state: &str, lost: Value, groups: Value| json!([{ "totals": { "groups": groups }, "rows": [{ "group": "stuck", "state": state, "lost": lost }] }]);
-        let new = response("stuck", Value::Null, json!({ "ok": 1, "stuck": 2, "failing": 4, "losing": 8 }));
+        let response = |state: &str, groups: Value| json!([{ "totals": { "groups": groups }, "rows": [{ "group": "stuck", "state": state }] }]);
+        let new = response("stuck", json!({ "ok": 1, "stuck": 2, "failing": 4, "losing": 8 }));
         let old: Value = serde_json::from_slice(&downgrade_response(new.to_string().as_bytes())).unwrap();
-        assert_eq!(old, response("ok", 0.into(), json!({ "ok": 7, "losing": 8 })));
+        assert_eq!(old, response("ok", json!({ "ok": 7, "losing": 8 })));
     }
 
     #[test]

@@ -42,7 +42,7 @@ impl Replica {
     fn upgrade(&mut self) -> &mut Self {
         let mut part = PartBuilder::new(SessionId::NONE, 0, 0);
         part.push(&Command::Version(versions::QUEUES));
-        self.apply(part)
+        self.commit(part)
     }
 
     /// Applies commands that are separated by semicolons.
@@ -63,10 +63,10 @@ impl Replica {
                 _ => panic!("{line} changes nothing"),
             }
         }
-        self.apply(part)
+        self.commit(part)
     }
 
-    fn apply(&mut self, part: PartBuilder) -> &mut Self {
+    fn commit(&mut self, part: PartBuilder) -> &mut Self {
         let batch = Batch { stamp: UnixMillis::new(self.now), parts: vec![part.finish()] };
         self.machine.try_apply(&batch, &NoBlobs).expect("nothing is cold");
         self

@@ -71,10 +71,7 @@ fn untimely(stream: &StreamEvidence<'_>, call: &Call, id: EntryId, payload: &str
             &format!("{id} outlived RETAIN-AGE"),
         ));
     }
-    // The id of a cancelled entry is free again, so only a deletion after the XADD counts.
-    let mut deletes = stream.deletes.get(&id)?.iter();
-    let delete =
-        deletes.find(|delete| delete.precedes(call) && adds.iter().any(|add| add.precedes(delete)))?;
+    let delete = stream.deletes.get(&id)?.iter().find(|delete| delete.precedes(call))?;
     Some(queue.violation(
         Invariant::DeletedStaysDeleted,
         &[delete, call],
