@@ -50,9 +50,10 @@ async fn reconcile_forever(cluster: &ClusterHandle, shards: &Shards) {
         if !cluster.raft.has_caught_up() {
             continue;
         }
-        let topology = cluster.topology();
-        let wanted = shard_settings(&topology);
         for replica in shards.host.led_replicas() {
+            // Read for each shard: a CONFIG SET during the proposals to the previous one must not be undone.
+            let topology = cluster.topology();
+            let wanted = shard_settings(&topology);
             let shard = replica.shard();
             let version = topology.version();
             let slots = (version >= versions::BOUNDS).then(|| slots_of(&topology, shard));
