@@ -12,7 +12,9 @@ use crate::workspace::{Profile, build, built, root, target_directory};
 
 const PROGRAM: &str = "rivermark-simulation";
 /// The seeds that a change must pass: the first 20, one for each scenario that those lack, and three with work queues.
-const SEEDS: &str = "1,2,3,4,5,6,7,8,9,10,11,12,13,14,15,16,17,18,19,20,21,26,31,36,38,41,46,354,355,363";
+/// They are two steps, because one would approach its timeout while the other tests take the CPU.
+const SEEDS: [&str; 2] =
+    ["1,2,3,4,5,6,7,8,9,10,11,12,13,14", "15,16,17,18,19,20,21,26,31,36,38,41,46,354,355,363"];
 /// Each mutant must be found within this many seeds. The search ends at the first seed that finds it.
 const MUTANT_SEEDS: &str = "1000";
 const EVERY_SEED: &str = "1";
@@ -110,7 +112,7 @@ fn build_guided() -> Result<PathBuf> {
     build_with_profile(&directory, compile, |instrumented| {
         // A failing seed is as good for profiling as any other.
         Command::new(instrumented)
-            .args(["many", "--only", SEEDS, "--out"])
+            .args(["many", "--only", &SEEDS.join(","), "--out"])
             .arg(output_directory())
             .status()?;
         Ok(())
@@ -129,7 +131,8 @@ pub fn steps() -> Vec<Step> {
     };
     let mut steps = vec![
         step("simulation repeats", &["--twice", "--seeds", "1"]),
-        step("simulation", &["--only", SEEDS]),
+        step("simulation", &["--only", SEEDS[0]]),
+        step("simulation of more seeds", &["--only", SEEDS[1]]),
         step("simulation of found bugs", &["--only", &regression_seeds().join(",")]),
     ];
     steps.extend(MUTANTS.map(|(mutant, first, stride)| {
