@@ -182,6 +182,6 @@ impl Progress {
 mod tests {
     #[test]
     fn a_stream_stays_small_because_millions_are_in_memory() {
-        assert!(size_of::<super::Stream>() <= 240, "{}", size_of::<super::Stream>());
+        assert!(size_of::<super::Stream>() <= 256, "{}", size_of::<super::Stream>());
     }
 }

@@ -311,7 +311,7 @@ mod tests {
             let unknown = DecodeError::Unknown { what: "command", number: *tag };
             Command::decode(&writer.into_bytes()) != Err(unknown)
         };
-        let versions: [&[u64]; 2] = [&[1, 2, 3, 4, 5, 6, 8, 9, 10, 11], &[12, 13, 14, 15, 16]];
+        let versions: [&[u64]; 3] = [&[1, 2, 3, 4, 5, 6, 8, 9, 10, 11], &[12, 13, 14, 15, 16], &[17, 18]];
         assert_eq!((1..100).filter(is_known).collect::<Vec<_>>(), versions.concat());
         assert_eq!(Setting::ALL.map(Setting::version), [1, 1, 1, 1, 1, 3]);
     }

@@ -20,7 +20,7 @@ fn by_default_groups_are_summed_up_without_names() {
         r#"rivermark_pending_entries{shard="1"} 2"#,
         r#"rivermark_failed_entries{shard="1"} 1"#,
         r#"rivermark_oldest_undelivered_timestamp_seconds{shard="1"} 4000000002.5"#,
-        r#"rivermark_groups{shard="1",state="ok"} 1"#,
+        r#"rivermark_groups{shard="1",state="failing"} 1"#,
         r#"rivermark_groups{shard="1",state="losing"} 0"#,
         r#"rivermark_redeliveries_total{shard="1"} 1"#,
         "rivermark_maxmemory_bytes 500000000",

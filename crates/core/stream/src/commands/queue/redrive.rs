@@ -51,7 +51,7 @@ pub(super) fn requeue(
     let stream = change.keyspace.get(&target.key).filter(|stream| !stream.is_suspended());
     let fields = original_fields(letter);
     let has_original = match stream.filter(|stream| stream.group(&target.group).is_some()) {
-        // A stream that was created anew may have another entry under the id.
+        // A stream that was recreated may have another entry under the id.
         Some(stream) => Finder::new(&stream.entries, change.context.blobs)
             .get(id)?
             .is_some_and(|entry| entry.fields().eq(fields.iter())),
