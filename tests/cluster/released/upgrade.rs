@@ -121,6 +121,30 @@ fn search_beside_old_leaders(old: &Path) {
 }
 
 #[test]
+fn command_lines_list_the_groups_of_earlier_and_later_releases() {
+    for_builds(|release| release.protocol_version == 2, list_groups_across_releases);
+}
+
+fn list_groups_across_releases(old: &Path) {
+    let mut cluster = Cluster::start_build(old, 1, 1);
+    let mut connection = cluster.connect(0);
+    for line in ["XADD s 1 f v", "XGROUP CREATE s billing $", "XCLAIM s billing c 0 1 FORCE RETRYCOUNT 9"] {
+        assert!(!keys::run(&mut connection, line).is_error(), "{line}");
+    }
+    let address = format!("127.0.0.1:{}", cluster.http_port(0));
+    let lists = |build: &Path, text: &str| {
+        let output = std::process::Command::new(build).args(["groups", "--address", &address]).output();
+        output.is_ok_and(|output| String::from_utf8_lossy(&output.stdout).contains(text))
+    };
+    cluster.wait_until("this command line lists the group", |_| lists(&binary(), "billing"));
+    cluster.use_build(&binary());
+    cluster.signal(0, Signal::TERM);
+    cluster.restart(0);
+    cluster.wait_until("the group is failing", |_| lists(&binary(), "failing"));
+    assert!(lists(old, "billing"));
+}
+
+#[test]
 fn nodes_are_upgraded_one_by_one_under_load_and_go_back_until_history_begins() {
     // In the first release, `maxmemory` limits the memory of the process.
     for_builds(|release| release.protocol_version == 1, |old| upgrade_and_downgrade(old, false));

@@ -20,6 +20,7 @@ use std::time::Duration;
 use axum::extract::{ConnectInfo, Request, State};
 use axum::http::header::{CONTENT_TYPE, HOST};
 use axum::http::{HeaderMap, Method, StatusCode};
+use axum::middleware::from_fn;
 use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::{Json, Router};
@@ -32,6 +33,7 @@ use self::console::Consoles;
 use crate::health::doctor::{self, DoctorReport};
 use crate::health::readiness::not_ready_reason;
 use crate::health::status::{ClusterStatus, LocalNodeInfo};
+use crate::inspect::serve_earlier_command_lines;
 use crate::node::Node;
 use crate::process::open_files;
 use crate::process::socket::AnyListener;
@@ -64,6 +66,7 @@ pub async fn serve(node: Arc<Node>, listener: AnyListener, consoles: Option<Cons
         .route("/v1/node", get(local_node_info))
         .route("/v1/doctor", get(doctor_report))
         .fallback(page)
+        .layer(from_fn(serve_earlier_command_lines))
         .with_state(Arc::clone(&node));
     let service = Service {
         routes,

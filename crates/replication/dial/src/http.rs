@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::Context;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Empty, Limited};
-use hyper::header::{AUTHORIZATION, HOST};
+use hyper::header::{AUTHORIZATION, HOST, USER_AGENT};
 use hyper::{Method, Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -46,8 +46,12 @@ pub async fn send(
     path: &str,
 ) -> anyhow::Result<(StatusCode, Bytes)> {
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let mut request =
-        Request::builder().method(method).uri(path).header(HOST, address).body(Empty::<Bytes>::new())?;
+    let mut request = Request::builder()
+        .method(method)
+        .uri(path)
+        .header(HOST, address)
+        .header(USER_AGENT, concat!("rivermark/", env!("CARGO_PKG_VERSION")))
+        .body(Empty::<Bytes>::new())?;
     if let Some(authorization) = authorization {
         request.headers_mut().insert(AUTHORIZATION, authorization.parse()?);
     }

@@ -17,9 +17,11 @@ pub(crate) struct Trend {
     pub growth: Option<Growth>,
     /// Since when there have been entries that a policy would deliver again.
     pub ready_at: Option<u64>,
+    /// Since when the oldest undelivered entry has waited, if its id does not tell.
+    pub waiting_at: Option<u64>,
 }
 
-wire_struct! { Trend { lost, last_lost_at, growth, ready_at } }
+wire_struct! { Trend { lost, last_lost_at, growth, ready_at, waiting_at } }
 
 #[derive(Clone, Debug, Default)]
 pub struct Checkpoint(BTreeMap<Subject, Trend>);

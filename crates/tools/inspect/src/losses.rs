@@ -4,6 +4,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 #[derive(Serialize, Deserialize)]
 struct Losses {
+    /// Earlier releases have none in their totals.
+    #[serde(default)]
     lost: u64,
     #[serde(default)]
     lost_counted: bool,
@@ -33,6 +35,6 @@ mod tests {
             assert_eq!(serialize(&lost, value::Serializer).unwrap(), json);
             assert_eq!(deserialize(json).unwrap(), lost);
         }
-        assert_eq!(deserialize(json!({ "lost": 7 })).unwrap(), None);
+        assert_eq!([json!({ "lost": 7 }), json!({})].map(|json| deserialize(json).unwrap()), [None; 2]);
     }
 }

@@ -111,6 +111,8 @@ pub(crate) struct GroupTracker {
     waiting_at: Option<u64>,
     /// The last delivery, claim or acknowledgement, or the end of a pause.
     progress_at: u64,
+    /// How many of the entries ever added the group has got or lost.
+    passed: u64,
     seen_at: u64,
 }
 
@@ -134,6 +136,7 @@ impl GroupTracker {
             acked: Samples::at(row.acked.unwrap_or(0)),
             waiting_at: (row.undelivered > 0)
                 .then(|| row.oldest_undelivered_at.unwrap_or(u64::MAX).min(moment.now)),
+            passed: stream.added.saturating_sub(row.undelivered),
             row,
             ..Self::default()
         };
@@ -221,29 +224,44 @@ impl GroupTracker {
     }
 
     fn update_trend(&mut self, stream: &StreamView<'_>, group: GroupView<'_>, past: Past<'_>, now: u64) {
+        let is_before_start =
+            group.cursor < if stream.length == 0 { stream.last_id } else { stream.first_id };
+        let seems_losing = self.row.lost.is_none() && is_before_start && self.has_passed_unread(group, past);
         let (lost, row) = (self.row.lost.unwrap_or(0), &mut self.row);
         let before = match past {
             Past::Scanned(before) => before.trend,
             Past::Saved(trend) => trend,
             Past::Absent => Trend::default(),
             // Losses of unknown age count as recent until the group has read past them.
-            Past::Unknown => {
-                let start = if stream.length == 0 { stream.last_id } else { stream.first_id };
-                Trend { lost: if group.cursor < start { 0 } else { lost }, ..Trend::default() }
-            }
+            Past::Unknown => Trend { lost: if is_before_start { 0 } else { lost }, ..Trend::default() },
         };
+        if matches!(past, Past::Saved(_)) && self.waiting_at == Some(now) {
+            self.waiting_at = before.waiting_at.or(self.waiting_at);
+        }
         let is_lagging = row.undelivered > 0 && !row.is_paused;
         self.trend = Trend {
             lost,
-            last_lost_at: if lost > before.lost {
+            last_lost_at: if lost > before.lost || seems_losing {
                 Some(now)
             } else {
-                before.last_lost_at.filter(|_| lost > 0)
+                before.last_lost_at.filter(|_| row.lost != Some(0))
             },
             growth: is_lagging.then(|| Growth::after(before.growth, row.backlog(), now)),
             ready_at: (group.policy().is_some() && group.ready() > 0).then(|| before.ready_at.unwrap_or(now)),
+            waiting_at: self.waiting_at.filter(|at| row.oldest_undelivered_at != Some(*at)),
         };
         row.last_lost_at = self.trend.last_lost_at;
+    }
+
+    /// Keeps the state `losing` working until the upgrade is complete, while the machine does not count yet.
+    fn has_passed_unread(&self, group: GroupView<'_>, past: Past<'_>) -> bool {
+        let explained = match past {
+            Past::Scanned(before) if before.row.last_delivered_id == self.row.last_delivered_id => {
+                Some(before.passed)
+            }
+            _ => group.entries_read,
+        };
+        explained.is_some_and(|explained| self.passed > explained)
     }
 
     fn update_states(&mut self, group: GroupView<'_>, now: u64) {

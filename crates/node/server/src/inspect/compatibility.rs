@@ -1,5 +1,11 @@
-//! Lets nodes of earlier releases exchange statistics with this one. They do not know the states `stuck` and `failing`.
+//! Lets nodes and command lines of earlier releases exchange statistics with this one. They do not know the states `stuck` and `failing`.
 
+use axum::body::to_bytes;
+use axum::extract::Request;
+use axum::http::StatusCode;
+use axum::http::header::{AUTHORIZATION, CONTENT_LENGTH, HOST};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use rivermark_inspect::GroupState;
 use serde_json::Value;
@@ -14,6 +20,23 @@ pub(super) fn downgrade_filter(states: &mut Vec<GroupState>) -> bool {
     states.retain(|state| !NEW_STATES.contains(state));
     // Without any state, it would ask for all.
     (1..before).contains(&states.len())
+}
+
+/// The command line of an earlier release fails at a state that it does not know. Unlike other HTTP clients, it sends no
+/// header but these two.
+pub async fn serve_earlier_command_lines(request: Request, next: Next) -> Response {
+    let is_earlier = matches!(request.uri().path(), "/v1/streams" | "/v1/groups")
+        && request.headers().keys().all(|name| [HOST, AUTHORIZATION].contains(name));
+    let response = next.run(request).await;
+    if !is_earlier || response.status() != StatusCode::OK {
+        return response;
+    }
+    let (mut head, body) = response.into_parts();
+    head.headers.remove(CONTENT_LENGTH);
+    match to_bytes(body, usize::MAX).await {
+        Ok(body) => Response::from_parts(head, downgrade_response(&body).into()),
+        Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
+    }
 }
 
 pub(super) fn downgrade_response(response: &[u8]) -> Bytes {

@@ -14,6 +14,7 @@ mod search;
 
 pub use archive::Archive;
 pub use cluster_query::ClusterQuery;
+pub use compatibility::serve_earlier_command_lines;
 pub use responder::Responder;
 pub use scanner::StatsScanner;
 pub use search::SearchSlots;

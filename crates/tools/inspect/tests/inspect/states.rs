@@ -97,6 +97,23 @@ fn losses_are_unknown_until_the_upgrade_is_complete() {
 }
 
 #[test]
+fn a_group_is_losing_before_the_upgrade_too() {
+    let mut replica = Replica::before_upgrade(&format!("XGROUP CREATE s g $ MKSTREAM;{}", ADD.repeat(9)));
+    assert_eq!(replica.group().state, Ok);
+    assert_eq!(replica.run("XTRIM s MAXLEN 5").group().state, Losing);
+    assert_eq!(replica.run(&READ_NOACK.repeat(5)).after(MINUTE).group().state, Losing);
+    assert_eq!(replica.after(10 * MINUTE).group().state, Ok);
+}
+
+#[test]
+fn a_restart_does_not_end_a_wait_that_no_id_tells() {
+    let mut replica = waiting(0);
+    replica.run("XADD s 1 f v").scan();
+    assert_eq!(replica.after(MINUTE).group().state, Stopped);
+    assert_eq!(replica.restart_after(TICK).group().state, Stopped);
+}
+
+#[test]
 fn a_restart_neither_ends_nor_revives_a_loss() {
     let mut replica = waiting(5);
     replica.run("XTRIM s MAXLEN 1").scan();
