@@ -12,6 +12,8 @@ use crate::connection::command;
 ///
 /// Example: rivermark bench --target redis=127.0.0.1:7000 --target rivermark=127.0.0.1:6379
 ///
+/// `--workload delivery --rate 500` measures the time from XADD to a blocked consumer instead.
+///
 /// With `?wait=1` after the address, each pipeline ends with WAIT 1 0, so that Redis replies only once a
 /// replica has the writes too. `nats://host:port` is a NATS JetStream server, and `?replicas=3` replicates
 /// its streams.
@@ -58,7 +60,7 @@ pub struct BenchArguments {
     #[arg(long, default_value_t = 0)]
     pub pending: u64,
     /// Commands per second in total, whether or not the server keeps up. Without it, each connection waits
-    /// for its replies. Only for writes and reads of ranges.
+    /// for its replies. The workload `group` ignores it, and `delivery` uses 200 by default.
     #[arg(long)]
     pub rate: Option<u32>,
     /// Print JSON, one object per measurement.
@@ -98,6 +100,8 @@ pub enum Workload {
     Group,
     /// XREVRANGE COUNT 100.
     Range,
+    /// XADD at a fixed rate, while as many connections again are blocked in XREADGROUP NOACK.
+    Delivery,
 }
 
 impl Workload {
@@ -110,6 +114,9 @@ impl Workload {
             }
             Self::Range => {
                 "entries read by XREVRANGE COUNT 100; latency from sending a pipeline to its last reply"
+            }
+            Self::Delivery => {
+                "entries delivered to blocked consumers at a fixed rate; latency from an entry's scheduled XADD to its delivery"
             }
         }
     }

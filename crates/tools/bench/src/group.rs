@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use tokio::task::JoinSet;
 
 use crate::arguments::{BenchArguments, Shape, Target};
@@ -16,6 +16,7 @@ use crate::measurement::{Measurement, Part, Window};
 use crate::placement::Placement;
 use crate::prepare::make_group;
 use crate::reply::strings;
+use crate::timestamped::{Writer, timestamp_us};
 
 const GROUP: &str = "bench";
 const COUNT: &str = "100";
@@ -23,8 +24,6 @@ const BLOCK_MS: &str = "100";
 /// Writers pause while this many entries, in all streams together, are written and not acked.
 const BACKLOG_MAX: u64 = 20_000;
 const PAUSE: Duration = Duration::from_millis(1);
-/// The digits of the timestamp with which every value begins.
-const TIMESTAMP_BYTES: usize = 12;
 
 /// State shared by the writers and workers of one measurement.
 struct Shared {
@@ -48,50 +47,29 @@ pub async fn measure(target: &Target, shape: Shape, arguments: &BenchArguments) 
     let mut tasks = JoinSet::new();
     for number in 0..shape.connections {
         let key = placement.key(number, 0).to_owned();
-        let writer = Writer {
-            key: key.clone(),
-            filler: "x".repeat(arguments.payload_bytes.saturating_sub(TIMESTAMP_BYTES)),
-            maxlen: arguments.maxlen.to_string(),
-            pipeline: shape.pipeline,
-            wait: target.wait(),
-        };
+        let writer = Writer::new(&key, target, shape, arguments);
         let (address, writer_shared) = (target.address(number).to_owned(), Arc::clone(&shared));
-        tasks.spawn(async move { writer.run(&address, &writer_shared).await });
+        tasks.spawn(async move { write(&writer, &address, &writer_shared).await });
         let (target, shared) = (target.clone(), Arc::clone(&shared));
         tasks.spawn(async move { work(number, &key, &target, &shared).await });
     }
     Measurement::of_all(shared.window, tasks).await
 }
 
-struct Writer {
-    key: String,
-    filler: String,
-    maxlen: String,
-    pipeline: usize,
-    wait: Vec<u8>,
-}
-
-impl Writer {
-    async fn run(&self, address: &str, shared: &Shared) -> Result<Part> {
-        let mut connection = Connection::open(address).await?;
-        let mut part = Part::default();
-        while !shared.window.is_over() {
-            let backlog =
-                shared.written.load(Ordering::Relaxed).saturating_sub(shared.acked.load(Ordering::Relaxed));
-            if backlog >= BACKLOG_MAX {
-                tokio::time::sleep(PAUSE).await;
-                continue;
-            }
-            let value = format!("{:0TIMESTAMP_BYTES$}{}", shared.epoch.elapsed().as_micros(), self.filler);
-            let entry = command(&["XADD", &self.key, "MAXLEN", "~", &self.maxlen, "*", "f", &value]);
-            let mut pipeline = entry.repeat(self.pipeline);
-            pipeline.extend(&self.wait);
-            connection.send(&pipeline).await?;
-            part.errors += connection.skip(self.pipeline + usize::from(!self.wait.is_empty())).await?;
-            shared.written.fetch_add(self.pipeline as u64, Ordering::Relaxed);
+async fn write(writer: &Writer, address: &str, shared: &Shared) -> Result<Part> {
+    let mut connection = Connection::open(address).await?;
+    let mut part = Part::default();
+    while !shared.window.is_over() {
+        let backlog =
+            shared.written.load(Ordering::Relaxed).saturating_sub(shared.acked.load(Ordering::Relaxed));
+        if backlog >= BACKLOG_MAX {
+            tokio::time::sleep(PAUSE).await;
+            continue;
         }
-        Ok(part)
+        part.errors += writer.write(&mut connection, shared.epoch.elapsed()).await?;
+        shared.written.fetch_add(writer.pipeline as u64, Ordering::Relaxed);
     }
+    Ok(part)
 }
 
 async fn work(number: usize, key: &str, target: &Target, shared: &Shared) -> Result<Part> {
@@ -113,10 +91,7 @@ async fn work(number: usize, key: &str, target: &Target, shared: &Shared) -> Res
         let mut timestamps = Vec::new();
         for entry in entries.chunks_exact(3) {
             ack.push(std::str::from_utf8(entry[0])?);
-            let timestamp = entry[2]
-                .get(..TIMESTAMP_BYTES)
-                .context("an entry's value does not start with a timestamp")?;
-            timestamps.push(std::str::from_utf8(timestamp)?.parse::<u64>()?);
+            timestamps.push(timestamp_us(entry[2])?);
         }
         let mut request = command(&ack);
         request.extend(&wait);

@@ -9,6 +9,7 @@
 
 mod arguments;
 mod connection;
+mod delivery;
 mod group;
 #[cfg(feature = "jetstream")]
 mod jetstream;
@@ -21,6 +22,7 @@ mod range;
 mod reply;
 mod report;
 mod run;
+mod timestamped;
 mod write;
 
 pub use arguments::{BenchArguments, Shape, Target};

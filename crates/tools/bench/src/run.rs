@@ -5,7 +5,7 @@ use anyhow::{Context, Result};
 use crate::arguments::{BenchArguments, Protocol, Shape, Target, Workload};
 use crate::measurement::Measurement;
 use crate::report::{Row, print_json, print_table};
-use crate::{group, range, write};
+use crate::{delivery, group, range, write};
 
 pub async fn run(arguments: &BenchArguments) -> Result<()> {
     let mut rows = Vec::new();
@@ -35,6 +35,7 @@ async fn measure(target: &Target, shape: Shape, arguments: &BenchArguments) -> R
         (Protocol::Resp, Workload::Write) => write::measure(target, shape, arguments).await,
         (Protocol::Resp, Workload::Group) => group::measure(target, shape, arguments).await,
         (Protocol::Resp, Workload::Range) => range::measure(target, shape, arguments).await,
+        (Protocol::Resp, Workload::Delivery) => delivery::measure(target, shape, arguments).await,
         #[cfg(feature = "jetstream")]
         (Protocol::JetStream, Workload::Write) => crate::jetstream::measure(target, shape, arguments).await,
         (Protocol::JetStream, _) => anyhow::bail!(
