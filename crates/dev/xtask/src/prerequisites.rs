@@ -88,7 +88,7 @@ pub fn ensure_conda_program(directory: &Path, package: &str) -> Result<PathBuf, 
 }
 
 /// Like [`ensure_conda_program`], for a program that is not named after its package.
-fn ensure_conda_package(directory: &Path, package: &str, program: &str) -> Result<PathBuf, String> {
+pub fn ensure_conda_package(directory: &Path, package: &str, program: &str) -> Result<PathBuf, String> {
     let environment = directory.join(package);
     let program = environment.join("bin").join(program);
     if !program.exists() {
@@ -100,6 +100,17 @@ fn ensure_conda_package(directory: &Path, package: &str, program: &str) -> Resul
         }
     }
     Ok(program)
+}
+
+/// The newest redis-server that can be installed: conda-forge's, or else Debian's.
+///
+/// # Errors
+/// Why there is none, as a sentence for the report.
+pub fn newest_redis() -> Result<PathBuf, String> {
+    ensure_conda_program(&target_directory().join("conda"), "redis-server").or_else(|reason| {
+        println!("{reason}; using Debian's, which is older");
+        ensure_debian_program("redis-server", "redis-server").map(|()| "redis-server".into())
+    })
 }
 
 /// Tests that cannot do without one of these servers have it in their names.

@@ -3,27 +3,28 @@
 //! The Redis peers are a server that syncs every write (`redis-1-disk`), and one with two replicas that do so
 //! too, where each pipeline ends with WAIT 1 (`redis-2-disks`). The NATS peers are JetStream on one node that
 //! syncs every write, and on three nodes that sync either lazily or on every write. RabbitMQ has quorum queues on
-//! three nodes. The skeletons do nothing but the system calls of the write path.
+//! three nodes.
 
 mod chart;
+mod report;
+mod targets;
 
+use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
 
-use crate::measure::servers::{
-    NATS_PORT, NatsSync, REDIS_PORT, REPLICATED_REDIS_PORT, SKELETON_PORT, Server, rivermark_target,
-    start_cluster, start_nats, start_rabbitmq, start_redis, start_replicated_redis, start_skeleton,
-};
-use crate::prerequisites::{ensure_debian_program, ensure_python};
+use self::report::Window;
+use self::targets::{Target, Targets};
+use crate::measure::launchers::{Disk, SYNC_DELAY};
 use crate::workspace::{Profile, build, built, cargo, remove_directory, root, target_directory};
 
 #[derive(Args)]
 pub struct BenchArguments {
-    /// Peers to compare with, separated by commas.
-    #[arg(long, value_enum, value_delimiter = ',', default_values = ["redis"])]
+    /// Peers to compare with, separated by commas. Without a value, none.
+    #[arg(long, value_enum, num_args = 0..=1, value_delimiter = ',', default_values = ["redis"])]
     against: Vec<Peer>,
     /// Nodes of the cluster under test; with one node there is a single replica.
     #[arg(long, default_value_t = 3)]
@@ -37,6 +38,18 @@ pub struct BenchArguments {
     /// Measure this binary instead of building one.
     #[arg(long)]
     binary: Option<PathBuf>,
+    /// Also measure a cluster of this other build.
+    #[arg(long, value_name = "BINARY")]
+    baseline: Option<PathBuf>,
+    /// Also measure a cluster with this many shards.
+    #[arg(long, value_name = "SHARDS")]
+    against_shards: Option<u16>,
+    /// Add 1 ms to every fsync and fdatasync of all servers, as on cloud disks.
+    #[arg(long)]
+    slow_disk: bool,
+    /// Generate the load with this program's `bench`, for a workload that `--binary` is too old for.
+    #[arg(long, value_name = "BINARY")]
+    generator: Option<PathBuf>,
     /// Also draw the table into this SVG file.
     #[arg(long)]
     chart: Option<PathBuf>,
@@ -47,21 +60,12 @@ pub struct BenchArguments {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Peer {
-    /// Debian's redis-server.
+    /// The newest redis-server that can be installed.
     Redis,
     /// nats-server with JetStream.
     Nats,
     /// RabbitMQ 4, from the PATH.
     Rabbitmq,
-    /// Only the sockets, writes and syncs of three nodes. For writes of the default size.
-    Skeleton,
-}
-
-/// The peers that run, and a `--target` argument of `rivermark bench` for each server under test.
-#[derive(Default)]
-struct Peers {
-    servers: Vec<Server>,
-    targets: Vec<String>,
 }
 
 /// Builds Rivermark, starts all servers, measures them and stops them.
@@ -71,91 +75,86 @@ pub fn run(arguments: &BenchArguments) -> Result<()> {
         Some(binary) => (binary.clone(), "as given"),
         None => (build(Profile::Release, "rivermark")?, "a release build; shipped builds are faster"),
     };
-    let all_use_resp = arguments.against.iter().all(|peer| matches!(peer, Peer::Redis | Peer::Skeleton));
-    let generator = if all_use_resp { binary.clone() } else { build_example("peers", &["--all-features"])? };
+    let generator = match &arguments.generator {
+        Some(generator) => generator.clone(),
+        None if arguments.against.iter().all(|peer| *peer == Peer::Redis) => binary.clone(),
+        None => build_peers()?,
+    };
     println!("measuring {}, {build_kind}", binary.display());
-    let data = target_directory().join("bench-data");
-    remove_directory(&data)?;
-    let mut peers = Peers::default();
-    if arguments.against.contains(&Peer::Redis) {
-        peers.start_redis(&data)?;
+    let targets = start_targets(arguments, &binary)?;
+    let wants_json = arguments.rest.iter().any(|argument| argument == "--json");
+    let windows = measure(&generator, &targets, &arguments.rest, wants_json)?;
+    let table = report::table(&windows);
+    if !wants_json {
+        print!("{table}");
     }
-    if arguments.against.contains(&Peer::Nats) {
-        peers.start_nats(&data)?;
-    }
-    if arguments.against.contains(&Peer::Rabbitmq) {
-        let (servers, addresses) = start_rabbitmq(&data.join("rabbitmq"))?;
-        peers.servers.extend(servers);
-        peers.targets.push(format!("rabbitmq-2-disks=amqp://{addresses}"));
-    }
-    if arguments.against.contains(&Peer::Skeleton) {
-        peers.start_skeletons(&data)?;
-    }
-    let mut dev = Command::new(&binary);
-    dev.arg("dev").args(arguments.lease_reads.then_some("--lease-reads"));
-    let _rivermark = start_cluster(dev, &data.join("rivermark"), arguments.nodes, arguments.shards)?;
-    peers.targets.push(rivermark_target(arguments.nodes));
-    let targets = peers.targets.iter().flat_map(|target| ["--target", target]);
-    let mut load = Command::new(generator);
-    load.arg("bench").args(targets).args(&arguments.rest).stderr(Stdio::inherit());
-    let output =
-        load.stdout(if arguments.chart.is_some() { Stdio::piped() } else { Stdio::inherit() }).output()?;
-    if !output.status.success() {
-        bail!("`rivermark bench` failed");
-    }
-    let table = String::from_utf8(output.stdout)?;
-    print!("{table}");
     arguments.chart.as_ref().map_or(Ok(()), |file| chart::draw(file, &table))
 }
 
-fn build_example(name: &str, flags: &[&str]) -> Result<PathBuf> {
-    let mut command = cargo(&root());
-    command.args(["build", "--release", "-p", "rivermark-bench", "--example", name]).args(flags);
-    if !command.status()?.success() {
-        bail!("cannot build the example {name}");
+/// The cluster under test comes last.
+fn start_targets(arguments: &BenchArguments, binary: &Path) -> Result<Vec<Target>> {
+    let data = target_directory().join("bench-data");
+    remove_directory(&data)?;
+    if arguments.slow_disk {
+        println!("every fsync and fdatasync of every server is delayed by {SYNC_DELAY:?}");
     }
-    Ok(built(Profile::Release, &format!("examples/{name}")))
+    let mut targets = Targets::new(data, if arguments.slow_disk { Disk::slow()? } else { Disk::Normal });
+    for peer in Peer::value_variants().iter().filter(|peer| arguments.against.contains(peer)) {
+        match peer {
+            Peer::Redis => targets.start_redis()?,
+            Peer::Nats => targets.start_nats()?,
+            Peer::Rabbitmq => targets.start_rabbitmq()?,
+        }
+    }
+    let mut start = |name: &str, binary: &Path, shards: u16| {
+        targets.start_rivermark(name, binary, arguments.nodes, shards, arguments.lease_reads)
+    };
+    if let Some(baseline) = &arguments.baseline {
+        println!("the baseline is {}", baseline.display());
+        start("baseline", baseline, arguments.shards)?;
+    }
+    if let Some(shards) = arguments.against_shards {
+        start(&format!("rivermark-{shards}-shards"), binary, shards)?;
+    }
+    start("rivermark", binary, arguments.shards)?;
+    Ok(targets.started)
 }
 
-impl Peers {
-    fn start_redis(&mut self, data: &Path) -> Result<()> {
-        ensure_debian_program("redis-server", "redis-server").map_err(anyhow::Error::msg)?;
-        self.servers.push(start_redis(&data.join("redis"), REDIS_PORT)?);
-        self.servers.extend(start_replicated_redis(&data.join("replicated-redis"), REPLICATED_REDIS_PORT)?);
-        self.targets.push(format!("redis-1-disk=127.0.0.1:{REDIS_PORT}"));
-        self.targets.push(format!("redis-2-disks=127.0.0.1:{REPLICATED_REDIS_PORT}?wait=1"));
-        Ok(())
-    }
-
-    fn start_skeletons(&mut self, data: &Path) -> Result<()> {
-        let program = build_example("skeleton", &[])?;
-        let kinds = [
-            ("skeleton", "--shards 3"),
-            ("skeleton-inline", "--shards 3 --inline"),
-            ("skeleton-1-shard", "--shards 1"),
-        ];
-        for (port, (name, flags)) in (SKELETON_PORT..).step_by(10).zip(kinds) {
-            let (server, addresses) = start_skeleton(&program, &data.join(name), port, flags)?;
-            self.servers.push(server);
-            self.targets.push(format!("{name}={addresses}"));
+/// Runs the load generator, which measures the targets in turn and prints a line after each window. What a
+/// target used between two lines is charged to the window that has just ended.
+fn measure(generator: &Path, targets: &[Target], rest: &[String], prints_json: bool) -> Result<Vec<Window>> {
+    let mut load = Command::new(generator);
+    load.arg("bench").args(targets.iter().flat_map(|target| ["--target", &target.argument]));
+    load.args((!prints_json).then_some("--json")).args(rest).stdout(Stdio::piped());
+    let mut before = targets.first().map(Target::usage).transpose()?.flatten();
+    let mut load = load.spawn().with_context(|| format!("starting {}", generator.display()))?;
+    let lines = BufReader::new(load.stdout.take().context("stdout is piped")?).lines();
+    let mut windows = Vec::new();
+    for (number, line) in lines.enumerate() {
+        let line = line?;
+        let Ok(mut window) = serde_json::from_str::<Window>(&line) else {
+            // Such as the reply to `--help`.
+            println!("{line}");
+            continue;
+        };
+        let (target, next) = (&targets[number % targets.len()], &targets[(number + 1) % targets.len()]);
+        ensure!(window.target == target.name, "cannot measure {}: leave out --target", window.target);
+        let after = target.usage()?;
+        window.cpu_us_per_write =
+            before.zip(after).and_then(|(before, after)| after.cpu_us_per_write(before));
+        before = next.usage()?;
+        if prints_json {
+            println!("{}", serde_json::to_string(&window)?);
         }
-        Ok(())
+        windows.push(window);
     }
+    ensure!(load.wait()?.success(), "`rivermark bench` failed");
+    Ok(windows)
+}
 
-    fn start_nats(&mut self, data: &Path) -> Result<()> {
-        let requirements = root().join("crates/tools/bench/requirements.txt");
-        let python = ensure_python(&target_directory().join("bench-python"), &requirements);
-        let program = python.map_err(anyhow::Error::msg)?.with_file_name("nats-server");
-        let kinds = [
-            ("jetstream-1-disk", 1, NatsSync::Always),
-            ("jetstream-3-lazy", 3, NatsSync::Lazy),
-            ("jetstream-2-disks", 3, NatsSync::Always),
-        ];
-        for (port, (name, nodes, sync)) in (NATS_PORT..).step_by(10).zip(kinds) {
-            let (servers, addresses) = start_nats(&program, &data.join(name), port, nodes, sync)?;
-            self.servers.extend(servers);
-            self.targets.push(format!("{name}=nats://{addresses}?replicas={nodes}"));
-        }
-        Ok(())
-    }
+fn build_peers() -> Result<PathBuf> {
+    let mut command = cargo(&root());
+    command.args(["build", "--release", "-p", "rivermark-bench", "--example", "peers", "--all-features"]);
+    ensure!(command.status()?.success(), "cannot build the example peers");
+    Ok(built(Profile::Release, "examples/peers"))
 }

@@ -5,10 +5,8 @@
 
 mod broker;
 mod jetstream;
-mod process;
 mod rates;
 mod readers;
-mod resp;
 mod small_streams;
 mod stored;
 mod table;

@@ -1,108 +1,172 @@
-//! `cargo xtask instructions` measures what a command costs, in instructions rather than time.
+//! `cargo xtask instructions` measures what a write costs, in counts rather than time.
 //!
-//! A cluster runs under callgrind while clients write. Unlike times, the number of instructions is much the
-//! same on every machine and in every run. Those of the kernel are not counted.
+//! Unlike times, the number of instructions is much the same on every machine and in every run. Those of the
+//! kernel are not counted. All figures are totals of three nodes with three shards.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod cluster;
+mod load;
+mod native;
+mod profile;
+mod record;
+
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use clap::Args;
 
-use crate::measure::servers::{RIVERMARK_PORT, start_cluster, xadds};
-use crate::prerequisites::ensure_debian_program;
+use self::cluster::Callgrind;
+use self::load::Shape;
+use self::profile::{Costs, allocations, costs_by_library, files_called, task_polls};
+use self::record::{Build, Records};
+use crate::prerequisites::{ensure_debian_program, succeeds};
 use crate::workspace::{Profile, build, remove_directory, root, target_directory};
 
-/// Time for leadership to settle.
-const SETTLE_TIME: Duration = Duration::from_secs(10);
+/// Libraries with a smaller share of the instructions in every shape get no row.
+const SHARE_MIN: f64 = 0.003;
 
 #[derive(Args)]
 pub struct InstructionsArguments {
-    /// Connections x commands in flight on each.
-    #[arg(long, default_value = "50x32")]
-    shape: String,
-    /// Seconds of load; nodes run some fifty times slower than usual.
-    #[arg(long, default_value_t = 15)]
-    seconds: u32,
+    /// Connections x commands in flight on each, separated by commas.
+    #[arg(long = "shape", value_delimiter = ',', default_values = ["1x1", "50x1", "50x32"])]
+    shapes: Vec<Shape>,
     /// Measure this binary instead of building one.
     #[arg(long)]
     binary: Option<PathBuf>,
-    /// List the files that each XADD passes through on the leader instead. This uses the build for tests, and the shape 1x1.
-    #[arg(long, conflicts_with = "shape")]
+    /// List the files that each XADD passes through instead. This uses the build for tests, and the shape 1x1.
+    #[arg(long, group = "mode", conflicts_with = "shapes")]
     files: bool,
+    /// Compare the instructions of the build for tests at 1x1 with the recorded figure, as `cargo xtask test` does.
+    #[arg(long, group = "mode", conflicts_with = "shapes")]
+    check: bool,
+    /// Record the figure that `--check` compares with. The build of CI has its own: set `CI=true` for it.
+    #[arg(long, group = "mode", conflicts_with = "shapes")]
+    record: bool,
 }
 
-/// Builds the server, counts instructions, and prints a table by library.
+/// Builds the server, counts, and prints the tables or checks the recorded figure.
 ///
 /// # Errors
-/// If valgrind is missing and cannot be installed, or something cannot be built or started.
+/// If valgrind is missing and cannot be installed, something cannot be built or started, or the check fails.
 pub fn run(arguments: &InstructionsArguments) -> Result<()> {
-    ensure_debian_program("valgrind", "valgrind").map_err(anyhow::Error::msg)?;
-    let (profile, shape) =
-        if arguments.files { (Profile::Dev, "1x1") } else { (Profile::Release, &*arguments.shape) };
+    ensure_tools().map_err(anyhow::Error::msg)?;
+    let uses_test_build = arguments.files || arguments.check || arguments.record;
+    let profile = if uses_test_build { Profile::Dev } else { Profile::Release };
     let binary = arguments.binary.clone().map_or_else(|| build(profile, "rivermark"), Ok)?;
     let directory = target_directory().join("instructions");
     remove_directory(&directory)?;
     std::fs::create_dir_all(&directory)?;
-    let mut dev = Command::new("valgrind");
-    dev.args(["--tool=callgrind", "--trace-children=yes", "--instr-atstart=no", "--quiet"]);
-    dev.arg(format!("--callgrind-out-file={}/%p", directory.display())).arg(&binary).arg("dev");
-    let cluster = start_cluster(dev, &directory.join("data"), 3, 1)?;
-    std::thread::sleep(SETTLE_TIME);
-    let leader = leader(&binary)?;
-    let port = RIVERMARK_PORT + u16::try_from(leader)?;
-    let control = |option: &str| -> Result<()> {
-        for pid in &cluster.node_pids {
-            let output = Command::new("callgrind_control").args([option, &pid.to_string()]).output()?;
-            ensure!(output.status.success(), "callgrind_control {option} failed");
-        }
-        Ok(())
-    };
-    control("--instr=on")?;
-    let before = xadds(port)?;
-    let load = Command::new(&binary)
-        .args(["bench", "--json", "--rounds", "1", "--warm-up-seconds", "0", "--shape", shape])
-        .args([
-            "--seconds",
-            &arguments.seconds.to_string(),
-            "--target",
-            &format!("rivermark=127.0.0.1:{port}"),
-        ])
-        .output()?;
-    ensure!(load.status.success(), "{}", String::from_utf8_lossy(&load.stderr));
-    let commands = xadds(port)? - before;
-    control("--dump=load")?;
-    let profiles =
-        cluster.node_pids.iter().map(|pid| std::fs::read_to_string(directory.join(format!("{pid}.1"))));
-    let profiles: Vec<String> =
-        profiles.collect::<Result<_, _>>().context("reading what callgrind counted")?;
-    if arguments.files {
-        return print_files(&files_called(&profiles[leader], commands));
+    if !uses_test_build {
+        return print_tables(&binary, &directory, &arguments.shapes);
     }
-    print(&profiles.iter().map(|profile| costs_by_library(profile)).collect::<Vec<_>>(), leader, commands);
+    let (profiles, writes) = Callgrind::start(&binary, &directory)?.profile(Shape::SINGLE)?;
+    if arguments.files {
+        // Each node receives a third of the writes, and leads about as many.
+        return print_files(&profiles.iter().flat_map(|profile| files_called(profile, writes / 4)).collect());
+    }
+    let instructions = total_costs(&profiles).values().sum::<u64>() / writes;
+    let (mut records, build) = (Records::read()?, Build::current()?);
+    if arguments.record {
+        println!("recorded {instructions} instructions for a write, for {build}");
+        records.set(build, instructions);
+        return records.write();
+    }
+    let recorded = records.get(&build).map_err(anyhow::Error::msg)?;
+    println!("{}", record::check(instructions, recorded, &build)?);
     Ok(())
 }
 
-/// The files with a function that one call site calls at least `calls_min` times. Functions that were inlined are not seen. A call names its
-/// file only if that differs from the caller's.
-fn files_called(profile: &str, calls_min: u64) -> BTreeSet<&str> {
-    let (mut names, mut files) = (BTreeMap::new(), BTreeSet::new());
-    let (mut caller, mut callee) = ("", None);
-    for (kind, value) in profile.lines().filter_map(|line| line.split_once('=')) {
-        match kind {
-            "fl" | "fi" | "fe" => caller = resolve(&mut names, value),
-            "cfl" | "cfi" => callee = Some(resolve(&mut names, value)),
-            "calls" => {
-                let calls = value.split(' ').next().and_then(|calls| calls.parse::<u64>().ok());
-                let file = callee.take().unwrap_or(caller);
-                files.extend((calls >= Some(calls_min)).then_some(file));
-            }
-            _ => {}
-        }
+/// Installs what `--check` needs.
+///
+/// # Errors
+/// Why it cannot run here, as a sentence for the report.
+pub fn prepare_check() -> Result<(), String> {
+    let describe = |error: anyhow::Error| format!("{error:#}");
+    Records::read().map_err(describe)?.get(&Build::current().map_err(describe)?)?;
+    ensure_tools()?;
+    ensure_debian_program("strace", "strace")?;
+    let may_trace = succeeds("strace", &["-o", "/dev/null", "true"]);
+    may_trace.then_some(()).ok_or_else(|| "ptrace is not permitted here".to_owned())
+}
+
+fn ensure_tools() -> Result<(), String> {
+    if !cfg!(all(target_os = "linux", target_arch = "x86_64")) {
+        return Err("instructions are counted only on Linux on x86-64".to_owned());
     }
-    files
+    ensure_debian_program("valgrind", "valgrind")
+}
+
+fn total_costs(profiles: &[String]) -> Costs {
+    let mut total = Costs::new();
+    for (library, cost) in profiles.iter().flat_map(|profile| costs_by_library(profile)) {
+        *total.entry(library).or_default() += cost;
+    }
+    total
+}
+
+/// What callgrind counted for one shape.
+struct Counts {
+    writes: f64,
+    costs: Costs,
+    polls: u64,
+    allocations: u64,
+}
+
+impl Counts {
+    fn instructions(&self) -> f64 {
+        self.costs.values().sum::<u64>() as f64 / self.writes
+    }
+
+    fn instructions_of(&self, library: &str) -> f64 {
+        self.costs.get(library).copied().unwrap_or(0) as f64 / self.writes
+    }
+}
+
+fn print_tables(binary: &Path, directory: &Path, shapes: &[Shape]) -> Result<()> {
+    let mut callgrind = Callgrind::start(binary, directory)?;
+    let mut counts = Vec::new();
+    for shape in shapes {
+        let (profiles, writes) = callgrind.profile(*shape)?;
+        let sum = |count: fn(&str) -> u64| profiles.iter().map(|profile| count(profile)).sum();
+        let (polls, allocations) = (sum(task_polls), sum(allocations));
+        ensure!(polls > 0 && allocations > 0, "{} lacks the symbols of tokio or mimalloc", binary.display());
+        counts.push(Counts { writes: writes as f64, costs: total_costs(&profiles), polls, allocations });
+    }
+    drop(callgrind);
+    let native = native::measure(binary, &directory.join("native"), shapes)?;
+    let print_header = |title: &str| {
+        print_row(title, shapes, Shape::to_string);
+        println!("|---|{}", "---|".repeat(shapes.len()));
+    };
+    print_header("for each XADD, all nodes together");
+    print_row("instructions", &counts, |counts| format!("{:.0}", counts.instructions()));
+    print_row("task polls", &counts, |counts| format!("{:.2}", counts.polls as f64 / counts.writes));
+    print_row("allocations", &counts, |counts| format!("{:.1}", counts.allocations as f64 / counts.writes));
+    print_row("system calls", &native, |native| {
+        native.system_calls.map_or("unknown".to_owned(), |calls| format!("{calls:.2}"))
+    });
+    print_row("context switches", &native, |native| format!("{:.2}", native.voluntary + native.involuntary));
+    print_row("of which voluntary", &native, |native| format!("{:.2}", native.voluntary));
+    println!();
+    print_header("instructions by library");
+    let share = |library: &str| {
+        counts
+            .iter()
+            .map(|counts| counts.instructions_of(library) / counts.instructions())
+            .fold(0.0, f64::max)
+    };
+    let libraries: BTreeSet<&String> = counts.iter().flat_map(|counts| counts.costs.keys()).collect();
+    let mut libraries: Vec<_> = libraries.into_iter().filter(|library| share(library) >= SHARE_MIN).collect();
+    libraries.sort_by(|a, b| share(b).total_cmp(&share(a)));
+    for library in libraries {
+        print_row(library, &counts, |counts| format!("{:.0}", counts.instructions_of(library)));
+    }
+    println!("\nThe profiles, for callgrind_annotate, are {}/PID.N for the Nth shape.", directory.display());
+    Ok(())
+}
+
+fn print_row<T>(name: &str, columns: &[T], cell: impl Fn(&T) -> String) {
+    println!("| {name} | {} |", columns.iter().map(cell).collect::<Vec<_>>().join(" | "));
 }
 
 fn print_files(files: &BTreeSet<&str>) -> Result<()> {
@@ -115,132 +179,4 @@ fn print_files(files: &BTreeSet<&str>) -> Result<()> {
     }
     println!("each XADD passes through {count} files, which have {total} lines without their tests");
     Ok(())
-}
-
-/// Instructions by library.
-type Costs = BTreeMap<String, u64>;
-
-/// The index, among the nodes, of the leader of the streams.
-fn leader(binary: &Path) -> Result<usize> {
-    let address = format!("127.0.0.1:{}", RIVERMARK_PORT + 2000);
-    let status = Command::new(binary)
-        .args(["cluster", "status", "--format", "json", "--address", &address])
-        .output()
-        .context("fetching the cluster status")?;
-    let status: serde_json::Value = serde_json::from_slice(&status.stdout)?;
-    let shards = status["shards"].as_array().context("a status has shards")?;
-    let leader = shards.iter().find(|shard| shard["id"] != 0).and_then(|shard| shard["leader"].as_u64());
-    Ok(usize::try_from(leader.context("no node leads the streams")?)? - 1)
-}
-
-/// Sums the self cost of each function. In the Callgrind Format Specification, a name is given once,
-/// with a number that stands for it from then on, and the line after `calls=` holds the cost of the callee.
-fn costs_by_library(profile: &str) -> Costs {
-    let mut names = BTreeMap::new();
-    let mut costs = Costs::new();
-    let (mut library, mut is_callee_cost) = (String::new(), false);
-    for line in profile.lines() {
-        if let Some(name) = line.strip_prefix("fn=") {
-            library = library_of(resolve(&mut names, name));
-        } else if let Some(name) = line.strip_prefix("cfn=") {
-            resolve(&mut names, name);
-        } else if line.starts_with("calls=") {
-            is_callee_cost = true;
-        } else if line.starts_with(|first: char| first.is_ascii_digit() || "+-*".contains(first)) {
-            let cost = line.split(' ').nth(1).and_then(|cost| cost.parse::<u64>().ok());
-            if !std::mem::take(&mut is_callee_cost) {
-                *costs.entry(library.clone()).or_default() += cost.unwrap_or(0);
-            }
-        }
-    }
-    costs
-}
-
-/// `(7) name` defines a number; `(7)` refers to it.
-fn resolve<'a>(names: &mut BTreeMap<&'a str, &'a str>, name: &'a str) -> &'a str {
-    match name.split_once(") ") {
-        Some((number, name)) => {
-            names.insert(number, name);
-            name
-        }
-        None => names.get(name.trim_end_matches(')')).copied().unwrap_or_default(),
-    }
-}
-
-/// A function is ours if any part of its name is, because much of the standard library is compiled once for
-/// each type.
-fn library_of(function: &str) -> String {
-    let crates = function.split(|part: char| !(part.is_alphanumeric() || part == '_' || part == ':'));
-    let mut crates = crates.filter_map(|path| path.split_once("::")).map(|(first, _)| first);
-    let ours = crates.clone().find(|name| name.starts_with("rivermark_"));
-    let library = ours.or_else(|| crates.next()).unwrap_or("C library");
-    match library {
-        "h2" | "hyper" | "hyper_util" | "tonic" | "prost" | "http" | "http_body_util" | "tower" => {
-            "gRPC".to_owned()
-        }
-        "tokio" | "tokio_util" | "futures_util" | "futures_core" | "parking_lot" | "mio" => {
-            "tokio".to_owned()
-        }
-        "core" | "alloc" | "std" | "hashbrown" => "std".to_owned(),
-        _ if function.starts_with("mi_") || function.starts_with("_mi_") => "mimalloc".to_owned(),
-        other => other.to_owned(),
-    }
-}
-
-fn print(costs: &[Costs], leader: usize, commands: u64) {
-    let commands = commands.max(1);
-    let of = |node: usize, library: &str| costs[node].get(library).copied().unwrap_or(0) / commands;
-    let followers: Vec<usize> = (0..costs.len()).filter(|node| *node != leader).collect();
-    let mut rows: Vec<(&String, u64, u64)> = costs[leader]
-        .keys()
-        .map(|library| {
-            let followers_total: u64 = followers.iter().map(|node| of(*node, library)).sum();
-            (library, of(leader, library), followers_total / followers.len().max(1) as u64)
-        })
-        .collect();
-    rows.sort_by_key(|(_, leader, follower)| std::cmp::Reverse(leader + 2 * follower));
-    let total = |node: usize| costs[node].values().sum::<u64>() / commands;
-    println!("instructions per XADD, {commands} counted\n\n| | leader | a follower |\n|---|---|---|");
-    let followers_total: u64 = followers.iter().map(|node| total(*node)).sum();
-    println!("| all | {} | {} |", total(leader), followers_total / followers.len().max(1) as u64);
-    for (library, leader, follower) in rows.iter().filter(|(_, leader, follower)| leader + follower >= 50) {
-        println!("| {library} | {leader} | {follower} |");
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_self_cost_is_counted() {
-        let profile = "fn=(1) rivermark_stream::machine::Machine::apply\n16 20\ncfn=(2) _mi_malloc\n\
-                       calls=3 0\n16 900\n+1 5\nfn=(2)\n7 300\n* 4\nfn=(1)\n-2 1\n";
-        let expected = [("mimalloc".to_owned(), 304), ("rivermark_stream".to_owned(), 26)];
-        assert_eq!(costs_by_library(profile), expected.into());
-    }
-
-    #[test]
-    fn a_file_is_passed_if_it_is_called_for_each_command() {
-        let profile =
-            "fl=(1) a.rs\ncfi=(2) b.rs\ncalls=10 0\ncfi=(3) c.rs\ncalls=9 0\nfi=(4) d.rs\ncalls=11 0\n";
-        assert_eq!(files_called(profile, 10), ["b.rs", "d.rs"].into());
-    }
-
-    #[test]
-    fn functions_belong_to_the_library_they_are_made_for() {
-        for (function, library) in [
-            (
-                "<alloc::vec::Vec<rivermark_types::keys::StreamKey> as core::ops::Drop>::drop",
-                "rivermark_types",
-            ),
-            ("<futures_util::stream::Unfold<T,F,Fut> as futures_core::Stream>::poll_next", "tokio"),
-            ("openraft::core::raft_core::RaftCore<C>::runtime_loop", "openraft"),
-            ("core::slice::sort::stable::quicksort::quicksort", "std"),
-            ("__memcpy_avx_unaligned_erms", "C library"),
-            ("mi_free", "mimalloc"),
-        ] {
-            assert_eq!(library_of(function), library, "{function}");
-        }
-    }
 }

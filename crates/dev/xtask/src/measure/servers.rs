@@ -8,19 +8,19 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
+use crate::measure::launchers::Disk;
+
 pub const REDIS_PORT: u16 = 27_379;
 /// The port of the redis-server with replicas, which take the two ports after it.
 pub const REPLICATED_REDIS_PORT: u16 = 27_389;
 /// The port of a cluster's first node; the others take the ports after it.
-pub const RIVERMARK_PORT: u16 = 27_479;
+pub const RIVERMARK_PORT: u16 = 1_479;
 
 /// The port of the first NATS server. Each server takes two ports: one for clients, then one for the
 /// cluster's routes.
 pub const NATS_PORT: u16 = 27_579;
 /// The port at which RabbitMQ's nodes find each other. Each takes two of the ports after it.
 const RABBITMQ_PORT: u16 = 27_679;
-/// The port of the first skeleton. Each takes three.
-pub const SKELETON_PORT: u16 = 27_779;
 
 /// A running server, stopped when this value is dropped.
 pub struct Server {
@@ -61,17 +61,26 @@ impl Drop for Server {
 
 /// Starts a redis-server that syncs every write.
 pub fn start_redis(directory: &Path, port: u16) -> Result<Server> {
-    start_redis_with(directory, port, &[])
+    start_redis_with(Command::new("redis-server"), directory, port, &[])
 }
 
 /// Starts a redis-server with two replicas, each of which syncs every write, and waits until the replicas
 /// follow.
-pub fn start_replicated_redis(directory: &Path, port: u16) -> Result<Vec<Server>> {
-    let mut servers = vec![start_redis(&directory.join("primary"), port)?];
+pub fn start_replicated_redis(
+    program: impl Fn() -> Command,
+    directory: &Path,
+    port: u16,
+) -> Result<Vec<Server>> {
+    let mut servers = vec![start_redis_with(program(), &directory.join("primary"), port, &[])?];
     let primary = port.to_string();
     for number in 1..=2 {
         let follow = ["--replicaof", "127.0.0.1", &primary];
-        servers.push(start_redis_with(&directory.join(format!("replica-{number}")), port + number, &follow)?);
+        servers.push(start_redis_with(
+            program(),
+            &directory.join(format!("replica-{number}")),
+            port + number,
+            &follow,
+        )?);
     }
     wait_until("timed out waiting for the replicas of redis-server", || {
         info(port, "replication").is_ok_and(|reply| reply.matches("state=online").count() == 2)
@@ -79,9 +88,10 @@ pub fn start_replicated_redis(directory: &Path, port: u16) -> Result<Vec<Server>
     Ok(servers)
 }
 
-fn start_redis_with(directory: &Path, port: u16, more: &[&str]) -> Result<Server> {
+/// Like [`start_redis`], with a command that ends in the program, and with more options.
+pub fn start_redis_with(mut program: Command, directory: &Path, port: u16, more: &[&str]) -> Result<Server> {
     std::fs::create_dir_all(directory)?;
-    let child = Command::new("redis-server")
+    let child = program
         .args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""])
         .args(["--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0"])
         .args(more)
@@ -95,22 +105,10 @@ fn start_redis_with(directory: &Path, port: u16, more: &[&str]) -> Result<Server
     Ok(server)
 }
 
-/// Starts a skeleton of the write path. Returns it and the host:port of each node, separated by commas.
-pub fn start_skeleton(program: &Path, directory: &Path, port: u16, flags: &str) -> Result<(Server, String)> {
-    let mut command = Command::new(program);
-    command.args(["--port", &port.to_string(), "--data-dir"]).arg(directory).args(flags.split(' '));
-    let server = Server { child: command.spawn().context("starting a skeleton")?, node_pids: Vec::new() };
-    let addresses = [0, 1, 2].map(|node| format!("127.0.0.1:{}", port + node));
-    wait_until("timed out waiting for a skeleton", || {
-        addresses.iter().all(|address| TcpStream::connect(address).is_ok())
-    })?;
-    Ok((server, addresses.join(",")))
-}
-
 /// Starts a cluster of NATS servers with JetStream, or a single one. Returns them and the host:port of each,
 /// separated by commas.
 pub fn start_nats(
-    program: &Path,
+    program: impl Fn() -> Command,
     directory: &Path,
     port: u16,
     nodes: u16,
@@ -136,7 +134,7 @@ pub fn start_nats(
         }
         let file = data.join("nats.conf");
         std::fs::write(&file, configuration)?;
-        let child = Command::new(program).arg("--config").arg(&file).stderr(Stdio::null()).spawn();
+        let child = program().arg("--config").arg(&file).stderr(Stdio::null()).spawn();
         servers.push(Server { child: child.context("starting nats-server")?, node_pids: Vec::new() });
         wait_until("timed out waiting for nats-server", || {
             TcpStream::connect(("127.0.0.1", client(node))).is_ok()
@@ -147,7 +145,7 @@ pub fn start_nats(
 }
 
 /// Starts three RabbitMQ nodes from the `PATH`. Returns them and the host:port of each, separated by commas.
-pub fn start_rabbitmq(directory: &Path) -> Result<(Vec<Server>, String)> {
+pub fn start_rabbitmq(disk: &Disk, directory: &Path) -> Result<(Vec<Server>, String)> {
     let spawn = |command: &mut Command| {
         command.env("ERL_EPMD_ADDRESS", "127.0.0.1").env("ERL_EPMD_PORT", RABBITMQ_PORT.to_string());
         let child = command.env("HOME", directory).stdin(Stdio::null()).stdout(Stdio::null()).spawn();
@@ -166,7 +164,7 @@ pub fn start_rabbitmq(directory: &Path) -> Result<(Vec<Server>, String)> {
                 &format!("cluster_formation.classic_config.nodes.{known} = n{known}@localhost\n");
         }
         std::fs::write(&file, configuration)?;
-        let mut command = Command::new("rabbitmq-server");
+        let mut command = disk.command("rabbitmq-server");
         command
             .env("RABBITMQ_NODENAME", format!("n{node}@localhost"))
             .env("RABBITMQ_DIST_PORT", (port + 1).to_string())

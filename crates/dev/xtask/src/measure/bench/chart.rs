@@ -1,4 +1,4 @@
-//! Draws the table of `rivermark bench`: a group of bars for each shape, each group on a scale of its own.
+//! Draws the table of results: a group of bars for each shape, each group on a scale of its own.
 
 use std::path::Path;
 
@@ -23,7 +23,7 @@ fn bar(line: &str) -> Option<Bar<'_>> {
 
 pub fn draw(file: &Path, table: &str) -> Result<()> {
     let bars: Vec<_> = table.lines().filter_map(bar).collect();
-    ensure!(!bars.is_empty(), "there is no table to draw: leave out --json");
+    ensure!(!bars.is_empty(), "there is no table to draw");
     let groups: Vec<_> = bars.chunk_by(|a, b| a.shape == b.shape).collect();
     let height = u32::try_from(bars.len() + groups.len() + 1)? * LINE.unsigned_abs();
     let area = SVGBackend::new(file, (640, height)).into_drawing_area();

@@ -12,8 +12,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow};
 
 use super::jetstream;
-use super::process::{Process, disk_bytes};
-use super::resp::{Connection, push_xadd, xadd_head};
+use crate::measure::process::{Process, disk_bytes};
+use crate::measure::resp::{Connection, push_xadd, xadd_head};
 use crate::measure::servers::{
     NATS_PORT, NatsSync, REDIS_PORT, RIVERMARK_PORT, Server, info, start_nats, start_redis, start_rivermark,
     wait_until,
@@ -69,7 +69,10 @@ impl Broker {
             Kind::Redis => (vec![start_redis(&directory, REDIS_PORT)?], vec![REDIS_PORT]),
             Kind::JetStream => {
                 let ports = [0, 1, 2].map(|node| NATS_PORT + 2 * node);
-                (start_nats(program, &directory, NATS_PORT, 3, NatsSync::Lazy)?.0, ports.to_vec())
+                (
+                    start_nats(|| Command::new(program), &directory, NATS_PORT, 3, NatsSync::Lazy)?.0,
+                    ports.to_vec(),
+                )
             }
         };
         let processes = match kind {

@@ -11,9 +11,9 @@ use anyhow::{Context, Result, ensure};
 
 use super::Run;
 use super::broker::{Kind, in_parallel};
-use super::resp::{Connection, push_bulk};
 use super::table::Row;
 use super::values::Values;
+use crate::measure::resp::{Connection, push_bulk};
 use crate::measure::servers::{RIVERMARK_PORT, start_cluster_at};
 
 /// The first port of the build under test, and of the baseline.

@@ -7,9 +7,9 @@ use anyhow::{Result, anyhow};
 
 use super::Run;
 use super::broker::{Broker, HISTORY_MEMORY, Kind};
-use super::process::evict;
-use super::resp::{Connection, command, push_bulk, push_entry};
 use super::table::{Row, size};
+use crate::measure::process::evict;
+use crate::measure::resp::{Connection, command, push_bulk, push_entry};
 
 const PREFIX: &str = "{replay}";
 const KEY: &str = "{replay}:0";

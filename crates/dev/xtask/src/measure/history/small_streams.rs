@@ -6,9 +6,9 @@ use anyhow::Result;
 
 use super::Run;
 use super::broker::{Broker, Kind, in_parallel};
-use super::resp::{Connection, command, push_entry, push_xadd, xadd_head};
 use super::table::{Row, size};
 use super::values::mix;
+use crate::measure::resp::{Connection, command, push_entry, push_xadd, xadd_head};
 
 const STREAMS: u64 = 1_000_000;
 const ENTRIES: u64 = 20;

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 
 use super::broker::{Broker, Kind};
-use super::process::disk_bytes;
-use super::resp::Connection;
 use super::table::{Row, size};
 use super::{Part, Run, readers};
+use crate::measure::process::disk_bytes;
+use crate::measure::resp::Connection;
 
 pub const PARTS: [Part; 6] =
     [Part::Json, Part::Memory, Part::Restart, Part::Follower, Part::Cold, Part::Delete];

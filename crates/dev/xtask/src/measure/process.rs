@@ -39,10 +39,26 @@ impl Process {
     }
 
     pub fn cpu_seconds(self) -> Result<f64> {
-        // The 14th and 15th field of proc_pid_stat(5).
+        self.seconds_in_fields(2)
+    }
+
+    /// Like [`Self::cpu_seconds`], with the children that have exited, such as those that rewrite Redis's AOF.
+    pub fn cpu_seconds_with_children(self) -> Result<f64> {
+        self.seconds_in_fields(4)
+    }
+
+    fn seconds_in_fields(self, count: usize) -> Result<f64> {
+        // From the 14th field of proc_pid_stat(5): user and system time, and the same for children.
         let stat = self.stat()?;
-        let ticks = stat.split(' ').skip(11).take(2).map(str::parse::<u64>).sum::<Result<u64, _>>()?;
+        let ticks = stat.split(' ').skip(11).take(count).map(str::parse::<u64>).sum::<Result<u64, _>>()?;
         Ok(ticks as f64 / rustix::param::clock_ticks_per_second() as f64)
+    }
+
+    /// Sums a counter of the `status` files of the threads that are running now.
+    pub fn sum_over_threads(self, name: &str) -> Result<u64> {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.0))?.flatten();
+        let files = threads.map(|thread| format!("task/{}/status", thread.file_name().display()));
+        Ok(files.filter_map(|file| self.number(&file, name).ok()).sum())
     }
 
     /// `kill -9`. Returns once the process has released its ports and files.
