@@ -11,6 +11,7 @@ Examples:
   rivermark backup sunday.backup
   rivermark backup --since sunday.backup monday.backup
   rivermark backup s3://backups/sunday.backup
+  rivermark backup --into-directory /backups --keep-days 14
   rivermark backup --verify sunday.backup monday.backup
   rivermark backup --folder /var/lib/rivermark rescued.backup";
 
@@ -29,8 +30,14 @@ pub struct BackupArguments {
     ///
     /// For a bucket, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION, or AWS_PROFILE, as for the AWS CLI. Set
     /// AWS_ENDPOINT_URL for a store other than Amazon S3
-    #[arg(value_name = "FILE", required = true)]
+    #[arg(value_name = "FILE", required_unless_present = "into_directory")]
     pub(crate) files: Vec<PathBuf>,
+    /// Write a full backup into this directory, named rivermark-TIME.backup
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["files", "since", "directories", "verify"])]
+    pub(crate) into_directory: Option<PathBuf>,
+    /// Once that backup is complete, delete those in the directory whose names say that they are older than this
+    #[arg(long, value_name = "DAYS", requires = "into_directory", conflicts_with = "files", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) keep_days: Option<u32>,
     /// Write only what has changed since this backup
     #[arg(long, value_name = "FILE")]
     pub(crate) since: Option<PathBuf>,

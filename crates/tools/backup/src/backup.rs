@@ -14,6 +14,7 @@ use rivermark_raft::offload;
 use crate::arguments::BackupArguments;
 use crate::bucket::is_url;
 use crate::destination::Destination;
+use crate::destination::series::Series;
 use crate::directories::Directories;
 use crate::live::read_cluster;
 use crate::reader::BackupFile;
@@ -32,20 +33,29 @@ pub fn backup<'a>(
     connecting: ConnectFuture<'a>,
 ) -> LocalBoxFuture<'a, anyhow::Result<()>> {
     Box::pin(async move {
+        if let Some(directory) = &arguments.into_directory {
+            let series = Series::open(directory)?;
+            // An incomplete backup must not displace complete ones.
+            let counts = back_up_cluster(&series.next_path(), arguments, connecting).await?;
+            return arguments.keep_days.filter(|_| counts).map_or(Ok(()), |days| series.prune(days));
+        }
         match &arguments.files[..] {
             files if arguments.verify => verify(files),
-            [path] if arguments.directories.is_empty() => back_up_cluster(path, arguments, connecting).await,
+            [path] if arguments.directories.is_empty() => {
+                back_up_cluster(path, arguments, connecting).await.map(drop)
+            }
             [path] => back_up_directories(path, arguments),
             _ => bail!("specify exactly one output file; only --verify accepts several"),
         }
     })
 }
 
+/// Returns whether the backup counts as the cluster's last one.
 async fn back_up_cluster(
     path: &Path,
     arguments: &BackupArguments,
     connecting: ConnectFuture<'_>,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<bool> {
     let started = Instant::now();
     let base = arguments.since.as_deref().map(|since| open_base(since, path)).transpose()?;
     let known = base.as_ref().map(BackupFile::catalog).transpose()?.unwrap_or_default();
@@ -73,7 +83,7 @@ async fn back_up_cluster(
             "this backup does not count as the cluster's last backup. Finish the restore, or abandon it with \
              `rivermark restore --abandon`, and back up again"
         );
-        return Ok(());
+        return Ok(false);
     }
     let recorded = async {
         remote.enable().await?;
@@ -82,7 +92,7 @@ async fn back_up_cluster(
     if let Err(error) = recorded.await {
         say_err!("the backup is complete, but its time could not be recorded in the cluster: {error:#}");
     }
-    Ok(())
+    Ok(true)
 }
 
 fn back_up_directories(path: &Path, arguments: &BackupArguments) -> anyhow::Result<()> {

@@ -1,5 +1,7 @@
 //! The output of a backup. A file gets its name only when it is complete and durable, and only its owner can read it.
 
+pub(crate) mod series;
+
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
 use std::os::fd::{AsFd, AsRawFd};

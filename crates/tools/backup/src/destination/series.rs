@@ -1,0 +1,110 @@
+//! A directory of periodic backups, for schedulers that have no shell to name them and to delete old ones.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use anyhow::{Context, ensure};
+use rivermark_output::{human, say};
+
+use crate::bucket::is_url;
+
+const DAY_MS: u64 = 86_400_000;
+
+pub(crate) struct Series {
+    directory: PathBuf,
+    now_ms: u64,
+}
+
+impl Series {
+    pub(crate) fn open(directory: &Path) -> anyhow::Result<Self> {
+        ensure!(
+            !is_url(directory),
+            "--into-directory takes a local directory. For a bucket, name the object, and expire old ones with a lifecycle rule"
+        );
+        fs::create_dir_all(directory)
+            .with_context(|| format!("cannot create the directory {}", directory.display()))?;
+        let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+        Ok(Self { directory: directory.to_owned(), now_ms })
+    }
+
+    pub(crate) fn next_path(&self) -> PathBuf {
+        self.directory.join(name_at(self.now_ms))
+    }
+
+    /// Deletes the backups of the series that are older than this. Their names count, because copying a file changes its times.
+    pub(crate) fn prune(&self, keep_days: u32) -> anyhow::Result<()> {
+        let oldest = name_at(self.now_ms.saturating_sub(u64::from(keep_days) * DAY_MS));
+        let failed = || format!("the backup is complete, but {} cannot be listed", self.directory.display());
+        let mut errors = Vec::new();
+        for entry in fs::read_dir(&self.directory).with_context(failed)? {
+            let entry = entry.with_context(failed)?;
+            if entry.file_name().to_str().is_some_and(|name| precedes(name, &oldest)) {
+                match fs::remove_file(entry.path()) {
+                    Ok(()) => say!("deleted {}", entry.path().display()),
+                    Err(error) => errors.push(format!("{}: {error}", entry.path().display())),
+                }
+            }
+        }
+        ensure!(
+            errors.is_empty(),
+            "the backup is complete, but these old ones could not be deleted: {}",
+            errors.join("; ")
+        );
+        Ok(())
+    }
+}
+
+/// Names sort by time.
+fn name_at(unix_ms: u64) -> String {
+    format!("rivermark-{}Z.backup", human::utc(unix_ms).replace(' ', "T").replace(':', ""))
+}
+
+/// Whether `name` belongs to the series, and is earlier than `other`, which does.
+fn precedes(name: &str, other: &str) -> bool {
+    let shape = |name: &str| name.replace(|character: char| character.is_ascii_digit(), "0");
+    shape(name) == shape(other) && name < other
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_old_backups_of_the_series_are_deleted() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let series = Series { directory: directory.path().to_owned(), now_ms: 1_800_000_000_000 };
+        assert!(series.next_path().ends_with("rivermark-2027-01-15T080000Z.backup"));
+        let kept = [
+            "before-upgrade.backup",
+            "rivermark-1.backup",
+            "rivermark-2020-01-01T000000Z.backup.gz",
+            "rivermark-2027-01-13T080000Z.backup",
+        ];
+        for name in kept
+            .into_iter()
+            .chain(["rivermark-2027-01-13T075959Z.backup", "rivermark-2020-01-01T000000Z.backup"])
+        {
+            fs::write(directory.path().join(name), "").expect("written");
+        }
+        series.prune(2).expect("pruned");
+        let mut left: Vec<_> = fs::read_dir(directory.path())
+            .expect("listed")
+            .map(|entry| entry.expect("read").file_name())
+            .collect();
+        left.sort();
+        assert_eq!(left, kept);
+    }
+
+    #[test]
+    fn what_cannot_be_deleted_is_named_and_keeps_no_other_backup() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = |day: u64| directory.path().join(name_at(day * DAY_MS));
+        fs::create_dir(path(5)).expect("created");
+        (0..10).filter(|day| *day != 5).for_each(|day| fs::write(path(day), "").expect("written"));
+        let series = Series { directory: directory.path().to_owned(), now_ms: 100 * DAY_MS };
+        let error = series.prune(1).expect_err("a directory is in the way").to_string();
+        assert!(error.contains(&name_at(5 * DAY_MS)), "{error}");
+        assert_eq!(fs::read_dir(directory.path()).expect("listed").count(), 1);
+    }
+}
