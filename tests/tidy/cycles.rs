@@ -8,7 +8,6 @@ use crate::sources::{Source, rust_files};
 /// How many files each cycle of a crate has, the largest first. Crates that are not here have none. The numbers may only shrink.
 const CYCLES: &[(&str, &[usize])] = &[
     ("acl", &[2]),
-    ("cluster", &[3]),
     ("commands", &[3]),
     ("raft-log", &[2]),
     ("router", &[2]),

@@ -23,11 +23,12 @@ const MAP: &[(&str, &[&str])] = &[
     ("protocol", &["types", "commands"]),
     ("acl", &["types", "commands", "cluster", "protocol"]),
     ("wire", &[]),
+    ("mux", &["types"]),
     ("raft-log", &["types", "fs"]),
     ("store", &["types", "fs"]),
     ("history", &["types", "fs", "store"]),
-    ("raft", &["types", "fs", "dial", "commands", "cluster", "wire", "raft-log", "store", "history"]),
-    ("shards", &["types", "commands", "stream", "wire", "raft"]),
+    ("raft", &["types", "fs", "dial", "commands", "cluster", "wire", "mux", "raft-log", "store", "history"]),
+    ("shards", &["types", "commands", "stream", "wire", "mux", "raft"]),
     ("config", &["types", "input", "cluster", "protocol"]),
     (
         "cli",
@@ -40,7 +41,7 @@ const MAP: &[(&str, &[&str])] = &[
         "server",
         &[
             "types", "fs", "dial", "input", "commands", "stream", "cluster", "router", "acl", "protocol",
-            "wire", "raft-log", "store", "raft", "shards", "config", "backup", "inspect", "console",
+            "wire", "mux", "raft-log", "store", "raft", "shards", "config", "backup", "inspect", "console",
             "output",
         ],
     ),

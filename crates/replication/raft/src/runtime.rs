@@ -1,8 +1,12 @@
-//! The runtime of the consensus engine: tokio, except for sleeps that are too short for tokio.
+//! The runtime of the consensus engine: tokio, except for its channels ([`mpsc`], [`watch`]) and for sleeps that are too short
+//! for tokio.
 //!
 //! When the engine learns that a write is durable, it waits a microsecond for more such notifications before it acts.
 //! Tokio's timers count in milliseconds, so under load that would delay log entries by one to two milliseconds on
 //! leaders and followers.
+
+mod mpsc;
+pub(crate) mod watch;
 
 use std::cell::Cell;
 use std::future::{Future, Ready, ready};
@@ -57,8 +61,8 @@ impl AsyncRuntime for Runtime {
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
     type ThreadLocalRng = <TokioRuntime as AsyncRuntime>::ThreadLocalRng;
-    type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
-    type Watch = <TokioRuntime as AsyncRuntime>::Watch;
+    type Mpsc = mpsc::Channels;
+    type Watch = watch::Watches;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
     type Mutex<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::Mutex<T>;
 

@@ -1,9 +1,11 @@
 //! Connections to the other nodes.
 //!
-//! Each peer has two channels, so that a heartbeat never waits behind megabytes. The control channel is for elections, heartbeats
-//! and other small calls. The bulk channel is for log entries, snapshots and the server's own traffic. Both connect when they are
-//! first used, and again after a failure, directly or through another node ([`crate::transport::relay`]). Both send HTTP/2 pings
-//! even when idle. Without them, a connection that is half-open after a network failure would stay dead for good.
+//! Each peer has three connections, so that a heartbeat never waits behind megabytes. The gRPC control channel is for elections,
+//! heartbeats and other small calls. The gRPC bulk channel is for snapshots and the server's own traffic. The multiplexed
+//! connection ([`rivermark_mux`]) is for log entries and forwarded commands, which take the bulk channel if the peer is of an
+//! earlier release. All connect when they are first used, and again after a failure, directly or through another node
+//! ([`crate::transport::relay`]). All send pings or keepalives even when idle. Without them, a connection that is half-open after
+//! a network failure would stay dead for good.
 //!
 //! On a slow link, a ping waits behind the megabytes that were sent before it. So the bulk channel has a long ping
 //! timeout. It is closed when the node stops responding on the control channel, or when the dialer detects a stall
@@ -15,13 +17,14 @@ pub(crate) mod relay;
 pub(crate) mod severable;
 
 use std::collections::BTreeMap;
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use futures_util::TryFutureExt;
 use hyper_util::rt::TokioIo;
 use parking_lot::RwLock;
+use rivermark_mux::{self as mux, Silence};
 use rivermark_types::NodeId;
 use tokio::sync::watch;
 use tonic::transport::{Channel, Endpoint};
@@ -53,7 +56,8 @@ struct Link {
     address: String,
     bulk: Channel,
     control: Channel,
-    /// A change here resets the connections of `bulk`.
+    mux: Arc<mux::Client>,
+    /// A change here resets the connections of `bulk` and `mux`.
     reset: watch::Sender<()>,
     /// A change here resets the connections of `control`.
     reset_control: watch::Sender<()>,
@@ -88,21 +92,26 @@ impl Peers {
         self.links.read().get(&node).map(|link| link.control.clone())
     }
 
+    /// Returns the client of the multiplexed connection to a node, or `None` if its address is not known.
+    pub fn mux(&self, node: NodeId) -> Option<Arc<mux::Client>> {
+        self.links.read().get(&node).map(|link| Arc::clone(&link.mux))
+    }
+
     /// Returns the address that a node's channels lead to.
     pub(crate) fn address(&self, node: NodeId) -> Option<String> {
         self.links.read().get(&node).map(|link| link.address.clone())
     }
 
-    /// Returns a new channel to an address that never uses a relay.
-    pub(crate) fn direct_channel(&self, address: &str) -> Option<Channel> {
-        Some(self.direct(&Endpoint::from_shared(format!("http://{address}")).ok()?, address))
+    /// Returns a new channel to an address that never uses a relay. The peer has to authenticate as the host of `name`.
+    pub(crate) fn direct_channel(&self, address: &str, name: &str) -> Option<Channel> {
+        Some(self.direct(&Endpoint::from_shared(format!("http://{address}")).ok()?, address, name))
     }
 
-    fn direct(&self, endpoint: &Endpoint, address: &str) -> Channel {
-        let (relay, address) = (Arc::clone(&self.relay), address.to_owned());
+    fn direct(&self, endpoint: &Endpoint, address: &str, name: &str) -> Channel {
+        let (relay, address, name) = (Arc::clone(&self.relay), address.to_owned(), name.to_owned());
         endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
-            let (relay, address) = (Arc::clone(&relay), address.clone());
-            async move { relay.connect_direct(address).await.map(TokioIo::new) }
+            let (relay, address, name) = (Arc::clone(&relay), address.clone(), name.clone());
+            async move { relay.connect_direct(address, name).await.map(TokioIo::new) }
         }))
     }
 
@@ -112,7 +121,7 @@ impl Peers {
         self.links.read().get(&node).into_iter().for_each(Link::disconnect);
     }
 
-    /// Closes the bulk connection to a node that no longer responds.
+    /// Closes the bulk and the multiplexed connection to a node that no longer responds.
     pub(crate) fn disconnect_bulk(&self, node: NodeId) {
         if let Some(link) = self.links.read().get(&node) {
             link.reset.send_replace(());
@@ -164,18 +173,20 @@ impl Peers {
                 .keep_alive_while_idle(true);
         }
         let [reset, reset_control] = [(); 2].map(watch::Sender::new);
-        let open_channel = |endpoint: &Endpoint, reset: &watch::Sender<()>| {
+        let dial = |reset: &watch::Sender<()>| {
             let (relay, address, reset) = (Arc::clone(&self.relay), address.to_owned(), reset.clone());
-            endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
-                let (relay, address) = (Arc::clone(&relay), address.clone());
-                let reset = reset.subscribe();
-                async move {
-                    let connection = relay.connect(node, address).await?;
-                    io::Result::Ok(TokioIo::new(severable(connection, reset)))
-                }
-            }))
+            move || {
+                let (connecting, reset) =
+                    (Arc::clone(&relay).connect(node, address.clone()), reset.subscribe());
+                connecting.map_ok(|connection| severable(connection, reset))
+            }
         };
-        self.relay.register(node, self.direct(&endpoint, address));
+        let open_channel = |endpoint: &Endpoint, reset: &watch::Sender<()>| {
+            let dial = dial(reset);
+            endpoint.connect_with_connector_lazy(tower::service_fn(move |_| dial().map_ok(TokioIo::new)))
+        };
+        let silence = if self.relay.dialer().sends_pings() { Silence::Closes } else { Silence::IsTolerated };
+        self.relay.register(node, self.direct(&endpoint, address, address));
         let mut bulk_endpoint = endpoint.clone();
         if self.relay.dialer().sends_pings() && self.relay.dialer().detects_stalls() {
             bulk_endpoint = bulk_endpoint
@@ -186,6 +197,7 @@ impl Peers {
             address: address.to_owned(),
             bulk: open_channel(&bulk_endpoint, &reset),
             control: open_channel(&endpoint, &reset_control),
+            mux: Arc::new(mux::Client::new(dial(&reset), CONNECT_TIMEOUT, silence)),
             reset,
             reset_control,
         })

@@ -1,4 +1,4 @@
-//! Links to the shards of other nodes: one multiplexed stream per peer, which opens on first use and reopens after it
+//! Links to the shards of other nodes: one stream per peer for all shards, which opens on first use and reopens after it
 //! breaks.
 //!
 //! Requests queue here in the order in which they were made. Whenever the stream can carry a message, it takes
@@ -18,15 +18,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, TryStreamExt};
 use parking_lot::RwLock;
 use rivermark_commands::Query;
+use rivermark_mux as mux;
 use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
 use rivermark_types::{NodeId, ShardId};
 use rivermark_wire::peer as wire;
 use rivermark_wire::peer::peer_client::PeerClient;
 use tokio::sync::{mpsc, oneshot};
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Status, Streaming};
 
 use super::counters::Counters;
 use super::endpoint::{
@@ -41,14 +44,23 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
+type Responses = BoxStream<'static, Result<wire::LinkResponse, Status>>;
+
 /// Information about the local node that links need.
 pub struct LinkOptions {
     pub node: NodeId,
     /// `None` until the cluster is known.
     pub cluster_id: Box<dyn Fn() -> Option<u128> + Send + Sync>,
-    /// A connection to the RPC address of a node, which is made when it is first used. `None` if the topology
+    /// The connections to the RPC address of a node, which are made when they are first used. `None` if the topology
     /// does not contain the node.
-    pub channel: Box<dyn Fn(NodeId) -> Option<Channel> + Send + Sync>,
+    pub connections: Box<dyn Fn(NodeId) -> Option<Connections> + Send + Sync>,
+}
+
+/// The ways to a peer.
+pub struct Connections {
+    pub mux: Arc<mux::Client>,
+    /// For a peer of an earlier release.
+    pub grpc: Channel,
 }
 
 /// The links of this node, one to each peer.
@@ -190,12 +202,10 @@ impl LinkTask {
         self.exchange.disconnect(Duration::ZERO);
     }
 
-    async fn connect(&self) -> Result<Streaming<wire::LinkResponse>, Status> {
+    async fn connect(&self) -> Result<Responses, Status> {
         let unknown = || Status::unavailable("the node is not in the cluster topology");
-        let channel = (self.options.channel)(self.node).ok_or_else(unknown)?;
-        let mut client = PeerClient::new(channel)
-            .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX);
+        let Connections { mux, grpc } = (self.options.connections)(self.node).ok_or_else(unknown)?;
+        let calls = mux.connect().await?;
         let hello = wire::Hello {
             from_node: self.options.node.get(),
             to_node: self.node.get(),
@@ -203,13 +213,19 @@ impl LinkTask {
                 .map_or_else(Bytes::new, |id| Bytes::copy_from_slice(&id.to_be_bytes())),
         };
         let requests = Requests::new(Arc::clone(&self.exchange), hello);
-        Ok(client.link(requests).await?.into_inner())
+        if let Some(calls) = calls {
+            return Ok(calls.call(mux::Method::Link, requests).await?.boxed());
+        }
+        let mut client = PeerClient::new(grpc)
+            .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX);
+        Ok(client.link(requests).await?.into_inner().boxed())
     }
 
-    async fn read(&self, mut answers: Streaming<wire::LinkResponse>) -> String {
+    async fn read(&self, mut answers: Responses) -> String {
         loop {
             let message = tokio::select! {
-                message = answers.message() => message,
+                message = answers.try_next() => message,
                 () = self.exchange.closed() => return "no longer needed".to_owned(),
             };
             match message {

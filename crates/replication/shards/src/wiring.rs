@@ -10,7 +10,7 @@ use tokio_stream::wrappers::WatchStream;
 use super::client::ShardClients;
 use super::counters::Counters;
 use super::endpoint::LeaderEndpoint;
-use super::link::{LinkOptions, Links};
+use super::link::{Connections, LinkOptions, Links};
 use crate::client::leader_tracker::ShardDirectory;
 use crate::client::submitted::ClientOptions;
 use crate::leader::ShardHost;
@@ -34,7 +34,9 @@ impl LinkOptions {
         Self {
             node: raft.node_id(),
             cluster_id: Box::new(move || topology.borrow().cluster_id()),
-            channel: Box::new(move |node| peers.channel(node)),
+            connections: Box::new(move |node| {
+                Some(Connections { mux: peers.mux(node)?, grpc: peers.channel(node)? })
+            }),
         }
     }
 }

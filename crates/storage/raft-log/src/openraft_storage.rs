@@ -9,6 +9,7 @@ use std::fmt::Debug;
 use std::io;
 use std::marker::PhantomData;
 use std::ops::{Bound, RangeBounds, RangeInclusive};
+use std::sync::Arc;
 
 use openraft::alias::{CommittedLeaderIdOf, LogIdOf, VoteOf};
 use openraft::entry::RaftEntry;
@@ -55,22 +56,27 @@ impl CommittedLeader for leader_id_std::CommittedLeaderId<u64> {
 }
 
 /// One shard's storage as the consensus engine sees it. It is also its own log reader.
-#[derive(Debug)]
 pub struct LogStorage<C, K> {
     log: ShardLog,
+    on_append: Arc<dyn Fn(u64) + Send + Sync>,
     replays: bool,
     types: PhantomData<fn() -> (C, K)>,
 }
 
 impl<C, K> Clone for LogStorage<C, K> {
     fn clone(&self) -> Self {
-        Self { log: self.log.clone(), ..*self }
+        Self { log: self.log.clone(), on_append: Arc::clone(&self.on_append), ..*self }
     }
 }
 
 impl<C, K> LogStorage<C, K> {
     pub fn new(log: ShardLog) -> Self {
-        Self { log, replays: true, types: PhantomData }
+        Self { log, on_append: Arc::new(|_| {}), replays: true, types: PhantomData }
+    }
+
+    /// Reports the index of the last entry of each append, once the entries can be read.
+    pub fn on_append(self, report: impl Fn(u64) + Send + Sync + 'static) -> Self {
+        Self { on_append: Arc::new(report), ..self }
     }
 
     /// Hides the commit index from an engine that starts. It then applies nothing until a leader tells it what is committed.
@@ -217,7 +223,7 @@ where
         I: IntoIterator<Item = C::Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let entries = entries
+        let entries: Vec<_> = entries
             .into_iter()
             .map(|entry| {
                 let (leader, index) = entry.log_id_parts();
@@ -227,7 +233,10 @@ where
             .collect();
         let on_durable =
             OnDurable::call(move |result| callback.io_completed(result.map_err(io::Error::from)));
-        Ok(self.log.append_from_leader(entries, on_durable)?)
+        let last = entries.last().map(|entry| entry.id.index.get());
+        self.log.append_from_leader(entries, on_durable)?;
+        last.into_iter().for_each(&*self.on_append);
+        Ok(())
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogIdOf<C>>) -> Result<(), io::Error> {

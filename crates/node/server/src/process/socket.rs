@@ -14,7 +14,6 @@ use socket2::{Domain, SockRef, Socket as RawSocket, TcpKeepalive, Type};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, Ready};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::io::poll_read_buf;
-use tonic::transport::server::Connected;
 
 const BACKLOG: i32 = 4096;
 
@@ -129,10 +128,4 @@ impl Socket for TcpStream {
     fn descriptor(&self) -> RawFd {
         self.as_raw_fd()
     }
-}
-
-impl Connected for AnySocket {
-    type ConnectInfo = ();
-
-    fn connect_info(&self) {}
 }

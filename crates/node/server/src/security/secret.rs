@@ -7,9 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
@@ -19,10 +17,10 @@ use ring::hmac::{self, HMAC_SHA256, Key};
 use rivermark_config::Config;
 use rivermark_config::secret::{SECRETS_MAX, check, secrets};
 use rivermark_input::text_file::{self, BYTE_ORDER_MARK};
+use rivermark_mux::Prefixed;
 use rivermark_raft::{Connection, Dialer};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
-use tonic::transport::server::Connected;
 
 const MAGIC: [u8; 8] = *b"RVMKNODE";
 const NONCE_BYTES: usize = 16;
@@ -105,12 +103,12 @@ impl ClusterSecret {
 
     /// # Errors
     /// The other side did not prove that it knows the secret.
-    async fn receive<S: AsyncRead + AsyncWrite + Unpin>(&self, mut stream: S) -> io::Result<PeerStream<S>> {
+    async fn receive<S: AsyncRead + AsyncWrite + Unpin>(&self, mut stream: S) -> io::Result<Prefixed<S>> {
         let mut magic = [0; MAGIC.len()];
         stream.read_exact(&mut magic).await?;
         if magic != MAGIC {
             if self.is_optional {
-                return Ok(PeerStream { prefix: magic.to_vec(), stream });
+                return Ok(Prefixed::new(magic.to_vec(), stream));
             }
             return Err(denied("did not authenticate with a cluster-secret"));
         }
@@ -132,11 +130,11 @@ impl ClusterSecret {
         let key = self.keys.iter().find(is_shown).ok_or_else(|| denied("has a different cluster-secret"))?;
         stream.write_all(hash(key, b"answers", &nonces).as_ref()).await?;
         stream.flush().await?;
-        Ok(PeerStream { prefix: Vec::new(), stream })
+        Ok(Prefixed::new(Vec::new(), stream))
     }
 
     /// Returns the connection of a node that has authenticated. `None` if it did not; the log has the reason.
-    pub async fn admit<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> Option<PeerStream<S>> {
+    pub async fn admit<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> Option<Prefixed<S>> {
         match timeout(HANDSHAKE_TIMEOUT, self.receive(stream)).await {
             Ok(Ok(authenticated)) => Some(authenticated),
             Ok(Err(error)) if error.kind() == io::ErrorKind::PermissionDenied => {
@@ -207,66 +205,6 @@ impl Dialer for SecretDialer {
 
     fn detects_stalls(&self) -> bool {
         self.inner.detects_stalls()
-    }
-}
-
-/// A connection of which the first bytes may have been read already.
-pub struct PeerStream<S> {
-    prefix: Vec<u8>,
-    stream: S,
-}
-
-impl<S: AsyncRead + Unpin> AsyncRead for PeerStream<S> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        if self.prefix.is_empty() {
-            return Pin::new(&mut self.stream).poll_read(context, buffer);
-        }
-        let length = self.prefix.len().min(buffer.remaining());
-        buffer.put_slice(&self.prefix[..length]);
-        self.prefix.drain(..length);
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl<S: AsyncWrite + Unpin> AsyncWrite for PeerStream<S> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
-    }
-}
-
-impl<S: Connected> Connected for PeerStream<S> {
-    type ConnectInfo = S::ConnectInfo;
-
-    fn connect_info(&self) -> Self::ConnectInfo {
-        self.stream.connect_info()
     }
 }
 

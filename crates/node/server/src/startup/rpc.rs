@@ -4,15 +4,13 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::stream::{self, BoxStream};
-use futures_util::{Stream, StreamExt};
+use futures_util::{Stream, StreamExt, stream};
+use rivermark_mux::{self as mux, Connection, Silence};
 use rivermark_shards::PeerService;
 use rivermark_shards::link::peer::PeerOptions;
 use rivermark_wire::peer::StatusResponse;
 use rivermark_wire::peer::survey_server::SurveyServer;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
-use tokio_rustls::server::TlsStream;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Router;
@@ -22,8 +20,8 @@ use crate::cluster::shards::Shards;
 use crate::health::monitor::HealthMonitor;
 use crate::inspect::Responder;
 use crate::node::backup::NodeAccess;
-use crate::process::socket::{AnyListener, AnySocket};
-use crate::security::secret::{ClusterSecret, PeerStream};
+use crate::process::socket::AnyListener;
+use crate::security::secret::ClusterSecret;
 use crate::security::tls::{Certificates, Handshakes, perform};
 use crate::telemetry::Telemetry;
 
@@ -33,7 +31,7 @@ const SHUTDOWN_GRACE: Duration = Duration::from_millis(200);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 /// How many calls of one connection may be cancelled by the caller before this node has read them.
 const CANCELLED_CALLS_MAX: usize = 4096;
-/// The size of an HTTP/2 frame. It is large so that log entries and snapshots need few frames.
+/// The size of an HTTP/2 frame. It is large so that snapshots need few frames.
 const FRAME_BYTES_MAX: u32 = 256 * 1024;
 /// How many connections may be authenticating with the secret at the same time.
 const AUTHENTICATIONS_MAX: usize = 256;
@@ -55,29 +53,23 @@ pub struct PeerPort {
 
 /// Serves until `closing`.
 pub async fn serve(port: PeerPort, listener: AnyListener, closing: CancellationToken) {
-    let router = router(&port);
+    let peer = peer_service(&port);
+    let router = router(&port, &peer);
+    // It outlives the stream of connections, which ends at `closing`.
+    let mux = mux::Server::new(peer.add_to(port.cluster.raft.mux_routes()), Silence::Closes);
     let PeerPort { certificates, secret, telemetry, .. } = port;
-    let closed = closing.clone().cancelled_owned();
+    let mut incoming = match certificates.filter(|certificates| certificates.for_nodes().is_some()) {
+        Some(certificates) => tls_incoming(telemetry, listener, certificates, closing.clone()).boxed(),
+        None => incoming(listener).boxed(),
+    };
+    if let Some(secret) = secret {
+        incoming = authenticated(incoming, secret).boxed();
+    }
+    let for_grpc = Arc::clone(&mux).intercept(incoming);
+    let served = router.serve_with_incoming_shutdown(for_grpc, closing.clone().cancelled_owned());
     let grace_period = async {
         closing.cancelled().await;
         tokio::time::sleep(SHUTDOWN_GRACE).await;
-    };
-    let served = async {
-        let certificates = certificates.filter(|certificates| certificates.for_nodes().is_some());
-        match (certificates, secret) {
-            (Some(certificates), None) => {
-                let incoming = tls_incoming(telemetry, listener, certificates, closing.clone());
-                router.serve_with_incoming_shutdown(incoming, closed).await
-            }
-            (Some(certificates), Some(secret)) => {
-                let incoming = tls_incoming(telemetry, listener, certificates, closing.clone());
-                router.serve_with_incoming_shutdown(authenticated(incoming, secret), closed).await
-            }
-            (None, Some(secret)) => {
-                router.serve_with_incoming_shutdown(authenticated(incoming(listener), secret), closed).await
-            }
-            (None, None) => router.serve_with_incoming_shutdown(incoming(listener), closed).await,
-        }
     };
     tokio::select! {
         served = served => {
@@ -89,9 +81,9 @@ pub async fn serve(port: PeerPort, listener: AnyListener, closing: CancellationT
     }
 }
 
-fn router(port: &PeerPort) -> Router {
+fn peer_service(port: &PeerPort) -> Arc<PeerService> {
     let (for_cluster, for_status) = (port.cluster.watch_topology(), Arc::downgrade(&port.health_monitor));
-    let peer = PeerService::new(
+    PeerService::new(
         Arc::clone(&port.shards.host) as _,
         PeerOptions {
             node: port.cluster.id(),
@@ -104,7 +96,10 @@ fn router(port: &PeerPort) -> Router {
                     })
             }),
         },
-    );
+    )
+}
+
+fn router(port: &PeerPort, peer: &Arc<PeerService>) -> Router {
     let access = NodeAccess {
         cluster: Arc::clone(&port.cluster),
         health_monitor: Arc::clone(&port.health_monitor),
@@ -120,16 +115,16 @@ fn router(port: &PeerPort) -> Router {
         .initial_stream_window_size(Some(8 * 1024 * 1024))
         .initial_connection_window_size(Some(16 * 1024 * 1024))
         .add_routes(port.cluster.raft.grpc_routes())
-        .add_service(peer)
+        .add_service(peer.grpc())
         .add_service(rivermark_backup::service(Arc::clone(&port.cluster.raft), Arc::new(access)))
         .add_service(SurveyServer::from_arc(Arc::clone(&port.responder)))
 }
 
-fn incoming(listener: AnyListener) -> impl Stream<Item = io::Result<AnySocket>> {
+fn incoming(listener: AnyListener) -> impl Stream<Item = Connection> {
     stream::unfold(listener, async |listener| {
         loop {
             match listener.accept().await {
-                Ok((stream, _)) => return Some((Ok(stream), listener)),
+                Ok((stream, _)) => return Some((Box::new(stream) as Connection, listener)),
                 Err(error) => pause(&error).await,
             }
         }
@@ -137,20 +132,15 @@ fn incoming(listener: AnyListener) -> impl Stream<Item = io::Result<AnySocket>> 
 }
 
 /// Yields the connections that authenticate with the secret. The handshakes run concurrently.
-fn authenticated<S: AsyncRead + AsyncWrite + Send + Unpin + 'static>(
-    incoming: impl Stream<Item = io::Result<S>> + Send + 'static,
+fn authenticated(
+    incoming: impl Stream<Item = Connection>,
     secret: Arc<ClusterSecret>,
-) -> BoxStream<'static, io::Result<PeerStream<S>>> {
-    let admitted = incoming.map(move |accepted| {
+) -> impl Stream<Item = Connection> {
+    let admitted = incoming.map(move |connection| {
         let secret = Arc::clone(&secret);
-        async move {
-            match accepted {
-                Ok(stream) => secret.admit(stream).await.map(Ok),
-                Err(error) => Some(Err(error)),
-            }
-        }
+        async move { Some(Box::new(secret.admit(connection).await?) as Connection) }
     });
-    admitted.buffer_unordered(AUTHENTICATIONS_MAX).filter_map(std::future::ready).boxed()
+    admitted.buffer_unordered(AUTHENTICATIONS_MAX).filter_map(std::future::ready)
 }
 
 async fn pause(error: &io::Error) {
@@ -164,7 +154,7 @@ fn tls_incoming(
     listener: AnyListener,
     certificates: Arc<Certificates>,
     closing: CancellationToken,
-) -> impl Stream<Item = io::Result<TlsStream<AnySocket>>> {
+) -> impl Stream<Item = Connection> {
     let (done, incoming) = mpsc::channel(CONNECTIONS_WAITING);
     let handshakes = Handshakes::default();
     tokio::spawn(async move {
@@ -186,7 +176,7 @@ fn tls_incoming(
             tokio::spawn(async move {
                 match perform(permit, stream, peer, config).await {
                     // If the receiver is gone, the node is stopping.
-                    Some(stream) => drop(done.send(Ok(stream)).await),
+                    Some(stream) => drop(done.send(Box::new(stream) as Connection).await),
                     None => telemetry.stats.failed_handshakes.increase(),
                 }
             });

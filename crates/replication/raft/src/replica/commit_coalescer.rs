@@ -1,113 +1,185 @@
-//! Delays append requests that only carry a new commit index. Under load, the next log entries follow immediately and
-//! carry the same commit index, which halves the number of messages between leader and follower.
+//! Tells a follower of commits only now and then, so that it applies many log entries at once and gets no message for each commit.
+//! No client waits for that, because the leader sends the replies.
 
 use std::pin::Pin;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures_util::stream::{self, Fuse};
 use futures_util::{Stream, StreamExt};
+use openraft::EntryPayload;
+use openraft::rt::WatchReceiver;
 use tokio::time::{Instant, Sleep};
 
-use crate::type_config::AppendRequest;
+use crate::runtime::watch;
+use crate::type_config::{AppendRequest, Entry, LogId};
 
-/// How long a commit notification may be delayed. No client waits for it, because the leader sends the replies.
-const COMMIT_DELAY_MAX: Duration = Duration::from_millis(5);
+/// How long a commit may be held back.
+const HOLD_MAX: Duration = Duration::from_millis(20);
+/// The commit index is passed on after this many log entries, or bytes. The follower's node serves no client while it applies them.
+const HELD_ENTRIES_MAX: usize = 16;
+const HELD_BYTES_MAX: usize = 64 * 1024;
 
-/// The append requests of one stream, without commit notifications that a later request supersedes.
-///
-/// The engine treats a response as the response to all earlier requests as well, so it does not miss the dropped ones.
-pub(crate) struct CommitCoalescer<S> {
-    /// `None` once the stream has ended.
-    requests: Option<S>,
-    held: Option<AppendRequest>,
-    until: Pin<Box<Sleep>>,
+/// Decides which commit index each request carries.
+#[derive(Default)]
+struct HeldCommit {
+    /// The last one that the follower was told.
+    told: Option<LogId>,
+    /// The log entries that have been sent since, and their size.
+    entries: usize,
+    bytes: usize,
+    /// A request without entries that tells the follower all that is held back.
+    notification: Option<AppendRequest>,
 }
 
-impl<S> CommitCoalescer<S> {
-    pub(crate) fn new(requests: S) -> Self {
-        Self { requests: Some(requests), held: None, until: Box::pin(tokio::time::sleep(Duration::ZERO)) }
+impl HeldCommit {
+    /// Returns the request to send now, if any.
+    fn pass(&mut self, mut request: AppendRequest) -> Option<AppendRequest> {
+        let Some(last) = request.entries.last().map(|entry| entry.log_id) else {
+            self.notification = Some(request);
+            return None;
+        };
+        self.entries += request.entries.len();
+        self.bytes += request.entries.iter().map(payload_bytes).sum::<usize>();
+        if self.entries >= HELD_ENTRIES_MAX || self.bytes >= HELD_BYTES_MAX {
+            *self = Self { told: request.leader_commit, ..Self::default() };
+            return Some(request);
+        }
+        let leader_commit = std::mem::replace(&mut request.leader_commit, self.told);
+        let (vote, prev_log_id) = (request.vote, Some(last));
+        self.notification = Some(AppendRequest { vote, prev_log_id, entries: Vec::new(), leader_commit });
+        Some(request)
+    }
+
+    fn release(&mut self) -> Option<AppendRequest> {
+        let notification = self.notification.take()?;
+        *self = Self { told: notification.leader_commit, ..Self::default() };
+        Some(notification)
     }
 }
 
-impl<S: Stream<Item = AppendRequest> + Unpin> Stream for CommitCoalescer<S> {
-    type Item = AppendRequest;
+fn payload_bytes(entry: &Entry) -> usize {
+    if let EntryPayload::Normal(payload) = &entry.payload { payload.0.len() } else { 0 }
+}
 
-    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<AppendRequest>> {
-        let this = &mut *self;
-        while let Some(requests) = &mut this.requests {
-            match requests.poll_next_unpin(context) {
-                Poll::Ready(Some(request)) if request.entries.is_empty() => {
-                    if this.held.replace(request).is_none() {
-                        this.until.as_mut().reset(Instant::now() + COMMIT_DELAY_MAX);
-                    }
-                }
-                Poll::Ready(Some(request)) => {
-                    this.held = None;
-                    return Poll::Ready(Some(request));
-                }
-                Poll::Ready(None) => this.requests = None,
-                Poll::Pending => break,
+/// Holds back the commit indexes in the append requests of one stream. `log_end` is the index of the leader's last log entry.
+///
+/// The engine treats a response as the response to all earlier requests as well, so it does not miss the dropped ones.
+pub(crate) fn coalesce_commits(
+    requests: impl Stream<Item = AppendRequest> + Unpin,
+    log_end: watch::Receiver<u64>,
+) -> impl Stream<Item = AppendRequest> {
+    let until = Box::pin(tokio::time::sleep(Duration::ZERO));
+    let coalescer =
+        Coalescer { requests: requests.fuse(), log_end, sent: None, held: HeldCommit::default(), until };
+    stream::unfold(Box::new(coalescer), async |mut coalescer| Some((coalescer.next().await?, coalescer)))
+}
+
+struct Coalescer<S> {
+    requests: Fuse<S>,
+    log_end: watch::Receiver<u64>,
+    /// The index of the last log entry in the previous request.
+    sent: Option<u64>,
+    held: HeldCommit,
+    until: Pin<Box<Sleep>>,
+}
+
+impl<S: Stream<Item = AppendRequest> + Unpin> Coalescer<S> {
+    async fn next(&mut self) -> Option<AppendRequest> {
+        // If the engine were asked now, the commit would wake this task, only to build a request that is held back.
+        if let Some(sent) = self.sent.take() {
+            tokio::select! {
+                biased;
+                _ = self.log_end.wait_until(|end| *end > sent) => {}
+                () = &mut self.until => {}
             }
         }
-        if this.held.is_none() {
-            return if this.requests.is_none() { Poll::Ready(None) } else { Poll::Pending };
+        loop {
+            let is_holding = self.held.notification.is_some();
+            let request = tokio::select! {
+                biased;
+                request = self.requests.next() => request,
+                () = &mut self.until, if is_holding => None,
+            };
+            let Some(request) = request else { return self.held.release() };
+            if !is_holding {
+                self.until.as_mut().reset(Instant::now() + HOLD_MAX);
+            }
+            if let Some(request) = self.held.pass(request) {
+                self.sent = request.entries.last().map(|entry| entry.log_id.index);
+                return Some(request);
+            }
         }
-        if this.requests.is_some() {
-            std::task::ready!(this.until.as_mut().poll(context));
-        }
-        Poll::Ready(this.held.take())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use futures_util::{FutureExt, stream};
-    use openraft::EntryPayload;
+    use std::pin::pin;
+
+    use futures_util::FutureExt;
+    use openraft::WatchSender;
     use tokio::sync::mpsc;
     use tokio_stream::wrappers::UnboundedReceiverStream;
 
     use super::*;
-    use crate::type_config::{Entry, LeaderId, LogId, Vote};
+    use crate::type_config::{LeaderId, Payload, Vote};
 
-    fn request(commit: u64, entries: u64) -> AppendRequest {
+    /// Everything before its entries is committed.
+    fn request(commit: u64, entries: usize, bytes_each: usize) -> AppendRequest {
         let id = |index| LogId { leader_id: LeaderId { term: 1, node_id: 1.into() }, index };
-        let entry = |index| Entry { log_id: id(index), payload: EntryPayload::Blank };
+        let payload = || EntryPayload::Normal(Payload(vec![0; bytes_each].into()));
         AppendRequest {
             vote: Vote::new_committed(1, 1.into()),
             prev_log_id: Some(id(commit)),
-            entries: (0..entries).map(|at| entry(commit + 1 + at)).collect(),
+            entries: (commit + 1..)
+                .take(entries)
+                .map(|at| Entry { log_id: id(at), payload: payload() })
+                .collect(),
             leader_commit: Some(id(commit)),
         }
     }
 
-    fn commit(request: Option<AppendRequest>) -> Option<u64> {
-        request.and_then(|request| request.leader_commit).map(|id| id.index)
+    /// The index before its entries, their number, and its commit index.
+    fn summary(request: Option<AppendRequest>) -> Option<(u64, usize, Option<u64>)> {
+        let request = request?;
+        Some((request.prev_log_id?.index, request.entries.len(), request.leader_commit.map(|id| id.index)))
     }
 
-    #[tokio::test]
-    async fn entries_supersede_a_held_commit_notification() {
-        let requests = [request(1, 1), request(2, 0), request(3, 0), request(3, 2), request(5, 0)];
-        let passed: Vec<_> = CommitCoalescer::new(stream::iter(requests)).collect().await;
-        let passed: Vec<_> =
-            passed.into_iter().map(|request| (request.entries.len(), commit(Some(request)))).collect();
-        assert_eq!(
-            passed,
-            [(1, Some(1)), (2, Some(3)), (0, Some(5))],
-            "the last notification is sent when the stream ends"
-        );
+    #[test]
+    fn the_commit_index_advances_with_enough_entries_or_bytes() {
+        let mut held = HeldCommit::default();
+        assert_eq!(summary(held.pass(request(1, HELD_ENTRIES_MAX - 1, 0))), Some((1, 15, None)));
+        assert_eq!(summary(held.pass(request(16, 0, 0))), None);
+        assert_eq!(summary(held.pass(request(16, 1, 0))), Some((16, 1, Some(16))));
+        assert_eq!(summary(held.release()), None, "the entry has superseded the notification");
+        assert_eq!(summary(held.pass(request(17, 1, HELD_BYTES_MAX - 1))), Some((17, 1, Some(16))));
+        assert_eq!(summary(held.pass(request(18, 1, 1))), Some((18, 1, Some(18))));
     }
 
-    #[tokio::test]
-    async fn a_commit_notification_is_sent_alone_when_nothing_follows() {
-        let (sender, receiver) = mpsc::unbounded_channel();
-        let mut coalescer = CommitCoalescer::new(UnboundedReceiverStream::new(receiver));
-        sender.send(request(1, 0)).expect("received");
-        sender.send(request(2, 0)).expect("received");
-        assert!(coalescer.next().now_or_never().is_none(), "they wait first");
-        assert_eq!(commit(coalescer.next().await), Some(2), "the later notification");
-        sender.send(request(3, 0)).expect("received");
-        assert_eq!(commit(coalescer.next().await), Some(3));
-        drop(sender);
-        assert!(coalescer.next().await.is_none());
+    #[test]
+    fn a_commit_that_was_taken_from_entries_is_released_behind_them() {
+        let mut held = HeldCommit::default();
+        held.pass(request(4, 2, 0));
+        assert_eq!([held.release(), held.release()].map(summary), [Some((6, 0, Some(4))), None]);
+        assert_eq!(summary(held.pass(request(6, 1, 0))), Some((6, 1, Some(4))));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn entries_pass_at_once_and_commits_within_the_limit() {
+        let ((engine, requests), log_end) = (mpsc::unbounded_channel(), watch::Sender::default());
+        let mut passed = pin!(coalesce_commits(UnboundedReceiverStream::new(requests), log_end.subscribe()));
+        let (start, send) = (Instant::now(), |request| engine.send(request).expect("received"));
+        for commit in 1..=2 {
+            assert!(passed.next().now_or_never().is_none());
+            log_end.send_if_different(commit + 1);
+            send(request(commit, 1, 0));
+            assert_eq!(passed.next().now_or_never().map(summary), Some(Some((commit, 1, None))));
+            send(request(commit + 1, 0, 0));
+        }
+        assert_eq!((summary(passed.next().await), start.elapsed()), (Some((3, 0, Some(3))), HOLD_MAX));
+        send(request(4, 0, 0));
+        drop(engine);
+        assert_eq!(summary(passed.next().await), Some((4, 0, Some(4))), "the end of the stream releases it");
+        assert_eq!((summary(passed.next().await), start.elapsed()), (None, HOLD_MAX));
     }
 }

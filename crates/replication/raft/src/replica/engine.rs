@@ -1,9 +1,9 @@
 //! Configures and starts the consensus engine, which restores the machine and replays the log.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
-use openraft::{Config, SnapshotPolicy};
+use openraft::{Config, SnapshotPolicy, WatchSender};
 use rivermark_commands::MachineKind;
 use rivermark_raft_log::{LogStorage, RaftLog};
 use rivermark_store::SnapshotStore;
@@ -19,6 +19,7 @@ use crate::replica::data::find_damage;
 use crate::replica::history::{HistoryContext, ReplicaHistory};
 use crate::replica::machine_cell::MachineCell;
 use crate::replica::network::ReplicaNetwork;
+use crate::replica::propose::linger::NodeLoad;
 use crate::ticker::Ticker;
 use crate::timing::Timing;
 use crate::type_config::TypeConfig;
@@ -33,7 +34,7 @@ pub(crate) struct ReplicaContext {
     pub(crate) clocks: Arc<Clocks>,
     pub(crate) timing: Timing,
     pub(crate) ticker: Ticker,
-    pub(crate) is_cpu_starved: Arc<AtomicBool>,
+    pub(crate) load: Arc<NodeLoad>,
     pub(crate) log: RaftLog,
     pub(crate) snapshots: SnapshotStore,
     pub(crate) history: HistoryContext,
@@ -63,7 +64,9 @@ impl Engine {
         let (shard, log) = (network.shard, context.log.shard(network.shard));
         let kind = if shard == ShardId::METADATA { context.metadata } else { context.streams };
         let config = Arc::new(engine_config(shard, &context.timing));
-        let mut storage = LogStorage::<TypeConfig, Codec>::new(log.clone());
+        let log_end = network.log_end.clone();
+        let on_append = move |index| _ = log_end.send_if_different(index);
+        let mut storage = LogStorage::<TypeConfig, Codec>::new(log.clone()).on_append(on_append);
         let fatal = loop {
             let (cell, stopping) = (Arc::new(MachineCell::new(kind)), CancellationToken::new());
             let history = ReplicaHistory::start(

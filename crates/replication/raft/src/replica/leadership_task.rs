@@ -29,11 +29,12 @@ impl LeadershipTask {
     /// Runs until the replica stops or its engine does.
     pub(crate) async fn run(self) {
         let mut metrics = self.raft.server_metrics();
+        let stopping = self.stopping.cancelled();
+        tokio::pin!(stopping);
+        let mut published = None;
         loop {
-            let (leadership, members) = {
+            let (leadership, membership) = {
                 let metrics = metrics.borrow_and_update();
-                let membership = metrics.committed_membership_config.membership();
-                let members = membership.nodes().map(|(replica, _)| *replica).collect();
                 let is_local_leader =
                     metrics.state == ServerState::Leader && metrics.current_leader == Some(metrics.id);
                 let leadership = Leadership {
@@ -41,12 +42,20 @@ impl LeadershipTask {
                     leader: metrics.current_leader.map(ReplicaId::node),
                     is_local_leader,
                 };
-                (leadership, members)
+                (leadership, Arc::clone(&metrics.committed_membership_config))
             };
-            self.publish(leadership, &members);
+            // On a follower, the metrics change with each message from the leader.
+            let current = Some((leadership, *membership.log_id()));
+            if std::mem::replace(&mut published, current) != current {
+                self.publish(
+                    leadership,
+                    &membership.membership().nodes().map(|(replica, _)| *replica).collect(),
+                );
+            }
             tokio::select! {
+                biased;
+                () = &mut stopping => break,
                 changed = metrics.changed() => if changed.is_err() { break },
-                () = self.stopping.cancelled() => break,
             }
         }
         // The term is read in advance. Publishing while `leadership` is borrowed would be a deadlock.

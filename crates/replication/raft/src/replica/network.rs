@@ -16,6 +16,7 @@ use crate::replica::convert;
 use crate::replica::divergence::histories::Histories;
 use crate::replica::snapshot::sending::SnapshotTransfers;
 use crate::replica::watermarks::{AckWatermarks, QuorumEvidence};
+use crate::runtime::watch;
 use crate::transport::Peers;
 use crate::transport::heartbeats::Heartbeats;
 use crate::type_config::{LeaderId, Vote};
@@ -40,6 +41,8 @@ pub(crate) struct ReplicaNetwork {
     pub(crate) quorum_evidence: Arc<Mutex<QuorumEvidence>>,
     /// The snapshots that this replica is sending.
     pub(crate) snapshot_transfers: Arc<SnapshotTransfers>,
+    /// The index of the last log entry that the engine has appended.
+    pub(crate) log_end: watch::Sender<u64>,
     /// Whether this replica has found that it was rolled back. It must then send no more messages.
     pub(crate) was_rolled_back: Arc<AtomicBool>,
     pub(crate) on_rollback: Arc<dyn Fn(ShardId) + Send + Sync>,
@@ -50,8 +53,16 @@ impl ReplicaNetwork {
     pub(crate) fn for_replica(&self, shard: ShardId, replica: ReplicaId) -> Result<Self, LogError> {
         let first_vote = self.log.shard(shard).vote()?.map(|vote| vote.leader);
         let quorum_evidence = Arc::new(Mutex::new(QuorumEvidence::new(replica, first_vote)));
-        let (was_rolled_back, snapshot_transfers) = Default::default();
-        Ok(Self { shard, replica, quorum_evidence, was_rolled_back, snapshot_transfers, ..self.clone() })
+        let (log_end, was_rolled_back, snapshot_transfers) = Default::default();
+        Ok(Self {
+            shard,
+            replica,
+            log_end,
+            quorum_evidence,
+            was_rolled_back,
+            snapshot_transfers,
+            ..self.clone()
+        })
     }
 
     /// Returns the history that a follower compares its log with, see [`crate::replica::divergence`].

@@ -11,7 +11,8 @@
 use std::future::Future;
 use std::time::Duration;
 
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::future::Either;
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use openraft::base::{BoxFuture, BoxStream, OptionalSend};
 use openraft::errors::{
     ErrorSource, NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable,
@@ -22,9 +23,10 @@ use openraft::raft::{
     AppendEntriesRequest, AppendError, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse,
     VoteRequest, VoteResponse,
 };
-use openraft::{RaftNetworkFactory, RaftNetworkV2, StorageError, alias};
-use rivermark_types::ReplicaId;
+use openraft::{RaftNetworkFactory, RaftNetworkV2, StorageError, WatchSender, alias};
+use rivermark_mux::Method;
 use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
+use rivermark_types::{ReplicaId, ShardId};
 use rivermark_wire::raft as wire;
 use rivermark_wire::raft::raft_client::RaftClient;
 use tokio::sync::{mpsc, oneshot};
@@ -34,7 +36,7 @@ use tonic::{Code, Status};
 
 use crate::codec::encode_snapshot_meta;
 use crate::mutants::{self, Mutant};
-use crate::replica::commit_coalescer::CommitCoalescer;
+use crate::replica::commit_coalescer::coalesce_commits;
 use crate::replica::network::ReplicaNetwork;
 use crate::replica::snapshot::SnapshotData;
 use crate::replica::snapshot::sending::{SNAPSHOT_CHUNKS_AHEAD, SNAPSHOT_STALL_MAX, send_parts, stalled};
@@ -108,15 +110,14 @@ impl PeerClient {
 
     fn over(&self, channel: Option<Channel>) -> Result<RaftClient<Channel>, RpcError> {
         self.network.check_watermark(None).map_err(|status| rpc_error(&status))?;
-        let channel = channel.ok_or_else(|| {
-            RPCError::Unreachable(Unreachable::from_string(format!(
-                "node {} has no address",
-                self.peer.node()
-            )))
-        })?;
+        let channel = channel.ok_or_else(|| self.no_address())?;
         Ok(RaftClient::new(channel)
             .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
             .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX))
+    }
+
+    fn no_address(&self) -> RpcError {
+        RPCError::Unreachable(Unreachable::from_string(format!("node {} has no address", self.peer.node())))
     }
 
     /// Waits for a call until its deadline.
@@ -196,9 +197,17 @@ impl PeerClient {
     async fn open_append_stream(
         &mut self,
         requests: impl Stream<Item = wire::AppendRequest> + Send + 'static,
-    ) -> Result<tonic::Streaming<wire::AppendResponse>, RpcError> {
-        let mut client = self.bulk()?;
-        self.within(RPCTypes::AppendEntries, STREAM_OPEN_TIMEOUT, client.append(requests)).await
+    ) -> Result<BoxStream<'static, Result<wire::AppendResponse, Status>>, RpcError> {
+        let mut grpc = self.bulk()?;
+        let mux = self.network.peers.mux(self.peer.node()).ok_or_else(|| self.no_address())?;
+        let open = async move {
+            let responses = match mux.connect().await? {
+                Some(calls) => calls.call(Method::Append, requests).await?.boxed(),
+                None => grpc.append(requests).await?.into_inner().boxed(),
+            };
+            Ok(tonic::Response::new(responses))
+        };
+        self.within(RPCTypes::AppendEntries, STREAM_OPEN_TIMEOUT, open).await
     }
 }
 
@@ -257,15 +266,18 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             // The engine only opens another stream once the input has been dropped. So the input ends when the responses are
             // dropped, and not only when the connection notices that.
             let (ended_with_responses, ended) = oneshot::channel::<std::convert::Infallible>();
-            let rest = CommitCoalescer::new(input)
-                .map(|request| convert::append_to_wire(request, None))
-                .take_until(ended);
+            // Every node acts on its own replica of the metadata, so that must not lag.
+            let rest = match self.network.shard {
+                ShardId::METADATA => Either::Left(input),
+                _ => Either::Right(coalesce_commits(input, self.network.log_end.subscribe())),
+            };
+            let rest = rest.map(|request| convert::append_to_wire(request, None)).take_until(ended);
             let requests = stream::once(std::future::ready(first)).chain(rest);
             let responses = self.open_append_stream(requests).await?;
             let state = (responses, self, ended_with_responses);
             let results = stream::unfold(Some(state), |state| async move {
                 let (mut responses, client, ended) = state?;
-                let result = match responses.message().await {
+                let result = match responses.try_next().await {
                     Ok(None) => return None,
                     Ok(Some(response)) => convert::append_result_from_wire(response)
                         .map_err(|status| rpc_error(&status))

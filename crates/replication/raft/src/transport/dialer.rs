@@ -3,18 +3,11 @@
 use std::io;
 
 use futures_util::future::BoxFuture;
-use tokio::io::{AsyncRead, AsyncWrite};
+use rivermark_mux::Connection;
 
 /// How long sent data may stay unacknowledged before the kernel ends the connection.
 #[cfg(target_os = "linux")]
 const TCP_USER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
-
-/// A stream of bytes in both directions.
-pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
-
-pub type Connection = Box<dyn Stream>;
 
 /// Makes connections: over TCP in production, over a simulated network in tests.
 pub trait Dialer: Send + Sync + 'static {

@@ -13,6 +13,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
+use rivermark_mux::Connection;
 use rivermark_types::NodeId;
 use rivermark_wire::raft as wire;
 use rivermark_wire::raft::raft_client::RaftClient;
@@ -23,7 +24,7 @@ use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
 use crate::runtime::spawn;
-use crate::transport::dialer::{Connection, Dialer};
+use crate::transport::dialer::Dialer;
 
 /// How long only a direct connection is tried.
 const HEAD_START: Duration = Duration::from_millis(300);
@@ -72,9 +73,9 @@ impl RelayDialer {
         self.relayed_peers.lock().keys().copied().collect()
     }
 
-    pub(crate) async fn connect_direct(&self, address: String) -> io::Result<Connection> {
-        let connection = self.dialer.connect(address.clone()).await?;
-        self.dialer.secure(address, connection).await
+    pub(crate) async fn connect_direct(&self, address: String, name: String) -> io::Result<Connection> {
+        let connection = self.dialer.connect(address).await?;
+        self.dialer.secure(name, connection).await
     }
 
     /// Connects to a node directly or through a relay. Has no timeout of its own.

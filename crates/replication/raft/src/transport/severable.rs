@@ -5,10 +5,9 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use futures_util::future::BoxFuture;
+use rivermark_mux::Connection;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
-
-use crate::transport::dialer::Connection;
 
 struct Severable {
     connection: Connection,
@@ -16,7 +15,7 @@ struct Severable {
     end: Option<BoxFuture<'static, ()>>,
 }
 
-/// Wraps a connection so that it is reset when `reset` changes. Only a read notices that, but HTTP/2 is always reading.
+/// Wraps a connection so that it is reset when `reset` changes. Only a read notices that, but both protocols are always reading.
 pub(crate) fn severable(connection: Connection, mut reset: watch::Receiver<()>) -> Connection {
     let end = async move {
         if reset.changed().await.is_err() {

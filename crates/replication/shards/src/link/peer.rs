@@ -7,8 +7,10 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use futures_util::{Stream, TryStreamExt};
 use rivermark_commands::batch::Part;
 use rivermark_commands::codec::Reader;
+use rivermark_mux as mux;
 use rivermark_raft::offload;
 use rivermark_types::limits::{BATCH_BYTES_TARGET, PEER_MESSAGE_BYTES_MAX};
 use rivermark_types::{NodeId, ShardId};
@@ -37,12 +39,45 @@ pub struct PeerService {
 }
 
 impl PeerService {
-    pub fn new(host: Arc<dyn LeaderEndpoint>, options: PeerOptions) -> PeerServer<Self> {
-        PeerServer::new(Self { host, options })
+    pub fn new(host: Arc<dyn LeaderEndpoint>, options: PeerOptions) -> Arc<Self> {
+        Arc::new(Self { host, options })
+    }
+
+    pub fn grpc(self: &Arc<Self>) -> PeerServer<Self> {
+        PeerServer::from_arc(Arc::clone(self))
             .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
             .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX)
     }
+
+    /// Adds the link to the methods of multiplexed connections.
+    pub fn add_to(self: &Arc<Self>, routes: mux::Routes) -> mux::Routes {
+        let service = Arc::clone(self);
+        routes.with(mux::Method::Link, move |requests| {
+            let service = Arc::clone(&service);
+            async move { service.accept(requests).await }
+        })
+    }
+
+    async fn accept(&self, mut requests: impl LinkRequests) -> Result<Answers, Status> {
+        let first = requests.try_next().await?.ok_or_else(|| Status::invalid_argument("no hello"))?;
+        let hello = first.hello.as_ref().ok_or_else(|| Status::invalid_argument("no hello"))?;
+        check_hello(hello, self.options.node, (self.options.cluster_id)())?;
+        let queue = Arc::new(AnswerQueue::default());
+        let (events, wait_events) = mpsc::unbounded_channel();
+        let handler = LinkHandler {
+            host: Arc::clone(&self.host),
+            queue: Arc::clone(&queue),
+            guards: HashMap::new(),
+            events,
+        };
+        tokio::spawn(handler.run(first, requests, wait_events));
+        Ok(Answers(queue))
+    }
 }
+
+trait LinkRequests: Stream<Item = Result<wire::LinkRequest, Status>> + Send + Unpin + 'static {}
+
+impl<S: Stream<Item = Result<wire::LinkRequest, Status>> + Send + Unpin + 'static> LinkRequests for S {}
 
 /// Refuses a call that is meant for another node or another cluster.
 pub fn check_hello(hello: &wire::Hello, node: NodeId, cluster_id: Option<u128>) -> Result<(), Status> {
@@ -67,20 +102,7 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<wire::LinkRequest>>,
     ) -> Result<Response<Self::LinkStream>, Status> {
-        let mut requests = request.into_inner();
-        let first = requests.message().await?.ok_or_else(|| Status::invalid_argument("no hello"))?;
-        let hello = first.hello.as_ref().ok_or_else(|| Status::invalid_argument("no hello"))?;
-        check_hello(hello, self.options.node, (self.options.cluster_id)())?;
-        let queue = Arc::new(AnswerQueue::default());
-        let (events, wait_events) = mpsc::unbounded_channel();
-        let handler = LinkHandler {
-            host: Arc::clone(&self.host),
-            queue: Arc::clone(&queue),
-            guards: HashMap::new(),
-            events,
-        };
-        tokio::spawn(handler.run(first, requests, wait_events));
-        Ok(Response::new(Answers(queue)))
+        self.accept(request.into_inner()).await.map(Response::new)
     }
 
     async fn status(
@@ -104,13 +126,13 @@ impl LinkHandler {
     async fn run(
         mut self,
         first: wire::LinkRequest,
-        mut requests: Streaming<wire::LinkRequest>,
+        mut requests: impl LinkRequests,
         mut wait_events: mpsc::UnboundedReceiver<TaggedWaitEvent>,
     ) {
         self.handle_all(first).await;
         loop {
             tokio::select! {
-                message = requests.message() => match message {
+                message = requests.try_next() => match message {
                     Ok(Some(message)) => self.handle_all(message).await,
                     Ok(None) | Err(_) => break,
                 },

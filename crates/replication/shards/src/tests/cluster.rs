@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::StreamExt;
 use rivermark_cluster::{Node, NodeState};
 use rivermark_commands::command::{
     Acknowledgement, GroupReadFrom, GroupRef, GroupStart, MissingKey, ReadBudget, XGroupCreate, XReadGroup,
@@ -12,6 +13,7 @@ use rivermark_commands::outcome::StreamClaims;
 use rivermark_commands::query::{Direction, XRange};
 use rivermark_commands::{Command, Outcome, Query};
 use rivermark_fs::OsFileSystem;
+use rivermark_mux::{Connection, Silence};
 use rivermark_raft::{InitialCluster, NodeOptions, RaftNode, Role, ScrubOptions, TcpDialer, Timing};
 use rivermark_tests::SystemClock;
 use rivermark_tests::ports::free_ports;
@@ -119,6 +121,8 @@ fn launch(id: u64, initial: &InitialCluster, directory: &TempDir) -> TestNode {
         initial: initial.clone(),
         advertised: initial.nodes[id as usize - 1].clone(),
         bootstrap_delay: Duration::ZERO,
+        discovery_name: None,
+        zone: String::new(),
         timing: Timing::default(),
         log: rivermark_raft_log::Options { segment_bytes: 4 << 20, ..Default::default() },
         snapshot_log_bytes: 64 << 20,
@@ -141,8 +145,10 @@ fn launch(id: u64, initial: &InitialCluster, directory: &TempDir) -> TestNode {
         let service = PeerService::new(Arc::clone(&host) as _, peer);
         let listener = tokio::net::TcpListener::bind(address).await.expect("its port");
         let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
-        let server = Server::builder().add_routes(raft.grpc_routes()).add_service(service);
-        tokio::spawn(server.serve_with_incoming(incoming));
+        let server = Server::builder().add_routes(raft.grpc_routes()).add_service(service.grpc());
+        let mux = rivermark_mux::Server::new(service.add_to(raft.mux_routes()), Silence::Closes);
+        let incoming = incoming.map(|accepted| Box::new(accepted.expect("accepted")) as Connection);
+        tokio::spawn(server.serve_with_incoming(mux.intercept(incoming)));
         let clients = ShardClients::of_node(&raft, &host, ClientOptions::new(15_000), Arc::clone(&counters));
         (raft, clients)
     });

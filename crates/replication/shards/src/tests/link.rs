@@ -3,16 +3,17 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use futures_util::{FutureExt, StreamExt, TryFutureExt};
 use parking_lot::Mutex;
 use rivermark_commands::batch::{Part, PartOutcome};
 use rivermark_commands::codec::Reader;
 use rivermark_commands::fields::EntriesBuilder;
 use rivermark_commands::{Outcome, PartBuilder, Query};
+use rivermark_mux::{self as mux, Connection, Silence};
 use rivermark_types::{EntryId, NodeId, SessionId, ShardId};
 use rivermark_wire::peer as wire;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -26,7 +27,7 @@ use crate::endpoint::{
     WaitControl, WaitEvent, WaitGuard, WaiterId,
 };
 use crate::link::peer::{PeerOptions, PeerService};
-use crate::link::{LinkOptions, Links};
+use crate::link::{Connections, LinkOptions, Links};
 
 const SHARD: ShardId = ShardId::new(3);
 const CLUSTER: u128 = 77;
@@ -121,7 +122,19 @@ impl Drop for Peers {
     }
 }
 
+/// How the peer is reached.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Transport {
+    Mux,
+    /// The peer is of an earlier release.
+    Grpc,
+}
+
 async fn peers(to_node: u64, cluster_id: u128) -> Peers {
+    peers_over(Transport::Mux, to_node, cluster_id).await
+}
+
+async fn peers_over(transport: Transport, to_node: u64, cluster_id: u128) -> Peers {
     let host = Arc::new(Host::default());
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound");
@@ -139,17 +152,28 @@ async fn peers(to_node: u64, cluster_id: u128) -> Peers {
     let listener = listener.into_std().expect("a socket");
     server.spawn(async move {
         let listener = TcpListener::from_std(listener).expect("a socket");
-        let served =
-            Server::builder().add_service(service).serve_with_incoming(TcpListenerStream::new(listener));
-        served.await.expect("served");
+        let incoming = TcpListenerStream::new(listener);
+        if transport == Transport::Grpc {
+            return Server::builder()
+                .add_service(service.grpc())
+                .serve_with_incoming(incoming)
+                .await
+                .expect("served");
+        }
+        let mux = mux::Server::new(service.add_to(mux::Routes::default()), Silence::Closes);
+        let incoming = incoming.map(|accepted| Box::new(accepted.expect("accepted")) as Connection);
+        mux.intercept(incoming).for_each(async |_| panic!("no link uses gRPC")).await;
     });
-    let endpoint = Endpoint::from_shared(format!("http://{address}")).expect("an address");
-    let channel = endpoint.connect_lazy();
+    let grpc = Endpoint::from_shared(format!("http://{address}")).expect("an address").connect_lazy();
+    let dial = move || TcpStream::connect(address).map_ok(|stream| Box::new(stream) as Connection);
+    let mux = Arc::new(mux::Client::new(dial, Duration::from_secs(5), Silence::Closes));
     let counters = Arc::new(Counters::default());
     let options = LinkOptions {
         node: NodeId::new(1),
         cluster_id: Box::new(move || Some(cluster_id)),
-        channel: Box::new(move |node| (node.get() == to_node).then(|| channel.clone())),
+        connections: Box::new(move |node| {
+            (node.get() == to_node).then(|| Connections { mux: Arc::clone(&mux), grpc: grpc.clone() })
+        }),
     };
     Peers { host, links: Links::new(options, Arc::clone(&counters)), counters, server: Some(server) }
 }
@@ -164,7 +188,15 @@ fn part(session: u64, sequence: u64) -> Bytes {
 
 #[tokio::test]
 async fn proposals_arrive_in_order_and_are_answered() {
-    let peers = peers(2, CLUSTER).await;
+    check_proposals(&peers(2, CLUSTER).await).await;
+}
+
+#[tokio::test]
+async fn a_peer_of_an_earlier_release_is_reached_over_grpc() {
+    check_proposals(&peers_over(Transport::Grpc, 2, CLUSTER).await).await;
+}
+
+async fn check_proposals(peers: &Peers) {
     let link = peers.links.to(NodeId::new(2));
     let answers: Vec<_> = (1..=2000).map(|sequence| link.propose(SHARD, part(1, sequence), 1)).collect();
     for (sequence, answer) in (1..).zip(answers) {

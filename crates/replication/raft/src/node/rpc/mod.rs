@@ -1,5 +1,6 @@
 //! The calls between nodes: their senders and their handlers.
 
+pub(crate) mod append_handler;
 pub(crate) mod caller;
 pub(crate) mod heartbeat_handler;
 pub(crate) mod replica_lookup;

@@ -81,3 +81,7 @@ impl ReplicaLookup {
         if is_gone { Status::data_loss(what) } else { Status::not_found(what) }
     }
 }
+
+pub(crate) fn engine_stopped(error: impl std::fmt::Display) -> Status {
+    Status::unavailable(error.to_string())
+}

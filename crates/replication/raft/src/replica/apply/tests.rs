@@ -77,6 +77,7 @@ fn history_of(
         histories: Arc::new(Histories::open(fs, path).expect("opened")),
         pin_snapshot: node.snapshot_pinner(),
         quorum_evidence: Arc::default(),
+        log_end: Default::default(),
         snapshot_transfers: Arc::default(),
         was_rolled_back: Arc::default(),
         on_rollback: Arc::new(|_| {}),
@@ -84,6 +85,8 @@ fn history_of(
     let context = HistoryContext {
         node,
         placement: Arc::new(|_| Vec::new()),
+        is_moving_here: Arc::new(|_| false),
+        move_throttle: Arc::default(),
         on_lost: Arc::new(|_, _| {}),
         on_fatal: Arc::new(|_| {}),
     };

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use crate::error::ProposeError;
 use crate::replica::leadership::Leadership;
-use crate::replica::propose::linger::{ExpectedBatch, PendingParts};
+use crate::replica::propose::linger::{Counted, ExpectedBatch, NodeLoad, PendingParts};
 use crate::replica::propose::plan::{BatchSize, Refusals, Situation};
 use crate::type_config::ClientWriteResult;
 
@@ -46,6 +46,7 @@ struct WaitingPart {
     part: EncodedPart,
     reply: Reply,
     since: Instant,
+    _counted: Counted,
 }
 
 #[derive(Default)]
@@ -58,6 +59,7 @@ pub(crate) struct ProposeQueue {
     pub(crate) commit_times: Mutex<SyncTimes>,
     /// Set while the batch that makes deadlines take effect is in flight.
     pub(crate) is_expiring: Arc<AtomicBool>,
+    pub(crate) node_load: Arc<NodeLoad>,
 }
 
 #[derive(Default)]
@@ -88,6 +90,10 @@ pub(crate) struct Refused {
 }
 
 impl ProposeQueue {
+    pub(crate) fn new(node_load: Arc<NodeLoad>) -> Self {
+        Self { node_load, ..Self::default() }
+    }
+
     /// Adds a part to the queue, or refuses it at once. Never waits.
     pub(crate) fn submit(
         &self,
@@ -106,7 +112,8 @@ impl ProposeQueue {
             } else if full && !state.waiting.is_empty() {
                 Some(ProposeError::Overloaded)
             } else {
-                state.push_back(WaitingPart { part, reply, since: Instant::now() });
+                let counted = self.node_load.count(part.count as usize);
+                state.push_back(WaitingPart { part, reply, since: Instant::now(), _counted: counted });
                 self.wake.notify_one();
                 return receiver;
             }
@@ -126,7 +133,7 @@ impl ProposeQueue {
 
     /// Records how long a batch took from its proposal to its outcome. It must still be in flight.
     pub(crate) fn note_commit(&self, took: Duration) {
-        self.state.lock().expect_again(took);
+        self.state.lock().expect_again(took, self.node_load.commands());
         let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         self.longest_commit_us.fetch_max(us, Ordering::Relaxed);
         self.commit_times.lock().record(took);
@@ -240,15 +247,10 @@ impl QueueState {
         self.expected.linger_until(pending, now)
     }
 
-    /// Whether the last command came alone and was answered alone, so that none is likely to join the next.
-    pub(crate) fn serves_one_client(&self) -> bool {
-        self.expected.commands == 1 && self.in_flight.is_empty()
-    }
-
-    fn expect_again(&mut self, commit_time: Duration) {
+    fn expect_again(&mut self, commit_time: Duration, on_node: usize) {
         let in_flight: usize =
             self.in_flight.values().flatten().map(|waiting| waiting.part.count as usize).sum();
-        self.expected = ExpectedBatch { commands: self.commands + in_flight, commit_time };
+        self.expected = ExpectedBatch { commands: self.commands + in_flight, on_node, commit_time };
     }
 
     /// Moves as many waiting parts as fit into one batch, and returns them.

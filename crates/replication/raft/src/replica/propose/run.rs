@@ -36,7 +36,6 @@ pub(crate) struct Proposer {
     /// Determines when a leader sends heartbeats and checks the machine's deadlines.
     pub(crate) ticker: Ticker,
     pub(crate) plan: Plan,
-    pub(crate) is_cpu_starved: Arc<AtomicBool>,
     pub(crate) stopping: CancellationToken,
 }
 
@@ -91,7 +90,6 @@ impl Proposer {
                 () = self.stopping.cancelled() => break,
             };
             match wake {
-                Wake::Work if queue.state.lock().serves_one_client() => {}
                 // Tasks that are ready run first, so that what they submit joins the batch.
                 Wake::Work => tokio::task::yield_now().await,
                 Wake::Heartbeat => self.send_heartbeats().await,
@@ -139,7 +137,7 @@ impl Proposer {
             {
                 return Work::Wait(Some(until));
             }
-            if self.is_cpu_starved.load(Ordering::Relaxed) {
+            if self.queue.node_load.is_cpu_starved.load(Ordering::Relaxed) {
                 situation.linger_until = state.linger_until(situation.now);
             }
             match self.plan.next(&situation) {
