@@ -5,9 +5,49 @@
 
 use std::collections::BTreeSet;
 
+use rivermark_types::limits::{NODES_MAX, SHARD_REPLICAS_MAX, SHARDS_MAX};
 use rivermark_types::{NodeId, SLOT_COUNT, ShardId};
 
-use crate::slots::SlotRange;
+use crate::command::Bootstrap;
+use crate::outcome::Rejection;
+use crate::slots::{SlotRange, SlotRanges};
+use crate::topology::{Shard, Topology};
+
+/// The topology that a bootstrap creates, still at epoch zero.
+pub(crate) fn initial_topology(bootstrap: &Bootstrap) -> Result<Topology, Rejection> {
+    let Bootstrap { cluster_id, nodes, shards, replication } = bootstrap;
+    if !(1..=NODES_MAX).contains(&nodes.len()) {
+        return Err(Rejection::NodeCount);
+    }
+    if !(1..=SHARDS_MAX).contains(&(*shards as usize)) {
+        return Err(Rejection::ShardCount);
+    }
+    let replication = *replication as usize;
+    if !(1..=SHARD_REPLICAS_MAX.min(nodes.len())).contains(&replication) {
+        return Err(Rejection::ReplicaCount);
+    }
+    let mut topology = Topology { cluster_id: Some(*cluster_id), ..Topology::default() };
+    for node in nodes {
+        node.check()?;
+        if topology.nodes.insert(node.id, node.clone()).is_some() {
+            return Err(Rejection::NodeExists { node: node.id });
+        }
+    }
+    let ids: BTreeSet<NodeId> = topology.nodes.keys().copied().collect();
+    for number in 0..=*shards {
+        let id = ShardId::new(number);
+        let slots = match number.checked_sub(1) {
+            None => SlotRanges::default(),
+            Some(index) => assign_slots(index, *shards).into(),
+        };
+        topology.owners.set(&slots, id);
+        // This command is in the metadata shard's own log, so that shard has already been bootstrapped.
+        let is_bootstrapped = id == ShardId::METADATA;
+        let replicas = assign_replicas(&ids, id, replication);
+        topology.shards.insert(id, Shard { id, replicas, slots, is_bootstrapped });
+    }
+    Ok(topology)
+}
 
 /// Returns the nodes for the replicas of `shard`: `replication` nodes in the order of their ids, starting
 /// with the `shard`-th and wrapping around. The first is the preferred leader, so preferred leaders are

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use rivermark_commands::policy::DefaultPolicy;
 use rivermark_types::{NodeId, ShardId, UnixMillis};
 
+use crate::goal::{GoalChange, Step};
 use crate::settings::{Setting, SettingError};
 use crate::topology::{Node, NodeState};
 use crate::users::User;
@@ -27,7 +28,7 @@ pub enum Command {
     UpdateNode(UpdateNode),
     /// Makes a node accept new work, or stop accepting it.
     SetNodeState { node: NodeId, state: NodeState },
-    /// Removes a node for good. Its id is never used again. Rejected while the node holds replicas.
+    /// Rejected while the node holds replicas. From `versions::GOALS` on, its id may be added again.
     RemoveNode(NodeId),
     /// Sets the nodes that should hold a shard's replicas.
     SetReplicas {
@@ -61,6 +62,18 @@ pub enum Command {
     SetDefaultPolicy(DefaultPolicy),
     /// Removes the default policy with this pattern, if there is one. Needs `versions::QUEUES`.
     RemoveDefaultPolicy(Bytes),
+    /// Needs `versions::GOALS`, like the commands below.
+    SetGoal(GoalChange),
+    /// Takes all of these steps, or none.
+    TakeSteps {
+        /// The epoch that they were planned for. At any other they are rejected, so a deposed coordinator changes nothing.
+        epoch: u64,
+        steps: Vec<Step>,
+    },
+    /// A node adds itself, if the goal includes it. It brings its zone, so that no plan is made without it.
+    Join { node: Node, zone: String },
+    /// An empty zone is none.
+    SetZone { node: NodeId, zone: String },
 }
 
 impl Command {
@@ -72,6 +85,18 @@ impl Command {
 
     pub fn is_noop(&self) -> bool {
         matches!(self, Self::SetSettings(values) if values.is_empty())
+    }
+}
+
+impl Step {
+    /// The command that every release has for this step, for a cluster that cannot store goals yet. `None` if the step only
+    /// changes the goal.
+    pub fn into_command(self) -> Option<Command> {
+        match self {
+            Self::Move { shard, replicas } => Some(Command::SetReplicas { shard, replicas }),
+            Self::Remove(node) => Some(Command::RemoveNode(node)),
+            Self::FinishDrain(_) | Self::FinishRebalance => None,
+        }
     }
 }
 

@@ -3,11 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use rivermark_types::limits::{NODES_MAX, SHARD_REPLICAS_MAX, SHARDS_MAX};
+use rivermark_types::limits::{NODES_MAX, SHARD_REPLICAS_MAX, SHARDS_MAX, ZONE_BYTES_MAX};
 use rivermark_types::{SLOT_COUNT, ShardId, Slot};
 
-use crate::machine::has_valid_addresses;
-use crate::topology::{Shard, Topology};
+use crate::topology::{NodeState, Shard, Topology};
 
 /// The first invariant that does not hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -43,10 +42,22 @@ fn check_nodes(topology: &Topology) -> Result<(), Violation> {
     for (id, node) in &topology.nodes {
         require(*id == node.id, "a node is stored under its own id")?;
         require(id.get() != 0, "0 is not a valid node id")?;
-        require(!topology.removed_nodes.contains(id), "a removed node's id is not reused")?;
-        require(has_valid_addresses(node), "a node's addresses are host:port")?;
+        require(!topology.removed_nodes.contains(id), "a removed node is not a member")?;
+        require(node.has_valid_addresses(), "a node's addresses are host:port")?;
+        let stays = topology.goal.departure(*id).is_none();
+        require(stays || node.state == NodeState::Draining, "a node that is to leave is draining")?;
     }
-    Ok(())
+    require(
+        topology.zones.values().all(|zone| (1..=ZONE_BYTES_MAX).contains(&zone.len())),
+        "a zone has a name",
+    )?;
+    let mut named = topology.zones.keys().chain(topology.goal.departures.keys());
+    require(
+        named.all(|node| topology.nodes.contains_key(node)),
+        "zones and departures are those of members",
+    )?;
+    let is_possible = |count| (1..=NODES_MAX as u64).contains(&count) && topology.goal.rebalance;
+    require(topology.goal.nodes.is_none_or(is_possible), "the goal's number of nodes is within bounds")
 }
 
 fn check_users(topology: &Topology) -> Result<(), Violation> {

@@ -6,17 +6,20 @@
 //!
 //! Start at [`Machine::apply`]. The possible changes are in [`command`], and the state that everything else reads is in
 //! [`topology`]. The machine only describes the desired state of the cluster. Other crates reconcile Raft memberships,
-//! leaders and data with it.
+//! leaders and data with it. [`planner`] decides how that state changes on the way to an operator's [`goal`].
 
 pub mod address;
 mod assignment;
 mod codec;
 pub mod command;
+pub mod goal;
+mod goal_change;
 pub mod invariants;
 mod leaders;
 mod machine;
 mod outcome;
-pub mod placement;
+pub mod planner;
+mod preferred_leader;
 pub mod settings;
 mod slots;
 pub mod topology;
@@ -30,9 +33,11 @@ pub use assignment::{assign_replicas, assign_slots};
 pub use codec::DecodeError;
 pub use command::Command;
 pub use fork::{fork_id, is_fork};
+pub use goal::{Departure, Goal, GoalChange, Step};
 pub use leaders::leader_targets;
 pub use machine::Machine;
 pub use outcome::{Outcome, Rejection};
+pub use preferred_leader::prefer_leader;
 pub use replicated::METADATA;
 pub use rivermark_types::versions;
 pub use settings::{ClusterSettings, Setting, SettingError};

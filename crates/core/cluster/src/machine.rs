@@ -6,23 +6,22 @@
 //!
 //! The machine does not know which nodes are alive or which ones lead: it holds decisions, not observations.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use rivermark_commands::policy::DefaultPolicy;
-use rivermark_types::limits::{DEFAULT_POLICIES_MAX, NODES_MAX, SHARD_REPLICAS_MAX, SHARDS_MAX};
-use rivermark_types::{NodeId, ShardId, UnixMillis};
+use rivermark_types::limits::{DEFAULT_POLICIES_MAX, NODES_MAX, SHARD_REPLICAS_MAX, ZONE_BYTES_MAX};
+use rivermark_types::{NodeId, ShardId, UnixMillis, versions};
 
-use crate::address;
-use crate::assignment::{assign_replicas, assign_slots};
+use crate::assignment::initial_topology;
 use crate::codec::DecodeError;
 use crate::command::{Bootstrap, Command, SetUser, UpdateNode};
 use crate::encoding;
+use crate::goal::{Departure, GoalChange, Step};
 use crate::outcome::{Outcome, Rejection};
 use crate::settings::Setting;
-use crate::slots::SlotRanges;
-use crate::topology::{FIRST_VERSION, Node, NodeState, Shard, Topology};
+use crate::topology::{FIRST_VERSION, Node, NodeState, Topology};
 use crate::users::{DEFAULT_USER, UserRecord};
 
 const DIGEST: crc::Crc<u64> = crc::Crc::<u64>::new(&crc::CRC_64_XZ);
@@ -113,6 +112,15 @@ impl Machine {
             Command::EndRestore(id) => Ok(Change::made_if(self.change().restores.remove(id))),
             Command::SetDefaultPolicy(policy) => self.set_default_policy(&policy.pattern, Some(policy)),
             Command::RemoveDefaultPolicy(pattern) => self.set_default_policy(pattern, None),
+            Command::SetZone { node, zone } => self.set_zone(*node, zone),
+            Command::SetGoal(change) => self.set_goal(*change),
+            Command::Join { node, zone } => self.all_or_nothing(|machine| machine.join(node, zone)),
+            Command::TakeSteps { epoch, .. } if *epoch != self.topology.epoch => {
+                Err(Rejection::TopologyChanged)
+            }
+            Command::TakeSteps { steps, .. } => {
+                self.all_or_nothing(|machine| steps.iter().try_for_each(|step| machine.take_step(step)))
+            }
         }
     }
 
@@ -128,18 +136,72 @@ impl Machine {
     }
 
     fn add_node(&mut self, node: &Node) -> Result<Change, Rejection> {
-        check_node(node)?;
-        if self.topology.is_removed(node.id) {
+        node.check()?;
+        if self.topology.is_removed(node.id) && self.topology.version < versions::GOALS {
             return Err(Rejection::NodeRemoved { node: node.id });
         }
+        self.check_may_stay(node.id)?;
         match self.topology.node(node.id) {
             Some(known) if known == node => return Ok(Change::None),
             Some(_) => return Err(Rejection::NodeExists { node: node.id }),
             None if self.topology.nodes.len() >= NODES_MAX => return Err(Rejection::NodeCount),
             None => {}
         }
+        self.change().removed_nodes.remove(&node.id);
         self.change().nodes.insert(node.id, node.clone());
         Ok(Change::Made)
+    }
+
+    fn join(&mut self, node: &Node, zone: &str) -> Result<(), Rejection> {
+        if self.topology.node(node.id).is_none() && !self.topology.goal.includes(node.id) {
+            return Err(Rejection::NodeUnknown { node: node.id });
+        }
+        self.add_node(node)?;
+        self.set_zone(node.id, zone).map(drop)
+    }
+
+    fn set_zone(&mut self, node: NodeId, zone: &str) -> Result<Change, Rejection> {
+        self.known_node(node)?;
+        if zone.len() > ZONE_BYTES_MAX {
+            return Err(Rejection::ZoneTooLong { node });
+        }
+        let (change, zones) = (Change::made_if(self.topology.zone(node) != zone), &mut self.change().zones);
+        zones.remove(&node);
+        zones.extend((!zone.is_empty()).then(|| (node, zone.to_owned())));
+        Ok(change)
+    }
+
+    fn set_goal(&mut self, change: GoalChange) -> Result<Change, Rejection> {
+        // A retry may arrive after the node is gone.
+        if matches!(change, GoalChange::Depart(node, departure) if departure != Departure::Drain && self.topology.is_removed(node))
+        {
+            return Ok(Change::None);
+        }
+        let changed = Arc::new(self.topology.with_goal(change)?);
+        Ok(Change::made_if(std::mem::replace(&mut self.topology, changed) != self.topology))
+    }
+
+    fn take_step(&mut self, step: &Step) -> Result<(), Rejection> {
+        match step {
+            Step::Move { shard, replicas } => _ = self.set_replicas(*shard, replicas)?,
+            Step::Remove(node) => _ = self.remove_node(*node)?,
+            Step::FinishDrain(node) => _ = self.change().goal.departures.remove(node),
+            Step::FinishRebalance => (self.change().goal.nodes, self.change().goal.rebalance) = (None, false),
+        }
+        Ok(())
+    }
+
+    fn all_or_nothing(
+        &mut self,
+        work: impl FnOnce(&mut Self) -> Result<(), Rejection>,
+    ) -> Result<Change, Rejection> {
+        let mut changed = self.clone();
+        work(&mut changed)?;
+        Ok(Change::made_if(std::mem::replace(self, changed) != *self))
+    }
+
+    fn check_may_stay(&self, node: NodeId) -> Result<(), Rejection> {
+        if self.topology.goal.excludes(node) { Err(Rejection::ConflictsWithGoal { node }) } else { Ok(()) }
     }
 
     fn update_node(&mut self, update: &UpdateNode) -> Result<Change, Rejection> {
@@ -152,12 +214,16 @@ impl Machine {
             http_address: update.http_address.clone(),
             state: known.state,
         };
-        check_node(&updated)?;
+        updated.check()?;
         self.replace_node(updated)
     }
 
     fn set_node_state(&mut self, node: NodeId, state: NodeState) -> Result<Change, Rejection> {
         let updated = Node { state, ..self.known_node(node)?.clone() };
+        if state == NodeState::Active {
+            self.check_may_stay(node)?;
+            self.change().goal.departures.remove(&node);
+        }
         self.replace_node(updated)
     }
 
@@ -171,6 +237,8 @@ impl Machine {
         }
         let topology = self.change();
         topology.nodes.remove(&node);
+        topology.zones.remove(&node);
+        topology.goal.departures.remove(&node);
         topology.removed_nodes.insert(node);
         Ok(Change::Made)
     }
@@ -214,10 +282,7 @@ impl Machine {
         Ok(Change::Made)
     }
 
-    fn set_settings(
-        &mut self,
-        values: &std::collections::BTreeMap<Setting, u64>,
-    ) -> Result<Change, Rejection> {
+    fn set_settings(&mut self, values: &BTreeMap<Setting, u64>) -> Result<Change, Rejection> {
         let mut settings = self.topology.settings.clone();
         for (&setting, &value) in values {
             if setting.check(value).is_err() {
@@ -326,56 +391,4 @@ impl Machine {
     fn change(&mut self) -> &mut Topology {
         Arc::make_mut(&mut self.topology)
     }
-}
-
-/// The topology that [`Command::Bootstrap`] creates, still at epoch zero.
-fn initial_topology(bootstrap: &Bootstrap) -> Result<Topology, Rejection> {
-    let Bootstrap { cluster_id, nodes, shards, replication } = bootstrap;
-    if !(1..=NODES_MAX).contains(&nodes.len()) {
-        return Err(Rejection::NodeCount);
-    }
-    if !(1..=SHARDS_MAX).contains(&(*shards as usize)) {
-        return Err(Rejection::ShardCount);
-    }
-    let replication = *replication as usize;
-    if !(1..=SHARD_REPLICAS_MAX.min(nodes.len())).contains(&replication) {
-        return Err(Rejection::ReplicaCount);
-    }
-    let mut topology = Topology { cluster_id: Some(*cluster_id), ..Topology::default() };
-    for node in nodes {
-        check_node(node)?;
-        if topology.nodes.insert(node.id, node.clone()).is_some() {
-            return Err(Rejection::NodeExists { node: node.id });
-        }
-    }
-    let ids: BTreeSet<NodeId> = topology.nodes.keys().copied().collect();
-    for number in 0..=*shards {
-        let id = ShardId::new(number);
-        let slots = match number.checked_sub(1) {
-            None => SlotRanges::default(),
-            Some(index) => assign_slots(index, *shards).into(),
-        };
-        topology.owners.set(&slots, id);
-        // This command is in the metadata shard's own log, so that shard has already been bootstrapped.
-        let is_bootstrapped = id == ShardId::METADATA;
-        let replicas = assign_replicas(&ids, id, replication);
-        topology.shards.insert(id, Shard { id, replicas, slots, is_bootstrapped });
-    }
-    Ok(topology)
-}
-
-fn check_node(node: &Node) -> Result<(), Rejection> {
-    if node.id.get() == 0 {
-        return Err(Rejection::NodeIdZero);
-    }
-    if has_valid_addresses(node) { Ok(()) } else { Err(Rejection::BadAddress { node: node.id }) }
-}
-
-pub(crate) fn has_valid_addresses(node: &Node) -> bool {
-    let is_empty_or_valid = |text: &str| text.is_empty() || address::split(text).is_some();
-    address::split(&node.rpc_address).is_some()
-        && !(node.resp_address.is_empty() && node.resp_tls_address.is_empty())
-        && [&node.resp_address, &node.resp_tls_address, &node.http_address]
-            .into_iter()
-            .all(|a| is_empty_or_valid(a))
 }

@@ -1,6 +1,8 @@
 //! Outcomes of commands. A rejection is an outcome like any other: all replicas reject the same commands.
 
-use rivermark_types::limits::{NODES_MAX, SHARD_REPLICAS_MAX, SHARDS_MAX, USER_BYTES_MAX, USERS_BYTES_MAX};
+use rivermark_types::limits::{
+    NODES_MAX, SHARD_REPLICAS_MAX, SHARDS_MAX, USER_BYTES_MAX, USERS_BYTES_MAX, ZONE_BYTES_MAX,
+};
 use rivermark_types::{NodeId, ShardId};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,9 +50,9 @@ pub enum Rejection {
     /// Bootstrap lists a node twice, or AddNode has the id of a known node that differs from it.
     #[error("node {node} already exists")]
     NodeExists { node: NodeId },
-    #[error("node {node} was removed from the cluster, and its id cannot be reused")]
+    #[error("node {node} was removed from the cluster")]
     NodeRemoved { node: NodeId },
-    #[error("node {node} is unknown")]
+    #[error("node {node} is not a member of this cluster")]
     NodeUnknown { node: NodeId },
     /// A node with replicas cannot be removed.
     #[error("node {node} still holds a replica of shard {shard}")]
@@ -60,9 +62,9 @@ pub enum Rejection {
         shard: ShardId,
     },
     /// A draining node gets no new replicas.
-    #[error("node {node} is draining")]
+    #[error("node {node} is drained or draining: run `rivermark cluster undrain {node}` first")]
     NodeDraining { node: NodeId },
-    #[error("shard {shard} is unknown")]
+    #[error("shard {shard} does not exist in this cluster")]
     ShardUnknown { shard: ShardId },
     /// A shard's replicas must be on distinct nodes.
     #[error("node {node} is listed twice")]
@@ -87,6 +89,25 @@ pub enum Rejection {
     /// The node was added after the proposer had collected the versions that the nodes support.
     #[error("node {node} has not said yet which release it runs: try again")]
     VersionUnknown { node: NodeId },
+    #[error(
+        "no other active node can take over the replica of shard {shard} on node {node}; add a node first"
+    )]
+    NoEligibleNode { shard: ShardId, node: NodeId },
+    #[error("node {node} cannot replace itself: name the old node and the new one")]
+    SameNode { node: NodeId },
+    /// Only a node with a replica of the shard can lead it.
+    #[error("node {node} has no replica of shard {shard}")]
+    NotAReplica { shard: ShardId, node: NodeId },
+    #[error("each shard has {replicas} replicas, so the cluster needs at least {replicas} nodes")]
+    TooFewNodes { replicas: u64 },
+    #[error(
+        "the cluster is scaling, which decides whether node {node} is a member: wait for that, or run `rivermark cluster cancel`"
+    )]
+    ConflictsWithGoal { node: NodeId },
+    #[error("the topology has changed since these steps were planned")]
+    TopologyChanged,
+    #[error("the zone of node {node} is longer than {ZONE_BYTES_MAX} bytes")]
+    ZoneTooLong { node: NodeId },
 }
 
 impl Outcome {

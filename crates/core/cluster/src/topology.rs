@@ -6,6 +6,9 @@ use std::sync::Arc;
 use rivermark_commands::policy::DefaultPolicy;
 use rivermark_types::{NodeId, SLOT_COUNT, ShardId, Slot, UnixMillis};
 
+use crate::address;
+use crate::goal::Goal;
+use crate::outcome::Rejection;
 use crate::settings::ClusterSettings;
 use crate::slots::{SlotRange, SlotRanges};
 use crate::users::Users;
@@ -16,7 +19,7 @@ pub const FIRST_VERSION: u32 = rivermark_types::versions::FIRST;
 /// A member of the cluster: one server process.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Node {
-    /// At least 1; never reused.
+    /// At least 1.
     pub id: NodeId,
     /// `host:port` for other nodes.
     pub rpc_address: String,
@@ -28,6 +31,24 @@ pub struct Node {
     /// `host:port` for health checks, metrics and the console; empty if the node does not serve them.
     pub http_address: String,
     pub state: NodeState,
+}
+
+impl Node {
+    pub(crate) fn check(&self) -> Result<(), Rejection> {
+        if self.id.get() == 0 {
+            return Err(Rejection::NodeIdZero);
+        }
+        if self.has_valid_addresses() { Ok(()) } else { Err(Rejection::BadAddress { node: self.id }) }
+    }
+
+    pub(crate) fn has_valid_addresses(&self) -> bool {
+        let is_empty_or_valid = |text: &String| text.is_empty() || address::split(text).is_some();
+        address::split(&self.rpc_address).is_some()
+            && !(self.resp_address.is_empty() && self.resp_tls_address.is_empty())
+            && [&self.resp_address, &self.resp_tls_address, &self.http_address]
+                .into_iter()
+                .all(is_empty_or_valid)
+    }
 }
 
 /// Whether a node accepts new work.
@@ -75,6 +96,10 @@ pub struct Topology {
     pub(crate) restores: BTreeSet<u64>,
     /// In the order of their patterns.
     pub(crate) default_policies: Vec<DefaultPolicy>,
+    /// Only of members, and never empty strings.
+    pub(crate) zones: BTreeMap<NodeId, String>,
+    pub(crate) goal: Goal,
+    pub(crate) cancelled_at: u64,
 }
 
 impl Default for Topology {
@@ -93,6 +118,9 @@ impl Default for Topology {
             last_backup: None,
             restores: BTreeSet::new(),
             default_policies: Vec::new(),
+            zones: BTreeMap::new(),
+            goal: Goal::default(),
+            cancelled_at: 0,
         }
     }
 }
@@ -143,7 +171,26 @@ impl Topology {
         self.nodes.get(&id)
     }
 
-    /// Whether the id belonged to a node that was removed. Such a node must not come back.
+    /// The members that take replicas and leadership.
+    pub fn active_nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.nodes.values().filter(|node| node.state == NodeState::Active).map(|node| node.id)
+    }
+
+    /// Empty if the node has none.
+    pub fn zone(&self, node: NodeId) -> &str {
+        self.zones.get(&node).map_or("", String::as_str)
+    }
+
+    pub fn goal(&self) -> &Goal {
+        &self.goal
+    }
+
+    /// The epoch at which a goal was last cancelled, or zero. It tells a command that waits why its goal is gone.
+    pub fn cancelled_at(&self) -> u64 {
+        self.cancelled_at
+    }
+
+    /// Whether the id belonged to a node that was removed, and has not returned.
     pub fn is_removed(&self, id: NodeId) -> bool {
         self.removed_nodes.contains(&id)
     }

@@ -245,6 +245,8 @@ pub const CACHE_KEY_BYTES_MAX: usize = KIB;
 
 /// The most nodes in a cluster, including those that run no replicas.
 pub const NODES_MAX: usize = 256;
+/// The longest name of a zone.
+pub const ZONE_BYTES_MAX: usize = 255;
 /// The most shards that hold streams.
 pub const SHARDS_MAX: usize = 1024;
 /// The most replicas of a shard.

@@ -5,7 +5,7 @@
 
 /// The protocol version of this release, which nodes report to each other. Raise it with every new message, command or setting
 /// that earlier releases do not understand, and with every change to the digests of machines.
-pub const PROTOCOL_VERSION: u32 = 6;
+pub const PROTOCOL_VERSION: u32 = 7;
 
 /// The first release, which added replica numbers.
 pub const FIRST: u32 = 1;
@@ -39,3 +39,5 @@ pub const COPY_IDEMPOTENT_IDS: u32 = 4;
 pub const HISTORY: u32 = 5;
 /// Policies of groups and streams, delayed entries, and the counts of what groups lose.
 pub const QUEUES: u32 = 6;
+/// Goals and zones are in the topology, and the id of a removed node may return.
+pub const GOALS: u32 = 7;

@@ -5,6 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use rivermark_types::{NodeId, ShardId, UnixMillis};
 
+use super::goal::{
+    read_change, read_replicas, read_steps, read_zone, write_change, write_replicas, write_steps, write_zone,
+};
 use super::topology::{
     read_default_policy, read_node, read_setting_pair, state_number, state_of_number, write_default_policy,
     write_node, write_setting,
@@ -27,10 +30,9 @@ impl Command {
                 w.number(2, state_number(*state));
             }),
             Self::RemoveNode(node) => writer.message(5, |w| w.number(1, node.get())),
-            Self::SetReplicas { shard, replicas } => writer.message(6, |w| {
-                w.number(1, u64::from(shard.get()));
-                replicas.iter().for_each(|node| w.number(2, node.get()));
-            }),
+            Self::SetReplicas { shard, replicas } => {
+                writer.message(6, |w| write_replicas(w, *shard, replicas))
+            }
             Self::SetSettings(values) => writer.message(8, |w| {
                 values
                     .iter()
@@ -60,6 +62,13 @@ impl Command {
             Self::EndRestore(id) => writer.message(16, |w| w.number(1, *id)),
             Self::SetDefaultPolicy(policy) => write_default_policy(&mut writer, 17, policy),
             Self::RemoveDefaultPolicy(pattern) => writer.bytes(18, pattern),
+            Self::SetGoal(change) => writer.message(19, |w| write_change(w, *change)),
+            Self::TakeSteps { epoch, steps } => writer.message(20, |w| write_steps(w, *epoch, steps)),
+            Self::Join { node, zone } => writer.message(21, |w| {
+                w.message(1, |w| write_node(w, node));
+                w.text(2, zone);
+            }),
+            Self::SetZone { node, zone } => writer.message(22, |w| write_zone(w, *node, zone)),
         }
         writer.into_bytes()
     }
@@ -81,7 +90,7 @@ impl Command {
             3 => read_update_node(message).map(Self::UpdateNode),
             4 => read_set_node_state(message),
             5 => read_remove_node(message),
-            6 => read_set_replicas(message),
+            6 => read_replicas(message).map(|(shard, replicas)| Self::SetReplicas { shard, replicas }),
             // 7 is taken: earlier releases read it as a command that none of them sent.
             8 => read_set_settings(message),
             9 => read_set_user(message),
@@ -94,6 +103,10 @@ impl Command {
             16 => read_number(message, "restore id").map(Self::EndRestore),
             17 => read_default_policy(field).map(Self::SetDefaultPolicy),
             18 => Ok(Self::RemoveDefaultPolicy(field.bytes())),
+            19 => read_change(message).map(Self::SetGoal),
+            20 => read_steps(message).map(|(epoch, steps)| Self::TakeSteps { epoch, steps }),
+            21 => read_join(message),
+            22 => read_zone(message).map(|(node, zone)| Self::SetZone { node, zone }),
             _ => Err(DecodeError::Unknown { what: "command", number: tag }),
         }
     }
@@ -185,16 +198,16 @@ fn read_remove_node(mut reader: Reader<'_>) -> Result<Command, DecodeError> {
     node.map(Command::RemoveNode).ok_or(DecodeError::Missing("node id"))
 }
 
-fn read_set_replicas(mut reader: Reader<'_>) -> Result<Command, DecodeError> {
-    let (mut shard, mut replicas) = (None, Vec::new());
+fn read_join(mut reader: Reader<'_>) -> Result<Command, DecodeError> {
+    let (mut node, mut zone) = (None, String::new());
     while let Some((tag, field)) = reader.next()? {
         match tag {
-            1 => shard = Some(ShardId::new(field.narrow()?)),
-            2 => replicas.push(NodeId::new(field.number()?)),
-            _ => reader.unknown("replicas field", tag)?,
+            1 => node = Some(read_node(field.message()?)?),
+            2 => zone = field.text()?,
+            _ => reader.unknown("join field", tag)?,
         }
     }
-    Ok(Command::SetReplicas { shard: shard.ok_or(DecodeError::Missing("shard id"))?, replicas })
+    Ok(Command::Join { node: node.ok_or(DecodeError::Missing("node"))?, zone })
 }
 
 fn read_set_settings(mut reader: Reader<'_>) -> Result<Command, DecodeError> {
@@ -311,7 +324,8 @@ mod tests {
             let unknown = DecodeError::Unknown { what: "command", number: *tag };
             Command::decode(&writer.into_bytes()) != Err(unknown)
         };
-        let versions: [&[u64]; 3] = [&[1, 2, 3, 4, 5, 6, 8, 9, 10, 11], &[12, 13, 14, 15, 16], &[17, 18]];
+        let versions: [&[u64]; 4] =
+            [&[1, 2, 3, 4, 5, 6, 8, 9, 10, 11], &[12, 13, 14, 15, 16], &[17, 18], &[19, 20, 21, 22]];
         assert_eq!((1..100).filter(is_known).collect::<Vec<_>>(), versions.concat());
         assert_eq!(Setting::ALL.map(Setting::version), [1, 1, 1, 1, 1, 3]);
     }

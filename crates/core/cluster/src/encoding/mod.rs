@@ -1,6 +1,7 @@
 //! The encodings, one per file. Tags appear only here, and they are durable.
 
 mod command;
+mod goal;
 mod outcome;
 pub(crate) mod snapshot;
 mod topology;

@@ -54,10 +54,7 @@ fn write_rejection(writer: &mut Writer, rejection: &Rejection) {
         Rejection::NodeExists { node } => of_node(writer, 8, *node),
         Rejection::NodeRemoved { node } => of_node(writer, 9, *node),
         Rejection::NodeUnknown { node } => of_node(writer, 10, *node),
-        Rejection::NodeHoldsReplica { node, shard } => {
-            of_node(writer, 11, *node);
-            writer.number(3, u64::from(shard.get()));
-        }
+        Rejection::NodeHoldsReplica { node, shard } => of_replica(writer, 11, *node, *shard),
         Rejection::NodeDraining { node } => of_node(writer, 12, *node),
         Rejection::ShardUnknown { shard } => {
             kind(13);
@@ -75,7 +72,22 @@ fn write_rejection(writer: &mut Writer, rejection: &Rejection) {
         Rejection::TooManyDefaultPolicies => kind(23),
         Rejection::CannotRemoveDefaultUser => kind(21),
         Rejection::VersionUnknown { node } => of_node(writer, 22, *node),
+        Rejection::NoEligibleNode { shard, node } => of_replica(writer, 24, *node, *shard),
+        Rejection::SameNode { node } => of_node(writer, 25, *node),
+        Rejection::NotAReplica { shard, node } => of_replica(writer, 26, *node, *shard),
+        Rejection::TooFewNodes { replicas } => {
+            kind(27);
+            writer.number(6, *replicas);
+        }
+        Rejection::ConflictsWithGoal { node } => of_node(writer, 28, *node),
+        Rejection::TopologyChanged => kind(29),
+        Rejection::ZoneTooLong { node } => of_node(writer, 30, *node),
     }
+}
+
+fn of_replica(writer: &mut Writer, kind: u64, node: NodeId, shard: ShardId) {
+    of_node(writer, kind, node);
+    writer.number(3, u64::from(shard.get()));
 }
 
 fn of_node(writer: &mut Writer, kind: u64, node: NodeId) {
@@ -127,6 +139,13 @@ fn read_rejection(mut reader: Reader<'_>) -> Result<Rejection, DecodeError> {
         23 => Rejection::TooManyDefaultPolicies,
         21 => Rejection::CannotRemoveDefaultUser,
         22 => Rejection::VersionUnknown { node: node()? },
+        24 => Rejection::NoEligibleNode { shard: shard()?, node: node()? },
+        25 => Rejection::SameNode { node: node()? },
+        26 => Rejection::NotAReplica { shard: shard()?, node: node()? },
+        27 => Rejection::TooFewNodes { replicas: value.ok_or(DecodeError::Missing("number of replicas"))? },
+        28 => Rejection::ConflictsWithGoal { node: node()? },
+        29 => Rejection::TopologyChanged,
+        30 => Rejection::ZoneTooLong { node: node()? },
         number => return Err(DecodeError::Unknown { what: "rejection", number }),
     })
 }

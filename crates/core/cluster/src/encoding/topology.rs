@@ -7,6 +7,7 @@ use rivermark_commands::codec::{self, WireValue};
 use rivermark_commands::policy::DefaultPolicy;
 use rivermark_types::{NodeId, ShardId, UnixMillis};
 
+use super::goal::{read_goal, read_zone, write_goal, write_zone};
 use super::user;
 use crate::codec::{DecodeError, Field, Reader, UnknownFields, Writer};
 use crate::invariants;
@@ -29,6 +30,30 @@ impl Topology {
     /// The bytes are not a topology, or describe a state that no machine can reach.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         read(Reader::new(bytes, UnknownFields::Skip)?)
+    }
+
+    /// Encodes everything but the users, which may be far larger than the rest, and seldom change.
+    pub fn encode_without_users(&self) -> Bytes {
+        Self { users: Arc::default(), ..self.clone() }.encode()
+    }
+
+    /// The reverse of [`Self::encode_without_users`], for a node that has the users already.
+    ///
+    /// # Errors
+    /// As for [`Self::decode`].
+    pub fn decode_with_users(bytes: &[u8], users: Arc<Users>) -> Result<Self, DecodeError> {
+        let topology = Self { users, ..Self::decode(bytes)? };
+        invariants::check(&topology)?;
+        Ok(topology)
+    }
+}
+
+impl Users {
+    /// Equal users give equal bytes.
+    pub fn encode(&self) -> Bytes {
+        let mut writer = Writer::new();
+        user::write_users(&mut writer, self);
+        writer.into_bytes()
     }
 }
 
@@ -61,6 +86,15 @@ pub(super) fn write(writer: &mut Writer, topology: &Topology) {
     }
     for policy in &topology.default_policies {
         write_default_policy(writer, 12, policy);
+    }
+    for (node, zone) in &topology.zones {
+        writer.message(13, |w| write_zone(w, *node, zone));
+    }
+    if !topology.goal.is_empty() {
+        writer.message(14, |w| write_goal(w, &topology.goal));
+    }
+    if topology.cancelled_at != 0 {
+        writer.number(15, topology.cancelled_at);
     }
 }
 
@@ -97,6 +131,9 @@ pub(super) fn read(mut reader: Reader<'_>) -> Result<Topology, DecodeError> {
                 topology.restores.insert(field.number()?);
             }
             12 => topology.default_policies.push(read_default_policy(field)?),
+            13 => topology.zones.extend([read_zone(field.message()?)?]),
+            14 => topology.goal = read_goal(field.message()?)?,
+            15 => topology.cancelled_at = field.number()?,
             _ => reader.unknown("topology field", tag)?,
         }
     }

@@ -179,3 +179,31 @@ fn a_large_cluster_is_balanced_quickly() {
     let after = apply_targets(&topology, &first, &up);
     assert_eq!(leader_targets(&topology, &after, &up), []);
 }
+
+#[test]
+fn a_preferred_leader_is_exchanged_with_the_shard_that_preferred_the_node() {
+    let topology = machine(3, 3, 3).topology();
+    let changes =
+        |shard, node| rivermark_cluster::prefer_leader(&topology, ShardId::new(shard), NodeId::new(node));
+    let order = |shard, nodes: [u64; 3]| (ShardId::new(shard), nodes.map(NodeId::new).to_vec());
+    assert_eq!(changes(1, 3), Ok(vec![order(1, [3, 2, 1]), order(2, [2, 3, 1])]));
+    assert_eq!(changes(1, 2), Ok(Vec::new()));
+}
+
+#[test]
+fn a_preferred_leader_leads_even_if_all_shards_preferred_one_node() {
+    let nodes = [1, 2, 3].map(NodeId::new);
+    for (shard, node) in (1..=4).map(ShardId::new).flat_map(|shard| nodes.map(|node| (shard, node))) {
+        let mut machine = machine(3, 4, 3);
+        for shard in (1..=4).map(ShardId::new) {
+            machine.apply(&Command::SetReplicas { shard, replicas: nodes.to_vec() });
+        }
+        for (shard, replicas) in
+            rivermark_cluster::prefer_leader(&machine.topology(), shard, node).expect("a replica")
+        {
+            machine.apply(&Command::SetReplicas { shard, replicas });
+        }
+        let targets = leader_targets(&machine.topology(), &BTreeMap::new(), &nodes.into());
+        assert!(targets.contains(&(shard, node)), "shard {shard}, node {node}: {targets:?}");
+    }
+}

@@ -1,7 +1,8 @@
-//! Tests the metadata machine through its public interface: transitions, encodings and leader targets.
+//! Tests the metadata machine through its public interface: transitions, encodings, goals and leader targets.
 
 mod damage;
 mod encoding;
+mod goals;
 mod leaders;
 mod strategies;
 mod transitions;

@@ -7,7 +7,7 @@ use rivermark_cluster::users::{
     CommandRule, CommandRules, Databases, Grant, KeyAccess, KeyPattern, Login, PasswordHash, Passwords,
     Patterns, PayloadChecks, Selector, User,
 };
-use rivermark_cluster::{Command, Machine, Node, NodeState, Setting};
+use rivermark_cluster::{Command, Departure, GoalChange, Machine, Node, NodeState, Setting, Step};
 use rivermark_types::{NodeId, ShardId, UnixMillis};
 
 pub(crate) fn node(id: u64) -> Node {
@@ -160,10 +160,42 @@ pub(crate) fn command() -> impl Strategy<Value = Command> {
         4 => (user_name(), 0u64..8, user())
             .prop_map(|(name, replaces, user)| Command::SetUser(SetUser { name, replaces, user })),
         1 => prop::collection::btree_set(user_name(), 0..3).prop_map(Command::RemoveUsers),
-        1 => (0u32..4, 0u64..=8).prop_map(|(version, nodes)| raise_version(version, nodes)),
+        1 => (0u32..9, 0u64..=8).prop_map(|(version, nodes)| raise_version(version, nodes)),
         1 => (0u64..4).prop_map(|ms| Command::RecordBackup(UnixMillis::new(ms))),
         1 => (0u64..3).prop_map(Command::BeginRestore),
         1 => (0u64..3).prop_map(Command::EndRestore),
+        6 => goal_command(),
+    ]
+}
+
+pub(crate) fn goal_change() -> impl Strategy<Value = GoalChange> {
+    let departure = prop_oneof![
+        Just(Departure::Drain),
+        Just(Departure::Remove),
+        node_id().prop_map(Departure::ReplaceWith)
+    ];
+    prop_oneof![
+        3 => (0u64..9).prop_map(GoalChange::Scale),
+        1 => Just(GoalChange::Rebalance),
+        3 => (node_id(), departure).prop_map(|(node, departure)| GoalChange::Depart(node, departure)),
+        1 => Just(GoalChange::Cancel),
+    ]
+}
+
+fn goal_command() -> impl Strategy<Value = Command> {
+    let zone = || prop_oneof![5 => "[ab]?", 1 => Just("z".repeat(256))];
+    let step = prop_oneof![
+        (shard_id(), prop::collection::vec(node_id(), 1..4))
+            .prop_map(|(shard, replicas)| Step::Move { shard, replicas }),
+        node_id().prop_map(Step::Remove),
+        node_id().prop_map(Step::FinishDrain),
+        Just(Step::FinishRebalance),
+    ];
+    prop_oneof![
+        3 => goal_change().prop_map(Command::SetGoal),
+        2 => (0u64..6, prop::collection::vec(step, 0..3)).prop_map(|(epoch, steps)| Command::TakeSteps { epoch, steps }),
+        1 => (any_node(), zone()).prop_map(|(node, zone)| Command::Join { node, zone }),
+        1 => (node_id(), zone()).prop_map(|(node, zone)| Command::SetZone { node, zone }),
     ]
 }
 

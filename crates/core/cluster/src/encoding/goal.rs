@@ -1,0 +1,136 @@
+//! Encodes goals, their changes and steps, and zones.
+
+use rivermark_types::{NodeId, ShardId};
+
+use crate::codec::{DecodeError, Reader, Writer};
+use crate::goal::{Departure, Goal, GoalChange, Step};
+
+pub(super) fn write_goal(writer: &mut Writer, goal: &Goal) {
+    goal.nodes.into_iter().for_each(|count| writer.number(1, count));
+    if goal.rebalance {
+        writer.number(2, 1);
+    }
+    for (node, departure) in &goal.departures {
+        writer.message(3, |w| write_departure(w, *node, *departure));
+    }
+}
+
+pub(super) fn read_goal(mut reader: Reader<'_>) -> Result<Goal, DecodeError> {
+    let mut goal = Goal::default();
+    while let Some((tag, field)) = reader.next()? {
+        match tag {
+            1 => goal.nodes = Some(field.number()?),
+            2 => goal.rebalance = field.number()? != 0,
+            3 => goal.departures.extend([read_departure(field.message()?)?]),
+            _ => reader.unknown("goal field", tag)?,
+        }
+    }
+    Ok(goal)
+}
+
+fn write_departure(writer: &mut Writer, node: NodeId, departure: Departure) {
+    writer.number(1, node.get());
+    match departure {
+        Departure::Drain => {}
+        Departure::Remove => writer.message(2, |_| {}),
+        Departure::ReplaceWith(successor) => writer.number(3, successor.get()),
+    }
+}
+
+fn read_departure(mut reader: Reader<'_>) -> Result<(NodeId, Departure), DecodeError> {
+    let (mut node, mut departure) = (None, Departure::Drain);
+    while let Some((tag, field)) = reader.next()? {
+        match tag {
+            1 => node = Some(NodeId::new(field.number()?)),
+            2 => departure = Departure::Remove,
+            3 => departure = Departure::ReplaceWith(NodeId::new(field.number()?)),
+            _ => reader.unknown("departure field", tag)?,
+        }
+    }
+    Ok((node.ok_or(DecodeError::Missing("node id"))?, departure))
+}
+
+pub(super) fn write_change(writer: &mut Writer, change: GoalChange) {
+    match change {
+        GoalChange::Scale(count) => writer.number(1, count),
+        GoalChange::Rebalance => writer.message(2, |_| {}),
+        GoalChange::Depart(node, departure) => writer.message(3, |w| write_departure(w, node, departure)),
+        GoalChange::Cancel => writer.message(4, |_| {}),
+    }
+}
+
+pub(super) fn read_change(mut reader: Reader<'_>) -> Result<GoalChange, DecodeError> {
+    let (tag, field) = reader.next()?.ok_or(DecodeError::Missing("goal change"))?;
+    match tag {
+        _ if reader.next()?.is_some() => Err(DecodeError::Invalid("goal change")),
+        1 => field.number().map(GoalChange::Scale),
+        2 => Ok(GoalChange::Rebalance),
+        3 => read_departure(field.message()?).map(|(node, departure)| GoalChange::Depart(node, departure)),
+        4 => Ok(GoalChange::Cancel),
+        _ => Err(DecodeError::Unknown { what: "goal change", number: tag }),
+    }
+}
+
+/// The tag of each step is its kind.
+pub(super) fn write_steps(writer: &mut Writer, epoch: u64, steps: &[Step]) {
+    writer.number(1, epoch);
+    for step in steps {
+        match step {
+            Step::Move { shard, replicas } => writer.message(2, |w| write_replicas(w, *shard, replicas)),
+            Step::Remove(node) => writer.number(3, node.get()),
+            Step::FinishDrain(node) => writer.number(4, node.get()),
+            Step::FinishRebalance => writer.message(5, |_| {}),
+        }
+    }
+}
+
+pub(super) fn read_steps(mut reader: Reader<'_>) -> Result<(u64, Vec<Step>), DecodeError> {
+    let (mut epoch, mut steps) = (None, Vec::new());
+    while let Some((tag, field)) = reader.next()? {
+        match tag {
+            1 => epoch = Some(field.number()?),
+            2 => steps.push(
+                read_replicas(field.message()?).map(|(shard, replicas)| Step::Move { shard, replicas })?,
+            ),
+            3 => steps.push(Step::Remove(NodeId::new(field.number()?))),
+            4 => steps.push(Step::FinishDrain(NodeId::new(field.number()?))),
+            5 => steps.push(Step::FinishRebalance),
+            _ => reader.unknown("step", tag)?,
+        }
+    }
+    Ok((epoch.ok_or(DecodeError::Missing("epoch"))?, steps))
+}
+
+pub(super) fn write_replicas(writer: &mut Writer, shard: ShardId, replicas: &[NodeId]) {
+    writer.number(1, u64::from(shard.get()));
+    replicas.iter().for_each(|node| writer.number(2, node.get()));
+}
+
+pub(super) fn read_replicas(mut reader: Reader<'_>) -> Result<(ShardId, Vec<NodeId>), DecodeError> {
+    let (mut shard, mut replicas) = (None, Vec::new());
+    while let Some((tag, field)) = reader.next()? {
+        match tag {
+            1 => shard = Some(ShardId::new(field.narrow()?)),
+            2 => replicas.push(NodeId::new(field.number()?)),
+            _ => reader.unknown("replicas field", tag)?,
+        }
+    }
+    Ok((shard.ok_or(DecodeError::Missing("shard id"))?, replicas))
+}
+
+pub(super) fn write_zone(writer: &mut Writer, node: NodeId, zone: &str) {
+    writer.number(1, node.get());
+    writer.text(2, zone);
+}
+
+pub(super) fn read_zone(mut reader: Reader<'_>) -> Result<(NodeId, String), DecodeError> {
+    let (mut node, mut zone) = (None, None);
+    while let Some((tag, field)) = reader.next()? {
+        match tag {
+            1 => node = Some(NodeId::new(field.number()?)),
+            2 => zone = Some(field.text()?),
+            _ => reader.unknown("zone field", tag)?,
+        }
+    }
+    Ok((node.ok_or(DecodeError::Missing("node id"))?, zone.ok_or(DecodeError::Missing("zone"))?))
+}

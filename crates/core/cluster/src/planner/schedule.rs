@@ -1,0 +1,128 @@
+//! Decides which of the planned moves start now, and how long all of them will take.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rivermark_types::{NodeId, ShardId};
+
+use crate::goal::Step;
+use crate::planner::placement::{Move, balances};
+use crate::planner::statistics::{FILL_PERCENT_MAX, Size, Statistics};
+use crate::topology::Topology;
+
+/// How many replicas a node receives at the same time.
+pub const INCOMING_MAX: usize = 2;
+/// Roughly what the membership changes of a move take.
+const MOVE_OVERHEAD_MS: u64 = 700;
+
+/// Why a step cannot be taken until something else happens.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub enum Blocker {
+    #[error("node {0} has not joined yet: start it, with members of this cluster as its initial-nodes")]
+    NotJoined(NodeId),
+    #[error("node {0} is unreachable: start it, or replace or remove it")]
+    Unreachable(NodeId),
+    #[error("shard {0} has no leader: start a majority of its nodes")]
+    NoLeader(ShardId),
+    #[error(
+        "another replica would fill more than {FILL_PERCENT_MAX}% of the {1} of node {0}: enlarge it, trim streams or add a node"
+    )]
+    NoRoom(NodeId, &'static str),
+    #[error("no other active node can take over the replica of shard {0} on node {1}: add a node")]
+    NoEligibleNode(ShardId, NodeId),
+}
+
+/// What a node is receiving, including the moves that start now.
+#[derive(Clone, Copy, Default)]
+struct Incoming {
+    replicas: usize,
+    size: Size,
+}
+
+/// Returns the moves that start now, and adds to `blockers` what holds up others.
+pub(super) fn start(
+    topology: &Topology,
+    statistics: &Statistics,
+    moves: &[Move],
+    blockers: &mut BTreeSet<Blocker>,
+) -> Vec<Step> {
+    let (mut incoming, mut loads) = (BTreeMap::<NodeId, Incoming>::new(), BTreeMap::<NodeId, u64>::new());
+    for shard in topology.shards().values() {
+        let known = statistics.shard(shard.id);
+        shard
+            .replicas
+            .iter()
+            .for_each(|node| *loads.entry(*node).or_default() += statistics.weight(shard.id));
+        for node in known.incoming.keys() {
+            incoming.entry(*node).or_default().add(known.size);
+            blockers.extend((!statistics.is_up(*node)).then_some(Blocker::Unreachable(*node)));
+        }
+        blockers.extend((known.is_moving() && !known.has_leader).then_some(Blocker::NoLeader(shard.id)));
+    }
+    let (mut steps, mut seen) = (Vec::new(), BTreeSet::new());
+    // A shard's later moves build on its first.
+    for next in moves.iter().filter(|next| seen.insert(next.shard)) {
+        let (shard, weight) = (statistics.shard(next.shard), statistics.weight(next.shard));
+        let receiving = incoming.entry(next.to).or_default();
+        let replaces_dead = !next.is_for_balance && !statistics.is_up(next.from);
+        if let Some(blocker) = blocker(statistics, next, replaces_dead, *receiving) {
+            blockers.insert(blocker);
+            continue;
+        }
+        // It was planned for the loads after all earlier moves, some of which may be held up.
+        let load = |node| loads.get(&node).copied().unwrap_or_default();
+        let is_useful = !next.is_for_balance || balances(load(next.from), load(next.to), weight);
+        // A replica that is still being filled, or cannot be, is not worth waiting for.
+        let redirects = !next.is_for_balance && shard.incoming.keys().eq([&next.from]);
+        if is_useful && receiving.replicas < INCOMING_MAX && (shard.is_settled || replaces_dead || redirects)
+        {
+            receiving.add(shard.size);
+            *loads.entry(next.from).or_default() -= weight;
+            *loads.entry(next.to).or_default() += weight;
+            steps.push(Step::Move { shard: next.shard, replicas: next.replicas.clone() });
+        }
+    }
+    steps
+}
+
+impl Incoming {
+    fn add(&mut self, size: Size) {
+        *self = Self { replicas: self.replicas + 1, size: self.size + size };
+    }
+}
+
+fn blocker(
+    statistics: &Statistics,
+    next: &Move,
+    replaces_dead: bool,
+    receiving: Incoming,
+) -> Option<Blocker> {
+    let shard = statistics.shard(next.shard);
+    let Some(target) = statistics.nodes.get(&next.to) else { return Some(Blocker::Unreachable(next.to)) };
+    if !shard.has_leader {
+        return Some(Blocker::NoLeader(next.shard));
+    }
+    // While its voters change, a shard needs a majority of the old ones and of the new ones.
+    let down = next.replicas.iter().chain([&next.from]).find(|node| !statistics.is_up(**node));
+    if let Some(node) = down.filter(|_| !replaces_dead) {
+        return Some(Blocker::Unreachable(*node));
+    }
+    target.lacks_room_for(receiving.size + shard.size).map(|resource| Blocker::NoRoom(next.to, resource))
+}
+
+/// Returns the bytes that are left to copy, and the seconds that the busiest node needs for its part.
+pub(super) fn estimate(statistics: &Statistics, moves: &[Move]) -> (u64, u64) {
+    let in_flight =
+        statistics.shards.values().flat_map(|shard| shard.incoming.iter().map(|(node, left)| (*node, *left)));
+    let planned = moves.iter().map(|next| (next.to, statistics.shard(next.shard).size.disk));
+    let mut by_node = BTreeMap::<NodeId, (u64, u64)>::new();
+    for (node, bytes) in in_flight.chain(planned) {
+        let (count, total) = by_node.entry(node).or_default();
+        (*count, *total) = (*count + 1, total.saturating_add(bytes));
+    }
+    let seconds = by_node.iter().map(|(node, (count, bytes))| {
+        let rate = statistics.nodes.get(node).and_then(|known| known.bytes_per_second);
+        let copying = rate.and_then(|rate| bytes.checked_div(rate)).unwrap_or(0);
+        copying + (count.div_ceil(INCOMING_MAX as u64) * MOVE_OVERHEAD_MS).div_ceil(1000)
+    });
+    (by_node.values().fold(0, |sum, (_, bytes)| bytes.saturating_add(sum)), seconds.max().unwrap_or(0))
+}

@@ -1,0 +1,309 @@
+//! Tests the planner against a model of a cluster, in which moves take any number of rounds.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use proptest::prelude::*;
+use rivermark_cluster::planner::{
+    Blocker, INCOMING_MAX, NodeStatistics, Plan, ShardStatistics, Size, Statistics, can_spread, plan,
+};
+use rivermark_cluster::{Command, Departure, GoalChange, Machine, Outcome, Rejection, Step, versions};
+use rivermark_types::limits::NODES_MAX;
+use rivermark_types::{NodeId, ShardId};
+
+use crate::strategies::{goal_change, machine, node, raise_version};
+
+const GIB: u64 = 1 << 30;
+
+struct Model {
+    machine: Machine,
+    /// Node n is in zone n modulo this. Zero is no zones.
+    zones: u64,
+    voters: BTreeMap<ShardId, BTreeSet<NodeId>>,
+    down: BTreeSet<NodeId>,
+    bytes: BTreeMap<u32, u64>,
+    disk_limit: u64,
+    moves: usize,
+    rounds: usize,
+}
+
+fn id(node: u64) -> NodeId {
+    NodeId::new(node)
+}
+
+impl Model {
+    fn new(nodes: u64, shards: u32, zones: u64) -> Self {
+        let mut machine = machine(nodes, shards, 3);
+        machine.apply(&raise_version(versions::GOALS, nodes));
+        let topology = machine.topology();
+        let voters = topology
+            .shards()
+            .values()
+            .map(|shard| (shard.id, shard.replicas.iter().copied().collect()))
+            .collect();
+        let (down, bytes) = Default::default();
+        let mut model =
+            Self { machine, zones, voters, down, bytes, disk_limit: u64::MAX, moves: 0, rounds: 0 };
+        (1..=nodes)
+            .for_each(|node| model.apply(&Command::SetZone { node: id(node), zone: model.zone(node) }));
+        model
+    }
+
+    fn zone(&self, node: u64) -> String {
+        node.checked_rem(self.zones).map_or_else(String::new, |zone| format!("zone-{zone}"))
+    }
+
+    fn apply(&mut self, command: &Command) {
+        let outcome = self.machine.apply(command);
+        assert!(!matches!(outcome, Outcome::Rejected(_)), "{command:?}: {outcome:?}");
+    }
+
+    fn set(&mut self, change: GoalChange) -> Result<(), Rejection> {
+        self.machine.apply(&Command::SetGoal(change)).into_result().map(drop)
+    }
+
+    fn statistics(&self) -> Statistics {
+        let topology = self.machine.topology();
+        let of_node = NodeStatistics {
+            used: Size::default(),
+            limit: Size { disk: self.disk_limit, ..Size::UNLIMITED },
+            bytes_per_second: Some(GIB),
+        };
+        let shards = self.voters.iter().map(|(shard, voters)| {
+            let placed: BTreeSet<NodeId> = topology.replicas(*shard).iter().copied().collect();
+            let bytes = self.bytes.get(&shard.get()).copied().unwrap_or(0);
+            let statistics = ShardStatistics {
+                size: Size { stored: bytes, memory: 0, disk: bytes },
+                has_leader: voters.difference(&self.down).count() * 2 > voters.len(),
+                is_settled: placed == *voters,
+                incoming: placed.difference(voters).map(|node| (*node, bytes)).collect(),
+                outgoing: Some(voters - &placed),
+            };
+            (*shard, statistics)
+        });
+        let up = topology.nodes().keys().filter(|node| !self.down.contains(node));
+        Statistics { nodes: up.map(|node| (*node, of_node)).collect(), shards: shards.collect() }
+    }
+
+    fn plan(&self) -> Plan {
+        plan(&self.machine.topology(), &self.statistics())
+    }
+
+    /// A round of the coordinator, after which the moves of the shards that `finishes` selects end.
+    fn round(&mut self, finishes: impl Fn(u32) -> bool) {
+        let (topology, steps) = (self.machine.topology(), self.plan().steps);
+        for step in &steps {
+            match step {
+                Step::Move { .. } => self.moves += 1,
+                Step::Remove(node) | Step::FinishDrain(node) => {
+                    assert!(
+                        self.voters.values().all(|voters| !voters.contains(node)),
+                        "node {node} still votes"
+                    );
+                }
+                Step::FinishRebalance => {}
+            }
+        }
+        self.apply(&Command::TakeSteps { epoch: topology.epoch(), steps });
+        let (statistics, topology) = (self.statistics(), self.machine.topology());
+        for node in topology.nodes().keys() {
+            let incoming = statistics.shards.values().filter(|shard| shard.incoming.contains_key(node));
+            assert!(incoming.count() <= INCOMING_MAX, "node {node} receives too many replicas");
+        }
+        assert!(!self.down.is_empty() || statistics.shards.values().all(|shard| shard.incoming.len() <= 1));
+        for (shard, voters) in self.voters.iter_mut().filter(|(shard, _)| finishes(shard.get())) {
+            if statistics.shards[shard].incoming.keys().all(|node| !self.down.contains(node)) {
+                *voters = topology.replicas(*shard).iter().copied().collect();
+            }
+        }
+        for missing in topology.missing_nodes().filter(|node| finishes(node.get() as u32)) {
+            self.apply(&Command::Join { node: node(missing.get()), zone: self.zone(missing.get()) });
+        }
+        self.rounds += 1;
+    }
+
+    fn reach(&mut self, change: GoalChange) {
+        self.set(change).expect("the goal is possible");
+        (self.moves, self.rounds) = (0, 0);
+        self.finish();
+    }
+
+    fn finish(&mut self) {
+        while !self.machine.topology().goal().is_empty() {
+            assert!(self.rounds < 1000, "{:?}", self.plan());
+            self.round(|_| true);
+        }
+    }
+
+    fn counts(&self) -> Vec<usize> {
+        let topology = self.machine.topology();
+        topology.active_nodes().map(|node| topology.shards_on(node).count()).collect()
+    }
+
+    fn is_spread(&self) -> bool {
+        let zones = |voters: &BTreeSet<NodeId>| {
+            voters.iter().map(|node| self.zone(node.get())).collect::<BTreeSet<_>>()
+        };
+        self.voters.values().all(|voters| zones(voters).len() == 3)
+    }
+}
+
+#[test]
+fn scaling_copies_no_replica_twice_and_keeps_every_receiver_busy() {
+    for (zones, shards, nodes) in [(0, 63, 12), (3, 63, 12), (3, 511, 48)] {
+        let mut model = Model::new(3, shards, zones);
+        model.reach(GoalChange::Scale(nodes));
+        let (share, new) = ((shards as usize + 1) * 3 / nodes as usize, nodes as usize - 3);
+        assert_eq!((model.counts(), model.moves), (vec![share; nodes as usize], share * new));
+        assert!(model.rounds <= share / INCOMING_MAX + 6, "{} rounds", model.rounds);
+        assert!(zones == 0 || model.is_spread());
+        model.reach(GoalChange::Scale(3));
+        assert_eq!((model.machine.topology().nodes().len(), model.moves), (3, share * new));
+        model.reach(GoalChange::Scale(6));
+        assert_eq!(model.counts(), [shards.div_ceil(2) as usize; 6], "removed ids return");
+    }
+}
+
+#[test]
+fn zones_come_before_balance() {
+    let mut model = Model::new(12, 64, 0);
+    for node in 1..=12u64 {
+        assert!(!can_spread(&model.machine.topology()), "node {node} has no zone yet");
+        model.apply(&Command::SetZone { node: id(node), zone: format!("zone-{}", (node - 1) / 4) });
+    }
+    assert!(can_spread(&model.machine.topology()));
+    model.reach(GoalChange::Rebalance);
+    let zones = |voters: &BTreeSet<NodeId>| {
+        voters.iter().map(|node| (node.get() - 1) / 4).collect::<BTreeSet<_>>().len()
+    };
+    assert!(model.voters.values().all(|voters| zones(voters) == 3));
+    assert!(model.counts().iter().all(|count| (16..=17).contains(count)), "{:?}", model.counts());
+
+    let mut model = Model::new(3, 7, 3);
+    model.reach(GoalChange::Scale(4));
+    assert_eq!(model.counts(), [4, 8, 8, 4]);
+}
+
+#[test]
+fn bytes_come_before_counts() {
+    let mut model = Model::new(3, 8, 0);
+    model.bytes = [(1, 10 * GIB), (2, 10 * GIB)].into();
+    model.reach(GoalChange::Scale(6));
+    assert!(model.voters[&ShardId::new(1)].is_disjoint(&model.voters[&ShardId::new(2)]));
+    assert!(model.counts().iter().all(|count| (4..=5).contains(count)), "{:?}", model.counts());
+}
+
+#[test]
+fn a_plan_says_what_is_left_and_what_blocks_it() {
+    let mut model = Model::new(3, 1, 0);
+    (model.bytes, model.disk_limit) = ([(1, 8 * GIB + 1)].into(), 10 * GIB);
+    model.apply(&Command::AddNode(node(4)));
+    model.set(GoalChange::Depart(id(2), Departure::Remove)).expect("node 4 can take over");
+    let plan = model.plan();
+    assert_eq!((plan.steps_left(), plan.bytes_left, plan.seconds_left), (3, 8 * GIB + 1, 9));
+    assert_eq!((plan.steps.len(), plan.blockers), (1, [Blocker::NoRoom(id(4), "disk")].into()));
+    model.bytes.insert(1, 8 * GIB);
+    assert_eq!(model.plan().steps.len(), 2);
+    for (down, blocker) in [(&[4][..], Blocker::Unreachable(id(4))), (&[3], Blocker::Unreachable(id(3)))] {
+        model.down = down.iter().copied().map(id).collect();
+        assert_eq!((model.plan().steps, model.plan().blockers), (Vec::new(), [blocker].into()));
+    }
+    model.down = [id(2), id(3)].into();
+    assert!(model.plan().blockers.contains(&Blocker::NoLeader(ShardId::new(1))));
+}
+
+#[test]
+fn a_node_that_dies_while_it_receives_replicas_can_be_removed() {
+    let mut model = Model::new(3, 8, 0);
+    model.set(GoalChange::Scale(5)).expect("possible");
+    model.round(|_| true);
+    model.round(|_| false);
+    model.down.insert(id(5));
+    (0..10).for_each(|_| model.round(|_| true));
+    assert_eq!(model.plan().blockers, [Blocker::Unreachable(id(5))].into());
+    let removal = GoalChange::Depart(id(5), Departure::Remove);
+    assert_eq!(model.set(removal), Err(Rejection::ConflictsWithGoal { node: id(5) }));
+    model.reach(GoalChange::Scale(4));
+    assert_eq!(model.counts().len(), 4);
+}
+
+#[test]
+fn a_cluster_shrinks_whichever_of_the_surplus_nodes_is_dead() {
+    for dead in 4..=6 {
+        let mut model = Model::new(6, 6, 0);
+        model.down.insert(id(dead));
+        model.reach(GoalChange::Scale(3));
+        assert_eq!(model.counts(), [7, 7, 7]);
+    }
+}
+
+#[test]
+fn a_working_replica_waits_for_its_zone_and_a_dead_one_does_not() {
+    let mut model = Model::new(6, 5, 3);
+    model.down.insert(id(4));
+    model.set(GoalChange::Depart(id(1), Departure::Remove)).expect("possible");
+    assert_eq!(
+        (model.plan().steps, model.plan().blockers),
+        (Vec::new(), [Blocker::Unreachable(id(4))].into())
+    );
+    model.down.insert(id(1));
+    model.finish();
+    assert!(!model.is_spread() && can_spread(&model.machine.topology()));
+}
+
+#[test]
+fn goals_that_cannot_be_reached_are_refused() {
+    let mut model = Model::new(3, 3, 0);
+    let depart = |node, departure| GoalChange::Depart(id(node), departure);
+    for (change, rejection) in [
+        (depart(2, Departure::Drain), Rejection::NoEligibleNode { shard: ShardId::METADATA, node: id(2) }),
+        (depart(9, Departure::Remove), Rejection::NodeUnknown { node: id(9) }),
+        (depart(2, Departure::ReplaceWith(id(2))), Rejection::SameNode { node: id(2) }),
+        (GoalChange::Scale(2), Rejection::TooFewNodes { replicas: 3 }),
+        (GoalChange::Scale(NODES_MAX as u64 + 1), Rejection::NodeCount),
+    ] {
+        assert_eq!(model.set(change), Err(rejection));
+    }
+    assert_eq!(model.set(GoalChange::Scale(NODES_MAX as u64)), Ok(()));
+}
+
+#[test]
+fn only_nodes_of_the_goal_join_and_stale_steps_change_nothing() {
+    let mut model = Model::new(3, 3, 0);
+    let join = |model: &mut Model, id| {
+        model.machine.apply(&Command::Join { node: node(id), zone: String::new() }).into_result()
+    };
+    assert!(join(&mut model, 4).is_err());
+    model.set(GoalChange::Scale(4)).expect("possible");
+    assert!(join(&mut model, 5).is_err() && join(&mut model, 4).is_ok());
+    let stale = Command::TakeSteps { epoch: model.machine.topology().epoch(), steps: model.plan().steps };
+    model.set(GoalChange::Depart(id(2), Departure::Drain)).expect("possible");
+    model.set(GoalChange::Cancel).expect("possible");
+    assert_eq!(model.machine.apply(&stale), Outcome::Rejected(Rejection::TopologyChanged));
+    let topology = model.machine.topology();
+    assert_eq!((topology.active_nodes().count(), topology.cancelled_at()), (4, topology.epoch()));
+}
+
+proptest! {
+    #[test]
+    fn goals_are_reached_however_they_interrupt_each_other(
+        (nodes, zones) in (3u64..7, 0u64..5),
+        gibibytes in prop::collection::vec(prop_oneof![3 => Just(0u64), 1 => 0u64..20], 1..20),
+        changes in prop::collection::vec((goal_change(), prop::collection::vec(any::<u32>(), 0..6)), 1..8),
+    ) {
+        let mut model = Model::new(nodes, gibibytes.len() as u32, zones);
+        model.bytes = (1..).zip(gibibytes.iter().map(|count| count * GIB)).collect();
+        for (change, rounds) in changes {
+            let _ = model.set(change);
+            rounds.into_iter().for_each(|finished| model.round(|shard| finished >> shard & 1 == 1));
+        }
+        model.finish();
+        model.reach(GoalChange::Rebalance);
+        prop_assert!(!can_spread(&model.machine.topology()));
+        if zones == 0 && gibibytes.iter().all(|count| *count == 0) {
+            let counts = model.counts();
+            prop_assert!(counts.iter().max() <= counts.iter().min().map(|least| least + 1).as_ref(), "{:?}", counts);
+        }
+        model.reach(GoalChange::Rebalance);
+        prop_assert_eq!(model.moves, 0);
+    }
+}
