@@ -99,6 +99,7 @@ impl Config {
     pub(super) fn check_addresses(&self) -> Result<(), Conflict> {
         let advertised = self.advertised();
         for (key, address) in [
+            ("discovery-name", &self.discovery_name),
             ("advertise-rpc-address", &advertised.rpc_address),
             ("advertise-resp-address", &advertised.resp_address),
             ("advertise-resp-tls-address", &advertised.resp_tls_address),

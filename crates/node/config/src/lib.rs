@@ -27,6 +27,8 @@ mod values;
 
 use std::path::Path;
 
+use rivermark_types::limits::ZONE_BYTES_MAX;
+
 use self::sources::RawSettings;
 
 pub use self::addresses::InitialNode;
@@ -84,6 +86,11 @@ impl Config {
         Ok(())
     }
 
+    /// `move-mib-per-second` in bytes; zero is no limit.
+    pub fn move_bytes_per_second(&self) -> u64 {
+        self.move_mib_per_second.get().saturating_mul(1 << 20)
+    }
+
     /// Finds values that contradict each other, although each is valid by itself.
     fn check(&self) -> Result<(), Conflict> {
         let fail = |key, reason: String| Err((key, reason));
@@ -101,6 +108,12 @@ impl Config {
             return fail("log-level", reason);
         }
         self.check_history_memory().map_err(|reason| ("history-memory", reason))?;
+        if self.zone.len() > ZONE_BYTES_MAX || self.zone.chars().any(char::is_control) {
+            return fail(
+                "zone",
+                format!("use a name of at most {ZONE_BYTES_MAX} bytes, without control characters"),
+            );
+        }
         self.check_tls()?;
         self.check_secret()?;
         self.check_addresses()?;

@@ -35,11 +35,15 @@ const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 settings! {
     ["This node"]
     /// The id of this node, unique in the cluster.
-    /// Ids start at 1. A node keeps its id when it moves or loses its disk. The id of a removed node is never reused.
+    /// Ids start at 1. A node keeps its id when it moves or loses its disk.
     "node-id" node_id: u64 = 1, min(1), flag("N");
     /// Whether this node holds data or only serves clients.
     /// A "replica" holds shards and serves clients. A "router" only serves clients.
     "role" role: Role = Role::Replica, flag("ROLE");
+    /// The failure domain of this node, such as an availability zone or a rack; empty: none.
+    /// Once every node has one, the cluster spreads the replicas of each shard over the zones. Setting it completes the upgrade
+    /// of a cluster, after which nodes cannot go back to an earlier release.
+    "zone" zone: String = String::new(), flag("NAME");
     /// The directory where this node keeps its data.
     /// Each node needs its own directory.
     "data-dir" data_dir: PathBuf = PathBuf::from("rivermark-data"), flag("DIR");
@@ -120,6 +124,10 @@ settings! {
     /// How long a node with an empty data directory waits before it bootstraps a new cluster, in milliseconds.
     /// If the node has lost its disk, the members of its cluster contact it within that time, and it joins them instead.
     "bootstrap-delay-ms" bootstrap_delay_ms: u64 = 2000, unit(Unit::Milliseconds);
+    /// A DNS name with the addresses of all nodes, and their RPC port; empty: none.
+    /// A node bootstraps a new cluster only once every address of the name has answered that it belongs to none. That
+    /// protects a cluster whose initial nodes have all lost their disks while the others are starting.
+    "discovery-name" discovery_name: String = String::new(), flag("HOST:PORT");
     /// The number of stream shards in a new cluster.
     /// It cannot be changed later. With the default, each of three nodes leads one shard.
     /// More shards help only if the leaders run out of CPU, and otherwise slow writes down.
@@ -156,6 +164,9 @@ settings! {
     "snapshot-log-mib" snapshot_log_mib: u64 = 64, min(1), unit(Unit::Mebibytes);
     /// The maximum MiB of purged log files that are kept for reuse, which is faster than creating new ones.
     "log-spare-mib" log_spare_mib: u64 = 256, unit(Unit::Mebibytes);
+    /// How fast this node receives the replicas that move to it, in MiB per second; 0: no limit.
+    /// It must exceed the rate at which clients write to a shard. A node that has lost its disk is filled without a limit.
+    "move-mib-per-second" move_mib_per_second: Live<u64> = Live::new(64), unit(Unit::Mebibytes), flag("N");
     /// How fast the log, snapshots and history files are checked for damage, in MiB per second; 0: no checks.
     /// Damaged data is rebuilt from the other nodes. Every start checks the data as well.
     "scrub-mib-per-second" scrub_mib_per_second: u64 = 16, unit(Unit::Mebibytes);

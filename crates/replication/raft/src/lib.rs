@@ -53,6 +53,7 @@ pub use replica::leadership::Leadership;
 pub use replica::propose::pause::{AppliedCount, WritePause};
 pub use replica::propose::queue::EncodedPart;
 pub use replica::status::{FollowerStatus, RaftRole, ReplicaStatus};
+pub use rivermark_mux::Connection;
 pub use timing::Timing;
 pub use transport::Peers;
-pub use transport::dialer::{Connection, Dialer, Stream, TcpDialer};
+pub use transport::dialer::{Dialer, TcpDialer};

@@ -1,4 +1,4 @@
-//! A cluster node. This file assembles and owns its components, and gives each task only the ones that it needs.
+//! A cluster node. It owns its components, and [`assembly`] gives each task only the ones that it needs.
 //!
 //! Once all initial nodes have reported that they are empty, they bootstrap the metadata shard together ([`bootstrap`]),
 //! and its leader proposes Bootstrap. From then on, the topology determines which shards a node hosts. Every later start
@@ -6,6 +6,7 @@
 
 pub(crate) mod admin_client;
 pub(crate) mod api;
+mod assembly;
 pub(crate) mod bootstrap;
 pub(crate) mod cluster_view;
 pub(crate) mod data_directory;
@@ -27,54 +28,32 @@ pub(crate) mod starter;
 mod tests;
 pub(crate) mod version;
 
-use std::any::Any;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use rivermark_cluster::{METADATA, Machine, Topology};
-use rivermark_raft_log::RaftLog;
-use rivermark_types::{ReplicaId, ShardId};
+use rivermark_cluster::Topology;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::clocks::Clocks;
 use crate::error::StartError;
-use crate::node::bootstrap::announce::Announcer;
-use crate::node::bootstrap::bootstrapper::Bootstrapper;
-use crate::node::bootstrap::catch_up;
 use crate::node::bootstrap::discovery::Discovery;
 use crate::node::bootstrap::discovery::rules::LocalIdentity;
-use crate::node::bootstrap::join::Joiner;
 use crate::node::cluster_view::ClusterView;
 use crate::node::data_directory::DataDirectory;
 use crate::node::hosted::HostedReplicas;
-use crate::node::hosting::HostingController;
-use crate::node::leadership::balance::LeaderBalancer;
-use crate::node::leadership::election_monitor::ElectionMonitor;
-use crate::node::leadership::fast_failover::FastFailover;
 use crate::node::lifetime::Lifetime;
 use crate::node::metadata::MetadataProposer;
-use crate::node::options::{InitialCluster, NodeOptions, Role};
-use crate::node::peers::watch::{PeerWatchTasks, PeerWatcher};
-use crate::node::reconcile::Reconciler;
+use crate::node::options::{InitialCluster, NodeOptions};
 use crate::node::repair::comparison::Comparer;
 use crate::node::repair::damage::ScrubCounters;
-use crate::node::repair::rebuild::ReplicaRebuilder;
-use crate::node::repair::scrub::Scrubber;
-use crate::node::repair::{audit, failures, rollback_evidence};
 use crate::node::rpc::caller::RpcCaller;
-use crate::node::starter::ReplicaStarter;
 use crate::offload::offload;
-use crate::replica::apply::Observers;
-use crate::replica::engine::ReplicaContext;
-use crate::replica::history::HistoryContext;
-use crate::replica::network::ReplicaNetwork;
-use crate::runtime::spawn;
+use crate::replica::propose::linger::NodeLoad;
+use crate::replica::snapshot::move_throttle::MoveThrottle;
 use crate::ticker::Ticker;
 use crate::transport::Peers;
-use crate::transport::heartbeats::Heartbeats;
 
 /// The replication layer of one node.
 ///
@@ -84,7 +63,8 @@ pub struct RaftNode {
     options: NodeOptions,
     initial: Arc<InitialCluster>,
     ticker: Ticker,
-    is_cpu_starved: Arc<AtomicBool>,
+    load: Arc<NodeLoad>,
+    move_throttle: Arc<MoveThrottle>,
     clocks: Arc<Clocks>,
     peers: Arc<Peers>,
     view: Arc<ClusterView>,
@@ -102,7 +82,7 @@ pub struct RaftNode {
 
 impl RaftNode {
     /// Opens the data directory and starts the replicas that this node hosts. They elect leaders and serve as soon as peers can
-    /// reach the routes of [`Self::grpc_routes`].
+    /// reach [`Self::grpc_routes`] and [`Self::mux_routes`].
     ///
     /// # Errors
     /// A damaged replica is not an error. It is left out, shown in [`Self::statuses`], and rebuilt from its peers.
@@ -151,7 +131,7 @@ impl RaftNode {
             initial: Arc::clone(&initial),
             listening_since: Default::default(),
             bootstrap_delay: options.bootstrap_delay,
-            is_address_wrong: AtomicBool::default(),
+            is_address_wrong: false.into(),
             contacts: Arc::default(),
             peers: Arc::clone(&peers),
             view: Arc::clone(&view),
@@ -170,211 +150,12 @@ impl RaftNode {
             lifetime,
             metadata: Arc::new(metadata),
             comparer: Arc::new(comparer),
-            is_cpu_starved: Arc::default(),
+            load: Arc::default(),
+            move_throttle: Arc::default(),
             scrub_counters: Arc::default(),
             bootstrap_blockers: Arc::default(),
             tasks: Mutex::default(),
             options,
-        }
-    }
-
-    fn watcher(&self) -> PeerWatcher {
-        PeerWatcher {
-            node: self.options.node_id,
-            discovery: Arc::clone(&self.discovery),
-            peers: Arc::clone(&self.peers),
-            view: Arc::clone(&self.view),
-            fast_failover: FastFailover {
-                lease_reads: self.options.timing.lease_reads,
-                hosted: Arc::clone(&self.hosted),
-                lifetime: Arc::clone(&self.lifetime),
-            },
-        }
-    }
-
-    /// Returns `None` on a router, which hosts nothing.
-    fn hosting(&self) -> Option<HostingController> {
-        let (node, log) = (self.options.node_id, self.directory.log.as_ref()?);
-        let starter = ReplicaStarter {
-            context: self.replica_context(log),
-            initial: Arc::clone(&self.initial),
-            view: Arc::clone(&self.view),
-            directory: Arc::clone(&self.directory),
-            hosted: Arc::clone(&self.hosted),
-        };
-        let bootstrapper = Bootstrapper {
-            node,
-            initial: Arc::clone(&self.initial),
-            directory: Arc::clone(&self.directory),
-            starter,
-            blockers: Arc::clone(&self.bootstrap_blockers),
-        };
-        Some(HostingController {
-            node,
-            view: Arc::clone(&self.view),
-            directory: Arc::clone(&self.directory),
-            hosted: Arc::clone(&self.hosted),
-            bootstrapper,
-        })
-    }
-
-    fn replica_context(&self, log: &RaftLog) -> ReplicaContext {
-        let (options, snapshots) = (&self.options, &self.directory.snapshots);
-        let (view, leaders) = (Arc::clone(&self.view), Arc::clone(&self.view.leaders));
-        let (placed, on_fatal) =
-            (Arc::clone(&view), failures::on_fatal(&self.hosted, &self.lifetime, log, snapshots));
-        ReplicaContext {
-            node: options.node_id,
-            clocks: Arc::clone(&self.clocks),
-            timing: options.timing,
-            ticker: self.ticker,
-            is_cpu_starved: Arc::clone(&self.is_cpu_starved),
-            log: log.clone(),
-            snapshots: snapshots.clone(),
-            history: HistoryContext {
-                node: Arc::clone(&self.directory.history),
-                placement: Arc::new(move |shard| placed.placement(shard)),
-                on_lost: failures::on_history_lost(&self.hosted),
-                on_fatal: Arc::clone(&on_fatal),
-            },
-            snapshot_log_bytes: options.snapshot_log_bytes,
-            metadata: METADATA,
-            streams: options.streams,
-            observers: Observers {
-                effects: Arc::clone(&options.effect_sink),
-                metadata: Arc::new(move |machine| {
-                    let machine: &dyn Any = machine;
-                    let machine: &Machine =
-                        machine.downcast_ref().expect("the metadata shard has this machine");
-                    view.publish_local(machine.topology());
-                }),
-                leadership: Arc::new(move |shard, leadership, members| {
-                    leaders.record_local(shard, leadership, members);
-                }),
-            },
-            network: ReplicaNetwork {
-                shard: ShardId::METADATA,
-                replica: ReplicaId::new(options.node_id, 0),
-                log: log.clone(),
-                peers: Arc::clone(&self.peers),
-                heartbeats: Arc::new(Heartbeats::new(Arc::clone(&self.peers), Arc::clone(&self.clocks))),
-                cluster: self.view.id(),
-                watermarks: Arc::clone(&self.directory.watermarks),
-                histories: Arc::clone(&self.directory.histories),
-                pin_snapshot: self.directory.history.snapshot_pinner(),
-                quorum_evidence: Arc::default(),
-                snapshot_transfers: Arc::default(),
-                was_rolled_back: Arc::default(),
-                on_rollback: failures::on_rollback(&self.hosted),
-            },
-            on_fatal,
-        }
-    }
-
-    fn start_loops(
-        &self,
-        watcher: Arc<PeerWatcher>,
-        hosting: Option<HostingController>,
-    ) -> Vec<JoinHandle<()>> {
-        let stopping = || self.lifetime.stopping();
-        let mut loops = vec![
-            spawn(self.reconciler(watcher, hosting).run(self.ticker)),
-            spawn(Arc::clone(&self.discovery).run(self.ticker)),
-            spawn(self.balancer().run(self.ticker)),
-            spawn(catch_up::run(Arc::clone(&self.view), Arc::clone(&self.metadata), stopping())),
-            spawn(Arc::new(self.rebuilder()).run(self.ticker, stopping())),
-            spawn(rollback_evidence::run(
-                Arc::clone(&self.hosted),
-                Arc::clone(&self.directory),
-                Arc::clone(&self.view),
-                self.ticker,
-                stopping(),
-            )),
-            spawn(Arc::new(self.scrubber()).run()),
-            spawn(audit::run(Arc::clone(&self.comparer), self.options.compare_every, stopping())),
-        ];
-        if self.options.role == Role::Replica {
-            let (directory, view) = (Arc::clone(&self.directory), Arc::clone(&self.view));
-            loops.push(spawn(disk_space::reclaim(
-                self.options.node_id,
-                directory,
-                view,
-                self.ticker,
-                stopping(),
-            )));
-            loops.push(spawn(self.election_monitor().run()));
-        }
-        loops
-    }
-
-    fn reconciler(&self, watcher: Arc<PeerWatcher>, hosting: Option<HostingController>) -> Reconciler {
-        let announcer = Announcer {
-            node: self.options.node_id,
-            advertised: hosting.as_ref().map(|_| self.options.advertised.clone()),
-            view: Arc::clone(&self.view),
-            initial: Arc::clone(&self.initial),
-            directory: Arc::clone(&self.directory),
-            hosted: Arc::clone(&self.hosted),
-            metadata: Arc::clone(&self.metadata),
-        };
-        Reconciler {
-            view: Arc::clone(&self.view),
-            directory: Arc::clone(&self.directory),
-            discovery: Arc::clone(&self.discovery),
-            watch_tasks: PeerWatchTasks::new(watcher),
-            hosting,
-            announcer,
-            lifetime: Arc::clone(&self.lifetime),
-        }
-    }
-
-    fn balancer(&self) -> LeaderBalancer {
-        LeaderBalancer {
-            node: self.options.node_id,
-            view: Arc::clone(&self.view),
-            hosted: Arc::clone(&self.hosted),
-            info: self.directory.info.clone(),
-            clocks: Arc::clone(&self.clocks),
-            peers: Arc::clone(&self.peers),
-            lifetime: Arc::clone(&self.lifetime),
-        }
-    }
-
-    fn election_monitor(&self) -> ElectionMonitor {
-        ElectionMonitor {
-            ticker: self.ticker,
-            timing: self.options.timing,
-            clocks: Arc::clone(&self.clocks),
-            hosted: Arc::clone(&self.hosted),
-            leaders: Arc::clone(&self.view.leaders),
-            stopping: self.lifetime.stopping(),
-        }
-    }
-
-    fn scrubber(&self) -> Scrubber {
-        Scrubber {
-            settings: self.options.scrub,
-            directory: Arc::clone(&self.directory),
-            hosted: Arc::clone(&self.hosted),
-            counters: Arc::clone(&self.scrub_counters),
-            stopping: self.lifetime.stopping(),
-        }
-    }
-
-    fn rebuilder(&self) -> ReplicaRebuilder {
-        let joiner = Joiner {
-            caller: self.comparer.caller.clone(),
-            view: Arc::clone(&self.view),
-            directory: Arc::clone(&self.directory),
-            hosted: Arc::clone(&self.hosted),
-        };
-        ReplicaRebuilder {
-            node: self.options.node_id,
-            view: Arc::clone(&self.view),
-            directory: Arc::clone(&self.directory),
-            hosted: Arc::clone(&self.hosted),
-            joiner: Arc::new(joiner),
-            counters: Arc::clone(&self.scrub_counters),
         }
     }
 

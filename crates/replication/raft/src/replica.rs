@@ -143,7 +143,7 @@ impl Replica {
             lost_majority: Mutex::default(),
             changing_since: Mutex::default(),
             divergence: Mutex::default(),
-            proposals: Arc::default(),
+            proposals: Arc::new(ProposeQueue::new(Arc::clone(&context.load))),
             cell,
             history,
             stamps: Arc::new(stamps),
@@ -185,7 +185,6 @@ impl Replica {
             leadership: self.leadership.clone(),
             ticker: context.ticker,
             plan: Plan::new(context.timing.election_max() * 2),
-            is_cpu_starved: context.is_cpu_starved,
             stopping: stopping(),
         };
         let reader = Reader {

@@ -1,7 +1,7 @@
-//! The files that hold a node's ack watermarks (how much other replicas have acknowledged), and which leaders wrote its
-//! own logs.
+//! The files that hold a node's ack watermarks (how much other replicas have acknowledged), which leaders wrote its
+//! own logs, and a topology that is too large for the cache.
 //!
-//! They are the only way to detect a data directory that was restored from a copy, so they must survive a power cut at
+//! The first two are the only way to detect a data directory that was restored from a copy, so they must survive a power cut at
 //! any moment. The cache does not: it is wiped if one interrupts a write.
 
 use std::path::Path;
@@ -17,6 +17,8 @@ const FILE_NAME: &str = "acknowledged";
 const HEAD: &[u8] = b"RVMKACKD\x01\0\0\0";
 const HISTORY_FILE_NAME: &str = "history";
 const HISTORY_HEAD: &[u8] = b"RVMKHIST\x01\0\0\0";
+const TOPOLOGY_FILE_NAME: &str = "topology";
+const TOPOLOGY_HEAD: &[u8] = b"RVMKTOPO\x01\0\0\0";
 const CHECKSUM_BYTES: usize = 4;
 /// Far above the size needed for the maximum number of shards.
 const LENGTH_MAX: usize = 16 << 20;
@@ -61,6 +63,22 @@ pub fn load_ack_watermarks(fs: &dyn FileSystem, directory: &Path) -> Result<Byte
 /// The file is damaged or cannot be read.
 pub fn load_history(fs: &dyn FileSystem, directory: &Path) -> Result<Bytes, StoreError> {
     load(fs, &directory.join(HISTORY_FILE_NAME), HISTORY_HEAD)
+}
+
+/// Like [`save_ack_watermarks`], for a topology.
+///
+/// # Errors
+/// The file cannot be written.
+pub fn save_topology(fs: &dyn FileSystem, directory: &Path, content: &[u8]) -> Result<(), StorageError> {
+    save(fs, &directory.join(TOPOLOGY_FILE_NAME), TOPOLOGY_HEAD, content)
+}
+
+/// Like [`load_ack_watermarks`], for a topology.
+///
+/// # Errors
+/// The file is damaged or cannot be read.
+pub fn load_topology(fs: &dyn FileSystem, directory: &Path) -> Result<Bytes, StoreError> {
+    load(fs, &directory.join(TOPOLOGY_FILE_NAME), TOPOLOGY_HEAD)
 }
 
 fn load(fs: &dyn FileSystem, path: &Path, head: &[u8]) -> Result<Bytes, StoreError> {

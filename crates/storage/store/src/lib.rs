@@ -17,7 +17,9 @@ mod replace;
 mod replicas;
 mod snapshot;
 
-pub use acknowledged::{load_ack_watermarks, load_history, save_ack_watermarks, save_history};
+pub use acknowledged::{
+    load_ack_watermarks, load_history, load_topology, save_ack_watermarks, save_history, save_topology,
+};
 pub use cache::{Cache, CacheError, CacheOrigin, CacheScan, Change};
 pub use dropped::{DropReason, DroppedEntries, DroppedRange, DroppedStore, LostFile};
 pub use error::{Corruption, StorageError, StoreError};

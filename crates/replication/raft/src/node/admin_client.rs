@@ -3,7 +3,7 @@
 //! The client connects to the nodes' RPC port, and is trusted like a node. If the nodes use TLS between them, it needs
 //! one of their certificates.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -18,6 +18,7 @@ use tonic::transport::Channel;
 use crate::error::ProposeError;
 use crate::node::metadata::{propose_over, propose_round_robin};
 use crate::node::peers::node_info::NodeInfo;
+use crate::node::version;
 use crate::replica::convert::low_half;
 use crate::transport::Peers;
 use crate::transport::dialer::Dialer;
@@ -42,6 +43,9 @@ pub enum AdminError {
     Unreachable(ProposeError),
     #[error("the reachable nodes have not received the latest topology yet; try again")]
     Outdated,
+    /// Names the node to upgrade or to start.
+    #[error("{0}")]
+    VersionUnsupported(String),
     /// Contains the cause for each node.
     #[error(
         "this command needs a node's RPC port, and this machine reaches none at the addresses that the nodes advertise. Run it \
@@ -90,6 +94,27 @@ impl AdminClient {
             Ok(Err(status)) => Err(root_cause(&status)),
             Err(_) => Err(format!("no response within {RESPONSE_TIMEOUT:?}")),
         }
+    }
+
+    /// Raises the cluster's version to this one, unless it has it. Nodes and routers of earlier releases stop then.
+    ///
+    /// # Errors
+    /// A member does not respond, or does not support the version.
+    pub async fn require_version(&self, topology: &Topology, version: u32) -> Result<(), AdminError> {
+        if topology.version() >= version {
+            return Ok(());
+        }
+        let probes = topology.nodes().values().map(|node| async {
+            let rpc_address = self.addresses.get(&node.id)?.clone();
+            let (supported, _) = self.probe_node(&Node { rpc_address, ..node.clone() }).await.ok()?;
+            Some((node.id, supported))
+        });
+        let reported: BTreeMap<NodeId, u32> =
+            futures_util::future::join_all(probes).await.into_iter().flatten().collect();
+        let supported_by: BTreeSet<NodeId> = topology.nodes().keys().copied().collect();
+        version::check(&supported_by, |node| reported.get(&node).copied(), version)
+            .map_err(AdminError::VersionUnsupported)?;
+        self.propose(&Command::RaiseVersion { version, supported_by }).await.map(drop)
     }
 
     /// Returns the newest topology that any node knows.
@@ -141,8 +166,16 @@ impl AdminClient {
     /// # Errors
     /// The metadata has no leader, or has just lost it.
     pub async fn current_topology(&self) -> Result<Topology, AdminError> {
-        let epoch = self.decide(&Command::noop()).await?.into_result()?;
+        let epoch = self.change(&Command::noop()).await?;
         Some(self.topology().await?).filter(|topology| topology.epoch() >= epoch).ok_or(AdminError::Outdated)
+    }
+
+    /// Like [`Self::propose`], but returns the epoch at which the change is visible.
+    ///
+    /// # Errors
+    /// See [`AdminError`].
+    pub async fn change(&self, command: &Command) -> Result<u64, AdminError> {
+        Ok(self.decide(command).await?.into_result()?)
     }
 
     /// Returns a channel to a node for large messages, or `None` if the node is unknown.

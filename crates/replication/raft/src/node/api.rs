@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use rivermark_cluster::{Command, Outcome, Topology};
+use rivermark_mux as mux;
 use rivermark_raft_log::RaftLog;
 use rivermark_store::LostFile;
 use rivermark_types::{NodeId, ShardId};
@@ -21,6 +22,7 @@ use crate::node::leadership::quorum_loss::why_leaderless;
 use crate::node::leadership::transfer::transfer_all;
 use crate::node::repair::comparison::Comparison;
 use crate::node::repair::damage::ScrubCounters;
+use crate::node::rpc::append_handler::handle_appends;
 use crate::node::rpc::heartbeat_handler::HeartbeatHandler;
 use crate::node::rpc::replica_lookup::ReplicaLookup;
 use crate::node::rpc::service::Service;
@@ -80,6 +82,21 @@ impl RaftNode {
         self.directory.history.set_disk_short(is_short);
     }
 
+    /// Limits how fast the replicas that move to this node are received, all together. Zero is no limit.
+    pub fn set_move_rate(&self, bytes_per_second: u64) {
+        self.move_throttle.bytes_per_second.store(bytes_per_second, Ordering::Relaxed);
+    }
+
+    /// Whether this node's replica of a shard takes over from one on another node, which votes until then.
+    pub fn is_moving_here(&self, shard: ShardId) -> bool {
+        self.view.is_moving_here(shard)
+    }
+
+    /// The size of all topologies that peers have sent.
+    pub fn topology_received_bytes(&self) -> u64 {
+        self.view.exchange.received_bytes.load(Ordering::Relaxed)
+    }
+
     pub fn disk_usage(&self) -> DiskUsage {
         disk_space::usage(&self.directory)
     }
@@ -88,15 +105,26 @@ impl RaftNode {
         self.directory.history.stats()
     }
 
-    /// Returns this crate's gRPC services, which the server serves on the RPC port.
-    pub fn grpc_routes(&self) -> tonic::service::Routes {
-        let lookup = ReplicaLookup {
+    fn replica_lookup(&self) -> ReplicaLookup {
+        ReplicaLookup {
             node: self.options.node_id,
             cluster: self.view.id(),
             view: Arc::clone(&self.view),
             directory: Arc::clone(&self.directory),
             hosted: Arc::clone(&self.hosted),
-        };
+        }
+    }
+
+    /// Returns this crate's methods for multiplexed connections, which the server serves on the RPC port.
+    pub fn mux_routes(&self) -> mux::Routes {
+        let lookup = self.replica_lookup();
+        let append = move |requests| std::future::ready(Ok(handle_appends(lookup.clone(), requests)));
+        mux::Routes::default().with(mux::Method::Append, append)
+    }
+
+    /// Returns this crate's gRPC services, which the server serves on the RPC port.
+    pub fn grpc_routes(&self) -> tonic::service::Routes {
+        let lookup = self.replica_lookup();
         let heartbeats = HeartbeatHandler {
             lookup: lookup.clone(),
             watermarks: Arc::clone(&self.directory.watermarks),
@@ -241,7 +269,7 @@ impl RaftNode {
 
     /// While this is set, the leaders on this node wait a moment for fuller batches.
     pub fn set_cpu_starved(&self, is_cpu_starved: bool) {
-        self.is_cpu_starved.store(is_cpu_starved, Ordering::Relaxed);
+        self.load.is_cpu_starved.store(is_cpu_starved, Ordering::Relaxed);
     }
 
     /// Ticks in step with the heartbeats, so that an idle node wakes once for both.

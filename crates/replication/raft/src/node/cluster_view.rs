@@ -11,6 +11,7 @@ use tokio::sync::{SetOnce, watch};
 use crate::node::leadership::leaders::Leaders;
 use crate::node::peers::node_info::version_too_old_error;
 use crate::node::peers::states::PeerStates;
+use crate::node::peers::topology_exchange::TopologyExchange;
 use crate::replica::convert::low_half;
 
 pub(crate) struct ClusterView {
@@ -25,6 +26,7 @@ pub(crate) struct ClusterView {
     caught_up: SetOnce<()>,
     pub(crate) leaders: Arc<Leaders>,
     pub(crate) peers: PeerStates,
+    pub(crate) exchange: TopologyExchange,
 }
 
 impl ClusterView {
@@ -39,6 +41,7 @@ impl ClusterView {
             caught_up: SetOnce::new(),
             leaders: Arc::new(Leaders::new(own)),
             peers: PeerStates::default(),
+            exchange: TopologyExchange::default(),
         }
     }
 
@@ -64,6 +67,12 @@ impl ClusterView {
     /// The nodes that the topology places a shard on.
     pub(crate) fn placement(&self, shard: ShardId) -> Vec<NodeId> {
         self.topology.borrow().replicas(shard).to_vec()
+    }
+
+    /// Whether this node's replica of a shard takes over from one on another node, which votes until then. A replica that is
+    /// rebuilt in its own place does not.
+    pub(crate) fn is_moving_here(&self, shard: ShardId) -> bool {
+        self.leaders.is_moving_here(shard, self.topology.borrow().replicas(shard))
     }
 
     /// Checks that a peer has not reported a lower protocol version than the cluster requires.

@@ -23,6 +23,7 @@ use crate::error::{FatalError, ReplicaError, StartError};
 use crate::mutants::{self, Mutant};
 use crate::node::options::{NodeOptions, Role, history_files};
 use crate::node::peers::node_info::NodeInfo;
+use crate::node::peers::topology_cache::TopologyCache;
 use crate::offload::offload;
 use crate::replica::data::remove_data;
 use crate::replica::divergence::histories::Histories;
@@ -31,7 +32,6 @@ use crate::replica::legacy_promise;
 use crate::replica::watermarks::AckWatermarks;
 
 pub(crate) const LOG_DIRECTORY: &str = "log";
-const TOPOLOGY_CACHE_KEY: &[u8] = b"topology";
 
 pub(crate) struct DataDirectory {
     node: NodeId,
@@ -46,6 +46,7 @@ pub(crate) struct DataDirectory {
     pub(crate) watermarks: Arc<AckWatermarks>,
     pub(crate) histories: Arc<Histories>,
     pub(crate) cache: Option<Arc<Cache>>,
+    topology_cache: Option<Arc<TopologyCache>>,
     /// The info that this node reports to its peers. Everything but `avoids_leadership` is derived from the directory, and is
     /// updated here.
     pub(crate) info: watch::Sender<NodeInfo>,
@@ -77,7 +78,8 @@ impl DataDirectory {
                 numbers = ReplicaNumbers::open(&*fs, &path, &mut identity, is_empty)?;
                 log = Some(opened);
             }
-            let topology = cache.as_deref().and_then(cached_topology);
+            let (topology_cache, topology) =
+                cache.clone().map(|cache| TopologyCache::open(cache, &fs, &path)).unzip();
             let saved = load_ack_watermarks(&*fs, &path).inspect_err(
                 |error| tracing::warn!(%error, "cannot read the saved progress of other replicas"),
             );
@@ -98,9 +100,10 @@ impl DataDirectory {
                     watermarks,
                     histories,
                     cache,
+                    topology_cache,
                     info,
                 },
-                topology,
+                topology.flatten(),
             ))
         };
         offload(open).await.map_err(|error| StartError::Options(error.to_string()))?
@@ -216,18 +219,10 @@ impl DataDirectory {
 
     /// Caches a topology, in case no peer is reachable at the next start.
     pub(crate) async fn cache_topology(&self, topology: &Topology) {
-        let Some(cache) = self.cache.clone() else { return };
-        let encoded = topology.encode();
-        let writing = offload(move || {
-            cache.put(TOPOLOGY_CACHE_KEY, encoded).or_else(|error| {
-                // Without a cached topology, the node asks its peers when it starts. An old one would bring back users that
-                // have been deleted since.
-                tracing::warn!(%error, "cannot cache the topology");
-                cache.remove(TOPOLOGY_CACHE_KEY)
-            })
-        });
-        if let Ok(Err(error)) = writing.await {
-            tracing::warn!(%error, "cannot remove the stale topology from the cache");
+        if let Some(cache) = self.topology_cache.clone() {
+            let encoded = topology.encode();
+            // It fails only if the runtime is shutting down.
+            let _ = offload(move || cache.save(encoded)).await;
         }
     }
 
@@ -285,17 +280,6 @@ fn open_log(
     }
     tracing::info!(records = recovered.records, torn = recovered.torn_records, "log recovered");
     Ok((log, recovered.shards.is_empty() && recovered.corruptions.is_empty()))
-}
-
-/// If the cache cannot be read, it counts as empty.
-fn cached_topology(cache: &Cache) -> Option<Topology> {
-    match cache.get(TOPOLOGY_CACHE_KEY) {
-        Ok(bytes) => Topology::decode(&bytes?).ok(),
-        Err(error) => {
-            tracing::warn!(%error, "cannot read the cached topology");
-            None
-        }
-    }
 }
 
 /// A log that cannot be read may hold anything.

@@ -39,6 +39,10 @@ pub struct NodeOptions {
     pub advertised: Node,
     /// How long a node with an empty directory waits for calls from an existing cluster before it bootstraps a new one.
     pub bootstrap_delay: Duration,
+    /// `host:port` with the RPC addresses of all nodes that exist. None may be a member of a cluster if this node is to bootstrap one.
+    pub discovery_name: Option<String>,
+    /// Empty if the node has none. If the topology has another, the node updates it.
+    pub zone: String,
     /// Caches the topology, in case no peer is reachable at the next start.
     pub cache: Option<Arc<Cache>>,
     pub timing: Timing,

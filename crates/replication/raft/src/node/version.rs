@@ -62,7 +62,7 @@ pub(crate) fn check_nodes(view: &ClusterView, own: NodeId, version: u32) -> Resu
     check(&supported_by, protocol_version, version).map(|()| supported_by)
 }
 
-fn check(
+pub(crate) fn check(
     nodes: &BTreeSet<NodeId>,
     protocol_version: impl Fn(NodeId) -> Option<u32>,
     version: u32,

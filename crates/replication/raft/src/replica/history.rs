@@ -25,12 +25,14 @@ use parking_lot::Mutex;
 use rivermark_commands::{BlobLocation, Footprint, StateMachine};
 use rivermark_history::ShardHistory;
 use rivermark_types::{BlobId, BlobRef, NodeId, Roots, ShardId};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use self::budget::NodeHistory;
 use crate::error::{FatalError, ReplicaError};
 use crate::replica::machine_cell::MachineCell;
 use crate::replica::network::ReplicaNetwork;
+use crate::replica::snapshot::move_throttle::MoveThrottle;
 
 /// What the history of every replica needs from its node.
 #[derive(Clone)]
@@ -38,6 +40,9 @@ pub(crate) struct HistoryContext {
     pub(crate) node: Arc<NodeHistory>,
     /// The nodes that host a shard.
     pub(crate) placement: Arc<dyn Fn(ShardId) -> Vec<NodeId> + Send + Sync>,
+    /// Whether a shard is moving to this node. A replica that is rebuilt is not throttled, because its shard lacks it meanwhile.
+    pub(crate) is_moving_here: Arc<dyn Fn(ShardId) -> bool + Send + Sync>,
+    pub(crate) move_throttle: Arc<MoveThrottle>,
     /// Asks for the replica to be rebuilt, for this reason.
     pub(crate) on_lost: Arc<dyn Fn(ShardId, String) + Send + Sync>,
     pub(crate) on_fatal: Arc<dyn Fn(FatalError) + Send + Sync>,
@@ -191,6 +196,13 @@ impl ReplicaHistory {
         let ((_, file_bytes), mut state) = (self.files.usage(), self.state.lock());
         // A restart reads no file, unless it has clearly interrupted a collection.
         state.must_collect |= is_received || file_bytes > state.footprint.cold + state.footprint.cold / 4;
+    }
+
+    /// Must be called for all that arrives of a snapshot and of its history.
+    pub(crate) async fn throttle(&self, bytes: usize) {
+        if (self.context.is_moving_here)(self.shard) {
+            sleep_until(self.context.move_throttle.admit(bytes, Instant::now())).await;
+        }
     }
 
     pub(crate) fn garbage(&self) -> u64 {

@@ -7,6 +7,7 @@
 //! * A received snapshot gets its name only when it is installed, after the engine has removed from the log what contradicts it.
 //!   If it had its name earlier, a crash could leave a snapshot and a log that disagree.
 
+pub(crate) mod move_throttle;
 pub(crate) mod on_demand;
 pub(crate) mod receiving;
 pub(crate) mod scheduler;

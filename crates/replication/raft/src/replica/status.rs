@@ -83,6 +83,11 @@ impl Replica {
         *self.proposals.commit_times.lock()
     }
 
+    /// What its history files, its snapshot and its log take. A new replica receives about as much.
+    pub fn disk_bytes(&self) -> u64 {
+        self.history.files.usage().1 + self.history.snapshot().bytes + self.log.bytes_of(self.shard)
+    }
+
     /// The latest durable vote.
     pub(crate) fn vote(&self) -> crate::type_config::Vote {
         self.raft.metrics().borrow_watched().vote

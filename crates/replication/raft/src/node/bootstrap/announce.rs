@@ -1,5 +1,5 @@
 //! Records in the metadata the facts that only this node knows: that the cluster now exists, which shards have elected
-//! their first leader, and this node's addresses.
+//! their first leader, and this node's addresses and zone. A node that the goal includes also adds itself.
 //!
 //! Each step compares the topology with the actual state, and is idempotent.
 
@@ -10,7 +10,7 @@ use rivermark_cluster::command::{Bootstrap, UpdateNode};
 use rivermark_cluster::topology::FIRST_VERSION;
 use rivermark_cluster::{Command, Machine, Node, Outcome, Topology};
 use rivermark_store::{ClusterId, ReplicaNumbers};
-use rivermark_types::versions::PROTOCOL_VERSION;
+use rivermark_types::versions::{self, PROTOCOL_VERSION};
 use rivermark_types::{NodeId, ShardId};
 
 use crate::node::cluster_view::ClusterView;
@@ -23,6 +23,7 @@ pub(crate) struct Announcer {
     pub(crate) node: NodeId,
     /// `None` on a router.
     pub(crate) advertised: Option<Node>,
+    pub(crate) zone: String,
     pub(crate) initial: Arc<InitialCluster>,
     pub(crate) directory: Arc<DataDirectory>,
     pub(crate) view: Arc<ClusterView>,
@@ -35,6 +36,7 @@ impl Announcer {
         self.bootstrap(topology).await;
         self.supersede_lost_topology().await;
         self.announce_addresses(topology).await;
+        self.join_or_announce_zone(topology).await;
         self.mark_bootstrapped(topology).await;
     }
 
@@ -81,6 +83,26 @@ impl Announcer {
         }
         if let Err(error) = self.metadata.propose(&update_node(own)).await {
             tracing::warn!(%error, "cannot record this node's new addresses in the topology; retrying");
+        }
+    }
+
+    async fn join_or_announce_zone(&self, topology: &Topology) {
+        let Some(own) = self.advertised.as_ref().filter(|_| topology.version() >= versions::GOALS) else {
+            return;
+        };
+        let command = match topology.node(self.node) {
+            None if topology.goal().includes(self.node) => {
+                Command::Join { node: own.clone(), zone: self.zone.clone() }
+            }
+            Some(_) if topology.zone(self.node) != self.zone => {
+                Command::SetZone { node: self.node, zone: self.zone.clone() }
+            }
+            _ => return,
+        };
+        match self.metadata.propose(&command).await.map(Outcome::into_result) {
+            Ok(Ok(_)) => tracing::info!(zone = self.zone, "recorded this node in the topology"),
+            Ok(Err(rejection)) => tracing::warn!(%rejection, "cannot record this node in the topology"),
+            Err(error) => tracing::warn!(%error, "cannot record this node in the topology; retrying"),
         }
     }
 

@@ -4,6 +4,7 @@
 //! which every node is reachable sends no probes. [`rules`] decides, and this file probes and acts.
 
 pub(crate) mod contacts;
+pub(crate) mod name;
 pub(crate) mod probe;
 pub(crate) mod rules;
 
@@ -94,6 +95,7 @@ impl Discovery {
             process: self.own.process,
             rpc_address: self.own.address.clone(),
             to_member: if are_members && self.role == Role::Replica { peer.get() } else { 0 },
+            wants_changes: true,
         }
     }
 

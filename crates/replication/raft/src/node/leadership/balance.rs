@@ -1,6 +1,6 @@
 //! Spreads leaders over the nodes, each shard at its preferred leader where possible.
 //!
-//! Each node moves only shards that it leads itself, one at a time, and only if nothing has changed for a while. All nodes
+//! Each node moves only shards that it leads itself, all at once, and only if nothing has changed for a while. All nodes
 //! compute the same targets from the same topology, leaders and health, so they do not work against each other.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -80,7 +80,7 @@ impl LeaderBalancer {
                 let targets = targets.get_or_insert_with(|| {
                     leader_targets(&self.view.topology(), &observed.leaders, &observed.may_lead)
                 });
-                if self.move_one(targets).await {
+                if self.move_all(targets).await {
                     since = Instant::now();
                 }
             }
@@ -119,11 +119,12 @@ impl LeaderBalancer {
         }
     }
 
-    /// Moves the first shard that is led here and should be led elsewhere. Returns whether there was one.
-    async fn move_one(&self, targets: &[(ShardId, NodeId)]) -> bool {
+    /// Moves the shards that are led here and should be led elsewhere. Returns whether there were any.
+    async fn move_all(&self, targets: &[(ShardId, NodeId)]) -> bool {
         if self.lifetime.is_draining() {
             return false;
         }
+        let mut has_moved = false;
         // A leader without a quorum does not count as the leader, and so may be its own target.
         for &(shard, target) in targets.iter().filter(|(_, target)| *target != self.node) {
             let Some(replica) = self.hosted.get(shard).filter(|replica| replica.is_leader()) else {
@@ -132,12 +133,12 @@ impl LeaderBalancer {
             match replica.transfer_leadership(target).await {
                 Ok(()) => {
                     tracing::info!(%shard, %target, "transferring leadership to balance leaders");
-                    return true;
+                    has_moved = true;
                 }
                 Err(error) => tracing::debug!(%shard, %target, %error, "cannot transfer leadership yet"),
             }
         }
-        false
+        has_moved
     }
 }
 

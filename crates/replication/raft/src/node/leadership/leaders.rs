@@ -131,6 +131,15 @@ impl Leaders {
         })
     }
 
+    /// Whether the shard's leader reports a member on a node that is not `placed`, and no earlier replica on this one.
+    pub(crate) fn is_moving_here(&self, shard: ShardId, placed: &[NodeId]) -> bool {
+        self.remote.lock().get(&shard).is_some_and(|known| {
+            let nodes = || known.members.iter().map(|member| member.node());
+            nodes().any(|node| !placed.contains(&node))
+                && nodes().filter(|node| *node == self.own).count() <= 1
+        })
+    }
+
     pub(crate) fn leader_of(&self, shard: ShardId) -> Option<NodeId> {
         self.latest.borrow().get(&shard).copied()
     }

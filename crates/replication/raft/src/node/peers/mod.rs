@@ -2,5 +2,7 @@
 
 pub(crate) mod node_info;
 pub(crate) mod states;
+pub(crate) mod topology_cache;
+pub(crate) mod topology_exchange;
 pub(crate) mod updates;
 pub(crate) mod watch;

@@ -25,6 +25,12 @@ impl PeerStates {
         self.up.send_if_modified(|up| if is_up { up.insert(peer) } else { up.remove(&peer) })
     }
 
+    /// For a node that has left the cluster. It may return with another release or another directory.
+    pub(crate) fn forget(&self, peer: NodeId) {
+        self.set_up(peer, false);
+        self.info.lock().remove(&peer);
+    }
+
     /// Subscribes to the set of reachable peers.
     pub(crate) fn up(&self) -> watch::Receiver<BTreeSet<NodeId>> {
         self.up.subscribe()

@@ -1,7 +1,9 @@
 //! The stream that this node sends to its watchers: the topology, the leaders of the shards hosted here, and its node
 //! info.
 
-use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use futures_util::{Stream, StreamExt, stream};
 use rivermark_cluster::Topology;
 use rivermark_types::ShardId;
@@ -19,11 +21,25 @@ pub(crate) async fn updates(
     discovery: &Discovery,
     request: wire::WatchTopologyRequest,
 ) -> impl Stream<Item = wire::TopologyUpdate> + Send + use<> {
-    let is_earlier_release = request.from_node != 0 && request.process == 0;
+    let form = match request {
+        wire::WatchTopologyRequest { wants_changes: true, .. } => Form::Changes,
+        wire::WatchTopologyRequest { from_node: 1.., process: 0, .. } => Form::ForEarlierReleases,
+        _ => Form::Whole,
+    };
     let (guard, mut duplicate_at) = discovery.accept(request).await;
-    let own = discovery.own.clone();
-    let stopping = discovery.lifetime.stopping();
-    changes(&discovery.view, &discovery.directory.info, stopping, is_earlier_release).map(move |update| {
+    let (own, view) = (discovery.own.clone(), Arc::clone(&discovery.view));
+    let mut watched = Watched {
+        topology: view.follow_topology(),
+        leaders: view.leaders.local(),
+        info: discovery.directory.info.subscribe(),
+        sent_leaders: BTreeMap::new(),
+        stopping: discovery.lifetime.stopping(),
+        view,
+        form,
+    };
+    watched.topology.mark_changed();
+    let changes = stream::unfold(watched, async |mut watched| Some((watched.next().await?, watched)));
+    changes.boxed().map(move |update| {
         let _registered = &guard;
         wire::TopologyUpdate {
             node: own.node.get(),
@@ -35,42 +51,49 @@ pub(crate) async fn updates(
     })
 }
 
-/// Returns a stream that starts with the current state, and continues with every change until the node stops.
-fn changes(
-    view: &ClusterView,
-    info: &watch::Sender<NodeInfo>,
-    stopping: CancellationToken,
-    is_earlier_release: bool,
-) -> impl Stream<Item = wire::TopologyUpdate> + Send + use<> {
-    let mut topology = view.follow_topology();
-    let mut leaders = view.leaders.local();
-    topology.mark_changed();
-    leaders.mark_changed();
-    let state = (topology, leaders, info.subscribe(), stopping);
-    stream::unfold(state, move |(mut topology, mut leaders, mut info, stopping)| async move {
-        tokio::select! {
-            biased;
-            () = stopping.cancelled() => return None,
-            changed = topology.changed() => changed.ok()?,
-            changed = leaders.changed() => changed.ok()?,
-            changed = info.changed() => changed.ok()?,
-        }
-        // Each message has all three parts, because they are small.
-        let encoded = encode(&topology.borrow_and_update(), is_earlier_release);
-        let known = leaders.borrow_and_update().iter().map(leader_to_wire).collect();
-        let latest = info.borrow_and_update().clone();
-        let update = wire::TopologyUpdate { topology: encoded, leaders: known, ..latest.into_wire() };
-        Some((update, (topology, leaders, info, stopping)))
-    })
-    .boxed()
+/// What each update has of the topology and of the leaders.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Form {
+    Changes,
+    Whole,
+    ForEarlierReleases,
 }
 
-/// Empty if no topology is known.
-fn encode(topology: &Topology, is_for_earlier_release: bool) -> Bytes {
-    match topology.cluster_id() {
-        None => Bytes::new(),
-        Some(_) if is_for_earlier_release => topology.for_earlier_releases().encode(),
-        Some(_) => topology.encode(),
+struct Watched {
+    view: Arc<ClusterView>,
+    form: Form,
+    topology: watch::Receiver<Arc<Topology>>,
+    leaders: watch::Receiver<BTreeMap<ShardId, KnownLeader>>,
+    info: watch::Receiver<NodeInfo>,
+    sent_leaders: BTreeMap<ShardId, KnownLeader>,
+    stopping: CancellationToken,
+}
+
+impl Watched {
+    /// Waits for a change. Returns `None` once the node stops.
+    async fn next(&mut self) -> Option<wire::TopologyUpdate> {
+        tokio::select! {
+            biased;
+            () = self.stopping.cancelled() => return None,
+            changed = self.topology.changed() => changed.ok()?,
+            changed = self.leaders.changed() => changed.ok()?,
+            changed = self.info.changed() => changed.ok()?,
+        }
+        let topology = Arc::clone(&self.topology.borrow_and_update());
+        let leaders = self.leaders.borrow_and_update().clone();
+        let mut update = self.info.borrow_and_update().clone().into_wire();
+        let unsent = leaders.iter().filter(|(shard, known)| self.sent_leaders.get(shard) != Some(known));
+        update.leaders = unsent.map(leader_to_wire).collect();
+        match self.form {
+            Form::Changes => {
+                (update.announcement, self.sent_leaders) =
+                    (self.view.exchange.announcement(&topology), leaders)
+            }
+            _ if topology.cluster_id().is_none() => {}
+            Form::Whole => update.topology = topology.encode(),
+            Form::ForEarlierReleases => update.topology = topology.for_earlier_releases().encode(),
+        }
+        Some(update)
     }
 }
 

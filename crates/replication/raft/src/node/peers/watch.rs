@@ -12,9 +12,11 @@ use rivermark_types::limits::PEER_MESSAGE_BYTES_MAX;
 use rivermark_types::{NodeId, ReplicaId, ShardId, Term};
 use rivermark_wire::raft as wire;
 use rivermark_wire::raft::raft_client::RaftClient;
+use tokio::sync::MutexGuard;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tonic::Status;
+use tonic::transport::Channel;
 
 use crate::node::bootstrap::discovery::Discovery;
 use crate::node::bootstrap::discovery::probe::identity_from_wire;
@@ -61,7 +63,7 @@ impl PeerWatchTasks {
             let stays = peers.contains(node);
             if !stays {
                 task.abort();
-                watcher.view.peers.set_up(*node, false);
+                watcher.view.peers.forget(*node);
             }
             stays
         });
@@ -109,12 +111,18 @@ impl PeerWatcher {
 
     async fn receive_updates(&self, peer: NodeId) -> Result<(), Status> {
         let Some(channel) = self.peers.control(peer) else { return Ok(()) };
-        let mut client = RaftClient::new(channel).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
+        let mut client = RaftClient::new(channel.clone()).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
         let opened = client.watch_topology(self.discovery.request_to(peer)).await;
         let mut updates = opened.inspect_err(|_| self.discovery.forget_offer(peer))?.into_inner();
-        let mut is_refused = false;
-        while let Some(update) = updates.message().await? {
-            let topology = decode_topology(peer, &update.topology);
+        let (mut is_refused, mut fetched, mut leaders) = (false, None, BTreeMap::new());
+        while let Some(mut update) = updates.message().await? {
+            // The peer does not repeat them, so they are kept until they can be recorded.
+            leaders.extend(std::mem::take(&mut update.leaders).into_iter().map(leader_from_wire));
+            // After a failover, they must not wait for a topology that the dead node was sending.
+            if self.view.peers.is_up(peer) && !is_refused && self.view.has_cluster() && self.is_own(&update) {
+                self.view.leaders.record_remote(std::mem::take(&mut leaders).into_iter());
+            }
+            let (topology, _lock) = self.topology_of(&update, &channel, &mut fetched).await?;
             let identity = identity_from_wire(&update, topology.as_ref());
             if let Some(other) = identity.node.filter(|node| *node != peer) {
                 // No node calls a router, so this may be its only way to learn that the nodes have swapped addresses.
@@ -148,7 +156,11 @@ impl PeerWatcher {
             }
             // The epoch is recorded before the peer counts as up. Otherwise a caller could rely on the epoch that the
             // peer had before it restarted.
-            let epoch = topology.as_ref().map_or(0, Topology::epoch);
+            let epoch = update
+                .announcement
+                .map(|of| of.epoch)
+                .or(topology.as_ref().map(Topology::epoch))
+                .unwrap_or(0);
             topology.into_iter().for_each(|topology| self.view.publish(Arc::new(topology)));
             self.view.peers.record_epoch(peer, epoch);
             self.view.peers.record_process(peer, identity.process);
@@ -157,10 +169,39 @@ impl PeerWatcher {
             }
             // Terms mean nothing until it is known which cluster they are from.
             if self.view.has_cluster() {
-                self.view.leaders.record_remote(update.leaders.into_iter().map(leader_from_wire));
+                self.view.leaders.record_remote(std::mem::take(&mut leaders).into_iter());
             }
         }
         Ok(())
+    }
+
+    fn is_own(&self, update: &wire::TopologyUpdate) -> bool {
+        let cluster = NodeInfo::from_wire(update).cluster;
+        cluster.is_some() && self.view.check_cluster_of_peer(cluster).is_ok()
+    }
+
+    /// The topology that an update has, or that it announces and this node lacks. `fetched` is the fingerprint that was last
+    /// fetched on this stream, which this node may not have adopted.
+    async fn topology_of(
+        &self,
+        update: &wire::TopologyUpdate,
+        channel: &Channel,
+        fetched: &mut Option<u64>,
+    ) -> Result<(Option<Topology>, Option<MutexGuard<'_, ()>>), Status> {
+        let exchange = &self.view.exchange;
+        let Some(announced) = &update.announcement else {
+            return Ok((exchange.decode(&update.topology, None), None));
+        };
+        let is_news = || exchange.is_news(&self.view.topology(), announced);
+        if *fetched == Some(announced.fingerprint) || !is_news() {
+            return Ok((None, None));
+        }
+        let lock = exchange.lock().await;
+        if !is_news() {
+            return Ok((None, None));
+        }
+        *fetched = Some(announced.fingerprint);
+        Ok((exchange.fetch(channel.clone(), &self.view.topology()).await?, lock))
     }
 }
 
@@ -168,12 +209,4 @@ fn leader_from_wire(known: wire::ShardLeader) -> (ShardId, KnownLeader) {
     let members = known.members.into_iter().map(ReplicaId::from).collect();
     let (term, leader) = (Term::new(known.term), NodeId::new(known.leader));
     (ShardId::new(known.shard), KnownLeader { term, leader, members })
-}
-
-/// Returns `None` if the peer knows no topology.
-fn decode_topology(peer: NodeId, encoded: &[u8]) -> Option<Topology> {
-    let encoded = Some(encoded).filter(|encoded| !encoded.is_empty())?;
-    Topology::decode(encoded)
-        .inspect_err(|error| tracing::warn!(%peer, %error, "cannot decode the peer's topology"))
-        .ok()
 }

@@ -3,7 +3,7 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
-use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use futures_util::{Stream, StreamExt};
 use openraft::raft::TransferLeaderRequest;
 use rivermark_cluster::{Command, Topology};
 use rivermark_store::SnapshotStore;
@@ -23,8 +23,9 @@ use crate::node::cluster_view::ClusterView;
 use crate::node::metadata::MetadataProposer;
 use crate::node::peers::updates::updates;
 use crate::node::repair::comparison::take_step;
+use crate::node::rpc::append_handler::handle_appends;
 use crate::node::rpc::heartbeat_handler::HeartbeatHandler;
-use crate::node::rpc::replica_lookup::ReplicaLookup;
+use crate::node::rpc::replica_lookup::{ReplicaLookup, engine_stopped};
 use crate::replica::divergence::history::History;
 use crate::replica::history::fetch::send_frames;
 use crate::replica::snapshot::SnapshotData;
@@ -35,7 +36,7 @@ use crate::replica::{Replica, convert};
 use crate::runtime::spawn;
 use crate::transport::dialer::Dialer;
 use crate::transport::relay::pump;
-use crate::type_config::{AppendRequest, TypeConfig};
+use crate::type_config::TypeConfig;
 
 type Reply<T> = Result<Response<T>, Status>;
 type BoxedStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -74,9 +75,7 @@ impl RaftCalls for Service {
     type RelayStream = BoxedStream<wire::RelayPart>;
 
     async fn append(&self, request: Request<Streaming<wire::AppendRequest>>) -> Reply<Self::AppendStream> {
-        // The call is answered before the first request has arrived completely, which may take long over a slow connection.
-        let responses = stream::once(handle_appends(self.lookup.clone(), request.into_inner()));
-        Ok(Response::new(Box::pin(responses.try_flatten())))
+        Ok(Response::new(handle_appends(self.lookup.clone(), request.into_inner())))
     }
 
     async fn heartbeat(
@@ -251,37 +250,13 @@ impl RaftCalls for Service {
         let updates = updates(&self.discovery, request.into_inner()).await;
         Ok(Response::new(Box::pin(updates.map(Ok))))
     }
-}
 
-/// Returns the responses to an append stream for one replica.
-async fn handle_appends(
-    lookup: ReplicaLookup,
-    mut requests: Streaming<wire::AppendRequest>,
-) -> Result<BoxedStream<wire::AppendResponse>, Status> {
-    let Some(mut first) = requests.message().await? else { return Ok(Box::pin(stream::empty())) };
-    let replica = lookup.replica(first.target)?;
-    let leader = convert::leader_to_log(convert::vote_from_wire(first.vote)?.leader_id);
-    let log_end =
-        replica.compare_history(leader, &History::from_wire(std::mem::take(&mut first.history))).await?;
-    let receiver = Arc::clone(&replica);
-    let compare = move |request: AppendRequest| match request.entries.first() {
-        Some(entry) if entry.log_id.index < log_end => receiver.compare_entries(&request).map(|()| request),
-        _ => Ok(request),
-    };
-    // If the input stream fails, it ends here, and the earlier requests still get their responses.
-    let requests = stream::once(std::future::ready(Ok(first)))
-        .chain(requests)
-        .map(move |request| request.and_then(convert::append_from_wire).and_then(&compare))
-        .take_while(|request| {
-            if let Err(status) = request {
-                tracing::debug!(%status, "an append stream ended");
-            }
-            std::future::ready(request.is_ok())
-        })
-        .filter_map(|request| std::future::ready(request.ok()));
-    let results = replica.raft.stream_append(requests);
-    let responses = results.map(|result| result.map(convert::append_result_to_wire).map_err(engine_stopped));
-    Ok(Box::pin(responses))
+    async fn fetch_topology(
+        &self,
+        request: Request<wire::FetchTopologyRequest>,
+    ) -> Reply<wire::FetchTopologyResponse> {
+        Ok(Response::new(self.view.exchange.answer(&self.view.topology(), request.into_inner())))
+    }
 }
 
 async fn handle_transfer(
@@ -309,8 +284,4 @@ fn address_of(topology: &Topology, node: NodeId) -> Result<String, Status> {
 /// Returns the replica that a message comes from.
 fn sender(target: Option<&wire::Target>) -> ReplicaId {
     target.map_or(ReplicaId::default(), |from| ReplicaId::new(NodeId::new(from.from_node), from.from_replica))
-}
-
-fn engine_stopped(error: impl std::fmt::Display) -> Status {
-    Status::unavailable(error.to_string())
 }

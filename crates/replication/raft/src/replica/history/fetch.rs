@@ -236,6 +236,7 @@ impl ReplicaHistory {
         let (mut splitter, mut received) = (FrameSplitter::default(), BTreeSet::new());
         while let Some(response) = timeout(MESSAGE_TIMEOUT, responses.message()).await.map_err(late)?? {
             self.context.node.fetched_bytes.fetch_add(response.frames.len() as u64, Ordering::Relaxed);
+            self.throttle(response.frames.len()).await;
             let frames = splitter
                 .push(&response.frames)
                 .ok_or_else(|| Status::data_loss("a frame arrived damaged"))?;

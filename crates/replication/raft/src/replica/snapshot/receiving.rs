@@ -49,6 +49,7 @@ pub(crate) async fn receive(
         match next_part(&mut parts).await? {
             Some(Part::Chunk(chunk)) => {
                 chunk_count += 1;
+                replica.history.throttle(chunk.len()).await;
                 writer = write(replica, move || writer.push_chunk(&chunk).map(|()| writer)).await?;
             }
             Some(Part::End(end)) => break end.chunk_count,

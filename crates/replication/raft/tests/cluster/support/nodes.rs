@@ -9,11 +9,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::StreamExt;
 use parking_lot::Mutex;
 use rivermark_cluster::{Node, NodeState};
 use rivermark_commands::command::{MissingKey, NewEntryId, XAdd};
 use rivermark_commands::{Command, Effect, Fields, Outcome, PartBuilder, PartOutcome, Query, Tally};
 use rivermark_fs::{OsFileSystem, SharedFileSystem};
+use rivermark_mux::{Connection, Silence};
 use rivermark_raft::{
     Dialer, EffectSink, EncodedPart, InitialCluster, NodeOptions, ProposeError, RaftNode, Replica, Role,
     ScrubOptions, TcpDialer, Timing,
@@ -186,6 +188,8 @@ impl Cluster {
                 ..self.initial.nodes[0].clone()
             },
             bootstrap_delay: Duration::ZERO,
+            discovery_name: None,
+            zone: String::new(),
             cache: None,
             timing: self.timing,
             log,
@@ -202,7 +206,9 @@ impl Cluster {
                 let listener = tokio::net::TcpListener::bind(address).await.unwrap();
                 let incoming = tonic::transport::server::TcpIncoming::from(listener).with_nodelay(Some(true));
                 let server = Server::builder().add_routes(node.grpc_routes());
-                tokio::spawn(server.serve_with_incoming(incoming));
+                let mux = rivermark_mux::Server::new(node.mux_routes(), Silence::IsTolerated);
+                let incoming = incoming.map(|accepted| Box::new(accepted.unwrap()) as Connection);
+                tokio::spawn(server.serve_with_incoming(mux.intercept(incoming)));
             }
             node
         });

@@ -18,6 +18,8 @@ struct State {
     next_caller: u64,
     /// The first reason not to bootstrap that a caller gave. It outlasts the call, because the caller's cluster does.
     bootstrap_obstacle: Option<String>,
+    /// The reason not to bootstrap that the latest look at `discovery-name` gave.
+    discovery_obstacle: Option<String>,
     /// Fallback addresses of nodes that do not respond at their most trusted one.
     overrides: BTreeMap<NodeId, String>,
     offers: BTreeMap<NodeId, Offer>,
@@ -59,7 +61,12 @@ impl Contacts {
     }
 
     pub(crate) fn bootstrap_obstacle(&self) -> Option<String> {
-        self.0.lock().bootstrap_obstacle.clone()
+        let state = self.0.lock();
+        state.bootstrap_obstacle.clone().or_else(|| state.discovery_obstacle.clone())
+    }
+
+    pub(crate) fn set_discovery_obstacle(&self, obstacle: Option<String>) {
+        self.0.lock().discovery_obstacle = obstacle;
     }
 
     pub(crate) fn overrides(&self) -> BTreeMap<NodeId, String> {

@@ -18,8 +18,13 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Uses a connection of its own, because an existing one may lead to a process that no longer has the address. Every release
 /// answers the call, and a request without a node id registers no caller.
 pub(crate) async fn probe(peers: &Peers, address: &str) -> Option<PeerIdentity> {
-    let mut client =
-        RaftClient::new(peers.direct_channel(address)?).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
+    probe_as(peers, address, address).await
+}
+
+/// Like [`probe`], for a process whose certificate is issued for the host of `name`.
+pub(crate) async fn probe_as(peers: &Peers, address: &str, name: &str) -> Option<PeerIdentity> {
+    let mut client = RaftClient::new(peers.direct_channel(address, name)?)
+        .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
     let first = async {
         let mut updates = client.watch_topology(wire::WatchTopologyRequest::default()).await.ok()?;
         updates.get_mut().message().await.ok()?

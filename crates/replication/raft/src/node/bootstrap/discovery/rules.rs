@@ -1,6 +1,7 @@
 //! The rules for identity and addresses, as pure functions of probe results. Decision 0026 gives the reasons.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 
 use rivermark_cluster::{Node, Topology, is_fork};
 use rivermark_types::NodeId;
@@ -102,6 +103,26 @@ impl CallerInfo {
             )),
             _ => None,
         }
+    }
+}
+
+/// Returns why this node must not bootstrap a cluster, given what the addresses of `discovery-name` have answered. A silent one may
+/// be a member that is still starting.
+pub(crate) fn discovery_obstacle(
+    name: &str,
+    answers: BTreeMap<SocketAddr, Option<PeerIdentity>>,
+) -> Option<String> {
+    let member = answers.iter().find_map(|(address, answer)| Some((address, answer.as_ref()?.cluster?)));
+    let silent = answers.iter().find(|(_, answer)| answer.is_none());
+    match (member, silent) {
+        (Some((address, cluster)), _) => Some(format!(
+            "the node at {address}, an address of {name}, belongs to cluster {cluster:032x}. To bootstrap a new one instead, stop \
+             that cluster's nodes, or correct discovery-name"
+        )),
+        (None, Some((address, _))) => Some(format!(
+            "{address}, an address of {name}, has not answered yet, and may be a member of an existing cluster"
+        )),
+        (None, None) => None,
     }
 }
 
