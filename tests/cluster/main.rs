@@ -7,6 +7,7 @@ mod durability;
 mod failover;
 mod findings;
 mod full_disk;
+mod goals;
 mod health;
 mod history;
 mod idempotence;

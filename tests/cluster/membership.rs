@@ -34,13 +34,13 @@ fn key(number: usize) -> String {
     format!("moved:{number}")
 }
 
-fn expect_success(output: &Output) -> String {
+pub fn expect_success(output: &Output) -> String {
     let printed = String::from_utf8_lossy(&output.stdout).into_owned();
     assert!(output.status.success(), "{printed}{}", String::from_utf8_lossy(&output.stderr));
     printed
 }
 
-fn nodes_with_replicas(cluster: &Cluster) -> BTreeSet<u64> {
+pub fn nodes_with_replicas(cluster: &Cluster) -> BTreeSet<u64> {
     let status = cluster.status(0);
     let shards = status["shards"].as_array().expect("shards").clone();
     let replicas = shards.iter().flat_map(|shard| shard["replicas"].as_array().expect("replicas").clone());

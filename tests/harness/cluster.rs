@@ -212,11 +212,14 @@ impl Cluster {
 
     /// Waits until a node serves, which requires a quorum.
     pub fn wait_for_service(&self, node: u16) {
-        self.wait_until("the node answers", |cluster| {
-            Connection::open(cluster.port(node))
-                .and_then(|mut c| c.command(&["PING"]))
-                .is_ok_and(|r| !r.is_error())
-        });
+        let ping = || Connection::open(self.port(node)).and_then(|mut client| client.command(&["PING"]));
+        let serves = self.poll_until(|_| ping().is_ok_and(|reply| !reply.is_error()));
+        assert!(
+            serves,
+            "node {node} answers {:?}:\n{}",
+            ping(),
+            tail(&self.data().join(format!("node-{}.log", node + 1)))
+        );
     }
 
     /// Like [`restart`](Self::restart), but waits only until the node listens, not until it serves.
@@ -268,9 +271,15 @@ impl Cluster {
 
     /// Starts a node that could hold replicas, but does not belong to the cluster yet.
     pub fn start_node(&mut self, id: u16) -> ExtraNode {
+        self.start_node_with(id, |_| {})
+    }
+
+    /// Like [`start_node`](Self::start_node), with a changed configuration.
+    pub fn start_node_with(&mut self, id: u16, change: impl FnOnce(&mut toml::Table)) -> ExtraNode {
         let port = self.start_router_with(|config| {
             config.insert("node-id".to_owned(), i64::from(id).into());
             config.insert("role".to_owned(), "replica".into());
+            change(config);
         });
         self.wait_until("the new node answers", |_| Connection::open(port).is_ok());
         let pid = self.restarted.last().expect("it was started last").id();

@@ -19,6 +19,7 @@ use crate::cross_shard::StopOnDrop;
 use crate::history::stream::{Stream, history_files, ok, save};
 use crate::keys::{self, exec, is_error};
 use crate::load::{Load, verify};
+use crate::membership::{expect_success, nodes_with_replicas};
 
 /// Entries that each writer must add around the replacement of each node.
 const ENTRIES: u64 = 20;
@@ -86,6 +87,40 @@ fn upgrade_from_version_1(old: &Path) {
     crate::moves::assert_commands_wait_for_a_stream(&cluster);
     cluster.kill(2);
     assert!(!transact(&cluster).is_error(), "a node that is down holds nothing up");
+}
+
+#[test]
+fn a_dead_node_is_replaced_before_the_cluster_can_store_goals() {
+    for_builds(|_| true, replace_and_scale);
+}
+
+fn replace_and_scale(old: &Path) {
+    let mut cluster = Cluster::start_build(old, 3, 3);
+    cluster.use_build(&binary());
+    for node in 0..2 {
+        cluster.signal(node, Signal::TERM);
+        cluster.restart(node);
+    }
+    let refusal = |cluster: &Cluster| {
+        String::from_utf8_lossy(&cluster.operate(&["scale", "--nodes", "4"]).stderr).into_owned()
+    };
+    assert!(refusal(&cluster).contains("node 3 runs an earlier release"), "{}", refusal(&cluster));
+    cluster.kill(2);
+    let new = cluster.start_node(4);
+    expect_success(&cluster.operate(&["add-node", &format!("127.0.0.1:{}", new.http_port)]));
+    let load = Load::start(4, &[cluster.port(0)]);
+    let timed_out = cluster.operate(&["replace-node", "3", "4", "--wait-seconds", "0"]);
+    assert!(String::from_utf8_lossy(&timed_out.stderr).contains("run the command again"));
+    expect_success(&cluster.operate(&["replace-node", "3", "4"]));
+    assert_eq!(nodes_with_replicas(&cluster), [1, 2, 4].into());
+    cluster.start_again(2);
+    expect_success(&cluster.operate(&["scale", "--nodes", "4", "--wait-seconds", "60"]));
+    assert_eq!(nodes_with_replicas(&cluster), [1, 2, 3, 4].into());
+    for (key, written) in load.finish() {
+        assert_eq!(written.errors, Vec::<String>::new(), "{key}");
+        verify(&mut cluster.connect(2), &key, &written);
+    }
+    cluster.assert_replicas_agree();
 }
 
 #[test]
@@ -222,6 +257,8 @@ fn entries_within_maxmemory(cluster: &Cluster) -> usize {
         (0..3)
             .for_each(|node| drop(ok(&mut cluster.connect(node), &format!("CONFIG SET maxmemory {limit}"))));
     };
+    // A leader counts the other replicas of its node, which may not have applied the last deletions yet.
+    cluster.assert_replicas_agree();
     set("2mb");
     let (mut connection, value) = (cluster.connect(0), "x".repeat(3000));
     // In the shard of the only other stream, so that it does not matter when the shards learn of each other.

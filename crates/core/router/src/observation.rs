@@ -17,10 +17,10 @@ pub struct Observation {
 }
 
 impl Observation {
-    /// A shard's leader, if it is known, is one of the shard's replicas and is reachable.
+    /// A shard's leader, if it is known and reachable. The topology may not list it: a replica that is moving away leads until its
+    /// successor has caught up.
     pub fn leader_of(&self, shard: &Shard) -> Option<NodeId> {
-        let leader = self.leaders.get(&shard.id).copied()?;
-        (shard.replicas.contains(&leader) && self.is_reachable(leader)).then_some(leader)
+        self.leaders.get(&shard.id).copied().filter(|leader| self.is_reachable(*leader))
     }
 
     /// Whether the node is not known to be unreachable.
@@ -116,7 +116,9 @@ mod tests {
         check(&[], &[], 2);
         check(&[], &[2], 3);
         check(&[(1, 2)], &[2], 3);
-        check(&[(1, 1)], &[], 2);
+        // Its replica is moving away.
+        check(&[(1, 1)], &[], 1);
+        check(&[(1, 9)], &[], 2);
         check(&[], &[2, 3, 4], 2);
     }
 

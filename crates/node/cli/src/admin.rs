@@ -113,21 +113,23 @@ pub fn endpoint(file: &Path) -> anyhow::Result<Endpoint> {
 pub async fn health(arguments: &HealthArguments) -> anyhow::Result<()> {
     let client = Client::open(&arguments.connection, endpoint).await?;
     let deadline = Instant::now() + Duration::from_secs(arguments.wait_seconds);
-    while let Err(error) = check_ready(&client).await {
+    let (path, state) = if arguments.serving { ("/servingz", "serving") } else { ("/readyz", "ready") };
+    while let Err(error) = probe(&client, path, state).await {
         if Instant::now() >= deadline {
             return Err(error);
         }
         tokio::time::sleep(READY_POLL_INTERVAL).await;
     }
-    say!("ready");
+    say!("{state}");
     Ok(())
 }
 
-async fn check_ready(client: &Client) -> anyhow::Result<()> {
-    let (code, body) = client.request("/readyz", RESPONSE_TIMEOUT).await?;
+async fn probe(client: &Client, path: &str, state: &str) -> anyhow::Result<()> {
+    let (code, body) = client.request(path, RESPONSE_TIMEOUT).await?;
     if !code.is_success() {
         let reason = String::from_utf8_lossy(&body);
-        bail!("{} is not ready: {}", client.address(), reason.trim_start_matches("not ready: ").trim_end());
+        let reason = reason.trim_start_matches(&format!("not {state}: ")).trim_end();
+        bail!("{} is not {state}: {reason}", client.address());
     }
     Ok(())
 }

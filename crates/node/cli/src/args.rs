@@ -2,6 +2,7 @@
 
 mod examples;
 mod help;
+mod operate;
 mod settings;
 
 use std::path::PathBuf;
@@ -18,10 +19,11 @@ use crate::policy::{DEAD_LETTERS_EXAMPLES, DeadLettersCommand, POLICY_EXAMPLES, 
 use rivermark_config::logs;
 
 use self::examples::{
-    ADD_NODE_EXAMPLES, BENCH_EXAMPLES, COMPLETIONS_EXAMPLES, DEV_EXAMPLES, DOCTOR_EXAMPLES, EXAMPLES,
-    FORK_EXAMPLES, HEALTH_EXAMPLES, LOST_WRITES_EXAMPLES, MAN_PAGES_EXAMPLES, SECRET_EXAMPLES,
-    SERVER_EXAMPLES, STATUS_EXAMPLES,
+    BENCH_EXAMPLES, COMPLETIONS_EXAMPLES, DEV_EXAMPLES, DOCTOR_EXAMPLES, EXAMPLES, FORK_EXAMPLES,
+    HEALTH_EXAMPLES, LOST_WRITES_EXAMPLES, MAN_PAGES_EXAMPLES, SECRET_EXAMPLES, SERVER_EXAMPLES,
+    STATUS_EXAMPLES,
 };
+pub use self::operate::{OperateArguments, OperateTarget, WaitFor};
 use self::settings::SettingFlags;
 
 /// A clustered, replicated stream broker that speaks Redis Streams.
@@ -139,103 +141,6 @@ pub enum ClusterAction {
     Operate(OperateArguments),
 }
 
-/// Options shared by the subcommands that change a cluster.
-#[derive(Clone, Debug, Args)]
-pub struct OperateTarget {
-    /// How long to wait for completion; the cluster finishes the operation in any case
-    #[arg(long, value_name = "SECONDS", default_value_t = 3600, value_parser = duration::parse_seconds)]
-    pub wait_seconds: u64,
-    #[command(flatten)]
-    pub connection: ConnectionArguments,
-}
-
-/// `rivermark cluster add-node` and the like.
-#[derive(Clone, Debug, Subcommand)]
-pub enum OperateArguments {
-    /// Add a running node to the cluster
-    #[command(after_help = ADD_NODE_EXAMPLES)]
-    AddNode {
-        /// HTTP address or URL of the new node
-        #[arg(value_name = "HOST:PORT")]
-        node: String,
-        /// How to connect to the cluster.
-        #[command(flatten)]
-        target: OperateTarget,
-    },
-    /// Move all replicas off a node, so that it can be stopped or removed
-    Drain {
-        /// Id of the node
-        #[arg(value_name = "NODE")]
-        node: u64,
-        /// How to connect to the cluster.
-        #[command(flatten)]
-        target: OperateTarget,
-    },
-    /// Put a drained node back into service
-    Undrain {
-        /// Id of the node
-        #[arg(value_name = "NODE")]
-        node: u64,
-        /// How to connect to the cluster.
-        #[command(flatten)]
-        target: OperateTarget,
-    },
-    /// Drain and remove a node; its id is never used again
-    RemoveNode {
-        /// Id of the node
-        #[arg(value_name = "NODE")]
-        node: u64,
-        /// How to connect to the cluster.
-        #[command(flatten)]
-        target: OperateTarget,
-    },
-    /// Move all replicas of a node to another node and remove the old one, when its machine is gone for good
-    ReplaceNode {
-        /// Id of the node to remove, which does not have to be running
-        #[arg(value_name = "OLD")]
-        old: u64,
-        /// Id of the node that takes over; add it to the cluster first
-        #[arg(value_name = "NEW")]
-        new: u64,
-        /// How to connect to the cluster.
-        #[command(flatten)]
-        target: OperateTarget,
-    },
-    /// Spread the replicas evenly over the nodes
-    Rebalance {
-        /// How to connect to the cluster.
-        #[command(flatten)]
-        target: OperateTarget,
-    },
-    /// Transfer a shard's leadership to a node, and make that node its preferred leader
-    TransferLeader {
-        /// Id of the shard
-        #[arg(value_name = "SHARD")]
-        shard: u32,
-        /// Id of the new leader
-        #[arg(value_name = "NODE")]
-        node: u64,
-        /// How to connect to the cluster.
-        #[command(flatten)]
-        target: OperateTarget,
-    },
-}
-
-impl OperateArguments {
-    /// How to connect to the cluster.
-    pub fn target(&self) -> &OperateTarget {
-        match self {
-            Self::AddNode { target, .. }
-            | Self::Drain { target, .. }
-            | Self::Undrain { target, .. }
-            | Self::RemoveNode { target, .. }
-            | Self::ReplaceNode { target, .. }
-            | Self::Rebalance { target }
-            | Self::TransferLeader { target, .. } => target,
-        }
-    }
-}
-
 /// `rivermark dev`.
 #[derive(Clone, Debug, Args)]
 pub struct DevArguments {
@@ -291,6 +196,9 @@ pub struct HealthArguments {
     /// How long to wait until the node is ready
     #[arg(long, value_name = "SECONDS", default_value_t = 0, value_parser = duration::parse_seconds)]
     pub wait_seconds: u64,
+    /// Ask /servingz instead of /readyz, so that a shard without a majority does not count
+    #[arg(long)]
+    pub serving: bool,
     #[command(flatten)]
     pub connection: ConnectionArguments,
 }

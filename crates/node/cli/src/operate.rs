@@ -1,31 +1,26 @@
-//! `rivermark cluster add-node | remove-node | replace-node | drain | rebalance | transfer-leader`: moves
-//! replicas and leaders while the cluster runs, one shard after the other, and shows the progress.
-//!
-//! The changes are proposed to the metadata shard. The shard leaders carry them out, even if this program has exited.
+//! The subcommands that change a running cluster. Those that move replicas are in [`goal`].
 
+mod goal;
+mod progress;
 pub mod rpc;
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
-use rivermark_cluster::placement::{self, Move};
-use rivermark_cluster::{Command, Node, NodeState};
+use rivermark_cluster::{Command, Departure, GoalChange, Node, NodeState, prefer_leader};
 use rivermark_config::{InitialNode, Role};
 use rivermark_input::{ConnectionArguments, HttpAddress};
 use rivermark_output::say;
 use rivermark_raft::AdminClient;
-use rivermark_server::health::checks::is_membership_settled;
-use rivermark_server::health::status::{ClusterStatus, LocalNodeInfo, ShardStatus};
+use rivermark_server::health::status::{ClusterStatus, LocalNodeInfo};
 use rivermark_types::{NodeId, ShardId};
 use tokio::time::Instant;
 
-use self::rpc::{operator, status, try_connecting};
+use self::goal::Pursuit;
+use self::rpc::{POLL_INTERVAL, operator, status, try_connecting};
 use crate::admin::{RESPONSE_TIMEOUT, ask, endpoint};
-use crate::args::{OperateArguments, OperateTarget};
+use crate::args::{OperateArguments, OperateTarget, WaitFor};
 use crate::client::Client;
-
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// # Errors
 /// The cluster cannot be reached or refuses, or the change takes longer than the caller wants to wait.
@@ -44,24 +39,34 @@ impl Operation {
     async fn open(target: &OperateTarget) -> anyhow::Result<Self> {
         let client = Client::open(&target.connection, endpoint).await?;
         let operator = operator(&client, &target.connection).await?;
-        let wait_max = Duration::from_secs(target.wait_seconds);
+        // More than a century would overflow the deadline.
+        let wait_max = Duration::from_secs(target.wait_seconds.min(u32::MAX.into()));
         Ok(Self { operator, client, wait_max })
     }
 
     async fn perform(&self, arguments: &OperateArguments) -> anyhow::Result<()> {
-        match arguments {
-            OperateArguments::AddNode { node, target } => self.add_node(node, &target.connection).await,
-            OperateArguments::Drain { node, .. } => self.drain(NodeId::new(*node)).await,
-            OperateArguments::Undrain { node, .. } => self.undrain(NodeId::new(*node)).await,
-            OperateArguments::RemoveNode { node, .. } => self.remove_node(NodeId::new(*node)).await,
-            OperateArguments::ReplaceNode { old, new, .. } => {
-                self.replace_node(NodeId::new(*old), NodeId::new(*new)).await
+        let depart = |node: &u64, departure| GoalChange::Depart(NodeId::new(*node), departure);
+        let (change, goal) = match arguments {
+            OperateArguments::AddNode { node, target } => {
+                return self.add_node(node, &target.connection).await;
             }
-            OperateArguments::Rebalance { .. } => self.rebalance().await,
+            OperateArguments::Cancel { .. } => return self.cancel().await,
+            OperateArguments::Undrain { node, .. } => return self.undrain(NodeId::new(*node)).await,
             OperateArguments::TransferLeader { shard, node, .. } => {
-                self.transfer_leader(ShardId::new(*shard), NodeId::new(*node)).await
+                return self.transfer_leader(ShardId::new(*shard), NodeId::new(*node)).await;
             }
-        }
+            OperateArguments::Scale { nodes, goal, .. } => (GoalChange::Scale(*nodes), goal),
+            OperateArguments::Rebalance { goal } => (GoalChange::Rebalance, goal),
+            OperateArguments::Drain { node, goal } => (depart(node, Departure::Drain), goal),
+            OperateArguments::RemoveNode { node, goal } => (depart(node, Departure::Remove), goal),
+            OperateArguments::ReplaceNode { old, new, goal } => {
+                (depart(old, Departure::ReplaceWith(NodeId::new(*new))), goal)
+            }
+        };
+        let ends_at_removal = matches!(arguments, OperateArguments::Scale { wait_for: WaitFor::Removal, .. });
+        let Self { operator, client, wait_max } = self;
+        let pursuit = Pursuit { operator, client, wait_max: *wait_max, change, ends_at_removal };
+        if goal.dry_run { pursuit.preview().await } else { pursuit.run().await }
     }
 
     async fn add_node(&self, address: &str, connection: &ConnectionArguments) -> anyhow::Result<()> {
@@ -115,59 +120,25 @@ impl Operation {
         Ok(())
     }
 
-    async fn drain(&self, node: NodeId) -> anyhow::Result<()> {
-        // Plan first, because a node that cannot be emptied should not be marked as draining.
-        placement::moves_off(&self.operator.topology().await?, node)?;
-        self.set_state(node, NodeState::Draining).await?;
-        say!("draining node {node}: it accepts no new replicas");
-        let plan = placement::moves_off(&self.operator.topology().await?, node);
-        if plan.is_err() {
-            // Other nodes were drained in the meantime.
-            self.set_state(node, NodeState::Active).await?;
+    async fn cancel(&self) -> anyhow::Result<()> {
+        let topology = self.operator.current_topology().await?;
+        if topology.goal().is_empty() {
+            say!("the cluster has no goal");
+            return Ok(());
         }
-        self.execute(plan?).await?;
-        self.wait_until("the node still leads shards", |status| {
-            status.nodes.iter().all(|known| known.id != node.get() || known.leads.is_empty())
-        })
-        .await?;
-        say!("node {node} is drained and holds no replicas");
+        self.operator.propose(&Command::SetGoal(GoalChange::Cancel)).await?;
+        say!("cancelled the goal ({}); the moves in flight will finish", topology.goal());
         Ok(())
     }
 
     async fn undrain(&self, node: NodeId) -> anyhow::Result<()> {
-        self.set_state(node, NodeState::Active).await?;
+        self.operator.propose(&Command::SetNodeState { node, state: NodeState::Active }).await?;
         say!("node {node} is back in service: assign replicas to it with `rivermark cluster rebalance`");
         Ok(())
     }
 
-    async fn remove_node(&self, node: NodeId) -> anyhow::Result<()> {
-        self.drain(node).await?;
-        self.operator.propose(&Command::RemoveNode(node)).await?;
-        say!("node {node} was removed from the cluster: stop its process, and never reuse its id");
-        Ok(())
-    }
-
-    async fn replace_node(&self, old: NodeId, new: NodeId) -> anyhow::Result<()> {
-        let plan = placement::moves_between(&self.operator.topology().await?, old, new)?;
-        self.set_state(old, NodeState::Draining).await?;
-        self.execute(plan).await?;
-        self.operator.propose(&Command::RemoveNode(old)).await?;
-        say!("node {new} took over the replicas of node {old}; node {old} was removed from the cluster");
-        Ok(())
-    }
-
-    async fn rebalance(&self) -> anyhow::Result<()> {
-        let plan = placement::moves_to_balance(&self.operator.topology().await?);
-        if plan.is_empty() {
-            say!("replicas are already balanced");
-            return Ok(());
-        }
-        self.execute(plan).await
-    }
-
     async fn transfer_leader(&self, shard: ShardId, node: NodeId) -> anyhow::Result<()> {
-        let plan = placement::moves_to_lead(&self.operator.topology().await?, shard, node)?;
-        for Move { shard, replicas } in plan {
+        for (shard, replicas) in prefer_leader(&self.operator.topology().await?, shard, node)? {
             say!("setting the preferred leader of shard {shard} to node {}", replicas[0]);
             self.operator.propose(&Command::SetReplicas { shard, replicas }).await?;
         }
@@ -180,38 +151,6 @@ impl Operation {
         )
         .await?;
         say!("node {node} leads shard {shard}");
-        Ok(())
-    }
-
-    async fn set_state(&self, node: NodeId, state: NodeState) -> anyhow::Result<()> {
-        self.operator.propose(&Command::SetNodeState { node, state }).await?;
-        Ok(())
-    }
-
-    /// Handles one shard after the other, and waits until its new replicas vote.
-    async fn execute(&self, plan: Vec<Move>) -> anyhow::Result<()> {
-        let count = plan.len();
-        for (index, Move { shard, replicas }) in plan.into_iter().enumerate() {
-            let started = Instant::now();
-            let names: Vec<String> = replicas.iter().map(NodeId::to_string).collect();
-            say!("{} of {count}: moving shard {shard} to nodes {}", index + 1, names.join(", "));
-            let wanted: BTreeSet<u64> = replicas.iter().map(|node| node.get()).collect();
-            self.operator.propose(&Command::SetReplicas { shard, replicas }).await?;
-            let mut shown = String::new();
-            let placed = |status: &ClusterStatus| {
-                let Some(line) = status.shards.iter().find(|line| line.id == shard.get()) else {
-                    return false;
-                };
-                let progress = progress(line);
-                if progress != shown {
-                    say!("  {progress}");
-                    shown = progress;
-                }
-                line.leader.is_some_and(|leader| wanted.contains(&leader)) && is_placed(line, &wanted)
-            };
-            self.wait_until("replicas are still being copied", placed).await?;
-            say!("  done in {:.1} s", started.elapsed().as_secs_f64());
-        }
         Ok(())
     }
 
@@ -249,18 +188,4 @@ fn as_member(node: InitialNode) -> Node {
         http_address: node.http_address,
         state: NodeState::Active,
     }
-}
-
-fn is_placed(shard: &ShardStatus, wanted: &BTreeSet<u64>) -> bool {
-    let voters =
-        shard.replicas.iter().filter(|replica| matches!(replica.role.as_str(), "leader" | "follower"));
-    voters.map(|replica| replica.node).collect::<BTreeSet<u64>>() == *wanted && is_membership_settled(shard)
-}
-
-fn progress(shard: &ShardStatus) -> String {
-    let parts = shard.replicas.iter().map(|replica| {
-        let behind = replica.lag.filter(|_| replica.role == "learner").map(|lag| format!(" ({lag} behind)"));
-        format!("{} {}{}", replica.node, replica.role, behind.unwrap_or_default())
-    });
-    parts.collect::<Vec<_>>().join(", ")
 }

@@ -3,11 +3,14 @@
 pub mod checks;
 pub mod doctor;
 pub(crate) mod events;
+pub mod goal;
 pub(crate) mod history;
 pub(crate) mod monitor;
 pub(crate) mod pressure;
 pub(crate) mod readiness;
 pub(crate) mod routers;
+pub(crate) mod serving;
+mod shard_status;
 pub mod status;
 pub mod usage;
 

@@ -1,7 +1,7 @@
 //! Health, metrics and status over HTTP.
 //!
 //! - `/livez`: the process responds. `/healthz` is the same, for tools that know only that name.
-//! - `/readyz`: clients may be sent to this node.
+//! - `/readyz`: this node can serve every shard. `/servingz`: load balancers may send clients to it.
 //! - `/metrics`: for Prometheus.
 //! - `/v1/status`: the whole cluster as JSON. `/v1/doctor`: what is wrong with it. `/v1/node`: this node.
 //! - Everything else belongs to the console.
@@ -61,6 +61,7 @@ pub async fn serve(node: Arc<Node>, listener: AnyListener, consoles: Option<Cons
         .route("/livez", get(async || "ok\n"))
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(readyz))
+        .route("/servingz", get(servingz))
         .route("/metrics", get(metrics_text))
         .route("/v1/status", get(cluster_status))
         .route("/v1/node", get(local_node_info))
@@ -108,6 +109,13 @@ async fn readyz(State(node): State<Arc<Node>>) -> impl IntoResponse {
     match not_ready_reason(&node.config, &node.lifetime, &node.cluster) {
         None => (StatusCode::OK, "ready\n".to_owned()),
         Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n")),
+    }
+}
+
+async fn servingz(State(node): State<Arc<Node>>) -> impl IntoResponse {
+    match node.serving.check(&node.config, &node.lifetime, &node.cluster) {
+        None => (StatusCode::OK, "serving\n".to_owned()),
+        Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("not serving: {reason}\n")),
     }
 }
 

@@ -4,6 +4,7 @@
 //! the whole [`Node`]: node startup, the listeners, and a connection's dispatcher.
 
 pub(crate) mod backup;
+pub(crate) mod coordinator;
 pub(crate) mod disk_limit;
 pub(crate) mod memory_limit;
 pub(crate) mod saves;
@@ -24,6 +25,7 @@ use crate::clients::sentinel::Sentinel;
 use crate::cluster::handle::ClusterHandle;
 use crate::cluster::shards::Shards;
 use crate::health::monitor::HealthMonitor;
+use crate::health::serving::Serving;
 use crate::inspect::{Responder, SearchSlots, StatsScanner};
 use crate::node::saves::Saves;
 use crate::process::clock::unix_time;
@@ -48,6 +50,7 @@ pub struct Node {
     pub responder: Arc<Responder>,
     pub certificates: Option<Arc<Certificates>>,
     pub health_monitor: Arc<HealthMonitor>,
+    pub serving: Arc<Serving>,
 }
 
 impl Node {
@@ -86,6 +89,7 @@ impl Node {
             disk: Arc::new(DiskLimit::new(Arc::clone(&config))),
             saves: Arc::new(Saves::new(unix_time().0)),
             sentinel: Arc::new(Sentinel::new(Arc::clone(&cluster), &config.sentinel_names.0)),
+            serving: Arc::default(),
             access,
             telemetry,
             scanner,

@@ -94,7 +94,7 @@ pub trait User: Send + Sync {
     async fn run(&self, db: u8, words: &[Text]) -> Result<Reply, Failure>;
 
     /// The shards that an operation would change, each with its new nodes, the preferred leader first.
-    fn plan(&self, operation: Operation) -> Result<Vec<(u32, Vec<u64>)>, Failure>;
+    async fn plan(&self, operation: Operation) -> Result<Vec<(u32, Vec<u64>)>, Failure>;
 
     /// Starts an operation, which goes on in the background.
     async fn operate(&self, operation: Operation) -> Result<(), Failure>;
@@ -147,6 +147,8 @@ pub struct Cluster {
     pub findings: Vec<(String, String)>,
     /// The same for what is not wrong, but could be better.
     pub hints: Vec<(String, String)>,
+    /// The goal that the cluster is carrying out: what it is and how much is left, then what blocks it.
+    pub goal: Option<(String, Vec<String>)>,
     pub nodes: Vec<Node>,
     pub shards: Vec<Shard>,
     /// Newest first.

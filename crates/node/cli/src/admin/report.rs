@@ -3,6 +3,7 @@
 use rivermark_output::human::{bytes, count, duration, utc};
 use rivermark_server::health::Finding;
 use rivermark_server::health::doctor::DoctorReport;
+use rivermark_server::health::goal::describe_left;
 use rivermark_server::health::status::{ClusterStatus, NodeStatus, ShardStatus};
 
 use crate::table::{Table, or_unknown};
@@ -14,6 +15,10 @@ pub(super) fn status(status: &ClusterStatus, render: fn(&Table) -> String) -> St
     let mut verdict =
         vec![format!("The cluster is {health}{age}. Nodes up: {up} of {}.", status.nodes.len())];
     verdict.extend(status.findings.iter().chain(&status.hints).map(finding));
+    if let Some(goal) = &status.goal {
+        verdict.push(format!("Goal: {}; {}.", goal.description, describe_left(goal)));
+        verdict.extend(goal.blockers.iter().map(|blocker| format!("- {blocker}")));
+    }
     let last_backup = status.last_backup_ms.map_or("never".to_owned(), |at| format!("{} UTC", utc(at)));
     let tables = [nodes(status), storage(status), addresses(status), routers(status), shards(status)];
     let mut sections = vec![verdict.join("\n")];
@@ -87,10 +92,11 @@ fn addresses(status: &ClusterStatus) -> Table {
             &node.resp_tls_address,
             &node.http_address,
             &node.rpc_address,
+            &node.zone,
         ]
         .map(String::clone)
     });
-    Table::new(["NODE", "RESP", "TLS", "HTTP", "RPC"], 5, rows).without_empty_columns()
+    Table::new(["NODE", "RESP", "TLS", "HTTP", "RPC", "ZONE"], 6, rows).without_empty_columns()
 }
 
 fn routers(status: &ClusterStatus) -> Table {
@@ -120,13 +126,17 @@ fn shards(status: &ClusterStatus) -> Table {
 
 fn replicas(shard: &ShardStatus) -> impl Iterator<Item = [String; 11]> {
     let number = |value: Option<u64>| or_unknown(value.map(count));
-    shard.replicas.iter().enumerate().map(move |(index, replica)| {
+    shard.replicas.iter().chain(&shard.outgoing).enumerate().map(move |(index, replica)| {
         let first = |text: String| if index == 0 { text } else { String::new() };
         [
             first(shard.id.to_string()),
             first(if shard.id == 0 { "metadata".to_owned() } else { shard.slots.clone() }),
             replica.node.to_string(),
-            replica.role.clone(),
+            if index < shard.replicas.len() {
+                replica.role.clone()
+            } else {
+                format!("{}, outgoing", replica.role)
+            },
             number(replica.lag),
             first(count(shard.term)),
             number(replica.last_log),

@@ -59,6 +59,13 @@ Examples:
   rivermark cluster add-node 10.0.0.4:8379 --address 10.0.0.1:8379
   rivermark cluster rebalance --address 10.0.0.1:8379    # or: replace-node 2 4";
 
+pub const SCALE_EXAMPLES: &str = "\
+Examples:
+  # Start nodes 4 to 6 before or after, with the same initial-nodes as the others.
+  rivermark cluster scale --nodes 6
+  rivermark cluster scale --nodes 3 --dry-run
+  rivermark cluster scale --nodes 3 --wait-for removal";
+
 pub const HEALTH_EXAMPLES: &str = "\
 Examples:
   rivermark health

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::anyhow;
 use futures_util::future::join_all;
@@ -22,6 +23,8 @@ use tokio::time::timeout;
 use crate::admin::{RESPONSE_TIMEOUT, ask};
 use crate::client::Client;
 
+/// How often a command that waits asks for the status.
+pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const SECRET_VARIABLES: [&str; 2] = ["RIVERMARK_CLUSTER_SECRET", "RIVERMARK_CLUSTER_SECRET_FILE"];
 
 /// Finds the cluster of the client's node.

@@ -42,8 +42,9 @@ impl ClusterHandle {
     /// Which node leads each shard, and which nodes do not answer, as far as this node knows.
     pub fn observation(&self) -> Observation {
         let topology = self.topology();
-        let leaders =
-            topology.shards().keys().filter_map(|shard| Some((*shard, self.raft.leader_of(*shard)?)));
+        // Nobody watches a node that was removed, so it would never count as unreachable.
+        let leader_of = |shard| self.raft.leader_of(shard).filter(|leader| topology.node(*leader).is_some());
+        let leaders = topology.shards().keys().filter_map(|shard| Some((*shard, leader_of(*shard)?)));
         let up = self.raft.peers_up();
         let up = up.borrow();
         let others = topology.nodes().keys().filter(|node| **node != self.id() && !up.contains(node));

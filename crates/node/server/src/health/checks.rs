@@ -1,6 +1,8 @@
 //! Health checks: derives the cluster's health and findings from the status of its nodes.
 
+mod goal;
 mod redundancy;
+pub(crate) mod zones;
 
 use std::collections::BTreeSet;
 
@@ -33,6 +35,9 @@ pub fn check_health(status: &ClusterStatus) -> (Health, Vec<Finding>) {
         ));
     }
     findings.extend(status.shards.iter().flat_map(check_shard));
+    findings.extend(zones::check(status));
+    findings.retain(|finding| !goal::explains(status, finding));
+    findings.extend(goal::check(status));
     let health = match () {
         () if status.shards.is_empty() || status.shards.iter().any(|shard| shard.leader.is_none()) => {
             Health::Down
@@ -161,6 +166,9 @@ fn check_shard(shard: &ShardStatus) -> Vec<Finding> {
     }
     let check_replica = |replica: &ReplicaReport| Some(check_replica(shard.id, replica)?.on(replica.node));
     findings.extend(shard.replicas.iter().filter_map(check_replica));
+    // Their nodes delete them as soon as the move is over, so only a failure means anything.
+    let failing = shard.outgoing.iter().filter(|replica| !replica.failure.is_empty());
+    findings.extend(failing.filter_map(check_replica));
     if findings.is_empty() {
         findings.extend(redundancy::check_shard(shard));
     }

@@ -86,6 +86,19 @@ fn changes(before: &ClusterStatus, now: &ClusterStatus) -> Vec<String> {
         ("no-leader", _) => None,
         _ => Some(format!("resolved: {}", finding.what)),
     }));
+    let description = |status: &ClusterStatus| status.goal.as_ref().map(|goal| goal.description.clone());
+    match (description(before), description(now)) {
+        (before, Some(goal)) if before.as_ref() != Some(&goal) => {
+            changes.push(format!("the cluster has the goal: {goal}"))
+        }
+        (Some(goal), None) => changes.push(format!("the goal has ended: {goal}")),
+        _ => {}
+    }
+    for node in now.nodes.iter().map(|node| node.id) {
+        if is_drained(now, node) && !is_drained(before, node) {
+            changes.push(format!("node {node} is drained and holds no replicas"));
+        }
+    }
     for shard in &now.shards {
         let has_changed = before.shards.iter().any(|old| old.id == shard.id && old.leader != shard.leader);
         if let Some(leader) = shard.leader.filter(|_| has_changed) {
@@ -93,4 +106,30 @@ fn changes(before: &ClusterStatus, now: &ClusterStatus) -> Vec<String> {
         }
     }
     changes
+}
+
+fn is_drained(status: &ClusterStatus, id: u64) -> bool {
+    let mut replicas = status.shards.iter().flat_map(|shard| shard.replicas.iter().chain(&shard.outgoing));
+    status.nodes.iter().any(|node| node.id == id && node.is_draining)
+        && replicas.all(|replica| replica.node != id)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::health::checks::tests::status;
+
+    #[test]
+    fn a_drain_is_reported_once_when_the_last_replica_has_left() {
+        let mut moving = status();
+        moving.nodes[2].is_draining = true;
+        let shard = &mut moving.shards[0];
+        shard.outgoing = shard.replicas.split_off(2);
+        let mut drained = moving.clone();
+        drained.shards[0].outgoing.clear();
+
+        assert_eq!(changes(&status(), &moving), [""; 0]);
+        assert_eq!(changes(&moving, &drained), ["node 3 is drained and holds no replicas"]);
+        assert_eq!(changes(&drained, &drained), [""; 0]);
+    }
 }

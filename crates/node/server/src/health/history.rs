@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::health::checks::check_health;
-use crate::health::status::ClusterStatus;
+use crate::health::status::{ClusterStatus, GoalStatus};
 use crate::health::{Finding, Health};
 
 /// The time between health checks.
@@ -27,6 +27,10 @@ struct State {
     findings: BTreeMap<FindingKey, TrackedFinding>,
     /// How many bytes each replica was behind, by shard and node, and how fast it is catching up.
     missing: BTreeMap<(u32, u64), CatchUpProgress>,
+    /// The goal at the last check.
+    goal: Option<GoalStatus>,
+    /// The goal when it last made progress, and that time.
+    progress: Option<(GoalStatus, Instant)>,
 }
 
 /// Identifies a finding. Numbers that change between checks are not part of it.
@@ -65,6 +69,11 @@ impl HealthHistory {
         }
     }
 
+    /// The goal at the last check.
+    pub fn goal(&self) -> Option<GoalStatus> {
+        self.0.lock().goal.clone()
+    }
+
     /// The health at the last check, how long it has lasted, and the findings. `None` before the first check.
     pub fn latest(&self) -> Option<(Health, Duration, Vec<Finding>)> {
         let state = self.0.lock();
@@ -80,6 +89,7 @@ impl HealthHistory {
 impl State {
     fn update(&mut self, status: &mut ClusterStatus, now: Instant) -> Vec<HealthChange> {
         self.measure(status, now);
+        self.track_goal(status, now);
         let (health, mut findings) = check_health(status);
         let since = self.health.filter(|(before, _)| *before == health).map_or(now, |(_, since)| since);
         self.health = Some((health, since));
@@ -89,6 +99,20 @@ impl State {
         status.for_ms = millis(now - since);
         status.findings = findings;
         changes
+    }
+
+    fn track_goal(&mut self, status: &mut ClusterStatus, now: Instant) {
+        let before = self.progress.take();
+        if let Some(goal) = &mut status.goal {
+            let is_stalled = |(then, _): &(GoalStatus, Instant)| {
+                (&then.description, then.steps_left) == (&goal.description, goal.steps_left)
+                    && then.bytes_left <= goal.bytes_left
+            };
+            let (_, since) =
+                self.progress.insert(before.filter(is_stalled).unwrap_or_else(|| (goal.clone(), now)));
+            goal.stalled_ms = millis(now - *since);
+        }
+        self.goal.clone_from(&status.goal);
     }
 
     fn note(&mut self, findings: &mut [Finding], now: Instant) -> Vec<HealthChange> {
@@ -262,5 +286,19 @@ mod tests {
         assert_eq!((for_ms, changes), (12_000, vec!["over: node 2 is unreachable".to_owned()]));
         let (health, for_ms, changes, _) = check(26, false, 0);
         assert_eq!((health, for_ms, changes.len()), (Health::Healthy, 0, 1), "{changes:?}");
+    }
+
+    #[test]
+    fn a_goal_is_stalled_since_its_last_step_or_byte() {
+        let (mut state, start) = (State::default(), Instant::now());
+        let stalled_s = |(at_s, steps_left, bytes_left)| {
+            let mut status = crate::health::checks::tests::status();
+            status.goal = Some(GoalStatus { steps_left, bytes_left, ..GoalStatus::default() });
+            state.update(&mut status, start + Duration::from_secs(at_s));
+            status.goal.expect("set").stalled_ms / 1000
+        };
+        let checks =
+            [(0, 5, 100), (4, 5, 100), (8, 5, 120), (12, 5, 110), (16, 5, 90), (20, 4, 95), (24, 4, 95)];
+        assert_eq!(checks.map(stalled_s), [0, 4, 8, 12, 0, 0, 4]);
     }
 }

@@ -7,13 +7,15 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use rivermark_cluster::planner::{self, Plan};
 use rivermark_cluster::{NodeState, Topology};
+use rivermark_commands::StateMachine;
 use rivermark_config::{Config, Role};
-use rivermark_raft::{ReplicaError, ReplicaStatus};
+use rivermark_raft::{Replica, ReplicaError, ReplicaStatus, offload};
 use rivermark_shards::stored_by;
 use rivermark_stream::Machine;
 use rivermark_types::versions::PROTOCOL_VERSION;
-use rivermark_types::{NodeId, ReplicaId, ShardId, UnixMillis};
+use rivermark_types::{NodeId, UnixMillis};
 use rivermark_wire::peer::peer_client::PeerClient;
 use rivermark_wire::peer::{self as wire, Router, StatusRequest, StatusResponse};
 use tokio::time::Instant;
@@ -22,14 +24,15 @@ use tokio_util::sync::CancellationToken;
 use crate::clients::Clients;
 use crate::cluster::handle::{ClusterHandle, position};
 use crate::health::Health;
-use crate::health::checks::{history_off, pressure_findings};
+use crate::health::checks::{history_off, pressure_findings, zones};
 use crate::health::events::Events;
+use crate::health::goal::{progress, statistics};
 use crate::health::history::{HEALTH_CHECK_INTERVAL, HealthHistory};
 use crate::health::pressure::ResourcePressure;
 use crate::health::routers::Routers;
+use crate::health::shard_status::shard_statuses;
 use crate::health::status::{
-    ClusterStatus, LocalNodeInfo, LostFile, Membership, NodeStatus, OtherCluster, ReplicaReport,
-    RouterStatus, ShardStatus, StorageStatus, role_name,
+    ClusterStatus, LocalNodeInfo, LostFile, NodeStatus, OtherCluster, RouterStatus, StorageStatus, role_name,
 };
 use crate::health::usage::NodeUsage;
 use crate::process::version::VERSION;
@@ -120,9 +123,7 @@ impl HealthMonitor {
     fn local(&self) -> StatusResponse {
         let (raft, pressure) = (&self.cluster.raft, *self.pressure.lock());
         let stored = stored_by(&raft.replicas());
-        let to_wire = |status: &ReplicaStatus| {
-            replica_to_wire(status, raft.replica(status.shard).map(|replica| replica.with_machine(is_full)))
-        };
+        let to_wire = |status: &ReplicaStatus| replica_to_wire(status, raft.replica(status.shard).as_deref());
         let lost_files = raft.lost_files().into_iter().map(|file| wire::LostFile {
             shard: file.shard.get(),
             path: std::path::absolute(&file.path).unwrap_or(file.path).display().to_string(),
@@ -151,6 +152,7 @@ impl HealthMonitor {
             other_clusters: other_clusters.collect(),
             storage: Some((*self.storage.lock()).into()),
             usage: self.usage.lock().map(Into::into),
+            move_bytes_per_second: self.config.move_bytes_per_second(),
         }
     }
 
@@ -166,12 +168,21 @@ impl HealthMonitor {
         let (topology, responses) = (self.cluster.topology(), self.poll_nodes().await);
         let mut status = assemble(&topology, &responses);
         status.routers = all_routers(self.as_router(), &responses);
+        if !topology.goal().is_empty() {
+            status.goal = Some(progress(&topology, &plan(Arc::clone(&topology), &status).await));
+        }
         self.health.update(&mut status);
         self.events.observe(
             &status,
             responses.values().flatten().map(|answer| (answer.node, answer.replicas_rebuilt)),
         );
         status
+    }
+
+    /// Plans the steps to a topology's goal, from what the nodes report now.
+    pub async fn plan(&self, topology: Arc<Topology>) -> Plan {
+        let status = assemble(&topology, &self.poll_nodes().await);
+        plan(topology, &status).await
     }
 
     /// The status of each node; `None` if it does not respond in time.
@@ -207,12 +218,29 @@ impl HealthMonitor {
     }
 }
 
+/// A plan for a thousand shards takes too long for a thread that serves clients.
+async fn plan(topology: Arc<Topology>, status: &ClusterStatus) -> Plan {
+    let statistics = statistics(status);
+    offload(move || planner::plan(&topology, &statistics)).await.unwrap_or_default()
+}
+
 /// The limit is replicated, so followers know this too, even if the leader runs a release that does not report it.
 fn is_full(machine: &Machine) -> bool {
     machine.bounds().bytes_max.is_some_and(|max| machine.memory_bytes() as u64 > max)
 }
 
-fn replica_to_wire(status: &ReplicaStatus, is_full: Option<bool>) -> wire::ReplicaStatus {
+fn size_of(replica: &Replica) -> wire::ReplicaSize {
+    let of = replica.with_machine(Machine::footprint);
+    let in_history = if of.has_history { of.cold + of.fresh } else { 0 };
+    wire::ReplicaSize {
+        stored_bytes: of.stored,
+        memory_bytes: of.stored.saturating_sub(in_history),
+        disk_bytes: replica.disk_bytes(),
+    }
+}
+
+/// `running` is `None` for the metadata shard.
+fn replica_to_wire(status: &ReplicaStatus, running: Option<&Replica>) -> wire::ReplicaStatus {
     wire::ReplicaStatus {
         shard: status.shard.get(),
         role: role_name(status.role).to_owned(),
@@ -236,7 +264,8 @@ fn replica_to_wire(status: &ReplicaStatus, is_full: Option<bool>) -> wire::Repli
         failure_kind: status.failure.as_ref().map(ReplicaError::name).unwrap_or_default().to_owned(),
         advice: status.failure.as_ref().map(ReplicaError::advice).unwrap_or_default().to_owned(),
         lags: status.lags,
-        is_full,
+        is_full: running.map(|replica| replica.with_machine(is_full)),
+        size: running.map(size_of),
         membership: Some(wire::Membership {
             replica: status.id.get(),
             voters: status.voters.iter().map(|id| id.get()).collect(),
@@ -246,19 +275,8 @@ fn replica_to_wire(status: &ReplicaStatus, is_full: Option<bool>) -> wire::Repli
     }
 }
 
-fn membership_from_wire(membership: &wire::Membership) -> Membership {
-    let name = |id: &u64| ReplicaId::from(*id).to_string();
-    Membership {
-        replica: name(&membership.replica),
-        voters: membership.voters.iter().map(name).collect(),
-        learners: membership.learners.iter().map(name).collect(),
-        is_committed: membership.is_committed,
-    }
-}
-
 fn assemble(topology: &Topology, responses: &BTreeMap<NodeId, Option<StatusResponse>>) -> ClusterStatus {
-    let shards: Vec<ShardStatus> =
-        topology.shards().keys().map(|shard| shard_status(topology, responses, *shard)).collect();
+    let shards = shard_statuses(topology, responses);
     let nodes: Vec<NodeStatus> = topology
         .nodes()
         .values()
@@ -283,6 +301,10 @@ fn assemble(topology: &Topology, responses: &BTreeMap<NodeId, Option<StatusRespo
                 vitals: answer.and_then(|answer| answer.vitals).map(ResourcePressure::from),
                 storage: answer.and_then(|answer| answer.storage).map(StorageStatus::from),
                 usage: answer.and_then(|answer| answer.usage).map(NodeUsage::from),
+                zone: topology.zone(node.id).to_owned(),
+                move_bytes_per_second: answer
+                    .map(|answer| answer.move_bytes_per_second)
+                    .filter(|rate| *rate > 0),
                 open_to_all: answer.is_some_and(|answer| answer.open_to_all),
                 exceeds_maxmemory: answer.is_some_and(|answer| answer.exceeds_maxmemory),
                 disconnected_from: answer.map_or_else(Vec::new, |answer| answer.disconnected_from.clone()),
@@ -303,64 +325,13 @@ fn assemble(topology: &Topology, responses: &BTreeMap<NodeId, Option<StatusRespo
         health: Health::Down,
         for_ms: 0,
         findings: Vec::new(),
-        hints: history_off(topology).into_iter().collect(),
+        hints: history_off(topology).into_iter().chain(zones::hint(&nodes)).collect(),
         nodes,
         shards,
         routers: Vec::new(),
         last_backup_ms: topology.last_backup().map(UnixMillis::get),
         has_unfinished_restore: !topology.unfinished_restores().is_empty(),
-    }
-}
-
-fn shard_status(
-    topology: &Topology,
-    responses: &BTreeMap<NodeId, Option<StatusResponse>>,
-    id: ShardId,
-) -> ShardStatus {
-    let replica_on = |node: &NodeId| {
-        let answer = responses.get(node).and_then(Option::as_ref)?;
-        answer.replicas.iter().find(|replica| replica.shard == id.get())
-    };
-    let replicas = topology.replicas(id);
-    let led = replicas
-        .iter()
-        .filter_map(|node| Some((node, replica_on(node)?)))
-        .filter(|(_, replica)| replica.role == "leader")
-        .max_by_key(|(_, replica)| replica.term);
-    let last = led.map(|(_, replica)| replica.last_log);
-    let follower_on = |node: &NodeId| led?.1.followers.iter().find(|follower| follower.node == node.get());
-    let line = |node: &NodeId| {
-        let found = replica_on(node);
-        let answered = responses.get(node).is_some_and(Option::is_some);
-        let absent = if answered { "missing" } else { "unreachable" };
-        ReplicaReport {
-            node: node.get(),
-            role: found.map_or(absent, |replica| replica.role.as_str()).to_owned(),
-            last_log: found.map(|replica| replica.last_log),
-            committed: found.map(|replica| replica.committed),
-            applied: found.map(|replica| replica.applied),
-            snapshot: found.map(|replica| replica.snapshot),
-            log_bytes: found.map(|replica| replica.log_bytes),
-            lag: found.zip(last).map(|(replica, last)| last.saturating_sub(replica.applied)),
-            lags: found.is_some_and(|replica| replica.lags),
-            missing_bytes: follower_on(node).map(|follower| follower.missing_bytes),
-            bytes_per_second: None,
-            failure: found.map(|replica| replica.failure.clone()).unwrap_or_default(),
-            failure_kind: found.map(|replica| replica.failure_kind.clone()).unwrap_or_default(),
-            advice: found.map(|replica| replica.advice.clone()).unwrap_or_default(),
-            term: found.map(|replica| replica.term),
-            matched: follower_on(node).map(|follower| follower.matched),
-            membership: found.and_then(|replica| replica.membership.as_ref()).map(membership_from_wire),
-        }
-    };
-    let reporting = replicas.iter().filter_map(replica_on).filter(|replica| replica.is_full.is_some());
-    ShardStatus {
-        id: id.get(),
-        slots: topology.shard(id).map(|shard| shard.slots.to_string()).unwrap_or_default(),
-        leader: led.map(|(node, _)| node.get()),
-        term: led.map_or(0, |(_, replica)| replica.term),
-        replicas: replicas.iter().map(line).collect(),
-        is_full: reporting.max_by_key(|replica| replica.applied).is_some_and(wire::ReplicaStatus::is_full),
+        goal: None,
     }
 }
 

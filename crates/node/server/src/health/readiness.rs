@@ -15,6 +15,24 @@ pub fn not_ready_reason(
     lifetime: &ShutdownSignals,
     cluster: &ClusterHandle,
 ) -> Option<String> {
+    if let Some(reason) = not_started_reason(config, lifetime, cluster) {
+        return Some(reason);
+    }
+    let (topology, observation) = (cluster.topology(), cluster.observation());
+    if let Some(shard) = topology.shards().values().find(|shard| observation.leader_of(shard).is_none()) {
+        return Some(format!("shard {} has no leader: {}", shard.id, cluster.raft.why_leaderless(shard.id)));
+    }
+    let replicas = cluster.raft.statuses();
+    let hosted = |shard: ShardId| replicas.iter().find(|replica| replica.shard == shard);
+    topology.shards_on(cluster.id()).find_map(|shard| replica_not_ready_reason(shard.id, hosted(shard.id)))
+}
+
+/// Why the node cannot serve any shard: it is stopping, or does not know its cluster as a member yet.
+pub(super) fn not_started_reason(
+    config: &Config,
+    lifetime: &ShutdownSignals,
+    cluster: &ClusterHandle,
+) -> Option<String> {
     if lifetime.closing.is_cancelled() {
         return Some("shutting down".to_owned());
     }
@@ -40,25 +58,15 @@ pub fn not_ready_reason(
         let why = cluster.raft.why_leaderless(ShardId::METADATA);
         return Some(format!("cluster metadata is not up to date yet: {why}"));
     }
-    let observation = cluster.observation();
-    if let Some(shard) = topology.shards().values().find(|shard| observation.leader_of(shard).is_none()) {
-        return Some(format!("shard {} has no leader: {}", shard.id, cluster.raft.why_leaderless(shard.id)));
-    }
-    let replicas = cluster.raft.statuses();
-    let hosted = |shard: ShardId| replicas.iter().find(|replica| replica.shard == shard);
-    topology.shards_on(cluster.id()).find_map(|shard| replica_not_ready_reason(shard.id, hosted(shard.id)))
+    None
 }
 
 fn not_a_member(node: NodeId, is_removed: bool, http_address: &str) -> String {
-    let command = format!("`rivermark cluster add-node {http_address} --address MEMBER`");
-    if is_removed {
-        format!(
-            "node {node} was removed from the cluster, and ids are never reused: start it with a new node-id and an empty \
-             data-dir, then run {command}"
-        )
-    } else {
-        format!("node {node} has not been added to the cluster: run {command}")
-    }
+    let state = if is_removed { "was removed from" } else { "has not been added to" };
+    format!(
+        "node {node} {state} the cluster: run `rivermark cluster add-node {http_address} --address MEMBER`, or `rivermark \
+         cluster scale` with a number of nodes that includes it"
+    )
 }
 
 /// Why clients should not rely on this node's replica of a shard; `None` if they may.

@@ -48,6 +48,32 @@ pub struct ClusterStatus {
     /// Whether a restore is running or was interrupted.
     #[serde(default)]
     pub has_unfinished_restore: bool,
+    /// Absent once the cluster has reached it.
+    #[serde(default)]
+    pub goal: Option<GoalStatus>,
+}
+
+/// What operators have asked for, and how much of it is left.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GoalStatus {
+    /// For people, such as `scale to 6 nodes`.
+    pub description: String,
+    /// The members are to be nodes 1 to this one.
+    pub nodes: Option<u64>,
+    pub rebalance: bool,
+    /// The nodes that are being drained or removed.
+    pub leaving: Vec<u64>,
+    /// The shards with a move in flight.
+    pub moving: Vec<u32>,
+    /// Joins, moves and removals. The moves for new nodes count once those have joined.
+    pub steps_left: u64,
+    pub bytes_left: u64,
+    /// An estimate from the nodes' `move-mib-per-second`.
+    pub seconds_left: u64,
+    /// What holds up steps, and how to fix it.
+    pub blockers: Vec<String>,
+    /// How long the queried node has seen no progress.
+    pub stalled_ms: u64,
 }
 
 impl ClusterStatus {
@@ -156,6 +182,12 @@ pub struct NodeStatus {
     /// Absent if the node did not answer, has only just started, or runs an earlier release.
     #[serde(default)]
     pub usage: Option<NodeUsage>,
+    /// Empty if the node has none.
+    #[serde(default)]
+    pub zone: String,
+    /// Absent if there is no limit, or the node did not answer.
+    #[serde(default)]
+    pub move_bytes_per_second: Option<u64>,
 }
 
 /// A node's memory for entries, and its disk.
@@ -256,6 +288,35 @@ pub struct ShardStatus {
     /// Whether the shard refuses writes because of its leader's `maxmemory`.
     #[serde(default)]
     pub is_full: bool,
+    /// The replicas that are moving away. They vote, and may lead, until their successors have caught up.
+    #[serde(default)]
+    pub outgoing: Vec<ReplicaReport>,
+    /// Absent from earlier releases, and if no replica answered.
+    #[serde(default)]
+    pub members: Option<ShardMembers>,
+    /// Absent for shard 0, from earlier releases, and if no replica answered.
+    #[serde(default)]
+    pub size: Option<ShardSize>,
+}
+
+/// The nodes in the leader's latest membership or, without a leader, in that of any replica.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShardMembers {
+    pub voters: BTreeSet<u64>,
+    pub learners: BTreeSet<u64>,
+    /// Whether it is committed, and has one set of voters.
+    pub is_committed: bool,
+}
+
+/// What one replica of a shard takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ShardSize {
+    /// As `maxmemory` counts it.
+    pub stored_bytes: u64,
+    /// What cannot be left to the disk.
+    pub memory_bytes: u64,
+    /// History files, snapshot and log.
+    pub disk_bytes: u64,
 }
 
 /// One replica. The numbers are absent if its node did not answer.

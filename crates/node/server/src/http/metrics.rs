@@ -134,6 +134,7 @@ fn cluster(view: &ClusterHandle, history: &HealthHistory, out: &mut Exposition) 
     let topology = view.topology();
     let observation = view.observation();
     out.add("rivermark_topology_epoch", &[], topology.epoch());
+    out.add("rivermark_topology_received_bytes_total", &[], view.raft.topology_received_bytes());
     out.add("rivermark_peers_unreachable", &[], observation.unreachable.len());
     let last_backup = timestamp(topology.last_backup().map(UnixMillis::get));
     out.add("rivermark_backup_last_success_timestamp_seconds", &[], last_backup);
@@ -178,6 +179,11 @@ fn health(history: &HealthHistory, out: &mut Exposition) {
     for health in Health::ALL {
         out.add("rivermark_cluster_health", &[("health", health.name())], u8::from(health == present));
     }
+    let goal = history.goal().unwrap_or_default();
+    out.add("rivermark_goal_steps_left", &[], goal.steps_left);
+    out.add("rivermark_goal_bytes_left", &[], goal.bytes_left);
+    out.add("rivermark_goal_seconds_left", &[], goal.seconds_left);
+    out.add("rivermark_goal_blockers", &[], goal.blockers.len());
     let mut kinds: BTreeMap<&str, usize> = BTreeMap::new();
     findings.iter().for_each(|finding| *kinds.entry(&finding.kind).or_default() += 1);
     for (kind, count) in kinds {

@@ -18,7 +18,7 @@ use crate::node::Node;
 
 /// A node that has run for this long has heard from every router.
 const ROUTERS_KNOWN_AFTER: Duration = HEALTH_CHECK_INTERVAL.saturating_add(Duration::from_millis(1_500));
-const HISTORY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const DEMAND_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Raises the cluster's version if all nodes and routers support it. Returns whether the cluster has the version.
 ///
@@ -59,7 +59,7 @@ pub async fn try_version_for_keys(node: &Node, version: u32, keys: &[StreamKey])
 /// Records the version of history once this node needs it. Until then, nodes can go back to an earlier release.
 pub async fn enable_history_on_demand(node: Arc<Node>) {
     let Node { config, cluster, shards, memory, health_monitor, lifetime, .. } = &*node;
-    let mut rounds = cluster.raft.ticks(HISTORY_CHECK_INTERVAL);
+    let mut rounds = cluster.raft.ticks(DEMAND_CHECK_INTERVAL);
     let until_enabled = async {
         while shards.version() < versions::HISTORY {
             rounds.tick().await;
@@ -68,6 +68,21 @@ pub async fn enable_history_on_demand(node: Arc<Node>) {
             let is_needed = memory.is_short() && shards.version() > versions::FIRST;
             if (is_configured || is_needed) && cluster.raft.has_caught_up() {
                 try_version(cluster, health_monitor, versions::HISTORY).await;
+            }
+        }
+    };
+    lifetime.stopping.run_until_cancelled(until_enabled).await;
+}
+
+/// Records the version of zones if this node has one.
+pub async fn enable_zones_on_demand(node: Arc<Node>) {
+    let Node { config, cluster, health_monitor, lifetime, .. } = &*node;
+    let mut rounds = cluster.raft.ticks(DEMAND_CHECK_INTERVAL);
+    let until_enabled = async {
+        while !config.zone.trim().is_empty() && cluster.topology().version() < versions::GOALS {
+            rounds.tick().await;
+            if cluster.raft.has_caught_up() {
+                try_version(cluster, health_monitor, versions::GOALS).await;
             }
         }
     };

@@ -18,10 +18,11 @@ use tokio_util::task::TaskTracker;
 use crate::clients::access::retire_connections_of_deleted_users;
 use crate::cluster::{outbox, settings};
 use crate::connection::listener::{accept, accept_tls};
+use crate::health::serving;
 use crate::http::{self, console};
 use crate::inspect::Archive;
 use crate::node::memory_limit::history_memory;
-use crate::node::{Node, upgrade};
+use crate::node::{Node, coordinator, upgrade};
 use crate::process::clock::unix_ms;
 use crate::process::data_lock::DataLock;
 use crate::process::socket::listen;
@@ -178,6 +179,14 @@ fn spawn_loops(node: &Arc<Node>, services: &TaskTracker) {
         stopping.clone(),
     ));
     services.spawn(upgrade::enable_history_on_demand(Arc::clone(node)));
+    services.spawn(upgrade::enable_zones_on_demand(Arc::clone(node)));
+    services.spawn(coordinator::run(Arc::clone(node)));
+    services.spawn(serving::follow(
+        Arc::clone(&node.serving),
+        Arc::clone(&node.config),
+        Arc::clone(cluster),
+        Arc::clone(lifetime),
+    ));
     services.spawn(sampler.run(stopping.clone()));
     services.spawn(Arc::clone(&node.scanner).run(stopping.clone()));
     services.spawn(Arc::clone(&node.sentinel).run(stopping.clone()));
@@ -244,6 +253,8 @@ fn raft_options(config: &Config, host: &Arc<ShardHost>, platform: Platform) -> N
         },
         advertised: as_member(config.advertised()),
         bootstrap_delay: Duration::from_millis(config.bootstrap_delay_ms),
+        discovery_name: Some(config.discovery_name.clone()).filter(|name| !name.is_empty()),
+        zone: config.zone.trim().to_owned(),
         timing: Timing {
             heartbeat_ms: config.heartbeat_ms,
             election_min_ms: config.election_min_ms,

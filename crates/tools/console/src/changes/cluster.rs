@@ -45,7 +45,7 @@ pub async fn plan(action: Action, visit: &Visit<'_>) -> Result<Plan, Failure> {
             format!("Drain node {node}"),
         )
     };
-    let rows = visit.user.plan(operation)?.into_iter().map(|(shard, nodes)| {
+    let rows = visit.user.plan(operation).await?.into_iter().map(|(shard, nodes)| {
         let before: Vec<u64> = replicas(shard).map(|replica| replica.node).collect();
         let leader = nodes.first().map(|node| format!("node {node}"));
         Row::new(

@@ -30,6 +30,12 @@ pub async fn page(backend: &dyn Backend, visit: Result<Visit<'_>, Failure>) -> P
     page.banners.insert(0, verdict::of_cluster(&cluster, now));
     let hint =
         |(what, advice): &(String, String)| Banner::new(Tone::Plain, sentence(what)).line(sentence(advice));
+    page.banners.extend(cluster.goal.iter().map(|(progress, blockers)| {
+        blockers
+            .iter()
+            .map(|text| sentence(text))
+            .fold(Banner::new(Tone::Plain, sentence(progress)), Banner::line)
+    }));
     page.banners.extend(cluster.hints.iter().map(hint));
     match &losses {
         Ok(_) => {}

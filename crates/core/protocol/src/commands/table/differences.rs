@@ -191,7 +191,7 @@ pub(super) const DIFFERENCES: &[(&str, &str)] = &[
         "The counters of the cluster bus are 0, because there is no such bus. `cluster_enabled` is added at \
          the end.",
     ),
-    ("cluster|links", "Is always empty, because nodes talk over HTTP/2 streams and not over a cluster bus."),
+    ("cluster|links", "Is always empty, because nodes talk over their RPC ports and not over a cluster bus."),
     (
         "cluster|myshardid",
         "A node has replicas of several shards. The reply is a shard that the node leads, or else one that \

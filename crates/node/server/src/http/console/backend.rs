@@ -10,6 +10,7 @@ use rivermark_inspect::Failure;
 
 use super::user::ConsoleUser;
 use crate::clients::access::{Account, Reason};
+use crate::health::goal::describe_left;
 use crate::health::status::{NodeStatus, ShardStatus};
 use crate::node::Node;
 use crate::process::clock::unix_ms;
@@ -145,6 +146,9 @@ impl Backend for NodeBackend {
             since: unix_ms().saturating_sub(status.for_ms),
             findings: findings.map(|finding| (finding.what, finding.advice)).collect(),
             hints: status.hints.into_iter().map(|hint| (hint.what, hint.advice)).collect(),
+            goal: status
+                .goal
+                .map(|goal| (format!("goal: {}; {}", goal.description, describe_left(&goal)), goal.blockers)),
             nodes: status.nodes.into_iter().map(|node| self.describe(node)).collect(),
             shards: status.shards.into_iter().map(describe_shard).collect(),
             events: self.node.health_monitor.events.latest(),
@@ -153,7 +157,7 @@ impl Backend for NodeBackend {
 }
 
 fn describe_shard(shard: ShardStatus) -> page::Shard {
-    let replicas = shard.replicas.into_iter().map(|replica| page::Replica {
+    let replicas = shard.replicas.into_iter().chain(shard.outgoing).map(|replica| page::Replica {
         node: replica.node,
         role: replica.role,
         lag: replica.lag,

@@ -3,36 +3,47 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rivermark_cluster::placement::{self, Move};
-use rivermark_cluster::{Command, NodeState};
+use rivermark_cluster::planner;
+use rivermark_cluster::{
+    Command, Departure, GoalChange, NodeState, Rejection, Step, prefer_leader, versions,
+};
 use rivermark_console::backend::Operation;
 use rivermark_inspect::Failure;
 use rivermark_types::{NodeId, ShardId};
 
 use crate::cluster::handle::ClusterHandle;
+use crate::health::goal::statistics;
 use crate::node::Node;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-pub(super) fn plan(cluster: &ClusterHandle, operation: Operation) -> Result<Vec<Move>, Failure> {
-    let topology = cluster.topology();
-    let plan = match operation {
+/// The shards that the operation changes, with their new replicas.
+pub(super) async fn plan(node: &Node, operation: Operation) -> Result<Vec<(ShardId, Vec<NodeId>)>, Failure> {
+    let topology = node.cluster.topology();
+    match operation {
         Operation::Lead { shard, node } => {
-            placement::moves_to_lead(&topology, ShardId::new(shard), NodeId::new(node))
+            prefer_leader(&topology, ShardId::new(shard), NodeId::new(node)).map_err(invalid)
         }
-        Operation::Drain { node } => placement::moves_off(&topology, NodeId::new(node)),
-    };
-    plan.map_err(|error| Failure::Invalid(error.to_string()))
+        Operation::Drain { node: drained } => {
+            let wanted = topology.with_goal(drain_of(NodeId::new(drained))).map_err(invalid)?;
+            let plan = planner::plan(&wanted, &statistics(&node.health_monitor.cluster_status().await));
+            let moves = plan.moves.into_iter().filter(|planned| planned.from.get() == drained);
+            Ok(moves.map(|planned| (planned.shard, planned.replicas)).collect())
+        }
+    }
 }
 
 pub(super) async fn start(node: &Arc<Node>, operation: Operation) -> Result<(), Failure> {
     let Operation::Drain { node: drained } = operation else {
-        for Move { shard, replicas } in plan(&node.cluster, operation)? {
+        for (shard, replicas) in plan(node, operation).await? {
             change(&node.cluster, Command::SetReplicas { shard, replicas }).await?;
         }
         return Ok(());
     };
     let (node, drained) = (Arc::clone(node), NodeId::new(drained));
+    if node.cluster.topology().version() >= versions::GOALS {
+        return change(&node.cluster, Command::SetGoal(drain_of(drained))).await;
+    }
     change(&node.cluster, Command::SetNodeState { node: drained, state: NodeState::Draining }).await?;
     tokio::spawn(async move {
         if let Some(Err(failure)) = node.lifetime.stopping.run_until_cancelled(drain(&node, drained)).await {
@@ -45,35 +56,34 @@ pub(super) async fn start(node: &Arc<Node>, operation: Operation) -> Result<(), 
     Ok(())
 }
 
-/// Moves one replica at a time. The plan is recomputed before each move, so that `undrain` and other changes are
-/// respected.
+/// Stands in for the coordinator in a cluster that cannot store goals yet. It ends if the node is put back into service.
 async fn drain(node: &Node, drained: NodeId) -> Result<(), Failure> {
-    let is_draining =
-        || node.cluster.topology().node(drained).is_some_and(|node| node.state == NodeState::Draining);
-    while is_draining() {
-        let next = plan(&node.cluster, Operation::Drain { node: drained.get() })?.into_iter().next();
-        let Some(Move { shard, replicas }) = next else {
-            node.health_monitor.events.note(format!("node {drained} is drained and holds no replicas"));
-            break;
-        };
-        change(&node.cluster, Command::SetReplicas { shard, replicas }).await?;
-        while is_draining() && !is_settled(node, shard).await {
-            tokio::time::sleep(POLL_INTERVAL).await;
+    loop {
+        let topology = node.cluster.topology();
+        if topology.node(drained).is_none_or(|node| node.state != NodeState::Draining) {
+            return Ok(());
         }
+        let wanted = topology.with_goal(drain_of(drained)).map_err(invalid)?;
+        let steps = node.health_monitor.plan(Arc::new(wanted)).await.steps;
+        if steps.contains(&Step::FinishDrain(drained)) {
+            return Ok(());
+        }
+        for command in steps.into_iter().filter_map(Step::into_command) {
+            change(&node.cluster, command).await?;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    Ok(())
 }
 
-async fn is_settled(node: &Node, shard: ShardId) -> bool {
-    node.health_monitor.cluster_status().await.shards.iter().filter(|line| line.id == shard.get()).all(
-        |line| {
-            line.leader.is_some()
-                && line.replicas.iter().all(|replica| matches!(&*replica.role, "leader" | "follower"))
-        },
-    )
+fn drain_of(node: NodeId) -> GoalChange {
+    GoalChange::Depart(node, Departure::Drain)
 }
 
 async fn change(cluster: &ClusterHandle, command: Command) -> Result<(), Failure> {
     let outcome = cluster.change(command).await.map_err(|error| Failure::Unavailable(error.to_string()))?;
-    outcome.map(drop).map_err(|rejection| Failure::Invalid(rejection.to_string()))
+    outcome.map(drop).map_err(invalid)
+}
+
+fn invalid(rejection: Rejection) -> Failure {
+    Failure::Invalid(rejection.to_string())
 }

@@ -241,19 +241,19 @@ impl User for ConsoleUser {
         }
     }
 
-    fn plan(&self, operation: Operation) -> Result<Vec<(u32, Vec<u64>)>, Failure> {
+    async fn plan(&self, operation: Operation) -> Result<Vec<(u32, Vec<u64>)>, Failure> {
         if !self.is_unrestricted() {
             let message = "only users who may run all commands on all keys can change the cluster";
             return Err(Failure::Forbidden(message.to_owned()));
         }
-        let moves = operations::plan(&self.node.cluster, operation)?.into_iter();
+        let moves = operations::plan(&self.node, operation).await?.into_iter();
         Ok(moves
-            .map(|step| (step.shard.get(), step.replicas.iter().map(|node| node.get()).collect()))
+            .map(|(shard, replicas)| (shard.get(), replicas.iter().map(|node| node.get()).collect()))
             .collect())
     }
 
     async fn operate(&self, operation: Operation) -> Result<(), Failure> {
-        self.plan(operation)?;
+        self.plan(operation).await?;
         tracing::info!(user = %self.name(), address = %self.address, ?operation, "change from the console");
         operations::start(&self.node, operation).await
     }

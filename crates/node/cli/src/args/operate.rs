@@ -1,0 +1,142 @@
+//! The command lines of the subcommands that change a cluster.
+
+use clap::{Args, Subcommand, ValueEnum};
+use rivermark_input::{ConnectionArguments, duration};
+
+use super::examples::{ADD_NODE_EXAMPLES, SCALE_EXAMPLES};
+
+/// Options shared by the subcommands that change a cluster.
+#[derive(Clone, Debug, Args)]
+pub struct OperateTarget {
+    /// How long to wait for completion
+    #[arg(long, value_name = "SECONDS", default_value_t = 3600, value_parser = duration::parse_seconds)]
+    pub wait_seconds: u64,
+    #[command(flatten)]
+    pub connection: ConnectionArguments,
+}
+
+/// Options shared by the subcommands that set a goal.
+#[derive(Clone, Debug, Args)]
+pub struct GoalArguments {
+    /// Print the steps and the bytes to copy, and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    #[command(flatten)]
+    pub target: OperateTarget,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum WaitFor {
+    /// Once the replicas are balanced over exactly these nodes
+    Goal,
+    /// Once no member has a higher id, so that those nodes can be stopped
+    Removal,
+}
+
+/// `rivermark cluster add-node` and the like.
+#[derive(Clone, Debug, Subcommand)]
+pub enum OperateArguments {
+    /// Add a running node to the cluster
+    #[command(after_help = ADD_NODE_EXAMPLES)]
+    AddNode {
+        /// HTTP address or URL of the new node
+        #[arg(value_name = "HOST:PORT")]
+        node: String,
+        /// How to connect to the cluster.
+        #[command(flatten)]
+        target: OperateTarget,
+    },
+    /// Make nodes 1 to N the members: those above are drained and removed, and missing ones join when they start
+    #[command(after_help = SCALE_EXAMPLES)]
+    Scale {
+        /// Number of nodes
+        #[arg(long, value_name = "N")]
+        nodes: u64,
+        /// When to return; the cluster continues in any case
+        #[arg(long, value_enum, value_name = "WHAT", default_value = "goal")]
+        wait_for: WaitFor,
+        /// How to connect to the cluster.
+        #[command(flatten)]
+        goal: GoalArguments,
+    },
+    /// Drop the cluster's goal; the moves in flight finish, and nodes that were being drained return to service
+    Cancel {
+        /// How to connect to the cluster.
+        #[command(flatten)]
+        target: OperateTarget,
+    },
+    /// Move all replicas off a node, so that it can be stopped or removed
+    Drain {
+        /// Id of the node
+        #[arg(value_name = "NODE")]
+        node: u64,
+        /// How to connect to the cluster.
+        #[command(flatten)]
+        goal: GoalArguments,
+    },
+    /// Put a drained node back into service
+    Undrain {
+        /// Id of the node
+        #[arg(value_name = "NODE")]
+        node: u64,
+        /// How to connect to the cluster.
+        #[command(flatten)]
+        target: OperateTarget,
+    },
+    /// Drain and remove a node
+    RemoveNode {
+        /// Id of the node
+        #[arg(value_name = "NODE")]
+        node: u64,
+        /// How to connect to the cluster.
+        #[command(flatten)]
+        goal: GoalArguments,
+    },
+    /// Move all replicas of a node to another node and remove the old one, when its machine is gone for good
+    ReplaceNode {
+        /// Id of the node to remove, which does not have to be running
+        #[arg(value_name = "OLD")]
+        old: u64,
+        /// Id of the node that takes over; add it to the cluster first
+        #[arg(value_name = "NEW")]
+        new: u64,
+        /// How to connect to the cluster.
+        #[command(flatten)]
+        goal: GoalArguments,
+    },
+    /// Spread the replicas over the zones, and evenly over the nodes
+    Rebalance {
+        /// How to connect to the cluster.
+        #[command(flatten)]
+        goal: GoalArguments,
+    },
+    /// Transfer a shard's leadership to a node, and make that node its preferred leader
+    TransferLeader {
+        /// Id of the shard
+        #[arg(value_name = "SHARD")]
+        shard: u32,
+        /// Id of the new leader
+        #[arg(value_name = "NODE")]
+        node: u64,
+        /// How to connect to the cluster.
+        #[command(flatten)]
+        target: OperateTarget,
+    },
+}
+
+impl OperateArguments {
+    /// How to connect to the cluster.
+    pub fn target(&self) -> &OperateTarget {
+        match self {
+            Self::AddNode { target, .. }
+            | Self::Cancel { target }
+            | Self::Undrain { target, .. }
+            | Self::TransferLeader { target, .. } => target,
+            Self::Scale { goal, .. }
+            | Self::Drain { goal, .. }
+            | Self::RemoveNode { goal, .. }
+            | Self::ReplaceNode { goal, .. }
+            | Self::Rebalance { goal } => &goal.target,
+        }
+    }
+}

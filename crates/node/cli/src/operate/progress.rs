@@ -1,0 +1,95 @@
+//! Derives one line for each step towards a goal from successive statuses.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use rivermark_cluster::{GoalChange, Topology};
+use rivermark_server::health::goal::describe_left;
+use rivermark_server::health::status::{ClusterStatus, GoalStatus};
+use rivermark_types::{NodeId, ShardId};
+use tokio::time::Instant;
+
+/// An election or a node that starts blocks steps too, but only for a moment.
+const BLOCKER_DELAY: Duration = Duration::from_secs(2);
+/// While large replicas are copied, a line says what is left this often.
+const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
+
+pub(super) struct Progress {
+    nodes: BTreeSet<u64>,
+    /// The node whose removal the command's last line reports.
+    departing: Option<u64>,
+    replicas: BTreeMap<u32, BTreeSet<u64>>,
+    moves: usize,
+    /// Since when each has lasted; `None` once it is printed.
+    blockers: BTreeMap<String, Option<Instant>>,
+    printed_at: Option<Instant>,
+}
+
+impl Progress {
+    pub(super) fn new(topology: &Topology, change: GoalChange) -> Self {
+        let departing = if let GoalChange::Depart(node, _) = change { Some(node.get()) } else { None };
+        let replicas = topology
+            .shards()
+            .values()
+            .map(|shard| (shard.id.get(), shard.replicas.iter().map(|node| node.get()).collect()));
+        let nodes = topology.nodes().keys().map(|node| node.get()).collect();
+        Self {
+            nodes,
+            departing,
+            replicas: replicas.collect(),
+            moves: 0,
+            blockers: BTreeMap::new(),
+            printed_at: None,
+        }
+    }
+
+    pub(super) fn moves(&self) -> usize {
+        self.moves
+    }
+
+    /// According to the latest status.
+    pub(super) fn is_on(&self, shard: ShardId, node: NodeId) -> bool {
+        self.replicas.get(&shard.get()).is_some_and(|nodes| nodes.contains(&node.get()))
+    }
+
+    /// `left` is `None` at the goal.
+    pub(super) fn lines(
+        &mut self,
+        status: &ClusterStatus,
+        left: Option<&GoalStatus>,
+        now: Instant,
+    ) -> Vec<String> {
+        let before = std::mem::replace(&mut self.nodes, status.nodes.iter().map(|node| node.id).collect());
+        let mut lines: Vec<String> =
+            self.nodes.difference(&before).map(|node| format!("node {node} joined the cluster")).collect();
+        let suffix = left.map_or_else(String::new, |left| format!(" ({})", describe_left(left)));
+        for shard in &status.shards {
+            let placed: BTreeSet<u64> = shard.replicas.iter().map(|replica| replica.node).collect();
+            let Some(known) = self.replicas.insert(shard.id, placed.clone()) else { continue };
+            for (from, to) in known.difference(&placed).zip(placed.difference(&known)) {
+                self.moves += 1;
+                lines.push(format!("moving shard {} from node {from} to node {to}{suffix}", shard.id));
+            }
+        }
+        let removed = before.difference(&self.nodes).filter(|node| Some(**node) != self.departing);
+        lines.extend(removed.map(|node| format!("node {node} was removed from the cluster")));
+        if let Some(left) = left {
+            self.blockers.retain(|blocker, _| left.blockers.contains(blocker));
+            for blocker in &left.blockers {
+                let since = self.blockers.entry(blocker.clone()).or_insert(Some(now));
+                lines.extend(
+                    since
+                        .take_if(|since| now - *since >= BLOCKER_DELAY)
+                        .map(|_| format!("waiting: {blocker}")),
+                );
+            }
+            if lines.is_empty() && now - *self.printed_at.get_or_insert(now) >= REMINDER_INTERVAL {
+                lines.push(describe_left(left));
+            }
+        }
+        if !lines.is_empty() {
+            self.printed_at = Some(now);
+        }
+        lines
+    }
+}

@@ -1,0 +1,101 @@
+//! Connects the status of a cluster with the planner: the statistics that it needs, and the progress that it reports.
+
+use std::collections::BTreeSet;
+
+use rivermark_cluster::Topology;
+use rivermark_cluster::planner::{NodeStatistics, Plan, ShardStatistics, Size, Statistics};
+use rivermark_output::human;
+use rivermark_types::{NodeId, ShardId};
+
+use crate::health::checks::is_membership_settled;
+use crate::health::status::{ClusterStatus, GoalStatus, NodeStatus, ReplicaReport, ShardStatus};
+
+/// What is left of the topology's goal.
+pub fn progress(topology: &Topology, plan: &Plan) -> GoalStatus {
+    let goal = topology.goal();
+    let leaving = topology.nodes().keys().filter(|node| goal.departure(**node).is_some());
+    GoalStatus {
+        description: goal.to_string(),
+        nodes: goal.nodes,
+        rebalance: goal.rebalance,
+        leaving: leaving.map(|node| node.get()).collect(),
+        moving: plan.moving.iter().map(|shard| shard.get()).collect(),
+        steps_left: plan.steps_left() as u64,
+        bytes_left: plan.bytes_left,
+        seconds_left: plan.seconds_left,
+        blockers: plan.blockers.iter().map(ToString::to_string).collect(),
+        stalled_ms: 0,
+    }
+}
+
+/// For people: `12 steps and 3.0 GB left, about 50 s`.
+pub fn describe_left(goal: &GoalStatus) -> String {
+    let steps = if goal.steps_left == 1 {
+        "1 step".to_owned()
+    } else {
+        format!("{} steps", human::count(goal.steps_left))
+    };
+    let time = human::duration(goal.seconds_left.max(1).saturating_mul(1000));
+    let time = if goal.blockers.is_empty() { format!(", about {time}") } else { String::new() };
+    format!("{steps} and {} left{time}", human::bytes(goal.bytes_left))
+}
+
+/// Also works with the status of an earlier release, which has no sizes and no memberships.
+pub fn statistics(status: &ClusterStatus) -> Statistics {
+    let up = status.nodes.iter().filter(|node| node.reachable);
+    Statistics {
+        nodes: up.map(|node| (NodeId::new(node.id), of_node(node))).collect(),
+        shards: status.shards.iter().map(|shard| (ShardId::new(shard.id), of_shard(shard))).collect(),
+    }
+}
+
+fn of_node(node: &NodeStatus) -> NodeStatistics {
+    let (usage, storage) = (node.usage, node.storage.unwrap_or_default());
+    let used = Size {
+        stored: usage.map_or(0, |of| of.stored_bytes),
+        // A node gives up the memory of entries when it needs it.
+        memory: usage.map_or(0, |of| of.memory_resident_bytes.saturating_sub(storage.history_memory_bytes)),
+        disk: storage.disk_used_bytes,
+    };
+    let limit = Size {
+        stored: usage.and_then(|of| of.maxmemory_bytes).unwrap_or(u64::MAX),
+        memory: usage.and_then(|of| of.memory_limit_bytes).unwrap_or(u64::MAX),
+        disk: storage.disk_limit_bytes.unwrap_or(u64::MAX),
+    };
+    NodeStatistics { used, limit, bytes_per_second: node.move_bytes_per_second }
+}
+
+fn of_shard(shard: &ShardStatus) -> ShardStatistics {
+    let size =
+        shard.size.map(|of| Size { stored: of.stored_bytes, memory: of.memory_bytes, disk: of.disk_bytes });
+    let size = size.unwrap_or_default();
+    let placed: BTreeSet<u64> = shard.replicas.iter().map(|replica| replica.node).collect();
+    let is_incoming = |replica: &&ReplicaReport| match &shard.members {
+        _ if matches!(&*replica.role, "missing" | "stopped") => true,
+        Some(members) => !members.voters.contains(&replica.node) || members.learners.contains(&replica.node),
+        None => replica.role == "learner",
+    };
+    let incoming = shard.replicas.iter().filter(is_incoming);
+    let incoming =
+        incoming.map(|replica| (NodeId::new(replica.node), replica.missing_bytes.unwrap_or(size.disk)));
+    let follows_topology = match &shard.members {
+        Some(members) => members.is_committed && members.voters == placed && members.learners.is_empty(),
+        None => shard.replicas.iter().all(|replica| matches!(&*replica.role, "leader" | "follower")),
+    };
+    let outgoing = shard.members.as_ref().map(|members| {
+        members
+            .voters
+            .union(&members.learners)
+            .filter(|node| !placed.contains(node))
+            .copied()
+            .map(NodeId::new)
+            .collect()
+    });
+    ShardStatistics {
+        size,
+        has_leader: shard.leader.is_some(),
+        is_settled: shard.leader.is_some() && follows_topology && is_membership_settled(shard),
+        incoming: incoming.collect(),
+        outgoing,
+    }
+}

@@ -1,0 +1,114 @@
+//! Combines what the nodes report about their replicas into the status of each shard.
+
+use std::collections::BTreeMap;
+
+use rivermark_cluster::{Shard, Topology};
+use rivermark_types::{NodeId, ReplicaId};
+use rivermark_wire::peer::{self as wire, StatusResponse};
+
+use crate::health::status::{Membership, ReplicaReport, ShardMembers, ShardSize, ShardStatus};
+
+type Responses = BTreeMap<NodeId, Option<StatusResponse>>;
+/// The replicas of one shard, by node.
+type Reports<'a> = BTreeMap<NodeId, &'a wire::ReplicaStatus>;
+
+pub(super) fn shard_statuses(topology: &Topology, responses: &Responses) -> Vec<ShardStatus> {
+    let mut by_shard: BTreeMap<u32, Reports<'_>> = BTreeMap::new();
+    for (node, response) in responses {
+        for replica in response.iter().flat_map(|response| &response.replicas) {
+            by_shard.entry(replica.shard).or_default().insert(*node, replica);
+        }
+    }
+    let of_shard =
+        |shard: &Shard| shard_status(shard, &by_shard.remove(&shard.id.get()).unwrap_or_default(), responses);
+    topology.shards().values().map(of_shard).collect()
+}
+
+fn shard_status(shard: &Shard, reports: &Reports<'_>, responses: &Responses) -> ShardStatus {
+    // Not only among the nodes that the topology lists: a replica that is moving away may lead.
+    let led = reports
+        .iter()
+        .filter(|(_, replica)| replica.role == "leader")
+        .max_by_key(|(_, replica)| replica.term);
+    let leader = led.map(|(_, replica)| *replica);
+    let line = |node: NodeId| {
+        let has_answered = responses.get(&node).is_some_and(Option::is_some);
+        replica_report(node, reports.get(&node).copied(), has_answered, leader)
+    };
+    let placed = || shard.replicas.iter().filter_map(|node| reports.get(node).copied());
+    let members = match leader {
+        Some(leader) => members([leader].into_iter()),
+        None => members(placed()),
+    };
+    let nodes =
+        members.iter().flat_map(|members| members.voters.union(&members.learners)).copied().map(NodeId::new);
+    let reporting = placed().filter(|replica| replica.is_full.is_some());
+    let sizes = leader.into_iter().chain(placed()).filter_map(|replica| replica.size);
+    ShardStatus {
+        id: shard.id.get(),
+        slots: shard.slots.to_string(),
+        leader: led.map(|(node, _)| node.get()),
+        term: leader.map_or(0, |replica| replica.term),
+        replicas: shard.replicas.iter().copied().map(line).collect(),
+        is_full: reporting.max_by_key(|replica| replica.applied).is_some_and(wire::ReplicaStatus::is_full),
+        outgoing: nodes.filter(|node| !shard.replicas.contains(node)).map(line).collect(),
+        size: sizes.max_by_key(|size| size.stored_bytes).map(|size| ShardSize {
+            stored_bytes: size.stored_bytes,
+            memory_bytes: size.memory_bytes,
+            disk_bytes: size.disk_bytes,
+        }),
+        members,
+    }
+}
+
+/// `None` if none of these replicas knows a membership.
+fn members<'a>(replicas: impl Iterator<Item = &'a wire::ReplicaStatus>) -> Option<ShardMembers> {
+    let mut all = ShardMembers { is_committed: true, ..ShardMembers::default() };
+    for known in replicas.filter_map(|replica| replica.membership.as_ref()) {
+        let node = |id: &u64| ReplicaId::from(*id).node().get();
+        all.voters.extend(known.voters.iter().map(node));
+        all.learners.extend(known.learners.iter().map(node));
+        all.is_committed &= known.is_committed;
+    }
+    (!all.voters.is_empty()).then_some(all)
+}
+
+fn replica_report(
+    node: NodeId,
+    found: Option<&wire::ReplicaStatus>,
+    has_answered: bool,
+    leader: Option<&wire::ReplicaStatus>,
+) -> ReplicaReport {
+    let absent = if has_answered { "missing" } else { "unreachable" };
+    let follower =
+        leader.and_then(|leader| leader.followers.iter().find(|follower| follower.node == node.get()));
+    ReplicaReport {
+        node: node.get(),
+        role: found.map_or(absent, |replica| replica.role.as_str()).to_owned(),
+        last_log: found.map(|replica| replica.last_log),
+        committed: found.map(|replica| replica.committed),
+        applied: found.map(|replica| replica.applied),
+        snapshot: found.map(|replica| replica.snapshot),
+        log_bytes: found.map(|replica| replica.log_bytes),
+        lag: found.zip(leader).map(|(replica, leader)| leader.last_log.saturating_sub(replica.applied)),
+        lags: found.is_some_and(|replica| replica.lags),
+        missing_bytes: follower.map(|follower| follower.missing_bytes),
+        bytes_per_second: None,
+        failure: found.map(|replica| replica.failure.clone()).unwrap_or_default(),
+        failure_kind: found.map(|replica| replica.failure_kind.clone()).unwrap_or_default(),
+        advice: found.map(|replica| replica.advice.clone()).unwrap_or_default(),
+        term: found.map(|replica| replica.term),
+        matched: follower.map(|follower| follower.matched),
+        membership: found.and_then(|replica| replica.membership.as_ref()).map(membership_from_wire),
+    }
+}
+
+fn membership_from_wire(membership: &wire::Membership) -> Membership {
+    let name = |id: &u64| ReplicaId::from(*id).to_string();
+    Membership {
+        replica: name(&membership.replica),
+        voters: membership.voters.iter().map(name).collect(),
+        learners: membership.learners.iter().map(name).collect(),
+        is_committed: membership.is_committed,
+    }
+}
