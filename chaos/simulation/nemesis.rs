@@ -229,6 +229,7 @@ fn fill_disk(world: &mut World, until: Duration) {
     let left = world.random.random_range(0..FREE_BYTES_MAX);
     let disk = world.machines[index].files();
     disk.set_capacity_bytes(Some(disk.used_bytes() + left));
+    world.has_filled_a_disk = true;
     world.log(&format!("{} has {left} bytes of free disk space", world.name(index)));
     world.repair_at(until, Repair::DiskSpace(index));
 }

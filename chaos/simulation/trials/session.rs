@@ -48,8 +48,9 @@ impl Context {
     }
 
     fn unknown_writes(&self) -> usize {
-        let is_unknown =
-            |request: &&Request| request.command.is_write() && matches!(request.outcome, Outcome::Unknown(_));
+        let is_unknown = |request: &&Request| {
+            request.command.is_write() && matches!(request.outcome, Outcome::Unknown(_) | Outcome::Lost(_))
+        };
         self.trial.borrow().requests.iter().filter(is_unknown).count()
     }
 
@@ -91,7 +92,7 @@ impl<'a> Session<'a> {
             };
             let outcome = match reply {
                 Ok(reply) => context.names.outcome(command, &reply),
-                Err(error) => Outcome::Unknown(broken.insert(error).to_string()),
+                Err(error) => Outcome::Lost(broken.insert(error).to_string()),
             };
             if let (Command::Watch(number, _), Outcome::Reply(_)) = (command, &outcome) {
                 self.watch = Some(*number);

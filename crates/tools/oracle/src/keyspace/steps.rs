@@ -137,7 +137,9 @@ fn pipeline_rule(trial: &Trial, earlier: &Request, later: &Command) -> Rule {
         _ if !later.is_write() => Rule::Unordered,
         Outcome::Refused(error) if is_same_shard || error.starts_with("OOM") => Rule::Unordered,
         Outcome::Refused(_) => Rule::Never,
-        Outcome::Unknown(_) if is_same_shard => Rule::NotBefore,
-        Outcome::Unknown(_) => Rule::After,
+        Outcome::Unknown(_) | Outcome::Lost(_) if is_same_shard => Rule::NotBefore,
+        // A pipeline continues after OOM, whether or not the client gets to read that reply.
+        Outcome::Lost(_) if trial.may_be_full => Rule::NotBefore,
+        Outcome::Unknown(_) | Outcome::Lost(_) => Rule::After,
     }
 }

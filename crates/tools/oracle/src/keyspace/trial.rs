@@ -157,6 +157,8 @@ pub enum Outcome {
     Refused(String),
     /// It may take effect at any later time or never, and DEL or a flush on some shards only.
     Unknown(String),
+    /// No reply arrived. It may have been any of the above.
+    Lost(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -187,6 +189,8 @@ pub struct Trial {
     pub requests: Vec<Request>,
     /// From this time on, no transaction is in flight between shards.
     pub settled_ns: Option<u64>,
+    /// Whether memory or a disk was full at some time, so that a reply which never arrived may have been OOM.
+    pub may_be_full: bool,
 }
 
 impl fmt::Display for Trial {

@@ -162,6 +162,25 @@ fn an_ack_never_precedes_the_add_before_it() {
 }
 
 #[test]
+fn a_lost_reply_may_have_been_oom_only_if_something_was_full() {
+    let lost = || Outcome::Lost("connection reset".to_owned());
+    let seen = |outcome, may_be_full, later_length| {
+        let rows = [
+            (10, 50, add(A, 1), outcome),
+            (10, 51, add(B, 2), lost()),
+            length(60, B, 1),
+            length(70, A, 0),
+            length(80, A, later_length),
+        ];
+        broken(&Trial { may_be_full, ..strict(trial(rows)) })
+    };
+    assert_eq!(seen(lost(), true, 0), None);
+    assert_eq!(seen(lost(), true, 1), Some(Invariant::PipelineOrder));
+    assert_eq!(seen(lost(), false, 0), Some(Invariant::PipelineOrder));
+    assert_eq!(seen(unknown(), true, 0), Some(Invariant::PipelineOrder));
+}
+
+#[test]
 fn only_strict_pipelines_order_adds_on_different_shards_and_acks_before_adds() {
     let adds = |second| {
         trial([
