@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicI64, AtomicU16, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rivermark_cluster::Topology;
 use rivermark_config::{Config, DebugAccess, InitialNode, Live};
 use rivermark_fs::{CrashOptions, SimulatedFileSystem};
 use rivermark_oracle::keyspace::PipelineOrder;
@@ -55,6 +56,10 @@ pub struct ClusterSpec {
     pub scrubs: bool,
     pub pipeline_order: PipelineOrder,
     pub history: HistorySizes,
+    /// Node n is in zone n modulo this. Zero is no zones.
+    pub zones: u64,
+    /// Whether replicas are polled and compared all the time, which takes too long with hundreds of shards.
+    pub is_observed: bool,
 }
 
 impl ClusterSpec {
@@ -79,7 +84,7 @@ pub struct Machine {
     pub id: u64,
     spec: ClusterSpec,
     rpc_port: AtomicU16,
-    recorded_addresses: Mutex<Vec<String>>,
+    topology: Mutex<Arc<Topology>>,
     pub disk: Mutex<Disk>,
     pub history: Mutex<HistoryObserver>,
     pub power_cut: Arc<Mutex<PowerCut>>,
@@ -109,8 +114,7 @@ pub fn can_lose_disk(machines: &[Arc<Machine>], index: usize) -> bool {
 impl Machine {
     /// A new machine with an empty disk.
     pub fn new(id: u64, spec: ClusterSpec) -> Arc<Self> {
-        let (disk, skew_ms, exit_reason, violation, recorded_addresses, history, power_cut) =
-            Default::default();
+        let (disk, skew_ms, exit_reason, violation, topology, history, power_cut) = Default::default();
         Arc::new(Self {
             id,
             spec,
@@ -121,7 +125,7 @@ impl Machine {
             skew_ms,
             exit_reason,
             violation,
-            recorded_addresses,
+            topology,
         })
     }
 
@@ -143,7 +147,11 @@ impl Machine {
             rpc_address: SocketAddr::new(unspecified, rpc_port),
             http_address: SocketAddr::new(unspecified, HTTP_PORT),
             initial_nodes: initial_nodes.collect(),
-            // Every node is an initial node, so the delay protects nothing here, and would only shorten the run.
+            advertise_rpc_address: host(self.id, rpc_port),
+            advertise_resp_address: host(self.id, RESP_PORT),
+            advertise_http_address: host(self.id, HTTP_PORT),
+            zone: self.id.checked_rem(spec.zones).map_or_else(String::new, |zone| format!("zone-{zone}")),
+            // Only initial nodes lose their disks, so the delay protects nothing here, and would only shorten the run.
             bootstrap_delay_ms: 0,
             shards: spec.shards,
             replication: spec.replication,
@@ -168,7 +176,12 @@ impl Machine {
 
     /// The RPC addresses in its topology as last seen, ordered by node id.
     pub fn recorded_addresses(&self) -> Vec<String> {
-        self.recorded_addresses.lock().clone()
+        self.topology().nodes().values().map(|node| node.rpc_address.clone()).collect()
+    }
+
+    /// Its topology as last seen.
+    pub fn topology(&self) -> Arc<Topology> {
+        Arc::clone(&self.topology.lock())
     }
 
     pub fn files(&self) -> SimulatedFileSystem {
@@ -248,11 +261,10 @@ impl Machine {
                 let error = loop {
                     match timeout(POLL_INTERVAL, raft.fatal()).await {
                         Ok(error) => break error,
-                        Err(_) => self.observe(raft),
+                        Err(_) if self.spec.is_observed => self.observe(raft),
+                        Err(_) => {}
                     }
-                    let topology = running.node.cluster.topology();
-                    *self.recorded_addresses.lock() =
-                        topology.nodes().values().map(|node| node.rpc_address.clone()).collect();
+                    *self.topology.lock() = running.node.cluster.topology();
                 };
                 *self.exit_reason.lock() = Some(format!("{:#}", anyhow::Error::from(error)));
                 // Nothing is cleaned up here: the nemesis sees the reason and kills the process.
@@ -287,7 +299,7 @@ impl Machine {
             log,
             snapshot_log_bytes: 2 * KIB,
             scrub: if self.spec.scrubs { SCRUB } else { ScrubOptions::OFF },
-            compare_every: COMPARE_EVERY,
+            compare_every: if self.spec.is_observed { COMPARE_EVERY } else { Duration::ZERO },
             cache: None,
             history: self.spec.history.options,
             streams: self.spec.history.streams(),

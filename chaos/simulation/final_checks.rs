@@ -106,13 +106,17 @@ pub async fn run_doctor() -> Result<Vec<ReplicaDigest>> {
 
 /// A node's response to a GET request.
 pub async fn get_json<T: DeserializeOwned>(node: u64, path: &str) -> Result<T> {
+    Ok(serde_json::from_str(&get_text(node, path).await?)?)
+}
+
+pub async fn get_text(node: u64, path: &str) -> Result<String> {
     let address = host(node, HTTP_PORT);
     let socket = SimulatedSocket::connect(&address).await?;
     let (status, body) = get_over(socket, &address, path).await?;
     if !status.is_success() {
         bail!("{status}");
     }
-    Ok(serde_json::from_slice(&body)?)
+    Ok(String::from_utf8_lossy(&body).into_owned())
 }
 
 fn digests(report: &DoctorReport) -> Vec<ReplicaDigest> {

@@ -12,6 +12,8 @@ mod determinism;
 mod disk;
 mod final_checks;
 mod fingerprint;
+mod goals;
+mod growth;
 mod history;
 mod idempotence;
 mod memory_limit;
@@ -41,13 +43,14 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::campaign::CampaignArguments;
+use crate::growth::GrowthArguments;
 use crate::outcome::{Failure, FailureKind};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// CPU time after which a simulation counts as hung. Simulations take seconds, however busy the machine is. Those with
-/// queues get twice as much.
+/// queues or goals get twice as much.
 const CPU_SECONDS_MAX: u64 = 30;
 /// Deep enough for a debug build's futures.
 const STACK_BYTES: usize = 64 * 1024 * 1024;
@@ -59,6 +62,8 @@ enum Arguments {
     One(OneArguments),
     /// Simulate many seeds, each in its own process.
     Many(CampaignArguments),
+    /// Grow a cluster to many nodes, and count its messages.
+    Grow(GrowthArguments),
 }
 
 #[derive(clap::Args)]
@@ -81,14 +86,24 @@ fn main() -> Result<ExitCode> {
     match Arguments::parse() {
         Arguments::One(arguments) => one(arguments),
         Arguments::Many(arguments) => campaign::run(&arguments),
+        Arguments::Grow(arguments) => grow(arguments),
     }
+}
+
+fn grow(arguments: GrowthArguments) -> Result<ExitCode> {
+    rivermark_raft::disable_offloading();
+    determinism::begin(arguments.seed);
+    let simulating =
+        std::thread::Builder::new().stack_size(STACK_BYTES).spawn(move || growth::run(arguments))?;
+    simulating.join().unwrap_or_else(|cause| panic::resume_unwind(cause)).map(|()| ExitCode::SUCCESS)
 }
 
 static PANIC: Mutex<Option<String>> = Mutex::new(None);
 
 fn one(arguments: OneArguments) -> Result<ExitCode> {
     let OneArguments { seed, mutant, out, log } = arguments;
-    let cpu_seconds = CPU_SECONDS_MAX * if queues::are_in_seed(seed) { 2 } else { 1 };
+    let cpu_seconds =
+        CPU_SECONDS_MAX * if queues::are_in_seed(seed) || goals::are_in_seed(seed) { 2 } else { 1 };
     setrlimit(Resource::Cpu, Rlimit { current: Some(cpu_seconds), maximum: None })?;
     // Tasks swallow panics, but this hook still sees them.
     let report = panic::take_hook();

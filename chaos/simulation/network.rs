@@ -6,6 +6,7 @@ use std::mem::MaybeUninit;
 use std::net::SocketAddr;
 use std::os::fd::RawFd;
 use std::pin::{Pin, pin};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -20,6 +21,15 @@ use turmoil::net::{TcpListener, TcpStream};
 use crate::fingerprint;
 
 const READ_BYTES: usize = 16 * 1024;
+
+/// The writes to all sockets, each of which is one message or several that were due together, and their bytes.
+pub static TRAFFIC: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
+
+fn note_write(bytes: &[u8]) {
+    fingerprint::note(bytes);
+    TRAFFIC[0].fetch_add(1, Ordering::Relaxed);
+    TRAFFIC[1].fetch_add(bytes.len() as u64, Ordering::Relaxed);
+}
 
 pub struct SimulatedSocket {
     stream: TcpStream,
@@ -89,7 +99,7 @@ impl Socket for SimulatedSocket {
 
     fn try_write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.stream.try_write(bytes)?;
-        fingerprint::note(&bytes[..written]);
+        note_write(&bytes[..written]);
         Ok(written)
     }
 
@@ -136,7 +146,7 @@ impl AsyncWrite for SimulatedSocket {
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(context, bytes);
         if let Poll::Ready(Ok(written)) = written {
-            fingerprint::note(&bytes[..written]);
+            note_write(&bytes[..written]);
         }
         written
     }

@@ -1,5 +1,6 @@
-//! An operator that moves replicas and leaders while faults are injected.
+//! An operator that moves replicas and leaders, and sets goals, while faults are injected.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,13 +9,14 @@ use anyhow::{Context, Result};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
-use rivermark_cluster::{Command, Topology};
+use rivermark_cluster::{Command, GoalChange, Topology};
 use rivermark_raft::AdminClient;
 use rivermark_server::health::status::ClusterStatus;
 use rivermark_types::NodeId;
 
 use crate::cluster::{RPC_PORT, host};
 use crate::final_checks::get_json;
+use crate::goals;
 use crate::network::SimulatedDialer;
 
 const PAUSE_MS: std::ops::Range<u64> = 500..3_000;
@@ -35,6 +37,8 @@ pub fn operator(cluster_id: u128, nodes: u64) -> AdminClient {
 pub struct ReplicaMover {
     operator: AdminClient,
     random: StdRng,
+    /// The number of nodes, if the seed has goals.
+    with_goals: Option<u64>,
 }
 
 impl ReplicaMover {
@@ -44,7 +48,8 @@ impl ReplicaMover {
     /// If the node does not reply, or has not joined a cluster yet.
     pub async fn new(nodes: u64, seed: u64) -> Result<Self> {
         let operator = operator(cluster_id().await?, nodes);
-        Ok(Self { operator, random: StdRng::seed_from_u64(seed.rotate_left(41)) })
+        let with_goals = goals::are_in_seed(seed).then_some(nodes);
+        Ok(Self { operator, random: StdRng::seed_from_u64(seed.rotate_left(41)), with_goals })
     }
 
     /// Waits for a while, and moves a replica or a leader. Refusals and timeouts are ignored.
@@ -56,8 +61,26 @@ impl ReplicaMover {
         let _ = self.operator.propose(&command).await;
     }
 
-    /// Moves a replica to another node, or changes the preferred leader.
+    /// Sets the goal that a scenario requests, if there is one, and sends no other command.
+    pub async fn scale_on_request(&self, request: &Cell<Option<u64>>) {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        if let Some(count) = request.get()
+            && self.operator.propose(&Command::SetGoal(GoalChange::Scale(count))).await.is_ok()
+        {
+            request.set(None);
+        }
+    }
+
+    /// Returns what is wrong if the cluster does not get back to all its nodes.
+    pub async fn restore(&self) -> Option<String> {
+        goals::restore(&self.operator, self.with_goals?).await.err()
+    }
+
+    /// Changes the goal, moves a replica to another node, or changes the preferred leader.
     fn choose(&mut self, topology: &Topology) -> Option<Command> {
+        if let Some(nodes) = self.with_goals.filter(|_| self.random.random_bool(0.8)) {
+            return Some(goals::random_command(&mut self.random, nodes));
+        }
         let shards: Vec<_> = topology.shards().values().collect();
         let shard = *shards.choose(&mut self.random)?;
         let mut replicas = shard.replicas.clone();

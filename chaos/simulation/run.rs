@@ -8,7 +8,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use futures_util::future::join3;
 use rand::rngs::StdRng;
@@ -19,7 +19,6 @@ use rivermark_oracle::observation::Healed;
 use rivermark_oracle::queues::Queue;
 use rivermark_workload::{Client, Nodes, Recorder, drain};
 use tokio::task::{JoinHandle, JoinSet, spawn_local};
-use turmoil::Builder;
 
 use crate::backup::Backups;
 use crate::clients::{REPLY_TIMEOUT, STREAMS, SimulatedNodes, WORKLOAD};
@@ -32,11 +31,9 @@ use crate::outcome::{Failure, FailureKind, Outcome, evaluate};
 use crate::queues::{self, SimulatedQueues};
 use crate::scenario::Scenario;
 use crate::trials::Trials;
-use crate::world::{CLIENTS, World};
-use crate::{determinism, final_checks, fingerprint, idempotence, memory_limit, users};
+use crate::world::{CLIENTS, Requests, TICK, World, new_sim};
+use crate::{final_checks, fingerprint, goals, idempotence, memory_limit, users};
 
-/// The time resolution of the network, and of the clocks of all programs.
-const TICK: Duration = Duration::from_millis(2);
 /// How long a new cluster may take until it serves.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long clients keep running after the last repair, to show that every command gets a reply again.
@@ -86,8 +83,18 @@ impl Plan {
             if random.random_ratio(1, 4) { PipelineOrder::Strict } else { PipelineOrder::Default };
         let limits_memory = shards > 1 && random.random_ratio(1, 4);
         let (limits_disk, history) = (random.random_ratio(1, 10), HistorySizes::new(seed));
-        let spec =
-            ClusterSpec { nodes, shards, replication, lease_reads, scrubs: false, pipeline_order, history };
+        let spec = ClusterSpec {
+            nodes,
+            shards,
+            replication,
+            lease_reads,
+            scrubs: false,
+            pipeline_order,
+            history,
+            zones: 0,
+            is_observed: true,
+        };
+        let spec = if goals::are_in_seed(seed) { goals::fit(spec) } else { spec };
         let scenario = Scenario::of(seed);
         let spec = scenario.map_or(spec, |scenario| scenario.fit(spec));
         let loses_entries = seed % loss::ONE_IN == 7;
@@ -145,26 +152,19 @@ pub fn simulate(seed: u64, prepare: impl Fn(&Machine)) -> Outcome {
         down: RefCell::default(),
         findings: RefCell::default(),
     });
-    let mut sim = Builder::new()
-        .rng_seed(seed)
-        .epoch(UNIX_EPOCH + Duration::from_secs(determinism::EPOCH_S))
-        .tick_duration(TICK)
-        .simulation_duration(Duration::from_secs(3600))
-        .min_message_latency(Duration::ZERO)
-        .max_message_latency(plan.latency_max)
-        .tcp_capacity(4096)
-        .build();
+    let mut sim = new_sim(seed, plan.latency_max);
     for machine in &shared.machines {
         prepare(machine);
         let machine = Arc::clone(machine);
         sim.host(name(machine.id), move || Arc::clone(&machine).run());
     }
     let mut world = World::new(sim, seed, shared.machines.clone(), plan.latency_max);
-    world.sim.client(CLIENTS, clients(Rc::clone(&shared), Rc::clone(&world.probe)));
+    world.sim.client(CLIENTS, clients(Rc::clone(&shared), Rc::clone(&world.requests)));
     let stuck = drive(&mut world, &shared).err();
     let history =
         shared.recorder.borrow().as_ref().and_then(|recorder| recorder.take().ok()).unwrap_or_default();
-    let trials = shared.trials.take().map(|trials| trials.recorded()).unwrap_or_default();
+    let mut trials = shared.trials.take().map(|trials| trials.recorded()).unwrap_or_default();
+    trials.iter_mut().for_each(|trial| trial.may_be_full = world.has_filled_a_disk);
     let (queues, observation) = (shared.recorded_queues(), shared.observation.take());
     for text in
         world.fault_log().iter().chain(&history.events.iter().map(|e| format!("{e:?}")).collect::<Vec<_>>())
@@ -245,7 +245,7 @@ fn drive(world: &mut World, shared: &Shared) -> Result<(), String> {
 }
 
 /// The program in which all clients run.
-async fn clients(shared: Rc<Shared>, probe: Rc<Cell<Option<usize>>>) -> turmoil::Result {
+async fn clients(shared: Rc<Shared>, requests: Rc<Requests>) -> turmoil::Result {
     shared.history_began.set(turmoil::sim_elapsed().unwrap_or_default());
     let recorder = Arc::new(Recorder::in_memory());
     shared.recorder.replace(Some(Arc::clone(&recorder)));
@@ -255,7 +255,7 @@ async fn clients(shared: Rc<Shared>, probe: Rc<Cell<Option<usize>>>) -> turmoil:
     WORKLOAD.prepare(&mut operator).await?;
     let block_entries = shared.plan.spec.history.block_entries.to_string();
     operator.configure(&["CONFIG", "SET", "stream-node-max-entries", &block_entries]).await?;
-    let mut mover = ReplicaMover::new(nodes, shared.plan.seed).await?;
+    let mover = ReplicaMover::new(nodes, shared.plan.seed).await?;
     let trials = Rc::new(Trials::new(Arc::clone(&recorder), shared.plan.spec, shared.plan.seed).await?);
     shared.trials.replace(Some(Rc::clone(&trials)));
     let backups = Backups::new(Arc::clone(&recorder), nodes, shared.plan.seed).await?;
@@ -271,7 +271,7 @@ async fn clients(shared: Rc<Shared>, probe: Rc<Cell<Option<usize>>>) -> turmoil:
             }
         });
     }
-    tasks.spawn_local(run_probes(Rc::clone(&shared), Arc::clone(&recorder), probe));
+    tasks.spawn_local(run_probes(Rc::clone(&shared), Arc::clone(&recorder), Rc::clone(&requests)));
     let trying = Rc::clone(&shared);
     tasks.spawn_local(
         Rc::clone(&trials).run(move || matches!(trying.stage.get(), Stage::Recovery | Stage::Ending)),
@@ -280,16 +280,7 @@ async fn clients(shared: Rc<Shared>, probe: Rc<Cell<Option<usize>>>) -> turmoil:
         let shared = Rc::clone(&shared);
         tasks.spawn_local(backups.run(move || matches!(shared.stage.get(), Stage::Recovery | Stage::Ending)));
     }
-    let moving = Rc::clone(&shared);
-    tasks.spawn_local(async move {
-        loop {
-            match moving.stage.get() {
-                Stage::Scenario(scenario) if !scenario.has_moves() => tokio::time::sleep(SETTLE_TIME).await,
-                Stage::Scenario(_) | Stage::Faults => mover.step().await,
-                _ => break,
-            }
-        }
-    });
+    tasks.spawn_local(run_operator(Rc::clone(&shared), mover, requests));
     let is_over = || matches!(shared.stage.get(), Stage::Recovery | Stage::Ending);
     let copying = idempotence::copy_streams(shared.plan.spec, is_over);
     let (limited_users, copies, ()) =
@@ -374,15 +365,29 @@ async fn run_final_checks(shared: &Shared, trials: &Trials, backups: Option<&Bac
     Ok(())
 }
 
-/// Performs the single writes that a scenario requests, see [`World::probe`].
-async fn run_probes(shared: Rc<Shared>, recorder: Arc<Recorder>, probe: Rc<Cell<Option<usize>>>) {
+/// Moves replicas and sets goals until the faults end. The cluster must then get back to all its nodes.
+async fn run_operator(shared: Rc<Shared>, mut mover: ReplicaMover, requests: Rc<Requests>) {
+    loop {
+        match shared.stage.get() {
+            Stage::Scenario(Scenario::InterruptedGoal) => mover.scale_on_request(&requests.scale).await,
+            Stage::Scenario(scenario) if !scenario.has_moves() => tokio::time::sleep(SETTLE_TIME).await,
+            Stage::Scenario(_) | Stage::Faults => mover.step().await,
+            _ => break,
+        }
+    }
+    let found = mover.restore().await;
+    shared.findings.borrow_mut().extend(found);
+}
+
+/// Performs the single writes that a scenario requests.
+async fn run_probes(shared: Rc<Shared>, recorder: Arc<Recorder>, requests: Rc<Requests>) {
     let mut number = 0;
     while matches!(shared.stage.get(), Stage::Scenario(_)) {
-        if let Some(index) = probe.get() {
+        if let Some(index) = requests.probe.get() {
             number += 1;
             let nodes = Rc::new(SimulatedNodes(shared.plan.spec.nodes));
             WORKLOAD.probe(&mut Client::new(Arc::clone(&recorder), nodes, index as u64), number).await;
-            probe.set(None);
+            requests.probe.set(None);
         }
         tokio::time::sleep(TICK).await;
     }

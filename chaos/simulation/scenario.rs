@@ -7,6 +7,7 @@ mod addresses;
 mod changes;
 mod damage;
 mod disks;
+mod goal;
 mod history;
 mod outage;
 mod rollback;
@@ -47,6 +48,7 @@ pub enum Scenario {
     NewAddresses,
     HistoryPowerCuts,
     HistoryRot,
+    InterruptedGoal,
 }
 
 impl Scenario {
@@ -64,13 +66,16 @@ impl Scenario {
         Self::NewAddresses,
     ];
 
-    /// Seeds 1, 6, 11 and so on have the general scenarios in turn, and seeds 13, 38 and so on those for history. So any 50
+    /// Seeds 1, 6, 11 and so on have the general scenarios in turn, seeds 13, 38 and so on those for history, and seeds 9, 19 and so on that
+    /// for goals. So any 50
     /// seeds in a row have all of them.
     pub fn of(seed: u64) -> Option<Self> {
         let in_turn = |all: &[Self], one_in: u64, first: u64| {
             (seed % one_in == first).then(|| all[(seed / one_in) as usize % all.len()])
         };
-        in_turn(&Self::GENERAL, ONE_IN, 1).or_else(|| in_turn(&Self::OF_HISTORY, HISTORY_ONE_IN, 13))
+        in_turn(&Self::GENERAL, ONE_IN, 1)
+            .or_else(|| in_turn(&Self::OF_HISTORY, HISTORY_ONE_IN, 13))
+            .or_else(|| in_turn(&[Self::InterruptedGoal], 10, 9))
     }
 
     /// Adjusts a cluster's parameters to the scenario's needs.
@@ -108,6 +113,7 @@ impl Scenario {
             Self::NewAddresses => addresses::change_addresses(world),
             Self::Rollback => rollback::lose_acknowledged_writes(world, spec),
             Self::HistoryPowerCuts => history::cut_power_again_and_again(world),
+            Self::InterruptedGoal => goal::interrupt_scaling(world, spec),
             Self::HistoryRot => history::rot_all_replicas(world),
         }?;
         world.heal();

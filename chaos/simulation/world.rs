@@ -4,17 +4,19 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use rivermark_fs::{CrashOptions, Unsynced};
-use turmoil::Sim;
+use turmoil::{Builder, Sim};
 
 use crate::cluster::{Machine, name};
 use crate::determinism;
 use crate::history::power::{PowerCut, Trigger};
 
+/// The time resolution of the network, and of the clocks of all programs.
+pub const TICK: Duration = Duration::from_millis(2);
 /// The simulated program in which all clients run.
 pub const CLIENTS: &str = "clients";
 /// A process that exited by itself is restarted after this time, as a supervisor would do.
@@ -36,14 +38,35 @@ pub enum Repair {
     DiskSpace(usize),
 }
 
+/// What a scenario asks the clients to do. They clear each request when it is done.
+#[derive(Default)]
+pub struct Requests {
+    /// A single write by a new client through this machine.
+    pub probe: Cell<Option<usize>>,
+    /// The goal of this many nodes.
+    pub scale: Cell<Option<u64>>,
+}
+
+pub fn new_sim(seed: u64, latency_max: Duration) -> Sim<'static> {
+    Builder::new()
+        .rng_seed(seed)
+        .epoch(UNIX_EPOCH + Duration::from_secs(determinism::EPOCH_S))
+        .tick_duration(TICK)
+        .simulation_duration(Duration::from_secs(3600))
+        .min_message_latency(Duration::ZERO)
+        .max_message_latency(latency_max)
+        .tcp_capacity(4096)
+        .build()
+}
+
 /// Machines are named by their indexes in `machines`.
 pub struct World {
     pub sim: Sim<'static>,
     pub machines: Vec<Arc<Machine>>,
     /// The source of randomness for all faults.
     pub random: StdRng,
-    /// Requests a single write by a new client through this machine. The clients clear it when the write is done.
-    pub probe: Rc<Cell<Option<usize>>>,
+    pub requests: Rc<Requests>,
+    pub has_filled_a_disk: bool,
     latency_max: Duration,
     repairs: Vec<(Duration, Repair)>,
     /// Machines that are deliberately kept down.
@@ -55,8 +78,8 @@ pub struct World {
 impl World {
     pub fn new(sim: Sim<'static>, seed: u64, machines: Vec<Arc<Machine>>, latency_max: Duration) -> Self {
         let random = StdRng::seed_from_u64(seed.rotate_left(17));
-        let (probe, repairs, held, fault_log) = Default::default();
-        Self { sim, machines, random, probe, latency_max, repairs, held, fault_log }
+        let (requests, has_filled_a_disk, repairs, held, fault_log) = Default::default();
+        Self { sim, machines, random, requests, has_filled_a_disk, latency_max, repairs, held, fault_log }
     }
 
     pub fn now(&self) -> Duration {

@@ -67,8 +67,10 @@ pub(super) fn lose_a_disk_again_and_again(world: &mut World) -> ScenarioResult {
         world.lose_disk(index);
         expect(world, "the node starts", |world| (!world.is_down(index)).then_some(()))?;
         wait(world, Duration::from_millis(RESTART_MS_MAX))?;
-        world.probe.set(Some(index));
-        expect(world, "a write through it is answered", |world| world.probe.get().is_none().then_some(()))?;
+        world.requests.probe.set(Some(index));
+        expect(world, "a write through it is answered", |world| {
+            world.requests.probe.get().is_none().then_some(())
+        })?;
     }
     Ok(())
 }

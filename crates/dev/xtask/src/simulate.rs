@@ -69,6 +69,9 @@ pub struct SimulateArguments {
     /// Optimise the simulation like the program in the packages. The build is slow, but pays off for thousands of seeds.
     #[arg(long, conflicts_with = "mutant")]
     guided: bool,
+    /// Instead of faults: grow a cluster to 50 nodes and 500 shards, and count its messages.
+    #[arg(long, conflicts_with_all = ["seeds", "first", "minutes", "seed", "mutant"])]
+    growth: bool,
 }
 
 /// Builds the simulation and runs it. The exit code says how a seed failed: 11 if a node's code panicked, 12
@@ -77,6 +80,7 @@ pub fn run(arguments: &SimulateArguments) -> Result<()> {
     let program = if arguments.guided { build_guided()? } else { build(Profile::Dev, PROGRAM)? };
     let mut command = Command::new(program);
     match arguments.seed {
+        _ if arguments.growth => _ = command.arg("grow"),
         Some(seed) => {
             command.args(["one", "--seed", &seed.to_string()]);
             command.arg("--out").arg(output_directory().join(seed.to_string()));

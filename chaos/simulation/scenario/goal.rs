@@ -1,0 +1,60 @@
+//! The scenario in which the coordinator, or every node, dies on the way to a goal.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rand::Rng;
+use rivermark_cluster::Topology;
+use rivermark_fs::Unsynced;
+use rivermark_types::ShardId;
+
+use super::{ScenarioResult, expect, leaders, wait, wait_for};
+use crate::cluster::ClusterSpec;
+use crate::goals::is_reached;
+use crate::world::World;
+
+const INTERRUPTIONS: usize = 2;
+/// How long to wait for a membership change that may already be over.
+const OPTIONAL_WAIT: Duration = Duration::from_secs(3);
+
+/// The last node leaves and returns, each by one command.
+pub(super) fn interrupt_scaling(world: &mut World, spec: ClusterSpec) -> ScenarioResult {
+    for nodes in [spec.nodes - 1, spec.nodes] {
+        world.log(&format!("the goal is {nodes} nodes"));
+        world.requests.scale.set(Some(nodes));
+        expect(world, "the goal is set", |world| world.requests.scale.get().is_none().then_some(()))?;
+        for _ in 0..INTERRUPTIONS {
+            let is_moving =
+                |world: &World| world.machines.iter().any(|machine| machine.leads_membership_change());
+            if wait_for(world, OPTIONAL_WAIT, |world| is_moving(world).then_some(()))?.is_none() {
+                break;
+            }
+            let delay = world.random_duration(100);
+            wait(world, delay)?;
+            interrupt(world);
+            wait(world, Duration::from_millis(500))?;
+        }
+        expect(world, &format!("the cluster has {nodes} nodes"), |world| {
+            is_reached(&latest(world), nodes).then_some(())
+        })?;
+    }
+    Ok(())
+}
+
+fn interrupt(world: &mut World) {
+    let of_metadata = leaders(world).filter(|(_, leader)| leader.shard == ShardId::METADATA);
+    let victims = match of_metadata.max_by_key(|(_, leader)| leader.term) {
+        Some((coordinator, _)) if world.random.random_bool(0.6) => coordinator..coordinator + 1,
+        _ => 0..world.machines.len(),
+    };
+    victims.for_each(|index| world.stop(index, Unsynced::Random));
+}
+
+fn latest(world: &World) -> Arc<Topology> {
+    world
+        .machines
+        .iter()
+        .map(|machine| machine.topology())
+        .max_by_key(|topology| topology.epoch())
+        .unwrap_or_default()
+}
