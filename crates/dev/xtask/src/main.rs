@@ -7,6 +7,7 @@ mod compile;
 mod fuzz;
 mod guided;
 mod image;
+mod kubernetes;
 mod linters;
 pub(crate) mod measure;
 mod model;
@@ -53,7 +54,8 @@ enum Command {
     /// Measure memory, disk, restarts and cold reads with more history than memory, beside redis-server and
     /// JetStream: docs/contributing/testing.md.
     History(history::HistoryArguments),
-    /// Count the instructions that a command takes, or the files that it passes.
+    /// Count the instructions, task polls, allocations, system calls and context switches of a write:
+    /// docs/contributing/benchmarks.md.
     Instructions(instructions::InstructionsArguments),
     /// Build the program optimised for a recorded load: the fastest build, and the slowest to make.
     BuildGuided,
@@ -68,6 +70,8 @@ enum Command {
     Soak(soak::SoakArguments),
     /// Inject faults into real processes under load, and check the history with the oracle: docs/contributing/testing.md.
     Chaos(chaos::ChaosArguments),
+    /// Install, scale, upgrade and break the Helm chart on a real control plane: docs/kubernetes.md.
+    Kubernetes(kubernetes::KubernetesArguments),
     /// Measure how long clients wait when a leader dies or leaves, over many trials: docs/performance.md.
     Failover(failover::FailoverArguments),
     /// Compare random conversations with redis-server's, or feed damaged bytes to every decoder:
@@ -98,6 +102,7 @@ fn main() -> anyhow::Result<()> {
         Command::Package(arguments) => package::run(&arguments),
         Command::Soak(arguments) => soak::run(&arguments),
         Command::Chaos(arguments) => chaos::run(&arguments),
+        Command::Kubernetes(arguments) => kubernetes::run(&arguments),
         Command::Failover(arguments) => failover::run(&arguments),
         Command::Fuzz(arguments) => fuzz::run(&arguments),
         Command::Model(arguments) => model::run(&arguments),

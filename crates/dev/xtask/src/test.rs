@@ -140,9 +140,17 @@ fn builds(arguments: &TestArguments, root: &Path) -> Vec<(PathBuf, Vec<&'static 
     for (_, target) in black_box.chain([("compose", "compose")]).filter(|(step, _)| arguments.wants(step)) {
         targets.extend(["--bin", "rivermark", "--test", target]);
     }
-    if ["clients python", "clients redis-py", "clients ioredis", "browser", "packages"]
-        .iter()
-        .any(|step| arguments.wants(step))
+    if [
+        "clients python",
+        "clients redis-py",
+        "clients ioredis",
+        "browser",
+        "helm",
+        "packages",
+        "instructions",
+    ]
+    .iter()
+    .any(|step| arguments.wants(step))
     {
         targets.extend(["--bin", "rivermark"]);
     }

@@ -7,13 +7,14 @@ use super::TestArguments;
 use crate::compile::{BuildOutput, run_tests};
 use crate::fuzz::in_memory;
 use crate::linters::python;
+use crate::measure::instructions;
 use crate::plan::{Plan, Step};
 use crate::prerequisites::{
     add_newest_servers, add_seaweedfs, allow_open_files, ensure_debian_package, ensure_debian_program,
     ensure_python, leave_out, npm_is_reachable, succeeds,
 };
 use crate::workspace::{Profile, built, target_directory};
-use crate::{image, releases, suites};
+use crate::{image, kubernetes, releases, suites};
 
 /// Named apart from any image that the user may have built.
 const TEST_IMAGE: &str = "rivermark-test";
@@ -60,8 +61,24 @@ pub fn prepare(arguments: &TestArguments, root: &Path, plan: &Plan) -> Prepared 
     if arguments.wants("browser") {
         others.extend(browser(root).map_err(|reason| plan.skip("browser", reason)));
     }
+    if arguments.wants("helm") {
+        match kubernetes::rendering_tests(&binary()) {
+            Ok(command) => others.push(Step { name: "helm".to_owned(), command }),
+            Err(reason) => plan.skip("helm", reason),
+        }
+    }
     let after_cluster = clusters.len().min(1);
     clusters.splice(after_cluster..after_cluster, others);
+    if arguments.wants("instructions") {
+        match instructions::prepare_check() {
+            // Its ports are fixed, so it starts before other steps can occupy them.
+            Ok(()) => clusters.insert(
+                0,
+                Step { name: "instructions".to_owned(), command: xtask(&["instructions", "--check"]) },
+            ),
+            Err(reason) => plan.skip("instructions", reason),
+        }
+    }
     Prepared { clusters, containers: containers(arguments, plan) }
 }
 

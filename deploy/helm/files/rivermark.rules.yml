@@ -1,0 +1,183 @@
+# Alerts for Rivermark: list this file under `rule_files` of Prometheus. See docs/monitoring.md.
+#
+# The scrape job must be called `rivermark`. With several clusters, give the targets of each a label `cluster`.
+# Alerts about a shard drop the label `instance`, so that they keep firing when the shard gets another leader.
+groups:
+  - name: rivermark-cluster
+    rules:
+      - alert: RivermarkNodeDown
+        expr: up{job="rivermark"} == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Node {{ $labels.instance }} is unreachable"
+          description: "The other nodes keep serving their clients. Start the node. If its machine is lost, use `rivermark cluster replace-node`."
+
+      - alert: RivermarkShardWithoutLeader
+        expr: max by (cluster, shard) (rivermark_shard_leader_known) == 0
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "Shard {{ $labels.shard }} has no leader"
+          description: "Its streams are unavailable. Bring back a majority of its nodes, which `rivermark cluster status` names."
+
+      - alert: RivermarkOneFailureFromStop
+        expr: max by (cluster) (rivermark_cluster_health{health="degraded"}) == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The cluster is degraded"
+          description: "The next failure may stop a shard. `rivermark doctor` reports what is wrong and how to fix it."
+
+      - alert: RivermarkWritesRefused
+        expr: max by (cluster) (rivermark_cluster_findings{kind="writes-refused"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Writes are refused with OOM"
+          description: "Trim streams, or add memory or disk space. `rivermark cluster status` names the nodes, the shards and the limit."
+
+      - alert: RivermarkReplicaBehind
+        expr: rivermark_replica_committed_index - rivermark_replica_applied_index > 10000
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Shard {{ $labels.shard }} on {{ $labels.instance }} cannot keep up"
+          description: "Check that node's CPU and disk."
+
+      - alert: RivermarkBackupOld
+        expr: time() - max by (cluster) (rivermark_backup_last_success_timestamp_seconds > 0) > 36 * 3600
+        labels: { severity: warning }
+        annotations:
+          summary: "No backup has finished for 36 hours"
+          description: "Run `rivermark backup` by hand and read its error."
+
+  - name: rivermark-consumers
+    rules:
+      - alert: RivermarkConsumersStopped
+        expr: sum by (cluster, shard) (rivermark_groups{state="stopped"}) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "Entries wait in shard {{ $labels.shard }}, and nobody reads them"
+          description: "`rivermark groups` names the group. Restart its consumers."
+
+      - alert: RivermarkEntriesLost
+        expr: sum by (cluster, shard) (rivermark_groups{state="losing"}) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "Entries in shard {{ $labels.shard }} were removed before a group read them"
+          description: "`rivermark groups` names the group. Raise MAXLEN, or add consumers."
+
+      - alert: RivermarkConsumersStuck
+        expr: sum by (cluster, shard) (rivermark_groups{state="stuck"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "A consumer in shard {{ $labels.shard }} holds entries, and neither reads nor acks"
+          description: "`rivermark groups` names the group. Claim the entries in the console, or give the group a policy."
+
+      - alert: RivermarkBacklogGrows
+        expr: sum by (cluster, shard) (rivermark_groups{state="behind"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The backlog of a group in shard {{ $labels.shard }} keeps growing"
+          description: "`rivermark groups` names the group. Add consumers."
+
+      - alert: RivermarkGroupsAbandoned
+        expr: sum by (cluster, shard) (rivermark_groups{state="abandoned"}) > 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "A group in shard {{ $labels.shard }} has not been read for a day"
+          description: "`rivermark groups` names the group. Restart its consumers, or remove it with XGROUP DESTROY."
+
+      - alert: RivermarkConsumersBehind
+        expr: time() - max by (cluster, shard) (rivermark_oldest_undelivered_timestamp_seconds > 0) > 15 * 60
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "An entry in shard {{ $labels.shard }} has waited for more than 15 minutes"
+          description: "`rivermark groups --sort wait` names the group. Add consumers."
+
+      - alert: RivermarkEntriesStuck
+        expr: time() - max by (cluster, shard) (rivermark_oldest_pending_timestamp_seconds > 0) > 3600
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "An entry in shard {{ $labels.shard }} has been pending for more than an hour"
+          description: "It was delivered and not acked. Claim it with XAUTOCLAIM, or fix the consumer that misses the XACK."
+
+      - alert: RivermarkEntriesFail
+        expr: sum by (cluster, shard) (rivermark_groups{state="failing"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Entries in shard {{ $labels.shard }} fail repeatedly"
+          description: "Open the Failed view in the console, or run `rivermark groups --sort failed`."
+
+  - name: rivermark-nodes
+    rules:
+      - alert: RivermarkDiskFills
+        expr: predict_linear(rivermark_data_dir_free_bytes[6h], 24 * 3600) < 0 or rivermark_disk_full_in_seconds < 24 * 3600
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} will be full within a day"
+          description: "Trim the largest streams (`rivermark streams --sort bytes`), or enlarge the disk."
+
+      - alert: RivermarkDiskShort
+        expr: rivermark_disk_short == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has reached the reserve of its disk"
+          description: "Its shards refuse writes with OOM, and still serve consumers. Trim the largest streams (`rivermark streams --sort bytes`), enlarge the disk, or raise `maxdisk`."
+
+      - alert: RivermarkDiskFull
+        expr: rivermark_data_dir_free_bytes < 1e9
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} has less than 1 GB left"
+          description: "The node stops when it cannot allocate its next log segment, and resumes once 128 MiB are free. Free some disk space."
+
+      - alert: RivermarkMemoryShort
+        expr: rivermark_resident_memory_bytes > 0.85 * rivermark_memory_limit_bytes or rivermark_stored_bytes > 0.85 * (rivermark_maxmemory_bytes > 0)
+        for: 10m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} uses more than 85% of its memory"
+          description: "Writes will be refused with OOM. Near `maxmemory`, trim the largest streams (`rivermark streams --sort bytes`). Otherwise lower `history-memory`, or add memory."
+
+      - alert: RivermarkDiskSlow
+        expr: histogram_quantile(0.99, rate(rivermark_log_sync_duration_seconds_bucket[5m])) > 0.5
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Syncs on {{ $labels.instance }} take more than half a second"
+          description: "Writes wait for this disk. Check `LATENCY LATEST`, and what else uses the disk."
+
+      - alert: RivermarkDiskDecays
+        expr: increase(rivermark_damage_found_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} found damage on its disk"
+          description: "The node repairs it from its peers. Replace the disk if it happens again."
+
+      - alert: RivermarkHistoryDamaged
+        expr: rivermark_replica_failing{reason="history-damaged"} == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Entries of shard {{ $labels.shard }} are damaged on {{ $labels.instance }}"
+          description: "The node cannot get an intact copy from its peers. `rivermark cluster status` names the stream and the ids. Start any node that is down; otherwise restore or trim those entries."
+
+      - alert: RivermarkCertificateEnds
+        expr: rivermark_tls_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} expires within two weeks"
+          description: "Renew it. The node reloads the files automatically."

@@ -1,0 +1,212 @@
+# The manual is docs/kubernetes.md.
+
+# The number of nodes, at least `replication`. Change it with `helm upgrade`; no pod is restarted for that.
+nodes: 3
+# The number of stream shards. Each has one leader, so choose as many as the nodes that you expect. Fixed at installation.
+shards: 3
+# The number of replicas of each shard. Fixed at installation.
+replication: 3
+
+image:
+  # No image is published: push one to your registry, and name it here.
+  repository: rivermark
+  # Empty: the chart's appVersion.
+  tag: ""
+  # sha256:…, which takes precedence over the tag.
+  digest: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# Settings of the nodes (docs/settings.md), such as `log-format: json` or `maxmemory: 8gb`. A change restarts the pods in turn.
+config: {}
+
+auth:
+  # Whether the user `default` needs a password. The nodes authenticate to each other in any case.
+  enabled: true
+  # Empty: generated once.
+  password: ""
+  # A Secret of your own with the two keys below. Required where the chart is only rendered, as by `helm template` and
+  # Argo CD, because each rendering would generate new secrets.
+  existingSecret: ""
+  clusterSecretKey: cluster-secret
+  passwordKey: password
+
+tls:
+  # Whether clients connect over TLS, on `service.tlsPort`.
+  enabled: false
+  # A Secret with tls.crt, tls.key and ca.crt.
+  existingSecret: ""
+  certManager:
+    # Instead of `existingSecret`: the issuer of a Certificate, such as {name: my-ca, kind: ClusterIssuer}. It must supply ca.crt.
+    issuerRef: {}
+    # Further names under which clients reach the cluster.
+    extraDnsNames: []
+  # Whether the nodes use mutual TLS between each other too. Changing it needs a stop of all nodes.
+  cluster: true
+  # Whether clients need a certificate: required, optional or none.
+  clientCertificates: none
+  # Whether the port without TLS stays open.
+  allowPlaintext: false
+
+persistence:
+  size: 20Gi
+  # Empty: the default class. Every write waits for fsync, so choose fast disks.
+  storageClass: ""
+  annotations: {}
+
+# A node sizes its cache by the memory limit, and refuses writes before it reaches the limit. A CPU limit delays heartbeats.
+resources:
+  requests:
+    cpu: 500m
+    memory: 2Gi
+  limits:
+    memory: 2Gi
+
+placement:
+  # At most one node on each machine: required, preferred or none.
+  machines: required
+  # Equally many nodes in each zone: required, preferred or none. `required` schedules nothing on machines without the label.
+  zones: required
+  # The label that has the zone of a machine. From Kubernetes 1.35 on, pods inherit this one, and nodes take their zone from it.
+  zoneLabel: topology.kubernetes.io/zone
+  # Where pods do not inherit the label: the zones in which nodes 1, 2, … run. It describes the pods and does not place them.
+  nodeZones: []
+nodeSelector: {}
+tolerations: []
+# `podAntiAffinity` in here replaces that of `placement.machines`.
+affinity: {}
+# In addition to that of `placement.zones`.
+topologySpreadConstraints: []
+priorityClassName: ""
+
+# For clients. The HTTP port has a Service of its own, which is never exposed.
+service:
+  type: ClusterIP
+  port: 6379
+  tlsPort: 6380
+  annotations: {}
+  loadBalancerClass: ""
+  loadBalancerSourceRanges: []
+  # Cluster or Local, for the types NodePort and LoadBalancer.
+  externalTrafficPolicy: Cluster
+
+networkPolicy:
+  # Closes the RPC and HTTP ports to all but the pods of this release.
+  enabled: true
+  # Peers, as in the `from` of a NetworkPolicy, that may connect to the client ports. Empty: all.
+  clientsFrom: []
+  # Peers that may connect to the HTTP port, such as Prometheus and an ingress controller. Empty: none.
+  httpFrom: []
+
+podDisruptionBudget:
+  # Evictions take one node at a time.
+  enabled: true
+
+scaling:
+  # Whether a hook empties the surplus nodes before an upgrade or a rollback deletes their pods. Turn it off where the chart is
+  # only rendered; an ordinary Job then adds nodes, and you remove them by hand before you lower `nodes`.
+  hook: true
+  # How long the Job waits for that. Give Helm a `--timeout` that is as long.
+  waitSeconds: 3600
+
+backup:
+  # A CronJob that writes full backups to a volume of its own.
+  enabled: false
+  schedule: "17 3 * * *"
+  timeZone: Etc/UTC
+  suspend: false
+  # After a success, backups that are older than this are deleted.
+  keepDays: 14
+  # A backup that hangs is ended after this time, so that it does not block the next ones.
+  deadlineSeconds: 21600
+  # Such as ["--mib-per-second", "50"].
+  extraArgs: []
+  persistence:
+    # Empty: the chart creates a claim, and keeps it when it is uninstalled.
+    existingClaim: ""
+    size: 50Gi
+    storageClass: ""
+    accessModes: [ReadWriteOnce]
+
+restore:
+  # A Job restores these backups: names of files on the backup volume, or s3://BUCKET/KEY. Empty the list afterwards.
+  files: []
+  # Such as ["--match", "orders:*"].
+  extraArgs: []
+
+# The pods that scale, back up, restore and test. They share `nodeSelector`, `tolerations` and the security contexts with the nodes.
+jobs:
+  resources:
+    requests:
+      cpu: 100m
+      memory: 128Mi
+    limits:
+      memory: 1Gi
+  podAnnotations: {}
+  podLabels: {}
+  # Such as the credentials of a bucket.
+  extraEnv: []
+  extraEnvFrom: []
+
+metrics:
+  # These two need the Prometheus Operator. `labels` are those by which your Prometheus selects them.
+  serviceMonitor:
+    enabled: false
+    interval: 15s
+    labels: {}
+  # The alerts cover every cluster that a Prometheus scrapes, so enable them in one release only.
+  prometheusRule:
+    enabled: false
+    labels: {}
+  # A ConfigMap for the sidecar of Grafana's chart.
+  dashboard:
+    enabled: false
+    labels:
+      grafana_dashboard: "1"
+    annotations: {}
+
+# The timing of the probes. A node replays its log when it starts, for which it gets an hour.
+probes:
+  startup: {periodSeconds: 2, timeoutSeconds: 5, failureThreshold: 1800}
+  liveness: {periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
+  readiness: {periodSeconds: 2, timeoutSeconds: 2, failureThreshold: 2}
+# How long a deleted pod keeps serving, so that Services stop sending it clients first.
+preStopSeconds: 5
+# It must cover `preStopSeconds` and the setting `shutdown-ms-max`.
+terminationGracePeriodSeconds: 60
+
+serviceAccount:
+  # It gets no permissions, and no token is mounted. It is there for annotations such as a cloud role.
+  create: true
+  name: ""
+  annotations: {}
+
+# Where the platform assigns the ids, as OpenShift does, set runAsUser, runAsGroup and fsGroup to null.
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+
+# Nodes advertise names in this domain.
+clusterDomain: cluster.local
+# Whether nodes listen on IPv6 addresses.
+ipv6: false
+
+nameOverride: ""
+fullnameOverride: ""
+commonLabels: {}
+podLabels: {}
+podAnnotations: {}
+extraEnv: []
+extraEnvFrom: []
+extraVolumes: []
+extraVolumeMounts: []

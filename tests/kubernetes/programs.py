@@ -1,0 +1,42 @@
+"""The programs that the tests run."""
+
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+CHART = ROOT / "deploy/helm"
+HELM = ["kubernetes-helm"]
+CONTROL_PLANE = ["kubernetes-server=1.34", "kubernetes-client=1.34", "etcd"]
+
+
+def install(program: str, packages: list[str]) -> Path | None:
+    """Returns the directory of `program`, after installing the packages from conda-forge if it is missing."""
+    prefix = Path(os.environ.get("RIVERMARK_TEST_CONDA", ROOT / "target/conda")) / packages[0].split("=")[0]
+    if not (prefix / "bin" / program).exists() and shutil.which("micromamba"):
+        create = ["micromamba", "create", "--quiet", "--yes", "--channel", "conda-forge", "--prefix", str(prefix)]
+        subprocess.run([*create, *packages], timeout=300, check=False)
+    return prefix / "bin" if (prefix / "bin" / program).exists() else None
+
+
+def binary() -> Path:
+    return Path(os.environ.get("RIVERMARK_BIN", ROOT / "target/debug/rivermark")).resolve()
+
+
+def run(*command: str | Path, stdin: str | None = None) -> str:
+    """Returns the standard output of a command that has to succeed."""
+    result = subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=400, check=False)
+    assert result.returncode == 0, f"{' '.join(map(str, command))}\n{result.stdout}{result.stderr}"
+    return result.stdout
+
+
+def issue_certificate(directory: Path, names: list[str]) -> None:
+    """Writes ca.crt, and tls.crt and tls.key for these DNS names."""
+    request = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-noenc"]
+    authority, key = directory / "ca.crt", directory / "ca.key"
+    run(*request, "-subj", "/CN=CA", "-addext", "keyUsage=keyCertSign", "-keyout", key, "-out", authority)
+    extensions = ["basicConstraints=CA:FALSE", "subjectAltName=" + ",".join(f"DNS:{name}" for name in names)]
+    request += [word for extension in extensions for word in ("-addext", extension)]
+    files = ["-keyout", str(directory / "tls.key"), "-out", str(directory / "tls.crt")]
+    run(*request, "-subj", "/CN=rivermark", "-CA", authority, "-CAkey", key, *files)

@@ -1,0 +1,155 @@
+"""The chart renders valid manifests, whose configuration a node accepts, and refuses bad values."""
+
+import json
+import re
+import subprocess
+from pathlib import Path
+
+import kubernetes_validate
+import pytest
+import yaml
+from containers import IMAGE_VARIABLES, expand
+from control_plane import Resource
+from programs import CHART, HELM, ROOT, binary, install, issue_certificate, run
+
+TEXT = "a\"b' #c: {{ d }} $(POD_NAME) $$ \\ <é>"
+VALUES: dict[str, Resource] = {
+    "defaults": {},
+    "single": {"nodes": 1, "replication": 1, "auth": {"enabled": False}, "placement": {"zones": "none"}},
+    "rendered": {
+        "nodes": 5,
+        "ipv6": True,
+        "auth": {"existingSecret": "123"},
+        "scaling": {"hook": False},
+        "placement": {"machines": "preferred", "nodeZones": ["a", "no", "3"]},
+        "tls": {"enabled": True, "existingSecret": "tls", "cluster": False, "allowPlaintext": True},
+    },
+    "everything": {
+        "nodes": 6,
+        "fullnameOverride": "long" * 15,
+        "config": {"maxmemory": 8_000_000_000, "lease-reads": True, "metrics-streams": [TEXT], "log-format": "json"},
+        "auth": {"password": TEXT},
+        "commonLabels": {"team": "true"},
+        "podAnnotations": {"note": TEXT},
+        "service": {"type": "LoadBalancer", "loadBalancerSourceRanges": ["192.0.2.0/24"]},
+        "tls": {"enabled": True, "certManager": {"issuerRef": {"name": "ca"}}, "clientCertificates": "required"},
+        "networkPolicy": {"httpFrom": [{"namespaceSelector": {}}], "clientsFrom": [{"podSelector": {}}]},
+        "metrics": {name: {"enabled": True} for name in ("serviceMonitor", "prometheusRule", "dashboard")},
+        "backup": {"enabled": True},
+        "restore": {"files": ["a.backup", "s3://b/c"], "extraArgs": ["--match", TEXT]},
+    },
+}
+
+
+@pytest.fixture(scope="module")
+def helm() -> Path:
+    directory = install("helm", HELM)
+    if directory is None:
+        pytest.skip("`micromamba` is missing, or cannot install Helm from conda-forge")
+    return directory / "helm"
+
+
+def render(helm: Path, values: Resource, *flags: str) -> list[Resource]:
+    text = run(helm, "template", "rivermark", CHART, "--kube-version=1.31.0", "-f-", *flags, stdin=json.dumps(values))
+    return [manifest for manifest in yaml.safe_load_all(text) if manifest]
+
+
+def find(manifests: list[Resource], kind: str, component: str = "node") -> Resource:
+    labels = {"app.kubernetes.io/component": component}.items()
+    (found,) = (m for m in manifests if m["kind"] == kind and labels <= m["metadata"]["labels"].items())
+    return found
+
+
+def test_lint(helm: Path) -> None:
+    run(helm, "lint", "--strict", "--kube-version=1.31.0", CHART)
+
+
+@pytest.mark.parametrize("name", VALUES)
+def test_manifests_are_valid(helm: Path, name: str) -> None:
+    for manifest in render(helm, VALUES[name]):
+        assert len(manifest["metadata"]["name"]) <= (52 if manifest["kind"] in ("StatefulSet", "CronJob") else 63)
+        if not manifest["apiVersion"].startswith(("monitoring.coreos.com", "cert-manager.io")):
+            kubernetes_validate.validate(manifest, "1.31", strict=True)
+
+
+@pytest.mark.parametrize("name", VALUES)
+def test_a_node_accepts_its_configuration(helm: Path, name: str, tmp_path: Path) -> None:
+    manifests = render(helm, VALUES[name])
+    (container,) = find(manifests, "StatefulSet")["spec"]["template"]["spec"]["containers"]
+    for mount in container["volumeMounts"]:
+        (tmp_path / mount["mountPath"][1:]).mkdir()
+    for file, text in find(manifests, "ConfigMap")["data"].items():
+        (tmp_path / "config" / file).write_text(text)
+    (tmp_path / "secret/cluster-secret").write_text("s" * 32)
+    if (tmp_path / "tls").exists():
+        issue_certificate(tmp_path / "tls", ["rivermark"])
+    fields = {"POD_NAME": "rivermark-1", "RIVERMARK_NODE_ID": "1", "RIVERMARK_ZONE": ""}
+    variables = dict(IMAGE_VARIABLES)
+    for variable in container["env"]:
+        value = expand(variable.get("value", fields.get(variable["name"], "password")), variables)
+        variables[variable["name"]] = f"{tmp_path}{value}" if value.startswith("/") else value
+    # A node opens its data directory after it has checked its settings, and before it uses the network.
+    (tmp_path / "data/node").touch()
+    result = subprocess.run([binary(), *container["args"]], env=variables, capture_output=True, text=True, timeout=20)
+    assert result.returncode != 0
+    assert f"{tmp_path}/data/node" in result.stderr.splitlines()[-1]
+
+
+def test_scaling_restarts_no_pod(helm: Path) -> None:
+    def template(values: Resource) -> Resource:
+        return find(render(helm, values), "StatefulSet")["spec"]["template"]
+
+    for values in (VALUES["defaults"], VALUES["rendered"]):
+        assert template({**values, "nodes": 3}) == template({**values, "nodes": 9})
+    assert template({}) != template({"config": {"maxclients": 5}})
+
+
+def test_text_stays_text(helm: Path) -> None:
+    manifests = render(helm, VALUES["everything"])
+    assert find(manifests, "StatefulSet")["spec"]["template"]["metadata"]["annotations"]["note"] == TEXT
+    config = find(manifests, "ConfigMap")["data"]["rivermark.toml"]
+    assert json.loads(re.findall(r"metrics-streams = (.*)", config)[0]) == [TEXT]
+    assert "maxmemory = 8000000000\n" in config
+    (restore,) = find(manifests, "Job", "restore")["spec"]["template"]["spec"]["containers"]
+    arguments = [expand(argument, {"POD_NAME": "pod"}) for argument in restore["args"]]
+    assert arguments == ["restore", "--match", TEXT, "/backups/a.backup", "s3://b/c"]
+
+
+def test_alerts_and_dashboard_are_those_of_the_repository(helm: Path) -> None:
+    manifests = render(helm, VALUES["everything"])
+    rules = ROOT / "deploy/prometheus/rivermark.rules.yml"
+    dashboard = ROOT / "deploy/compose/grafana/dashboards/rivermark.json"
+    advice = f"cp {rules} {dashboard} {CHART}/files"
+    assert find(manifests, "PrometheusRule", "metrics")["spec"] == yaml.safe_load(rules.read_text()), advice
+    assert find(manifests, "ConfigMap", "metrics")["data"]["rivermark.json"] == dashboard.read_text(), advice
+
+
+def test_the_default_image_is_this_release() -> None:
+    version = yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"]
+    assert f'\nversion = "{version}"\n' in (ROOT / "Cargo.toml").read_text()
+
+
+@pytest.mark.parametrize(
+    ("values", "error"),
+    [
+        ("nodes=2", "set nodes to at least 3"),
+        ("nodes=many", "nodes.*integer"),
+        ("shards=0", "shards"),
+        ("replicas=5", "replicas.* not allowed"),
+        ("persistence.size=20GB", "persistence.size"),
+        ("placement.zones=yes", "placement.zones.*required.*preferred"),
+        ("config.shards=6", "config.shards is set by the chart"),
+        ("fullnameOverride=1st", "cannot name a Service"),
+        ("auth.password=a,auth.existingSecret=b", "put the password into that Secret"),
+        ("auth.password=a,auth.enabled=false", "clients would need no password"),
+        ("auth.passwordKey=cluster-secret", "use two keys"),
+        ("tls.enabled=true", "set either tls.existingSecret or"),
+        ("metrics.serviceMonitor.enabled=true", "networkPolicy.httpFrom"),
+        ("preStopSeconds=60", "terminationGracePeriodSeconds"),
+        ("restore.files={a.backup}", "no backup volume"),
+    ],
+)
+def test_bad_values_are_refused(helm: Path, values: str, error: str) -> None:
+    with pytest.raises(AssertionError) as refusal:
+        render(helm, {}, f"--set={values}")
+    assert re.search(error, str(refusal.value).partition("Error:")[2])

@@ -1,0 +1,199 @@
+"""The life of a release on a real control plane. story.py runs it; the tests build on each other."""
+
+import os
+import time
+from pathlib import Path
+
+import control_plane
+import pytest
+import redis
+from control_plane import CORE, NAMESPACE, ZONE_LABEL, Api, ApiError, wait_until
+from programs import issue_certificate, run
+from release import WAIT, Load, Release
+
+pytestmark = pytest.mark.skipif("RIVERMARK_TEST_ISOLATED" not in os.environ, reason="run story.py")
+VALUES = ["shards=6", "backup.enabled=true", "backup.suspend=true"]
+
+
+@pytest.fixture(scope="module")
+def directory(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    directory = tmp_path_factory.mktemp("kubernetes", numbered=False)
+    print(f"\nthe logs are in {directory}")
+    return directory
+
+
+@pytest.fixture(scope="module")
+def api(directory: Path) -> Api:
+    return control_plane.start(directory)
+
+
+@pytest.fixture(scope="module")
+def release(api: Api, directory: Path) -> Release:
+    release = Release(api, directory, "rivermark")
+    release.install(*VALUES)
+    release.settle(3)
+    return release
+
+
+def test_nodes_know_their_zones_and_need_a_password(release: Release) -> None:
+    zones = {node: pod["metadata"]["labels"][ZONE_LABEL] for node, pod in release.pods().items()}
+    assert sorted(zones.values()) == ["a", "b", "c"]
+    wait_until("zones are known", lambda: {node["id"]: node["zone"] for node in release.status()["nodes"]} == zones)
+    with pytest.raises(redis.AuthenticationError):
+        redis.Redis(release.endpoints()[1], protocol=2).xlen("orders")
+    run("helm", "test", release.name)
+
+
+def test_scaling_under_load(release: Release) -> None:
+    uids, password = release.uids(), release.password()
+    with Load(release) as load:
+        for nodes in (6, 3, 6):
+            started = time.monotonic()
+            release.upgrade(f"nodes={nodes}")
+            release.settle(nodes)
+            print(f"\n{nodes} nodes after {time.monotonic() - started:.0f} s", end="")
+    assert uids.items() <= release.uids().items()
+    assert release.password() == password
+    assert not {1, 2, 3} & set(load.disconnected)
+    assert not load.not_serving
+    assert load.longest_wait < 1
+
+
+def test_a_lost_zone_stops_no_shard(release: Release) -> None:
+    nodes = len(release.pods())
+    with Load(release):
+        (release.directory / "down-a").touch()
+        try:
+            wait_until("the zone is down", lambda: len(release.endpoints()) == nodes * 2 // 3)
+            wait_until("all shards have leaders", lambda: release.status()["health"] == "degraded")
+            # Longer than a node stays in service without a majority, and than a command waits for a leader.
+            time.sleep(12)
+            assert len(release.endpoints()) == nodes * 2 // 3
+        finally:
+            (release.directory / "down-a").unlink()
+        release.settle(nodes)
+
+
+def test_a_rollback_removes_nodes(release: Release) -> None:
+    with Load(release):
+        run("helm", "rollback", release.name, "1", *WAIT)
+        release.settle(3)
+
+
+def test_a_rolling_upgrade(release: Release) -> None:
+    uids = release.uids()
+    with Load(release):
+        release.upgrade("config.maxclients=1234")
+        release.settle(3)
+    assert not set(uids.values()) & set(release.uids().values())
+    for address in release.endpoints().values():
+        assert release.client(address).config_get("maxclients") == {"maxclients": "1234"}
+
+
+def test_a_rollback_repairs_a_broken_upgrade(release: Release) -> None:
+    uids = release.uids()
+    with Load(release):
+        with pytest.raises(AssertionError, match="UPGRADE FAILED"):
+            release.upgrade("config.no-such-setting=1", flags=["--wait", "--timeout=15s"])
+        assert set(release.endpoints()) == {1, 2}
+        run("helm", "rollback", release.name, *WAIT)
+        release.settle(3)
+    assert [release.uids()[node] for node in (1, 2)] == [uids[1], uids[2]]
+
+
+@pytest.mark.parametrize("value", ["shards=7", "replication=1", "persistence.size=1Ti"])
+def test_fixed_values_are_refused(release: Release, value: str) -> None:
+    with pytest.raises(AssertionError, match="an upgrade cannot change"):
+        release.upgrade(value)
+
+
+def test_a_lost_volume_is_filled_again(release: Release) -> None:
+    claim = f"{CORE}/persistentvolumeclaims/data-rivermark-1"
+    before = release.api.call("GET", claim)["metadata"]["uid"]
+    with Load(release):
+        run("kubectl", "delete", "pvc", "data-rivermark-1", "--wait=false")
+        run("kubectl", "delete", "pod", "rivermark-1")
+        release.settle(3)
+    assert release.api.call("GET", claim)["metadata"]["uid"] != before
+    run("helm", "test", release.name)
+
+
+def test_evictions_take_one_node_at_a_time(release: Release) -> None:
+    def evict(pod: str) -> object:
+        eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}}
+        return release.api.call("POST", f"{CORE}/pods/{pod}/eviction", eviction)
+
+    wait_until("the first eviction is allowed", lambda: evict("rivermark-2"), 20)
+    with pytest.raises(ApiError, match="disruption budget"):
+        evict("rivermark-3")
+    release.settle(3)
+
+
+def test_a_failed_hook_deletes_no_pod(release: Release) -> None:
+    release.upgrade("nodes=5")
+    release.settle(5)
+    uids = release.uids()
+    # While node 2 is down, no replica can move to it.
+    outage = release.directory / f"down-{release.pods()[2]['metadata']['labels'][ZONE_LABEL]}"
+    outage.touch()
+    try:
+        wait_until("the zone is down", lambda: len(release.endpoints()) < 5)
+        with pytest.raises(AssertionError, match="pre-upgrade hooks failed"):
+            release.upgrade("nodes=3", "scaling.waitSeconds=3")
+        assert release.uids() == uids
+    finally:
+        outage.unlink()
+    release.upgrade("nodes=3", "scaling.waitSeconds=100")
+    release.settle(3)
+
+
+def test_the_claim_template_changes_without_a_restart(release: Release) -> None:
+    uids = release.uids()
+    run("kubectl", "delete", "statefulset", release.name, "--cascade=orphan")
+    release.upgrade("persistence.size=30Gi")
+    release.settle(3)
+    assert release.uids() == uids
+
+
+def test_a_new_installation_continues_with_the_volumes(release: Release) -> None:
+    password = release.password()
+    release.client(release.endpoints()[1]).xadd("kept", {"n": 1})
+    zones = [pod["metadata"]["labels"][ZONE_LABEL] for _, pod in sorted(release.pods().items())]
+    run("helm", "uninstall", release.name)
+    wait_until("the pods are gone", lambda: not release.pods())
+    # The values for Argo CD, and for Kubernetes before 1.35.
+    listed = [f"listed-{zone}" for zone in zones]
+    release.install(*VALUES, "scaling.hook=false", f"placement.nodeZones={{{','.join(listed)}}}")
+    release.settle(3)
+    assert release.password() == password
+    assert release.client(release.endpoints()[2]).xlen("kept") == 1
+    wait_until("the zones are the listed ones", lambda: [node["zone"] for node in release.status()["nodes"]] == listed)
+
+
+def test_a_backup_is_restored_into_a_release_with_tls(release: Release, tmp_path: Path) -> None:
+    release.client(release.endpoints()[1]).xadd("orders", {"item": "book"})
+    run("kubectl", "create", "job", "backup-now", "--from=cronjob/rivermark-backup")
+    run("kubectl", "wait", "--for=condition=Complete", "job/backup-now", "--timeout=60s")
+    (backup,) = release.directory.glob("volumes/*/rivermark-*.backup")
+    run("helm", "uninstall", release.name)
+
+    domain = f"rivermark-tls-nodes.{NAMESPACE}.svc.cluster.local"
+    issue_certificate(tmp_path, [domain, f"*.{domain}"])
+    files = [f"--from-file={tmp_path / name}" for name in ("ca.crt", "tls.crt", "tls.key")]
+    run("kubectl", "create", "secret", "generic", "certificate", *files)
+    restored = Release(release.api, release.directory, "rivermark-tls")
+    # More nodes than replicas, so that some have to join while Helm waits.
+    restored.install(
+        "nodes=4,tls.enabled=true,tls.existingSecret=certificate",
+        f"backup.persistence.existingClaim=rivermark-backups,restore.files={{{backup.name}}}",
+    )
+    restored.settle(4)
+    tls = {"ssl": True, "ssl_ca_certs": str(tmp_path / "ca.crt"), "ssl_check_hostname": False}
+    address = restored.endpoints()[4]
+    assert redis.Redis(address, 6380, password=restored.password(), **tls).xlen("orders") == 1
+    with pytest.raises(redis.ConnectionError):
+        restored.client(address).ping()
+    with pytest.raises(AssertionError, match="cannot change cluster-tls"):
+        restored.upgrade("tls.cluster=false")
+    restored.upgrade("nodes=3", "restore.files=null")
+    assert [node["id"] for node in restored.status()["nodes"]] == [1, 2, 3]
