@@ -15,6 +15,8 @@ x-image: &image
 x-environment: &environment
   # The secret with which nodes authenticate to each other. The service `secret` generates it.
   RIVERMARK_CLUSTER_SECRET_FILE: /secret/cluster-secret
+  # The number of shards at the first start, if it is set. Later, use `rivermark cluster reshard`.
+  RIVERMARK_SHARDS:
   # For `restore -` in a container, whose root file system is read-only.
   TMPDIR: /data
   # The host cannot reach the names that nodes advertise, so its clients are given the published ports instead.

@@ -2,7 +2,7 @@
 
 # The number of nodes, at least `replication`. Change it with `helm upgrade`; no pod is restarted for that.
 nodes: 3
-# The number of stream shards. Each has one leader, so choose as many as the nodes that you expect. Fixed at installation.
+# The number of stream shards. Have one for each node. Change it with `helm upgrade`; no pod is restarted for that.
 shards: 3
 # The number of replicas of each shard. Fixed at installation.
 replication: 3
@@ -108,6 +108,8 @@ scaling:
   hook: true
   # How long the Job waits for that. Give Helm a `--timeout` that is as long.
   waitSeconds: 3600
+  # Whether to split shards even if a command of the last day worked only because its keys shared one.
+  force: false
 
 backup:
   # A CronJob that writes full backups to a volume of its own.

@@ -100,8 +100,19 @@ def test_scaling_restarts_no_pod(helm: Path) -> None:
         return find(render(helm, values), "StatefulSet")["spec"]["template"]
 
     for values in (VALUES["defaults"], VALUES["rendered"]):
-        assert template({**values, "nodes": 3}) == template({**values, "nodes": 9})
+        assert template({**values, "nodes": 3}) == template({**values, "nodes": 9, "shards": 9})
     assert template({}) != template({"config": {"maxclients": 5}})
+
+
+@pytest.mark.parametrize("hook", [True, False])
+def test_the_job_asks_for_the_nodes_and_shards(helm: Path, hook: bool) -> None:
+    def command(force: bool) -> str:
+        values = {"nodes": 3, "shards": 8, "scaling": {"hook": hook, "force": force}}
+        (container,) = find(render(helm, values), "Job", "scale")["spec"]["template"]["spec"]["containers"]
+        return " ".join(container["args"])
+
+    assert command(False) == "cluster scale --nodes 3 --shards 8 --wait-for removal --wait-seconds 3600"
+    assert command(True) == f"{command(False)} --force"
 
 
 def test_text_stays_text(helm: Path) -> None:
@@ -135,6 +146,7 @@ def test_the_default_image_is_this_release() -> None:
         ("nodes=2", "set nodes to at least 3"),
         ("nodes=many", "nodes.*integer"),
         ("shards=0", "shards"),
+        ("shards=1025", "shards"),
         ("replicas=5", "replicas.* not allowed"),
         ("persistence.size=20GB", "persistence.size"),
         ("placement.zones=yes", "placement.zones.*required.*preferred"),

@@ -80,6 +80,20 @@ def test_a_rollback_removes_nodes(release: Release) -> None:
         release.settle(3)
 
 
+def test_resharding_under_load(release: Release) -> None:
+    def slot_owners() -> int | None:
+        status = release.status()
+        return None if status["goal"] else sum(1 for shard in status["shards"] if shard["slots"])
+
+    uids = release.uids()
+    with Load(release) as load:
+        for shards in (8, 6):
+            release.upgrade(f"shards={shards}")
+            wait_until(f"there are {shards} shards", lambda shards=shards: slot_owners() == shards)
+    assert release.uids() == uids
+    assert not load.not_serving
+
+
 def test_a_rolling_upgrade(release: Release) -> None:
     uids = release.uids()
     with Load(release):
@@ -101,7 +115,7 @@ def test_a_rollback_repairs_a_broken_upgrade(release: Release) -> None:
     assert [release.uids()[node] for node in (1, 2)] == [uids[1], uids[2]]
 
 
-@pytest.mark.parametrize("value", ["shards=7", "replication=1", "persistence.size=1Ti"])
+@pytest.mark.parametrize("value", ["replication=1", "persistence.size=1Ti"])
 def test_fixed_values_are_refused(release: Release, value: str) -> None:
     with pytest.raises(AssertionError, match="an upgrade cannot change"):
         release.upgrade(value)

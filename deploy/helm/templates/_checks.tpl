@@ -57,7 +57,6 @@
 
 {{/* What an upgrade cannot change, as annotations of the StatefulSet. */}}
 {{- define "rivermark.fixedValues" -}}
-rivermark/shards: {{ int .Values.shards | quote }}
 rivermark/replication: {{ int .Values.replication | quote }}
 rivermark/cluster-tls: {{ include "rivermark.hasClusterTls" . | default "false" | quote }}
 rivermark/persistence: {{ toJson .Values.persistence | quote }}
@@ -71,7 +70,6 @@ rivermark/persistence: {{ toJson .Values.persistence | quote }}
 {{- $old := merge (dict) (.metadata.annotations | default dict) $new }}
 {{- $delete := printf "kubectl delete statefulset %s --namespace %s" $name $.Release.Namespace }}
 {{- $remedies := dict
-  "shards" "keep the old value, or restore a backup into a new release"
   "replication" "keep the old value, or restore a backup into a new release"
   "cluster-tls" (printf "nodes with and without it cannot connect. Keep tls.enabled and tls.cluster so that it stays, or stop all nodes with `%s --cascade=foreground` and upgrade with --no-hooks" $delete)
   "persistence" (printf "a StatefulSet's claim template is immutable. Enlarge the claims with kubectl, run `%s --cascade=orphan`, and upgrade again" $delete) }}

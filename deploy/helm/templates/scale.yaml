@@ -1,5 +1,9 @@
 {{- $seconds := int .Values.scaling.waitSeconds }}
-{{- $args := list "cluster" "scale" "--nodes" (int .Values.nodes | toString) "--wait-for" "removal" "--wait-seconds" (toString $seconds) }}
+{{- $args := list "cluster" "scale" "--nodes" (int .Values.nodes | toString) "--shards" (int .Values.shards | toString) }}
+{{- $args = concat $args (list "--wait-for" "removal" "--wait-seconds" (toString $seconds)) }}
+{{- if .Values.scaling.force }}
+{{- $args = append $args "--force" }}
+{{- end }}
 {{- /* The command follows the progress on one node, which has to stay. Node 1 always does, and is the last to be upgraded. */}}
 {{- $address := printf "%s-1.%s:8379" (include "rivermark.fullname" .) (include "rivermark.nodesDomain" .) }}
 {{- $pod := dict "root" . "component" "scale" "args" $args "address" $address }}

@@ -5,8 +5,9 @@
 {{- $placement := .Values.placement }}
 {{- $nodes := dict "matchLabels" (include "rivermark.nodeSelector" . | fromYaml) }}
 {{- $credentials := dict "root" . "tls" .Values.tls.enabled }}
-{{- /* Nodes read these only when they start. Certificates are not among them. */}}
-{{- $checksum := list (include "rivermark.config" .) $placement.nodeZones .Values.auth.password | toJson | sha256sum }}
+{{- /* Nodes read these only when they start. Certificates are not among them, and `shards` counts only at bootstrap. */}}
+{{- $config := regexReplaceAll "(?m)^shards = .*$" (include "rivermark.config" .) "" }}
+{{- $checksum := list $config $placement.nodeZones .Values.auth.password | toJson | sha256sum }}
 
 {{- $affinity := deepCopy .Values.affinity }}
 {{- $machine := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $nodes }}
