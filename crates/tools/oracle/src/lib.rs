@@ -26,6 +26,7 @@ pub mod observation;
 pub mod operation;
 pub mod queues;
 mod removals;
+pub mod scans;
 mod violation;
 
 pub use call::{Call, End};

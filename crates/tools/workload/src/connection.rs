@@ -38,11 +38,19 @@ pub struct Connection {
     input: BytesMut,
     scanner: Scanner,
     reply_timeout: Duration,
+    observer: fn(&io::Result<Wire>),
 }
 
 impl Connection {
     pub fn new(socket: impl AsyncRead + AsyncWrite + Unpin + 'static, reply_timeout: Duration) -> Self {
-        Self { socket: Box::new(socket), input: BytesMut::new(), scanner: Scanner::default(), reply_timeout }
+        let (input, scanner) = Default::default();
+        Self { socket: Box::new(socket), input, scanner, reply_timeout, observer: |_| {} }
+    }
+
+    /// Passes every reply to `observer`, and every failure to read one.
+    #[must_use]
+    pub fn observed_by(self, observer: fn(&io::Result<Wire>)) -> Self {
+        Self { observer, ..self }
     }
 
     /// Sends a command and reads its reply.
@@ -63,7 +71,10 @@ impl Connection {
 
     /// Reads the next reply, with the errors of [`Self::command`].
     pub async fn reply(&mut self) -> io::Result<Wire> {
-        timeout(self.reply_timeout, self.read_reply()).await.map_err(|_| io::ErrorKind::TimedOut)?
+        let reply = timeout(self.reply_timeout, self.read_reply()).await;
+        let reply = reply.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        (self.observer)(&reply);
+        reply
     }
 
     async fn read_reply(&mut self) -> io::Result<Wire> {

@@ -1,7 +1,7 @@
 //! Decides a trial, and names the promise that it breaks.
 
 use super::search::{self, SearchResult};
-use super::trial::Trial;
+use super::trial::{Outcome, Request, Trial};
 use crate::violation::{Findings, Invariant, Violation};
 
 /// The invariants that the search can waive, each with the diagnosis if the trial then has a valid order.
@@ -21,6 +21,12 @@ const WAIVABLE: [(Invariant, &str); 5] = [
 
 /// Checks a trial against all promises about keys.
 pub fn check(trial: &Trial) -> Findings {
+    if let Some(index) = trial.requests.iter().position(is_wrongly_refused) {
+        let message =
+            format!("trial {}: CROSSSLOT for a command that works on any layout\n{trial}", trial.name);
+        return vec![Violation { invariant: Invariant::LinearizableKeys, message, events: vec![index] }]
+            .into();
+    }
     match search::run(trial, None) {
         SearchResult::Found => Findings::default(),
         SearchResult::TooLarge => {
@@ -36,4 +42,8 @@ pub fn check(trial: &Trial) -> Findings {
             vec![Violation { invariant, message, events: (0..trial.requests.len()).collect() }].into()
         }
     }
+}
+
+fn is_wrongly_refused(Request { command, outcome, .. }: &Request) -> bool {
+    matches!(outcome, Outcome::Refused(error) if error.starts_with("CROSSSLOT")) && !command.may_cross_slots()
 }

@@ -12,4 +12,6 @@ mod steps;
 mod trial;
 
 pub use checker::check;
-pub use trial::{Action, Command, ExpireForm, Key, MoveKind, Outcome, PipelineOrder, Request, Trial, Value};
+pub use trial::{
+    Action, Command, ExpireForm, Key, Layout, MoveKind, Outcome, PipelineOrder, Request, Trial, Value,
+};

@@ -135,7 +135,8 @@ impl Search<'_> {
         if step.reply == Some(&Value::Aborted) {
             return must_abort != Some(false);
         }
-        let mut own = actions.iter().enumerate().filter(|(_, (key, _))| key.shard == step.shard);
+        let is_own = |key: &Key| watch.is_some() || key.shard == step.shard;
+        let mut own = actions.iter().enumerate().filter(|(_, (key, _))| is_own(key));
         must_abort != Some(true)
             && own.all(|(place, (key, action))| {
                 let value = keyspace.apply(*key, *action);

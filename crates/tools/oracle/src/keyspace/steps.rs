@@ -1,8 +1,9 @@
 //! Splits the requests of a trial into atomic steps, and derives the order that the promises require of them.
 //!
-//! A command over several shards has one step on each, except RENAME and COPY, which are a single step.
+//! A command over several shards has one step on each, except RENAME, COPY and a transaction with WATCH, which are a
+//! single step. Keys that may be apart are treated as apart, since steps that can happen separately can also happen at once.
 
-use super::trial::{Action, Command, Outcome, PipelineOrder, Request, Trial, Value};
+use super::trial::{Action, Command, Layout, Outcome, PipelineOrder, Request, Trial, Value};
 use crate::violation::Invariant;
 
 /// A set of steps, as one bit for each index.
@@ -37,7 +38,7 @@ pub(super) fn of(trial: &Trial, waived: Option<Invariant>) -> Option<Vec<Step<'_
             _ => None,
         };
         let mut shards = shards_of(command, trial.shards);
-        if matches!(command, Command::Move(..)) {
+        if matches!(command, Command::Move(..) | Command::Exec { watch: Some(_), .. }) {
             shards.truncate(1);
         }
         for shard in shards {
@@ -132,12 +133,14 @@ fn pipeline_rule(trial: &Trial, earlier: &Request, later: &Command) -> Rule {
     if !earlier.command.is_write() || (may_overlap && trial.pipeline_order == PipelineOrder::Default) {
         return Rule::Unordered;
     }
+    // Within a shard, a write is sent without waiting for the outcome of the one before it.
+    let may_be_same_shard = is_same_shard || trial.layout == Layout::Changing;
     match &earlier.outcome {
         Outcome::Reply(_) => Rule::After,
         _ if !later.is_write() => Rule::Unordered,
-        Outcome::Refused(error) if is_same_shard || error.starts_with("OOM") => Rule::Unordered,
+        Outcome::Refused(error) if may_be_same_shard || error.starts_with("OOM") => Rule::Unordered,
         Outcome::Refused(_) => Rule::Never,
-        Outcome::Unknown(_) | Outcome::Lost(_) if is_same_shard => Rule::NotBefore,
+        Outcome::Unknown(_) | Outcome::Lost(_) if may_be_same_shard => Rule::NotBefore,
         // A pipeline continues after OOM, whether or not the client gets to read that reply.
         Outcome::Lost(_) if trial.may_be_full => Rule::NotBefore,
         Outcome::Unknown(_) | Outcome::Lost(_) => Rule::After,

@@ -6,6 +6,7 @@ use serde::Serialize;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Key {
+    /// Stands for its hash tag. See [`Layout`].
     pub shard: u32,
     /// Tells the trial's keys apart.
     pub index: u32,
@@ -103,7 +104,7 @@ pub enum Command {
     Keys,
     /// The number ties it to its EXEC.
     Watch(u32, Key),
-    /// A whole transaction. With a WATCH, all its keys are on the watched key's shard.
+    /// A whole transaction. With a WATCH, it names the watched key, and is a single step or is refused with CROSSSLOT.
     Exec {
         watch: Option<u32>,
         actions: Vec<(Key, Action)>,
@@ -121,6 +122,11 @@ impl Command {
                 | Self::Keys
                 | Self::Watch(..)
         )
+    }
+
+    /// Whether it needs a single shard for keys with different hash tags.
+    pub(super) fn may_cross_slots(&self) -> bool {
+        matches!(self, Self::Exec { watch: Some(_), actions } if actions.iter().any(|(key, _)| key.shard != actions[0].0.shard))
     }
 
     /// Whether it counts or removes many keys, and this one among them.
@@ -153,7 +159,7 @@ pub enum Value {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub enum Outcome {
     Reply(Value),
-    /// An error which guarantees that nothing was applied, whatever the keys hold: CLUSTERDOWN, TRYAGAIN or OOM.
+    /// An error which guarantees that nothing was applied, whatever the keys hold: CLUSTERDOWN, TRYAGAIN, OOM or CROSSSLOT.
     Refused(String),
     /// It may take effect at any later time or never, and DEL or a flush on some shards only.
     Unknown(String),
@@ -180,11 +186,22 @@ pub enum PipelineOrder {
     Strict,
 }
 
+/// Where keys with different values of [`Key::shard`] are. Keys with the same value are always on one shard.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+pub enum Layout {
+    /// On different shards.
+    #[default]
+    Fixed,
+    /// Together or apart at any time, because the cluster is resharded. Only what holds for every layout is required.
+    Changing,
+}
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Trial {
     pub name: String,
-    /// The cluster's shards are numbered from 0 to one less than this.
+    /// The shards of its keys are numbered from 0 to one less than this.
     pub shards: u32,
+    pub layout: Layout,
     pub pipeline_order: PipelineOrder,
     pub requests: Vec<Request>,
     /// From this time on, no transaction is in flight between shards.

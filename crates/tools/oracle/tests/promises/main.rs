@@ -13,6 +13,7 @@ mod queue_script;
 mod queues;
 mod random;
 mod scale;
+mod scans;
 mod soundness;
 mod stream_mutations;
 mod trials;

@@ -2,7 +2,7 @@
 
 use rivermark_oracle::Invariant;
 use rivermark_oracle::keyspace::{
-    Action, Command, Key, MoveKind, Outcome, PipelineOrder, Request, Trial, Value, check,
+    Action, Command, Key, Layout, MoveKind, Outcome, PipelineOrder, Request, Trial, Value, check,
 };
 
 const A: Key = Key { shard: 0, index: 0 };
@@ -288,6 +288,62 @@ fn watch_aborts_if_and_only_if_the_key_changed() {
             assert_eq!(broken(&watched), expected, "{between:?}, aborted: {is_aborted}");
         }
     }
+}
+
+fn changing(trial: Trial) -> Trial {
+    Trial { layout: Layout::Changing, ..trial }
+}
+
+#[test]
+fn in_a_changing_layout_a_write_may_outlive_the_one_before_it_but_not_overtake_it() {
+    let seen = |outcome, later_length| {
+        strict(trial([
+            (10, 50, add(A, 1), outcome),
+            (10, 51, add(B, 2), integer(1)),
+            length(20, B, 1),
+            length(30, A, 0),
+            length(60, A, later_length),
+        ]))
+    };
+    for outcome in [refused(), unknown()] {
+        assert_eq!(broken(&seen(outcome.clone(), 0)), Some(Invariant::PipelineOrder));
+        assert_eq!(broken(&changing(seen(outcome, 0))), None);
+    }
+    for outcome in [integer(1), unknown()] {
+        assert_eq!(broken(&changing(seen(outcome, 1))), Some(Invariant::PipelineOrder));
+    }
+}
+
+#[test]
+fn in_a_changing_layout_adds_keep_their_order_within_a_hash_tag() {
+    let adds = |second| {
+        let pipeline = [(10, 50, add(A, 1), integer(1)), (10, 51, add(second, 2), integer(1))];
+        broken(&changing(trial(pipeline.into_iter().chain([length(20, second, 1), length(30, A, 0)]))))
+    };
+    assert_eq!(adds(B), None);
+    assert_eq!(adds(C), Some(Invariant::PipelineOrder));
+}
+
+#[test]
+fn a_watched_transaction_over_two_hash_tags_is_one_step_or_is_refused() {
+    let executed = |watch, second, outcome, lengths: [i64; 2]| {
+        let exec = Command::Exec { watch, actions: vec![(A, xadd(None, 1)), (second, xadd(None, 2))] };
+        broken(&changing(trial([
+            (0, 1, Command::Watch(0, A), ok()),
+            (10, 50, exec, outcome),
+            length(20, A, lengths[0]),
+            length(30, second, lengths[1]),
+        ])))
+    };
+    let added = || Outcome::Reply(Value::Replies(vec![Value::Integer(1); 2]));
+    assert_eq!(executed(Some(0), B, added(), [1, 1]), None);
+    assert_eq!(executed(None, B, added(), [1, 0]), None);
+    assert_eq!(executed(Some(0), B, added(), [1, 0]), Some(Invariant::LinearizableKeys));
+    let cross_slot = || Outcome::Refused("CROSSSLOT".to_owned());
+    assert_eq!(executed(Some(0), B, cross_slot(), [0, 0]), None);
+    assert_eq!(executed(Some(0), B, cross_slot(), [1, 1]), Some(Invariant::RefusedHasNoEffect));
+    assert_eq!(executed(Some(0), C, cross_slot(), [0, 0]), Some(Invariant::LinearizableKeys));
+    assert_eq!(executed(None, B, cross_slot(), [0, 0]), Some(Invariant::LinearizableKeys));
 }
 
 #[test]
