@@ -159,13 +159,14 @@ impl Cluster {
             FaultKind::RestoredDirectory => self.restore_directory(index).await?,
             FaultKind::TransferLeader => self.transfer_leaders(index).await?,
             FaultKind::AddNode => self.add_node().await?,
+            FaultKind::Reshard => self.reshard(2 * self.shared_config.shards).await?,
         }
         Ok(())
     }
 
     /// Heals all faults, and returns once every node serves.
     pub async fn heal(&mut self) -> Result<()> {
-        self.active.clear();
+        let healed = std::mem::take(&mut self.active);
         self.wiring.network.set_faults(Vec::new());
         self.start_all().await?;
         for (shard, node) in std::mem::take(&mut self.transferred) {
@@ -174,6 +175,9 @@ impl Cluster {
         if let Some(mut node) = self.extra_node.take() {
             self.operate(&["remove-node", &node.id.to_string()]).await?;
             node.terminate().await?;
+        }
+        if healed.iter().any(|fault| fault.kind == FaultKind::Reshard) {
+            self.reshard(self.shared_config.shards).await?;
         }
         Ok(())
     }
@@ -235,7 +239,9 @@ impl Cluster {
 
     async fn transfer_leaders(&mut self, index: usize) -> Result<()> {
         let (id, status) = (self.nodes[index].id, status::status(&self.http_addresses()[index]).await?);
-        for shard in status::items(&status["shards"]).iter().filter(|shard| shard["leader"] == id) {
+        // A retired shard may be gone by the time that its leadership is to return.
+        let is_led = |shard: &&serde_json::Value| shard["leader"] == id && shard["state"] != "retired";
+        for shard in status::items(&status["shards"]).iter().filter(is_led) {
             let mut holders = status::items(&shard["replicas"]).iter().map(|replica| &replica["node"]);
             let target = holders.find(|node| **node != id);
             if let (Some(shard @ 1..), Some(target)) = (shard["id"].as_u64(), target) {
@@ -256,6 +262,11 @@ impl Cluster {
         self.wait_until_reachable().await?;
         self.operate(&["add-node", &public.http().to_string()]).await?;
         self.operate(&["rebalance"]).await
+    }
+
+    /// Forced, so that a program which relies on keys sharing a shard gets its CROSSSLOT here and not in production.
+    async fn reshard(&self, shards: u32) -> Result<()> {
+        self.operate(&["reshard", &shards.to_string(), "--force"]).await
     }
 
     /// Runs `rivermark cluster …`.

@@ -38,6 +38,8 @@ pub enum FaultKind {
     InterruptedRebuild,
     /// A node is killed, and starts again with an older copy of its directory
     RestoredDirectory,
+    /// The number of shards doubles, and later returns to what it was
+    Reshard,
 }
 
 use FaultKind::*;
@@ -49,7 +51,7 @@ impl FaultKind {
 
     /// Whether it affects the cluster, unless a node is named.
     pub fn is_cluster_wide(self) -> bool {
-        matches!(self, LostReply | KillAll | RollingRestart | AddNode)
+        matches!(self, LostReply | KillAll | RollingRestart | AddNode | Reshard)
     }
 
     /// Whether its node serves no client until it is healed, while the other nodes do.
@@ -111,7 +113,8 @@ impl Fault {
     pub fn conflicts_with(self, active: Self) -> bool {
         let stops_same_node = !self.kind.is_in_network()
             && !active.kind.is_in_network()
-            && self.node.is_some_and(|node| active.hits(node) || active.kind == InterruptedRebuild);
+            && self.node.is_some_and(|node| active.hits(node) || active.kind == InterruptedRebuild)
+            && active.kind != Reshard;
         self == active || self.kind.needs_healthy_cluster() || stops_same_node
     }
 }
@@ -149,6 +152,8 @@ mod tests {
             (fault(LostReply, None), fault(Pause, None), false),
             (fault(KillAll, None), fault(Pause, None), false),
             (fault(Kill, Some(2)), fault(LostDisk, Some(1)), false),
+            (fault(Kill, Some(2)), fault(Reshard, None), false),
+            (fault(Reshard, None), fault(Kill, Some(2)), true),
             (fault(Pause, Some(1)), fault(Kill, None), true),
             (fault(Kill, Some(2)), fault(KillAll, None), true),
             (fault(Partition, Some(1)), fault(Partition, None), true),
