@@ -1,4 +1,4 @@
-//! Creates directories that survive a power cut.
+//! Creates directories that survive a power cut, and removes them.
 
 use std::io;
 use std::path::Path;
@@ -23,6 +23,21 @@ pub fn create_durably(fs: &dyn FileSystem, path: &Path) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Removes a directory and the files in it, if it exists. A power cut may bring them back.
+///
+/// # Errors
+/// It cannot be listed, or something cannot be removed.
+pub fn remove_with_files(fs: &dyn FileSystem, directory: &Path) -> io::Result<()> {
+    let removed = fs.list(directory).and_then(|files| {
+        files.iter().try_for_each(|file| fs.remove(file))?;
+        fs.remove_directory(directory)
+    });
+    match removed {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::Unsupported) => Ok(()),
+        removed => removed,
+    }
 }
 
 fn is_missing(fs: &dyn FileSystem, directory: &Path) -> bool {

@@ -7,7 +7,7 @@
 //!
 //! Both keep this contract:
 //! * written bytes are durable only after [`File::sync_data`] has returned;
-//! * a created, renamed or removed name is durable only after [`FileSystem::sync_directory`] on its directory;
+//! * a created, linked, renamed or removed name is durable only after [`FileSystem::sync_directory`] on its directory;
 //! * after a failed sync, nothing is known about the bytes written since the last good one: the caller must
 //!   stop.
 
@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 pub use background::spawn_in_background;
-pub use directories::create_durably;
+pub use directories::{create_durably, remove_with_files};
 pub use incremental_sync::IncrementalSync;
 pub use os::OsFileSystem;
 pub use simulated::{CrashOptions, SimulatedFileSystem, Unsynced};
@@ -42,7 +42,15 @@ pub trait FileSystem: Debug + Send + Sync + 'static {
     fn open(&self, path: &Path) -> io::Result<Arc<dyn File>>;
     /// Renames a file. Another file with the new name is replaced.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
+    /// Gives a file a second name (a hard link); an error if that exists. Not every file system can.
+    fn link(&self, _from: &Path, _to: &Path) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     fn remove(&self, path: &Path) -> io::Result<()>;
+    /// Removes a directory, which must be empty.
+    fn remove_directory(&self, _path: &Path) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
     /// Makes the names in a directory durable.
     fn sync_directory(&self, path: &Path) -> io::Result<()>;
     /// Makes everything durable on the file system that holds a directory (syncfs). Only file systems with permissions need it.

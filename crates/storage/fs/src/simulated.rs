@@ -7,11 +7,12 @@
 //! the power can be cut at any of them, so a test can visit every crash point.
 //!
 //! As on Linux, the pages covered by a failed sync count as clean afterwards: a later sync succeeds without
-//! making them durable. Two things are not modelled: unsynced directories (a directory is durable once created), and
+//! making them durable. Two things are not modelled: unsynced directories (creating or removing one is durable at once), and
 //! reordering of anything smaller than a 512-byte sector.
 
 mod disk;
 mod file;
+mod names;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -115,6 +116,11 @@ impl SimulatedFileSystem {
         self.disk.lock().faults.reads = count;
     }
 
+    /// Makes hard links fail, as on a file system without them, until the next crash.
+    pub fn refuse_links(&self) {
+        self.disk.lock().faults.refuses_links = true;
+    }
+
     /// Limits the total size of all files. Growing beyond it fails with ENOSPC.
     pub fn set_capacity_bytes(&self, bytes: Option<u64>) {
         self.disk.lock().capacity_bytes = bytes;
@@ -187,6 +193,14 @@ impl FileSystem for SimulatedFileSystem {
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         self.disk.lock().remove(path)
+    }
+
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.disk.lock().link(from, to)
+    }
+
+    fn remove_directory(&self, path: &Path) -> io::Result<()> {
+        self.disk.lock().remove_directory(path)
     }
 
     fn sync_directory(&self, path: &Path) -> io::Result<()> {

@@ -21,7 +21,7 @@ pub struct Collection {
     pub roots: Roots,
     pub blocks_of: BlocksOf,
     /// Whether to rewrite a file of which a tenth is dead, rather than half.
-    pub is_disk_short: bool,
+    pub is_thorough: bool,
 }
 
 /// What is needed of one file.
@@ -47,15 +47,14 @@ impl Liveness {
         self.is_live.get(position / 64).is_some_and(|word| word >> (position % 64) & 1 == 1)
     }
 
-    fn verdict(&self, last_id: BlobId, is_disk_short: bool) -> Verdict {
+    fn verdict(&self, last_id: BlobId, is_thorough: bool) -> Verdict {
         let dead_bytes = self.all_bytes.saturating_sub(self.live_bytes);
         // The snapshot says nothing about later blobs.
         if self.file.name.last > last_id || self.may_hide_blobs {
             Verdict::Keep
         } else if self.is_live.is_empty() {
             Verdict::Remove
-        } else if self.file.is_damaged()
-            || dead_bytes * (if is_disk_short { 10 } else { 2 }) >= self.all_bytes
+        } else if self.file.is_damaged() || dead_bytes * (if is_thorough { 10 } else { 2 }) >= self.all_bytes
         {
             Verdict::Rewrite
         } else {
@@ -65,7 +64,8 @@ impl Liveness {
 }
 
 impl ShardHistory {
-    /// Only one collection or merge of a shard may run at a time. It ends early once `goes_on` returns false.
+    /// Only one collection or merge of a shard may run at a time. It ends early once `goes_on` returns false. If that happens
+    /// before files are borrowed, it leaves those alone.
     ///
     /// # Errors
     /// A file cannot be written or removed. Nothing is lost.
@@ -74,16 +74,19 @@ impl ShardHistory {
         collection: Collection,
         goes_on: &dyn Fn() -> bool,
     ) -> Result<(), StoreError> {
-        let Collection { roots, blocks_of, is_disk_short } = collection;
+        let Collection { roots, blocks_of, is_thorough } = collection;
         let last_id = roots.last_id;
         let Some(mut files) = self.mark(Marker::new(roots, BlobId::default(), blocks_of), goes_on) else {
             return Ok(());
         };
+        if !goes_on() {
+            return Ok(());
+        }
         // Removing comes first, because it makes room for the rest.
-        let dead = files.iter().filter(|file| file.verdict(last_id, is_disk_short) == Verdict::Remove);
+        let dead = files.iter().filter(|file| file.verdict(last_id, is_thorough) == Verdict::Remove);
         let dead: std::collections::BTreeSet<u64> = dead.map(|dead| dead.file.number).collect();
         self.retire(|file| dead.contains(&file.number));
-        files.retain(|file| file.verdict(last_id, is_disk_short) == Verdict::Rewrite);
+        files.retain(|file| file.verdict(last_id, is_thorough) == Verdict::Rewrite);
         self.remove_retired()?;
         for liveness in files.into_iter().take_while(|_| goes_on()) {
             self.rewrite(std::slice::from_ref(&liveness.file), |position| liveness.has(position))?;
@@ -119,7 +122,7 @@ impl ShardHistory {
         Some(run[..run.len().min(8 * MERGED_FILES)].to_vec())
     }
 
-    /// A blob that is in several files is live in one: the newest that is intact.
+    /// A blob that is in several files is live in one: the newest that is intact and durable.
     fn mark(&self, mut marker: Marker, goes_on: &dyn Fn() -> bool) -> Option<Vec<Liveness>> {
         let new = |file: &Arc<HistoryFile>| Liveness {
             file: Arc::clone(file),
@@ -128,7 +131,8 @@ impl ShardHistory {
             all_bytes: 0,
             may_hide_blobs: false,
         };
-        let mut files: Vec<Liveness> = self.files().iter().rev().map(new).collect();
+        let mut files: Vec<Liveness> =
+            self.files().iter().rev().filter(|file| !file.is_borrowed()).map(new).collect();
         files.sort_by_key(|liveness| liveness.file.is_damaged());
         while let Some(blobs) = marker.next_window(self) {
             goes_on().then_some(())?;

@@ -3,9 +3,10 @@
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
+use parking_lot::RwLock;
 use rivermark_fs::{File, FileSystem};
 use rivermark_store::{Corruption, StorageError, StoreError};
 use rivermark_types::BlobId;
@@ -57,8 +58,13 @@ pub(crate) struct HistoryFile {
     pub name: FileName,
     /// Unique on this node while it runs; the key in caches.
     pub number: u64,
+    /// Its name in its shard's directory. See [`Self::with_path`] for reading.
     pub path: PathBuf,
     pub bytes: u64,
+    /// The other shard's file that stands in for this one until it is [linked](crate::borrow).
+    pub lender: RwLock<Option<Arc<HistoryFile>>>,
+    /// Equal for files that are known to share their space on the disk.
+    pub storage: AtomicU64,
     /// Set once any read of it has failed. Its other frames are still read.
     pub is_damaged: AtomicBool,
 }
@@ -66,6 +72,18 @@ pub(crate) struct HistoryFile {
 impl HistoryFile {
     pub fn is_damaged(&self) -> bool {
         self.is_damaged.load(Ordering::Relaxed)
+    }
+
+    pub fn is_borrowed(&self) -> bool {
+        self.lender.read().is_some()
+    }
+
+    /// Passes on a path that leads to the file until `access` returns.
+    pub fn with_path<T>(&self, access: impl FnOnce(&Path) -> T) -> T {
+        match &*self.lender.read() {
+            Some(lender) => lender.with_path(access),
+            None => access(&self.path),
+        }
     }
 }
 

@@ -2,14 +2,16 @@
 //!
 //! This crate knows blobs as names and bytes, and nothing of streams or Raft. A shard's directory is a set of immutable files,
 //! each with the blobs of a range of ids. Ranges may overlap, and a blob may be in several files. Every blob is stored with its
-//! name, which includes a fingerprint of its bytes. So any file may be kept, and none can pass for another. Two rules are left
+//! name, which includes a fingerprint of its bytes. So any file may be kept, and none can pass for another. These rules are left
 //! to the caller:
 //!
-//! * before a snapshot is published, every blob that it needs is in a file;
-//! * garbage is collected only by the [roots](rivermark_types::Roots) of a durable snapshot.
+//! * before a snapshot is published, every blob that it needs is in a file, and [borrowed](ShardHistory::borrow) files are linked;
+//! * garbage is collected only by the [roots](rivermark_types::Roots) of a durable snapshot, and not by roots from before files were
+//!   borrowed.
 //!
 //! All methods do blocking I/O unless they say otherwise. The layout is described in `docs/formats.md`.
 
+mod borrow;
 mod cache;
 mod collect;
 mod file;

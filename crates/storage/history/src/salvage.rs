@@ -40,7 +40,7 @@ impl ShardHistory {
                 && self.open(file).and_then(|open| self.entry(&open, file, blob)).is_err()
         };
         files.iter().filter(lacks_table).find_map(|file| {
-            let raw = RawFile::open(&*self.shared.fs, &file.path).ok()?;
+            let raw = file.with_path(|path| RawFile::open(&*self.shared.fs, path)).ok()?;
             raw.frame(&[self.scanned_entry(file.number, &raw, blob)?]).ok()
         })
     }

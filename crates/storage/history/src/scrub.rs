@@ -50,7 +50,7 @@ impl ShardHistory {
 
     /// Marks the files that are no longer in the directory as damaged.
     pub fn check_names(&self) {
-        let files = self.files();
+        let files: Vec<_> = self.files().iter().filter(|file| !file.is_borrowed()).cloned().collect();
         let listed = match self.shared.fs.list(&self.directory) {
             Err(error) if error.kind() != ErrorKind::NotFound => return,
             listed => listed.unwrap_or_default(),
@@ -84,7 +84,9 @@ impl ShardHistory {
                 goes_on = progress(bytes);
                 goes_on
             };
-            self.guarded(&file, || OpenFile::open_uncached(fs, &file.path)?.verify(&mut read));
+            self.guarded(&file, || {
+                file.with_path(|path| OpenFile::open_uncached(fs, path))?.verify(&mut read)
+            });
             if !goes_on {
                 return;
             }

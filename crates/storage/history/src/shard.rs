@@ -30,9 +30,11 @@ pub struct ShardHistory {
     shard: ShardId,
     pub(crate) directory: PathBuf,
     pub(crate) last_sequence: AtomicU64,
-    files: RwLock<Files>,
+    pub(crate) files: RwLock<Files>,
     /// Files that only a [`Pin`] may still need.
     retired: Mutex<Vec<Arc<HistoryFile>>>,
+    /// Locked while borrowed files are being linked.
+    pub(crate) linking: Mutex<()>,
     absent: Mutex<BTreeSet<BlobRef>>,
     /// See [`Self::suspicions`].
     pub(crate) suspicions: AtomicU64,
@@ -44,7 +46,7 @@ pub struct ShardHistory {
 
 /// Keeps the files that a shard had when it was made, and so every blob that was cold then.
 #[derive(Clone, Debug)]
-pub struct Pin(#[expect(dead_code, reason = "it is only held")] Files);
+pub struct Pin(pub(crate) Files);
 
 impl ShardHistory {
     pub(crate) fn new(shared: Arc<Shared>, shard: ShardId, directory: PathBuf) -> Self {
@@ -57,6 +59,7 @@ impl ShardHistory {
             last_sequence,
             files,
             retired,
+            linking: Mutex::default(),
             absent,
             suspicions,
             cleared,
@@ -77,7 +80,7 @@ impl ShardHistory {
                 // A file that cannot be opened is found damaged when it is first read.
                 let bytes = fs.open(&path).and_then(|file| file.length()).unwrap_or(0);
                 self.last_sequence.fetch_max(name.sequence, Ordering::Relaxed);
-                found.push(self.describe(name, path, bytes));
+                found.push(Arc::new(self.describe(name, path, bytes)));
             }
         }
         if !found.is_empty() {
@@ -110,6 +113,13 @@ impl ShardHistory {
     pub fn usage(&self) -> (u64, u64) {
         let (files, retired) = (self.files(), self.retired.lock());
         ((files.len() + retired.len()) as u64, files.iter().chain(&*retired).map(|file| file.bytes).sum())
+    }
+
+    /// Including those that are retired.
+    pub(crate) fn all_files(&self) -> Vec<Arc<HistoryFile>> {
+        let mut files = Vec::clone(&self.files());
+        files.extend(self.retired.lock().iter().cloned());
+        files
     }
 
     /// Does not block.
@@ -211,8 +221,8 @@ impl ShardHistory {
     }
 
     pub(crate) fn save_inventory(&self) -> Result<(), StorageError> {
-        let (inventory, mut files) = (self.inventory.lock(), Vec::clone(&self.files()));
-        files.extend(self.retired.lock().iter().cloned());
+        let (inventory, mut files) = (self.inventory.lock(), self.all_files());
+        files.retain(|file| !file.is_borrowed());
         // The next start must look for whatever this one has not found yet.
         inventory.save(&*self.shared.fs, (!self.is_suspect()).then_some(&files))
     }
@@ -262,7 +272,7 @@ impl ShardHistory {
 
     /// Adds a file that is durable under its name.
     pub(crate) fn add(&self, name: FileName, path: PathBuf, bytes: u64) {
-        let file = self.describe(name, path, bytes);
+        let file = Arc::new(self.describe(name, path, bytes));
         Arc::make_mut(&mut self.files.write()).push(file);
         self.absent.lock().retain(|blob| !name.covers(blob.id));
     }
@@ -295,7 +305,7 @@ impl ShardHistory {
     }
 
     pub(crate) fn open(&self, file: &HistoryFile) -> Result<Arc<OpenFile>, StoreError> {
-        let open = || OpenFile::open(&*self.shared.fs, &file.path).map(Arc::new);
+        let open = || file.with_path(|path| OpenFile::open(&*self.shared.fs, path)).map(Arc::new);
         self.shared.open_files.get_or_insert_with(&file.number, open)
     }
 
@@ -369,8 +379,9 @@ impl ShardHistory {
         Ok(page.find(blob).map(|(_, entry)| entry))
     }
 
-    fn describe(&self, name: FileName, path: PathBuf, bytes: u64) -> Arc<HistoryFile> {
+    pub(crate) fn describe(&self, name: FileName, path: PathBuf, bytes: u64) -> HistoryFile {
         let number = self.shared.last_file_number.fetch_add(1, Ordering::Relaxed);
-        Arc::new(HistoryFile { name, number, path, bytes, is_damaged: false.into() })
+        let (lender, is_damaged) = Default::default();
+        HistoryFile { name, number, path, bytes, lender, storage: number.into(), is_damaged }
     }
 }

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
-use rivermark_fs::SharedFileSystem;
+use rivermark_fs::{SharedFileSystem, remove_with_files};
 use rivermark_store::StorageError;
 use rivermark_types::ShardId;
 
@@ -70,6 +71,28 @@ impl HistoryStore {
     /// Does not block.
     pub fn shards(&self) -> Vec<Arc<ShardHistory>> {
         self.shards.lock().values().cloned().collect()
+    }
+
+    /// The number of files of all shards, and their size. A file that two shards have shared since the node started counts once.
+    /// Does not block.
+    pub fn usage(&self) -> (u64, u64) {
+        let files = self.shards().into_iter().flat_map(|shard| shard.all_files());
+        let sizes: BTreeMap<_, _> =
+            files.map(|file| (file.storage.load(Ordering::Relaxed), file.bytes)).collect();
+        (sizes.len() as u64, sizes.values().sum())
+    }
+
+    /// Removes the directory of a shard that no longer exists, unless some of its files are still there.
+    ///
+    /// # Errors
+    /// It cannot be removed.
+    pub fn remove_if_empty(&self, shard: &ShardHistory) -> Result<(), StorageError> {
+        if shard.usage().0 == 0 {
+            let removed = remove_with_files(&*self.shared.fs, &shard.directory);
+            removed.map_err(StorageError::at("remove", &shard.directory))?;
+            self.shards.lock().remove(&shard.shard());
+        }
+        Ok(())
     }
 
     pub fn options(&self) -> Options {

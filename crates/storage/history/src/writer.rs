@@ -99,13 +99,19 @@ impl HistoryWriter {
     }
 }
 
+pub(crate) fn create_directory(history: &ShardHistory) -> Result<(), StorageError> {
+    let mut directories = history.directory.parent().into_iter().chain([history.directory.as_path()]);
+    directories.try_for_each(|directory| {
+        create_durably(&*history.shared.fs, directory)
+            .map_err(StorageError::at("create directory", directory))
+    })
+}
+
 impl UnfinishedFile {
     fn create(history: &ShardHistory) -> Result<Self, StorageError> {
         let (fs, directory) = (Arc::clone(&history.shared.fs), &history.directory);
         if history.files().is_empty() {
-            for directory in directory.parent().into_iter().chain([directory.as_path()]) {
-                create_durably(&*fs, directory).map_err(StorageError::at("create directory", directory))?;
-            }
+            create_directory(history)?;
         }
         let sequence = history.last_sequence.fetch_add(1, Ordering::Relaxed) + 1;
         let path = directory.join(format!("{sequence}.{TEMPORARY_EXTENSION}"));

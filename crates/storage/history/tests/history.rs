@@ -68,7 +68,7 @@ fn write_sections(shard: &Arc<ShardHistory>, live: &BTreeSet<u64>) -> Result<Roo
 }
 
 fn collect(shard: &Arc<ShardHistory>, roots: &Roots) -> Result<(), StoreError> {
-    shard.collect(Collection { roots: roots.clone(), blocks_of, is_disk_short: false }, &|| true)
+    shard.collect(Collection { roots: roots.clone(), blocks_of, is_thorough: false }, &|| true)
 }
 
 fn readable(shard: &ShardHistory, ids: impl IntoIterator<Item = u64>) -> BTreeSet<u64> {
@@ -311,4 +311,130 @@ proptest! {
     fn arbitrary_bytes_are_no_frame(bytes in prop::collection::vec(prop_oneof![Just(0u8), Just(1), any::<u8>()], 0..80)) {
         prop_assert!(FrameSplitter::default().push(&bytes).is_none_or(|frames| frames.is_empty()));
     }
+}
+
+/// Shard 1 has the blocks 1 to 199. Shard 2 has other blobs with some of these ids, and has borrowed the files of shard 1.
+fn borrowed(fs: &SimulatedFileSystem) -> (HistoryStore, Arc<ShardHistory>, Arc<ShardHistory>) {
+    let (store, source) = open(fs, OPTIONS);
+    let target = store.shard(TARGET);
+    write(&source, 1..200).expect("written");
+    let mut writer = HistoryWriter::new(Arc::clone(&target));
+    (1..50).for_each(|id| writer.push(namesake(id), &block(id + 1), true).expect("written"));
+    writer.finish().expect("written");
+    let operations = fs.operations();
+    target.borrow(&source.pin());
+    assert_eq!(fs.operations(), operations, "borrowing does not touch the disk");
+    (store, source, target)
+}
+
+const TARGET: ShardId = ShardId::new(2);
+
+fn namesake(id: u64) -> BlobRef {
+    BlobRef { fingerprint: id, ..name(id) }
+}
+
+fn tails(blobs: impl IntoIterator<Item = BlobRef>) -> Roots {
+    Roots { last_id: BlobId::new(200), tails: blobs.into_iter().collect(), ..Roots::default() }
+}
+
+fn after_power_cut(fs: &SimulatedFileSystem, seed: u64) -> Arc<ShardHistory> {
+    open(&fs.crash(CrashOptions::random(seed)), OPTIONS).0.shard(TARGET)
+}
+
+#[test]
+fn borrowed_files_outlast_the_collection_of_their_lender() {
+    let fs = SimulatedFileSystem::new();
+    let (_store, source, target) = borrowed(&fs);
+    collect(&source, &tails([])).expect("collected");
+    target.check_names();
+    target.scrub(&mut |_| true);
+    assert_eq!((readable(&target, 1..200).len(), target.is_suspect()), (199, false));
+    target.link_borrowed(&|| true).expect("linked");
+    source.remove_retired().expect("removed");
+    assert!(files(&fs).is_empty());
+    let restarted = after_power_cut(&fs, 1);
+    assert_eq!(readable(&restarted, 1..200).len(), 199);
+    assert!((1..50).all(|id| restarted.read(namesake(id)) == Some(block(id + 1))));
+}
+
+#[test]
+fn linked_files_take_no_space_and_each_shard_collects_what_is_not_its_own() {
+    let fs = SimulatedFileSystem::new();
+    let (store, source, target) = borrowed(&fs);
+    let (used, usage) = (fs.used_bytes(), store.usage());
+    target.link_borrowed(&|| true).expect("linked");
+    assert_eq!((fs.used_bytes(), store.usage()), (used, usage));
+    assert_eq!(usage.1, target.usage().1, "a shared file counts once");
+    let (stays, moves): (Vec<u64>, Vec<u64>) = (1..200).partition(|id| id % 2 == 0);
+    let collect = |shard: &Arc<ShardHistory>, roots| {
+        shard.collect(Collection { roots, blocks_of, is_thorough: true }, &|| true).expect("collected")
+    };
+    collect(&source, tails(stays.iter().copied().map(name)));
+    collect(&target, tails(moves.iter().copied().map(name).chain((1..10).map(namesake))));
+    assert!(
+        readable(&source, 1..200).into_iter().eq(stays) && readable(&target, 1..200).into_iter().eq(moves)
+    );
+    assert!((1..50).filter(|id| target.read(namesake(*id)).is_some()).eq(1..10));
+}
+
+#[test]
+fn linking_and_copying_survive_a_power_cut_at_any_point() {
+    for (has_links, cut) in
+        [true, false].into_iter().flat_map(|has_links| (1..60).map(move |cut| (has_links, cut)))
+    {
+        let fs = SimulatedFileSystem::new();
+        let (store, _source, target) = borrowed(&fs);
+        let before = store.usage();
+        if !has_links {
+            fs.refuse_links();
+        }
+        fs.cut_power_at(fs.operations() + cut);
+        let is_linked = target.link_borrowed(&|| true).is_ok();
+        assert!(is_linked || cut < 59, "the last points lie after the end");
+        assert!(!is_linked || (store.usage() == before) == has_links);
+        let restarted = after_power_cut(&fs, cut);
+        let found = readable(&restarted, 1..200).len();
+        assert!(!restarted.has_damaged_files() && (found == 199 || !is_linked), "{has_links} {cut}: {found}");
+    }
+}
+
+#[test]
+fn damage_to_a_borrowed_file_does_not_prevent_linking() {
+    for has_links in [true, false] {
+        let fs = SimulatedFileSystem::new();
+        let (_store, _source, target) = borrowed(&fs);
+        if !has_links {
+            fs.refuse_links();
+        }
+        fs.flip_bit(&files(&fs)[0], 8 * 200);
+        fs.remove(&files(&fs)[1]).expect("removed");
+        let intact = readable(&open(&fs.copy(), OPTIONS).1, 1..200);
+        target.link_borrowed(&|| true).expect("linked");
+        assert!(target.is_suspect() && intact.contains(&10) && intact.len() < 190);
+        assert_eq!(readable(&after_power_cut(&fs, 1), 1..200), intact);
+    }
+}
+
+#[test]
+fn a_collection_that_is_called_off_removes_nothing_even_without_roots() {
+    let fs = SimulatedFileSystem::new();
+    let (_store, _source, target) = borrowed(&fs);
+    target.link_borrowed(&|| true).expect("linked");
+    target.collect(Collection { roots: tails([]), blocks_of, is_thorough: true }, &|| false).expect("ended");
+    assert_eq!(readable(&target, 1..200).len(), 199);
+}
+
+#[test]
+fn the_directory_of_a_removed_shard_goes_once_its_files_are_no_longer_borrowed() {
+    let fs = SimulatedFileSystem::new();
+    let (store, source, target) = borrowed(&fs);
+    let remove = || {
+        source.retire_above(BlobId::default());
+        source.remove_retired().expect("removed");
+        store.remove_if_empty(&source).expect("removed");
+        (store.shards().len(), fs.list(Path::new("/data/entries")).expect("listed").len())
+    };
+    assert_eq!(remove(), (2, 2));
+    target.link_borrowed(&|| true).expect("linked");
+    assert_eq!((remove(), readable(&target, 1..200).len()), ((1, 1), 199));
 }

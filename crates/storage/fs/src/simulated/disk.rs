@@ -8,12 +8,11 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use rustix::io::Errno;
 
+use super::names::{InodeId, NameChange};
 use super::{CrashOptions, Unsynced};
 
 const SECTOR_BYTES: usize = 512;
 const PAGE_BYTES: usize = 4096;
-
-pub(super) type InodeId = u64;
 
 /// Whether the disk still works.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -31,6 +30,7 @@ pub(super) struct Faults {
     pub(super) syncs: u64,
     pub(super) writes: u64,
     pub(super) reads: u64,
+    pub(super) refuses_links: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -49,13 +49,6 @@ struct Inode {
     unsynced: Vec<Change>,
     /// Changes that a failed sync dropped from the cache. No later sync covers them.
     abandoned: Vec<Change>,
-}
-
-#[derive(Debug)]
-enum NameChange {
-    Set { path: PathBuf, inode: InodeId },
-    Remove { path: PathBuf },
-    Rename { from: PathBuf, to: PathBuf, inode: InodeId },
 }
 
 #[derive(Debug, Default)]
@@ -127,32 +120,6 @@ fn put(bytes: &mut Vec<u8>, offset: usize, written: &[u8]) {
     bytes[offset..end].copy_from_slice(written);
 }
 
-impl NameChange {
-    fn apply(&self, names: &mut BTreeMap<PathBuf, InodeId>) {
-        match self {
-            Self::Set { path, inode } => {
-                names.insert(path.clone(), *inode);
-            }
-            Self::Remove { path } => {
-                names.remove(path);
-            }
-            Self::Rename { from, to, inode } => {
-                if names.get(from) == Some(inode) {
-                    names.remove(from);
-                }
-                names.insert(to.clone(), *inode);
-            }
-        }
-    }
-
-    fn is_in(&self, directory: &Path) -> bool {
-        match self {
-            Self::Set { path, .. } | Self::Remove { path } => path.parent() == Some(directory),
-            Self::Rename { to, .. } => to.parent() == Some(directory),
-        }
-    }
-}
-
 impl Disk {
     /// The same disk with the power on and without the injected faults.
     pub(super) fn with_power(self) -> Self {
@@ -207,17 +174,40 @@ impl Disk {
 
     pub(super) fn create(&mut self, path: &Path) -> io::Result<InodeId> {
         self.begin_atomic_operation()?;
-        if self.names.contains_key(path) {
-            return Err(io::ErrorKind::AlreadyExists.into());
-        }
-        if !path.parent().is_some_and(|parent| self.directories.contains(parent)) {
-            return Err(io::ErrorKind::NotFound.into());
-        }
+        self.check_new_name(path)?;
         let inode = self.next_inode;
         self.next_inode += 1;
         self.inodes.insert(inode, Inode::default());
         self.change_name(NameChange::Set { path: path.to_path_buf(), inode });
         Ok(inode)
+    }
+
+    pub(super) fn link(&mut self, from: &Path, to: &Path) -> io::Result<()> {
+        self.begin_atomic_operation()?;
+        if self.faults.refuses_links {
+            return Err(Errno::PERM.into());
+        }
+        let inode = self.open(from)?;
+        self.check_new_name(to)?;
+        self.change_name(NameChange::Set { path: to.to_path_buf(), inode });
+        Ok(())
+    }
+
+    fn check_new_name(&self, path: &Path) -> io::Result<()> {
+        if self.names.contains_key(path) {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+        let has_parent = path.parent().is_some_and(|parent| self.directories.contains(parent));
+        if has_parent { Ok(()) } else { Err(io::ErrorKind::NotFound.into()) }
+    }
+
+    pub(super) fn remove_directory(&mut self, path: &Path) -> io::Result<()> {
+        if !self.list(path)?.is_empty() {
+            return Err(io::ErrorKind::DirectoryNotEmpty.into());
+        }
+        self.sync_directory(path)?;
+        self.directories.remove(path);
+        Ok(())
     }
 
     pub(super) fn open(&self, path: &Path) -> io::Result<InodeId> {
@@ -262,7 +252,10 @@ impl Disk {
     }
 
     pub(super) fn used_bytes(&self) -> u64 {
-        self.names.values().map(|id| self.inodes[id].current.len() as u64).sum()
+        BTreeSet::from_iter(self.names.values())
+            .into_iter()
+            .map(|id| self.inodes[id].current.len() as u64)
+            .sum()
     }
 
     pub(super) fn write(&mut self, id: InodeId, offset: u64, bytes: &[u8]) -> io::Result<()> {

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::disk::{Disk, InodeId};
+use super::disk::Disk;
+use super::names::InodeId;
 use crate::File;
 
 #[derive(Debug)]

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use rivermark_fs::SharedFileSystem;
+use rivermark_fs::{SharedFileSystem, remove_with_files};
 use rivermark_types::limits::SNAPSHOT_META_BYTES_MAX;
 use rivermark_types::{LogIndex, ShardId};
 
@@ -108,6 +108,22 @@ impl SnapshotStore {
     pub fn shards(&self) -> Vec<ShardId> {
         let shards = self.0.shards.lock();
         shards.iter().filter(|(_, files)| !files.finished.is_empty()).map(|(shard, _)| *shard).collect()
+    }
+
+    /// The shards that have a directory, even an empty one.
+    pub fn directories(&self) -> Vec<ShardId> {
+        self.0.shards.lock().keys().copied().collect()
+    }
+
+    /// Removes the directory of a shard that no longer exists.
+    ///
+    /// # Errors
+    /// It cannot be removed.
+    pub fn remove_directory(&self, shard: ShardId) -> Result<(), StorageError> {
+        let (mut shards, directory) = (self.0.shards.lock(), self.shard_directory(shard));
+        remove_with_files(&*self.0.fs, &directory).map_err(StorageError::at("remove", &directory))?;
+        shards.remove(&shard);
+        Ok(())
     }
 
     /// Durably removes all finished snapshots of a shard, either because the shard has left this node or
